@@ -15,6 +15,11 @@ lint:
       - mainstay/coordinator/v1
       - mainstay/liveness/v1/liveness.proto
     RPC_RESPONSE_STANDARD_NAME: *released_methods
+    # Hundreds of fields repeat these names, so they are short.
+    PACKAGE_VERSION_SUFFIX: &options
+      - mainstay/redaction.proto
+    ENUM_VALUE_PREFIX: *options
+    ENUM_ZERO_VALUE_SUFFIX: *options
 breaking:
   use:
     - WIRE_JSON

@@ -60,7 +60,7 @@ impl AuditTrail {
     /// The product's recorder for `process`, over a store that notes the attempts of clients.
     pub fn recorder(&self, world: &World, store: Arc<dyn Store>, process: &str) -> Arc<Recorder> {
         let witness = Arc::new(Witness { store, trail: self.clone() });
-        Recorder::new(world, witness, process, records::table_of, usage::changes)
+        Recorder::new(world, witness, process, records::tables().collect(), usage::changes)
     }
 
     /// Processes one durable commit.

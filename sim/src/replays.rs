@@ -52,7 +52,11 @@ mod tests {
     #[test]
     fn every_workflow_has_redaction_rules() {
         for workflow in script::workflows() {
-            assert!(redact::is_known_workflow(workflow.kind), "{}", workflow.kind);
+            assert!(
+                records::REDACTOR.is_known_workflow(workflow.kind),
+                "the input message of {} needs the option (input_of)",
+                workflow.kind
+            );
         }
     }
 

@@ -231,7 +231,7 @@ impl ControlProcess {
             };
             let own_name = name.clone();
             let concurrent = if cell.size.large { OPERATIONS_MAX_LARGE } else { OPERATIONS_MAX };
-            let recorder = recording::Recorder::start(world, None, replay::subject_name);
+            let recorder = recording::Recorder::start(world, None, replay::subject_name, &records::REDACTOR);
             cell.table.lock().recorders.push(Arc::clone(&recorder));
             let options = Options { owner: name, concurrent, signatures, recorder: Some(recorder) };
             let settings = config::Settings::defaults();

@@ -306,10 +306,10 @@ fn redacted_records_of_a_released_cell_still_decode() {
     let mut tables = std::collections::BTreeSet::new();
     for (key, value) in read_stopped(&cell).records {
         let (key, revision) = (key.as_bytes(), store::Revision::ZERO);
-        let (redacted, shown) = (redact::record(key, &value), String::from_utf8_lossy(key));
-        assert_eq!(redact::record(key, &redacted), redacted, "{shown}");
-        match redact::table_class(key) {
-            Some(redact::TableClass::Records(_)) => {
+        let (redacted, shown) = (records::REDACTOR.record(key, &value), String::from_utf8_lossy(key));
+        assert_eq!(records::REDACTOR.record(key, &redacted), redacted, "{shown}");
+        match records::table_class(key) {
+            Some(redact::TableClass::Records { .. }) => {
                 let table = records::table_of(key).unwrap();
                 let entry = store::Entry {
                     value: store::Value::Record(redacted.into()),
@@ -319,7 +319,7 @@ fn redacted_records_of_a_released_cell_still_decode() {
                 assert_eq!((table.damage)(&entry), None, "{shown}");
                 tables.insert(table.prefix);
             }
-            Some(redact::TableClass::Claims | redact::TableClass::Withheld) => {}
+            Some(redact::TableClass::Claims | redact::TableClass::Withheld(_)) => {}
             None => assert_eq!(redacted, value, "the claim {shown} needs a class, or replays that read it diverge"),
         }
     }

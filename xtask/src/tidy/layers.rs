@@ -1,5 +1,5 @@
 //! Layering: the folder of a crate is its layer, and it may only depend on that layer and lower ones. Of the node layer,
-//! the control plane uses only `node-spec`.
+//! the control plane uses only `node-spec` and `proto-node`.
 //!
 //! The tools (this crate, cell tests, the simulation, benchmarks) are outside the layers: they may use any crate, and
 //! product crates use them only in tests.
@@ -74,7 +74,9 @@ pub(super) fn check(graph: &Graph) -> Vec<String> {
 
 fn check_direction(package: &Package, layer: Layer, name: &str, other: Layer) -> Option<String> {
     let up = other > layer
-        || (other == Layer::Node && name != "node-spec" && [Layer::Cloud, Layer::Openstack].contains(&layer));
+        || (other == Layer::Node
+            && !["node-spec", "proto-node"].contains(&name)
+            && [Layer::Cloud, Layer::Openstack].contains(&layer));
     up.then(|| {
         format!("{} ({layer:?}) must not use {name} ({other:?}): dependencies must point to lower layers", package.name)
     })

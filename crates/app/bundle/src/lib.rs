@@ -11,6 +11,8 @@ mod manifest;
 mod reader;
 mod recordings;
 mod records;
+#[cfg(test)]
+mod redaction_tests;
 mod writer;
 
 pub use collect::{CollectError, LocalProcess, Plan, collect};
@@ -18,3 +20,6 @@ pub use manifest::{FileEntry, Manifest, Outcome, ProcessEntry};
 pub use reader::{Bundle, ReadError};
 pub use recordings::RecordingFiles;
 pub use records::RecordFiles;
+
+/// Redacts the responses of operator services, which the redactor of records does not know.
+static STATUS_REDACTOR: redact::Redactor = redact::Redactor::new(&proto::SCHEMA);

@@ -112,7 +112,8 @@ impl Provider for RecordingFiles {
             ));
         }
         let summaries: Vec<&Summary> = added.iter().filter_map(|(_, recording)| recording.summary.as_ref()).collect();
-        let lines: Vec<String> = summaries.into_iter().map(|summary| format!("{}\n", redact::json(summary))).collect();
+        let lines: Vec<String> =
+            summaries.into_iter().map(|summary| format!("{}\n", records::REDACTOR.json(summary))).collect();
         if !lines.is_empty() {
             part.add("recordings.jsonl", lines.concat());
         }
@@ -120,7 +121,7 @@ impl Provider for RecordingFiles {
             if recording.summary.as_ref().is_some_and(has_succeeded) && !request.only_subjects {
                 continue;
             }
-            if part.is_late() || !part.add_json(&format!("{name}.json"), &redact::json(recording)) {
+            if part.is_late() || !part.add_json(&format!("{name}.json"), &records::REDACTOR.json(recording)) {
                 part.omit("further recordings have no JSON form; `mainstay replay --verbose` shows them");
                 break;
             }

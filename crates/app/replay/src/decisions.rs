@@ -257,7 +257,7 @@ fn command_of(call: &wire::Call) -> Option<Command> {
 /// The method with the path `/package.Service/Method`.
 fn method_of(path: &str) -> Option<MethodDescriptor> {
     let (service, name) = path.strip_prefix('/')?.split_once('/')?;
-    redact::pool().get_service_by_name(service)?.methods().find(|method| method.name() == name)
+    records::REDACTOR.pool().get_service_by_name(service)?.methods().find(|method| method.name() == name)
 }
 
 fn text(bytes: &[u8]) -> String {

@@ -119,7 +119,7 @@ mod tests {
         let recordings = names.map(|name| {
             let summary =
                 wire::Summary { operation: name.len().to_string(), subject_name: name.into(), ..<_>::default() };
-            redact::typed(&wire::Recording { summary: Some(summary), ..<_>::default() })
+            records::REDACTOR.typed(&wire::Recording { summary: Some(summary), ..<_>::default() })
         });
         let evidence = Evidence::new(recordings.into(), Vec::new());
         for name in names {

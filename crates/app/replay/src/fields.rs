@@ -21,7 +21,7 @@ impl Fields {
 
     /// Adds the message of type `name` in `bytes`, or else the bytes. `state` is the type of the workflow's state.
     pub(crate) fn add_message(&mut self, path: &str, name: Option<&str>, bytes: &[u8], state: Option<&str>) {
-        let descriptor = name.and_then(|name| redact::pool().get_message_by_name(name));
+        let descriptor = name.and_then(|name| records::REDACTOR.pool().get_message_by_name(name));
         match descriptor.and_then(|descriptor| DynamicMessage::decode(descriptor, bytes).ok()) {
             Some(message) => self.add_fields(path, &message, state),
             None if bytes.is_empty() => {}

@@ -117,7 +117,7 @@ impl<'a> Replay<'a> {
 
     fn recording(&self, recording: &wire::Recording, progress: &mut Progress<'a>) {
         // This release may redact more than the one that made the recording.
-        let recording = redact::typed(recording);
+        let recording = records::REDACTOR.typed(recording);
         let summary = recording.summary.clone().unwrap_or_default();
         let steps = match self.replayer.workflow(&recording) {
             Ok(workflow) => workflow.step_names(),
@@ -126,7 +126,7 @@ impl<'a> Replay<'a> {
                 return;
             }
         };
-        let describer = Describer { steps, state_type: redact::state_type(&summary.kind) };
+        let describer = Describer { steps, state_type: records::REDACTOR.state_type(&summary.kind) };
         let mut expected = 1;
         for transition in &recording.transitions {
             if progress.is_stopped() {
@@ -299,5 +299,5 @@ fn introduce_coordinator(recording: &wire::Recording, previous: Option<&wire::Re
 fn redacted(recording: &wire::Recording, replayed: wire::Transition) -> wire::Transition {
     let (summary, operation) = (recording.summary.clone(), recording.operation.clone());
     let whole = wire::Recording { summary, operation, transitions: vec![replayed] };
-    redact::typed(&whole).transitions.pop().unwrap_or_default()
+    records::REDACTOR.typed(&whole).transitions.pop().unwrap_or_default()
 }

@@ -2,7 +2,9 @@
 
 use bytes::Bytes;
 use proto::config::state::v1 as stored;
-use store::{About, Entry, Key, Record, RecordLimit, Revision, WrittenBy};
+use store::{
+    About, AuditClass, AuditRank, AuditSummary, Entry, Key, Record, RecordLimit, Redaction, Revision, WrittenBy,
+};
 use world::Wall;
 
 use crate::document::{Slot, StoredValue};
@@ -17,7 +19,10 @@ pub(crate) struct ValueRecord {
 
 impl Record for ValueRecord {
     const TABLE: &'static str = "config/value/";
-    const ABOUT: About<ValueRecord> = About::new("configuration value", WrittenBy::Cell, RecordLimit::Operators);
+    const ABOUT: About<ValueRecord> =
+        About::<Self>::new("configuration value", WrittenBy::Cell, RecordLimit::Operators)
+            .with_redaction(Redaction::Included)
+            .audited(AuditRank(410), |stored| AuditSummary::named(stored.key));
     type Stored = stored::Value;
     type Id = Slot;
 
@@ -57,7 +62,9 @@ impl Head {
 
 impl Record for Head {
     const TABLE: &'static str = "config/head/";
-    const ABOUT: About<Head> = About::new("configuration head", WrittenBy::Cell, RecordLimit::Operators);
+    const ABOUT: About<Head> = About::new("configuration head", WrittenBy::Cell, RecordLimit::Operators)
+        .with_redaction(Redaction::Included)
+        .with_audit_class(AuditClass::Internal);
     type Stored = stored::Head;
     type Id = str;
 
@@ -107,7 +114,9 @@ pub struct Change {
 
 impl Record for Change {
     const TABLE: &'static str = "config/change/";
-    const ABOUT: About<Change> = About::new("configuration change", WrittenBy::Cell, RecordLimit::Operators);
+    const ABOUT: About<Change> = About::new("configuration change", WrittenBy::Cell, RecordLimit::Operators)
+        .with_redaction(Redaction::Withheld)
+        .with_audit_class(AuditClass::Internal);
     type Stored = stored::Change;
     type Id = str;
 

@@ -16,3 +16,6 @@ mod text;
 pub use part::{FILE_OVERHEAD_BYTES, Part, Provider, Request, is_valid_name};
 pub use service::Diagnostics;
 pub use text::{one_line, timestamp};
+
+/// Redacts health reports and spans.
+static REDACTOR: redact::Redactor = redact::Redactor::new(&proto::SCHEMA);

@@ -121,7 +121,7 @@ impl Provider for ProcessFiles {
             return;
         };
         let document = settings.document();
-        process["health"] = redact::json(&health.answer());
+        process["health"] = crate::REDACTOR.json(&health.answer());
         part.add_json(FILE, &process);
         let setting = |(slot, stored): (&Slot, &StoredValue)| {
             let key = config::keys::display_name(&slot.key);

@@ -30,7 +30,7 @@ use world::{Wall, World};
 
 pub use answer::Answer;
 pub use attempt::{Attempt, Outcome};
-pub use name::{BadKey, KEY_CHARS_MAX, Name};
+pub use name::{BadKey, COUNTERS, KEY_CHARS_MAX, Name};
 pub use record::IdempotencyRecord;
 
 /// The minimum retention of a record. It is removed some time later, when space is needed.

@@ -13,7 +13,7 @@ use crate::record::TABLE;
 /// The longest key, in printable ASCII characters.
 pub const KEY_CHARS_MAX: usize = 255;
 /// The counters of stored records, by project.
-pub(crate) const COUNTERS: &str = "once/count/";
+pub const COUNTERS: &str = "once/count/";
 
 /// A key is not valid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]

@@ -5,7 +5,7 @@
 
 use bytes::Bytes;
 use proto::once::state::v1 as stored;
-use store::{About, Key, OwnerField, OwnerKind, Record, RecordLimit, Revision, Txn, WrittenBy};
+use store::{About, AuditClass, Key, OwnerField, OwnerKind, Record, RecordLimit, Redaction, Revision, Txn, WrittenBy};
 use world::Wall;
 
 /// The unit of charges.
@@ -66,7 +66,9 @@ impl Record for IdempotencyRecord {
         "repeatable request",
         WrittenBy::Both,
         RecordLimit::Counter { setting: "limits.idempotency_kib", owner: OwnerField::in_key(OwnerKind::Project, 0) },
-    );
+    )
+    .with_redaction(Redaction::Withheld)
+    .with_audit_class(AuditClass::Bookkeeping);
     type Stored = stored::IdempotencyRecord;
     type Id = crate::Name;
 

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use pki::{KeyHash, Role};
 use proto::members::state::v1 as stored;
-use store::{About, Record, RecordLimit, WrittenBy};
+use store::{About, AuditClass, AuditRank, AuditSummary, Record, RecordLimit, Redaction, WrittenBy};
 use world::Wall;
 
 use crate::record::{JoinToken, Member, RemovedHead, RemovedMember, TokenHash, Use};
@@ -18,7 +18,13 @@ fn hash(bytes: [u8; 32]) -> Bytes {
 
 impl Record for JoinToken {
     const TABLE: &'static str = "join-token/";
-    const ABOUT: About<JoinToken> = About::new("join token", WrittenBy::Cell, RecordLimit::Operators);
+    const ABOUT: About<JoinToken> = About::<Self>::new("join token", WrittenBy::Cell, RecordLimit::Operators)
+        .with_redaction(Redaction::Withheld)
+        .audited(AuditRank(380), |stored| {
+            // The key contains the digest of a secret, so it must not become the id.
+            let id = stored.secret_hash.iter().take(6).map(|byte| format!("{byte:02x}")).collect();
+            AuditSummary::named(stored.name).with_id(id)
+        });
     type Stored = stored::JoinToken;
     type Id = TokenHash;
 
@@ -55,7 +61,9 @@ impl Record for JoinToken {
 
 impl Record for Member {
     const TABLE: &'static str = "member/";
-    const ABOUT: About<Member> = About::new("member", WrittenBy::Cell, RecordLimit::Operators);
+    const ABOUT: About<Member> = About::<Self>::new("member", WrittenBy::Cell, RecordLimit::Operators)
+        .with_redaction(Redaction::Included)
+        .audited(AuditRank(390), |stored| AuditSummary::named(stored.name));
     type Stored = stored::Member;
     type Id = str;
 
@@ -86,7 +94,9 @@ impl Record for Member {
 
 impl Record for RemovedMember {
     const TABLE: &'static str = "removed/";
-    const ABOUT: About<RemovedMember> = About::new("removed member", WrittenBy::Cell, RecordLimit::Operators);
+    const ABOUT: About<RemovedMember> = About::<Self>::new("removed member", WrittenBy::Cell, RecordLimit::Operators)
+        .with_redaction(Redaction::Included)
+        .audited(AuditRank(400), |stored| AuditSummary::named(stored.name));
     type Stored = stored::RemovedMember;
     type Id = KeyHash;
 
@@ -117,7 +127,9 @@ impl Record for RemovedMember {
 
 impl Record for RemovedHead {
     const TABLE: &'static str = "removed-head/";
-    const ABOUT: About<RemovedHead> = About::new("head of removed members", WrittenBy::Cell, RecordLimit::Operators);
+    const ABOUT: About<RemovedHead> = About::new("head of removed members", WrittenBy::Cell, RecordLimit::Operators)
+        .with_redaction(Redaction::Included)
+        .with_audit_class(AuditClass::Internal);
     type Stored = stored::RemovedHead;
     type Id = str;
 

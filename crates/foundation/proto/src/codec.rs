@@ -19,7 +19,7 @@ fn settings() -> BufferSettings {
 }
 
 /// Encodes `T` and decodes `U`.
-pub(crate) struct SizedCodec<T, U>(PhantomData<(T, U)>);
+pub struct SizedCodec<T, U>(PhantomData<(T, U)>);
 
 impl<T, U> Default for SizedCodec<T, U> {
     fn default() -> Self {
@@ -43,7 +43,7 @@ impl<T: Message + Send + 'static, U: Message + Default + Send + 'static> Codec f
 }
 
 /// Grows its buffer once for each message.
-pub(crate) struct SizedEncoder<T>(PhantomData<T>);
+pub struct SizedEncoder<T>(PhantomData<T>);
 
 impl<T: Message> Encoder for SizedEncoder<T> {
     type Item = T;

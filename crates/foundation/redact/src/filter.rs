@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use prost::encoding::WireType;
 use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor};
 
-use crate::fields::{Class, class_of, pool};
+use crate::rules::Class;
 use crate::scope::{OpenMessage, Scope};
-use crate::tables::{self, TableClass};
+use crate::tables::TableClass;
 use crate::wire::{self, WireField};
 use crate::{PLACEHOLDER, urls};
 
@@ -24,8 +24,8 @@ pub(crate) fn message(descriptor: &MessageDescriptor, bytes: &[u8], scope: Scope
         let Some(field) = descriptor.get_field(found.number) else { continue };
         let is_entry = field.kind().as_message().is_some();
         let is_delimited = found.wire_type == WireType::LengthDelimited;
-        let class = class_of(&field);
-        let is_copied = class == Class::Public && is_number(&field);
+        let class = scope.rules.class_of(&field);
+        let is_copied = *class == Class::Public && is_number(&field);
         // Of numbers, only a packed list has a length.
         if is_delimited == is_copied && !(is_copied && field.is_list()) {
             return None;
@@ -48,7 +48,7 @@ pub(crate) fn message(descriptor: &MessageDescriptor, bytes: &[u8], scope: Scope
                 }
                 continue;
             }
-            Class::Key => tables::key(found.content).into_owned(),
+            Class::Key => scope.rules.redact_key(found.content).into_owned(),
             Class::Record => record(open.sibling("key"), found.content, open.scope),
             Class::Encoded(encoded) => {
                 open.resolve(encoded).and_then(|inner| message(&inner, found.content, open.scope)).unwrap_or_default()
@@ -65,13 +65,15 @@ pub(crate) fn message(descriptor: &MessageDescriptor, bytes: &[u8], scope: Scope
 /// The redacted value of `key`: a version byte and a message, or the id in a claim.
 pub(crate) fn record(key: &[u8], value: &[u8], scope: Scope<'_>) -> Vec<u8> {
     let Some((version, bytes)) = value.split_first() else { return Vec::new() };
-    let redacted = match tables::table_class(key) {
-        Some(TableClass::Records(name)) if value != PLACEHOLDER.as_bytes() => pool()
-            .get_message_by_name(name)
+    let redacted = match (scope.rules.classify_key)(key) {
+        Some(TableClass::Records { package, name }) if value != PLACEHOLDER.as_bytes() => scope
+            .rules
+            .pool
+            .get_message_by_name(&format!("{package}.{name}"))
             .and_then(|descriptor| message(&descriptor, bytes, scope.of_record(key)))
             .map(|redacted| [&[*version][..], &redacted[..]].concat()),
         Some(TableClass::Claims) => Some(value.to_vec()),
-        Some(TableClass::Records(_) | TableClass::Withheld) | None => None,
+        Some(TableClass::Records { .. } | TableClass::Withheld(_)) | None => None,
     };
     redacted.unwrap_or_else(|| PLACEHOLDER.into())
 }

@@ -5,9 +5,9 @@ use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor};
 use serde_json::{Map, Value};
 
 use crate::PLACEHOLDER;
-use crate::fields::{Class, class_of, pool};
+use crate::rules::Class;
 use crate::scope::{OpenMessage, Scope};
-use crate::tables::{self, TableClass};
+use crate::tables::TableClass;
 use crate::wire::WireField;
 
 const UUID_BYTES: usize = 16;
@@ -35,11 +35,13 @@ pub(crate) fn message(descriptor: &MessageDescriptor, bytes: &[u8], scope: Scope
 
 /// The value of `key`.
 pub(crate) fn record(key: &[u8], value: &[u8], scope: Scope<'_>) -> Value {
-    let rendered = match tables::table_class(key) {
-        Some(TableClass::Records(name)) if value != PLACEHOLDER.as_bytes() => pool()
-            .get_message_by_name(name)
+    let rendered = match (scope.rules.classify_key)(key) {
+        Some(TableClass::Records { package, name }) if value != PLACEHOLDER.as_bytes() => scope
+            .rules
+            .pool
+            .get_message_by_name(&format!("{package}.{name}"))
             .and_then(|descriptor| message(&descriptor, value.get(1..)?, scope.of_record(key))),
-        Some(TableClass::Records(_) | TableClass::Claims | TableClass::Withheld) | None => None,
+        Some(TableClass::Records { .. } | TableClass::Claims | TableClass::Withheld(_)) | None => None,
     };
     rendered.unwrap_or_else(|| opaque(value))
 }
@@ -64,7 +66,7 @@ fn values(field: &FieldDescriptor, found: &WireField<'_>, open: &OpenMessage<'_>
 }
 
 fn bytes(field: &FieldDescriptor, content: &[u8], open: &OpenMessage<'_>) -> Value {
-    match class_of(field) {
+    match open.scope.rules.class_of(field) {
         Class::Key => String::from_utf8_lossy(content).into(),
         Class::Record => record(open.sibling("key"), content, open.scope),
         Class::Encoded(encoded) => {

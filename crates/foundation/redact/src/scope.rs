@@ -2,9 +2,8 @@
 
 use prost_reflect::MessageDescriptor;
 
-use crate::fields::{EncodedType, pool};
+use crate::rules::{EncodedType, Rules};
 use crate::wire::{self, WireField};
-use crate::workflows;
 
 /// Limits recursion in crafted input. The deepest real message has 10 levels.
 const DEPTH_MAX: u32 = 32;
@@ -12,9 +11,10 @@ const DEPTH_MAX: u32 = 32;
 const RECORDING: &str = "mainstay.recording.v1.Recording";
 const JOURNAL: &str = "w/journal/";
 
-/// The enclosing operation, if there is one, and the depth.
-#[derive(Clone, Copy, Default)]
+/// The rules, the enclosing operation if there is one, and the depth.
+#[derive(Clone, Copy)]
 pub(crate) struct Scope<'a> {
+    pub(crate) rules: &'a Rules,
     kind: &'a str,
     operation: &'a str,
     depth: u32,
@@ -28,14 +28,18 @@ pub(crate) struct OpenMessage<'a> {
 }
 
 impl<'a> Scope<'a> {
-    pub(crate) fn of_operation(kind: &'a str, operation: &'a str) -> Scope<'a> {
-        Scope { kind, operation, depth: 0 }
+    pub(crate) fn new(rules: &'a Rules) -> Scope<'a> {
+        Scope { rules, kind: "", operation: "", depth: 0 }
+    }
+
+    pub(crate) fn of_operation(self, kind: &'a str, operation: &'a str) -> Scope<'a> {
+        Scope { kind, operation, ..self }
     }
 
     /// The scope of the record under `key`. The journal of another operation may have another type of state.
     pub(crate) fn of_record(self, key: &[u8]) -> Scope<'a> {
         let own = format!("{JOURNAL}{}/", self.operation);
-        if key.starts_with(own.as_bytes()) { self } else { Scope { depth: self.depth, ..Scope::default() } }
+        if key.starts_with(own.as_bytes()) { self } else { Scope { depth: self.depth, ..Scope::new(self.rules) } }
     }
 
     /// Splits a message in this scope. `None` if it is malformed or too deep.
@@ -59,16 +63,17 @@ impl<'a> OpenMessage<'a> {
     }
 
     /// The type of an encoded message in one of its fields, if it is known.
-    pub(crate) fn resolve(&self, encoded: EncodedType) -> Option<MessageDescriptor> {
+    pub(crate) fn resolve(&self, encoded: &EncodedType) -> Option<MessageDescriptor> {
+        let rules = self.scope.rules;
         let text = |name| std::str::from_utf8(self.sibling(name)).ok();
         let method = || {
             let (service, method) = text("method")?.strip_prefix('/')?.split_once('/')?;
-            pool().get_service_by_name(service)?.methods().find(|known| known.name() == method)
+            rules.pool.get_service_by_name(service)?.methods().find(|known| known.name() == method)
         };
         match encoded {
-            EncodedType::Named(name) => pool().get_message_by_name(name),
-            EncodedType::Input => pool().get_message_by_name(workflows::input_type(text("kind")?)?),
-            EncodedType::State => pool().get_message_by_name(workflows::state_type(self.scope.kind)?),
+            EncodedType::Named(name) => rules.pool.get_message_by_name(name),
+            EncodedType::Input => rules.pool.get_message_by_name(&rules.workflows.get(text("kind")?)?.input),
+            EncodedType::State => rules.pool.get_message_by_name(rules.state_type(self.scope.kind)?),
             EncodedType::Request => method().map(|method| method.input()),
             EncodedType::Response => method().map(|method| method.output()),
         }

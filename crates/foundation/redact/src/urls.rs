@@ -39,3 +39,21 @@ fn without_credentials(word: &str) -> String {
         address.rsplit_once('@').map_or_else(|| address.to_owned(), |(_, host)| format!("{PLACEHOLDER}@{host}"));
     if query.is_empty() { format!("{scheme}://{address}") } else { format!("{scheme}://{address}?{PLACEHOLDER}") }
 }
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn urls_lose_their_credentials() {
+        for (text, expected) in [
+            ("to \"https://me:p@ss@host:1/a\" failed", "to \"https://[redacted]@host:1/a\" failed"),
+            ("GET http://host/image?signature=x failed", "GET http://host/image?[redacted] failed"),
+            ("http://host/a?mail=a@b&key=x", "http://[redacted]"),
+            ("nats://me:pa?ss@host", "nats://[redacted]"),
+            ("me:pass@host:4222", "[redacted]@host:4222"),
+            ("rpc.calls_max@node/n1 rbd:pool/a@b s3://images\n", "rpc.calls_max@node/n1 rbd:pool/a@b s3://images\n"),
+        ] {
+            assert_eq!(crate::text(text), expected);
+            assert_eq!(crate::text(expected), expected);
+        }
+    }
+}

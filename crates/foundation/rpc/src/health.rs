@@ -185,8 +185,9 @@ mod tests {
         let starting = check().await;
         assert_eq!(starting.status(), wire::ServingStatus::NotServing);
         assert_eq!((&*starting.release, starting.views_loaded, starting.revision), ("1.2.3", false, 0));
-        let mut operator = proto::operator::v1::operator_service_client::OperatorServiceClient::new(channel.clone());
-        let refused = operator.get_status(proto::operator::v1::GetStatusRequest {}).await.unwrap_err();
+        let mut operator =
+            proto_operator::operator::v1::operator_service_client::OperatorServiceClient::new(channel.clone());
+        let refused = operator.get_status(proto_operator::operator::v1::GetStatusRequest {}).await.unwrap_err();
         assert_eq!(Error::from(refused).verdict, Verdict::NotNow);
 
         health.views(|| Views { loaded: true, revision: 42, entries: 7 });

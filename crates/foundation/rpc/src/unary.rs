@@ -148,9 +148,9 @@ mod tests {
     use http_body::Frame;
     use http_body_util::StreamBody;
     use pki::{Identity, Role};
-    use proto::agent::v1::PerformRequest;
     use proto::health::v1::health_service_client::HealthServiceClient;
     use proto::health::v1::{CheckRequest, CheckResponse};
+    use proto_operator::agent::v1::PerformRequest;
     use telemetry::metrics::Metrics;
     use telemetry::{Cx, Ring};
     use tonic::service::Routes;

@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use pki::{Authority, Identity, Role};
 use prost::Message;
-use proto::agent::v1::{SetPasswordRequest, TakeGuestRequest};
 use proto::signing::v1::CertifiedKey;
+use proto_node::agent::v1::{SetPasswordRequest, TakeGuestRequest};
 use rpc::tls::Credentials;
 use telemetry::metrics::Metrics;
 

@@ -10,8 +10,8 @@
 use proto::release::Format;
 use proto::store::state::v1 as stored;
 use store::{
-    About, DecodeError, Generation, Key, Precondition, ReadError, Reader, Record, RecordLimit, Revision, Store, Txn,
-    View, WrittenBy,
+    About, DecodeError, Generation, Key, Precondition, ReadError, Reader, Record, RecordLimit, Redaction, Revision,
+    Store, Txn, View, WrittenBy,
 };
 use world::Wall;
 
@@ -60,7 +60,8 @@ impl Mark {
 
 impl Record for Mark {
     const TABLE: &'static str = "cell/";
-    const ABOUT: About<Mark> = About::new("mark of the cell", WrittenBy::Both, RecordLimit::Operators);
+    const ABOUT: About<Mark> =
+        About::new("mark of the cell", WrittenBy::Both, RecordLimit::Operators).with_redaction(Redaction::Included);
     const VERSION: u8 = 2;
     type Stored = stored::Mark;
     type Id = str;

@@ -1,8 +1,10 @@
-//! Table metadata for the rest of the cell. Each record declares it once; limits, events, audits and etcd permissions
-//! are derived from it.
+//! Table metadata for the rest of the cell. Each record declares it once; limits, events, audits, redaction and
+//! etcd permissions are derived from it.
 
+pub mod audit;
 pub mod limit;
 
+use self::audit::{Audit, AuditClass, AuditRank, AuditSummary, Summarize};
 use self::limit::RecordLimit;
 use crate::port::{Entry, Key};
 use crate::table::Record;
@@ -18,11 +20,20 @@ pub enum WrittenBy {
     Cell,
 }
 
+/// Whether a table may leave the cell in bundles and recordings.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Redaction {
+    /// Its keys are public, and its records are redacted by the classes of their fields.
+    Included,
+    /// Keys and values are secret: they have credentials, hashes of credentials, or personal data.
+    Withheld,
+}
+
 /// Counters, each with an amount.
 pub type Counts = Vec<(Key, u64)>;
 
 /// The metadata that a record declares for its table: see [`Record::ABOUT`].
-pub struct About<R: 'static> {
+pub struct About<R: Record> {
     /// The human-readable name of one record: `security group`.
     pub name: &'static str,
     /// Which processes write it.
@@ -33,6 +44,9 @@ pub struct About<R: 'static> {
     pub events: Option<Events<R>>,
     /// The counters that a record contributes to while it exists, with the amounts.
     pub counted: Option<fn(&R) -> Counts>,
+    redaction: Option<Redaction>,
+    audit: Audit,
+    audit_summary: Option<fn(R::Stored) -> AuditSummary>,
 }
 
 /// The payload of an event: names and optional values.
@@ -51,10 +65,19 @@ pub struct Events<R: 'static> {
     pub data: &'static [Fact<R>],
 }
 
-impl<R: 'static> About<R> {
+impl<R: Record> About<R> {
     /// A table without events or counters.
     pub const fn new(name: &'static str, written_by: WrittenBy, limit: RecordLimit) -> About<R> {
-        About { name, written_by, limit, events: None, counted: None }
+        About {
+            name,
+            written_by,
+            limit,
+            events: None,
+            counted: None,
+            redaction: None,
+            audit: Audit::unnamed(AuditClass::Resource),
+            audit_summary: None,
+        }
     }
 
     /// Makes its changes emit `events`.
@@ -67,6 +90,30 @@ impl<R: 'static> About<R> {
     #[must_use]
     pub const fn counted(self, counted: fn(&R) -> Counts) -> About<R> {
         About { counted: Some(counted), ..self }
+    }
+
+    /// Sets its treatment in bundles. The gate requires it of every table of a cell.
+    #[must_use]
+    pub const fn with_redaction(self, redaction: Redaction) -> About<R> {
+        About { redaction: Some(redaction), ..self }
+    }
+
+    /// Names its records in the audit log.
+    #[must_use]
+    pub const fn audited(self, rank: AuditRank, summary: fn(R::Stored) -> AuditSummary) -> About<R> {
+        About { audit_summary: Some(summary), ..self.audited_encoded(rank, summarize::<R>) }
+    }
+
+    /// The same from the encoded value, for records that are too costly to decode in full.
+    #[must_use]
+    pub const fn audited_encoded(self, rank: AuditRank, summarize: Summarize) -> About<R> {
+        About { audit: Audit { rank, summarize: Some(summarize), ..self.audit }, ..self }
+    }
+
+    /// Declares that its records are not ordinary resources in the audit log.
+    #[must_use]
+    pub const fn with_audit_class(self, class: AuditClass) -> About<R> {
+        About { audit: Audit { class, ..self.audit }, ..self }
     }
 }
 
@@ -94,6 +141,10 @@ pub struct Table {
     pub data: fn(&[u8]) -> Facts,
     /// The counters in which a stored record is counted.
     pub counted: Option<fn(&[u8]) -> Counts>,
+    /// Its treatment in bundles, if it is declared.
+    pub redaction: Option<Redaction>,
+    /// Its meaning for the audit log.
+    pub audit: Audit,
 }
 
 impl Table {
@@ -111,7 +162,15 @@ impl Table {
             members: Vec::new,
             data: |_| Vec::new(),
             counted: None,
+            redaction: None,
+            audit: Audit::unnamed(AuditClass::Internal),
         }
+    }
+
+    /// As [`About::with_redaction`]. Included values that are not records are public.
+    #[must_use]
+    pub const fn with_redaction(self, redaction: Redaction) -> Table {
+        Table { redaction: Some(redaction), ..self }
     }
 
     /// The table of `R`.
@@ -134,8 +193,14 @@ impl Table {
                 Err(_) => Vec::new(),
             },
             counted: if R::ABOUT.counted.is_some() { Some(counted::<R>) } else { None },
+            redaction: R::ABOUT.redaction,
+            audit: R::ABOUT.audit,
         }
     }
+}
+
+fn summarize<R: Record>(value: &[u8]) -> Option<AuditSummary> {
+    audit::decode(value).map(R::ABOUT.audit_summary?)
 }
 
 fn facts<R: Record>() -> &'static [Fact<R>] {

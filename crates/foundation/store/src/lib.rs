@@ -31,8 +31,9 @@ pub mod prefixes;
 pub mod table;
 pub mod view;
 
+pub use about::audit::{self, AuditClass, AuditRank, AuditSummary};
 pub use about::limit::{self, Limiter, OwnerField, OwnerKind, RecordLimit};
-pub use about::{About, Events, Fact, Table, WrittenBy};
+pub use about::{About, Events, Fact, Redaction, Table, WrittenBy};
 pub use commit_hook::{CommitHook, Hookable};
 pub use port::{
     Batch, CONTENDED, CommitError, Entry, Event, Generation, Key, KeyRange, Op, Page, Precondition, ReadError,

@@ -57,3 +57,6 @@ pub use report::{diagnostics_provider, offline_diagnostics_provider};
 pub use self_check::SELF_CHECK_INTERVAL;
 pub use service::service;
 pub use stats::{Sampler, export_stats};
+
+/// Redacts the node's part of a bundle.
+static REDACTOR: redact::Redactor = redact::Redactor::new(&proto::SCHEMA);

@@ -81,7 +81,7 @@ fn write_json<M: Message + Name>(
     path: &str,
     answer: &Result<M, Failure>,
 ) -> io::Result<()> {
-    let reason = match answer.as_ref().map(|message| format!("{:#}\n", redact::json(message))) {
+    let reason = match answer.as_ref().map(|message| format!("{:#}\n", crate::STATUS_REDACTOR.json(message))) {
         Ok(text) if text.len() <= BYTES_MAX => return writer.add(path.to_owned(), text.as_bytes()),
         Ok(_) => "it exceeds the size limit".to_owned(),
         Err(failure) => one_line(&failure.reason, TEXT_BYTES_MAX),

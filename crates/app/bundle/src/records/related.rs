@@ -52,10 +52,10 @@ pub(super) fn copy_range(reader: &Reader<'_>, range: KeyRange, limit: usize) -> 
 pub(super) fn render(key: &Key, entry: &Entry, operation: Option<&Operation>) -> Value {
     let (kind, id) = operation.map(|operation| (&*operation.kind, operation.id.to_string())).unwrap_or_default();
     let value = match entry.record() {
-        Some(record) => redact::record_json(kind, &id, key.as_bytes(), record),
+        Some(record) => records::REDACTOR.record_json(kind, &id, key.as_bytes(), record),
         None => entry.counter().into(),
     };
-    let key = String::from_utf8_lossy(&redact::key(key.as_bytes())).into_owned();
+    let key = String::from_utf8_lossy(&records::REDACTOR.key(key.as_bytes())).into_owned();
     json!({ "key": key, "revision": entry.modified.as_u64(), "value": value })
 }
 

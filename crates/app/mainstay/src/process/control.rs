@@ -244,7 +244,8 @@ async fn start_with_store(base: Base) -> anyhow::Result<RunningControl> {
         store_check::mark_if_new(world, &*store).await?;
     }
     let own = base.membership.own.to_string();
-    let recorder = audit_log::Recorder::new(world, Arc::clone(&store), &own, records::table_of, usage::changes);
+    let recorder =
+        audit_log::Recorder::new(world, Arc::clone(&store), &own, records::tables().collect(), usage::changes);
     let guarded = store_format::Guard::new(Arc::clone(&recorder) as Arc<dyn store::Store>, records::required_format);
     let space = store_admin::space::Monitor::new(world, backend, &base.report);
     let guarded = store_admin::space::Guard::new(Arc::new(guarded), &space);

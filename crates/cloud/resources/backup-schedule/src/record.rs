@@ -6,7 +6,7 @@ use auth::ProjectId;
 use bytes::Bytes;
 use proto::volume::state::v1 as stored;
 use servers::ServerId;
-use store::{About, Record, RecordLimit, WrittenBy};
+use store::{About, AuditClass, Record, RecordLimit, Redaction, WrittenBy};
 use volumes::VolumeId;
 use world::Wall;
 use world::ids::uuid::Uuid;
@@ -113,7 +113,9 @@ impl Schedule {
 impl Record for Schedule {
     const TABLE: &'static str = "vol/schedule/";
     const ABOUT: About<Schedule> =
-        About::new("backup schedule", WrittenBy::Cell, RecordLimit::Parent("one per server or volume"));
+        About::new("backup schedule", WrittenBy::Cell, RecordLimit::Parent("one per server or volume"))
+            .with_redaction(Redaction::Included)
+            .with_audit_class(AuditClass::Bookkeeping);
     type Stored = stored::BackupSchedule;
     type Id = Subject;
 

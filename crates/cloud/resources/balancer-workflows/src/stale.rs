@@ -3,7 +3,9 @@
 use balancers::BalancerId;
 use bytes::Bytes;
 use proto::balancer::state::v1 as stored;
-use store::{About, DecodeError, Key, KeyRange, Reader, Record, RecordLimit, Revision, WrittenBy};
+use store::{
+    About, AuditClass, DecodeError, Key, KeyRange, Reader, Record, RecordLimit, Redaction, Revision, WrittenBy,
+};
 use world::ids::uuid::Uuid;
 
 /// An instance that a node must remove. The record outlives its load balancer. It is deleted when the node confirms the
@@ -36,7 +38,9 @@ impl Record for StaleInstance {
         "stale load balancer instance",
         WrittenBy::Cell,
         RecordLimit::Parent("one per load balancer that has left an unreachable node"),
-    );
+    )
+    .with_redaction(Redaction::Included)
+    .with_audit_class(AuditClass::Internal);
     type Stored = stored::StaleInstance;
     type Id = str;
 

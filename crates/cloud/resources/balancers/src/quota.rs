@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use networks::ProjectId;
 use proto::balancer::state::v1 as pb;
-use store::{About, DecodeError, Reader, Record, RecordLimit, Txn, WrittenBy};
+use store::{About, AuditRank, AuditSummary, DecodeError, Reader, Record, RecordLimit, Redaction, Txn, WrittenBy};
 
 use crate::error::BalancerError;
 use crate::id::ObjectKind;
@@ -35,7 +35,9 @@ impl Quota {
 /// Removed with its last override, and with its project.
 impl Record for Quota {
     const TABLE: &'static str = "lb/quota/";
-    const ABOUT: About<Quota> = About::new("load balancer quota", WrittenBy::Both, RecordLimit::Operators);
+    const ABOUT: About<Quota> = About::<Self>::new("load balancer quota", WrittenBy::Both, RecordLimit::Operators)
+        .with_redaction(Redaction::Included)
+        .audited(AuditRank(170), |stored| AuditSummary::of_project(stored.project));
     type Stored = pb::Quota;
     type Id = ProjectId;
 

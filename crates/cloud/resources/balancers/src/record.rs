@@ -7,7 +7,9 @@ mod pool;
 
 use networks::{FixedIp, NetworkId, PortId, SubnetId};
 use proto::balancer::state::v1 as pb;
-use store::{About, Events, OwnerField, Record, RecordLimit, WrittenBy};
+use store::{
+    About, AuditClass, AuditRank, AuditSummary, Events, OwnerField, Record, RecordLimit, Redaction, WrittenBy,
+};
 
 use self::fields::{bytes, choice, common_in, common_out, each, parsed, uuid};
 use crate::id::{BalancerId, MemberId, ObjectKind};
@@ -44,7 +46,9 @@ impl Record for Balancer {
     .counted(|it| {
         let counts = ObjectKind::ALL.into_iter().map(|kind| (kind, it.count(kind) as u64));
         counts.filter(|(_, count)| *count > 0).map(|(kind, count)| (keys::usage(&it.project, kind), count)).collect()
-    });
+    })
+    .with_redaction(Redaction::Included)
+    .audited(AuditRank(30), |stored| AuditSummary::of(stored.common.unwrap_or_default().name, stored.project));
     type Stored = pb::Balancer;
     type Id = BalancerId;
 
@@ -99,7 +103,9 @@ impl Record for Balancer {
 impl Record for Health {
     const TABLE: &'static str = "lb/health/";
     const ABOUT: About<Health> =
-        About::new("health of a load balancer", WrittenBy::Both, RecordLimit::Parent("one per load balancer"));
+        About::new("health of a load balancer", WrittenBy::Both, RecordLimit::Parent("one per load balancer"))
+            .with_redaction(Redaction::Included)
+            .with_audit_class(AuditClass::Bookkeeping);
     type Stored = pb::Health;
     type Id = BalancerId;
 

@@ -35,7 +35,9 @@ pub use trust::{Trust, TrustLink};
 
 use crate::index::DOMAINS;
 use proto::identity::state::v1 as stored;
-use store::{About, DecodeError, Events, Fact, Key, Reader, Record, RecordLimit, Table, WrittenBy};
+use store::{
+    About, AuditClass, DecodeError, Events, Fact, Key, Reader, Record, RecordLimit, Redaction, Table, WrittenBy,
+};
 
 /// The kinds of names that are unique, each within its scope.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -81,6 +83,7 @@ pub const NAMES: &[Table] = &[
 impl NameOf {
     const fn about(self) -> Table {
         Table::of_keys(self.table(), "claim of a name", WrittenBy::Api, RecordLimit::Parent("one per named record"))
+            .with_redaction(Redaction::Withheld)
     }
 
     const fn table(self) -> &'static str {
@@ -135,7 +138,9 @@ impl Record for NameClaim {
     // All kinds of names have the same value; their keys come from [`NameOf::key`] and never from here.
     const TABLE: &'static str = "name/";
     const ABOUT: About<NameClaim> =
-        About::new("claim of a name", WrittenBy::Api, RecordLimit::Parent("one per named record"));
+        About::new("claim of a name", WrittenBy::Api, RecordLimit::Parent("one per named record"))
+            .with_redaction(Redaction::Withheld)
+            .with_audit_class(AuditClass::Internal);
     type Stored = stored::NameClaim;
     type Id = str;
 
@@ -176,7 +181,9 @@ impl Epoch {
 
 impl Record for Epoch {
     const TABLE: &'static str = "identity-epoch/";
-    const ABOUT: About<Epoch> = About::new("epoch of rights", WrittenBy::Api, RecordLimit::Operators);
+    const ABOUT: About<Epoch> = About::new("epoch of rights", WrittenBy::Api, RecordLimit::Operators)
+        .with_redaction(Redaction::Withheld)
+        .with_audit_class(AuditClass::Bookkeeping);
     type Stored = stored::Epoch;
     type Id = str;
 

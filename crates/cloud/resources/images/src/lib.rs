@@ -93,6 +93,9 @@ pub use unpack::UnpackError;
 pub use usage::Usage;
 pub use web::{Web, WebError};
 
+/// The prefixes of this crate's keys that hold only a mark or an id. Bundles and recordings show them unredacted.
+pub const CLAIMS: &[&str] = &["image-needed/"];
+
 store::tables! {
     /// All tables of this crate.
     pub TABLES: Image, holders::Holder, holders::Replica, holders::Object, packs::PackPage, Namespace

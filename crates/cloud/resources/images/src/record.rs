@@ -11,7 +11,9 @@ use blobstore::Sha256;
 use bytes::Bytes;
 use disk_format::DiskFormat;
 use identity::image_limits;
-use store::{About, Events, OwnerField, Reader, Record, RecordLimit, WrittenBy};
+use store::{
+    About, AuditClass, AuditRank, AuditSummary, Events, OwnerField, Reader, Record, RecordLimit, Redaction, WrittenBy,
+};
 use world::Wall;
 
 use crate::holders::{Holder, Object, ObjectState, Replica};
@@ -29,7 +31,7 @@ fn has_count_quota(reader: &Reader<'_>, project: &str) -> bool {
 
 impl Record for Image {
     const TABLE: &'static str = "image/";
-    const ABOUT: About<Image> = About::new(
+    const ABOUT: About<Image> = About::<Self>::new(
         "image",
         WrittenBy::Both,
         RecordLimit::Count {
@@ -42,7 +44,9 @@ impl Record for Image {
         kind: "image",
         suffixes: ["create", "update", "delete"],
         data: &[("project_id", |it| Some(it.owner.to_string())), ("name", |it| it.name.clone())],
-    });
+    })
+    .with_redaction(Redaction::Included)
+    .audited(AuditRank(20), |stored| AuditSummary::of(stored.name.unwrap_or_default(), stored.owner));
     const VERSION: u8 = 3;
     type Stored = stored::Image;
     type Id = crate::ImageId;
@@ -140,7 +144,9 @@ impl Record for Image {
 
 impl Record for Holder {
     const TABLE: &'static str = "image-holder/";
-    const ABOUT: About<Holder> = About::new("holder of images", WrittenBy::Both, RecordLimit::Operators);
+    const ABOUT: About<Holder> = About::new("holder of images", WrittenBy::Both, RecordLimit::Operators)
+        .with_redaction(Redaction::Included)
+        .with_audit_class(AuditClass::Bookkeeping);
     type Stored = stored::Holder;
     type Id = str;
 
@@ -160,7 +166,9 @@ impl Record for Holder {
 impl Record for Replica {
     const TABLE: &'static str = "blob/";
     const ABOUT: About<Replica> =
-        About::new("image content", WrittenBy::Both, RecordLimit::Parent("one per replica of an image"));
+        About::new("image content", WrittenBy::Both, RecordLimit::Parent("one per replica of an image"))
+            .with_redaction(Redaction::Included)
+            .with_audit_class(AuditClass::Bookkeeping);
     type Stored = stored::Replica;
     type Id = str;
 
@@ -180,7 +188,9 @@ impl Record for Replica {
 impl Record for Object {
     const TABLE: &'static str = "blob-object/";
     const ABOUT: About<Object> =
-        About::new("image content in a bucket", WrittenBy::Both, RecordLimit::Parent("one per image"));
+        About::new("image content in a bucket", WrittenBy::Both, RecordLimit::Parent("one per image"))
+            .with_redaction(Redaction::Included)
+            .with_audit_class(AuditClass::Bookkeeping);
     type Stored = stored::BlobObject;
     type Id = str;
 

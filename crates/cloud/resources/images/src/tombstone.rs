@@ -4,7 +4,7 @@
 //! empty value, and are retained for ever.
 
 use store::limit::OwnerLocation;
-use store::{Index, Key, OwnerField, OwnerKind, Reader, RecordLimit, Table, Txn, WrittenBy};
+use store::{Index, Key, OwnerField, OwnerKind, Reader, RecordLimit, Redaction, Table, Txn, WrittenBy};
 use world::Wall;
 
 use crate::image::{Image, ImageId, Visibility};
@@ -23,7 +23,8 @@ pub const TOMBSTONES: &[Table] = &[Table::of_keys(
         owner: OwnerField { kind: OwnerKind::Project, location: OwnerLocation::Value(owner_in) },
         surplus,
     },
-)];
+)
+.with_redaction(Redaction::Included)];
 
 /// The index that finds a project's oldest tombstones.
 pub(crate) fn index() -> Index {

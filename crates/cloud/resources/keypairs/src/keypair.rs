@@ -6,7 +6,10 @@ use proto::compute::state::v1 as stored;
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 use rsa::pkcs1::{EncodeRsaPrivateKey, LineEnding};
 use store::port::LIMITS;
-use store::{About, DecodeError, KeyRange, OwnerField, Reader, Record, RecordLimit, Revision, Txn, WrittenBy};
+use store::{
+    About, AuditRank, AuditSummary, DecodeError, KeyRange, OwnerField, Reader, Record, RecordLimit, Redaction,
+    Revision, Txn, WrittenBy, audit,
+};
 use world::{Wall, World};
 
 use crate::error::KeyPairError;
@@ -119,12 +122,17 @@ fn fingerprint_of_certificate(text: &str) -> Option<String> {
 
 impl Record for KeyPair {
     const TABLE: &'static str = "srv/keypair/";
-    const ABOUT: About<KeyPair> = About::new(
+    const ABOUT: About<KeyPair> = About::<Self>::new(
         "key pair",
         WrittenBy::Both,
         RecordLimit::Quota { name: "key_pairs", owner: OwnerField::user(&[1]), free_bytes: 0 },
     )
-    .counted(|pair| vec![(quota::used_key(pair.user.as_str(), KEY_PAIRS), 1)]);
+    .counted(|pair| vec![(quota::used_key(pair.user.as_str(), KEY_PAIRS), 1)])
+    .with_redaction(Redaction::Withheld)
+    .audited(AuditRank(460), |stored| {
+        let id = format!("{}/{}", stored.user, stored.name);
+        AuditSummary::named(stored.name).with_id(id).and(audit::USERS, stored.user)
+    });
     type Stored = stored::KeyPair;
     type Id = str;
 

@@ -101,6 +101,10 @@ pub use standard::{OwnedResource, Standard};
 pub use subnet::{Ipv6Mode, Subnet};
 pub use trunk::Trunk;
 
+/// The prefixes of this crate's keys that hold only a mark or an id. Bundles and recordings show them unredacted.
+pub const CLAIMS: &[&str] =
+    &["addr/", "mac/", "net-default/", "net-shared/", "physnet/", "pool-default/", "segment-number/", "sg-default/"];
+
 store::tables! {
     /// All tables of this crate.
     pub TABLES: Network, Subnet, Port, SecurityGroup, AddressGroup, Router, FloatingIp, Policy, SubnetPool, AddressScope,

@@ -8,7 +8,7 @@ mod defaults;
 use std::collections::BTreeMap;
 
 use proto::network::state::v1 as pb;
-use store::{About, Reader, Record, RecordLimit, Txn, WrittenBy};
+use store::{About, AuditRank, AuditSummary, Reader, Record, RecordLimit, Redaction, Txn, WrittenBy};
 
 pub use self::defaults::DefaultQuota;
 use crate::error::NetError;
@@ -40,7 +40,9 @@ impl Quota {
 
 impl Record for Quota {
     const TABLE: &'static str = "net-quota/";
-    const ABOUT: About<Quota> = About::new("network quota", WrittenBy::Both, RecordLimit::Operators);
+    const ABOUT: About<Quota> = About::<Self>::new("network quota", WrittenBy::Both, RecordLimit::Operators)
+        .with_redaction(Redaction::Included)
+        .audited(AuditRank(160), |stored| AuditSummary::of_project(stored.project));
     type Stored = pb::Quota;
     type Id = ProjectId;
 

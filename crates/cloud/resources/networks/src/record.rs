@@ -13,3 +13,11 @@ pub(crate) mod router;
 pub(crate) mod scope;
 pub(crate) mod subnet;
 pub(crate) mod trunk;
+
+use proto::network::state::v1 as pb;
+use store::AuditSummary;
+
+/// The name and project of a record, for the audit log.
+fn summarize(standard: Option<pb::Standard>) -> AuditSummary {
+    standard.map(|standard| AuditSummary::of(standard.name, standard.project)).unwrap_or_default()
+}

@@ -12,7 +12,7 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use proto::network::state::v1 as pb;
-use store::{About, DecodeError, KeyRange, Reader, Record, RecordLimit, Revision, WrittenBy};
+use store::{About, AuditClass, DecodeError, KeyRange, Reader, Record, RecordLimit, Redaction, Revision, WrittenBy};
 
 use crate::name::{NetworkId, RouterId};
 use crate::standard::{bits, uuid};
@@ -137,7 +137,9 @@ impl<'a> StoredNodes<'a> {
 impl Record for RouterNodes {
     const TABLE: &'static str = "seats/"; // compatibility
     const ABOUT: About<RouterNodes> =
-        About::new("node assignment of a router", WrittenBy::Both, RecordLimit::Parent("one per 32 nodes of a router"));
+        About::new("node assignment of a router", WrittenBy::Both, RecordLimit::Parent("one per 32 nodes of a router"))
+            .with_redaction(Redaction::Included)
+            .with_audit_class(AuditClass::Internal);
     type Stored = pb::RouterNodes;
     /// It finds the first page; [`page_id`] names the others.
     type Id = RouterId;

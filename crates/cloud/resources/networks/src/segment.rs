@@ -3,7 +3,7 @@
 //! Each gets one when it is created. A coordinator assigns them to those created by an earlier release.
 
 use proto::network::state::v1 as pb;
-use store::{About, Key, KeyRange, Reader, Record, RecordLimit, Txn, WrittenBy};
+use store::{About, AuditClass, Key, KeyRange, Reader, Record, RecordLimit, Redaction, Txn, WrittenBy};
 use world::World;
 use world::ids::uuid::Uuid;
 
@@ -31,7 +31,9 @@ pub struct Segment {
 impl Record for Segment {
     const TABLE: &'static str = "segment/";
     const ABOUT: About<Segment> =
-        About::new("segment", WrittenBy::Both, RecordLimit::Parent("one per network or router"));
+        About::new("segment", WrittenBy::Both, RecordLimit::Parent("one per network or router"))
+            .with_redaction(Redaction::Included)
+            .with_audit_class(AuditClass::Internal);
     type Stored = pb::Segment;
     type Id = Uuid;
 

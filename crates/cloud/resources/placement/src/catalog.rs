@@ -11,7 +11,9 @@ use std::sync::LazyLock;
 
 use bytes::Bytes;
 use proto::placement::state::v1 as stored;
-use store::{About, DecodeError, Key, KeyRange, Reader, Record, RecordLimit, Txn, WrittenBy};
+use store::{
+    About, AuditRank, AuditSummary, DecodeError, Key, KeyRange, Reader, Record, RecordLimit, Redaction, Txn, WrittenBy,
+};
 use world::Wall;
 
 use crate::provider::{NAME_CHARS_MAX, is_custom};
@@ -130,7 +132,9 @@ pub struct CustomName {
 
 impl Record for CustomName {
     const TABLE: &'static str = "p/custom/";
-    const ABOUT: About<CustomName> = About::new("custom name", WrittenBy::Both, RecordLimit::Operators);
+    const ABOUT: About<CustomName> = About::<Self>::new("custom name", WrittenBy::Both, RecordLimit::Operators)
+        .with_redaction(Redaction::Included)
+        .audited(AuditRank(550), |stored| AuditSummary::named(stored.name));
     type Stored = stored::CustomName;
     type Id = str;
 

@@ -12,7 +12,9 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use prost::encoding::{DecodeContext, decode_key, skip_field};
 use proto::placement::state::v1 as stored;
-use store::{About, DecodeError, Key, Op, Reader, Record, RecordLimit, Txn, WrittenBy};
+use store::{
+    About, AuditRank, AuditSummary, DecodeError, Key, Op, Reader, Record, RecordLimit, Redaction, Txn, WrittenBy,
+};
 use world::Wall;
 
 use crate::groups::GroupAllocation;
@@ -148,7 +150,9 @@ pub(crate) fn terms(claim: &Claim, terms: &mut store::Terms) {
 impl Record for Claim {
     const TABLE: &'static str = "p/claim/";
     const ABOUT: About<Claim> =
-        About::new("claim of capacity", WrittenBy::Both, RecordLimit::Parent("one per server or migration"));
+        About::<Self>::new("claim of capacity", WrittenBy::Both, RecordLimit::Parent("one per server or migration"))
+            .with_redaction(Redaction::Included)
+            .audited(AuditRank(560), |stored| AuditSummary::of(String::new(), stored.project));
     type Stored = stored::Claim;
     type Id = ConsumerId;
 

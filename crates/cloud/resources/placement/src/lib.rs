@@ -62,6 +62,9 @@ pub fn indexes() -> Vec<Index> {
     ]
 }
 
+/// The prefixes of this crate's keys that hold only a mark or an id. Bundles and recordings show them unredacted.
+pub const CLAIMS: &[&str] = &["p/long-name/", "p/name-removed", "p/name/"];
+
 store::tables! {
     /// All tables of this crate.
     pub TABLES: provider::Provider, quota::Limits, quota::Defaults, node::Node, catalog::CustomName, claim::Claim

@@ -5,7 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use node_spec::health::NodeHealth;
 use proto::placement::state::v1 as stored;
-use store::{About, DecodeError, Reader, Record, RecordLimit, WrittenBy};
+use store::{About, AuditRank, AuditSummary, DecodeError, Reader, Record, RecordLimit, Redaction, WrittenBy};
 use world::Wall;
 use world::ids::uuid::Uuid;
 
@@ -138,7 +138,9 @@ impl Node {
 
 impl Record for Node {
     const TABLE: &'static str = "p/node/";
-    const ABOUT: About<Node> = About::new("node", WrittenBy::Both, RecordLimit::Operators);
+    const ABOUT: About<Node> = About::<Self>::new("node", WrittenBy::Both, RecordLimit::Operators)
+        .with_redaction(Redaction::Included)
+        .audited(AuditRank(530), |stored| AuditSummary::named(stored.name));
     type Stored = stored::Node;
     type Id = str;
 

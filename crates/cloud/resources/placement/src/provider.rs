@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use proto::placement::state::v1 as stored;
-use store::{About, Key, Reader, Record, RecordLimit, WrittenBy};
+use store::{About, AuditRank, AuditSummary, Key, Reader, Record, RecordLimit, Redaction, WrittenBy};
 use world::Wall;
 use world::ids::uuid::Uuid;
 
@@ -168,7 +168,9 @@ pub(crate) fn bytes(uuid: &Uuid) -> Bytes {
 
 impl Record for Provider {
     const TABLE: &'static str = "p/provider/";
-    const ABOUT: About<Provider> = About::new("resource provider", WrittenBy::Both, RecordLimit::Operators);
+    const ABOUT: About<Provider> = About::<Self>::new("resource provider", WrittenBy::Both, RecordLimit::Operators)
+        .with_redaction(Redaction::Included)
+        .audited(AuditRank(540), |stored| AuditSummary::named(stored.name));
     type Stored = stored::Provider;
     type Id = ProviderId;
 

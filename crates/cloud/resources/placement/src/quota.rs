@@ -9,7 +9,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use proto::placement::state::v1 as stored;
-use store::{About, DecodeError, Key, Reader, Record, RecordLimit, Revision, Txn, WrittenBy};
+use store::{
+    About, AuditRank, AuditSummary, DecodeError, Key, Reader, Record, RecordLimit, Redaction, Revision, Txn, WrittenBy,
+};
 
 /// Compute resources, by Nova's names, with their built-in default limits; negative: unlimited.
 pub const DEFAULTS: &[(&str, i64)] = &[
@@ -41,7 +43,9 @@ pub struct Limits {
 
 impl Record for Limits {
     const TABLE: &'static str = "quota/limits/";
-    const ABOUT: About<Limits> = About::new("quota", WrittenBy::Both, RecordLimit::Operators);
+    const ABOUT: About<Limits> = About::<Self>::new("quota", WrittenBy::Both, RecordLimit::Operators)
+        .with_redaction(Redaction::Included)
+        .audited(AuditRank(180), |stored| AuditSummary::of_project(stored.project));
     type Stored = stored::QuotaLimits;
     type Id = str;
 
@@ -79,7 +83,8 @@ impl Defaults {
 
 impl Record for Defaults {
     const TABLE: &'static str = "quota/defaults/";
-    const ABOUT: About<Defaults> = About::new("default quota", WrittenBy::Both, RecordLimit::Operators);
+    const ABOUT: About<Defaults> =
+        About::new("default quota", WrittenBy::Both, RecordLimit::Operators).with_redaction(Redaction::Included);
     type Stored = stored::QuotaDefaults;
     type Id = str;
 

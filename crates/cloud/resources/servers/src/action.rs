@@ -4,7 +4,9 @@ use auth::Caller;
 use bytes::Bytes;
 use coordinator::{Outcome, StepCx, StepError, StepTime};
 use proto::compute::state::v1 as stored;
-use store::{About, Key, KeyRange, OwnerField, Reader, Record, RecordLimit, Txn, WrittenBy};
+use store::{
+    About, AuditClass, Key, KeyRange, OwnerField, Reader, Record, RecordLimit, Redaction, Txn, WrittenBy, audit,
+};
 use telemetry::{Cx, TraceId};
 use world::Wall;
 
@@ -150,7 +152,9 @@ impl Record for Action {
         "action",
         WrittenBy::Both,
         RecordLimit::History { setting: "limits.server_actions", owner: OwnerField::project(&[5]), surplus },
-    );
+    )
+    .with_redaction(Redaction::Included)
+    .with_audit_class(AuditClass::PartOf(audit::SERVERS));
     type Stored = stored::Action;
     type Id = str;
 

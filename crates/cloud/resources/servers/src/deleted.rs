@@ -12,7 +12,9 @@ use auth::Caller;
 use bytes::Bytes;
 use images::DiskFormat;
 use proto::compute::state::v1 as stored;
-use store::{About, DecodeError, Index, Key, OwnerField, Reader, Record, RecordLimit, Txn, WrittenBy};
+use store::{
+    About, AuditClass, DecodeError, Index, Key, OwnerField, Reader, Record, RecordLimit, Redaction, Txn, WrittenBy,
+};
 use world::Wall;
 
 use crate::action::{Action, ActionStep};
@@ -51,7 +53,9 @@ impl Record for DeletedServer {
         "deleted server",
         WrittenBy::Both,
         RecordLimit::Pruned { setting: "limits.deleted_servers", owner: OwnerField::project(&[2]) },
-    );
+    )
+    .with_redaction(Redaction::Included)
+    .with_audit_class(AuditClass::Internal);
     type Stored = stored::Server;
     type Id = ServerId;
 

@@ -5,7 +5,7 @@
 
 use placement::Node;
 use proto::compute::state::v1 as stored;
-use store::{About, DecodeError, Reader, Record, RecordLimit, Revision, Txn, WrittenBy};
+use store::{About, DecodeError, Reader, Record, RecordLimit, Redaction, Revision, Txn, WrittenBy};
 use world::Wall;
 
 /// The record that a node is powered off.
@@ -42,7 +42,8 @@ impl Fence {
 
 impl Record for Fence {
     const TABLE: &'static str = "srv/fence/";
-    const ABOUT: About<Fence> = About::new("fence", WrittenBy::Both, RecordLimit::Operators);
+    const ABOUT: About<Fence> =
+        About::new("fence", WrittenBy::Both, RecordLimit::Operators).with_redaction(Redaction::Included);
     type Stored = stored::Fence;
     type Id = str;
 

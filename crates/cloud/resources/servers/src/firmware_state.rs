@@ -6,7 +6,7 @@ mod service;
 
 use bytes::Bytes;
 use proto::compute::state::v1 as stored;
-use store::{About, Index, Record, RecordLimit, WrittenBy};
+use store::{About, AuditClass, Index, Record, RecordLimit, Redaction, WrittenBy};
 
 pub use self::service::service;
 use crate::fields::{bytes, uuid};
@@ -45,7 +45,9 @@ pub fn index() -> Index {
 impl Record for FirmwareStateRecord {
     const TABLE: &'static str = "srv/firmware-state/";
     const ABOUT: About<FirmwareStateRecord> =
-        About::new("firmware state", WrittenBy::Both, RecordLimit::Parent("one per server"));
+        About::new("firmware state", WrittenBy::Both, RecordLimit::Parent("one per server"))
+            .with_redaction(Redaction::Included)
+            .with_audit_class(AuditClass::Internal);
     type Stored = stored::FirmwareState;
     type Id = ServerId;
 

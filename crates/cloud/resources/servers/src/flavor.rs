@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use auth::ProjectId;
 use proto::compute::state::v1 as stored;
-use store::{About, Record, RecordLimit, WrittenBy};
+use store::{About, AuditRank, AuditSummary, Record, RecordLimit, Redaction, WrittenBy};
 
 use crate::fields::parsed;
 pub use local_disk::LocalDisk;
@@ -67,7 +67,9 @@ impl Flavor {
 
 impl Record for Flavor {
     const TABLE: &'static str = "srv/flavor/";
-    const ABOUT: About<Flavor> = About::new("flavor", WrittenBy::Both, RecordLimit::Operators);
+    const ABOUT: About<Flavor> = About::<Self>::new("flavor", WrittenBy::Both, RecordLimit::Operators)
+        .with_redaction(Redaction::Included)
+        .audited(AuditRank(420), |stored| AuditSummary::named(stored.name));
     type Stored = stored::Flavor;
     type Id = str;
 

@@ -3,7 +3,7 @@
 use auth::{ProjectId, UserId};
 use placement::quota;
 use proto::compute::state::v1 as stored;
-use store::{About, OwnerField, Record, RecordLimit, WrittenBy};
+use store::{About, AuditRank, AuditSummary, OwnerField, Record, RecordLimit, Redaction, WrittenBy};
 
 use crate::fields::{bytes, parsed, uuid};
 
@@ -34,12 +34,14 @@ pub struct ServerGroup {
 
 impl Record for ServerGroup {
     const TABLE: &'static str = "srv/group/";
-    const ABOUT: About<ServerGroup> = About::new(
+    const ABOUT: About<ServerGroup> = About::<Self>::new(
         "server group",
         WrittenBy::Both,
         RecordLimit::Quota { name: "server_groups", owner: OwnerField::project(&[2]), free_bytes: 1024 },
     )
-    .counted(|it| vec![(quota::used_key(it.project.as_str(), SERVER_GROUPS), 1)]);
+    .counted(|it| vec![(quota::used_key(it.project.as_str(), SERVER_GROUPS), 1)])
+    .with_redaction(Redaction::Included)
+    .audited(AuditRank(430), |stored| AuditSummary::of(stored.name, stored.project));
     const VERSION: u8 = 2;
     type Stored = stored::ServerGroup;
     type Id = ServerGroupId;

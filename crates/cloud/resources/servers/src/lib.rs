@@ -134,6 +134,9 @@ pub fn indexes() -> Vec<Index> {
     present.into_iter().chain(deleted::indexes()).collect()
 }
 
+/// The prefixes of this crate's keys that hold only a mark or an id. Bundles and recordings show them unredacted.
+pub const CLAIMS: &[&str] = &["srv/first-flavors", "srv/flavor-name/"];
+
 store::tables! {
     /// All tables of this crate.
     pub TABLES:

@@ -4,7 +4,7 @@ use auth::ProjectId;
 use bytes::Bytes;
 use placement::ConsumerId;
 use proto::compute::state::v1 as stored;
-use store::{About, Record, RecordLimit, WrittenBy};
+use store::{About, AuditRank, AuditSummary, Record, RecordLimit, Redaction, WrittenBy};
 use world::Wall;
 
 use crate::fields::{bytes, parsed, uuid};
@@ -62,7 +62,9 @@ pub struct Reservation {
 
 impl Record for Reservation {
     const TABLE: &'static str = "srv/reservation/";
-    const ABOUT: About<Reservation> = About::new("reservation", WrittenBy::Both, RecordLimit::Operators);
+    const ABOUT: About<Reservation> = About::<Self>::new("reservation", WrittenBy::Both, RecordLimit::Operators)
+        .with_redaction(Redaction::Included)
+        .audited(AuditRank(440), |stored| AuditSummary::of(stored.name, stored.project));
     type Stored = stored::Reservation;
     type Id = ReservationId;
 

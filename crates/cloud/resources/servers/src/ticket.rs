@@ -5,7 +5,7 @@
 use bytes::Bytes;
 use proto::agent::v1 as wire;
 use proto::compute::state::v1 as stored;
-use store::{About, OwnerField, Record, RecordLimit, WrittenBy};
+use store::{About, AuditClass, AuditRank, AuditSummary, OwnerField, Record, RecordLimit, Redaction, WrittenBy, audit};
 use world::Wall;
 
 use crate::fields::{bytes, uuid};
@@ -54,11 +54,18 @@ pub(crate) fn digest(secret: &str) -> String {
 
 impl Record for ConsoleTicket {
     const TABLE: &'static str = "srv/console/";
-    const ABOUT: About<ConsoleTicket> = About::new(
+    const ABOUT: About<ConsoleTicket> = About::<Self>::new(
         "console ticket",
         WrittenBy::Both,
         RecordLimit::Expiring { setting: "limits.console_tickets", owner: OwnerField::project(&[6]) },
-    );
+    )
+    .with_redaction(Redaction::Withheld)
+    .with_audit_class(AuditClass::Expiring)
+    .audited(AuditRank(370), |stored| {
+        // The key contains the digest of a secret, so it must not become the id.
+        let name = if stored.serial { "serial" } else { "vnc" };
+        AuditSummary::named(name.to_owned()).with_id(String::new()).and(audit::SERVERS, audit::uuid(&stored.server))
+    });
     type Stored = stored::ConsoleTicket;
     type Id = str;
 

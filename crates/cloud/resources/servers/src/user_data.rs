@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use proto::compute::state::v1 as stored;
-use store::{About, OwnerField, Record, RecordLimit, WrittenBy};
+use store::{About, AuditClass, OwnerField, Record, RecordLimit, Redaction, WrittenBy};
 use world::ids::uuid::Uuid;
 
 use crate::server::ServerId;
@@ -35,7 +35,9 @@ impl Record for UserData {
         "user data",
         WrittenBy::Both,
         RecordLimit::Quota { name: "instances", owner: OwnerField::project(&[3]), free_bytes: 16 * 1024 },
-    );
+    )
+    .with_redaction(Redaction::Included)
+    .with_audit_class(AuditClass::Internal);
     type Stored = stored::UserData;
     type Id = ServerId;
 

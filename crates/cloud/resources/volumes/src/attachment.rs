@@ -5,7 +5,7 @@ use node_spec::hardware::Bus;
 use node_spec::{GuestId, VolumeId};
 use planted::Bug;
 use proto::volume::state::v1 as stored;
-use store::{About, Key, Reader, Record, RecordLimit, WrittenBy};
+use store::{About, AuditRank, AuditSummary, Key, Reader, Record, RecordLimit, Redaction, WrittenBy, audit};
 use world::Wall;
 
 use crate::fields::{bytes, non_empty, uuid};
@@ -81,7 +81,14 @@ pub struct VolumeExport {
 impl Record for Attachment {
     const TABLE: &'static str = "vol/attachment/";
     const ABOUT: About<Attachment> =
-        About::new("attachment of a volume", WrittenBy::Both, RecordLimit::Parent("one per volume"));
+        About::<Self>::new("attachment of a volume", WrittenBy::Both, RecordLimit::Parent("one per volume"))
+            .with_redaction(Redaction::Included)
+            .audited(AuditRank(520), |stored| {
+                AuditSummary::default()
+                    .with_id(audit::uuid(&stored.id))
+                    .and(crate::volume::VolumeRecord::TABLE, audit::uuid(&stored.volume))
+                    .and(audit::SERVERS, audit::uuid(&stored.server))
+            });
     type Stored = stored::Attachment;
     type Id = VolumeId;
 

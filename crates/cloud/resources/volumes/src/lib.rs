@@ -114,6 +114,9 @@ pub fn indexes() -> Vec<Index> {
     all
 }
 
+/// The prefixes of this crate's keys that hold only a mark or an id. Bundles and recordings show them unredacted.
+pub const CLAIMS: &[&str] = &["vol/types-changed"];
+
 store::tables! {
     /// All tables of this crate.
     pub TABLES: volume::VolumeRecord, attachment::Attachment, volume_type::VolumeType, qos::Qos, transfer::Transfer,

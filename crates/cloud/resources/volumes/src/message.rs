@@ -14,7 +14,10 @@ use identity::record::Project;
 use node_spec::VolumeId;
 use proto::release::Format;
 use proto::volume::state::v1 as stored;
-use store::{About, DecodeError, Key, KeyRange, OwnerField, Reader, Record, RecordLimit, Txn, WrittenBy};
+use store::{
+    About, AuditRank, AuditSummary, DecodeError, Key, KeyRange, OwnerField, Reader, Record, RecordLimit, Redaction,
+    Txn, WrittenBy, audit,
+};
 use user_error::FailureKind;
 use world::Wall;
 
@@ -232,11 +235,17 @@ pub(crate) fn delete(
 
 impl Record for UserMessage {
     const TABLE: &'static str = "vol/message/";
-    const ABOUT: About<UserMessage> = About::new(
+    const ABOUT: About<UserMessage> = About::<Self>::new(
         "volume message",
         WrittenBy::Both,
         RecordLimit::History { setting: "limits.volume_messages", owner: OwnerField::project(&[2]), surplus },
-    );
+    )
+    .with_redaction(Redaction::Included)
+    .audited(AuditRank(510), |stored| {
+        AuditSummary::of(stored.event_id, stored.project)
+            .with_id(audit::uuid(&stored.id))
+            .and(crate::volume::VolumeRecord::TABLE, audit::uuid(&stored.resource))
+    });
     type Stored = stored::UserMessage;
     type Id = str;
 

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use proto::volume::state::v1 as stored;
-use store::{About, DecodeError, Events, Reader, Record, RecordLimit, WrittenBy};
+use store::{About, AuditRank, AuditSummary, DecodeError, Events, Reader, Record, RecordLimit, Redaction, WrittenBy};
 
 use crate::fields::{bytes, uuid};
 use crate::volume::VolumeRecord;
@@ -79,7 +79,9 @@ impl Record for Qos {
             kind: "qos_specs",
             suffixes: ["create", "update", "delete"],
             data: &[("name", |it| Some(it.name.clone()))],
-        });
+        })
+        .with_redaction(Redaction::Included)
+        .audited(AuditRank(490), |stored| AuditSummary::named(stored.name));
     type Stored = stored::Qos;
     type Id = QosId;
 

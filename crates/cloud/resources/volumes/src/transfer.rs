@@ -3,7 +3,7 @@
 use ::bytes::Bytes;
 use node_spec::VolumeId;
 use proto::volume::state::v1 as stored;
-use store::{About, Record, RecordLimit, WrittenBy};
+use store::{About, AuditRank, AuditSummary, Record, RecordLimit, Redaction, WrittenBy, audit};
 use world::Wall;
 
 use crate::fields::{bytes, uuid};
@@ -25,7 +25,11 @@ pub struct Transfer {
 impl Record for Transfer {
     const TABLE: &'static str = "vol/transfer/";
     const ABOUT: About<Transfer> =
-        About::new("transfer of a volume", WrittenBy::Both, RecordLimit::Parent("one per volume"));
+        About::<Self>::new("transfer of a volume", WrittenBy::Both, RecordLimit::Parent("one per volume"))
+            .with_redaction(Redaction::Included)
+            .audited(AuditRank(500), |stored| {
+                AuditSummary::named(stored.name).and(crate::volume::VolumeRecord::TABLE, audit::uuid(&stored.volume))
+            });
     type Stored = stored::Transfer;
     type Id = VolumeId;
 

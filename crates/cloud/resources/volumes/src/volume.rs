@@ -8,7 +8,7 @@ use images::{Content, DiskFormat, ImageId};
 use node_spec::VolumeId;
 use placement::quota;
 use proto::volume::state::v1 as stored;
-use store::{About, Events, Key, OwnerField, Record, RecordLimit, WrittenBy};
+use store::{About, AuditRank, AuditSummary, Events, Key, OwnerField, Record, RecordLimit, Redaction, WrittenBy};
 use world::Wall;
 
 use crate::attachment::Attachment;
@@ -387,6 +387,15 @@ impl Record for VolumeRecord {
     .counted(|it| {
         let charges = it.charges().into_iter();
         charges.map(|(resource, amount)| (quota::used_key(it.project.as_str(), &resource), amount)).collect()
+    })
+    .with_redaction(Redaction::Included)
+    .audited(AuditRank(10), |stored| {
+        let kind = match (stored.snapshot_of.is_empty(), stored.backup_of.is_empty()) {
+            (false, _) => Some("snapshot"),
+            (true, false) => Some("backup"),
+            (true, true) => None,
+        };
+        AuditSummary { kind, ..AuditSummary::of(stored.name, stored.project) }
     });
     type Stored = stored::Volume;
     type Id = VolumeId;

@@ -12,7 +12,9 @@ use node_spec::VolumeId;
 use node_spec::pool::{display_name, protocol};
 use prost::Message;
 use proto::volume::state::v1 as stored;
-use store::{About, DecodeError, Events, Reader, Record, RecordLimit, Revision, WrittenBy};
+use store::{
+    About, AuditRank, AuditSummary, DecodeError, Events, Reader, Record, RecordLimit, Redaction, Revision, WrittenBy,
+};
 
 use crate::encryption::VolumeTypeEncryption;
 use crate::fields::{bytes, non_empty, optional_uuid, uuid};
@@ -133,7 +135,9 @@ impl Record for VolumeType {
             kind: "volume_type",
             suffixes: ["create", "update", "delete"],
             data: &[("name", |it| Some(it.name.clone()))],
-        });
+        })
+        .with_redaction(Redaction::Included)
+        .audited(AuditRank(480), |stored| AuditSummary::named(stored.name));
     type Stored = stored::VolumeType;
     type Id = VolumeTypeId;
 

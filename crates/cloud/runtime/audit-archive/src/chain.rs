@@ -7,7 +7,7 @@ use audit_log::StoredEntry;
 use bytes::Bytes;
 use proto::audit::state::v1::{self as stored, BlockHeader};
 use signing::Signer;
-use store::{About, DecodeError, Key, Reader, Record, RecordLimit, Revision, WrittenBy};
+use store::{About, DecodeError, Key, Reader, Record, RecordLimit, Redaction, Revision, WrittenBy};
 
 use crate::block_set::{self, BlockSet};
 use crate::replica::Segment;
@@ -46,7 +46,8 @@ impl Head {
 
 impl Record for Head {
     const TABLE: &'static str = "audit/head/";
-    const ABOUT: About<Head> = About::new("audit log head", WrittenBy::Cell, RecordLimit::Operators);
+    const ABOUT: About<Head> =
+        About::new("audit log head", WrittenBy::Cell, RecordLimit::Operators).with_redaction(Redaction::Withheld);
     type Stored = stored::Head;
     type Id = str;
 

@@ -15,7 +15,7 @@ use object_store::ObjectStoreExt;
 use prost::Message;
 use proto::audit::state::v1::{Entry, ExportCursor};
 use serde_json::{Value, json};
-use store::{About, DecideError, Record, RecordLimit, WrittenBy};
+use store::{About, DecideError, Record, RecordLimit, Redaction, WrittenBy};
 
 use crate::archive::Archive;
 use crate::block_set::{self, label};
@@ -53,7 +53,8 @@ pub(crate) struct Cursor(ExportCursor);
 
 impl Record for Cursor {
     const TABLE: &'static str = "audit/export/";
-    const ABOUT: About<Cursor> = About::new("audit log export", WrittenBy::Cell, RecordLimit::Operators);
+    const ABOUT: About<Cursor> =
+        About::new("audit log export", WrittenBy::Cell, RecordLimit::Operators).with_redaction(Redaction::Withheld);
     type Stored = ExportCursor;
     type Id = str;
 

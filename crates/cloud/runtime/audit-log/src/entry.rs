@@ -5,7 +5,7 @@ use std::fmt::{self, Display};
 use prost::Message;
 use prost::bytes::Bytes;
 use proto::audit::state::v1::{Actor, ActorType, Entry, Outcome, Resource};
-use store::{About, Key, Record, RecordLimit, WrittenBy};
+use store::{About, AuditClass, Key, Record, RecordLimit, Redaction, WrittenBy};
 use world::World;
 use world::origin::Origin;
 
@@ -21,7 +21,9 @@ pub struct StoredEntry(pub Entry);
 impl Record for StoredEntry {
     const TABLE: &'static str = Key::AUDIT_ENTRIES;
     const ABOUT: About<StoredEntry> =
-        About::new("audit log entry", WrittenBy::Both, RecordLimit::Parent("one per commit, until it is archived"));
+        About::new("audit log entry", WrittenBy::Both, RecordLimit::Parent("one per commit, until it is archived"))
+            .with_redaction(Redaction::Withheld)
+            .with_audit_class(AuditClass::Bookkeeping);
     type Stored = Entry;
     type Id = str;
 

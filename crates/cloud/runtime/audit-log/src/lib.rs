@@ -2,7 +2,7 @@
 //!
 //! - [`Recorder`]: a store wrapper that adds an entry to each commit of a request, so that the two are atomic. It reads the
 //!   request from [`world::origin::current`], so no handler can omit it.
-//! - `resources`, `tables`: the resources that a transaction changes.
+//! - `resources`, `catalog`: the resources that a transaction changes.
 //! - [`AuditLog`]: entries without a change in the store. Logins, sessions and refusals pass through `limiter`.
 //! - [`StoredEntry`]: the table in which entries wait to be archived.
 //!
@@ -10,12 +10,12 @@
 //!
 //! Out of scope: the hash chain, retention, queries and export.
 
+mod catalog;
 mod entry;
 mod limiter;
 mod log;
 mod recorder;
 mod resources;
-mod tables;
 #[cfg(test)]
 mod tests;
 
@@ -23,8 +23,6 @@ pub use entry::{StoredEntry, resource};
 pub use log::AuditLog;
 pub use proto::audit::state::v1::{Actor, ActorType, Entry, Outcome, Resource, Usage};
 pub use recorder::{Meter, Recorder};
-pub use resources::TableOf;
-pub use tables::described_prefixes;
 
 store::tables! {
     /// All tables of this crate.

@@ -13,10 +13,10 @@ use proto::release::Format;
 use store::{DecideError, Record, View};
 use world::origin::Origin;
 
+use crate::catalog::Catalog;
 use crate::entry::{Author, StoredEntry, resource, stored_actor};
 use crate::limiter::Limiter;
-use crate::resources::{Describer, TableOf};
-use crate::tables;
+use crate::resources::Describer;
 
 /// The period for which events are limited and counted.
 pub(crate) const WINDOW: Duration = Duration::from_secs(60);
@@ -35,7 +35,7 @@ pub struct AuditLog(Arc<LogState>);
 struct LogState {
     author: Author,
     view: Arc<View>,
-    table_of: TableOf,
+    catalog: Arc<Catalog>,
     queue: Mutex<Queue>,
 }
 
@@ -49,8 +49,8 @@ struct Queue {
 }
 
 impl AuditLog {
-    pub(crate) fn new(author: Author, view: &Arc<View>, table_of: TableOf) -> AuditLog {
-        AuditLog(Arc::new(LogState { author, view: Arc::clone(view), table_of, queue: Mutex::default() }))
+    pub(crate) fn new(author: Author, view: &Arc<View>, catalog: Arc<Catalog>) -> AuditLog {
+        AuditLog(Arc::new(LogState { author, view: Arc::clone(view), catalog, queue: Mutex::default() }))
     }
 
     /// Durably records that the current request changes `resources` outside the store. Call it before the change, so that a
@@ -75,14 +75,14 @@ impl AuditLog {
             login.refusal.clone_into(&mut event.reason);
         }
         self.0.view.peek(|reader| {
-            let describer = Describer { reader, table_of: self.0.table_of };
+            let describer = Describer { reader, catalog: &self.0.catalog };
             let subject =
                 origin.subject.get().map(|id| describer.find_anywhere(id).unwrap_or_else(|| resource("", id, "")));
             // A part of the path that names no resource may be a secret.
             let addressed = origin.path_ids.iter().rev().filter_map(|id| describer.find_anywhere(id));
             event.resources = subject.into_iter().chain(addressed).collect();
             if let Some(actor) = event.actor.as_mut().filter(|actor| actor.name.is_empty() && !actor.id.is_empty()) {
-                actor.name = describer.find_or_id(tables::USER, &actor.id).name;
+                actor.name = describer.find_or_id(store::audit::USERS, &actor.id).name;
             }
         });
         self.submit(event);

@@ -22,10 +22,10 @@ use store_format::Mark;
 use world::World;
 use world::origin::{LoggedEntries, Origin, Resources};
 
+use crate::catalog::Catalog;
 use crate::entry::Author;
 use crate::log::AuditLog;
-use crate::resources::{CREATED, DELETED, Describer, Effects, TableOf, starts_operation};
-use crate::tables;
+use crate::resources::{CREATED, DELETED, Describer, Effects, starts_operation};
 
 /// The billable sizes that a transaction changes, given the state before it.
 pub type Meter = fn(&Reader<'_>, &Txn) -> Vec<Usage>;
@@ -38,7 +38,7 @@ const RESOURCES_MAX: usize = 160;
 pub struct Recorder {
     store: Arc<dyn Store>,
     author: Author,
-    table_of: TableOf,
+    catalog: Arc<Catalog>,
     meter: Meter,
     view: OnceLock<Weak<View>>,
     /// The last precondition on the mark, and the level that it stands for.
@@ -50,15 +50,22 @@ type Draft = (Entry, Option<Resources>);
 
 impl Recorder {
     /// Records the commits of `process` to `store`. Commits fail until [`Recorder::attach`] is called.
-    pub fn new(world: &World, store: Arc<dyn Store>, process: &str, table_of: TableOf, meter: Meter) -> Arc<Recorder> {
+    pub fn new(
+        world: &World,
+        store: Arc<dyn Store>,
+        process: &str,
+        tables: Vec<&'static store::Table>,
+        meter: Meter,
+    ) -> Arc<Recorder> {
         let author = Author { world: world.clone(), process: process.to_owned() };
-        Arc::new(Recorder { store, author, table_of, meter, view: OnceLock::new(), level: Mutex::default() })
+        let catalog = Arc::new(Catalog::new(tables));
+        Arc::new(Recorder { store, author, catalog, meter, view: OnceLock::new(), level: Mutex::default() })
     }
 
     /// Sets the view above this store, from which names are read, and returns the log for other entries.
     pub fn attach(&self, view: &Arc<View>) -> AuditLog {
         let _first_stays = self.view.set(Arc::downgrade(view));
-        AuditLog::new(self.author.clone(), view, self.table_of)
+        AuditLog::new(self.author.clone(), view, Arc::clone(&self.catalog))
     }
 
     /// The format level of the cell after `txn`, if it succeeds.
@@ -89,7 +96,7 @@ impl Recorder {
 
     fn draft_on(&self, reader: &Reader<'_>, txn: &Txn, origin: Option<&Origin>) -> Option<Draft> {
         let usage = (self.meter)(reader, txn);
-        let describer = Describer { reader, table_of: self.table_of };
+        let describer = Describer { reader, catalog: &self.catalog };
         match origin.and_then(|origin| self.change_entry(&describer, txn, origin)) {
             Some((entry, recorded)) => Some((Entry { usage, ..entry }, recorded)),
             None if usage.is_empty() => None,
@@ -133,7 +140,7 @@ impl Recorder {
         let mut entry = self.author.entry_for(origin, Outcome::Success);
         // A request that is authenticated by a password in its body names only the user's id.
         if let Some(actor) = entry.actor.as_mut().filter(|actor| actor.name.is_empty() && !actor.id.is_empty()) {
-            actor.name = describer.find_or_id(tables::USER, &actor.id).name;
+            actor.name = describer.find_or_id(store::audit::USERS, &actor.id).name;
         }
         let entry = Entry { resources, operation: operation.unwrap_or_default().into(), ..entry };
         // Background work may last as long as the process, so its resources are not collected.

@@ -4,13 +4,11 @@ use prost::Message;
 use proto::audit::state::v1::Resource;
 use proto::identity::state::v1 as identity;
 use proto::network::state::v1 as network;
-use store::{Key, Op, Precondition, Reader, Table, Txn};
+use store::audit::{self, decode, uuid};
+use store::{AuditClass, AuditRank, AuditSummary, Key, Op, Precondition, Reader, Table, Txn};
 
+use crate::catalog::{self, Catalog};
 use crate::entry::{resource, truncated};
-use crate::tables::{self, Class, Summary, decode, row_of, uuid};
-
-/// Finds the table of a key.
-pub type TableOf = fn(&[u8]) -> Option<&'static Table>;
 
 /// The details of a resource that the commit creates or deletes.
 pub(crate) const CREATED: &str = "created";
@@ -23,8 +21,7 @@ pub(crate) struct Change {
     pub(crate) resource: Resource,
     /// Unchanged resources that it refers to.
     pub(crate) related: Vec<Resource>,
-    /// The position of its table's row.
-    rank: usize,
+    rank: AuditRank,
 }
 
 /// The effects of a transaction.
@@ -50,7 +47,7 @@ struct OperationFields {
 /// Reads resources from the state before a commit.
 pub(crate) struct Describer<'a> {
     pub(crate) reader: &'a Reader<'a>,
-    pub(crate) table_of: TableOf,
+    pub(crate) catalog: &'a Catalog,
 }
 
 /// Whether `txn` starts an operation.
@@ -61,7 +58,7 @@ pub(crate) fn starts_operation(txn: &Txn) -> bool {
 fn new_operation<'t>(txn: &Txn, op: &'t Op) -> Option<&'t [u8]> {
     let Op::Put(key, value) = op else { return None };
     let is_created = |it: &Precondition| matches!(it, Precondition::Absent(absent) if absent == key);
-    (key.as_bytes().starts_with(tables::OPERATION.as_bytes()) && txn.preconditions.iter().any(is_created))
+    (key.as_bytes().starts_with(catalog::OPERATIONS.as_bytes()) && txn.preconditions.iter().any(is_created))
         .then_some(&value[..])
 }
 
@@ -77,19 +74,19 @@ impl Describer<'_> {
                 Op::Delete(_) => None,
                 Op::Add { .. } => continue,
             };
-            let table = (self.table_of)(op.key().as_bytes());
-            let (rank, class) = table.map_or((0, Class::Internal), class_of);
+            let table = self.catalog.table_of(op.key().as_bytes());
+            let class = table.map_or(AuditClass::Internal, |table| table.audit.class);
             match (class, table) {
-                (Class::Bookkeeping, _) => continue,
-                (Class::Expiring(_) | Class::PartOf(_), _) if after.is_none() => continue,
-                (Class::Resource(summarize) | Class::Expiring(summarize), Some(table)) => {
-                    self.add_change(&mut effects.changes, (table, rank, summarize), op.key(), after);
+                (AuditClass::Bookkeeping, _) => continue,
+                (AuditClass::Expiring | AuditClass::PartOf(_), _) if after.is_none() => continue,
+                (AuditClass::Resource | AuditClass::Expiring, Some(table)) => {
+                    self.add_change(&mut effects.changes, table, op.key(), after);
                 }
-                (Class::PartOf(owner), Some(table)) => {
+                (AuditClass::PartOf(owner), Some(table)) => {
                     let rest = id_in(table, op.key());
                     indirect.push((owner, rest.split('/').next().unwrap_or_default().to_owned()));
                 }
-                (Class::Internal, _) | (_, None) => {}
+                (AuditClass::Internal, _) | (_, None) => {}
             }
             effects.is_change = true;
             if let Some(operation) = new_operation(txn, op).and_then(decode::<OperationFields>) {
@@ -101,7 +98,7 @@ impl Describer<'_> {
             if !effects.changes.iter().any(|change| change.resource.id == id)
                 && let Some(resource) = self.find(table, &id)
             {
-                effects.changes.push(Change { resource, related: Vec::new(), rank: 0 });
+                effects.changes.push(Change { resource, related: Vec::new(), rank: AuditRank(0) });
             }
         }
         effects.changes.sort_by_key(|Change { resource, rank, .. }| {
@@ -111,29 +108,24 @@ impl Describer<'_> {
         effects
     }
 
-    fn add_change(
-        &self,
-        changes: &mut Vec<Change>,
-        (table, rank, summarize): (&Table, usize, tables::Summarize),
-        key: &Key,
-        after: Option<&[u8]>,
-    ) {
+    fn add_change(&self, changes: &mut Vec<Change>, table: &Table, key: &Key, after: Option<&[u8]>) {
         let before = self.value(key);
         let Some(value) = after.or(before) else { return };
-        let mut summary = summarize(value).unwrap_or_default();
+        let rank = table.audit.rank;
+        let mut summary = summarize(table, value);
         let related = std::mem::take(&mut summary.related).into_iter();
         let related: Vec<Resource> = related.map(|(table, id)| self.find_or_id(table, &id)).collect();
         let mut resource = to_resource(table, key, summary);
         resource.detail = match (before, after) {
             (None, _) => CREATED.to_owned(),
             (_, None) => DELETED.to_owned(),
-            (Some(before), Some(after)) if table.prefix == tables::USER => user_detail(before, after),
+            (Some(before), Some(after)) if table.prefix == audit::USERS => user_detail(before, after),
             (Some(_), Some(_)) => String::new(),
         };
-        if table.prefix == tables::GRANT {
+        if table.prefix == catalog::GRANTS {
             resource.name = assignment_name(value, &related);
         }
-        if let (tables::SECURITY_GROUP, Some(before), Some(after)) = (table.prefix, before, after) {
+        if let (catalog::SECURITY_GROUPS, Some(before), Some(after)) = (table.prefix, before, after) {
             let rules = changed_rules(before, after, &resource.project_id).into_iter();
             changes.extend(rules.map(|resource| Change { resource, related: Vec::new(), rank }));
         }
@@ -147,33 +139,31 @@ impl Describer<'_> {
     /// The existing resource with this id in the table with this prefix.
     pub(crate) fn find(&self, prefix: &str, id: &str) -> Option<Resource> {
         let key = Key::from(format!("{prefix}{id}"));
-        let (table, value) = ((self.table_of)(key.as_bytes())?, self.value(&key)?);
-        let (_, Class::Resource(summarize)) = class_of(table) else { return None };
-        Some(to_resource(table, &key, summarize(value).unwrap_or_default()))
+        let (table, value) = (self.catalog.table_of(key.as_bytes())?, self.value(&key)?);
+        (table.audit.class == AuditClass::Resource).then(|| to_resource(table, &key, summarize(table, value)))
     }
 
     /// As [`Describer::find`], but with only type and id if it does not exist.
     pub(crate) fn find_or_id(&self, prefix: &str, id: &str) -> Resource {
-        let kind = (self.table_of)(prefix.as_bytes()).map_or("", |table| table.name);
+        let kind = self.catalog.table_of(prefix.as_bytes()).map_or("", |table| table.name);
         self.find(prefix, id).unwrap_or_else(|| resource(kind, id, ""))
     }
 
     /// The resource with this id, in any table. A view that is still loading would fetch a key of each, and is not searched.
     pub(crate) fn find_anywhere(&self, id: &str) -> Option<Resource> {
-        tables::described_prefixes().filter(|_| self.reader.is_complete()).find_map(|prefix| self.find(prefix, id))
+        self.catalog.named.iter().filter(|_| self.reader.is_complete()).find_map(|table| self.find(table.prefix, id))
     }
 }
 
-fn class_of(table: &Table) -> (usize, Class) {
-    let unlisted = if table.message.is_some() { Class::Resource(|_| None) } else { Class::Internal };
-    row_of(table.prefix).unwrap_or((usize::MAX, unlisted))
+fn summarize(table: &Table, value: &[u8]) -> AuditSummary {
+    table.audit.summarize.and_then(|summarize| summarize(value)).unwrap_or_default()
 }
 
 fn id_in(table: &Table, key: &Key) -> String {
     String::from_utf8_lossy(&key.as_bytes()[table.prefix.len()..]).into_owned()
 }
 
-fn to_resource(table: &Table, key: &Key, summary: Summary) -> Resource {
+fn to_resource(table: &Table, key: &Key, summary: AuditSummary) -> Resource {
     let id = summary.id.unwrap_or_else(|| id_in(table, key));
     let named = resource(summary.kind.unwrap_or(table.name), &id, &summary.name);
     Resource { project_id: truncated(&summary.project), ..named }
@@ -182,8 +172,8 @@ fn to_resource(table: &Table, key: &Key, summary: Summary) -> Resource {
 /// The records that the subject of an operation may be. An operation on a node has the subject `KIND:NODE`.
 fn subjects(subject: &str) -> Vec<(&'static str, String)> {
     match subject.split_once(':') {
-        Some((_, node)) => vec![(tables::NODE, node.to_owned())],
-        None => [tables::SERVER, tables::VOLUME, tables::PORT].map(|table| (table, subject.to_owned())).into(),
+        Some((_, node)) => vec![(catalog::NODES, node.to_owned())],
+        None => [audit::SERVERS, catalog::VOLUMES, catalog::PORTS].map(|table| (table, subject.to_owned())).into(),
     }
 }
 

@@ -12,28 +12,13 @@ use proto::release::Format;
 use proto::work::state::v1::Operation;
 use store::double::{ForgetfulStore, LostAnswer};
 use store::port::LIMITS;
-use store::{CommitError, DecideError, Key, Reader, RecordLimit, Revision, Store, Table, Txn, View, WrittenBy};
+use store::{CommitError, DecideError, Key, Reader, Revision, Store, Txn, View};
 use store_format::Guard;
 use world::origin::Origin;
 
 use crate::limiter::{EVENTS_MAX, EVENTS_PER_SOURCE_MAX, SOURCES_MAX};
 use crate::log::WINDOW;
 use crate::{ActorType, AuditLog, Entry, Outcome, Recorder, StoredEntry, Usage, resource};
-
-static TABLES: [Table; 8] = [
-    Table::of_keys("srv/server/", "server", WrittenBy::Both, RecordLimit::Operators),
-    Table::of_keys("user/", "user", WrittenBy::Both, RecordLimit::Operators),
-    Table::of_keys("project/", "project", WrittenBy::Both, RecordLimit::Operators),
-    Table::of_keys("role/", "role", WrittenBy::Both, RecordLimit::Operators),
-    Table::of_keys("grant/", "role assignment", WrittenBy::Both, RecordLimit::Operators),
-    Table::of_keys("w/work/", "operation", WrittenBy::Both, RecordLimit::Operators),
-    Table::of_keys("once/kept/", "repeatable request", WrittenBy::Both, RecordLimit::Operators),
-    Table::of::<StoredEntry>(),
-];
-
-fn table_of(key: &[u8]) -> Option<&'static Table> {
-    TABLES.iter().find(|table| key.starts_with(table.prefix.as_bytes()))
-}
 
 /// Only the server `billed` has usage.
 fn meter(_: &Reader<'_>, txn: &Txn) -> Vec<Usage> {
@@ -60,7 +45,7 @@ impl Cell {
 
     async fn over(store: Arc<dyn Store>) -> Cell {
         let world = world_sim::world();
-        let recorder = Recorder::new(&world, store, "api/one", table_of, meter);
+        let recorder = Recorder::new(&world, store, "api/one", records::tables().collect(), meter);
         let guard = Guard::new(Arc::clone(&recorder) as Arc<dyn Store>, |_, _| Format::V2);
         let view = View::open(&world, Arc::new(guard), Vec::new()).await.unwrap();
         Cell { log: recorder.attach(&view), view }

@@ -42,6 +42,9 @@ pub use workflow::{
     Advance, Conclusion, Effect, NoConclusion, Outcome, Step, StepCx, StepError, StepTime, UndoableStep, Workflow,
 };
 
+/// The prefixes of this crate's keys that hold only a mark or an id. Bundles and recordings show them unredacted.
+pub const CLAIMS: &[&str] = &["w/busy/", "w/next/"];
+
 store::tables! {
     /// All tables of this crate.
     pub TABLES: record::Operation, record::JournalEntry, name::Owner, period::SigningPeriod

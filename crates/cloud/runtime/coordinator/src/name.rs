@@ -12,7 +12,7 @@
 
 use bytes::Bytes;
 use proto::work::state::v1 as stored;
-use store::{About, CommitError, Key, Reader, Record, RecordLimit, Revision, Txn, View, WrittenBy};
+use store::{About, CommitError, Key, Reader, Record, RecordLimit, Redaction, Revision, Txn, View, WrittenBy};
 use world::World;
 
 use crate::fields;
@@ -74,7 +74,8 @@ impl Owner {
 
 impl Record for Owner {
     const TABLE: &'static str = "owner/";
-    const ABOUT: About<Owner> = About::new("owner of operations", WrittenBy::Cell, RecordLimit::Operators);
+    const ABOUT: About<Owner> =
+        About::new("owner of operations", WrittenBy::Cell, RecordLimit::Operators).with_redaction(Redaction::Included);
     type Stored = stored::Owner;
     type Id = str;
 

@@ -12,7 +12,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use proto::release::Format;
 use proto::work::state::v1 as stored;
-use store::{About, DecideError, DecodeError, Precondition, Reader, Record, RecordLimit, Revision, View, WrittenBy};
+use store::{
+    About, DecideError, DecodeError, Precondition, Reader, Record, RecordLimit, Redaction, Revision, View, WrittenBy,
+};
 use world::{Wall, World};
 
 /// Earlier periods that the record lists. An operation older than all of them may have a key of any period.
@@ -48,7 +50,8 @@ impl SigningPeriod {
 
 impl Record for SigningPeriod {
     const TABLE: &'static str = "signing-period/";
-    const ABOUT: About<SigningPeriod> = About::new("signing period", WrittenBy::Cell, RecordLimit::Operators);
+    const ABOUT: About<SigningPeriod> =
+        About::new("signing period", WrittenBy::Cell, RecordLimit::Operators).with_redaction(Redaction::Included);
     type Stored = stored::SigningPeriod;
     type Id = str;
 

@@ -12,7 +12,10 @@ use bytes::Bytes;
 use prost::Message;
 use proto::work::state::v1 as stored;
 use signing::operation::SignedOperation;
-use store::{About, DecodeError, Generation, Key, KeyRange, Reader, Record, RecordLimit, Revision, Txn, WrittenBy};
+use store::{
+    About, AuditClass, DecodeError, Generation, Key, KeyRange, Reader, Record, RecordLimit, Redaction, Revision, Txn,
+    WrittenBy,
+};
 use telemetry::{SpanId, TraceId};
 use world::Wall;
 
@@ -135,7 +138,9 @@ impl Operation {
 impl Record for Operation {
     const TABLE: &'static str = "w/work/";
     const ABOUT: About<Operation> =
-        About::new("operation", WrittenBy::Both, RecordLimit::Parent("one running and one queued per resource"));
+        About::new("operation", WrittenBy::Both, RecordLimit::Parent("one running and one queued per resource"))
+            .with_redaction(Redaction::Included)
+            .with_audit_class(AuditClass::Internal);
     type Stored = stored::Operation;
     type Id = OperationId;
 
@@ -253,7 +258,9 @@ impl JournalEntry {
 impl Record for JournalEntry {
     const TABLE: &'static str = "w/journal/";
     const ABOUT: About<JournalEntry> =
-        About::new("journal entry", WrittenBy::Cell, RecordLimit::Parent("deleted with its operation"));
+        About::new("journal entry", WrittenBy::Cell, RecordLimit::Parent("deleted with its operation"))
+            .with_redaction(Redaction::Included)
+            .with_audit_class(AuditClass::Internal);
     type Stored = stored::JournalEntry;
     type Id = str;
 

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use placement::Node;
 use proto::compute::state::v1 as stored;
 use store::port::LIMITS;
-use store::{About, Key, Reader, Record, RecordLimit, Revision, Txn, WrittenBy};
+use store::{About, AuditRank, AuditSummary, Key, Reader, Record, RecordLimit, Redaction, Revision, Txn, WrittenBy};
 use telemetry::Cx;
 use world::Wall;
 use world::ids::uuid::Uuid;
@@ -50,7 +50,9 @@ impl Aggregate {
 
 impl Record for Aggregate {
     const TABLE: &'static str = "srv/aggregate/";
-    const ABOUT: About<Aggregate> = About::new("host aggregate", WrittenBy::Both, RecordLimit::Operators);
+    const ABOUT: About<Aggregate> = About::<Self>::new("host aggregate", WrittenBy::Both, RecordLimit::Operators)
+        .with_redaction(Redaction::Included)
+        .audited(AuditRank(450), |stored| AuditSummary::named(stored.name).with_id(stored.id.to_string()));
     type Stored = stored::Aggregate;
     type Id = str;
 

@@ -39,6 +39,9 @@ pub use parts::{PART_CLASSES_MAX, PARTS_MAX};
 pub use service::{NodesContext, service};
 pub use sessions::{NodeSessions, SessionId};
 
+/// The prefixes of this crate's keys that hold only a mark or an id. Bundles and recordings show them unredacted.
+pub const CLAIMS: &[&str] = &["srv/aggregate-name/"];
+
 store::tables! {
     /// All tables of this crate.
     pub TABLES: aggregate::Aggregate

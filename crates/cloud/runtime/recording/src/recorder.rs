@@ -19,6 +19,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use prost::Message;
 use proto::recording::v1::{self as wire, Outcome};
+use redact::Redactor;
 use tokio::sync::{Notify, OnceCell};
 use world::{Wall, World};
 
@@ -70,6 +71,7 @@ type SharedBuffer = Arc<Mutex<RecordingBuffer>>;
 pub struct Recorder {
     world: World,
     subject_name: SubjectName,
+    redactor: &'static Redactor,
     is_enabled: AtomicBool,
     running_bytes: AtomicUsize,
     memory: Mutex<Memory>,
@@ -92,8 +94,13 @@ struct Memory {
 
 impl Recorder {
     /// Starts a recorder that saves the recordings of operations with failures in `folder`, if there is one.
-    pub fn start(world: &World, folder: Option<PathBuf>, subject_name: SubjectName) -> Arc<Recorder> {
-        let recorder = Arc::new(Recorder::new(world, folder, subject_name));
+    pub fn start(
+        world: &World,
+        folder: Option<PathBuf>,
+        subject_name: SubjectName,
+        redactor: &'static Redactor,
+    ) -> Arc<Recorder> {
+        let recorder = Arc::new(Recorder::new(world, folder, subject_name, redactor));
         if recorder.folder.is_some() {
             world.spawn("recordings", Arc::clone(&recorder).save_forever());
         }
@@ -101,15 +108,16 @@ impl Recorder {
     }
 
     /// Reads the recordings that a process has saved in `folder`, without locking or changing it. Its reads block.
-    pub fn read_only(world: &World, folder: &Path) -> Arc<Recorder> {
+    pub fn read_only(world: &World, folder: &Path, redactor: &'static Redactor) -> Arc<Recorder> {
         let files = OnceCell::new_with(Some(Some(Files::read_only(folder))));
-        Arc::new(Recorder { files, ..Recorder::new(world, None, |_, _| None) })
+        Arc::new(Recorder { files, ..Recorder::new(world, None, |_, _| None, redactor) })
     }
 
-    fn new(world: &World, folder: Option<PathBuf>, subject_name: SubjectName) -> Recorder {
+    fn new(world: &World, folder: Option<PathBuf>, subject_name: SubjectName, redactor: &'static Redactor) -> Recorder {
         Recorder {
             world: world.clone(),
             subject_name,
+            redactor,
             is_enabled: AtomicBool::new(true),
             running_bytes: AtomicUsize::new(0),
             memory: Mutex::default(),
@@ -190,7 +198,7 @@ impl Recorder {
 
     fn redacted(&self, shared: &SharedBuffer) -> wire::Recording {
         let recording = shared.lock().snapshot(self.subject_name, self.world.wall());
-        redact::typed(&recording)
+        self.redactor.typed(&recording)
     }
 
     /// Retains the event logs of an evicted recording for further transitions, unless it is still being read or saved.

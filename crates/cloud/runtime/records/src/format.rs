@@ -86,7 +86,8 @@ pub fn required_format(key: &[u8], value: &[u8]) -> Format {
     let Some(table) = table_of(key) else { return Format::V2 };
     let Some((package, name)) = table.message else { return Format::V2 };
     let Some((version, message)) = value.split_first() else { return Format::V2 };
-    let format = record_format(table.prefix, *version).max(proto::format::required_format(package, name, message));
+    let format =
+        record_format(table.prefix, *version).max(proto::SCHEMA.required_format(&format!("{package}.{name}"), message));
     if table.prefix == Operation::TABLE
         && let Ok(operation) = Operation::decode(value)
     {

@@ -9,6 +9,7 @@ mod format;
 #[cfg(test)]
 mod limit_tests;
 pub mod limits;
+mod redaction;
 #[cfg(test)]
 mod unreadable_tests;
 
@@ -17,6 +18,7 @@ use std::sync::LazyLock;
 use store::{Index, Prefixes, Table, WrittenBy};
 
 pub use format::required_format;
+pub use redaction::{REDACTOR, table_class};
 
 /// The tables of each crate.
 const CRATES: &[&[Table]] = &[
@@ -94,13 +96,6 @@ mod tests {
             let same = all.iter().filter(|other| other.starts_with(one)).count();
             assert_eq!(table_of(format!("{one}id").as_bytes()).map(|table| table.prefix), Some(*one));
             assert_eq!(same, 1, "{one} is a prefix of {same} tables");
-        }
-    }
-
-    #[test]
-    fn audit_log_describes_only_existing_tables() {
-        for prefix in audit_log::described_prefixes() {
-            assert!(tables().any(|table| table.prefix == prefix), "{prefix}");
         }
     }
 

@@ -17,7 +17,7 @@ fn repository() -> PathBuf {
 fn field<'a>(source: &'a str, message: &str, number: u64) -> (&'a str, &'a str) {
     let (_, body) = source.split_once(&format!("\nmessage {message} {{")).expect(message);
     let mut lines = body.lines().take_while(|line| *line != "}");
-    let declared = lines.find_map(|line| line.trim().strip_suffix(&format!(" = {number};")));
+    let declared = lines.find_map(|line| line.split([';', '[']).next()?.trim().strip_suffix(&format!(" = {number}")));
     declared.and_then(|declared| declared.split_once(' ')).expect(message)
 }
 

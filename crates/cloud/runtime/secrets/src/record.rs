@@ -1,7 +1,7 @@
 //! The record of a cell's secrets keys. It has only their ids.
 
 use proto::keys::state::v1 as stored;
-use store::{About, DecodeError, Reader, Record, RecordLimit, Txn, WrittenBy};
+use store::{About, DecodeError, Reader, Record, RecordLimit, Redaction, Txn, WrittenBy};
 use world::Wall;
 
 use crate::keyring::INITIAL_KEY;
@@ -55,7 +55,8 @@ impl SecretsKeys {
 
 impl Record for SecretsKeys {
     const TABLE: &'static str = "secrets-keys/";
-    const ABOUT: About<SecretsKeys> = About::new("secrets keys", WrittenBy::Api, RecordLimit::Operators);
+    const ABOUT: About<SecretsKeys> =
+        About::new("secrets keys", WrittenBy::Api, RecordLimit::Operators).with_redaction(Redaction::Withheld);
     type Stored = stored::SecretsKeys;
     type Id = str;
 

@@ -8,7 +8,7 @@ use images::Holder;
 use pki::Role;
 use proto::release::Format;
 use proto::upgrade::state::v1 as stored;
-use store::{About, DecodeError, Reader, Record, RecordLimit, View, WrittenBy};
+use store::{About, AuditClass, DecodeError, Reader, Record, RecordLimit, Redaction, View, WrittenBy};
 
 /// Written by coordinators when a process starts. Removed by them after the process was removed.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -24,7 +24,9 @@ pub(crate) struct ProcessRelease {
 
 impl Record for ProcessRelease {
     const TABLE: &'static str = "process/";
-    const ABOUT: About<ProcessRelease> = About::new("release of a process", WrittenBy::Cell, RecordLimit::Operators);
+    const ABOUT: About<ProcessRelease> = About::new("release of a process", WrittenBy::Cell, RecordLimit::Operators)
+        .with_redaction(Redaction::Included)
+        .with_audit_class(AuditClass::Bookkeeping);
     type Stored = stored::ProcessRelease;
     type Id = str;
 

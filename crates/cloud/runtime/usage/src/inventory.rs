@@ -12,7 +12,7 @@ use prost::Message;
 use proto::audit::state::v1::InventoryBatch;
 use proto::release::Format;
 use proto::usage::state::v1::InventoryProgress;
-use store::{About, Key, KeyRange, Reader, Record, RecordLimit, Txn, View, WrittenBy};
+use store::{About, Key, KeyRange, Reader, Record, RecordLimit, Redaction, Txn, View, WrittenBy};
 use store_format::Mark;
 use world::{Wall, World};
 
@@ -46,7 +46,8 @@ impl Progress {
 impl Record for Progress {
     const TABLE: &'static str = "usage/";
     const ABOUT: About<Progress> =
-        About::new("progress of the usage inventory", WrittenBy::Cell, RecordLimit::Operators);
+        About::new("progress of the usage inventory", WrittenBy::Cell, RecordLimit::Operators)
+            .with_redaction(Redaction::Withheld);
     type Stored = InventoryProgress;
     type Id = str;
 

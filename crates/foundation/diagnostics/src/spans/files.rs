@@ -64,7 +64,7 @@ fn select(mut spans: Vec<Span>, request: &Request) -> Vec<Span> {
 
 /// The refusal of an API request may quote the request, so its text is withheld.
 pub(super) fn render(span: &Span) -> Value {
-    let mut rendered = redact::json(span);
+    let mut rendered = crate::REDACTOR.json(span);
     if !span.error.is_empty() && span.work.is_empty() && !span.request_id.is_empty() {
         rendered["error"] = redact::PLACEHOLDER.into();
     }

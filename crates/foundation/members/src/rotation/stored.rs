@@ -2,7 +2,7 @@
 
 use pki::RetiredAuthority;
 use proto::members::state::v1 as stored;
-use store::{About, Record, RecordLimit, WrittenBy};
+use store::{About, Record, RecordLimit, Redaction, WrittenBy};
 use world::Wall;
 
 use super::{Phase, Rotation};
@@ -17,7 +17,8 @@ fn retired_from_stored(stored: stored::RetiredCa) -> RetiredAuthority {
 
 impl Record for Rotation {
     const TABLE: &'static str = "ca-rotation/";
-    const ABOUT: About<Rotation> = About::new("CA rotation", WrittenBy::Cell, RecordLimit::Operators);
+    const ABOUT: About<Rotation> =
+        About::new("CA rotation", WrittenBy::Cell, RecordLimit::Operators).with_redaction(Redaction::Withheld);
     type Stored = stored::CaRotation;
     type Id = str;
 

@@ -4,9 +4,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
 use parking_lot::Mutex;
 use pki::Authority;
-use proto::scheduler::v1::scheduler_service_client::SchedulerServiceClient;
-use proto::scheduler::v1::scheduler_service_server::{SchedulerService, SchedulerServiceServer};
-use proto::scheduler::v1::{SelectRequest, SelectResponse};
+use proto_cloud::scheduler::v1::scheduler_service_client::SchedulerServiceClient;
+use proto_cloud::scheduler::v1::scheduler_service_server::{SchedulerService, SchedulerServiceServer};
+use proto_cloud::scheduler::v1::{SelectRequest, SelectResponse};
 use rpc::tls::{Credentials, Listener, TlsPeers};
 use rpc::{Limits, Server, Verdict};
 use telemetry::Ring;

@@ -25,7 +25,7 @@ pub(super) fn add(report: NodeReport, part: &mut Part) {
         part.omit(format!("{omitted} recordings and failed starts were left out because of the size limit"));
     }
     let replayable =
-        redact::typed(&NodeReport { node, versions, recordings, starts, omitted, ..NodeReport::default() });
+        crate::REDACTOR.typed(&NodeReport { node, versions, recordings, starts, omitted, ..NodeReport::default() });
     part.add("recording.pb", replayable.encode_to_vec());
     for start in &replayable.starts {
         add_start("failed-starts", start, part);
@@ -45,7 +45,7 @@ pub(super) fn add(report: NodeReport, part: &mut Part) {
         ));
     }
     for start in &running {
-        add_start("guests", &redact::typed(start), part);
+        add_start("guests", &crate::REDACTOR.typed(start), part);
     }
 }
 
@@ -66,7 +66,7 @@ fn json_lines<'a, M: Message + Name + Default + 'a>(
     bytes_max: usize,
 ) -> Vec<String> {
     let mut bytes = 0;
-    let lines = messages.take(LINES_MAX).map(|message| format!("{}\n", redact::json(message)));
+    let lines = messages.take(LINES_MAX).map(|message| format!("{}\n", crate::REDACTOR.json(message)));
     let fits = |line: &String| {
         bytes += line.len();
         bytes <= bytes_max

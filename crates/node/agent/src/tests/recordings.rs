@@ -15,13 +15,13 @@ use super::perform;
 use crate::report::{of_directory, of_node};
 
 fn running_report(process: &Process, request: &Request) -> NodeReport {
-    redact::typed(&process.run(of_node(process.node(0), request)))
+    crate::REDACTOR.typed(&process.run(of_node(process.node(0), request)))
 }
 
 fn stored_report(cell: &Cell) -> NodeReport {
     let (report, problems) = of_directory(cell.log_path().parent().unwrap(), Vec::new(), &Request::default());
     assert!(problems.is_empty(), "{problems:?}");
-    redact::typed(&report)
+    crate::REDACTOR.typed(&report)
 }
 
 fn destroy() -> Action {

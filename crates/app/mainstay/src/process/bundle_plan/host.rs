@@ -30,7 +30,11 @@ pub(super) fn processes(world: &World, home: &Home) -> Vec<LocalProcess> {
     let controls = entries(DIR).filter_map(|dir| {
         let (role, name) = dir.file_name()?.to_str()?.split_once('-')?;
         let process = stopped(world, &dir, role.parse().ok()?, name);
-        process.files.add(Arc::new(RecordingFiles(recording::Recorder::read_only(world, &dir.join(RECORDINGS)))));
+        process.files.add(Arc::new(RecordingFiles(recording::Recorder::read_only(
+            world,
+            &dir.join(RECORDINGS),
+            &records::REDACTOR,
+        ))));
         Some(process)
     });
     let agents = entries("agents").filter(|dir| dir.is_dir()).filter_map(|dir| {

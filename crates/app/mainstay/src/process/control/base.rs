@@ -100,7 +100,12 @@ impl Base {
         let listener = Listener::bind(plan.rpc_listen).await?;
         let address = listener.address();
         let diagnostics = retention.part(&ring, address, (&health, &settings), true);
-        let recorder = recording::Recorder::start(world, Some(dir.join(bundle_part::RECORDINGS)), replay::subject_name);
+        let recorder = recording::Recorder::start(
+            world,
+            Some(dir.join(bundle_part::RECORDINGS)),
+            replay::subject_name,
+            &records::REDACTOR,
+        );
         diagnostics.add(Arc::new(bundle::RecordingFiles(Arc::clone(&recorder))));
         let routes = routes.add_service(certificates.service()).add_service(diagnostics.service());
         let routes = instance.iter().fold(routes, |routes, instance| routes.add_service(instance.service()));

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use bytes::Bytes;
 use networks::{NetworkId, SubnetId};
 use proto::balancer::state::v1 as pb;
-use store::{About, OwnerField, Record, RecordLimit, WrittenBy};
+use store::{About, AuditClass, OwnerField, Record, RecordLimit, Redaction, WrittenBy};
 
 use super::fields::{bytes, common_in, common_out, each, parsed, short, uuid};
 use crate::id::{BalancerId, MemberId, ObjectKind, PoolId};
@@ -21,7 +21,9 @@ impl Record for PoolMembers {
         WrittenBy::Both,
         RecordLimit::Bytes(OwnerField::project(&[2])),
     )
-    .counted(|it| vec![(keys::usage(&it.project, ObjectKind::Member), it.members.len() as u64)]);
+    .counted(|it| vec![(keys::usage(&it.project, ObjectKind::Member), it.members.len() as u64)])
+    .with_redaction(Redaction::Included)
+    .with_audit_class(AuditClass::Internal);
     type Stored = pb::PoolMembers;
     type Id = PoolId;
 

@@ -1,7 +1,9 @@
 //! Roles, role assignments and group memberships.
 
 use proto::identity::state::v1 as stored;
-use store::{About, KeyRange, OwnerField, OwnerKind, Record, RecordLimit, WrittenBy};
+use store::{
+    About, AuditRank, AuditSummary, KeyRange, OwnerField, OwnerKind, Record, RecordLimit, Redaction, WrittenBy, audit,
+};
 
 use super::keystone_events;
 
@@ -36,8 +38,10 @@ impl Role {
 
 impl Record for Role {
     const TABLE: &'static str = "role/";
-    const ABOUT: About<Role> = About::new("role", WrittenBy::Api, RecordLimit::Operators)
-        .with_events(keystone_events("identity.role", &[("name", |it| Some(it.name.clone()))]));
+    const ABOUT: About<Role> = About::<Self>::new("role", WrittenBy::Api, RecordLimit::Operators)
+        .with_events(keystone_events("identity.role", &[("name", |it| Some(it.name.clone()))]))
+        .with_redaction(Redaction::Withheld)
+        .audited(AuditRank(230), |stored| AuditSummary::named(stored.name));
     type Stored = stored::Role;
     type Id = RoleId;
 
@@ -74,7 +78,11 @@ impl Implication {
 
 impl Record for Implication {
     const TABLE: &'static str = "role-implies/";
-    const ABOUT: About<Implication> = About::new("implied role", WrittenBy::Api, RecordLimit::Operators);
+    const ABOUT: About<Implication> = About::<Self>::new("implied role", WrittenBy::Api, RecordLimit::Operators)
+        .with_redaction(Redaction::Withheld)
+        .audited(AuditRank(260), |stored| {
+            AuditSummary::default().and(Role::TABLE, stored.prior_id).and(Role::TABLE, stored.implied_id)
+        });
     type Stored = stored::Implication;
     type Id = str;
 
@@ -178,8 +186,21 @@ pub struct Grant {
 
 impl Record for Grant {
     const TABLE: &'static str = "grant/";
-    const ABOUT: About<Grant> =
-        About::new("role assignment", WrittenBy::Api, RecordLimit::Bytes(OwnerField::in_key(OwnerKind::User, 1)));
+    const ABOUT: About<Grant> = About::<Self>::new(
+        "role assignment",
+        WrittenBy::Api,
+        RecordLimit::Bytes(OwnerField::in_key(OwnerKind::User, 1)),
+    )
+    .with_redaction(Redaction::Withheld)
+    .audited(AuditRank(240), |stored| {
+        // The entry's name relies on this order: the grantee, the target unless it is the system, and the role.
+        let summary = AuditSummary::of(String::new(), stored.project_id.clone());
+        let summary = summary.and(audit::USERS, stored.user_id).and(super::Group::TABLE, stored.group_id);
+        summary
+            .and(audit::PROJECTS, stored.project_id)
+            .and(super::Domain::TABLE, stored.domain_id)
+            .and(Role::TABLE, stored.role_id)
+    });
     type Stored = stored::Grant;
     type Id = str;
 
@@ -236,7 +257,11 @@ impl Membership {
 impl Record for Membership {
     const TABLE: &'static str = "membership/";
     const ABOUT: About<Membership> =
-        About::new("membership", WrittenBy::Api, RecordLimit::Bytes(OwnerField::user(&[1])));
+        About::<Self>::new("membership", WrittenBy::Api, RecordLimit::Bytes(OwnerField::user(&[1])))
+            .with_redaction(Redaction::Withheld)
+            .audited(AuditRank(250), |stored| {
+                AuditSummary::default().and(audit::USERS, stored.user_id).and(super::Group::TABLE, stored.group_id)
+            });
     type Stored = stored::Membership;
     type Id = str;
 

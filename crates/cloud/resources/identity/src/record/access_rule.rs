@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use proto::identity::state::v1 as stored;
-use store::{About, OwnerField, Record, RecordLimit, WrittenBy};
+use store::{About, OwnerField, Record, RecordLimit, Redaction, WrittenBy};
 
 use super::id;
 use auth::{AccessRule, UserId};
@@ -36,7 +36,8 @@ pub struct AccessRules {
 impl Record for AccessRules {
     const TABLE: &'static str = "access-rules/";
     const ABOUT: About<AccessRules> =
-        About::new("list of access rules", WrittenBy::Api, RecordLimit::Bytes(OwnerField::user(&[1])));
+        About::new("list of access rules", WrittenBy::Api, RecordLimit::Bytes(OwnerField::user(&[1])))
+            .with_redaction(Redaction::Withheld);
     type Stored = stored::AccessRules;
     type Id = UserId;
 

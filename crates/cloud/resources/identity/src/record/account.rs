@@ -1,7 +1,7 @@
 //! Domains, projects, users and groups.
 
 use proto::identity::state::v1 as stored;
-use store::{About, OwnerField, OwnerKind, Record, RecordLimit, WrittenBy};
+use store::{About, AuditRank, AuditSummary, OwnerField, OwnerKind, Record, RecordLimit, Redaction, WrittenBy};
 
 use super::keystone_events;
 use world::Wall;
@@ -33,8 +33,10 @@ pub struct Domain {
 
 impl Record for Domain {
     const TABLE: &'static str = "domain/";
-    const ABOUT: About<Domain> = About::new("domain", WrittenBy::Api, RecordLimit::Operators)
-        .with_events(keystone_events("identity.domain", &[("name", |it| Some(it.name.clone()))]));
+    const ABOUT: About<Domain> = About::<Self>::new("domain", WrittenBy::Api, RecordLimit::Operators)
+        .with_events(keystone_events("identity.domain", &[("name", |it| Some(it.name.clone()))]))
+        .with_redaction(Redaction::Included)
+        .audited(AuditRank(190), |stored| AuditSummary::named(stored.name));
     type Stored = stored::Domain;
     type Id = DomainId;
 
@@ -103,7 +105,7 @@ impl Project {
 
 impl Record for Project {
     const TABLE: &'static str = "project/";
-    const ABOUT: About<Project> = About::new(
+    const ABOUT: About<Project> = About::<Self>::new(
         "project",
         WrittenBy::Api,
         RecordLimit::Owners { setting: "limits.projects", kind: OwnerKind::Project, domain: OwnerField::domain(&[2]) },
@@ -111,7 +113,9 @@ impl Record for Project {
     .with_events(keystone_events(
         "identity.project",
         &[("name", |it| Some(it.name.clone())), ("domain_id", |it| Some(it.domain.to_string()))],
-    ));
+    ))
+    .with_redaction(Redaction::Included)
+    .audited(AuditRank(200), |stored| AuditSummary::of(stored.name, stored.id));
     type Stored = stored::Project;
     type Id = ProjectId;
 
@@ -184,7 +188,7 @@ impl std::fmt::Debug for User {
 
 impl Record for User {
     const TABLE: &'static str = "user/";
-    const ABOUT: About<User> = About::new(
+    const ABOUT: About<User> = About::<Self>::new(
         "user",
         WrittenBy::Api,
         RecordLimit::Owners { setting: "limits.users", kind: OwnerKind::User, domain: OwnerField::domain(&[2]) },
@@ -192,7 +196,9 @@ impl Record for User {
     .with_events(keystone_events(
         "identity.user",
         &[("name", |it| Some(it.name.clone())), ("domain_id", |it| Some(it.domain.to_string()))],
-    ));
+    ))
+    .with_redaction(Redaction::Withheld)
+    .audited(AuditRank(210), |stored| AuditSummary::named(stored.name));
     const VERSION: u8 = 2;
     type Stored = stored::User;
     type Id = UserId;
@@ -269,7 +275,7 @@ pub struct Group {
 
 impl Record for Group {
     const TABLE: &'static str = "group/";
-    const ABOUT: About<Group> = About::new(
+    const ABOUT: About<Group> = About::<Self>::new(
         "group",
         WrittenBy::Api,
         RecordLimit::Owners { setting: "limits.groups", kind: OwnerKind::User, domain: OwnerField::domain(&[2]) },
@@ -277,7 +283,9 @@ impl Record for Group {
     .with_events(keystone_events(
         "identity.group",
         &[("name", |it| Some(it.name.clone())), ("domain_id", |it| Some(it.domain.to_string()))],
-    ));
+    ))
+    .with_redaction(Redaction::Withheld)
+    .audited(AuditRank(220), |stored| AuditSummary::named(stored.name));
     type Stored = stored::Group;
     type Id = GroupId;
 

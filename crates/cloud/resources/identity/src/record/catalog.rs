@@ -1,7 +1,7 @@
 //! The catalog's records: regions, services and endpoints.
 
 use proto::identity::state::v1 as stored;
-use store::{About, Record, RecordLimit, WrittenBy};
+use store::{About, AuditRank, AuditSummary, Record, RecordLimit, Redaction, WrittenBy};
 
 use super::{Extra, long};
 
@@ -32,7 +32,8 @@ impl Region {
 
 impl Record for Region {
     const TABLE: &'static str = "region/";
-    const ABOUT: About<Region> = About::new("region", WrittenBy::Api, RecordLimit::Operators);
+    const ABOUT: About<Region> =
+        About::new("region", WrittenBy::Api, RecordLimit::Operators).with_redaction(Redaction::Withheld);
     type Stored = stored::Region;
     type Id = str;
 
@@ -72,7 +73,9 @@ pub struct Service {
 
 impl Record for Service {
     const TABLE: &'static str = "service/";
-    const ABOUT: About<Service> = About::new("service", WrittenBy::Api, RecordLimit::Operators);
+    const ABOUT: About<Service> = About::<Self>::new("service", WrittenBy::Api, RecordLimit::Operators)
+        .with_redaction(Redaction::Withheld)
+        .audited(AuditRank(300), |stored| AuditSummary::named(stored.name));
     type Stored = stored::Service;
     type Id = str;
 
@@ -172,7 +175,8 @@ impl Endpoint {
 
 impl Record for Endpoint {
     const TABLE: &'static str = "endpoint/";
-    const ABOUT: About<Endpoint> = About::new("endpoint", WrittenBy::Api, RecordLimit::Operators);
+    const ABOUT: About<Endpoint> =
+        About::new("endpoint", WrittenBy::Api, RecordLimit::Operators).with_redaction(Redaction::Withheld);
     type Stored = stored::Endpoint;
     type Id = str;
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use proto::identity::state::v1 as stored;
-use store::{About, Record, RecordLimit, WrittenBy};
+use store::{About, Record, RecordLimit, Redaction, WrittenBy};
 
 use super::id;
 use auth::DomainId;
@@ -22,7 +22,8 @@ pub struct DomainConfig {
 
 impl Record for DomainConfig {
     const TABLE: &'static str = "domain-config/";
-    const ABOUT: About<DomainConfig> = About::new("domain configuration", WrittenBy::Api, RecordLimit::Operators);
+    const ABOUT: About<DomainConfig> =
+        About::new("domain configuration", WrittenBy::Api, RecordLimit::Operators).with_redaction(Redaction::Withheld);
     type Stored = stored::DomainConfig;
     type Id = DomainId;
 

@@ -1,7 +1,7 @@
 //! OAuth 1.0a consumers.
 
 use proto::identity::state::v1 as stored;
-use store::{About, Record, RecordLimit, WrittenBy};
+use store::{About, Record, RecordLimit, Redaction, WrittenBy};
 
 use super::Extra;
 
@@ -26,7 +26,8 @@ impl std::fmt::Debug for Consumer {
 
 impl Record for Consumer {
     const TABLE: &'static str = "oauth-consumer/";
-    const ABOUT: About<Consumer> = About::new("OAuth consumer", WrittenBy::Api, RecordLimit::Operators);
+    const ABOUT: About<Consumer> =
+        About::new("OAuth consumer", WrittenBy::Api, RecordLimit::Operators).with_redaction(Redaction::Withheld);
     type Stored = stored::Consumer;
     type Id = str;
 

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use proto::identity::state::v1 as stored;
-use store::{About, OwnerField, Record, RecordLimit, WrittenBy};
+use store::{About, AuditClass, AuditRank, AuditSummary, OwnerField, Record, RecordLimit, Redaction, WrittenBy, audit};
 use world::Wall;
 
 use super::{Extra, id, optional, text_of};
@@ -67,11 +67,15 @@ impl std::fmt::Debug for UserCredential {
 
 impl Record for UserCredential {
     const TABLE: &'static str = "user-credential/";
-    const ABOUT: About<UserCredential> = About::new(
+    const ABOUT: About<UserCredential> = About::<Self>::new(
         "credential",
         WrittenBy::Api,
         RecordLimit::Count { setting: "limits.credentials", owner: OwnerField::user(&[2]), has_quota: None },
-    );
+    )
+    .with_redaction(Redaction::Withheld)
+    .audited(AuditRank(280), |stored| {
+        AuditSummary::of(stored.r#type, stored.project_id).and(audit::USERS, stored.user_id)
+    });
     type Stored = stored::UserCredential;
     type Id = str;
 
@@ -123,7 +127,9 @@ pub struct FailedLogins {
 impl Record for FailedLogins {
     const TABLE: &'static str = "failed-logins/";
     const ABOUT: About<FailedLogins> =
-        About::new("count of failed logins", WrittenBy::Api, RecordLimit::Parent("one per user"));
+        About::new("count of failed logins", WrittenBy::Api, RecordLimit::Parent("one per user"))
+            .with_redaction(Redaction::Withheld)
+            .with_audit_class(AuditClass::Bookkeeping);
     type Stored = stored::FailedLogins;
     type Id = UserId;
 

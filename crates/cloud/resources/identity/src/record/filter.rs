@@ -1,7 +1,7 @@
 //! Endpoint filters. A project's catalog has all endpoints by default, or only those associated with the project.
 
 use proto::identity::state::v1 as stored;
-use store::{About, KeyRange, Record, RecordLimit, WrittenBy};
+use store::{About, AuditRank, AuditSummary, KeyRange, Record, RecordLimit, Redaction, WrittenBy};
 
 use super::catalog::{interface_from, interface_to};
 use super::{Endpoint, Interface, id};
@@ -47,7 +47,9 @@ impl EndpointFilter {
 
 impl Record for EndpointGroup {
     const TABLE: &'static str = "endpoint-group/";
-    const ABOUT: About<EndpointGroup> = About::new("endpoint group", WrittenBy::Api, RecordLimit::Operators);
+    const ABOUT: About<EndpointGroup> = About::<Self>::new("endpoint group", WrittenBy::Api, RecordLimit::Operators)
+        .with_redaction(Redaction::Withheld)
+        .audited(AuditRank(310), |stored| AuditSummary::named(stored.name));
     type Stored = stored::EndpointGroup;
     type Id = str;
 
@@ -109,7 +111,10 @@ impl ProjectEndpoint {
 
 impl Record for ProjectEndpoint {
     const TABLE: &'static str = "project-endpoint/";
-    const ABOUT: About<ProjectEndpoint> = About::new("endpoint of a project", WrittenBy::Api, RecordLimit::Operators);
+    const ABOUT: About<ProjectEndpoint> =
+        About::<Self>::new("endpoint of a project", WrittenBy::Api, RecordLimit::Operators)
+            .with_redaction(Redaction::Withheld)
+            .audited(AuditRank(320), |stored| AuditSummary::of_project(stored.project_id));
     type Stored = stored::ProjectEndpoint;
     type Id = str;
 

@@ -1,7 +1,7 @@
 //! Unified limits, which services read from identity.
 
 use proto::identity::state::v1 as stored;
-use store::{About, Key, Record, RecordLimit, WrittenBy};
+use store::{About, AuditRank, AuditSummary, Key, Record, RecordLimit, Redaction, WrittenBy};
 
 use super::{NameOf, id};
 use auth::{DomainId, ProjectId};
@@ -45,7 +45,10 @@ pub struct RegisteredLimit {
 
 impl Record for RegisteredLimit {
     const TABLE: &'static str = "registered-limit/";
-    const ABOUT: About<RegisteredLimit> = About::new("registered limit", WrittenBy::Api, RecordLimit::Operators);
+    const ABOUT: About<RegisteredLimit> =
+        About::<Self>::new("registered limit", WrittenBy::Api, RecordLimit::Operators)
+            .with_redaction(Redaction::Included)
+            .audited(AuditRank(330), |stored| AuditSummary::named(stored.resource_name));
     type Stored = stored::RegisteredLimit;
     type Id = str;
 
@@ -118,7 +121,9 @@ impl Limit {
 impl Record for Limit {
     const TABLE: &'static str = "limit/";
     const ABOUT: About<Limit> =
-        About::new("limit", WrittenBy::Api, RecordLimit::Parent("one per project and resource"));
+        About::<Self>::new("limit", WrittenBy::Api, RecordLimit::Parent("one per project and resource"))
+            .with_redaction(Redaction::Included)
+            .audited(AuditRank(340), |stored| AuditSummary::of(stored.resource_name, stored.project_id));
     type Stored = stored::Limit;
     type Id = str;
 

@@ -1,7 +1,7 @@
 //! Operator passes, which mark a browser login as an operator's.
 
 use proto::identity::state::v1 as stored;
-use store::{About, Key, Record, RecordLimit, WrittenBy};
+use store::{About, AuditClass, AuditRank, AuditSummary, Key, Record, RecordLimit, Redaction, WrittenBy};
 use world::Wall;
 
 /// An unused ticket, or a login made with one.
@@ -24,7 +24,13 @@ impl OperatorPass {
 
 impl Record for OperatorPass {
     const TABLE: &'static str = "operator-pass/";
-    const ABOUT: About<OperatorPass> = About::new("operator's pass", WrittenBy::Api, RecordLimit::Operators);
+    const ABOUT: About<OperatorPass> = About::<Self>::new("operator's pass", WrittenBy::Api, RecordLimit::Operators)
+        .with_redaction(Redaction::Withheld)
+        .with_audit_class(AuditClass::Expiring)
+        .audited(AuditRank(360), |stored| {
+            // The key contains the digest of a secret, so it must not become the id.
+            AuditSummary::named(stored.operator).with_id(String::new())
+        });
     type Stored = stored::OperatorPass;
     type Id = str;
 

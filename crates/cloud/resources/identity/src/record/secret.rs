@@ -5,7 +5,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use prost::Message;
 use proto::identity::state::v1 as stored;
-use store::{About, Key, OwnerField, Record, RecordLimit, WrittenBy};
+use store::{
+    About, AuditClass, AuditRank, AuditSummary, Key, OwnerField, Record, RecordLimit, Redaction, WrittenBy, audit,
+};
 use world::Wall;
 
 use super::id;
@@ -49,7 +51,7 @@ impl std::fmt::Debug for ApplicationCredential {
 
 impl Record for ApplicationCredential {
     const TABLE: &'static str = "application-credential/";
-    const ABOUT: About<ApplicationCredential> = About::new(
+    const ABOUT: About<ApplicationCredential> = About::<Self>::new(
         "application credential",
         WrittenBy::Api,
         RecordLimit::Count {
@@ -57,7 +59,11 @@ impl Record for ApplicationCredential {
             owner: OwnerField::user(&[2]),
             has_quota: None,
         },
-    );
+    )
+    .with_redaction(Redaction::Withheld)
+    .audited(AuditRank(270), |stored| {
+        AuditSummary::of(stored.name, stored.project_id).and(audit::USERS, stored.user_id)
+    });
     const VERSION: u8 = 3;
     type Stored = stored::ApplicationCredential;
     type Id = str;
@@ -135,7 +141,8 @@ impl TokenKey {
 
 impl Record for TokenKey {
     const TABLE: &'static str = "token-key/";
-    const ABOUT: About<TokenKey> = About::new("token key", WrittenBy::Api, RecordLimit::Operators);
+    const ABOUT: About<TokenKey> =
+        About::new("token key", WrittenBy::Api, RecordLimit::Operators).with_redaction(Redaction::Withheld);
     type Stored = stored::TokenKey;
     type Id = str;
 
@@ -180,7 +187,9 @@ impl TokenKeySet {
 
 impl Record for TokenKeySet {
     const TABLE: &'static str = "token-key-set/";
-    const ABOUT: About<TokenKeySet> = About::new("set of token keys", WrittenBy::Api, RecordLimit::Operators);
+    const ABOUT: About<TokenKeySet> = About::new("set of token keys", WrittenBy::Api, RecordLimit::Operators)
+        .with_redaction(Redaction::Withheld)
+        .with_audit_class(AuditClass::Internal);
     type Stored = stored::TokenKeySet;
     type Id = str;
 
@@ -215,11 +224,14 @@ impl RevokedToken {
 
 impl Record for RevokedToken {
     const TABLE: &'static str = "token-revoked/";
-    const ABOUT: About<RevokedToken> = About::new(
+    const ABOUT: About<RevokedToken> = About::<Self>::new(
         "revoked token",
         WrittenBy::Api,
         RecordLimit::Expiring { setting: "limits.revoked_tokens", owner: OwnerField::user(&[3]) },
-    );
+    )
+    .with_redaction(Redaction::Withheld)
+    .with_audit_class(AuditClass::Expiring)
+    .audited(AuditRank(350), |stored| AuditSummary::default().with_id(stored.audit_id));
     type Stored = stored::RevokedToken;
     type Id = str;
 

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use proto::identity::state::v1 as stored;
-use store::{About, OwnerField, Record, RecordLimit, WrittenBy};
+use store::{About, AuditRank, AuditSummary, OwnerField, Record, RecordLimit, Redaction, WrittenBy, audit};
 use world::Wall;
 
 use super::id;
@@ -71,11 +71,17 @@ impl Trust {
 
 impl Record for Trust {
     const TABLE: &'static str = "trust/";
-    const ABOUT: About<Trust> = About::new(
+    const ABOUT: About<Trust> = About::<Self>::new(
         "trust",
         WrittenBy::Api,
         RecordLimit::Count { setting: "limits.trusts", owner: OwnerField::user(&[2]), has_quota: None },
-    );
+    )
+    .with_redaction(Redaction::Withheld)
+    .audited(AuditRank(290), |stored| {
+        AuditSummary::of(String::new(), stored.project_id)
+            .and(audit::USERS, stored.trustor_id)
+            .and(audit::USERS, stored.trustee_id)
+    });
     type Stored = stored::Trust;
     type Id = str;
 

@@ -1,7 +1,7 @@
 //! How metadata definitions are stored.
 
 use proto::image::state::v1 as stored;
-use store::{About, Record, RecordLimit, WrittenBy};
+use store::{About, Record, RecordLimit, Redaction, WrittenBy};
 use world::Wall;
 
 use crate::image::Project;
@@ -10,7 +10,8 @@ use crate::metadefs::{Namespace, Part, PartKind};
 impl Record for Namespace {
     const TABLE: &'static str = "metadef/";
     const ABOUT: About<Namespace> =
-        About::new("namespace of metadata definitions", WrittenBy::Api, RecordLimit::Operators);
+        About::new("namespace of metadata definitions", WrittenBy::Api, RecordLimit::Operators)
+            .with_redaction(Redaction::Withheld);
     type Stored = stored::MetadefNamespace;
     type Id = str;
 

@@ -1,7 +1,7 @@
 //! How pages of packs are stored.
 
 use blobstore::BlobRef;
-use store::{About, Record, RecordLimit, WrittenBy};
+use store::{About, AuditClass, Record, RecordLimit, Redaction, WrittenBy};
 
 use crate::pack_page::{Pack, PackPage};
 use proto::image::state::v1 as stored;
@@ -12,7 +12,9 @@ impl Record for PackPage {
         "page of backup packs",
         WrittenBy::Both,
         RecordLimit::Parent("one per 256 packs of a volume backup"),
-    );
+    )
+    .with_redaction(Redaction::Included)
+    .with_audit_class(AuditClass::Bookkeeping);
     type Stored = stored::PackPage;
     type Id = str;
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use proto::network::state::v1 as pb;
-use store::{About, DecodeError, Reader, Record, RecordLimit, Revision, Txn, WrittenBy};
+use store::{About, DecodeError, Reader, Record, RecordLimit, Redaction, Revision, Txn, WrittenBy};
 
 use super::{Quota, Resource};
 
@@ -49,7 +49,8 @@ impl DefaultQuota {
 
 impl Record for DefaultQuota {
     const TABLE: &'static str = "net-quota-default/";
-    const ABOUT: About<DefaultQuota> = About::new("default network quota", WrittenBy::Both, RecordLimit::Operators);
+    const ABOUT: About<DefaultQuota> = About::new("default network quota", WrittenBy::Both, RecordLimit::Operators)
+        .with_redaction(Redaction::Included);
     type Stored = pb::DefaultQuota;
     type Id = str;
 

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use ipnet::IpNet;
 use proto::network::state::v1 as pb;
-use store::{About, Record, RecordLimit, WrittenBy};
+use store::{About, AuditRank, Record, RecordLimit, Redaction, WrittenBy};
 
 use crate::name::AddressGroupId;
 use crate::standard::{OWNER, Standard, bits, events, parsed, standard_in, standard_out, uuid};
@@ -22,12 +22,14 @@ pub struct AddressGroup {
 
 impl Record for AddressGroup {
     const TABLE: &'static str = "address-group/";
-    const ABOUT: About<AddressGroup> = About::new(
+    const ABOUT: About<AddressGroup> = About::<Self>::new(
         "address group",
         WrittenBy::Both,
         RecordLimit::Count { setting: "limits.address_groups", owner: OWNER, has_quota: None },
     )
-    .with_events(events("address_group"));
+    .with_events(events("address_group"))
+    .with_redaction(Redaction::Included)
+    .audited(AuditRank(100), |stored| super::summarize(stored.standard));
     type Stored = pb::AddressGroup;
     type Id = AddressGroupId;
 

@@ -4,7 +4,7 @@ use std::net::Ipv4Addr;
 
 use node_spec::forwarding::{PortMapping, Transport};
 use proto::network::state::v1 as pb;
-use store::{About, Record, WrittenBy};
+use store::{About, AuditRank, AuditSummary, Record, Redaction, WrittenBy};
 
 use crate::keys;
 use crate::kind::Resource;
@@ -117,12 +117,18 @@ fn target_in(stored: pb::FloatingTarget) -> Result<Target, String> {
 
 impl Record for FloatingIp {
     const TABLE: &'static str = "floatingip/";
-    const ABOUT: About<FloatingIp> = About::new("floating IP", WrittenBy::Both, quota_limit(Resource::FloatingIp))
-        .with_events(events("floatingip"))
-        .counted(|it| {
-            let router_uses = it.router().map(|router| (keys::floating_use(router), 1));
-            [(Resource::FloatingIp.use_key(&it.standard.project), 1)].into_iter().chain(router_uses).collect()
-        });
+    const ABOUT: About<FloatingIp> =
+        About::<Self>::new("floating IP", WrittenBy::Both, quota_limit(Resource::FloatingIp))
+            .with_events(events("floatingip"))
+            .counted(|it| {
+                let router_uses = it.router().map(|router| (keys::floating_use(router), 1));
+                [(Resource::FloatingIp.use_key(&it.standard.project), 1)].into_iter().chain(router_uses).collect()
+            })
+            .with_redaction(Redaction::Included)
+            .audited(AuditRank(40), |stored| AuditSummary {
+                name: stored.address,
+                ..super::summarize(stored.standard)
+            });
     type Stored = pb::FloatingIp;
     type Id = FloatingIpId;
 

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use ipnet::IpNet;
 use proto::network::state::v1 as pb;
-use store::{About, Record, WrittenBy};
+use store::{About, AuditRank, Record, Redaction, WrittenBy};
 use world::Wall;
 
 use crate::kind::Resource;
@@ -139,13 +139,15 @@ fn rule_in(stored: pb::SecurityRule) -> Result<SecurityRule, String> {
 impl Record for SecurityGroup {
     const TABLE: &'static str = "sg/";
     const ABOUT: About<SecurityGroup> =
-        About::new("security group", WrittenBy::Both, quota_limit(Resource::SecurityGroup))
+        About::<Self>::new("security group", WrittenBy::Both, quota_limit(Resource::SecurityGroup))
             .with_events(events("security_group"))
             .counted(|it| {
                 let project = &it.standard.project;
                 let rules = (Resource::SecurityRule.use_key(project), it.rules.len() as u64);
                 vec![(Resource::SecurityGroup.use_key(project), 1), rules]
-            });
+            })
+            .with_redaction(Redaction::Included)
+            .audited(AuditRank(90), |stored| super::summarize(stored.standard));
     type Stored = pb::SecurityGroup;
     type Id = GroupId;
 

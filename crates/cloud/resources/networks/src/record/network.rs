@@ -3,7 +3,7 @@
 use std::net::{IpAddr, Ipv4Addr};
 
 use proto::network::state::v1 as pb;
-use store::{About, Record, WrittenBy};
+use store::{About, AuditRank, Record, Redaction, WrittenBy};
 
 use super::subnet::Subnet;
 use crate::kind::Resource;
@@ -72,9 +72,11 @@ impl Network {
 
 impl Record for Network {
     const TABLE: &'static str = "net/";
-    const ABOUT: About<Network> = About::new("network", WrittenBy::Both, quota_limit(Resource::Network))
+    const ABOUT: About<Network> = About::<Self>::new("network", WrittenBy::Both, quota_limit(Resource::Network))
         .with_events(events("network"))
-        .counted(|it| vec![(Resource::Network.use_key(&it.standard.project), 1)]);
+        .counted(|it| vec![(Resource::Network.use_key(&it.standard.project), 1)])
+        .with_redaction(Redaction::Included)
+        .audited(AuditRank(60), |stored| super::summarize(stored.standard));
     const VERSION: u8 = 2;
     type Stored = pb::Network;
     type Id = NetworkId;

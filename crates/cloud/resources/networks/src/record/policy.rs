@@ -4,7 +4,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use proto::network::state::v1 as pb;
-use store::{About, Events, OwnerField, Record, RecordLimit, WrittenBy};
+use store::{About, AuditRank, AuditSummary, Events, OwnerField, Record, RecordLimit, Redaction, WrittenBy, audit};
 use world::Wall;
 use world::ids::uuid::Uuid;
 
@@ -110,13 +110,17 @@ const EVENTS: Events<Policy> = Events {
 
 impl Record for Policy {
     const TABLE: &'static str = "net-rbac/";
-    const ABOUT: About<Policy> = About::new(
+    const ABOUT: About<Policy> = About::<Self>::new(
         "RBAC policy",
         WrittenBy::Both,
         RecordLimit::Quota { name: "rbac_policy", owner: OwnerField::project(&[2]), free_bytes: 512 },
     )
     .with_events(EVENTS)
-    .counted(|it| vec![(Resource::RbacPolicy.use_key(&it.project), 1)]);
+    .counted(|it| vec![(Resource::RbacPolicy.use_key(&it.project), 1)])
+    .with_redaction(Redaction::Included)
+    .audited(AuditRank(150), |stored| {
+        AuditSummary::of(String::new(), stored.project).and(audit::PROJECTS, stored.target)
+    });
     type Stored = pb::Policy;
     type Id = PolicyId;
 

@@ -2,7 +2,7 @@
 
 use ipnet::IpNet;
 use proto::network::state::v1 as pb;
-use store::{About, Record, RecordLimit, WrittenBy};
+use store::{About, AuditRank, Record, RecordLimit, Redaction, WrittenBy};
 
 use crate::keys;
 use crate::kind::Resource;
@@ -46,7 +46,7 @@ impl SubnetPool {
 
 impl Record for SubnetPool {
     const TABLE: &'static str = "subnetpool/";
-    const ABOUT: About<SubnetPool> = About::new(
+    const ABOUT: About<SubnetPool> = About::<Self>::new(
         "subnet pool",
         WrittenBy::Both,
         RecordLimit::Count {
@@ -60,7 +60,9 @@ impl Record for SubnetPool {
         // It adds 0 to its own counter, so that a counter at 0 still has an owner.
         let own = [(Resource::SubnetPool.use_key(&it.standard.project), 1), (keys::pool_use(it.id), 0)];
         own.into_iter().chain(it.scope.map(|scope| (keys::scope_use(scope), 1))).collect()
-    });
+    })
+    .with_redaction(Redaction::Included)
+    .audited(AuditRank(110), |stored| super::summarize(stored.standard));
     type Stored = pb::SubnetPool;
     type Id = SubnetPoolId;
 

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use ipnet::IpNet;
 use node_spec::{BalancerId, Documents, GuestId, PortState, Rule};
 use proto::network::state::v1 as pb;
-use store::{About, Record, WrittenBy};
+use store::{About, AuditRank, Record, Redaction, WrittenBy};
 
 use super::dhcp::{Dhcp, host_name_of, plain_domain};
 use crate::kind::Resource;
@@ -430,8 +430,10 @@ fn holder_in(stored: Option<pb::port::Holder>) -> Result<Holder, String> {
 
 impl Record for Port {
     const TABLE: &'static str = "port/";
-    const ABOUT: About<Port> =
-        About::new("port", WrittenBy::Both, quota_limit(Resource::Port)).with_events(events("port"));
+    const ABOUT: About<Port> = About::<Self>::new("port", WrittenBy::Both, quota_limit(Resource::Port))
+        .with_events(events("port"))
+        .with_redaction(Redaction::Included)
+        .audited(AuditRank(80), |stored| super::summarize(stored.standard));
     const VERSION: u8 = 2;
     type Stored = pb::Port;
     type Id = PortId;

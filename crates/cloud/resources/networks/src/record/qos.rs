@@ -3,7 +3,7 @@
 use node_spec::Direction;
 use node_spec::qos::{BandwidthLimit, PortQos};
 use proto::network::state::v1 as pb;
-use store::{About, Record, RecordLimit, WrittenBy};
+use store::{About, AuditRank, Record, RecordLimit, Redaction, WrittenBy};
 
 use crate::keys;
 use crate::name::{QosPolicyId, QosRuleId};
@@ -108,10 +108,12 @@ fn rule_in(stored: pb::QosRule) -> Result<QosRule, String> {
 
 impl Record for QosPolicy {
     const TABLE: &'static str = "net-qos/";
-    const ABOUT: About<QosPolicy> = About::new("QoS policy", WrittenBy::Both, RecordLimit::Operators)
+    const ABOUT: About<QosPolicy> = About::<Self>::new("QoS policy", WrittenBy::Both, RecordLimit::Operators)
         .with_events(events("policy"))
         // It adds 0, so that its counter has an owner.
-        .counted(|it| vec![(keys::qos_use(it.id), 0)]);
+        .counted(|it| vec![(keys::qos_use(it.id), 0)])
+        .with_redaction(Redaction::Included)
+        .audited(AuditRank(140), |stored| super::summarize(stored.standard));
     type Stored = pb::QosPolicy;
     type Id = QosPolicyId;
 

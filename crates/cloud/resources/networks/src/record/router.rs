@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use ipnet::IpNet;
 use proto::network::state::v1 as pb;
-use store::{About, Record, WrittenBy};
+use store::{About, AuditRank, Record, Redaction, WrittenBy};
 
 use crate::keys;
 use crate::kind::Resource;
@@ -42,10 +42,12 @@ pub struct Router {
 
 impl Record for Router {
     const TABLE: &'static str = "router/";
-    const ABOUT: About<Router> = About::new("router", WrittenBy::Both, quota_limit(Resource::Router))
+    const ABOUT: About<Router> = About::<Self>::new("router", WrittenBy::Both, quota_limit(Resource::Router))
         .with_events(events("router"))
         // It adds 0 to its own counter, so that a counter at 0 still has an owner.
-        .counted(|it| vec![(Resource::Router.use_key(&it.standard.project), 1), (keys::floating_use(it.id), 0)]);
+        .counted(|it| vec![(Resource::Router.use_key(&it.standard.project), 1), (keys::floating_use(it.id), 0)])
+        .with_redaction(Redaction::Included)
+        .audited(AuditRank(50), |stored| super::summarize(stored.standard));
     const VERSION: u8 = 2;
     type Stored = pb::Router;
     type Id = RouterId;

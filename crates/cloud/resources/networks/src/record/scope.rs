@@ -1,7 +1,7 @@
 //! The stored record of an address scope.
 
 use proto::network::state::v1 as pb;
-use store::{About, Record, RecordLimit, WrittenBy};
+use store::{About, AuditRank, Record, RecordLimit, Redaction, WrittenBy};
 
 use crate::keys;
 use crate::name::AddressScopeId;
@@ -30,7 +30,7 @@ impl AddressScope {
 
 impl Record for AddressScope {
     const TABLE: &'static str = "addressscope/";
-    const ABOUT: About<AddressScope> = About::new(
+    const ABOUT: About<AddressScope> = About::<Self>::new(
         "address scope",
         WrittenBy::Both,
         RecordLimit::Count {
@@ -41,7 +41,9 @@ impl Record for AddressScope {
     )
     .with_events(events("address_scope"))
     // It adds 0, so that a counter at 0 still has an owner.
-    .counted(|it| vec![(keys::scope_use(it.id), 0)]);
+    .counted(|it| vec![(keys::scope_use(it.id), 0)])
+    .with_redaction(Redaction::Included)
+    .audited(AuditRank(120), |stored| super::summarize(stored.standard));
     type Stored = pb::AddressScope;
     type Id = AddressScopeId;
 

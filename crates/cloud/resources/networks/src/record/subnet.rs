@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use ipnet::IpNet;
 use proto::network::state::v1 as pb;
-use store::{About, Record, WrittenBy};
+use store::{About, AuditRank, Record, Redaction, WrittenBy};
 
 use super::port::COMPUTE;
 use crate::address::{self, Pool};
@@ -145,12 +145,14 @@ fn mode_in(stored: i32) -> Result<Option<Ipv6Mode>, String> {
 
 impl Record for Subnet {
     const TABLE: &'static str = "subnet/";
-    const ABOUT: About<Subnet> = About::new("subnet", WrittenBy::Both, quota_limit(Resource::Subnet))
+    const ABOUT: About<Subnet> = About::<Self>::new("subnet", WrittenBy::Both, quota_limit(Resource::Subnet))
         .with_events(events("subnet"))
         .counted(|it| {
             let pool = it.subnet_pool.map(|pool| (keys::pool_use(pool), 1));
             [(Resource::Subnet.use_key(&it.standard.project), 1)].into_iter().chain(pool).collect()
-        });
+        })
+        .with_redaction(Redaction::Included)
+        .audited(AuditRank(70), |stored| super::summarize(stored.standard));
     const VERSION: u8 = 3;
     type Stored = pb::Subnet;
     type Id = SubnetId;

@@ -1,7 +1,7 @@
 //! The stored record of a trunk. Its subports are not listed here: each names the trunk in its own record.
 
 use proto::network::state::v1 as pb;
-use store::{About, Record, RecordLimit, WrittenBy};
+use store::{About, AuditRank, Record, RecordLimit, Redaction, WrittenBy};
 
 use crate::kind::Resource;
 use crate::name::{PortId, TrunkId};
@@ -23,7 +23,7 @@ pub struct Trunk {
 
 impl Record for Trunk {
     const TABLE: &'static str = "trunk/";
-    const ABOUT: About<Trunk> = About::new(
+    const ABOUT: About<Trunk> = About::<Self>::new(
         "trunk",
         WrittenBy::Both,
         RecordLimit::Count {
@@ -33,7 +33,9 @@ impl Record for Trunk {
         },
     )
     .with_events(events("trunk"))
-    .counted(|it| vec![(Resource::Trunk.use_key(&it.standard.project), 1)]);
+    .counted(|it| vec![(Resource::Trunk.use_key(&it.standard.project), 1)])
+    .with_redaction(Redaction::Included)
+    .audited(AuditRank(130), |stored| super::summarize(stored.standard));
     type Stored = pb::Trunk;
     type Id = TrunkId;
 

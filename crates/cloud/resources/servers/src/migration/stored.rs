@@ -3,7 +3,7 @@
 use node_spec::{MigrationControl, Progress, VolumeId};
 use placement::{ConsumerId, quota};
 use proto::compute::state::v1 as stored;
-use store::{About, Record, RecordLimit, WrittenBy};
+use store::{About, AuditRank, AuditSummary, Record, RecordLimit, Redaction, WrittenBy, audit};
 use world::Wall;
 
 use super::{Migration, MigrationId, MigrationStage, MigrationType, StaleCopy};
@@ -24,6 +24,12 @@ impl Record for Migration {
                 it.charges()
                     .map(|(resource, amount)| (quota::used_key(it.project.as_str(), resource), amount))
                     .collect()
+            })
+            .with_redaction(Redaction::Included)
+            .audited(AuditRank(470), |stored| {
+                AuditSummary::of(stored.kind, stored.project)
+                    .with_id(audit::uuid(&stored.id))
+                    .and(audit::SERVERS, audit::uuid(&stored.server))
             });
     type Stored = stored::Migration;
     type Id = str;

@@ -3,12 +3,22 @@
 use images::DiskFormat;
 use networks::{NetworkId, PortId, PortRequest};
 use proto::compute::state::v1 as stored;
-use store::{About, OwnerField, Record, RecordLimit, WrittenBy};
+use store::{About, AuditRank, AuditSummary, OwnerField, Record, RecordLimit, Redaction, WrittenBy, audit};
 use world::Wall;
 
 use super::{Access, Content, Fault, Hints, Nic, Server, ServerId, Stall, Task, VmState};
 use crate::fields::{bytes, non_empty, parsed, uuid};
 use crate::flavor::Flavor;
+
+/// The fields of the stored message `Server` that audit entries show. Every create has one, so the rest
+/// is not decoded.
+#[derive(Clone, PartialEq, prost::Message)]
+struct ServerNames {
+    #[prost(string, tag = "2")]
+    project: String,
+    #[prost(string, tag = "4")]
+    name: String,
+}
 
 impl Record for Server {
     const TABLE: &'static str = "srv/server/";
@@ -16,7 +26,11 @@ impl Record for Server {
         "server",
         WrittenBy::Both,
         RecordLimit::Quota { name: "instances", owner: OwnerField::project(&[2]), free_bytes: 4096 },
-    );
+    )
+    .with_redaction(Redaction::Included)
+    .audited_encoded(AuditRank(0), |value| {
+        audit::decode(value).map(|names: ServerNames| AuditSummary::of(names.name, names.project))
+    });
     const VERSION: u8 = 3;
     type Stored = stored::Server;
     type Id = ServerId;

@@ -2,6 +2,7 @@
 
 use super::*;
 
+static REDACTOR: Redactor = Redactor::new(&proto::SCHEMA);
 const SUBJECT_NAME: SubjectName = |subject, _| Some(format!("name of {subject}"));
 
 fn describe(number: &[u8]) -> (wire::Summary, Bytes) {
@@ -32,7 +33,7 @@ async fn numbers(recorder: &Recorder, text: &str) -> Vec<u32> {
 #[test]
 fn long_recordings_retain_their_start_and_end() {
     world_sim::run(async {
-        let recorder = Recorder::start(&world_sim::world(), None, SUBJECT_NAME);
+        let recorder = Recorder::start(&world_sim::world(), None, SUBJECT_NAME, &REDACTOR);
         let (mut stuck, mut long) = (begin(&recorder, 1), begin(&recorder, 2));
         for failures in 0..500 {
             attempt(&mut stuck, failures);
@@ -53,7 +54,7 @@ fn long_recordings_retain_their_start_and_end() {
 #[test]
 fn evicted_recordings_supply_a_bounded_number_of_logs() {
     world_sim::run(async {
-        let recorder = Recorder::start(&world_sim::world(), None, SUBJECT_NAME);
+        let recorder = Recorder::start(&world_sim::world(), None, SUBJECT_NAME, &REDACTOR);
         let attempted = |number| {
             let mut recording = begin(&recorder, number);
             attempt(&mut recording, 0);
@@ -71,7 +72,7 @@ fn evicted_recordings_supply_a_bounded_number_of_logs() {
 fn saved_recordings_are_redacted_and_bounded() {
     world_sim::run(async {
         let world = world_sim::world();
-        let recorder = Recorder::start(&world, Some("recordings".into()), SUBJECT_NAME);
+        let recorder = Recorder::start(&world, Some("recordings".into()), SUBJECT_NAME, &REDACTOR);
         for number in 0..files::FILES_MAX + 2 {
             let mut recording = begin(&recorder, number);
             attempt(&mut recording, 0);

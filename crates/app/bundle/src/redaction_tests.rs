@@ -1,17 +1,15 @@
 //! The classification is complete, and redaction has the properties that replay depends on.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use prost::Message;
-use prost_reflect::MessageDescriptor;
 use proto::agent::v1 as agent;
 use proto::compute::state::v1 as compute;
 use proto::recording::v1 as recording;
 use proto::work::state::v1 as work;
+use records::REDACTOR;
+use redact::{PLACEHOLDER, TableClass};
 use serde_json::json;
-
-use crate::fields::{CLASSES, Class, EncodedType, class_of, needs_class};
-use crate::{PLACEHOLDER, pool, tables, workflows};
 
 /// The messages that bundles contain, beside records and the messages of workflows.
 const ROOTS: &[&str] = &[
@@ -35,10 +33,6 @@ const ROOTS: &[&str] = &[
 
 const SECRET: &str = "planted-secret";
 
-fn named(name: &str) -> MessageDescriptor {
-    pool().get_message_by_name(name).unwrap_or_else(|| panic!("there is no message {name}"))
-}
-
 fn has_secret(bytes: &[u8]) -> bool {
     bytes.windows(SECRET.len()).any(|window| window == SECRET.as_bytes())
 }
@@ -53,43 +47,20 @@ fn stored(message: &impl Message) -> Vec<u8> {
 
 #[test]
 fn every_reachable_field_is_classified() {
-    let of_workflows = workflows::WORKFLOWS.iter().flat_map(|(_, input, state)| state.iter().chain([input]));
-    let roots = ROOTS.iter().chain(tables::RECORDS.iter().map(|(_, name)| name)).chain(of_workflows);
-    let mut pending: Vec<MessageDescriptor> = roots.map(|name| named(name)).collect();
-    let (mut seen, mut unclassified) = (BTreeSet::new(), Vec::new());
-    while let Some(message) = pending.pop() {
-        if !seen.insert(message.full_name().to_owned()) {
-            continue;
-        }
-        for field in message.fields() {
-            if needs_class(&field) && !message.is_map_entry() && !CLASSES.contains_key(field.full_name()) {
-                unclassified.push(field.full_name().to_owned());
-            }
-            if let Class::Encoded(EncodedType::Named(name)) = class_of(&field) {
-                pending.push(named(name));
-            } else if class_of(&field) == Class::Public {
-                pending.extend(field.kind().as_message().cloned());
-            }
+    let mut roots: Vec<String> = ROOTS.iter().map(|name| (*name).to_owned()).collect();
+    for table in records::tables() {
+        if let Some(TableClass::Records { package, name }) = records::table_class(table.prefix.as_bytes()) {
+            roots.push(format!("{package}.{name}"));
         }
     }
-    assert!(unclassified.is_empty(), "classify these fields in fields.txt: {unclassified:#?}");
+    let problems = crate::STATUS_REDACTOR.check(roots);
+    assert!(problems.is_empty(), "see proto/mainstay/redaction.proto: {problems:#?}");
 }
 
 #[test]
-fn every_class_names_a_field_that_it_fits() {
-    for (name, class) in CLASSES.iter() {
-        let (message, field) = name.rsplit_once('.').unwrap();
-        let field = named(message).get_field_by_name(field).unwrap_or_else(|| panic!("there is no field {name}"));
-        let fits = match class {
-            Class::Dropped => field.kind().as_message().is_some() || needs_class(&field),
-            Class::Properties => field.kind().as_message().is_some_and(|entry| entry.fields().len() == 2),
-            Class::Public | Class::Secret => needs_class(&field),
-            Class::Zeroed | Class::Key | Class::Record | Class::Encoded(_) => {
-                field.kind() == prost_reflect::Kind::Bytes
-            }
-        };
-        assert!(fits, "{name} cannot be {class:?}");
-    }
+fn field_without_a_class_is_reported() {
+    let problems = REDACTOR.check(vec!["mainstay.identity.state.v1.User".to_owned()]);
+    assert!(problems.iter().any(|problem| problem.contains("User.password_hash needs")), "{problems:?}");
 }
 
 #[test]
@@ -102,7 +73,7 @@ fn server_keeps_its_identity_and_loses_its_data() {
         password: SECRET.into(),
         ..compute::Server::default()
     };
-    let redacted = crate::typed(&server);
+    let redacted = REDACTOR.typed(&server);
     let expected = compute::Server {
         metadata: pairs(&[(PLACEHOLDER, PLACEHOLDER)]),
         tags: vec![PLACEHOLDER.into()],
@@ -110,43 +81,43 @@ fn server_keeps_its_identity_and_loses_its_data() {
         ..server.clone()
     };
     assert_eq!(redacted, expected);
-    assert_eq!(crate::record(b"srv/server/id", &stored(&server)), stored(&expected));
-    assert_eq!(crate::typed(&redacted), redacted);
+    assert_eq!(REDACTOR.record(b"srv/server/id", &stored(&server)), stored(&expected));
+    assert_eq!(REDACTOR.typed(&redacted), redacted);
     let shown = json!({ "id": "07070707-0707-0707-0707-070707070707", "name": "web", "tags": [PLACEHOLDER],
                         "metadata": { PLACEHOLDER: PLACEHOLDER }, "password": PLACEHOLDER });
-    assert_eq!(crate::json(&server), shown);
+    assert_eq!(REDACTOR.json(&server), shown);
 }
 
 #[test]
 fn unclassified_and_unknown_fields_are_removed() {
     let user = proto::identity::state::v1::User { id: SECRET.into(), ..Default::default() };
-    assert_eq!(crate::typed(&user).id, PLACEHOLDER);
+    assert_eq!(REDACTOR.typed(&user).id, PLACEHOLDER);
     let mut newer = compute::Fence { node: "n1".into(), ..Default::default() }.encode_to_vec();
     let known = newer.clone();
-    crate::wire::put(&mut newer, 999, SECRET.as_bytes());
-    assert_eq!(crate::message("mainstay.compute.state.v1.Fence", &newer), Some(known));
-    assert_eq!(crate::message("mainstay.compute.state.v1.Fence", &newer[..newer.len() - 1]), None);
-    assert_eq!(crate::message("mainstay.NoSuchType", &newer), None);
+    prost::encoding::string::encode(999, &SECRET.to_owned(), &mut newer);
+    assert_eq!(REDACTOR.message("mainstay.compute.state.v1.Fence", &newer), Some(known));
+    assert_eq!(REDACTOR.message("mainstay.compute.state.v1.Fence", &newer[..newer.len() - 1]), None);
+    assert_eq!(REDACTOR.message("mainstay.NoSuchType", &newer), None);
 }
 
 #[test]
 fn withheld_and_unknown_tables_lose_their_values() {
     for key in ["user/1", "join-token/abc", "once/kept/abc", "table-of-a-later-release/1", "srv/server/damaged"] {
-        let redacted = crate::record(key.as_bytes(), &[&[1, 0xff][..], SECRET.as_bytes()].concat());
+        let redacted = REDACTOR.record(key.as_bytes(), &[&[1, 0xff][..], SECRET.as_bytes()].concat());
         assert_eq!(redacted, PLACEHOLDER.as_bytes(), "{key}");
-        assert_eq!(crate::record(key.as_bytes(), &redacted), redacted, "{key}");
+        assert_eq!(REDACTOR.record(key.as_bytes(), &redacted), redacted, "{key}");
     }
-    assert_eq!(&*crate::key(b"srv/console/digest"), b"srv/console/[redacted]");
-    assert_eq!(&*crate::key(b"srv/server/id"), b"srv/server/id");
-    assert_eq!(crate::record(b"w/busy/id", &[9; 16]), [9; 16]);
+    assert_eq!(&*REDACTOR.key(b"srv/console/digest"), b"srv/console/[redacted]");
+    assert_eq!(&*REDACTOR.key(b"srv/server/id"), b"srv/server/id");
+    assert_eq!(REDACTOR.record(b"w/busy/id", &[9; 16]), [9; 16]);
 }
 
 #[test]
 fn only_interpreted_properties_stay() {
     let properties = pairs(&[("a", SECRET), ("hw_disk_bus", "scsi"), ("image_id", "1"), (SECRET, "z")]);
-    let redacted = crate::typed(&compute::ServerOperation { properties, ..Default::default() });
+    let redacted = REDACTOR.typed(&compute::ServerOperation { properties, ..Default::default() });
     assert_eq!(redacted.properties, pairs(&[(PLACEHOLDER, PLACEHOLDER), ("hw_disk_bus", "scsi"), ("image_id", "1")]));
-    assert_eq!(crate::typed(&redacted), redacted);
+    assert_eq!(REDACTOR.typed(&redacted), redacted);
 }
 
 #[test]
@@ -180,29 +151,14 @@ fn messages_inside_a_recording_are_redacted_by_type() {
             ..Default::default()
         }],
     };
-    let redacted = crate::typed(&whole);
+    let redacted = REDACTOR.typed(&whole);
     assert!(has_secret(&whole.encode_to_vec()) && !has_secret(&redacted.encode_to_vec()));
-    assert_eq!(crate::typed(&redacted), redacted);
-    let shown = crate::json(&whole);
+    assert_eq!(REDACTOR.typed(&redacted), redacted);
+    let shown = REDACTOR.json(&whole);
     assert_eq!(shown["operation"], json!({ "kind": "server.move", "input": { "admin_password": PLACEHOLDER } }));
     let (transition, state) = (&shown["transitions"][0], json!({ "key": PLACEHOLDER, "to": "n2" }));
     assert_eq!(transition["before"]["state"], state);
     let entries = &transition["events"][0]["read"]["entries"];
     assert_eq!([&entries[0]["record"], &entries[1]["record"]], [&json!({ "state": state }), &json!({})]);
     assert_eq!(transition["events"][1]["call"]["request"]["keys"][0]["key"], PLACEHOLDER);
-}
-
-#[test]
-fn urls_lose_their_credentials() {
-    for (text, expected) in [
-        ("to \"https://me:p@ss@host:1/a\" failed", "to \"https://[redacted]@host:1/a\" failed"),
-        ("GET http://host/image?signature=x failed", "GET http://host/image?[redacted] failed"),
-        ("http://host/a?mail=a@b&key=x", "http://[redacted]"),
-        ("nats://me:pa?ss@host", "nats://[redacted]"),
-        ("me:pass@host:4222", "[redacted]@host:4222"),
-        ("rpc.calls_max@node/n1 rbd:pool/a@b s3://images\n", "rpc.calls_max@node/n1 rbd:pool/a@b s3://images\n"),
-    ] {
-        assert_eq!(crate::text(text), expected);
-        assert_eq!(crate::text(expected), expected);
-    }
 }

@@ -1,19 +1,8 @@
-//! Additions are declared, and found in encoded messages.
+//! Additions are found, and need a declaration.
 
 use protox::prost_reflect::DescriptorPool;
 
-use super::declared::{Additions, CURRENT, to_rust};
-use super::{Addition, UNDECLARED, uses_addition};
-
-#[test]
-fn every_addition_declares_its_format() {
-    assert_eq!(CURRENT, crate::release::Format::CURRENT.number());
-    assert!(
-        UNDECLARED.is_empty(),
-        "the previous release lacks {UNDECLARED:?}. Add `Format 4.` to the comment of each, or `Format 3: REASON` if that \
-         release may ignore or drop it without harm"
-    );
-}
+use super::Additions;
 
 fn pool(text: &str) -> DescriptorPool {
     let dir = tempfile::tempdir().unwrap();
@@ -51,7 +40,7 @@ fn additions_are_found_and_need_a_declaration() {
     let of = |message: &str| found.by_message[message].iter().map(String::as_str).collect::<Vec<_>>();
     assert_eq!(of("t.Inner"), ["Field(2)", "Field(4)", "Field(5)", "Value(1, 1)"]);
     assert_eq!(of("t.Table"), ["Message"]);
-    assert!(to_rust(&[found]).contains(r#"("t.Outer", Addition::Nested(1, "t.Outer.InnerEntry"))"#));
+    assert!(found.to_rust().contains(r#"("t.Outer", Addition::Nested(1, "t.Outer.InnerEntry"))"#));
     assert!(Additions::between(&current, 3, &current, "").by_message.is_empty());
     let renamed = pool("message Other { string first = 1; string second = 2; }");
     let found = Additions::between(&previous, 3, &renamed, "t.Inner t.Other");
@@ -78,28 +67,4 @@ fn declaration_covers_only_releases_before_it() {
     assert_eq!(Vec::from_iter(&since_2.by_message["t.M"]), ["Field(1)", "Field(3)"]);
     let since_3 = Additions::between(&previous, 3, &current, "");
     assert_eq!(Vec::from_iter(&since_3.undeclared), ["t.M.a", "t.M.b"]);
-}
-
-#[test]
-fn only_messages_that_use_an_addition_need_it() {
-    let all = [
-        ("Inner", Addition::Field(2)),
-        ("Inner", Addition::Value(1, 7)),
-        ("Outer", Addition::Nested(1, "Inner")),
-        ("Table", Addition::Message),
-    ];
-    let cases: [(&str, &[u8], bool); 9] = [
-        ("Inner", &[0x08, 6], false),
-        ("Inner", &[0x08, 7], true),
-        ("Inner", &[0x0a, 2, 6, 7], true),
-        ("Inner", &[0x1a, 2, 0x10, 1], false),
-        ("Outer", &[0x0a, 2, 0x08, 6], false),
-        ("Outer", &[0x10, 1, 0x0a, 2, 0x10, 1], true),
-        ("Outer", &[0x0a, 9], false),
-        ("Table", &[], true),
-        ("Other", &[0x10, 1], false),
-    ];
-    for (message, bytes, expected) in cases {
-        assert_eq!(uses_addition(&all, message, bytes), expected, "{message} {bytes:?}");
-    }
 }

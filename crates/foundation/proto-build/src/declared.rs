@@ -1,18 +1,21 @@
-//! Compares the protocols with those of an earlier release. Used by the build script, and by tests.
+//! Compares the protocols with those of an earlier release.
 //!
 //! An addition declares its level in its comment, or in that of the new message, enum or service around it:
 //!
 //! - `Format 4.`: it is written and sent only after `mainstay upgrade finish`.
 //! - `Format 3: REASON`: the previous release may ignore or drop it without harm.
 //!
-//! An undeclared addition counts as format 4. Declarations for older releases, as above `package`, do not cover it.
+//! An undeclared addition fails the build. Declarations for older releases, as above `package`, do not cover it.
+
+#[cfg(test)]
+mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use protox::prost_reflect::{DescriptorPool, EnumDescriptor, FileDescriptor, Kind, MessageDescriptor};
 
 /// The level of this release.
-pub(crate) const CURRENT: u32 = 4;
+const CURRENT: u32 = crate::RELEASES[0].1 + 1;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Level {
@@ -24,7 +27,7 @@ enum Level {
 #[derive(Default)]
 pub(crate) struct Additions {
     /// Variants of `Addition` as Rust source, by the full name of their message.
-    pub(crate) by_message: BTreeMap<String, BTreeSet<String>>,
+    by_message: BTreeMap<String, BTreeSet<String>>,
     /// The full names of additions without a declared level.
     pub(crate) undeclared: BTreeSet<String>,
     previous_names: BTreeMap<String, String>,
@@ -136,6 +139,14 @@ impl Additions {
         declared.unwrap_or(Level::New)
     }
 
+    /// An element of `Schema::additions`.
+    pub(crate) fn to_rust(&self) -> String {
+        let rows = self.by_message.iter().flat_map(|(message, additions)| {
+            additions.iter().map(move |addition| format!("({message:?}, Addition::{addition}),\n"))
+        });
+        format!("(Format::V{}, &[\n{}]),\n", self.previous_format + 1, rows.collect::<String>())
+    }
+
     /// The level in the comment above an element. A new file may declare it once, above `package`.
     fn declared(&self, file: &FileDescriptor, path: &[i32]) -> Option<Level> {
         /// The field `package` of `FileDescriptorProto`.
@@ -157,18 +168,4 @@ fn level_after(format: u32, comment: &str) -> Option<Level> {
     }
     let (_, reason) = comment.split_once(&format!("Format {format}:"))?;
     (!reason.is_empty()).then_some(Level::Compatible)
-}
-
-/// The constants that `format.rs` includes.
-pub(crate) fn to_rust(releases: &[Additions]) -> String {
-    let mut source = String::from("const ADDITIONS: &[(Format, &[(&str, Addition)])] = &[\n");
-    for release in releases {
-        source += &format!("(Format::V{}, &[\n", release.previous_format + 1);
-        for (message, additions) in &release.by_message {
-            source.extend(additions.iter().map(|addition| format!("({message:?}, Addition::{addition}),\n")));
-        }
-        source += "]),\n";
-    }
-    let undeclared: Vec<_> = releases.iter().flat_map(|release| &release.undeclared).collect();
-    format!("{source}];\n#[cfg(test)]\nconst UNDECLARED: &[&str] = &{undeclared:?};\n")
 }
