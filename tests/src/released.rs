@@ -25,7 +25,7 @@ pub use guest::{boot_from, has_started};
 pub use written::write;
 
 /// Every release whose homes are in `tests/released`.
-pub const ALL: &[&str] = &["2d1394b", "c1c52ec"];
+pub const ALL: &[&str] = &["2d1394b", "c1c52ec", "7a24ff1"];
 
 /// The highest microversions in the first release that had each API. Later releases must respond identically at these
 /// versions.
@@ -123,7 +123,7 @@ fn tables<'a>(keys: impl Iterator<Item = &'a String>) -> BTreeMap<String, usize>
         let first = parts.next().unwrap_or_default();
         // Some subsystems prefix their tables with a letter or a word.
         let table = match parts.next() {
-            Some(second) if ["p", "w", "srv", "once", "config", "quota"].contains(&first) => {
+            Some(second) if ["p", "w", "srv", "once", "config", "quota", "lb", "vol"].contains(&first) => {
                 format!("{first}/{second}/")
             }
             Some(_) | None => format!("{first}/"),

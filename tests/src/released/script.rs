@@ -33,6 +33,14 @@ pub(super) fn play(cell: &Cell, text: &str) -> ScriptResults {
             }
             ("wait", [server, status]) => drop(client.reaches(server, status)),
             ("wait", [kind, id, status]) => drop(Storage(client.clone()).becomes(kind, id, status)),
+            ("until", [path, pointer, expected]) => until(&line, SETTLES_WITHIN, || {
+                let body = client.get(path).body;
+                if body.pointer(pointer).is_some_and(|found| found == expected) {
+                    Ok(())
+                } else {
+                    Err(body.to_string())
+                }
+            }),
             ("key", [text]) => key = Some((*text).to_owned()),
             _ => results.ask(&client, &line, key.take()),
         }

@@ -11,6 +11,8 @@ use serde_json::{Value, json};
 use world::Wall;
 
 const WITHIN: Duration = Duration::from_secs(60);
+/// The blob of a fake server's disk while it is shelved.
+const SHELVED_DISK: &str = "13b5eb3d0a459d96de1a4a9273ca675a61742f408ee1f3e6c9080e454a7c2599";
 
 #[test]
 fn released_homes_open_intact() {
@@ -20,7 +22,7 @@ fn released_homes_open_intact() {
 fn opens_intact(release: &str) {
     let released = &ReleasedHome::find(release);
     let mut cell = released.unpack();
-    let stored = blobs(&cell);
+    let mut stored = blobs(&cell);
     assert!(!stored.is_empty(), "the home of {release} has blobs");
     cell.run();
     cell.all_nodes_up();
@@ -37,6 +39,12 @@ fn opens_intact(release: &str) {
     });
     let differences = released.differences(&cell, &admin);
     assert!(differences.is_empty(), "{} differences:\n{}", differences.len(), differences.join("\n"));
+    if !released::ALL[..2].contains(&release) {
+        format_3_resources_are_usable(released, &cell, &admin);
+        // Unshelving deletes it. In older homes the backups share it, so it must stay.
+        let shelved_disk = OsString::from(SHELVED_DISK);
+        assert!(stored.remove(&shelved_disk) && blobs(&cell).contains(&shelved_disk));
+    }
     // The first release had neither volumes nor these server states.
     if release != released::ALL[0] {
         servers_become_active(released, &admin);
@@ -75,6 +83,25 @@ fn servers_become_active(released: &ReleasedHome, admin: &Client) {
     for name in ["resized", "unconfirmed"] {
         assert_eq!(admin.reaches(&id(released, name), "ACTIVE")["flavor"]["id"], "larger", "{name}");
     }
+}
+
+/// The load balancer and the trunk accept changes, the backup policy remains, and the audit log is intact.
+fn format_3_resources_are_usable(released: &ReleasedHome, cell: &Cell, admin: &Client) {
+    let balancer = format!("/load-balancer/v2/lbaas/loadbalancers/{}", id(released, "balancer"));
+    admin.ask("PUT", &format!("{balancer}/failover"), None).expect("an answer").is(202);
+    until("the load balancer has failed over", WITHIN, || {
+        let status = admin.get(&balancer).is(200).text("/loadbalancer/provisioning_status");
+        if status == "ACTIVE" { Ok(()) } else { Err(status) }
+    });
+    let subports = json!({ "sub_ports": [{ "port_id": id(released, "subport") }] });
+    admin
+        .ask("PUT", &format!("/network/v2.0/trunks/{}/remove_subports", id(released, "trunk")), Some(&subports))
+        .expect("an answer")
+        .is(200);
+    let scheduled = admin.get(&format!("/volume/v3/volumes/{}", id(released, "scheduled"))).is(200);
+    assert_eq!(scheduled.text("/volume/metadata/mainstay:backup"), "weekly, keep 4");
+    let (is_intact, output) = cell.operator_text(&["audit", "log", "verify"]);
+    assert!(is_intact, "{output}");
 }
 
 /// Attaching a restored volume makes the node download the backup and verify its hash.

@@ -25,6 +25,19 @@ fn new_cell_starts_at_the_newest_format() {
 }
 
 #[test]
+fn format_3_stays_until_finish() {
+    let mut cell = ReleasedHome::find("7a24ff1").unpack();
+    cell.run();
+    cell.all_nodes_up();
+    let admin = cell.admin();
+    // The features of format 3 do not wait for this upgrade.
+    admin.post("/network/v2.0/qos/policies", &json!({ "policy": {} })).is(201);
+    assert_eq!(cell.operator(&["upgrade", "status"])["format"], 3);
+    assert_eq!(cell.operator(&["upgrade", "finish", "--ignore", "agent/shed"])["format"], 4);
+    admin.reaches(&admin.create("after the upgrade"), "ACTIVE");
+}
+
+#[test]
 fn format_2_stays_until_finish() {
     let mut cell = ReleasedHome::find("c1c52ec").unpack();
     cell.run();

@@ -11,7 +11,7 @@ const SETTLES_WITHIN: Duration = Duration::from_secs(60);
 #[test]
 fn guests_of_releases_start_from_their_disks() {
     let restored: Vec<usize> = released::ALL.iter().map(|release| starts_again(&ReleasedHome::find(release))).collect();
-    assert_eq!(restored[..2], [0, 2], "the first release had no backups");
+    assert_eq!(restored[..3], [0, 2, 2], "the first release had no backups");
 }
 
 /// Returns the number of backups that were restored.
