@@ -165,7 +165,7 @@ fn stored_secrets(cell: &Cell, volume: &str) -> Vec<Vec<u8>> {
     let longest_line =
         |content: Vec<u8>| content.split(|byte| *byte == b'\n').max_by_key(|line| line.len()).expect("a line").to_vec();
     let mut secrets: Vec<Vec<u8>> = files.map(longest_line).filter(|line| line.len() >= 32).collect();
-    let records = read_stopped(&cell).records;
+    let records = read_stopped(cell).records;
     let stored =
         proto::volume::state::v1::Volume::decode(&records[&format!("vol/volume/{volume}")][1..]).expect("a volume");
     secrets.push(stored.encryption.expect("it is encrypted").key.into_bytes());

@@ -4,7 +4,7 @@
 
 use std::path::Path;
 use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use cell_tests::{Answer, Cell, Client, until};
 use serde_json::{Value, json};
@@ -64,7 +64,6 @@ fn live_migration_of_more_than_70_gb_completes() {
 
     let live = json!({ "os-migrateLive": { "host": null, "block_migration": "auto" } });
     compute(&admin, "POST", &format!("/servers/{server}/action"), &live).is(202);
-    let begun = Instant::now();
     let mut printed = 0;
     let number = until("70 GB were sent", WITHIN, || {
         let all = compute(&admin, "GET", &format!("/servers/{server}/migrations"), &Value::Null).is(200).body;
@@ -72,7 +71,7 @@ fn live_migration_of_more_than_70_gb_completes() {
         assert!(!is_over, "it ended early: {}", compute(&admin, "GET", "/os-migrations", &Value::Null).body);
         let sent = all["migrations"][0]["memory_processed_bytes"].as_u64().unwrap_or(0);
         if sent >= printed + PROGRESS_BYTES {
-            println!("{sent} of {SENT_BYTES_MIN} bytes were sent after {} s", begun.elapsed().as_secs());
+            println!("{sent} of {SENT_BYTES_MIN} bytes were sent");
             printed = sent;
         }
         if sent > SENT_BYTES_MIN { Ok(all["migrations"][0]["id"].clone()) } else { Err(all.to_string()) }

@@ -93,7 +93,7 @@ impl PackStore for Blobs {
 
 /// The checksum of the data that a restore of `backup` writes.
 pub(crate) fn restore(cell: &Cell, backup: &str) -> Arc<Checksum> {
-    let records = records::read_stopped(&cell);
+    let records = records::read_stopped(cell);
     let all = records.under(Image::TABLE).into_iter();
     let mut all = all.map(|key| Image::decode(&records.records[key]).expect("an image is readable"));
     let image = all.find(|image| image.id.to_string() == backup).expect("a backup's image has its id");
