@@ -12,7 +12,7 @@ mod reader;
 mod recordings;
 mod records;
 #[cfg(test)]
-mod redaction_tests;
+mod tests;
 mod writer;
 
 pub use collect::{CollectError, LocalProcess, Plan, collect};

@@ -13,7 +13,7 @@ pub(crate) fn render(layer: &Layer, additions: &str) -> String {
     let lower = layer.lower.map_or("None".to_owned(), |lower| format!("Some(&::{lower}::SCHEMA)"));
     format!(
         r#"
-        #[allow(missing_docs, unreachable_pub, clippy::all, clippy::pedantic)]
+        #[expect(missing_docs, clippy::all, reason = "generated code; the .proto files are documented")]
         mod generated {{
             {reexport}
             {modules}
