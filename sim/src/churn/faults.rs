@@ -239,11 +239,11 @@ fn driver(storm: &Storm, rng: &mut Rng) {
     let operation = *rng.pick(&OPERATIONS);
     let reason = "simulated".to_owned();
     let (fault, times) = match rng.below(3) {
-        0 => (DriverFault::Failed(reason), 1 + rng.index(3)),
+        0 => (DriverFault::Failed(reason.into()), 1 + rng.index(3)),
         // Only once: if a stop or a pause takes effect but keeps failing until the node gives up, the node does not
         // detect that.
-        1 => (DriverFault::DoneButFailed(reason), 1),
-        _ => (DriverFault::Refused(reason), 1 + rng.index(3)),
+        1 => (DriverFault::DoneButFailed(reason.into()), 1),
+        _ => (DriverFault::Refused(reason.into()), 1 + rng.index(3)),
     };
     note(storm, "machine", &format!("{operation:?} × {times}: {fault:?}"));
     storm.cell.machine.faults(|faults| faults.fail(operation, fault, times));

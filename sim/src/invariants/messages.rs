@@ -28,7 +28,7 @@ pub(super) fn check(scene: &Scene<'_>) -> Vec<String> {
     let is_newer =
         |volume: &&VolumeRecord| scene.reader.entry(&volume.key()).is_some_and(|entry| entry.created > raised);
     for volume in volumes.iter().filter(|volume| volume.project.as_str() == PROJECT).filter(is_newer) {
-        let Some(fault) = volume.fault.as_ref().filter(|fault| *fault != NOT_ON_HOST) else { continue };
+        let Some(fault) = volume.fault.as_deref().filter(|fault| *fault != NOT_ON_HOST) else { continue };
         if !messages.iter().any(|message| message.resource == volume.id) {
             complaints.push(format!("volume {} has the fault \"{fault}\", and no message", volume.id));
         }

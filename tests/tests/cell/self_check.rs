@@ -69,6 +69,19 @@ fn broken_nodes_are_excluded_until_they_are_repaired() {
 }
 
 #[test]
+fn fault_follows_the_code_that_the_driver_gave() {
+    // A search of the text would take this for a crash of the guest.
+    const OUTPUT: &str = "the guest's kernel panicked";
+    let cell = Cell::start(1);
+    let admin = cell.admin();
+    std::fs::write(cell.path("agents/node-1/fake/broken-node-1"), OUTPUT).expect("the cell's directory");
+    let fault = admin.reaches(&admin.create("web"), "ERROR")["fault"].clone();
+    let cause = "No valid host was found. The hypervisor on the host could not start the server.";
+    assert!(fault["message"].to_string().contains(cause), "{fault}");
+    assert!(fault["details"].to_string().contains(OUTPUT), "{fault}");
+}
+
+#[test]
 fn agent_that_starts_with_a_broken_qemu_recovers() {
     let mut cell = Cell::of_guests();
     let (dir, image) = (cell.dir().to_path_buf(), cell.dir().join("empty.qcow2"));

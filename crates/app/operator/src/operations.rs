@@ -82,7 +82,7 @@ fn describe(context: &Context, reader: &Reader<'_>, operation: &Operation) -> wi
         undoing: attempt.undoing,
         failures: attempt.failures,
         error: attempt.error.unwrap_or_default(),
-        abort: operation.abort.clone().unwrap_or_default(),
+        abort: operation.abort.as_deref().unwrap_or_default().to_owned(),
         waiting: !runs,
         queued: attempt.queued,
         taken_from: operation.taken_from.clone().unwrap_or_default(),
@@ -132,7 +132,7 @@ pub(crate) fn show(context: &Context, reader: &Reader<'_>, name_or_id: &str) -> 
             Event::Done => ("done", String::new()),
             Event::Progress => ("progress", String::new()),
             Event::Undone => ("undone", String::new()),
-            Event::Failed { reason, .. } => ("failed", reason),
+            Event::Failed { reason, .. } => ("failed", reason.to_string()),
         };
         Some(wire::JournalLine {
             number: u32::try_from(number).unwrap_or(u32::MAX),

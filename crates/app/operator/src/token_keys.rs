@@ -87,8 +87,8 @@ impl TokenKeys {
 }
 
 fn from_api(status: Status) -> Status {
-    let rpc::Error { verdict, reason } = status.into();
-    rpc::Error { verdict, reason: format!("an API process must change the token keys: {reason}") }.into()
+    let rpc::Error { verdict, reason, details } = status.into();
+    rpc::Error { verdict, reason: format!("an API process must change the token keys: {reason}"), details }.into()
 }
 
 /// The service of an API process.

@@ -99,7 +99,7 @@ fn action_to_wire(action: Action) -> wire::Action {
         name: step.name,
         start_us: step.start.as_micros(),
         took_us: step.took_us,
-        error: step.error.unwrap_or_default(),
+        error: step.error.unwrap_or_default().to_string(),
         undo: step.undo,
     };
     wire::Action {
@@ -108,7 +108,7 @@ fn action_to_wire(action: Action) -> wire::Action {
         action: action.action,
         start_us: action.start.as_micros(),
         finish_us: action.finish.map_or(0, |finish| finish.as_micros()),
-        message: action.message.unwrap_or_default(),
+        message: action.message.unwrap_or_default().to_string(),
         steps: action.steps.into_iter().map(step).collect(),
     }
 }

@@ -44,7 +44,7 @@ fn describe(reader: &Reader<'_>, volume: &VolumeRecord) -> Result<wire::ExplainV
         phase: attachment.as_ref().map(|attachment| phase(attachment.phase).to_owned()).unwrap_or_default(),
         work: operation.as_ref().map(|operation| operation.id.to_string()).unwrap_or_default(),
         doing: operation.map(|operation| operation.kind).unwrap_or_default(),
-        fault: volume.fault.clone().unwrap_or_default(),
+        fault: volume.fault.as_deref().unwrap_or_default().to_owned(),
         reasons: reasons(volume, attachment.is_some(), snapshots),
     })
 }

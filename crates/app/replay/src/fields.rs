@@ -2,13 +2,15 @@
 
 use std::collections::BTreeMap;
 
-use prost_reflect::{DynamicMessage, Kind, Value};
+use prost_reflect::{DynamicMessage, FieldDescriptor, Kind, Value};
 use world::ids::uuid::Uuid;
 
 /// The longest value that is shown.
 const SHOWN_CHARS_MAX: usize = 120;
 /// The field of a journal entry whose type depends on the workflow.
 const JOURNAL_STATE: &str = "mainstay.work.state.v1.JournalEntry.state";
+/// The same of an operation.
+const OPERATION_INPUT: &str = "mainstay.work.state.v1.Operation.input";
 
 /// Values by their path. Fields with default values are absent.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -46,11 +48,16 @@ impl Fields {
     }
 
     fn add_fields(&mut self, path: &str, message: &DynamicMessage, state: Option<&str>) {
-        for (field, value) in message.fields().filter(|(field, _)| !is_incidental(field.name())) {
+        for (field, value) in message.fields().filter(|(field, _)| !is_incidental(field.name()) && !is_cause(field)) {
             let path = if path.is_empty() { field.name().to_owned() } else { format!("{path}.{}", field.name()) };
-            match value.as_bytes().filter(|_| field.full_name() == JOURNAL_STATE) {
-                Some(bytes) => self.add_message(&path, state, bytes, None),
-                None => self.add_value(path, &field.kind(), value, state),
+            match (value.as_bytes(), field.full_name()) {
+                (Some(bytes), JOURNAL_STATE) => self.add_message(&path, state, bytes, None),
+                (Some(bytes), OPERATION_INPUT) => {
+                    let input =
+                        message.get_field_by_name("kind").and_then(|kind| records::REDACTOR.input_type(kind.as_str()?));
+                    self.add_message(&path, input, bytes, None);
+                }
+                _ => self.add_value(path, &field.kind(), value, state),
             }
         }
     }
@@ -93,6 +100,11 @@ fn is_incidental(name: &str) -> bool {
     name.ends_with("_us") || matches!(name, "left_ms" | "span" | "trace" | "signature")
 }
 
+/// Whether a field has the code of a failure. Recordings of release 0.2.0 lack it, so only the text beside it is compared.
+fn is_cause(field: &FieldDescriptor) -> bool {
+    field.kind().as_message().is_some_and(|message| message.full_name() == "mainstay.failure.v1.Cause")
+}
+
 fn show_bytes(bytes: &[u8]) -> String {
     Uuid::from_slice(bytes).map_or_else(|_| format!("0x{}", hex::encode(bytes)), |id| id.to_string())
 }
@@ -102,5 +114,31 @@ pub(crate) fn shorten(text: &str) -> String {
     match text.char_indices().nth(SHOWN_CHARS_MAX) {
         Some((end, _)) => format!("{}…", &text[..end]),
         None => text.to_owned(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use prost::Message;
+    use proto::compute::state::v1::ServerImageOperation;
+    use proto::failure::v1::{Cause, FailureCode};
+    use proto::work::state::v1::Operation;
+
+    use super::*;
+
+    fn assembly(failure: &str, cause: Option<Cause>) -> Fields {
+        let input = ServerImageOperation { failure: failure.into(), cause: cause.clone(), ..<_>::default() };
+        let input = input.encode_to_vec().into();
+        let operation = Operation { kind: "image.assemble".into(), input, abort_cause: cause, ..<_>::default() };
+        let mut fields = Fields::default();
+        fields.add_message("", Some("mainstay.work.state.v1.Operation"), &operation.encode_to_vec(), None);
+        fields
+    }
+
+    #[test]
+    fn recording_without_failure_codes_does_not_diverge() {
+        let replayed = assembly("full", Some(Cause { code: FailureCode::NoSpace.into(), ..Cause::default() }));
+        assert_eq!(assembly("full", None), replayed);
+        assert_ne!(assembly("lost", None), replayed);
     }
 }

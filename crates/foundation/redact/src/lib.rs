@@ -111,6 +111,11 @@ impl Redactor {
         self.rules().state_type(kind)
     }
 
+    /// The same for its input.
+    pub fn input_type(&self, kind: &str) -> Option<&str> {
+        self.rules().input_type(kind)
+    }
+
     /// Describes each invalid class, and each missing one in a workflow's messages or in those named in `roots`.
     pub fn check(&self, roots: Vec<String>) -> Vec<String> {
         let mut problems = check::find_unclassified(self.rules(), roots);

@@ -94,6 +94,10 @@ impl Rules {
         self.workflows.get(kind)?.state.as_deref()
     }
 
+    pub(crate) fn input_type(&self, kind: &str) -> Option<&str> {
+        Some(&self.workflows.get(kind)?.input)
+    }
+
     pub(crate) fn redact_key<'k>(&self, key: &'k [u8]) -> Cow<'k, [u8]> {
         match (self.classify_key)(key) {
             // The bare prefix is the start of a range, and has no secret.

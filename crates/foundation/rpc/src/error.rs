@@ -8,6 +8,8 @@ use tonic::{Code, Status};
 
 /// The header that carries the verdict beside gRPC's code.
 const VERDICT: &str = "mainstay-verdict";
+/// The header with an error's details. Other gRPC clients expect a `google.rpc.Status` in the standard one.
+const DETAILS: &str = "mainstay-details-bin";
 /// The header of a *not now* that concerns only this process: others of the same role may accept the call.
 const ELSEWHERE: &str = "mainstay-elsewhere";
 /// The header of a *not now* that is caused by load: the milliseconds after which a retry is likely to be admitted.
@@ -57,22 +59,30 @@ pub struct Error {
     pub verdict: Verdict,
     /// The human-readable cause.
     pub reason: String,
+    /// The cause for programs: a message that the service defines. Empty if there is none.
+    pub details: Vec<u8>,
 }
 
 impl Error {
     /// A permanent refusal.
     pub fn no(reason: impl fmt::Display) -> Error {
-        Error { verdict: Verdict::No, reason: reason.to_string() }
+        Error { verdict: Verdict::No, reason: reason.to_string(), details: Vec::new() }
     }
 
     /// A retryable failure: the call had no effect.
     pub fn not_now(reason: impl fmt::Display) -> Error {
-        Error { verdict: Verdict::NotNow, reason: reason.to_string() }
+        Error { verdict: Verdict::NotNow, reason: reason.to_string(), details: Vec::new() }
+    }
+
+    /// Sets the details.
+    #[must_use]
+    pub fn with_details(self, details: Vec<u8>) -> Error {
+        Error { details, ..self }
     }
 
     /// A failure with an unknown outcome.
     pub fn unknown(reason: impl fmt::Display) -> Error {
-        Error { verdict: Verdict::Unknown, reason: reason.to_string() }
+        Error { verdict: Verdict::Unknown, reason: reason.to_string(), details: Vec::new() }
     }
 }
 
@@ -113,6 +123,9 @@ impl From<Error> for Status {
         };
         let mut status = Status::new(code, error.reason);
         status.metadata_mut().insert(VERDICT, MetadataValue::from_static(error.verdict.as_str()));
+        if !error.details.is_empty() {
+            status.metadata_mut().insert_bin(DETAILS, MetadataValue::from_bytes(&error.details));
+        }
         status
     }
 }
@@ -154,6 +167,7 @@ impl From<Status> for Error {
             }
             source = error.source();
         }
-        Error { verdict, reason }
+        let details = status.metadata().get_bin(DETAILS).and_then(|value| value.to_bytes().ok());
+        Error { verdict, reason, details: details.unwrap_or_default().into() }
     }
 }

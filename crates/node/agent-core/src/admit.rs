@@ -1,6 +1,6 @@
 //! Admission of commands: fencing, idempotence and queueing.
 
-use driver::Run;
+use driver::{Run, failure};
 use planted::Bug;
 
 use crate::action::rules::Decision;
@@ -69,11 +69,13 @@ impl Core {
         let served = self.state.generation;
         (generation < served).then(|| {
             // Not "no": the command may have been executed before, and on "no" the sender might release its claims.
-            Refusal::Unknown(format!(
+            Refusal::Unknown(failure!(
+                CloudRestored,
                 "this node has served generation {} of the cell, and this command is of generation {}: it \
                  comes from a control plane that the cell has left, or from one that was restored from a \
                  backup without knowing of that",
-                served.0, generation.0
+                served.0,
+                generation.0
             ))
         })
     }
@@ -198,12 +200,15 @@ fn seen_entry(command: &Command) -> Entry {
 
 fn fenced(known: Option<Epoch>, command: &Command, floor: u64) -> Option<Refusal> {
     match known {
-        None if command.created < floor => Some(Refusal::No(format!(
-            "the operation has ended: it began at {}, and all operations before {floor} have ended",
-            command.created
-        ))),
+        None if command.created < floor => Some(Refusal::No(
+            format!(
+                "the operation has ended: it began at {}, and all operations before {floor} have ended",
+                command.created
+            )
+            .into(),
+        )),
         Some(now) if command.epoch < now => {
-            Some(Refusal::No(format!("stale epoch {}, now {}", command.epoch.0, now.0)))
+            Some(Refusal::No(format!("stale epoch {}, now {}", command.epoch.0, now.0).into()))
         }
         Some(_) | None => None,
     }

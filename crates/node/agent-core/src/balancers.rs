@@ -107,7 +107,7 @@ impl Core {
             Outcome::Done(_) => drop(failures.remove(&id)),
             Outcome::Refused { reason, .. } if is_restoration => {
                 let tries = failures.get(&id).map_or(0, |(tries, _)| *tries);
-                failures.insert(id, (tries.saturating_add(1), reason.clone()));
+                failures.insert(id, (tries.saturating_add(1), reason.to_string()));
                 due.insert(id);
             }
             Outcome::Refused { .. } | Outcome::Abandoned { .. } => {

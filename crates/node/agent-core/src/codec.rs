@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use driver::{BalancerId, BalancerPlacement, GroupId, GuestId, NetworkId, Run};
+use driver::{BalancerId, BalancerPlacement, Failure, GroupId, GuestId, NetworkId, Run};
 use node_spec::DecodeError;
 use node_spec::message::{Result, all, bytes, decode_error, id};
 use prost::Message;
@@ -48,9 +48,11 @@ pub(crate) fn encode_entry(entry: &Entry) -> stored::record::Entry {
         Entry::Router(router) => To::RouterState(router.into()),
         Entry::GroupGone(group) => To::GroupGone(bytes(group.as_uuid())),
         Entry::Begun(begun) => To::Begun(encode_begun(begun)),
-        Entry::Undoing { subject, reason } => {
-            To::Undoing(stored::UndoBegun { guest: bytes(subject.as_uuid()), reason: reason.clone() })
-        }
+        Entry::Undoing { subject, reason } => To::Undoing(stored::UndoBegun {
+            guest: bytes(subject.as_uuid()),
+            reason: reason.to_string(),
+            cause: reason.cause(),
+        }),
         Entry::Ended { operation, step, subject, outcome, networks_gone } => To::Ended(stored::ActionEnded {
             operation: bytes(operation.as_uuid()),
             step: step.0,
@@ -65,9 +67,12 @@ pub(crate) fn encode_entry(entry: &Entry) -> stored::record::Entry {
         Entry::RunRaised { guest, run } => {
             To::RunRaised(stored::RunRaised { guest: bytes(guest.as_uuid()), run: run.0 })
         }
-        Entry::RunEnded { guest, run, cause } => {
-            To::RunEnded(stored::RunEnded { guest: bytes(guest.as_uuid()), run: run.0, cause: cause.clone() })
-        }
+        Entry::RunEnded { guest, run, cause } => To::RunEnded(stored::RunEnded {
+            guest: bytes(guest.as_uuid()),
+            run: run.0,
+            cause: cause.to_string(),
+            end_cause: cause.cause(),
+        }),
         Entry::Reported { guest, run } => {
             To::Reported(stored::RunEndReported { guest: bytes(guest.as_uuid()), run: run.0 })
         }
@@ -78,7 +83,8 @@ pub(crate) fn encode_entry(entry: &Entry) -> stored::record::Entry {
             unreported_end: unreported_end.as_ref().map(|(run, cause)| stored::RunEnded {
                 guest: bytes(spec.id.as_uuid()),
                 run: run.0,
-                cause: cause.clone(),
+                cause: cause.to_string(),
+                end_cause: cause.cause(),
             }),
             spec: None,
         }),
@@ -128,9 +134,10 @@ pub(crate) fn decode_entry(entry: stored::record::Entry) -> Result<Entry> {
         From::Group(group) => Entry::Group(legacy::group(group).try_into()?),
         From::GroupGone(group) => Entry::GroupGone(GroupId::from_uuid(id(&group)?)),
         From::Begun(begun) => Entry::Begun(decode_begun(begun)?),
-        From::Undoing(undoing) => {
-            Entry::Undoing { subject: SubjectId::from_uuid(id(&undoing.guest)?), reason: undoing.reason }
-        }
+        From::Undoing(undoing) => Entry::Undoing {
+            subject: SubjectId::from_uuid(id(&undoing.guest)?),
+            reason: Failure::from_fields(undoing.reason, undoing.cause),
+        },
         From::Ended(ended) => Entry::Ended {
             operation: OperationId::from_uuid(id(&ended.operation)?),
             step: Step(ended.step),
@@ -147,9 +154,11 @@ pub(crate) fn decode_entry(entry: stored::record::Entry) -> Result<Entry> {
         From::RunRaised(raised) => {
             Entry::RunRaised { guest: GuestId::from_uuid(id(&raised.guest)?), run: Run(raised.run) }
         }
-        From::RunEnded(ended) => {
-            Entry::RunEnded { guest: GuestId::from_uuid(id(&ended.guest)?), run: Run(ended.run), cause: ended.cause }
-        }
+        From::RunEnded(ended) => Entry::RunEnded {
+            guest: GuestId::from_uuid(id(&ended.guest)?),
+            run: Run(ended.run),
+            cause: Failure::from_fields(ended.cause, ended.end_cause),
+        },
         From::Reported(reported) => {
             Entry::Reported { guest: GuestId::from_uuid(id(&reported.guest)?), run: Run(reported.run) }
         }
@@ -160,7 +169,9 @@ pub(crate) fn decode_entry(entry: stored::record::Entry) -> Result<Entry> {
                 Arc::new(spec.ok_or_else(|| decode_error("a guest without a description"))?.try_into()?)
             },
             run: Run(known.run),
-            unreported_end: known.unreported_end.map(|end| (Run(end.run), end.cause)),
+            unreported_end: known
+                .unreported_end
+                .map(|end| (Run(end.run), Failure::from_fields(end.cause, end.end_cause))),
         },
         From::Balancer(balancer) => Entry::Balancer(balancer.try_into()?),
         From::BalancerConfirmed(confirmed) => Entry::BalancerConfirmed {
@@ -239,10 +250,15 @@ fn encode_outcome(outcome: &Outcome) -> stored::Outcome {
         Outcome::Done(GuestStatus { power_state, run }) => {
             stored::Outcome { power_state: encode_power_state(*power_state).into(), run: run.0, ..empty }
         }
-        Outcome::Refused { reason, left } => {
-            stored::Outcome { power_state: encode_power_state(*left).into(), refused: non_empty(reason), ..empty }
+        Outcome::Refused { reason, left } => stored::Outcome {
+            power_state: encode_power_state(*left).into(),
+            refused: non_empty(reason),
+            cause: reason.cause(),
+            ..empty
+        },
+        Outcome::Abandoned { reason } => {
+            stored::Outcome { abandoned: non_empty(reason), cause: reason.cause(), ..empty }
         }
-        Outcome::Abandoned { reason } => stored::Outcome { abandoned: non_empty(reason), ..empty },
     }
 }
 
@@ -254,13 +270,13 @@ fn non_empty(reason: &str) -> String {
 fn decode_outcome(outcome: Option<stored::Outcome>) -> Result<Outcome> {
     let outcome = outcome.ok_or_else(|| decode_error("an end without an outcome"))?;
     if !outcome.abandoned.is_empty() {
-        return Ok(Outcome::Abandoned { reason: outcome.abandoned });
+        return Ok(Outcome::Abandoned { reason: Failure::from_fields(outcome.abandoned, outcome.cause) });
     }
     let power_state = decode_power_state(outcome.power_state)?;
     Ok(if outcome.refused.is_empty() {
         Outcome::Done(GuestStatus { power_state, run: Run(outcome.run) })
     } else {
-        Outcome::Refused { reason: outcome.refused, left: power_state }
+        Outcome::Refused { reason: Failure::from_fields(outcome.refused, outcome.cause), left: power_state }
     })
 }
 

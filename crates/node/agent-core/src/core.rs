@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use driver::{GuestId, GuestSpec, NetworkId, ObservedState, Op, PortId, Run};
+use driver::{Failure, GuestId, GuestSpec, NetworkId, ObservedState, Op, PortId, Run, failure};
 use world::Mono;
 
 use crate::action::rules::Context;
@@ -55,7 +55,7 @@ pub struct Core {
     pub(crate) network_calls: BTreeMap<Ticket, NetworkCall>,
     pub(crate) unknown_guests: BTreeMap<GuestId, ObservedState>,
     /// Stalled guests, with the reasons. The driver reports them again after each agent start.
-    pub(crate) stalled: BTreeMap<GuestId, (Run, String)>,
+    pub(crate) stalled: BTreeMap<GuestId, (Run, Failure)>,
     pub(crate) appends: BTreeMap<AppendId, (Vec<Entry>, Continuation)>,
     /// Refusals that did not fit into the log; they are added to the next append.
     pub(crate) unlogged: Vec<Entry>,
@@ -232,8 +232,16 @@ impl Core {
         let known = self.state.guests.iter().map(|(id, guest)| self.report_of(*id, guest));
         let unknown_guests = self.unknown_guests.iter().map(|(id, observed)| {
             let (power_state, run) = state_and_run(*observed);
-            let (cause, stalled, name) = (String::new(), String::new(), String::new());
-            StatusReport { guest: *id, power_state, run, cause, stalled, known: false, name }
+
+            StatusReport {
+                guest: *id,
+                power_state,
+                run,
+                cause: Failure::default(),
+                stalled: Failure::default(),
+                known: false,
+                name: String::new(),
+            }
         });
         known.chain(unknown_guests).collect()
     }
@@ -243,7 +251,7 @@ impl Core {
         // A cause belongs to the run that it ended. The next run may already have a number without having started.
         let (run, cause) = match &guest.unreported_end {
             Some((ended, cause)) if !guest.power_state.is_up() => (*ended, cause.clone()),
-            Some(_) | None => (guest.run, String::new()),
+            Some(_) | None => (guest.run, Failure::default()),
         };
         let stalled = self.stalled.get(&id).filter(|(of, _)| *of == run && guest.power_state == PowerState::Running);
         let stalled = stalled.map(|(_, why)| why.clone()).unwrap_or_default();
@@ -346,7 +354,7 @@ impl Core {
     fn append_full(&mut self, id: AppendId, out: &mut Vec<Effect>) {
         let Some((entries, then)) = self.appends.remove(&id) else { return };
         self.unlogged.extend(self.piggybacked.remove(&id).unwrap_or_default());
-        let full = "the node's disk is full: its log cannot be written";
+        let full = &failure!(NoSpace, "the node's disk is full: its log cannot be written");
         match then {
             Continuation::Nothing => {}
             Continuation::Begun(subject) => self.not_begun(subject, full, out),
@@ -363,9 +371,9 @@ impl Core {
                 entries.iter().for_each(|entry| self.state.apply(entry));
                 self.report_end(guest, out);
             }
-            Continuation::Answer(tickets, _) => self.answer(tickets, &Err(Refusal::NotNow(full.into())), out),
+            Continuation::Answer(tickets, _) => self.answer(tickets, &Err(Refusal::NotNow(full.clone())), out),
             Continuation::Networks(ticket, ..) => {
-                out.push(Effect::ReplyNetworks(ticket, Err(Refusal::NotNow(full.into()))));
+                out.push(Effect::ReplyNetworks(ticket, Err(Refusal::NotNow(full.clone()))));
             }
         }
     }

@@ -1,7 +1,7 @@
 //! The decision on an admitted command: the rules of its action, and conflicts with other subjects on the node.
 
 use driver::balancer_instance::port_owner;
-use driver::{NetworkId, Nic, PortState, VersionedState, Volume, VolumeId};
+use driver::{Failure, FailureCode, NetworkId, Nic, PortState, VersionedState, Volume, VolumeId};
 
 use crate::action::rules::{Decision, PortChecks};
 use crate::command::Command;
@@ -33,8 +33,11 @@ impl Core {
         rules.decide_placement(&context).unwrap_or_else(|| match conflicts.volume {
             // An action that insists is not refused permanently: the other guest may release the volume. A read-only
             // action must be resent to the guest that has it.
-            Some(VolumeConflict::Attached(reason)) if !plan.insists && !plan.reads_volume => Decision::Refused(reason),
-            Some(VolumeConflict::Attached(reason) | VolumeConflict::Busy(reason)) => Decision::Later(reason),
+            Some(VolumeConflict::Attached(reason)) => {
+                let failure = Failure::new(FailureCode::VolumeInUse, reason);
+                if plan.insists || plan.reads_volume { Decision::Later(failure) } else { Decision::Refused(failure) }
+            }
+            Some(VolumeConflict::Busy(reason)) => Decision::Later(reason.into()),
             None => {
                 let misdescribed = &|nics: &[Nic]| self.misdescribed(command, nics);
                 rules.decide(&context, PortChecks { address_conflict: conflicts.address, misdescribed })

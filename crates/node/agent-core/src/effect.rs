@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use driver::{
-    BalancerId, BalancerPlacement, DriverError, FoundGuest, GroupId, GuestId, NetworkId, ObservedState, Op,
+    BalancerId, BalancerPlacement, DriverError, Failure, FoundGuest, GroupId, GuestId, NetworkId, ObservedState, Op,
     OutgoingMigration, PortId, Run, StopCause,
 };
 use world::Mono;
@@ -64,7 +64,7 @@ pub enum Input {
     /// A guest ended by itself.
     Ended(GuestId, Run, StopCause),
     /// A guest has stalled without a command, for this reason; `None`: it has resumed.
-    Stalled(GuestId, Run, Option<String>),
+    Stalled(GuestId, Run, Option<Failure>),
     /// The cell has acknowledged the end of a run.
     Reported(GuestId, Run),
     /// The node has connected to a coordinator of this cell generation.

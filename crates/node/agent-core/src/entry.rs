@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use driver::{
-    BalancerId, BalancerPlacement, GroupId, GroupState, GuestId, GuestSpec, NetworkId, NetworkSpec, PortState,
+    BalancerId, BalancerPlacement, Failure, GroupId, GroupState, GuestId, GuestSpec, NetworkId, NetworkSpec, PortState,
     RouterState, Run, VersionedState,
 };
 use node_spec::GroupChange;
@@ -86,7 +86,7 @@ pub enum Entry {
         /// Its subject.
         subject: SubjectId,
         /// Why.
-        reason: String,
+        reason: Failure,
     },
     /// An action has ended.
     Ended {
@@ -126,7 +126,7 @@ pub enum Entry {
         /// The run.
         run: Run,
         /// The human-readable cause.
-        cause: String,
+        cause: Failure,
     },
     /// The cell has acknowledged the end of a run.
     Reported {
@@ -144,7 +144,7 @@ pub enum Entry {
         /// Its power state.
         power_state: PowerState,
         /// The end of a run that the cell has not acknowledged yet.
-        unreported_end: Option<(Run, String)>,
+        unreported_end: Option<(Run, Failure)>,
     },
     /// The state of a load balancer when the log was compacted.
     Balancer(LoggedBalancer),

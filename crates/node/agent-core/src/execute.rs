@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use driver::{DriverError, GuestId, NetworkId, Nic, ObservedState, Op};
+use driver::{DriverError, Failure, GuestId, NetworkId, Nic, ObservedState, Op};
 use planted::Bug;
 
 use crate::action::Action;
@@ -57,18 +57,18 @@ impl Core {
     /// The log was too full to record the start. Nothing has happened, and a duplicate of the command that arrives
     /// after space is freed must not run either. So the refusal is remembered, and logged with the next append. An
     /// action that insists is retried under the same step number, and is never refused permanently.
-    pub(crate) fn not_begun(&mut self, subject: SubjectId, full: &str, out: &mut Vec<Effect>) {
+    pub(crate) fn not_begun(&mut self, subject: SubjectId, full: &Failure, out: &mut Vec<Effect>) {
         if let Some(running) = self.actions.remove(&subject) {
             if let Trigger::Command { operation, created, epoch, step } = running.trigger
                 && !running.plan.insists
             {
                 let left = self.state.power_state(subject);
-                let refused = Outcome::Refused { reason: full.into(), left };
+                let refused = Outcome::Refused { reason: full.clone(), left };
                 let ended = Entry::Operation { operation, created, epoch, step, ended: vec![(step, refused)] };
                 self.state.apply(&ended);
                 self.unlogged.push(ended);
             }
-            self.answer(running.tickets, &Err(Refusal::No(full.into())), out);
+            self.answer(running.tickets, &Err(Refusal::No(full.clone())), out);
         }
         self.next_command(subject, out);
     }
@@ -79,7 +79,7 @@ impl Core {
         subject: SubjectId,
         entries: Vec<Entry>,
         then: Continuation,
-        full: &str,
+        full: &Failure,
         out: &mut Vec<Effect>,
     ) {
         let Some(running) = self.actions.get_mut(&subject) else { return };
@@ -87,7 +87,7 @@ impl Core {
         running.tries += 1;
         let when = self.now + backoff(running.tries);
         let tickets = std::mem::take(&mut running.tickets);
-        self.answer(tickets, &Err(Refusal::Unknown(full.into())), out);
+        self.answer(tickets, &Err(Refusal::Unknown(full.clone())), out);
         self.wake(when, Timer::Action(subject), out);
     }
 
@@ -148,7 +148,7 @@ impl Core {
             Err(error) => error,
         };
         running.tries += 1;
-        let reason = error.to_string();
+        let reason = error.failure().clone();
         // Networks are removed last: their users are already gone.
         let retries_forever =
             running.plan.insists || running.undoing.is_some() || running.stage == Stage::RemoveNetworks;
@@ -169,6 +169,8 @@ impl Core {
             None if running.plan.resumes => format!("it was interrupted, and resumes: {reason}"),
             None => format!("it could not be removed yet: {reason}"),
         };
+        // The first failure is the one that the tenant's request ran into.
+        let message = running.undoing.as_ref().unwrap_or(&reason).reworded(message);
         running.in_backoff = true;
         let when = self.now + backoff(running.tries);
         self.answer(tickets, &Err(Refusal::Unknown(message)), out);
@@ -179,7 +181,7 @@ impl Core {
     }
 
     /// The action has failed permanently, and is undone.
-    pub(crate) fn give_up(&mut self, subject: SubjectId, reason: String, out: &mut Vec<Effect>) {
+    pub(crate) fn give_up(&mut self, subject: SubjectId, reason: Failure, out: &mut Vec<Effect>) {
         let Some(running) = self.actions.get_mut(&subject) else { return };
         running.undoing = Some(reason.clone());
         if !running.logs_undo() {
@@ -249,8 +251,8 @@ impl Core {
         // Clear the undo: an abandoned action is not undone, and its guest is still on its networks.
         let noun = running.subject.noun();
         let reason = match running.undoing.take() {
-            Some(reason) => format!("{reason}; the {noun} is being removed"),
-            None => format!("given up, because the {noun} is to be removed"),
+            Some(reason) => reason.reworded(format!("{reason}; the {noun} is being removed")),
+            None => format!("given up, because the {noun} is to be removed").into(),
         };
         self.record(subject, Outcome::Abandoned { reason }, Vec::new(), out);
     }

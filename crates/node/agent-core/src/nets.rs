@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use driver::{DriverError, GroupId, NetworkId, NetworkSpec, Op, PortId, PortState};
+use driver::{DriverError, GroupId, NetworkId, NetworkSpec, Op, PortId, PortState, failure};
 use node_spec::VersionedState;
 
 use crate::core::Core;
@@ -419,7 +419,10 @@ impl Core {
                     match &result {
                         Ok(()) => self.await_networks(ticket, call, out),
                         Err(error) => {
-                            let refusal = Refusal::Unknown(format!("network {network} is not set up yet: {error}"));
+                            let refusal = Refusal::Unknown(failure!(
+                                NetworkSetupFailed,
+                                "network {network} is not set up yet: {error}"
+                            ));
                             out.push(Effect::ReplyNetworks(ticket, Err(refusal)));
                         }
                     }

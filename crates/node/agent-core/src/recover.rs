@@ -7,7 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use driver::{DriverError, FoundGuest, GuestId, MigrationState, ObservedState, Op, Run, StopCause};
+use driver::{DriverError, Failure, FoundGuest, GuestId, MigrationState, ObservedState, Op, Run, StopCause, failure};
 use planted::Bug;
 
 use crate::action::rules::Stage;
@@ -18,10 +18,8 @@ use crate::ids::SubjectId;
 use crate::running::{RunningAction, backoff};
 use crate::status::{Outcome, PowerState, state_and_run};
 
-const BOOTED: &str = "the machine that it ran on was restarted";
 const ELSEWHERE: &str = "its server has started on another node meanwhile";
 const INTERRUPTED: &str = "a restart of the node has interrupted the command";
-const AGENT_WAS_DOWN: &str = "it ended while the agent of its node was down";
 
 impl Core {
     pub(crate) fn found(&mut self, result: Result<Vec<FoundGuest>, DriverError>, out: &mut Vec<Effect>) {
@@ -87,7 +85,7 @@ impl Core {
         match &self.elsewhere {
             _ if planted::is(Bug::ResumesUnasked) => self.advance(subject, out),
             None => drop(self.awaiting_placement.insert(subject)),
-            Some(elsewhere) if elsewhere.contains(&subject) => self.give_up(subject, ELSEWHERE.to_owned(), out),
+            Some(elsewhere) if elsewhere.contains(&subject) => self.give_up(subject, ELSEWHERE.into(), out),
             Some(_) => self.advance(subject, out),
         }
     }
@@ -116,7 +114,7 @@ impl Core {
         if busy {
             return;
         }
-        let (run, cause) = (guest.run, if booted { BOOTED } else { AGENT_WAS_DOWN });
+        let run = guest.run;
         if !guest.power_state.is_up() {
             return self.report_end(id, out);
         }
@@ -129,7 +127,7 @@ impl Core {
             self.append(vec![Entry::RunRaised { guest: id, run }], Continuation::Raised(id.into()), out);
         } else if !planted::is(Bug::SilentAboutEnds) {
             self.append(
-                vec![Entry::RunEnded { guest: id, run, cause: cause.to_owned() }],
+                vec![Entry::RunEnded { guest: id, run, cause: unobserved_end(booted) }],
                 Continuation::RunEnded(id),
                 out,
             );
@@ -157,15 +155,15 @@ impl Core {
         if !running.plan.removes && self.restorations.is_unconfirmed(subject) {
             // The load balancer may have moved. If it has not, the sender repeats the command.
             self.actions.insert(subject, running);
-            return self.record(subject, Outcome::Abandoned { reason: INTERRUPTED.to_owned() }, Vec::new(), out);
+            return self.record(subject, Outcome::Abandoned { reason: INTERRUPTED.into() }, Vec::new(), out);
         }
         let Some(guest) = guest.filter(|_| running.plan.starts()) else {
             if let Some((guest, logged_state, run)) = logged_state
                 && logged_state.is_up()
                 && !power_state.is_up()
             {
-                let cause = if self.booted() { BOOTED } else { AGENT_WAS_DOWN };
-                running.pending_end = Some((guest, run, StopCause::Died(cause.to_owned())));
+                let cause = unobserved_end(self.booted());
+                running.pending_end = Some((guest, run, StopCause::Died(cause)));
             }
             self.actions.insert(subject, running);
             return self.advance(subject, out);
@@ -195,5 +193,14 @@ impl Core {
         if over && self.booted() {
             self.append(vec![Entry::Boot(self.boot.clone())], Continuation::Nothing, out);
         }
+    }
+}
+
+/// Why a run has ended while no agent watched it.
+fn unobserved_end(has_booted: bool) -> Failure {
+    if has_booted {
+        failure!(HostRestarted, "the machine that it ran on was restarted")
+    } else {
+        failure!(GuestProcessEnded, "it ended while the agent of its node was down")
     }
 }

@@ -1,6 +1,6 @@
 //! Guest events that no command caused, and their reporting until the cell acknowledges them.
 
-use driver::{GuestId, ObservedState, Run, StopCause};
+use driver::{Failure, GuestId, ObservedState, Run, StopCause, failure};
 
 use crate::core::Core;
 use crate::effect::{Continuation, Effect};
@@ -24,7 +24,7 @@ impl Core {
             return;
         }
         let cause = match cause {
-            StopCause::PoweredOff => "the guest powered itself off".to_owned(),
+            StopCause::PoweredOff => failure!(GuestPoweredOff, "the guest powered itself off"),
             StopCause::Died(how) => how.clone(),
         };
         self.append(vec![Entry::RunEnded { guest, run, cause }], Continuation::RunEnded(guest), out);
@@ -34,7 +34,7 @@ impl Core {
     pub(crate) fn report_end(&mut self, guest: GuestId, out: &mut Vec<Effect>) {
         let Some(known) = self.state.guests.get(&guest) else { return };
         if let Some((run, cause)) = known.unreported_end.clone() {
-            let (stalled, name) = (String::new(), known.spec.name.clone());
+            let (stalled, name) = (Failure::default(), known.spec.name.clone());
             out.push(Effect::Report(StatusReport {
                 guest,
                 power_state: PowerState::Stopped,
@@ -48,7 +48,7 @@ impl Core {
     }
 
     /// A guest has stalled or resumed. A pending report of its end takes precedence.
-    pub(crate) fn stalled(&mut self, guest: GuestId, run: Run, why: Option<String>, out: &mut Vec<Effect>) {
+    pub(crate) fn stalled(&mut self, guest: GuestId, run: Run, why: Option<Failure>, out: &mut Vec<Effect>) {
         match why {
             Some(why) => drop(self.stalled.insert(guest, (run, why))),
             None => drop(self.stalled.remove(&guest)),

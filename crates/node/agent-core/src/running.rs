@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use driver::{BalancerInstance, GuestId, NetworkId, Nic, PortId, Run, StopCause};
+use driver::{BalancerInstance, Failure, GuestId, NetworkId, Nic, PortId, Run, StopCause};
 
 use crate::action::rules::{Plan, Stage};
 use crate::action::{Action, BalancerAction, GuestAction};
@@ -48,7 +48,7 @@ pub(crate) struct RunningAction {
     /// Whether it is in backoff after a failure.
     pub(crate) in_backoff: bool,
     /// Why it is being undone.
-    pub(crate) undoing: Option<String>,
+    pub(crate) undoing: Option<Failure>,
     /// The end of a run that was reported during the action.
     pub(crate) pending_end: Option<(GuestId, Run, StopCause)>,
     /// The network versions that it waits for, fixed when it started waiting so that a stream of newer descriptions

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use driver::{GuestId, GuestSpec, NetworkId, Nic, PortState, Run, VersionedState};
+use driver::{Failure, GuestId, GuestSpec, NetworkId, Nic, PortState, Run, VersionedState};
 use world::ids::uuid::Uuid;
 
 use crate::action::{Action, BalancerAction};
@@ -24,7 +24,7 @@ pub(crate) struct Guest {
     pub(crate) run: Run,
     pub(crate) power_state: PowerState,
     /// The end of a run that the cell has not acknowledged yet.
-    pub(crate) unreported_end: Option<(Run, String)>,
+    pub(crate) unreported_end: Option<(Run, Failure)>,
 }
 
 impl Guest {
@@ -65,7 +65,7 @@ pub struct State {
     pub(crate) balancers: BalancerTable,
     pub(crate) unfinished: BTreeMap<SubjectId, ActionBegun>,
     /// The reasons of the unfinished actions that are being undone.
-    pub(crate) undoing: BTreeMap<SubjectId, String>,
+    pub(crate) undoing: BTreeMap<SubjectId, Failure>,
 }
 
 impl State {

@@ -1,6 +1,6 @@
 //! The node's answers to commands, and its reports on guests and load balancers.
 
-use driver::{BalancerId, BalancerPlacement, GuestId, ObservedState, Run};
+use driver::{BalancerId, BalancerPlacement, Failure, GuestId, ObservedState, Run};
 
 /// A guest's power state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,14 +33,14 @@ pub enum Outcome {
     /// It was not done, or was undone; `left` is the guest's state. A refused build leaves nothing.
     Refused {
         /// Why, for the tenant's fault message.
-        reason: String,
+        reason: Failure,
         /// The guest's power state.
         left: PowerState,
     },
     /// It was abandoned halfway because the guest is to be removed.
     Abandoned {
         /// The human-readable reason.
-        reason: String,
+        reason: Failure,
     },
 }
 
@@ -65,13 +65,13 @@ impl GuestStatus {
 pub enum Refusal {
     /// It has not taken effect and never will.
     #[error("{0}")]
-    No(String),
+    No(Failure),
     /// Nothing happened; a retry may succeed.
     #[error("{0}")]
-    NotNow(String),
+    NotNow(Failure),
     /// It may or may not have taken effect, or may still do so.
     #[error("{0}")]
-    Unknown(String),
+    Unknown(Failure),
 }
 
 /// The answer to the sender of a command.
@@ -106,9 +106,9 @@ pub struct StatusReport {
     /// The run that the report refers to.
     pub run: Run,
     /// Why the run ended, if it did by itself.
-    pub cause: String,
+    pub cause: Failure,
     /// Why it is stalled although it should run; empty: it is not.
-    pub stalled: String,
+    pub stalled: Failure,
     /// Whether it is in the log. An unknown guest is reported and left alone.
     pub known: bool,
     /// Its display name, if it is in the log.

@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use driver::ImageId;
 use driver::{DriverError, ImageRef, ImageSource, PackStore};
+use driver::{Failure, FailureCode, ImageId, failure};
 use futures_util::StreamExt;
 use futures_util::future::{Either, select};
 use names::Directory;
@@ -162,7 +162,7 @@ async fn upload_stall(world: &World, sent: &AtomicU64, size_bytes: u64) {
 }
 
 fn stalled(transfer: &str) -> DriverError {
-    DriverError::Failed(format!("{transfer} made no progress for {} seconds", STALL_TIMEOUT.as_secs()))
+    DriverError::failed(format!("{transfer} made no progress for {} seconds", STALL_TIMEOUT.as_secs()))
 }
 
 type UploadState = (Chunks, Option<oneshot::Sender<std::io::Error>>);
@@ -182,15 +182,15 @@ async fn next_chunk((mut chunks, broken): UploadState) -> Option<(UploadRequest,
 }
 
 fn unreadable(error: &std::io::Error) -> DriverError {
-    DriverError::Failed(format!("the exported disk cannot be read: {error}"))
+    DriverError::failed(format!("the exported disk cannot be read: {error}"))
 }
 
 fn refusal(context: &str, status: tonic::Status) -> DriverError {
     let error = rpc::Error::from(status);
-    let text = format!("{context}: {}", error.reason);
+    let failure = Failure::from_details(format!("{context}: {}", error.reason), &error.details);
     match error.verdict {
-        Verdict::No => DriverError::Refused(text),
-        Verdict::NotNow | Verdict::Unknown => DriverError::Failed(text),
+        Verdict::No => DriverError::Refused(failure),
+        Verdict::NotNow | Verdict::Unknown => DriverError::Failed(failure),
     }
 }
 
@@ -217,7 +217,10 @@ impl ImageSource for TracedBlobs<'_> {
 
 impl TracedBlobs<'_> {
     async fn fetch_from(&self, target: &Target, cx: &Cx, image: &ImageRef, into: &Path) -> Result<(), DriverError> {
-        let lost = |status| refusal(&format!("image {} could not be fetched", image.sha256), status);
+        let lost = |status| {
+            refusal(&format!("image {} could not be fetched", image.sha256), status)
+                .with_code(FailureCode::ImageDataDamaged)
+        };
         let request = FetchRequest { sha256: image.sha256.clone() };
         let (world, silent) =
             (self.blobs.ring.world(), |_| stalled(&format!("the download of image {}", image.sha256)));
@@ -235,9 +238,11 @@ impl TracedBlobs<'_> {
         drop(chunks);
         match written.await {
             Ok(Ok(())) if bytes == image.size_bytes => Ok(()),
-            Ok(Ok(())) => Err(DriverError::Refused(format!(
+            Ok(Ok(())) => Err(DriverError::Refused(failure!(
+                ImageDataDamaged,
                 "image {} is corrupt: the image service sent {bytes} bytes or more, and its size is {}",
-                image.sha256, image.size_bytes
+                image.sha256,
+                image.size_bytes
             ))),
             Ok(Err(error)) => Err(unwritable(&error)),
             Err(_) => Err(DriverError::Failed("the image cache's writer has ended".into())),
@@ -247,9 +252,9 @@ impl TracedBlobs<'_> {
 
 fn unwritable(error: &std::io::Error) -> DriverError {
     if error.kind() == std::io::ErrorKind::StorageFull {
-        DriverError::Refused("no space left on the node's disk for the image".into())
+        DriverError::Refused(failure!(NoSpace, "no space left on the node's disk for the image"))
     } else {
-        DriverError::Failed(format!("the image cache cannot be written: {error}"))
+        DriverError::failed(format!("the image cache cannot be written: {error}"))
     }
 }
 

@@ -132,7 +132,7 @@ impl StateSync {
     async fn save_unless_refused(&self) -> Result<usize> {
         match self.save().await {
             Err(DriverError::Refused(reason)) => {
-                tracing::info!(node = self.node.name(), guest = %self.spec.id, reason, "firmware state was not saved");
+                tracing::info!(node = self.node.name(), guest = %self.spec.id, %reason, "firmware state was not saved");
                 Ok(0)
             }
             result => result,
@@ -145,7 +145,7 @@ impl StateSync {
             Ok(None) => return Ok(0),
             Ok(Some(state)) => state,
             Err(DriverError::Refused(reason)) if !stored.is_outdated => {
-                tracing::warn!(node = self.node.name(), guest = %self.spec.id, reason, "stored firmware state is outdated");
+                tracing::warn!(node = self.node.name(), guest = %self.spec.id, %reason, "stored firmware state is outdated");
                 self.put(&target, stored.version, Bytes::new()).await?;
                 return Err(DriverError::Refused(reason));
             }
@@ -202,7 +202,7 @@ impl StateSync {
         let world = &self.node.world;
         let (deadline, mut backoff) = (world.now() + RETRY_TIMEOUT, Retry::new(BACKOFF_MIN, BACKOFF_MAX));
         loop {
-            let mut failure = "no coordinator is available for the server's TPM state and UEFI variables".to_owned();
+            let mut failure = "no coordinator is available for the server's TPM state and UEFI variables".into();
             for target in self.node.coordinators() {
                 match attempt(target).await {
                     Err(DriverError::Failed(reason)) => failure = reason,
@@ -221,8 +221,8 @@ fn driver_error(status: tonic::Status) -> DriverError {
     let error = rpc::Error::from(status);
     let text = format!("the server's TPM state and UEFI variables are unavailable: {}", error.reason);
     match error.verdict {
-        Verdict::No => DriverError::Refused(text),
-        Verdict::NotNow | Verdict::Unknown => DriverError::Failed(text),
+        Verdict::No => DriverError::refused(text),
+        Verdict::NotNow | Verdict::Unknown => DriverError::failed(text),
     }
 }
 

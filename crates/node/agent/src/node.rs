@@ -9,7 +9,9 @@ use agent_core::{
     Answer, CallId, Command, Core, Descriptions, Effect, Entry, Input, NetworksApplied, OperationId, Refusal,
     RemoteSnapshot, State, StatusReport, Subject, SubjectId, Ticket,
 };
-use driver::{BalancerId, GuestId, GuestSpec, NetworkId, Op, PortId, PostFuture, PostOutcome, Run, StopCause, Watcher};
+use driver::{
+    BalancerId, Failure, GuestId, GuestSpec, NetworkId, Op, PortId, PostFuture, PostOutcome, Run, StopCause, Watcher,
+};
 use parking_lot::Mutex;
 use proto::agent::v1::KnownNetworks;
 use telemetry::{Cx, Span};
@@ -424,7 +426,7 @@ impl Watcher for DriverEvents {
         }
     }
 
-    fn stalled(&self, guest: GuestId, run: Run, why: Option<String>) {
+    fn stalled(&self, guest: GuestId, run: Run, why: Option<Failure>) {
         if let Some(node) = self.0.upgrade() {
             node.feed(Input::Stalled(guest, run, why));
         }

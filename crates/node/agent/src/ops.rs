@@ -67,7 +67,7 @@ async fn upload(
     export: Op,
 ) -> Result<(), DriverError> {
     let failed = |error: std::io::Error| {
-        DriverError::Failed(format!("the scratch directory {} cannot be used: {error}", config.scratch.display()))
+        DriverError::failed(format!("the scratch directory {} cannot be used: {error}", config.scratch.display()))
     };
     config.files.create_dir(&config.scratch).map_err(failed)?;
     let path = config.scratch.join(format!("export-{image}"));

@@ -298,8 +298,8 @@ impl AgentService for Agent {
 
 fn driver_status(error: DriverError) -> Status {
     let error = match error {
-        DriverError::Refused(reason) => rpc::Error::no(reason),
-        DriverError::Failed(reason) => rpc::Error::not_now(reason),
+        DriverError::Refused(failure) => rpc::Error::no(&failure).with_details(failure.to_details()),
+        DriverError::Failed(failure) => rpc::Error::not_now(&failure).with_details(failure.to_details()),
     };
     error.into()
 }
@@ -318,9 +318,9 @@ fn unverified(node: &str, refusal: &SignatureRefusal) -> Status {
 
 fn refused(refusal: Refusal) -> Status {
     let error = match refusal {
-        Refusal::No(reason) => rpc::Error::no(reason),
-        Refusal::NotNow(reason) => rpc::Error::not_now(reason),
-        Refusal::Unknown(reason) => rpc::Error::unknown(reason),
+        Refusal::No(failure) => rpc::Error::no(&failure).with_details(failure.to_details()),
+        Refusal::NotNow(failure) => rpc::Error::not_now(&failure).with_details(failure.to_details()),
+        Refusal::Unknown(failure) => rpc::Error::unknown(&failure).with_details(failure.to_details()),
     };
     error.into()
 }

@@ -84,7 +84,7 @@ pub fn export_stats(metrics: &telemetry::metrics::Metrics, samplers: Vec<Sampler
 }
 
 fn too_slow() -> DriverError {
-    DriverError::Failed(format!("the measurement takes longer than {} s", WAIT_MAX.as_secs()))
+    DriverError::failed(format!("the measurement takes longer than {} s", WAIT_MAX.as_secs()))
 }
 
 async fn measure_all(node: &Node) -> Result<Sample, DriverError> {

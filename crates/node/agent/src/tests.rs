@@ -60,6 +60,21 @@ fn command_runs_once_across_restarts() {
 }
 
 #[test]
+fn failure_code_survives_the_log_and_the_call() {
+    let cell = Cell::new();
+    let failure = driver::failure!(FlavorDiskTooSmall(1, 5), "any text");
+    cell.machine.faults(|faults| faults.fail(DriverCall::Start, Fault::Refused(failure.clone()), 1));
+    // The second process answers from the log.
+    for _ in 0..2 {
+        let process = cell.start(&["n1"]);
+        let error = perform(&process, 0, 1, 11, build(11)).unwrap_err();
+        assert_eq!(driver::Failure::from_details(error.reason, &error.details), failure);
+        process.kill();
+    }
+    assert_eq!(cell.machine.calls(DriverCall::Start), 1);
+}
+
+#[test]
 fn interrupted_build_continues_after_restart() {
     let cell = Cell::new();
     cell.machine.faults(|faults| faults.fail(DriverCall::Start, Fault::Hang, 1));

@@ -36,8 +36,10 @@ pub(crate) fn report(status: &StatusReport) -> sent::GuestReport {
         guest: bytes(status.guest.as_uuid()),
         state: state(status.power_state).into(),
         run: status.run.0,
-        cause: status.cause.clone(),
-        stalled: status.stalled.clone(),
+        cause: status.cause.to_string(),
+        end_cause: status.cause.cause(),
+        stalled: status.stalled.to_string(),
+        stall_cause: status.stalled.cause(),
         known: status.known,
         name: status.name.clone(),
     }

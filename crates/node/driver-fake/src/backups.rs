@@ -23,7 +23,7 @@ impl FakeMachine {
     pub(crate) async fn back_up(&self, node: &str, job: &BackupJob, store: &dyn PackStore) -> Result<(), DriverError> {
         let Some(backup) = Backup::open(job, store).await? else { return Ok(()) };
         let captures = self.captures(node, &job.volume);
-        let missing = || DriverError::Refused(format!("the capture {} does not exist", job.capture));
+        let missing = || DriverError::refused(format!("the capture {} does not exist", job.capture));
         let content = *captures.get(&job.capture).ok_or_else(missing)?;
         let disk = disk_of(content)?;
         let earlier = backup.parent_capture().and_then(|since| captures.get(&since).copied());

@@ -66,7 +66,7 @@ impl BalancerTable {
     }
 
     pub(crate) fn stats(&self, node: &str, id: BalancerId) -> Result<BalancerStats, DriverError> {
-        let missing = || DriverError::Failed(format!("the load balancer {id} does not run on this node"));
+        let missing = || DriverError::failed(format!("the load balancer {id} does not run on this node"));
         let listeners = &self.adopted(node, id).ok_or_else(missing)?.spec.listeners;
         Ok(BalancerStats { listeners: listeners.iter().map(|it| (it.id, ListenerStats::default())).collect() })
     }

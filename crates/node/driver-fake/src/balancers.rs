@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use driver::balancer::MemberId;
-use driver::{BalancerId, BalancerInstance, DriverError, Nic};
+use driver::{BalancerId, BalancerInstance, DriverError, Nic, failure};
 
 use crate::machine::FakeMachine;
 
@@ -24,10 +24,10 @@ impl FakeMachine {
     }
 
     pub(crate) fn ensure_balancer(&self, node: &str, instance: &BalancerInstance) -> Result<(), DriverError> {
-        instance.spec.validate().map_err(|error| DriverError::Refused(error.to_string()))?;
+        instance.spec.validate().map_err(|error| DriverError::Refused(error.to_string().into()))?;
         let is_missing = |nic: &&Nic| !self.networks.lock().has_port(node, nic.network, nic.port);
         if let Some(nic) = instance.nics.iter().find(is_missing) {
-            return Err(DriverError::Failed(format!("port {} is not on this node", nic.port)));
+            return Err(DriverError::Failed(failure!(DataMissing, "port {} is not on this node", nic.port)));
         }
         self.balancers.lock().ensure(node, instance);
         Ok(())

@@ -39,14 +39,14 @@ impl Devices {
 
     /// Makes `guest` the holder of exactly the devices in `assignment`.
     pub(crate) fn reserve(&mut self, node: &str, guest: GuestId, assignment: &Assignment) -> Result<(), DriverError> {
-        let claims = assignment.devices().map_err(DriverError::Refused)?;
+        let claims = assignment.devices().map_err(DriverError::refused)?;
         self.holders.retain(|(of, _), holder| (of.as_str(), *holder) != (node, guest));
         for claim in claims {
             let holder = *self.holders.entry((node.to_owned(), claim.address)).or_insert(guest);
             if holder != guest {
                 let conflict = format!("the PCI device {} of {node} belongs to the guest {holder}", claim.address);
                 self.conflicts.push(format!("{guest} was assigned a device in use: {conflict}"));
-                return Err(DriverError::Refused(conflict));
+                return Err(DriverError::refused(conflict));
             }
         }
         Ok(())

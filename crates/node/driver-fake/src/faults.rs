@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use driver::DriverError;
+use driver::{DriverError, Failure};
 
 /// A kind of driver call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -72,11 +72,11 @@ pub struct Latency {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Fault {
     /// Refused before anything was done, with this reason.
-    Refused(String),
+    Refused(Failure),
     /// Failed before anything was done, with this reason.
-    Failed(String),
+    Failed(Failure),
     /// Completed, but reported as failed.
-    DoneButFailed(String),
+    DoneButFailed(Failure),
     /// Never returns, and has no effect.
     Hang,
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use driver::{
     DriverError, FoundGuest, GroupId, GroupState, GuestId, Inventory, NetworkId, ObservedState, PortId, PostFuture,
-    Run, StopCause, Underlay, Watcher,
+    Run, StopCause, Underlay, Watcher, failure,
 };
 use parking_lot::Mutex;
 use world::World;
@@ -278,7 +278,9 @@ impl FakeMachine {
         let injected = self.inner.lock().faults.broken.get(node).cloned();
         let from_file = || std::fs::read_to_string(self.dir.as_ref()?.join(format!("broken-{node}"))).ok();
         match injected.or_else(from_file) {
-            Some(error) => Err(DriverError::Refused(format!("QEMU did not start: {}", error.trim()))),
+            Some(error) => {
+                Err(DriverError::Refused(failure!(HypervisorStartFailed, "QEMU did not start: {}", error.trim())))
+            }
             None => Ok(()),
         }
     }
@@ -316,7 +318,7 @@ impl FakeMachine {
         }
         let needs_space = [DriverCall::Prepare, DriverCall::Attach, DriverCall::Grow, DriverCall::Copy].contains(&call);
         if fault.is_none() && full && needs_space {
-            return Err(DriverError::Refused("no space left on the node's disk".into()));
+            return Err(DriverError::Refused(failure!(NoSpace, "no space left on the node's disk")));
         }
         inject(fault).await
     }
@@ -389,7 +391,7 @@ impl Inner {
             return Ok(());
         }
         if let Some(state_file) = &mut self.state_file {
-            let failed = |error| DriverError::Failed(format!("the fake driver cannot write its state file: {error}"));
+            let failed = |error| DriverError::failed(format!("the fake driver cannot write its state file: {error}"));
             state_file.record(node, guest, to).map_err(failed)?;
         }
         match to {

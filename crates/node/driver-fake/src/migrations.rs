@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use driver::{DriverError, GuestId, GuestSpec, MigrationControl, ObservedState, OutgoingMigration, Power};
+use driver::{DriverError, GuestId, GuestSpec, MigrationControl, ObservedState, OutgoingMigration, Power, failure};
 
 use crate::machine::{FakeMachine, run_of};
 
@@ -50,19 +50,19 @@ impl FakeMachine {
     pub(crate) fn send(&self, node: &str, guest: GuestId, to: &OutgoingMigration) -> Result<(), DriverError> {
         let run = self.observed(node, guest).and_then(run_of);
         if to.power != Power::Off && run.is_none() {
-            return Err(DriverError::Refused("the guest is no longer running".into()));
+            return Err(DriverError::Refused(failure!(ServerNotRunning, "the guest is no longer running")));
         }
         let (is_known, listens) = (self.has_node(&to.node), self.observed(&to.node, guest).and_then(run_of).is_some());
         let mut migrations = self.migrations.lock();
         if migrations.aborted.remove(&guest) == Some(to.placement_epoch) {
-            return Err(DriverError::Refused("the migration was aborted".into()));
+            return Err(DriverError::Refused(failure!(MigrationAborted, "the migration was aborted")));
         }
         if is_known && !listens {
-            return Err(DriverError::Refused(format!("{} is not receiving the guest", to.node)));
+            return Err(DriverError::refused(format!("{} is not receiving the guest", to.node)));
         }
         if let Some((key, is_received)) = migrations.incoming.get_mut(&(to.node.clone(), guest)) {
             if *key != to.key {
-                return Err(DriverError::Refused(format!("{} expects a different key", to.node)));
+                return Err(DriverError::refused(format!("{} expects a different key", to.node)));
             }
             *is_received = true;
         }

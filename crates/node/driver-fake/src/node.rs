@@ -9,7 +9,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use driver::connection::{Connection, Flow, PortConnection};
 use driver::stats::{GuestStats, NodeStats};
-use driver::{BackupJob, CaptureId, FirmwareState, PackStore, Quiesce, QuiesceId};
+use driver::{BackupJob, CaptureId, FirmwareState, PackStore, Quiesce, QuiesceId, failure};
 use driver::{BalancerHealth, BalancerId, BalancerInstance, BalancerStats};
 use driver::{
     CEPH, Capacity, ConsoleSession, ConsoleType, DiskChange, DriverError, ENCRYPTION, FoundGuest, GuestId, GuestSpec,
@@ -127,7 +127,7 @@ impl FakeDriver {
             }
         };
         let failed =
-            |error| DriverError::Failed(format!("the volume cannot be written to {}: {error}", into.display()));
+            |error| DriverError::failed(format!("the volume cannot be written to {}: {error}", into.display()));
         self.machine.write(into, content).map_err(failed)
     }
 
@@ -153,7 +153,8 @@ impl FakeDriver {
             images.fetch(image, &path).await?;
             if !has_hash(&path, &image.sha256)? {
                 let _leftover = std::fs::remove_file(&path);
-                return Err(DriverError::Refused(format!(
+                return Err(DriverError::Refused(failure!(
+                    ImageDataDamaged,
                     "image {} is corrupt: its SHA-256 does not match",
                     image.sha256
                 )));
@@ -165,7 +166,7 @@ impl FakeDriver {
 }
 
 fn has_hash(path: &Path, sha256: &str) -> Result<bool, DriverError> {
-    let failed = |error: std::io::Error| DriverError::Failed(format!("image cache: {error}"));
+    let failed = |error: std::io::Error| DriverError::failed(format!("image cache: {error}"));
     let mut file = match std::fs::File::open(path) {
         Ok(file) => file,
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(false),
@@ -237,7 +238,7 @@ impl Hypervisor for FakeDriver {
     async fn ensure_prepared(&self, guest: &GuestSpec, images: &dyn ImageSource) -> Result<(), DriverError> {
         self.call("prepare", DriverCall::Prepare, async {
             if let Some(nic) = guest.nics.iter().find(|nic| !self.machine.has_network(&self.node, nic.network)) {
-                return Err(DriverError::Failed(format!("network {} is not on this node", nic.network)));
+                return Err(DriverError::Failed(failure!(DataMissing, "network {} is not on this node", nic.network)));
             }
             for image in (guest.has_disk() && !guest.is_flat).then_some(&guest.image).into_iter().chain(&guest.rescue) {
                 self.image(image, images).await?;
@@ -291,7 +292,7 @@ impl Hypervisor for FakeDriver {
     async fn ensure_paused(&self, guest: GuestId, paused: bool) -> Result<(), DriverError> {
         self.call("pause", DriverCall::Pause, async {
             let Some(run) = self.observed(guest).and_then(run_of) else {
-                return Err(DriverError::Refused("the guest does not run".into()));
+                return Err(DriverError::Refused(failure!(ServerNotRunning, "the guest does not run")));
             };
             self.set(guest, Some(if paused { ObservedState::Paused(run) } else { ObservedState::Running(run) }))
         })
@@ -376,7 +377,7 @@ impl Hypervisor for FakeDriver {
 
     async fn set_password(&self, guest: GuestId, _user: &str, _password: &str) -> Result<(), DriverError> {
         let runs = matches!(self.observed(guest), Some(ObservedState::Running(_)));
-        if runs { Ok(()) } else { Err(DriverError::Refused("the guest does not run".into())) }
+        if runs { Ok(()) } else { Err(DriverError::Refused(failure!(ServerNotRunning, "the guest does not run"))) }
     }
 
     async fn quiesce(&self, guest: GuestId, request: Quiesce) -> Result<(), DriverError> {
@@ -423,7 +424,7 @@ impl Hypervisor for FakeDriver {
     async fn ensure_nic(&self, guest: &GuestSpec, nic: &Nic) -> Result<(), DriverError> {
         self.call("plug", DriverCall::Plug, async {
             if !self.machine.has_network(&self.node, nic.network) {
-                return Err(DriverError::Failed(format!("network {} is not on this node", nic.network)));
+                return Err(DriverError::Failed(failure!(DataMissing, "network {} is not on this node", nic.network)));
             }
             if self.observed(guest.id).is_none() {
                 return Err(DriverError::Refused("this node has no such guest".into()));
@@ -454,10 +455,10 @@ impl Hypervisor for FakeDriver {
 
     async fn open_console(&self, guest: GuestId, console_type: ConsoleType) -> Result<ConsoleSession, DriverError> {
         if self.observed(guest).and_then(run_of).is_none() {
-            return Err(DriverError::Refused("the guest does not run".into()));
+            return Err(DriverError::Refused(failure!(ServerNotRunning, "the guest does not run")));
         }
         if console_type == ConsoleType::Screen {
-            return Err(DriverError::Refused("fake guests have no screen".into()));
+            return Err(DriverError::Refused(failure!(NoScreen, "fake guests have no screen")));
         }
         let (input, mut input_receiver) = mpsc::channel::<Bytes>(CONSOLE_QUEUE_CHUNKS);
         let (output_sender, output) = mpsc::channel(CONSOLE_QUEUE_CHUNKS);
@@ -481,7 +482,7 @@ impl Hypervisor for FakeDriver {
             }
             self.machine.note_copy_started(guest);
             let failed =
-                |error| DriverError::Failed(format!("the disk cannot be written to {}: {error}", into.display()));
+                |error| DriverError::failed(format!("the disk cannot be written to {}: {error}", into.display()));
             self.machine.write(into, qcow2::empty(qcow2::EMPTY_DISK_BYTES)).map_err(failed)
         })
         .await

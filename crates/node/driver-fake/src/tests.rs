@@ -17,7 +17,7 @@ struct FixedImage(&'static [u8]);
 #[async_trait::async_trait]
 impl ImageSource for FixedImage {
     async fn fetch(&self, _image: &ImageRef, into: &Path) -> Result<(), DriverError> {
-        std::fs::write(into, self.0).map_err(|error| DriverError::Failed(error.to_string()))
+        std::fs::write(into, self.0).map_err(|error| DriverError::Failed(error.to_string().into()))
     }
 }
 

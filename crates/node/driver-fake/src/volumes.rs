@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::path::Path;
 
-use driver::{CaptureId, DriverError, GuestId, ObservedState, Volume, VolumeExport, VolumeId, VolumeLocation};
+use driver::{CaptureId, DriverError, GuestId, ObservedState, Volume, VolumeExport, VolumeId, VolumeLocation, failure};
 
 use crate::file::{self, StateFile};
 use crate::machine::{FakeMachine, run_of};
@@ -99,7 +99,7 @@ impl Volumes {
             let mut text = String::new();
             line(&mut text, node, volume, &state);
             state_file.append(&text).map_err(|error| {
-                DriverError::Failed(format!("the fake driver cannot write its volume state file: {error}"))
+                DriverError::failed(format!("the fake driver cannot write its volume state file: {error}"))
             })?;
         }
         self.put(node, volume, state);
@@ -212,16 +212,23 @@ impl FakeMachine {
         let mut volumes = self.volumes.lock();
         let mut state = volumes.get(node, volume);
         if export.attachment_epoch < state.attachment_epoch {
-            let fenced =
-                || DriverError::Refused(format!("the volume {volume} has since been attached to another guest"));
+            let fenced = || {
+                DriverError::Refused(failure!(
+                    VolumeInUse,
+                    "the volume {volume} has since been attached to another guest"
+                ))
+            };
             return if export.key.is_some() { Err(fenced()) } else { Ok(()) };
         }
         let key = export.key.clone().unwrap_or_default();
         if state.gib == 0 && !key.is_empty() {
-            return Err(DriverError::Refused(format!("the data of the volume {volume} is not on this node")));
+            return Err(DriverError::Refused(failure!(
+                DataMissing,
+                "the data of the volume {volume} is not on this node"
+            )));
         }
         if let Some(guest) = state.guests.iter().find(|_| state.key.is_empty() && !key.is_empty()) {
-            return Err(DriverError::Refused(format!("the volume {volume} is attached to the guest {guest}")));
+            return Err(DriverError::refused(format!("the volume {volume} is attached to the guest {guest}")));
         }
         if state.key != key {
             (state.key, state.guests) = (key, BTreeSet::new());
@@ -236,7 +243,8 @@ impl FakeMachine {
             return Ok(());
         }
         if self.is_fenced(node, volume) {
-            return Err(DriverError::Refused(format!(
+            return Err(DriverError::Refused(failure!(
+                VolumeInUse,
                 "the volume {} has since been attached to another guest",
                 volume.id
             )));
@@ -247,7 +255,7 @@ impl FakeMachine {
                 self.volumes.lock().states.get(&volume.id).is_some_and(|all| all.values().any(|it| it.gib > 0));
             let mut volumes = self.volumes.lock();
             if volume.encryption.is_some() && !volumes.keys.contains_key(&volume.id) {
-                return Err(DriverError::Refused(format!("the key of the volume {} was not received", volume.id)));
+                return Err(DriverError::refused(format!("the key of the volume {} was not received", volume.id)));
             }
             let mut state = volumes.get(&location, volume.id);
             let was_exported = volume.is_local() && !state.key.is_empty();
@@ -256,7 +264,11 @@ impl FakeMachine {
                 // test the cell's own rule.
                 let has_lock = |previous: &GuestId| *previous != guest && self.runs_after_reboot(*previous);
                 if volume.is_on_nfs() && state.guests.iter().any(has_lock) {
-                    return Err(DriverError::Refused(format!("the volume {} is locked in the pool", volume.id)));
+                    return Err(DriverError::Refused(failure!(
+                        StorageBackendFailed,
+                        "the volume {} is locked in the pool",
+                        volume.id
+                    )));
                 }
                 // Fence the previous writer. NFS fences none that still runs.
                 state.attachment_epoch = volume.attachment_epoch;
@@ -267,11 +279,11 @@ impl FakeMachine {
             }
             if state.gib == 0 {
                 if !volume.fresh {
-                    let reason = format!("the data of the volume {} is not on this node", volume.id);
+                    let reason = failure!(DataMissing, "the data of the volume {} is not on this node", volume.id);
                     return Err(DriverError::Refused(reason));
                 }
                 if let Some(source) = volume.copy_of.filter(|source| volumes.get(&location, *source).gib == 0) {
-                    let reason = format!("the data of the source volume {source} is not on this node");
+                    let reason = failure!(DataMissing, "the data of the source volume {source} is not on this node");
                     return Err(DriverError::Refused(reason));
                 }
                 state.gib = volume.gib;
@@ -326,7 +338,7 @@ impl FakeMachine {
         }
         let state = volumes.get(&location, *volume);
         if state.gib == 0 || state.gib > gib {
-            return Err(DriverError::Refused(format!("the volume {volume} has {} GiB here, not {gib}", state.gib)));
+            return Err(DriverError::refused(format!("the volume {volume} has {} GiB here, not {gib}", state.gib)));
         }
         volumes.set(&location, *volume, VolumeState { gib, ..state })
     }
@@ -340,7 +352,7 @@ impl FakeMachine {
         if self.volumes.lock().get(&location(node, pool.as_ref()), *volume).gib > 0 {
             return Ok(());
         }
-        Err(DriverError::Refused(format!("the data of the volume {volume} is not on this node")))
+        Err(DriverError::Refused(failure!(DataMissing, "the data of the volume {volume} is not on this node")))
     }
 
     pub(crate) fn copy(&self, node: &str, from: &VolumeLocation, to: &Volume) -> Result<(), DriverError> {
@@ -355,7 +367,7 @@ impl FakeMachine {
         let mut volumes = self.volumes.lock();
         let (original, state) = (volumes.get(&source_location, from.volume), volumes.get(&target_location, to.id));
         if is_known && to.exporter.as_ref().is_some_and(|exporter| exporter.key != original.key) {
-            return Err(DriverError::Refused(format!("{source} does not export the volume {}", to.id)));
+            return Err(DriverError::refused(format!("{source} does not export the volume {}", to.id)));
         }
         if from.volume != to.id {
             volumes.acknowledged.insert(to.id, original.content);
@@ -407,7 +419,11 @@ impl FakeMachine {
         let (source, mut volumes) = (location_of(node, from), self.volumes.lock());
         let mut old = volumes.get(&source, from.id);
         if is_known && old.gib == 0 {
-            return Err(DriverError::Refused(format!("the data of the volume {} is not on this node", from.id)));
+            return Err(DriverError::Refused(failure!(
+                DataMissing,
+                "the data of the volume {} is not on this node",
+                from.id
+            )));
         }
         let (gib, content, attachment_epoch) = (old.gib.max(from.gib), old.content, to.attachment_epoch);
         let new = VolumeState { gib, guests: [guest].into(), attachment_epoch, content, ..VolumeState::default() };
@@ -424,7 +440,7 @@ impl FakeMachine {
     ) -> Result<(), DriverError> {
         let (location, mut volumes) = (location(node, unused.pool.as_ref()), self.volumes.lock());
         if volumes.get(&location, unused.volume).guests.contains(&guest) {
-            return Err(DriverError::Failed(format!("the guest uses this copy of the volume {}", unused.volume)));
+            return Err(DriverError::failed(format!("the guest uses this copy of the volume {}", unused.volume)));
         }
         volumes.set(&location, unused.volume, VolumeState::default())
     }
@@ -435,7 +451,10 @@ impl FakeMachine {
         for volume in transferred {
             let (VolumeState { gib, content, .. }, state) = (volumes.get(from, *volume), volumes.get(to, *volume));
             if gib == 0 {
-                return Err(DriverError::Refused(format!("the data of the volume {volume} is not on this node")));
+                return Err(DriverError::Refused(failure!(
+                    DataMissing,
+                    "the data of the volume {volume} is not on this node"
+                )));
             }
             if state.gib > 0 {
                 volumes.set(to, *volume, VolumeState { content, ..state })?;
@@ -500,7 +519,7 @@ impl FakeMachine {
         // In a pool or on another node, the listed guest may not have learned yet that it was fenced.
         let state = volumes.get(&location, *volume);
         if let Some(guest) = state.guests.first().filter(|_| pool.is_none() && state.key.is_empty()) {
-            return Err(DriverError::Refused(format!("the volume {volume} is attached to the guest {guest}")));
+            return Err(DriverError::refused(format!("the volume {volume} is attached to the guest {guest}")));
         }
         volumes.set(&location, *volume, VolumeState::default())
     }

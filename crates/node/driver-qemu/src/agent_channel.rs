@@ -34,7 +34,10 @@ impl AgentChannel {
         let socket = pass_socket(running, CHANNEL).await?;
         running.execute(ChardevChange::to_socket(CHANNEL, CHANNEL)).await.map_err(|error| match error {
             CommandError::Refused(_) => {
-                refused!("the server has no channel to a guest agent: its image needs hw_qemu_guest_agent=yes")
+                refused!(
+                    NoGuestAgentChannel,
+                    "the server has no channel to a guest agent: its image needs hw_qemu_guest_agent=yes"
+                )
             }
             CommandError::Gone | CommandError::TimedOut | CommandError::BadReply(_) => {
                 qmp_error("cannot reach the guest agent", error)

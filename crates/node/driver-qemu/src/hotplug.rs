@@ -26,6 +26,7 @@ pub(crate) fn pluggable(dir: &GuestDir, devices: &str) -> Result<HardwareRecord>
     let recorded = HardwareRecord::read(dir)?.filter(|it| !it.is_q35() || it.slots.contains_key(BRIDGE));
     recorded.ok_or_else(|| {
         refused!(
+            HotPlugUnavailable,
             "the server was started by an earlier release and cannot hot-plug {devices} until its next start: \
              restart it"
         )
@@ -33,11 +34,26 @@ pub(crate) fn pluggable(dir: &GuestDir, devices: &str) -> Result<HardwareRecord>
 }
 
 /// Waits for the guest OS to release a device, which the error calls `noun`.
-pub(crate) async fn unplug_within(running: &Running, device: &str, noun: &str, grace: Duration) -> Result<()> {
+pub(crate) async fn unplug_within(running: &Running, device: &str, kind: DeviceKind, grace: Duration) -> Result<()> {
     if running.hot_unplug(device, grace).await? {
         return Ok(());
     }
-    Err(refused!("the guest OS has not released the {noun} within {} seconds", grace.as_secs()))
+    let seconds = grace.as_secs();
+    Err(match kind {
+        DeviceKind::Nic => {
+            refused!(NicReleaseTimeout(seconds), "the guest OS has not released the NIC within {seconds} seconds")
+        }
+        DeviceKind::Volume => {
+            refused!(VolumeReleaseTimeout(seconds), "the guest OS has not released the volume within {seconds} seconds")
+        }
+    })
+}
+
+/// The kind of a hot-plugged device.
+#[derive(Clone, Copy)]
+pub(crate) enum DeviceKind {
+    Nic,
+    Volume,
 }
 
 /// Raises the limits of a running guest for all devices in `spec`, and for `volume`.

@@ -74,7 +74,7 @@ impl Latest {
 
     async fn begun(&self) -> Result<()> {
         match self.reaches(|status| *status != Status::Starting).await {
-            Status::Refused(reason) => Err(refused!("{reason}")),
+            Status::Refused(reason) => Err(driver::DriverError::Refused(reason)),
             Status::Starting | Status::Holding | Status::Ended { .. } => Ok(()),
         }
     }
@@ -102,7 +102,7 @@ impl Quiesces {
             self.target(guest, running).resume().await?;
             let status = running.execute(qemu::commands::QueryStatus).await.context("cannot query the guest")?;
             if !status.running && status.status != RunState::Paused && request.freeze == Freeze::Required {
-                return Err(refused!("{}: it is waiting for its storage", hold::NOT_FROZEN));
+                return Err(refused!(FreezeRequired, "{}: it is waiting for its storage", hold::NOT_FROZEN));
             }
             is_active = status.running;
         }
@@ -110,7 +110,9 @@ impl Quiesces {
         if !record.admit(request.id) {
             return Ok(());
         }
-        record.write(dir.path()).map_err(|error| refused!("cannot quiesce the guest: {error}"))?;
+        record.write(dir.path()).map_err(|error| {
+            driver::DriverError::Refused(qemu::tool_failure("cannot quiesce the guest", &error.to_string()))
+        })?;
 
         let ((end, ended), (status_sender, status)) = (watch::channel(None), watch::channel(Status::Starting));
         let is_undisturbed: Condition = match running {
@@ -158,7 +160,10 @@ impl Quiesces {
     pub(crate) async fn exclude_thawed(&self, guest: GuestId, running: &Arc<Running>) -> Result<OwnedMutexGuard<()>> {
         let gate = self.exclude(guest, running).await?;
         if self.target(guest, running).record().frozen_by.is_some() {
-            return Err(refused!("the guest agent has not confirmed that the file systems are thawed"));
+            return Err(refused!(
+                ThawUnconfirmed,
+                "the guest agent has not confirmed that the file systems are thawed"
+            ));
         }
         Ok(gate)
     }

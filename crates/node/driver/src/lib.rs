@@ -38,14 +38,14 @@ pub use node_spec::qos;
 pub use node_spec::security::{self, FirmwareState, Security};
 pub use node_spec::trunk;
 pub use node_spec::{
-    Assignment, CEPH, CONTENTS_MAX, Direction, DiskChange, Documents, ENCRYPTION, Encryption, Exporter,
-    FloatingAddress, FoundGuest, Gateway, GroupId, GroupState, GuestId, GuestSpec, Hardware, ImageFormat, ImageId,
-    ImageRef, IncomingMigration, Inventory, LocationDiff, LocationTable, LocationUpdate, MemberSet, MigrationControl,
-    MigrationPorts, MigrationState, MigrationStep, NetworkId, NetworkSpec, NetworkState, Nic, ObservedState,
-    OutgoingMigration, PartClaim, PortId, PortLocation, PortState, PortTable, Power, Progress, Protocol, Reconfigure,
-    Remote, RemoteRouter, RemoteState, RouterNodeTable, RouterState, Rule, Run, SharedVec, Subnet, Underlay,
-    VersionedState, Volume, VolumeExport, VolumeId, VolumeLocation, content_path, cpu_layout, cpu_model, hardware,
-    network, port, router, underlay,
+    Assignment, CEPH, CONTENTS_MAX, Direction, DiskChange, Documents, ENCRYPTION, Encryption, Exporter, Failure,
+    FailureCode, FloatingAddress, FoundGuest, Gateway, GroupId, GroupState, GuestId, GuestSpec, Hardware, ImageFormat,
+    ImageId, ImageRef, IncomingMigration, Inventory, LocationDiff, LocationTable, LocationUpdate, MemberSet,
+    MigrationControl, MigrationPorts, MigrationState, MigrationStep, NetworkId, NetworkSpec, NetworkState, Nic,
+    ObservedState, OutgoingMigration, PartClaim, PortId, PortLocation, PortState, PortTable, Power, Progress, Protocol,
+    Reconfigure, Remote, RemoteRouter, RemoteState, RouterNodeTable, RouterState, Rule, Run, SharedVec, Subnet,
+    Underlay, VersionedState, Volume, VolumeExport, VolumeId, VolumeLocation, content_path, cpu_layout, cpu_model,
+    failure, hardware, network, port, router, underlay,
 };
 pub use packs::{Pack, PackPart, PackStore, StoredPacks};
 pub use quiesce::{Freeze, Quiesce};
@@ -56,19 +56,53 @@ pub enum StopCause {
     /// The guest OS powered itself off.
     PoweredOff,
     /// Its process ended in another way; the text says how.
-    Died(String),
+    Died(Failure),
 }
 
-/// Why a driver call failed. The text names the cause for the tenant's fault message.
+/// Why a driver call failed. The failure's code selects the tenant's message.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DriverError {
     /// It cannot succeed on this node or in this form (bad image, no space, unsupported feature); no partial state is
     /// left behind.
     #[error("{0}")]
-    Refused(String),
+    Refused(Failure),
     /// A transient failure; the same `ensure` may be retried. Partial state may exist.
     #[error("{0}")]
-    Failed(String),
+    Failed(Failure),
+}
+
+impl DriverError {
+    /// A final error.
+    pub fn refused(failure: impl Into<Failure>) -> DriverError {
+        DriverError::Refused(failure.into())
+    }
+
+    /// A retryable error.
+    pub fn failed(failure: impl Into<Failure>) -> DriverError {
+        DriverError::Failed(failure.into())
+    }
+
+    /// The same failure as a retryable error.
+    #[must_use]
+    pub fn into_retryable(self) -> DriverError {
+        DriverError::Failed(self.failure().clone())
+    }
+
+    /// Its text and its code.
+    pub fn failure(&self) -> &Failure {
+        let (DriverError::Refused(failure) | DriverError::Failed(failure)) = self;
+        failure
+    }
+
+    /// Replaces the code, except that of a full disk, which explains any failure best.
+    #[must_use]
+    pub fn with_code(mut self, code: FailureCode) -> DriverError {
+        let (DriverError::Refused(failure) | DriverError::Failed(failure)) = &mut self;
+        if failure.code() != FailureCode::NoSpace {
+            *failure = Failure::new(code, failure.to_string());
+        }
+        self
+    }
 }
 
 /// Fetches an image into the node's cache. The agent implements it over its own authenticated connection.
@@ -104,7 +138,7 @@ pub trait Watcher: Send + Sync {
     /// The run `run` of `guest` has ended by itself (power-off from inside, crash, kill).
     fn ended(&self, guest: GuestId, run: Run, cause: StopCause);
     /// A guest has stalled without a command, for this reason; `None`: it has resumed.
-    fn stalled(&self, guest: GuestId, run: Run, why: Option<String>);
+    fn stalled(&self, guest: GuestId, run: Run, why: Option<Failure>);
     /// The result of [`Hypervisor::capacity`] has changed.
     fn changed(&self);
     /// The [`FirmwareState`] of `guest` may have changed.

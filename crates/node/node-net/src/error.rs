@@ -86,9 +86,9 @@ impl From<NetError> for DriverError {
             NetError::Description { .. }
             | NetError::Config(_)
             | NetError::NoTrunks { .. }
-            | NetError::HostRange { .. } => DriverError::Refused(text),
+            | NetError::HostRange { .. } => DriverError::refused(text),
             NetError::UnknownPort { .. } | NetError::Busy { .. } | NetError::Tool { .. } | NetError::Io { .. } => {
-                DriverError::Failed(text)
+                DriverError::failed(text)
             }
         }
     }

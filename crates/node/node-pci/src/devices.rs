@@ -136,7 +136,7 @@ impl Devices {
     /// `neighbours` are the state directories of the host's other drivers.
     pub fn reserve(&self, guest: GuestId, assignment: &Assignment, neighbours: &[PathBuf]) -> Result<()> {
         let _busy = self.enter(guest)?;
-        let claims = assignment.devices().map_err(DriverError::Refused)?;
+        let claims = assignment.devices().map_err(DriverError::refused)?;
         for (address, group) in self.held_by(guest) {
             if !claims.iter().any(|claim| (claim.address, claim.class) == (address, &*group.class)) {
                 self.release(address, &group)?;
@@ -182,7 +182,7 @@ impl Devices {
                 refused!("the PCI device {address} cannot be attached: {why}")
             })
         };
-        assignment.devices().map_err(DriverError::Refused)?.iter().map(attach).collect()
+        assignment.devices().map_err(DriverError::refused)?.iter().map(attach).collect()
     }
 
     fn attach_group(

@@ -59,7 +59,7 @@ fn remove(devices: &Devices, number: u8) {
 
 fn refusal<T: std::fmt::Debug>(result: Result<T, DriverError>) -> String {
     let Err(DriverError::Refused(text)) = result else { panic!("{result:?} is no refusal") };
-    text
+    text.to_string()
 }
 
 #[test]

@@ -19,7 +19,7 @@
 //!   compact form of updates. [`shared_vec`]: the basis of collections whose copies share their unchanged parts.
 //! - [`balancer`]: a load balancer's configuration, health and statistics; [`balancer_instance`]: its placement on a node.
 //! - [`inventory`]: the resources found on a node. [`commands`]: the commands that its agent supports.
-//!   [`health`]: its ability to start guests.
+//!   [`health`]: its ability to start guests. [`Failure`]: why an action has failed.
 //!
 //! Out of scope: deciding the desired state and applying it.
 
@@ -33,6 +33,7 @@ pub mod cpu_layout;
 pub mod cpu_model;
 pub mod dhcpv6;
 mod documents;
+mod failure;
 pub mod forwarding;
 pub mod group;
 pub mod guest;
@@ -71,6 +72,7 @@ pub use backup::{BackupJob, CaptureId, PackHash};
 pub use balancer::{BalancerHealth, BalancerId, BalancerSpec, BalancerStats};
 pub use dhcpv6::Dhcpv6Option;
 pub use documents::Documents;
+pub use failure::{Cause, Failure, FailureCode};
 pub use group::{GroupChange, GroupState, MemberSet};
 pub use guest::{CONTENTS_MAX, GuestSpec, ImageFormat, ImageRef, NO_HASH, Nic, content_path};
 pub use hardware::Hardware;

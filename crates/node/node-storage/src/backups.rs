@@ -59,7 +59,9 @@ impl NodeStorage {
         let mut stop = self.backups.add_reader(job.volume.volume);
         tokio::select! {
             result = Box::pin(self.stream(job, store)) => result,
-            _ = stop.changed() => Err(refused!("the volume was deleted or migrated during the backup")),
+            _ = stop.changed() => {
+                Err(refused!(BackupSourceChanged, "the volume was deleted or migrated during the backup"))
+            }
         }
     }
 

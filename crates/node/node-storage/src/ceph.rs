@@ -20,7 +20,7 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::sync::Arc;
 
-use driver::DriverError;
+use driver::{DriverError, FailureCode};
 use qemu::tools::{Tools, run_tool};
 use qemu::{Result, failed, refused};
 use serde::Deserialize;
@@ -115,7 +115,11 @@ impl Ceph {
                 return Ok(key);
             }
         }
-        Err(refused!("this node has no keyring for {name} at the paths that {} specifies", self.conf))
+        Err(refused!(
+            StorageBackendFailed,
+            "this node has no keyring for {name} at the paths that {} specifies",
+            self.conf
+        ))
     }
 
     /// Runs `rbd` and returns its output. `cannot` prefixes its errors.
@@ -179,15 +183,17 @@ impl ToolError {
     /// Most failures are transient: an unresponsive cluster, or a dead client still considered alive.
     fn into_driver_error(self, cannot: &str) -> DriverError {
         let last = self.text.lines().rev().find(|line| !line.trim().is_empty()).unwrap_or("no error output");
+        let failure = qemu::tool_failure(cannot, last).or_code(FailureCode::StorageBackendFailed);
         if self.text.contains("opening pool") && self.code == Some(NOT_FOUND) {
-            return refused!("{cannot}: {last}");
+            return DriverError::Refused(failure);
         }
-        failed!("{cannot}: {last}")
+        DriverError::Failed(failure)
     }
 }
 
 fn read<T: for<'a> Deserialize<'a>>(text: &str) -> Result<T> {
-    serde_json::from_str(text).map_err(|error| failed!("cannot parse the output of the Ceph tool: {error}"))
+    serde_json::from_str(text)
+        .map_err(|error| failed!(StorageBackendFailed, "cannot parse the output of the Ceph tool: {error}"))
 }
 
 async fn run(command: &mut Command) -> Result<Result<String, ToolError>> {

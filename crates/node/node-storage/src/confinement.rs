@@ -87,7 +87,7 @@ fn cannot_create(context: &str, file: &Path, error: &std::io::Error) -> driver::
     if error.kind() == std::io::ErrorKind::StorageFull {
         return io_error(context, error);
     }
-    refused!("{context}: cannot create {}: {error}", file.display())
+    refused!(StorageBackendFailed, "{context}: cannot create {}: {error}", file.display())
 }
 
 /// The access that this command line of `qemu-img` needs. A subcommand that is not listed here only reads.

@@ -119,7 +119,7 @@ impl NodeStorage {
         }
         let stderr = String::from_utf8_lossy(&output.stderr).trim().to_owned();
         if stderr.contains("No space left on device") {
-            return Err(refused!("cannot copy the disk: no space left on the node's disk"));
+            return Err(refused!(NoSpace, "cannot copy the disk: no space left on the node's disk"));
         }
         Err(failed!("cannot copy the disk: {stderr}"))
     }

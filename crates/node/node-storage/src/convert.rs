@@ -10,7 +10,7 @@ use std::os::fd::AsFd;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
-use driver::{ImageFormat, ImageRef};
+use driver::{FailureCode, ImageFormat, ImageRef};
 use qemu::accel::Accel;
 use qemu::process::Exit;
 use qemu::{Launch, Process, Result, Sandbox, io_error, refused, spawn_error};
@@ -54,7 +54,8 @@ pub(crate) async fn convert(
     into: &Path,
     max_bytes: u64,
 ) -> Result<()> {
-    let cannot = |error: std::io::Error| io_error("cannot convert the image", &error);
+    let cannot =
+        |error: std::io::Error| io_error("cannot convert the image", &error).with_code(FailureCode::ImageInvalid);
     let root = rustix::process::geteuid().is_root();
     let input = File::open(from).map_err(cannot)?;
     let output = File::options().read(true).write(true).create(true).truncate(true).open(into).map_err(cannot)?;
@@ -104,15 +105,16 @@ pub(crate) async fn convert(
     let mut output = Vec::new();
     log.rewind().and_then(|()| log.read_to_end(&mut output)).map_err(cannot)?;
     let output = String::from_utf8_lossy(&output).trim().to_owned();
-    let refused = |why: &str| Err(refused!("cannot convert the image: {why}"));
+    let full = || Err(refused!(NoSpace, "cannot convert the image: no space left on the node's disk"));
+    let refused = |why: &str| Err(refused!(ImageInvalid, "cannot convert the image: {why}"));
     match exit {
         Exit::Code(0) => Ok(()),
-        Exit::Signal(TOO_LARGE) => refused("no space left on the node's disk"),
+        Exit::Signal(TOO_LARGE) => full(),
         Exit::Signal(TIME_UP) => refused(&format!("it takes more than {seconds} seconds of CPU time")),
-        Exit::Code(_) if output.contains("No space left on device") || output.contains("File too large") => {
-            refused("no space left on the node's disk")
+        Exit::Code(_) if output.contains("No space left on device") || output.contains("File too large") => full(),
+        Exit::Code(127) => {
+            Err(refused!(HypervisorStartFailed, "cannot convert the image: {program} is not installed on this node"))
         }
-        Exit::Code(127) => refused(&format!("{program} is not installed on this node")),
         Exit::Code(_) => refused(&output),
         Exit::Signal(signal) => refused(&format!("qemu-img was ended by signal {signal}")),
         Exit::Unknown => refused("the exit status of qemu-img is unknown"),

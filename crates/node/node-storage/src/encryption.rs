@@ -10,9 +10,9 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
-use driver::{DriverError, Encryption, VolumeId};
+use driver::{DriverError, Encryption, FailureCode, VolumeId};
 use qemu::files::{private, write_atomic};
-use qemu::{Context, Result, refused, spawn_error};
+use qemu::{Context, Result, spawn_error};
 use tokio::io::AsyncWriteExt;
 
 use crate::qemu_img::QemuImg;
@@ -66,7 +66,7 @@ impl Keys {
                 "the key of the encrypted volume {volume} is unavailable since the host was booted: start the \
                  server"
             );
-            DriverError::Refused(text)
+            DriverError::refused(text)
         })
     }
 
@@ -93,7 +93,7 @@ impl QemuImg {
         if !is_empty && self.virtual_bytes(path).await? > payload_bytes {
             let text = "an encrypted volume has 2 MiB less usable space than its size: the image does not fit, use a \
                  larger volume";
-            return Err(DriverError::Refused(text.to_owned()));
+            return Err(DriverError::refused(text));
         }
         let cipher = if encryption.bits == 512 { "aes-256" } else { "aes-128" };
         let options =
@@ -122,7 +122,7 @@ impl QemuImg {
         let written = written.await;
         let _may_not_exist = std::fs::remove_file(&luks);
         written?;
-        std::fs::rename(&encrypted, path).context("cannot encrypt the volume")
+        std::fs::rename(&encrypted, path).context_as(FailureCode::StorageBackendFailed, "cannot encrypt the volume")
     }
 
     async fn with_key(&self, key: &str, words: &[&str]) -> Result<()> {
@@ -133,12 +133,17 @@ impl QemuImg {
             // If it has exited, its stderr gives the reason.
             let _may_have_ended = input.write_all(key.as_bytes()).await;
         }
-        let output = running.wait_with_output().await.context("cannot encrypt the volume")?;
+        let output = running
+            .wait_with_output()
+            .await
+            .context_as(FailureCode::StorageBackendFailed, "cannot encrypt the volume")?;
         if output.status.success() {
             return Ok(());
         }
         let stderr = String::from_utf8_lossy(&output.stderr).trim().to_owned();
-        Err(refused!("cannot encrypt the volume: {stderr}"))
+        Err(DriverError::Refused(
+            qemu::tool_failure("cannot encrypt the volume", &stderr).or_code(FailureCode::StorageBackendFailed),
+        ))
     }
 }
 

@@ -82,7 +82,7 @@ impl Exports {
         let _lock = self.export_lock.lock().await;
         let previous = self.layout.export_record(volume)?;
         if previous.as_ref().is_some_and(|previous| previous.attachment_epoch > export.attachment_epoch) {
-            let taken = || refused!("the volume {volume} has since been attached to another server");
+            let taken = || refused!(VolumeInUse, "the volume {volume} has since been attached to another server");
             return if export.key.is_some() { Err(taken()) } else { Ok(()) };
         }
         let Some(key) = &export.key else {
@@ -126,7 +126,9 @@ impl Exports {
         self.set_nbd_export(volume, &VolumeExport { attachment_epoch, key: None, node: String::new() }).await?;
         match self.layout.export_record(volume)? {
             None => Ok(()),
-            Some(record) => Err(refused!("the volume {volume} is attached to a server on {}", record.node)),
+            Some(record) => {
+                Err(refused!(VolumeInUse, "the volume {volume} is attached to a server on {}", record.node))
+            }
         }
     }
 

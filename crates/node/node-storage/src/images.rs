@@ -17,7 +17,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use driver::{DriverError, ImageFormat, ImageRef, ImageSource};
+use driver::{DriverError, FailureCode, ImageFormat, ImageRef, ImageSource};
 use qemu::files::{off_thread, rename_synced, write_atomic};
 use qemu::host::free_bytes;
 use qemu::tools::Tools;
@@ -135,6 +135,7 @@ impl Images {
         let needed = space_needed(image);
         if free < needed.saturating_add(FREE_BYTES_MIN) {
             return Err(refused!(
+                NoSpace,
                 "no space left on the node's disk: the image takes {} MiB, {} MiB are free, and {} MiB must \
                  stay free",
                 needed >> 20,
@@ -147,7 +148,8 @@ impl Images {
 
     /// Replaces the file at `part` with the disk that guests boot from.
     async fn unpack_and_convert(&self, image: &ImageRef, part: &Path, fresh: &Path) -> Result<()> {
-        let cannot = |error: std::io::Error| io_error("cannot convert the image", &error);
+        let cannot =
+            |error: std::io::Error| io_error("cannot convert the image", &error).with_code(FailureCode::ImageInvalid);
         let free_space = || {
             let free = free_bytes(self.layout.root()).map_err(cannot)?;
             Ok::<_, DriverError>(free.saturating_sub(FREE_BYTES_MIN))
@@ -209,8 +211,10 @@ fn unpack(from: &Path, into: &Path, image: &ImageRef, free_bytes: u64) -> Result
     match unpack::unpack(&from, &fresh, max_bytes, free_bytes) {
         Ok(_) => fresh.sync_all().map_err(cannot),
         Err(unpack::UnpackError::Io(error)) => Err(cannot(error)),
-        Err(unpack::UnpackError::NoSpace) => Err(refused!("cannot unpack the image: no space left on the node's disk")),
-        Err(error) => Err(DriverError::Refused(error.to_string())),
+        Err(unpack::UnpackError::NoSpace) => {
+            Err(refused!(NoSpace, "cannot unpack the image: no space left on the node's disk"))
+        }
+        Err(error) => Err(DriverError::Refused(error.to_string().into())),
     }
 }
 
@@ -232,6 +236,7 @@ fn verify(path: &Path, image: &ImageRef) -> Result<()> {
     let found = hex::encode(hash.finish());
     if bytes != image.size_bytes || found != image.sha256 {
         return Err(refused!(
+            ImageDataDamaged,
             "the image is corrupt: {bytes} bytes with SHA-256 {found} instead of {} bytes with {}",
             image.size_bytes,
             image.sha256

@@ -37,7 +37,7 @@ use driver::{DriverError, VolumeId};
 use qemu::backing::Backing;
 use qemu::files::{off_thread, remove_if_exists, remove_synced};
 use qemu::tools::Tools;
-use qemu::{Context, Result, VolumeData, failed, refused};
+use qemu::{Context, Result, VolumeData, failed};
 use rustix::fs::FlockOperation;
 use rustix::io::Errno;
 use world::World;
@@ -168,7 +168,12 @@ impl Layers {
         for layer in &chain.layers {
             let name = self.new_name();
             let linked = std::fs::hard_link(&layer.path, dir.layer(&name));
-            linked.map_err(|error| refused!("cannot link a layer of the volume: {error}"))?;
+            linked.map_err(|error| {
+                driver::DriverError::Refused(qemu::tool_failure(
+                    "cannot link a layer of the volume",
+                    &error.to_string(),
+                ))
+            })?;
             lower.push(name);
         }
         self.replace_chain(volume, lower, top).await

@@ -59,7 +59,9 @@ impl NbdClient {
         self.idle.lock().push(connection);
         match error {
             0 => Ok(()),
-            NO_SPACE => Err(refused!("cannot write the volume: no space left on the node's disk or in its pool")),
+            NO_SPACE => {
+                Err(refused!(NoSpace, "cannot write the volume: no space left on the node's disk or in its pool"))
+            }
             // A new attachment fences all clients of a volume in a pool. The next one can read again.
             _ => Err(failed!("the volume has an I/O error at offset {offset} (NBD error {error})")),
         }

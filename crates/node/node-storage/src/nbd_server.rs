@@ -182,7 +182,9 @@ fn start_error(log: &mut File, program: &Path, error: &DriverError) -> DriverErr
     let _may_be_empty = log.rewind().and_then(|()| log.take(OUTPUT_BYTES_MAX).read_to_end(&mut output));
     match String::from_utf8_lossy(&output).trim() {
         "" => failed!("{CANNOT}: {error}"),
-        output if output.ends_with(": not found") => refused!("{} is not installed on this node", program.display()),
-        output => failed!("cannot open the volume: {output}"),
+        output if output.ends_with(": not found") => {
+            refused!(HypervisorStartFailed, "{} is not installed on this node", program.display())
+        }
+        output => driver::DriverError::Failed(qemu::tool_failure("cannot open the volume", output)),
     }
 }

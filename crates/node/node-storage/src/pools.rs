@@ -112,13 +112,16 @@ impl Pools {
         let name = display_name(pool);
         let cannot = format!("this node cannot use the pool {name}");
         if self.config.borrow().is_none() {
-            return Err(failed!("{cannot}: it has not received its configuration yet"));
+            return Err(failed!(StorageBackendFailed, "{cannot}: it has not received its configuration yet"));
         }
         if self.state.lock().hung.contains(pool) {
-            return Err(failed!("{cannot}: {HUNG}"));
+            return Err(failed!(StorageBackendFailed, "{cannot}: {HUNG}"));
         }
-        let path = self.directory(pool).ok_or_else(|| refused!("{cannot}: it is not in volume.nfs_pools"))?;
-        Share::open(name, &path, self.marker(pool).as_deref(), None).map_err(|error| refused!("{cannot}: {error}"))
+        let path = self
+            .directory(pool)
+            .ok_or_else(|| refused!(StorageBackendFailed, "{cannot}: it is not in volume.nfs_pools"))?;
+        Share::open(name, &path, self.marker(pool).as_deref(), None)
+            .map_err(|error| refused!(StorageBackendFailed, "{cannot}: {error}"))
     }
 
     fn directory(&self, pool: &str) -> Option<PathBuf> {

@@ -5,7 +5,7 @@
 
 use std::path::{Path, PathBuf};
 
-use driver::{DriverError, ImageFormat, ImageRef, Volume, VolumeId};
+use driver::{DriverError, FailureCode, ImageFormat, ImageRef, Volume, VolumeId};
 use qemu::files::rename_synced;
 use qemu::tools::{Tools, run_tool};
 use qemu::{Context, Result, failed, format_name, path_not_utf8, refused};
@@ -41,7 +41,7 @@ struct Specific {
 
 impl Info {
     pub(crate) fn read(text: &str) -> Result<Info> {
-        serde_json::from_str(text).map_err(|error| failed!("qemu-img info: {error}"))
+        serde_json::from_str(text).map_err(|error| failed!(StorageBackendFailed, "qemu-img info: {error}"))
     }
 
     /// Whether the disk has a backing file or an external data file.
@@ -59,15 +59,17 @@ impl QemuImg {
     /// Refuses an image that does not match its description, or that refers to other files.
     pub(crate) async fn check_image(&self, path: &Path, image: &ImageRef) -> Result<()> {
         let arguments = ["info", "-f", format_name(image.format), "--output=json"];
-        let text = self.image_tool("the image is corrupt", &arguments, &[path]).await?;
+        let text = self.image_tool("the image is corrupt", &arguments, &[path]).await;
+        let text = text.map_err(|error| error.with_code(FailureCode::ImageDataDamaged))?;
         let info = Info::read(&text)?;
         if info.has_external_files() {
-            return Err(refused!("the image refers to another file; it must stand alone"));
+            return Err(refused!(ImageNotStandalone, "the image refers to another file; it must stand alone"));
         }
         // A raw image is rounded up to whole sectors.
         let rounded = image.virtual_size_bytes.next_multiple_of(512);
         if info.virtual_size != image.virtual_size_bytes && info.virtual_size != rounded {
             return Err(refused!(
+                ImageSizeMismatch(info.virtual_size, image.virtual_size_bytes),
                 "the image describes a disk of {} bytes, not of {} as registered",
                 info.virtual_size,
                 image.virtual_size_bytes
@@ -127,14 +129,15 @@ impl QemuImg {
     /// The virtual size of a volume. Refuses an invalid file; a file that a guest has open is a retryable failure.
     pub(crate) async fn volume_bytes(&self, path: &Path) -> Result<u64> {
         let arguments = ["info", "-f", "qcow2", "--output=json"];
-        let info = match self.image_tool("the volume is damaged", &arguments, &[path]).await {
+        let info = self.image_tool("the volume is damaged", &arguments, &[path]).await;
+        let info = match info.map_err(|error| error.with_code(FailureCode::DataMissing)) {
             Err(DriverError::Refused(text)) if text.contains(" lock") => {
                 return Err(failed!("a guest still has the volume open"));
             }
             info => Info::read(&info?)?,
         };
         if info.has_external_files() {
-            return Err(refused!("the volume is damaged: it refers to another file"));
+            return Err(refused!(DataMissing, "the volume is damaged: it refers to another file"));
         }
         Ok(info.virtual_size)
     }
@@ -159,9 +162,9 @@ impl QemuImg {
         }
         let stderr = String::from_utf8_lossy(&output.stderr).trim().to_owned();
         if stderr.contains("No space left on device") {
-            return Err(refused!("{context}: no space left on the node's disk"));
+            return Err(refused!(NoSpace, "{context}: no space left on the node's disk"));
         }
-        Err(refused!("{context}: {stderr}"))
+        Err(DriverError::Refused(qemu::tool_failure(context, &stderr)))
     }
 }
 
@@ -171,11 +174,15 @@ pub(crate) fn bytes_of(gib: u64) -> Result<u64> {
 }
 
 pub(crate) fn lost(volume: VolumeId) -> DriverError {
-    refused!("the data of the volume {volume} is not on this node")
+    refused!(DataMissing, "the data of the volume {volume} is not on this node")
 }
 
 pub(crate) fn too_small(volume: &Volume, image_bytes: u64) -> DriverError {
-    refused!("the volume of {} GiB is smaller than the image's disk of {image_bytes} bytes", volume.gib)
+    refused!(
+        VolumeTooSmall(volume.gib, image_bytes),
+        "the volume of {} GiB is smaller than the image's disk of {image_bytes} bytes",
+        volume.gib
+    )
 }
 
 /// Syncs `fresh`, and durably renames it to `disk`.
@@ -192,6 +199,7 @@ pub fn overlay_bytes(image: &ImageRef, disk_gib: u64) -> Result<u64> {
         1.. if image.format == ImageFormat::Iso => Ok(flavor),
         0 => Ok(image.virtual_size_bytes),
         _ if flavor < image.virtual_size_bytes => Err(refused!(
+            FlavorDiskTooSmall(disk_gib, image.virtual_size_bytes),
             "the flavor's disk of {disk_gib} GiB is smaller than the image's disk of {} bytes",
             image.virtual_size_bytes
         )),

@@ -38,7 +38,7 @@ impl Relocation<'_> {
         let backend = self.storage.backend(&empty);
         backend.ensure(&empty, images).await?;
         if !backend.acquire(&empty).await? {
-            return Err(refused!("the volume {} has since been attached to another server", to.id));
+            return Err(refused!(VolumeInUse, "the volume {} has since been attached to another server", to.id));
         }
         self.record()
     }

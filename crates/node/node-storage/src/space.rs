@@ -48,7 +48,10 @@ impl NodeStorage {
             return Ok(reservation);
         }
         let (mib, free) = (bytes >> 20, FREE_BYTES_MIN >> 20);
-        Err(refused!("no space left on the node's disk: {purpose} needs {mib} MiB, and {free} MiB must stay free"))
+        Err(refused!(
+            NoSpace,
+            "no space left on the node's disk: {purpose} needs {mib} MiB, and {free} MiB must stay free"
+        ))
     }
 
     /// Refuses a volume with this many bytes of content if it would fill the node's disk. Like guests' disks, volumes
@@ -58,6 +61,7 @@ impl NodeStorage {
             return Ok(());
         }
         Err(refused!(
+            NoSpace,
             "no space left on the node's disk: the volume takes {} MiB at first, and {} MiB must stay free",
             bytes >> 20,
             FREE_BYTES_MIN >> 20
@@ -76,7 +80,7 @@ impl QemuImg {
         let words = ["measure", "-U", "-f", "qcow2", "-O", "qcow2", "--output=json"];
         let text = self.image_tool("cannot measure the disk", &words, &[disk]).await?;
         let measured: Measurement =
-            serde_json::from_str(&text).map_err(|error| failed!("qemu-img measure: {error}"))?;
+            serde_json::from_str(&text).map_err(|error| failed!(StorageBackendFailed, "qemu-img measure: {error}"))?;
         Ok(Extent { used_bytes: measured.required, virtual_bytes: self.virtual_bytes(disk).await? })
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
-use driver::{DriverError, VolumeId};
+use driver::{DriverError, Failure, FailureCode, VolumeId};
 use qemu::tools::Tools;
 use qemu::{Cgroups, Result};
 use world::{Mono, World};
@@ -118,7 +118,7 @@ impl NodeStorage {
     pub fn ceph(&self) -> Result<&Ceph> {
         self.ceph.as_ref().ok_or_else(|| {
             let text = "volumes in pools need the packages ceph-common and qemu-block-extra, which this node lacks";
-            DriverError::Refused(text.to_owned())
+            DriverError::Refused(Failure::new(FailureCode::StorageBackendFailed, text))
         })
     }
 

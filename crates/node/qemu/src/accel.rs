@@ -128,7 +128,7 @@ impl KvmStatus {
     pub fn check(&self) -> Result<()> {
         match (self.wanted, self.device) {
             (Acceleration::Kvm, Device::Absent | Device::RootOnly) => {
-                Err(refused!("KVM is forced and cannot be used: {}", self.device.describe()))
+                Err(refused!(HypervisorStartFailed, "KVM is forced and cannot be used: {}", self.device.describe()))
             }
             (Acceleration::Kvm, Device::Open) | (Acceleration::Auto | Acceleration::Tcg, _) => Ok(()),
         }

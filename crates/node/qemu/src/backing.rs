@@ -218,7 +218,7 @@ pub(crate) async fn open_backing(
             running.execute(BlockdevDel { node_name: &file_node }).await?;
         }
         let file_io = backing.prepare(position, mode);
-        let file = file.try_clone().map_err(|error| CommandError::Refused(error.to_string()))?;
+        let file = file.try_clone().map_err(|error| CommandError::Refused(error.to_string().into()))?;
         let set = running.pass(AddFd { opaque: &tag(drive, &file_node) }, file).await?.fdset_id;
         for node in backing.nodes(drive, position, set, file_io) {
             running.execute(BlockdevAdd(node)).await?;

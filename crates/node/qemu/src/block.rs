@@ -12,7 +12,7 @@ use std::fs::File;
 use std::path::Path;
 use std::time::Duration;
 
-use driver::Exporter;
+use driver::{Exporter, FailureCode};
 use serde_json::{Value, json};
 use tokio::sync::broadcast::error::RecvError;
 
@@ -314,7 +314,8 @@ impl Running {
     /// Uses a backup job: QEMU copies blocks before the guest overwrites them, so the guest keeps running. If the agent
     /// dies meanwhile, guest and job keep running, and the next export cancels the job.
     pub async fn export(&self, disk: &str, into: &Path) -> Result<()> {
-        let failed_to = |error: CommandError| failed!("cannot export the guest's disk: {error}");
+        let failed_to =
+            |error: CommandError| crate::qmp_error("cannot export the guest's disk", error).into_retryable();
         for job in self.execute(QueryBlockJobs).await.map_err(failed_to)? {
             let _it_may_end_by_itself = self.execute(BlockJobCancel { device: &job.device, force: true }).await;
         }
@@ -342,7 +343,7 @@ impl Running {
             loop {
                 match events.recv().await {
                     Ok(Event::JobEnded(id, end)) if id == node => {
-                        return end.map_err(CommandError::Refused);
+                        return end.map_err(|error| CommandError::Refused(crate::classify_output(&error)));
                     }
                     Ok(_) | Err(RecvError::Lagged(_)) => {}
                     Err(RecvError::Closed) => return Err(CommandError::Gone),
@@ -359,8 +360,8 @@ impl Running {
         let _it_may_not_be_there = self.execute(RemoveFd { fdset_id: set }).await;
         match result {
             Ok(()) => file.sync_all().context("cannot export the guest's disk"),
-            Err(CommandError::Refused(text)) if text.contains("No space left on device") => {
-                Err(refused!("cannot export the guest's disk: no space left on the node's disk"))
+            Err(CommandError::Refused(refusal)) if refusal.code() == FailureCode::NoSpace => {
+                Err(refused!(NoSpace, "cannot export the guest's disk: no space left on the node's disk"))
             }
             Err(error) => Err(failed_to(error)),
         }

@@ -79,7 +79,8 @@ impl Console {
         loop {
             let wanted = RingbufRead { device: "console", size: CHUNK_BYTES, format: "base64" };
             let bytes = STANDARD.decode(monitor.execute(wanted, TIMEOUT).await?);
-            let bytes = bytes.map_err(|error| CommandError::Refused(format!("its console is not base64: {error}")))?;
+            let bytes =
+                bytes.map_err(|error| CommandError::Refused(format!("its console is not base64: {error}").into()))?;
             if !bytes.is_empty() {
                 self.stream.append(&bytes);
                 any = true;

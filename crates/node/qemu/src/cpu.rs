@@ -2,7 +2,7 @@
 //!
 //! QEMU starts a CPU model even if the host lacks some of its features. The guest would hit missing instructions later.
 
-use driver::DriverError;
+use driver::{DriverError, failure};
 use serde::{Deserialize, Serialize};
 
 use crate::commands::{FeatureWord, QomGetFeatureWords, QomGetString, QomGetStrings, QueryCpusFast};
@@ -60,7 +60,7 @@ impl Running {
         if source.is_some() && !unavailable.is_empty() {
             text += &format!(" (unavailable there: {})", unavailable.join(", "));
         }
-        Err(DriverError::Refused(text + "; choose another host, or migrate the server cold"))
+        Err(DriverError::Refused(failure!(HostIncompatible, "{text}; choose another host, or migrate the server cold")))
     }
 
     async fn cpu_path(&self) -> Result<String> {

@@ -24,6 +24,7 @@ pub mod host;
 mod launch;
 mod migration;
 mod monitor;
+mod output;
 mod probe;
 pub mod process;
 pub mod qmp;
@@ -46,6 +47,7 @@ pub use error::{Context, Result, io_error, path_not_utf8, qmp_error, spawn_error
 pub use file_io::{DiskIo, FileIo, IO_THREAD, l2_cache_bytes};
 pub use launch::Launch;
 pub use monitor::{CommandError, bind_monitor};
+pub use output::{classify_output, tool_failure};
 pub use probe::boot_sector;
 pub use process::{MarkedProcess, Process};
 pub use qmp::Event;

@@ -12,6 +12,7 @@ use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use driver::Failure;
 use rustix::fs::{Mode, OFlags};
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, Interest};
@@ -39,7 +40,7 @@ const DRAIN_TIMEOUT: Duration = Duration::from_millis(500);
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CommandError {
     /// QEMU refused it, for this reason.
-    Refused(String),
+    Refused(Failure),
     /// QEMU ended, or the connection broke while the command was under way.
     Gone,
     /// No answer in time.
@@ -261,9 +262,11 @@ impl MonitorTask {
             }
             Line::Error(0, reason) => return Err(reason),
             Line::Return(id, value) => drop(waiting.remove(&id).map(|reply| reply.send(Ok(value)))),
-            Line::Error(id, reason) => {
-                drop(waiting.remove(&id).map(|reply| reply.send(Err(CommandError::Refused(reason)))))
-            }
+            Line::Error(id, reason) => drop(
+                waiting
+                    .remove(&id)
+                    .map(|reply| reply.send(Err(CommandError::Refused(crate::classify_output(&reason))))),
+            ),
             Line::Event(event) => {
                 // The guest's own shutdown event is followed by that of its QEMU.
                 if let Event::Shutdown(reason) = &event {

@@ -14,6 +14,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use driver::failure;
 use serde_json::json;
 
 use crate::backing;
@@ -25,6 +26,7 @@ use crate::commands::{
 use crate::drive::{Drive, Filters, KEY, Source};
 use crate::file_io::{DiskIo, FileIo};
 use crate::monitor::CommandError;
+use crate::output::classify_output;
 use crate::running::Running;
 
 type Result<T> = std::result::Result<T, CommandError>;
@@ -110,7 +112,9 @@ impl VolumeMirror<'_> {
         let job = self.job().await?.ok_or_else(|| refusal("the mirror has ended"))?;
         match job.status.as_str() {
             "ready" => Ok(MirrorState::Ready),
-            "concluded" => Err(refusal(job.error.as_deref().unwrap_or("the mirror has ended"))),
+            "concluded" => {
+                Err(CommandError::Refused(classify_output(job.error.as_deref().unwrap_or("the mirror has ended"))))
+            }
             _ => {
                 // The job does not count the zeros that it writes first.
                 let (nodes, [copy, _]) =
@@ -129,7 +133,7 @@ impl VolumeMirror<'_> {
         }
         self.running.execute(BlockJobCancel { device: &self.job_id(), force: false }).await?;
         let job = self.concluded().await?.ok_or_else(|| refusal("the mirror has ended"))?;
-        job.error.map_or(Ok(()), |error| Err(refusal(&error)))
+        job.error.map_or(Ok(()), |error| Err(CommandError::Refused(classify_output(&error))))
     }
 
     /// Cancels the job and closes the copy. The volume stays in its old location.
@@ -232,7 +236,7 @@ impl VolumeMirror<'_> {
                 return Ok(job);
             }
             if world.now() >= deadline {
-                return Err(refusal("the new location does not answer"));
+                return Err(CommandError::Refused(failure!(HostUnreachable, "the new location does not answer")));
             }
             world.sleep(END_POLL_INTERVAL).await;
         }
@@ -242,7 +246,7 @@ impl VolumeMirror<'_> {
         let (jobs, id) = (self.running.execute(QueryBlockJobs).await?, self.job_id());
         match jobs.iter().find(|job| job.device == id).map(|job| job.io_status.as_str()) {
             None | Some("ok") => Ok(()),
-            Some("nospace") => Err(refusal("no space left in the new location")),
+            Some("nospace") => Err(CommandError::Refused(failure!(NoSpace, "no space left in the new location"))),
             Some(_) => Err(refusal("the new location cannot be written")),
         }
     }
@@ -302,5 +306,5 @@ impl VolumeMirror<'_> {
 }
 
 fn refusal(reason: &str) -> CommandError {
-    CommandError::Refused(reason.to_owned())
+    CommandError::Refused(reason.into())
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use driver::{ObservedState, Run, StopCause};
+use driver::{Failure, FailureCode, ObservedState, Run, StopCause};
 use tokio::sync::watch;
 use world::World;
 
@@ -144,7 +144,8 @@ impl Running {
 
     /// Pauses or resumes the guest's vCPUs.
     pub async fn pause(&self, paused: bool) -> Result<()> {
-        let cannot = |command| move |error| failed!("cannot {command} the guest: {error}");
+        let cannot =
+            |command| move |error| crate::qmp_error(&format!("cannot {command} the guest"), error).into_retryable();
         if !paused {
             // It exists only if the guest was paused while out of disk space.
             let _may_not_be_there = self.execute(ChardevRemove { id: PAUSED_MARKER }).await;
@@ -163,7 +164,7 @@ impl Running {
     /// Whether a guest that is out of disk space was also paused by command.
     pub async fn has_pause_marker(&self) -> Result<bool> {
         let all = self.execute(QueryChardev).await;
-        let all = all.map_err(|error| failed!("cannot query the guest: {error}"))?;
+        let all = all.map_err(|error| crate::qmp_error("cannot query the guest", error).into_retryable())?;
         Ok(all.iter().any(|one| one.label == PAUSED_MARKER))
     }
 
@@ -195,14 +196,14 @@ impl Running {
         }
         if let Err(error @ (CommandError::TimedOut | CommandError::Refused(_) | CommandError::BadReply(_))) = answer {
             self.kill().await?;
-            return Err(failed!("QEMU did not start: {error}"));
+            return Err(failed!(HypervisorStartFailed, "QEMU did not start: {error}"));
         }
         let text = match self.ended(KILL_TIMEOUT).await {
-            Some(StopCause::Died(text)) => text,
+            Some(StopCause::Died(failure)) => failure.to_string(),
             Some(StopCause::PoweredOff) => "it ended at once".to_owned(),
             None => "it closed its monitor".to_owned(),
         };
-        Err(refused!("QEMU did not start: {text}"))
+        Err(refused!(HypervisorStartFailed, "QEMU did not start: {text}"))
     }
 
     /// The guest's power state.
@@ -281,6 +282,8 @@ impl Running {
 
 /// The human-readable cause of an exit.
 fn cause(ending: RunEnd, out_of_memory: bool, last_line: Option<String>) -> StopCause {
+    let has_panicked = matches!(ending.shutdown, Some(Shutdown::Panic));
+    let code = if has_panicked { FailureCode::GuestPanicked } else { FailureCode::GuestProcessEnded };
     let text = match (ending.shutdown, ending.exit) {
         (Some(Shutdown::Guest), _) => return StopCause::PoweredOff,
         // An exit with code 0 and without a known reason was seen too late to learn more.
@@ -294,10 +297,11 @@ fn cause(ending: RunEnd, out_of_memory: bool, last_line: Option<String>) -> Stop
         (None, Exit::Code(code)) => format!("its QEMU process failed with exit code {code}"),
         (None, Exit::Unknown) => "its QEMU process has ended; the exit status is unknown".to_owned(),
     };
-    StopCause::Died(match last_line {
+    let text = match last_line {
         Some(line) => format!("{text}: {line}"),
         None => text,
-    })
+    };
+    StopCause::Died(Failure::new(code, text))
 }
 
 #[cfg(test)]
@@ -306,9 +310,14 @@ mod tests {
 
     #[test]
     fn stop_cause_describes_the_exit() {
-        let check = |shutdown, exit, line: Option<&str>, wanted: Result<(), &str>| {
+        let check = |shutdown: Option<Shutdown>, exit, line: Option<&str>, wanted: Result<(), &str>| {
+            let has_panicked = matches!(shutdown, Some(Shutdown::Panic));
+            let code = if has_panicked { FailureCode::GuestPanicked } else { FailureCode::GuestProcessEnded };
             let found = cause(RunEnd { exit, shutdown }, false, line.map(str::to_owned));
-            assert_eq!(found, wanted.map_or_else(|text| StopCause::Died(text.into()), |()| StopCause::PoweredOff));
+            assert_eq!(
+                found,
+                wanted.map_or_else(|text| StopCause::Died(Failure::new(code, text)), |()| StopCause::PoweredOff)
+            );
         };
         check(Some(Shutdown::Guest), Exit::Unknown, Some("a warning"), Ok(()));
         check(None, Exit::Code(0), None, Ok(()));

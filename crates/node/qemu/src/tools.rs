@@ -36,7 +36,7 @@ impl Tools {
         let output = run_tool(Command::new(&self.qemu).args(["-machine", "help"])).await?;
         if !output.status.success() {
             let stderr = String::from_utf8_lossy(&output.stderr).trim().to_owned();
-            return Err(refused!("QEMU did not start: {stderr}"));
+            return Err(refused!(HypervisorStartFailed, "QEMU did not start: {stderr}"));
         }
         Ok(String::from_utf8_lossy(&output.stdout).into_owned())
     }
@@ -85,7 +85,7 @@ mod tests {
     #[tokio::test]
     async fn a_missing_program_is_named() {
         let tools = Tools { qemu: "no-such-qemu".into(), qemu_img: "no-such-img".into() };
-        let refused = refused!("no-such-qemu is not installed on this node");
+        let refused = refused!(HypervisorStartFailed, "no-such-qemu is not installed on this node");
         assert_eq!(tools.version().await, Err(refused));
     }
 }

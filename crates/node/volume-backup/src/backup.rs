@@ -6,7 +6,7 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use driver::{BackupJob, CaptureId, DriverError, Extents, Pack, PackHash, PackStore, StoredPacks};
+use driver::{BackupJob, CaptureId, DriverError, Extents, Pack, PackHash, PackStore, StoredPacks, failure};
 use futures_util::future::{BoxFuture, try_join};
 use futures_util::{TryStreamExt, stream};
 use tokio::sync::mpsc;
@@ -124,7 +124,10 @@ impl<'a> Backup<'a> {
     pub async fn write(&self, source: &Source, workers: &Workers, pack_bytes: u64) -> Result<WrittenBackup> {
         let disk_bytes = source.bytes.min(self.job.disk_bytes);
         if source.bytes > disk_bytes && source.allocated.end() > disk_bytes.next_multiple_of(CHUNK_BYTES as u64) {
-            return Err(DriverError::Refused("the volume was extended before the backup began".into()));
+            return Err(DriverError::Refused(failure!(
+                BackupSourceExtended,
+                "the volume was extended before the backup began"
+            )));
         }
         let progress = self.resume(disk_bytes).await?;
         let start = progress.header.covers.end;
@@ -225,7 +228,7 @@ fn unless_damaged<T>(result: Result<T>) -> Result<Option<T>> {
     match result {
         Ok(value) => Ok(Some(value)),
         Err(DriverError::Refused(reason)) => {
-            tracing::warn!(reason, "a backup cannot reuse stored data, and reads it from the volume");
+            tracing::warn!(%reason, "a backup cannot reuse stored data, and reads it from the volume");
             Ok(None)
         }
         Err(error @ DriverError::Failed(_)) => Err(error),

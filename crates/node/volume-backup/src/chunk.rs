@@ -52,7 +52,7 @@ pub(crate) fn is_zero(chunk: &[u8]) -> bool {
 }
 
 fn zstd_error(error: std::io::Error) -> DriverError {
-    DriverError::Failed(format!("zstd failed: {error}"))
+    DriverError::failed(format!("zstd failed: {error}"))
 }
 
 /// Reads the chunks at these ascending positions, and compresses those that are neither zeros nor `known`.

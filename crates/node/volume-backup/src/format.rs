@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use bytes::Bytes;
-use driver::{CaptureId, DriverError, Extents, Pack, PackHash};
+use driver::{CaptureId, DriverError, Extents, Pack, PackHash, failure};
 use prost::Message;
 use proto::agent::state::v1 as stored;
 
@@ -42,7 +42,7 @@ pub(crate) fn hash_of(digest: ring::digest::Digest) -> Hash {
 }
 
 pub(crate) fn corrupt(why: &str) -> DriverError {
-    DriverError::Refused(format!("the backup is corrupt: {why}"))
+    DriverError::Refused(failure!(ImageDataDamaged, "the backup is corrupt: {why}"))
 }
 
 /// The offset on the disk of the chunk at this position.
@@ -221,7 +221,7 @@ pub(crate) fn decode_manifest(data: Bytes, container: Pack, table: &mut PackTabl
     let manifest = stored::BackupManifest::decode(data).map_err(|_| corrupt("its manifest cannot be decoded"))?;
     if manifest.version != VERSION {
         let version = manifest.version;
-        return Err(DriverError::Refused(format!("the backup has format version {version}: upgrade this node")));
+        return Err(DriverError::refused(format!("the backup has format version {version}: upgrade this node")));
     }
     let capture = node_spec::message::id(&manifest.capture).map_err(|_| corrupt("its manifest has no capture"))?;
     let (capture, disk_bytes) = (CaptureId::from_uuid(capture), manifest.disk_bytes);

@@ -38,7 +38,7 @@ impl Workers {
                 }
             };
             let spawned = std::thread::Builder::new().name("volume backup".into()).spawn(work);
-            spawned.map_err(|error| DriverError::Failed(format!("cannot start a thread: {error}")))?;
+            spawned.map_err(|error| DriverError::failed(format!("cannot start a thread: {error}")))?;
         }
         Ok(Workers { queue: Some(queue) })
     }

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use futures_util::future::{pending, select};
 use futures_util::stream::{SplitSink, SplitStream, unfold};
 use futures_util::{SinkExt, StreamExt};
+use node_spec::Failure;
 use proto::coordinator::v1::ConsoleSessionRequest;
 use proto::coordinator::v1::servers_service_client::ServersServiceClient;
 use servers::ConsoleTicket;
@@ -41,8 +42,9 @@ pub(crate) async fn relay(console: &Console, ticket: ConsoleTicket, visitor: Opt
     let mut output = match client.converse(requests).await {
         Ok(answer) => answer.into_inner(),
         Err(status) => {
-            let reason = rpc::Error::from(status).reason;
-            tracing::info!(server = %ticket.server, reason, "a server's console cannot be opened");
+            let error = rpc::Error::from(status);
+            let reason = Failure::from_details(error.reason, &error.details);
+            tracing::info!(server = %ticket.server, %reason, "a server's console cannot be opened");
             return close(&mut sink, &refusal(&reason)).await;
         }
     };
@@ -95,7 +97,7 @@ async fn forward_input(mut input: SplitStream<WebSocket>, input_tx: mpsc::Sender
 }
 
 /// The close reason for a console that cannot be opened. The error itself may name or quote the host.
-fn refusal(error: &str) -> String {
+fn refusal(error: &Failure) -> String {
     let mut text = user_error::explain(error).to_string();
     while text.len() > CLOSE_REASON_BYTES_MAX {
         text.pop();
@@ -120,7 +122,7 @@ mod tests {
             ("the server does not run", "The server does not run."),
             ("fake guests have no screen", "Fake guests have no screen."),
         ] {
-            let shown = refusal(error);
+            let shown = refusal(&Failure::from_details(error.to_owned(), &[]));
             assert!(shown.starts_with(cause) && shown.ends_with('.') && !shown.contains("rack-7"), "{shown}");
         }
     }

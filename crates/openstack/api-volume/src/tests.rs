@@ -464,7 +464,8 @@ async fn copies_are_independent_and_count_against_quota() {
     // A failed copy is unusable, and reports why.
     cloud
         .change(of_volume_id(&cloud).await.as_str(), |volume| {
-            (volume.is_failed_copy, volume.fault) = (true, Some("cannot copy /srv/a: no space left".into()));
+            (volume.is_failed_copy, volume.fault) =
+                (true, Some(node_spec::failure!(NoSpace, "cannot copy /srv/a: no space left")));
         })
         .await;
     let failed = of_volume_id(&cloud).await;

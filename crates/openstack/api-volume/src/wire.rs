@@ -3,6 +3,7 @@
 use api::RequestCx;
 use api::time::iso_micro;
 use auth::Caller;
+use node_spec::Failure;
 use serde_json::{Value, json};
 use volumes::{Backup, CopyOf, Phase, Resource, Snapshot, Volume, VolumeStatus};
 
@@ -64,7 +65,7 @@ pub(crate) fn detail(cx: &RequestCx, caller: &Caller, info: &VolumeInfo) -> Valu
 fn backup(cx: &RequestCx, caller: &Caller, info: &VolumeInfo, backup: &Backup) -> Value {
     let (record, version) = (&info.volume, cx.microversion);
     let fail_reason =
-        |reason: &str| if caller.is_admin() { reason.to_owned() } else { user_error::explain(reason).to_string() };
+        |reason: &Failure| if caller.is_admin() { reason.to_string() } else { user_error::explain(reason).to_string() };
     let mut out = json!({
         "id": record.id.to_string(),
         "name": record.name,
@@ -79,7 +80,7 @@ fn backup(cx: &RequestCx, caller: &Caller, info: &VolumeInfo, backup: &Backup) -
         "is_incremental": info.is_incremental,
         // Any backup can be deleted at any time.
         "has_dependent_backups": false,
-        "fail_reason": record.fault.as_deref().map(fail_reason),
+        "fail_reason": record.fault.as_ref().map(fail_reason),
         "created_at": iso_micro(record.created),
         "updated_at": iso_micro(record.updated),
         "data_timestamp": iso_micro(record.created),

@@ -104,7 +104,7 @@ async fn lift_quota(cell: &Cell) {
     let answer = cell.ask(|control| {
         Box::pin(async move {
             let decided = control.servers.view().decide(|reader, txn| {
-                let (mut quota, revision) = reader.get::<Limits>(&PROJECT)?.expect("the tenant has a quota");
+                let (mut quota, revision) = reader.get::<Limits>(PROJECT)?.expect("the tenant has a quota");
                 quota.limits.insert("volumes".to_owned(), -1);
                 txn.replace(quota.key(), revision, quota.encode());
                 Ok::<_, AcceptError>(())

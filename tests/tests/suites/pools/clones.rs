@@ -39,7 +39,7 @@ impl Sevens {
 impl ImageSource for Sevens {
     async fn fetch(&self, _: &ImageRef, into: &Path) -> Result<(), DriverError> {
         self.fetches.fetch_add(1, Ordering::Relaxed);
-        std::fs::write(into, Sevens::content()).map_err(|error| DriverError::Failed(error.to_string()))
+        std::fs::write(into, Sevens::content()).map_err(|error| DriverError::failed(error.to_string()))
     }
 }
 

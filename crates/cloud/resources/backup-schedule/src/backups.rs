@@ -132,7 +132,7 @@ impl Source {
             }
             Source::Volume(volume, _) => {
                 let message =
-                    UserMessage::new(MessageId::random(cx.world()), volume, FailedAction::BackUp, miss.cause, now);
+                    UserMessage::new(MessageId::random(cx.world()), volume, FailedAction::BackUp, &miss.reason(), now);
                 let text = format!("{} {}", message.text, miss.detail).trim_end().to_owned();
                 let request_id = cx.request().map(ToString::to_string).unwrap_or_default();
                 UserMessage { text, request_id, ..message }.add(reader, txn);

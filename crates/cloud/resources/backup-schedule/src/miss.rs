@@ -1,24 +1,46 @@
-//! Why a due backup was not started. The crate `user-error` has a rule for each of these texts.
+//! Why a due backup was not started.
 
+use node_spec::{Failure, FailureCode};
 use servers::AcceptError;
 
-pub(crate) const LATE: &str = "scheduled backups were missed, because the cloud could not start them in time";
-pub(crate) const OVERLAP: &str = "the scheduled backup was skipped, because the previous one was still running";
-pub(crate) const INVALID_POLICY: &str = "the backup policy is invalid, so no backups are taken";
-const QUOTA: &str = "the scheduled backup was skipped, because it would exceed the project's quota";
-const BUSY: &str = "the scheduled backup was skipped, because the server or volume was not ready for it";
-const REFUSED: &str = "the scheduled backup was refused";
+pub(crate) const LATE: MissCause = MissCause {
+    code: FailureCode::ScheduledBackupLate,
+    text: "scheduled backups were missed, because the cloud could not start them in time",
+};
+pub(crate) const OVERLAP: MissCause = MissCause {
+    code: FailureCode::ScheduledBackupOverlap,
+    text: "the scheduled backup was skipped, because the previous one was still running",
+};
+pub(crate) const INVALID_POLICY: MissCause =
+    MissCause { code: FailureCode::BackupPolicyInvalid, text: "the backup policy is invalid, so no backups are taken" };
+const QUOTA: MissCause = MissCause {
+    code: FailureCode::ScheduledBackupOverQuota,
+    text: "the scheduled backup was skipped, because it would exceed the project's quota",
+};
+const BUSY: MissCause = MissCause {
+    code: FailureCode::ScheduledBackupNotReady,
+    text: "the scheduled backup was skipped, because the server or volume was not ready for it",
+};
+const REFUSED: MissCause =
+    MissCause { code: FailureCode::ScheduledBackupRefused, text: "the scheduled backup was refused" };
+
+/// The code and the text of a miss.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct MissCause {
+    code: FailureCode,
+    text: &'static str,
+}
 
 /// A backup that was not started.
 #[derive(Clone, Debug)]
 pub(crate) struct Miss {
-    pub(crate) cause: &'static str,
+    pub(crate) cause: MissCause,
     /// Further sentences that a tenant may read; empty if there are none.
     pub(crate) detail: String,
 }
 
 impl Miss {
-    pub(crate) fn new(cause: &'static str) -> Miss {
+    pub(crate) fn new(cause: MissCause) -> Miss {
         Miss { cause, detail: String::new() }
     }
 
@@ -42,7 +64,8 @@ impl Miss {
     }
 
     /// The reason to store.
-    pub(crate) fn reason(&self) -> String {
-        if self.detail.is_empty() { self.cause.to_owned() } else { format!("{}: {}", self.cause, self.detail) }
+    pub(crate) fn reason(&self) -> Failure {
+        let MissCause { code, text } = self.cause;
+        Failure::new(code, if self.detail.is_empty() { text.to_owned() } else { format!("{text}: {}", self.detail) })
     }
 }

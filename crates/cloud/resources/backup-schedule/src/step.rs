@@ -134,7 +134,7 @@ impl StepContext<'_> {
     }
 
     fn record_miss(&self, reader: &Reader<'_>, source: &Source, miss: &Miss, schedule: &mut Schedule, txn: &mut Txn) {
-        schedule.failure = Some(miss.reason());
+        schedule.failure = Some(miss.reason().to_string());
         source.report(self.cx, reader, miss, txn);
     }
 

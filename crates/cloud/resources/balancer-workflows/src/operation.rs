@@ -103,7 +103,7 @@ pub(crate) fn begin(
     let is_urgent = matches!(intent, Intent::Failover { .. } | Intent::Delete);
     let must_abort = |operation: &Operation| operation.abort.is_none() && (is_urgent || operation.kind == CLEANUP);
     if let Some((operation, revision)) = running(reader, &subject).filter(|(operation, _)| must_abort(operation)) {
-        let aborted = Operation { abort: Some("superseded by another operation".to_owned()), ..operation };
+        let aborted = Operation { abort: Some("superseded by another operation".into()), ..operation };
         txn.replace(aborted.key(), revision, aborted.encode());
     }
     let assigned = intent.request(id).assign(cx, reader, owners);

@@ -12,9 +12,10 @@ mod remove;
 
 use async_trait::async_trait;
 use balancers::{Balancer, BalancerId};
-use coordinator::workflow::REFUSAL_FAULT;
+use coordinator::workflow::refusal_fault;
 use coordinator::{Conclusion, NoConclusion, StepCx, StepError, Workflow};
 use dispatch::VERSION;
+use node_spec::Failure;
 use proto::balancer::state::v1::BalancerOperationState as State;
 use store::{DecodeError, Reader, Record, Txn};
 use world::Wall;
@@ -55,7 +56,7 @@ fn record_failure(reader: &Reader<'_>, id: BalancerId, reason: &str) -> Result<T
 
 fn record_refusal(reader: &Reader<'_>, subject: &str, _now: Wall, txn: &mut Txn) {
     if let Ok(id) = subject.parse() {
-        txn.merge(record_failure(reader, id, REFUSAL_FAULT).unwrap_or_default());
+        txn.merge(record_failure(reader, id, &refusal_fault()).unwrap_or_default());
     }
 }
 
@@ -63,7 +64,7 @@ struct RecordFailure;
 
 #[async_trait]
 impl Conclusion<State> for RecordFailure {
-    async fn failing(&self, cx: &StepCx, _state: &mut State, reason: &str) -> Result<Txn, StepError> {
+    async fn failing(&self, cx: &StepCx, _state: &mut State, reason: &Failure) -> Result<Txn, StepError> {
         let id = operation::subject(cx)?;
         Ok(cx.view.read(|reader| record_failure(reader, id, reason)).await??)
     }

@@ -97,7 +97,7 @@ impl Step<NodeOperationState> for PowerOff {
         }
         if input.by.is_empty() && !is_fenced {
             let off = world::inputs::wait("fence program", self.1.power_off(&input.node)).await;
-            off.map_err(|reason| StepError::Retry { reason, unknown: false })?;
+            off.map_err(|reason| StepError::Retry { reason: reason.into(), unknown: false })?;
         }
         Ok(Advance::nothing())
     }
@@ -173,7 +173,8 @@ impl MigrateAll {
             };
             let input = MigrationRequest { new: &new, flavor: None, user: String::new() };
             let begun = begin_migration(&own, reader, &mut txn, (server, revision), input);
-            let operation = begun.map_err(|error| StepError::Retry { reason: error.to_string(), unknown: false })?;
+            let operation =
+                begun.map_err(|error| StepError::Retry { reason: error.to_string().into(), unknown: false })?;
             operation.follow_up(cx, reader)?.begin(&own, &mut txn);
             return Ok(Some((Advance::Again(txn), NodeOperationState { migrating })));
         }

@@ -27,7 +27,7 @@ mod switch;
 
 use coordinator::{StepCx, StepError, Workflow};
 use dispatch::VERSION;
-use node_spec::{Power, VolumeId};
+use node_spec::{Power, VolumeId, failure};
 use prost::Message;
 use proto::agent::v1 as wire;
 use proto::compute::state::v1::{MigrateOperation, MigrateOperationState};
@@ -82,7 +82,8 @@ impl MigrationRecords {
     fn of(cx: &StepCx, reader: &Reader<'_>) -> Result<MigrationRecords, StepError> {
         let (migration, revision) = migration_in(cx, reader)?;
         let found = reader.get::<Server>(&migration.server)?;
-        let (server, server_revision) = found.ok_or_else(|| StepError::fatal("the server no longer exists"))?;
+        let (server, server_revision) =
+            found.ok_or_else(|| StepError::fatal(failure!(ServerNotFound, "the server no longer exists")))?;
         let is_format_3 = store_format::mark::has_format(reader, Format::V3);
         Ok(MigrationRecords { server, server_revision, migration, revision, is_format_3 })
     }

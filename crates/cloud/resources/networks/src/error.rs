@@ -7,6 +7,7 @@ mod trunk;
 
 use std::net::IpAddr;
 
+use node_spec::{Failure, failure};
 use store::{CommitError, DecideError, DecodeError, ReadError};
 
 pub use self::group::GroupError;
@@ -227,5 +228,50 @@ impl From<ReadError> for NetError {
     fn from(error: ReadError) -> NetError {
         tracing::warn!(%error, "a request could not read the store");
         NetError::Busy(error.for_tenants().into())
+    }
+}
+
+impl From<NetError> for Failure {
+    fn from(error: NetError) -> Failure {
+        match &error {
+            NetError::NotFound { kind: NetResourceKind::Network, id } => failure!(NetworkNotFound(id), "{error}"),
+            NetError::NotFound { kind: NetResourceKind::Port, id } => failure!(PortNotFound(id), "{error}"),
+            NetError::NotFound { kind: NetResourceKind::Subnet, id } => failure!(SubnetNotFound(id), "{error}"),
+            NetError::NotFound { kind: NetResourceKind::SecurityGroup, id } => {
+                failure!(SecurityGroupNotFound(id), "{error}")
+            }
+            NetError::InUse { kind: NetResourceKind::Port, id, .. } => failure!(PortInUse(id), "{error}"),
+            NetError::AddressInUse(address) => failure!(AddressInUse(address), "{error}"),
+            NetError::MacInUse(mac) => failure!(MacInUse(mac), "{error}"),
+            NetError::NoAddress(_) => failure!(NoFreeAddress, "{error}"),
+            NetError::NoSubnetFor { network, .. } => failure!(NoSubnetForPort(network), "{error}"),
+            NetError::OverQuota(_) | NetError::RecordLimit(_) => failure!(QuotaExceeded, "{error}"),
+            NetError::Item { error: item, .. } => Failure::from(NetError::clone(item)).reworded(error.to_string()),
+            NetError::NotFound { .. }
+            | NetError::Invalid(_)
+            | NetError::Forbidden(_)
+            | NetError::Unsupported(_)
+            | NetError::Changed { .. }
+            | NetError::InUse { .. }
+            | NetError::Overlap(_)
+            | NetError::GatewayInPool { .. }
+            | NetError::GatewayInUse { .. }
+            | NetError::RuleExists(_)
+            | NetError::PolicyExists
+            | NetError::QosRuleExists(_)
+            | NetError::QosRatesConflict { .. }
+            | NetError::QosRuleNotSupported { .. }
+            | NetError::DefaultQosPolicyExists(_)
+            | NetError::DefaultGroup(_)
+            | NetError::PortSecurity(_)
+            | NetError::Group(_)
+            | NetError::Pool(_)
+            | NetError::Routing(_)
+            | NetError::Trunk(_)
+            | NetError::AmbiguousNetwork
+            | NetError::Busy(_)
+            | NetError::Damaged(_)
+            | NetError::Refused(_) => error.to_string().into(),
+        }
     }
 }

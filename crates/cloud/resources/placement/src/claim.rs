@@ -10,6 +10,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use node_spec::{Failure, failure};
 use prost::encoding::{DecodeContext, decode_key, skip_field};
 use proto::placement::state::v1 as stored;
 use store::{
@@ -578,6 +579,17 @@ fn refund(claim: &Claim, txn: &mut Txn) {
 
 pub(crate) fn delta(amount: u64) -> i64 {
     i64::try_from(amount).unwrap_or(i64::MAX)
+}
+
+impl From<ClaimError> for Failure {
+    fn from(error: ClaimError) -> Failure {
+        match &error {
+            ClaimError::NoCapacity { class, .. } if class == crate::provider::DISK_GB => failure!(NoSpace, "{error}"),
+            ClaimError::NoCapacity { .. } | ClaimError::NoProvider(_) | ClaimError::Damaged(_) => {
+                error.to_string().into()
+            }
+        }
+    }
 }
 
 #[cfg(test)]

@@ -3,6 +3,7 @@
 use auth::Caller;
 use bytes::Bytes;
 use coordinator::{Outcome, StepCx, StepError, StepTime};
+use node_spec::Failure;
 use proto::compute::state::v1 as stored;
 use store::{
     About, AuditClass, Key, KeyRange, OwnerField, Reader, Record, RecordLimit, Redaction, Txn, WrittenBy, audit,
@@ -10,7 +11,7 @@ use store::{
 use telemetry::{Cx, TraceId};
 use world::Wall;
 
-use crate::fields::{bytes, non_empty, uuid};
+use crate::fields::{bytes, uuid};
 use crate::server::{Server, ServerId};
 
 /// Finds actions by request id.
@@ -28,7 +29,7 @@ pub struct ActionStep {
     /// How long it took, in microseconds.
     pub took_us: u64,
     /// The error, if it failed.
-    pub error: Option<String>,
+    pub error: Option<Failure>,
     /// Whether it was being undone.
     pub undo: bool,
 }
@@ -51,7 +52,7 @@ pub struct Action {
     /// When it ended.
     pub finish: Option<Wall>,
     /// The error, if it failed.
-    pub message: Option<String>,
+    pub message: Option<Failure>,
     /// The steps.
     pub steps: Vec<ActionStep>,
     /// The trace.
@@ -86,9 +87,9 @@ impl Action {
     }
 
     /// Records the end of the action.
-    pub fn finished(&mut self, now: Wall, failure: Option<&str>, times: &[StepTime]) {
+    pub fn finished(&mut self, now: Wall, failure: Option<&Failure>, times: &[StepTime]) {
         self.finish = Some(now);
-        self.message = failure.map(str::to_owned);
+        self.message = failure.cloned();
         let step = |time: &StepTime| ActionStep {
             name: time.name.to_owned(),
             start: time.start,
@@ -119,7 +120,7 @@ pub async fn finish_action_on(
     if let Some((mut action, revision)) = found {
         let failure = match outcome {
             Outcome::Succeeded => None,
-            Outcome::Failed(reason) => Some(reason.as_str()),
+            Outcome::Failed(reason) => Some(reason),
         };
         action.finished(cx.cx.world().wall(), failure, times);
         txn.replace(key, revision, action.encode());
@@ -171,7 +172,8 @@ impl Record for Action {
             name: step.name.clone(),
             start_us: step.start.as_micros(),
             took_us: step.took_us,
-            error: step.error.clone().unwrap_or_default(),
+            error: step.error.as_deref().unwrap_or_default().to_owned(),
+            cause: step.error.as_ref().and_then(Failure::cause),
             undo: step.undo,
         };
         stored::Action {
@@ -182,7 +184,8 @@ impl Record for Action {
             project: self.project.clone(),
             start_us: self.start.as_micros(),
             finish_us: self.finish.map_or(0, Wall::as_micros),
-            message: self.message.clone().unwrap_or_default(),
+            message: self.message.as_deref().unwrap_or_default().to_owned(),
+            cause: self.message.as_ref().and_then(Failure::cause),
             steps: self.steps.iter().map(step).collect(),
             trace: Bytes::copy_from_slice(&self.trace.0.to_be_bytes()),
         }
@@ -193,7 +196,7 @@ impl Record for Action {
             name: step.name,
             start: Wall::from_micros(step.start_us),
             took_us: step.took_us,
-            error: non_empty(step.error),
+            error: Failure::from_optional_fields(step.error, step.cause),
             undo: step.undo,
         };
         let trace = <[u8; 16]>::try_from(&stored.trace[..]).map_err(|error| error.to_string())?;
@@ -205,7 +208,7 @@ impl Record for Action {
             project: stored.project,
             start: Wall::from_micros(stored.start_us),
             finish: (stored.finish_us > 0).then(|| Wall::from_micros(stored.finish_us)),
-            message: non_empty(stored.message),
+            message: Failure::from_optional_fields(stored.message, stored.cause),
             steps: stored.steps.into_iter().map(step).collect(),
             trace: TraceId(u128::from_be_bytes(trace)),
         })

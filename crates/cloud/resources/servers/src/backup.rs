@@ -56,7 +56,7 @@ pub fn state(reader: &Reader<'_>, image: ImageId) -> Result<BackupState, DecodeE
 pub fn last_failure(reader: &Reader<'_>, server: ServerId) -> Option<String> {
     let actions = reader.range(Action::of(server)).filter_map(|(_, entry)| Some(Action::decode_entry(entry).ok()?.0));
     let finished = actions.filter(|action| action.action == accept::CREATE_BACKUP && action.finish.is_some());
-    finished.max_by_key(|action| action.start)?.message
+    finished.max_by_key(|action| action.start)?.message.map(|failure| failure.to_string())
 }
 
 /// The complete backups of a server, newest first.

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use coordinator::Operation;
 use futures_util::{Stream, StreamExt};
 use images::{BlobError, ImageError, ImageId, Images, IngestError, Sha256, Viewer};
+use node_spec::{Failure, failure};
 use prost::Message;
 use proto::compute::state::v1::{self as stored, ServerOperation};
 use proto::image::v1 as wire;
@@ -215,6 +216,7 @@ fn fetch_error(error: BlobError) -> rpc::Error {
 /// A node gives up on permanent errors and retries transient ones. No outcome is reported as unknown: a retry reveals
 /// whether an upload succeeded.
 fn upload_error(error: IngestError) -> rpc::Error {
+    let details = upload_failure(&error).to_details();
     match error {
         IngestError::Image(ImageError::Unavailable { .. })
         // An earlier attempt is still being ingested, or has just finished.
@@ -224,7 +226,7 @@ fn upload_error(error: IngestError) -> rpc::Error {
         | IngestError::Idle { .. }
         | IngestError::Slow { .. }
         | IngestError::Blob(BlobError::Failed(_) | BlobError::Missing { .. } | BlobError::Unreachable { .. }) => {
-            rpc::Error::not_now(error)
+            rpc::Error::not_now(error).with_details(details)
         }
         IngestError::Image(
             ImageError::NotFound
@@ -242,7 +244,21 @@ fn upload_error(error: IngestError) -> rpc::Error {
         | IngestError::Packed(_)
         | IngestError::NotArchive
         | IngestError::Blob(BlobError::Full | BlobError::Range { .. })
-        | IngestError::Gone => rpc::Error::no(error),
+        | IngestError::Gone => rpc::Error::no(error).with_details(details),
+    }
+}
+
+fn upload_failure(error: &IngestError) -> Failure {
+    if let IngestError::TooLarge { max_bytes } = error {
+        failure!(ImageTooLarge(max_bytes), "{error}")
+    } else if matches!(error, IngestError::Blob(BlobError::Full)) {
+        failure!(ImageStorageFull, "{error}")
+    } else if matches!(error, IngestError::Blob(BlobError::Missing { .. }) | IngestError::Refused(_)) {
+        failure!(ImageDataDamaged, "{error}")
+    } else if matches!(error, IngestError::Image(ImageError::RecordLimit(_))) {
+        failure!(QuotaExceeded, "{error}")
+    } else {
+        error.to_string().into()
     }
 }
 

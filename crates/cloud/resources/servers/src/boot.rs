@@ -31,6 +31,7 @@ use coordinator::{
     Advance, Conclusion, Effect, Outcome, STEP_OPS_MAX, Step, StepCx, StepError, StepTime, UndoableStep, Workflow,
 };
 use dispatch::{CommandOutcome, VERSION};
+use node_spec::{Failure, FailureCode, failure};
 use placement::{Claim as CapacityClaim, ClaimError, Node};
 use planted::Bug;
 use proto::agent::v1::Build as BuildCommand;
@@ -89,10 +90,10 @@ impl UndoableStep<ServerOperationState> for Claim {
     async fn run(&self, cx: &StepCx, state: &mut ServerOperationState) -> Result<Advance, StepError> {
         let id = step::subject(cx)?;
         if cx.restored {
-            return Err(StepError::refused(RESTORED));
+            return Err(StepError::refused(Failure::new(FailureCode::CloudRestoredDuringBuild, RESTORED)));
         }
         if state.excluded.len() >= NODES_TRIED_MAX {
-            return Err(StepError::refused(&state.last_error));
+            return Err(StepError::refused(step::last_error(state).unwrap_or_default()));
         }
         let (server, start) = cx.view.read(|reader| self.start(cx, reader, id, state)).await??;
         let mut wanted = match start {
@@ -121,13 +122,13 @@ impl UndoableStep<ServerOperationState> for Claim {
                 };
                 match planned {
                     Ok(manifest) => return Ok(manifest.apply(cx, state)),
-                    Err(PlacementError::Capacity(error)) => short = Some(error.to_string()),
+                    Err(PlacementError::Capacity(error)) => short = Some(Failure::from(error)),
                     Err(PlacementError::Group) => {
-                        short = Some("another member of its server group was placed first".to_owned())
+                        short = Some("another member of its server group was placed first".into())
                     }
                     Err(PlacementError::Unsuitable(reason)) => {
                         unsuitable.push(host.clone());
-                        state.last_error = reason;
+                        (state.last_error, state.last_cause) = reason.into_fields();
                     }
                     Err(PlacementError::Final(error)) => return Err(error),
                 }
@@ -140,7 +141,7 @@ impl UndoableStep<ServerOperationState> for Claim {
                 wanted = cx.view.read_again(|reader| HostRequest::of(reader, &server)).await??;
                 continue;
             }
-            let reason = no_valid_host(&decision, &state.last_error);
+            let reason = no_valid_host(&decision.refusals, step::last_error(state).as_ref());
             if decision.refusals.is_empty() && is_recent(cx).await? {
                 // The first hosts of a new cell may be about to register.
                 return Err(StepError::Retry { reason, unknown: false });
@@ -159,7 +160,8 @@ impl UndoableStep<ServerOperationState> for Claim {
         if !state.node.is_empty() {
             state.excluded.push(std::mem::take(&mut state.node));
         }
-        (state.last_error, state.exported) = (cx.failure.clone().unwrap_or_default(), 0);
+        (state.last_error, state.last_cause) = cx.failure.clone().unwrap_or_default().into_fields();
+        state.exported = 0;
         Ok(released)
     }
 }
@@ -194,16 +196,17 @@ impl Claim {
         state: &ServerOperationState,
     ) -> Result<(Arc<Server>, ClaimStart), StepError> {
         let found = reader.shared::<Server>(&id)?;
-        let (server, _) = found.ok_or_else(|| StepError::refused("the server no longer exists"))?;
+        let (server, _) =
+            found.ok_or_else(|| StepError::refused(failure!(ServerNotFound, "the server no longer exists")))?;
         if let Some(other) = server.hints.pending_server(reader)? {
-            let reason = format!("the server {other}, which its scheduler hints name, has no host yet");
+            let reason = format!("the server {other}, which its scheduler hints name, has no host yet").into();
             return Err(StepError::Retry { reason, unknown: false });
         }
         let claim = reader.get::<CapacityClaim>(&id.consumer())?;
         let start = match claim.map(|(claim, _)| claim.node(reader)).transpose()?.flatten() {
             // The host of a reserved slot may have been disabled since. No part has been claimed there yet.
             Some(node) => ClaimStart::Claimed(match node.exclusion().filter(|_| state.node.is_empty()) {
-                Some(reason) => Err(PlacementError::Unsuitable(reason)),
+                Some(reason) => Err(PlacementError::Unsuitable(reason.into())),
                 None => self.manifest(cx, reader, &server, &node.name),
             }),
             None => ClaimStart::Unclaimed(HostRequest::of(reader, &server)?),
@@ -260,21 +263,22 @@ impl Claim {
         server: &Server,
         host: &str,
     ) -> Result<Manifest, PlacementError> {
-        let fatal = |error: &dyn std::fmt::Display| PlacementError::Final(StepError::refused(error));
-        let found = reader.shared::<Node>(host).map_err(|error| fatal(&error))?;
+        let fatal = |error: Failure| PlacementError::Final(StepError::refused(error));
+        let damaged = |error: store::DecodeError| fatal(error.to_string().into());
+        let found = reader.shared::<Node>(host).map_err(damaged)?;
         let (node, _) = found.ok_or_else(|| {
             PlacementError::Final(StepError::Retry {
-                reason: format!("the node {host} no longer exists"),
+                reason: format!("the node {host} no longer exists").into(),
                 unknown: false,
             })
         })?;
         let mut txn = Txn::new();
         let short = |error| match error {
             error @ (ClaimError::NoCapacity { .. } | ClaimError::NoProvider(_)) => PlacementError::Capacity(error),
-            ClaimError::Damaged(error) => fatal(&error),
+            ClaimError::Damaged(error) => damaged(error),
         };
         let mut capacity = placement::claim::Manifest::new(reader);
-        let claimed = reader.get::<CapacityClaim>(&server.id.consumer()).map_err(|error| fatal(&error))?;
+        let claimed = reader.get::<CapacityClaim>(&server.id.consumer()).map_err(damaged)?;
         let was_claimed = claimed.is_some();
         // A claim with request groups, without the volumes.
         let mut claim_alone = None;
@@ -325,7 +329,7 @@ impl Claim {
         }
         // A server has ports only while it has a claim.
         let existing_ports = match was_claimed {
-            true => networks::ports_of(reader, server.id.guest()).map_err(|error| fatal(&error))?.len(),
+            true => networks::ports_of(reader, server.id.guest()).map_err(|error| fatal(error.into()))?.len(),
             false => 0,
         };
         if existing_ports == 0 {
@@ -347,7 +351,7 @@ impl Claim {
             node: Some(&node.name),
             zone: &node.zone,
         };
-        let ports = networks::server_ports(&mut plan, &needs, self.ops_max).map_err(|error| fatal(&error))?;
+        let ports = networks::server_ports(&mut plan, &needs, self.ops_max).map_err(|error| fatal(error.into()))?;
         let is_complete = existing_ports + ports.len() == server.nics.len();
         let (txn, picked) = plan.finish();
         Ok(Manifest { txn, node: node.name.clone(), picked, is_complete })
@@ -391,7 +395,7 @@ impl UndoableStep<ServerOperationState> for Build {
     async fn run(&self, cx: &StepCx, state: &mut ServerOperationState) -> Result<Advance, StepError> {
         let id = step::subject(cx)?;
         if cx.restored && !Box::pin(step::has_guest(&self.0, cx, &state.node)).await? {
-            return Err(StepError::refused(RESTORED));
+            return Err(StepError::refused(Failure::new(FailureCode::CloudRestoredDuringBuild, RESTORED)));
         }
         let password = step::input(cx)?.admin_password;
         let built = cx.view.read(|reader| guest::build(reader, id, &password)).await?;
@@ -436,7 +440,9 @@ impl Step<ServerOperationState> for Activate {
     async fn run(&self, cx: &StepCx, state: &mut ServerOperationState) -> Result<Advance, StepError> {
         let id = step::subject(cx)?;
         let found = cx.view.read(|reader| {
-            let server = reader.get::<Server>(&id)?.ok_or_else(|| StepError::fatal("the server no longer exists"))?;
+            let server = reader
+                .get::<Server>(&id)?
+                .ok_or_else(|| StepError::fatal(failure!(ServerNotFound, "the server no longer exists")))?;
             let mut txn = Txn::new();
             if !placement::claim::hand_over(reader, id.consumer(), &mut txn)? {
                 return Err(StepError::fatal("the server has no claim to activate"));
@@ -463,7 +469,12 @@ struct BootConclusion;
 
 #[async_trait]
 impl Conclusion<ServerOperationState> for BootConclusion {
-    async fn failing(&self, cx: &StepCx, _state: &mut ServerOperationState, reason: &str) -> Result<Txn, StepError> {
+    async fn failing(
+        &self,
+        cx: &StepCx,
+        _state: &mut ServerOperationState,
+        reason: &Failure,
+    ) -> Result<Txn, StepError> {
         let mut txn = Txn::new();
         if let Some((mut server, revision)) = step::server(cx).await? {
             let now = cx.cx.world().wall();
@@ -482,7 +493,7 @@ impl Conclusion<ServerOperationState> for BootConclusion {
                 return Ok(txn);
             }
             (server.state, server.task, server.updated) = (VmState::Error, None, now);
-            server.fault = Some(Fault { code: 500, message: reason.to_owned(), at: now });
+            server.fault = Some(Fault { code: 500, message: reason.clone(), at: now });
             txn.replace(server.key(), revision, server.encode());
         }
         Ok(txn)

@@ -11,6 +11,7 @@ pub(crate) mod shelve;
 use async_trait::async_trait;
 use coordinator::{Advance, Conclusion, Effect, Outcome, Step, StepCx, StepError, StepTime, Workflow};
 use dispatch::{CommandOutcome, VERSION};
+use node_spec::{Failure, failure};
 use proto::agent::v1::perform_request::Action;
 use proto::agent::v1::{DiskChange, GuestState, Reconfigure, Start, Suspend};
 use proto::compute::state::v1::{ServerOperation, ServerOperationState};
@@ -52,7 +53,12 @@ impl ChangeKind {
             "suspend" => ChangeKind::Suspend,
             "resume" => ChangeKind::Resume,
             "confirmResize" => ChangeKind::Confirm,
-            other => return Err(StepError::refused(format!("this release does not know the action {other}"))),
+            other => {
+                return Err(StepError::refused(failure!(
+                    HostNeedsUpgrade,
+                    "this release does not know the action {other}"
+                )));
+            }
         })
     }
 
@@ -116,7 +122,10 @@ impl Step<ServerOperationState> for Change {
         let outcome = match kind {
             // The node may have newer data, which the rebuild was not meant to discard.
             ChangeKind::Rebuild if cx.restored => {
-                return Err(StepError::refused("the cell was restored from a backup meanwhile"));
+                return Err(StepError::refused(failure!(
+                    CloudRestored,
+                    "the cell was restored from a backup meanwhile"
+                )));
             }
             ChangeKind::Rebuild if input.content.is_some() => {
                 let root = cx.view.read(|reader| {
@@ -150,7 +159,7 @@ impl Step<ServerOperationState> for Change {
             CommandOutcome::Refused(reason)
                 if matches!(kind, ChangeKind::Rebuild | ChangeKind::Rescue | ChangeKind::Unrescue) =>
             {
-                state.last_error = reason
+                (state.last_error, state.last_cause) = reason.into_fields()
             }
             CommandOutcome::Done(_) | CommandOutcome::Refused(_) | CommandOutcome::Unreachable(_) => {
                 step::record_response(state, &outcome.done_or_fail(cx)?)
@@ -200,8 +209,9 @@ impl Step<ServerOperationState> for RecordState {
                 return Ok(Advance::Again(txn));
             }
             let mut txn = Txn::new();
-            let (mut server, revision) =
-                reader.get::<Server>(&id)?.ok_or_else(|| StepError::fatal("the server no longer exists"))?;
+            let (mut server, revision) = reader
+                .get::<Server>(&id)?
+                .ok_or_else(|| StepError::fatal(failure!(ServerNotFound, "the server no longer exists")))?;
             if is_done {
                 if let Some(root) = new_root(reader, &server, &input)?.filter(|_| kind == ChangeKind::Rebuild) {
                     let seen_revision = reader.entry(&root.key()).map(|entry| entry.modified).unwrap_or_default();
@@ -212,7 +222,7 @@ impl Step<ServerOperationState> for RecordState {
             step::apply_guest_state(&mut server, guest_state, state.run);
             if guest_state == GuestState::Unspecified as i32 {
                 (server.state, server.is_off, server.rescue) = (VmState::Error, false, None);
-                server.fault = Some(Fault { code: 500, message: state.last_error.clone(), at: now });
+                server.fault = Some(Fault { code: 500, message: step::last_error(state).unwrap_or_default(), at: now });
             } else if server.rescue.is_some() {
                 step::enter_state(&mut server, VmState::Rescued);
             } else if kind == ChangeKind::Suspend {
@@ -234,7 +244,7 @@ struct ChangeConclusion;
 
 #[async_trait]
 impl Conclusion<ServerOperationState> for ChangeConclusion {
-    async fn failing(&self, cx: &StepCx, state: &mut ServerOperationState, reason: &str) -> Result<Txn, StepError> {
+    async fn failing(&self, cx: &StepCx, state: &mut ServerOperationState, reason: &Failure) -> Result<Txn, StepError> {
         ActionConclusion.failing(cx, state, reason).await
     }
 
@@ -245,7 +255,7 @@ impl Conclusion<ServerOperationState> for ChangeConclusion {
         outcome: &Outcome,
         times: &[StepTime],
     ) -> Result<Txn, StepError> {
-        let failed = (!state.last_error.is_empty()).then(|| Outcome::Failed(state.last_error.clone()));
+        let failed = step::last_error(state).map(Outcome::Failed);
         step::finish_action(cx, failed.as_ref().unwrap_or(outcome), times).await
     }
 }

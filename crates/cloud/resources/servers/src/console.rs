@@ -7,6 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::stream::unfold;
 use futures_util::{Stream, StreamExt};
+use node_spec::{Failure, failure};
 use nodes::NodeSessions;
 use proto::agent::v1 as agent;
 use proto::agent::v1::agent_service_client::AgentServiceClient;
@@ -55,11 +56,12 @@ impl Service {
         let found = self.0.view.read(|reader| reader.get::<Server>(&id)).await;
         let found = found.map_err(|error| Status::from(rpc::Error::not_now(error)))?;
         let found = found.map_err(|error| Status::from(rpc::Error::no(error)))?;
-        let (server, _) = found.ok_or_else(|| Status::from(rpc::Error::no("the server no longer exists")))?;
+        let (server, _) =
+            found.ok_or_else(|| status(rpc::Error::no, failure!(ServerNotFound, "the server no longer exists")))?;
         let node = server.node.ok_or_else(|| Status::from(rpc::Error::no("the server is on no node yet")))?;
         let target = self.0.sessions.target(&node);
-        let target =
-            target.ok_or_else(|| Status::from(rpc::Error::not_now(format!("the node {node} is unreachable"))))?;
+        let target = target
+            .ok_or_else(|| status(rpc::Error::not_now, failure!(HostUnreachable, "the node {node} is unreachable")))?;
         Ok((crate::fields::bytes(id.as_uuid()), target))
     }
 }
@@ -133,4 +135,10 @@ impl ServersService for Service {
     ) -> Result<Response<wire::ListSessionsResponse>, Status> {
         Ok(Response::new(wire::ListSessionsResponse { nodes: self.0.sessions.all() }))
     }
+}
+
+/// The error of a call, with the code of `failure`.
+fn status(verdict: fn(Failure) -> rpc::Error, failure: Failure) -> Status {
+    let details = failure.to_details();
+    verdict(failure).with_details(details).into()
 }

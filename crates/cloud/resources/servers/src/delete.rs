@@ -68,7 +68,7 @@ impl Step<ServerOperationState> for Destroy {
                 return Ok(Advance::Done(Txn::new()));
             }
             Ok(CommandOutcome::Refused(reason) | CommandOutcome::Unreachable(reason)) => reason,
-            Err(error) => error.to_string(),
+            Err(error) => error.failure(),
         };
         if !state.vanished
             && let Some(txn) = cx
@@ -214,7 +214,7 @@ fn release_next(reader: &Reader<'_>, id: ServerId, now: Wall) -> Result<Advance,
     // These are deleted when their nodes have answered, if the server is deleted by then.
     for (waiting, revision) in Migration::of(reader, id)? {
         if waiting.stale_copy.is_none() {
-            return Err(StepError::Retry { reason: "a migration has just ended".to_owned(), unknown: false });
+            return Err(StepError::Retry { reason: "a migration has just ended".into(), unknown: false });
         }
         rest.unchanged(waiting.key(), revision);
     }
@@ -230,7 +230,7 @@ fn release_next(reader: &Reader<'_>, id: ServerId, now: Wall) -> Result<Advance,
     }
     let project = match (&found, claim) {
         (Some((server, _)), _) => Some(server.project.clone()),
-        (None, Some(claim)) => Some(claim.project.parse().map_err(StepError::fatal)?),
+        (None, Some(claim)) => Some(claim.project.parse().map_err(StepError::undecodable)?),
         (None, None) => None,
     };
     let mut ports =

@@ -11,6 +11,7 @@ use std::time::Duration;
 use auth::Caller;
 use bytes::Bytes;
 use images::DiskFormat;
+use node_spec::failure;
 use proto::compute::state::v1 as stored;
 use store::{
     About, AuditClass, DecodeError, Index, Key, OwnerField, Reader, Record, RecordLimit, Redaction, Txn, WrittenBy,
@@ -163,10 +164,11 @@ fn concluded(mut action: Action, now: Wall) -> Action {
             let name = DELETE_ACTION.to_owned();
             action.steps = vec![ActionStep { name, start: action.start, took_us, error: None, undo: false }];
         } else {
-            action.message = Some("the server was deleted before this action ended".to_owned());
+            action.message =
+                Some(failure!(ServerDeletedDuringAction, "the server was deleted before this action ended"));
         }
     }
-    action.message = action.message.map(|message| message.chars().take(MESSAGE_CHARS_MAX).collect());
+    action.message = action.message.map(|message| message.reworded(message.chars().take(MESSAGE_CHARS_MAX).collect()));
     action
 }
 

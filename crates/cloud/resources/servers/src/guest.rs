@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use bytes::Bytes;
 use networks::Port;
 use networks::node::Describer;
-use node_spec::{Documents, GuestSpec, ImageRef, MigrationState, Nic};
+use node_spec::{Documents, Failure, GuestSpec, ImageRef, MigrationState, Nic, failure};
 use nodes::description;
 use placement::ConsumerId;
 use proto::agent::v1 as wire;
@@ -30,6 +30,16 @@ pub enum GuestError {
     /// A record cannot be read.
     #[error(transparent)]
     Damaged(#[from] store::DecodeError),
+}
+
+impl From<GuestError> for Failure {
+    fn from(error: GuestError) -> Failure {
+        match error {
+            GuestError::Gone(_) => failure!(ServerNotFound, "{error}"),
+            GuestError::Network(error) => error.into(),
+            GuestError::Damaged(error) => error.to_string().into(),
+        }
+    }
 }
 
 /// The command to build the server, including the descriptions of its networks and ports.

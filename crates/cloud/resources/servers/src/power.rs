@@ -9,6 +9,7 @@ pub(crate) mod snapshot;
 use async_trait::async_trait;
 use coordinator::{Advance, Conclusion, Effect, Outcome, Step, StepCx, StepError, StepTime, Workflow};
 use dispatch::VERSION;
+use node_spec::{Failure, failure};
 use proto::agent::v1::perform_request::Action;
 use proto::agent::v1::{Pause, Reboot, Reconfigure, Start, Stop, Unpause};
 use proto::compute::state::v1::{ServerOperation, ServerOperationState};
@@ -39,7 +40,12 @@ impl PowerAction {
             "reboot" => PowerAction::Reboot { hard: input.hard },
             "pause" => PowerAction::Pause,
             "unpause" => PowerAction::Unpause,
-            other => return Err(StepError::refused(format!("this release does not know the action {other}"))),
+            other => {
+                return Err(StepError::refused(failure!(
+                    HostNeedsUpgrade,
+                    "this release does not know the action {other}"
+                )));
+            }
         })
     }
 }
@@ -91,8 +97,9 @@ impl Step<ServerOperationState> for RecordState {
     const EFFECT: Effect = Effect::Store;
 
     async fn run(&self, cx: &StepCx, state: &mut ServerOperationState) -> Result<Advance, StepError> {
-        let (mut server, revision) =
-            step::server(cx).await?.ok_or_else(|| StepError::fatal("the server no longer exists"))?;
+        let (mut server, revision) = step::server(cx)
+            .await?
+            .ok_or_else(|| StepError::fatal(failure!(ServerNotFound, "the server no longer exists")))?;
         step::apply_guest_state(&mut server, state.guest_state.cast_signed(), state.run);
         server.task = None;
         server.updated = cx.cx.world().wall();
@@ -106,7 +113,12 @@ pub(crate) struct ActionConclusion;
 
 #[async_trait]
 impl Conclusion<ServerOperationState> for ActionConclusion {
-    async fn failing(&self, cx: &StepCx, _state: &mut ServerOperationState, _reason: &str) -> Result<Txn, StepError> {
+    async fn failing(
+        &self,
+        cx: &StepCx,
+        _state: &mut ServerOperationState,
+        _reason: &Failure,
+    ) -> Result<Txn, StepError> {
         let mut txn = Txn::new();
         if let Some((mut server, revision)) = step::server(cx).await? {
             server.task = server.task.filter(|task| *task == crate::Task::Deleting);

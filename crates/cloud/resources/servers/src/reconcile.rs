@@ -17,6 +17,7 @@ use std::time::Duration;
 
 use coordinator::record::busy_key;
 use futures_util::StreamExt;
+use node_spec::{Failure, FailureCode};
 use nodes::{NodeSessions, SessionId};
 use placement::Node;
 use proto::agent::v1::agent_service_client::AgentServiceClient;
@@ -127,7 +128,10 @@ impl Reconciler {
             if is_missing == (volume.fault.as_deref() == Some(NOT_ON_HOST)) {
                 continue;
             }
-            let marked = VolumeRecord { fault: is_missing.then(|| NOT_ON_HOST.to_owned()), ..volume };
+            let marked = VolumeRecord {
+                fault: is_missing.then(|| Failure::new(FailureCode::DataMissing, NOT_ON_HOST)),
+                ..volume
+            };
             let commit = self.commit(|reader, txn| {
                 require_idle(reader, (&marked, revision), txn)?;
                 txn.replace(marked.key(), revision, marked.encode());

@@ -1,6 +1,6 @@
 //! The state of a server after the coordinator has refused its operation.
 
-use coordinator::workflow::REFUSAL_FAULT;
+use coordinator::workflow::refusal_fault;
 use store::{Reader, Record, Txn};
 use world::Wall;
 
@@ -14,7 +14,7 @@ pub(crate) fn record_failure(reader: &Reader<'_>, subject: &str, now: Wall, txn:
     let Ok(Some((mut server, revision))) = reader.get::<Server>(&id) else { return };
     if server.state == VmState::Building {
         server.state = VmState::Error;
-        server.fault = Some(Fault { code: 500, message: REFUSAL_FAULT.to_owned(), at: now });
+        server.fault = Some(Fault { code: 500, message: refusal_fault(), at: now });
         // The deletion refunds only the ports that exist.
         if networks::ports_of(reader, id.guest()).is_ok_and(|ports| ports.is_empty()) {
             refund_ports(&server, txn);

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use coordinator::record::busy_key;
-use node_spec::GuestId;
+use node_spec::{Failure, GuestId};
 use nodes::{Guests, PasswordOutcome, UnknownGuest};
 use proto::agent::v1::{GuestReport, GuestState};
 use store::{Reader, Record, Revision, View};
@@ -140,8 +140,12 @@ async fn record_one(
         };
         txn.replace(changed.key(), revision, changed.encode());
         let action = match (changed.state, changed.stall(), server.stall()) {
-            (VmState::Stopped, ..) if !report.cause.is_empty() => Some(("stop", Some(&*report.cause))),
-            (_, Some(reason), None) => Some(("pause", Some(reason))),
+            (VmState::Stopped, ..) if !report.cause.is_empty() => {
+                Some(("stop", Some(Failure::from_fields(report.cause.clone(), report.end_cause.clone()))))
+            }
+            (_, Some(reason), None) => {
+                Some(("pause", Some(Failure::from_fields(reason.to_owned(), report.stall_cause.clone()))))
+            }
             (VmState::Active, None, Some(_)) => Some(("unpause", None)),
             _ => None,
         };
@@ -210,7 +214,7 @@ fn server_and_claim(reader: &Reader<'_>, id: ServerId) -> Result<ServerAndClaim,
 }
 
 /// Records an unrequested state change as an action, so that the tenant can see the cause. It gets its own request id.
-fn unrequested_action(world: &World, server: &Server, action: &str, message: Option<&str>) -> Action {
+fn unrequested_action(world: &World, server: &Server, action: &str, message: Option<Failure>) -> Action {
     let now = world.wall();
     Action {
         server: server.id,
@@ -220,7 +224,7 @@ fn unrequested_action(world: &World, server: &Server, action: &str, message: Opt
         project: server.project.to_string(),
         start: now,
         finish: Some(now),
-        message: message.map(str::to_owned),
+        message,
         steps: Vec::new(),
         trace: TraceId(u128::from_le_bytes(world.random())),
     }
@@ -358,8 +362,7 @@ mod tests {
             run,
             cause: cause.into(),
             known: true,
-            name: String::new(),
-            stalled: String::new(),
+            ..GuestReport::default()
         };
         let mut active = stored::Server { project: "p".into(), user: "u".into(), run: 2, ..stored::Server::default() };
         active.id = vec![1; 16].into();
@@ -418,14 +421,15 @@ mod tests {
             txn.create(claim.key(), claim.encode());
             view.store().commit(txn).await.unwrap();
 
+            let killed = node_spec::failure!(GuestProcessEnded, "killed");
             let died = GuestReport {
                 guest: id.as_uuid().as_bytes().to_vec().into(),
                 state: GuestState::Stopped.into(),
                 run: 1,
                 cause: "killed".into(),
+                end_cause: killed.cause(),
                 known: true,
-                name: String::new(),
-                stalled: String::new(),
+                ..GuestReport::default()
             };
             for (from, want) in [("n2", VmState::Building), ("n1", VmState::Stopped)] {
                 assert_eq!(record(&world, &view, from, std::slice::from_ref(&died)).await, Ok(Vec::new()));
@@ -445,7 +449,7 @@ mod tests {
                 let all = reader.range(Action::of(id)).filter_map(|(_, entry)| Action::decode_entry(entry).ok());
                 all.map(|(action, _)| (action.action, action.message)).collect::<Vec<_>>()
             });
-            assert_eq!(reported.await, Ok(vec![("stop".to_owned(), Some("killed".to_owned()))]));
+            assert_eq!(reported.await, Ok(vec![("stop".to_owned(), Some(killed))]));
         });
     }
 }

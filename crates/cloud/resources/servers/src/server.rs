@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 use auth::{ProjectId, UserId};
 use images::{Image, ImageId};
 use networks::{NetError, Port, PortId, PortRequest};
-use node_spec::NO_HASH;
 use node_spec::hardware::Properties;
+use node_spec::{Failure, NO_HASH};
 use store::{DecodeError, Reader};
 use world::Wall;
 
@@ -194,7 +194,7 @@ pub struct Fault {
     /// As an HTTP status.
     pub code: u16,
     /// The error message.
-    pub message: String,
+    pub message: Failure,
     /// When it occurred.
     pub at: Wall,
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use coordinator::{Outcome, StepCx, StepError, StepTime};
 use dispatch::{Command, CommandOutcome};
-use node_spec::GuestId;
+use node_spec::{Failure, GuestId, failure};
 use nodes::NodeSessions;
 use placement::{Holder, HolderId};
 use prost::Message;
@@ -93,7 +93,7 @@ pub async fn server(cx: &StepCx) -> Result<Option<(Server, Revision)>, StepError
 
 /// The same, but a missing record fails the step, which has had no effect.
 pub(crate) async fn required_server(cx: &StepCx) -> Result<(Server, Revision), StepError> {
-    server(cx).await?.ok_or_else(|| StepError::refused("the server no longer exists"))
+    server(cx).await?.ok_or_else(|| StepError::refused(failure!(ServerNotFound, "the server no longer exists")))
 }
 
 /// The server and its node.
@@ -140,7 +140,7 @@ pub async fn unless_fenced(cx: &StepCx, node: &str, outcome: CommandOutcome) -> 
     if matches!(outcome, CommandOutcome::Unreachable(_))
         && cx.view.read(|reader| Fence::of(reader, node)).await??.is_some()
     {
-        return Ok(CommandOutcome::Refused(format!("the node {node} is fenced")));
+        return Ok(CommandOutcome::Refused(format!("the node {node} is fenced").into()));
     }
     Ok(outcome)
 }
@@ -202,7 +202,8 @@ fn keys_of(context: &Context, reader: &Reader<'_>, guest: GuestId) -> Result<Vec
     for attachment in reader.by::<Attachment>(BY_SERVER, &guest.to_string()) {
         let volume = reader.get::<VolumeRecord>(&attachment?.0.volume)?.map(|(volume, _)| volume);
         if let Some((volume, encryption)) = volume.and_then(|volume| Some((volume.id, volume.encryption?))) {
-            let key = context.vault.decrypt_volume_key(&encryption.key).map_err(StepError::refused)?;
+            let key = context.vault.decrypt_volume_key(&encryption.key);
+            let key = key.map_err(|error| StepError::refused(error.to_string()))?;
             keys.push(wire::VolumeKey { volume: bytes(volume.as_uuid()), key });
         }
     }
@@ -213,11 +214,17 @@ fn keys_of(context: &Context, reader: &Reader<'_>, guest: GuestId) -> Result<Vec
 pub async fn has_guest(context: &Context, cx: &StepCx, node: &str) -> Result<bool, StepError> {
     let guest = bytes(subject(cx)?.as_uuid());
     let Some(target) = dispatch::agent(&context.sessions, cx, node).await else {
-        return Err(StepError::Retry { reason: format!("the node {node} is unreachable"), unknown: true });
+        return Err(StepError::Retry {
+            reason: failure!(HostUnreachable, "the node {node} is unreachable"),
+            unknown: true,
+        });
     };
     let mut client = AgentServiceClient::new(cx.peers.channel(&target, &cx.cx));
     let reported = client.list_guests(wire::ListGuestsRequest {}).await.map_err(rpc::Error::from);
-    let reported = reported.map_err(|error| StepError::Retry { reason: error.to_string(), unknown: true })?;
+    let reported = reported.map_err(|error| StepError::Retry {
+        reason: Failure::from_details(error.to_string(), &error.details),
+        unknown: true,
+    })?;
     Ok(reported.into_inner().guests.iter().any(|found| found.guest == guest))
 }
 
@@ -274,4 +281,9 @@ pub fn apply_guest_state(server: &mut Server, reported: i32, run: u64) {
 pub fn enter_state(server: &mut Server, state: VmState) {
     server.is_off |= server.state == VmState::Stopped;
     server.state = state;
+}
+
+/// The error from the last node that was tried.
+pub(crate) fn last_error(state: &ServerOperationState) -> Option<Failure> {
+    Failure::from_optional_fields(state.last_error.clone(), state.last_cause.clone())
 }

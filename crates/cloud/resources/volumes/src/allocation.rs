@@ -1,8 +1,8 @@
 //! Storage allocation: a volume is allocated with its first attachment, and deallocated if that fails. Servers on other
 //! nodes use it through an export.
 
-use node_spec::ENCRYPTION;
 use node_spec::commands::Level;
+use node_spec::{ENCRYPTION, Failure, failure};
 use placement::claim::Manifest;
 use placement::{ClaimError, Node};
 use secrets::{Subject, Vault};
@@ -41,7 +41,7 @@ impl KeySource<'_> {
         match (&volume.encryption, spec) {
             (None, Some(spec)) => {
                 let key = self.vault.encrypt(self.world, (reader, txn), Subject::VolumeKey, &self.generate());
-                let key = key.map_err(|error| AllocationError::Unsuitable(error.to_string()))?;
+                let key = key.map_err(|error| AllocationError::Unsuitable(error.to_string().into()))?;
                 Ok(Some(VolumeEncryption { key, bits: spec.bits, is_new: true }))
             }
             // Its source is encrypted already.
@@ -58,7 +58,16 @@ pub enum AllocationError {
     NoCapacity(ClaimError),
     /// The node cannot access the data.
     #[error("{0}")]
-    Unsuitable(String),
+    Unsuitable(Failure),
+}
+
+impl From<AllocationError> for Failure {
+    fn from(error: AllocationError) -> Failure {
+        match error {
+            AllocationError::NoCapacity(error) => error.into(),
+            AllocationError::Unsuitable(failure) => failure,
+        }
+    }
 }
 
 impl From<DecodeError> for AllocationError {
@@ -71,7 +80,11 @@ impl From<DecodeError> for AllocationError {
 pub fn check_node(reader: &Reader<'_>, node: &Node, volume: &VolumeRecord) -> Result<(), AllocationError> {
     let is_encrypted = volume.encryption.is_some() || volume_type::of(reader, volume.volume_type)?.encryption.is_some();
     if is_encrypted && !node.facts.contains_key(ENCRYPTION) {
-        let why = format!("{} cannot use encrypted volumes: its agent is of an earlier release", node.name);
+        let why = failure!(
+            HostNeedsUpgrade,
+            "{} cannot use encrypted volumes: its agent is of an earlier release",
+            node.name
+        );
         return Err(AllocationError::Unsuitable(why));
     }
     if volume.is_read_only() {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use node_spec::{Failure, FailureCode};
 use store::Reader;
 
 use crate::error::VolumeError;
@@ -71,7 +72,10 @@ impl Change {
         }
         match self.fault {
             Some(FaultChange::Clear) => next.fault = None,
-            Some(FaultChange::Set) => next.fault = next.fault.or_else(|| Some(SET_BY_ADMINISTRATOR.to_owned())),
+            Some(FaultChange::Set) => {
+                next.fault =
+                    next.fault.or_else(|| Some(Failure::new(FailureCode::SetByAdministrator, SET_BY_ADMINISTRATOR)))
+            }
             None => {}
         }
         Ok(next)

@@ -45,7 +45,7 @@ pub fn require_data(volume: &VolumeRecord) -> Result<(), VolumeError> {
     if !volume.is_failed_copy {
         return Ok(());
     }
-    let why = user_error::explain(volume.fault.as_deref().unwrap_or_default()).cause;
+    let why = user_error::explain(&volume.fault.clone().unwrap_or_default()).cause;
     Err(VolumeError::Invalid(format!(
         "Volume {} has no data, because it could not be copied. {why}. Delete it.",
         volume.id

@@ -55,7 +55,11 @@ pub fn missing_on_hosts(reader: &Reader<'_>) -> Vec<VolumeRecord> {
 pub(crate) fn index() -> Index {
     Index::new(BY_MISSING_DATA, VolumeRecord::TABLE, |_, bytes| {
         let volume = VolumeRecord::decode(bytes).ok().filter(|volume| volume.host().is_some());
-        volume.and_then(|volume| volume.fault).filter(|fault| fault == NOT_ON_HOST).into_iter().collect()
+        volume
+            .and_then(|volume| Some(volume.fault?.to_string()))
+            .filter(|fault| fault == NOT_ON_HOST)
+            .into_iter()
+            .collect()
     })
 }
 

@@ -1,5 +1,6 @@
 //! Errors for volume requests, worded for the tenant.
 
+use node_spec::{Failure, failure};
 use placement::quota;
 use store::{CommitError, DecideError, DecodeError, ReadError};
 
@@ -79,5 +80,12 @@ impl From<ReadError> for VolumeError {
     fn from(error: ReadError) -> VolumeError {
         tracing::warn!(%error, "a request could not read the store");
         VolumeError::Busy(error.for_tenants().into())
+    }
+}
+
+impl From<VolumeError> for Failure {
+    fn from(error: VolumeError) -> Failure {
+        let is_over_quota = matches!(error, VolumeError::OverQuota { .. } | VolumeError::RecordLimit(_));
+        if is_over_quota { failure!(QuotaExceeded, "{error}") } else { error.to_string().into() }
     }
 }

@@ -5,7 +5,7 @@
 
 use coordinator::{StepCx, StepError};
 use dispatch::host_of;
-use node_spec::{Exporter, VolumeExport};
+use node_spec::{Exporter, VolumeExport, failure};
 use proto::agent::v1::perform_request::Action;
 
 use crate::attachment::Attachment;
@@ -24,7 +24,8 @@ pub async fn export_volume(
         (&VolumeExport { attachment_epoch, key: Some(export.key.clone()), node: export.importer.clone() }).into(),
     );
     let response = dispatch::send(&context.sessions, cx, node, volume.id, command).await?.done_or_fail(cx)?;
-    let unreachable = || StepError::Retry { reason: format!("the node {node} is unreachable"), unknown: true };
+    let unreachable =
+        || StepError::Retry { reason: failure!(HostUnreachable, "the node {node} is unreachable"), unknown: true };
     let endpoint = context.sessions.target(node).ok_or_else(unreachable)?.endpoint;
     Ok(Some(Exporter {
         node: node.to_owned(),

@@ -5,7 +5,7 @@
 //! later migrations.
 
 use auth::Caller;
-use node_spec::{GuestId, VolumeId};
+use node_spec::{Failure, GuestId, VolumeId, failure};
 use store::{DecodeError, Reader, Record, Txn};
 
 use crate::access::{permit, visible};
@@ -148,10 +148,16 @@ pub fn obstacle(
     volume: &VolumeRecord,
     (server, node): (GuestId, &str),
     txn: &mut Txn,
-) -> Result<Option<String>, DecodeError> {
+) -> Result<Option<Failure>, DecodeError> {
     let Some(hints) = pending(volume) else { return Ok(None) };
     let hint = violated(reader, hints, (&Location::Host(node.to_owned()), Some(server)), txn)?;
-    Ok(hint.map(|hint| format!("the scheduler hints of the volume {} exclude the server's host ({hint})", volume.id)))
+    Ok(hint.map(|hint| {
+        failure!(
+            VolumeHintsExcludeHost(volume.id),
+            "the scheduler hints of the volume {} exclude the server's host ({hint})",
+            volume.id
+        )
+    }))
 }
 
 /// The host that the hints of a volume without one ask for.

@@ -11,7 +11,7 @@ use ::bytes::Bytes;
 use auth::{Caller, ProjectId};
 use config::keys::LIMIT_VOLUME_MESSAGES;
 use identity::record::Project;
-use node_spec::VolumeId;
+use node_spec::{Failure, VolumeId};
 use proto::release::Format;
 use proto::volume::state::v1 as stored;
 use store::{
@@ -109,7 +109,7 @@ pub struct UserMessage {
 
 impl UserMessage {
     /// The message that `action` on `volume` failed for the stored `reason`.
-    pub fn new(id: MessageId, volume: &VolumeRecord, action: FailedAction, reason: &str, now: Wall) -> UserMessage {
+    pub fn new(id: MessageId, volume: &VolumeRecord, action: FailedAction, reason: &Failure, now: Wall) -> UserMessage {
         let resource_type = match volume.resource_kind() {
             ResourceKind::Volumes => "VOLUME",
             ResourceKind::Snapshots => "VOLUME_SNAPSHOT",

@@ -3,6 +3,7 @@
 //! Without a guest agent the copy is crash-consistent, unless the server's image has `os_require_quiesce`.
 
 use coordinator::{StepCx, StepError};
+use node_spec::{Failure, FailureCode};
 use proto::agent::v1::QuiesceRequest;
 use proto::release::Format;
 use store::{DecodeError, Reader};
@@ -54,8 +55,12 @@ pub async fn while_frozen(
     let released = dispatch::unquiesce(&context.sessions, cx, node, request).await;
     copied?;
     // The copy has had its effect.
-    let has_held = released.map_err(|error| StepError::Retry { reason: error.to_string(), unknown: true })?;
-    if has_held || !request.requires_freeze { Ok(()) } else { Err(StepError::fatal(FREEZE_LOST)) }
+    let has_held = released.map_err(|error| StepError::Retry { reason: error.failure(), unknown: true })?;
+    if has_held || !request.requires_freeze {
+        Ok(())
+    } else {
+        Err(StepError::fatal(Failure::new(FailureCode::FreezeRequired, FREEZE_LOST)))
+    }
 }
 
 /// The node of the server that writes to `source`, and the request to freeze it; `None` if there is nothing to freeze.

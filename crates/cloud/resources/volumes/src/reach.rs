@@ -2,9 +2,9 @@
 
 use auth::Caller;
 use config::{ConfigLocation, pools};
-use node_spec::CEPH;
 use node_spec::commands::Level;
 use node_spec::pool::{PoolReport, SIMULATED, display_name, is_nfs};
+use node_spec::{CEPH, Failure, failure};
 use pki::Role;
 use placement::Node;
 use store::{DecodeError, Reader};
@@ -17,8 +17,9 @@ pub(crate) fn is_configured(reader: &Reader<'_>, node: &Node, pool: &str) -> boo
 }
 
 /// Why `node` cannot use volumes in `pool`, if it cannot.
-pub fn pool_obstacle(reader: &Reader<'_>, node: &Node, pool: &str) -> Option<String> {
-    let unreachable = |why: &str| format!("{} does not reach the pool {}{why}", node.name, display_name(pool));
+pub fn pool_obstacle(reader: &Reader<'_>, node: &Node, pool: &str) -> Option<Failure> {
+    let unreachable =
+        |why: &str| failure!(PoolInaccessible, "{} does not reach the pool {}{why}", node.name, display_name(pool));
     if !is_configured(reader, node, pool) {
         let key = if is_nfs(pool) { "volume.nfs_pools" } else { "volume.pools" };
         return Some(unreachable(&format!(", according to {key}")));
@@ -32,7 +33,11 @@ pub fn pool_obstacle(reader: &Reader<'_>, node: &Node, pool: &str) -> Option<Str
     }
     let has_programs = node.facts.contains_key(CEPH);
     (!has_programs).then(|| {
-        format!("{} cannot use volumes in pools: it needs the packages ceph-common and qemu-block-extra", node.name)
+        failure!(
+            PoolInaccessible,
+            "{} cannot use volumes in pools: it needs the packages ceph-common and qemu-block-extra",
+            node.name
+        )
     })
 }
 
@@ -60,15 +65,18 @@ pub fn pools(reader: &Reader<'_>) -> Vec<(String, Vec<String>)> {
 }
 
 /// The text of a refusal that names a node, as `caller` may see it.
-pub fn refusal_for(caller: &Caller, reason: String) -> String {
-    if caller.is_admin() { reason } else { user_error::explain(&reason).to_string() }
+pub fn refusal_for(caller: &Caller, reason: &Failure) -> String {
+    if caller.is_admin() { reason.to_string() } else { user_error::explain(reason).to_string() }
 }
 
 /// Rejects a node whose agent does not support commands of this level.
-pub fn require_level(reader: &Reader<'_>, node: &str, level: Level) -> Result<(), String> {
+pub fn require_level(reader: &Reader<'_>, node: &str, level: Level) -> Result<(), Failure> {
     let found = reader.get::<Node>(node).map_err(|error| error.to_string())?;
     match found.is_some_and(|(node, _)| level.is_supported_by(&node.facts)) {
         true => Ok(()),
-        false => Err(format!("the agent of {node} is of an earlier release, which does not support this operation")),
+        false => Err(failure!(
+            HostNeedsUpgrade,
+            "the agent of {node} is of an earlier release, which does not support this operation"
+        )),
     }
 }

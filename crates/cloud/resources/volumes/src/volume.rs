@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use ::bytes::Bytes;
 use auth::{ProjectId, UserId};
 use images::{Content, DiskFormat, ImageId};
-use node_spec::VolumeId;
+use node_spec::{Failure, VolumeId};
 use placement::quota;
 use proto::volume::state::v1 as stored;
 use store::{About, AuditRank, AuditSummary, Events, Key, OwnerField, Record, RecordLimit, Redaction, WrittenBy};
@@ -149,7 +149,7 @@ pub struct VolumeRecord {
     /// Whether servers may boot from it.
     pub bootable: bool,
     /// Why its last operation failed.
-    pub fault: Option<String>,
+    pub fault: Option<Failure>,
     /// Whether it is a failed copy: it has no data, and cannot be attached.
     pub is_failed_copy: bool,
     /// Its type; `None` for the built-in type.
@@ -427,7 +427,8 @@ impl Record for VolumeRecord {
             zone: self.zone.clone().unwrap_or_default(),
             metadata: self.metadata.clone(),
             bootable: self.bootable,
-            fault: self.fault.clone().unwrap_or_default(),
+            fault: self.fault.as_deref().unwrap_or_default().to_owned(),
+            fault_cause: self.fault.as_ref().and_then(Failure::cause),
             created_us: self.created.as_micros(),
             updated_us: self.updated.as_micros(),
             snapshot_of: id(self.snapshot_of()),
@@ -504,7 +505,7 @@ impl Record for VolumeRecord {
             zone: non_empty(stored.zone),
             metadata: stored.metadata,
             bootable: stored.bootable,
-            fault: non_empty(stored.fault),
+            fault: Failure::from_optional_fields(stored.fault, stored.fault_cause),
             created: Wall::from_micros(stored.created_us),
             updated: Wall::from_micros(stored.updated_us),
         })

@@ -20,7 +20,7 @@ pub mod upload;
 use std::sync::Arc;
 
 use coordinator::Workflow;
-use coordinator::workflow::REFUSAL_FAULT;
+use coordinator::workflow::refusal_fault;
 use node_spec::VolumeId;
 use nodes::NodeSessions;
 use secrets::Vault;
@@ -71,10 +71,10 @@ fn record_refusal(reader: &Reader<'_>, subject: &str, now: Wall, txn: &mut Txn) 
     if let Ok(Some((volume, revision))) = reader.get::<VolumeRecord>(&id)
         && volume.fault.is_none()
     {
-        let failed = VolumeRecord { fault: Some(REFUSAL_FAULT.to_owned()), updated: now, ..volume };
+        let failed = VolumeRecord { fault: Some(refusal_fault()), updated: now, ..volume };
         txn.replace(failed.key(), revision, failed.encode());
         // A handler has no source of randomness. A volume has one refusal per revision.
         let message = MessageId::from_uuid(Uuid::from_u128(id.as_uuid().as_u128() ^ u128::from(revision.as_u64())));
-        UserMessage::new(message, &failed, FailedAction::Unknown, REFUSAL_FAULT, now).add(reader, txn);
+        UserMessage::new(message, &failed, FailedAction::Unknown, &refusal_fault(), now).add(reader, txn);
     }
 }

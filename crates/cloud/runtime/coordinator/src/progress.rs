@@ -8,6 +8,7 @@
 //! [`Progress::since`] are not needed to find the position.
 
 use bytes::Bytes;
+use node_spec::Failure;
 use planted::Bug;
 use proto::recording::v1 as recorded;
 
@@ -30,7 +31,7 @@ pub enum NextStep {
     /// All steps are done: end the operation.
     Succeed,
     /// Everything is undone: end the operation for this reason.
-    Fail(String),
+    Fail(Failure),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -41,7 +42,7 @@ enum Mode {
         at: Option<usize>,
         down_to: usize,
         resume: bool,
-        reason: String,
+        reason: Failure,
     },
 }
 
@@ -106,7 +107,8 @@ impl Progress {
                 step: at.map(step_number),
                 down_to: step_number(*down_to),
                 resumes: *resume,
-                reason: reason.clone(),
+                reason: reason.to_string(),
+                cause: reason.cause(),
             }),
         };
         recorded::Position {
@@ -126,7 +128,7 @@ impl Progress {
             at: undo.step.map(|step| step as usize),
             down_to: undo.down_to as usize,
             resume: undo.resumes,
-            reason: undo.reason.clone(),
+            reason: Failure::from_fields(undo.reason.clone(), undo.cause.clone()),
         });
         Progress {
             mode,
@@ -206,7 +208,7 @@ impl Progress {
     }
 
     /// Why the operation is being undone, if it is.
-    pub fn reason(&self) -> Option<&str> {
+    pub fn reason(&self) -> Option<&Failure> {
         match &self.mode {
             Mode::Forward => None,
             Mode::Undo { reason, .. } => Some(reason),

@@ -9,6 +9,7 @@ mod heading;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use node_spec::Failure;
 use prost::Message;
 use proto::work::state::v1 as stored;
 use signing::operation::SignedOperation;
@@ -105,7 +106,7 @@ pub struct Operation {
     /// The owner's fencing token.
     pub epoch: Epoch,
     /// Why it is to be undone, if it is.
-    pub abort: Option<String>,
+    pub abort: Option<Failure>,
     /// When it was accepted.
     pub accepted: Wall,
     /// The revision that created it, if that was in another store: a copy has revisions of its own, and nodes know the
@@ -162,7 +163,8 @@ impl Record for Operation {
             owner: self.owner.clone(),
             owner_incarnation: Bytes::copy_from_slice(&self.incarnation),
             epoch: self.epoch.0,
-            abort: self.abort.clone().unwrap_or_default(),
+            abort: self.abort.as_deref().unwrap_or_default().to_owned(),
+            abort_cause: self.abort.as_ref().and_then(Failure::cause),
             accepted_us: self.accepted.as_micros(),
             began: self.began.map(Revision::as_u64),
             restores: self.restores,
@@ -188,7 +190,7 @@ impl Record for Operation {
             // An earlier release named none: the process that has the name now takes the operation over.
             incarnation: Incarnation::try_from(&stored.owner_incarnation[..]).unwrap_or_default(),
             epoch: Epoch(stored.epoch),
-            abort: (!stored.abort.is_empty()).then_some(stored.abort),
+            abort: Failure::from_optional_fields(stored.abort, stored.abort_cause),
             accepted: Wall::from_micros(stored.accepted_us),
             began: stored.began.map(Revision::from_u64),
             restores: stored.restores,
@@ -212,7 +214,7 @@ pub enum Event {
         /// The step from which to resume after the undo; `None` fails the operation.
         resume: Option<usize>,
         /// The reason.
-        reason: String,
+        reason: Failure,
     },
     /// The step is undone.
     Undone,
@@ -284,7 +286,7 @@ impl Record for JournalEntry {
             Event::Failed { clean, resume, reason } => {
                 out.clean = *clean;
                 out.resume = resume.map_or(0, |step| u32::try_from(step + 1).unwrap_or(u32::MAX));
-                out.reason.clone_from(reason);
+                (out.reason, out.cause) = reason.clone().into_fields();
                 stored::Event::Failed
             }
         };
@@ -301,7 +303,7 @@ impl Record for JournalEntry {
             stored::Event::Failed => Event::Failed {
                 clean: stored.clean,
                 resume: (stored.resume > 0).then(|| stored.resume as usize - 1),
-                reason: stored.reason,
+                reason: Failure::from_fields(stored.reason, stored.cause),
             },
             stored::Event::Unspecified => return Err(format!("no such event: {}", stored.event)),
         };
@@ -442,10 +444,16 @@ impl NewOperation {
 
     /// Undoes `running` for `reason` with `txn`, and lets this operation begin when that one has ended. Conflicts if `running`
     /// has ended meanwhile, or if another operation waits already.
-    pub fn supersede(self, cx: &telemetry::Cx, running: &(Operation, Revision), reason: &str, txn: &mut Txn) {
+    pub fn supersede(
+        self,
+        cx: &telemetry::Cx,
+        running: &(Operation, Revision),
+        reason: impl Into<Failure>,
+        txn: &mut Txn,
+    ) {
         let operation = self.into_operation(cx);
         let (old, revision) = running;
-        let aborted = Operation { abort: Some(reason.to_owned()), ..old.clone() };
+        let aborted = Operation { abort: Some(reason.into()), ..old.clone() };
         txn.replace(old.key(), *revision, aborted.encode());
         txn.create(next_key(&operation.subject), id_bytes(operation.id));
         txn.create(operation.key(), operation.encode());
@@ -552,7 +560,8 @@ mod tests {
 
     #[test]
     fn a_journal_entry_survives_its_stored_form() {
-        let failed = |resume| Event::Failed { clean: true, resume, reason: "no capacity".into() };
+        let failed =
+            |resume| Event::Failed { clean: true, resume, reason: node_spec::failure!(NoSpace, "no capacity") };
         for event in [Event::Done, Event::Progress, Event::Undone, failed(None), failed(Some(0)), failed(Some(3))] {
             let entry = JournalEntry {
                 operation: OperationId::from_uuid(world::ids::uuid::Uuid::nil()),

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use node_spec::{Failure, failure};
 use planted::Bug;
 use prost::Message;
 use recording::RecordedView;
@@ -57,7 +58,7 @@ pub struct StepCx {
     /// ahead of it.
     pub restored: bool,
     /// Why the operation is being undone, while it is.
-    pub failure: Option<String>,
+    pub failure: Option<Failure>,
     /// The operation's verified signature; `None` if it was created before signatures were required.
     pub signature: Option<Arc<SignedOperation>>,
     /// Signs as this coordinator.
@@ -116,8 +117,8 @@ pub enum StepError {
     /// continue from.
     #[error("{reason}")]
     Failed {
-        /// Human-readable; becomes the fault that a tenant sees.
-        reason: String,
+        /// The failure, whose code selects the fault that a tenant sees.
+        reason: Failure,
         /// This step left no effect.
         clean: bool,
         /// The step to continue from, if the operation need not fail.
@@ -126,44 +127,56 @@ pub enum StepError {
     /// It did not succeed this time, and can be tried again.
     #[error("{reason}")]
     Retry {
-        /// A human-readable reason.
-        reason: String,
+        /// The failure, which fails the operation once its time is up.
+        reason: Failure,
         /// Whether a command may have reached another process, and may have taken effect or still take effect.
         unknown: bool,
     },
 }
 
 impl StepError {
+    /// Its text and its code.
+    pub fn failure(&self) -> Failure {
+        let (StepError::Failed { reason, .. } | StepError::Retry { reason, .. }) = self;
+        reason.clone()
+    }
+
     /// Fails the operation; this step may have had an effect.
-    pub fn fatal(reason: impl std::fmt::Display) -> StepError {
-        StepError::Failed { reason: reason.to_string(), clean: false, resume: None }
+    pub fn fatal(reason: impl Into<Failure>) -> StepError {
+        StepError::Failed { reason: reason.into(), clean: false, resume: None }
+    }
+
+    /// Fails the operation with the general code, because stored data cannot be read.
+    pub fn undecodable(error: impl std::error::Error) -> StepError {
+        StepError::fatal(error.to_string())
     }
 
     /// Fails the operation; this step had no effect.
-    pub fn refused(reason: impl std::fmt::Display) -> StepError {
-        StepError::Failed { reason: reason.to_string(), clean: true, resume: None }
+    pub fn refused(reason: impl Into<Failure>) -> StepError {
+        StepError::Failed { reason: reason.into(), clean: true, resume: None }
     }
 }
 
 impl From<ReadError> for StepError {
     fn from(error: ReadError) -> StepError {
-        StepError::Retry { reason: error.to_string(), unknown: false }
+        StepError::Retry { reason: error.to_string().into(), unknown: false }
     }
 }
 
 impl From<DecodeError> for StepError {
     fn from(error: DecodeError) -> StepError {
-        StepError::fatal(error)
+        StepError::undecodable(error)
     }
 }
 
 impl From<rpc::Error> for StepError {
     fn from(error: rpc::Error) -> StepError {
+        let reason = Failure::from_details(error.reason, &error.details);
         match error.verdict {
-            Verdict::No => StepError::refused(error.reason),
-            Verdict::NotNow => StepError::Retry { reason: error.reason, unknown: false },
-            Verdict::Unknown if planted::is(Bug::UnknownIsNo) => StepError::refused(error.reason),
-            Verdict::Unknown => StepError::Retry { reason: error.reason, unknown: true },
+            Verdict::No => StepError::refused(reason),
+            Verdict::NotNow => StepError::Retry { reason, unknown: false },
+            Verdict::Unknown if planted::is(Bug::UnknownIsNo) => StepError::refused(reason),
+            Verdict::Unknown => StepError::Retry { reason, unknown: true },
         }
     }
 }
@@ -201,7 +214,7 @@ pub enum Outcome {
     /// All steps are done.
     Succeeded,
     /// Everything is undone, for this reason.
-    Failed(String),
+    Failed(Failure),
 }
 
 /// How long this owner's attempt at a step took: the durable skeleton of the trace.
@@ -216,7 +229,7 @@ pub struct StepTime {
     /// How long it took.
     pub took: Duration,
     /// The error, if it failed.
-    pub error: Option<String>,
+    pub error: Option<Failure>,
 }
 
 /// A workflow's additions to the transactions that fail or end an operation.
@@ -224,7 +237,7 @@ pub struct StepTime {
 pub trait Conclusion<S: Send + Sync>: Send + Sync {
     /// Committed with the journal entry that fails the operation, before the undo: the changes that the user sees
     /// immediately.
-    async fn failing(&self, _cx: &StepCx, _state: &mut S, _reason: &str) -> Result<Txn, StepError> {
+    async fn failing(&self, _cx: &StepCx, _state: &mut S, _reason: &Failure) -> Result<Txn, StepError> {
         Ok(Txn::new())
     }
 
@@ -240,7 +253,9 @@ pub struct NoConclusion;
 impl<S: Send + Sync> Conclusion<S> for NoConclusion {}
 
 /// The failure that a tenant sees when an operation is refused.
-pub const REFUSAL_FAULT: &str = "the operation was refused because its signature is not valid. Contact your operator";
+pub fn refusal_fault() -> Failure {
+    failure!(SignatureInvalid, "the operation was refused because its signature is not valid. Contact your operator")
+}
 
 /// Records the failure on the given subject, in the transaction that frees it from a refused operation. The operation
 /// may be forged, so a handler must not destroy anything.
@@ -344,7 +359,7 @@ pub(crate) trait EncodedStep: Send + Sync {
 /// A conclusion with the state as bytes.
 #[async_trait]
 pub(crate) trait EncodedConclusion: Send + Sync {
-    async fn failing(&self, cx: &StepCx, state: &mut Bytes, reason: &str) -> Result<Txn, StepError>;
+    async fn failing(&self, cx: &StepCx, state: &mut Bytes, reason: &Failure) -> Result<Txn, StepError>;
     async fn ended(&self, cx: &StepCx, state: &Bytes, outcome: &Outcome, times: &[StepTime]) -> Result<Txn, StepError>;
 }
 
@@ -356,7 +371,7 @@ struct WithoutUndo<T, S>(T, PhantomData<S>);
 
 fn read<S: Message + Default>(state: &Bytes) -> Result<S, StepError> {
     S::decode(state.clone())
-        .map_err(|error| StepError::Retry { reason: format!("damaged state: {error}"), unknown: true })
+        .map_err(|error| StepError::Retry { reason: format!("damaged state: {error}").into(), unknown: true })
 }
 
 fn write<T>(result: T, typed: &impl Message, state: &mut Bytes) -> Result<T, StepError> {
@@ -391,7 +406,7 @@ impl<S: Message + Default, T: UndoableStep<S>> EncodedStep for StateCodec<T, S> 
 
 #[async_trait]
 impl<S: Message + Default, T: Conclusion<S>> EncodedConclusion for StateCodec<T, S> {
-    async fn failing(&self, cx: &StepCx, state: &mut Bytes, reason: &str) -> Result<Txn, StepError> {
+    async fn failing(&self, cx: &StepCx, state: &mut Bytes, reason: &Failure) -> Result<Txn, StepError> {
         let mut typed: S = read(state)?;
         write(self.0.failing(cx, &mut typed, reason).await?, &typed, state)
     }

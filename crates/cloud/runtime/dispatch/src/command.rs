@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use coordinator::{StepCx, StepError};
-use node_spec::{BalancerId, GuestId, VolumeId};
+use node_spec::{BalancerId, Failure, GuestId, VolumeId, failure};
 use nodes::NodeSessions;
 use placement::Node;
 use proto::agent::v1 as wire;
@@ -96,7 +96,7 @@ impl Command {
         let Command { subject, mut request } = self;
         let _slot = cx.command_slot(node).await;
         let Some(target) = agent(sessions, cx, node).await else {
-            return Ok(CommandOutcome::Unreachable(format!("the node {node} is unreachable")));
+            return Ok(CommandOutcome::Unreachable(failure!(HostUnreachable, "the node {node} is unreachable")));
         };
         if let (true, Subject::Guest(guest)) = (request.action.as_ref().is_some_and(opens_volumes), subject) {
             request.keys = cx.view.read(|reader| keys(reader, guest)).await??;
@@ -124,7 +124,7 @@ impl Command {
             Err(error) => match error.verdict {
                 // Steps store the reason, and an empty one would read as success.
                 Verdict::No if error.reason.is_empty() => Ok(CommandOutcome::Refused("the node gave no reason".into())),
-                Verdict::No => Ok(CommandOutcome::Refused(error.reason)),
+                Verdict::No => Ok(CommandOutcome::Refused(Failure::from_details(error.reason, &error.details))),
                 Verdict::NotNow | Verdict::Unknown => Err(error.into()),
             },
         }
@@ -160,9 +160,9 @@ pub enum CommandOutcome {
     /// The node has executed the command.
     Done(wire::PerformResponse),
     /// The node rejected the command, which left no effect there.
-    Refused(String),
+    Refused(Failure),
     /// Nothing was sent: the node is not connected.
-    Unreachable(String),
+    Unreachable(Failure),
 }
 
 impl CommandOutcome {
@@ -176,7 +176,7 @@ impl CommandOutcome {
     }
 
     /// The node's response or its rejection; the command is resent until the node answers.
-    pub fn answered(self) -> Result<Result<wire::PerformResponse, String>, StepError> {
+    pub fn answered(self) -> Result<Result<wire::PerformResponse, Failure>, StepError> {
         match self {
             CommandOutcome::Done(response) => Ok(Ok(response)),
             CommandOutcome::Refused(reason) => Ok(Err(reason)),

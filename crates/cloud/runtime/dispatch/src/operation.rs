@@ -6,6 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use coordinator::name::Incarnation;
 use coordinator::{NewOperation, Operation, OperationId, StepCx, StepError, name, period, rendezvous};
+use node_spec::Failure;
 use prost::Message;
 use signing::Signer;
 use store::{Precondition, Reader, Revision, Txn};
@@ -164,7 +165,7 @@ impl AssignedOperation {
     }
 
     /// Aborts `running` for `reason` with `txn`, and queues this operation behind it.
-    pub fn supersede(self, cx: &Cx, running: &(Operation, Revision), reason: &str, txn: &mut Txn) {
+    pub fn supersede(self, cx: &Cx, running: &(Operation, Revision), reason: impl Into<Failure>, txn: &mut Txn) {
         self.operation.supersede(cx, running, reason, txn);
         txn.require(self.same_period);
     }

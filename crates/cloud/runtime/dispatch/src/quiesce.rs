@@ -4,6 +4,7 @@
 //! id makes them idempotent.
 
 use coordinator::{StepCx, StepError};
+use node_spec::{Failure, failure};
 use nodes::NodeSessions;
 use proto::agent::v1::{QuiesceRequest, QuiesceResponse, UnquiesceRequest, UnquiesceResponse};
 use rpc::{EncodedRequest, Verdict};
@@ -20,9 +21,9 @@ pub async fn quiesce(
     cx: &StepCx,
     node: &str,
     request: &QuiesceRequest,
-) -> Result<Result<(), String>, StepError> {
+) -> Result<Result<(), Failure>, StepError> {
     let signed = |signature| QuiesceRequest { signature, ..<_>::default() };
-    let response: Result<QuiesceResponse, String> = call(sessions, cx, (node, QUIESCE), request, signed).await?;
+    let response: Result<QuiesceResponse, Failure> = call(sessions, cx, (node, QUIESCE), request, signed).await?;
     Ok(response.map(drop))
 }
 
@@ -36,7 +37,7 @@ pub async fn unquiesce(
     let QuiesceRequest { guest, id, volume, .. } = request.clone();
     let request = UnquiesceRequest { guest, id, volume, signature: None };
     let signed = |signature| UnquiesceRequest { signature, ..<_>::default() };
-    let response: Result<UnquiesceResponse, String> = call(sessions, cx, (node, UNQUIESCE), &request, signed).await?;
+    let response: Result<UnquiesceResponse, Failure> = call(sessions, cx, (node, UNQUIESCE), &request, signed).await?;
     Ok(response.is_ok_and(|response| response.has_held))
 }
 
@@ -47,9 +48,9 @@ async fn call<Q: prost::Name + Default + 'static, R: prost::Message + Default + 
     (node, method): (&str, &'static str),
     request: &Q,
     signed: impl FnOnce(Option<SignedCommand>) -> Q,
-) -> Result<Result<R, String>, StepError> {
+) -> Result<Result<R, Failure>, StepError> {
     let Some(target) = agent(sessions, cx, node).await else {
-        return Ok(Err(format!("the node {node} is unreachable")));
+        return Ok(Err(failure!(HostUnreachable, "the node {node} is unreachable")));
     };
     let (signature, call) = (signed(sign(sessions, cx, node, request)), cx.cx.with_timeout(COMMAND_TIMEOUT));
     let channel = || cx.peers.channel(&target, &call);
@@ -61,9 +62,11 @@ async fn call<Q: prost::Name + Default + 'static, R: prost::Message + Default + 
     match recording::call(&target, method, encoded, send).await.map_err(rpc::Error::from) {
         Ok(response) => Ok(Ok(response)),
         Err(error) => match error.verdict {
-            Verdict::No => Ok(Err(error.reason)),
+            Verdict::No => Ok(Err(Failure::from_details(error.reason, &error.details))),
             // A quiesce ends by itself, so an unknown outcome leaves nothing to undo.
-            Verdict::NotNow | Verdict::Unknown => Err(StepError::Retry { reason: error.reason, unknown: false }),
+            Verdict::NotNow | Verdict::Unknown => {
+                Err(StepError::Retry { reason: Failure::from_details(error.reason, &error.details), unknown: false })
+            }
         },
     }
 }

@@ -115,7 +115,8 @@ fn to_status(error: wire::CallError) -> Status {
         return rpc::overloaded(&error.reason, Duration::ZERO);
     }
     let verdict = [Verdict::No, Verdict::NotNow].into_iter().find(|verdict| verdict.as_str() == error.verdict);
-    rpc::Error { verdict: verdict.unwrap_or(Verdict::Unknown), reason: error.reason }.into()
+    rpc::Error { verdict: verdict.unwrap_or(Verdict::Unknown), reason: error.reason, details: error.details.into() }
+        .into()
 }
 
 fn to_response(message: &[u8]) -> Response<Body> {
@@ -146,8 +147,9 @@ impl RecordedCall {
 
     fn fail(&self, status: Status) {
         let is_overloaded = rpc::retry_after(status.metadata().as_ref()).is_some();
-        let rpc::Error { verdict, reason } = status.into();
-        let error = wire::CallError { verdict: verdict.as_str().to_owned(), reason, is_overloaded };
+        let rpc::Error { verdict, reason, details } = status.into();
+        let error =
+            wire::CallError { verdict: verdict.as_str().to_owned(), reason, is_overloaded, details: details.into() };
         self.complete(wire::Call { error: Some(error), ..<_>::default() });
     }
 

@@ -30,6 +30,8 @@ pub enum Reason<'a> {
     Tried,
     /// It is disabled.
     Disabled(&'a str),
+    /// It cannot start guests, for this reason.
+    Broken(&'a str),
     /// Its agent is not known to be alive.
     Absent(&'a str),
     /// It already has as many members of the anti-affinity group as allowed.
@@ -62,7 +64,7 @@ impl fmt::Display for Reason<'_> {
             Reason::OtherHost => f.write_str("the request names another host"),
             Reason::OtherZone => f.write_str("the request names another availability zone"),
             Reason::Tried => f.write_str("it was tried already"),
-            Reason::Disabled(reason) => write!(f, "disabled: {reason}"),
+            Reason::Disabled(reason) | Reason::Broken(reason) => write!(f, "disabled: {reason}"),
             Reason::Absent(reason) => f.write_str(reason),
             Reason::AntiAffinity => f.write_str("its server group allows no other member there"),
             Reason::Affinity => f.write_str("its server group is elsewhere"),
@@ -88,6 +90,63 @@ pub struct Refusals {
     pub by_reason: BTreeMap<String, (u32, Vec<Arc<str>>)>,
     /// The number rejected only because their agent's status is uncertain.
     pub doubted: u32,
+    /// The kind of each reason in `by_reason`.
+    pub kinds: BTreeMap<String, ReasonKind>,
+}
+
+impl Refusals {
+    fn hosts_for(&mut self, reason: &Reason<'_>) -> &mut RejectedHosts {
+        self.by_reason.entry(reason.to_string()).or_insert_with_key(|text| {
+            self.kinds.insert(text.clone(), reason.kind());
+            RejectedHosts::default()
+        })
+    }
+}
+
+/// The part of a [`Reason`] that a tenant may learn.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[expect(missing_docs, reason = "the variants are those of `Reason`")]
+pub enum ReasonKind {
+    /// The host is disabled or absent.
+    Unavailable,
+    Broken,
+    OutOfRange,
+    MetadataMismatch,
+    Tried,
+    OtherHost,
+    OtherZone,
+    AntiAffinity,
+    Affinity,
+    DifferentHost,
+    SameHost,
+    OtherAggregate,
+    Reserved,
+    Insufficient(String),
+    MissingTrait(String),
+    ForbiddenTrait(String),
+}
+
+impl Reason<'_> {
+    fn kind(&self) -> ReasonKind {
+        match *self {
+            Reason::Disabled(_) | Reason::Absent(_) => ReasonKind::Unavailable,
+            Reason::Broken(_) => ReasonKind::Broken,
+            Reason::OutOfRange(_) => ReasonKind::OutOfRange,
+            Reason::MetadataMismatch(_) => ReasonKind::MetadataMismatch,
+            Reason::Tried => ReasonKind::Tried,
+            Reason::OtherHost => ReasonKind::OtherHost,
+            Reason::OtherZone => ReasonKind::OtherZone,
+            Reason::AntiAffinity => ReasonKind::AntiAffinity,
+            Reason::Affinity => ReasonKind::Affinity,
+            Reason::DifferentHost => ReasonKind::DifferentHost,
+            Reason::SameHost => ReasonKind::SameHost,
+            Reason::OtherAggregate => ReasonKind::OtherAggregate,
+            Reason::Reserved => ReasonKind::Reserved,
+            Reason::Insufficient(name) => ReasonKind::Insufficient(name.to_owned()),
+            Reason::MissingTrait(name) => ReasonKind::MissingTrait(name.to_owned()),
+            Reason::ForbiddenTrait(name) => ReasonKind::ForbiddenTrait(name.to_owned()),
+        }
+    }
 }
 
 /// The reasons why hosts are rejected for `request`. Only a host's first reason counts.
@@ -105,8 +164,8 @@ pub fn explain(hosts: &Hosts, policy: &Policy, request: &Request) -> Refusals {
                 Condition::Disabled | Condition::Absent | Condition::Groups(_) => {
                     for host in hosts_in(hosts, block, failed) {
                         refusals.doubted += u32::from(condition.is_uncertain(hosts, host));
-                        let reason = condition.reason(hosts, host).to_string();
-                        note(hosts, refusals.by_reason.entry(reason).or_default(), 1, [host]);
+                        let reason = condition.reason(hosts, host);
+                        note(hosts, refusals.hosts_for(&reason), 1, [host]);
                     }
                 }
                 Condition::Marks(..) | Condition::Positions(..) | Condition::Near(_) | Condition::Capacity(..) => {
@@ -117,13 +176,13 @@ pub fn explain(hosts: &Hosts, policy: &Policy, request: &Request) -> Refusals {
     }
     for (condition, (count, names)) in conditions.into_iter().filter(|(_, (count, _))| *count > 0) {
         let reason = match condition {
-            Condition::Marks(reason, _) | Condition::Positions(reason, _) => reason.to_string(),
-            Condition::Near(range) => Reason::OutOfRange(range).to_string(),
-            Condition::Capacity(class, _) => Reason::Insufficient(class).to_string(),
+            Condition::Marks(reason, _) | Condition::Positions(reason, _) => reason,
+            Condition::Near(range) => Reason::OutOfRange(range),
+            Condition::Capacity(class, _) => Reason::Insufficient(class),
             Condition::Disabled | Condition::Absent | Condition::Groups(_) => continue,
         };
         // Two conditions may have the same reason.
-        let refused = refusals.by_reason.entry(reason).or_default();
+        let refused = refusals.hosts_for(&reason);
         refused.0 += count;
         refused.1.extend(names);
         refused.1.truncate(NAMED_MAX);
@@ -245,6 +304,7 @@ impl Condition<'_> {
                 Ok(_) => Reason::Insufficient("capacity"),
             },
             Condition::Marks(reason, _) | Condition::Positions(reason, _) => reason.clone(),
+            Condition::Disabled if host.is_broken => Reason::Broken(host.disabled.as_deref().unwrap_or_default()),
             Condition::Disabled => Reason::Disabled(host.disabled.as_deref().unwrap_or_default()),
             Condition::Absent => Reason::Absent(host.absence.as_ref().map_or("", |absence| &absence.reason)),
             Condition::Near(range) => Reason::OutOfRange(*range),

@@ -69,6 +69,7 @@ pub(crate) struct Host {
     provider: Option<Id>,
     pub(crate) zone: u32,
     pub(crate) disabled: Option<Arc<str>>,
+    pub(crate) is_broken: bool,
     pub(crate) address: Option<IpAddr>,
     pub(crate) absence: Option<Arc<Absence>>,
     pub(crate) parts: Box<[u32]>,
@@ -340,6 +341,7 @@ impl Hosts {
                 provider: None,
                 zone: 0,
                 disabled: None,
+                is_broken: false,
                 address: None,
                 absence: None,
                 parts: Box::default(),
@@ -509,6 +511,7 @@ impl Changes<'_> {
         hosts.zone_capacities.resize(hosts.zones.len(), ZoneCapacity::default());
         let host = &mut hosts.hosts[number as usize];
         host.zone = zone;
+        host.is_broken = node.as_ref().is_some_and(|node| node.is_broken);
         host.disabled = node.as_ref().and_then(|node| node.disabled.as_deref().map(Arc::from));
         host.address = node.as_ref().and_then(|node| node.address);
         let before = std::mem::replace(&mut host.provider, node.map(|node| node.provider));

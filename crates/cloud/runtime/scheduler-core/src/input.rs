@@ -15,6 +15,8 @@ pub struct Node {
     pub zone: String,
     /// The reason why scheduling to it is disabled, if it is.
     pub disabled: Option<String>,
+    /// Whether it is disabled only because it cannot start guests.
+    pub is_broken: bool,
     /// Its agent's IP address, if known.
     pub address: Option<IpAddr>,
 }

@@ -1,8 +1,11 @@
 //! Converts between wire messages and scheduler types: the only module that knows both.
 
 use bytes::Bytes;
+use proto::failure::v1::Rejection;
 use proto::scheduler::v1 as wire;
-use scheduler_core::{Choice, Group, GroupPolicy, Id, Policy, Refusals, Request, RequestGroup, Scores, Weigher};
+use scheduler_core::{
+    Choice, Group, GroupPolicy, Id, Policy, ReasonKind, Refusals, Request, RequestGroup, Scores, Weigher,
+};
 
 use crate::program::ProgramStats;
 use crate::recent::DecisionRecord;
@@ -43,12 +46,39 @@ pub(crate) fn request(message: wire::SelectRequest) -> Request {
 }
 
 pub(crate) fn refusals(refusals: &Refusals) -> Vec<wire::Refusal> {
-    let refusal = |(reason, (count, hosts)): (&String, &(u32, Vec<_>))| wire::Refusal {
-        reason: reason.clone(),
-        count: *count,
-        hosts: hosts.iter().map(|host: &std::sync::Arc<str>| host.to_string()).collect(),
+    let refusal = |(reason, (count, hosts)): (&String, &(u32, Vec<_>))| {
+        let (rejection, name) = rejection(refusals.kinds.get(reason).unwrap_or(&ReasonKind::Unavailable));
+        wire::Refusal {
+            rejection: rejection.into(),
+            name: name.to_owned(),
+            reason: reason.clone(),
+            count: *count,
+            hosts: hosts.iter().map(|host: &std::sync::Arc<str>| host.to_string()).collect(),
+        }
     };
     refusals.by_reason.iter().map(refusal).collect()
+}
+
+/// The code of `kind`, and the resource class or trait that it names.
+fn rejection(kind: &ReasonKind) -> (Rejection, &str) {
+    match kind {
+        ReasonKind::Unavailable => (Rejection::Unavailable, ""),
+        ReasonKind::Broken => (Rejection::Broken, ""),
+        ReasonKind::OutOfRange => (Rejection::OutOfRange, ""),
+        ReasonKind::MetadataMismatch => (Rejection::MetadataMismatch, ""),
+        ReasonKind::Tried => (Rejection::Tried, ""),
+        ReasonKind::OtherHost => (Rejection::OtherHost, ""),
+        ReasonKind::OtherZone => (Rejection::OtherZone, ""),
+        ReasonKind::AntiAffinity => (Rejection::AntiAffinity, ""),
+        ReasonKind::Affinity => (Rejection::Affinity, ""),
+        ReasonKind::DifferentHost => (Rejection::DifferentHost, ""),
+        ReasonKind::SameHost => (Rejection::SameHost, ""),
+        ReasonKind::OtherAggregate => (Rejection::OtherAggregate, ""),
+        ReasonKind::Reserved => (Rejection::Reserved, ""),
+        ReasonKind::Insufficient(name) => (Rejection::Insufficient, name),
+        ReasonKind::MissingTrait(name) => (Rejection::MissingTrait, name),
+        ReasonKind::ForbiddenTrait(name) => (Rejection::ForbiddenTrait, name),
+    }
 }
 
 pub(crate) fn candidate(policy: &Policy, host: &str, total: f64, scores: &Scores) -> wire::Candidate {

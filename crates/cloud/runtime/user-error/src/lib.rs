@@ -1,19 +1,25 @@
-//! The cause and the next step that a tenant sees instead of the reason that an operation has stored.
+//! The cause and the next step that a tenant sees instead of the text of a [`Failure`].
 //!
-//! Stored reasons are for operators: they quote QEMU, Ceph and nodes, with host names and paths. They are translated when
-//! shown, so that those of earlier releases are covered too. An explanation is built only from this crate's own texts, and
-//! from numbers, ids and resource names at known positions; an unknown reason gets a general one.
+//! That text is for operators: it quotes QEMU, Ceph and nodes, with host names and paths. An explanation is built from the
+//! failure's code when it is shown, and contains only this crate's own texts, numbers, ids and resource names. An unknown
+//! code gets a general one. The crate keeps this wording, and the patterns for earlier releases, out of the node layer.
 //!
 //! Out of scope: other errors of requests that are refused at once, which are worded for tenants at their source.
 
+mod legacy;
+mod messages;
 mod no_valid_host;
-mod rules;
 #[cfg(test)]
 mod tests;
 
 use std::fmt;
 
-use rules::{Cause, RULES, UNKNOWN};
+use messages::{NO_VALID_HOST, Template};
+pub use no_valid_host::{no_valid_host, no_valid_host_together};
+use node_spec::{Cause, Failure, FailureCode};
+
+/// The length of the longest value, an IPv6 address.
+const VALUE_CHARS_MAX: usize = 45;
 
 /// The party or the resource that a failure is due to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,47 +56,43 @@ impl fmt::Display for Explanation {
     }
 }
 
-/// Translates a stored reason.
-pub fn explain(reason: &str) -> Explanation {
-    explain_no_valid_host(reason).unwrap_or_else(|| by_rules(reason))
-}
-
-/// Translates the reason why servers found no host. `None` if `reason` is about something else.
-pub fn explain_no_valid_host(reason: &str) -> Option<Explanation> {
-    no_valid_host::explain(reason, by_rules)
+/// Translates a failure for a tenant.
+pub fn explain(failure: &Failure) -> Explanation {
+    let cause = cause_of(failure);
+    let mut explanation = fill(cause.code(), &cause.values);
+    // After a tenant's own error, no other host would do better.
+    if cause.is_of_last_host && explanation.kind != FailureKind::Tenant {
+        explanation.cause = format!("{NO_VALID_HOST}. {}", explanation.cause);
+    }
+    if matches!(cause.code(), FailureCode::NoValidHost | FailureCode::NoValidHostTogether) {
+        no_valid_host::add_counts(&mut explanation, cause.rejected);
+    }
+    explanation
 }
 
 /// The explanation for a request to a server whose host is unreachable.
 pub fn host_unreachable() -> Explanation {
-    by_rules("is unreachable")
+    fill(FailureCode::HostUnreachable, &[])
 }
 
-fn by_rules(reason: &str) -> Explanation {
-    let matched = RULES.iter().find_map(|rule| Some((rule, rule.patterns.iter().find_map(|it| find(it, reason))?)));
-    let (rule, text) = matched.unwrap_or((&UNKNOWN, ""));
-    let cause = match rule.cause {
-        Cause::Text(cause) => cause.to_owned(),
-        Cause::Matched => {
-            let mut letters = text.chars();
-            letters.next().map(|first| first.to_ascii_uppercase()).into_iter().chain(letters).collect()
-        }
-    };
-    Explanation { kind: rule.kind, cause, advice: rule.advice }
+/// The cause of `failure`. Its text counts only if it has no code.
+fn cause_of(failure: &Failure) -> Cause {
+    failure.cause().unwrap_or_else(|| legacy::classify(failure))
 }
 
-/// The first part of `text` that matches `pattern`. Each `{}` in it, which is followed by a space, stands for a number,
-/// an id or an address.
-fn find<'t>(pattern: &str, text: &'t str) -> Option<&'t str> {
-    const VALUE_CHARS_MAX: usize = 45;
-    let mut literals = pattern.split("{}");
-    let first = literals.next()?;
-    text.match_indices(first).find_map(|(start, _)| {
-        let mut rest = &text[start + first.len()..];
-        for literal in literals.clone() {
-            let after = rest.trim_start_matches(|letter: char| letter.is_ascii_hexdigit() || "-.:".contains(letter));
-            (1..=VALUE_CHARS_MAX).contains(&(rest.len() - after.len())).then_some(())?;
-            rest = after.strip_prefix(literal)?;
-        }
-        Some(&text[start..text.len() - rest.len()])
-    })
+fn fill(code: FailureCode, values: &[String]) -> Explanation {
+    // Values may come from a node, which must not be able to send tenants a text.
+    let is_valid = values.len() == Failure::value_count(code) && values.iter().all(|value| is_value(value));
+    let Template { kind, cause, advice } = messages::template(if is_valid { code } else { FailureCode::General });
+    let cause = values.iter().fold(cause.to_owned(), |cause, value| cause.replacen("{}", value, 1));
+    Explanation { kind, cause, advice }
+}
+
+/// Whether `text` looks like a number, an id or an address.
+fn is_value(text: &str) -> bool {
+    (1..=VALUE_CHARS_MAX).contains(&text.len()) && text.chars().all(is_value_char)
+}
+
+fn is_value_char(letter: char) -> bool {
+    letter.is_ascii_hexdigit() || "-.:".contains(letter)
 }

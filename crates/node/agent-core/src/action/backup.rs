@@ -52,7 +52,7 @@ impl Rules for BackupAction {
             return Decision::Proceed;
         }
         // It is attached to another guest, or is about to be; a retry names the right one.
-        Decision::Later(format!("the volume {volume} is not attached to the guest"))
+        Decision::Later(format!("the volume {volume} is not attached to the guest").into())
     }
 
     fn begin(&self, _spec: &mut Arc<GuestSpec>) {}

@@ -40,11 +40,11 @@ impl Rules for BalancerAction {
                 Decision::refused("the command describes another resource than it names")
             }
             Self::Apply(instance) if !(1..=NICS_MAX).contains(&instance.nics.len()) => {
-                Decision::Refused(format!("a load balancer needs 1 to {NICS_MAX} ports"))
+                Decision::Refused(format!("a load balancer needs 1 to {NICS_MAX} ports").into())
             }
             Self::Apply(instance) => {
                 let invalid = staleness(instance, context).or(ports.address_conflict);
-                invalid.or_else(|| (ports.misdescribed)(&instance.nics)).map_or(Decision::Proceed, Decision::Refused)
+                invalid.or_else(|| (ports.misdescribed)(&instance.nics)).map_or(Decision::Proceed, Decision::refused)
             }
             Self::Remove(ended) => {
                 let is_later = |placement| placement_order(placement) > placement_order(*ended);

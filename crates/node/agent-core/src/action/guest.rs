@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use driver::{
     DriverError, GuestSpec, ImageId, MigrationState, NetworkId, Nic, Op, Reconfigure, Volume, VolumeId, VolumeLocation,
+    failure,
 };
 use node_spec::message::{self, bytes, id};
 use proto::agent::state::v1::{self as stored, Unit, action_begun::Action as Log};
@@ -98,19 +99,21 @@ impl Rules for GuestAction {
                 // An incoming guest's ports arrive when it is activated; until then they belong to the source.
                 let nics = if spec.incoming_migration().is_some() { &[] } else { spec.nics.as_slice() };
                 let conflict = ports.address_conflict.filter(|_| !power_state.is_up());
-                conflict.or_else(|| invalid(spec, nics)).map_or(start_if(!power_state.is_up()), Decision::Refused)
+                conflict.or_else(|| invalid(spec, nics)).map_or(start_if(!power_state.is_up()), Decision::refused)
             }
             (Self::Destroy { .. }, _) => Decision::Proceed,
             (_, Absent) => Decision::refused(NO_SUCH_GUEST),
             (Self::Reconfigure(to), _) => {
-                invalid(&to.spec, &to.spec.nics).map_or(start_if(to.starts), Decision::Refused)
+                invalid(&to.spec, &to.spec.nics).map_or(start_if(to.starts), Decision::refused)
             }
             (Self::Start, Stopped) | (Self::Reboot(_), _) => Decision::Start,
             (Self::Start, Running | Paused)
             | (Self::Stop(_), Stopped)
             | (Self::Pause, Paused)
             | (Self::Unpause, Running) => Decision::Done,
-            (Self::Pause | Self::Unpause | Self::Suspend, Stopped) => Decision::refused("the guest does not run"),
+            (Self::Pause | Self::Unpause | Self::Suspend, Stopped) => {
+                Decision::refused(failure!(ServerNotRunning, "the guest does not run"))
+            }
             (Self::Stop(_) | Self::Suspend, Running | Paused)
             | (Self::Pause, Running)
             | (Self::Unpause, Paused)

@@ -14,7 +14,7 @@
 use std::sync::Arc;
 
 use driver::MigrationState::{Departed, Incoming, Resident};
-use driver::{DriverError, GuestSpec, MigrationStep, Op, Power};
+use driver::{DriverError, GuestSpec, MigrationStep, Op, Power, failure};
 use node_spec::message;
 use proto::agent::state::v1::{self as stored, action_begun::Action as Log};
 use proto::agent::v1::{PerformRequest, perform_request::Action as Wire};
@@ -55,15 +55,18 @@ impl Rules for MigrationStep {
             }
             (Self::Send(to), _) => match (to.power, is_up) {
                 (Power::Off, true) => Decision::refused("the guest runs"),
-                (Power::Running | Power::Paused, false) => Decision::refused("the guest is no longer running"),
+                (Power::Running | Power::Paused, false) => {
+                    Decision::refused(failure!(ServerNotRunning, "the guest is no longer running"))
+                }
                 (Power::Off, false) | (Power::Running | Power::Paused, true) => Decision::Proceed,
             },
             (Self::Activate { placement_epoch, .. }, _) if *placement_epoch != spec.placement_epoch => {
                 Decision::refused("it is another copy of the guest")
             }
-            (Self::Activate { .. }, Incoming(_)) if !is_up => {
-                Decision::refused("the destination QEMU exited before the migration completed")
-            }
+            (Self::Activate { .. }, Incoming(_)) if !is_up => Decision::refused(failure!(
+                TransferFailed,
+                "the destination QEMU exited before the migration completed"
+            )),
             (Self::Activate { .. }, Incoming(_) | Resident) | (Self::Confirm, Resident) => Decision::Proceed,
             (Self::RollBack { placement_epoch, .. }, Departed(left)) if left.placement_epoch == *placement_epoch => {
                 Decision::Proceed

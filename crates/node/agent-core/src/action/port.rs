@@ -45,7 +45,7 @@ impl Rules for PortAction {
             Self::Plug(_) if context.spec.is_none() => Decision::refused(NO_SUCH_GUEST),
             Self::Plug(_) => {
                 let invalid = ports.address_conflict.or_else(|| (ports.misdescribed)(self.new_nics()));
-                invalid.map_or(Decision::Proceed, Decision::Refused)
+                invalid.map_or(Decision::Proceed, Decision::refused)
             }
             Self::Unplug { port, .. } => attached(context, *port).map_or(Decision::Done, |_| Decision::Proceed),
         }

@@ -12,8 +12,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use driver::{
-    BalancerPlacement, DriverError, GuestId, GuestSpec, MigrationState, NetworkId, Nic, Op, PortId, Volume, VolumeId,
-    VolumeLocation,
+    BalancerPlacement, DriverError, Failure, GuestId, GuestSpec, MigrationState, NetworkId, Nic, Op, PortId, Volume,
+    VolumeId, VolumeLocation,
 };
 use proto::agent::state::v1 as stored;
 
@@ -95,9 +95,9 @@ pub(crate) enum Decision {
     /// It is already satisfied.
     Done,
     /// It can never be satisfied, for this reason.
-    Refused(String),
+    Refused(Failure),
     /// It cannot be done in the current state, for this reason. A retry may succeed.
-    Later(String),
+    Later(Failure),
     /// It needs the driver, and keeps the guest's run number.
     Proceed,
     /// It needs the driver and a new run number.
@@ -105,8 +105,8 @@ pub(crate) enum Decision {
 }
 
 impl Decision {
-    pub(crate) fn refused(reason: &str) -> Decision {
-        Decision::Refused(reason.to_owned())
+    pub(crate) fn refused(reason: impl Into<Failure>) -> Decision {
+        Decision::Refused(reason.into())
     }
 }
 

@@ -109,7 +109,9 @@ impl Rules for VolumeAction {
                 done_if(is_other || (!erase && !may_have(context, *volume)))
             }
             Self::Grow { volume, gib } => match context.volume(volume.volume).map(|volume| volume.gib) {
-                Some(size) if size > *gib => Decision::Refused(format!("the volume has {size} GiB, and cannot shrink")),
+                Some(size) if size > *gib => {
+                    Decision::Refused(format!("the volume has {size} GiB, and cannot shrink").into())
+                }
                 size => done_if(size == Some(*gib)),
             },
             Self::Copy { from: VolumeLocation { volume, .. }, .. }
@@ -118,7 +120,7 @@ impl Rules for VolumeAction {
                     return Decision::Proceed;
                 }
                 // It is attached to another guest, or is about to be; a retry names the right one.
-                Decision::Later(format!("the volume {volume} is not attached to the guest"))
+                Decision::Later(format!("the volume {volume} is not attached to the guest").into())
             }
             Self::Erase(_) if context.spec.is_some() => {
                 Decision::refused("the command targets a volume but names a guest")

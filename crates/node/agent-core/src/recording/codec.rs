@@ -1,6 +1,6 @@
 //! Converts recordings to and from `mainstay.agent.recording.v1`.
 
-use driver::{DriverError, GuestId, NetworkId, ObservedState, Run, StopCause};
+use driver::{DriverError, Failure, GuestId, NetworkId, ObservedState, Run, StopCause};
 use node_spec::message::{Result, bytes, decode_error, id};
 use proto::agent::recording::v1::{self as wire, event::Event as Wire};
 use proto::agent::state::v1::{self as stored, PowerState};
@@ -67,10 +67,15 @@ pub(super) fn encode_event(event: &Event) -> Wire {
         Event::NetworkCalled(result) => Wire::NetworkCalled(encode_result(result)),
         Event::RunEnded(guest, run, cause) => {
             let cause = match cause {
-                StopCause::PoweredOff => String::new(),
+                StopCause::PoweredOff => Failure::default(),
                 StopCause::Died(how) => how.clone(),
             };
-            Wire::RunEnded(stored::RunEnded { guest: bytes(guest.as_uuid()), run: run.0, cause })
+            Wire::RunEnded(stored::RunEnded {
+                guest: bytes(guest.as_uuid()),
+                run: run.0,
+                cause: cause.to_string(),
+                end_cause: cause.cause(),
+            })
         }
         Event::PlacedElsewhere(is_elsewhere) => Wire::PlacedElsewhere(*is_elsewhere),
         Event::BackoffElapsed => Wire::BackoffElapsed(stored::Unit {}),
@@ -108,7 +113,8 @@ pub(super) fn decode_event(event: &Wire) -> Result<Option<Event>> {
         Wire::Observed(result) => Event::Observed(decode_result(result).map(|()| decode_observed(result))),
         Wire::NetworkCalled(result) => Event::NetworkCalled(decode_result(result)),
         Wire::RunEnded(ended) => {
-            let cause = non_empty(&ended.cause).map_or(StopCause::PoweredOff, StopCause::Died);
+            let failure = Failure::from_optional_fields(ended.cause.clone(), ended.end_cause.clone());
+            let cause = failure.map_or(StopCause::PoweredOff, StopCause::Died);
             Event::RunEnded(GuestId::from_uuid(id(&ended.guest)?), Run(ended.run), cause)
         }
         Wire::PlacedElsewhere(is_elsewhere) => Event::PlacedElsewhere(*is_elsewhere),
@@ -149,11 +155,16 @@ fn encode_result(result: &Result<(), DriverError>) -> wire::DriverResult {
 
 fn encode_error(error: &DriverError) -> wire::DriverResult {
     let is_refused = matches!(error, DriverError::Refused(_));
-    wire::DriverResult { error: Some(error.to_string()), is_refused, ..wire::DriverResult::default() }
+    wire::DriverResult {
+        error: Some(error.to_string()),
+        cause: error.failure().cause(),
+        is_refused,
+        ..wire::DriverResult::default()
+    }
 }
 
 fn decode_result(result: &wire::DriverResult) -> Result<(), DriverError> {
-    match result.error.clone() {
+    match result.error.clone().map(|text| Failure::from_fields(text, result.cause.clone())) {
         None => Ok(()),
         Some(reason) if result.is_refused => Err(DriverError::Refused(reason)),
         Some(reason) => Err(DriverError::Failed(reason)),

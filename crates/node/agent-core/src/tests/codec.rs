@@ -186,12 +186,14 @@ fn with_volumes() -> Arc<GuestSpec> {
 fn every_entry_round_trips() {
     let operation = OperationId::from_uuid(Uuid::from_u128(9));
     let image = ImageId::from_uuid(Uuid::from_u128(8));
-    let (run, cause) = (Run(3), "why".to_owned());
+    let (run, cause) = (Run(3), driver::failure!(GuestPanicked, "why"));
     let outcomes = [
         Outcome::Done(GuestStatus { power_state: PowerState::Running, run }),
         Outcome::Done(GuestStatus { power_state: PowerState::Absent, run: Run(0) }),
-        Outcome::Refused { reason: "r".into(), left: PowerState::Stopped },
+        Outcome::Refused { reason: driver::failure!(VolumeTooSmall(1, 2), "r"), left: PowerState::Stopped },
         Outcome::Abandoned { reason: "a".into() },
+        // As release 0.2.0 logs it.
+        Outcome::Abandoned { reason: driver::Failure::from_fields("a".into(), None) },
     ];
     let capture = driver::CaptureId::from_uuid(*volume(9).as_uuid());
     let actions = [
@@ -279,7 +281,7 @@ fn every_entry_round_trips() {
         Entry::GroupGone(group(4)),
         Entry::Seen { operation, epoch: Epoch(2), created: 1, floor: 1 },
         Entry::RunRaised { guest: guest(1), run },
-        Entry::Undoing { subject: guest(1).into(), reason: "r".into() },
+        Entry::Undoing { subject: guest(1).into(), reason: driver::failure!(VolumeTooSmall(1, 2), "r") },
         Entry::RunEnded { guest: guest(1), run, cause: cause.clone() },
         Entry::Reported { guest: guest(1), run },
         Entry::Guest { spec: spec(11), run, power_state: PowerState::Paused, unreported_end: Some((run, cause)) },

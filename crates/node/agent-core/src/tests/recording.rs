@@ -65,7 +65,7 @@ pending networks: none
 log: durable
 -> reply to step 1 of operation 0b: refused: QEMU\u{1b} crashed";
     assert_eq!(lines, expected);
-    assert_eq!(replayed.reply, Some(Err(Refusal::No(recording.error.clone()))));
+    assert_eq!(replayed.reply, Some(Err(Refusal::No(recording.error.clone().into()))));
     let (recordings, operation) = ([recording], Uuid::from_u128(11));
     let found = |node, step| find(&recordings, node, operation.as_bytes(), step).len();
     assert_eq!((found("n", 1), found("n", 2), found("other", 1)), (1, 0, 0));

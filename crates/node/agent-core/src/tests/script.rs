@@ -624,10 +624,12 @@ fn cause_is_reported_for_the_run_it_ended() {
     // The next run has its number in the log, and has not begun.
     world.send(command(2, 1, 1, 11, Action::Guest(GuestAction::Start)));
     world.steps(1);
-    let reports = world.core.reports().into_iter().map(|report| (report.power_state, report.run.0, report.cause));
+    let reports =
+        world.core.reports().into_iter().map(|report| (report.power_state, report.run.0, report.cause.to_string()));
     assert_eq!(reports.collect::<Vec<_>>(), [(PowerState::Stopped, 1, "the guest powered itself off".to_owned())]);
     world.settle();
-    let reports = world.core.reports().into_iter().map(|report| (report.power_state, report.run.0, report.cause));
+    let reports =
+        world.core.reports().into_iter().map(|report| (report.power_state, report.run.0, report.cause.to_string()));
     assert_eq!(reports.collect::<Vec<_>>(), [(PowerState::Running, 2, String::new())]);
 }
 

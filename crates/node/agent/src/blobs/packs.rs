@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use driver::{DriverError, ImageId, Pack, PackHash, PackPart, PackStore, StoredPacks};
+use driver::{DriverError, FailureCode, ImageId, Pack, PackHash, PackPart, PackStore, StoredPacks};
 use futures_util::future::{Either, select};
 use futures_util::stream;
 use node_spec::message::bytes;
@@ -135,7 +135,7 @@ impl TracedBlobs<'_> {
             Ok::<_, tonic::Status>(Bytes::from(data))
         };
         let read = self.cx.world().timeout(timeout, read).await.map_err(|_| silent())?;
-        read.map_err(|status| refusal(NOT_READ, status))
+        read.map_err(|status| refusal(NOT_READ, status).with_code(FailureCode::ImageDataDamaged))
     }
 }
 

@@ -34,7 +34,7 @@ pub(super) fn encrypt(
         .seal_in_place_append_tag(Nonce::assume_unique_for_key(nonce), Aad::from(guest.as_uuid().as_bytes()), &mut body)
         .expect("the state is far below the cipher's limit");
     if NONCE_LEN + body.len() > STATE_BYTES_MAX {
-        return Err(DriverError::Refused(format!(
+        return Err(DriverError::refused(format!(
             "the server's TPM state and UEFI variables exceed {} KiB after compression: delete UEFI variables in the guest",
             STATE_BYTES_MAX >> 10
         )));

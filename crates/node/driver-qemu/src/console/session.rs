@@ -33,7 +33,8 @@ impl Guests {
         guest: GuestId,
         console_type: ConsoleType,
     ) -> Result<ConsoleSession> {
-        let running = self.find_running(guest).await?.ok_or_else(|| refused!("the server does not run"))?;
+        let running =
+            self.find_running(guest).await?.ok_or_else(|| refused!(ServerNotRunning, "the server does not run"))?;
         match console_type {
             ConsoleType::Screen => screen(&running).await,
             ConsoleType::Serial => serial(&running).await,
@@ -49,6 +50,7 @@ async fn screen(running: &Running) -> Result<ConsoleSession> {
         let _may_be_consumed = running.execute(Closefd { fdname: &name }).await;
         return Err(match error {
             CommandError::Refused(_) => refused!(
+                ScreenNeedsRestart,
                 "the server was started by an earlier release and shows its screen after its next start: restart it"
             ),
             error @ (CommandError::Gone | CommandError::TimedOut | CommandError::BadReply(_)) => {
@@ -75,7 +77,7 @@ async fn serial(running: &Arc<Running>) -> Result<ConsoleSession> {
     let session = serial_session(running).await?;
     let (input, mut input_receiver) = mpsc::channel::<Bytes>(QUEUE_CHUNKS);
     let (output_sender, output) = mpsc::channel(QUEUE_CHUNKS);
-    let live_output = session.output.upgrade().ok_or_else(|| refused!("the server does not run"))?;
+    let live_output = session.output.upgrade().ok_or_else(|| refused!(ServerNotRunning, "the server does not run"))?;
     let mut subscription = live_output.subscribe();
     drop(live_output);
     let before = Bytes::from(running.console.last(BACKLOG_BYTES));

@@ -17,7 +17,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use driver::{DriverError, GuestId, VolumeId};
+use driver::{DriverError, Failure, FailureCode, GuestId, VolumeId, failure};
 use qemu::commands::{QueryBlock, Quit, RunState};
 use qemu::{Drive, Event, Running};
 use tokio::sync::broadcast;
@@ -142,7 +142,7 @@ impl Guests {
     }
 
     /// Describes which disk is full, for the guest's owner.
-    async fn disk_full_reason(&self, guest: GuestId, running: &Running) -> String {
+    async fn disk_full_reason(&self, guest: GuestId, running: &Running) -> Failure {
         let disks = running.execute(QueryBlock).await.unwrap_or_default();
         let is_full = |volume: &VolumeId| {
             let mut full = disks.iter().filter(|disk| disk.io_status.as_deref() == Some("nospace"));
@@ -151,16 +151,18 @@ impl Guests {
         let volumes = HardwareRecord::volumes_in(&self.layout.guest(guest)).unwrap_or_default();
         let is_on_nfs = |volume: &&VolumeId| self.storage.recorded(**volume).is_ok_and(|backend| backend.is_on_nfs());
         if let Some(volume) = volumes.iter().filter(is_on_nfs).find(|volume| is_full(volume)) {
-            return format!(
+            return failure!(
+                PausedForSpace,
                 "the pool of its volume {volume} is full: the server is paused and continues when there is space"
             );
         }
         let is_remote = |volume: &VolumeId| self.layout.storage.is_on_another_node(*volume) == Ok(true);
         match volumes.into_iter().filter(is_full).find(is_remote) {
-            Some(volume) => format!(
+            Some(volume) => failure!(
+                PausedForSpace,
                 "the disk of the host of its volume {volume} is full: the server is paused and continues when there is space"
             ),
-            None => DISK_FULL.to_owned(),
+            None => Failure::new(FailureCode::PausedForSpace, DISK_FULL),
         }
     }
 }
@@ -196,7 +198,7 @@ mod tests {
     #[async_trait]
     impl ImageSource for Content {
         async fn fetch(&self, _: &ImageRef, into: &Path) -> Result<(), DriverError> {
-            std::fs::write(into, &self.0).map_err(|error| DriverError::Failed(error.to_string()))
+            std::fs::write(into, &self.0).map_err(|error| DriverError::Failed(error.to_string().into()))
         }
     }
 
@@ -210,7 +212,9 @@ mod tests {
         fn ended(&self, _: GuestId, _: Run, cause: StopCause) {
             self.ended.send_replace(Some(cause));
         }
-        fn stalled(&self, _: GuestId, _: Run, why: Option<String>) {
+        fn stalled(&self, _: GuestId, _: Run, why: Option<Failure>) {
+            assert!(why.iter().all(|why| why.code() == FailureCode::PausedForSpace));
+            let why = why.map(|why| why.to_string());
             self.stalled.send_replace(why);
         }
         fn changed(&self) {}

@@ -69,7 +69,11 @@ impl CpuFlags {
         if missing.is_empty() {
             return Ok(());
         }
-        Err(refused!("the node's CPU lacks flags that the server uses: {}; {fix}", missing.join(", ")))
+        Err(refused!(
+            HostIncompatible,
+            "the node's CPU lacks flags that the server uses: {}; {fix}",
+            missing.join(", ")
+        ))
     }
 }
 

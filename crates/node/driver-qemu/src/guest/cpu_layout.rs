@@ -31,8 +31,8 @@ impl CpuLayout {
         let numa_nodes = groups.filter(|group| group.starts_with("numa:")).collect::<BTreeSet<_>>().len();
         let topology = wanted.cpu.topology(spec.vcpus, u32::try_from(numa_nodes).unwrap_or(u32::MAX));
         Ok(CpuLayout {
-            topology: topology.map_err(DriverError::Refused)?.map(|it| [it.sockets, it.cores, it.threads]),
-            address_bits: wanted.cpu.address_bits(spec.memory_mib, host_bits).map_err(DriverError::Refused)?,
+            topology: topology.map_err(DriverError::refused)?.map(|it| [it.sockets, it.cores, it.threads]),
+            address_bits: wanted.cpu.address_bits(spec.memory_mib, host_bits).map_err(DriverError::refused)?,
         })
     }
 

@@ -232,7 +232,7 @@ impl NodeFirmware {
 }
 
 fn wanted(spec: &GuestSpec) -> Result<Hardware> {
-    Hardware::from_properties(&spec.hardware).map_err(DriverError::Refused)
+    Hardware::from_properties(&spec.hardware).map_err(DriverError::refused)
 }
 
 fn initial_variables(wanted: &Hardware) -> Result<Vec<u8>> {

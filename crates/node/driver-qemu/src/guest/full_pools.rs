@@ -6,7 +6,7 @@
 use std::sync::Weak;
 use std::time::Duration;
 
-use driver::GuestId;
+use driver::{GuestId, failure};
 use qemu::Running;
 
 use crate::guest::guests::Guests;
@@ -28,7 +28,8 @@ pub(crate) async fn watch(guests: Weak<Guests>, guest: GuestId, running: Weak<Ru
         let full = guests.storage.full_pool_of(volumes).await;
         if full != reported {
             let why = |pool| {
-                format!(
+                failure!(
+                    StorageBackendFailed,
                     "the pool {pool} is full: the server waits when it writes to a volume there, until there is space"
                 )
             };

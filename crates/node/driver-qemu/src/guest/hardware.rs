@@ -50,7 +50,10 @@ pub(crate) fn has_uefi() -> bool {
 /// Creates a guest's firmware variables, if it has none.
 pub(crate) fn ensure_nvram(dir: &GuestDir) -> Result<()> {
     if !has_uefi() {
-        return Err(refused!("hw_firmware_type uefi needs the package ovmf, which this node lacks"));
+        return Err(refused!(
+            FirmwareUnavailable,
+            "hw_firmware_type uefi needs the package ovmf, which this node lacks"
+        ));
     }
     if dir.nvram().exists() {
         return Ok(());
@@ -148,7 +151,9 @@ impl HardwareRecord {
     pub(crate) fn check(&self) -> Result<()> {
         super::scsi::check(self)?;
         match self.slots.values().any(|slot| *slot >= SLOTS.end) {
-            true => Err(refused!("the server has more than {} disks and NICs", SLOTS.len())),
+            true => {
+                Err(refused!(TooManyDevices(SLOTS.len()), "the server has more than {} disks and NICs", SLOTS.len()))
+            }
             false => Ok(()),
         }
     }
@@ -190,8 +195,9 @@ impl HardwareRecord {
     pub(crate) async fn fresh(tools: &Tools, wanted: &Hardware, processor: &str) -> Result<HardwareRecord> {
         let name = if wanted.machine.is_empty() { "pc" } else { &wanted.machine };
         let listed = tools.machines().await?;
-        let machine = machine_in(&listed, name)
-            .ok_or_else(|| refused!("hw_machine_type {name} is not available with the QEMU of this node"))?;
+        let machine = machine_in(&listed, name).ok_or_else(|| {
+            refused!(MachineTypeUnavailable, "hw_machine_type {name} is not available with the QEMU of this node")
+        })?;
         let (processor, cpu_flags) = (processor.to_owned(), BTreeSet::new());
         Ok(HardwareRecord {
             version: 1,
@@ -217,7 +223,7 @@ pub(crate) fn model(accel: Accel, processor: &str) -> &str {
 
 /// The hardware that the guest's image and flavor request.
 pub(crate) fn wanted(spec: &GuestSpec) -> Result<Hardware> {
-    Hardware::from_properties(&spec.hardware).map_err(DriverError::Refused)
+    Hardware::from_properties(&spec.hardware).map_err(DriverError::refused)
 }
 
 /// The versioned name of a machine in QEMU's list of them, whose lines are `NAME DESCRIPTION (alias of VERSIONED)`.

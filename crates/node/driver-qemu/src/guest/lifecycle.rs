@@ -165,7 +165,8 @@ impl Guests {
     }
 
     pub(crate) async fn pause(self: &Arc<Self>, guest: GuestId, paused: bool) -> Result<()> {
-        let running = self.find_running(guest).await?.ok_or_else(|| failed!("the guest does not run"))?;
+        let running =
+            self.find_running(guest).await?.ok_or_else(|| failed!(ServerNotRunning, "the guest does not run"))?;
         let _unquiesced = self.quiesces.exclude(guest, &running).await?;
         running.pause(paused).await
     }

@@ -91,7 +91,10 @@ impl LocalDisks<'_> {
         File::create(raw).and_then(|file| file.set_len(disk.bytes())).context(&cannot)?;
         let output = run_tool(Command::new(found).args(options).arg(&name).arg(raw).env("LC_ALL", "C")).await?;
         if !output.status.success() {
-            return Err(refused!("{cannot}: {program}: {}", String::from_utf8_lossy(&output.stderr).trim()));
+            return Err(driver::DriverError::Refused(qemu::tool_failure(
+                &format!("{cannot}: {program}"),
+                String::from_utf8_lossy(&output.stderr).trim(),
+            )));
         }
         let arguments = ["convert", "-q", "-f", "raw", "-O", "qcow2"];
         self.storage.img.image_tool(&cannot, &arguments, &[raw, into]).await.map(drop)

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use driver::{GuestId, Run, StopCause, Watcher};
+use driver::{Failure, GuestId, Run, StopCause, Watcher};
 
 /// Unexpected ends of guests: sent to the watcher, or queued until there is one.
 #[derive(Default)]
@@ -11,7 +11,7 @@ pub(crate) struct Reports {
     pub(crate) watcher: Option<Arc<dyn Watcher>>,
     waiting: Vec<(GuestId, Run, StopCause)>,
     /// Stalled guests, with the reasons.
-    stalled: BTreeMap<GuestId, (Run, BTreeMap<Stall, String>)>,
+    stalled: BTreeMap<GuestId, (Run, BTreeMap<Stall, Failure>)>,
 }
 
 /// The storage on which a guest is out of space.
@@ -34,7 +34,7 @@ impl Reports {
         self.watcher = Some(watcher);
     }
 
-    pub(crate) fn report_stall(&mut self, guest: GuestId, run: Run, stall: Stall, why: Option<String>) {
+    pub(crate) fn report_stall(&mut self, guest: GuestId, run: Run, stall: Stall, why: Option<Failure>) {
         let before = self.stalled.remove(&guest).filter(|(of, _)| *of == run);
         let mut all = before.map(|(_, all)| all).unwrap_or_default();
         all.remove(&stall);

@@ -33,7 +33,7 @@ pub(crate) async fn run(guests: &Guests) -> Result<()> {
     let (id, begun) = (GuestId::random(world), world.now());
     let result = match world.timeout(TIME_LIMIT + KILL_MARGIN, start_and_quit(guests, id)).await {
         Ok(result) if world.now().since(begun) < TIME_LIMIT => result,
-        Ok(_) | Err(_) => Err(failed!("QEMU did not start within {} s", TIME_LIMIT.as_secs())),
+        Ok(_) | Err(_) => Err(failed!(HypervisorStartFailed, "QEMU did not start within {} s", TIME_LIMIT.as_secs())),
     };
     let remove = async {
         match result {

@@ -8,7 +8,7 @@ use std::fs::File;
 use std::sync::Arc;
 use std::time::Duration;
 
-use driver::{GuestId, Power};
+use driver::{FailureCode, GuestId, Power};
 use qemu::commands::{
     Getfd, Migrate, MigrateCancel, MigrateIncoming, MigrationInfo, QueryMemorySizeSummary, QueryMigrate, RunState,
 };
@@ -37,7 +37,7 @@ impl Guests {
     pub(crate) async fn suspend(self: &Arc<Self>, guest: GuestId) -> Result<()> {
         let dir = self.layout.guest(guest);
         let Some(running) = self.find_running(guest).await? else {
-            return if is_suspended(&dir) { Ok(()) } else { Err(refused!("the guest does not run")) };
+            return if is_suspended(&dir) { Ok(()) } else { Err(refused!(ServerNotRunning, "the guest does not run")) };
         };
         let _unquiesced = self.quiesces.exclude_thawed(guest, &running).await?;
         // No merge may change its block nodes while QEMU deactivates them.
@@ -69,7 +69,7 @@ impl Guests {
         let info = migrated(running).await.map_err(cannot)?;
         if !info.is_completed() {
             let why = info.error_desc.as_deref().unwrap_or("QEMU reports no reason");
-            return Err(refused!("cannot write the guest's memory: {why}"));
+            return Err(driver::DriverError::Refused(qemu::tool_failure("cannot write the guest's memory", why)));
         }
         off_thread("sync a guest's memory", move || file.sync_all().context("cannot write the guest's memory")).await?;
         rename_synced(&fresh, &dir.join(MEMORY)).map_err(unwritten)
@@ -79,12 +79,16 @@ impl Guests {
     pub(crate) async fn resume_suspended(&self, guest: GuestId, running: &Running) -> Result<()> {
         let dir = self.layout.guest(guest);
         let cannot = |error| match error {
-            CommandError::Gone => refused!("QEMU cannot read the guest's memory: reboot the server"),
+            CommandError::Gone => {
+                refused!(SavedMemoryUnreadable, "QEMU cannot read the guest's memory: reboot the server")
+            }
             CommandError::Refused(_) | CommandError::TimedOut | CommandError::BadReply(_) => {
                 qmp_error("cannot resume the guest", error)
             }
         };
-        let unread = |error: std::io::Error| io_error("cannot read the guest's memory", &error);
+        let unread = |error: std::io::Error| {
+            io_error("cannot read the guest's memory", &error).with_code(FailureCode::SavedMemoryUnreadable)
+        };
         if is_suspended(&dir) {
             if running.execute(QueryMigrate).await.map_err(cannot)?.status.is_none() {
                 let uri = pass_memory(running, File::open(dir.join(MEMORY)).map_err(unread)?).await.map_err(cannot)?;

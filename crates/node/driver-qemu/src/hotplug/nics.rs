@@ -8,7 +8,7 @@ use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::time::Duration;
 
-use driver::{DriverError, GuestId, GuestSpec, Nic, PortId};
+use driver::{DriverError, FailureCode, GuestId, GuestSpec, Nic, PortId};
 use qemu::commands::{Closefd, DeviceAdd, DeviceDel, Getfd, NetdevAdd, NetdevDel, QomGetString, QomList};
 use qemu::{CommandError, Result, Running, failed, qmp, qmp_error, refused};
 use serde_json::{Map, Value};
@@ -39,6 +39,7 @@ impl Guests {
             // It was force-detached, and has no backend.
             Some(device) if !running.hot_unplug(&device, FAILED_DEVICE_TIMEOUT).await? => {
                 return Err(refused!(
+                    NicNotReleased,
                     "the guest OS has not released the NIC since it was detached: restart the server"
                 ));
             }
@@ -60,7 +61,7 @@ impl Guests {
             && let Some(device) = find_nic(running, &nic.mac).await?
         {
             match grace {
-                Some(grace) => unplug_within(running, &device, "NIC", grace).await?,
+                Some(grace) => unplug_within(running, &device, super::DeviceKind::Nic, grace).await?,
                 // The guest OS may release it at any later time.
                 None => drop(running.execute(DeviceDel { id: &device }).await),
             }
@@ -235,7 +236,7 @@ async fn add_nic(running: &Running, nic: &Nic, netdev: NicBackend, vhost: Vec<Ow
     };
     if let Err(error) = plugged.await {
         let _the_first_error_counts = remove_netdev(running, nic.port).await;
-        return Err(qmp_error("cannot hot-plug the NIC", error));
+        return Err(qmp_error("cannot hot-plug the NIC", error).with_code(FailureCode::HotPlugUnavailable));
     }
     Ok(())
 }

@@ -22,7 +22,7 @@ impl Guests {
                 continue;
             }
             if volume.is_root {
-                return Err(refused!("its boot volume has since been attached to another server"));
+                return Err(refused!(VolumeInUse, "its boot volume has since been attached to another server"));
             }
             tracing::warn!(guest = %spec.id, volume = %volume.id, "a guest starts without a volume that was attached to another guest");
             spec.to_mut().volumes.retain(|had| had.id != volume.id);

@@ -92,9 +92,9 @@ impl<'a> AttachedVolume<'a> {
         let Err(error) = self.advance(to, images).await else { return Ok(()) };
         let has_switched = self.record(to).map(|record| record.is_some_and(|it| it.stage != Stage::Copying));
         if has_switched != Ok(false) || (matches!(error, DriverError::Failed(_)) && self.has_exited(to).await) {
-            return Err(DriverError::Failed(error.to_string()));
+            return Err(error.into_retryable());
         }
-        Err(DriverError::Refused(error.to_string()))
+        Err(DriverError::Refused(error.failure().clone()))
     }
 
     /// Ends an unfinished migration, and deletes the copy in `unused`.
@@ -118,7 +118,7 @@ impl<'a> AttachedVolume<'a> {
         match self.data(self.volume).remove(unused).await {
             // A pool that this node cannot use must not block the guest's commands. `audit` reports the copy.
             Err(DriverError::Refused(reason)) if record.as_ref().is_some_and(|it| it.stage == Stage::Copying) => {
-                tracing::warn!(volume = %unused.volume, reason, "an unfinished copy of a volume may remain");
+                tracing::warn!(volume = %unused.volume, %reason, "an unfinished copy of a volume may remain");
                 self.data(self.volume).record()?;
             }
             removed => removed?,

@@ -59,6 +59,7 @@ impl Guests {
             // The guest OS's cache of the disk may be stale, so the disk must not simply start working again.
             AttachState::ForceDetached if !running.hot_unplug(&drive.device(), FAILED_DEVICE_TIMEOUT).await? => {
                 return Err(refused!(
+                    VolumeNotReleased,
                     "the guest OS has not released the volume since it was detached: restart the server"
                 ));
             }
@@ -75,7 +76,7 @@ impl Guests {
     async fn prepare_attach(self: &Arc<Self>, volume: &Volume, images: &dyn ImageSource) -> Result<()> {
         match self.storage.backend(volume).prepare_attach(volume, images).await? {
             true => Ok(()),
-            false => Err(refused!("the volume {} has since been attached to another server", volume.id)),
+            false => Err(refused!(VolumeInUse, "the volume {} has since been attached to another server", volume.id)),
         }
     }
 
@@ -94,7 +95,7 @@ impl Guests {
         match (running.attach_state(drive).await?, grace) {
             (AttachState::Detached, _) => {}
             (AttachState::Attached(_), Some(grace)) => {
-                unplug_within(&running, &drive.device(), "volume", grace).await?
+                unplug_within(&running, &drive.device(), super::DeviceKind::Volume, grace).await?
             }
             (AttachState::Attached(_), None) | (AttachState::ForceDetached, _) => {
                 // Do this first: the volume must not be plugged in again when the guest OS releases the failed disk.

@@ -23,7 +23,8 @@ const PLACEHOLDER: &str = "arrival-placeholder";
 /// The block node with a volume's ciphertext: its top layer.
 async fn data_node(running: &Running, drive: Drive) -> Result<String, CommandError> {
     let head = backing::head(running, drive).await?;
-    head.map(|head| head.node).ok_or_else(|| CommandError::Refused(format!("the volume {} is not open", drive.0)))
+    head.map(|head| head.node)
+        .ok_or_else(|| CommandError::Refused(format!("the volume {} is not open", drive.0).into()))
 }
 
 /// Adds the branch of a volume, and returns its name.

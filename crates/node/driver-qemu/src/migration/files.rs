@@ -5,7 +5,7 @@
 
 use std::path::Path;
 
-use driver::{GuestSpec, OutgoingMigration};
+use driver::{FailureCode, GuestSpec, OutgoingMigration};
 use qemu::files::write_atomic;
 use qemu::{Context, Result, Running, path_not_utf8, refused, tls};
 
@@ -78,7 +78,7 @@ pub(super) async fn copy(
     let mut copy = std::pin::pin!(img.image_tool("cannot send the guest's disks", &words, &paths));
     loop {
         match guests.world.timeout(POLL_INTERVAL, copy.as_mut()).await {
-            Ok(copied) => return copied.map(drop),
+            Ok(copied) => return copied.map(drop).map_err(|error| error.with_code(FailureCode::TransferFailed)),
             Err(_) => drop(guests.outgoing.update(spec.id, |_| {})?),
         }
     }

@@ -247,7 +247,7 @@ async fn resume_incoming(running: &Running, power: Power, replaced: &[&Volume]) 
     let deadline = running.world.now() + LOAD_TIMEOUT;
     while running.state().await.map_err(cannot)? == RunState::Inmigrate {
         if running.world.now() > deadline {
-            return Err(refused!("its memory has not arrived"));
+            return Err(refused!(TransferFailed, "its memory has not arrived"));
         }
         running.world.sleep(POLL_INTERVAL).await;
     }

@@ -9,7 +9,7 @@
 
 use std::time::Duration;
 
-use driver::{GuestSpec, OutgoingMigration, VolumeId};
+use driver::{FailureCode, GuestSpec, OutgoingMigration, VolumeId};
 use node_storage::is_overlay;
 use qemu::commands::{
     BlockJobCancel, BlockdevAdd, BlockdevMirror, JobCancel, JobInfo, QueryBlockJobs, QueryJobs, QueryNodeStats,
@@ -224,11 +224,17 @@ pub(super) async fn jobs(running: &Running) -> Result<Vec<JobInfo>> {
 async fn healthy_jobs(running: &Running) -> Result<Vec<JobInfo>> {
     let (jobs, states) = (jobs(running).await?, running.execute(QueryBlockJobs).await.map_err(cannot)?);
     if let Some(job) = states.iter().find(|job| job.device.starts_with(MIRROR) && job.io_status != "ok") {
-        let cause = if job.io_status == "nospace" { "has no space left" } else { "has disconnected, or cannot write" };
-        return Err(refused!("cannot send the guest's disks: the destination {cause}"));
+        if job.io_status == "nospace" {
+            return Err(refused!(NoSpace, "cannot send the guest's disks: the destination has no space left"));
+        }
+        return Err(refused!(
+            TransferFailed,
+            "cannot send the guest's disks: the destination has disconnected, or cannot write"
+        ));
     }
     match jobs.iter().find_map(|job| job.error.as_ref()) {
-        Some(error) => Err(refused!("cannot send the guest's disks: {error}")),
+        Some(error) => Err(driver::DriverError::Refused(qemu::tool_failure("cannot send the guest's disks", error))
+            .with_code(FailureCode::TransferFailed)),
         None => Ok(jobs),
     }
 }

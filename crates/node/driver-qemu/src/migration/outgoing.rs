@@ -82,7 +82,7 @@ impl OutgoingMigrations {
         let mut all = self.all.lock();
         let Some((_, control, progress)) = all.get_mut(&guest) else { return Ok(MigrationControl::default()) };
         change(progress);
-        if control.abort { Err(refused!("the migration was aborted")) } else { Ok(*control) }
+        if control.abort { Err(refused!(MigrationAborted, "the migration was aborted")) } else { Ok(*control) }
     }
 
     pub(crate) fn forget(&self, guest: GuestId) {
@@ -106,7 +106,7 @@ impl StallDetector {
             *self = StallDetector { bytes, since: now };
         }
         match now.since(self.since) > timeout {
-            true => Err(refused!("the destination has accepted no data for {} s", timeout.as_secs())),
+            true => Err(refused!(TransferFailed, "the destination has accepted no data for {} s", timeout.as_secs())),
             false => Ok(()),
         }
     }
@@ -114,7 +114,7 @@ impl StallDetector {
 
 /// Nothing is retried during a migration: on failure the guest stays.
 pub(super) fn cannot(error: CommandError) -> DriverError {
-    refused!("cannot send the guest: {error}")
+    refused!(TransferFailed, "cannot send the guest: {error}")
 }
 
 impl Guests {
@@ -130,7 +130,7 @@ impl Guests {
             return self.send_files(spec, to).await;
         }
         let running = self.find_running(spec.id).await?;
-        let running = running.ok_or_else(|| refused!("the guest is no longer running"))?;
+        let running = running.ok_or_else(|| refused!(ServerNotRunning, "the guest is no longer running"))?;
         let _unquiesced = self.quiesces.exclude_thawed(spec.id, &running).await?;
         let _lock = running.plugging.lock().await;
         let dir = self.layout.guest(spec.id);
@@ -141,7 +141,7 @@ impl Guests {
             return Ok(());
         }
         if is_this || status.is_in_progress() || !mirror::jobs(&running).await?.is_empty() {
-            return Err(refused!("the agent of the source host was restarted during the migration"));
+            return Err(refused!(TransferFailed, "the agent of the source host was restarted during the migration"));
         }
         clean_up(&running).await;
         remove_branches(&running).await.map_err(cannot)?;
@@ -240,7 +240,7 @@ impl Guests {
                 Some("completed") => return Ok(()),
                 Some("failed" | "cancelled") => {
                     let why = info.error_desc.as_deref().unwrap_or("the destination could not read its memory");
-                    return Err(refused!("cannot send the guest: {why}"));
+                    return Err(refused!(TransferFailed, "cannot send the guest: {why}"));
                 }
                 Some("pre-switchover") if !is_ending => {
                     control?;

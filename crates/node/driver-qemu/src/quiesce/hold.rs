@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use driver::{Freeze, GuestId, Quiesce};
+use driver::{Failure, Freeze, GuestId, Quiesce, failure};
 use qemu::commands::{GuestFsfreezeFreeze, GuestFsfreezeThaw, GuestPing, QueryStatus};
 use qemu::{Result, Running};
 use tokio::sync::{OwnedMutexGuard, watch};
@@ -31,7 +31,7 @@ pub(super) enum Status {
     Starting,
     Holding,
     /// It could not begin, and the guest is released.
-    Refused(String),
+    Refused(Failure),
     Ended {
         has_held: bool,
     },
@@ -108,13 +108,15 @@ impl Hold {
         }
     }
 
-    async fn begin(&self, effects: &mut Effects) -> std::result::Result<(), String> {
+    async fn begin(&self, effects: &mut Effects) -> std::result::Result<(), Failure> {
         let (target, request) = (&self.target, &self.request);
         let (running, id) = (&target.running, stored(request.id));
         let channel = match request.freeze {
             Freeze::Never => None,
             Freeze::IfPossible => target.find_guest_agent().await.ok(),
-            Freeze::Required => Some(target.find_guest_agent().await.map_err(|why| format!("{NOT_FROZEN}: {why}"))?),
+            Freeze::Required => {
+                Some(target.find_guest_agent().await.map_err(|why| failure!(FreezeRequired, "{NOT_FROZEN}: {why}"))?)
+            }
         };
         if channel.is_none() && !request.pauses {
             return Ok(());
@@ -122,7 +124,7 @@ impl Hold {
         let mut record = target.record();
         record.paused_by = request.pauses.then_some(id);
         record.frozen_by = channel.as_ref().map(|_| id).or(record.frozen_by);
-        let cannot = |error: std::io::Error| format!("cannot quiesce the guest: {error}");
+        let cannot = |error: std::io::Error| qemu::tool_failure("cannot quiesce the guest", &error.to_string());
         effects.channel = channel;
         record.write(&target.dir).map_err(cannot)?;
         effects.watchdog = target.start_watchdog(id, effects.channel.as_ref()).map_err(cannot)?;
@@ -130,7 +132,9 @@ impl Hold {
             let answer = channel.call(GuestFsfreezeFreeze, FREEZE_TIMEOUT).await;
             match answer.unwrap_or_else(|| Err("the guest agent did not answer in time".to_owned())) {
                 Ok(count) => effects.frozen = Some(count.as_u64().unwrap_or_default()),
-                Err(why) if request.freeze == Freeze::Required => return Err(format!("{NOT_FROZEN}: {why}")),
+                Err(why) if request.freeze == Freeze::Required => {
+                    return Err(failure!(FreezeRequired, "{NOT_FROZEN}: {why}"));
+                }
                 Err(_) => tracing::info!(guest = %target.guest, "a guest agent did not freeze the file systems"),
             }
         }
@@ -139,7 +143,7 @@ impl Hold {
         }
         if request.pauses {
             effects.resumes = running.resumes();
-            running.pause(true).await.map_err(|error| error.to_string())?;
+            running.pause(true).await.map_err(|error| error.failure().clone())?;
         }
         Ok(())
     }

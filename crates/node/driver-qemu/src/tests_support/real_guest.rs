@@ -14,7 +14,7 @@ pub(crate) struct Disk(Vec<u8>);
 #[async_trait]
 impl ImageSource for Disk {
     async fn fetch(&self, _: &ImageRef, into: &Path) -> Result<(), DriverError> {
-        std::fs::write(into, &self.0).map_err(|error| DriverError::Failed(error.to_string()))
+        std::fs::write(into, &self.0).map_err(|error| DriverError::Failed(error.to_string().into()))
     }
 }
 

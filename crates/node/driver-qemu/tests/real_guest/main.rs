@@ -34,7 +34,7 @@ struct File(PathBuf);
 #[async_trait]
 impl ImageSource for File {
     async fn fetch(&self, _: &ImageRef, into: &Path) -> Result<(), DriverError> {
-        std::fs::copy(&self.0, into).map(drop).map_err(|error| DriverError::Failed(error.to_string()))
+        std::fs::copy(&self.0, into).map(drop).map_err(|error| DriverError::Failed(error.to_string().into()))
     }
 }
 
@@ -45,7 +45,7 @@ impl Watcher for EndRecorder {
         self.0.send((guest, run, cause)).unwrap();
     }
 
-    fn stalled(&self, _: GuestId, _: Run, _: Option<String>) {}
+    fn stalled(&self, _: GuestId, _: Run, _: Option<driver::Failure>) {}
 
     fn changed(&self) {}
 }
@@ -221,7 +221,14 @@ async fn real_guest_outlives_its_agent_and_leaves_nothing() {
     let process = rustix::process::Pid::from_raw(processes(guest)[0].0 as i32).unwrap();
     rustix::process::kill_process(process, rustix::process::Signal::KILL).unwrap();
     let event = world.timeout(Duration::from_secs(10), receiver.recv()).await.unwrap().unwrap();
-    assert_eq!(event, (guest, Run(2), StopCause::Died("its QEMU process was killed by signal 9".into())));
+    assert_eq!(
+        event,
+        (
+            guest,
+            Run(2),
+            StopCause::Died(driver::failure!(GuestProcessEnded, "its QEMU process was killed by signal 9"))
+        )
+    );
 
     for _ in 0..2 {
         agent.ensure_absent(guest).await.unwrap();

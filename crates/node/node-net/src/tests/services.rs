@@ -111,7 +111,7 @@ struct PasswordStore(std::sync::OnceLock<String>);
 
 impl Watcher for PasswordStore {
     fn ended(&self, _: GuestId, _: Run, _: StopCause) {}
-    fn stalled(&self, _: GuestId, _: Run, _: Option<String>) {}
+    fn stalled(&self, _: GuestId, _: Run, _: Option<driver::Failure>) {}
     fn changed(&self) {}
 
     fn posted(&self, guest: GuestId, password: String) -> PostFuture {

@@ -150,7 +150,7 @@ impl Backend for Local<'_> {
 pub(super) fn unless_refused<T>(volume: VolumeId, attempt: Result<T>) -> Result<Option<T>> {
     match attempt {
         Err(DriverError::Refused(reason)) => {
-            tracing::warn!(%volume, reason, "a volume's layers cannot be shared: it is copied in full");
+            tracing::warn!(%volume, %reason, "a volume's layers cannot be shared: it is copied in full");
             Ok(None)
         }
         Ok(_) | Err(DriverError::Failed(_)) => attempt.map(Some),

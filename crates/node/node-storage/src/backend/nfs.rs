@@ -17,7 +17,9 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use driver::pool::display_name;
-use driver::{CaptureId, DriverError, ImageFormat, ImageRef, ImageSource, Volume, VolumeId, VolumeLocation};
+use driver::{
+    CaptureId, DriverError, FailureCode, ImageFormat, ImageRef, ImageSource, Volume, VolumeId, VolumeLocation,
+};
 use qemu::{AttachState, Context, Drive, Result, Running, VolumeData, failed, refused};
 
 use crate::backend::local::unless_refused;
@@ -232,7 +234,7 @@ impl Backend for Nfs<'_> {
     async fn confirm(&self, _guest_dir: &Path, _: &Running, volume: VolumeId) -> Result<()> {
         let stored = blocking::wait(async { self.existing(volume).await?.epoch() }).await?;
         if stored != epoch(self.attachment_epoch) {
-            return Err(refused!("the volume {volume} has since been attached to another server"));
+            return Err(refused!(VolumeInUse, "the volume {volume} has since been attached to another server"));
         }
         self.storage.shares.schedule(&self.pool, volume);
         Ok(())
@@ -245,7 +247,7 @@ impl Nfs<'_> {
     }
 
     fn missing(&self, volume: VolumeId) -> DriverError {
-        refused!("the volume {volume} is not in the pool {}", self.name())
+        refused!(DataMissing, "the volume {volume} is not in the pool {}", self.name())
     }
 
     /// Corrects the error of a tool that has written to the pool.
@@ -257,7 +259,7 @@ impl Nfs<'_> {
     }
 
     fn full(&self) -> DriverError {
-        refused!("no space left in the pool {}", self.name())
+        refused!(NoSpace, "no space left in the pool {}", self.name())
     }
 
     async fn dir(&self, volume: VolumeId) -> Result<VolumeDir> {
@@ -341,7 +343,7 @@ impl Nfs<'_> {
         if cache.contains(&name) {
             match layers.base(&path).await {
                 Err(DriverError::Refused(reason)) => {
-                    tracing::warn!(image = image.sha256, reason, "a pool's copy of an image is written again");
+                    tracing::warn!(image = image.sha256, %reason, "a pool's copy of an image is written again");
                     let _found_again_otherwise = std::fs::remove_file(&path);
                 }
                 base @ (Ok(_) | Err(DriverError::Failed(_))) => return base,
@@ -386,7 +388,7 @@ impl Nfs<'_> {
             // This may take long, so it precedes the lease.
             std::fs::File::open(fresh)
                 .and_then(|file| file.sync_all())
-                .context("cannot store the volume in the pool")?;
+                .context_as(FailureCode::StorageBackendFailed, "cannot store the volume in the pool")?;
             match self.lease_for_content(dir, to).await? {
                 Some(layers) => layers.install(to.id, fresh).await,
                 None => dir.remove_unfinished(),
@@ -430,6 +432,7 @@ impl Nfs<'_> {
             drop(layers);
             if world.now() >= deadline {
                 return Err(refused!(
+                    StorageBackendFailed,
                     "the volume {volume} is locked in the pool {}: a guest on another node has it open, or the \
                      NFS server retains the locks of a dead host",
                     self.name()

@@ -21,7 +21,7 @@ use std::path::Path;
 use std::sync::OnceLock;
 
 use async_trait::async_trait;
-use driver::{CaptureId, DriverError, ImageFormat, ImageSource, Volume, VolumeId, VolumeLocation};
+use driver::{CaptureId, DriverError, FailureCode, ImageFormat, ImageSource, Volume, VolumeId, VolumeLocation};
 use futures_util::future::{join, try_join};
 use qemu::commands::BlockResize;
 use qemu::{AttachState, Context, Drive, Result, Running, VolumeData, files, refused};
@@ -165,7 +165,8 @@ impl Backend for Rbd<'_> {
             Some(name) => name,
             None => {
                 let name = format!("{:016x}", u64::from_le_bytes(self.storage.world.random()));
-                files::write(&file, &name).context("cannot register the guest with Ceph")?;
+                files::write(&file, &name)
+                    .context_as(FailureCode::StorageBackendFailed, "cannot register the guest with Ceph")?;
                 name
             }
         };
@@ -186,7 +187,7 @@ impl Backend for Rbd<'_> {
         }
         let (ceph, image) = self.image(volume)?;
         if ceph.attachment_epoch(&image).await? != self.attachment_epoch {
-            return Err(refused!("the volume {volume} has since been attached to another server"));
+            return Err(refused!(VolumeInUse, "the volume {volume} has since been attached to another server"));
         }
         Ok(())
     }
@@ -208,7 +209,7 @@ impl<'a> Rbd<'a> {
     }
 
     fn missing(&self, volume: VolumeId) -> DriverError {
-        refused!("the volume {volume} is not in the pool {}", self.pool)
+        refused!(DataMissing, "the volume {volume} is not in the pool {}", self.pool)
     }
 
     /// Creates the image of a fresh volume, and refuses a missing one. Returns whether it has created an empty image.

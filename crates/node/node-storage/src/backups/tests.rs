@@ -130,7 +130,7 @@ async fn hanging_and_queued_backups_can_be_stopped() {
         storage.backups.stop_readers(job.volume.volume).await;
     };
     let (result, ()) = tokio::join!(storage.back_up(&job, &packs), stop);
-    assert_eq!(result, Err(refused!("the volume was deleted or migrated during the backup")));
+    assert_eq!(result, Err(refused!(BackupSourceChanged, "the volume was deleted or migrated during the backup")));
     assert!(packs.manifest.lock().is_none());
 
     let _others = storage.backups.slots.try_acquire_many(super::CONCURRENT_MAX as u32).unwrap();

@@ -92,7 +92,11 @@ impl Ceph {
             let error = ToolError { code: status.code(), text: String::from_utf8_lossy(&errors).into_owned() };
             return Err(error.into_driver_error(CANNOT));
         }
-        if is_complete { Ok((extents, bytes)) } else { Err(failed!("{CANNOT}: the output of rbd is incomplete")) }
+        if is_complete {
+            Ok((extents, bytes))
+        } else {
+            Err(failed!(StorageBackendFailed, "{CANNOT}: the output of rbd is incomplete"))
+        }
     }
 }
 

@@ -57,7 +57,8 @@ impl Layers {
         let record = self.record(volume)?;
         let open = |id: CaptureId| record.captures.get(&id.to_string()).map(|names| self.pin(&dir, names));
         let location = if self.lease.is_some() { "in the pool" } else { "on this node" };
-        let chain = open(id).ok_or_else(|| refused!("the capture {id} of the volume {volume} is not {location}"))??;
+        let chain = open(id)
+            .ok_or_else(|| refused!(DataMissing, "the capture {id} of the volume {volume} is not {location}"))??;
         Ok(PinnedCapture { chain, earlier: since.and_then(open).and_then(Result::ok) })
     }
 

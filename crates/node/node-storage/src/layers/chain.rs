@@ -33,7 +33,7 @@ impl Pins {
 /// The error for a layer that cannot be read.
 pub(super) fn unreadable(path: &Path, error: &std::io::Error) -> DriverError {
     if matches!(error.kind(), ErrorKind::InvalidData | ErrorKind::NotFound) {
-        return refused!("the volume is damaged: {}: {error}", path.display());
+        return refused!(DataMissing, "the volume is damaged: {}: {error}", path.display());
     }
     io_error("cannot read the volume", error)
 }

@@ -107,7 +107,12 @@ impl Layers {
         if record.top == FLAT {
             record.top = self.new_name();
             let linked = std::fs::hard_link(dir.layer(FLAT), dir.layer(&record.top));
-            linked.map_err(|error| refused!("cannot link a layer of the volume: {error}"))?;
+            linked.map_err(|error| {
+                driver::DriverError::Refused(qemu::tool_failure(
+                    "cannot link a layer of the volume",
+                    &error.to_string(),
+                ))
+            })?;
         }
         record.push(top);
         self.store(&dir, &record)?;
@@ -168,7 +173,10 @@ fn check_freezable(record: &Record, top: &Layer) -> Result<()> {
         ));
     }
     if !top.inspect(|image| Ok(image.is_standard()))? {
-        return Err(refused!("the volume's file has non-default qcow2 options: convert it with `qemu-img convert`"));
+        return Err(refused!(
+            StorageBackendFailed,
+            "the volume's file has non-default qcow2 options: convert it with `qemu-img convert`"
+        ));
     }
     Ok(())
 }

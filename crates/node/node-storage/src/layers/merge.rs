@@ -13,7 +13,7 @@ use driver::VolumeId;
 use qemu::files::{ids_in, off_thread, remove_if_exists};
 use qemu::host::free_bytes;
 use qemu::tools::run_tool;
-use qemu::{Context, Result, failed, refused};
+use qemu::{Context, Result, refused};
 use serde_json::{Value, json};
 use tokio::process::Command;
 
@@ -231,7 +231,7 @@ impl Layers {
         // A full disk would pause guests. A large merge leaves them a margin for its duration.
         let margin = FREE_BYTES_MIN.min(needed).saturating_add(needed / 8);
         if free_bytes(&self.dir).context("cannot read the free disk space")? < needed + margin {
-            return Err(refused!("no space left: the merge needs {} MiB", (needed + margin) >> 20));
+            return Err(refused!(NoSpace, "no space left: the merge needs {} MiB", (needed + margin) >> 20));
         }
         if let Some(copy) = copy {
             let options = ["--reflink=auto", "--sparse=auto", "--no-preserve=mode", "--"];
@@ -296,5 +296,8 @@ async fn run(command: &mut Command) -> Result<()> {
     if output.status.success() {
         return Ok(());
     }
-    Err(failed!("cannot merge the layers: {}", String::from_utf8_lossy(&output.stderr).trim()))
+    Err(driver::DriverError::Failed(qemu::tool_failure(
+        "cannot merge the layers",
+        String::from_utf8_lossy(&output.stderr).trim(),
+    )))
 }

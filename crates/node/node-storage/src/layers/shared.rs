@@ -9,7 +9,7 @@ use std::fs::{File, Permissions};
 use std::os::unix::fs::PermissionsExt;
 use std::sync::Arc;
 
-use driver::VolumeId;
+use driver::{FailureCode, VolumeId};
 use qemu::files::{remove_if_exists, remove_synced};
 use qemu::{Context, DiskIo, Result, Running, failed};
 
@@ -51,7 +51,9 @@ impl Layers {
         let dir = self.dir(volume);
         let record = match std::fs::read(dir.record_file()) {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(false),
-            bytes => serde_json::from_slice::<Record>(&bytes.context(CANNOT_QUERY)?),
+            bytes => {
+                serde_json::from_slice::<Record>(&bytes.context_as(FailureCode::StorageBackendFailed, CANNOT_QUERY)?)
+            }
         };
         match record.map(|record| any_writable(&dir, &record, lease::has_writer)) {
             Err(_) | Ok(Err(driver::DriverError::Refused(_))) => Ok(false),
@@ -102,7 +104,7 @@ impl Layers {
 fn any_writable(dir: &VolumeDir, record: &Record, test: impl Fn(&File) -> std::io::Result<bool>) -> Result<bool> {
     for path in record.writable().map(|name| dir.layer(name)) {
         let file = File::options().read(true).write(true).open(&path).map_err(|error| unreadable(&path, &error))?;
-        if test(&file).context(CANNOT_QUERY)? {
+        if test(&file).context_as(FailureCode::StorageBackendFailed, CANNOT_QUERY)? {
             return Ok(true);
         }
     }
@@ -160,15 +162,15 @@ pub(super) fn collect_garbage(dir: &VolumeDir) -> Result<bool> {
         return Ok(false);
     }
     // Names are never reused, so a file that was unused during a valid lease stays unused.
-    lease.verify().context(cannot)?;
+    lease.verify().context_as(FailureCode::StorageBackendFailed, cannot)?;
     let mut has_retained = false;
     for (_, path) in unused {
         // Opening it for writing recalls the delegations under which NFS clients retain locks locally.
         let layer = File::options().read(true).write(true).open(&path).or_else(|_| File::open(&path));
-        if layer.and_then(|layer| lease::has_reader(&layer)).context(cannot)? {
+        if layer.and_then(|layer| lease::has_reader(&layer)).context_as(FailureCode::StorageBackendFailed, cannot)? {
             has_retained = true;
         } else {
-            remove_if_exists(&path).context(cannot)?;
+            remove_if_exists(&path).context_as(FailureCode::StorageBackendFailed, cannot)?;
         }
     }
     Ok(has_retained)

@@ -6,6 +6,7 @@ use std::fs::File;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
+use driver::FailureCode;
 use qemu::{Context, Result};
 
 use super::share::{Share, create_dir, create_file, open_dir, unless_exists};
@@ -30,7 +31,9 @@ impl ImageCache<'_> {
     /// Creates an empty file for an attempt to write an image, and returns its path. `attempt` is unique.
     pub(crate) fn begin(&self, name: &str, attempt: u64) -> Result<PathBuf> {
         let fresh = self.path(&format!("{name}.{attempt:016x}.new"));
-        create_dir(&self.0.images_dir()).and_then(|()| create_file(&fresh)).context(CANNOT)?;
+        create_dir(&self.0.images_dir())
+            .and_then(|()| create_file(&fresh))
+            .context_as(FailureCode::StorageBackendFailed, CANNOT)?;
         Ok(fresh)
     }
 
@@ -42,7 +45,7 @@ impl ImageCache<'_> {
             std::fs::remove_file(fresh)?;
             open_dir(&self.0.images_dir())?.sync_all()
         };
-        commit().context(CANNOT)
+        commit().context_as(FailureCode::StorageBackendFailed, CANNOT)
     }
 
     /// Removes the files that have had no other link for a day. Each change of the links updates the `ctime`.

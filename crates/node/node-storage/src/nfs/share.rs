@@ -9,8 +9,8 @@ use std::os::fd::AsRawFd;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
-use driver::VolumeId;
 use driver::pool::{PoolSpace, is_marker};
+use driver::{FailureCode, VolumeId};
 use qemu::{Context, Result, refused};
 use rustix::fs::{Mode, OFlags};
 
@@ -58,7 +58,7 @@ impl Share {
         let text = match std::fs::read_to_string(&file) {
             Err(error) if error.kind() == ErrorKind::NotFound && options.is_none() => return Err(unmounted()),
             Err(error) if error.kind() == ErrorKind::NotFound => {
-                return Err(refused!("{shown} lacks the file {MARKER}: mount the pool's share"));
+                return Err(refused!(StorageBackendFailed, "{shown} lacks the file {MARKER}: mount the pool's share"));
             }
             text => text.map_err(cannot)?,
         };
@@ -67,10 +67,13 @@ impl Share {
             return Err(refused!("{shown}/{MARKER} is damaged: restore it"));
         }
         if owner != name {
-            return Err(refused!("{shown} belongs to the pool {owner}: use that name, or mount another share"));
+            return Err(refused!(
+                StorageBackendFailed,
+                "{shown} belongs to the pool {owner}: use that name, or mount another share"
+            ));
         }
         if known.is_some_and(|known| known < marker) {
-            return Err(refused!("{shown} is another share than before: mount the pool's share"));
+            return Err(refused!(StorageBackendFailed, "{shown} is another share than before: mount the pool's share"));
         }
         // Opening a directory discards cached names, which another node may have changed.
         open_dir(&root.join(VOLUMES)).context(&format!("cannot open {shown}/{VOLUMES}"))?;
@@ -78,7 +81,9 @@ impl Share {
     }
 
     pub(crate) fn space(&self) -> Result<PoolSpace> {
-        let found = rustix::fs::fstatvfs(&self.dir).map_err(std::io::Error::from).context("cannot measure the pool")?;
+        let found = rustix::fs::fstatvfs(&self.dir)
+            .map_err(std::io::Error::from)
+            .context_as(FailureCode::StorageBackendFailed, "cannot measure the pool")?;
         let bytes = |blocks: u64| blocks.saturating_mul(found.f_frsize);
         Ok(PoolSpace { total_bytes: bytes(found.f_blocks), free_bytes: bytes(found.f_bavail) })
     }
@@ -95,7 +100,8 @@ impl Share {
     /// The volumes that have data.
     pub(crate) fn volumes(&self) -> Result<Vec<VolumeId>> {
         let dir = self.volumes_dir();
-        let mut found: Vec<VolumeId> = qemu::files::ids_in(&dir).context("cannot list the pool")?;
+        let mut found: Vec<VolumeId> =
+            qemu::files::ids_in(&dir).context_as(FailureCode::StorageBackendFailed, "cannot list the pool")?;
         found.retain(|id| has_data(&dir.join(id.to_string())));
         Ok(found)
     }

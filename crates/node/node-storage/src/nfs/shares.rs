@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use driver::{DriverError, VolumeId};
+use driver::{DriverError, FailureCode, VolumeId};
 use qemu::tools::Tools;
 use qemu::{Context, Result, files};
 use world::World;
@@ -48,8 +48,8 @@ impl Shares {
 
     /// The same with the lease of the volume, whose directory exists.
     pub(crate) async fn lease(&self, dir: &VolumeDir) -> Result<Layers> {
-        let lock = LockFile::of_record(dir.path()).context(CANNOT_LOCK)?;
-        while !lock.try_lock().context(CANNOT_LOCK)? {
+        let lock = LockFile::of_record(dir.path()).context_as(FailureCode::StorageBackendFailed, CANNOT_LOCK)?;
+        while !lock.try_lock().context_as(FailureCode::StorageBackendFailed, CANNOT_LOCK)? {
             self.world.sleep(LOCK_POLL_INTERVAL).await;
         }
         self.leased(dir, lock)
@@ -57,8 +57,8 @@ impl Shares {
 
     /// The same for a caller that cannot await it.
     pub(crate) fn lease_blocking(&self, dir: &VolumeDir) -> Result<Layers> {
-        let lock = LockFile::of_record(dir.path()).context(CANNOT_LOCK)?;
-        lock.0.lock().context(CANNOT_LOCK)?;
+        let lock = LockFile::of_record(dir.path()).context_as(FailureCode::StorageBackendFailed, CANNOT_LOCK)?;
+        lock.0.lock().context_as(FailureCode::StorageBackendFailed, CANNOT_LOCK)?;
         self.leased(dir, lock)
     }
 
@@ -73,7 +73,8 @@ impl Shares {
             stored @ (Ok(_) | Err(DriverError::Failed(_))) => stored?.number,
         };
         let opener = Opener { attachment_epoch, node: self.node_number()? };
-        let lease = Lease::begin(dir.path(), lock, self.random(), opener).context(CANNOT_LOCK)?;
+        let lease = Lease::begin(dir.path(), lock, self.random(), opener)
+            .context_as(FailureCode::StorageBackendFailed, CANNOT_LOCK)?;
         Ok(self.layers(dir).with_lease(lease))
     }
 

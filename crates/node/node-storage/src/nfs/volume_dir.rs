@@ -5,7 +5,7 @@ use std::io::{ErrorKind, Read};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
-use driver::VolumeId;
+use driver::{FailureCode, VolumeId};
 use qemu::{Context, Result, refused};
 
 use super::share::{Share, create_dir, create_file, open_dir};
@@ -35,7 +35,8 @@ impl VolumeDir {
     pub(crate) fn open(share: Share, volume: VolumeId) -> Result<VolumeDir> {
         let path = share.volumes_dir().join(volume.to_string());
         // This discards cached names, which another node may have changed.
-        ignore_missing(open_dir(&path).map(drop)).context("cannot open the volume in the pool")?;
+        ignore_missing(open_dir(&path).map(drop))
+            .context_as(FailureCode::StorageBackendFailed, "cannot open the volume in the pool")?;
         Ok(VolumeDir { share, volume, path })
     }
 
@@ -48,11 +49,13 @@ impl VolumeDir {
     }
 
     pub(crate) fn has_data(&self) -> Result<bool> {
-        self.join(RECORD).try_exists().context("cannot inspect the volume in the pool")
+        self.join(RECORD)
+            .try_exists()
+            .context_as(FailureCode::StorageBackendFailed, "cannot inspect the volume in the pool")
     }
 
     pub(crate) fn create(&self) -> Result<()> {
-        create_dir(&self.path).context(CANNOT_CREATE)
+        create_dir(&self.path).context_as(FailureCode::StorageBackendFailed, CANNOT_CREATE)
     }
 
     /// Removes the leftovers of attempts to write a full copy.
@@ -64,14 +67,14 @@ impl VolumeDir {
     /// may still be writing.
     pub(crate) fn begin(&self, attempt: u64) -> Result<PathBuf> {
         let fresh = self.join(&format!("{UNFINISHED}{attempt:016x}.new"));
-        create_file(&fresh).context(CANNOT_CREATE)?;
+        create_file(&fresh).context_as(FailureCode::StorageBackendFailed, CANNOT_CREATE)?;
         Ok(fresh)
     }
 
     /// The lock for merges; `None`: another node has it.
     pub(super) fn try_lock_merges(&self) -> Result<Option<LockFile>> {
         let locked = LockFile::open(&self.join(MERGING)).and_then(|lock| Ok(lock.try_lock()?.then_some(lock)));
-        locked.context("cannot lock the volume in the pool")
+        locked.context_as(FailureCode::StorageBackendFailed, "cannot lock the volume in the pool")
     }
 
     pub(crate) fn remove_files(&self, is_unwanted: impl Fn(&str) -> bool) -> Result<()> {
@@ -84,14 +87,14 @@ impl VolumeDir {
             }
             Ok(())
         };
-        ignore_missing(remove()).context("cannot remove a file from the pool")
+        ignore_missing(remove()).context_as(FailureCode::StorageBackendFailed, "cannot remove a file from the pool")
     }
 
     /// Removes the files of a volume that has no record. So its data never accepts an earlier attachment.
     pub(crate) fn remove(&self) -> Result<()> {
         let removed = ignore_missing(remove_tree(&self.path));
         let synced = removed.and_then(|()| open_dir(&self.share.volumes_dir())?.sync_all());
-        synced.context("cannot remove the volume from the pool")
+        synced.context_as(FailureCode::StorageBackendFailed, "cannot remove the volume from the pool")
     }
 
     pub(crate) fn epoch(&self) -> Result<StoredEpoch> {
@@ -102,17 +105,22 @@ impl VolumeDir {
     pub(crate) fn raise_epoch(&self, epoch: StoredEpoch) -> Result<StoredEpoch> {
         let cannot = "cannot access the attachment epoch in the pool";
         let file = File::options().read(true).write(true).create(true).truncate(false).open(self.join(EPOCH));
-        let (mut file, mut text) = (file.context(cannot)?, String::new());
+        let (mut file, mut text) = (file.context_as(FailureCode::StorageBackendFailed, cannot)?, String::new());
         // The lock excludes other nodes, and makes the NFS client discard its cache of the file.
-        file.lock().and_then(|()| file.read_to_string(&mut text)).context(cannot)?;
-        let stored = parse(&text).ok_or_else(|| refused!("the volume is damaged: its attachment epoch is invalid"))?;
+        file.lock()
+            .and_then(|()| file.read_to_string(&mut text))
+            .context_as(FailureCode::StorageBackendFailed, cannot)?;
+        let stored = parse(&text)
+            .ok_or_else(|| refused!(DataMissing, "the volume is damaged: its attachment epoch is invalid"))?;
         if stored < epoch {
             // One sector of constant length is written atomically.
             let text = format!("{:020} {}\n", epoch.number, u8::from(epoch.has_ended));
-            file.write_all_at(text.as_bytes(), 0).and_then(|()| file.sync_all()).context(cannot)?;
+            file.write_all_at(text.as_bytes(), 0)
+                .and_then(|()| file.sync_all())
+                .context_as(FailureCode::StorageBackendFailed, cannot)?;
         }
         // A child process that is being started may still have the descriptor.
-        file.unlock().context(cannot)?;
+        file.unlock().context_as(FailureCode::StorageBackendFailed, cannot)?;
         Ok(stored.max(epoch))
     }
 }

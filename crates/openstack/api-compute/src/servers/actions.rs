@@ -52,7 +52,7 @@ fn summary(action: &Action, caller: &Caller, version: Microversion) -> Value {
         "user_id": action.user,
         "project_id": action.project,
         "start_time": iso_micro(action.start),
-        "message": action.message.as_deref().map(|reason| reason_for(caller, reason, &action.request_id)),
+        "message": action.message.as_ref().map(|reason| reason_for(caller, reason, &action.request_id)),
     });
     if version.at_least(2, 58) {
         out["updated_at"] = Value::from(iso_micro(action.finish.unwrap_or(action.start)));
@@ -153,7 +153,7 @@ fn event(step: &ActionStep, server: &Server, request_id: &str, caller: &Caller, 
         "result": if step.error.is_some() { "Error" } else { "Success" },
     });
     if caller.is_admin() {
-        out["traceback"] = json!(step.error);
+        out["traceback"] = json!(step.error.as_deref());
     }
     if version.at_least(2, 62) {
         let node = server.node.as_deref();
@@ -163,7 +163,7 @@ fn event(step: &ActionStep, server: &Server, request_id: &str, caller: &Caller, 
         }
     }
     if version.at_least(2, 84) {
-        out["details"] = json!(step.error.as_deref().map(|reason| reason_for(caller, reason, request_id)));
+        out["details"] = json!(step.error.as_ref().map(|reason| reason_for(caller, reason, request_id)));
     }
     out
 }

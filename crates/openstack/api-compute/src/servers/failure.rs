@@ -7,6 +7,7 @@ use api::{Caller, Fault, RequestCx};
 use http::HeaderValue;
 use http::header::RETRY_AFTER;
 use names::Status;
+use node_spec::Failure;
 use pki::Role;
 use servers::{Action, Server};
 use store::{Reader, Record};
@@ -19,8 +20,8 @@ use crate::{Compute, common};
 const RECONNECT_WAIT: Duration = Duration::from_secs(5);
 
 /// The text of `reason`, for which the request `request_id` failed.
-pub(crate) fn reason_for(caller: &Caller, reason: &str, request_id: &str) -> String {
-    if caller.is_admin() { reason.to_owned() } else { user_error::explain(reason).with_request(request_id) }
+pub(crate) fn reason_for(caller: &Caller, reason: &Failure, request_id: &str) -> String {
+    if caller.is_admin() { reason.to_string() } else { user_error::explain(reason).with_request(request_id) }
 }
 
 /// The message of a server's fault, which is the same for all callers.
@@ -29,7 +30,7 @@ pub(super) fn fault_message(reader: &Reader<'_>, server: &Server, fault: &server
     // An action gets its message only after the undo.
     let candidates =
         actions.map(|(action, _)| action).filter(|action| action.message.is_some() || action.finish.is_none());
-    let failed = candidates.max_by_key(|action| (action.message.as_ref() == Some(&fault.message), action.start));
+    let failed = candidates.max_by_key(|action| (action.message.as_deref() == Some(&*fault.message), action.start));
     user_error::explain(&fault.message).with_request(failed.as_ref().map_or("", |action| &action.request_id))
 }
 

@@ -258,7 +258,7 @@ impl ServerJson<'_> {
         if let Some((fault, message)) = server.fault.as_ref().zip(shown.fault_message.as_ref()) {
             let mut shown = json!({ "code": fault.code, "message": message, "created": rfc3339(fault.at) });
             if renderer.admin {
-                shown["details"] = json!(fault.message);
+                shown["details"] = json!(&*fault.message);
             }
             map.serialize_entry("fault", &shown)?;
         }

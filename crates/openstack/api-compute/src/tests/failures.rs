@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use names::{Listing, Status, Version};
+use node_spec::Failure;
 use pki::{Identity, Role};
 use servers::{Action, ActionStep, Server, VmState};
 use store::{Record, Txn};
@@ -46,16 +47,26 @@ async fn unreachable_host_is_shown_and_refuses_actions() {
 
 #[tokio::test]
 async fn only_administrators_see_the_error_of_a_host() {
+    assert_shown_as(&node_spec::failure!(NetworkSetupFailed, "{RAW}"), "The host could not set up").await;
+}
+
+#[tokio::test]
+async fn fault_without_a_code_is_explained_by_its_text() {
+    assert_shown_as(&Failure::from_fields(RAW.into(), None), "The hypervisor on the host could not start").await;
+}
+
+async fn assert_shown_as(failure: &Failure, cause: &str) {
     let cloud = Cloud::new().await;
     let id = cloud.server(BLUE, "web", json!({})).await;
     let failed = cloud.view.read(|reader| {
         let (mut server, revision) = reader.get_by_text::<Server>(&id).unwrap().unwrap();
         let (mut action, _) = Action::decode_entry(reader.range(Action::of(server.id)).next().unwrap().1).unwrap();
         let at = server.created;
-        (server.state, server.fault) = (VmState::Error, Some(servers::Fault { code: 500, message: RAW.into(), at }));
-        action.message = Some(RAW.into());
+        (server.state, server.fault) =
+            (VmState::Error, Some(servers::Fault { code: 500, message: failure.clone(), at }));
+        action.message = Some(failure.clone());
         action.steps =
-            vec![ActionStep { name: "build".into(), start: at, took_us: 1, error: Some(RAW.into()), undo: false }];
+            vec![ActionStep { name: "build".into(), start: at, took_us: 1, error: Some(failure.clone()), undo: false }];
         let mut txn = Txn::new();
         txn.replace(server.key(), revision, server.encode()).put(action.key(), action.encode());
         (txn, action.request_id)
@@ -67,6 +78,7 @@ async fn only_administrators_see_the_error_of_a_host() {
     let action = format!("{actions}/{request}");
     for path in [server.as_str(), "/servers/detail", actions.as_str(), action.as_str()] {
         let shown = cloud.get(BLUE, "2.96", path).await.is(200).to_string();
+        assert!(shown.contains(cause), "{shown}");
         assert!(!shown.contains("QEMU") && !shown.contains("node-1"), "{shown}");
         assert!(shown.contains(&format!("contact your operator. Request ID: {request}")), "{shown}");
     }

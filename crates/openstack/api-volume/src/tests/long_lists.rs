@@ -26,7 +26,7 @@ async fn summaries_give_the_same_pages_as_records() {
             name: format!("Data-{}", number % 20),
             gib: 1 + number % 17,
             created: Wall::from_micros(number % 3),
-            fault: number.is_multiple_of(9).then(|| "failed".to_owned()),
+            fault: number.is_multiple_of(9).then(|| "failed".into()),
             project: if number > 70 { "red".parse().unwrap() } else { original.project.clone() },
             ..original.clone()
         };

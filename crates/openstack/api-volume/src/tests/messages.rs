@@ -21,8 +21,13 @@ impl Cloud {
         let (id, at) = (MessageId::random(&self.world), Wall::from_micros(self.world.wall().as_micros() - age_us));
         let added = self.view.read(|reader| {
             let (volume, _) = reader.get_by_text::<VolumeRecord>(&volume["id"].as_str().unwrap()).unwrap().unwrap();
-            let message =
-                UserMessage::new(id, &volume, FailedAction::Extend, "node-1 has 1 DISK_GB left, 9 wanted", at);
+            let message = UserMessage::new(
+                id,
+                &volume,
+                FailedAction::Extend,
+                &node_spec::failure!(NoSpace, "node-1 has 1 DISK_GB left, 9 wanted"),
+                at,
+            );
             let mut txn = Txn::new();
             UserMessage { request_id: request.to_owned(), ..message }.add(reader, &mut txn);
             txn

@@ -11,7 +11,7 @@ use dispatch::{Command, CommandOutcome};
 use networks::NetError;
 use networks::node::Describer;
 use node_spec::balancer_instance::{BalancerInstance, BalancerPlacement};
-use node_spec::{Documents, Nic};
+use node_spec::{Documents, Failure, Nic};
 use nodes::description;
 use proto::agent::v1 as wire;
 use proto::agent::v1::perform_request::Action;
@@ -34,7 +34,7 @@ pub(super) struct Apply(pub(super) Context);
 
 impl Apply {
     /// Resends the command until the node responds. Returns its reason if it refuses.
-    async fn send(&self, cx: &StepCx, id: BalancerId, state: &State) -> Result<Option<String>, StepError> {
+    async fn send(&self, cx: &StepCx, id: BalancerId, state: &State) -> Result<Option<Failure>, StepError> {
         loop {
             let command = cx.view.read(|reader| command(reader, id, state)).await??;
             match command.send(&self.0.sessions, cx, &state.node, &|_, _| Ok(Vec::new())).await {
@@ -58,7 +58,7 @@ fn command(reader: &Reader<'_>, id: BalancerId, state: &State) -> Result<Command
     let bound: Vec<_> = ports.needed.into_iter().chain(ports.unused).map(|(port, _)| port).filter(is_bound).collect();
     let (nics, described) = describe(reader, &bound).map_err(StepError::refused)?;
     let instance = BalancerInstance {
-        spec: Arc::new(tree.spec().map_err(StepError::refused)?),
+        spec: Arc::new(tree.spec().map_err(|error| StepError::refused(error.to_string()))?),
         placement: BalancerPlacement { epoch: tree.balancer.epoch, revision: reader.revision().as_u64() },
         generation: tree.balancer.generation,
         nics,
@@ -88,7 +88,7 @@ impl Step<State> for Apply {
     async fn run(&self, cx: &StepCx, state: &mut State) -> Result<Advance, StepError> {
         let id = operation::subject(cx)?;
         let Ok(refusal) = cx.cx.world().timeout(TIMEOUT, Box::pin(self.send(cx, id, state))).await else {
-            let reason = format!("the node {} did not respond within {} s", state.node, TIMEOUT.as_secs());
+            let reason = format!("the node {} did not respond within {} s", state.node, TIMEOUT.as_secs()).into();
             return Err(StepError::Failed { reason, clean: true, resume: Some(CHOOSE_NODE) });
         };
         let refusal = refusal?;
@@ -97,7 +97,7 @@ impl Step<State> for Apply {
         if let Some(reason) = refusal {
             // A node that serves an earlier generation continues to do so.
             let is_new = state.unconfirmed_ports.contains(&bytes(balancer.vip_port.as_uuid()));
-            let reason = format!("the node {} refused it: {reason}", state.node);
+            let reason = reason.reworded(format!("the node {} refused it: {reason}", state.node));
             return Err(StepError::Failed { reason, clean: true, resume: is_new.then_some(CHOOSE_NODE) });
         }
         state.unconfirmed_ports.clear();

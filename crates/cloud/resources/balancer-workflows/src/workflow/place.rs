@@ -105,7 +105,7 @@ impl ChooseNode {
         if !self.0.is_connected(node) || choice::is_off(reader, node)? {
             Err(StepError::refused(NODE_UNREACHABLE))
         } else if has_failed(node) {
-            Err(StepError::refused(&state.node_error))
+            Err(StepError::refused(state.node_error.as_str()))
         } else {
             Ok(Some((node.clone(), input.recreates)))
         }

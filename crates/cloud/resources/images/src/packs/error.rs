@@ -32,6 +32,9 @@ pub enum PackError {
     /// A needed pack has no intact replica.
     #[error("the pack {0} is missing or damaged: create a full backup")]
     Lost(Sha256),
+    /// No other image service has space for a replica.
+    #[error("{0}")]
+    ReplicasFull(String),
     /// The request may succeed if it is repeated.
     #[error("{0}")]
     Unavailable(String),

@@ -8,6 +8,7 @@ use blobstore::Sha256;
 use blobstore::blobs::BlobError;
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt, stream};
+use node_spec::{Failure, FailureCode};
 use proto::image::v1::packs_service_server::{PacksService, PacksServiceServer};
 use store::Reader;
 use tonic::{Request, Response, Status, Streaming};
@@ -127,18 +128,33 @@ fn chunk(message: Result<wire::PutPackRequest, Status>) -> Result<PackChunk, Pac
 /// No outcome is reported as unknown: every call is safe to repeat.
 impl From<PackError> for Status {
     fn from(error: PackError) -> Status {
+        let code = match &error {
+            PackError::Lost(_) => FailureCode::BackupPackLost,
+            PackError::Blob(BlobError::Missing { .. }) => FailureCode::ImageDataDamaged,
+            PackError::Blob(BlobError::Full) | PackError::ReplicasFull(_) => FailureCode::ImageStorageFull,
+            PackError::Record(ImageError::RecordLimit(_)) => FailureCode::QuotaExceeded,
+            PackError::NotWriter { .. }
+            | PackError::NotReader { .. }
+            | PackError::Refused(_)
+            | PackError::Unavailable(_)
+            | PackError::Blob(_)
+            | PackError::Record(_) => FailureCode::General,
+        };
+        let details = Failure::new(code, "").to_details();
         match error {
             PackError::NotWriter { .. } | PackError::NotReader { .. } => Status::permission_denied(error.to_string()),
             PackError::Unavailable(_)
             | PackError::Record(ImageError::Unavailable { .. })
             // The replica may just have moved; a lost pack has its own error.
             | PackError::Blob(BlobError::Missing { .. } | BlobError::Unreachable { .. } | BlobError::Failed(_)) => {
-                rpc::Error::not_now(error).into()
+                rpc::Error::not_now(error).with_details(details).into()
             }
             PackError::Refused(_)
-            | PackError::Lost(_)
+            | PackError::Lost(_) | PackError::ReplicasFull(_)
             | PackError::Record(_)
-            | PackError::Blob(BlobError::Full | BlobError::Range { .. }) => rpc::Error::no(error).into(),
+            | PackError::Blob(BlobError::Full | BlobError::Range { .. }) => {
+                rpc::Error::no(error).with_details(details).into()
+            }
         }
     }
 }

@@ -172,7 +172,7 @@ impl Images {
                 let reason = format!("a pack of the backup cannot be replicated: {}", refusals.join("; "));
                 let full = BlobError::Full.to_string();
                 let is_full = refusals.iter().all(|refusal: &String| refusal.contains(&full));
-                return Err(if is_full { PackError::Refused(reason) } else { PackError::Unavailable(reason) });
+                return Err(if is_full { PackError::ReplicasFull(reason) } else { PackError::Unavailable(reason) });
             }
             for answer in join_all(calls).await {
                 match answer {

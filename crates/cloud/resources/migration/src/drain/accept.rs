@@ -57,7 +57,7 @@ impl Migrations {
                 return self.on_node(cx, reader, txn, NODE_DRAIN, input);
             }
             if let Some((operation, revision)) = running(reader, &on_node(NODE_DRAIN, node)) {
-                let ended = Operation { abort: Some("the drain was ended".to_owned()), ..operation };
+                let ended = Operation { abort: Some("the drain was ended".into()), ..operation };
                 txn.replace(ended.key(), revision, ended.encode());
             }
             Ok(())

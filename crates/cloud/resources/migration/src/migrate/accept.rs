@@ -164,7 +164,9 @@ pub(crate) fn migration_blocker(
 ) -> Result<Option<ServerPlan>, DecodeError> {
     let stays = |why: String| Ok(Some(ServerPlan::Stays(why)));
     match &server.node {
-        Some(node) if let Err(why) = reach::require_level(reader, node, Level::Migrations) => return stays(why),
+        Some(node) if let Err(why) = reach::require_level(reader, node, Level::Migrations) => {
+            return stays(why.to_string());
+        }
         None if migration_type != MigrationType::Unshelve => return stays("it is on no host".into()),
         Some(_) | None => {}
     }

@@ -7,8 +7,8 @@
 use async_trait::async_trait;
 use coordinator::{Advance, Effect, STEP_OPS_MAX, StepCx, StepError, UndoableStep};
 use images::DiskFormat;
-use node_spec::Power;
 use node_spec::commands::Level;
+use node_spec::{Failure, Power, failure};
 use placement::claim::Manifest;
 use placement::provider::DISK_GB;
 use placement::{Allocations, Claim as CapacityClaim, ClaimError, ConsumerId, GroupAllocation, Holder, Node};
@@ -39,8 +39,8 @@ const KEY_BYTES: usize = 32;
 
 pub(super) struct Claim(pub(super) Context);
 
-fn retry(reason: String) -> StepError {
-    StepError::Retry { reason, unknown: false }
+fn retry(reason: impl Into<Failure>) -> StepError {
+    StepError::Retry { reason: reason.into(), unknown: false }
 }
 
 fn claim_error(error: ClaimError) -> PlacementError {
@@ -78,17 +78,17 @@ impl UndoableStep<MigrateOperationState> for Claim {
     async fn run(&self, cx: &StepCx, state: &mut MigrateOperationState) -> Result<Advance, StepError> {
         let records = MigrationRecords::read(cx).await?;
         if cx.restored {
-            return Err(StepError::refused("the cell was restored from a backup meanwhile"));
+            return Err(StepError::refused(failure!(CloudRestored, "the cell was restored from a backup meanwhile")));
         }
         if !state.to.is_empty() {
             return cx.view.read(|reader| self.for_volumes(cx, reader, state)).await?;
         }
         if records.migration.options.abort {
-            return Err(StepError::refused("the migration was aborted"));
+            return Err(StepError::refused(failure!(MigrationAborted, "the migration was aborted")));
         }
         let tries = if records.is_revert() || records.migration.requested_host.is_some() { 1 } else { NODES_TRIED_MAX };
         if state.excluded.len() >= tries {
-            return Err(StepError::refused(&state.last_error));
+            return Err(StepError::refused(Failure::from_fields(state.last_error.clone(), state.last_cause.clone())));
         }
         precheck::permit(&self.0, cx, &records).await?;
         let (txn, next) = self.choose(cx, &records, state).await?;
@@ -121,7 +121,8 @@ impl UndoableStep<MigrateOperationState> for Claim {
             let excluded = state.excluded.drain(..).chain([std::mem::take(&mut state.to)]).collect();
             *state = MigrateOperationState {
                 excluded,
-                last_error: cx.failure.clone().unwrap_or_default(),
+                last_error: cx.failure.as_deref().unwrap_or_default().to_owned(),
+                last_cause: cx.failure.as_ref().and_then(Failure::cause),
                 ..MigrateOperationState::default()
             };
         }
@@ -140,13 +141,16 @@ impl Claim {
         if let Some(host) = records.migration.source.as_ref().filter(|_| records.is_revert()) {
             return take(host).await?.map_err(|shortage| match shortage {
                 PlacementError::Capacity(error) => StepError::refused(error),
-                PlacementError::Group => StepError::refused("its server group no longer allows its previous host"),
+                PlacementError::Group => StepError::refused(failure!(
+                    GroupForbidsRevert,
+                    "its server group no longer allows its previous host"
+                )),
                 PlacementError::Unsuitable(reason) => StepError::refused(reason),
                 PlacementError::Final(error) => error,
             });
         }
         let (same_host, elsewhere) = cx.view.read(|reader| requests(reader, records, state)).await??;
-        let mut last_error = state.last_error.clone();
+        let mut last_error = Failure::from_optional_fields(state.last_error.clone(), state.last_cause.clone());
         if let Some(request) = same_host {
             let host = request.host.clone();
             if !select(&self.0, cx, request).await?.hosts.is_empty()
@@ -162,13 +166,13 @@ impl Claim {
             for host in &decision.hosts {
                 match take(host).await? {
                     Ok(taken) => return Ok(taken),
-                    Err(PlacementError::Capacity(error)) => lost_race = Some(error.to_string()),
+                    Err(PlacementError::Capacity(error)) => lost_race = Some(Failure::from(error)),
                     Err(PlacementError::Group) => {
-                        lost_race = Some("another member of its server group was placed first".to_owned())
+                        lost_race = Some("another member of its server group was placed first".into())
                     }
                     Err(PlacementError::Unsuitable(reason)) => {
                         request.excluded.push(host.clone());
-                        last_error = reason;
+                        last_error = Some(reason);
                     }
                     Err(PlacementError::Final(error)) => return Err(error),
                 }
@@ -177,7 +181,7 @@ impl Claim {
                 return Err(retry(reason));
             }
             if !(excluded + 1..UNSUITABLE_MAX).contains(&request.excluded.len()) {
-                let reason = no_valid_host(&decision, &last_error);
+                let reason = no_valid_host(&decision.refusals, last_error.as_ref());
                 return Err(if decision.doubted > 0 { retry(reason) } else { StepError::refused(reason) });
             }
         }
@@ -192,7 +196,7 @@ impl Claim {
         state: &MigrateOperationState,
     ) -> Result<(Txn, MigrateOperationState), PlacementError> {
         let mut records = MigrationRecords::of(cx, reader).map_err(PlacementError::Final)?;
-        let gone = || PlacementError::Unsuitable(format!("the node {host} no longer exists"));
+        let gone = || PlacementError::Unsuitable(format!("the node {host} no longer exists").into());
         let (node, _) =
             reader.get::<Node>(host).map_err(damaged)?.filter(|(it, _)| !it.is_retired()).ok_or_else(gone)?;
         let (from, migration_type) =
@@ -204,6 +208,7 @@ impl Claim {
         let mut state = MigrateOperationState {
             excluded,
             last_error,
+            last_cause: state.last_cause.clone(),
             from,
             to: host.to_owned(),
             ..MigrateOperationState::default()
@@ -265,12 +270,12 @@ impl Claim {
         node: &Node,
         volumes: &[VolumeRecord],
     ) -> Result<(), PlacementError> {
-        let (name, unsuitable) = (&node.name, |why: String| Err(PlacementError::Unsuitable(why)));
+        let (name, unsuitable) = (&node.name, |why: Failure| Err(PlacementError::Unsuitable(why)));
         reach::require_level(reader, name, Level::Migrations).map_err(PlacementError::Unsuitable)?;
         volumes.iter().try_for_each(|volume| allocation::check_node(reader, node, volume)).map_err(allocation_error)?;
         let (hardware, flavor) = (&records.server.content.hardware, &records.migration.new_flavor);
         if let Some(why) = servers::cpu::obstacle(hardware, flavor, node).filter(|_| !records.is_revert()) {
-            return unsuitable(why);
+            return unsuitable(why.into());
         }
         let earlier = Migration::of(reader, records.server.id).map_err(damaged)?;
         if earlier.iter().any(|(it, _)| it.stale_copy.as_ref().is_some_and(|stale_copy| stale_copy.node == *name)) {
@@ -278,14 +283,15 @@ impl Claim {
             return if self.0.sessions.target(name).is_some() {
                 Err(PlacementError::Final(retry(why)))
             } else {
-                unsuitable(why)
+                unsuitable(why.into())
             };
         }
         if records.migration.migration_type != MigrationType::Live {
             return Ok(());
         }
         if let Some(volume) = volumes.iter().find(|volume| volume.host() == Some(name)) {
-            return unsuitable(format!(
+            return unsuitable(failure!(
+                HostIncompatible,
                 "{name} exports the volume {} to the server: only a cold migration to that host is possible",
                 volume.id
             ));
@@ -299,7 +305,9 @@ impl Claim {
             .filter(|fact| facts.contains_key(*fact) && node.facts.contains_key(*fact));
         let alike = ["acceleration"].into_iter().chain(vendor).chain(has_own.then_some("cpu_model"));
         match alike.into_iter().find(|fact| facts.get(*fact) != node.facts.get(*fact)) {
-            Some(fact) => unsuitable(format!("{name} has a different {fact} than the server's host")),
+            Some(fact) => {
+                unsuitable(failure!(HostIncompatible, "{name} has a different {fact} than the server's host"))
+            }
             None => Ok(()),
         }
     }
@@ -313,12 +321,8 @@ impl Claim {
         state: &MigrateOperationState,
     ) -> Result<Advance, StepError> {
         let mut records = MigrationRecords::of(cx, reader)?;
-        let again = |error: &dyn std::fmt::Display| StepError::Failed {
-            reason: error.to_string(),
-            clean: false,
-            resume: Some(0),
-        };
-        let (node, _) = reader.get::<Node>(&state.to)?.ok_or_else(|| again(&"the node no longer exists"))?;
+        let again = |reason: Failure| StepError::Failed { reason, clean: false, resume: Some(0) };
+        let (node, _) = reader.get::<Node>(&state.to)?.ok_or_else(|| again("the node no longer exists".into()))?;
         let mut txn = Txn::new();
         if !records.migration.migration_type.has_source() {
             let placement_epoch = records.migration.placement_epoch;
@@ -330,7 +334,7 @@ impl Claim {
                 (|attachment_epoch| attachment_epoch < placement_epoch, placement_epoch),
                 &mut txn,
             );
-            return Ok(if is_complete.map_err(|error| again(&error))? {
+            return Ok(if is_complete.map_err(|error| again(error.into()))? {
                 Advance::Done(txn)
             } else {
                 Advance::Again(txn)
@@ -340,15 +344,16 @@ impl Claim {
         let mut unclaimed = migrated_volumes(state);
         unclaimed.retain(|id| !records.migration.claims.contains(&records.migration.consumer_for(*id)));
         for &id in unclaimed.iter().take(CLAIMS_PER_COMMIT) {
-            let (volume, _) =
-                reader.get::<VolumeRecord>(&id)?.ok_or_else(|| StepError::fatal("a volume no longer exists"))?;
+            let (volume, _) = reader
+                .get::<VolumeRecord>(&id)?
+                .ok_or_else(|| StepError::fatal(failure!(AttachedVolumeNotFound, "a volume no longer exists")))?;
             let takes = manifest.divide(node.provider, &[(DISK_GB.to_owned(), volume.gib)].into());
             let consumer = Some(records.migration.consumer_for(id));
             takes
                 .and_then(|takes| {
                     claim_for_migration(&mut manifest, &mut records.migration, consumer, (takes, Vec::new()))
                 })
-                .map_err(|error| again(&error))?;
+                .map_err(|error| again(error.into()))?;
         }
         txn.merge(manifest.finish());
         records.migration.write(reader, (records.revision, cx.cx.world().wall()), &mut txn)?;
@@ -401,7 +406,13 @@ fn disk_at_destination(
     {
         return Ok(content);
     }
-    let gone = || PlacementError::Final(StepError::refused(format!("its image {} no longer exists", content.image)));
+    let gone = || {
+        PlacementError::Final(StepError::refused(failure!(
+            ImageNotFound(content.image),
+            "its image {} no longer exists",
+            content.image
+        )))
+    };
     match content.for_rebuild(reader).map_err(damaged)? {
         image if records.migration.migration_type == MigrationType::Evacuation => image.ok_or_else(gone),
         Some(image) if image.sha256 == content.sha256 => Ok(content),

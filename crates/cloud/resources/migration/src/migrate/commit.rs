@@ -5,6 +5,7 @@
 use async_trait::async_trait;
 use coordinator::{Advance, Conclusion, Effect, Outcome, STEP_OPS_MAX, Step, StepCx, StepError, StepTime};
 use dispatch::OperationRequest;
+use node_spec::{Failure, failure};
 use placement::{Claim, Holder, Node};
 use proto::compute::state::v1::MigrateOperationState;
 use servers::migration::{Migration, MigrationStage, MigrationType, StaleCopy, quota_increase};
@@ -170,7 +171,9 @@ impl Conclusion<MigrateOperationState> for MigrateConclusion {
             (Outcome::Succeeded, MigrationOutcome::Aborted(reason)) => Some(reason),
             (Outcome::Succeeded, MigrationOutcome::Migrated) => None,
         };
-        let start_failure = state.start_failure().map(|why| format!("it has migrated, but does not start: {why}"));
+        let start_failure = state
+            .start_failure()
+            .map(|why| failure!(StartAfterMigrationFailed, "it has migrated, but does not start: {why}"));
         let failure = abort_reason.clone().or(start_failure);
         let mut txn = step::finish_action(cx, &failure.map_or(Outcome::Succeeded, Outcome::Failed), times).await?;
         let now = cx.cx.world().wall();
@@ -202,7 +205,11 @@ impl Conclusion<MigrateOperationState> for MigrateConclusion {
                     .follow_up(cx, reader)?
                     .begin(&cx.cx, &mut txn);
             }
-            Migration { stage, reason: abort_reason.clone(), ..migration }.write(reader, (revision, now), &mut txn)?;
+            Migration { stage, reason: abort_reason.as_ref().map(Failure::to_string), ..migration }.write(
+                reader,
+                (revision, now),
+                &mut txn,
+            )?;
             Ok::<_, StepError>(txn)
         });
         txn.merge(ended.await??);

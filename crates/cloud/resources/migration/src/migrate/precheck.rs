@@ -2,6 +2,7 @@
 //! no unrecorded guest elsewhere.
 
 use coordinator::{StepCx, StepError};
+use node_spec::{Failure, failure};
 use planted::Bug;
 use servers::fence::Fence;
 use servers::migration::{Migration, MigrationType};
@@ -29,17 +30,20 @@ async fn check_source(
 ) -> Result<(), StepError> {
     if migration_type != MigrationType::Evacuation {
         let agent = dispatch::agent(&context.sessions, cx, node).await;
-        return agent.map(drop).ok_or_else(|| StepError::refused(format!("the node {node} is unreachable")));
+        return agent
+            .map(drop)
+            .ok_or_else(|| StepError::refused(failure!(HostUnreachable, "the node {node} is unreachable")));
     }
-    let retry = |reason: String| Err(StepError::Retry { reason, unknown: false });
+    let retry = |reason: Failure| Err(StepError::Retry { reason, unknown: false });
     let is_fenced = cx.view.read(|reader| Fence::of(reader, node)).await??.is_some();
     match (context.sessions.target(node), is_fenced) {
         (None, _) if planted::is(Bug::EvacuatesUnfenced) => Ok(()),
         (None, true) => Ok(()),
         // Its connection has not ended yet.
-        (Some(_), true) => retry(format!("{node} is fenced, but still seems to be connected")),
+        (Some(_), true) => retry(format!("{node} is fenced, but still seems to be connected").into()),
         (Some(_), false) => Err(StepError::refused(format!("{node} is connected: its servers can migrate"))),
-        (None, false) => retry(format!(
+        (None, false) => retry(failure!(
+            HostUnreachable,
             "{node} is unreachable and not fenced, so the server may still run there: `mainstay node fence {node}`"
         )),
     }

@@ -4,7 +4,7 @@
 use async_trait::async_trait;
 use coordinator::{Advance, Effect, StepCx, StepError, UndoableStep};
 use dispatch::CommandOutcome;
-use node_spec::{GuestSpec, IncomingMigration, MigrationPorts, MigrationState, Power};
+use node_spec::{Failure, GuestSpec, IncomingMigration, MigrationPorts, MigrationState, Power, failure};
 use proto::agent::v1 as wire;
 use proto::agent::v1::agent_service_client::AgentServiceClient;
 use proto::agent::v1::perform_request::Action;
@@ -27,16 +27,18 @@ impl Receive {
         records: &MigrationRecords,
         source: &str,
     ) -> Result<wire::DescribeGuestResponse, StepError> {
-        let failed = |reason: String| StepError::Failed { reason, clean: !cx.maybe_sent, resume: None };
+        let failed = |reason: Failure| StepError::Failed { reason, clean: !cx.maybe_sent, resume: None };
         let target = dispatch::agent(&self.0.sessions, cx, source)
             .await
-            .ok_or_else(|| failed(format!("the node {source} is unreachable")))?;
+            .ok_or_else(|| failed(failure!(HostUnreachable, "the node {source} is unreachable")))?;
         let mut client = AgentServiceClient::new(cx.peers.channel(&target, &cx.cx));
         let response =
             client.describe_guest(wire::DescribeGuestRequest { guest: bytes(records.server.id.as_uuid()) }).await;
         response.map(tonic::Response::into_inner).map_err(rpc::Error::from).map_err(|error| match error.verdict {
-            rpc::Verdict::No => failed(error.reason),
-            rpc::Verdict::NotNow | rpc::Verdict::Unknown => StepError::Retry { reason: error.reason, unknown: false },
+            rpc::Verdict::No => failed(Failure::from_details(error.reason, &error.details)),
+            rpc::Verdict::NotNow | rpc::Verdict::Unknown => {
+                StepError::Retry { reason: Failure::from_details(error.reason, &error.details), unknown: false }
+            }
         })
     }
 

@@ -11,7 +11,7 @@ use coordinator::record::Operation;
 use coordinator::{Advance, Effect, Step, StepCx, StepError};
 use dispatch::{COMMAND_TIMEOUT, CommandOutcome, host_of};
 use futures_util::future::select;
-use node_spec::{MigrationPorts, MigrationStep, OutgoingMigration, Power, Progress};
+use node_spec::{Failure, MigrationPorts, MigrationStep, OutgoingMigration, Power, Progress};
 use planted::Bug;
 use proto::agent::v1::agent_service_client::AgentServiceClient;
 use proto::agent::v1::perform_request::Action;
@@ -159,7 +159,7 @@ async fn call(
     cx: &StepCx,
     node: &str,
     action: Action,
-) -> Result<Result<wire::PerformResponse, String>, StepError> {
+) -> Result<Result<wire::PerformResponse, Failure>, StepError> {
     step::send_unless_fenced(context, cx, node, action).await?.answered()
 }
 
@@ -274,7 +274,7 @@ async fn adopt(
             power: transfer_power(records, state),
         });
         match step::send_with_networks(context, cx, &state.to, adopt, described.map_err(StepError::fatal)?).await {
-            Err(error) if planted::is(Bug::SourceKeepsMigratedGuest) => CommandOutcome::Refused(error.to_string()),
+            Err(error) if planted::is(Bug::SourceKeepsMigratedGuest) => CommandOutcome::Refused(error.failure()),
             outcome => outcome?,
         }
     };
@@ -305,7 +305,8 @@ async fn adopt(
             let source = cx.view.read(|reader| Fence::of(reader, &state.from)).await??;
             if is_live && (!is_refused || state.was_offered || source.is_some()) {
                 let found = cx.view.read(|reader| Fence::of(reader, &state.to)).await??;
-                let waits = format!("{reason} and may run the guest: it has to come back, or to be fenced");
+                let waits =
+                    reason.reworded(format!("{reason} and may run the guest: it has to come back, or to be fenced"));
                 let (found, revision) = found.ok_or(StepError::Retry { reason: waits, unknown: true })?;
                 fence.unchanged(found.key(), revision);
                 state.is_outdated = true;

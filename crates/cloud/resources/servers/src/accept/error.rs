@@ -1,5 +1,6 @@
 //! Errors for rejected requests, worded for the tenant.
 
+use node_spec::{Failure, failure};
 use placement::quota;
 use store::{CommitError, DecideError, DecodeError, ReadError};
 use volumes::VolumeError;
@@ -126,5 +127,15 @@ impl From<ReadError> for AcceptError {
     fn from(error: ReadError) -> AcceptError {
         tracing::warn!(%error, "a request could not read the store");
         AcceptError::Busy(error.for_tenants().into())
+    }
+}
+
+impl From<AcceptError> for Failure {
+    fn from(error: AcceptError) -> Failure {
+        if let AcceptError::Network(error) = error {
+            return error.into();
+        }
+        let is_over_quota = matches!(error, AcceptError::OverQuota { .. } | AcceptError::RecordLimit(_));
+        if is_over_quota { failure!(QuotaExceeded, "{error}") } else { error.to_string().into() }
     }
 }

@@ -109,6 +109,16 @@ impl Servers {
     /// # Errors
     /// If the request is invalid, or capacity is insufficient.
     pub async fn reserve(&self, cx: &Cx, new: &NewReservation) -> Result<Reservation, AcceptError> {
+        self.reserve_as(cx, new, None).await
+    }
+
+    /// The same for `caller`, or else an operator. Only administrators learn the hosts that have refused.
+    pub(crate) async fn reserve_as(
+        &self,
+        cx: &Cx,
+        new: &NewReservation,
+        caller: Option<&auth::Caller>,
+    ) -> Result<Reservation, AcceptError> {
         if new.count == 0 || new.count > SLOTS_MAX {
             return Err(AcceptError::Invalid(format!("a reservation is for 1 to {SLOTS_MAX} servers")));
         }
@@ -161,7 +171,7 @@ impl Servers {
             ..needs.request()
         });
         let mut candidates = Candidates::new(&group, &each, new.count);
-        let Err(error) = Box::pin(self.claim_slots(cx, &reservation, &request, &mut candidates)).await else {
+        let Err(error) = Box::pin(self.claim_slots(cx, &reservation, &request, &mut candidates, caller)).await else {
             return Ok(reservation);
         };
         // The undo has its own deadline: the request's may be the reason for the failure.
@@ -178,18 +188,19 @@ impl Servers {
         reservation: &Reservation,
         request: &SelectRequest,
         candidates: &mut Candidates<'_>,
+        caller: Option<&auth::Caller>,
     ) -> Result<(), AcceptError> {
         let (needs, mut order) = (candidates.needs(), FillOrder::RoundRobin);
         let mut unclaimed = reservation.slots.clone();
         while !unclaimed.is_empty() {
             let refusals = self.find_hosts(cx, request, candidates, unclaimed.len()).await?;
             let Some(assigned) = candidates.assign(&unclaimed, order) else {
-                let reasons: Vec<String> = candidates.shortage().into_iter().chain(refusals).collect();
-                return Err(AcceptError::Conflict(format!(
-                    "No valid host was found for {} servers together. No capacity was reserved: {}",
-                    reservation.slots.len(),
-                    reasons.join(", ")
-                )));
+                let failure =
+                    user_error::no_valid_host_together(reservation.slots.len(), candidates.shortage(), &refusals);
+                // The text has node names, and the operator's reasons for disabling nodes.
+                let is_tenant = caller.is_some_and(|caller| !caller.is_admin());
+                let text = if is_tenant { user_error::explain(&failure).to_string() } else { failure.to_string() };
+                return Err(AcceptError::Conflict(text));
             };
             let mut pending = assigned.as_slice();
             while !pending.is_empty() {
@@ -226,7 +237,7 @@ impl Servers {
         request: &SelectRequest,
         candidates: &mut Candidates<'_>,
         wanted: usize,
-    ) -> Result<Vec<String>, AcceptError> {
+    ) -> Result<Vec<proto::scheduler::v1::Refusal>, AcceptError> {
         while candidates.needs_hosts(wanted) {
             let excluded = candidates.proposed().to_vec();
             let SelectResponse { hosts: mut names, refusals, .. } =
@@ -234,7 +245,7 @@ impl Servers {
             names.retain(|name| !candidates.proposed().contains(name));
             if names.is_empty() {
                 candidates.add(names, Vec::new());
-                return Ok(refusals.iter().map(|refusal| format!("{} × {}", refusal.count, refusal.reason)).collect());
+                return Ok(refusals);
             }
             let hosts = self.view().read(|reader| candidates.measure(reader, &names)).await??;
             candidates.add(names, hosts);

@@ -7,6 +7,7 @@ use async_trait::async_trait;
 use coordinator::{Advance, Conclusion, Effect, Outcome, Step, StepCx, StepError, StepTime, Workflow};
 use dispatch::{OperationRequest, VERSION};
 use images::{Content, Image, Layout, Status, needed};
+use node_spec::Failure;
 use proto::compute::state::v1::ServerImageState;
 use proto::volume::state::v1::VolumeOperation;
 use store::{Reader, Record, Txn};
@@ -39,7 +40,7 @@ impl Step<ServerImageState> for Activate {
         let now = cx.cx.world().wall();
         let activated = cx.view.read(|reader| activate(reader, &input, now)).await?;
         Ok(Advance::Done(activated.unwrap_or_else(|error| {
-            state.failure = error.to_string();
+            (state.failure, state.cause) = error.failure().into_fields();
             Txn::new()
         })))
     }
@@ -47,7 +48,7 @@ impl Step<ServerImageState> for Activate {
 
 fn activate(reader: &Reader<'_>, input: &Input, now: Wall) -> Result<Txn, StepError> {
     if !input.stored.failure.is_empty() {
-        return Err(StepError::refused(&input.stored.failure));
+        return Err(StepError::refused(Failure::from_fields(input.stored.failure.clone(), input.stored.cause.clone())));
     }
     let (mut txn, (image, revision)) = (Txn::new(), input.queued_image(reader)?);
     for it in &input.volumes {
@@ -86,7 +87,7 @@ impl Step<ServerImageState> for Discard {
         let txn = match input.volumes.get(handled) {
             Some(next) => cx.view.read(|reader| delete_copy(cx, reader, next.copy)).await??,
             None if handled == input.volumes.len() => cx.view.read(|reader| delete_image(cx, reader, &input)).await??,
-            None => return Err(StepError::refused(&state.failure)),
+            None => return Err(StepError::refused(Failure::from_fields(state.failure.clone(), state.cause.clone()))),
         };
         state.handled += 1;
         Ok(Advance::Again(txn))

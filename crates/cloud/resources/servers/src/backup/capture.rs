@@ -75,7 +75,7 @@ impl Step<ServerImageState> for AddBackups {
     async fn run(&self, cx: &StepCx, state: &mut ServerImageState) -> Result<Advance, StepError> {
         let input = Input::of(cx)?;
         let Some(next) = input.volumes.get(state.handled as usize) else { return Ok(Advance::nothing()) };
-        let user: UserId = input.stored.user.parse().map_err(StepError::fatal)?;
+        let user: UserId = input.stored.user.parse().map_err(StepError::undecodable)?;
         let added = cx.view.read(|reader| {
             let (mut txn, (image, _), owners) = (Txn::new(), input.queued_image(reader)?, Owners::of_step(cx, reader)?);
             add_backup((&cx.cx, &owners), reader, &mut txn, (&image, &user, cx.operation), *next)

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use coordinator::{Advance, Conclusion, Effect, Outcome, Step, StepCx, StepError, StepTime, UndoableStep};
 use dispatch::OperationRequest;
 use images::{DiskFormat, Image, ImageId, needed};
-use node_spec::{Hardware, QuiesceId};
+use node_spec::{Failure, FailureCode, Hardware, QuiesceId};
 use proto::agent::v1::QuiesceRequest;
 use proto::compute::state::v1::{ServerImageOperation, ServerImageState};
 use store::{Reader, Record, Txn};
@@ -117,7 +117,7 @@ impl Step<ServerImageState> for ReleaseGuest {
             return Ok(Advance::nothing());
         }
         let resume = self.repeat_from.filter(|_| state.failed_attempts + 1 < ATTEMPTS_MAX);
-        Err(StepError::Failed { reason: NOT_HELD.to_owned(), clean: true, resume })
+        Err(StepError::Failed { reason: Failure::new(FailureCode::QuiesceLost, NOT_HELD), clean: true, resume })
     }
 }
 
@@ -135,10 +135,11 @@ impl Conclusion<ServerImageState> for StartAssembly {
     ) -> Result<Txn, StepError> {
         let Input { server, image, stored, .. } = Input::of(cx)?;
         let failure = match outcome {
-            Outcome::Succeeded => String::new(),
-            Outcome::Failed(reason) => format!("the disks could not be copied: {reason}"),
+            Outcome::Succeeded => Failure::default(),
+            Outcome::Failed(reason) => reason.reworded(format!("the disks could not be copied: {reason}")),
         };
-        let input = ServerImageOperation { root_image: state.root_image.clone(), failure, ..stored };
+        let (failure, cause) = failure.into_fields();
+        let input = ServerImageOperation { root_image: state.root_image.clone(), failure, cause, ..stored };
         let started = cx.view.read(|reader| {
             let mut txn = Txn::new();
             if let Some((mut server, revision)) = reader.get::<Server>(&server)? {

@@ -59,7 +59,7 @@ impl Step<ServerImageState> for TakeSnapshots {
             wait_for(cx, copied).await?;
         }
         let Some(next) = input.volumes.get(handled) else { return Ok(Advance::nothing()) };
-        let user: UserId = input.stored.user.parse().map_err(StepError::fatal)?;
+        let user: UserId = input.stored.user.parse().map_err(StepError::undecodable)?;
         let added = cx.view.read(|reader| {
             let (mut txn, (image, _), owners) = (Txn::new(), input.queued_image(reader)?, Owners::of_step(cx, reader)?);
             add_snapshot((&cx.cx, &owners), reader, &mut txn, (&image, &user), *next).map_err(StepError::refused)?;

@@ -2,6 +2,7 @@
 
 use coordinator::{StepCx, StepError};
 use images::{Image, ImageId, Status, needed};
+use node_spec::failure;
 use prost::Message;
 use proto::compute::state::v1::ServerImageOperation;
 use store::{CommitError, DecideError, Op, Reader, Record, Revision, Txn};
@@ -43,7 +44,9 @@ impl Input {
     pub(super) fn queued_image(&self, reader: &Reader<'_>) -> Result<(Image, Revision), StepError> {
         let found = reader.get::<Image>(&self.image)?;
         let queued = found.filter(|(image, _)| image.status == Status::Queued && !needed::is_retained(image));
-        queued.ok_or_else(|| StepError::refused("the image was deleted, or has received other data"))
+        queued.ok_or_else(|| {
+            StepError::refused(failure!(ImageReplaced, "the image was deleted, or has received other data"))
+        })
     }
 }
 
@@ -69,9 +72,9 @@ pub(super) fn require_copied(reader: &Reader<'_>, it: VolumeCopy) -> Result<(Vol
     let reason = match reader.get::<VolumeRecord>(&it.copy)? {
         Some((copy, revision)) if !copy.is_failed_copy && copy.fault.is_none() => return Ok((copy, revision)),
         Some((copy, _)) => copy.fault.unwrap_or_default(),
-        None => "its copy was deleted".to_owned(),
+        None => "its copy was deleted".into(),
     };
-    Err(StepError::refused(format!("the volume {} could not be copied: {reason}", it.volume)))
+    Err(StepError::refused(reason.reworded(format!("the volume {} could not be copied: {reason}", it.volume))))
 }
 
 /// Repeats `read` after each commit until it has a result.

@@ -157,15 +157,7 @@ impl Servers {
             duration: BATCH_RESERVATION_TTL,
         };
         // The reservation only prepares the request; the commit hook runs with the first server.
-        let mut reserved = self.with_commit_hook(None).reserve(cx, &hold).await;
-        // A lack of capacity is reported with node names, and with the operator's reasons for disabling nodes.
-        if let Err(AcceptError::Conflict(reason)) = &mut reserved
-            && !caller.is_admin()
-            && let Some(explanation) = user_error::explain_no_valid_host(reason)
-        {
-            *reason = explanation.to_string();
-        }
-        reserved
+        self.with_commit_hook(None).reserve_as(cx, &hold, Some(caller)).await
     }
 
     async fn create_each(

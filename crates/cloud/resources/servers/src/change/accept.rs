@@ -124,7 +124,7 @@ impl Servers {
                 || AcceptError::Conflict(format!("Cannot '{name}' instance {id}: it is not on any host. Delete it."));
             let node = server.node.as_deref().ok_or_else(nowhere)?;
             reach::require_level(reader, node, Level::Migrations)
-                .map_err(|reason| AcceptError::Conflict(reach::refusal_for(caller, reason)))?;
+                .map_err(|reason| AcceptError::Conflict(reach::refusal_for(caller, &reason)))?;
             require_attachments_idle(reader, &server, txn)?;
             let runs = matches!(server.state, VmState::Active | VmState::Paused | VmState::Error);
             let mut input = ServerOperation { action: name.to_owned(), runs, ..ServerOperation::default() };

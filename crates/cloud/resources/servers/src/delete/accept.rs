@@ -3,6 +3,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use auth::Caller;
+use node_spec::failure;
 use proto::compute::state::v1::ServerOperation;
 use store::Record;
 use telemetry::Cx;
@@ -44,7 +45,7 @@ impl Servers {
                 Some(_) if coordinator::record::waits(reader, &subject) => return Ok(()),
                 Some(running) => {
                     let failed_boot = running.0.kind == BOOT && server.state == VmState::Error;
-                    operation.supersede(cx, &running, "the server is being deleted", txn);
+                    operation.supersede(cx, &running, failure!(ServerDeleting, "the server is being deleted"), txn);
                     if failed_boot {
                         // The boot operation waits for a node's confirmation; the tenant need not.
                         txn.remove(server.key(), revision);

@@ -7,6 +7,7 @@
 use async_trait::async_trait;
 use coordinator::{Advance, Conclusion, Effect, Outcome, Step, StepCx, StepError, StepTime, UndoableStep, Workflow};
 use dispatch::VERSION;
+use node_spec::failure;
 use proto::agent::v1::Unplug;
 use proto::agent::v1::perform_request::Action;
 use store::{Record, Txn};
@@ -31,8 +32,9 @@ impl UndoableStep<()> for Plug {
 
     async fn run(&self, cx: &StepCx, _state: &mut ()) -> Result<Advance, StepError> {
         let (_, server) = subject(cx)?;
-        let (port, node) =
-            bound_port(cx).await?.ok_or_else(|| StepError::refused("the port no longer belongs to the server"))?;
+        let (port, node) = bound_port(cx)
+            .await?
+            .ok_or_else(|| StepError::refused(failure!(PortDetached, "the port no longer belongs to the server")))?;
         let command = cx.view.read(|reader| guest::plug(reader, &port)).await?.map_err(StepError::fatal)?;
         step::send_command_for(&self.0, cx, &node, server, Action::Plug(command)).await?.done_or_fail(cx)?;
         Ok(Advance::nothing())
@@ -61,7 +63,8 @@ impl Step<()> for UpdateMetadata {
         let updated = cx.view.read(|reader| {
             // The server's deletion releases all of its ports.
             let server = reader.get::<Server>(&id)?.filter(|(server, _)| server.task != Some(Task::Deleting));
-            let (server, revision) = server.ok_or_else(|| StepError::fatal("the server is being deleted"))?;
+            let (server, revision) =
+                server.ok_or_else(|| StepError::fatal(failure!(ServerDeleting, "the server is being deleted")))?;
             let mut txn = networks::touch_other_ports(reader, id.guest(), port, now).map_err(StepError::fatal)?;
             txn.unchanged(server.key(), revision);
             Ok::<_, StepError>(txn)

@@ -7,6 +7,7 @@ use async_trait::async_trait;
 use coordinator::{Advance, Effect, Step, StepCx, StepError, Workflow};
 use dispatch::VERSION;
 use images::{DiskFormat, Image, ImageId, ImageList, Part, SortOrder, Status, Visibility, needed};
+use node_spec::failure;
 use proto::agent::v1::perform_request::Action;
 use proto::agent::v1::{QuiesceRequest, Snapshot as SnapshotCommand};
 use proto::compute::state::v1::ServerOperationState;
@@ -53,9 +54,14 @@ impl Step<ServerOperationState> for Upload {
             return Ok(Advance::nothing());
         };
         let found = cx.view.read(|reader| reader.get::<VolumeRecord>(&root.volume)).await??;
-        let (volume, _) = found.ok_or_else(|| StepError::refused("the volume that it boots from no longer exists"))?;
+        let (volume, _) = found.ok_or_else(|| {
+            StepError::refused(failure!(BootVolumeNotFound, "the volume that it boots from no longer exists"))
+        })?;
         if volume.encryption.is_some() {
-            return Err(StepError::refused("the volume that it boots from is encrypted, and images are not"));
+            return Err(StepError::refused(failure!(
+                BootVolumeEncrypted,
+                "the volume that it boots from is encrypted, and images are not"
+            )));
         }
         let input =
             VolumeOperation { image, format: DiskFormat::Qcow2.name().to_owned(), ..VolumeOperation::default() };
@@ -112,8 +118,9 @@ impl Step<ServerOperationState> for ClearTask {
     const EFFECT: Effect = Effect::Store;
 
     async fn run(&self, cx: &StepCx, _state: &mut ServerOperationState) -> Result<Advance, StepError> {
-        let (mut server, revision) =
-            step::server(cx).await?.ok_or_else(|| StepError::fatal("the server no longer exists"))?;
+        let (mut server, revision) = step::server(cx)
+            .await?
+            .ok_or_else(|| StepError::fatal(failure!(ServerNotFound, "the server no longer exists")))?;
         (server.task, server.updated) = (None, cx.cx.world().wall());
         let mut txn = Txn::new();
         txn.replace(server.key(), revision, server.encode());

@@ -56,7 +56,8 @@ impl Reconciler {
         let mut result = Ok(());
         for (volume, revision) in misplaced.volumes {
             if here.volumes.contains(volume.id.as_uuid()) && !there.volumes.contains(volume.id.as_uuid()) {
-                let found = VolumeRecord { fault: volume.fault.clone().filter(|fault| fault != NOT_ON_HOST), ..volume };
+                let found =
+                    VolumeRecord { fault: volume.fault.clone().filter(|fault| &**fault != NOT_ON_HOST), ..volume };
                 let commit = self.commit(|reader, txn| {
                     require_idle(reader, (&found, revision), txn)?;
                     Ok(volumes::claim::relocate(reader, (found.clone(), revision), &record_of(reader, node)?, txn)?)

@@ -2,6 +2,7 @@
 
 use images::DiskFormat;
 use networks::{NetworkId, PortId, PortRequest};
+use node_spec::Failure;
 use proto::compute::state::v1 as stored;
 use store::{About, AuditRank, AuditSummary, OwnerField, Record, RecordLimit, Redaction, WrittenBy, audit};
 use world::Wall;
@@ -89,7 +90,8 @@ impl Record for Server {
             group: self.group.clone().unwrap_or_default(),
             fault: self.fault.as_ref().map(|fault| stored::Fault {
                 code: u32::from(fault.code),
-                message: fault.message.clone(),
+                message: fault.message.to_string(),
+                cause: fault.message.cause(),
                 at_us: fault.at.as_micros(),
             }),
             created_us: self.created.as_micros(),
@@ -133,7 +135,7 @@ impl Record for Server {
         let shelved_image = (!stored.shelved_image.is_empty()).then(|| uuid(&stored.shelved_image)).transpose()?;
         let fault = stored.fault.map(|fault| Fault {
             code: u16::try_from(fault.code).unwrap_or(500),
-            message: fault.message,
+            message: Failure::from_fields(fault.message, fault.cause),
             at: Wall::from_micros(fault.at_us),
         });
         let groups = stored.security_group_ids.into_iter().zip(stored.security_groups);

@@ -3,11 +3,13 @@
 
 use async_trait::async_trait;
 use coordinator::{StepCx, StepError};
+use node_spec::{Failure, failure};
 use placement::{ClaimError, Node, Provider};
 use proto::scheduler::v1::scheduler_service_client::SchedulerServiceClient;
 use proto::scheduler::v1::{SelectRequest, SelectResponse};
 use store::{DecodeError, Reader, Record, Txn};
 use telemetry::Cx;
+pub use user_error::no_valid_host;
 
 use super::Context;
 use crate::group::ServerGroup;
@@ -43,7 +45,7 @@ pub enum PlacementError {
     /// The server's group no longer allows this node.
     Group,
     /// This node no longer meets the server's requirements.
-    Unsuitable(String),
+    Unsuitable(Failure),
     /// The error does not depend on the node.
     Final(StepError),
 }
@@ -59,21 +61,7 @@ pub async fn select(context: &Context, cx: &StepCx, request: SelectRequest) -> R
     };
     let response = recording::call(&context.scheduler, SELECT, request, send).await;
     // Scheduling is read-only, so every error can be retried.
-    response.map_err(|status| StepError::Retry { reason: rpc::Error::from(status).to_string(), unknown: false })
-}
-
-/// The fault for a server that no node can run.
-pub fn no_valid_host(decision: &SelectResponse, last_error: &str) -> String {
-    let reasons: Vec<String> =
-        decision.refusals.iter().map(|refusal| format!("{} × {}", refusal.count, refusal.reason)).collect();
-    let mut text = format!("No valid host was found. {}", reasons.join(", "));
-    if reasons.is_empty() {
-        text.push_str("There are no hosts");
-    }
-    if !last_error.is_empty() {
-        text = format!("{text}; the last host tried: {last_error}");
-    }
-    text
+    response.map_err(|status| StepError::Retry { reason: rpc::Error::from(status).to_string().into(), unknown: false })
 }
 
 /// Rejects `node` if it violates a constraint of `server`, and adds the constraints to `txn` as preconditions.
@@ -81,16 +69,16 @@ pub fn bind(reader: &Reader<'_>, server: &Server, node: &Node, txn: &mut Txn) ->
     check_group(reader, server, &node.name, txn)?;
     check_hints(reader, server, node)?;
     if let Some(reason) = crate::cpu::obstacle(&server.content.hardware, &server.flavor, node) {
-        return Err(PlacementError::Unsuitable(reason));
+        return Err(PlacementError::Unsuitable(reason.into()));
     }
     if let Some(reason) = crate::trunks::obstacle(reader, server, node) {
-        return Err(PlacementError::Unsuitable(reason));
+        return Err(PlacementError::Unsuitable(reason.into()));
     }
     check_traits(reader, server, node, txn)
 }
 
 fn damaged(error: DecodeError) -> PlacementError {
-    PlacementError::Final(StepError::refused(error))
+    PlacementError::Final(StepError::refused(error.to_string()))
 }
 
 /// Enforces a hard group policy. Members that boot concurrently are also scheduled concurrently; rewriting the group's
@@ -113,7 +101,7 @@ fn check_group(reader: &Reader<'_>, server: &Server, host: &str, txn: &mut Txn) 
 /// Enforces the server's hints. The commit needs no precondition: the named servers may migrate afterwards anyway.
 fn check_hints(reader: &Reader<'_>, server: &Server, node: &Node) -> Result<(), PlacementError> {
     let bounds = server.hints.bounds(reader).map_err(damaged)?;
-    bounds.violation(node).map_or(Ok(()), |reason| Err(PlacementError::Unsuitable(reason)))
+    bounds.violation(node).map_or(Ok(()), |reason| Err(PlacementError::Unsuitable(reason.into())))
 }
 
 /// Enforces required and forbidden traits, which may have changed since the node was chosen.
@@ -138,9 +126,12 @@ fn check_traits(reader: &Reader<'_>, server: &Server, node: &Node, txn: &mut Txn
     }
     let providers = || own.iter().map(|(own, _)| &**own).chain(parts.iter().map(|(part, _)| part));
     let has = |name: &String| providers().any(|provider| provider.traits.contains(name));
-    let missing =
-        needs.required.iter().find(|name| !has(name)).map(|name| format!("{} does not have {name}", node.name));
-    let unwanted = needs.forbidden.iter().find(|name| has(name)).map(|name| format!("{} has {name}", node.name));
+    let missing = needs
+        .required
+        .iter()
+        .find(|name| !has(name))
+        .map(|name| failure!(TraitMissing, "{} does not have {name}", node.name));
+    let unwanted = needs.forbidden.iter().find(|name| has(name)).map(|name| format!("{} has {name}", node.name).into());
     missing.or(unwanted).map_or(Ok(()), |reason| Err(PlacementError::Unsuitable(reason)))
 }
 
@@ -224,7 +215,7 @@ mod tests {
         async fn refusal(&self, server: &Server, node: &Node) -> String {
             match self.plan(server, node).await {
                 Err(PlacementError::Group) => "group".into(),
-                Err(PlacementError::Unsuitable(reason)) => reason,
+                Err(PlacementError::Unsuitable(reason)) => reason.to_string(),
                 Err(PlacementError::Capacity(_) | PlacementError::Final(_)) | Ok(_) => {
                     panic!("{} can be on {}", server.id, node.name)
                 }

@@ -7,6 +7,7 @@
 use async_trait::async_trait;
 use coordinator::{Advance, Conclusion, Effect, Outcome, Step, StepCx, StepError, StepTime, UndoableStep, Workflow};
 use dispatch::{CommandOutcome, VERSION};
+use node_spec::failure;
 use placement::Node;
 use placement::claim::Manifest;
 use proto::agent::v1::perform_request::Action;
@@ -31,7 +32,9 @@ pub(super) fn workflow(context: &Context) -> Workflow {
 
 /// The volume's attachment to the server. It exists until this operation has ended.
 async fn own_attachment(cx: &StepCx) -> Result<(Attachment, Revision), StepError> {
-    volume_step::attachment(cx).await?.ok_or_else(|| StepError::refused("the volume's attachment no longer exists"))
+    volume_step::attachment(cx)
+        .await?
+        .ok_or_else(|| StepError::refused(failure!(AttachmentNotFound, "the volume's attachment no longer exists")))
 }
 
 struct Allocate(Context);
@@ -130,7 +133,7 @@ impl Step<()> for MarkAttached {
         let (Some((server, server_revision)), Some((mut attachment, revision))) =
             (server, volume_step::attachment(cx).await?)
         else {
-            return Err(StepError::fatal("the server is being deleted"));
+            return Err(StepError::fatal(failure!(ServerDeleting, "the server is being deleted")));
         };
         (attachment.phase, attachment.is_fresh) = (Phase::Attached, false);
         let mut txn = Txn::new();

@@ -14,6 +14,7 @@ use async_trait::async_trait;
 use coordinator::record::Operation;
 use coordinator::{Advance, Conclusion, Effect, Outcome, Step, StepCx, StepError, StepTime, Workflow};
 use dispatch::{CommandOutcome, VERSION};
+use node_spec::{Failure, failure};
 use proto::agent::v1::Detach;
 use proto::agent::v1::perform_request::Action;
 use store::{Record, Txn};
@@ -71,7 +72,7 @@ async fn detach_without_node(
     cx: &StepCx,
     volume: &VolumeRecord,
     node: &str,
-    reason: &str,
+    reason: &Failure,
 ) -> Result<Advance, StepError> {
     let now = cx.cx.world().wall();
     let decided = cx.view.read(|reader| {
@@ -81,12 +82,13 @@ async fn detach_without_node(
         if now.as_micros().saturating_sub(operation.accepted.as_micros())
             < u64::try_from(UNREACHABLE_MIN.as_micros()).unwrap_or(0)
         {
-            return Err(StepError::Retry { reason: reason.to_owned(), unknown: false });
+            return Err(StepError::Retry { reason: reason.clone(), unknown: false });
         }
         let mut txn = Txn::new();
         if let Some((attachment, revision)) = reader.get::<Attachment>(&volume.id)? {
             if volume.is_on_nfs() && !Fence::require(reader, node, &mut txn)? {
-                let reason = format!(
+                let reason = failure!(
+                    HostUnreachable,
                     "{node} is unreachable and not fenced, so the server may still write to the volume: `mainstay node fence \
                      {node}`"
                 );
@@ -122,7 +124,7 @@ struct DetachConclusion;
 
 #[async_trait]
 impl Conclusion<()> for DetachConclusion {
-    async fn failing(&self, cx: &StepCx, _state: &mut (), _reason: &str) -> Result<Txn, StepError> {
+    async fn failing(&self, cx: &StepCx, _state: &mut (), _reason: &Failure) -> Result<Txn, StepError> {
         let mut txn = Txn::new();
         if let Some((mut attachment, revision)) = volume_step::attachment(cx).await? {
             attachment.phase = Phase::Attached;

@@ -1,6 +1,7 @@
 //! Retyping volumes. If the new type uses another backend, the data is migrated there.
 
 use auth::Caller;
+use node_spec::failure;
 use placement::Node;
 use placement::claim::Manifest;
 use proto::release::Format;
@@ -127,7 +128,7 @@ fn migration_node(
     };
     // Prefer the node that last used the volume.
     candidates.sort_by_key(|name| volume.node.as_ref() != Some(name));
-    let mut why = "no host reaches it".to_owned();
+    let mut why = failure!(PoolInaccessible, "no host reaches it");
     for name in candidates {
         let Some((node, _)) = reader.get::<Node>(&name)? else { continue };
         match pool {
@@ -137,10 +138,10 @@ fn migration_node(
             },
             None => match claim::take(&mut Manifest::new(reader), volume, &node) {
                 Ok(()) => return Ok(name),
-                Err(error) => why = error.to_string(),
+                Err(error) => why = error.into(),
             },
         }
     }
-    let why = reach::refusal_for(caller, why);
+    let why = reach::refusal_for(caller, &why);
     Err(VolumeError::Conflict(format!("Volume {} cannot be migrated to the new backend: {why}", volume.id)))
 }

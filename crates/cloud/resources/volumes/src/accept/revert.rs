@@ -39,7 +39,7 @@ impl Volumes {
                         && have_same_key(volume.encryption.as_ref(), snapshot.encryption.as_ref()) =>
                 {
                     reach::require_level(reader, node, Level::Volumes)
-                        .map_err(|reason| VolumeError::Conflict(reach::refusal_for(caller, reason)))?;
+                        .map_err(|reason| VolumeError::Conflict(reach::refusal_for(caller, &reason)))?;
                     VOLUME_REVERT
                 }
                 (Some(_) | None, Some(_)) => {

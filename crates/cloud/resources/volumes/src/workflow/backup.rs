@@ -10,6 +10,7 @@ use async_trait::async_trait;
 use coordinator::{Advance, Effect, Step, StepCx, StepError, Workflow};
 use dispatch::VERSION;
 use images::{Image, ImageId};
+use node_spec::{Failure, FailureCode};
 
 pub use self::streamed::{capture, set_capture};
 use super::Context;
@@ -44,7 +45,8 @@ impl Step<()> for Upload {
         let input = step::input(cx)?;
         let from = step::source(cx)?;
         let found = cx.view.read(|reader| reader.get::<VolumeRecord>(&from)).await??;
-        let (source, revision) = found.ok_or_else(|| StepError::refused(SOURCE_GONE))?;
+        let (source, revision) =
+            found.ok_or_else(|| StepError::refused(Failure::new(FailureCode::BackupSourceNotFound, SOURCE_GONE)))?;
         if let Some(reassigned) = step::reassign_node(&self.0, cx, (&source, revision), false).await? {
             return Ok(reassigned);
         }

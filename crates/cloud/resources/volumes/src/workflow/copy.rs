@@ -7,6 +7,7 @@
 use async_trait::async_trait;
 use coordinator::{Advance, Conclusion, Effect, Outcome, Step, StepCx, StepError, StepTime, UndoableStep, Workflow};
 use dispatch::{Subject, VERSION};
+use node_spec::failure;
 use proto::agent::v1::{self as wire, perform_request::Action};
 use store::{Record, Txn};
 
@@ -37,7 +38,7 @@ impl UndoableStep<()> for Copy {
         let found = cx.view.read(|reader| reader.get::<VolumeRecord>(&from)).await??;
         let Some((source, _)) = found.filter(|(source, _)| source.host() == copy.host()) else {
             // The node may have copied it before.
-            return Err(StepError::fatal("the source of the copy no longer exists"));
+            return Err(StepError::fatal(failure!(CopySourceNotFound, "the source of the copy no longer exists")));
         };
         let mut subject = step::read_subject(&self.0, cx, &source).await?;
         if subject == Subject::Volume(source.id) {

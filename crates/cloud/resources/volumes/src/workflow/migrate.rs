@@ -9,7 +9,7 @@
 use async_trait::async_trait;
 use coordinator::{Advance, Effect, Step, StepCx, StepError, UndoableStep, Workflow};
 use dispatch::{CommandOutcome, OperationRequest, VERSION, host_of, is_member};
-use node_spec::{Exporter, VolumeExport};
+use node_spec::{Exporter, VolumeExport, failure};
 use placement::Node;
 use planted::Bug;
 use prost::Message;
@@ -29,7 +29,7 @@ use crate::volume::{FailedMigration, VolumeRecord};
 use crate::{claim, content};
 
 const RECORD_FAILURE: OnFailure = OnFailure(|cx, volume, reason| VolumeRecord {
-    failed_migration: Some(FailedMigration { revision: cx.created.as_u64(), reason }),
+    failed_migration: Some(FailedMigration { revision: cx.created.as_u64(), reason: reason.to_string() }),
     ..volume
 });
 
@@ -78,7 +78,11 @@ fn input(cx: &StepCx) -> Result<VolumeMigration, StepError> {
 /// The input, for a step before the point of no return.
 fn input_unless_restored(cx: &StepCx) -> Result<VolumeMigration, StepError> {
     let input = input(cx)?;
-    if cx.restored { Err(StepError::fatal("the cell was restored from a backup meanwhile")) } else { Ok(input) }
+    if cx.restored {
+        Err(StepError::fatal(failure!(CloudRestored, "the cell was restored from a backup meanwhile")))
+    } else {
+        Ok(input)
+    }
 }
 
 struct Export(Context);
@@ -92,7 +96,7 @@ impl UndoableStep<VolumeMigration> for Export {
         let (input, id) = (input_unless_restored(cx)?, step::subject(cx)?);
         if let Some(operation) = cx.view.read(|reader| content::readers(reader, &*self.0.servers, id).pop()).await? {
             let reason = format!("the operation {} of {} still reads the data", operation.kind, operation.subject);
-            return Err(StepError::Retry { reason, unknown: false });
+            return Err(StepError::Retry { reason: reason.into(), unknown: false });
         }
         let export = VolumeExport {
             attachment_epoch: cx.created.as_u64(),
@@ -100,8 +104,10 @@ impl UndoableStep<VolumeMigration> for Export {
             node: input.destination.clone(),
         };
         state.port = attempt(&self.0, cx, &input.source, Action::Export((&export).into())).await?;
-        let unreachable =
-            || StepError::Retry { reason: format!("node {} is unreachable", input.source), unknown: true };
+        let unreachable = || StepError::Retry {
+            reason: failure!(HostUnreachable, "node {} is unreachable", input.source),
+            unknown: true,
+        };
         host_of(&self.0.sessions.target(&input.source).ok_or_else(unreachable)?.endpoint).clone_into(&mut state.host);
         step::journalled(cx).await
     }
@@ -214,7 +220,7 @@ async fn attempt(context: &Context, cx: &StepCx, node: &str, action: Action) -> 
         return Err(StepError::fatal(format!("node {node} was removed")));
     }
     match send(context, cx, node, action).await? {
-        CommandOutcome::Refused(reason) => Err(StepError::fatal(format!("{node}: {reason}"))),
+        CommandOutcome::Refused(reason) => Err(StepError::fatal(reason.reworded(format!("{node}: {reason}")))),
         outcome @ (CommandOutcome::Done(_) | CommandOutcome::Unreachable(_)) => Ok(outcome.done_or_fail(cx)?.port),
     }
 }

@@ -8,6 +8,7 @@ use async_trait::async_trait;
 use coordinator::{Advance, Effect, Step, StepCx, StepError, Workflow};
 use dispatch::VERSION;
 use images::{Image, needed, packs};
+use node_spec::{Failure, FailureCode, failure};
 use store::{Record, Txn};
 
 use super::Context;
@@ -39,7 +40,7 @@ impl Step<()> for Verify {
 
     async fn run(&self, cx: &StepCx, _state: &mut ()) -> Result<Advance, StepError> {
         if cx.restored {
-            return Err(StepError::refused("the cell was restored from a backup meanwhile"));
+            return Err(StepError::refused(failure!(CloudRestored, "the cell was restored from a backup meanwhile")));
         }
         let (volume, _) = step::required_volume(cx).await?;
         let id = uuid(&step::input(cx)?.image).map_err(StepError::refused)?;
@@ -47,11 +48,13 @@ impl Step<()> for Verify {
             let usable = reader
                 .get::<Image>(&images::ImageId::from_uuid(id))?
                 .filter(|(image, _)| origin(image, volume.gib).is_ok());
-            usable.map(|(image, _)| packs::blobs(reader, &image)).ok_or_else(|| StepError::refused(UNUSABLE))
+            usable
+                .map(|(image, _)| packs::blobs(reader, &image))
+                .ok_or_else(|| StepError::refused(Failure::new(FailureCode::ReimageImageUnusable, UNUSABLE)))
         });
         for blob in blobs.await?? {
             if !step::has_good_replica(cx, blob).await? {
-                return Err(StepError::refused(DAMAGED));
+                return Err(StepError::refused(Failure::new(FailureCode::ReimageImageDamaged, DAMAGED)));
             }
         }
         step::journalled(cx).await

@@ -8,7 +8,7 @@ use async_trait::async_trait;
 use coordinator::{Advance, Effect, NoConclusion, Step, StepCx, StepError, Workflow};
 use dispatch::VERSION;
 use images::{Image, packs};
-use node_spec::VolumeId;
+use node_spec::{Failure, FailureCode, VolumeId, failure};
 use planted::Bug;
 use proto::volume::state::v1::VolumeOperation;
 use store::{DecodeError, Record, Txn};
@@ -23,7 +23,10 @@ use crate::volume::VolumeRecord;
 
 /// The blobs that are verified between two journal entries. A streamed backup may have thousands.
 const VERIFY_BATCH: usize = 64;
-const BACKUP_DELETED: &str = "the backup was deleted before the volume had its data";
+
+fn backup_deleted() -> Failure {
+    failure!(BackupDeletedDuringRestore, "the backup was deleted before the volume had its data")
+}
 
 pub(super) fn workflow(context: &Context) -> Workflow {
     Workflow::builder(VOLUME_RESTORE, RESTORE_VERIFIED)
@@ -51,16 +54,21 @@ impl Step<VolumeOperation> for Verify {
 
     async fn run(&self, cx: &StepCx, state: &mut VolumeOperation) -> Result<Advance, StepError> {
         let backup = VolumeId::from_uuid(uuid(&step::input(cx)?.source).map_err(StepError::refused)?);
-        let refused = |why: &str| {
-            StepError::refused(format!("backup {backup} was not restored, and the volume is unchanged: {why}"))
+        let refused = |code: FailureCode, why: &str| {
+            let text = format!("backup {backup} was not restored, and the volume is unchanged: {why}");
+            StepError::refused(Failure::new(code, text))
         };
         if cx.restored {
-            return Err(refused("the cloud was recovered from its own backup meanwhile"));
+            return Err(refused(FailureCode::CloudRestored, "the cloud was recovered from its own backup meanwhile"));
         }
         let blobs = cx.view.read(|reader| {
-            let (backup, _) = reader.get::<VolumeRecord>(&backup)?.ok_or_else(|| refused("it was deleted"))?;
+            let (backup, _) = reader
+                .get::<VolumeRecord>(&backup)?
+                .ok_or_else(|| refused(FailureCode::BackupDeletedBeforeRestore, "it was deleted"))?;
             let Some(image) = backup.backing_image() else { return Ok(Vec::new()) };
-            let (image, _) = reader.get_by_text::<Image>(&image)?.ok_or_else(|| refused("its content is missing"))?;
+            let (image, _) = reader
+                .get_by_text::<Image>(&image)?
+                .ok_or_else(|| refused(FailureCode::BackupContentMissing, "its content is missing"))?;
             Ok::<_, StepError>(packs::blobs(reader, &image))
         });
         let mut blobs = blobs.await??;
@@ -68,7 +76,10 @@ impl Step<VolumeOperation> for Verify {
         blobs.truncate(start + VERIFY_BATCH);
         for blob in blobs.into_iter().skip(start) {
             if !step::has_good_replica(cx, blob).await? && !planted::is(Bug::RestoresUnverified) {
-                return Err(refused("its content is missing, damaged or unreachable"));
+                return Err(refused(
+                    FailureCode::BackupContentMissing,
+                    "its content is missing, damaged or unreachable",
+                ));
             }
         }
         if start + VERIFY_BATCH < total {
@@ -99,7 +110,7 @@ impl Step<VolumeOperation> for ResetToBackup {
                     volume.restored_from(&backup, now)
                 }
                 None => {
-                    let fault = Some(BACKUP_DELETED.to_owned());
+                    let fault = Some(backup_deleted());
                     VolumeRecord {
                         image: None,
                         node: None,
@@ -115,7 +126,7 @@ impl Step<VolumeOperation> for ResetToBackup {
         });
         let (mut txn, has_failed) = decided.await??;
         if has_failed {
-            txn.merge(step::failure_message(cx, FailedAction::Restore, BACKUP_DELETED).await?);
+            txn.merge(step::failure_message(cx, FailedAction::Restore, &backup_deleted()).await?);
         }
         Ok(Advance::Done(txn))
     }

@@ -4,7 +4,7 @@ use async_trait::async_trait;
 use coordinator::{Advance, Conclusion, Effect, Outcome, Step, StepCx, StepError, StepTime};
 use dispatch::Subject;
 use images::{BlobRef, verify};
-use node_spec::{GuestId, VolumeId};
+use node_spec::{Failure, GuestId, VolumeId, failure};
 use prost::Message;
 use proto::volume::state::v1::VolumeOperation;
 use store::{Record, Revision, Txn};
@@ -74,7 +74,7 @@ pub(super) async fn has_good_replica(cx: &StepCx, blob: BlobRef) -> Result<bool,
     let _slot = cx.command_slot(VERIFIER).await;
     let replicas = verify::rpc::verify_blob(cx.peers.as_ref(), &cx.cx, blob, verify::UNLIMITED).await;
     // A verification leaves nothing to undo, regardless of the call's outcome.
-    let replicas = replicas.map_err(|error| StepError::Retry { reason: error.reason, unknown: false })?;
+    let replicas = replicas.map_err(|error| StepError::Retry { reason: error.reason.into(), unknown: false })?;
     Ok(verify::has_good_replica(&replicas))
 }
 
@@ -120,7 +120,7 @@ pub async fn volume(cx: &StepCx) -> Result<Option<(VolumeRecord, Revision)>, Ste
 
 /// The same, but a missing record is an error.
 pub async fn required_volume(cx: &StepCx) -> Result<(VolumeRecord, Revision), StepError> {
-    volume(cx).await?.ok_or_else(|| StepError::refused("the volume no longer exists"))
+    volume(cx).await?.ok_or_else(|| StepError::refused(failure!(VolumeNotFound, "the volume no longer exists")))
 }
 
 /// Its attachment to this operation's server; `None` if it was deleted with the server.
@@ -168,7 +168,7 @@ impl<S: Send> Step<S> for ReleaseVolume {
 }
 
 /// A transaction that tells the project of the operation's volume that `action` failed. The message has the operation's id.
-pub(super) async fn failure_message(cx: &StepCx, action: FailedAction, reason: &str) -> Result<Txn, StepError> {
+pub(super) async fn failure_message(cx: &StepCx, action: FailedAction, reason: &Failure) -> Result<Txn, StepError> {
     let (id, now) = (subject(cx)?, cx.cx.world().wall());
     let request_id = cx.cx.request().map(|request| request.to_string()).unwrap_or_default();
     let added = cx.view.read(|reader| {
@@ -187,7 +187,7 @@ pub struct WithMessage<C>(pub FailedAction, pub C);
 
 #[async_trait]
 impl<S: Send + Sync, C: Conclusion<S>> Conclusion<S> for WithMessage<C> {
-    async fn failing(&self, cx: &StepCx, state: &mut S, reason: &str) -> Result<Txn, StepError> {
+    async fn failing(&self, cx: &StepCx, state: &mut S, reason: &Failure) -> Result<Txn, StepError> {
         self.1.failing(cx, state, reason).await
     }
 
@@ -201,7 +201,7 @@ impl<S: Send + Sync, C: Conclusion<S>> Conclusion<S> for WithMessage<C> {
 }
 
 /// A conclusion that only notes a failure in the volume's record. The function gets the reason.
-pub(super) struct OnFailure(pub(super) fn(&StepCx, VolumeRecord, String) -> VolumeRecord);
+pub(super) struct OnFailure(pub(super) fn(&StepCx, VolumeRecord, Failure) -> VolumeRecord);
 
 /// A failure leaves the volume's data unchanged, and is recorded as its fault.
 pub(super) const RECORD_FAULT: OnFailure = OnFailure(|_, volume, why| VolumeRecord { fault: Some(why), ..volume });

@@ -55,7 +55,7 @@ impl Step<VolumeOperation> for Upload {
                 )
             });
             let none =
-                || StepError::Retry { reason: "no host is available to create the image".to_owned(), unknown: false };
+                || StepError::Retry { reason: "no host is available to create the image".into(), unknown: false };
             state.node = chosen.await?.ok_or_else(none)?;
             return Ok(Advance::Again(Txn::new()));
         }

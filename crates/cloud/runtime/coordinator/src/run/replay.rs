@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::task::{Context, Waker};
 
 use names::Directory;
+use node_spec::Failure;
 use pki::Identity;
 use prost::Message;
 use proto::recording::v1 as recorded;
@@ -87,7 +88,10 @@ impl Replayer {
             has_journalled_failure: false,
             key: operation.key(),
             trace: trace_of(&self.coordinator, &operation),
-            operation: Operation { abort: before.abort.clone(), ..operation },
+            operation: Operation {
+                abort: before.abort.clone().map(|text| Failure::from_fields(text, before.abort_cause.clone())),
+                ..operation
+            },
         };
         let is_unknown_step = match machine.next() {
             NextStep::Run(step) | NextStep::Undo(step) => step >= workflow.steps.len(),

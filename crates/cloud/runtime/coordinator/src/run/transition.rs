@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::{Either, select};
+use node_spec::Failure;
 use planted::Bug;
 use proto::recording::v1::event::Kind;
 use proto::recording::v1::{self as recorded, StepOutcome};
@@ -111,7 +112,8 @@ impl Machine<'_> {
         recorded::Position {
             revision: self.revision.as_u64(),
             created: self.created.as_u64(),
-            abort: self.operation.abort.clone(),
+            abort: self.operation.abort.as_ref().map(Failure::to_string),
+            abort_cause: self.operation.abort.as_ref().and_then(Failure::cause),
             ahead_step: self.ahead.as_ref().map(|(step, _)| step_number(*step)),
             ahead_state: self.ahead.as_ref().map(|(_, state)| state.clone()).unwrap_or_default(),
             maybe_sent: self.maybe_sent,
@@ -151,7 +153,7 @@ impl Machine<'_> {
         self.operation.abort.is_some() && step < self.workflow.no_return
     }
 
-    fn cx(&self, step: usize, failure: Option<String>) -> StepCx {
+    fn cx(&self, step: usize, failure: Option<Failure>) -> StepCx {
         let coordinator = self.coordinator;
         StepCx {
             cx: self.trace.until(coordinator.ring.world().now() + ATTEMPT_MAX),
@@ -192,7 +194,7 @@ impl Machine<'_> {
         Tape::decision(|| Kind::Step(describe(result.as_ref())));
         let result = result?;
         let took = cx.cx.world().now().since(start.1);
-        let error = result.as_ref().err().map(ToString::to_string);
+        let error = result.as_ref().err().map(StepError::failure);
         self.record_time(StepTime { name: listed.name, undo, start: start.0, took, error });
         Some(result)
     }
@@ -270,14 +272,15 @@ impl Machine<'_> {
             undo: time.undo,
             start_us: time.start.as_micros(),
             took_ns: u64::try_from(time.took.as_nanos()).unwrap_or(u64::MAX),
-            error: time.error.clone(),
+            error: time.error.as_ref().map(Failure::to_string),
+            cause: time.error.as_ref().and_then(Failure::cause),
         };
         let from_recorded = |time: recorded::StepTime| StepTime {
             name: steps.get(time.step as usize).map_or("", |step| step.name),
             undo: time.undo,
             start: Wall::from_micros(time.start_us),
             took: Duration::from_nanos(time.took_ns),
-            error: time.error,
+            error: time.error.map(|text| Failure::from_fields(text, time.cause)),
         };
         match Tape::step_times(|| recorded::StepTimes { times: self.times.iter().map(to_recorded).collect() }) {
             Some(recorded) => recorded.times.into_iter().map(from_recorded).collect(),
@@ -288,18 +291,18 @@ impl Machine<'_> {
     async fn failed(&mut self, step: usize, error: StepError) -> Continuation {
         let gives_up_early = planted::is(Bug::ReturnIsPossible) && self.failures > 0;
         let forward_only = step >= self.workflow.no_return && !gives_up_early;
-        let reason = error.to_string();
+        let reason = error.failure();
         match error {
             StepError::Failed { clean, resume, .. } if !forward_only => {
                 self.journal_failure(step, clean, resume, reason).await
             }
-            StepError::Failed { .. } => Continuation::Retry(reason),
+            StepError::Failed { .. } => Continuation::Retry(reason.to_string()),
             StepError::Retry { unknown, .. } => {
                 self.maybe_sent |= unknown;
                 if !forward_only && (gives_up_early || self.coordinator.recorded.world.now() >= self.give_up_at) {
                     return self.journal_failure(step, !self.maybe_sent, None, reason).await;
                 }
-                Continuation::Retry(reason)
+                Continuation::Retry(reason.to_string())
             }
         }
     }
@@ -310,12 +313,12 @@ impl Machine<'_> {
         step: usize,
         clean: bool,
         resume: Option<usize>,
-        mut reason: String,
+        mut reason: Failure,
     ) -> Continuation {
         // Once an attempt has journalled progress, the step has had an effect, even if a later attempt reports a clean
         // failure.
         let clean = clean && !self.progress.is_partly(step);
-        reason.truncate(reason.floor_char_boundary(REASON_BYTES_MAX));
+        reason.truncate(REASON_BYTES_MAX);
         let mut state = self.state();
         let cx = self.cx(step, Some(reason.clone()));
         let txn = match resume {
@@ -338,7 +341,7 @@ impl Machine<'_> {
 
     async fn undo(&mut self, step: usize) -> Continuation {
         let mut state = self.progress.state.clone();
-        let mut cx = self.cx(step, self.progress.reason().map(str::to_owned));
+        let mut cx = self.cx(step, self.progress.reason().cloned());
         let (event, txn) = match self.attempt(step, &mut cx, &mut state).await {
             // The operation may have another owner now. An undo is repeated until it succeeds, however far it got.
             None => return Continuation::Reload,

@@ -132,7 +132,7 @@ fn one(reader: &Reader<'_>, txn: &Txn, op: &Op, now: Wall) -> Option<Draft> {
             let mut data = server_data(reader, txn, &action.server);
             data.extend(OF_ACTION.map(|(name, read)| (name.to_owned(), read(&action))));
             data.entry("project_id".to_owned()).or_insert_with(|| json!(action.project));
-            if let Some(message) = &action.message {
+            if let Some(message) = action.message.as_deref() {
                 data.insert(FAULT.to_owned(), json!(message));
             }
             let kind = format!("{PREFIX}.{}.{phase}", verb(&action.action));

@@ -72,11 +72,13 @@ async fn convert(node: &NodeFirmware, arguments: &[&str], key: &str, content: &[
     command.fd_mappings(mappings.into()).expect("the numbers differ");
     let mut command = tokio::process::Command::from(command);
     let output = node.world.timeout(TIMEOUT, run_tool(&mut command)).await;
-    let output = output.map_err(|_| failed!("{CANNOT}: qemu-img does not finish"))??;
+    let output = output.map_err(|_| failed!(StorageBackendFailed, "{CANNOT}: qemu-img does not finish"))??;
     match output.status.code() {
         Some(0) => {}
-        Some(_) => return Err(refused!("{CANNOT}: {}", String::from_utf8_lossy(&output.stderr).trim())),
-        None => return Err(failed!("{CANNOT}: qemu-img was killed")),
+        Some(_) => {
+            return Err(refused!(StorageBackendFailed, "{CANNOT}: {}", String::from_utf8_lossy(&output.stderr).trim()));
+        }
+        None => return Err(failed!(StorageBackendFailed, "{CANNOT}: qemu-img was killed")),
     }
     let mut converted = Vec::new();
     target.read_to_end(&mut converted).context(CANNOT)?;

@@ -17,7 +17,7 @@ fn name(id: CaptureId) -> String {
 }
 
 fn missing(rbd: &Rbd<'_>, volume: VolumeId, id: CaptureId) -> DriverError {
-    refused!("the capture {id} of the volume {volume} is not in the pool {}", rbd.pool)
+    refused!(DataMissing, "the capture {id} of the volume {volume} is not in the pool {}", rbd.pool)
 }
 
 pub(super) async fn create(rbd: &Rbd<'_>, writer: Writer<'_>, volume: VolumeId, id: CaptureId) -> Result<()> {

@@ -132,7 +132,7 @@ async fn clone_image(
     if clone_cached(rbd, &prefix, into).await? {
         return Ok(());
     }
-    Err(failed!("the image was evicted from the pool {} before it was cloned", rbd.pool))
+    Err(failed!(StorageBackendFailed, "the image was evicted from the pool {} before it was cloned", rbd.pool))
 }
 
 /// Clones the first complete copy. Returns false if there is none.

@@ -5,6 +5,7 @@ use api::{Fault, Json};
 use axum::response::{IntoResponse, Response};
 use http::header::LOCATION;
 use http::{HeaderValue, StatusCode};
+use node_spec::Failure;
 use proto::coordinator::v1::SetPasswordRequest;
 use proto::coordinator::v1::servers_service_client::ServersServiceClient;
 use rpc::Verdict;
@@ -170,7 +171,7 @@ impl ActionContext<'_> {
         let id = server.id.as_uuid().as_bytes().to_vec().into();
         let answer = client.set_password(SetPasswordRequest { server: id, user, password: request.password }).await;
         span.note(answer.map_err(rpc::Error::from)).map_err(|error| {
-            let reason = reason_for(self.caller, &error.reason, "");
+            let reason = reason_for(self.caller, &Failure::from_details(error.reason, &error.details), "");
             match error.verdict {
                 Verdict::No => Fault::conflict(format!("The password of {} was not changed: {reason}", server.id)),
                 Verdict::NotNow | Verdict::Unknown => Fault::unavailable(reason),

@@ -3,6 +3,7 @@
 use api::body::OrNull;
 use api::{Fault, Json};
 use axum::response::{IntoResponse, Response};
+use node_spec::Failure;
 use proto::coordinator::v1::ReadConsoleRequest;
 use proto::coordinator::v1::servers_service_client::ServersServiceClient;
 use rpc::Verdict;
@@ -42,7 +43,8 @@ impl ActionContext<'_> {
         let request = ReadConsoleRequest { server: bytes.into(), bytes_max: guess };
         let answer = client.read_console(request).await.map_err(rpc::Error::from);
         let text = span.note(answer).map_err(|error| {
-            let reason = crate::servers::failure::reason_for(self.caller, &error.reason, "");
+            let failure = Failure::from_details(error.reason, &error.details);
+            let reason = crate::servers::failure::reason_for(self.caller, &failure, "");
             match error.verdict {
                 Verdict::No => Fault::conflict(format!("The console of {} cannot be read: {reason}", server.id)),
                 Verdict::NotNow | Verdict::Unknown => Fault::unavailable(reason),

@@ -10,7 +10,7 @@ use async_trait::async_trait;
 use coordinator::{Advance, Effect, Operation, OperationId, Step, StepCx, StepError, UndoableStep, Workflow};
 use dispatch::CommandOutcome;
 use images::{Image, packs};
-use node_spec::{BackupJob, CaptureId, ImageId, VolumeId, VolumeLocation};
+use node_spec::{BackupJob, CaptureId, Failure, FailureCode, ImageId, VolumeId, VolumeLocation, failure};
 use proto::agent::v1::{self as wire, perform_request::Action};
 use store::{DecodeError, Reader, Record, Txn};
 
@@ -94,7 +94,7 @@ async fn retain(context: &Context, cx: &StepCx, retained: Option<CaptureId>) -> 
     match dispatch::send(&context.sessions, cx, &node, backup, command).await? {
         CommandOutcome::Done(_) => {}
         CommandOutcome::Refused(reason) | CommandOutcome::Unreachable(reason) => {
-            tracing::warn!(volume = %from, reason, "old captures of a volume stay until its next backup");
+            tracing::warn!(volume = %from, %reason, "old captures of a volume stay until its next backup");
         }
     }
     Ok(Advance::nothing())
@@ -113,7 +113,8 @@ impl UndoableStep<()> for Capture {
             return await_capture(cx, backup, OperationId::from_uuid(owner)).await;
         }
         let found = cx.view.read(|reader| reader.get::<VolumeRecord>(&from)).await??;
-        let (source, revision) = found.ok_or_else(|| StepError::refused(SOURCE_GONE))?;
+        let (source, revision) =
+            found.ok_or_else(|| StepError::refused(Failure::new(FailureCode::BackupSourceNotFound, SOURCE_GONE)))?;
         if let Some(reassigned) = step::reassign_node(&self.0, cx, (&source, revision), false).await? {
             return Ok(reassigned);
         }
@@ -144,7 +145,9 @@ async fn await_capture(cx: &StepCx, backup: VolumeId, owner: OperationId) -> Res
         });
         match found.await?? {
             (true, ..) => return Ok(Advance::nothing()),
-            (false, false, _) => return Err(StepError::fatal(NOT_CAPTURED)),
+            (false, false, _) => {
+                return Err(StepError::fatal(Failure::new(FailureCode::DisksNotCaptured, NOT_CAPTURED)));
+            }
             (false, true, seen) => {
                 cx.end_turn();
                 cx.view.advanced(seen).await;
@@ -163,7 +166,7 @@ enum Next {
 
 impl Stream {
     fn next(&self, reader: &Reader<'_>, backup: VolumeId, from: VolumeId) -> Result<Next, StepError> {
-        let gone = || StepError::refused(SOURCE_GONE);
+        let gone = || StepError::refused(Failure::new(FailureCode::BackupSourceNotFound, SOURCE_GONE));
         let (image, revision) = reader.get::<Image>(&image_of(backup))?.ok_or_else(gone)?;
         let Some(layout) = image.layout.packs.as_ref().filter(|_| image.content().is_none()) else {
             return Ok(Next::Advance(Advance::nothing()));
@@ -171,7 +174,7 @@ impl Stream {
         let capture = reader.get::<VolumeRecord>(&backup)?.and_then(|(backup, _)| capture_of(&backup));
         let (source, _) = reader.get::<VolumeRecord>(&from)?.ok_or_else(gone)?;
         if let Some(why) = crate::content::loss(reader, &source) {
-            return Err(StepError::refused(format!("{SOURCE_GONE}: {why}")));
+            return Err(StepError::refused(failure!(BackupSourceNotFound, "{SOURCE_GONE}: {why}")));
         }
         let (node, mut txn) = (node_for(&self.0, reader, &source, &layout.writer).ok_or_else(gone)?, Txn::new());
         if packs::assign(&image, revision, &node, &mut txn) {
@@ -181,7 +184,8 @@ impl Stream {
         let job = BackupJob {
             image: ImageId::from_uuid(*backup.as_uuid()),
             volume: VolumeLocation { volume: source.id, pool: source.pool },
-            capture: capture.ok_or_else(|| StepError::refused(NOT_CAPTURED))?,
+            capture: capture
+                .ok_or_else(|| StepError::refused(Failure::new(FailureCode::DisksNotCaptured, NOT_CAPTURED)))?,
             disk_bytes: layout.volume_bytes,
             parent: parent.as_ref().and_then(Image::content).map(|content| content.sha256.0),
         };

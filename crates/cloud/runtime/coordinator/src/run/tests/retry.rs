@@ -10,7 +10,7 @@ impl Step<()> for Failing {
     const EFFECT: Effect = Effect::Store;
 
     async fn run(&self, _: &StepCx, _: &mut ()) -> Result<Advance, StepError> {
-        Err(StepError::Retry { reason: "not yet".to_owned(), unknown: false })
+        Err(StepError::Retry { reason: "not yet".into(), unknown: false })
     }
 }
 
