@@ -10,6 +10,7 @@ use crate::format::{CHUNK_BYTES, Chunk, Hash, disk_offset, sha256};
 use crate::{Disk, Result};
 
 /// The fastest regular level. Higher ones gain little on chunks of this size.
+// `.cargo/config.toml` omits the strategies of higher levels from the build.
 const ZSTD_LEVEL: i32 = 1;
 
 pub(crate) static ZEROS: [u8; CHUNK_BYTES] = [0; CHUNK_BYTES];
