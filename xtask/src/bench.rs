@@ -1,7 +1,7 @@
 //! `cargo xtask bench`: builds the binary and the load generator, and runs the latter.
 //!
 //! Both are optimised: the binary as it is shipped, unless `--binary` names another, and the load generator in a
-//! profile that builds faster, since it gains nothing from link-time optimisation.
+//! profile that builds incrementally.
 
 use std::ffi::OsString;
 

@@ -8,8 +8,7 @@ use std::ffi::OsString;
 use clap::Parser;
 
 use self::args::{Args, Driver, Verb};
-use crate::run::{self, cargo};
-use crate::{host_image, package, packages, paths};
+use crate::{build, host_image, package, packages, paths, run};
 
 /// Creates or removes a rig; `args` are passed to the `cell` program of the cell tests.
 pub(crate) fn cell(args: &[OsString]) -> anyhow::Result<()> {
@@ -23,14 +22,14 @@ pub(crate) fn cell(args: &[OsString]) -> anyhow::Result<()> {
         packages::for_tests()?;
     }
     if matches!(verb, Verb::Up { driver: Some(Driver::Qemu), .. }) {
-        guest_image::build(&paths::guest_image(), &mut |line| println!("{line}"))?;
+        build::guest_image()?;
     }
-    run::check(&mut cargo(["build", "--package", "mainstay", "--package", "cell-tests", "--bins", "--locked"]))?;
+    build::mainstay()?;
     if matches!(verb, Verb::Up { control: None, nodes: None, driver: None, .. }) {
         packages::for_hosts()?;
         host_image::build(host_image::Release::Bookworm)?;
         package::current_for_tests()?;
     }
-    let mut rig = packages::as_root(&paths::target().join("debug/cell").display().to_string())?;
-    run::check(rig.args(args))
+    let mut rig = packages::as_root(&build::program("cell-lab")?.display().to_string())?;
+    run::check(rig.arg("cell").args(args))
 }

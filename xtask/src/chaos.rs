@@ -4,17 +4,16 @@
 
 use std::ffi::OsString;
 
-use crate::run::{self, cargo};
-use crate::{packages, paths};
+use crate::{build, packages, run};
 
 /// Runs chaos tests; `args` are passed to the runner.
 pub(crate) fn chaos(args: &[OsString]) -> anyhow::Result<()> {
     let is = |word: &str| args.iter().any(|arg| arg.to_string_lossy().split('=').any(|part| part == word));
     if !is("--help") && !is("-h") && !is("fake") {
         packages::for_tests()?;
-        guest_image::build(&paths::guest_image(), &mut |line| println!("{line}"))?;
+        build::guest_image()?;
     }
     // The runner uses the binary in its own directory.
-    run::check(&mut cargo(["build", "--package", "mainstay", "--package", "cell-tests", "--bins", "--locked"]))?;
-    run::check(run::command(paths::target().join("debug/chaos")).args(args))
+    build::mainstay()?;
+    run::check(run::command(build::program("cell-lab")?).arg("chaos").args(args))
 }

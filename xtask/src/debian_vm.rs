@@ -39,15 +39,6 @@ pub(crate) struct DebianVm {
     disk: PathBuf,
 }
 
-/// Makes cargo run its test binaries with this subcommand of xtask. The build must already be done, because it may
-/// replace this very executable.
-pub(crate) fn runner(command: &mut Command, subcommand: &str) -> anyhow::Result<()> {
-    let own = paths::target().join("debug/xtask");
-    let own = own.to_str().context("the path of the target directory is not UTF-8")?;
-    command.env("CARGO_TARGET_X86_64_UNKNOWN_LINUX_GNU_RUNNER", format!("{own} {subcommand}"));
-    Ok(())
-}
-
 impl DebianVm {
     /// Builds the VM's files, unless they were already built by the same code. That takes a minute or two.
     pub(crate) fn ensure_built(recipe: &Recipe) -> anyhow::Result<DebianVm> {

@@ -4,6 +4,7 @@
 //! can run everything that CI runs with the same commands.
 
 mod bench;
+mod build;
 mod cache;
 mod cell;
 mod chaos;
@@ -68,6 +69,13 @@ enum Verb {
     /// Run only the `openstack` client stage of `test`: the unmodified client against whole cells, one with a real
     /// guest.
     Client,
+    /// Run a sample of every area of the long suites, with fixed seeds. An interrupted run resumes.
+    ReleaseCheck(test::suites::ReleaseOptions),
+    /// The process that the suite runner starts for each suite.
+    #[command(hide = true)]
+    RunSuite { tier: test::suites::Tier, name: String },
+    /// Build the unoptimised binary that all other commands share, and print its path.
+    Build,
     /// Apply automatic fixes: formatting and machine-fixable lints.
     Fix,
     /// Check only the repository conventions: layering, files, wording, dependencies, documents.
@@ -199,7 +207,10 @@ fn perform(verb: Verb) -> anyhow::Result<()> {
         Verb::Up { home } => up::up(home.as_deref()),
         Verb::Down { home, purge } => up::down(home.as_deref(), purge),
         Verb::Test(wanted) => test::test(&wanted),
-        Verb::Client => test::client(),
+        Verb::Client => test::suites::run_long(&["client".to_owned()], true),
+        Verb::ReleaseCheck(options) => test::suites::check_release(&options),
+        Verb::RunSuite { tier, name } => test::suites::run_child(tier, &name),
+        Verb::Build => build::mainstay().map(|binary| println!("{}", binary.display())),
         Verb::Fix => test::fix(),
         Verb::Tidy => tidy::tidy(),
         Verb::Scripts { fix } => {
@@ -239,8 +250,7 @@ fn perform(verb: Verb) -> anyhow::Result<()> {
 }
 
 fn docs() -> anyhow::Result<()> {
-    run::check(&mut run::cargo(["build", "--locked", "-p", "mainstay"]))?;
-    let program = paths::target().join("debug/mainstay");
+    let program = build::mainstay()?;
     run::check(std::process::Command::new(program).arg("reference").arg(paths::root().join("docs/reference")))
 }
 

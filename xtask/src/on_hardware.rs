@@ -82,7 +82,7 @@ pub(crate) fn run(program: &Path, args: &[String], is_debian_12: bool) -> anyhow
         fs::remove_dir_all(&content)?;
     }
     fs::create_dir_all(&content)?;
-    for (from, name) in [(program, "program"), (&*paths::target().join("debug/mainstay"), "mainstay")] {
+    for (from, name) in [(program, "program"), (&*crate::build::mainstay()?, "mainstay")] {
         run::check(run::command("strip").arg("-o").arg(content.join(name)).arg(from))?;
     }
     add_images(&content)?;

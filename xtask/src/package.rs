@@ -12,7 +12,7 @@ use std::process::Command;
 
 use anyhow::Context;
 
-use crate::{packages, paths, run};
+use crate::{build, packages, paths, run};
 
 /// Options of `cargo xtask package`.
 #[derive(clap::Args)]
@@ -62,8 +62,8 @@ impl Origin {
 /// Builds the package and prints its path.
 pub(crate) fn package(options: &PackageOptions) -> anyhow::Result<()> {
     packages::for_packages()?;
-    let program = options.program.clone().map_or_else(|| build(options.quick), Ok)?;
-    guest_image::build(&paths::guest_image(), &mut |line| println!("{line}"))?;
+    let program = options.program.clone().map_or_else(|| build_binary(options.quick), Ok)?;
+    build::guest_image()?;
     let out = std::path::absolute(options.out.clone().unwrap_or_else(|| paths::target().join("package")))?;
     let mut origin = Origin::working_tree()?;
     if let Some(version) = &options.version {
@@ -73,15 +73,17 @@ pub(crate) fn package(options: &PackageOptions) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn build(quick: bool) -> anyhow::Result<PathBuf> {
-    let (profile, dir) = if quick { ("dev", "debug") } else { ("release", "release") };
-    run::check(&mut run::cargo(["build", "--locked", "-p", "mainstay", "--profile", profile]))?;
-    Ok(paths::target().join(dir).join("mainstay"))
+fn build_binary(quick: bool) -> anyhow::Result<PathBuf> {
+    if quick {
+        return build::mainstay();
+    }
+    run::check(crate::revision::build_mainstay(true).env("MAINSTAY_COMMIT", Origin::working_tree()?.commit))?;
+    Ok(paths::target().join("release/mainstay"))
 }
 
 /// Packs the program that tests use, as the only package in `target/package/current`.
 pub(crate) fn current_for_tests() -> anyhow::Result<PathBuf> {
-    build_package(&paths::target().join("debug/mainstay"), &prepare("current")?, &Origin::working_tree()?, true)
+    build_package(&build::mainstay()?, &prepare("current")?, &Origin::working_tree()?, true)
 }
 
 /// Packs the binary of an earlier commit with that commit's units, maintainer scripts and manual, as the only package in
@@ -103,7 +105,7 @@ pub(crate) fn previous_for_tests(program: &Path, commit: &str) -> anyhow::Result
 /// Installs the packaging tools, builds the guest image, and returns the empty directory `target/package/NAME`.
 fn prepare(name: &str) -> anyhow::Result<PathBuf> {
     packages::for_packages()?;
-    guest_image::build(&paths::guest_image(), &mut |line| println!("{line}"))?;
+    build::guest_image()?;
     let out = paths::target().join("package").join(name);
     if out.exists() {
         fs::remove_dir_all(&out)?;

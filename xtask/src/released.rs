@@ -2,13 +2,11 @@
 
 use std::path::Path;
 
-use crate::paths;
-use crate::run::{self, cargo};
+use crate::{build, paths, run};
 
 /// Saves the homes that `binary` writes as those of `release`. Existing homes stay, because they are that release's
 /// stored data.
 pub(crate) fn released(binary: &Path, release: &str) -> anyhow::Result<()> {
     let to = paths::root().join("tests/released").join(release);
-    run::check(&mut cargo(["build", "--package", "cell-tests", "--bin", "released", "--locked"]))?;
-    run::check(run::command(paths::target().join("debug/released")).arg(binary).arg(to))
+    run::check(run::command(build::program("cell-lab")?).arg("released").arg(binary).arg(to))
 }

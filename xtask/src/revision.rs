@@ -27,10 +27,10 @@ pub(crate) fn binary(commit: &str, optimised: bool) -> anyhow::Result<PathBuf> {
     println!("building {commit}; this takes several minutes, once");
     let temporary = tempfile::Builder::new().prefix("mainstay-release-").tempdir()?;
     let (source, target) = (temporary.path().join("source"), temporary.path().join("target"));
-    // A clone and not an archive, because the build asks git for its commit.
     run::check(run::command("git").args(["clone", "--quiet", "--shared", "--no-checkout", "."]).arg(&source))?;
     run::check(run::command("git").current_dir(&source).args(["checkout", "--quiet", "--detach", commit]))?;
     let mut build = build_mainstay(optimised);
+    build.env("MAINSTAY_COMMIT", &commit[..8]).env("CARGO_PROFILE_DEV_DEBUG", "none");
     run::check(build.current_dir(&source).env("CARGO_TARGET_DIR", &target).env("CARGO_INCREMENTAL", "0"))?;
 
     // An interrupted run must not leave a partial binary in the cache.

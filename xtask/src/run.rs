@@ -1,6 +1,6 @@
 //! Running other programs from the repository's root.
 
-use std::ffi::OsStr;
+use std::ffi::{OsStr, OsString};
 use std::process::{Command, Stdio};
 
 use anyhow::{Context, bail};
@@ -24,9 +24,21 @@ pub(crate) fn command(program: impl AsRef<OsStr>) -> Command {
     command
 }
 
+/// [`command`] at the lowest CPU priority.
+pub(crate) fn in_background(program: impl AsRef<OsStr>) -> Command {
+    let mut nice = command("nice");
+    nice.args(["-n", "19"]).arg(program);
+    nice
+}
+
+/// The Cargo that has started this process.
+pub(crate) fn cargo_program() -> OsString {
+    std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into())
+}
+
 /// `cargo` with arguments.
 pub(crate) fn cargo<S: AsRef<OsStr>>(args: impl IntoIterator<Item = S>) -> Command {
-    let mut command = command(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
+    let mut command = command(cargo_program());
     command.args(args).stdin(Stdio::null());
     command
 }

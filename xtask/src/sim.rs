@@ -1,10 +1,11 @@
 //! `cargo xtask sim` and `cargo xtask sweep`: the programs of the simulator, and the budgets of `cargo xtask test --all`.
 //!
-//! Seeds are derived from the commit hash, so they change with each commit and are the same on every machine.
+//! Suites have a fixed seed, so that a fix is tested with the run that failed. `MAINSTAY_SEED` selects another.
 
 use std::ffi::OsString;
 
-use crate::{paths, run};
+use crate::test::suites::read_seed;
+use crate::{build, paths, run};
 
 /// An optimised profile that builds faster than release, for runs that take minutes.
 pub(crate) const PROFILE: &str = "profiling";
@@ -14,42 +15,28 @@ const SEEDS: u64 = 24;
 /// Number of fault pairs of each kind per workflow; single faults are always swept completely.
 const PAIRS: usize = 24;
 
-/// Runs one of the simulator's programs: the dev build for short runs, else the optimised one.
-pub(crate) fn by_hand(program: &str, args: &[OsString]) -> anyhow::Result<()> {
+/// Runs one of the simulator's commands: the unoptimised build for short runs, else the optimised one.
+pub(crate) fn by_hand(verb: &str, args: &[OsString]) -> anyhow::Result<()> {
     let is = |words: &[&str]| args.iter().any(|arg| words.iter().any(|word| arg.to_string_lossy().starts_with(word)));
-    let short = if program == "sweep" { is(&["--strikes", "--pairs", "--help", "-h"]) } else { !is(&["--minutes"]) };
-    let profile = if short { "dev" } else { PROFILE };
-    let mut command = run::cargo(["run", "--quiet", "--package", "sim", "--profile", profile, "--bin", program, "--"]);
-    run::check(command.args(args))
+    let is_short = if verb == "sweep" { is(&["--strikes", "--pairs", "--help", "-h"]) } else { !is(&["--minutes"]) };
+    if is_short { run::check(run::command(build::program("sim")?).arg(verb).args(args)) } else { optimised(verb, args) }
 }
 
-/// Runs one of the simulator's programs, optimised.
-pub(crate) fn optimised(program: &str, args: &[OsString]) -> anyhow::Result<()> {
-    let mut command = run::cargo(["run", "--quiet", "--package", "sim", "--profile", PROFILE, "--bin", program, "--"]);
-    run::check(command.args(args))
+/// Runs one of the simulator's commands, optimised.
+pub(crate) fn optimised(verb: &str, args: &[OsString]) -> anyhow::Result<()> {
+    run::check(run::cargo(["run", "--quiet", "--package", "sim", "--profile", PROFILE, "--", verb]).args(args))
 }
 
-/// Seeds of this commit, in every scenario.
-pub(crate) fn fresh() -> anyhow::Result<()> {
-    let first = of_commit();
-    let seeds = format!("{first}..{}", first + SEEDS);
-    println!("seeds {seeds}");
-    optimised("sim", &["--seeds".into(), seeds.into()])
+/// Runs the suite's seeds in every scenario.
+pub(crate) fn run_seeds() -> anyhow::Result<()> {
+    let first = read_seed()?;
+    optimised("sim", &[format!("--seeds={first}..{}", first.saturating_add(SEEDS)).into()])
 }
 
-/// Sweeps every boundary of every workflow, and pairs sampled with this commit's seed. Resumes an interrupted run.
+/// Sweeps every boundary of every workflow, and a sample of the pairs. Resumes an interrupted run.
 pub(crate) fn sweep() -> anyhow::Result<()> {
-    let (pairs, seed) = (PAIRS.to_string(), of_commit().to_string());
+    let pairs = format!("--pairs={PAIRS}");
+    let seed = format!("--seed={}", read_seed()?);
     let passed = paths::target().join("passed-cases");
-    optimised(
-        "sweep",
-        &["--pairs".into(), pairs.into(), "--seed".into(), seed.into(), "--resume".into(), passed.into()],
-    )
-}
-
-/// A number derived from the commit hash; 1 if there is no commit.
-fn of_commit() -> u64 {
-    let name = std::process::Command::new("git").args(["rev-parse", "--short=8", "HEAD"]).output();
-    let name = name.map(|output| String::from_utf8_lossy(&output.stdout).trim().to_owned()).unwrap_or_default();
-    u64::from_str_radix(&name, 16).map_or(1, |number| number * 1000)
+    optimised("sweep", &[pairs.into(), seed.into(), "--resume".into(), passed.into()])
 }

@@ -1,4 +1,4 @@
-//! `cargo xtask test`: the gate that every change must pass, followed by the long suites with `--all`.
+//! `cargo xtask test`: the gate that every change must pass, parts of it, or the long suites.
 //!
 //! The gate has no varying seeds, no chaos tests, and no cell that waits in real time for a product timeout. Those are
 //! separate [`suites`]. A test target with `test = false` in its `Cargo.toml` is a long one, and everything else is the
@@ -7,102 +7,166 @@
 //! Nothing here modifies the sources.
 
 mod acme;
+mod changed;
 mod client;
 mod count;
 mod doctests;
 mod executables;
-mod lints;
-mod passed;
-mod suites;
+pub(crate) mod suites;
+mod workspace;
 
+use std::collections::BTreeSet;
 use std::process::Command;
 
+use anyhow::{Context, ensure};
 use steps::Stages;
 
+use self::workspace::{CELL_TESTS, Package};
 use crate::run::{self, cargo};
-use crate::{packages, paths, proto, tidy};
+use crate::{build, packages, proto, scripts, tidy};
 
 /// Options of `cargo xtask test`.
-#[derive(clap::Args)]
+#[derive(clap::Args, Default)]
 pub(crate) struct TestOptions {
-    /// Run only the checks that need no cell and no guest: format, tidy, lints, unit tests.
-    #[arg(long, conflicts_with = "all")]
+    /// Omit the integration tests, which start whole cells.
+    #[arg(long, conflicts_with_all = ["all", "suites"])]
     quick: bool,
-    /// Run the gate and then every long suite, except those that have passed with identical sources.
-    #[arg(long)]
+    /// Run only the checks that the differences from a revision can affect [default: HEAD].
+    #[arg(long, value_name = "REV", num_args = 0..=1, default_missing_value = "HEAD", group = "selection")]
+    changed: Option<String>,
+    /// Run only the lints and tests of this crate; may be repeated.
+    #[arg(long = "package", short, value_name = "CRATE", group = "selection")]
+    packages: Vec<String>,
+    /// Run the gate and then every long suite, except those that have passed with identical inputs.
+    #[arg(long, group = "selection")]
     all: bool,
-    /// Run only this suite of `--all`; may be repeated. An unknown name lists the suites.
-    #[arg(long = "suite", value_name = "NAME")]
+    /// Run only this long suite; may be repeated. An unknown name lists the suites.
+    #[arg(long = "suite", value_name = "NAME", group = "selection")]
     suites: Vec<String>,
-    /// With `--all`: also rerun the suites that have passed with these sources.
+    /// With `--all`: also rerun the suites that have passed.
     #[arg(long)]
     again: bool,
+    /// Passed to each test executable, such as a part of a test's name or `--nocapture`.
+    #[arg(last = true, conflicts_with_all = ["all", "suites"])]
+    test_args: Vec<String>,
 }
 
 /// `cargo xtask test`.
 pub(crate) fn test(options: &TestOptions) -> anyhow::Result<()> {
     if options.all || !options.suites.is_empty() {
-        return suites::run(&options.suites, options.again);
+        return suites::run_long(&options.suites, options.again);
     }
     let mut stages = Stages::new();
-    let result = gate(&mut stages, options.quick);
+    let result = run_gate(&mut stages, options);
     stages.print();
     let count = result?;
     println!("\n{count}");
+    ensure!(count.passed > 0 || options.test_args.is_empty(), "no test matches {}", options.test_args.join(" "));
     Ok(())
 }
 
 /// Runs the stages, cheapest first.
-fn gate(stages: &mut Stages, quick: bool) -> anyhow::Result<count::Count> {
+fn run_gate(stages: &mut Stages, options: &TestOptions) -> anyhow::Result<count::Count> {
+    let workspace = workspace::read()?;
+    let changed_files = options.changed.as_deref().map(changed::list_files).transpose()?;
+    let groups = select_packages(&workspace, options, changed_files.as_deref())?;
+    ensure!(
+        run::succeeds(run::command("clippy-driver").arg("--version")),
+        "Clippy is not installed. Run `rustup component add clippy`"
+    );
     stages.run("packages", packages::for_tests)?;
+    if options.packages.is_empty() {
+        check_sources(stages, changed_files.as_deref())?;
+    }
+    stages.run("guest image", build::guest_image)?;
+    let mut builds = Vec::new();
+    for group in groups {
+        // Whole cells take longest and wait most, so they run while the other tests are compiled.
+        let (cells, crates): (Vec<_>, Vec<_>) = group.into_iter().partition(|package| package.name == CELL_TESTS);
+        if !cells.is_empty() && !options.quick {
+            builds.push(cargo_in_background(&["build", "--workspace", "--bin=mainstay"]));
+        }
+        builds.extend(plan_test_build(&cells, options.quick));
+        builds.extend(plan_test_build(&crates, options.quick));
+    }
+    if options.packages.is_empty() && !options.quick {
+        // The long suites are built for their lints.
+        let mut long = cargo_in_background(&["build", "--workspace"]);
+        long.args(suites::LONG_TARGETS.iter().map(|target| format!("--test={target}")));
+        builds.push(long);
+    }
+    stages.run("build, lints and tests", || executables::build_and_run(builds, &options.test_args))
+}
+
+/// The packages to test, in groups whose results should appear in that order.
+fn select_packages<'a>(
+    workspace: &'a [Package],
+    options: &TestOptions,
+    changed_files: Option<&[String]>,
+) -> anyhow::Result<Vec<Vec<&'a Package>>> {
+    if let Some(files) = changed_files {
+        let affected = changed::find_affected(workspace, files, &changed::list_manual_readers()?);
+        let count = affected.edited.len() + affected.dependents.len();
+        println!("{} changed files affect {count} of {} crates", files.len(), workspace.len());
+        return Ok(vec![affected.edited, affected.dependents]);
+    }
+    if options.packages.is_empty() {
+        return Ok(vec![workspace.iter().collect()]);
+    }
+    let mut named = Vec::new();
+    for name in &options.packages {
+        let package = workspace.iter().find(|package| package.name == name.replace('_', "-"));
+        named.push(package.with_context(|| format!("there is no crate `{name}`. ARCHITECTURE.md lists them"))?);
+    }
+    Ok(vec![named])
+}
+
+/// Runs the checks that need no build.
+fn check_sources(stages: &mut Stages, changed_files: Option<&[String]>) -> anyhow::Result<()> {
     stages.run("format", || run::check(&mut cargo(["fmt", "--all", "--check"])))?;
     stages.run("tidy", tidy::tidy)?;
+    if changed_files.is_some_and(|files| files.iter().all(|file| is_rust_or_document(file))) {
+        return Ok(());
+    }
     stages.run("protocols", proto::check)?;
-    if !quick {
-        stages.run("guest image", || guest_image::build(&paths::guest_image(), &mut |line| println!("{line}")))?;
-    }
-    stages.run("build and lints", build)?;
-    let which: &[&str] = if quick { &["--lib", "--bins"] } else { &["--tests"] };
-    stages.run("tests", || executables::run(built().args(["test", "--workspace", "--locked"]).args(which)))
+    stages.run("Python", scripts::check_python)?;
+    stages.run("TypeScript", scripts::check_typescript)
 }
 
-/// Builds the product and every test, long suites too, and lints them in the same pass.
-///
-/// Cargo adds the programs of packages with integration tests. `bench` and `xtask` are compiled only as tests.
-fn build() -> anyhow::Result<()> {
-    lints::none(built().args(["build", "--workspace", "--bin", "mainstay", "--tests", "--locked"]))?;
-    // Cargo cannot select the long targets and the others in one invocation.
-    let long = suites::TARGETS.iter().flat_map(|target| ["--test", target]);
-    lints::none(built().args(["build", "--workspace", "--locked"]).args(long))
+/// Whether a file cannot affect the checks of other languages, which this crate implements.
+fn is_rust_or_document(file: &str) -> bool {
+    file.ends_with(".md") || (file.ends_with(".rs") && !file.starts_with("xtask/"))
 }
 
-/// `cargo xtask client`: runs only that suite. `MAINSTAY_BIN` selects an existing binary.
-pub(crate) fn client() -> anyhow::Result<()> {
-    let mut stages = Stages::new();
-    stages.run("packages", packages::for_tests)?;
-    stages.run("guest image", || guest_image::build(&paths::guest_image(), &mut |line| println!("{line}")))?;
-    if std::env::var_os("MAINSTAY_BIN").is_none() {
-        stages.run("build", || run::check(built().args(["build", "--package", "mainstay", "--locked"])))?;
+/// The command that builds the tests of `packages`, if they have any.
+fn plan_test_build(packages: &[&Package], only_unit_tests: bool) -> Option<Command> {
+    let mut names = BTreeSet::from(build::FEATURE_ROOTS);
+    let mut targets = BTreeSet::new();
+    for package in packages {
+        let integration_tests = package.integration_tests.iter().filter(|_| !only_unit_tests);
+        for target in package.unit_tests.iter().chain(integration_tests) {
+            names.insert(&package.name);
+            targets.insert(target);
+        }
     }
-    let result = stages.run("openstack client", client::client);
-    stages.print();
-    result
+    let mut command = cargo_in_background(&["test", "--no-run"]);
+    command.args(names.iter().map(|name| format!("--package={name}"))).args(&targets);
+    (!targets.is_empty()).then_some(command)
+}
+
+fn cargo_in_background(args: &[&str]) -> Command {
+    let mut command = run::in_background(run::cargo_program());
+    command.args(args);
+    command
 }
 
 /// `cargo xtask fix`.
 pub(crate) fn fix() -> anyhow::Result<()> {
-    run::check(&mut cargo(["clippy", "--workspace", "--all-targets", "--fix", "--allow-dirty", "--allow-staged"]))?;
-    run::check(&mut cargo(["fmt", "--all"]))
-}
-
-/// The cargo command for all stages. Clippy's driver is the compiler with more lints, so one pass both lints and
-/// builds.
-fn built() -> Command {
-    let mut command = cargo::<&str>([]);
-    command.env("RUSTC_WORKSPACE_WRAPPER", "clippy-driver");
-    if std::env::var_os("CI").is_some() {
-        // A clean build gains nothing from incremental compilation or debug info.
-        command.env("CARGO_INCREMENTAL", "0").env("CARGO_PROFILE_DEV_DEBUG", "none");
+    // Applying fixes needs a pass of its own over the workspace, so the shared build decides whether there are any.
+    let warnings = build::stream(&mut cargo(["build", "--workspace", "--tests"]), &mut drop)?;
+    if warnings > 0 {
+        run::check(&mut cargo(["clippy", "--workspace", "--all-targets", "--fix", "--allow-dirty", "--allow-staged"]))?;
     }
-    command
+    run::check(&mut cargo(["fmt", "--all"]))?;
+    scripts::fix()
 }

@@ -8,6 +8,7 @@ mod cycles;
 mod dependencies;
 mod dispatch;
 mod documents;
+mod features;
 mod files;
 mod graph;
 mod layers;
@@ -50,6 +51,7 @@ fn violations() -> anyhow::Result<Vec<String>> {
         layers::check(&graph),
         dependencies::check(&graph),
         switches::check()?,
+        features::check()?,
     ];
     Ok(rules.into_iter().flatten().collect())
 }

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use steps::Stages;
 
-use crate::{packages, paths, run};
+use crate::{build, packages, paths, run};
 
 /// The debug binary, which builds in a third of the time of an optimised one. If only the optimised one exists, it is
 /// used, so that cells started with it can be stopped.
@@ -20,11 +20,9 @@ pub(crate) fn up(home: Option<&Path>) -> anyhow::Result<()> {
     stages.run("packages", packages::for_a_cell)?;
     stages.run("binary", || {
         println!("The first build takes several minutes on two cores; later ones take seconds.");
-        // Neither debug information nor incremental state helps a first look, and both take time to write.
-        let quick = [("CARGO_INCREMENTAL", "0"), ("CARGO_PROFILE_DEV_DEBUG", "none")];
-        run::check(run::cargo(["build", "--locked", "-p", "mainstay"]).envs(quick))
+        build::mainstay()
     })?;
-    stages.run("guest image", || guest_image::build(&paths::guest_image(), &mut |line| println!("{line}")))?;
+    stages.run("guest image", build::guest_image)?;
     mainstay(home, &["up"])
 }
 

@@ -9,8 +9,9 @@ use std::path::Path;
 
 use anyhow::bail;
 
-use crate::revision::{self, build_mainstay, profile_dir};
-use crate::{paths, run};
+use crate::revision::{self, build_mainstay};
+use crate::test::suites::read_seed;
+use crate::{build, paths, run};
 
 /// The commit of release 0.2.0.
 const PREVIOUS_RELEASE: &str = "7a24ff1";
@@ -48,7 +49,28 @@ enum Scenario {
 
 /// The long suite: all scenarios with the default options.
 pub(crate) fn suite() -> anyhow::Result<()> {
-    upgrade(&Options { from: PREVIOUS_RELEASE.into(), flips: FLIPS, release: false, seed: None, only: None })
+    upgrade(&Options {
+        from: PREVIOUS_RELEASE.into(),
+        flips: FLIPS,
+        release: false,
+        seed: Some(read_seed()?),
+        only: None,
+    })
+}
+
+/// The sample of the release check: one upgrade and one rollback in each scenario with fake guests.
+pub(crate) fn run_sample() -> anyhow::Result<()> {
+    let seed = Some(read_seed()?);
+    for scenario in [Scenario::Cluster, Scenario::Single] {
+        upgrade(&Options { from: PREVIOUS_RELEASE.into(), flips: 2, release: false, seed, only: Some(scenario) })?;
+    }
+    Ok(())
+}
+
+/// Builds the previous release, unless it is cached.
+pub(crate) fn prepare() -> anyhow::Result<()> {
+    crate::packages::for_packages()?;
+    revision::binary(&revision::resolve(PREVIOUS_RELEASE)?, false).map(drop)
 }
 
 /// Runs the chosen scenarios. A failing one does not stop the others.
@@ -80,17 +102,17 @@ pub(crate) fn upgrade(options: &Options) -> anyhow::Result<()> {
 }
 
 fn with_fake_guests(scenario: &str, previous: &Path, options: &Options) -> anyhow::Result<()> {
-    // The gate's compiler wrapper, so that the gate's build is reused.
-    let mut build = run::cargo(["build", "--workspace", "--bins", "--locked"]);
-    run::check(build.env("RUSTC_WORKSPACE_WRAPPER", "clippy-driver"))?;
-    if options.release {
-        run::check(&mut build_mainstay(true))?;
-    }
     let target = paths::target();
-    let mut command = crate::packages::as_root(&target.join("debug/upgrade").display().to_string())?;
-    command.args(["--only", scenario, "--flips", &options.flips.to_string()]);
+    let current = if options.release {
+        run::check(&mut build_mainstay(true))?;
+        target.join("release/mainstay")
+    } else {
+        build::mainstay()?
+    };
+    let mut command = crate::packages::as_root(&build::program("cell-lab")?.display().to_string())?;
+    command.args(["upgrade", "--only", scenario, "--flips", &options.flips.to_string()]);
     command.arg("--previous").arg(previous);
-    command.arg("--current").arg(target.join(profile_dir(options.release)).join("mainstay"));
+    command.arg("--current").arg(current);
     command.arg("--dir").arg(target.join("upgrade"));
     command.args(options.seed.map(|seed| format!("--seed={seed}")));
     run::check(&mut command)

@@ -5,7 +5,6 @@
 
 use std::time::Duration;
 
-use cell_tests::chaos::any_seed;
 use cell_tests::rig::{FaultSchedule, Rig, Shape, access, ca_rotation, failures, store_migration};
 
 #[test]
@@ -17,7 +16,12 @@ fn multi_host_cell_survives_loss_of_any_component() {
     access::assert_access_denied(&rig);
     ca_rotation::rotate_both(&mut rig);
     let seconds = Duration::from_secs;
-    let schedule = FaultSchedule { killing: seconds(12), between: seconds(2), outage: seconds(6), seed: any_seed() };
+    let schedule = FaultSchedule {
+        killing: seconds(12),
+        between: seconds(2),
+        outage: seconds(6),
+        seed: harness::SeededRng::seed_of_test(1),
+    };
     println!("{schedule:?}");
     println!("{}", failures::all(&mut rig, schedule));
     failures::lose_quorum(&mut rig);

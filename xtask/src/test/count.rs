@@ -10,7 +10,7 @@ use anyhow::{Context, bail};
 /// The totals of a test run.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct Count {
-    passed: u64,
+    pub(super) passed: u64,
     failed: u64,
 }
 

@@ -1,23 +1,23 @@
-//! Runs the gate's test executables.
+//! Runs the gate's test executables while others are still being built.
 //!
-//! Cargo runs them one after another, and many of them mostly wait for processes or the kernel. Here each
-//! has a [`Lane`], so that one computes while another waits.
+//! Many tests mostly wait for processes or the kernel. Each executable has a [`Lane`], and the compiler has the lowest
+//! priority, so that it computes while they wait.
 
-use std::path::{Path, PathBuf};
-use std::process::{Command, Output, Stdio};
-use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::mpsc;
+use std::process::{Command, Stdio};
+use std::sync::{Mutex, RwLock, mpsc};
 
-use anyhow::{Context, bail};
-use serde_json::Value;
+use anyhow::{Context, ensure};
 
 use super::count::{self, Count};
+use super::suites::LONG_TARGETS;
+use crate::build::{self, Executable};
 use crate::run;
 
 /// How many executables of [`Lane::Shared`] run at once.
 const SHARED_AT_ONCE: usize = 2;
 /// The test that repeats the stage `tidy` for a plain `cargo test`.
 const TIDY_TEST: &str = "tidy::tests::repository_has_no_tidy_violations";
+const NO_PANIC: &str = "no runner has panicked";
 
 /// How an executable shares the machine.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -26,116 +26,95 @@ enum Lane {
     Background,
     /// The tests of single crates run beside each other.
     Shared,
-    /// Whole cells and QEMU keep the cores busy and have time limits: one executable runs at a time.
+    /// Whole cells and QEMU have time limits: one executable runs at a time.
     Exclusive,
 }
 
-/// A built test executable.
-#[derive(Debug, PartialEq)]
-struct Executable {
-    path: PathBuf,
-    /// The directory of its package, in which Cargo would run it.
-    package: PathBuf,
-}
-
-impl Executable {
-    /// Reads one of Cargo's JSON messages.
-    fn of(message: &str) -> Option<Executable> {
-        let message: Value = serde_json::from_str(message).ok()?;
-        let path = message["executable"].as_str().filter(|_| message["profile"]["test"] == true)?;
-        let package = Path::new(message["manifest_path"].as_str()?).parent()?;
-        Some(Executable { path: path.into(), package: package.into() })
-    }
-
-    fn lane(&self) -> Lane {
-        match self.package.file_name().and_then(|name| name.to_str()) {
+impl Lane {
+    fn of(executable: &Executable) -> Lane {
+        match executable.package.file_name().and_then(|name| name.to_str()) {
             Some("sim") => Lane::Background,
             Some("tests" | "driver-qemu") => Lane::Exclusive,
             _ => Lane::Shared,
         }
     }
-
-    /// Prints the output of a finished run. Returns its counts, and whether it has passed.
-    fn report(&self, output: std::io::Result<Output>) -> anyhow::Result<(Count, bool)> {
-        let output = output.with_context(|| format!("cannot run {}", self.path.display()))?;
-        println!("    Finished {}", self.path.display());
-        eprint!("{}", String::from_utf8_lossy(&output.stderr));
-        Ok((count::print(output.stdout.as_slice())?, output.status.success()))
-    }
-
-    fn command(&self, niceness: &str) -> Command {
-        let mut command = run::command("nice");
-        command.args(["-n", niceness]).arg(&self.path).args(["--skip", TIDY_TEST]).stdin(Stdio::null());
-        command.current_dir(&self.package).env("CARGO_MANIFEST_DIR", &self.package);
-        command
-    }
 }
 
-/// Runs the tests that a `cargo test` command selects. A failing executable does not stop the others.
-pub(super) fn run(cargo_test: &mut Command) -> anyhow::Result<Count> {
-    let messages = run::output(cargo_test.args(["--no-run", "--message-format=json"]))?;
-    let mut executables: Vec<Executable> = messages.lines().filter_map(Executable::of).collect();
-    executables.sort_by(|one, other| one.path.cmp(&other.path));
-    let in_lane = |lane: Lane| -> Vec<&Executable> { executables.iter().filter(|it| it.lane() == lane).collect() };
-    let (background, shared, exclusive) = (in_lane(Lane::Background), in_lane(Lane::Shared), in_lane(Lane::Exclusive));
-    let next_shared = AtomicUsize::new(0);
-
-    let (mut total, mut failed) = (Count::default(), Vec::new());
-    let mut record = |executable: &Executable, (count, has_passed): (Count, bool)| {
-        total += count;
-        if !has_passed {
-            failed.push(executable.path.display().to_string());
-        }
-    };
-    std::thread::scope(|scope| {
-        let outputs = scope.spawn(|| background.iter().map(|it| it.command("19").output()).collect::<Vec<_>>());
-        let (sender, finished) = mpsc::channel::<(&Executable, std::io::Result<Output>)>();
-        for _ in 0..SHARED_AT_ONCE {
-            let (sender, shared, next) = (sender.clone(), &shared, &next_shared);
-            scope.spawn(move || {
-                while let Some(&executable) = shared.get(next.fetch_add(1, Ordering::Relaxed)) {
-                    println!("     Running {}", executable.path.display());
-                    let output = executable.command("0").stderr(Stdio::inherit()).output();
-                    if sender.send((executable, output)).is_err() {
-                        break;
-                    }
-                }
-            });
-        }
-        drop(sender);
-        for (executable, output) in finished {
-            record(executable, executable.report(output)?);
-        }
-        for executable in &exclusive {
-            println!("     Running {}", executable.path.display());
-            let (count, status) = count::streamed(&mut executable.command("0"))?;
-            record(executable, (count, status.success()));
-        }
-        let outputs = outputs.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
-        for (executable, output) in background.iter().zip(outputs) {
-            record(executable, executable.report(output)?);
-        }
-        anyhow::Ok(())
-    })?;
-    if !failed.is_empty() {
-        println!("{total}");
-        bail!("tests failed in {}", failed.join(", "));
-    }
-    Ok(total)
+#[derive(Default)]
+struct Results {
+    total: Count,
+    failed: Vec<String>,
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
+struct Runner<'a> {
+    test_args: &'a [String],
+    /// Shared executables hold it for reading, exclusive ones for writing.
+    machine: RwLock<()>,
+    results: Mutex<Results>,
+}
 
-    #[test]
-    fn only_test_executables_are_selected() {
-        let message = |executable: &str, test: bool| {
-            format!(r#"{{"manifest_path":"/r/sim/Cargo.toml","executable":{executable},"profile":{{"test":{test}}}}}"#)
+impl Runner<'_> {
+    /// Runs executables until the queue is closed.
+    fn drain(&self, queue: &Mutex<mpsc::Receiver<Executable>>) {
+        loop {
+            let Ok(executable) = queue.lock().expect(NO_PANIC).recv() else { return };
+            if let Err(error) = self.run(&executable) {
+                self.results.lock().expect(NO_PANIC).failed.push(format!("{} ({error:#})", executable.name));
+            }
+        }
+    }
+
+    fn run(&self, executable: &Executable) -> anyhow::Result<()> {
+        let lane = Lane::of(executable);
+        let _shared = (lane == Lane::Shared).then(|| self.machine.read());
+        let _exclusive = (lane == Lane::Exclusive).then(|| self.machine.write());
+        println!("     Running {}", executable.path.display());
+        let mut command = if lane == Lane::Background {
+            run::in_background(&executable.path)
+        } else {
+            run::command(&executable.path)
         };
-        let expected = Executable { path: "/r/sim-1".into(), package: "/r/sim".into() };
-        assert_eq!(Executable::of(&message(r#""/r/sim-1""#, true)), Some(expected));
-        assert_eq!(Executable::of(&message(r#""/r/sweep""#, false)), None);
-        assert_eq!(Executable::of(&message("null", true)), None);
+        command.args(["--skip", TIDY_TEST]).args(self.test_args).stdin(Stdio::null());
+        command.current_dir(&executable.package).env("CARGO_MANIFEST_DIR", &executable.package);
+        let (count, status) = if lane == Lane::Exclusive {
+            count::streamed(&mut command)?
+        } else {
+            let output = command.stderr(Stdio::inherit()).output().context("cannot start it")?;
+            // The lock prevents the outputs of two executables from mixing.
+            let _stdout = std::io::stdout().lock();
+            println!("    Finished {}", executable.path.display());
+            (count::print(output.stdout.as_slice())?, output.status)
+        };
+        self.results.lock().expect(NO_PANIC).total += count;
+        ensure!(status.success(), "{status}");
+        Ok(())
     }
+}
+
+/// Runs the builds in order, and the tests that they produce. A failing executable does not stop the others. Any
+/// warning of the compiler or a lint is a failure.
+pub(super) fn build_and_run(builds: Vec<Command>, test_args: &[String]) -> anyhow::Result<Count> {
+    let runner = Runner { test_args, machine: RwLock::default(), results: Mutex::default() };
+    let (foreground, foreground_queue) = mpsc::channel();
+    let (background, background_queue) = mpsc::channel();
+    let foreground_queue = Mutex::new(foreground_queue);
+    let background_queue = Mutex::new(background_queue);
+    let warnings = std::thread::scope(|scope| {
+        scope.spawn(|| runner.drain(&background_queue));
+        for _ in 0..SHARED_AT_ONCE {
+            scope.spawn(|| runner.drain(&foreground_queue));
+        }
+        // It owns the senders, so the queues close when the builds end.
+        let mut enqueue = move |executable: Executable| {
+            if executable.is_test && !LONG_TARGETS.contains(&executable.name.as_str()) {
+                let queue = if Lane::of(&executable) == Lane::Background { &background } else { &foreground };
+                queue.send(executable).expect("the queues outlive the builds");
+            }
+        };
+        builds.into_iter().map(|mut cargo| build::stream(&mut cargo, &mut enqueue)).sum::<anyhow::Result<usize>>()
+    })?;
+    let Results { total, failed } = runner.results.into_inner().expect(NO_PANIC);
+    ensure!(failed.is_empty(), "{total}. Tests failed in {}", failed.join(", "));
+    ensure!(warnings == 0, "the build has warnings, and none are allowed: `cargo xtask fix` fixes some of them");
+    Ok(total)
 }

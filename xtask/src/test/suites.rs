@@ -1,288 +1,205 @@
-//! The long suites: those that take minutes, use new seeds with each commit, or wait in real time.
+//! The runner of the [`long`] suites and of the [`release`] check.
 //!
-//! They are run by hand before a large change is complete. Each can be run alone, and an interrupted run resumes where
-//! it stopped. A failing suite does not stop the others.
+//! It builds the current sources once, and gives every suite a copy of that build, which later builds do not change.
+//! Prerequisites are installed before the first suite starts. Earlier failures run first, a failure does not stop the
+//! other suites, and an interrupted run resumes from its [`results`].
 
-use std::ffi::OsString;
-use std::path::PathBuf;
+mod inputs;
+mod long;
+mod release;
+mod results;
+pub(crate) mod selection;
 
-use anyhow::bail;
-use steps::Stages;
+use std::fs::{self, File};
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
 
-use super::passed::PassedSuites;
-use super::{acme, built, client, count, doctests};
-use crate::{cloud_image, debian_vm, host_image, package, packages, paths, programs, qemu, run, sim, upgrade};
+use anyhow::{Context, bail, ensure};
 
-/// Their test targets: those with `test = false` in a `Cargo.toml`.
-pub(super) const TARGETS: &[&str] = &[
-    "patience",
-    "machines",
-    "real_guest",
-    "distributions",
-    "installed",
-    "chaos",
-    "rig",
-    "networks",
-    "migration",
-    "large_migration",
-    "large_backup",
-    "nbd",
-    "pools",
-    "buckets",
-    "monitoring",
-    "kernel",
-    "hardware",
-    "storms",
-    "replays",
-    "planted",
-];
+use self::inputs::Inputs;
+use self::results::{Outcome, Results, SuiteResult};
+use crate::{build, packages, paths, run};
 
-type Run = fn() -> anyhow::Result<()>;
+/// The test targets with `test = false` in a `Cargo.toml`.
+pub(super) const LONG_TARGETS: &[&str] = &["suites", "simulations", "real_guest", "kernel"];
+/// The seed of all random choices, unless `MAINSTAY_SEED` has another.
+const DEFAULT_SEED: u64 = 1;
+const SEED_VARIABLE: &str = "MAINSTAY_SEED";
+/// The number of lines that are printed from the log of a failed check.
+const LOG_LINES_SHOWN: usize = 40;
 
-/// Each suite with its name and description.
-const SUITES: &[(&str, &str, Run)] = &[
-    ("gate", "the checks of `cargo xtask test`", gate),
-    ("documentation", "rustdoc without a warning, and its examples", documentation),
-    ("client", "the unmodified openstack client, and OpenStack's placement service beside ours", client::client),
-    (
-        "schemas",
-        "the compute and volume APIs against OpenStack's schemas, at every microversion",
-        client::schemas::suite,
-    ),
-    ("terraform", "a configuration applied, changed, imported and destroyed by Terraform", client::terraform::suite),
-    ("flood", "Terraform and the openstack client on a cell that another project floods", client::flood::suite),
-    ("ansible", "playbooks of `openstack.cloud`, each run twice", client::ansible::suite),
-    ("heat", "a stack that Heat creates, updates and deletes", client::heat::suite),
-    ("octavia", "the API tests of Octavia's Tempest plugin", client::octavia::suite),
-    ("prometheus", "the Prometheus exporter for OpenStack clouds", client::prometheus::suite),
-    ("monitoring", "each alert in Debian's Prometheus, for its fault in a real cell", monitoring),
-    ("horizon", "every page of OpenStack's dashboard, and typical tasks in it, in a browser", client::horizon::suite),
-    ("consoles", "a browser that types into a server", client::consoles::suite),
-    ("pages", "the web console in a browser: daily tasks, three screen sizes, many servers", client::pages::suite),
-    ("acme", "the API with a certificate that an ACME client gets and renews", acme::suite),
-    ("patience", "whole cells and the product's own timeouts, in real time", || tests(&["patience"])),
-    ("guests", "real guests under node faults and power loss", || tests(&["machines", "real_guest"])),
-    ("distributions", "Debian cloud images, from their first boot to a login", distributions),
-    ("installed", "the Debian package on hosts with systemd, as the manual says", installed),
-    ("upgrade", "rolling upgrades from the previous release and rollbacks, under load", upgrade::suite),
-    ("storms", "real processes killed, paused and starved under load", || tests(&["chaos"])),
-    ("hosts", "a multi-host cell that loses each component", || tests(&["rig"])),
-    ("networks", "servers on three hosts with external access, under failures", networks),
-    ("kubernetes", "the cloud controller and the CSI plugin of Kubernetes, with real guests", kubernetes),
-    ("migration", "server migration and reconfiguration, on hosts that are drained and fenced", migrations),
-    ("large-migration", "a live migration that sends more than 70 GB", large_migration),
-    ("large-backup", "a restore of 10 GiB, and a backup of more than 64 GiB", large_backup),
-    ("nbd", "local volumes exported to servers on other hosts, while hosts fail and recover", || tests(&["nbd"])),
-    ("pools", "volumes in a Ceph pool, on hosts that are partitioned and recover", pools),
-    ("buckets", "images and backups in an S3 bucket", buckets),
-    ("kernel", "networks on Debian's kernel, with its WireGuard and its VLANs", on_debians_kernel),
-    ("hardware", "guests under KVM on an emulated host with vhost, an IOMMU and NUMA nodes", hardware),
-    ("servers", "the store, the bus and a multi-host cell on current releases of etcd and NATS", on_current_servers),
-    ("simulation", "randomised whole cells on simulated time, with fresh seeds", simulation),
-    ("sweep", "fault injection into every workflow at every boundary between effects", sim::sweep),
-    ("planted", "deliberately planted bugs, which must be found", || simulated("planted")),
-];
+/// A long suite, or a part of the release check.
+struct Suite {
+    name: &'static str,
+    description: &'static str,
+    /// Prefixes of the test files and documents that it uses; see [`inputs`].
+    files: &'static [&'static str],
+    /// Installs or builds its prerequisites.
+    prepare: fn() -> anyhow::Result<()>,
+    run: fn() -> anyhow::Result<()>,
+}
 
-/// Runs the named suites, or else all; in the latter case without `again`, only those that have not passed yet.
-pub(super) fn run(names: &[String], again: bool) -> anyhow::Result<()> {
-    if let Some(unknown) = names.iter().find(|name| !SUITES.iter().any(|(known, ..)| known == name)) {
-        let known: Vec<String> =
-            SUITES.iter().map(|(name, description, _)| format!("  {name:<14} {description}")).collect();
-        bail!("there is no suite `{unknown}`; there are\n{}", known.join("\n"));
-    }
-    let mut passed = PassedSuites::read()?;
-    let mut stages = Stages::new();
-    stages.run("packages", packages::for_tests)?;
-    stages.run("guest image", || guest_image::build(&paths::guest_image(), &mut |line| println!("{line}")))?;
-    let mut failed = Vec::new();
-    for (name, _, suite) in SUITES {
-        if names.is_empty() {
-            if !again && passed.has(name) {
-                println!("=== {name}: has passed with these sources");
-                continue;
-            }
-        } else if !names.iter().any(|wanted| wanted == name) {
-            continue;
-        }
-        match stages.run(name, suite) {
-            Ok(()) => passed.add(name)?,
-            Err(error) => {
-                println!("{error:#}");
-                failed.push(*name);
-            }
+/// A list of suites with its own results.
+#[derive(Clone, Copy, PartialEq, clap::ValueEnum)]
+pub(crate) enum Tier {
+    Long,
+    Release,
+}
+
+impl Tier {
+    fn name(self) -> &'static str {
+        match self {
+            Tier::Long => "long",
+            Tier::Release => "release",
         }
     }
-    stages.print();
-    if !failed.is_empty() {
-        bail!("failed: {}", failed.join(", "));
+
+    /// The suites that run unless others are named.
+    fn required(self) -> &'static [Suite] {
+        match self {
+            Tier::Long => long::SUITES,
+            Tier::Release => release::CHECKS,
+        }
     }
-    println!("\nall suites passed");
+
+    fn find(self, name: &str) -> anyhow::Result<&'static Suite> {
+        let optional = if self == Tier::Long { long::OPTIONAL } else { &[] };
+        let suites = self.required().iter().chain(optional);
+        if let Some(suite) = suites.clone().find(|suite| suite.name.eq_ignore_ascii_case(&name.replace('_', "-"))) {
+            return Ok(suite);
+        }
+        let known: String = suites.map(|suite| format!("\n  {:<16} {}", suite.name, suite.description)).collect();
+        bail!("there is no suite `{name}`; there are{known}")
+    }
+}
+
+/// Options of `cargo xtask release-check`.
+#[derive(clap::Args)]
+pub(crate) struct ReleaseOptions {
+    /// Run only these checks, separated by commas. An unknown name lists them.
+    #[arg(long, value_name = "NAME", value_delimiter = ',')]
+    only: Vec<String>,
+    /// Also rerun the checks that have passed with identical inputs.
+    #[arg(long)]
+    again: bool,
+}
+
+/// `cargo xtask release-check`.
+pub(crate) fn check_release(options: &ReleaseOptions) -> anyhow::Result<()> {
+    run_tier(Tier::Release, &options.only, options.again)
+}
+
+/// Runs the named long suites, or else all; in the latter case without `again`, only those that have not passed yet.
+pub(crate) fn run_long(names: &[String], again: bool) -> anyhow::Result<()> {
+    run_tier(Tier::Long, names, again)
+}
+
+/// The body of the process that the runner starts for each suite.
+pub(crate) fn run_child(tier: Tier, name: &str) -> anyhow::Result<()> {
+    ensure!(std::env::var_os(build::PREBUILT_VARIABLE).is_some(), "only the suite runner uses this command");
+    (tier.find(name)?.run)()
+}
+
+/// The seed for the random choices of suites.
+pub(crate) fn read_seed() -> anyhow::Result<u64> {
+    let Ok(text) = std::env::var(SEED_VARIABLE) else { return Ok(DEFAULT_SEED) };
+    text.trim().parse().with_context(|| format!("{SEED_VARIABLE} is `{text}`, and must be a number"))
+}
+
+fn run_tier(tier: Tier, names: &[String], again: bool) -> anyhow::Result<()> {
+    let mut suites = names.iter().map(|name| tier.find(name)).collect::<anyhow::Result<Vec<_>>>()?;
+    if names.is_empty() {
+        suites.extend(tier.required());
+    }
+    let seed = read_seed()?;
+    let dir = paths::target().join("suites");
+    fs::create_dir_all(dir.join("logs"))?;
+    let lock = File::create(dir.join("lock"))?;
+    lock.try_lock().context("suites are already running in this target directory. Wait until they have ended")?;
+
+    packages::for_tests()?;
+    build::guest_image()?;
+    // Read before the build, so that an edit during the build invalidates the results.
+    let inputs = Inputs::read()?;
+    copy_build(&dir)?;
+    let binary = inputs::hash_file(&dir.join("mainstay"))?;
+    let commit = run::output(run::command("git").args(["describe", "--always", "--dirty", "--abbrev=8"]))?;
+
+    let mut results = Results::read(dir.join(format!("{}.tsv", tier.name())));
+    let mut pending = suites.clone();
+    if names.is_empty() && !again {
+        pending.retain(|suite| !results.has_passed(suite.name, &inputs.fingerprint(suite, &binary)));
+    }
+    pending.sort_by_key(|suite| results.last_outcome(suite.name));
+    for suite in &pending {
+        (suite.prepare)().with_context(|| format!("cannot install the prerequisites of `{}`", suite.name))?;
+    }
+    for (number, suite) in (1..).zip(&pending) {
+        println!("=== {number} of {}, {}: {}", pending.len(), suite.name, suite.description);
+        let mut result = SuiteResult {
+            outcome: Outcome::Interrupted,
+            seconds: 0,
+            commit: commit.trim().to_owned(),
+            binary: binary.clone(),
+            inputs: inputs.fingerprint(suite, &binary),
+        };
+        results.save(suite.name, &result)?;
+        let mut child = run::command(dir.join("xtask"));
+        child.args(["run-suite", tier.name(), suite.name]).stdin(Stdio::null()).env(SEED_VARIABLE, seed.to_string());
+        child.env(build::PREBUILT_VARIABLE, &dir).env(build::BINARY_VARIABLE, dir.join("mainstay"));
+        let started = steps::now();
+        let has_passed = match tier {
+            Tier::Long => child.status()?.success(),
+            Tier::Release => run_logged(&mut child, &dir.join("logs").join(suite.name))?,
+        };
+        result.seconds = started.elapsed().as_secs();
+        result.outcome = if has_passed { Outcome::Passed } else { Outcome::Failed };
+        // Suites read scripts and documents from the working tree.
+        if Inputs::read()?.fingerprint(suite, &binary) != result.inputs {
+            println!("the sources have changed meanwhile: `{}` runs again next time", suite.name);
+            result.inputs.clear();
+        }
+        results.save(suite.name, &result)?;
+    }
+    let names: Vec<&str> = suites.iter().map(|suite| suite.name).collect();
+    println!("\n{}", results.format_table(&names));
+    let failed = results.list_failed(&names);
+    ensure!(failed.is_empty(), "failed: {}", failed.join(", "));
     Ok(())
 }
 
-fn gate() -> anyhow::Result<()> {
-    let mut stages = Stages::new();
-    let result = super::gate(&mut stages, false);
-    stages.print();
-    result.map(|count| println!("\n{count}"))
-}
-
-fn documentation() -> anyhow::Result<()> {
-    let mut rustdoc = built();
-    rustdoc.args(["doc", "--workspace", "--no-deps", "--locked"]).env("RUSTDOCFLAGS", "-D warnings");
-    run::check(&mut rustdoc)?;
-    let crates = doctests::crates()?;
-    if crates.is_empty() {
-        return Ok(());
+/// Builds the executables that suites use, and copies them to `dir`. `MAINSTAY_BIN` replaces the binary.
+fn copy_build(dir: &Path) -> anyhow::Result<()> {
+    copy_executable(&std::env::current_exe()?, &dir.join("xtask"))?;
+    let mut options = vec!["--bin=mainstay", "--bin=cell-lab", "--bin=sim"];
+    options.extend(LONG_TARGETS.iter().flat_map(|target| ["--test", target]));
+    for executable in build::targets(&options)? {
+        copy_executable(&executable.path, &dir.join(executable.name))?;
     }
-    let mut examples = built();
-    examples.args(["test", "--doc", "--locked"]);
-    for name in &crates {
-        examples.args(["-p", name]);
-    }
-    count::libtest(&mut examples).map(drop)
-}
-
-/// Builds the binaries, and runs the named test targets.
-fn tests(targets: &[&str]) -> anyhow::Result<()> {
-    super::build()?;
-    let mut command = built();
-    command.args(["test", "--workspace", "--locked", "--no-fail-fast"]);
-    for target in targets {
-        command.args(["--test", target]);
-    }
-    count::libtest(&mut command).map(drop)
-}
-
-fn kubernetes() -> anyhow::Result<()> {
-    let mut command = built();
-    programs::kubernetes(&mut command)?;
-    super::build()?;
-    let only = ["test", "--workspace", "--locked", "--test", "networks", "--", "kubernetes::"];
-    count::libtest(command.args(only)).map(drop)
-}
-
-fn buckets() -> anyhow::Result<()> {
-    super::build()?;
-    let mut command = built();
-    let path = first_in_path(programs::s3_server()?)?;
-    count::libtest(command.env("PATH", path).args(["test", "--workspace", "--locked", "--test", "buckets"])).map(drop)
-}
-
-fn monitoring() -> anyhow::Result<()> {
-    super::build()?;
-    let (mut command, path) = (built(), first_in_path(packages::unpack_prometheus()?)?);
-    count::libtest(command.env("PATH", path).args(["test", "--workspace", "--locked", "--test", "monitoring"]))
-        .map(drop)
-}
-
-/// `PATH` with `dir` prepended.
-fn first_in_path(dir: PathBuf) -> anyhow::Result<OsString> {
-    let own = std::env::var_os("PATH").unwrap_or_default();
-    Ok(std::env::join_paths(std::iter::once(dir).chain(std::env::split_paths(&own)))?)
-}
-
-/// Runs with this machine's QEMU, and with one that transfers memory while the guest runs.
-fn migrations() -> anyhow::Result<()> {
-    packages::for_migrations()?;
-    tests(&["migration"])?;
-    let (mut command, path) = (built(), first_in_path(qemu::later()?)?);
-    count::libtest(command.env("PATH", path).args(["test", "--workspace", "--locked", "--test", "migration"])).map(drop)
-}
-
-fn networks() -> anyhow::Result<()> {
-    super::build()?;
-    let only = ["test", "--workspace", "--locked", "--test", "networks", "--", "--skip", "kubernetes::"];
-    count::libtest(built().args(only)).map(drop)
-}
-
-fn large_migration() -> anyhow::Result<()> {
-    packages::for_migrations()?;
-    super::build()?;
-    let (mut command, path) = (built(), first_in_path(qemu::later()?)?);
-    let only = ["test", "--workspace", "--locked", "--test", "large_migration"];
-    count::libtest(command.env("PATH", path).args(only)).map(drop)
-}
-
-fn large_backup() -> anyhow::Result<()> {
-    super::build()?;
-    // The tests share the disk space.
-    let only = ["test", "--workspace", "--locked", "--test", "large_backup", "--", "--test-threads=1", "--show-output"];
-    count::libtest(built().args(only)).map(drop)
-}
-
-fn pools() -> anyhow::Result<()> {
-    packages::for_pools()?;
-    tests(&["pools"])
-}
-
-fn distributions() -> anyhow::Result<()> {
-    packages::for_cloud_images()?;
-    for network in [cloud_image::Network::Netplan, cloud_image::Network::NetworkManager] {
-        cloud_image::build(&network.image(), network)?;
-    }
-    tests(&["distributions"])
-}
-
-fn installed() -> anyhow::Result<()> {
-    packages::for_hosts()?;
-    host_image::build(host_image::Release::Bookworm)?;
-    host_image::build(host_image::Release::Trixie)?;
-    super::build()?;
-    package::current_for_tests()?;
-    // The upgrade test needs the previous release, and is part of the suite `upgrade`.
-    let only = ["test", "--workspace", "--locked", "--test", "installed", "--", "--skip", "upgrade::"];
-    count::libtest(built().args(only)).map(drop)
-}
-
-fn on_debians_kernel() -> anyhow::Result<()> {
-    packages::for_debian()?;
-    super::build()?;
-    let mut command = built();
-    debian_vm::runner(&mut command, "on-debian")?;
-    count::libtest(command.args(["test", "--workspace", "--locked", "--test", "kernel"])).map(drop)
-}
-
-fn hardware() -> anyhow::Result<()> {
-    packages::for_debian()?;
-    packages::for_migrations()?;
-    super::build()?;
-    for (runner, filter) in [("on-hardware", "--skip=debian_12::"), ("on-hardware --debian-12", "debian_12::")] {
-        let mut command = built();
-        debian_vm::runner(&mut command, runner)?;
-        // The tests share the host's devices.
-        let only = ["test", "--workspace", "--locked", "--test", "hardware", "--", "--test-threads=1", filter];
-        count::libtest(command.args(only))?;
+    if let Some(other) = std::env::var_os(build::BINARY_VARIABLE).map(PathBuf::from) {
+        println!("{} is set: testing {}, not the current sources", build::BINARY_VARIABLE, other.display());
+        copy_executable(&other, &dir.join("mainstay"))?;
     }
     Ok(())
 }
 
-/// The test modules of the store on etcd.
-const OF_THE_STORE: &[&str] = &["--lib", "--", "tests::conforms", "tests::members", "tests::single", "tests::users"];
+fn copy_executable(from: &Path, to: &Path) -> anyhow::Result<()> {
+    // A process of an interrupted run may still execute the old file, which then cannot be overwritten.
+    let partial = to.with_extension("partial");
+    fs::copy(from, &partial).with_context(|| format!("cannot copy {}", from.display()))?;
+    Ok(fs::rename(partial, to)?)
+}
 
-/// The gate uses Debian's releases.
-fn on_current_servers() -> anyhow::Result<()> {
-    super::build()?;
-    for dir in programs::current_servers()? {
-        println!("with {}", dir.display());
-        let search = first_in_path(dir)?;
-        for which in [OF_THE_STORE, &["--test", "nats", "--test", "rig"]] {
-            let mut command = built();
-            command.env("PATH", &search).args(["test", "--workspace", "--locked", "--no-fail-fast"]).args(which);
-            count::libtest(&mut command)?;
-        }
+/// Runs a suite with its output in `log`, and prints the end of that if it fails. Returns whether it has passed.
+fn run_logged(child: &mut Command, log: &Path) -> anyhow::Result<bool> {
+    let file = File::create(log)?;
+    if child.stdout(file.try_clone()?).stderr(file).status()?.success() {
+        return Ok(true);
     }
-    Ok(())
-}
-
-/// Runs a test target of the simulator, optimised because it computes for minutes.
-fn simulated(target: &str) -> anyhow::Result<()> {
-    let args = ["test", "--package", "sim", "--profile", sim::PROFILE, "--locked", "--no-fail-fast", "--test", target];
-    count::libtest(run::cargo(args).args(["--", "--nocapture"])).map(drop)
-}
-
-fn simulation() -> anyhow::Result<()> {
-    simulated("storms")?;
-    simulated("replays")?;
-    sim::fresh()
+    let text = String::from_utf8_lossy(&fs::read(log)?).into_owned();
+    for line in text.lines().skip(text.lines().count().saturating_sub(LOG_LINES_SHOWN)) {
+        println!("    {line}");
+    }
+    println!("failed; the whole output is in {}", log.display());
+    Ok(false)
 }

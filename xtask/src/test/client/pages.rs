@@ -14,15 +14,25 @@ const REAL_GUEST: &str = "real-guest";
 
 /// The suite. `MAINSTAY_PARTS` is [`REAL_GUEST`], or has arguments for `visit.py`, which select parts, pages and screens.
 pub(in crate::test) fn suite() -> anyhow::Result<()> {
+    run_parts(&std::env::var("MAINSTAY_PARTS").unwrap_or_default())
+}
+
+/// The sample of the release check: some tasks of a tenant and of an operator.
+pub(in crate::test) fn run_sample() -> anyhow::Result<()> {
+    run_parts(
+        "layout login first-server volumes networks nodes --paths / /servers /volumes --tours tenant operator \
+         --screens 1440-light 390-dark",
+    )
+}
+
+fn run_parts(selection: &str) -> anyhow::Result<()> {
     packages::for_browsers()?;
     let screenshots = paths::target().join("pages");
     if screenshots.exists() {
         std::fs::remove_dir_all(&screenshots)?;
     }
-    let selection = std::env::var("MAINSTAY_PARTS").unwrap_or_default();
     // The accessibility checker is among them.
     crate::scripts::install_node_modules()?;
-    super::super::build()?;
     std::fs::create_dir_all(&screenshots)?;
     let (client, browser) = (python::environment("openstack")?, python::environment("browser")?);
     let scripts = paths::root().join(SCRIPTS);

@@ -2,20 +2,20 @@
 
 use std::collections::BTreeMap;
 use std::process::ExitCode;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::Context;
-use clap::Parser;
 use planted::Bug;
 use sim::run::{self, Report, Scenario};
+
+use crate::begin;
 
 /// Lines of the event log that a failure shows.
 const LAST_LINES: usize = 60;
 
 /// Simulates a whole cell in one process, on simulated time.
-#[derive(Parser)]
-#[command(name = "cargo xtask sim", bin_name = "cargo xtask sim")]
-struct Args {
+#[derive(clap::Args)]
+pub(crate) struct Args {
     /// The scenario to run; by default each seed runs every scenario.
     #[arg(long, value_parser = scenario)]
     scenario: Option<Scenario>,
@@ -29,7 +29,7 @@ struct Args {
     #[arg(long)]
     minutes: Option<u64>,
     /// Enable a planted bug.
-    #[arg(long, value_parser = bug)]
+    #[arg(long, value_parser = crate::parse_bug)]
     plant: Option<Bug>,
     /// Print every event.
     #[arg(long)]
@@ -46,12 +46,6 @@ fn scenario(text: &str) -> Result<Scenario, String> {
     found.ok_or_else(|| format!("there is no such scenario; there are {}", names()))
 }
 
-fn bug(name: &str) -> Result<Bug, String> {
-    let found = Bug::ALL.iter().find(|bug| bug.name() == name).copied();
-    let known = || Bug::ALL.iter().map(|bug| format!("\n  {:<28}  {}", bug.name(), bug.what())).collect::<String>();
-    found.ok_or_else(|| format!("there are{}", known()))
-}
-
 fn range(text: &str) -> Result<(u64, u64), String> {
     let (first, end) = text.split_once("..").ok_or("expected FIRST..END")?;
     let number = |text: &str| text.parse::<u64>().map_err(|error| format!("{text:?}: {error}"));
@@ -59,18 +53,7 @@ fn range(text: &str) -> Result<(u64, u64), String> {
     if first < end { Ok((first, end)) } else { Err("the range is empty".into()) }
 }
 
-fn main() -> ExitCode {
-    match start(&Args::parse()) {
-        Ok(true) => ExitCode::SUCCESS,
-        Ok(false) => ExitCode::FAILURE,
-        Err(error) => {
-            eprintln!("error: {error:#}");
-            ExitCode::FAILURE
-        }
-    }
-}
-
-fn start(args: &Args) -> anyhow::Result<bool> {
+pub(crate) fn run(args: &Args) -> anyhow::Result<ExitCode> {
     if args.product {
         let product = tracing_subscriber::fmt()
             .without_time()
@@ -105,12 +88,7 @@ fn start(args: &Args) -> anyhow::Result<bool> {
         }
     }
     total.print(begun.elapsed());
-    Ok(total.failed == 0)
-}
-
-#[expect(clippy::disallowed_methods, reason = "the speed of seeds is measured in real time")]
-fn begin() -> Instant {
-    Instant::now()
+    Ok(if total.failed == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
 #[expect(clippy::disallowed_methods, reason = "fresh seeds come from outside the simulation")]

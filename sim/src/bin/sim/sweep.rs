@@ -2,22 +2,17 @@
 
 use std::path::PathBuf;
 use std::process::ExitCode;
-use std::time::Instant;
 
 use anyhow::Context as _;
-use clap::Parser;
 use planted::Bug;
 use sim::sweep::trial::{self, Injection};
 use sim::sweep::{self, Extent, PassedCases, Script, ScriptResult, Table, coverage};
 
-/// With the C library's allocator, allocation takes a fifth of a sweep.
-#[global_allocator]
-static HEAP: mimalloc::MiMalloc = mimalloc::MiMalloc;
+use crate::begin;
 
 /// Injects faults into every workflow at every boundary between effects.
-#[derive(Parser)]
-#[command(name = "cargo xtask sweep", bin_name = "cargo xtask sweep")]
-struct Args {
+#[derive(clap::Args)]
+pub(crate) struct Args {
     /// Run only these cases, separated by commas.
     #[arg(long, value_delimiter = ',')]
     script: Vec<Script>,
@@ -31,7 +26,7 @@ struct Args {
     #[arg(long, value_name = "DIR", conflicts_with = "strikes")]
     resume: Option<PathBuf>,
     /// Enable a planted bug.
-    #[arg(long, value_parser = bug)]
+    #[arg(long, value_parser = crate::parse_bug)]
     plant: Option<Bug>,
     /// Run once with these faults and print the event log: NUMBER:crash, :pause, :gone, :held, :wake, :delete,
     /// :guests-end, :guests-end-unseen or :FAILURE:TIMES, separated by commas.
@@ -39,13 +34,7 @@ struct Args {
     strikes: Option<Vec<Injection>>,
 }
 
-fn bug(name: &str) -> Result<Bug, String> {
-    let found = Bug::ALL.iter().find(|bug| bug.name() == name).copied();
-    found.ok_or_else(|| format!("there are {}", Bug::ALL.iter().map(|bug| bug.name()).collect::<Vec<_>>().join(", ")))
-}
-
-fn main() -> anyhow::Result<ExitCode> {
-    let args = Args::parse();
+pub(crate) fn run(args: &Args) -> anyhow::Result<ExitCode> {
     if let Some(strikes) = &args.strikes {
         let [script] = args.script[..] else {
             anyhow::bail!("--strikes requires exactly one case");
@@ -101,9 +90,4 @@ fn once(script: Script, seed: u64, strikes: &[Injection]) -> ExitCode {
     trial.violations.iter().for_each(|text| println!("  wrong: {text}"));
     trial.stuck.iter().for_each(|text| println!("  left: {text}"));
     if trial.violations.is_empty() && trial.stuck.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
-}
-
-#[expect(clippy::disallowed_methods, reason = "the speed of runs is measured in real time")]
-fn begin() -> Instant {
-    Instant::now()
 }

@@ -3,17 +3,17 @@
 //! Everything is simulated, except the CPU time of an instance's decisions, which is measured on this machine.
 
 use std::process::ExitCode;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use clap::Parser;
 use sim::liveness::Plan;
 use sim::liveness::figures::{self, SingleInstance};
 use sim::liveness::storm::{self, Storm};
 
+use crate::begin;
+
 /// Benchmarks the liveness service.
-#[derive(Parser)]
-#[command(name = "cargo xtask bench liveness", bin_name = "cargo xtask bench liveness")]
-struct Args {
+#[derive(clap::Args)]
+pub(crate) struct Args {
     /// Session counts to measure, separated by commas.
     #[arg(long, value_delimiter = ',', default_values_t = [1_000, 10_000, 100_000])]
     sessions: Vec<usize>,
@@ -31,12 +31,11 @@ struct Args {
     seed: u64,
 }
 
-fn main() -> ExitCode {
-    let args = Args::parse();
-    let ends = ends(&args);
-    quiet(&args);
-    back(&args);
-    let storms = storms(&args);
+pub(crate) fn run(args: &Args) -> ExitCode {
+    let ends = ends(args);
+    quiet(args);
+    back(args);
+    let storms = storms(args);
     println!("\n{OTHERS}");
     if ends && storms { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
@@ -50,11 +49,6 @@ Others, by their own defaults (read in their documents and sources, not measured
   Consul, memberlist  a probe each second to one member at random; suspicion lasts 4 * log10(members) probes: at 1,000
                     members at least 12 s from the first missed probe (SuspicionMult, ProbeInterval of DefaultLANConfig),
                     and it grows with the number of members";
-
-#[expect(clippy::disallowed_methods, reason = "the cost of decisions is measured in real time")]
-fn begin() -> Instant {
-    Instant::now()
-}
 
 fn ends(args: &Args) -> bool {
     println!(

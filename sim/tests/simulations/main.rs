@@ -1,0 +1,5 @@
+//! The simulator's tests that take minutes: the long suites `simulation` and `planted`.
+
+mod planted;
+mod replays;
+mod storms;

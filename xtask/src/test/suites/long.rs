@@ -1,0 +1,379 @@
+//! The long suites: those that take minutes or hours, or wait in real time. `docs/testing.md` describes them.
+
+use super::Suite;
+use super::selection::{Tests, prepend_path};
+use crate::test::{self, TestOptions, acme, client, count, doctests};
+use crate::{cloud_image, host_image, package, packages, programs, python, qemu, run, sim, upgrade};
+
+/// The suites of `--all`.
+pub(super) const SUITES: &[Suite] = &[
+    Suite {
+        name: "gate",
+        description: "the checks of `cargo xtask test`",
+        files: &[""],
+        prepare: || Ok(()),
+        run: || test::test(&TestOptions::default()),
+    },
+    Suite {
+        name: "documentation",
+        description: "rustdoc without a warning, and its examples",
+        files: &[""],
+        prepare: || Ok(()),
+        run: check_documentation,
+    },
+    Suite {
+        name: "client",
+        description: "the unmodified openstack client, and OpenStack's placement service beside ours",
+        files: &["xtask/src/test/client"],
+        prepare: || install_python(&["openstack", "placement"]),
+        run: client::client,
+    },
+    Suite {
+        name: "schemas",
+        description: "the compute and volume APIs against OpenStack's schemas, at every microversion",
+        files: &["xtask/src/test/client"],
+        prepare: || install_python(&["schemas"]),
+        run: client::schemas::suite,
+    },
+    Suite {
+        name: "terraform",
+        description: "a configuration applied, changed, imported and destroyed by Terraform",
+        files: &["xtask/src/test/client"],
+        prepare: install_terraform,
+        run: client::terraform::suite,
+    },
+    Suite {
+        name: "flood",
+        description: "Terraform and the openstack client on a cell that another project floods",
+        files: &["xtask/src/test/client"],
+        prepare: install_terraform,
+        run: client::flood::suite,
+    },
+    Suite {
+        name: "ansible",
+        description: "playbooks of `openstack.cloud`, each run twice",
+        files: &["xtask/src/test/client"],
+        prepare: || install_python(&["ansible"]),
+        run: client::ansible::suite,
+    },
+    Suite {
+        name: "heat",
+        description: "a stack that Heat creates, updates and deletes",
+        files: &["xtask/src/test/client"],
+        prepare: || install_python(&["heat"]),
+        run: client::heat::suite,
+    },
+    Suite {
+        name: "octavia",
+        description: "the API tests of Octavia's Tempest plugin",
+        files: &["xtask/src/test/client"],
+        prepare: || install_python(&["octavia"]),
+        run: client::octavia::suite,
+    },
+    Suite {
+        name: "monitoring",
+        description: "each alert in Debian's Prometheus, for its fault in a real cell",
+        files: &["tests/tests/suites/monitoring", "docs/troubleshooting.md"],
+        prepare: || packages::unpack_prometheus().map(drop),
+        run: || Tests::select(&["monitoring::"])?.with_programs(packages::unpack_prometheus()?)?.run(),
+    },
+    Suite {
+        name: "horizon",
+        description: "every page of OpenStack's dashboard, and typical tasks in it, in a browser",
+        files: &["xtask/src/test/client"],
+        prepare: || install_python(&["horizon"]),
+        run: client::horizon::suite,
+    },
+    Suite {
+        name: "consoles",
+        description: "a browser that types into a server",
+        files: &["xtask/src/test/client"],
+        prepare: install_browser,
+        run: client::consoles::suite,
+    },
+    Suite {
+        name: "pages",
+        description: "the web console in a browser: daily tasks, three screen sizes, many servers",
+        files: &["xtask/src/test/client"],
+        prepare: install_browser,
+        run: client::pages::suite,
+    },
+    Suite {
+        name: "acme",
+        description: "the API with a certificate that an ACME client gets and renews",
+        files: &["xtask/src/test/acme"],
+        prepare: || Ok(()),
+        run: acme::suite,
+    },
+    Suite {
+        name: "patience",
+        description: "whole cells and the product's own timeouts, in real time",
+        files: &["tests/tests/suites/patience"],
+        prepare: || Ok(()),
+        run: || Tests::select(&["patience::"])?.run(),
+    },
+    Suite {
+        name: "guests",
+        description: "real guests under node faults and power loss",
+        files: &["tests/tests/suites/machines"],
+        prepare: || Ok(()),
+        run: test_guests,
+    },
+    Suite {
+        name: "distributions",
+        description: "Debian cloud images, from their first boot to a login",
+        files: &["tests/tests/suites/distributions"],
+        prepare: build_cloud_images,
+        run: || Tests::select(&["distributions::"])?.run(),
+    },
+    Suite {
+        name: "installed",
+        description: "the Debian package on hosts with systemd, as the manual says",
+        files: &["tests/tests/suites/installed", "docs/"],
+        prepare: build_host_images,
+        run: test_installed,
+    },
+    Suite {
+        name: "upgrade",
+        description: "rolling upgrades from the previous release and rollbacks, under load",
+        files: &["tests/tests/suites/installed", "docs/"],
+        prepare: upgrade::prepare,
+        run: upgrade::suite,
+    },
+    Suite {
+        name: "storms",
+        description: "real processes killed, paused and starved under load",
+        files: &["tests/tests/suites/chaos"],
+        prepare: || Ok(()),
+        run: || Tests::select(&["chaos::"])?.run(),
+    },
+    Suite {
+        name: "hosts",
+        description: "a multi-host cell that loses each component",
+        files: &["tests/tests/suites/rig"],
+        prepare: || Ok(()),
+        run: || Tests::select(&["rig::"])?.run(),
+    },
+    Suite {
+        name: "networks",
+        description: "servers on three hosts with external access, under failures",
+        files: &["tests/tests/suites/networks"],
+        prepare: || Ok(()),
+        run: test_networks,
+    },
+    Suite {
+        name: "kubernetes",
+        description: "the cloud controller and the CSI plugin of Kubernetes, with real guests",
+        files: &["tests/tests/suites/networks"],
+        prepare: || select_kubernetes_tests().map(drop),
+        run: || select_kubernetes_tests()?.run(),
+    },
+    Suite {
+        name: "migration",
+        description: "server migration and reconfiguration, on hosts that are drained and fenced",
+        files: &["tests/tests/suites/migration"],
+        prepare: install_for_migrations,
+        run: test_migrations,
+    },
+    Suite {
+        name: "large-migration",
+        description: "a live migration that sends more than 70 GB",
+        files: &["tests/tests/suites/large_migration"],
+        prepare: install_for_migrations,
+        run: || Tests::select(&["large_migration::"])?.with_programs(qemu::later()?)?.with_option("--nocapture").run(),
+    },
+    Suite {
+        name: "large-backup",
+        description: "a restore of 10 GiB, and a backup of more than 64 GiB",
+        files: &["tests/tests/suites/large_backup"],
+        prepare: || Ok(()),
+        run: test_large_backups,
+    },
+    Suite {
+        name: "nbd",
+        description: "local volumes exported to servers on other hosts, while hosts fail and recover",
+        files: &["tests/tests/suites/nbd"],
+        prepare: || Ok(()),
+        run: || Tests::select(&["nbd::"])?.run(),
+    },
+    Suite {
+        name: "pools",
+        description: "volumes in a Ceph pool, on hosts that are partitioned and recover",
+        files: &["tests/tests/suites/pools"],
+        prepare: packages::for_pools,
+        run: || Tests::select(&["pools::"])?.run(),
+    },
+    Suite {
+        name: "buckets",
+        description: "images and backups in an S3 bucket",
+        files: &["tests/tests/suites/buckets"],
+        prepare: || programs::s3_server().map(drop),
+        run: test_buckets,
+    },
+    Suite {
+        name: "kernel",
+        description: "networks on Debian's kernel, with its WireGuard and its VLANs",
+        files: &[],
+        prepare: packages::for_debian,
+        run: || Tests::select_in("kernel", &[""])?.in_vm(&["on-debian"])?.run(),
+    },
+    Suite {
+        name: "hardware",
+        description: "guests under KVM on an emulated host with vhost, an IOMMU and NUMA nodes",
+        files: &["tests/tests/suites/hardware"],
+        prepare: || packages::for_debian().and_then(|()| install_for_migrations()),
+        run: test_hardware,
+    },
+    Suite {
+        name: "servers",
+        description: "the store, the bus and a multi-host cell on current releases of etcd and NATS",
+        files: &["tests/tests/suites/rig"],
+        prepare: || programs::current_servers().map(drop),
+        run: test_current_servers,
+    },
+    Suite {
+        name: "simulation",
+        description: "randomised whole cells on simulated time",
+        files: &["sim/"],
+        prepare: || Ok(()),
+        run: test_simulation,
+    },
+    Suite {
+        name: "sweep",
+        description: "fault injection into every workflow at every boundary between effects",
+        files: &["sim/"],
+        prepare: || Ok(()),
+        run: sim::sweep,
+    },
+    Suite {
+        name: "planted",
+        description: "deliberately planted bugs, which must be found",
+        files: &["sim/"],
+        prepare: || Ok(()),
+        run: || run_simulations(&["planted::"]),
+    },
+];
+
+/// The suites that need a program which is in no package registry. They run only by name.
+pub(super) const OPTIONAL: &[Suite] = &[Suite {
+    name: "prometheus",
+    description: "the Prometheus exporter for OpenStack clouds (not in --all)",
+    files: &["xtask/src/test/client"],
+    prepare: || Ok(()),
+    run: client::prometheus::suite,
+}];
+
+pub(super) fn install_python(environments: &[&str]) -> anyhow::Result<()> {
+    environments.iter().try_for_each(|name| python::environment(name).map(drop))
+}
+
+pub(super) fn install_for_migrations() -> anyhow::Result<()> {
+    packages::for_migrations()?;
+    qemu::later().map(drop)
+}
+
+pub(super) fn install_terraform() -> anyhow::Result<()> {
+    programs::terraform()?;
+    programs::terraform_provider()?;
+    install_python(&["openstack"])
+}
+
+pub(super) fn install_browser() -> anyhow::Result<()> {
+    packages::for_browsers()?;
+    install_python(&["openstack", "browser"])
+}
+
+fn build_cloud_images() -> anyhow::Result<()> {
+    packages::for_cloud_images()?;
+    for network in [cloud_image::Network::Netplan, cloud_image::Network::NetworkManager] {
+        cloud_image::build(&network.image(), network)?;
+    }
+    Ok(())
+}
+
+fn build_host_images() -> anyhow::Result<()> {
+    packages::for_hosts()?;
+    host_image::build(host_image::Release::Bookworm)?;
+    host_image::build(host_image::Release::Trixie)
+}
+
+fn check_documentation() -> anyhow::Result<()> {
+    run::check(run::cargo(["doc", "--workspace", "--no-deps", "--locked"]).env("RUSTDOCFLAGS", "-D warnings"))?;
+    let crates = doctests::crates()?;
+    if crates.is_empty() {
+        return Ok(());
+    }
+    let mut examples = run::cargo(["test", "--doc", "--locked"]);
+    for name in crates.iter().map(String::as_str).chain(crate::build::FEATURE_ROOTS) {
+        examples.args(["--package", name]);
+    }
+    count::libtest(&mut examples).map(drop)
+}
+
+fn test_guests() -> anyhow::Result<()> {
+    let cells = Tests::select(&["machines::"])?.run();
+    let driver = Tests::select_in("real_guest", &[""])?.run();
+    cells.and(driver)
+}
+
+fn test_installed() -> anyhow::Result<()> {
+    package::current_for_tests()?;
+    // The upgrade test needs the previous release, and is part of the suite `upgrade`.
+    Tests::select(&["installed::"])?.except("installed::upgrade::").run()
+}
+
+pub(super) fn test_networks() -> anyhow::Result<()> {
+    Tests::select(&["networks::"])?.except("networks::kubernetes::").run()
+}
+
+fn select_kubernetes_tests() -> anyhow::Result<Tests> {
+    let mut tests = Tests::select(&["networks::kubernetes::"])?;
+    programs::kubernetes(&mut tests.command)?;
+    Ok(tests)
+}
+
+/// Runs with this machine's QEMU, and with one that transfers memory while the guest runs.
+fn test_migrations() -> anyhow::Result<()> {
+    Tests::select(&["migration::"])?.run()?;
+    Tests::select(&["migration::"])?.with_programs(qemu::later()?)?.run()
+}
+
+fn test_large_backups() -> anyhow::Result<()> {
+    // The tests share the disk space.
+    Tests::select(&["large_backup::"])?.with_option("--test-threads=1").with_option("--show-output").run()
+}
+
+pub(super) fn test_buckets() -> anyhow::Result<()> {
+    Tests::select(&["buckets::"])?.with_programs(programs::s3_server()?)?.run()
+}
+
+fn test_hardware() -> anyhow::Result<()> {
+    let on_debian_13 = Tests::select(&["hardware::"])?.except("hardware::debian_12::").in_vm(&["on-hardware"])?;
+    let on_debian_12 = Tests::select(&["hardware::debian_12::"])?.in_vm(&["on-hardware", "--debian-12"])?;
+    // The tests share the host's devices.
+    on_debian_13.with_option("--test-threads=1").run()?;
+    on_debian_12.with_option("--test-threads=1").run()
+}
+
+/// The gate uses Debian's releases of etcd and NATS.
+fn test_current_servers() -> anyhow::Result<()> {
+    for dir in programs::current_servers()? {
+        println!("with the programs in {}", dir.display());
+        let mut crates = run::command(std::env::current_exe()?);
+        prepend_path(&mut crates, dir.clone())?;
+        run::check(crates.args(["test", "--package=store-etcd", "--package=bus"]))?;
+        Tests::select(&["rig::"])?.with_programs(dir)?.run()?;
+    }
+    Ok(())
+}
+
+fn test_simulation() -> anyhow::Result<()> {
+    run_simulations(&["storms::", "replays::"])?;
+    sim::run_seeds()
+}
+
+/// Runs tests of the simulator, optimised because they compute for minutes.
+fn run_simulations(modules: &[&str]) -> anyhow::Result<()> {
+    let mut cargo = run::cargo(["test", "--package=sim", "--profile", sim::PROFILE, "--locked", "--test=simulations"]);
+    count::libtest(cargo.args(["--", "--nocapture"]).args(modules)).map(drop)
+}

@@ -1,0 +1,121 @@
+//! The release check: a sample of each area of the long suites, on the unoptimised build and with fixed seeds.
+//!
+//! All checks together must take less than 90 minutes on two cores.
+
+use super::long::{self, install_python};
+use super::selection::Tests;
+use super::{Suite, read_seed};
+use crate::test::client;
+use crate::{build, packages, programs, qemu, run, upgrade};
+
+/// The cases of the sweep: one workflow each of servers, volumes, NICs and migration.
+const SWEEP_CASES: &str = "boot,attach,plug,resize";
+
+/// The checks, in the order of a first run.
+pub(super) const CHECKS: &[Suite] = &[
+    Suite {
+        name: "terraform",
+        description: "a configuration applied, changed, imported and destroyed by Terraform",
+        files: &["xtask/src/test/client"],
+        prepare: long::install_terraform,
+        run: client::terraform::suite,
+    },
+    Suite {
+        name: "upgrade",
+        description: "an upgrade from the previous release, a rollback and the finish, under load",
+        files: &[],
+        prepare: upgrade::prepare,
+        run: upgrade::run_sample,
+    },
+    Suite {
+        name: "storms",
+        description: "processes that are killed, paused and starved around real guests",
+        files: &["tests/tests/suites/chaos"],
+        prepare: || Ok(()),
+        run: || Tests::select(&["chaos::storms_around_real_guests"])?.run(),
+    },
+    Suite {
+        name: "hosts",
+        description: "a multi-host cell that loses each component",
+        files: &["tests/tests/suites/rig"],
+        prepare: || Ok(()),
+        run: || Tests::select(&["rig::"])?.run(),
+    },
+    Suite {
+        name: "guests",
+        description: "real guests under node faults and power loss",
+        files: &["tests/tests/suites/machines"],
+        prepare: || Ok(()),
+        run: || Tests::select(&["machines::power_loss::", "machines::node_faults::"])?.run(),
+    },
+    Suite {
+        name: "migration",
+        description: "real guests that are migrated and verify their memory and disks",
+        files: &["tests/tests/suites/migration"],
+        prepare: long::install_for_migrations,
+        run: test_migrations,
+    },
+    Suite {
+        name: "networks",
+        description: "servers on three hosts with external access, under failures",
+        files: &["tests/tests/suites/networks"],
+        prepare: || Ok(()),
+        run: long::test_networks,
+    },
+    Suite {
+        name: "ceph",
+        description: "volumes in a Ceph pool, on hosts that are partitioned and recover",
+        files: &["tests/tests/suites/pools"],
+        prepare: packages::for_pools,
+        run: || Tests::select(&["pools::volumes_in_a_pool"])?.run(),
+    },
+    Suite {
+        name: "buckets",
+        description: "images and backups in an S3 bucket",
+        files: &["tests/tests/suites/buckets"],
+        prepare: || programs::s3_server().map(drop),
+        run: long::test_buckets,
+    },
+    Suite {
+        name: "client",
+        description: "the unmodified openstack client, and OpenStack's placement service beside ours",
+        files: &["xtask/src/test/client"],
+        prepare: || install_python(&["openstack", "placement"]),
+        run: client::client,
+    },
+    Suite {
+        name: "console",
+        description: "daily tasks in the web console, in a browser",
+        files: &["xtask/src/test/client"],
+        prepare: long::install_browser,
+        run: client::pages::run_sample,
+    },
+    Suite {
+        name: "simulation",
+        description: "whole cells under random faults, and the replay of failed boots",
+        files: &["sim/"],
+        prepare: || Ok(()),
+        run: simulate,
+    },
+    Suite {
+        name: "sweep",
+        description: "a fault at every boundary between the effects of some workflows",
+        files: &["sim/"],
+        prepare: || Ok(()),
+        run: sweep,
+    },
+];
+
+fn test_migrations() -> anyhow::Result<()> {
+    Tests::select(&["migration::drain::", "migration::storm::"])?.with_programs(qemu::later()?)?.run()
+}
+
+fn simulate() -> anyhow::Result<()> {
+    run::check(run::command(build::program("sim")?).args(["sim", "--seed", &read_seed()?.to_string()]))?;
+    Tests::select_in("simulations", &["replays::boots_with_faults"])?.run()
+}
+
+fn sweep() -> anyhow::Result<()> {
+    let mut sweep = run::command(build::program("sim")?);
+    run::check(sweep.args(["sweep", "--script", SWEEP_CASES, "--pairs=4", "--seed", &read_seed()?.to_string()]))
+}
