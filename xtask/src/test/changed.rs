@@ -10,7 +10,7 @@ use crate::tidy::sources::Sources;
 use crate::{paths, revision, run};
 
 /// The packages to test after an edit.
-pub(super) struct Affected<'a> {
+pub(super) struct AffectedPackages<'a> {
     /// The packages that contain or read an edited file.
     pub(super) edited: Vec<&'a Package>,
     /// The others that depend on those.
@@ -33,7 +33,11 @@ pub(super) fn list_manual_readers() -> anyhow::Result<Vec<String>> {
     Ok(readers.map(|file| file.path.clone()).collect())
 }
 
-pub(super) fn find_affected<'a>(packages: &'a [Package], files: &[String], manual_readers: &[String]) -> Affected<'a> {
+pub(super) fn find_affected<'a>(
+    packages: &'a [Package],
+    files: &[String],
+    manual_readers: &[String],
+) -> AffectedPackages<'a> {
     let mut edited = BTreeSet::new();
     // The packages whose code has changed for their users too.
     let mut rebuilt = BTreeSet::new();
@@ -46,7 +50,7 @@ pub(super) fn find_affected<'a>(packages: &'a [Package], files: &[String], manua
         } else if file.starts_with("docs/") {
             edited.extend(manual_readers.iter().filter_map(|reader| Some(&find_owner(packages, reader)?.name)));
         } else if !file.ends_with(".md") {
-            return Affected { edited: Vec::new(), dependents: packages.iter().collect() };
+            return AffectedPackages { edited: Vec::new(), dependents: packages.iter().collect() };
         }
     }
     let mut pending: Vec<&String> = rebuilt.iter().copied().collect();
@@ -57,7 +61,7 @@ pub(super) fn find_affected<'a>(packages: &'a [Package], files: &[String], manua
             }
         }
     }
-    let mut affected = Affected { edited: Vec::new(), dependents: Vec::new() };
+    let mut affected = AffectedPackages { edited: Vec::new(), dependents: Vec::new() };
     for package in packages {
         if edited.contains(&package.name) {
             affected.edited.push(package);
