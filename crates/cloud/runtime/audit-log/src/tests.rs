@@ -249,7 +249,7 @@ fn entries_begin_with_the_end_of_the_upgrade() {
         world::origin::scope(request(), other.finish_upgrade()).await;
         world::origin::scope(request(), cell.write(&[("srv/server/1", server("new"))])).await;
         world::origin::scope(request(), cell.log.record(vec![resource("key", "1", "CA")])).await.unwrap();
-        assert_eq!(cell.changes().await, ["", "server new created", "key CA"]);
+        assert_eq!(cell.changes().await, ["mark of the cell  created", "server new created", "key CA"]);
     });
 }
 
