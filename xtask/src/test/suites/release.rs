@@ -51,14 +51,14 @@ pub(super) const CHECKS: &[Suite] = &[
     Suite {
         name: "migration",
         description: "real guests that are migrated and verify their memory and disks",
-        files: &["tests/tests/suites/migration"],
+        files: &["tests/tests/suites/migration", "tests/tests/suites/tenant.rs"],
         prepare: long::install_for_migrations,
         run: test_migrations,
     },
     Suite {
         name: "networks",
         description: "servers on three hosts with external access, under failures",
-        files: &["tests/tests/suites/networks"],
+        files: &["tests/tests/suites/networks", "tests/tests/suites/tenant.rs"],
         prepare: || Ok(()),
         run: long::test_networks,
     },
