@@ -241,10 +241,16 @@ impl Core {
         // If its instance is gone and its host answers, it is not suspected for long.
         let orphan = record.holder != self.own;
         let patience = if orphan { self.settings.silent_for } else { self.settings.grace };
+        // An orphan may be well, and connected to an instance that only this one cannot reach. The process of that
+        // instance has no such excuse: it accepts this one's connections, and does not answer on them. The suspicion
+        // comes first, so that the exchange has a round in which to resume after a partition.
+        let is_hung_instance = record.listing.identity.to_string() == record.holder
+            && self.others.get(&record.holder) == Some(&false)
+            && matches!(record.listing.status, Status::Suspected { cause: Cause::Silent, .. });
         if probes.round == 0 {
             // Its instance is gone, and it has not reconnected to another.
         } else if !probes.reached.is_empty() {
-            if reached_here && !orphan && lost_for >= self.settings.silent_for {
+            if reached_here && (!orphan || is_hung_instance) && lost_for >= self.settings.silent_for {
                 let by = BTreeSet::from([self.own.clone()]);
                 self.set_verdict(process, Status::Unreachable { since: now.wall, by });
             } else if lost_for >= patience {

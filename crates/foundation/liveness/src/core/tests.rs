@@ -353,6 +353,24 @@ fn sessions_of_a_lost_instance_live_through_the_grace_period() {
 }
 
 #[test]
+fn hung_instance_is_unreachable_and_its_clients_suspected() {
+    let process = Incarnation { session: 1, ..Incarnation::new("n1", 1) };
+    let itself = process.listing().identity.to_string();
+    for (holder, expected) in [(itself, "unreachable"), ("liveness/b".to_owned(), "suspected")] {
+        let mut one = Bench::new("liveness/a");
+        one.hear(&holder, true, vec![process.statement(Status::Alive)]);
+        one.core.lose_instance(one.clocks(), &holder);
+        // The kernel of a stopped process still accepts connections.
+        one.pass(25 * SECOND, &process, never, ProbeResult::Connected);
+        assert_eq!(one.status(&process), Some(Status::Alive));
+        one.pass(35 * SECOND, &process, never, ProbeResult::Connected);
+        assert_eq!(one.status(&process).unwrap().name(), expected, "held by {holder}");
+        one.hear(&holder, false, Vec::new());
+        assert_eq!(one.status(&process), Some(Status::Alive));
+    }
+}
+
+#[test]
 fn restarted_instance_is_corrected_about_others() {
     // It gives its own new process the same number as the one before; either lock may be the greater.
     for (before, after) in [(1, 2), (2, 1)] {
