@@ -86,6 +86,7 @@ pub(crate) struct ReleaseOptions {
 
 /// `cargo xtask release-check`.
 pub(crate) fn check_release(options: &ReleaseOptions) -> anyhow::Result<()> {
+    ensure!(rustix::process::geteuid().is_root(), "the release check creates namespaces. Run it as root");
     run_tier(Tier::Release, &options.only, options.again)
 }
 
@@ -144,7 +145,10 @@ fn run_tier(tier: Tier, names: &[String], again: bool) -> anyhow::Result<()> {
             inputs: inputs.fingerprint(suite, &binary),
         };
         results.save(suite.name, &result)?;
-        let mut child = run::command(dir.join("xtask"));
+        let mut child = match tier {
+            Tier::Long => run::command(dir.join("xtask")),
+            Tier::Release => in_pid_namespace(&dir.join("xtask")),
+        };
         child.args(["run-suite", tier.name(), suite.name]).stdin(Stdio::null()).env(SEED_VARIABLE, seed.to_string());
         child.env(build::PREBUILT_VARIABLE, &dir).env(build::BINARY_VARIABLE, dir.join("mainstay"));
         let started = steps::now();
@@ -188,6 +192,16 @@ fn copy_executable(from: &Path, to: &Path) -> anyhow::Result<()> {
     let partial = to.with_extension("partial");
     fs::copy(from, &partial).with_context(|| format!("cannot copy {}", from.display()))?;
     Ok(fs::rename(partial, to)?)
+}
+
+/// A command whose descendants end with it, or with this process. Daemons and guests are built to outlive their
+/// parents, and those of an interrupted check would disturb the resumed one.
+fn in_pid_namespace(program: &Path) -> Command {
+    let mut command = run::command("setpriv");
+    command.args(["--pdeathsig=KILL", "unshare", "--pid", "--mount-proc", "--kill-child"]);
+    // The shell is the namespace's first process, and reaps orphans. Without `exit` it would replace itself.
+    command.args(["sh", "-c", "\"$@\"; exit", "sh"]).arg(program);
+    command
 }
 
 /// Runs a suite with its output in `log`, and prints the end of that if it fails. Returns whether it has passed.

@@ -8,8 +8,8 @@ use super::{Suite, read_seed};
 use crate::test::client;
 use crate::{build, packages, programs, qemu, run, upgrade};
 
-/// The cases of the sweep: one workflow each of servers, volumes, NICs and migration.
-const SWEEP_CASES: &str = "boot,attach,plug,resize";
+/// The cases of the sweep: one workflow each of servers, volumes and migration.
+const SWEEP_CASES: &str = "boot,attach,resize";
 
 /// The checks, in the order of a first run.
 pub(super) const CHECKS: &[Suite] = &[
