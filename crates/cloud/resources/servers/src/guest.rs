@@ -51,11 +51,6 @@ pub fn build(reader: &Reader<'_>, id: ServerId, admin_password: &str) -> Result<
     describe(reader, &server, id.consumer(), admin_password)
 }
 
-/// The same for a server record that is not committed yet.
-pub fn build_as(reader: &Reader<'_>, server: Server, admin_password: &str) -> Result<wire::Build, GuestError> {
-    describe(reader, &server, server.id.consumer(), admin_password)
-}
-
 /// The same on the parts that `consumer` has claimed: a migration holds the claim on its destination.
 pub fn build_on(
     reader: &Reader<'_>,
