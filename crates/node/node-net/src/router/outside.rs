@@ -85,7 +85,9 @@ fn ensure_device(agent: &Agent<'_>, router: &Router<'_>, gateway: &Gateway) -> R
     let mtu = u32::from(gateway.mtu).min(bridge.mtu);
     // The host's end has the bridge's own MAC address and MTU so that neither changes: a bridge adopts the lowest of
     // its ports.
-    let like_bridge = || bridge.mac.map(MacAddress).into_iter().chain([Mtu(bridge.mtu)]);
+    // A bridge that has lost its last port has the address zero, which no device can be given.
+    let mac = bridge.mac.filter(|mac| mac.0 != [0; 6]);
+    let like_bridge = || mac.map(MacAddress).into_iter().chain([Mtu(bridge.mtu)]);
     if outer.is_none() || inner.is_none() {
         // Deleting one end also deletes its peer and any VLAN device on it.
         rtnetlink::apply(None, outer.take().map(|_| Change::DeleteLink(&end)).as_slice())?;
