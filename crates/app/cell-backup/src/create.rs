@@ -132,6 +132,7 @@ impl BackupRun<'_> {
         omissions.extend(files.omissions);
         let manifest = Manifest {
             format: FORMAT,
+            cell: None,
             host: files.host,
             created_us: inventory.header.at.as_micros(),
             revision: inventory.header.revision.as_u64(),

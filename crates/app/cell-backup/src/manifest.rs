@@ -22,6 +22,15 @@ pub fn checksum(bytes: &[u8]) -> String {
     Sha256::of(digest).to_string()
 }
 
+/// Identifies a cell. Two cells may have the same name.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CellId {
+    /// Its name.
+    pub name: String,
+    /// The random tag that it got at its creation.
+    pub tag: String,
+}
+
 /// One file below `data/`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct Chunk {
@@ -48,6 +57,9 @@ impl Omission {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Manifest {
     pub(crate) format: u32,
+    /// The cell, in case `repository.json` is lost. Release 0.2.0 does not record it.
+    #[serde(default)]
+    pub(crate) cell: Option<CellId>,
     /// The process of the control host whose unlock key encrypts the keys and settings.
     pub host: String,
     /// The time of the records, in microseconds since 1970.

@@ -10,6 +10,7 @@ use store::Generation;
 use world::World;
 
 use crate::destination::{Destination, Location};
+pub use crate::manifest::CellId;
 use crate::manifest::{Chunk, FORMAT, Manifest, Snapshot, checksum};
 
 const MARKER: &str = "repository.json";
@@ -17,15 +18,6 @@ pub(crate) const DATA: &str = "data";
 pub(crate) const SNAPSHOTS: &str = "snapshots";
 pub(crate) const LOCKS: &str = "locks";
 const GENERATIONS: &str = "generations";
-
-/// Identifies a cell. Two cells may have the same name.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct CellId {
-    /// Its name.
-    pub name: String,
-    /// The random tag that it got at its creation.
-    pub tag: String,
-}
 
 #[derive(Serialize, Deserialize)]
 struct Marker {
@@ -70,8 +62,8 @@ impl SnapshotList {
 /// A destination with the backups of one cell.
 pub struct Repository {
     pub(crate) destination: Destination,
-    /// The cell.
-    pub cell: CellId,
+    /// The cell; `None` if `repository.json` is lost, and release 0.2.0 has written all snapshots.
+    cell: Option<CellId>,
 }
 
 pub(crate) fn chunk_path(sha256: &str) -> String {
@@ -85,10 +77,16 @@ pub(crate) fn snapshot_path(id: &str) -> String {
 async fn read_marker(destination: &Destination) -> anyhow::Result<Option<CellId>> {
     let Some(content) = destination.get(MARKER).await? else { return Ok(None) };
     let location = &destination.location;
-    let marker: Marker = serde_json::from_slice(&content)
-        .with_context(|| format!("{location}/{MARKER} is damaged, or belongs to another program"))?;
+    let Ok(marker) = serde_json::from_slice::<Marker>(&content) else {
+        ensure!(has_manifests(destination).await?, "{location}/{MARKER} is damaged, or belongs to another program");
+        return Ok(None);
+    };
     ensure!(marker.format <= FORMAT, "a newer release has written the backups in {location}: use that release");
     Ok(Some(marker.cell))
+}
+
+async fn has_manifests(destination: &Destination) -> anyhow::Result<bool> {
+    Ok(destination.list(SNAPSHOTS).await?.iter().any(|file| file.name.ends_with(".json")))
 }
 
 /// Refuses a destination without a marker that has another program's data. restic names its files as chunks are named here, so a
@@ -98,9 +96,8 @@ async fn check_unused(destination: &Destination) -> anyhow::Result<()> {
         return Ok(());
     }
     // The marker may have been lost, or another host may have begun the first backup meanwhile.
-    let has_manifests = destination.list(SNAPSHOTS).await?.iter().any(|file| file.name.ends_with(".json"));
     ensure!(
-        has_manifests || read_marker(destination).await?.is_some(),
+        has_manifests(destination).await? || read_marker(destination).await?.is_some(),
         "{}/{DATA} has files of another program, which a prune could delete: use an empty directory or folder",
         destination.location
     );
@@ -115,8 +112,30 @@ impl Repository {
     pub async fn open(world: &World, location: &Location) -> anyhow::Result<Repository> {
         let destination = Destination::open(world, location)?;
         let cell = read_marker(&destination).await?;
-        let cell = cell.with_context(|| format!("{location} has no backups: it lacks {MARKER}. Is the path right?"))?;
-        Ok(Repository { destination, cell })
+        if cell.is_some() {
+            return Ok(Repository { destination, cell });
+        }
+        let (repository, snapshots) = Repository::without_marker(destination).await?;
+        ensure!(snapshots > 0, "{location} has no backups: it lacks {MARKER}. Is the path right?");
+        Ok(repository)
+    }
+
+    /// Takes the cell from the snapshots, and also returns their number.
+    async fn without_marker(destination: Destination) -> anyhow::Result<(Repository, usize)> {
+        let mut repository = Repository { destination, cell: None };
+        let snapshots = repository.snapshots().await?.snapshots;
+        repository.cell = snapshots.iter().find_map(|snapshot| snapshot.manifest.cell.clone());
+        Ok((repository, snapshots.len()))
+    }
+
+    /// The name of its cell.
+    pub fn cell_name(&self) -> &str {
+        self.cell.as_ref().map_or("(unknown)", |cell| &cell.name)
+    }
+
+    /// Whether [`Repository::check_cell`] can tell cells apart.
+    pub fn knows_cell(&self) -> bool {
+        self.cell.is_some()
     }
 
     /// Opens the repository of `cell`, or creates it.
@@ -131,11 +150,14 @@ impl Repository {
     pub(crate) async fn claim(destination: Destination, cell: &CellId) -> anyhow::Result<Repository> {
         let Some(owner) = read_marker(&destination).await? else {
             check_unused(&destination).await?;
+            let (repository, _) = Repository::without_marker(destination).await?;
+            repository.check_cell(cell)?;
+            let destination = repository.destination;
             let marker = serde_json::to_vec_pretty(&Marker { format: FORMAT, cell: cell.clone() })?;
             destination.put(MARKER.to_owned(), marker.into()).await?;
-            return Ok(Repository { destination, cell: cell.clone() });
+            return Ok(Repository { destination, cell: Some(cell.clone()) });
         };
-        let repository = Repository { destination, cell: owner };
+        let repository = Repository { destination, cell: Some(owner) };
         repository.check_cell(cell)?;
         Ok(repository)
     }
@@ -145,9 +167,10 @@ impl Repository {
     /// # Errors
     /// If not.
     pub fn check_cell(&self, cell: &CellId) -> anyhow::Result<()> {
-        let (location, CellId { name, tag }) = (self.location(), &self.cell);
+        let Some(own @ CellId { name, tag }) = &self.cell else { return Ok(()) };
+        let location = self.location();
         ensure!(
-            self.cell == *cell,
+            own == cell,
             "{location} has the backups of another cell, {name} (tag {tag}), and the home is that of {} (tag {}): use another \
              destination or another home",
             cell.name,
@@ -187,7 +210,7 @@ impl Repository {
 
     /// Makes a snapshot exist.
     pub(crate) async fn commit(&self, manifest: Manifest) -> anyhow::Result<Snapshot> {
-        let (snapshot, content) = Snapshot::encode(manifest)?;
+        let (snapshot, content) = Snapshot::encode(Manifest { cell: self.cell.clone(), ..manifest })?;
         self.destination.put(snapshot_path(&snapshot.id), content.into()).await?;
         Ok(snapshot)
     }

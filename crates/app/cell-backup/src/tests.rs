@@ -9,6 +9,7 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use futures_util::future::join3;
+use object_store::ObjectStoreExt;
 use object_store::memory::InMemory;
 use store::{Generation, Key, Revision};
 
@@ -36,6 +37,17 @@ async fn assert_intact(repository: &Repository) -> usize {
         assert_eq!(extract::verify(repository, &snapshot.manifest).await.unwrap(), Vec::<String>::new());
     }
     list.snapshots.len()
+}
+
+#[test]
+fn repository_without_its_marker_still_knows_its_cell() {
+    world_sim::run(async {
+        let (files, repository, cell) = setup().await;
+        daily_runs(&repository, &cell, "c1").await;
+        files.delete(&"repository.json".into()).await.unwrap();
+        assert!(open(&files, "bb", u64::MAX).await.is_err(), "another cell has claimed it");
+        assert_eq!(assert_intact(&open(&files, "aa", u64::MAX).await.unwrap()).await, 1);
+    });
 }
 
 #[test]

@@ -81,7 +81,7 @@ pub fn of_snapshot(repository: &Repository, snapshot: &Snapshot) -> (String, Val
          included: the records ({})\n\
          included: the audit log and usage, and the encrypted keys and settings of {}\n\
          included: the content of {} and {}, unless listed below\n{}",
-        repository.cell.name,
+        repository.cell_name(),
         manifest.generation(),
         time(manifest.created_us),
         manifest.host,
@@ -95,7 +95,7 @@ pub fn of_snapshot(repository: &Repository, snapshot: &Snapshot) -> (String, Val
     );
     let value = json!({
         "snapshot": id,
-        "cell": repository.cell.name,
+        "cell": repository.cell_name(),
         "created": time(manifest.created_us),
         "generation": manifest.generation().as_u64(),
         "host": manifest.host,

@@ -164,6 +164,7 @@ pub(super) async fn verify(
         key_opens = Some(ArchiveKind::Keys.decrypt(&archive, &unlock::stored_keys(Path::new(INSTALLED))?).is_some());
     }
     damaged.extend(list.unreadable.iter().cloned());
+    let is_complete = snapshot.manifest.is_complete();
 
     let (mut text, mut value) = report::of_snapshot(&repository, snapshot);
     text.push_str(&report::lines("damaged: ", &damaged));
@@ -180,9 +181,12 @@ pub(super) async fn verify(
             "the backup is damaged: delete the files that are named above, and take a backup, which copies them again\n"
         }
     });
+    if !is_complete {
+        text.push_str("the snapshot lacks content that is named above: make it reachable, and take another backup\n");
+    }
     value["intact"] = damaged.is_empty().into();
     value["damaged"] = json!(damaged);
     value["unlock_key_opens"] = json!(key_opens);
     stdout::print(output, &text, &value)?;
-    Ok(damaged.is_empty() && key_opens != Some(false))
+    Ok(damaged.is_empty() && is_complete && key_opens != Some(false))
 }

@@ -47,6 +47,12 @@ pub(super) async fn restore(world: &World, args: &Restore, location: &Location) 
     known.extend(list.snapshots.iter().map(|snapshot| snapshot.manifest.generation()));
     for home in existing.iter().chain(&keys_from) {
         repository.check_cell(&home.cell_id())?;
+        if !repository.knows_cell() {
+            progress(
+                output,
+                "warning: repository.json is lost, and the snapshots do not name their cell: check that it is this one\n",
+            )?;
+        }
         known.push(home.generation()?);
     }
     let generation = store_location::next_generation(known)?;
