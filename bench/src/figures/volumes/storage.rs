@@ -38,6 +38,8 @@ impl Storage {
         let keys = format!("tls-creds-psk,id=keys,endpoint=server,priority={PRIORITY},dir={}", dir.display());
         let mut command = Command::new("qemu-nbd");
         command.args(["--persistent", "--shared=0", "--format=raw", "--bind=127.0.0.1", "--tls-creds=keys"]);
+        // The durability of an exported volume.
+        command.arg("--cache=writethrough");
         command.args(["--object", &keys, "--port", &port.to_string()]).arg(raw_file(dir)?);
         Ok(Storage::Exported(command.spawn().context("qemu-utils is not installed")?, port, dir.to_path_buf()))
     }
@@ -62,7 +64,7 @@ impl Storage {
     pub(super) fn baseline(&self) -> &'static str {
         match self {
             Storage::Disk(_) => "a raw file under bare QEMU",
-            Storage::Exported(..) => "a raw file under qemu-nbd, with TLS",
+            Storage::Exported(..) => "a raw file under qemu-nbd, with TLS and write-through",
             Storage::Pool(_) => "an RBD image under bare QEMU",
         }
     }

@@ -15,6 +15,7 @@ pub mod logs;
 pub mod membership;
 mod migration_settings;
 pub mod options;
+mod qemu_problems;
 pub mod renew;
 pub mod runtime;
 pub mod tiny_image;

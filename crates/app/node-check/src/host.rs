@@ -4,12 +4,13 @@ use std::path::Path;
 use std::process::Command;
 
 use qemu::accel::{Accel, Acceleration, Device, KvmStatus};
+use qemu::secure_boot;
 use qemu::tools::Tools;
 
 use crate::report::Finding;
 
 /// The user of the KVM test guest, which is as unprivileged as a real one.
-const NOBODY: u32 = 65_534;
+pub(crate) const NOBODY: u32 = 65_534;
 
 /// Runs the agent's KVM test guest.
 pub async fn kvm() -> Finding {
@@ -114,6 +115,23 @@ fn clock(root: &Path) -> Finding {
         );
     }
     Finding::ok("clock", "clocksource tsc, constant and nonstop")
+}
+
+/// Checks that new guests with Secure Boot accept boot loaders that Microsoft signs today.
+pub fn secure_boot() -> Finding {
+    const CHECK: &str = "Secure Boot";
+    let path = secure_boot::template();
+    let fix =
+        format!("install a current ovmf, or create {} as docs/nodes.md describes", secure_boot::OPERATOR_TEMPLATE);
+    match secure_boot::read_template().map(|template| secure_boot::missing_certificates(&template)) {
+        Ok(missing) if missing.is_empty() => Finding::ok(CHECK, format!("{path} has Microsoft's certificates of 2023")),
+        Ok(missing) => Finding::warning(
+            CHECK,
+            format!("{path} lacks {}: recently signed boot loaders are rejected", missing.join(", ")),
+            fix,
+        ),
+        Err(error) => Finding::warning(CHECK, format!("{path}: {error}"), fix),
+    }
 }
 
 /// Checks that the kernel's clock is synchronized.

@@ -1,6 +1,6 @@
 //! `mainstay node check`: checks a host's virtualization features, then boots, measures and migrates a guest on it.
 //!
-//! - [`host`]: the checks that need no cell
+//! - [`host`], [`versions`]: the checks that need no cell
 //! - [`guest`]: the checks that use the cell's public API, like any client; `resources` creates and deletes what they need
 //! - `bench`: measurements on the bare host, beside those of the guest
 //!
@@ -12,6 +12,7 @@ pub mod guest;
 pub mod host;
 mod report;
 mod resources;
+pub mod versions;
 
 pub use cloud::{Cloud, Service};
 pub use report::{Finding, Outcome, Report};

@@ -10,15 +10,22 @@ use names::Listing;
 use parking_lot::Mutex;
 use pki::Role;
 use proto::health::v1 as health;
-use telemetry::problems::{CertificatePurpose, ProblemKind, printable};
+use telemetry::problems::{CertificatePurpose, ProblemKind, Severity, printable};
 use world::{Mono, Wall};
 
 /// The most problems in an agent's report, and the most characters in each of its texts.
 const AGENT_PROBLEMS_MAX: usize = 10;
 const AGENT_TEXT_MAX: usize = 600;
 /// The kinds of problems that an agent detects itself.
-const AGENT_KINDS: [ProblemKind; 3] =
-    [ProblemKind::SignatureRefused, ProblemKind::OffersFileInvalid, ProblemKind::BootstrapFileInvalid];
+const AGENT_KINDS: [ProblemKind; 7] = [
+    ProblemKind::SignatureRefused,
+    ProblemKind::OffersFileInvalid,
+    ProblemKind::BootstrapFileInvalid,
+    ProblemKind::KnownBadVersion,
+    ProblemKind::VersionWorkaround,
+    ProblemKind::GuestQemuOutdated,
+    ProblemKind::GuestCannotMigrate,
+];
 /// The most agents that one survey asks. Up to half of them are those that last reported a problem or did not answer.
 pub(crate) const SURVEYED_AGENTS_MAX: usize = 250;
 
@@ -44,6 +51,11 @@ pub(crate) struct Report {
 pub(crate) type Answer = Result<Report, String>;
 
 impl Report {
+    /// All nodes of a cell may have the same notice, which must not displace the failing ones from a survey.
+    fn has_only_notices(&self) -> bool {
+        self.problems.iter().all(|(kind, _)| kind.severity() == Severity::Notice)
+    }
+
     /// Validates the `response` of a process with `role`, which was requested at `sent` and arrived at `received`.
     pub(crate) fn new(role: Role, mut response: health::CheckResponse, (sent, received): (Wall, Wall)) -> Report {
         let is_agent = role == Role::Agent;
@@ -99,7 +111,7 @@ impl RetainedAnswers {
         oldest_first.sort_by_cached_key(|agent| last(agent).map(|last| last.at));
         let (mut failing, mut others) = (Vec::new(), Vec::new());
         for agent in oldest_first {
-            let is_well = last(&agent).is_none_or(|last| last.answer.as_ref().is_ok_and(|it| it.problems.is_empty()));
+            let is_well = last(&agent).is_none_or(|last| last.answer.as_ref().is_ok_and(Report::has_only_notices));
             if is_well || failing.len() >= SURVEYED_AGENTS_MAX / 2 { others.push(agent) } else { failing.push(agent) }
         }
         failing.into_iter().chain(others).take(SURVEYED_AGENTS_MAX).collect()

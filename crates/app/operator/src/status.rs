@@ -95,8 +95,10 @@ pub(crate) async fn of(context: &Context) -> wire::GetStatusResponse {
     rows.sort_by_key(|process| (process.identity != own, process.identity.clone()));
     let agents = context.directory.of(Role::Agent);
     let problems = abridge(survey.problems);
-    // Scripts of earlier releases wait for an empty list, and must not wait for a node that was stopped on purpose.
-    let listed = problems.iter().filter(|problem| problem.kind != ProblemKind::NodeInMaintenance);
+    // Scripts of earlier releases wait for an empty list, and must not wait for a node that was stopped on purpose,
+    // or for another QEMU.
+    let unlisted = [ProblemKind::NodeInMaintenance, ProblemKind::VersionWorkaround, ProblemKind::GuestQemuOutdated];
+    let listed = problems.iter().filter(|problem| !unlisted.contains(&problem.kind));
     wire::GetStatusResponse {
         cell: context.cell.clone(),
         release: context.release.to_owned(),
@@ -142,6 +144,7 @@ async fn collect(context: &Context, detail: Detail) -> Findings {
 
     let mut problems = Vec::from_iter(stale.as_ref().map(store_unavailable));
     problems.extend(etcd::problems(&members));
+    problems.extend(etcd::bad_versions(&members));
     let space = context.space.assess();
     let store = context.view.peek(|reader| overload::store_size(reader, &space));
     problems.extend(overload::problems(&space, &store));

@@ -26,3 +26,4 @@ mod smbios;
 mod start;
 pub(crate) mod stats;
 mod suspend;
+pub(crate) mod versions;

@@ -57,6 +57,7 @@ use crate::hotplug::relocation::AttachedVolume;
 pub use guest::cpu_flags::MITIGATION_FLAGS;
 pub use guest::diagnostics::stored_starts;
 pub use guest::io::support::IoSupport;
+pub use guest::versions::QemuProblem;
 pub use migration::policy::{MigrationNetwork, MigrationSettings};
 pub use quiesce::watchdog::{WatchdogCommand, run_quiesce_watchdog};
 pub use share::Share;
@@ -145,9 +146,9 @@ impl QemuDriver {
         self.guests.quiesces.watchdog.get_or_init(|| command);
     }
 
-    /// The fast I/O paths of this node; `None` while its QEMU does not run.
-    pub fn io_support(&self) -> Option<IoSupport> {
-        self.guests.io.support()
+    /// Describes one kind of problem of the guests' processes.
+    pub fn describe_problems(&self, kind: QemuProblem) -> Vec<String> {
+        guest::versions::describe(&self.guests, kind)
     }
 
     /// Makes migrations call `settings` whenever they need a current value.

@@ -30,6 +30,7 @@ pub use node_spec::connection;
 pub use node_spec::dhcpv6::Dhcpv6Option;
 pub use node_spec::forwarding;
 pub use node_spec::health::IO_FALLBACKS;
+pub use node_spec::known_bugs;
 pub use node_spec::local_disk;
 pub use node_spec::numa;
 pub use node_spec::pci;

@@ -41,6 +41,7 @@ pub mod hardware;
 pub mod health;
 mod ids;
 pub mod inventory;
+pub mod known_bugs;
 pub mod local_disk;
 pub mod location;
 pub mod message;

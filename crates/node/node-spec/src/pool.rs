@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::fmt::{self, Write as _};
 
 use crate::health::one_line;
+use crate::known_bugs::Version;
 use crate::volume::CEPH;
 
 /// The storage protocol of NFS pools.
@@ -94,6 +95,8 @@ pub struct PoolReport {
     pub marker: Option<String>,
     /// Why the node cannot use the pool.
     pub error: Option<String>,
+    /// A version with a known bug that an OSD of a Ceph pool runs.
+    pub bad_version: Option<Version>,
 }
 
 impl PoolReport {
@@ -113,7 +116,8 @@ impl PoolReport {
         if let Some(PoolSpace { total_bytes, free_bytes }) = self.space {
             write!(text, " total={total_bytes} free={free_bytes}").expect("writing to a String does not fail");
         }
-        for (name, value) in [(" marker=", &self.marker), (" error=", &self.error)] {
+        let bad_version = self.bad_version.map(|version| version.to_string());
+        for (name, value) in [(" marker=", &self.marker), (" bad_version=", &bad_version), (" error=", &self.error)] {
             if let Some(value) = value {
                 text.extend([name, one_line(value).as_str()]);
             }
@@ -132,6 +136,7 @@ impl PoolReport {
             space: space.map(|(total_bytes, free_bytes)| PoolSpace { total_bytes, free_bytes }),
             marker: field("marker=").filter(|marker| is_marker(marker)).map(str::to_owned),
             error: error.map(one_line),
+            bad_version: field("bad_version=").and_then(Version::find_in),
         }
     }
 }
@@ -146,7 +151,13 @@ mod tests {
 
     #[test]
     fn report_survives_its_fact() {
-        let measured = PoolReport { measured_us: 7, space: Some(space(1, 2)), marker: Some("1-a".into()), error: None };
+        let measured = PoolReport {
+            measured_us: 7,
+            space: Some(space(1, 2)),
+            marker: Some("1-a".into()),
+            error: None,
+            bad_version: Some(Version(18, 2, 6)),
+        };
         let failed = PoolReport { space: None, error: Some("no total=1 free=1 error=x".into()), ..measured.clone() };
         for report in [measured, failed] {
             let facts = BTreeMap::from([report.to_fact("nfs:a"), ("other".to_owned(), String::new())]);

@@ -20,6 +20,7 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::sync::Arc;
 
+use driver::known_bugs::{self, Version};
 use driver::{DriverError, FailureCode};
 use qemu::tools::{Tools, run_tool};
 use qemu::{Result, failed, refused};
@@ -120,6 +121,15 @@ impl Ceph {
             "this node has no keyring for {name} at the paths that {} specifies",
             self.conf
         ))
+    }
+
+    /// A version with a known bug among those that the cluster's OSDs run.
+    pub(crate) async fn find_bad_osd_version(&self) -> Result<Option<Version>> {
+        let output =
+            self.monitor_command("cannot query the versions of Ceph", &["osd", "versions", "--format", "json"]).await?;
+        let counts: std::collections::BTreeMap<String, u64> = read(&output)?;
+        let mut versions = counts.keys().filter_map(|text| Version::find_in(text));
+        Ok(versions.find(|version| known_bugs::of("Ceph", *version).next().is_some()))
     }
 
     /// Runs `rbd` and returns its output. `cannot` prefixes its errors.

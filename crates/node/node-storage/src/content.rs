@@ -16,6 +16,7 @@ use crate::images::FREE_BYTES_MIN;
 use crate::layers::Chain;
 use crate::qemu_img::bytes_of;
 use crate::storage::NodeStorage;
+use crate::verify::{DiskName, compare_files};
 
 /// A qcow2 file on this node's disk, which is removed when this is dropped.
 pub(crate) struct StagedFile {
@@ -96,8 +97,7 @@ impl NodeStorage {
         let copy = into.with_extension("qcow2");
         let written = async {
             write(&copy).await?;
-            let arguments = [&["convert", "-q", "-f", "qcow2"], arguments].concat();
-            self.img.image_tool("cannot export the volume", &arguments, &[&copy, into]).await.map(drop)
+            self.img.copy("cannot export the volume", DiskName::qcow2(&copy), arguments, into).await
         };
         let written = written.await;
         let _may_not_exist = std::fs::remove_file(&copy);
@@ -106,8 +106,7 @@ impl NodeStorage {
 
     /// Writes the content of `chain` to one file, with these options of `qemu-img convert`.
     pub(crate) async fn convert_chain(&self, chain: &Chain, options: &[&str], into: &Path) -> Result<()> {
-        let words = [&["convert", "-q", "-f", "qcow2"], options].concat();
-        self.img.image_tool("cannot copy the volume", &words, &[&chain.source(), into]).await.map(drop)
+        self.img.copy("cannot copy the volume", DiskName::qcow2(&chain.source()), options, into).await
     }
 
     /// Copies a file that has no writer. File systems with reflinks share the blocks.
@@ -115,10 +114,10 @@ impl NodeStorage {
         let arguments = ["--reflink=auto", "--sparse=auto", "--"];
         let output = run_tool(Command::new("cp").args(arguments).args([from, into]).env("LC_ALL", "C")).await?;
         if output.status.success() {
-            return Ok(());
+            return compare_files(from, into).await;
         }
         let stderr = String::from_utf8_lossy(&output.stderr).trim().to_owned();
-        if stderr.contains("No space left on device") {
+        if qemu::classify_output(&stderr).code() == driver::FailureCode::NoSpace {
             return Err(refused!(NoSpace, "cannot copy the disk: no space left on the node's disk"));
         }
         Err(failed!("cannot copy the disk: {stderr}"))

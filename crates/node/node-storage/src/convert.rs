@@ -108,7 +108,7 @@ pub(crate) async fn convert(
     let full = || Err(refused!(NoSpace, "cannot convert the image: no space left on the node's disk"));
     let refused = |why: &str| Err(refused!(ImageInvalid, "cannot convert the image: {why}"));
     match exit {
-        Exit::Code(0) => Ok(()),
+        Exit::Code(0) if !crate::verify::reports_failed_flush(&output) => Ok(()),
         Exit::Signal(TOO_LARGE) => full(),
         Exit::Signal(TIME_UP) => refused(&format!("it takes more than {seconds} seconds of CPU time")),
         Exit::Code(_) if output.contains("No space left on device") || output.contains("File too large") => full(),

@@ -16,6 +16,7 @@ use qemu::{Context, Result, spawn_error};
 use tokio::io::AsyncWriteExt;
 
 use crate::qemu_img::QemuImg;
+use crate::verify::DiskName;
 
 /// A tmpfs on every host with systemd.
 const MEMORY: &str = "/run/mainstay/volume-keys";
@@ -116,8 +117,7 @@ impl QemuImg {
                     ["convert", "-q", "-n", "--object", SECRET, "--image-opts", &from, "--target-image-opts", &into];
                 self.with_key(key, &words).await?;
             }
-            let words = ["convert", "-q", "-f", "raw", "-O", "qcow2"];
-            self.image_tool("cannot encrypt the volume", &words, &[&luks, &encrypted]).await
+            self.copy("cannot encrypt the volume", DiskName::raw(&luks), &["-O", "qcow2"], &encrypted).await
         };
         let written = written.await;
         let _may_not_exist = std::fs::remove_file(&luks);

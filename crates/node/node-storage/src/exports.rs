@@ -7,6 +7,9 @@
 //! The export record exists from before the process starts until after it has ended. So a starting agent, even after a host
 //! boot, resumes each export at the same port, while the remote guest waits. Ending the process is the fence: the other
 //! node cannot write any more, regardless of its state.
+//!
+//! The export is write-through. After a reconnect, QEMU's client repeats only unanswered requests, and the guest's next
+//! flush succeeds. So a write that was only in a cache of this host would be lost unnoticed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv6Addr, SocketAddr, TcpListener};
@@ -16,11 +19,11 @@ use std::time::Duration;
 
 use driver::{DriverError, GuestId, Run, VolumeExport, VolumeId};
 use qemu::accel::Accel;
-use qemu::commands::{BlockExportDel, QueryBlockExports};
+use qemu::commands::{BlockExportDel, ChardevAdd, ChardevBackend, QueryBlockExports, QueryChardev, Stop};
 use qemu::tools::Tools;
 use qemu::{
-    AttachOptions, Cgroups, Context, Drive, EXPORT_NAME, Launch, Limits, Phase, Process, Result, Running, bind_monitor,
-    failed, io_error, log_pipe, process, qmp_error, refused, spawn_error, tls,
+    AttachOptions, Cgroups, Context, Drive, EXPORT_NAME, ExportCache, Launch, Limits, Phase, Process, Result, Running,
+    bind_monitor, failed, io_error, log_pipe, process, qmp_error, refused, spawn_error, tls,
 };
 use world::World;
 
@@ -147,11 +150,7 @@ impl Exports {
         self.layers.settle(volume, exporter).await?;
         let (_, now) = exporter.size(drive).await?;
         if now < bytes {
-            let cannot = |error| qmp_error("cannot extend the volume", error);
-            let _may_not_be_there = exporter.execute(BlockExportDel { id: EXPORT, mode: "hard" }).await;
-            while !exporter.execute(QueryBlockExports {}).await.map_err(cannot)?.is_empty() {
-                self.world.sleep(BACKOFF_MIN / 10).await;
-            }
+            self.remove_block_export(exporter).await?;
             // If the agent is killed before the volume is served again, the next agent starts another process.
             let grown = exporter.resize(drive, bytes).await;
             self.add_block_export(exporter, volume).await?;
@@ -236,6 +235,7 @@ impl Exports {
             let exports = running.execute(QueryBlockExports {}).await;
             let exports = exports.context("cannot query the NBD exports")?;
             if !exports.is_empty() {
+                self.ensure_writethrough(&running, volume).await?;
                 return Ok(running);
             }
             // An agent was killed during the setup, so no client is connected yet.
@@ -264,9 +264,37 @@ impl Exports {
     }
 
     async fn add_block_export(&self, running: &Running, volume: VolumeId) -> Result<()> {
-        let (node, _) = running.stored(Drive(volume)).await?;
-        let done = running.add_nbd_export(EXPORT, &node, EXPORT_NAME).await;
-        done.context("cannot serve the volume")
+        let (node, bytes) = running.stored(Drive(volume)).await?;
+        let added = running.add_nbd_export(EXPORT, &node, EXPORT_NAME, ExportCache::Writethrough).await;
+        added.context("cannot serve the volume")?;
+        let marker = ChardevAdd { id: &writethrough_marker(bytes), backend: ChardevBackend::Null {} };
+        let _exists_after_a_failed_extension = running.execute(marker).await;
+        Ok(())
+    }
+
+    /// Disconnects the client, which waits for the next export.
+    async fn remove_block_export(&self, running: &Running) -> Result<()> {
+        let _may_not_be_there = running.execute(BlockExportDel { id: EXPORT, mode: "hard" }).await;
+        while !running.execute(QueryBlockExports {}).await.context("cannot query the NBD exports")?.is_empty() {
+            self.world.sleep(BACKOFF_MIN / 10).await;
+        }
+        Ok(())
+    }
+
+    /// Replaces an export that release 0.2.0 has added. The process stays, and so does its cache.
+    async fn ensure_writethrough(&self, running: &Running, volume: VolumeId) -> Result<()> {
+        const CANNOT: &str = "cannot make the volume's export write-through";
+        let (_, bytes) = running.stored(Drive(volume)).await?;
+        let devices = running.execute(QueryChardev).await.context(CANNOT)?;
+        if devices.iter().any(|device| device.label == writethrough_marker(bytes)) {
+            return Ok(());
+        }
+        // `stop` flushes all nodes. The first does most of that while the client is still served. After a failure the cache stays
+        // dirty, so the guest's next flush gets the error.
+        running.execute(Stop).await.context(CANNOT)?;
+        self.remove_block_export(running).await?;
+        self.add_block_export(running, volume).await?;
+        running.execute(Stop).await.map(drop).context(CANNOT)
     }
 
     async fn start_exporter(self: &Arc<Self>, volume: VolumeId) -> Result<Arc<Running>> {
@@ -322,6 +350,12 @@ async fn supervise_export(exports: Weak<Exports>, volume: VolumeId) {
             }
         }
     }
+}
+
+/// The id of an unused character device that marks a write-through export: QEMU does not report the mode. It includes the
+/// size, because after a rollback release 0.2.0 adds its own export when it extends the volume.
+fn writethrough_marker(bytes: u64) -> String {
+    format!("writethrough-{bytes}")
 }
 
 fn cannot_serve(error: std::io::Error) -> DriverError {

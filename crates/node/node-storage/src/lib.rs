@@ -6,6 +6,7 @@
 //!
 //! - volumes: `backend`, `layers`, `content` (steps that backends share), `encryption`, `ceph`, `exports` to other nodes
 //! - backups: `capture`, `backups`, and `nbd_server` and `nbd_client`, through which they read and write
+//! - verification of copies: `verify` on one node, `checksum` between two
 //! - pools: `pools` (configuration and capacity), `nfs`, `blocking`
 //! - images: `images`, `convert`, `evict`
 //! - the disk: `layout`, `space`, `qemu_img` and its `confinement`
@@ -17,6 +18,7 @@ mod backups;
 pub mod blocking;
 mod capture;
 mod ceph;
+mod checksum;
 mod confinement;
 mod content;
 mod convert;
@@ -36,10 +38,12 @@ mod relocation;
 mod remote_volume;
 mod space;
 mod storage;
+mod verify;
 
 pub use backend::{Backend, Writer};
 pub use capture::{OpenCapture, ToolDisk};
 pub use ceph::Ceph;
+pub use checksum::{IdleDisk, checksum};
 pub use exports::{free_port, listen};
 pub use images::{FREE_BYTES_MIN, space_needed};
 pub use layers::{Chain, Clusters, Holders, Layers, NFS_IO, Qcow2, disk_bytes};
@@ -48,3 +52,4 @@ pub use pools::{PoolConfig, Pools};
 pub use qemu_img::{commit_file, is_overlay, overlay_bytes};
 pub use relocation::{Relocation, remove_outdated_copy};
 pub use storage::{ImagesInUse, NodeStorage};
+pub use verify::sync_and_evict;

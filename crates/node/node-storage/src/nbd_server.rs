@@ -25,7 +25,7 @@ use crate::storage::NodeStorage;
 /// The uid of all these processes; no guest and no conversion of an image uses it.
 const USER: u32 = 1_999_999_998;
 /// The threads of a backup or a restore, each with a connection.
-const THREADS: usize = 4;
+pub(crate) const THREADS: usize = 4;
 /// Socket activation: the listening socket is descriptor 3, and the environment names the process.
 const LISTEN_FD: i32 = 3;
 const ACTIVATE: &str = r#"LISTEN_FDS=1 LISTEN_PID=$$ exec "$@""#;

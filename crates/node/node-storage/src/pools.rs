@@ -10,6 +10,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use driver::VolumeId;
+use driver::known_bugs::Version;
 use driver::pool::{PoolReport, PoolSpace, display_name, is_nfs};
 use parking_lot::Mutex;
 use qemu::files::{self, off_thread};
@@ -26,6 +27,8 @@ const REPORTS: &str = "pools.json";
 const NFS_INTERVAL: Duration = Duration::from_secs(15);
 /// Each measurement starts a tool, and is a request to the monitors.
 const CEPH_INTERVAL: Duration = Duration::from_secs(60);
+/// How often the versions of the OSDs are read.
+const VERSION_INTERVAL: Duration = Duration::from_secs(900);
 /// The time after which an NFS server counts as hung.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long a command waits for the configuration after the agent has started.
@@ -57,6 +60,7 @@ struct State {
 struct Measurement {
     space: Option<PoolSpace>,
     marker: Option<String>,
+    bad_version: Option<Version>,
 }
 
 impl Pools {
@@ -142,7 +146,7 @@ impl Pools {
         let new = format!("{:020}-{:016x}", self.world.wall().as_micros(), u64::from_le_bytes(self.world.random()));
         let mut measurement = pin!(off_thread("measure a pool", move || {
             let share = Share::open(&name, &path, known.as_deref(), Some(&new))?;
-            Ok(Measurement { space: Some(share.space()?), marker: Some(share.marker) })
+            Ok(Measurement { space: Some(share.space()?), marker: Some(share.marker), bad_version: None })
         }));
         let measured = if let Ok(measured) = self.world.timeout(RESPONSE_TIMEOUT, &mut measurement).await {
             measured
@@ -209,11 +213,12 @@ impl State {
 /// times, so they are not `is_stable`, and only the first is reported.
 fn next_report(before: &PoolReport, measured: Result<Measurement>, is_stable: bool) -> Option<PoolReport> {
     match measured {
-        Ok(Measurement { space, marker }) => {
+        Ok(Measurement { space, marker, bad_version }) => {
             let differs =
                 space.zip(before.space).map_or(space != before.space, |(now, before)| now.differs_from(before));
-            let has_changed = differs || marker != before.marker || before.error.is_some();
-            has_changed.then(|| PoolReport { space, marker, ..PoolReport::default() })
+            let has_changed =
+                differs || marker != before.marker || bad_version != before.bad_version || before.error.is_some();
+            has_changed.then(|| PoolReport { space, marker, bad_version, ..PoolReport::default() })
         }
         Err(error) => {
             let error = error.to_string();
@@ -229,6 +234,8 @@ fn next_report(before: &PoolReport, measured: Result<Measurement>, is_stable: bo
 
 /// Measures a pool as long as it is configured.
 async fn monitor(pools: Weak<Pools>, pool: String, ceph: Option<Ceph>) {
+    let mut bad_version = None;
+    let mut versions_read = None;
     while let Some(pools) = pools.upgrade() {
         let (world, mut config) = (pools.world.clone(), pools.config.subscribe());
         if !pools.stays_monitored(&pool) {
@@ -239,7 +246,11 @@ async fn monitor(pools: Weak<Pools>, pool: String, ceph: Option<Ceph>) {
         } else if let Some(ceph) = ceph.as_ref().filter(|_| !is_nfs(&pool)) {
             // A cluster without statistics is usable.
             let measured = ceph.capacity(&pool).await;
-            pools.record(&pool, measured.map(|space| Measurement { space, marker: None }));
+            if measured.is_ok() && versions_read.is_none_or(|at| world.now().since(at) >= VERSION_INTERVAL) {
+                versions_read = Some(world.now());
+                bad_version = ceph.find_bad_osd_version().await.unwrap_or(bad_version);
+            }
+            pools.record(&pool, measured.map(|space| Measurement { space, marker: None, bad_version }));
         }
         drop(pools);
         let interval = if is_nfs(&pool) { NFS_INTERVAL } else { CEPH_INTERVAL };
@@ -254,7 +265,11 @@ mod tests {
     #[test]
     fn unchanged_pool_causes_no_report() {
         let measured = |free_bytes| {
-            Ok(Measurement { space: Some(PoolSpace { total_bytes: 10_000, free_bytes }), marker: Some("1-a".into()) })
+            Ok(Measurement {
+                space: Some(PoolSpace { total_bytes: 10_000, free_bytes }),
+                marker: Some("1-a".into()),
+                bad_version: None,
+            })
         };
         let first = next_report(&PoolReport::default(), measured(5000), true).unwrap();
         assert_eq!(next_report(&first, measured(4950), true), None);

@@ -11,7 +11,7 @@ use qemu::tools::{Tools, run_tool};
 use qemu::{Context, Result, failed, format_name, path_not_utf8, refused};
 use serde::Deserialize;
 
-pub(crate) const DIFFERS: &str = "the copy of the volume differs from the original, or cannot be read";
+use crate::verify::{DiskName, reports_failed_flush};
 
 /// QEMU's disk image tool. It runs [confined](crate::confinement) to the files that its arguments name.
 #[derive(Clone)]
@@ -122,8 +122,7 @@ impl QemuImg {
 
     /// Writes an unused disk, together with its backing file, as one qcow2 file. See [`QemuImg::reading`].
     pub async fn flatten(&self, disk: &Path, into: &Path) -> Result<()> {
-        let arguments = ["convert", "-q", "-f", "qcow2", "-O", "qcow2"];
-        self.image_tool("cannot export the guest's disk", &arguments, &[disk, into]).await.map(drop)
+        self.copy("cannot export the guest's disk", DiskName::qcow2(disk), &["-O", "qcow2"], into).await
     }
 
     /// The virtual size of a volume. Refuses an invalid file; a file that a guest has open is a retryable failure.
@@ -149,18 +148,14 @@ impl QemuImg {
         self.image_tool("cannot extend the volume", &arguments, &[path, Path::new(&size)]).await.map(drop)
     }
 
-    /// Fails unless a qcow2 file and a raw image have the same content. The larger one may end with zeros.
-    pub(crate) async fn compare(&self, qcow2: &Path, raw: &Path) -> Result<()> {
-        self.image_tool(DIFFERS, &["compare", "-q", "-f", "qcow2", "-F", "raw"], &[qcow2, raw]).await.map(drop)
-    }
-
     /// Runs `qemu-img` and returns its output; `context` prefixes its errors.
     pub async fn image_tool(&self, context: &str, arguments: &[&str], files: &[&Path]) -> Result<String> {
         let output = run_tool(&mut self.command(context, arguments, files).await?).await?;
-        if output.status.success() {
+        let stderr = String::from_utf8_lossy(&output.stderr).trim().to_owned();
+        if output.status.success() && !reports_failed_flush(&stderr) {
             return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
         }
-        let stderr = String::from_utf8_lossy(&output.stderr).trim().to_owned();
+
         if stderr.contains("No space left on device") {
             return Err(refused!(NoSpace, "{context}: no space left on the node's disk"));
         }

@@ -251,10 +251,17 @@ impl Running {
         Ok(())
     }
 
-    /// Writes the data that QEMU has cached for a volume to its storage. The guest's devices wait meanwhile.
+    /// Writes the data that QEMU has cached for a volume in a Ceph pool. The guest's devices wait meanwhile.
     pub async fn flush(&self, drive: Drive) -> Result<()> {
-        let command_line = format!("qemu-io {} flush", drive.top());
-        self.execute(HumanMonitorCommand { command_line }).await.map(drop).context("cannot flush the volume")
+        let [_, _, data, file] = drive.data();
+        let node = json!({"driver": "raw", "node-name": data, "file": file, "discard": "unmap"});
+        self.flush_node(node).await.context("cannot flush the volume")
+    }
+
+    /// Flushes the block node with these options. A reopen fails if its flush does, whereas `stop`, `blockdev-del` and the
+    /// monitor's `qemu-io flush` discard the result.
+    async fn flush_node(&self, options: Value) -> Result<(), CommandError> {
+        self.execute(BlockdevReopen { options: [options] }).await.map(drop)
     }
 
     /// Makes QEMU detect the current size of an NBD volume, by reading from it.
@@ -325,14 +332,14 @@ impl Running {
         let copy = file.try_clone().context("cannot open the export")?;
         let mut events = self.monitor.events();
         self.pass(AddFdToSet { fdset_id: set }, copy).await.map_err(failed_to)?;
+        let target = json!({
+            "driver": "qcow2", "node-name": node, "file": file_node, "discard": "unmap", "detect-zeroes": "unmap",
+        });
         let result = async {
             let path = format!("/dev/fdset/{set}");
             for layer in [
                 json!({"driver": "file", "node-name": file_node, "filename": path, "discard": "unmap"}),
-                json!({
-                    "driver": "qcow2", "node-name": node, "file": file_node, "discard": "unmap",
-                    "detect-zeroes": "unmap",
-                }),
+                target.clone(),
             ] {
                 self.execute(BlockdevAdd(layer)).await?;
             }
@@ -343,12 +350,18 @@ impl Running {
             loop {
                 match events.recv().await {
                     Ok(Event::JobEnded(id, end)) if id == node => {
-                        return end.map_err(|error| CommandError::Refused(crate::classify_output(&error)));
+                        end.map_err(|error| CommandError::Refused(crate::classify_output(&error)))?;
+                        break;
                     }
                     Ok(_) | Err(RecvError::Lagged(_)) => {}
                     Err(RecvError::Closed) => return Err(CommandError::Gone),
                 }
             }
+            // The job does not flush its target. The data is synced here first, because the guest's devices wait for QEMU's flush.
+            let synced =
+                crate::files::off_thread("sync an export", move || file.sync_all().context("cannot sync the export"));
+            synced.await.map_err(|error| CommandError::Refused(error.failure().clone()))?;
+            self.flush_node(target.clone()).await
         };
         let result = tokio::select! {
             result = result => result,
@@ -359,7 +372,7 @@ impl Running {
         }
         let _it_may_not_be_there = self.execute(RemoveFd { fdset_id: set }).await;
         match result {
-            Ok(()) => file.sync_all().context("cannot export the guest's disk"),
+            Ok(()) => Ok(()),
             Err(CommandError::Refused(refusal)) if refusal.code() == FailureCode::NoSpace => {
                 Err(refused!(NoSpace, "cannot export the guest's disk: no space left on the node's disk"))
             }

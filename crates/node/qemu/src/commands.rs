@@ -55,6 +55,7 @@ commands! {
     "migrate_cancel" MigrateCancel() -> Empty;
     "nbd-server-stop" NbdServerStop() -> Empty;
     "query-status" QueryStatus() -> StatusInfo;
+    "query-version" QueryVersion() -> VersionInfo;
     "query-chardev" QueryChardev() -> Vec<ChardevInfo>;
     "query-cpu-definitions" QueryCpuDefinitions() -> Vec<Value>;
     "query-cpus-fast" QueryCpusFast() -> Vec<CpuInfoFast>;
@@ -103,7 +104,7 @@ commands! {
     } -> Empty;
     "blockdev-mirror" BlockdevMirror<'a> {
         job_id: &'a str, device: &'a str, target: &'a str, sync: &'a str, copy_mode: &'a str, auto_dismiss: bool,
-        on_target_error: &'a str, speed: u64, buf_size: u64,
+        on_source_error: &'a str, on_target_error: &'a str, speed: u64, buf_size: u64,
         #[serde(skip_serializing_if = "Option::is_none")] filter_node_name: Option<&'a str>
     } -> Empty;
     "block-job-cancel" BlockJobCancel<'a> {
@@ -113,7 +114,7 @@ commands! {
     "job-dismiss" JobDismiss<'a> { id: &'a str } -> Empty;
     "nbd-server-start" NbdServerStart<'a> { addr: SocketAddress<'a>, tls_creds: &'a str, max_connections: u32 } -> Empty;
     "block-export-add" BlockExportAdd<'a> {
-        r#type: &'a str, id: &'a str, node_name: &'a str, name: &'a str, writable: bool
+        r#type: &'a str, id: &'a str, node_name: &'a str, name: &'a str, writable: bool, writethrough: bool
     } -> Empty;
     "block-export-del" BlockExportDel<'a> { id: &'a str, mode: &'a str } -> Empty;
     "query-block-exports" QueryBlockExports {} -> Vec<Empty>;
@@ -140,6 +141,8 @@ record! { #[doc = "A connection."] #[derive(Serialize)] YankInstance<'a> { r#typ
 replies! {
     Empty {}
     StatusInfo { running: bool, status: RunState }
+    VersionInfo { qemu: VersionTriple }
+    VersionTriple { major: u64, minor: u64, micro: u64 }
     ChardevInfo { label: String }
     CpuInfoFast { cpu_index: u32, qom_path: String, thread_id: u32 }
     CpuExpansion { model: CpuModelInfo }
@@ -200,7 +203,7 @@ pub enum RunState {
     Prelaunch,
     /// Paused by command.
     Paused,
-    /// Out of disk space.
+    /// Paused after a failed write.
     IoError,
     /// Its memory has not fully arrived.
     Inmigrate,
@@ -274,6 +277,11 @@ impl MigrationInfo {
     /// Whether the migration has started and not ended.
     pub fn is_in_progress(&self) -> bool {
         !matches!(self.status.as_deref(), None | Some("none" | "completed" | "failed" | "cancelled"))
+    }
+
+    /// Whether the migration was cancelled, and has not ended.
+    pub fn is_cancelling(&self) -> bool {
+        self.status.as_deref() == Some("cancelling")
     }
 
     /// Whether the migration has succeeded.

@@ -18,6 +18,9 @@ const INPUT_OUTPUT_ERROR: i32 = 5;
 
 /// The NBD export name of a volume.
 pub const EXPORT_NAME: &str = "volume";
+/// The option of a writable disk device whose data is in a file. By default only `ENOSPC` pauses a guest, but a file system
+/// that is sized by a quota returns `EDQUOT`. Ceph and NBD disks keep the default, because they are fenced by errors.
+pub const PAUSE_ON_WRITE_ERROR: &str = ",werror=stop";
 /// Seconds that a guest waits for the node that exports its volume before its disk fails: a host may be unreachable for
 /// a day. A start waits less.
 const RECONNECT_SECONDS: u32 = 86_400;

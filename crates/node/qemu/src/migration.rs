@@ -24,6 +24,15 @@ const NBD_CONNECTIONS_MAX: u32 = 512;
 /// QEMU's default limit is 128 MiB per second.
 const BYTES_PER_SECOND_MAX: u64 = 1 << 40;
 
+/// When an NBD export acknowledges a write.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ExportCache {
+    /// At once. Only for a client that fails when its connection ends.
+    Writeback,
+    /// When it is durable.
+    Writethrough,
+}
+
 impl Running {
     /// Sets up the next migration, with exactly these capabilities, and with multifd if there are `channels`.
     pub async fn set_for_migration(
@@ -76,8 +85,17 @@ impl Running {
     }
 
     /// Exports a block node for writing, under the NBD export name `name`.
-    pub async fn add_nbd_export(&self, id: &str, node_name: &str, name: &str) -> Result<(), CommandError> {
-        self.execute(BlockExportAdd { r#type: "nbd", id, node_name, name, writable: true }).await.map(drop)
+    pub async fn add_nbd_export(
+        &self,
+        id: &str,
+        node_name: &str,
+        name: &str,
+        cache: ExportCache,
+    ) -> Result<(), CommandError> {
+        let writethrough = cache == ExportCache::Writethrough;
+        self.execute(BlockExportAdd { r#type: "nbd", id, node_name, name, writable: true, writethrough })
+            .await
+            .map(drop)
     }
 
     /// Removes those credentials, if present.

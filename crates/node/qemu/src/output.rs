@@ -6,7 +6,7 @@ use driver::{Failure, FailureCode};
 pub fn classify_output(output: &str) -> Failure {
     const PATTERNS: [(FailureCode, &[&str]); 4] = [
         (FailureCode::ImageDataDamaged, &["is corrupt"]),
-        (FailureCode::NoSpace, &["No space left"]),
+        (FailureCode::NoSpace, &["No space left", "Disk quota exceeded"]),
         (FailureCode::HostUnreachable, &["is unreachable"]),
         (FailureCode::StorageBackendFailed, &["rbd", "Ceph", "ceph", "keyring", "qemu-img"]),
     ];

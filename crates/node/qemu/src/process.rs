@@ -154,7 +154,8 @@ pub struct MarkedProcess {
     pub guest: GuestId,
     /// The run in its marker.
     pub run: Run,
-    pub(crate) pid: u32,
+    /// Its id.
+    pub pid: u32,
     /// Its user.
     pub uid: u32,
 }
@@ -268,4 +269,9 @@ pub fn lock(path: &Path) -> std::io::Result<Option<File>> {
         Err(std::fs::TryLockError::WouldBlock) => Ok(None),
         Err(std::fs::TryLockError::Error(error)) => Err(error),
     }
+}
+
+/// Whether the program file of a process has been replaced or removed since its start, as by a package upgrade.
+pub fn has_replaced_program(pid: u32) -> bool {
+    std::fs::read_link(format!("/proc/{pid}/exe")).is_ok_and(|path| path.to_string_lossy().ends_with(" (deleted)"))
 }

@@ -86,6 +86,7 @@ impl VolumeMirror<'_> {
 
     /// Starts the job, which overwrites all of the copy.
     pub async fn start(self) -> Result<()> {
+        let resumes = self.running.resumes();
         let (head, filter, [copy, _]) = (self.head().await?, self.drive.node("tee"), self.copy_nodes());
         self.disconnect().await?;
         let job = BlockdevMirror {
@@ -97,13 +98,15 @@ impl VolumeMirror<'_> {
             copy_mode: "write-blocking",
             auto_dismiss: false,
             // A job that ends while the guest writes corrupts QEMU's heap.
+            on_source_error: "stop",
             on_target_error: "stop",
             speed: 0,
             buf_size: BUFFER_BYTES,
             filter_node_name: Some(&filter),
         };
         self.running.execute(job).await?;
-        self.connect(&filter).await
+        self.connect(&filter).await?;
+        crate::await_write_tracking(self.running, &self.job_id(), resumes).await
     }
 
     /// The state of the job, or the reason why it has failed.
@@ -247,7 +250,7 @@ impl VolumeMirror<'_> {
         match jobs.iter().find(|job| job.device == id).map(|job| job.io_status.as_str()) {
             None | Some("ok") => Ok(()),
             Some("nospace") => Err(CommandError::Refused(failure!(NoSpace, "no space left in the new location"))),
-            Some(_) => Err(refusal("the new location cannot be written")),
+            Some(_) => Err(refusal("the old location cannot be read, or the new one cannot be written")),
         }
     }
 

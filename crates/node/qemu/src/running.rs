@@ -6,13 +6,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use driver::known_bugs::Version;
 use driver::{Failure, FailureCode, ObservedState, Run, StopCause};
 use tokio::sync::watch;
 use world::World;
 
 use crate::commands::{
-    ChardevAdd, ChardevBackend, ChardevRemove, Command, Cont, QueryChardev, QueryStatus, Quit, RunState, Stop,
-    SystemPowerdown,
+    ChardevAdd, ChardevBackend, ChardevRemove, Command, Cont, QueryChardev, QueryStatus, QueryVersion, Quit, RunState,
+    Stop, SystemPowerdown,
 };
 use crate::console::Console;
 use crate::error::{Context, Result, io_error};
@@ -59,6 +60,9 @@ pub struct Running {
     pub world: World,
     /// The guest OS has powered off; its QEMU is about to exit.
     pub powered_off: AtomicBool,
+    /// A cancelled migration has not ended, so the process cannot begin another.
+    pub has_hung_migration: AtomicBool,
+    version: std::sync::OnceLock<Version>,
     /// Held while volumes and NICs are hot-plugged or unplugged.
     pub plugging: tokio::sync::Mutex<()>,
     pub(crate) activity: crate::activity::Activity,
@@ -97,6 +101,8 @@ impl Running {
             console: Console::new(console),
             world: world.clone(),
             powered_off: AtomicBool::new(false),
+            has_hung_migration: AtomicBool::new(false),
+            version: <_>::default(),
             plugging: tokio::sync::Mutex::default(),
             activity: <_>::default(),
             disk_io: <_>::default(),
@@ -135,6 +141,20 @@ impl Running {
     /// The same for a command that passes a descriptor to QEMU.
     pub async fn pass<C: Command>(&self, command: C, fd: impl Into<OwnedFd>) -> Result<C::Reply, CommandError> {
         self.monitor.send(command, Some(fd.into()), COMMAND_TIMEOUT).await
+    }
+
+    /// The version of this process, which may differ from the installed one.
+    pub async fn version(&self) -> Result<Version, CommandError> {
+        if let Some(version) = self.known_version() {
+            return Ok(version);
+        }
+        let reported = self.execute(QueryVersion).await?.qemu;
+        Ok(*self.version.get_or_init(|| Version(reported.major, reported.minor, reported.micro)))
+    }
+
+    /// The same, if it has been queried.
+    pub fn known_version(&self) -> Option<Version> {
+        self.version.get().copied()
     }
 
     /// The state of the guest's vCPUs.

@@ -24,7 +24,11 @@ pub fn run(client: &ClientArgs, args: &NodeCheck) -> anyhow::Result<bool> {
     let mut report = Report::new(&print);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     report.add(runtime.block_on(host::kvm()));
-    host::kernel(Path::new("/")).into_iter().chain([host::ntp()]).for_each(|finding| report.add(finding));
+    host::kernel(Path::new("/"))
+        .into_iter()
+        .chain([host::ntp(), host::secure_boot()])
+        .chain(node_check::versions::check())
+        .for_each(|finding| report.add(finding));
 
     let home = crate::home::which(client.home.as_deref()).ok();
     let openrc = args.openrc.clone().or_else(|| Some(home.as_ref()?.join("openrc")).filter(|file| file.exists()));

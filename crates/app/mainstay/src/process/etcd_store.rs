@@ -7,6 +7,7 @@
 use std::time::Duration;
 
 use anyhow::Context;
+use driver::known_bugs::{ETCD_LOSES_COMMITS, Version};
 use pki::{IssuedCertificate, Role};
 use proto::release::Format;
 use store::Generation;
@@ -93,6 +94,11 @@ pub async fn open_to_fill(
         .await
         .context("the generation of the store on etcd cannot be raised")?;
     let store = opened(world, store_etcd::Settings { generation: number(generation), ..settings })?;
+    for member in store.probe_members(world).await {
+        if let Some(bug) = Version::find_in(&member.version).and_then(|version| ETCD_LOSES_COMMITS.describe(version)) {
+            anyhow::bail!("etcd member {}: {bug}", member.name);
+        }
+    }
     Ok((store, generation))
 }
 

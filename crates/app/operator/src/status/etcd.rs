@@ -1,5 +1,6 @@
 //! The problems of etcd's members, with the number that may still fail. Pure.
 
+use driver::known_bugs::{self, Version};
 use proto::operator::v1 as wire;
 use store_etcd::MemberReport;
 use telemetry::problems::{Problem, ProblemKind};
@@ -33,6 +34,19 @@ pub(super) fn problems(members: &[MemberReport]) -> Vec<Problem> {
         Some(Problem::new(ProblemKind::EtcdMemberDown, subject, message))
     };
     members.iter().filter_map(problem).collect()
+}
+
+/// One problem for each known bug of a member's running version.
+pub(super) fn bad_versions(members: &[MemberReport]) -> Vec<Problem> {
+    let mut problems = Vec::new();
+    for member in members {
+        let Some(version) = Version::find_in(&member.version) else { continue };
+        let subject = subject(member);
+        for bug in known_bugs::of("etcd", version).filter_map(|bug| bug.describe(version)) {
+            problems.push(Problem::new(ProblemKind::KnownBadVersion, subject, format!("etcd member {subject}: {bug}")));
+        }
+    }
+    problems
 }
 
 fn subject(member: &MemberReport) -> &str {

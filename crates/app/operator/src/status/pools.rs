@@ -1,5 +1,6 @@
 //! The problems of volume pools, from the nodes' reports.
 
+use driver::known_bugs;
 use driver::pool::{PoolReport, display_name};
 use placement::Node;
 use store::Reader;
@@ -29,6 +30,11 @@ pub(super) fn all(reader: &Reader<'_>, is_connected: impl Fn(&str) -> bool) -> V
                 add(ProblemKind::PoolNearlyFull, format!("the pool {name} has {space}: add capacity, or delete data"));
             }
             Some(_) | None => {}
+        }
+        if let Some(version) = volumes::pool::bad_version(reader, &pool) {
+            for bug in known_bugs::of("Ceph", version).filter_map(|bug| bug.describe(version)) {
+                add(ProblemKind::KnownBadVersion, format!("the pool {name}: {bug}"));
+            }
         }
         let marker = volumes::pool::marker(reader, &pool);
         let fault = |node: &Node| volumes::pool::fault(PoolReport::of(&node.facts, &pool)?, marker.as_deref());

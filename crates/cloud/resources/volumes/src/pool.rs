@@ -2,6 +2,7 @@
 //!
 //! Only the reports of nodes for which a pool is configured count, so no other node can make it unusable.
 
+use node_spec::known_bugs::Version;
 use node_spec::pool::{PoolReport, PoolSpace, display_name};
 use placement::Node;
 use store::{Index, Key, Reader, Record, Terms};
@@ -42,6 +43,26 @@ pub fn marker(reader: &Reader<'_>, pool: &str) -> Option<String> {
 pub fn space(reader: &Reader<'_>, pool: &str) -> Option<PoolSpace> {
     let prefix = format!("{pool}/{}/", marker(reader, pool).unwrap_or_default());
     reader.terms_under(BY_REPORT, &prefix, (None, None)).rev().find_map(|(_, key)| report(reader, key, pool)?.space)
+}
+
+/// The version with a known bug that an OSD of a Ceph pool runs, according to the latest measurement.
+pub fn bad_version(reader: &Reader<'_>, pool: &str) -> Option<Version> {
+    let prefix = format!("{pool}//");
+    reader
+        .terms_under(BY_REPORT, &prefix, (None, None))
+        .rev()
+        .find_map(|(_, key)| report(reader, key, pool))?
+        .bad_version
+}
+
+/// Refuses to migrate existing data into such a pool.
+pub(crate) fn require_safe_version(reader: &Reader<'_>, pool: Option<&str>) -> Result<(), VolumeError> {
+    match pool.filter(|pool| bad_version(reader, pool).is_some()) {
+        Some(pool) => Err(VolumeError::Conflict(format!(
+            "Backend {pool} runs a version of Ceph that can damage data. Choose another volume type, or contact your operator."
+        ))),
+        None => Ok(()),
+    }
 }
 
 /// Why a node with this report cannot use a pool whose share has `marker`, if it cannot.

@@ -95,6 +95,16 @@ pub(crate) fn template(code: Code) -> Template {
         Code::GuestPanicked => {
             (Tenant, "The guest's kernel panicked", "Read the server's console log, and start it again.")
         }
+        Code::PausedForWriteError => (
+            Infrastructure,
+            "The server is paused, because the storage of its disk or of a volume refuses a write",
+            "It continues when the write succeeds. Contact your operator.",
+        ),
+        Code::ServerNeedsRestart => (
+            Infrastructure,
+            "The server's hypervisor process cannot do this safely while the server runs",
+            "Stop or hard-reboot the server, and try again.",
+        ),
         Code::PausedForSpace => (
             Infrastructure,
             "The server is paused, because the storage of its disk or of a volume is full",

@@ -7,7 +7,7 @@ pub enum Severity {
     Critical,
     /// It needs a repair, but not at once.
     Warning,
-    /// An operator has chosen this state. `mainstay status --check` ignores it.
+    /// An operator has chosen this state, or it does no harm. `mainstay status --check` ignores it.
     Notice,
 }
 
@@ -100,6 +100,11 @@ kinds! {
     BackupOverdue "backup-overdue" Warning "The cell has no recent backup."
     BackupFailed "backup-failed" Warning "The last backup of the cell has failed."
     ScheduledBackupFailed "scheduled-backup-failed" Warning "The scheduled backup of a server or a volume has failed, or was missed."
+    ScrubOverdue "scrub-overdue" Warning "Stored data of images or backups has not been verified in time."
+    KnownBadVersion "known-bad-version" Warning "A running QEMU, etcd or Ceph has a known bug that can damage data."
+    VersionWorkaround "version-workaround" Notice "Migrations are slower, to avoid a known bug of QEMU."
+    GuestQemuOutdated "guest-qemu-outdated" Notice "Guests still run a QEMU that has been replaced on their node."
+    GuestCannotMigrate "guest-cannot-migrate" Warning "A guest needs a hard reboot before it can migrate live again."
     FenceFileInvalid "fence-file-invalid" Warning "The file of a node's fence devices is invalid."
     OffersFileInvalid "offers-file-invalid" Warning "A node's offers file was refused, or has a doubtful entry."
     DeviceNotOffered "device-not-offered" Warning "A node cannot offer a PCI device that its offers file names."

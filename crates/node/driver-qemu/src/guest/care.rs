@@ -6,6 +6,7 @@
 //! - The guest powered itself off. QEMU waits so that its last output can be read, and is then terminated here.
 //! - The disk of this node, or of a node that exports one of its volumes, is full. QEMU pauses the guest before the
 //!   write is lost. The cell is informed, unused images are removed, and the guest continues when there is space.
+//!   Any other failed write to a file, as at a quota, pauses it too, and is repeated until it succeeds.
 //!
 //! An attached volume or NIC that the guest OS ejects is plugged in again.
 //!
@@ -18,7 +19,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use driver::{DriverError, Failure, FailureCode, GuestId, VolumeId, failure};
-use qemu::commands::{QueryBlock, Quit, RunState};
+use qemu::commands::{QueryBlock, QueryMigrate, Quit, RunState};
 use qemu::{Drive, Event, Running};
 use tokio::sync::broadcast;
 use tokio::sync::broadcast::error::RecvError;
@@ -60,6 +61,7 @@ pub(crate) async fn care(
             if is_paused {
                 is_paused = guests.resume_prelaunch(guest, &running).await;
             }
+            refresh_version_facts(&running).await;
             if changed || stalled.is_some() {
                 stalled = guests.check_status(guest, &running, stalled).await;
             }
@@ -97,6 +99,16 @@ pub(crate) async fn care(
     }
 }
 
+/// Queries a process that is new to this agent, or whose migration hangs.
+async fn refresh_version_facts(running: &Running) {
+    if (running.known_version().is_none() || running.has_hung_migration.load(Ordering::Relaxed))
+        && let Ok(migration) = running.execute(QueryMigrate).await
+    {
+        running.has_hung_migration.store(migration.is_cancelling(), Ordering::Relaxed);
+        let _repeated_next_time = running.version().await;
+    }
+}
+
 impl Guests {
     /// Resumes a guest that was started paused. Returns whether it is still paused.
     async fn resume_prelaunch(&self, guest: GuestId, running: &Running) -> bool {
@@ -131,8 +143,8 @@ impl Guests {
             return stalled;
         }
         if is_stalled != stalled.is_some() {
-            tracing::warn!(%guest, is_stalled, "a guest was paused because a disk is full, or continues");
-            let why = if is_stalled { Some(self.disk_full_reason(guest, running).await) } else { None };
+            tracing::warn!(%guest, is_stalled, "a guest was paused because a write has failed, or continues");
+            let why = if is_stalled { Some(self.describe_stall(guest, running).await) } else { None };
             self.reports.lock().report_stall(guest, running.run, Stall::Disk, why);
         }
         if is_stalled && self.storage.ensure_free_space(RESUME_FREE_BYTES).unwrap_or(false) {
@@ -141,14 +153,25 @@ impl Guests {
         is_stalled.then_some(now)
     }
 
-    /// Describes which disk is full, for the guest's owner.
-    async fn disk_full_reason(&self, guest: GuestId, running: &Running) -> Failure {
+    /// Describes which disk is full or failing, for the guest's owner.
+    async fn describe_stall(&self, guest: GuestId, running: &Running) -> Failure {
         let disks = running.execute(QueryBlock).await.unwrap_or_default();
         let is_full = |volume: &VolumeId| {
             let mut full = disks.iter().filter(|disk| disk.io_status.as_deref() == Some("nospace"));
             full.any(|disk| disk.inserted.as_ref().is_some_and(|node| node.node_name == Drive(*volume).top()))
         };
         let volumes = HardwareRecord::volumes_in(&self.layout.guest(guest)).unwrap_or_default();
+        // QEMU distinguishes only `ENOSPC` from other errors.
+        if let Some(disk) = disks.iter().find(|disk| disk.io_status.as_deref() == Some("failed")) {
+            let is_failing =
+                |volume: &&VolumeId| disk.inserted.as_ref().is_some_and(|node| node.node_name == Drive(**volume).top());
+            let name =
+                volumes.iter().find(is_failing).map_or_else(|| "disk".to_owned(), |volume| format!("volume {volume}"));
+            return failure!(
+                PausedForWriteError,
+                "the storage of its {name} has reached a quota or has an I/O error: the server is paused and continues when the write succeeds"
+            );
+        }
         let is_on_nfs = |volume: &&VolumeId| self.storage.recorded(**volume).is_ok_and(|backend| backend.is_on_nfs());
         if let Some(volume) = volumes.iter().filter(is_on_nfs).find(|volume| is_full(volume)) {
             return failure!(

@@ -230,6 +230,7 @@ impl Guests {
                 let running = self.track(guest, &dir, process, run, Phase::Up)?;
                 self.vacate_dedicated_cpus(&dir, &running);
                 self.quiesces.recover(guest, &running);
+                crate::migration::read_back::serve(self, guest, &running);
                 Ok(Some(running))
             }
             None => Ok(None),

@@ -14,7 +14,7 @@ use crate::guest::guests::Guests;
 use crate::guest::hardware::{HOST_CPU_MODEL, HardwareRecord};
 use crate::guest::start::Start;
 use crate::guest::{argv, disk_header, hardware, io, suspend};
-use crate::migration::incoming;
+use crate::migration::{incoming, read_back};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -122,6 +122,7 @@ impl Guests {
         if released.is_err() {
             running.stop(None).await?;
         }
+        read_back::serve(self, spec.id, &running);
         released
     }
 

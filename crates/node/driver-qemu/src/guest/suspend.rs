@@ -43,6 +43,12 @@ impl Guests {
         // No merge may change its block nodes while QEMU deactivates them.
         let _lock = running.plugging.lock().await;
         if !is_suspended(&dir) {
+            if running.has_hung_migration.load(std::sync::atomic::Ordering::Relaxed) {
+                return Err(refused!(
+                    ServerNeedsRestart,
+                    "the guest's QEMU has not ended an earlier migration: hard-reboot the server"
+                ));
+            }
             let size = running.execute(QueryMemorySizeSummary).await.context("cannot suspend the guest")?;
             let _space = self.storage.reserve("the server's memory", size.base_memory)?;
             let written = self.write_memory(&dir, &running).await;

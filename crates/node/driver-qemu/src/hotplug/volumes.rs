@@ -10,7 +10,7 @@ use std::time::Duration;
 use driver::hardware::Bus;
 use driver::{DriverError, GuestId, GuestSpec, ImageSource, Volume, VolumeId, VolumeLocation};
 use node_storage::blocking;
-use qemu::{AttachOptions, AttachState, Drive, Result, Running, refused};
+use qemu::{AttachOptions, AttachState, Drive, PAUSE_ON_WRITE_ERROR, Result, Running, VolumeData, refused};
 
 use crate::guest::guests::Guests;
 use crate::guest::hardware::HardwareRecord;
@@ -151,7 +151,7 @@ impl Guests {
         }
         let before = pluggable(&dir, "volumes")?;
         let mut recorded = before.clone();
-        let disk = match bus == Bus::Scsi {
+        let mut disk = match bus == Bus::Scsi {
             true => scsi::disk(&mut recorded, volume),
             false => {
                 Drive(volume).disk(&recorded.volume_address(volume, &running.busy_slots().await?))
@@ -169,6 +169,9 @@ impl Guests {
         let plugged = async {
             let disk_io = if backend.is_on_nfs() { Some(NFS_IO) } else { self.io.disk_io(&recorded) };
             let is_read_only = self.storage.layout.is_read_only(volume);
+            if matches!(data, VolumeData::File(_) | VolumeData::Layers(..)) && !is_read_only {
+                disk.push_str(PAUSE_ON_WRITE_ERROR);
+            }
             running
                 .open(Drive(volume), data, AttachOptions { secret, ceph_key, limits, is_read_only, disk_io })
                 .await?;

@@ -5,12 +5,17 @@
 
 use std::path::Path;
 
-use driver::{FailureCode, GuestSpec, OutgoingMigration};
+use driver::{GuestSpec, OutgoingMigration};
+use node_storage::{IdleDisk, is_overlay};
 use qemu::files::write_atomic;
-use qemu::{Context, Result, Running, path_not_utf8, refused, tls};
+use qemu::{Context, ExportCache, Result, Running, path_not_utf8, refused, tls};
+use serde_json::json;
 
-use super::outgoing::{CREDENTIALS, POLL_INTERVAL};
+use super::destination::Destination;
+use super::incoming::{DISK, NVRAM};
+use super::read_back;
 use crate::guest::guests::Guests;
+use crate::guest::{disk_header, local_disks};
 
 /// The file, in the guest's directory, with the placement epoch of the migration that has begun to send lower layers.
 pub(super) const LAYERS_BEGUN: &str = "layers-begun";
@@ -46,44 +51,98 @@ pub(super) async fn send_lower_layers(
     }
     let total = chains.iter().map(|(_, chain)| chain.used_bytes()).sum();
     guests.outgoing.update(spec.id, |progress| progress.disk_total = total)?;
+    let destination = Destination { guests, guest: spec.id, to };
     for (volume, chain) in chains {
-        let chain = chain.checked().await?;
-        copy(guests, (spec, to), (&chain.source(), None), &["-f", "qcow2", "--target-is-zero"], &volume.to_string())
-            .await?;
-        guests.outgoing.update(spec.id, |progress| progress.disk_sent += chain.used_bytes())?;
+        let disk = &IdleDisk::Layers(chain.checked().await?);
+        // The mirror flushes the same export afterwards, and reports a failure.
+        copy(
+            &destination,
+            DiskCopy { disk, export: &volume.to_string(), is_overlay: false, cache: ExportCache::Writeback },
+        )
+        .await?;
     }
     Ok(())
 }
 
-/// Copies a disk, which may have a backing file, to one of the destination's NBD exports, unless the migration is aborted meanwhile.
-pub(super) async fn copy(
-    guests: &Guests,
-    (spec, to): (&GuestSpec, &OutgoingMigration),
-    (file, backing): (&Path, Option<&Path>),
-    options: &[&str],
-    export: &str,
-) -> Result<()> {
-    let dir = guests.layout.guest(spec.id);
-    let keys = tls::credentials_in(CREDENTIALS, dir.path().to_str().ok_or_else(path_not_utf8)?);
-    let rate = guests.outgoing.settings().bytes_per_second().map(|bytes| bytes.to_string());
-    let mut words = vec!["convert", "-q", "-n", "-t", "writeback", "--object", &keys, "--target-image-opts"];
-    words.extend(options);
-    words.extend(rate.iter().flat_map(|rate| ["-r", rate.as_str()]));
-    let (host, port) = (&to.host, to.ports.disks);
-    let target = format!(
-        "driver=nbd,server.type=inet,server.host={host},server.port={port},server.keep-alive=on,export={export},tls-creds={CREDENTIALS}"
-    );
-    let paths = [file, Path::new(&target)];
-    let img = guests.storage.img.reading(backing.map(Path::to_owned));
-    let mut copy = std::pin::pin!(img.image_tool("cannot send the guest's disks", &words, &paths));
-    loop {
-        match guests.world.timeout(POLL_INTERVAL, copy.as_mut()).await {
-            Ok(copied) => return copied.map(drop).map_err(|error| error.with_code(FailureCode::TransferFailed)),
-            Err(_) => drop(guests.outgoing.update(spec.id, |_| {})?),
-        }
+/// Copies the disks of a stopped guest, and verifies the copies.
+pub(super) async fn send_stopped(guests: &Guests, spec: &GuestSpec, to: &OutgoingMigration) -> Result<()> {
+    tls::write_key(guests.layout.guest(spec.id).path(), &to.key, None)?;
+    let disks = disks_of_stopped(guests, spec, to).await?;
+    let total = disks.iter().map(|(_, disk)| disk.used_bytes()).sum();
+    guests.outgoing.update(spec.id, |progress| progress.disk_total = total)?;
+    let destination = Destination { guests, guest: spec.id, to };
+    let reads_back = read_back::is_offered(&destination).await?;
+    // A node of release 0.2.0 reads nothing back, and `qemu-img` ignores its last flush. So each write must be durable.
+    let cache = if reads_back { ExportCache::Writeback } else { ExportCache::Writethrough };
+    for (export, disk) in &disks {
+        let is_overlay = export == DISK && !to.includes_base_image && is_overlay(spec);
+        copy(&destination, DiskCopy { disk, export, is_overlay, cache }).await?;
     }
+    if reads_back { read_back::verify(&destination, &disks).await } else { Ok(()) }
 }
 
+/// The disks with their export names, in the order of their transfer.
+async fn disks_of_stopped(
+    guests: &Guests,
+    spec: &GuestSpec,
+    to: &OutgoingMigration,
+) -> Result<Vec<(String, IdleDisk)>> {
+    let dir = guests.layout.guest(spec.id);
+    let mut disks = Vec::new();
+    if spec.has_disk() {
+        let is_revert = to.sends_pre_resize_disk && dir.pre_resize_disk().exists();
+        let file = if is_revert { dir.pre_resize_disk() } else { dir.disk() };
+        let backing = disk_header::check_root(&dir, &file)?;
+        disks.push((DISK.to_owned(), IdleDisk::Qcow2 { file, backing }));
+    }
+    for (name, file) in local_disks::files_to_send(&dir, spec, to) {
+        disk_header::check_standalone(&file)?;
+        disks.push((name, IdleDisk::Qcow2 { file, backing: None }));
+    }
+    if dir.nvram().exists() {
+        disks.push((NVRAM.to_owned(), IdleDisk::Raw(dir.nvram())));
+    }
+    for volume in &to.volumes {
+        disks.push((volume.to_string(), IdleDisk::Layers(guests.storage.layers.read(*volume).await?)));
+    }
+    Ok(disks)
+}
+
+/// The transfer of one disk.
+struct DiskCopy<'a> {
+    disk: &'a IdleDisk,
+    export: &'a str,
+    /// Whether only the top file is sent, because the destination has the base image too.
+    is_overlay: bool,
+    cache: ExportCache,
+}
+
+async fn copy(destination: &Destination<'_>, DiskCopy { disk, export, is_overlay, cache }: DiskCopy<'_>) -> Result<()> {
+    let outgoing = &destination.guests.outgoing;
+    let rate = outgoing.settings().bytes_per_second();
+    let rate_text = rate.map(|bytes| bytes.to_string());
+    let limit =
+        json!({"qom-type": "throttle-group", "id": "limit", "limits": {"bps-read": rate.unwrap_or(0)}}).to_string();
+    let mut source = disk.source().to_str().ok_or_else(path_not_utf8)?.to_owned();
+    let mut options = vec!["-n", "-t", if cache == ExportCache::Writeback { "writeback" } else { "writethrough" }];
+    if is_overlay {
+        // `-r` would also count the zeros that hide the base image, so the reads are limited instead.
+        source = format!(
+            "driver=throttle,throttle-group=limit,file.driver=qcow2,file.file.filename={}",
+            source.replace(',', ",,")
+        );
+        options.extend(["-B", "image", "--object", &limit, "--image-opts"]);
+    } else {
+        options.extend(["-f", disk.format()]);
+        options.extend(rate_text.iter().flat_map(|rate| ["-r", rate.as_str()]));
+        // The destination's UEFI variables are a copy of the template.
+        options.extend((export != NVRAM).then_some("--target-is-zero"));
+    }
+    let target = destination.export_options(export);
+    options.extend(["--target-image-opts", &source, &target]);
+    destination.convert(&options, disk.backing()).await?;
+    outgoing.update(destination.guest, |progress| progress.disk_sent += disk.used_bytes()).map(drop)
+}
 #[cfg(test)]
 mod tests {
     use super::*;

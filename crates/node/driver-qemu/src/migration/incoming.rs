@@ -8,16 +8,18 @@
 //! form.
 
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use driver::hardware::Firmware;
+use driver::known_bugs::{MULTIFD_CRASHES, Version};
 use driver::{DriverError, GuestId, GuestSpec, IncomingMigration, MigrationPorts, Power, Volume};
 use node_storage::{free_port, listen};
 use qemu::commands::{MigrateIncoming, NbdServerStop, QueryStatus, RunState};
 use qemu::files::remove_synced;
-use qemu::{CommandError, Context, Cpu, Drive, Result, Running, failed, files, qmp_error, refused, tls};
+use qemu::{CommandError, Context, Cpu, Drive, ExportCache, Result, Running, failed, files, qmp_error, refused, tls};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -26,7 +28,7 @@ use crate::guest::guests::Guests;
 use crate::guest::hardware;
 use crate::guest::hardware::HardwareRecord;
 use crate::guest::local_disks;
-use crate::migration::{address, ciphertext};
+use crate::migration::{address, ciphertext, read_back};
 
 /// The NBD export names of a guest's local disk and firmware variables, equal to their block node names. A volume's
 /// export name is its id.
@@ -36,6 +38,8 @@ pub(crate) const NVRAM: &str = "nvram";
 const INCOMING_RECORD: &str = "arriving.json"; // Named for compatibility.
 /// The key of the CPU in the hardware description.
 const CPU: &str = "cpu";
+/// The key of the version of the source's process.
+const QEMU: &str = "qemu";
 const CPU_WAIT_MAX: Duration = Duration::from_secs(3);
 const CREDENTIALS: &str = "arrival";
 const LISTENER: &str = "arrival";
@@ -103,6 +107,7 @@ impl Guests {
             && let Ok(Ok(cpu)) = self.world.timeout(CPU_WAIT_MAX, running.cpu()).await
         {
             described[CPU] = json!(cpu);
+            described[QEMU] = json!(running.version().await.ok().map(|version| version.to_string()));
         }
         Ok(described.to_string())
     }
@@ -123,6 +128,7 @@ impl Guests {
 
     /// The guest's next process must start listening again.
     pub(crate) fn remove_incoming_record(&self, guest: GuestId) -> Result<()> {
+        read_back::withdraw(&self.layout.guest(guest))?;
         remove_synced(&self.layout.guest(guest).join(INCOMING_RECORD))
     }
 
@@ -139,7 +145,12 @@ impl Guests {
         let negotiates = settings.can_negotiate && !incoming.key.is_empty();
         let network = settings.network.as_ref().filter(|_| negotiates);
         let address = network.map(|network| address::own_address(network, "destination")).transpose()?;
-        let channels = if negotiates && is_live { settings.multifd_channels() } else { 0 };
+        let described = serde_json::from_str::<Value>(&incoming.hardware).unwrap_or_default();
+        let own_version = running.version().await.map_err(cannot)?;
+        // Release 0.2.0 does not report the version of the source.
+        let source_version = described[QEMU].as_str().and_then(Version::find_in);
+        let has_multifd = source_version.is_some_and(|version| !MULTIFD_CRASHES.affects(version.min(own_version)));
+        let channels = if negotiates && is_live && has_multifd { settings.multifd_channels() } else { 0 };
         let transferred = || spec.volumes.iter().filter(|volume| incoming.volumes.contains(&volume.id));
         let write_record = |disks, memory| {
             let ciphertext = transferred().filter(|volume| negotiates && volume.encryption.is_some());
@@ -156,7 +167,6 @@ impl Guests {
             return write_record(0, 0);
         }
         if incoming.power != Power::Off {
-            let described = serde_json::from_str::<Value>(&incoming.hardware).unwrap_or_default();
             running.check_cpu(Cpu::deserialize(&described[CPU]).ok().as_ref()).await?;
             for volume in spec.volumes.iter().filter(|volume| !volume.is_read_only) {
                 self.storage.at(&volume.location()).register(dir.path(), volume.id).await?;
@@ -185,7 +195,22 @@ impl Guests {
             served.push((volume.id.to_string(), if volume.encryption.is_some() && !negotiates { clear } else { data }));
         }
         for (number, (name, node)) in served.into_iter().enumerate() {
-            running.add_nbd_export(&format!("arrival-{number}"), &node, &name).await.map_err(cannot)?;
+            running
+                .add_nbd_export(&format!("arrival-{number}"), &node, &name, ExportCache::Writeback)
+                .await
+                .map_err(cannot)?;
+        }
+        if !is_live {
+            let mut received = BTreeMap::new();
+            received.extend(spec.has_disk().then(|| (DISK.to_owned(), dir.disk())));
+            received.extend(has_nvram.then(|| (NVRAM.to_owned(), dir.nvram())));
+            received.extend(
+                local_disks::transferred(spec, incoming.power).map(|disk| (disk.name(), local_disks::path(&dir, disk))),
+            );
+            received.extend(
+                transferred().map(|volume| (volume.id.to_string(), self.storage.layout.volume_disk(volume.id))),
+            );
+            read_back::offer(&dir, running, &received).await?;
         }
         let memory = if is_live { free_port()? } else { 0 };
         if is_live {

@@ -9,6 +9,7 @@
 
 use std::time::Duration;
 
+use driver::known_bugs::MIRROR_MISSES_WRITES;
 use driver::{FailureCode, GuestSpec, OutgoingMigration, VolumeId};
 use node_storage::is_overlay;
 use qemu::commands::{
@@ -19,11 +20,9 @@ use qemu::{CommandError, Drive, Result, Running, refused};
 use serde_json::json;
 
 use super::ciphertext;
+use super::connection::{CREDENTIALS, POLL_INTERVAL, STALL_TIMEOUT, STALL_TIMEOUT_PAUSED, StallDetector};
 use super::incoming::DISK;
-use super::outgoing::{
-    CREDENTIALS, OutgoingMigrations, POLL_INTERVAL, POLL_INTERVAL_PAUSED, STALL_TIMEOUT, STALL_TIMEOUT_PAUSED,
-    StallDetector, cannot,
-};
+use super::outgoing::{OutgoingMigrations, POLL_INTERVAL_PAUSED, cannot};
 
 /// The name prefix of a mirror job and its target block node, followed by a number.
 pub(super) const MIRROR: &str = "departure-";
@@ -133,9 +132,13 @@ async fn start(
     budget: Budget,
 ) -> Result<(), CommandError> {
     let server = json!({"type": "inet", "host": to.host, "port": to.ports.disks.to_string()});
+    // The raw top node reports a cluster of a lower layer as neither data nor zeros. If a failed write marks it as dirty, the
+    // mirror discards it on the target, which has received it already.
+    let is_volume = export.parse::<VolumeId>().is_ok();
+    let discard = if is_volume { "ignore" } else { "unmap" };
     let target = json!({
         "driver": "nbd", "node-name": id, "server": server, "export": export, "tls-creds": CREDENTIALS,
-        "discard": "unmap", "open-timeout": CONNECT_SECONDS,
+        "discard": discard, "open-timeout": CONNECT_SECONDS,
     });
     running.execute(BlockdevAdd(target)).await?;
     let job = BlockdevMirror {
@@ -146,29 +149,32 @@ async fn start(
         // Guest writes wait for both disks, so a mirror converges however fast the guest writes.
         copy_mode: "write-blocking",
         auto_dismiss: false,
+        on_source_error: "stop",
         on_target_error: "stop",
         speed: budget.bytes_per_second,
         buf_size: budget.buffer_bytes,
         filter_node_name: None,
     };
+    // A mirror of ciphertext would miss a write between its start and the redirection. After an error, the rollback resumes.
+    let needs_pause =
+        matches!(content, Content::Ciphertext(_)) || MIRROR_MISSES_WRITES.affects(running.version().await?);
+    let resumes = running.resumes();
+    let pauses = needs_pause && running.execute(QueryStatus).await?.running;
+    if pauses {
+        running.execute(Stop).await?;
+    }
     match content {
-        Content::Allocated(node) => running.execute(BlockdevMirror { device: node, ..job }).await.map(drop),
-        Content::Merged => running.execute(BlockdevMirror { sync: "full", ..job }).await.map(drop),
+        Content::Allocated(node) => running.execute(BlockdevMirror { device: node, ..job }).await.map(drop)?,
+        Content::Merged => running.execute(BlockdevMirror { sync: "full", ..job }).await.map(drop)?,
         Content::Ciphertext(volume) => {
-            let (branch, filter) = (ciphertext::add_branch(running, Drive(*volume)).await?, format!("filter-{id}"));
-            // The mirror would miss a write between its start and the redirection. After an error, the rollback resumes.
-            let was_running = running.execute(QueryStatus).await?.running;
-            if was_running {
-                running.execute(Stop).await?;
-            }
+            let branch = ciphertext::add_branch(running, Drive(*volume)).await?;
+            let filter = format!("filter-{id}");
             running.execute(BlockdevMirror { device: &branch, filter_node_name: Some(&filter), ..job }).await?;
             ciphertext::redirect(running, Drive(*volume), &filter).await?;
-            if was_running {
-                running.resume().await?;
-            }
-            Ok(())
         }
     }
+    qemu::await_write_tracking(running, id, resumes).await?;
+    if pauses { running.resume().await } else { Ok(()) }
 }
 
 /// The sum of the highest offsets that were written to the targets.
@@ -229,7 +235,7 @@ async fn healthy_jobs(running: &Running) -> Result<Vec<JobInfo>> {
         }
         return Err(refused!(
             TransferFailed,
-            "cannot send the guest's disks: the destination has disconnected, or cannot write"
+            "cannot send the guest's disks: the destination has disconnected, or cannot write, or the source cannot read"
         ));
     }
     match jobs.iter().find_map(|job| job.error.as_ref()) {

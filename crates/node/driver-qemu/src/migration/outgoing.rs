@@ -10,37 +10,26 @@
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
-use std::path::{Path, PathBuf};
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use driver::{DriverError, GuestId, GuestSpec, MigrationControl, OutgoingMigration, Power, Progress};
-use node_storage::is_overlay;
+use driver::known_bugs::TCG_MISSES_PAGES;
+use driver::{DriverError, FailureCode, GuestId, GuestSpec, MigrationControl, OutgoingMigration, Power, Progress};
 use qemu::accel::Accel;
 use qemu::commands::{
-    BlockdevDel, JobDismiss, Migrate, MigrateCancel, MigrateContinue, MigrationStats, QueryMigrate, QueryStatus,
-    RunState, Stop, YankMigration, YankType,
+    BlockdevDel, JobDismiss, Migrate, MigrateContinue, MigrationStats, QueryMigrate, QueryStatus, RunState, Stop,
 };
 use qemu::files::{remove_synced, write_atomic};
 use qemu::{CommandError, Context, Result, Running, failed, qmp_error, refused, tls};
-use world::Mono;
 
 use crate::guest::guests::Guests;
-use crate::guest::{disk_header, local_disks};
-use crate::migration::incoming::{DISK, NVRAM};
+use crate::migration::connection::{CREDENTIALS, POLL_INTERVAL, STALL_TIMEOUT, STALL_TIMEOUT_PAUSED, StallDetector};
 use crate::migration::mirror::{self, MIRROR};
 use crate::migration::policy::{MigrationSettings, Transfer, Verdict};
-use crate::migration::{address, ciphertext, files};
+use crate::migration::{address, cancel, ciphertext, files};
 
 const SENT: &str = "sent";
-pub(super) const CREDENTIALS: &str = "departure";
-/// The first QEMU release that migrates all dirty pages under TCG.
-const TCG_LIVE_MIGRATION_MIN: u64 = 9;
-/// A migration is aborted after this long without progress; sooner while the guest is paused.
-pub(super) const STALL_TIMEOUT: Duration = Duration::from_secs(60);
-pub(super) const STALL_TIMEOUT_PAUSED: Duration = Duration::from_secs(10);
-/// The polling intervals while the guest runs, and while it is paused.
-pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(20);
 pub(super) const POLL_INTERVAL_PAUSED: Duration = Duration::from_millis(1);
 /// How long QEMU may take to finish a cancellation.
 const CANCEL_TIMEOUT: Duration = Duration::from_secs(10);
@@ -90,28 +79,6 @@ impl OutgoingMigrations {
     }
 }
 
-/// Detects a lack of progress.
-pub(super) struct StallDetector {
-    bytes: u64,
-    since: Mono,
-}
-
-impl StallDetector {
-    pub(super) fn new(now: Mono) -> StallDetector {
-        StallDetector { bytes: 0, since: now }
-    }
-
-    pub(super) fn check(&mut self, bytes: u64, now: Mono, timeout: Duration) -> Result<()> {
-        if bytes != self.bytes {
-            *self = StallDetector { bytes, since: now };
-        }
-        match now.since(self.since) > timeout {
-            true => Err(refused!(TransferFailed, "the destination has accepted no data for {} s", timeout.as_secs())),
-            false => Ok(()),
-        }
-    }
-}
-
 /// Nothing is retried during a migration: on failure the guest stays.
 pub(super) fn cannot(error: CommandError) -> DriverError {
     refused!(TransferFailed, "cannot send the guest: {error}")
@@ -127,7 +94,7 @@ impl Guests {
             address::own_address(&network, "source")?;
         }
         if to.power == Power::Off {
-            return self.send_files(spec, to).await;
+            return Box::pin(files::send_stopped(self, spec, to)).await;
         }
         let running = self.find_running(spec.id).await?;
         let running = running.ok_or_else(|| refused!(ServerNotRunning, "the guest is no longer running"))?;
@@ -139,6 +106,12 @@ impl Guests {
             .is_ok_and(|placement_epoch| placement_epoch == to.placement_epoch.to_string());
         if is_this && status.is_completed() {
             return Ok(());
+        }
+        if status.is_cancelling() {
+            return Err(refused!(
+                ServerNeedsRestart,
+                "the guest's QEMU has not ended an earlier migration: hard-reboot the server, or migrate it cold"
+            ));
         }
         if is_this || status.is_in_progress() || !mirror::jobs(&running).await?.is_empty() {
             return Err(refused!(TransferFailed, "the agent of the source host was restarted during the migration"));
@@ -155,50 +128,13 @@ impl Guests {
             mirror::synchronize(&self.outgoing, &running, spec, to).await?;
             self.send_memory(&running, spec, to).await
         };
-        sent.await.inspect_err(|_| disconnect(&running, to))
-    }
-
-    /// Copies the disks of a stopped guest.
-    async fn send_files(&self, spec: &GuestSpec, to: &OutgoingMigration) -> Result<()> {
-        let dir = self.layout.guest(spec.id);
-        tls::write_key(dir.path(), &to.key, None)?;
-        let mut files: Vec<(String, PathBuf, &str)> = Vec::new();
-        let disk =
-            if to.sends_pre_resize_disk && dir.pre_resize_disk().exists() { dir.pre_resize_disk() } else { dir.disk() };
-        files.extend(spec.has_disk().then(|| (DISK.to_owned(), disk, "qcow2")));
-        files.extend(local_disks::files_to_send(&dir, spec, to).into_iter().map(|(name, file)| (name, file, "qcow2")));
-        let mut base = None;
-        for (name, file, _) in &files {
-            match name.as_str() {
-                DISK => base = disk_header::check_root(&dir, file)?,
-                _ => disk_header::check_standalone(file)?,
-            }
+        let Err(error) = sent.await else { return Ok(()) };
+        // Unless the transfer itself has failed, the destination still answers.
+        if error.failure().code() != FailureCode::TransferFailed {
+            let _forced_by_the_rollback = cancel::request(&running).await;
         }
-        files.extend(dir.nvram().exists().then(|| (NVRAM.to_owned(), dir.nvram(), "raw")));
-        let mut volumes = Vec::new();
-        for volume in &to.volumes {
-            volumes.push((volume.to_string(), self.storage.layers.read(*volume).await?));
-        }
-        let size = |file: &Path| std::fs::metadata(file).map_or(0, |file| file.len());
-        let sizes = files.iter().map(|it| size(&it.1)).chain(volumes.iter().map(|(_, chain)| chain.used_bytes()));
-        let total = sizes.sum();
-        self.outgoing.update(spec.id, |progress| progress.disk_total = total)?;
-        for (name, file, format) in &files {
-            let mut words = vec!["-f", format];
-            match name.as_str() {
-                // Only the overlay: the destination has the base image too.
-                DISK if !to.includes_base_image && is_overlay(spec) => words.extend(["-B", "image"]),
-                NVRAM => {}
-                _ => words.push("--target-is-zero"),
-            }
-            files::copy(self, (spec, to), (file, base.as_deref()), &words, name).await?;
-            self.outgoing.update(spec.id, |progress| progress.disk_sent += size(file))?;
-        }
-        for (name, chain) in &volumes {
-            files::copy(self, (spec, to), (&chain.source(), None), &["-f", "qcow2", "--target-is-zero"], name).await?;
-            self.outgoing.update(spec.id, |progress| progress.disk_sent += chain.used_bytes())?;
-        }
-        Ok(())
+        disconnect(&running, to);
+        Err(error)
     }
 
     async fn send_memory(&self, running: &Running, spec: &GuestSpec, to: &OutgoingMigration) -> Result<()> {
@@ -210,7 +146,8 @@ impl Guests {
         let mut transfer = Transfer { memory_mib: spec.memory_mib, ..Transfer::default() };
         let mut pace = settings.pace(transfer);
         running.limit_migration(pace.downtime, pace.bytes_per_second).await.map_err(cannot)?;
-        let misses_pages = self.kvm.accel() == Accel::Tcg && self.version.lock().0 < TCG_LIVE_MIGRATION_MIN;
+        let misses_pages =
+            self.kvm.accel() == Accel::Tcg && TCG_MISSES_PAGES.affects(running.version().await.map_err(cannot)?);
         let mut events = running.monitor.events();
         let mut paused_at = None;
         if misses_pages {
@@ -292,18 +229,20 @@ impl Guests {
             return running.stop(None).await;
         }
         let cannot = |error| qmp_error("cannot cancel the migration", error);
-        running.execute(MigrateCancel).await.map_err(cannot)?;
-        // The cancellation does not end multifd channels that wait for the destination.
-        let _may_have_ended = running.execute(YankMigration { instances: [YankType { r#type: "migration" }] }).await;
-        let deadline = self.world.now() + CANCEL_TIMEOUT;
-        loop {
-            // The migration ends first, because QEMU then resumes a guest that it has paused.
-            let status = running.execute(QueryMigrate).await.map_err(cannot)?;
-            if !status.is_in_progress() && mirror::cancel(&running).await.map_err(cannot)? {
-                break;
-            }
-            if self.world.now() > deadline {
+        // The migration ends first, because QEMU then resumes a guest that it has paused.
+        if !cancel::force(&running).await.map_err(cannot)? {
+            let status = running.execute(QueryStatus).await.map_err(cannot)?;
+            // During the switchover, only the migration thread can release the guest.
+            if !status.running && status.status == RunState::Other {
                 return Err(failed!("QEMU does not cancel the migration"));
+            }
+            tracing::error!(%guest, "a cancelled migration does not end: the guest runs, but cannot migrate live until it is restarted");
+            running.has_hung_migration.store(true, Ordering::Relaxed);
+        }
+        let deadline = self.world.now() + CANCEL_TIMEOUT;
+        while !mirror::cancel(&running).await.map_err(cannot)? {
+            if self.world.now() > deadline {
+                return Err(failed!("QEMU does not cancel the mirrors of the migration"));
             }
             self.world.sleep(POLL_INTERVAL).await;
         }

@@ -1,6 +1,6 @@
 //! Volumes that another node exports over NBD. That node stores, extends and fences them.
 //!
-//! A copy migrates such a volume to this node, and gets the volume's name only after it was compared and synced.
+//! A copy migrates such a volume to this node, and gets the volume's name only after it was synced and compared.
 
 use std::path::Path;
 
@@ -9,9 +9,9 @@ use driver::{Exporter, ImageSource, Volume, VolumeId, VolumeLocation};
 use qemu::{Drive, EXPORT_NAME, Result, Running, VolumeData, path_not_utf8, tls};
 
 use crate::backend::{Backend, Writer};
-use crate::qemu_img::DIFFERS;
 use crate::space::Measurement;
 use crate::storage::NodeStorage;
+use crate::verify::{DIFFERS, sync_and_evict};
 
 const CREDENTIALS: &str = "source";
 /// The directory of an unfinished copy and its key, inside the volume's directory.
@@ -88,6 +88,7 @@ impl Nbd<'_> {
         let required = serde_json::from_str::<Measurement>(&measured).map_or(0, |measured| measured.required);
         let _space = self.storage.reserve("the volume", required)?;
         self.storage.img.image_tool(cannot, &words(&["convert", "-q", "-O", "qcow2"]), &[copy]).await?;
+        sync_and_evict(copy).await?;
         let local =
             format!("driver=qcow2,file.filename={}", copy.to_str().ok_or_else(path_not_utf8)?.replace(',', ",,"));
         self.storage.img.image_tool(DIFFERS, &words(&["compare", "-q"]), &[Path::new(&local)]).await.map(drop)

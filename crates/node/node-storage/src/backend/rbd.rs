@@ -36,6 +36,7 @@ use crate::content::conversion;
 use crate::qemu_img::bytes_of;
 use crate::space::Extent;
 use crate::storage::NodeStorage;
+use crate::verify::DiskName;
 
 /// The file, in the guest's directory, with the name of this copy of the guest.
 const COPY_NAME: &str = "ceph-client.json";
@@ -119,13 +120,10 @@ impl Backend for Rbd<'_> {
         capture::retain(self, volume, keep).await
     }
 
-    /// The volume is detached, so the copy is compared with it.
     async fn write_to(&self, writer: Writer<'_>, volume: VolumeId, into: &Path) -> Result<()> {
         let bytes = if self.storage.layout.contains(into) { self.extent(volume).await?.used_bytes } else { 0 };
         let _space = self.storage.reserve("the volume", bytes)?;
-        self.export_snapshot(writer, volume, ImageFormat::Qcow2, into).await?;
-        let (ceph, image) = self.image(volume)?;
-        ceph.authorize(&self.storage.img).await?.compare(into, &ceph.address(&image)).await
+        self.export_snapshot(writer, volume, ImageFormat::Qcow2, into).await
     }
 
     async fn export(&self, writer: Writer<'_>, volume: VolumeId, format: ImageFormat, into: &Path) -> Result<()> {
@@ -285,10 +283,10 @@ impl<'a> Rbd<'a> {
         let img = ceph.authorize(&self.storage.img).await?;
         let name = format!("export-{:08x}", u32::from_le_bytes(self.storage.world.random()));
         self.snapshot(writer, volume, &self.info(volume).await?, &name).await?;
-        let words = [&["convert", "-q", "-f", "raw"], conversion(format).unwrap_or(&["-O", "qcow2"])].concat();
+        let options = conversion(format).unwrap_or(&["-O", "qcow2"]);
         let source = ceph.address(&format!("{image}@{name}"));
-        let written = img.image_tool("cannot export the volume", &words, &[&source, into]).await;
+        let written = img.copy("cannot export the volume", DiskName::raw(&source), options, into).await;
         ceph.remove_snapshot(&image, &name).await?;
-        written.map(drop)
+        written
     }
 }

@@ -22,7 +22,7 @@ impl PinnedCapture {
         off_thread("read a capture's tables", move || {
             let allocated = extents(&chain.layers, Clusters::Data, chain.bytes())?;
             let changed = earlier.and_then(|earlier| changes(&earlier, &chain).ok());
-            let (bytes, disk) = (chain.bytes(), tool_disk(&chain)?);
+            let (bytes, disk) = (chain.bytes(), chain.tool_disk()?);
             Ok(OpenCapture { bytes, disk, allocated, changed, guard: Some(Box::new(chain)) })
         })
         .await
@@ -91,13 +91,16 @@ fn extents<'a>(layers: impl IntoIterator<Item = &'a Layer>, which: Clusters, byt
     Ok(found)
 }
 
-fn tool_disk(chain: &Chain) -> Result<ToolDisk> {
-    let (mut options, mut files) = (Vec::new(), Vec::new());
-    for (position, layer) in chain.layers.iter().rev().enumerate() {
-        let (prefix, path) = ("backing.".repeat(position), ToolDisk::path_of(position));
-        let own = ["driver=qcow2", "file.driver=file", "file.locking=off", &format!("file.filename={path}")];
-        options.extend(own.map(|option| format!("{prefix}{option}")));
-        files.push(layer.file.try_clone().context("cannot open the capture")?);
+impl Chain {
+    /// The chain as a tool opens it for reading.
+    pub(crate) fn tool_disk(&self) -> Result<ToolDisk> {
+        let (mut options, mut files) = (Vec::new(), Vec::new());
+        for (position, layer) in self.layers.iter().rev().enumerate() {
+            let (prefix, path) = ("backing.".repeat(position), ToolDisk::path_of(position));
+            let own = ["driver=qcow2", "file.driver=file", "file.locking=off", &format!("file.filename={path}")];
+            options.extend(own.map(|option| format!("{prefix}{option}")));
+            files.push(layer.file.try_clone().context("cannot open the capture")?);
+        }
+        Ok(ToolDisk { options: options.join(","), files, ..ToolDisk::default() })
     }
-    Ok(ToolDisk { options: options.join(","), files, ..ToolDisk::default() })
 }

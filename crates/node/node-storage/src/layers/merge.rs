@@ -23,6 +23,7 @@ use super::qcow2::Qcow2;
 use super::record::Record;
 use super::{Chain, Layers};
 use crate::images::FREE_BYTES_MIN;
+use crate::verify::{compare_files, reports_failed_flush, sync_and_evict};
 
 /// The name prefix of a copy that is being merged, beside the volumes' directories.
 const UNFINISHED: &str = "merge-";
@@ -236,6 +237,7 @@ impl Layers {
         if let Some(copy) = copy {
             let options = ["--reflink=auto", "--sparse=auto", "--no-preserve=mode", "--"];
             run(background("cp").args(options).arg(&lower.path).arg(copy)).await?;
+            compare_files(&lower.path, copy).await?;
         }
         let target = copy.unwrap_or(&lower.path);
         let backing = below.iter().fold(Value::Null, |backing, layer| unlocked_node(&layer.path, backing));
@@ -247,8 +249,17 @@ impl Layers {
         let words = ["commit", "-q", "-d", "-t", "writeback", "-f", "qcow2", &source];
         run(&mut self.img.confine(background(&self.img.qemu_img), "cannot merge the layers", &words, &[]).await?)
             .await?;
+        sync_and_evict(target).await?;
         let file = File::open(target).map_err(|error| unreadable(target, &error))?;
-        off_thread("sync a merged layer", move || file.sync_all().context("cannot sync the merged layer")).await
+        let chain = Arc::clone(chain);
+        let is_merged = off_thread("verify a merge", move || {
+            chain.layers[at + 1].inspect(|upper| upper.is_merged_into(&Qcow2::open(&file)?))
+        });
+        if is_merged.await? {
+            Ok(())
+        } else {
+            Err(refused!(StorageBackendFailed, "the merged layer lacks data of the upper one"))
+        }
     }
 
     /// Replaces the pair in every record with its lower layer, or with `copy`.
@@ -293,7 +304,7 @@ fn background(program: impl AsRef<std::ffi::OsStr>) -> Command {
 
 async fn run(command: &mut Command) -> Result<()> {
     let output = run_tool(command).await?;
-    if output.status.success() {
+    if output.status.success() && !reports_failed_flush(&String::from_utf8_lossy(&output.stderr)) {
         return Ok(());
     }
     Err(driver::DriverError::Failed(qemu::tool_failure(

@@ -56,6 +56,10 @@ fn has_data(entry: u64) -> bool {
     entry & COMPRESSED != 0 || (entry & OFFSET_MASK != 0 && entry & ZERO == 0)
 }
 
+fn is_written(entry: u64) -> bool {
+    has_data(entry) || entry & ZERO != 0
+}
+
 impl<'a> Qcow2<'a> {
     /// Reads the header. Here and in all methods, damage is [`ErrorKind::InvalidData`].
     pub fn open(file: &'a File) -> Result<Qcow2<'a>> {
@@ -168,6 +172,41 @@ impl<'a> Qcow2<'a> {
             clusters += u64::from(below.is_none());
         }
         Ok(clusters * self.cluster_bytes)
+    }
+
+    /// Whether `lower` has every cluster that was written to this standard file, with the same content. Unlike
+    /// `qemu-img compare`, this reads only those clusters.
+    pub(super) fn is_merged_into(&self, lower: &Qcow2<'_>) -> Result<bool> {
+        let lower_tables = lower.l2_tables()?;
+        for (index, table) in self.l2_tables()?.into_iter().enumerate().filter(|(_, table)| *table != 0) {
+            let lower_table = lower_tables.get(index).filter(|table| **table != 0);
+            let lower_entries = lower_table.map(|table| lower.entries(*table)).transpose()?.unwrap_or_default();
+            for (position, entry) in
+                self.entries(table)?.into_iter().enumerate().filter(|(_, entry)| is_written(*entry))
+            {
+                let merged = lower_entries.get(position).copied().unwrap_or(0);
+                let has_any_data = has_data(entry) || has_data(merged);
+                if !is_written(merged) || (has_any_data && self.read_cluster(entry)? != lower.read_cluster(merged)?) {
+                    return Ok(false);
+                }
+            }
+        }
+        Ok(true)
+    }
+
+    /// The content of the written cluster with this L2 entry. No layer that is merged has compressed clusters.
+    fn read_cluster(&self, entry: u64) -> Result<Vec<u8>> {
+        if entry & COMPRESSED != 0 {
+            return Err(invalid("it has a compressed cluster"));
+        }
+        let mut content = vec![0; self.cluster_bytes as usize];
+        if has_data(entry) {
+            let start = entry & OFFSET_MASK;
+            // The file may end inside its last cluster.
+            let stored = self.file.metadata()?.len().saturating_sub(start).min(self.cluster_bytes);
+            self.file.read_exact_at(&mut content[..stored as usize], start)?;
+        }
+        Ok(content)
     }
 
     /// The offset of each L2 table; 0: none.

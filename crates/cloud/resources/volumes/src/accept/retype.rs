@@ -36,6 +36,7 @@ impl Volumes {
             let Storage { volume_type, pool } =
                 storage(reader, txn, caller, Some(volume_type), volume.pool.as_deref())?;
             crate::pool::require_space(reader, pool.as_deref().filter(|_| pool != volume.pool))?;
+            crate::pool::require_safe_version(reader, pool.as_deref().filter(|_| pool != volume.pool))?;
             if volume_type == volume.volume_type {
                 return Err(VolumeError::Invalid(format!("Volume {id} already has this type.")));
             }

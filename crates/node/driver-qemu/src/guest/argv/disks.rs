@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 
 use driver::ImageFormat;
 use driver::hardware::{Bus, ScsiModel};
-use qemu::format_name;
+use qemu::{PAUSE_ON_WRITE_ERROR, format_name};
 use serde_json::json;
 
-use super::volumes::{boot_option, volume, volumes_of};
+use super::volumes::{boot_option, error_option, volume, volumes_of};
 use super::{CommandLine, Plan, fd};
 use crate::guest::hardware::HardwareRecord;
 
@@ -42,7 +42,7 @@ pub(super) fn disks(plan: &Plan<'_>, recorded: &mut HardwareRecord, line: &mut C
                 Bus::Scsi => drive.scsi_options(),
                 Bus::Ide | Bus::Sata | Bus::Usb => drive.short_serial_options(),
             };
-            buses.attach(bus, Medium::Disk, &format!("{options}{boot}"), recorded, line);
+            buses.attach(bus, Medium::Disk, &format!("{options}{boot}{}", error_option(at.0, at.1)), recorded, line);
         }
     } else {
         root(plan, recorded, &mut buses, line);
@@ -50,7 +50,13 @@ pub(super) fn disks(plan: &Plan<'_>, recorded: &mut HardwareRecord, line: &mut C
     for ((disk, fd), set) in plan.spec.local_disks.iter().zip(&plan.local_disks).zip(LOCAL_DISKS_SET..) {
         let name = disk.name();
         overlay(plan, line, (&name, *fd, set), None);
-        buses.attach(disk.bus, Medium::Disk, &format!("drive={name},id={name},serial={name}"), recorded, line);
+        buses.attach(
+            disk.bus,
+            Medium::Disk,
+            &format!("drive={name},id={name},serial={name}{PAUSE_ON_WRITE_ERROR}"),
+            recorded,
+            line,
+        );
     }
     for at in volumes_of(plan).filter(|at| at.0.is_cdrom) {
         let options = qemu::Drive(at.0.id).short_serial_options() + &boot_option(at.0);
@@ -77,7 +83,8 @@ pub(super) fn disks(plan: &Plan<'_>, recorded: &mut HardwareRecord, line: &mut C
 fn root(plan: &Plan<'_>, recorded: &mut HardwareRecord, buses: &mut Buses, line: &mut CommandLine) {
     let format = plan.spec.image.format;
     overlay(plan, line, ("disk", fd::DISK, 1), (!plan.spec.is_flat).then_some(("base", fd::BASE, 2, format)));
-    buses.attach(plan.wanted.disk_bus, Medium::Disk, "drive=disk,id=root,bootindex=1", recorded, line);
+    let options = format!("drive=disk,id=root,bootindex=1{PAUSE_ON_WRITE_ERROR}");
+    buses.attach(plan.wanted.disk_bus, Medium::Disk, &options, recorded, line);
     if format == ImageFormat::Iso {
         buses.attach(cd_bus(plan, recorded), Medium::Cd, "drive=base,id=cd,bootindex=2", recorded, line);
     }

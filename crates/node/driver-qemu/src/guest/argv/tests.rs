@@ -50,7 +50,7 @@ fn command_line_with_tcg_tap_and_config_drive() {
 -blockdev {"backing":null,"driver":"qcow2","file":"base-file","node-name":"base","read-only":true}
 -blockdev {"discard":"unmap","driver":"file","filename":"/dev/fdset/1","node-name":"disk-file"}
 -blockdev {"backing":"base","discard":"unmap","driver":"qcow2","file":"disk-file","node-name":"disk"}
--device virtio-blk-pci,drive=disk,id=root,bootindex=1,bus=pci.0,addr=0x3
+-device virtio-blk-pci,drive=disk,id=root,bootindex=1,werror=stop,bus=pci.0,addr=0x3
 -add-fd fd=10,set=3
 -blockdev {"driver":"file","filename":"/dev/fdset/3","node-name":"config-file","read-only":true}
 -blockdev {"driver":"raw","file":"config-file","node-name":"config","read-only":true}
@@ -93,7 +93,7 @@ fn volume_at_boot_matches_hotplugged_volume() {
 -blockdev {"discard":"unmap","driver":"file","filename":"/dev/fdset/16","node-name":"v7e2a4d69-6b2d-4dac-9-file"}
 -blockdev {"backing":null,"discard":"unmap","driver":"qcow2","file":"v7e2a4d69-6b2d-4dac-9-file","node-name":"v7e2a4d69-6b2d-4dac-9-data"}
 -blockdev {"discard":"unmap","driver":"raw","file":"v7e2a4d69-6b2d-4dac-9-data","node-name":"v7e2a4d69-6b2d-4dac-9-top"}
--device virtio-blk-pci,drive=v7e2a4d69-6b2d-4dac-9-top,id=volume-7e2a4d69-6b2d-4dac-9a1f-1b6e2d3c4f50,serial=7e2a4d69-6b2d-4dac-9a1f-1b6e2d3c4f50,bus=pci.0,addr=0x7
+-device virtio-blk-pci,drive=v7e2a4d69-6b2d-4dac-9-top,id=volume-7e2a4d69-6b2d-4dac-9a1f-1b6e2d3c4f50,serial=7e2a4d69-6b2d-4dac-9a1f-1b6e2d3c4f50,bus=pci.0,addr=0x7,werror=stop
 "#;
     assert!(line.contains(wanted), "{line}");
 }
@@ -112,9 +112,9 @@ fn local_disks_precede_config_drive_and_volumes() {
     let volumes = vec![VolumeBackend::File(12), VolumeBackend::File(13)];
     let line = text(&Plan { volumes, local_disks: vec![14, 15], ..plan(&spec) });
     for part in [
-        "id=root,bootindex=1,bus=pci.0,addr=0x3",
-        "drive=ephemeral0,id=ephemeral0,serial=ephemeral0,bus=pci.0,addr=0x4",
-        "drive=swap,id=swap,serial=swap,bus=pci.0,addr=0x5",
+        "id=root,bootindex=1,werror=stop,bus=pci.0,addr=0x3",
+        "drive=ephemeral0,id=ephemeral0,serial=ephemeral0,werror=stop,bus=pci.0,addr=0x4",
+        "drive=swap,id=swap,serial=swap,werror=stop,bus=pci.0,addr=0x5",
         "id=config-drive,bus=pci.0,addr=0x6",
         "serial=aa000000-0000-4000-8000-000000000000,bus=pci.0,addr=0x9,bootindex=3",
         "ide-cd,bus=ide.0,unit=0,drive=vbb000000-0000-4000-8-top",

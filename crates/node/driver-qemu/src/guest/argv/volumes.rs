@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use driver::Volume;
 use driver::hardware::Bus;
-use qemu::{Drive, Filters, Source, tls};
+use qemu::{Drive, Filters, PAUSE_ON_WRITE_ERROR, Source, tls};
 
 use super::{CommandLine, Plan, VolumeBackend};
 use crate::guest::hardware::{BRIDGE, HardwareRecord};
@@ -37,6 +37,12 @@ fn is_pluggable(volume: &Volume) -> bool {
 pub(super) fn boot_option(volume: &Volume) -> String {
     let index = volume.boot_index.map(|index| u32::from(index) + 2).or(volume.is_root.then_some(1));
     index.map(|index| format!(",bootindex={index}")).unwrap_or_default()
+}
+
+/// The option with a volume's response to failed writes.
+pub(super) fn error_option(volume: &Volume, stored: &VolumeBackend) -> &'static str {
+    let is_file = matches!(stored, VolumeBackend::File(_) | VolumeBackend::Layers(..));
+    if is_file && !volume.is_read_only { PAUSE_ON_WRITE_ERROR } else { "" }
 }
 
 /// Its volumes, each with its backend, key descriptor and fd set.
@@ -90,7 +96,8 @@ pub(super) fn volume(
     if volume.bus != Bus::Virtio {
         match is_pluggable(volume) {
             false => scsi::record_boot_volume(recorded, volume.id),
-            true => line.pair("-device", scsi::disk(recorded, volume.id) + &boot_option(volume)),
+            true => line
+                .pair("-device", scsi::disk(recorded, volume.id) + &boot_option(volume) + error_option(volume, stored)),
         }
         return;
     }
@@ -98,5 +105,5 @@ pub(super) fn volume(
         true => drive.disk(&recorded.root_volume_address(volume.id)),
         false => drive.disk(&recorded.volume_address(volume.id, &BTreeSet::new())),
     };
-    line.pair("-device", disk + &boot_option(volume) + &recorded.volume_thread());
+    line.pair("-device", disk + &boot_option(volume) + &recorded.volume_thread() + error_option(volume, stored));
 }

@@ -42,7 +42,7 @@ fn new_guest_gets_the_fast_paths() {
     let line = argv(&Plan { netdevs, file_io, ..plan(&spec) }, &mut booted(&spec, &[])).join(" ");
     for part in [
         "-object iothread,id=io0 ",
-        "id=root,bootindex=1,bus=pci.0,addr=0x3,iothread=io0 ",
+        "id=root,bootindex=1,werror=stop,bus=pci.0,addr=0x3,iothread=io0 ",
         r#""l2-cache-size":33554432"#,
         ",fds=11:12,vhost=on,vhostfds=13:14 ",
         "queue_reset=off,rx_queue_size=1024,mq=on,vectors=6,",

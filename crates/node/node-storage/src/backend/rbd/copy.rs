@@ -13,6 +13,7 @@ use crate::ceph::cleanup::new_pin;
 use crate::ceph::clones::{BASE, CloneBase, DEPTH_MAX};
 use crate::ceph::image::{ImageInfo, replaced, unfinished};
 use crate::qemu_img::bytes_of;
+use crate::verify::DiskName;
 
 /// An RBD snapshot that is being copied.
 struct Source<'a> {
@@ -56,6 +57,9 @@ pub(super) async fn from_volume(
             return clone(rbd, &Source { image: &source, snapshot: &snapshot, base }, to).await;
         }
         ceph.copy_snapshot(&source, &snapshot, &fresh).await?;
+        let img = ceph.authorize(&rbd.storage.img).await?;
+        let original = ceph.address(&format!("{source}@{snapshot}"));
+        img.compare(DiskName::raw(&original), DiskName::raw(&ceph.address(&fresh))).await?;
         ceph.grow(&fresh, to.gib).await.map(drop)
     };
     let copied = copied.await;

@@ -16,6 +16,7 @@ use crate::blocking;
 use crate::ceph::clones::BASE;
 use crate::ceph::image::{CACHED, unfinished};
 use crate::qemu_img::{bytes_of, too_small};
+use crate::verify::DiskName;
 
 /// Creates a volume from its image or backup, or an empty one that is encrypted.
 pub(super) async fn from_image(rbd: &Rbd<'_>, volume: &Volume, images: &dyn ImageSource) -> Result<()> {
@@ -66,7 +67,6 @@ pub(super) async fn from_local_volume(rbd: &Rbd<'_>, from: VolumeId, to: &Volume
     let chain = rbd.storage.layers.read(from).await?;
     let file = chain.source();
     upload(rbd, &file, &fresh).await?;
-    ceph.authorize(&rbd.storage.img).await?.compare(&file, &ceph.address(&fresh)).await?;
     ceph.grow(&fresh, to.gib).await?;
     ceph.finish(&image).await
 }
@@ -83,8 +83,7 @@ pub(super) async fn from_nfs_volume(rbd: &Rbd<'_>, pool: &str, from: VolumeId, t
     let copied = blocking::wait(async {
         let frozen = source.freeze(Box::pin(std::future::ready(Ok(None))), from).await?;
         let file = frozen.chain.source();
-        upload(rbd, &file, &fresh).await?;
-        ceph.authorize(&rbd.storage.img).await?.compare(&file, &ceph.address(&fresh)).await
+        upload(rbd, &file, &fresh).await
     });
     copied.await?;
     ceph.grow(&fresh, to.gib).await?;
@@ -171,7 +170,6 @@ async fn write(rbd: &Rbd<'_>, volume: &Volume, images: &dyn ImageSource, into: &
 /// Writes a qcow2 file to the new image `into`.
 async fn upload(rbd: &Rbd<'_>, file: &Path, into: &str) -> Result<()> {
     let ceph = rbd.storage.ceph()?;
-    let (words, address) = (["convert", "-q", "-f", "qcow2", "-O", "raw"], ceph.address(into));
     let img = ceph.authorize(&rbd.storage.img).await?;
-    img.image_tool("cannot write the volume to its pool", &words, &[file, &address]).await.map(drop)
+    img.copy("cannot write the volume to its pool", DiskName::qcow2(file), &["-O", "raw"], &ceph.address(into)).await
 }
