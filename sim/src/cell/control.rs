@@ -305,7 +305,7 @@ impl ControlProcess {
             buckets: bucket.map(|bucket| Arc::new(bucket) as Arc<dyn images::Buckets>),
         };
         let opened = Images::open_over(&self.world, Arc::clone(view), blobs, images::Limits::default(), among).await;
-        opened.map_err(|error| error.to_string())
+        opened.inspect(|images| drop(images::scrub::Scrub::spawn(images))).map_err(|error| error.to_string())
     }
 }
 

@@ -104,6 +104,11 @@ table! {
     /// in your data centre. An entry without a port allows all ports. Public addresses are always allowed on ports 80
     /// and 443.
     IMAGE_IMPORT_FROM: Networks = "image.import_from", networks(64), schema 1, CELL;
+    /// How often every replica of an image or a backup is read and compared with its checksum, also in a bucket.
+    IMAGE_SCRUB_INTERVAL: Duration = "image.scrub_interval_seconds",
+        duration(Unit::Seconds, 1, 315_360_000, Duration::from_secs(30 * 86_400)), schema 1, CELL;
+    /// The rate at which each API process reads for that. 0 disables the scrub.
+    IMAGE_SCRUB_RATE: u64 = "image.scrub_rate_mib", integer("MiB per second", 0, 100_000, 20), schema 1, CELL;
     /// How long an API process may be down before its images are replicated elsewhere.
     IMAGE_SETTLE: Duration = "image.settle_seconds",
         duration(Unit::Seconds, 1, 86_400, Duration::from_secs(60)), schema 1, CELL;

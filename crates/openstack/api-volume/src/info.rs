@@ -2,6 +2,7 @@
 
 use api::Fault;
 use auth::Caller;
+use images::verify::Condition;
 use images::{Image, ImageId};
 use store::{DecodeError, Reader};
 use volumes::{Attachment, Change, ResourceKind, VolumeRecord, VolumeStatus, VolumeType, volume_type};
@@ -20,6 +21,8 @@ pub(crate) struct VolumeInfo {
     pub(crate) volume_type: VolumeType,
     /// Whether it is a backup that was requested as incremental.
     pub(crate) is_incremental: bool,
+    /// The condition of a backup's stored data.
+    pub(crate) condition: Option<Condition>,
 }
 
 impl VolumeInfo {
@@ -39,7 +42,8 @@ impl VolumeInfo {
             }
             ResourceKind::Volumes | ResourceKind::Snapshots => false,
         };
-        Ok(VolumeInfo { volume, status, attachment, zone, volume_type, is_incremental })
+        let condition = volume.as_backup().and_then(|_| volumes::content::condition(reader, &volume));
+        Ok(VolumeInfo { volume, status, attachment, zone, volume_type, is_incremental, condition })
     }
 
     /// Cinder's status of a running migration, or else the result of the last retype that migrated the data.

@@ -188,7 +188,7 @@ async fn populate(world: &World, view: &View) -> String {
     };
     let mut txn = Txn::new();
     txn.create(image.key(), image.encode());
-    let replica = images::Replica { hash: images::Sha256([1; 32]), holder: "control/other".into() };
+    let replica = images::Replica::new(images::Sha256([1; 32]), "control/other");
     txn.create(replica.key(), replica.encode());
     for name in ["blue", "red", "admin"] {
         let project = Project::minimal(name.parse().unwrap(), "default".parse().unwrap(), name.into());

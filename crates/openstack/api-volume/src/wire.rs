@@ -3,6 +3,7 @@
 use api::RequestCx;
 use api::time::iso_micro;
 use auth::Caller;
+use images::verify::Condition;
 use node_spec::Failure;
 use serde_json::{Value, json};
 use volumes::{Backup, CopyOf, Phase, Resource, Snapshot, Volume, VolumeStatus};
@@ -64,6 +65,7 @@ pub(crate) fn detail(cx: &RequestCx, caller: &Caller, info: &VolumeInfo) -> Valu
 
 fn backup(cx: &RequestCx, caller: &Caller, info: &VolumeInfo, backup: &Backup) -> Value {
     let (record, version) = (&info.volume, cx.microversion);
+    let loss = (info.condition == Some(Condition::Lost)).then(|| volumes::content::CONTENT_LOST.to_owned());
     let fail_reason =
         |reason: &Failure| if caller.is_admin() { reason.to_string() } else { user_error::explain(reason).to_string() };
     let mut out = json!({
@@ -80,7 +82,8 @@ fn backup(cx: &RequestCx, caller: &Caller, info: &VolumeInfo, backup: &Backup) -
         "is_incremental": info.is_incremental,
         // Any backup can be deleted at any time.
         "has_dependent_backups": false,
-        "fail_reason": record.fault.as_ref().map(fail_reason),
+        "fail_reason": record.fault.as_ref().map(fail_reason).or(loss),
+        "verified_at": info.condition.and_then(Condition::verified_at).map(iso_micro),
         "created_at": iso_micro(record.created),
         "updated_at": iso_micro(record.updated),
         "data_timestamp": iso_micro(record.created),

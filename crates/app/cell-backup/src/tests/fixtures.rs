@@ -139,7 +139,7 @@ impl FakeCell {
         };
         self.records.lock().insert(image.key(), image.encode());
         for holder in ["c1", "c2"] {
-            let replica = Replica { hash: sha256, holder: holder.to_owned() };
+            let replica = Replica::new(sha256, holder);
             self.records.lock().insert(replica.key(), replica.encode());
             self.replicas.lock().insert((holder.to_owned(), hash.clone()), content.clone());
         }

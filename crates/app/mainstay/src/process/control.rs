@@ -397,7 +397,13 @@ async fn open_images(process: &Process) -> anyhow::Result<Arc<Images>> {
         buckets: Some(Arc::new(images::S3::new(world))),
     };
     let opened = Images::open_over(world, Arc::clone(view), blobs, images::Limits::default(), context).await;
-    opened.context("cannot open the image service")
+    let images = opened.context("cannot open the image service")?;
+    let scrub = images::scrub::Scrub::spawn(&images);
+    process
+        .base
+        .health
+        .add_problem_source(telemetry::problems::ProblemKind::ScrubOverdue, move || Vec::from_iter(scrub.problem()));
+    Ok(images)
 }
 
 /// Publishes the configuration to all processes, from a process that reads the store directly.

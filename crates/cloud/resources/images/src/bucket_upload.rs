@@ -77,7 +77,7 @@ impl Images {
                 Ok(meta) if meta.size == request.size_bytes => return Ok(()),
                 Ok(_) | Err(object_store::Error::NotFound { .. }) => {
                     tracing::error!(blob = %request.hash, bucket, "a blob is missing in its bucket: uploading it again");
-                    self.delete_object(&object).await?;
+                    self.retire_object(&object).await?;
                 }
                 Err(error) => return Err(unusable(bucket, &error)),
             }
@@ -86,8 +86,15 @@ impl Images {
         let name = world::ids::random_uuid(&self.world).simple().to_string();
         let _live = ActiveUpload::new(&self.state, &name);
         let (holder, run) = (self.context.name.clone(), self.run.clone());
-        let object =
-            Object { hash: request.hash, name, bucket: bucket.to_owned(), holder, run, state: ObjectState::Uploading };
+        let object = Object {
+            hash: request.hash,
+            name,
+            bucket: bucket.to_owned(),
+            holder,
+            run,
+            state: ObjectState::Uploading,
+            verified: None,
+        };
         let noted = self.view.decide(|_, txn| {
             txn.create(object.key(), object.encode());
             Ok::<_, ReplicaError>(())
@@ -171,13 +178,16 @@ impl Images {
     ) -> Result<(), ReplicaError> {
         let closed = match object.state {
             // If it has become complete meanwhile, it stays.
-            ObjectState::Uploading | ObjectState::Deleting => return self.delete_object(object).await,
+            ObjectState::Uploading | ObjectState::Deleting | ObjectState::Damaged => {
+                return self.delete_object(object).await;
+            }
             ObjectState::Closed => object.clone(),
             ObjectState::Complete => {
                 for retainer in retainers {
                     self.request_replica(retainer, request)
                         .await
                         .map_err(|refusal| unconfirmed(retainer, &refusal.reason))?;
+                    self.confirm_intact(retainer, request).await?;
                 }
                 self.set_object_state(object, Some(ObjectState::Closed)).await?;
                 Object { state: ObjectState::Closed, ..object.clone() }
@@ -198,6 +208,14 @@ impl Images {
         self.delete_object(&closed).await
     }
 
+    /// Makes room for the replacement of a bad object. Release 0.2.0 cannot retain it meanwhile.
+    pub(crate) async fn retire_object(&self, object: &Object) -> Result<(), ReplicaError> {
+        match self.records_verifications() {
+            true => self.set_object_state(object, Some(ObjectState::Damaged)).await,
+            false => self.delete_object(object).await,
+        }
+    }
+
     /// Deletes an object and its record, if the record still equals `object`.
     pub(crate) async fn delete_object(&self, object: &Object) -> Result<(), ReplicaError> {
         let deleting = Object { state: ObjectState::Deleting, ..object.clone() };
@@ -211,13 +229,18 @@ impl Images {
     }
 
     /// Commits an object's new state or its removal, if the record still equals `object`.
-    async fn set_object_state(&self, object: &Object, state: Option<ObjectState>) -> Result<(), ReplicaError> {
+    pub(crate) async fn set_object_state(
+        &self,
+        object: &Object,
+        state: Option<ObjectState>,
+    ) -> Result<(), ReplicaError> {
         let updated = self.view.decide(|reader, txn| {
             let found = reader.entry(&object.key()).and_then(|entry| Object::decode_entry(entry).ok());
             let Some((found, revision)) = found else {
                 return if state.is_none() { Ok(()) } else { Err(ReplicaError::Superseded) };
             };
-            if found != *object {
+            // A verification changes nothing that the caller has relied on.
+            if (Object { verified: object.verified, ..found.clone() }) != *object {
                 return Err(ReplicaError::Superseded);
             }
             match state {
@@ -232,7 +255,7 @@ impl Images {
         updated.await.map(drop)
     }
 
-    fn bucket(&self, address: &str) -> Result<Arc<dyn ObjectStore>, ReplicaError> {
+    pub(crate) fn bucket(&self, address: &str) -> Result<Arc<dyn ObjectStore>, ReplicaError> {
         let buckets = self.context.buckets.as_ref().ok_or("this service has no bucket client".to_owned());
         let opened = buckets.and_then(|buckets| buckets.open(address));
         opened.map_err(|reason| ReplicaError::Bucket { address: address.to_owned(), reason })

@@ -41,9 +41,16 @@ pub struct Replica {
     pub hash: Sha256,
     /// The service, by role and name.
     pub holder: String,
+    /// When its content last matched its hash.
+    pub verified: Option<Wall>,
 }
 
 impl Replica {
+    /// A replica that has not been read back yet.
+    pub fn new(hash: Sha256, holder: impl Into<String>) -> Replica {
+        Replica { hash, holder: holder.into(), verified: None }
+    }
+
     /// The keys of all replicas of `hash`.
     pub fn of(hash: Sha256) -> KeyRange {
         KeyRange::prefix(format!("{}{hash}/", Replica::TABLE).as_bytes())
@@ -61,6 +68,8 @@ pub enum ObjectState {
     Closed,
     /// It is being removed, or has been.
     Deleting,
+    /// It was missing, or had the wrong content, when it was last read. It is retained, and may be found intact again.
+    Damaged,
 }
 
 /// An object that may exist in a bucket: recorded before it is written, and until after it is removed.
@@ -78,21 +87,57 @@ pub struct Object {
     pub run: String,
     /// Its state.
     pub state: ObjectState,
+    /// When its content last matched its hash.
+    pub verified: Option<Wall>,
 }
 
 impl Object {
+    /// All objects of a blob.
+    pub(crate) fn of(reader: &Reader<'_>, hash: Sha256) -> impl Iterator<Item = (Object, Revision)> {
+        let all = reader.range(KeyRange::prefix(format!("{}{hash}/", Object::TABLE).as_bytes()));
+        all.filter_map(|(_, entry)| Object::decode_entry(entry).ok())
+    }
+
     /// The replica of a blob in a bucket.
     pub(crate) fn find_complete(reader: &Reader<'_>, hash: Sha256, bucket: &str) -> Option<(Object, Revision)> {
-        let all = reader.range(KeyRange::prefix(format!("{}{hash}/", Object::TABLE).as_bytes()));
-        let mut all = all.filter_map(|(_, entry)| Object::decode_entry(entry).ok());
-        all.find(|(object, _)| object.bucket == bucket && object.state == ObjectState::Complete)
+        Object::of(reader, hash).find(|(object, _)| object.bucket == bucket && object.state == ObjectState::Complete)
     }
 
     /// The buckets with a replica of a blob.
     pub(crate) fn buckets(reader: &Reader<'_>, hash: Sha256) -> Vec<String> {
-        let all = reader.range(KeyRange::prefix(format!("{}{hash}/", Object::TABLE).as_bytes()));
-        let all = all.filter_map(|(_, entry)| Object::decode_entry(entry).ok());
-        all.filter(|(object, _)| object.state == ObjectState::Complete).map(|(object, _)| object.bucket).collect()
+        Object::of(reader, hash)
+            .filter(|(object, _)| object.state == ObjectState::Complete)
+            .map(|(object, _)| object.bucket)
+            .collect()
+    }
+}
+
+/// What is known about some stored data. The condition of a whole is the lowest of its parts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Condition {
+    /// A part has no replica.
+    Lost,
+    /// A part has not been read back yet.
+    Unverified,
+    /// Each part has a replica that was found intact at this time, or later.
+    Verified(Wall),
+}
+
+impl Condition {
+    /// The condition of a blob, which is that of its best replica.
+    pub(crate) fn of(reader: &Reader<'_>, hash: Sha256) -> Condition {
+        let replicas = reader.range(Replica::of(hash)).map(|(_, entry)| Replica::decode_entry(entry).ok()?.0.verified);
+        let objects = Object::of(reader, hash).filter(|(object, _)| object.state == ObjectState::Complete);
+        let times = replicas.chain(objects.map(|(object, _)| object.verified));
+        times.map(|time| time.map_or(Condition::Unverified, Condition::Verified)).max().unwrap_or(Condition::Lost)
+    }
+
+    /// The time of the last complete verification.
+    pub fn verified_at(self) -> Option<Wall> {
+        match self {
+            Condition::Verified(time) => Some(time),
+            Condition::Lost | Condition::Unverified => None,
+        }
     }
 }
 

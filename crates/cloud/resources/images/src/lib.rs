@@ -17,9 +17,9 @@
 //! - [`layout`]: the blobs that store a backup, which it may share with earlier ones. `share` stores the new
 //!   chunks, and reassembles the data.
 //! - [`packs`]: streamed backups, whose data nodes store and read as opaque blobs; `pack_page` lists them.
-//!   `intact_pages` and `upload_totals` are derived from those lists.
+//!   `page_conditions` and `upload_totals` are derived from those lists.
 //! - `buckets`: copies in object storage, which any service can read; `bucket_upload` uploads and removes them.
-//! - [`verify`]: checksums of stored blobs, and the repair of bad replicas.
+//! - [`verify`]: checksums of stored blobs, and the repair of bad replicas. [`scrub`] does that in the background.
 //! - [`metadefs`]: definitions of properties, for programs that show them to people.
 //! - [`assembled`]: images of whole servers, which an operation completes.
 //! - [`needed`]: images that are retained because other resources still have to read them.
@@ -39,19 +39,20 @@ pub mod image;
 pub mod import;
 mod import_queue;
 pub mod ingest;
-mod intact_pages;
 pub mod layout;
 pub mod list;
 pub mod metadefs;
 pub mod needed;
 mod pack_page;
 pub mod packs;
+mod page_conditions;
 pub mod quota;
 pub mod reconciler;
 mod record;
 pub mod replica;
 pub mod replication;
 pub mod rules;
+pub mod scrub;
 pub mod service;
 mod share;
 pub mod startup;

@@ -257,9 +257,20 @@ impl Images {
             let retainers = match object.state {
                 ObjectState::Uploading if self.state.live.lock().contains(&object.name) => None,
                 ObjectState::Uploading | ObjectState::Closed | ObjectState::Deleting => Some(Vec::new()),
-                ObjectState::Complete if !index.referenced.contains_key(&object.hash) => {
+                ObjectState::Complete | ObjectState::Damaged if !index.referenced.contains_key(&object.hash) => {
                     let is_free = index.complete && !self.state.pins.lock().contains_key(&object.hash);
                     is_free.then(Vec::new)
+                }
+                ObjectState::Damaged => {
+                    let is_replacement =
+                        |other: &Object| other.state == ObjectState::Complete && other.verified.is_some();
+                    // Objects are sorted by their hashes.
+                    let first = index.objects.partition_point(|other| other.hash < object.hash);
+                    index.objects[first..]
+                        .iter()
+                        .take_while(|other| other.hash == object.hash)
+                        .any(is_replacement)
+                        .then(Vec::new)
                 }
                 ObjectState::Complete if membership.bucket.as_ref() == Some(&object.bucket) => None,
                 ObjectState::Complete => membership.without(&object.bucket, holders).map(names),

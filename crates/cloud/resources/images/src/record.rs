@@ -177,11 +177,19 @@ impl Record for Replica {
     }
 
     fn to_stored(&self) -> stored::Replica {
-        stored::Replica { sha256: Bytes::copy_from_slice(&self.hash.0), holder: self.holder.clone() }
+        stored::Replica {
+            sha256: Bytes::copy_from_slice(&self.hash.0),
+            holder: self.holder.clone(),
+            verified_us: self.verified.map(Wall::as_micros),
+        }
     }
 
     fn from_stored(replica: stored::Replica) -> Result<Replica, String> {
-        Ok(Replica { hash: Sha256(hash(&replica.sha256)?), holder: replica.holder })
+        Ok(Replica {
+            hash: Sha256(hash(&replica.sha256)?),
+            holder: replica.holder,
+            verified: replica.verified_us.map(Wall::from_micros),
+        })
     }
 }
 
@@ -204,6 +212,7 @@ impl Record for Object {
             ObjectState::Complete => stored::ObjectState::Complete,
             ObjectState::Closed => stored::ObjectState::Closed,
             ObjectState::Deleting => stored::ObjectState::Deleting,
+            ObjectState::Damaged => stored::ObjectState::Damaged,
         };
         stored::BlobObject {
             sha256: Bytes::copy_from_slice(&self.hash.0),
@@ -212,6 +221,7 @@ impl Record for Object {
             holder: self.holder.clone(),
             run: self.run.clone(),
             state: state.into(),
+            verified_us: self.verified.map(Wall::as_micros),
         }
     }
 
@@ -221,11 +231,12 @@ impl Record for Object {
             stored::ObjectState::Complete => ObjectState::Complete,
             stored::ObjectState::Closed => ObjectState::Closed,
             stored::ObjectState::Deleting => ObjectState::Deleting,
+            stored::ObjectState::Damaged => ObjectState::Damaged,
             stored::ObjectState::Unspecified => return Err("an object in a bucket has no state".into()),
         };
         let hash = Sha256(hash(&object.sha256)?);
-        let stored::BlobObject { name, bucket, holder, run, .. } = object;
-        Ok(Object { hash, name, bucket, holder, run, state })
+        let stored::BlobObject { name, bucket, holder, run, verified_us, .. } = object;
+        Ok(Object { hash, name, bucket, holder, run, state, verified: verified_us.map(Wall::from_micros) })
     }
 }
 

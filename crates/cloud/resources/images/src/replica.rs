@@ -393,7 +393,7 @@ fn evidence(reader: &Reader<'_>, hash: Sha256, retainer: &str) -> Option<(Key, R
     if is_bucket(retainer) {
         return Object::find_complete(reader, hash, retainer).map(|(object, revision)| (object.key(), revision));
     }
-    let key = Replica { hash, holder: retainer.to_owned() }.key();
+    let key = Replica::new(hash, retainer).key();
     reader.entry(&key).map(|entry| (key.clone(), entry.modified))
 }
 

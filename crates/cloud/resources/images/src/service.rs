@@ -27,7 +27,7 @@ use crate::rules::{self, Change, Viewer};
 use crate::state::ReconcilerState;
 use crate::upload_slots::UploadSlots;
 use crate::usage::{self, Usages};
-use crate::{intact_pages, list, needed, quota, record, tasks, tombstone, upload_totals};
+use crate::{list, needed, page_conditions, quota, record, tasks, tombstone, upload_totals};
 
 /// The index from the hash of chunked data to its images.
 pub(crate) const IN_CHUNKS: &str = "image in pieces";
@@ -41,7 +41,7 @@ pub fn indexes() -> Vec<Index> {
         Index::new(tasks::BY_TASK, Image::TABLE, tasks::terms),
         Index::derived(usage::BY_PROJECT, Image::TABLE, || Box::new(Usages::default())),
         tombstone::index(),
-        intact_pages::index(),
+        page_conditions::index(),
         upload_totals::index(),
         Index::of::<PackPage>(BY_BLOB, |page, terms| terms.extend(page.blobs().map(|blob| blob.hash))),
         Index::of::<Image>(BY_PAGE, |image, terms| terms.extend(image.layout.page_ids())),

@@ -192,7 +192,7 @@ impl Images {
     }
 
     pub(crate) fn replica(&self, hash: Sha256) -> Replica {
-        Replica { hash, holder: self.context.name.clone() }
+        Replica::new(hash, &self.context.name)
     }
 }
 
@@ -226,7 +226,7 @@ impl RecordDiff {
         // The service that had this directory under another name holds nothing any more.
         let disks = images.blobs.disks();
         for other in index.holders.values().filter(|other| other.name != *own && disks.contains(&other.disk)) {
-            let held = index.held_by(&other.name).map(|hash| Replica { hash, holder: other.name.clone() }.key());
+            let held = index.held_by(&other.name).map(|hash| Replica::new(hash, &other.name).key());
             changes.remove_all(reader, held.chain([other.key()]));
         }
         changes

@@ -1,8 +1,9 @@
 //! Verifies the checksums of stored blobs, and repairs a bad replica from a good one.
 //!
 //! A replica that cannot be repaired loses its record, so that nothing relies on it any more. Its file is quarantined and not
-//! removed. An object in a bucket is removed only while another replica is intact.
+//! removed. A bad object in a bucket is marked as damaged, and read again by each later verification.
 
+mod object;
 pub mod rpc;
 
 use std::collections::BTreeMap;
@@ -12,14 +13,15 @@ use std::time::Duration;
 use blobstore::blobs::BlobError;
 pub use blobstore::peers::Health;
 use blobstore::peers::ReplicaRequest;
-use blobstore::relay::relay;
 use blobstore::{BlobRef, Sha256};
 use bytes::Bytes;
 use futures_util::stream::BoxStream;
 use futures_util::{StreamExt, TryStreamExt};
-use store::Reader;
+use proto::release::Format;
+use store::{Reader, Record};
 
-use crate::holders::{BY_BLOB, Object, has_holder};
+pub use crate::holders::Condition;
+use crate::holders::{BY_BLOB, Object, ObjectState, Replica, has_holder};
 use crate::image::Image;
 use crate::replica::{ReplicaError, find_blob, holders_of, unconfirmed};
 use crate::replication::is_bucket;
@@ -54,11 +56,17 @@ pub fn is_lost(reader: &Reader<'_>, image: &Image) -> bool {
 
 /// [`is_lost`] in a time that depends on the pages of a backup, not on its packs. Steps cannot use it: a cache is not recorded.
 pub fn is_lost_cached(reader: &Reader<'_>, image: &Image) -> bool {
+    condition(reader, image) == Some(Condition::Lost)
+}
+
+/// The condition of an image's data, with the same cache; `None` if it has no data.
+pub fn condition(reader: &Reader<'_>, image: &Image) -> Option<Condition> {
+    let lowest = |blobs: Vec<BlobRef>| blobs.iter().map(|blob| Condition::of(reader, blob.hash)).min();
     let pages = image.layout.page_ids();
     if pages.is_empty() || !reader.is_complete() || reader.has_unreadable() {
-        return is_lost(reader, image);
+        return lowest(crate::pack_page::blobs(reader, image));
     }
-    image.blobs().iter().any(|blob| !has_holder(reader, blob.hash)) || crate::intact_pages::has_lost_pack(reader, pages)
+    lowest(image.blobs()).into_iter().chain(crate::page_conditions::condition(reader, pages)).min()
 }
 
 /// The first blob after `last`, in the order of hashes, that an image needs.
@@ -71,7 +79,13 @@ impl Images {
     /// Verifies every replica of a blob, one after the other.
     pub async fn verify_blob(self: &Arc<Self>, blob: BlobRef, bytes_per_second: u64) -> Result<Replicas, ReplicaError> {
         let mut replicas = Replicas::new();
-        for holder in self.view.read(|reader| holders_of(reader, blob.hash)).await? {
+        let holders = self.view.read(|reader| {
+            let mut holders = holders_of(reader, blob.hash);
+            let damaged = Object::of(reader, blob.hash).filter(|(object, _)| object.state == ObjectState::Damaged);
+            holders.extend(damaged.map(|(object, _)| object.bucket));
+            holders
+        });
+        for holder in holders.await? {
             let health = self.verify_at(&holder, blob, bytes_per_second).await;
             replicas.insert(holder, health);
         }
@@ -99,18 +113,35 @@ impl Images {
         }
     }
 
-    async fn verify_at(self: &Arc<Self>, holder: &str, blob: BlobRef, rate: u64) -> Result<Health, String> {
+    pub(crate) async fn verify_at(self: &Arc<Self>, holder: &str, blob: BlobRef, rate: u64) -> Result<Health, String> {
         if holder == self.context.name {
             return self.verify_replica(blob, rate).await.map_err(|error| error.to_string());
         }
         if !is_bucket(holder) {
             return self.context.peers.verify(holder, blob, rate).await.map_err(|refusal| refusal.reason);
         }
-        let bytes = relay(&self.world, &self.context.peers, blob.hash, 0..blob.size_bytes, &[holder.to_owned()]);
-        match self.checksum(bytes, rate).await {
-            Ok(found) => Ok(if found == blob.hash { Health::Intact } else { Health::Damaged }),
-            Err(error) => Err(error.to_string()),
+        object::verify(self, holder, blob, rate).await.map_err(|error| error.to_string())
+    }
+
+    /// Whether the cell's format has times of verifications, and damaged objects.
+    pub(crate) fn records_verifications(&self) -> bool {
+        self.view.peek(|reader| store_format::mark::has_format(reader, Format::V4))
+    }
+
+    /// Records that this service's replica is intact now.
+    async fn record_verification(&self, hash: Sha256) -> Result<(), ReplicaError> {
+        if !self.records_verifications() {
+            return Ok(());
         }
+        let replica = Replica { verified: Some(self.world.wall()), ..self.replica(hash) };
+        let recorded = self.view.decide(|reader, txn| {
+            if let Some(entry) = reader.entry(&replica.key()).filter(|_| !self.is_superseded(reader)) {
+                self.as_holder(txn);
+                txn.replace(replica.key(), entry.modified, replica.encode());
+            }
+            Ok(())
+        });
+        recorded.await.map(drop)
     }
 
     /// Verifies this service's replica of a blob, and replaces it if it is bad.
@@ -122,7 +153,10 @@ impl Images {
         let _pin = BlobPin::new(&self.state, blob.hash);
         let read = async { self.checksum(self.blobs.read(blob.hash, None).await?.bytes, bytes_per_second).await };
         let unreadable = match read.await {
-            Ok(found) if found == blob.hash => return Ok(Health::Intact),
+            Ok(found) if found == blob.hash => {
+                let _read_again_by_the_scrub = self.record_verification(blob.hash).await;
+                return Ok(Health::Intact);
+            }
             Ok(_) | Err(BlobError::Missing { .. }) => None,
             Err(error) => Some(error),
         };
@@ -170,7 +204,7 @@ impl Images {
 
     async fn replace_object(self: &Arc<Self>, bucket: &str, blob: BlobRef) -> Result<Health, ReplicaError> {
         if let Some((object, _)) = self.view.read(|reader| Object::find_complete(reader, blob.hash, bucket)).await? {
-            self.delete_object(&object).await?;
+            self.retire_object(&object).await?;
         }
         let request = ReplicaRequest { hash: blob.hash, size_bytes: blob.size_bytes, from: Vec::new() };
         self.request_replica(bucket, &request).await.map_err(|refusal| unconfirmed(bucket, &refusal.reason))?;

@@ -2,6 +2,7 @@
 
 use coordinator::Operation;
 use images::Image;
+use images::verify::Condition;
 use node_spec::VolumeId;
 use placement::Node;
 use prost::Message;
@@ -19,7 +20,7 @@ pub const NOT_ON_HOST: &str = "its data is missing on its host";
 const BY_MISSING_DATA: &str = "volume with missing data";
 
 /// The loss of an image that has the only copy of some data.
-pub(crate) const CONTENT_LOST: &str = "its stored content is missing or damaged";
+pub const CONTENT_LOST: &str = "its stored content is missing or damaged";
 
 /// Why the data of `volume` is lost, if the records show that.
 pub fn loss(reader: &Reader<'_>, volume: &VolumeRecord) -> Option<&'static str> {
@@ -29,6 +30,12 @@ pub fn loss(reader: &Reader<'_>, volume: &VolumeRecord) -> Option<&'static str> 
 /// [`loss`] for statuses, which are computed often. A step cannot use it, because it cannot be replayed.
 pub fn cached_loss(reader: &Reader<'_>, volume: &VolumeRecord) -> Option<&'static str> {
     find_loss(reader, volume, images::verify::is_lost_cached)
+}
+
+/// The condition of the stored data of a backup; `None` if it has none. Like [`cached_loss`], it is not for steps.
+pub fn condition(reader: &Reader<'_>, backup: &VolumeRecord) -> Option<Condition> {
+    let (image, _) = reader.get_by_text::<Image>(backup.backing_image()?).ok()??;
+    image.content().and_then(|_| images::verify::condition(reader, &image))
 }
 
 fn find_loss(

@@ -5,13 +5,17 @@ use std::sync::Arc;
 
 use blobstore::s3::Buckets;
 use futures_util::{FutureExt, TryStreamExt};
-use object_store::ObjectStore;
 use object_store::memory::InMemory;
+use object_store::{ObjectStore, ObjectStoreExt};
 use parking_lot::Mutex;
+use store::Record;
+use store_format::mark::Mark;
 
 use super::imports::BYTES;
 use super::several::{Hub, active, content};
 use super::{owner, queued, until, upload};
+use crate::scrub::Scrub;
+use crate::verify::{self, Condition};
 use crate::{Images, Object, ObjectState};
 
 pub(super) const BUCKET: &str = "s3://images";
@@ -124,4 +128,67 @@ async fn leftovers_of_a_dead_service_are_removed() {
     assert_eq!(content(&a, hash, None).await, BYTES);
     a.delete(&owner(), id).await.unwrap();
     until("the bucket is empty", || hub.buckets.content(BUCKET).is_empty()).await;
+}
+
+/// Starts a service in a cell of the current format.
+async fn start_upgraded(hub: &Arc<Hub>) -> Arc<Images> {
+    let images = hub.start("a").await;
+    let mark = Mark::of_new_cell(store::Generation::FIRST, images.world.wall());
+    let marked = images.view.decide(|_, txn| {
+        txn.create(mark.key(), mark.encode());
+        Ok::<_, crate::ImageError>(())
+    });
+    marked.await.unwrap();
+    images
+}
+
+#[tokio::test]
+async fn scrub_marks_a_bad_object_until_it_is_put_back() {
+    let hub = Hub::new();
+    hub.buckets.create(BUCKET);
+    hub.configure(&[("image.bucket", BUCKET), ("image.copies", "1")]);
+    let images = start_upgraded(&hub).await;
+    let (id, hash) = active(&images).await;
+    until("the only copy is in the bucket", || hub.holders_on_disk(hash).is_empty()).await;
+    let image = images.get(&owner(), id).await.unwrap();
+    let condition = async || images.read(|reader| verify::condition(reader, &image)).await.unwrap().unwrap();
+    let scrub = Scrub::default();
+    assert_eq!(scrub.verify_due(&images).await, 0, "it was read back before the local replica was dropped");
+
+    let bucket = hub.buckets.open(BUCKET).unwrap();
+    let path = objects(&images).await[0].path();
+    hub.configure(&[("image.bucket", BUCKET), ("image.copies", "1"), ("image.scrub_interval_seconds", "1")]);
+    for damaged in [None, Some(BYTES.to_ascii_uppercase()), Some(BYTES[1..].to_vec())] {
+        match damaged {
+            Some(content) => drop(bucket.put(&path, content.into()).await.unwrap()),
+            None => bucket.delete(&path).await.unwrap(),
+        }
+        while scrub.verify_due(&images).await == 0 {
+            images.world.sleep(std::time::Duration::from_millis(100)).await;
+        }
+        assert_eq!(condition().await, Condition::Lost);
+
+        bucket.put(&path, BYTES.to_vec().into()).await.unwrap();
+        assert_eq!(scrub.verify_due(&images).await, 1);
+        assert!(condition().await.verified_at().is_some());
+    }
+}
+
+#[tokio::test]
+async fn scrub_replaces_a_bad_object_from_a_replica() {
+    let hub = Hub::new();
+    hub.buckets.create(BUCKET);
+    hub.configure(&[("image.bucket", BUCKET)]);
+    let images = start_upgraded(&hub).await;
+    active(&images).await;
+    let path = objects(&images).await[0].path();
+    hub.buckets.open(BUCKET).unwrap().put(&path, BYTES.to_ascii_uppercase().into()).await.unwrap();
+
+    let scrub = Scrub::default();
+    assert_eq!(scrub.verify_due(&images).await, 2);
+    let is_complete = |found: Vec<Object>| found.iter().any(|object| object.state == ObjectState::Complete);
+    until("it is uploaded again", || objects(&images).now_or_never().is_some_and(is_complete)).await;
+    assert_eq!(hub.buckets.content(BUCKET).len(), 2, "the bad one stays until the new one is verified");
+    scrub.verify_due(&images).await;
+    until("the bad one is removed", || !hub.buckets.content(BUCKET).contains(&path.to_string())).await;
 }
