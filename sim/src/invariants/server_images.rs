@@ -6,6 +6,7 @@
 use images::assembled::BLOCK_DEVICE_MAPPING;
 use images::{Image, needed};
 use node_spec::VolumeLocation;
+use servers::backup_manifest::BackupManifest;
 use volumes::VolumeRecord;
 
 use super::{Scene, all};
@@ -22,6 +23,11 @@ pub(super) fn check(scene: &Scene<'_>) -> Vec<String> {
         let whole = backup.as_backup().and_then(|backup| backup.server_backup);
         if whole.is_some_and(|whole| own.iter().all(|image| image.id != whole)) {
             complaints.push(format!("the backup {} has outlived its server backup", backup.id));
+        }
+    }
+    for manifest in all::<BackupManifest>(scene.reader).unwrap_or_default() {
+        if own.iter().all(|image| image.id != manifest.image) {
+            complaints.push(format!("the manifest {} has outlived its server backup", manifest.image));
         }
     }
     complaints.extend(own.iter().filter_map(|image| complaint(scene, image, &volumes)));

@@ -55,3 +55,99 @@ fn server_backup_is_restored_and_deleted_as_a_whole() {
     assert_eq!(list(&admin, "backups"), [Value::Null; 0]);
     cell.audits_clean(std::time::Duration::from_secs(60));
 }
+
+fn back_up(admin: &Client, server: &str) -> String {
+    let image =
+        admin.begin_image(server, &json!({ "createBackup": { "name": "b", "backup_type": "daily", "rotation": 1 } }));
+    admin.await_image(&image).expect("it is complete");
+    image
+}
+
+/// Sends a request without a flavor, networks or groups.
+fn restore(admin: &Client, image: &str) -> String {
+    let request = json!({ "server": { "name": "restored", "imageRef": image } });
+    let id = admin.post("/compute/v2.1/servers", &request).is(202).text("/server/id");
+    admin.reaches(&id, "ACTIVE");
+    id
+}
+
+fn roll_back_request(image: &str) -> Value {
+    json!({ "rebuild": { "imageRef": image, "metadata": { "mainstay:restore": "all-disks" } } })
+}
+
+fn ports_of(admin: &Client, server: &str) -> Vec<Value> {
+    admin.get(&format!("/network/v2.0/ports?device_id={server}")).is(200).body["ports"]
+        .as_array()
+        .cloned()
+        .expect("a list")
+}
+
+fn groups_of(admin: &Client, server: &str) -> Vec<String> {
+    let mut groups: Vec<String> =
+        ports_of(admin, server).iter().map(|port| port["security_groups"].to_string()).collect();
+    groups.sort();
+    groups
+}
+
+#[test]
+fn restore_has_the_configuration_and_no_more_access() {
+    let cell = Cell::start(1);
+    let admin = cell.admin();
+    admin.post("/compute/v2.1/os-keypairs", &json!({ "keypair": { "name": "laptop" } })).is(200);
+    let mut request = admin.server("db");
+    request["server"]["key_name"] = json!("laptop");
+    request["server"]["metadata"] = json!({ "role": "db" });
+    let network = request["server"]["networks"][0].clone();
+    request["server"]["networks"] = json!([network, network]);
+    let server = admin.post("/compute/v2.1/servers", &request).is(202).text("/server/id");
+    admin.reaches(&server, "ACTIVE");
+    let group = admin
+        .post("/network/v2.0/security-groups", &json!({ "security_group": { "name": "db" } }))
+        .is(201)
+        .text("/security_group/id");
+    for (port, groups) in ports_of(&admin, &server).iter().zip([json!([group]), json!([])]) {
+        let path = format!("/network/v2.0/ports/{}", port["id"].as_str().expect("an id"));
+        admin.ask("PUT", &path, Some(&json!({ "port": { "security_groups": groups } }))).expect("an answer").is(200);
+    }
+    let image = back_up(&admin, &server);
+    admin.delete("/compute/v2.1/os-keypairs/laptop").is(202);
+
+    let restored = restore(&admin, &image);
+    let [original, copy] =
+        [&server, &restored].map(|id| admin.get(&format!("/compute/v2.1/servers/{id}")).is(200).body);
+    for attribute in ["flavor", "key_name", "metadata"] {
+        assert_eq!(copy["server"][attribute], original["server"][attribute]);
+    }
+    assert_eq!(groups_of(&admin, &restored), [json!([group]).to_string(), "[]".to_owned()]);
+    admin.post(&format!("/compute/v2.1/servers/{restored}/action"), &roll_back_request(&image)).is(400);
+}
+
+#[test]
+fn server_with_more_volumes_than_a_commit_is_restored() {
+    const VOLUMES: usize = 26;
+    let cell = Cell::start(1);
+    let admin = cell.admin();
+    let storage = Storage(cell.admin());
+    let quota = json!({ "quota_set": { "volumes": 100 } });
+    admin.ask("PUT", &format!("/volume/v3/os-quota-sets/{}", admin.project), Some(&quota)).expect("an answer").is(200);
+    let scsi = json!({ "disk_format": "raw", "container_format": "bare", "hw_disk_bus": "scsi", "hw_scsi_model": "virtio-scsi" });
+    let scsi = admin.post("/image/v2/images", &scsi).is(201).text("/id");
+    let octets = [("content-type", "application/octet-stream")];
+    admin.send("PUT", &format!("/image/v2/images/{scsi}/file"), &octets, Some(&[1; 512])).expect("an answer").is(204);
+    let server = create(&admin, "db", Some(&scsi));
+    for number in 0..VOLUMES {
+        storage.attach(&server, &storage.create(&json!({ "name": format!("data-{number}"), "size": 1 })));
+    }
+    let volumes = volumes_of(&admin, &server);
+    let image = back_up(&admin, &server);
+    assert_eq!(volumes_of(&admin, &restore(&admin, &image)), volumes);
+
+    admin.post(&format!("/compute/v2.1/servers/{server}/action"), &roll_back_request(&image)).is(202);
+    admin.reaches(&server, "ACTIVE");
+    assert_eq!(admin.get(&format!("/compute/v2.1/servers/{server}")).text("/server/image/id"), image);
+    assert_eq!(volumes_of(&admin, &server), volumes);
+
+    admin.delete(&format!("/image/v2/images/{image}")).is(204);
+    assert_eq!(list(&admin, "backups"), [Value::Null; 0]);
+    cell.audits_clean(std::time::Duration::from_secs(60));
+}

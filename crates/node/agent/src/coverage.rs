@@ -9,7 +9,7 @@ use signing::operation::OperationClaims;
 use world::ids::uuid::Uuid;
 
 /// The workflows that remove a guest from its node with `Destroy`.
-const DESTROYING: [&str; 3] = ["server.boot", "server.delete", "server.shelve"];
+const DESTROYING: [&str; 4] = ["server.boot", "server.delete", "server.restore", "server.shelve"];
 /// The workflows that place a load balancer on a node.
 const PLACING: [&str; 2] = ["balancer.apply", "balancer.failover"];
 
@@ -45,7 +45,7 @@ pub(crate) fn covers_step(operation: &OperationClaims, request: &PerformRequest)
         Action::EraseVolumeCopy(erase) => covers(target) && is_subject(operation, &erase.volume),
         Action::ApplyBalancer(_) => PLACING.contains(&operation.kind.as_str()) && covers(target),
         Action::RemoveBalancer(_) => operation.kind.starts_with("balancer.") && covers(target),
-        Action::Erase(_) => is_subject(operation, target),
+        Action::Erase(_) => is_subject(operation, target) || (operation.kind == "server.restore" && covers(target)),
         // A server's volumes are not all known when its operation is accepted.
         Action::Export(_) => covers(target) || is_on_server(operation),
     };

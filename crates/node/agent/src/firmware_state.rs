@@ -117,7 +117,7 @@ impl StateSync {
             return Ok(());
         }
         let stored = self.retried(|target| self.get(target)).await?;
-        let state = envelope::decrypt(self.spec.id, &stored.key, &stored.state)?;
+        let state = envelope::decrypt(self.origin(&stored), &stored.key, &stored.state)?;
         self.node.config.driver.hypervisor.ensure_firmware_state(&self.spec, &stored.key, &state).await
     }
 
@@ -162,7 +162,7 @@ impl StateSync {
             return Ok(None);
         }
         // The absence of a part on the node never deletes its copy.
-        let before = envelope::decrypt(self.spec.id, &stored.key, &stored.state)?;
+        let before = envelope::decrypt(self.origin(stored), &stored.key, &stored.state)?;
         for (part, copy) in [(&mut state.variables, &before.variables), (&mut state.tpm, &before.tpm)] {
             if part.is_empty() {
                 part.clone_from(copy);
@@ -171,7 +171,7 @@ impl StateSync {
         if state == before && !stored.is_outdated {
             return Ok(None);
         }
-        envelope::encrypt(self.spec.id, &stored.key, self.node.world.random(), &state).map(Some)
+        envelope::encrypt(self.origin(stored), &stored.key, self.node.world.random(), &state).map(Some)
     }
 
     async fn get(&self, target: rpc::Target) -> Result<GetFirmwareStateResponse> {
@@ -182,6 +182,12 @@ impl StateSync {
     async fn put(&self, target: &rpc::Target, replaces: u64, state: Bytes) -> Result<()> {
         let request = PutFirmwareStateRequest { placement: Some(self.placement()), replaces, state };
         self.client(target).put_firmware_state(request).await.map(drop).map_err(driver_error)
+    }
+
+    /// The guest for which the stored copy is encrypted: the original, if this one was restored from a backup.
+    fn origin(&self, stored: &GetFirmwareStateResponse) -> GuestId {
+        let origin = stored.origin.as_ref().and_then(|id| world::ids::uuid::Uuid::from_slice(id).ok());
+        origin.map_or(self.spec.id, GuestId::from_uuid)
     }
 
     fn placement(&self) -> GuestPlacement {

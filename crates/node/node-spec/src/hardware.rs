@@ -265,7 +265,7 @@ impl Hardware {
                 CONFIG_DRIVE if value == "optional" => found.config_drive = false,
                 CONFIG_DRIVE => return Err(format!("{key} cannot be '{value}': it is mandatory or optional")),
                 HPET => found.hpet = Some(is_true(value)),
-                security::TPM_VERSION | security::TPM_MODEL | security::SECURE_BOOT => {
+                security::TPM_VERSION | security::TPM_MODEL | security::SECURE_BOOT | security::VARIABLES => {
                     found.security.set(key, value)?
                 }
                 io::MULTIQUEUE | io::POINTER_MODEL | io::INPUT_BUS => found.io.set(key, value)?,

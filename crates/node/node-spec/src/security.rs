@@ -8,6 +8,9 @@ pub const TPM_VERSION: &str = "hw_tpm_version";
 pub const TPM_MODEL: &str = "hw_tpm_model";
 /// The property that requests Secure Boot.
 pub const SECURE_BOOT: &str = "os_secure_boot";
+/// The property, with the value `stored`, by which the cell marks a UEFI guest whose variables have a copy in the store
+/// although it has neither a TPM nor Secure Boot.
+pub const VARIABLES: &str = "mainstay_uefi_variables";
 
 /// The trait of a node that supports Secure Boot.
 pub const SECURE_BOOT_TRAIT: &str = "COMPUTE_SECURITY_UEFI_SECURE_BOOT";
@@ -47,6 +50,8 @@ pub struct Security {
     pub tpm: Option<TpmModel>,
     /// Whether its firmware starts only signed boot loaders.
     pub secure_boot: bool,
+    /// Whether it has the property [`VARIABLES`].
+    pub stores_variables: bool,
 }
 
 impl Security {
@@ -54,7 +59,11 @@ impl Security {
     pub fn of(properties: &Properties) -> Security {
         let is = |key: &str, value: &str| properties.get(key).is_some_and(|own| own == value);
         let model = if is(TPM_MODEL, TpmModel::Crb.name()) { TpmModel::Crb } else { TpmModel::Tis };
-        Security { tpm: is(TPM_VERSION, "2.0").then_some(model), secure_boot: is(SECURE_BOOT, "required") }
+        Security {
+            tpm: is(TPM_VERSION, "2.0").then_some(model),
+            secure_boot: is(SECURE_BOOT, "required"),
+            stores_variables: is(VARIABLES, "stored"),
+        }
     }
 
     /// Applies one of its properties.
@@ -64,6 +73,7 @@ impl Security {
             (TPM_MODEL, "tpm-tis") => self.tpm = Some(TpmModel::Tis),
             (TPM_MODEL, "tpm-crb") => self.tpm = Some(TpmModel::Crb),
             (SECURE_BOOT, "required") => self.secure_boot = true,
+            (VARIABLES, "stored") => self.stores_variables = true,
             _ => return Err(format!("{key} cannot be '{value}'")),
         }
         Ok(())
@@ -75,6 +85,7 @@ impl Security {
             self.tpm.map(|_| (TPM_VERSION, "2.0")),
             self.tpm.filter(|model| *model != TpmModel::Tis).map(|model| (TPM_MODEL, model.name())),
             self.secure_boot.then_some((SECURE_BOOT, "required")),
+            self.stores_variables.then_some((VARIABLES, "stored")),
         ];
         all.into_iter().flatten().map(|(key, value)| (key.to_owned(), value.to_owned()))
     }
@@ -91,7 +102,7 @@ impl Security {
 
     /// Whether the guest has a [`FirmwareState`], which is encrypted and has a copy in the store.
     pub fn has_state(self) -> bool {
-        self.tpm.is_some() || self.secure_boot
+        self.tpm.is_some() || self.secure_boot || self.stores_variables
     }
 }
 

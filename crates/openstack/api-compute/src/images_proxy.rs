@@ -216,7 +216,7 @@ async fn delete(
     until(cx.microversion, 36)?;
     cloud
         .images
-        .delete_with(&viewer(&caller), id_of(&id)?, volumes::server_backup::delete_parts)
+        .delete_with(&viewer(&caller), id_of(&id)?, servers::backup::delete_parts)
         .await
         .map_err(fault::image)?;
     Ok(StatusCode::NO_CONTENT)

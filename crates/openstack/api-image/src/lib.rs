@@ -24,6 +24,7 @@ mod patch;
 mod query;
 mod records;
 mod schemas;
+mod server_backups;
 mod sort;
 mod stores;
 mod tasks;

@@ -16,7 +16,7 @@ use store::list_index::id_in;
 use store::{Key, Reader};
 
 use crate::query::ListQuery;
-use crate::{viewer, wire};
+use crate::viewer;
 
 /// Query parameters of an image list.
 pub(crate) struct ListParameters;
@@ -76,8 +76,9 @@ pub(crate) async fn list(
     let more = found.len() > query.limit;
     found.truncate(query.limit);
     let raw = params.raw.as_deref();
+    let shown = crate::server_backups::show(&images, &viewer(&caller), &found).await;
     let mut body = json!({
-        "images": found.iter().map(wire::image).collect::<Vec<_>>(),
+        "images": shown,
         "first": first_url(raw),
         "schema": "/v2/schemas/images",
     });

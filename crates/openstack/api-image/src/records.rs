@@ -46,7 +46,7 @@ pub(crate) async fn show(
 ) -> Result<Json<Value>, Fault> {
     let id = fault::image_id(&id)?;
     let image = images.get(&viewer(&caller), id).await.map_err(fault::image(id))?;
-    Ok(Json(wire::image(&image)))
+    Ok(Json(crate::server_backups::show(&images, &viewer(&caller), &[image]).await.swap_remove(0)))
 }
 
 /// `DELETE /v2/images/{id}`.
@@ -56,10 +56,7 @@ pub(crate) async fn delete(
     Path(id): Path<String>,
 ) -> Result<StatusCode, Fault> {
     let id = fault::image_id(&id)?;
-    images
-        .delete_with(&viewer(&caller), id, volumes::server_backup::delete_parts)
-        .await
-        .map_err(fault::deletion(id))?;
+    images.delete_with(&viewer(&caller), id, servers::backup::delete_parts).await.map_err(fault::deletion(id))?;
     Ok(StatusCode::NO_CONTENT)
 }
 

@@ -3,7 +3,7 @@
 use images::{Image, ImageId, needed};
 use parking_lot::Mutex;
 use servers::backup::{NewBackup, NewImage};
-use servers::{NewAttachment, NewServer, Server};
+use servers::{NewAttachment, NewServer, Rebuild, Server, ServerChange, VmState};
 use volumes::{Attachment, Phase, VolumeRecord};
 
 use super::create::{ServerVariant, create_anti_affine, create_with};
@@ -17,6 +17,7 @@ use crate::sweep::trial;
 const EARLIER: &str = "00000000-0000-4000-8000-0000000000b1";
 const IMAGE: &str = "00000000-0000-4000-8000-0000000000b2";
 const POOL_VOLUME: &str = "00000000-0000-4000-8000-0000000000b3";
+const WIDE_VOLUMES: usize = 10;
 
 /// A case with all disks of a server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -33,16 +34,25 @@ pub enum ServerBackupCase {
     Snapshot,
     /// The server is deleted meanwhile.
     DeleteDuringSnapshot,
+    /// The server of [`Self::BackUp`] is rolled back to its backup.
+    RollBack,
+    /// The server is deleted meanwhile.
+    DeleteDuringRollBack,
+    /// A server with more volumes than one commit creates is restored from its backup.
+    RestoreWide,
 }
 
 impl ServerBackupCase {
-    pub(super) const ALL: [ServerBackupCase; 6] = [
+    pub(super) const ALL: [ServerBackupCase; 9] = [
         Self::BackUp,
         Self::DeleteServer,
         Self::DeleteImage,
         Self::Restore,
         Self::Snapshot,
         Self::DeleteDuringSnapshot,
+        Self::RollBack,
+        Self::DeleteDuringRollBack,
+        Self::RestoreWide,
     ];
 
     pub(super) const fn name(self) -> &'static str {
@@ -53,12 +63,18 @@ impl ServerBackupCase {
             Self::Restore => "restore-server",
             Self::Snapshot => "snapshot-server-volumes",
             Self::DeleteDuringSnapshot => "delete-during-volume-snapshots",
+            Self::RollBack => "roll-back-server",
+            Self::DeleteDuringRollBack => "delete-during-roll-back",
+            Self::RestoreWide => "restore-wide-server",
         }
     }
 
     pub(super) async fn prepare(self, cell: &Cell, oracle: &Mutex<Oracle>) {
         match self {
-            Self::BackUp | Self::DeleteServer | Self::DeleteImage => create_with_remote_volumes(cell, oracle).await,
+            Self::BackUp | Self::DeleteServer | Self::DeleteImage | Self::RollBack | Self::DeleteDuringRollBack => {
+                create_with_remote_volumes(cell, oracle).await
+            }
+            Self::RestoreWide => create_with_many_volumes(cell, oracle).await,
             Self::Restore | Self::Snapshot | Self::DeleteDuringSnapshot => {
                 create_with(cell, oracle, "it", ServerVariant::OnVolumes).await;
             }
@@ -66,7 +82,10 @@ impl ServerBackupCase {
         idle(cell).await;
         // In the order of the simulator's other writes.
         cell.machine.set_busy_volumes(disks::all::<Attachment>(cell).iter().map(|it| (it.server, it.volume)).collect());
-        if matches!(self, Self::BackUp | Self::Restore) {
+        if matches!(
+            self,
+            Self::BackUp | Self::Restore | Self::RestoreWide | Self::RollBack | Self::DeleteDuringRollBack
+        ) {
             back_up(cell, oracle, EARLIER).await;
             idle(cell).await;
         }
@@ -76,12 +95,15 @@ impl ServerBackupCase {
         match self {
             Self::BackUp | Self::DeleteServer | Self::DeleteImage => back_up(cell, oracle, IMAGE).await,
             Self::Snapshot | Self::DeleteDuringSnapshot => snapshot(cell, oracle).await,
-            Self::Restore => restore(cell, oracle).await,
+            Self::Restore | Self::RestoreWide => restore(cell, oracle).await,
+            Self::RollBack | Self::DeleteDuringRollBack => roll_back(cell, oracle).await,
         }
         match self {
-            Self::DeleteServer | Self::DeleteDuringSnapshot => super::delete(cell, oracle).await,
+            Self::DeleteServer | Self::DeleteDuringSnapshot | Self::DeleteDuringRollBack => {
+                super::delete(cell, oracle).await
+            }
             Self::DeleteImage => delete_image(cell).await,
-            Self::BackUp | Self::Restore | Self::Snapshot => {}
+            Self::BackUp | Self::Restore | Self::Snapshot | Self::RollBack | Self::RestoreWide => {}
         }
     }
 
@@ -96,6 +118,14 @@ impl ServerBackupCase {
             Self::BackUp | Self::Snapshot => is_active(IMAGE) && !is_active(EARLIER) && copies == 2,
             Self::DeleteImage => !is_active(IMAGE) && copies == 0,
             Self::DeleteServer | Self::DeleteDuringSnapshot => copies == if is_active(IMAGE) { 2 } else { 0 },
+            Self::RollBack => {
+                attached == 2
+                    && disks::all::<Server>(cell)
+                        .iter()
+                        .any(|it| it.content.image == EARLIER && it.state == VmState::Active)
+            }
+            Self::DeleteDuringRollBack => attached == 0 && is_active(EARLIER),
+            Self::RestoreWide => attached == 2 * WIDE_VOLUMES,
             Self::Restore => {
                 let servers = disks::all::<Server>(cell);
                 attached == 4 && servers.iter().any(|it| it.name == "restored" && it.boots_from_volume())
@@ -125,10 +155,37 @@ async fn create_with_remote_volumes(cell: &Cell, oracle: &Mutex<Oracle>) {
         idle(cell).await;
         disks::ask_of(cell, oracle, server, action).await;
     }
+    attach(cell, oracle, POOL_VOLUME.to_owned()).await;
+}
+
+async fn create_with_many_volumes(cell: &Cell, oracle: &Mutex<Oracle>) {
+    create_with(cell, oracle, "it", ServerVariant::OnVolumes).await;
+    for number in 2..WIDE_VOLUMES {
+        let volume = format!("00000000-0000-4000-8000-000000000c{number:02}");
+        idle(cell).await;
+        disks::record(cell, (&volume, 1), None).await;
+        attach(cell, oracle, volume).await;
+    }
+}
+
+async fn roll_back(cell: &Cell, oracle: &Mutex<Oracle>) {
+    let Some(server) = id_of(oracle, "it") else { return };
+    let metadata = Some([("mainstay:restore".to_owned(), "all-disks".to_owned())].into());
+    let change = ServerChange::Rebuild(Box::new(Rebuild { image: EARLIER.to_owned(), metadata, ..Rebuild::default() }));
+    let answer = cell.ask(move |control| {
+        Box::pin(async move {
+            control.servers.change(&cx(&control, "req-roll-back"), &caller(), &server, &change).await.map(drop)
+        })
+    });
+    let answer = answer.await;
+    cell.exec.note("client", "roll back", &format!("{:?}", outcome_of(&answer)));
+}
+
+async fn attach(cell: &Cell, oracle: &Mutex<Oracle>, volume: String) {
     let Some(server) = id_of(oracle, "it") else { return };
     let answer = cell.ask(move |control| {
         Box::pin(async move {
-            let new = NewAttachment { volume: POOL_VOLUME.to_owned(), ..NewAttachment::default() };
+            let new = NewAttachment { volume, ..NewAttachment::default() };
             control.servers.attach(&cx(&control, "req-attach-pool"), &caller(), &server, &new).await.map(drop)
         })
     });
@@ -178,9 +235,7 @@ async fn restore(cell: &Cell, oracle: &Mutex<Oracle>) {
 
 async fn delete_image(cell: &Cell) {
     let answer = cell.ask_images(move |_, images| {
-        Box::pin(
-            async move { images.delete_with(&tenant(), image_id(IMAGE), volumes::server_backup::delete_parts).await },
-        )
+        Box::pin(async move { images.delete_with(&tenant(), image_id(IMAGE), servers::backup::delete_parts).await })
     });
     let answer = answer.await;
     cell.exec.note("client", "delete image", &format!("{answer:?}"));

@@ -26,35 +26,49 @@ fn sealed_secret_follows_its_server() {
     let properties = json!({ "os_secure_boot": "required", "hw_tpm_version": "2.0", "hw_tpm_model": "tpm-crb" });
     let image = secure_boot::upload(&admin, Kernel::Signed, &properties);
     let user_data = base64(tpm::user_data("disk-key").as_bytes());
-    let more = [("imageRef", json!(image)), ("flavorRef", flavor(&admin)), ("user_data", json!(user_data))];
+    let flavor = flavor(&admin);
+    let more = [("imageRef", json!(image)), ("flavorRef", flavor.clone()), ("user_data", json!(user_data))];
     let it = Witness::start(&admin, "it", &more);
-    let console = || it.post_action(&json!({ "os-getConsoleOutput": {} })).text("/output");
-    let unseals = || {
-        let before = tpm::last_report(&console()).map(str::to_owned);
+    let console = |it: &Witness| it.post_action(&json!({ "os-getConsoleOutput": {} })).text("/output");
+    let unseals = |it: &Witness| {
+        let before = tpm::last_report(&console(it)).map(str::to_owned);
         let report = until("the guest reports again", REPORTED_WITHIN, || {
-            let log = console();
+            let log = console(it);
             let report = tpm::last_report(&log).map(str::to_owned);
             report.filter(|report| before.as_ref() != Some(report)).ok_or(log)
         });
         assert!(report.starts_with("disk-key "), "{report}");
     };
-    unseals();
-    assert!(console().contains(secure_boot::ENABLED));
+    unseals(&it);
+    assert!(console(&it).contains(secure_boot::ENABLED));
 
     it.run_action(
         &json!({ "os-migrateLive": { "host": null, "block_migration": true, "disk_over_commit": false } }),
         "ACTIVE",
     );
-    unseals();
+    unseals(&it);
     it.run_action(&json!({ "suspend": null }), "SUSPENDED");
     it.run_action(&json!({ "resume": null }), "ACTIVE");
-    unseals();
+    unseals(&it);
     it.run_action(&json!({ "migrate": null }), "VERIFY_RESIZE");
     it.run_action(&json!({ "confirmResize": null }), "ACTIVE");
-    unseals();
+    unseals(&it);
+
+    let backup =
+        admin.begin_image(&it.id, &json!({ "createBackup": { "name": "b", "backup_type": "daily", "rotation": 1 } }));
+    admin.await_image(&backup).expect("it is complete");
+    it.wait_idle();
+    it.run_action(
+        &json!({ "rebuild": { "imageRef": backup, "metadata": { "mainstay:restore": "all-disks" } } }),
+        "ACTIVE",
+    );
+    unseals(&it);
 
     admin.delete(&format!("/compute/v2.1/servers/{}", it.id)).is(204);
     admin.vanishes(&it.id);
+    // Its user data seals nothing, so the secret can only come from the backup.
+    let restored = Witness::start(&admin, "restored", &[("imageRef", json!(backup)), ("flavorRef", flavor)]);
+    unseals(&restored);
     cell.audits_clean(Duration::from_secs(60));
 }
 

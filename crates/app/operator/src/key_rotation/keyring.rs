@@ -112,7 +112,7 @@ fn reencrypt_record(
         credential.encode()
     } else if key.as_bytes().starts_with(FirmwareStateRecord::TABLE.as_bytes()) {
         let (mut state, _) = FirmwareStateRecord::decode_entry(entry).map_err(|error| error.to_string())?;
-        let server = state.server.to_string();
+        let server = state.key_subject();
         let fresh = vault.reencrypt(world, (reader, txn), Subject::FirmwareState(&server), &state.key);
         state.key = fresh.map_err(|error| format!("server {server}: {}", error.0))?;
         state.encode()

@@ -253,6 +253,7 @@ fn firmware_state_key_is_reencrypted() {
         let id = server.to_string();
         cell.commit(|reader, txn| {
             let record = FirmwareStateRecord {
+                origin: None,
                 server,
                 project: "p".into(),
                 key: cell.vault().encrypt(&cell.world, (reader, txn), Subject::FirmwareState(&id), "key").unwrap(),

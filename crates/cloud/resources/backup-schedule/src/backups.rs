@@ -165,7 +165,7 @@ pub(crate) fn state(reader: &Reader<'_>, subject: Subject, backup: Uuid) -> Resu
 fn server_backup_state(reader: &Reader<'_>, image: ImageId) -> Result<BackupState, DecodeError> {
     Ok(match servers::backup::state(reader, image)? {
         servers::backup::BackupState::Running => BackupState::Running,
-        servers::backup::BackupState::Complete => match volumes::server_backup::loss(reader, image)? {
+        servers::backup::BackupState::Complete => match servers::backup_manifest::find_loss(reader, image)? {
             Some(why) => BackupState::Unusable(why.to_owned()),
             None => BackupState::Good,
         },
@@ -217,4 +217,12 @@ pub(crate) fn deletion(
         }
     }
     Ok(txn)
+}
+
+/// Whether `deletion` leaves a part of the backup for the next one, as for a server with many volumes.
+pub(crate) fn is_partial(subject: Subject, backup: Uuid, deletion: &Txn) -> bool {
+    let image = Image::key_of(&ImageId::from_uuid(backup));
+    matches!(subject, Subject::Server(_))
+        && !deletion.ops.is_empty()
+        && deletion.ops.iter().all(|op| *op.key() != image)
 }

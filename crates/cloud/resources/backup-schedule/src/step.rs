@@ -158,7 +158,9 @@ impl StepContext<'_> {
         let deletion = |backup: ScheduledBackup| Some((backup, self.deletion(reader, schedule, backup).ok()?));
         match expired(policy, &existing).into_iter().find_map(deletion) {
             Some((deleted, deletion)) => {
-                schedule.backups.retain(|backup| *backup != deleted);
+                if !backups::is_partial(schedule.subject, deleted.id, &deletion) {
+                    schedule.backups.retain(|backup| *backup != deleted);
+                }
                 txn.merge(deletion);
             }
             None => schedule.needs_pruning = false,

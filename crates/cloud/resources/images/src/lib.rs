@@ -86,7 +86,7 @@ pub use metadefs::{MetadefError, Namespace, PartKind};
 pub use replica::ReplicaError;
 pub use replication::{Membership, UnderReplicatedBlob, lacking};
 pub use rules::{Change, ChangeError, Viewer};
-pub use service::{Images, Limits, indexes};
+pub use service::{Deletion, Images, Limits, indexes};
 pub use startup::OpenError;
 pub use tasks::Task;
 pub use tombstone::TOMBSTONES;

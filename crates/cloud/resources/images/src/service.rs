@@ -82,7 +82,16 @@ impl Default for Limits {
 }
 
 /// Adds the deletion of an image's parts in other tables to the transaction that deletes it.
-pub type DeletionHook = fn(&Reader<'_>, &mut Txn, &Image) -> Result<(), ImageError>;
+pub type DeletionHook = fn(&Reader<'_>, &mut Txn, &Image) -> Result<Deletion, ImageError>;
+
+/// How much of an image's parts a transaction deletes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Deletion {
+    /// All that remain.
+    Complete,
+    /// As many as fit. The image stays until a later one has deleted the others.
+    Partial,
+}
 
 /// The image service.
 #[derive(Clone)]
@@ -217,7 +226,7 @@ impl Images {
     /// Deletes an image, and then its blobs that no other image references. A running upload fails. Its id cannot be
     /// reused.
     pub async fn delete(self: &Arc<Self>, viewer: &Viewer, id: ImageId) -> Result<(), ImageError> {
-        self.delete_with(viewer, id, |_, _, _| Ok(())).await
+        self.delete_with(viewer, id, |_, _, _| Ok(Deletion::Complete)).await
     }
 
     /// The same; `also` may add to the transaction or reject the deletion.
@@ -233,7 +242,7 @@ impl Images {
     /// Deletes an image that was created for a request that was then rejected. A retry of that request uses the same
     /// id.
     pub async fn withdraw(self: &Arc<Self>, viewer: &Viewer, id: ImageId) -> Result<(), ImageError> {
-        self.remove(viewer, id, false, |_, _, _| Ok(())).await
+        self.remove(viewer, id, false, |_, _, _| Ok(Deletion::Complete)).await
     }
 
     async fn remove(
@@ -243,23 +252,30 @@ impl Images {
         retires_id: bool,
         also: DeletionHook,
     ) -> Result<(), ImageError> {
-        let deleted = self.view.decide(|reader, txn| {
-            let (image, revision) = visible(reader, viewer, id)?;
-            viewer.may_change(&image)?;
-            if image.protected {
-                return Err(ImageError::Protected);
+        loop {
+            let deleted = self.view.decide(|reader, txn| {
+                let (image, revision) = visible(reader, viewer, id)?;
+                viewer.may_change(&image)?;
+                if image.protected {
+                    return Err(ImageError::Protected);
+                }
+                needed::release(reader, &image, txn)?;
+                if also(reader, txn, &image)? == Deletion::Partial {
+                    txn.unchanged(image.key(), revision);
+                    return Ok(None);
+                }
+                txn.remove(image.key(), revision);
+                // No tenant has seen the id of a backup's data as an image id.
+                if retires_id && (image.name.is_some() || !needed::is_retained(&image)) {
+                    tombstone::add(&image, self.world.wall(), txn);
+                }
+                Ok(Some(image))
+            });
+            if let Some(image) = deleted.await?.value {
+                self.drop_blobs_of(&image);
+                return Ok(());
             }
-            needed::release(reader, &image, txn)?;
-            also(reader, txn, &image)?;
-            txn.remove(image.key(), revision);
-            // No tenant has seen the id of a backup's data as an image id.
-            if retires_id && (image.name.is_some() || !needed::is_retained(&image)) {
-                tombstone::add(&image, self.world.wall(), txn);
-            }
-            Ok(image)
-        });
-        self.drop_blobs_of(&deleted.await?.value);
-        Ok(())
+        }
     }
 
     /// Removes, in the background, the blobs of a deleted image that no other image references.

@@ -30,5 +30,5 @@ pub use service::Migrations;
 /// All workflows of this crate. `fencer` powers off nodes.
 pub fn workflows(context: &Context, fencer: &Arc<dyn Fencer>) -> Vec<Workflow> {
     let [drain, fence] = drain::workflows(context, fencer);
-    vec![migrate::workflow(context), migrate::clear::workflow(context), drain, fence]
+    vec![migrate::workflow(context), migrate::clear::workflow(context), migrate::place::workflow(), drain, fence]
 }

@@ -21,6 +21,7 @@ mod claim;
 pub(crate) mod clear;
 mod commit;
 mod outcome;
+pub(crate) mod place;
 mod precheck;
 mod receive;
 mod switch;

@@ -93,9 +93,9 @@ pub use router_nodes::RouterNodes;
 pub use scope::AddressScope;
 pub use segment::Segment;
 pub use server::{
-    PortRequest, ReleasedPorts, ServerNeeds, additional_port, bind_ports, cached_ports_of, check_requests, claim_ports,
-    default_network, delete_detached_port, port_ids_of, ports_of, release_port, release_ports, rename_ports,
-    return_ports, server_ports, touch_other_ports,
+    PortRequest, PortSecurity, ReleasedPorts, ServerNeeds, additional_port, bind_ports, cached_ports_of,
+    check_requests, claim_ports, default_network, delete_detached_port, port_ids_of, ports_of, release_port,
+    release_ports, rename_ports, return_ports, server_ports, touch_other_ports,
 };
 pub use standard::{OwnedResource, Standard};
 pub use subnet::{Ipv6Mode, Subnet};

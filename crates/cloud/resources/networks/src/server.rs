@@ -37,6 +37,15 @@ pub enum PortRequest {
     Port(PortId),
 }
 
+/// The traffic that a port admits.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PortSecurity {
+    /// Whether traffic is filtered at all.
+    pub is_enabled: bool,
+    /// Its security groups. None does not mean the default group.
+    pub groups: Vec<GroupId>,
+}
+
 /// The settings shared by all ports of one server.
 #[derive(Clone, Copy, Debug)]
 pub struct ServerNeeds<'a> {
@@ -46,6 +55,8 @@ pub struct ServerNeeds<'a> {
     pub requests: &'a [PortRequest],
     /// The groups of the ports created for it. If empty, the default group.
     pub groups: &'a [GroupId],
+    /// Replaces `groups` and the network's port security, for each request in order.
+    pub security: &'a [PortSecurity],
     /// The host name sent by DHCP.
     pub host_name: &'a str,
     /// Its node, if already scheduled.
@@ -57,7 +68,7 @@ pub struct ServerNeeds<'a> {
 impl<'a> ServerNeeds<'a> {
     /// The needs of an unplaced server without a host name or named security groups.
     pub fn minimal(server: GuestId, requests: &'a [PortRequest]) -> ServerNeeds<'a> {
-        ServerNeeds { server, requests, groups: &[], host_name: "", node: None, zone: "" }
+        ServerNeeds { server, requests, groups: &[], security: &[], host_name: "", node: None, zone: "" }
     }
 }
 
@@ -104,9 +115,12 @@ fn one_port(plan: &mut Plan<'_>, needs: &ServerNeeds<'_>, request: &PortRequest,
             permit_address(plan.requester, &network, *fixed_ip)?;
             let requested = fixed_ip.map(|address| vec![IpRequest { subnet: None, address: Some(address) }]);
             let secured = network.port_security;
+            let requested_groups = (secured && !needs.groups.is_empty()).then(|| needs.groups.to_vec());
+            let exact = needs.security.get(nic as usize);
             let new = NewPort {
                 fixed_ips: requested,
-                groups: (secured && !needs.groups.is_empty()).then(|| needs.groups.to_vec()),
+                groups: exact.map(|exact| exact.groups.clone()).or(requested_groups),
+                port_security: exact.map(|exact| exact.is_enabled),
                 dhcp: DhcpChange { server_name: Some(needs.host_name.to_owned()), ..DhcpChange::default() },
                 ..NewPort::on(network.id)
             };

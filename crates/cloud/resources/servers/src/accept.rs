@@ -76,6 +76,12 @@ impl Servers {
         input: &ServerOperation,
     ) -> Result<AssignedOperation, AcceptError> {
         let mut request = OperationRequest::new(kind, server.id, input);
+        if kind == crate::operation::RESTORE {
+            // The verification takes as long as the backup is large.
+            request.budget = dispatch::FOREVER;
+            let attachments = input.volumes.iter().filter_map(|volume| volume.attachment.as_ref());
+            request.related.extend(attachments.map(|attachment| attachment.volume.clone()));
+        }
         if kind == crate::operation::SNAPSHOT {
             // The snapshot of a volume-backed server uploads its root volume.
             let roots = reader.by::<volumes::Attachment>(volumes::attachment::BY_SERVER, &request.subject);

@@ -18,14 +18,16 @@ mod step;
 
 use auth::ProjectId;
 use coordinator::Workflow;
-use images::{Image, ImageId, ImageList, Part, SortOrder, Visibility, needed};
+use images::{ChangeError, Deletion, Image, ImageError, ImageId, ImageList, Part, SortOrder, Visibility, needed};
 use store::{DecodeError, Reader, Record, Revision, Txn};
 use world::Wall;
 
 pub use self::accept::{NewBackup, NewImage, accept, is_supported};
 use crate::accept::error::AcceptError;
 use crate::action::Action;
-use crate::server::ServerId;
+use crate::backup_manifest::BackupManifest;
+use crate::firmware_state::{self, FirmwareStateRecord};
+use crate::server::{Server, ServerId};
 use crate::step::Context;
 
 pub(crate) fn workflows(context: &Context) -> [Workflow; 3] {
@@ -82,14 +84,47 @@ pub fn of_server(
     Ok(found)
 }
 
-/// Adds to `txn` the deletion of a complete server backup, with its volume backups.
+/// Adds to `txn` the deletion of a complete server backup, with its volume backups, or else of the next batch of those.
 pub fn delete(
     reader: &Reader<'_>,
     txn: &mut Txn,
     (image, revision): (Image, Revision),
     now: Wall,
 ) -> Result<(), AcceptError> {
-    volumes::server_backup::delete_parts(reader, txn, &image).map_err(accept::image_error)?;
+    if delete_parts(reader, txn, &image).map_err(accept::image_error)? == Deletion::Partial {
+        txn.unchanged(image.key(), revision);
+        return Ok(());
+    }
     txn.replace(image.key(), revision, needed::disowned(Image { protected: false, ..image }, now).encode());
     Ok(())
+}
+
+/// Adds to `txn`, which deletes `image`, the deletion of its volume backups, its manifest and its firmware state.
+pub fn delete_parts(reader: &Reader<'_>, txn: &mut Txn, image: &Image) -> Result<Deletion, ImageError> {
+    if let Some((manifest, _)) = reader.get::<BackupManifest>(&image.id)?
+        && crate::change::restore::is_reading(reader, &manifest)
+    {
+        let needed = "its server is being restored from it; delete it when that has ended";
+        return Err(ChangeError::Status { status: "in use", needed }.into());
+    }
+    let deletion = volumes::server_backup::delete_parts(reader, txn, image)?;
+    if deletion == Deletion::Complete {
+        delete_manifest(reader, image.id, txn);
+    }
+    Ok(deletion)
+}
+
+fn delete_manifest(reader: &Reader<'_>, image: ImageId, txn: &mut Txn) {
+    let key = BackupManifest::key_of(&image);
+    // Without a manifest, a tenant may have chosen the id of a server for the image.
+    if let Some(entry) = reader.entry(&key) {
+        txn.remove(key, entry.modified);
+        txn.delete(FirmwareStateRecord::key_of(&firmware_state::id_in_backup(image)));
+    }
+}
+
+/// The newest backup with an intact root disk of this server. The next one stores only the chunks that this lacks.
+fn latest_root_disk(reader: &Reader<'_>, server: &Server) -> Result<Option<(Image, Revision)>, DecodeError> {
+    let is_usable = |image: &Image| image.layout.table.is_some() && !images::verify::is_lost(reader, image);
+    Ok(of_server(reader, &server.project, server.id)?.into_iter().find(|(image, _)| is_usable(image)))
 }

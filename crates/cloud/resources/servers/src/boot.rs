@@ -15,6 +15,8 @@
 mod accept;
 pub(crate) mod disk_requests;
 pub(crate) mod files;
+mod from_backup;
+mod further_volumes;
 mod image_mappings;
 pub(crate) mod nics;
 pub(crate) mod request;
@@ -22,6 +24,7 @@ pub(crate) mod resolve;
 mod root_disk;
 mod security;
 
+use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -42,9 +45,10 @@ use store::{Reader, Record, Txn};
 use volumes::allocation::{AllocationError, KeySource};
 
 use crate::accept::charge::{refund, refund_ports};
+use crate::backup_manifest::BackupNic;
 use crate::deleted::record_deletion;
 use crate::guest;
-use crate::operation::{BOOT, BOOT_IN_PARTS, BOOT_WITH_HINTS, BOOT_WITH_VOLUMES};
+use crate::operation::{BOOT, BOOT_FROM_BACKUP, BOOT_IN_PARTS, BOOT_WITH_HINTS, BOOT_WITH_VOLUMES};
 use crate::server::{Fault, Server, ServerId, Task, VmState};
 use crate::step::scheduling::{
     CANDIDATES, NODES_TRIED_MAX, PlacementError, UNSUITABLE_MAX, bind, no_valid_host, select,
@@ -55,21 +59,30 @@ use crate::step::{self, Context, disks};
 const FIRST_HOST_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The workflow in each of its versions.
-pub(crate) fn workflows(context: &Context) -> [Workflow; 4] {
+pub(crate) fn workflows(context: &Context) -> Vec<Workflow> {
     let versions = [
         (VERSION, usize::MAX),
         (BOOT_IN_PARTS, STEP_OPS_MAX),
         (BOOT_WITH_HINTS, STEP_OPS_MAX),
         (BOOT_WITH_VOLUMES, STEP_OPS_MAX),
     ];
-    versions.map(|(version, ops_max)| {
-        let claim = Claim { context: context.clone(), ops_max };
+    let plain = versions.map(|(version, ops_max)| {
+        let claim = Claim { context: context.clone(), ops_max, is_from_backup: false };
         Workflow::builder(BOOT, version)
             .undoable(claim)
             .undoable(Build(context.clone()))
             .step(Activate)
             .build(BootConclusion)
-    })
+    });
+    let from_backup = Workflow::builder(BOOT, BOOT_FROM_BACKUP)
+        .undoable(further_volumes::AddVolumes)
+        .undoable(Claim { context: context.clone(), ops_max: STEP_OPS_MAX, is_from_backup: true })
+        .undoable(Build(context.clone()))
+        // Many volumes are activated in several commits.
+        .no_return()
+        .step(Activate)
+        .build(BootConclusion);
+    plain.into_iter().chain([from_backup]).collect()
 }
 
 /// Why a boot that was restored from a backup fails.
@@ -80,6 +93,8 @@ struct Claim {
     context: Context,
     /// Maximum operations per transaction; the rest is claimed in further transactions.
     ops_max: usize,
+    /// Whether the operation's input may have the security of each NIC.
+    is_from_backup: bool,
 }
 
 #[async_trait]
@@ -343,7 +358,14 @@ impl Claim {
         let requests: Vec<networks::PortRequest> = server.nics.iter().map(|nic| nic.port).collect();
         let groups: Vec<networks::GroupId> =
             server.security_groups.iter().filter_map(|(id, _)| id.parse().ok()).collect();
+        let mut security = Vec::new();
+        if self.is_from_backup {
+            for nic in step::input(cx).map_err(PlacementError::Final)?.nics {
+                security.push(BackupNic::from_stored(nic).map_err(|error| fatal(error.into()))?.security);
+            }
+        }
         let needs = networks::ServerNeeds {
+            security: &security,
             server: server.id.guest(),
             requests: &requests,
             groups: &groups,
@@ -444,20 +466,31 @@ impl Step<ServerOperationState> for Activate {
                 .get::<Server>(&id)?
                 .ok_or_else(|| StepError::fatal(failure!(ServerNotFound, "the server no longer exists")))?;
             let mut txn = Txn::new();
+            if !disks::mark_attached(reader, id, &mut txn)? {
+                return Ok(ControlFlow::Break(txn));
+            }
             if !placement::claim::hand_over(reader, id.consumer(), &mut txn)? {
                 return Err(StepError::fatal("the server has no claim to activate"));
             }
-            disks::mark_attached(reader, id, &mut txn)?;
-            Ok::<_, StepError>((server, txn, networks::port_ids_of(reader, id.guest()).map_err(StepError::fatal)?))
+            Ok::<_, StepError>(ControlFlow::Continue((
+                server,
+                txn,
+                networks::port_ids_of(reader, id.guest()).map_err(StepError::fatal)?,
+            )))
         });
-        let ((mut server, revision), mut txn, ports) = found.await??;
+        let ((mut server, revision), mut txn, ports) = match found.await?? {
+            ControlFlow::Continue(found) => found,
+            ControlFlow::Break(batch) => return Ok(Advance::Again(batch)),
+        };
         let now = cx.cx.world().wall();
         // A report about this run may have arrived first: a guest that ended immediately is not shown as running.
         if server.run < state.run || planted::is(Bug::HandsOverTheEnded) {
             server.state = VmState::Active;
             server.run = state.run;
         }
-        (server.task, server.node, server.updated) = (None, Some(state.node.clone()), now);
+        server.task = server.task.filter(|task| *task == Task::Deleting);
+        server.node = Some(state.node.clone());
+        server.updated = now;
         server.launched = server.launched.or(Some(now));
         server.ports = ports;
         txn.replace(Server::key_of(&id), revision, server.encode());

@@ -6,6 +6,8 @@
 //! already replaced the disk.
 
 pub(crate) mod accept;
+pub(crate) mod restore;
+mod restore_request;
 pub(crate) mod shelve;
 
 use async_trait::async_trait;

@@ -6,7 +6,7 @@ mod service;
 
 use bytes::Bytes;
 use proto::compute::state::v1 as stored;
-use store::{About, AuditClass, Index, Record, RecordLimit, Redaction, WrittenBy};
+use store::{About, AuditClass, DecodeError, Index, Reader, Record, RecordLimit, Redaction, Txn, WrittenBy};
 
 pub use self::service::service;
 use crate::fields::{bytes, uuid};
@@ -19,8 +19,10 @@ pub const BY_SECRETS_KEY: &str = "firmware state by secrets key";
 /// server.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FirmwareStateRecord {
-    /// The server.
+    /// The server. The copy in a server backup has the id of the image, and is removed with that.
     pub server: ServerId,
+    /// The server for which the key and the state are encrypted, if this record is a copy.
+    pub origin: Option<ServerId>,
     /// The server's project.
     pub project: String,
     /// The key of the state, encrypted for [`secrets::Subject::FirmwareState`].
@@ -37,6 +39,39 @@ pub struct FirmwareStateRecord {
     pub is_outdated: bool,
 }
 
+impl FirmwareStateRecord {
+    /// The id in the [`secrets::Subject`] of its key.
+    pub fn key_subject(&self) -> String {
+        self.origin.unwrap_or(self.server).to_string()
+    }
+}
+
+/// The id of the record in a server backup.
+pub(crate) fn id_in_backup(image: images::ImageId) -> ServerId {
+    ServerId::from_uuid(*image.as_uuid())
+}
+
+/// Adds to `txn` that `to` has the state of `from`, if that has any. No node may have a guest of `to`.
+pub(crate) fn copy(reader: &Reader<'_>, from: ServerId, to: ServerId, txn: &mut Txn) -> Result<(), DecodeError> {
+    let Some((source, revision)) = reader.get::<FirmwareStateRecord>(&from)? else { return Ok(()) };
+    // A rotation of the secrets key must not miss the copy.
+    txn.unchanged(source.key(), revision);
+    // A delayed save of the replaced state names an older version.
+    let version = reader.get::<FirmwareStateRecord>(&to)?.map_or(0, |(replaced, _)| replaced.version) + 1;
+    let origin = source.origin.or(Some(from));
+    let copy = FirmwareStateRecord {
+        server: to,
+        origin,
+        version,
+        node: String::new(),
+        placement_epoch: 0,
+        is_outdated: false,
+        ..source
+    };
+    txn.put(copy.key(), copy.encode());
+    Ok(())
+}
+
 /// The index [`BY_SECRETS_KEY`].
 pub fn index() -> Index {
     Index::of::<FirmwareStateRecord>(BY_SECRETS_KEY, |record, terms| terms.extend([secrets::key_id(&record.key)]))
@@ -45,7 +80,7 @@ pub fn index() -> Index {
 impl Record for FirmwareStateRecord {
     const TABLE: &'static str = "srv/firmware-state/";
     const ABOUT: About<FirmwareStateRecord> =
-        About::new("firmware state", WrittenBy::Both, RecordLimit::Parent("one per server"))
+        About::new("firmware state", WrittenBy::Both, RecordLimit::Parent("one per server and server backup"))
             .with_redaction(Redaction::Included)
             .with_audit_class(AuditClass::Internal);
     type Stored = stored::FirmwareState;
@@ -56,15 +91,18 @@ impl Record for FirmwareStateRecord {
     }
 
     fn to_stored(&self) -> stored::FirmwareState {
-        let FirmwareStateRecord { server, project, key, state, version, node, placement_epoch, is_outdated } =
+        let FirmwareStateRecord { server, origin, project, key, state, version, node, placement_epoch, is_outdated } =
             self.clone();
         let server = bytes(server.as_uuid());
-        stored::FirmwareState { server, project, key, state, version, node, placement_epoch, is_outdated }
+        let origin = origin.map(|origin| bytes(origin.as_uuid()));
+        stored::FirmwareState { server, origin, project, key, state, version, node, placement_epoch, is_outdated }
     }
 
     fn from_stored(stored: stored::FirmwareState) -> Result<FirmwareStateRecord, String> {
-        let stored::FirmwareState { server, project, key, state, version, node, placement_epoch, is_outdated } = stored;
+        let stored::FirmwareState { server, origin, project, key, state, version, node, placement_epoch, is_outdated } =
+            stored;
         let server = ServerId::from_uuid(uuid(&server)?);
-        Ok(FirmwareStateRecord { server, project, key, state, version, node, placement_epoch, is_outdated })
+        let origin = origin.map(|origin| uuid(&origin)).transpose()?.map(ServerId::from_uuid);
+        Ok(FirmwareStateRecord { server, origin, project, key, state, version, node, placement_epoch, is_outdated })
     }
 }

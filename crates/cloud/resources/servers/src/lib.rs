@@ -3,7 +3,7 @@
 //! The layers, in order; a module uses only those before it:
 //!
 //! 1. Records, each with its stored form: [`flavor`], [`server`], `user_data`, [`action`], [`group`], [`reservation`],
-//!    [`migration`], [`fence`].
+//!    [`migration`], [`fence`], [`backup_manifest`].
 //! 2. Rules over them. [`location`]: where servers are; [`bounds`]: where one may be placed. [`hardware`], [`needs`]: a
 //!    server's host requirements; [`extra_specs`]: validation of flavor extra specs. [`list`]: sorted listings.
 //!    [`deleted`]: tombstones. [`metadata`]: the documents that a guest reads about itself. [`guest`]: a server's
@@ -23,6 +23,7 @@
 pub mod accept;
 pub mod action;
 pub mod backup;
+pub mod backup_manifest;
 pub mod blobs;
 mod boot;
 pub mod bounds;
@@ -142,5 +143,5 @@ store::tables! {
     pub TABLES:
         action::Action, reservation::Reservation, flavor::Flavor, group::ServerGroup, user_data::UserData,
         server::Server, deleted::DeletedServer, ticket::ConsoleTicket, migration::Migration, fence::Fence,
-        firmware_state::FirmwareStateRecord
+        firmware_state::FirmwareStateRecord, backup_manifest::BackupManifest
 }

@@ -29,6 +29,10 @@ pub const ASSEMBLE_IMAGE: &str = "image.assemble";
 pub const CHANGE: &str = "server.change";
 /// Stores a server's disk as an image, and removes the server from its host.
 pub const SHELVE: &str = "server.shelve";
+/// Removes a server from its host, and resets its disks to a backup.
+pub const RESTORE: &str = "server.restore";
+/// Starts the placement of that server. Its subject is the id of the restore.
+pub const PLACE: &str = "server.place";
 /// Migrates or resizes a server.
 pub const MIGRATE: &str = "server.move";
 /// Deletes the stale copy of a server that a migration has left behind.
@@ -47,6 +51,8 @@ pub(crate) const BOOT_IN_PARTS: u32 = 2;
 pub(crate) const BOOT_WITH_HINTS: u32 = 3;
 /// The version of boots of servers with volumes.
 pub(crate) const BOOT_WITH_VOLUMES: u32 = 4;
+/// The version of boots from a backup with a manifest.
+pub(crate) const BOOT_FROM_BACKUP: u32 = 5;
 /// The number of NICs that always fit in one transaction, regardless of their subnets and security groups.
 const NICS_PER_TXN: usize = 2;
 
@@ -87,6 +93,11 @@ pub(crate) fn boot_budget(reader: &Reader<'_>, server: &Server, now: Wall) -> Re
         Duration::from_millis(operation.budget_ms).saturating_sub(Duration::from_micros(spent))
     });
     Ok(own.saturating_add(left.max().unwrap_or_default()))
+}
+
+/// How much longer a boot may take if volumes of this total size are restored from backups.
+pub fn restore_budget(gib: u64) -> Duration {
+    Duration::from_secs(gib.saturating_mul((1 << 30) / IMAGE_BYTES_PER_SECOND))
 }
 
 #[cfg(test)]

@@ -25,6 +25,7 @@ use volumes::{Attachment, Phase, VolumeRecord};
 
 use self::scheduling::LocalScheduler;
 pub use crate::action::finish_action_on;
+use crate::backup_manifest::BackupVolume;
 use crate::fence::Fence;
 use crate::fields::bytes;
 use crate::guest;
@@ -83,6 +84,11 @@ pub fn claim_holder(cx: &StepCx) -> Holder {
 /// The operation's input.
 pub fn input(cx: &StepCx) -> Result<ServerOperation, StepError> {
     ServerOperation::decode(cx.input.clone()).map_err(StepError::fatal)
+}
+
+/// The volumes in it.
+pub(crate) fn backup_volumes(cx: &StepCx) -> Result<Vec<BackupVolume>, StepError> {
+    input(cx)?.volumes.into_iter().map(|volume| BackupVolume::from_stored(volume).map_err(StepError::fatal)).collect()
 }
 
 /// The server's record, if it still exists.

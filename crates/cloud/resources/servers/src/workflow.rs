@@ -7,8 +7,14 @@ use crate::{boot, change, delete, port, power, refusal, volume};
 
 /// All workflows on servers and volumes, except migrations.
 pub fn all(context: &Context) -> Vec<Workflow> {
-    let single =
-        [delete::workflow, power::workflow, power::snapshot::workflow, change::workflow, change::shelve::workflow];
+    let single = [
+        delete::workflow,
+        power::workflow,
+        power::snapshot::workflow,
+        change::workflow,
+        change::shelve::workflow,
+        change::restore::workflow,
+    ];
     boot::workflows(context)
         .into_iter()
         .chain(single.map(|workflow| workflow(context)))

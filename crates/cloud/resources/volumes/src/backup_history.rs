@@ -68,7 +68,7 @@ fn in_progress_error(volume: VolumeId, backup: VolumeId) -> VolumeError {
 }
 
 /// Rejects a volume or snapshot whose data a backup is reading.
-pub(crate) fn require_no_backup(reader: &Reader<'_>, source: &VolumeRecord) -> Result<(), VolumeError> {
+pub fn require_no_backup(reader: &Reader<'_>, source: &VolumeRecord) -> Result<(), VolumeError> {
     let is_source = |backup: &VolumeRecord| backup.as_backup().is_some_and(|it| it.source() == source.id);
     match running(reader, source.snapshot_of().unwrap_or(source.id))?.filter(is_source) {
         Some(backup) => Err(in_progress_error(source.id, backup.id)),

@@ -67,7 +67,7 @@ pub fn new_volume(
         }
         None => None,
     };
-    let Storage { volume_type, pool } = storage(reader, txn, caller, new.volume_type.as_deref(), None)?;
+    let Storage { volume_type, pool } = storage(reader, txn, Some(caller), new.volume_type.as_deref(), None)?;
     crate::pool::require_space(reader, pool.as_deref())?;
     let mut volume = VolumeRecord {
         id,
@@ -111,12 +111,13 @@ pub(crate) struct Storage {
 pub(crate) fn storage(
     reader: &Reader<'_>,
     txn: &mut Txn,
-    caller: &Caller,
+    caller: Option<&Caller>,
     named: Option<&str>,
     current: Option<&str>,
 ) -> Result<Storage, VolumeError> {
     let Some(named) = named else { return Ok(Storage { volume_type: None, pool: pools::default_pool(reader) }) };
-    let found = volume_type::find(reader, named)?.filter(|(volume_type, _)| volume_type.usable_by(caller));
+    let found = volume_type::find(reader, named)?
+        .filter(|(volume_type, _)| caller.is_none_or(|caller| volume_type.usable_by(caller)));
     let missing = || VolumeError::Missing { resource: "Volume type", id: named.chars().take(64).collect() };
     let (volume_type, revision) = found.ok_or_else(missing)?;
     let backends = volume_type.backends(pools::default_pool(reader), pools::known(reader)).map_err(|unmet| {

@@ -59,6 +59,7 @@ pub use accept::{NewBackup, NewCopy, NewSnapshot, add_backup, add_quiesced_snaps
 pub use access::{changeable, missing, visible, visible_in};
 pub use admin::find_qos;
 pub use attachment::{Attachment, AttachmentId, Phase, VolumeExport};
+pub use backup_history::require_no_backup;
 pub use change::{Change, FaultChange, METADATA_MAX};
 pub use charge::refund;
 pub use create::{NewVolume, new_volume};

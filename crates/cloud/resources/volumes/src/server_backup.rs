@@ -1,12 +1,13 @@
 //! The volume backups that belong to the backup of a whole server. That is an image, and they are deleted with it.
 
-use auth::Caller;
+use auth::{Caller, UserId};
 use images::assembled::BLOCK_DEVICE_MAPPING;
-use images::{ChangeError, Image, ImageError, ImageId};
+use images::{ChangeError, Deletion, Image, ImageError, ImageId};
 use node_spec::VolumeId;
 use store::{DecodeError, Reader, Record, Revision, Txn};
 use world::Wall;
 
+use crate::attachment::Attachment;
 use crate::charge::{insert, refund};
 use crate::check::require_complete;
 use crate::create::{Storage, storage};
@@ -15,24 +16,27 @@ use crate::resource::{Resource, Volume};
 use crate::volume::{BY_ORIGINAL, VolumeRecord, parts_of};
 use crate::{content, volume_type};
 
+/// The volume backups that one transaction deletes.
+const DELETED_AT_ONCE: usize = 24;
+
 /// Adds to `txn`, which deletes `image`, the deletion of its volume backups. Those in progress are left to the
 /// operation that assembles the image.
-pub fn delete_parts(reader: &Reader<'_>, txn: &mut Txn, image: &Image) -> Result<(), ImageError> {
+pub fn delete_parts(reader: &Reader<'_>, txn: &mut Txn, image: &Image) -> Result<Deletion, ImageError> {
     let is_backup = image.properties.get("image_type").is_some_and(|it| it == "backup");
     if !is_backup && !image.properties.contains_key(BLOCK_DEVICE_MAPPING) {
-        return Ok(());
+        return Ok(Deletion::Complete);
     }
-    for (part, revision) in parts(reader, image)? {
-        if content::restore_from(reader, part.id).is_some() {
-            let needed = "a volume is being restored from one of its backups; delete it when that has ended";
-            return Err(ChangeError::Status { status: "in use", needed }.into());
-        }
-        if coordinator::record::running(reader, &part.id.to_string()).is_none() {
-            txn.remove(part.key(), revision);
-            refund(&part, txn);
-        }
+    let mut parts = parts(reader, image)?;
+    if parts.iter().any(|(part, _)| content::restore_from(reader, part.id).is_some()) {
+        let needed = "a volume is being restored from one of its backups; delete it when that has ended";
+        return Err(ChangeError::Status { status: "in use", needed }.into());
     }
-    Ok(())
+    parts.retain(|(part, _)| coordinator::record::running(reader, &part.id.to_string()).is_none());
+    for (part, revision) in parts.iter().take(DELETED_AT_ONCE) {
+        txn.remove(part.key(), *revision);
+        refund(part, txn);
+    }
+    Ok(if parts.len() > DELETED_AT_ONCE { Deletion::Partial } else { Deletion::Complete })
 }
 
 /// Whether `image` and `backup` have one owner. An id does not prove that: another project may reuse that of a deleted image.
@@ -54,6 +58,32 @@ pub fn loss(reader: &Reader<'_>, image: ImageId) -> Result<Option<&'static str>,
         return Ok(Some(content::CONTENT_LOST));
     }
     Ok(parts(reader, &image)?.iter().find_map(|(part, _)| content::loss(reader, part)))
+}
+
+/// The condition of all disks of a server backup. It uses a cache, so it is not for steps.
+pub fn condition(reader: &Reader<'_>, image: &Image) -> Option<images::verify::Condition> {
+    let parts = parts(reader, image).ok()?;
+    let volumes = parts.iter().filter_map(|(part, _)| content::condition(reader, part));
+    volumes.chain(images::verify::condition(reader, image)).min()
+}
+
+/// Adds to `txn` that an attached volume, whose data was erased, is populated from `backup` when its server is placed.
+pub fn reset_to_backup(
+    reader: &Reader<'_>,
+    txn: &mut Txn,
+    volume: VolumeId,
+    backup: &VolumeRecord,
+    now: Wall,
+) -> Result<(), DecodeError> {
+    if let Some((volume, revision)) = reader.get::<VolumeRecord>(&volume)? {
+        placement::claim::release(reader, volume.consumer(), txn)?;
+        let encryption = backup.encryption.clone().map(|it| crate::VolumeEncryption { is_new: false, ..it });
+        txn.replace(volume.key(), revision, VolumeRecord { encryption, ..volume.restored_from(backup, now) }.encode());
+    }
+    if let Some((attachment, revision)) = reader.get::<Attachment>(&volume)? {
+        txn.replace(attachment.key(), revision, Attachment { export: None, ..attachment }.encode());
+    }
+    Ok(())
 }
 
 /// The existing server backup that `backup` belongs to.
@@ -82,13 +112,16 @@ pub struct RestoredVolume<'a> {
     pub volume_type: Option<&'a str>,
     /// Whether the server boots from it.
     pub is_root: bool,
+    /// The user that creates it.
+    pub user: &'a UserId,
 }
 
-/// Adds to `txn` a volume that is populated from `backup` when it is first attached.
+/// Adds to `txn` a volume that is populated from `backup` when it is first attached. Without a `caller`, the
+/// access to its type was checked before.
 pub fn add_restored_volume(
     reader: &Reader<'_>,
     txn: &mut Txn,
-    caller: &Caller,
+    caller: Option<&Caller>,
     (backup, revision): (&VolumeRecord, Revision),
     (new, now): (RestoredVolume<'_>, Wall),
 ) -> Result<VolumeRecord, VolumeError> {
@@ -101,7 +134,7 @@ pub fn add_restored_volume(
     let volume = VolumeRecord {
         id: new.id,
         resource: Resource::Volume(Volume::default()),
-        user: caller.user_id.clone(),
+        user: new.user.clone(),
         name: source.map(|it| it.volume_name.clone()).unwrap_or_default(),
         description: source.and_then(|it| it.volume_description.clone()),
         metadata: source.map(|it| it.volume_metadata.clone()).unwrap_or_default(),

@@ -1,4 +1,4 @@
-//! The TPM and the UEFI variables of a guest with a TPM or Secure Boot. Both are encrypted with the guest's key, which
+//! The TPM and the UEFI variables of a guest with firmware state. Both are encrypted with the guest's key, which
 //! the agent sets before each start.
 //!
 //! ```text
@@ -30,7 +30,7 @@ use driver::hardware::{Firmware, Hardware, Properties};
 use driver::security::{SECURE_BOOT, SECURE_BOOT_TRAIT, TPM_MODEL, TPM_TRAITS, TPM_VERSION};
 use driver::{DriverError, FirmwareState, GuestId, GuestSpec, Security, Watcher};
 use qemu::files::remove_synced;
-use qemu::{Context, Result, Running, failed, refused};
+use qemu::{Context, Result, Running, failed, refused, secure_boot};
 use world::World;
 
 use crate::layout::{GuestDir, Layout};
@@ -38,9 +38,8 @@ use crate::layout::{GuestDir, Layout};
 /// UEFI firmware from Debian's ovmf package: its code and initial variables.
 pub(crate) const UEFI_CODE: &str = "/usr/share/OVMF/OVMF_CODE_4M.fd";
 pub(crate) const UEFI_VARIABLES: &str = "/usr/share/OVMF/OVMF_VARS_4M.fd";
-/// The same for Secure Boot: code that needs SMM, and variables with Microsoft's and Debian's certificates.
+/// The code for Secure Boot, which needs SMM.
 const SECURE_CODE: &str = "/usr/share/OVMF/OVMF_CODE_4M.secboot.fd";
-const SECURE_VARIABLES: &str = "/usr/share/OVMF/OVMF_VARS_4M.ms.fd";
 /// How often the files of a running guest are checked for changes. Neither QEMU nor swtpm reports them.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -105,7 +104,7 @@ pub(crate) fn discard_unchanged(dir: &GuestDir, before: &Stamps) -> Result<()> {
 }
 
 fn has_secure_boot() -> bool {
-    [SECURE_CODE, SECURE_VARIABLES].iter().all(|path| Path::new(path).exists())
+    [SECURE_CODE, secure_boot::PACKAGED_TEMPLATE].iter().all(|path| Path::new(path).exists())
 }
 
 /// The traits of this node for TPMs and Secure Boot.
@@ -118,7 +117,10 @@ pub(crate) fn traits() -> impl Iterator<Item = String> {
 pub(crate) fn without_state(hardware: &Properties) -> Properties {
     let mut rest = hardware.clone();
     if Security::of(hardware).has_state() {
-        rest.retain(|key, _| ![TPM_VERSION, TPM_MODEL, SECURE_BOOT, "hw_firmware_type"].contains(&key.as_str()));
+        rest.retain(|key, _| {
+            ![TPM_VERSION, TPM_MODEL, SECURE_BOOT, driver::security::VARIABLES, "hw_firmware_type"]
+                .contains(&key.as_str())
+        });
     }
     rest
 }
@@ -236,8 +238,11 @@ fn wanted(spec: &GuestSpec) -> Result<Hardware> {
 }
 
 fn initial_variables(wanted: &Hardware) -> Result<Vec<u8>> {
-    let path = if wanted.security.secure_boot { SECURE_VARIABLES } else { UEFI_VARIABLES };
-    std::fs::read(path).map_err(|error| refused!("UEFI needs {path} of the package ovmf: {error}"))
+    if wanted.security.secure_boot {
+        return secure_boot::read_template()
+            .map_err(|error| refused!("Secure Boot needs {}: {error}", secure_boot::template()));
+    }
+    std::fs::read(UEFI_VARIABLES).map_err(|error| refused!("UEFI needs {UEFI_VARIABLES} of the package ovmf: {error}"))
 }
 
 /// An anonymous in-memory file with this content, positioned at its start.

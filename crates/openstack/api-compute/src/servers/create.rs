@@ -9,6 +9,7 @@ use networks::Requester;
 use serde::Serialize;
 use serde_json::json;
 use servers::Server;
+use servers::backup_manifest::BackupManifest;
 
 use super::request::{ParsedRequest, Request};
 use crate::common::{self, Cloud};
@@ -30,8 +31,13 @@ pub(crate) async fn create(
     }
     let (call, mut span) = cloud.open(&cx, "POST /servers", None);
     if parsed.auto {
-        span.note(require_default_network(&cloud, &caller).await.map_err(|fault| fault.message.clone()).map(drop))
-            .map_err(Fault::bad_request)?;
+        span.note(
+            require_default_network(&cloud, &caller, &parsed.new.image)
+                .await
+                .map_err(|fault| fault.message.clone())
+                .map(drop),
+        )
+        .map_err(Fault::bad_request)?;
     }
     let created = span.note(cloud.servers.create(&call, &caller, &parsed.new).await).map_err(fault::create)?;
     for server in &created {
@@ -131,11 +137,14 @@ pub(super) fn password(cloud: &Compute) -> String {
     kinds.into_iter().chain(std::iter::repeat(&any[..])).zip(numbers).map(letter).collect()
 }
 
-async fn require_default_network(cloud: &Compute, caller: &Caller) -> Result<(), Fault> {
+async fn require_default_network(cloud: &Compute, caller: &Caller, image: &str) -> Result<(), Fault> {
     let requester = Requester { project: caller.project()?.clone(), admin: caller.is_admin() };
-    let found =
-        cloud.view.read(|reader| networks::default_network(reader, &requester)).await?.map_err(fault::network)?;
-    found.map(drop).ok_or_else(|| {
+    let found = cloud.view.read(|reader| match BackupManifest::of(reader, image) {
+        // A server backup has networks of its own.
+        Ok(Some(manifest)) if requester.admin || manifest.project == requester.project => Ok(true),
+        Ok(_) | Err(_) => networks::default_network(reader, &requester).map(|network| network.is_some()),
+    });
+    found.await?.map_err(fault::network)?.then_some(()).ok_or_else(|| {
         Fault::bad_request("Unable to automatically allocate a network for project: there is none that it may use.")
     })
 }

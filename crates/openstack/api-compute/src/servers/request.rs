@@ -38,8 +38,8 @@ api::body! {
     pub(crate) struct ServerSpec {
         "name" => name: Name,
         "description" => description: OrNull<Text<0, 255>> = since(2, 19),
-        /// The id of a flavor, or a link to it.
-        "flavorRef" => flavor: Any,
+        /// The id of a flavor, or a link to it. Required, unless the image is a server backup.
+        "flavorRef" => flavor: Option<Any>,
         /// The id of an image, or a link to it.
         "imageRef" => image: Option<Text<0, 2048>>,
         "key_name" => key_name: OrBlank<Text<1, 255>>,
@@ -129,7 +129,7 @@ impl ParsedRequest {
         let disks = disks::unify(server.disks.unwrap_or_default(), server.old_disks.unwrap_or_default())?;
         let (image, disks) = image(server.image, disks, version)?;
         let new = NewServer {
-            flavor: flavor(server.flavor)?,
+            flavor: server.flavor.map(flavor).transpose()?.unwrap_or_default(),
             image,
             disk: disks.local,
             volumes: disks.volumes,

@@ -14,7 +14,7 @@ use servers::accept::access::{attached_subjects, changeable, in_state, require_a
 use servers::accept::{note_action, note_done};
 use servers::flavor::Flavor;
 use servers::migration::{Migration, MigrationId, MigrationStage, MigrationType, quota_increase};
-use servers::operation::{MIGRATE, own_boot_budget};
+use servers::operation::{MIGRATE, own_boot_budget, restore_budget};
 use servers::server::{Content, Server, Task, VmState};
 use servers::{AcceptError, hardware};
 use store::{DecodeError, Reader, Record, Revision, Txn};
@@ -320,13 +320,27 @@ pub(crate) fn begin(
     let (task, budget) = match new.migration_type {
         MigrationType::Live => (Task::Migrating, own_boot_budget(&server)),
         MigrationType::Cold | MigrationType::Resize => (Task::Resizing, own_boot_budget(&server)),
-        MigrationType::Unshelve => (Task::Unshelving, own_boot_budget(&server)),
+        // A server that is being restored retains its task.
+        MigrationType::Unshelve => (
+            server.task.unwrap_or(Task::Unshelving),
+            own_boot_budget(&server) + restore_budget(unwritten_gib(reader, &server)?),
+        ),
         // An evacuation waits for the node to be fenced.
         MigrationType::Evacuation => (Task::Rebuilding, FOREVER),
     };
     let (stays_off, admin_password) = (new.stays_off, new.admin_password.clone());
     let input = MigrateOperation { number: migration.number, stays_off, admin_password, ..MigrateOperation::default() };
     start(cx, reader, txn, (server, revision), (task, budget, input))
+}
+
+/// The size of the server's volumes that its next host populates from backups or images.
+fn unwritten_gib(reader: &Reader<'_>, server: &Server) -> Result<u64, AcceptError> {
+    let mut gib = 0;
+    for attachment in servers::attached_to(reader, server)? {
+        let found = reader.get::<VolumeRecord>(&attachment.volume)?;
+        gib += found.filter(|(volume, _)| volume.backing_image().is_some()).map_or(0, |(volume, _)| volume.gib);
+    }
+    Ok(gib)
 }
 
 fn start(

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use placement::quota::{self, EffectiveLimits};
-use store::Reader;
+use store::{CommitError, DecideError, Op, Reader, Txn};
 use telemetry::Cx;
 
 use super::Servers;
@@ -76,4 +76,19 @@ impl Servers {
         })
         .await
     }
+}
+
+/// Rejects a transaction that exceeds a quota. A step whose commit is refused for that would only be run again.
+pub(crate) fn require_within_quota(reader: &Reader<'_>, txn: &Txn) -> Result<(), AcceptError> {
+    for op in &txn.ops {
+        if let Op::Add { key, delta, limit: Some(limit) } = op
+            && reader.counter(key).saturating_add_signed(*delta) > *limit
+        {
+            let (key, current) = (key.clone(), reader.counter(key));
+            return Err(
+                DecideError::Refused(CommitError::OverLimit { key, current, delta: *delta, limit: *limit }).into()
+            );
+        }
+    }
+    Ok(())
 }

@@ -14,12 +14,14 @@ use store_format::mark::has_format;
 use telemetry::Cx;
 use volumes::{Attachment, VolumeId, VolumeRecord};
 
-use super::step::{VolumeCopy, require_within_quota};
+use super::step::VolumeCopy;
 use super::{capture, snapshots};
 use crate::accept::Servers;
 use crate::accept::access::{changeable, in_state, require_attachments_idle};
 use crate::accept::error::AcceptError;
+use crate::accept::limits::require_within_quota;
 use crate::action::Action;
+use crate::backup_manifest::{BackupManifest, BackupNic, BackupVolume};
 use crate::boot::disk_requests::VOLUMES_MAX;
 use crate::fields::bytes;
 use crate::operation::{BACKUP, SNAPSHOT_VOLUMES};
@@ -131,6 +133,17 @@ fn begin(
     in_state(action, &server, &[VmState::Active, VmState::Stopped, VmState::Paused, VmState::Suspended])?;
     require_attachments_idle(reader, &server, txn)?;
     let (disks, now, id) = (disks(cx, reader, &server)?, cx.world().wall(), request.image.image);
+    if request.backup.is_some() && has_format(reader, Format::V4) {
+        let manifest = describe(reader, &server, &disks, id)?;
+        txn.create(manifest.key(), manifest.encode());
+    } else if disks.len() > VOLUMES_MAX {
+        return Err(AcceptError::Invalid(format!(
+            "Server {} has {} volumes, and a server can be created from an image with at most {VOLUMES_MAX}. Create a \
+             server backup, which has no such limit after `mainstay upgrade finish`.",
+            server.id,
+            disks.len()
+        )));
+    }
     let owner = images::Project::new(server.project.as_str());
     assembled::add_queued(reader, txn, (id, owner), attributes(&server, &disks, &request), now).map_err(image_error)?;
 
@@ -169,7 +182,7 @@ fn begin(
     Ok(())
 }
 
-/// The volumes of a server, if they can be copied at one moment and restored with one request.
+/// The volumes of a server.
 fn disks(cx: &Cx, reader: &Reader<'_>, server: &Server) -> Result<Vec<Disk>, AcceptError> {
     let mut disks = Vec::new();
     for attachment in attached_to(reader, server)? {
@@ -182,15 +195,39 @@ fn disks(cx: &Cx, reader: &Reader<'_>, server: &Server) -> Result<Vec<Disk>, Acc
     disks.sort_by_key(|Disk { attachment, .. }| {
         (!attachment.is_root, attachment.device.len(), attachment.device.clone())
     });
-    if disks.len() > VOLUMES_MAX {
-        return Err(AcceptError::Invalid(format!(
-            "Server {} has {} volumes, and a server can be created from an image with at most {VOLUMES_MAX}. Create a \
-             backup or a snapshot of each volume.",
-            server.id,
-            disks.len()
-        )));
-    }
     Ok(disks)
+}
+
+fn describe(
+    reader: &Reader<'_>,
+    server: &Server,
+    disks: &[Disk],
+    image: ImageId,
+) -> Result<BackupManifest, AcceptError> {
+    // The server's own record has only the groups that it was created with.
+    let ports = crate::server::ports_of(reader, server)?;
+    let nics = ports.iter().enumerate().map(|(position, port)| BackupNic {
+        network: port.network,
+        security: networks::PortSecurity { is_enabled: port.port_security, groups: port.groups.clone() },
+        tag: server.tag_of(position, port).map(str::to_owned),
+    });
+    let volumes = disks.iter().map(|disk| BackupVolume {
+        attachment: disk.attachment.clone(),
+        backup: disk.copy,
+        volume_type: disk.volume.volume_type.map(|id| id.to_string()),
+    });
+    Ok(BackupManifest {
+        image,
+        server: server.id,
+        project: server.project.clone(),
+        flavor: server.flavor.id.clone(),
+        content: server.content.clone(),
+        key: server.key.clone(),
+        metadata: server.metadata.clone(),
+        config_drive: server.config_drive,
+        nics: nics.collect(),
+        volumes: volumes.collect(),
+    })
 }
 
 /// The name and the properties of the image.
@@ -209,7 +246,9 @@ fn attributes(server: &Server, disks: &[Disk], request: &Request<'_>) -> Vec<Cha
     }
     if !disks.is_empty() {
         let source_type = if request.backup.is_some() { "backup" } else { "snapshot" };
-        set(BLOCK_DEVICE_MAPPING, Value::from_iter(disks.iter().map(|disk| mapping(disk, source_type))).to_string());
+        // Further volumes are only in the manifest.
+        let mappings = disks.iter().take(VOLUMES_MAX).map(|disk| mapping(disk, source_type));
+        set(BLOCK_DEVICE_MAPPING, Value::from_iter(mappings).to_string());
         set("bdm_v2", "True".to_owned());
         set("root_device_name", root_device(server).to_string());
     }

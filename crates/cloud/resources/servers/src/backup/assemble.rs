@@ -16,7 +16,7 @@ use volumes::content::restore_from;
 use volumes::operation::VOLUME_DELETE;
 use world::Wall;
 
-use super::step::{Input, is_busy, release_root_image, require_copied, root_image, wait_for};
+use super::step::{COPIES_PER_TXN, Input, is_busy, release_root_image, require_copied, root_image, wait_for};
 use crate::operation::ASSEMBLE_IMAGE;
 use crate::power::snapshot::replaced;
 use crate::step;
@@ -51,9 +51,12 @@ fn activate(reader: &Reader<'_>, input: &Input, now: Wall) -> Result<Txn, StepEr
         return Err(StepError::refused(Failure::from_fields(input.stored.failure.clone(), input.stored.cause.clone())));
     }
     let (mut txn, (image, revision)) = (Txn::new(), input.queued_image(reader)?);
-    for it in &input.volumes {
+    for (position, it) in input.volumes.iter().enumerate() {
         let (copy, revision) = require_copied(reader, *it)?;
-        txn.unchanged(copy.key(), revision);
+        // Only a backup has more copies, and those are deleted only with the image.
+        if position < COPIES_PER_TXN {
+            txn.unchanged(copy.key(), revision);
+        }
     }
     let (content, layout) = if input.stored.root_image.is_empty() {
         (Content::empty(), Layout::default())
@@ -118,6 +121,7 @@ fn delete_copy(cx: &StepCx, reader: &Reader<'_>, id: volumes::VolumeId) -> Resul
 fn delete_image(cx: &StepCx, reader: &Reader<'_>, input: &Input) -> Result<Txn, StepError> {
     let mut txn = Txn::new();
     release_root_image(reader, &input.stored.root_image, &mut txn)?;
+    super::delete_manifest(reader, input.image, &mut txn);
     if let Ok((image, revision)) = input.queued_image(reader) {
         let deleted = needed::disowned(Image { protected: false, ..image }, cx.cx.world().wall());
         txn.replace(deleted.key(), revision, deleted.encode());

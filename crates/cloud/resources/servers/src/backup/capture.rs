@@ -13,15 +13,18 @@ use node_spec::CaptureId;
 use proto::agent::v1::Snapshot;
 use proto::agent::v1::perform_request::Action;
 use proto::compute::state::v1::ServerImageState;
-use store::{Reader, Txn};
+use store::{Reader, Record, Txn};
 use telemetry::Cx;
 use volumes::workflow::backup::{capture, set_capture};
 use volumes::{VolumeError, VolumeRecord};
 use world::ids::uuid::Uuid;
 
 use super::quiesce::{QuiesceGuest, ReleaseGuest, StartAssembly};
-use super::step::{Input, VolumeCopy, copy_name, require_within_quota, source};
+use super::step::{COPIES_PER_TXN, Input, VolumeCopy, copy_name, source};
+use crate::accept::limits::require_within_quota;
+use crate::backup_manifest::BackupManifest;
 use crate::fields::uuid;
+use crate::firmware_state;
 use crate::operation::BACKUP;
 use crate::step::{self, Context};
 
@@ -122,14 +125,24 @@ impl Step<ServerImageState> for AssignCaptures {
 
     async fn run(&self, cx: &StepCx, state: &mut ServerImageState) -> Result<Advance, StepError> {
         let input = Input::of(cx)?;
+        // The previous step has counted all volumes. This one counts down.
+        let end = (state.handled as usize).min(input.volumes.len());
+        let start = end.saturating_sub(COPIES_PER_TXN);
         let assigned = cx.view.read(|reader| {
             let mut txn = Txn::new();
             input.queued_image(reader)?;
-            for it in &input.volumes {
+            for it in &input.volumes[start..end] {
                 set_capture(reader, it.copy, capture_id(state, *it)?, &mut txn)?;
+            }
+            if let Some((manifest, revision)) = reader.get::<BackupManifest>(&input.image)?.filter(|_| start == 0) {
+                // Written, so that a concurrent deletion of the backup sees the copy.
+                txn.replace(manifest.key(), revision, manifest.encode());
+                firmware_state::copy(reader, input.server, firmware_state::id_in_backup(input.image), &mut txn)?;
             }
             Ok::<_, StepError>(txn)
         });
-        Ok(Advance::Done(assigned.await??))
+        let txn = assigned.await??;
+        state.handled = start as u32;
+        Ok(if start == 0 { Advance::Done(txn) } else { Advance::Again(txn) })
     }
 }

@@ -61,8 +61,14 @@ impl UndoableStep<ServerImageState> for QuiesceGuest {
         if state.quiesce.is_empty() {
             // The ids are journalled first. Each attempt has its own image, so that no late upload is mistaken for its own.
             let mut txn = Txn::new();
-            if step::required_server(cx).await?.0.has_local_root() {
-                let image = needed::new_retained(ImageId::random(world), DiskFormat::Qcow2, world.wall());
+            let (server, _) = step::required_server(cx).await?;
+            if server.has_local_root() {
+                let mut image = needed::new_retained(ImageId::random(world), DiskFormat::Qcow2, world.wall());
+                if let Some((earlier, revision)) =
+                    cx.view.read(|reader| super::latest_root_disk(reader, &server)).await??
+                {
+                    image.share(&earlier, revision, &mut txn);
+                }
                 state.root_image = bytes(image.id.as_uuid());
                 txn.create(image.key(), Image { protected: true, ..image }.encode());
             }

@@ -14,7 +14,8 @@ use telemetry::Cx;
 use volumes::{VolumeError, VolumeRecord};
 
 use super::quiesce::{QuiesceGuest, ReleaseGuest, StartAssembly};
-use super::step::{Input, VolumeCopy, copy_name, is_busy, require_copied, require_within_quota, wait_for};
+use super::step::{Input, VolumeCopy, copy_name, is_busy, require_copied, wait_for};
+use crate::accept::limits::require_within_quota;
 use crate::operation::SNAPSHOT_VOLUMES;
 use crate::server::Server;
 use crate::step::Context;

@@ -5,12 +5,14 @@ use images::{Image, ImageId, Status, needed};
 use node_spec::failure;
 use prost::Message;
 use proto::compute::state::v1::ServerImageOperation;
-use store::{CommitError, DecideError, Op, Reader, Record, Revision, Txn};
+use store::{Reader, Record, Revision, Txn};
 use volumes::{VolumeId, VolumeRecord};
 
-use crate::accept::error::AcceptError;
 use crate::fields::uuid;
 use crate::server::ServerId;
+
+/// The copies of volumes that one transaction changes or requires.
+pub(super) const COPIES_PER_TXN: usize = 24;
 
 /// A volume, and the id of its backup or snapshot.
 #[derive(Clone, Copy, Debug)]
@@ -90,21 +92,6 @@ pub(super) async fn wait_for<T>(
         cx.end_turn();
         cx.view.advanced(seen).await;
     }
-}
-
-/// Rejects a transaction that exceeds a quota. A step whose commit is refused for that would only be run again.
-pub(super) fn require_within_quota(reader: &Reader<'_>, txn: &Txn) -> Result<(), AcceptError> {
-    for op in &txn.ops {
-        if let Op::Add { key, delta, limit: Some(limit) } = op
-            && reader.counter(key).saturating_add_signed(*delta) > *limit
-        {
-            let (key, current) = (key.clone(), reader.counter(key));
-            return Err(
-                DecideError::Refused(CommitError::OverLimit { key, current, delta: *delta, limit: *limit }).into()
-            );
-        }
-    }
-    Ok(())
 }
 
 /// Adds to `txn` that the retained image with a root disk may be collected.

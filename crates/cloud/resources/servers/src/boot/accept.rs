@@ -9,6 +9,7 @@ use proto::compute::state::v1::ServerOperation;
 use store::{Hookable, Reader, Record};
 use telemetry::Cx;
 
+use super::from_backup::Restore;
 use super::request::{NewServer, NicRequest};
 use super::resolve::{ServerParts, resolve};
 use super::{disk_requests, image_mappings, nics, root_disk};
@@ -22,7 +23,7 @@ use crate::bounds::Bounds;
 use crate::flavor::Flavor;
 use crate::location::GroupPlacement;
 use crate::needs;
-use crate::operation::{BOOT, BOOT_WITH_VOLUMES, boot_budget, boot_version};
+use crate::operation::{BOOT, BOOT_FROM_BACKUP, BOOT_WITH_VOLUMES, boot_budget, boot_version};
 use crate::reservation::Reservation;
 use crate::server::{Server, ServerId, Task, VmState};
 use crate::user_data::UserData;
@@ -46,6 +47,12 @@ impl Servers {
                 "min_count must be at least 1 and not above max_count, which must be at most {SERVERS_PER_REQUEST_MAX}"
             )));
         }
+        // Several servers need their flavor and project before the first commit.
+        let restore = match new.max_count {
+            1 => None,
+            _ => self.view().read(|reader| Restore::of(reader, caller, new)).await??,
+        };
+        let (caller, new) = restore.as_ref().map_or((caller, new), |restore| (&restore.caller, &restore.new));
         disk_requests::check(new)?;
         if let NicRequest::Nics(nics) = &new.nics {
             nics::check(nics, new.max_count)?;
@@ -104,6 +111,8 @@ impl Servers {
         if missing == 0 {
             return Ok(());
         }
+        let restore = self.view().read(|reader| Restore::of(reader, caller, new)).await??;
+        let (caller, new) = restore.as_ref().map_or((caller, new), |restore| (&restore.caller, &restore.new));
         let mut rest = new.clone();
         if let (None, Some(reserved)) = (&new.reservation, &first.capacity_reservation) {
             // All servers were to be placed together. Their reservation may have expired since.
@@ -204,6 +213,8 @@ impl Servers {
         let _lock = self.lock_reservation(new.reservation.as_deref()).await;
         let id = ServerId::random(cx.world());
         self.decide(cx, |reader, txn| {
+            let restore = Restore::of(reader, caller, new)?;
+            let (caller, new) = restore.as_ref().map_or((caller, new), |restore| (&restore.caller, &restore.new));
             let project = project_of(caller)?;
             if !caller.may_change(&project) {
                 return Err(AcceptError::Forbidden(
@@ -214,7 +225,7 @@ impl Servers {
             let new = &*image_mappings::expand(reader, caller, &project, new)?;
             let resolved = resolve(reader, caller, &project, &quota, new)?;
             let mut server = record(cx, caller, project, new, resolved, (id, index, reservation));
-            if let Some(host) = disk_requests::assign_volumes(cx, reader, caller, &server, &new.volumes, txn)? {
+            if let Some(host) = disk_requests::assign_volumes(cx, reader, caller, &server, &new.volumes, txn)?.host {
                 if server.requested_host.as_ref().is_some_and(|wanted| *wanted != host) {
                     return Err(AcceptError::Conflict(format!(
                         "the server's volumes are created from snapshots on the host {host}"
@@ -223,6 +234,10 @@ impl Servers {
                 server.requested_host = Some(host);
             }
             root_disk::assign(cx, reader, caller, &server, txn)?;
+            let restored = restore
+                .as_ref()
+                .map(|restore| restore.apply(cx, reader, &mut server, &new.volumes, txn))
+                .transpose()?;
             let encoded = server.encode();
             check_bytes(encoded.len(), 0)?;
             let kinds = match server.has_local_root() {
@@ -250,10 +265,13 @@ impl Servers {
             let input = ServerOperation {
                 action: "create".into(),
                 admin_password: new.admin_password.clone(),
-                ..ServerOperation::default()
+                ..restored.unwrap_or_default()
             };
             let budget = boot_budget(reader, &server, cx.world().wall())?;
-            let version = if new.volumes.is_empty() && groups.is_empty() && !server.content.is_in_pool {
+            let budget = budget + restore.as_ref().map_or(Duration::ZERO, |restore| restore.budget(reader));
+            let version = if restore.is_some() {
+                BOOT_FROM_BACKUP
+            } else if new.volumes.is_empty() && groups.is_empty() && !server.content.is_in_pool {
                 boot_version(reader, &server)?
             } else {
                 BOOT_WITH_VOLUMES

@@ -132,7 +132,15 @@ fn missing_volume(id: &str) -> AcceptError {
     AcceptError::Invalid(format!("Block Device Mapping is Invalid: failed to get volume {id}."))
 }
 
-/// Adds the requested volumes of `server` to `txn`. Returns the host that they tie the server to, if any.
+/// The volumes of a new server.
+pub(super) struct AssignedVolumes {
+    /// In the order of the requests.
+    pub(super) attachments: Vec<Attachment>,
+    /// The host that they tie the server to.
+    pub(super) host: Option<String>,
+}
+
+/// Adds the requested volumes of `server` to `txn`.
 pub(super) fn assign_volumes(
     cx: &Cx,
     reader: &Reader<'_>,
@@ -140,7 +148,7 @@ pub(super) fn assign_volumes(
     server: &Server,
     requests: &[VolumeRequest],
     txn: &mut Txn,
-) -> Result<Option<String>, AcceptError> {
+) -> Result<AssignedVolumes, AcceptError> {
     let mut attachments: Vec<Attachment> = Vec::new();
     let mut host: Option<String> = None;
     // Before format 3 only the root volume boots. The store then refuses a request that depends on more.
@@ -159,8 +167,9 @@ pub(super) fn assign_volumes(
                     gib: *gib,
                     volume_type,
                     is_root: request.is_root,
+                    user: &caller.user_id,
                 };
-                (add_restored_volume(reader, txn, caller, (&backup, revision), (new, server.created))?, true)
+                (add_restored_volume(reader, txn, Some(caller), (&backup, revision), (new, server.created))?, true)
             }
             VolumeSource::Snapshot { id, gib, volume_type } => {
                 let (snapshot, copy) = clone_snapshot(cx, reader, caller, (id, *gib, volume_type.as_deref()), txn)?;
@@ -230,7 +239,7 @@ pub(super) fn assign_volumes(
         attachments.push(attachment);
     }
     cdrom::check_controllers(server, &attachments)?;
-    Ok(host)
+    Ok(AssignedVolumes { attachments, host })
 }
 
 /// Adds to `txn` a volume that is populated from a snapshot on its server's host. Returns the snapshot and the volume.

@@ -81,7 +81,7 @@ fn private_source(source: &VolumeSource, is_seen: impl Fn(ImageId) -> bool) -> O
     }
 }
 
-fn replaces(requested: &VolumeRequest, own: &VolumeRequest) -> bool {
+pub(super) fn replaces(requested: &VolumeRequest, own: &VolumeRequest) -> bool {
     (requested.is_root && own.is_root) || (device(requested).is_some() && device(requested) == device(own))
 }
 

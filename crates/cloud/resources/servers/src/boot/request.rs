@@ -96,7 +96,7 @@ pub struct NewServer {
     pub name: String,
     /// Description.
     pub description: Option<String>,
-    /// The flavor's id.
+    /// The flavor's id; empty: that of the server backup.
     pub flavor: String,
     /// The image's id; ignored if the server boots from a volume.
     pub image: String,

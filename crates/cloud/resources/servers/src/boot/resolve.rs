@@ -53,6 +53,9 @@ pub(crate) fn resolve(
     files::check(&new.files, quota)?;
     limits::check_metadata(quota, new.metadata.len())?;
     limits::check_backup_policy(reader, &std::collections::BTreeMap::new(), &new.metadata)?;
+    if new.flavor.is_empty() {
+        return Err(invalid("Invalid input for field/attribute server. 'flavorRef' is a required property".into()));
+    }
     let flavor = reader.get::<Flavor>(&new.flavor)?.map(|(flavor, _)| flavor);
     let flavor = flavor.filter(|flavor| caller.is_admin() || flavor.usable_by(Some(project)));
     let mut flavor = flavor.ok_or_else(|| invalid(format!("Flavor {} could not be found.", new.flavor)))?;

@@ -1,6 +1,6 @@
 //! Admits a new disk's TPM and Secure Boot, as far as that depends on the cell.
 
-use node_spec::security::{SECURE_BOOT_TRAIT, Security};
+use node_spec::security::{SECURE_BOOT_TRAIT, Security, VARIABLES};
 use placement::Node;
 use proto::release::Format;
 use store::Reader;
@@ -25,7 +25,13 @@ pub(super) fn admit(
     {
         content.hardware = hardware;
     }
+    content.hardware.remove(VARIABLES);
     if !Security::of(&content.hardware).has_state() {
+        // Only stored variables can be backed up.
+        let is_uefi = content.hardware.get("hw_firmware_type").is_some_and(|firmware| firmware == "uefi");
+        if is_uefi && store_format::mark::has_format(reader, Format::V4) {
+            content.hardware.insert(VARIABLES.to_owned(), "stored".to_owned());
+        }
         return Ok(content);
     }
     if !is_enabled() {

@@ -11,6 +11,7 @@ use store::{Reader, Record, Txn};
 use telemetry::Cx;
 use volumes::{VolumeRecord, reach};
 
+use super::restore_request;
 use crate::accept::access::{changeable, in_state, require_attachments_idle};
 use crate::accept::error::AcceptError;
 use crate::accept::update::check_size;
@@ -19,7 +20,7 @@ use crate::boot::files;
 use crate::boot::resolve::{self, USER_DATA_BYTES_MAX};
 use crate::fields::bytes;
 use crate::flavor::Flavor;
-use crate::operation::{CHANGE, SHELVE};
+use crate::operation::{CHANGE, RESTORE, SHELVE};
 use crate::server::{Access, Content, Server, Task, VmState};
 use crate::user_data::{File, UserData};
 use crate::volume::accept::attached_to;
@@ -129,7 +130,13 @@ impl Servers {
             let runs = matches!(server.state, VmState::Active | VmState::Paused | VmState::Error);
             let mut input = ServerOperation { action: name.to_owned(), runs, ..ServerOperation::default() };
             let mut content = None;
-            match change {
+let mut kind = if *change == ServerChange::Shelve { SHELVE } else { CHANGE };
+match change {
+ServerChange::Rebuild(rebuild) if let Some(rebuild) = restore_request::parse(rebuild)? => {
+content = Some(restore_request::plan(reader, &server, &rebuild.image, &mut input, txn)?);
+apply_rebuild_attributes(cx, reader, caller, &mut server, &rebuild, txn)?;
+kind = RESTORE;
+}
                 ServerChange::Rebuild(rebuild) => {
                     content = new_disk(reader, caller, &server, rebuild, &mut input)?;
                     apply_rebuild_attributes(cx, reader, caller, &mut server, rebuild, txn)?;
@@ -157,7 +164,6 @@ impl Servers {
             }
             (server.task, server.updated) = (Some(task), cx.world().wall());
             txn.replace(server.key(), revision, server.encode());
-            let kind = if *change == ServerChange::Shelve { SHELVE } else { CHANGE };
             self.new_operation(cx, reader, &server, kind, &input)?.begin(cx, txn);
             note_action(cx, caller, &server, name, txn);
             Ok(Server { content: content.unwrap_or(server.content), ..server })

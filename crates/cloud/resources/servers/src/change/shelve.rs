@@ -39,7 +39,7 @@ async fn send_command(context: &Context, cx: &StepCx, action: Action) -> Result<
     step::send_unless_fenced(context, cx, &node, action).await
 }
 
-struct Stop(Context);
+pub(super) struct Stop(pub(super) Context);
 
 #[async_trait]
 impl UndoableStep<ServerOperationState> for Stop {
@@ -108,7 +108,7 @@ impl Step<ServerOperationState> for RecordImage {
     }
 }
 
-struct Destroy(Context);
+pub(super) struct Destroy(pub(super) Context);
 
 #[async_trait]
 impl Step<ServerOperationState> for Destroy {
@@ -123,7 +123,7 @@ impl Step<ServerOperationState> for Destroy {
     }
 }
 
-struct Release;
+pub(super) struct Release;
 
 #[async_trait]
 impl Step<ServerOperationState> for Release {
@@ -140,7 +140,8 @@ impl Step<ServerOperationState> for Release {
                 return Ok(Advance::Again(txn));
             }
             placement::claim::release(reader, server.id.consumer(), &mut txn)?;
-            let task = server.task.filter(|task| *task == Task::Deleting);
+            // A restore continues after this step.
+            let task = server.task.filter(|task| *task != Task::Shelving);
             let shelved = Server { state: VmState::Shelved, task, node: None, run: 0, updated: now, ..server.clone() };
             txn.replace(shelved.key(), revision, shelved.encode());
             Ok(Advance::Done(txn))
@@ -149,7 +150,7 @@ impl Step<ServerOperationState> for Release {
     }
 }
 
-struct ShelveConclusion;
+pub(super) struct ShelveConclusion;
 
 #[async_trait]
 impl Conclusion<ServerOperationState> for ShelveConclusion {

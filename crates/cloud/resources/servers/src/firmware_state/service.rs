@@ -111,6 +111,7 @@ impl Service {
             let key = self.vault.encrypt(&self.world, (reader, txn), Subject::FirmwareState(&id), &key);
             let record = FirmwareStateRecord {
                 server: server.id,
+                origin: None,
                 project: server.project.to_string(),
                 key: key.map_err(|error| error.0)?,
                 state: Bytes::new(),
@@ -163,10 +164,12 @@ impl FirmwareStateService for Service {
     ) -> Result<Response<wire::GetFirmwareStateResponse>, Status> {
         let node = rpc::peer_of(&request)?.name;
         let placement = self.placement(node, request.into_inner().placement)?;
-        let FirmwareStateRecord { server, key, state, version, is_outdated, .. } = answer(self.get(&placement).await)?;
-        let key = self.vault.decrypt_for(Subject::FirmwareState(&server.to_string()), &key);
+        let record = answer(self.get(&placement).await)?;
+        let key = self.vault.decrypt_for(Subject::FirmwareState(&record.key_subject()), &record.key);
+        let FirmwareStateRecord { origin, state, version, is_outdated, .. } = record;
+        let origin = origin.map(|origin| crate::fields::bytes(origin.as_uuid()));
         let key = key.map_err(|error| rpc::Error::not_now(error.0))?;
-        Ok(Response::new(wire::GetFirmwareStateResponse { key, state, version, is_outdated }))
+        Ok(Response::new(wire::GetFirmwareStateResponse { key, state, version, is_outdated, origin }))
     }
 
     async fn put_firmware_state(

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use node_spec::Hardware;
 use node_spec::hardware::Properties;
-use node_spec::security::{SECURE_BOOT, Security, TPM_MODEL, TPM_VERSION};
+use node_spec::security::{SECURE_BOOT, Security, TPM_MODEL, TPM_VERSION, VARIABLES};
 
 const FIRMWARE: &str = "hw_firmware_type";
 const MACHINE: &str = "hw_machine_type";
@@ -63,6 +63,10 @@ pub(super) fn add(sources: Sources<'_>, hardware: &mut Properties) -> Result<(),
     }
     if BOOT.value(sources)? == Some("required") {
         *hardware = with_secure_boot(hardware)?;
+    }
+    // A resize retains the mark. For a new disk, the cell decides it again.
+    if Security::of(sources.0).stores_variables {
+        hardware.insert(VARIABLES.to_owned(), "stored".to_owned());
     }
     Ok(())
 }

@@ -60,6 +60,7 @@ impl Servers {
             }
             let node = server.node.as_ref().map(|node| reader.get::<Node>(node)).transpose()?.flatten();
             let needs = ServerNeeds {
+                security: &[],
                 server: server.id.guest(),
                 requests: &[],
                 groups: &[],

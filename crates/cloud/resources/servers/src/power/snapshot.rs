@@ -107,7 +107,17 @@ pub(crate) fn replaced(
         }
     }
     all.sort_by_key(|(image, _)| std::cmp::Reverse((image.id == newest.id, image.created)));
-    Ok(all.into_iter().skip(keep).filter(|(image, _)| !image.protected).take(REPLACED_MAX).collect())
+    let mut good = 0;
+    let mut surplus = Vec::new();
+    for (image, revision) in all {
+        // A backup whose data is lost never displaces a good one.
+        if good < keep {
+            good += usize::from(crate::backup_manifest::find_loss(reader, image.id)?.is_none());
+        } else if !image.protected && surplus.len() < REPLACED_MAX {
+            surplus.push((image, revision));
+        }
+    }
+    Ok(surplus)
 }
 
 struct ClearTask;

@@ -16,7 +16,10 @@ use crate::server::ServerId;
 /// Transaction operations that deallocate one volume.
 const DEALLOCATE_OPERATIONS: usize = 7;
 
-/// Allocates the server's unallocated volumes on `node`, in `txn` and `manifest`. Returns whether there were any.
+/// The volumes that one transaction allocates or marks: as many as a create request can have, with a root disk in a pool.
+const BATCH: usize = 9;
+
+/// Allocates the next batch of the server's volumes on `node`, in `txn` and `manifest`. Returns whether there were any.
 pub(crate) fn allocate(
     (keys, reader): (&KeySource<'_>, &Reader<'_>),
     id: ServerId,
@@ -24,11 +27,14 @@ pub(crate) fn allocate(
     manifest: &mut Manifest<'_>,
     txn: &mut Txn,
 ) -> Result<bool, AllocationError> {
-    let mut any = false;
+    let mut allocated = 0;
     for attachment in attached(reader, id)? {
-        any |= allocation::allocate((keys, reader), attachment, node, manifest, txn)?;
+        allocated += usize::from(allocation::allocate((keys, reader), attachment, node, manifest, txn)?);
+        if allocated == BATCH {
+            break;
+        }
     }
-    Ok(any)
+    Ok(allocated > 0)
 }
 
 /// Reverses [`allocate`] for the next batch of volumes; `None` if none is left.
@@ -105,13 +111,16 @@ pub(crate) fn preferred_host(reader: &Reader<'_>, id: ServerId) -> Result<Option
     Ok(None)
 }
 
-/// Marks the server's volumes as attached in `txn`.
-pub(crate) fn mark_attached(reader: &Reader<'_>, id: ServerId, txn: &mut Txn) -> Result<(), DecodeError> {
-    for (attachment, revision) in attached(reader, id)? {
+/// Marks the next batch of the server's volumes as attached in `txn`. Returns whether that was the last.
+pub(crate) fn mark_attached(reader: &Reader<'_>, id: ServerId, txn: &mut Txn) -> Result<bool, DecodeError> {
+    let mut pending = attached(reader, id)?;
+    pending.retain(|(attachment, _)| attachment.phase != Phase::Attached);
+    let is_last = pending.len() <= BATCH;
+    for (attachment, revision) in pending.into_iter().take(BATCH) {
         let next = Attachment { phase: Phase::Attached, is_fresh: false, ..attachment };
         txn.replace(next.key(), revision, next.encode());
     }
-    Ok(())
+    Ok(is_last)
 }
 
 /// Releases the server's volumes in `txn`, and deletes those created only for it.

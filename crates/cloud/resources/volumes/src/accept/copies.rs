@@ -180,7 +180,7 @@ fn storage_of_copy(
         return Ok(Storage { volume_type: from.volume_type, pool: from.pool.clone() });
     }
     let has_data = from.node.is_some();
-    let chosen = storage(reader, txn, caller, named, from.pool.as_deref().filter(|_| has_data))?;
+    let chosen = storage(reader, txn, Some(caller), named, from.pool.as_deref().filter(|_| has_data))?;
     // A volume that was restored from an encrypted backup is encrypted, whatever its type.
     if has_data && chosen.volume_type != from.volume_type {
         require_same_encryption(reader, from, chosen.volume_type)?;

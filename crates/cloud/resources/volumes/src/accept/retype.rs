@@ -34,7 +34,7 @@ impl Volumes {
         self.decide(cx, |reader, txn| {
             let (volume, revision) = changeable(reader, caller, (ResourceKind::Volumes, id))?;
             let Storage { volume_type, pool } =
-                storage(reader, txn, caller, Some(volume_type), volume.pool.as_deref())?;
+                storage(reader, txn, Some(caller), Some(volume_type), volume.pool.as_deref())?;
             crate::pool::require_space(reader, pool.as_deref().filter(|_| pool != volume.pool))?;
             crate::pool::require_safe_version(reader, pool.as_deref().filter(|_| pool != volume.pool))?;
             if volume_type == volume.volume_type {

@@ -70,7 +70,7 @@ pub(super) async fn reassign_node(
 }
 
 /// Whether a replica of `blob` can be read, and has the right checksum.
-pub(super) async fn has_good_replica(cx: &StepCx, blob: BlobRef) -> Result<bool, StepError> {
+pub async fn has_good_replica(cx: &StepCx, blob: BlobRef) -> Result<bool, StepError> {
     let _slot = cx.command_slot(VERIFIER).await;
     let replicas = verify::rpc::verify_blob(cx.peers.as_ref(), &cx.cx, blob, verify::UNLIMITED).await;
     // A verification leaves nothing to undo, regardless of the call's outcome.

@@ -10,7 +10,7 @@ use networks::{Network, NetworkId, Port, Subnet, SubnetId};
 use nodes::Aggregate;
 use placement::tree::DEPTH_MAX;
 use placement::{Claim, Holder as ClaimHolder, Node, Provider, ProviderId};
-use servers::operation::{BOOT, MIGRATE, SHELVE};
+use servers::operation::{BOOT, MIGRATE, RESTORE, SHELVE};
 use servers::{Migration, Reservation, ReservationId, Server, VmState};
 use store::{Key, Reader, Record};
 use volumes::VolumeRecord;
@@ -82,7 +82,7 @@ impl RecordSnapshot {
         let is_busy = |volume: &Uuid| reader.entry(&busy_key(&volume.to_string())).is_some();
         let migrations: Vec<Migration> = all(reader);
         let migrating_operations =
-            operations.values().filter(|operation| [MIGRATE, SHELVE].contains(&operation.kind.as_str()));
+            operations.values().filter(|operation| [MIGRATE, RESTORE, SHELVE].contains(&operation.kind.as_str()));
         RecordSnapshot {
             migration_claims: migrations.iter().flat_map(|it| &it.claims).map(|claim| *claim.as_uuid()).collect(),
             migrating: migrating_operations.filter_map(|operation| Uuid::try_parse(&operation.subject).ok()).collect(),

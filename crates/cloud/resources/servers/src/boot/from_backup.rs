@@ -1,0 +1,190 @@
+//! A new server from a server backup. The manifest supplies what the request omits.
+//!
+//! Unless the request names security groups, no NIC admits more traffic than the original's did.
+
+use std::time::Duration;
+
+use auth::{Caller, ProjectScope};
+use networks::{GroupId, Network, NetworkId, PortRequest, PortSecurity, Requester};
+use proto::compute::state::v1::ServerOperation;
+use store::{Reader, Txn};
+use telemetry::Cx;
+use volumes::VolumeRecord;
+
+use super::disk_requests::{self, VOLUMES_MAX};
+use super::image_mappings;
+use super::request::{NewServer, NicRequest, VolumeRequest, VolumeSource};
+use crate::accept::error::AcceptError;
+use crate::accept::limits::require_within_quota;
+use crate::backup_manifest::{BackupManifest, BackupNic, BackupVolume};
+use crate::firmware_state;
+use crate::operation::restore_budget;
+use crate::server::{Nic, Server};
+
+/// A request with the defaults of a backup.
+pub(super) struct Restore {
+    /// The caller, in the backup's project.
+    pub(super) caller: Caller,
+    pub(super) new: NewServer,
+    manifest: BackupManifest,
+}
+
+impl Restore {
+    /// `None` unless the image is a server backup that the caller may restore.
+    pub(super) fn of(
+        reader: &Reader<'_>,
+        caller: &Caller,
+        new: &NewServer,
+    ) -> Result<Option<Box<Restore>>, AcceptError> {
+        let Some(manifest) = BackupManifest::of(reader, &new.image)? else { return Ok(None) };
+        let Some(caller) = scope_to_owner(caller, new, &manifest) else { return Ok(None) };
+        let image = reader.get::<images::Image>(&manifest.image)?;
+        if image.is_some_and(|(image, _)| images::verify::is_lost(reader, &image)) {
+            let reason = volumes::content::CONTENT_LOST;
+            return Err(AcceptError::Invalid(format!(
+                "The backup {} cannot be read: {reason}. Choose another one.",
+                manifest.image
+            )));
+        }
+        let mut new = new.clone();
+        if new.flavor.is_empty() {
+            new.flavor.clone_from(&manifest.flavor);
+        }
+        if new.metadata.is_empty() {
+            new.metadata.clone_from(&manifest.metadata);
+        }
+        if new.nics == NicRequest::Auto {
+            let nic = |nic: &BackupNic| Nic {
+                port: PortRequest::Network { network: nic.network, fixed_ip: None },
+                tag: nic.tag.clone(),
+            };
+            new.nics = NicRequest::Nics(manifest.nics.iter().map(nic).collect());
+        }
+        new.config_drive |= manifest.config_drive;
+        Ok(Some(Box::new(Restore { caller, new, manifest })))
+    }
+
+    /// Gives the new server its key and its firmware state, and returns the input of its boot. `mapped` are the volumes that
+    /// the accepting commit adds.
+    pub(super) fn apply(
+        &self,
+        cx: &Cx,
+        reader: &Reader<'_>,
+        server: &mut Server,
+        mapped: &[VolumeRequest],
+        txn: &mut Txn,
+    ) -> Result<ServerOperation, AcceptError> {
+        // The key pair may have been deleted, or belong to another user.
+        server.key = server.key.take().or_else(|| self.manifest.key.clone());
+        if node_spec::security::Security::of(&server.content.hardware).has_state() {
+            firmware_state::copy(reader, firmware_state::id_in_backup(self.manifest.image), server.id, txn)?;
+        }
+        let nics = if self.new.security_groups.is_empty() { self.plan_nics(reader, server)? } else { Vec::new() };
+        Ok(ServerOperation {
+            nics: nics.iter().map(BackupNic::to_stored).collect(),
+            volumes: self
+                .plan_further_volumes(cx, reader, server, mapped)?
+                .iter()
+                .map(BackupVolume::to_stored)
+                .collect(),
+            ..ServerOperation::default()
+        })
+    }
+
+    /// The time for writing the volumes.
+    pub(super) fn budget(&self, reader: &Reader<'_>) -> Duration {
+        let backups =
+            self.manifest.volumes.iter().filter_map(|volume| reader.get::<VolumeRecord>(&volume.backup).ok()?);
+        restore_budget(backups.map(|(backup, _)| backup.gib).sum())
+    }
+
+    fn plan_nics(&self, reader: &Reader<'_>, server: &Server) -> Result<Vec<BackupNic>, AcceptError> {
+        let requester = Requester { project: server.project.clone(), admin: false };
+        let mut unused = self.manifest.nics.clone();
+        let mut nics = Vec::new();
+        for nic in &server.nics {
+            let network = match nic.port {
+                PortRequest::Network { network, .. } => network,
+                // An existing port retains its own groups.
+                PortRequest::Port(_) => NetworkId::from_uuid(world::ids::uuid::Uuid::nil()),
+            };
+            let mut security = match unused.iter().position(|original| original.network == network) {
+                Some(position) => unused.remove(position).security,
+                None => PortSecurity { is_enabled: true, groups: common_groups(&self.manifest.nics) },
+            };
+            // A group only admits traffic, so one that is gone can be omitted.
+            security.groups.retain(|group| networks::check_requests(reader, &requester, &[], &[*group]).is_ok());
+            // Only the owner of a network may disable port security on it.
+            let found = reader.get::<Network>(&network)?;
+            security.is_enabled |=
+                found.is_some_and(|(network, _)| network.port_security && network.standard.project != server.project);
+            nics.push(BackupNic { network, security, tag: None });
+        }
+        Ok(nics)
+    }
+
+    /// The volumes beyond those of the image's mapping, which exceed one transaction.
+    fn plan_further_volumes(
+        &self,
+        cx: &Cx,
+        reader: &Reader<'_>,
+        server: &Server,
+        mapped: &[VolumeRequest],
+    ) -> Result<Vec<BackupVolume>, AcceptError> {
+        let is_replaced = |volume: &BackupVolume| {
+            self.new.volumes.iter().any(|own| image_mappings::replaces(own, &request_for(volume)))
+        };
+        let further: Vec<&BackupVolume> =
+            self.manifest.volumes.iter().skip(VOLUMES_MAX).filter(|volume| !is_replaced(volume)).collect();
+        if further.is_empty() {
+            return Ok(Vec::new());
+        }
+        // A trial assigns their devices, and shows whether they would be refused.
+        let requests: Vec<VolumeRequest> =
+            mapped.iter().cloned().chain(further.iter().copied().map(request_for)).collect();
+        let mut trial = Txn::new();
+        let assigned = disk_requests::assign_volumes(cx, reader, &self.caller, server, &requests, &mut trial)?;
+        require_within_quota(reader, &trial)?;
+        let attachments = assigned.attachments.into_iter().skip(mapped.len());
+        Ok(attachments.zip(further).map(|(attachment, volume)| BackupVolume { attachment, ..volume.clone() }).collect())
+    }
+}
+
+/// An administrator restores into the owner's project. One who names networks or groups wants a server of their own.
+fn scope_to_owner(caller: &Caller, new: &NewServer, manifest: &BackupManifest) -> Option<Caller> {
+    let scope = caller.project.as_ref()?;
+    let restores_for_owner = caller.is_admin() && new.nics == NicRequest::Auto && new.security_groups.is_empty();
+    let project = Some(ProjectScope { id: manifest.project.clone(), ..scope.clone() });
+    if scope.id == manifest.project {
+        return Some(caller.clone());
+    }
+    // The owner can edit the image's mapping, which must not be resolved with an administrator's rights.
+    restores_for_owner.then(|| Caller {
+        project,
+        roles: vec!["member".to_owned(), "reader".to_owned()],
+        ..caller.clone()
+    })
+}
+
+/// The groups that all filtered NICs have.
+fn common_groups(nics: &[BackupNic]) -> Vec<GroupId> {
+    let mut filtered = nics.iter().map(|nic| &nic.security).filter(|security| security.is_enabled);
+    let mut groups = filtered.next().map(|security| security.groups.clone()).unwrap_or_default();
+    for security in filtered {
+        groups.retain(|group| security.groups.contains(group));
+    }
+    groups
+}
+
+fn request_for(BackupVolume { attachment, backup, volume_type }: &BackupVolume) -> VolumeRequest {
+    VolumeRequest {
+        source: VolumeSource::Backup { id: backup.to_string(), gib: None, volume_type: volume_type.clone() },
+        is_root: attachment.is_root,
+        is_cdrom: attachment.is_cdrom,
+        boot_index: attachment.boot_index,
+        delete_on_termination: attachment.delete_on_termination,
+        tag: attachment.tag.clone(),
+        device: Some(attachment.device.clone()),
+        bus: Some(attachment.bus.word().to_owned()),
+    }
+}

@@ -1,0 +1,208 @@
+//! Rolls all disks of a server, and its firmware state, back to one of its backups.
+//!
+//! After the backup is verified, the server leaves its host as in a shelve, and its records are reset to the backup. It is
+//! then an ordinary shelved server, which the operation [`PLACE`] unshelves. So a failure from there on loses nothing.
+
+use async_trait::async_trait;
+use coordinator::{Advance, Conclusion, Effect, Outcome, Step, StepCx, StepError, StepTime, Workflow};
+use dispatch::{OperationRequest, VERSION};
+use images::{Image, ImageId, needed, packs};
+use node_spec::failure;
+use prost::Message;
+use proto::agent::v1::{self as wire, perform_request::Action};
+use proto::compute::state::v1::{MigrateOperation, ServerOperation, ServerOperationState};
+use store::{Reader, Record, Txn};
+use volumes::server_backup::reset_to_backup;
+use volumes::workflow::step::has_good_replica;
+use volumes::{VolumeId, VolumeRecord};
+
+use super::shelve;
+use crate::backup_manifest::BackupManifest;
+use crate::fields::{bytes, uuid};
+use crate::firmware_state;
+use crate::operation::{PLACE, RESTORE};
+use crate::server::{Content, Task};
+use crate::step::{self, Context};
+
+/// The blobs that are verified between two journal entries.
+const VERIFY_BATCH: u32 = 64;
+
+pub(crate) fn workflow(context: &Context) -> Workflow {
+    Workflow::builder(RESTORE, VERSION)
+        .step(Verify)
+        .undoable(shelve::Stop(context.clone()))
+        .step(Confirm)
+        .no_return()
+        .step(shelve::Destroy(context.clone()))
+        .step(shelve::Release)
+        .step(ResetVolumes(context.clone()))
+        .step(ResetServer)
+        .build(StartPlacement)
+}
+
+/// Whether the server of a backup is being restored from it.
+pub(crate) fn is_reading(reader: &Reader<'_>, manifest: &BackupManifest) -> bool {
+    let running =
+        coordinator::record::running(reader, &manifest.server.to_string()).filter(|(it, _)| it.kind == RESTORE);
+    let input = running.and_then(|(operation, _)| ServerOperation::decode(operation.input).ok());
+    input.is_some_and(|input| input.image == bytes(manifest.image.as_uuid()))
+}
+
+fn image_id(cx: &StepCx) -> Result<ImageId, StepError> {
+    uuid(&step::input(cx)?.image).map(ImageId::from_uuid).map_err(StepError::fatal)
+}
+
+fn content_missing() -> StepError {
+    StepError::refused(failure!(BackupContentMissing, "the content of the backup is missing, damaged or unreachable"))
+}
+
+fn read_backup(reader: &Reader<'_>, id: VolumeId) -> Result<VolumeRecord, StepError> {
+    Ok(reader.get::<VolumeRecord>(&id)?.ok_or_else(content_missing)?.0)
+}
+
+struct Verify;
+
+#[async_trait]
+impl Step<ServerOperationState> for Verify {
+    const NAME: &'static str = "verify the backup";
+    const EFFECT: Effect = Effect::Call;
+
+    async fn run(&self, cx: &StepCx, state: &mut ServerOperationState) -> Result<Advance, StepError> {
+        let volumes = step::backup_volumes(cx)?;
+        let position = state.verified_disks as usize;
+        if position > volumes.len() {
+            return Ok(Advance::nothing());
+        }
+        let blobs = cx.view.read(|reader| {
+            // The root disk follows the volumes.
+            let image = match volumes.get(position) {
+                Some(volume) => read_backup(reader, volume.backup)?.backing_image().map(str::to_owned),
+                None => Some(image_id(cx)?.to_string()),
+            };
+            let Some(image) = image else { return Ok(Vec::new()) };
+            let (image, _) = reader.get_by_text::<Image>(&image)?.ok_or_else(content_missing)?;
+            Ok::<_, StepError>(packs::blobs(reader, &image))
+        });
+        let blobs = blobs.await??;
+        for blob in blobs.iter().skip(state.verified_blobs as usize).take(VERIFY_BATCH as usize) {
+            if !has_good_replica(cx, *blob).await? {
+                return Err(content_missing());
+            }
+        }
+        state.verified_blobs += VERIFY_BATCH;
+        if state.verified_blobs as usize >= blobs.len() {
+            state.verified_disks += 1;
+            state.verified_blobs = 0;
+        }
+        Ok(Advance::Again(Txn::new()))
+    }
+}
+
+/// Journals the point of no return before any command erases data.
+struct Confirm;
+
+#[async_trait]
+impl Step<ServerOperationState> for Confirm {
+    const NAME: &'static str = "confirm restore";
+    const EFFECT: Effect = Effect::Store;
+
+    async fn run(&self, cx: &StepCx, _state: &mut ServerOperationState) -> Result<Advance, StepError> {
+        // The nodes may have newer data, which the request was not meant to discard.
+        if cx.restored {
+            return Err(StepError::refused(failure!(CloudRestored, "the cell was restored from a backup meanwhile")));
+        }
+        let (server, revision) = step::required_server(cx).await?;
+        let mut txn = Txn::new();
+        txn.replace(server.key(), revision, server.encode());
+        Ok(Advance::Done(txn))
+    }
+}
+
+/// Erases one volume in each round.
+struct ResetVolumes(Context);
+
+#[async_trait]
+impl Step<ServerOperationState> for ResetVolumes {
+    const NAME: &'static str = "reset volumes to backup";
+    const EFFECT: Effect = Effect::Call;
+
+    async fn run(&self, cx: &StepCx, state: &mut ServerOperationState) -> Result<Advance, StepError> {
+        let Some(next) = step::backup_volumes(cx)?.into_iter().nth(state.reset_volumes as usize) else {
+            return Ok(Advance::nothing());
+        };
+        let id = next.attachment.volume;
+        let found = cx.view.read(|reader| {
+            if coordinator::record::running(reader, &id.to_string()).is_some() {
+                return Err(StepError::Retry { reason: format!("the volume {id} is busy").into(), unknown: true });
+            }
+            Ok((reader.get::<VolumeRecord>(&id)?, read_backup(reader, next.backup)?))
+        });
+        let (volume, backup) = found.await??;
+        if let Some((VolumeRecord { node: Some(node), pool, .. }, _)) = volume
+            && (pool.is_some() || dispatch::is_member(cx, &node).await?)
+        {
+            let erase = Action::Erase(wire::Erase { pool: pool.unwrap_or_default() });
+            dispatch::send(&self.0.sessions, cx, &node, id, erase).await?.done_or_retry()?;
+        }
+        let reset = cx.view.read(|reader| {
+            let mut txn = Txn::new();
+            reset_to_backup(reader, &mut txn, id, &backup, cx.cx.world().wall()).map(|()| txn)
+        });
+        let txn = reset.await??;
+        state.reset_volumes += 1;
+        Ok(Advance::Again(txn))
+    }
+}
+
+struct ResetServer;
+
+#[async_trait]
+impl Step<ServerOperationState> for ResetServer {
+    const NAME: &'static str = "reset server to backup";
+    const EFFECT: Effect = Effect::Store;
+
+    async fn run(&self, cx: &StepCx, _state: &mut ServerOperationState) -> Result<Advance, StepError> {
+        let (mut server, revision) = step::required_server(cx).await?;
+        let image = image_id(cx)?;
+        server.content = Content::from_stored(step::input(cx)?.content.unwrap_or_default());
+        server.shelved_image = server.has_local_root().then_some(image);
+        server.is_off = false;
+        server.fault = None;
+        let reset = cx.view.read(|reader| {
+            let mut txn = Txn::new();
+            let (found, found_revision) = reader.get::<Image>(&image)?.ok_or_else(content_missing)?;
+            needed::need(&found, found_revision, &mut txn);
+            firmware_state::copy(reader, firmware_state::id_in_backup(image), server.id, &mut txn)?;
+            txn.replace(server.key(), revision, server.encode());
+            Ok(Advance::Done(txn))
+        });
+        reset.await?
+    }
+}
+
+struct StartPlacement;
+
+#[async_trait]
+impl Conclusion<ServerOperationState> for StartPlacement {
+    async fn ended(
+        &self,
+        cx: &StepCx,
+        state: &ServerOperationState,
+        outcome: &Outcome,
+        times: &[StepTime],
+    ) -> Result<Txn, StepError> {
+        let is_deleted = step::server(cx).await?.is_none_or(|(server, _)| server.task == Some(Task::Deleting));
+        if is_deleted || matches!(outcome, Outcome::Failed(_)) {
+            return shelve::ShelveConclusion.ended(cx, state, outcome, times).await;
+        }
+        let server = bytes(step::subject(cx)?.as_uuid());
+        let input = MigrateOperation { server, stays_off: !step::input(cx)?.runs, ..MigrateOperation::default() };
+        // A subject has one operation at a time, so this commit cannot start the unshelve itself.
+        let started = cx.view.read(|reader| {
+            let mut txn = Txn::new();
+            OperationRequest::new(PLACE, cx.operation, &input).follow_up(cx, reader)?.begin(&cx.cx, &mut txn);
+            Ok(txn)
+        });
+        started.await?
+    }
+}
