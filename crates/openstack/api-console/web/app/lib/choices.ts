@@ -45,7 +45,9 @@ export const flavors: Choices = async (search) => {
 export const images: Choices = async (search) => {
   const list = (more: Parameters) =>
     listResources<Image>("image", { status: "active", "mainstay:search": search.trim(), limit, ...more });
-  const all = (await Promise.all([list({}), list({ visibility: "public" })])).flat();
+  const all = (await Promise.all([list({}), list({ visibility: "public" })]))
+    .flat()
+    .filter((it) => !it.os_glance_damaged);
   const rank = (it: Image) =>
     it.instance_uuid ? 3 : ownerOf(it) === me().project?.id ? 0 : it.visibility === "public" ? 1 : 2;
   const unique = [...new Map(all.map((it) => [it.id, it])).values()].sort((one, other) => rank(one) - rank(other));

@@ -71,6 +71,10 @@ export interface Image extends NamedResource {
   image_type?: string;
   backup_type?: string;
   instance_uuid?: string;
+  /** Only server backups have these read-only attributes. */
+  os_glance_verified_at?: string;
+  os_glance_damaged?: string;
+  os_glance_server?: string;
 }
 
 export interface Network extends NamedResource {

@@ -11,6 +11,7 @@ import type { Flavor } from "./openstack";
 export interface ImageFacts {
   name?: string | null;
   image_name?: string;
+  image_type?: string;
   os_distro?: string;
   os_admin_user?: string;
   disk_format?: string | null;
@@ -49,6 +50,8 @@ export const loginUser = (image: ImageFacts) =>
 /** Nothing is known about a deleted image. */
 export const imageFacts = async (id: string | undefined): Promise<ImageFacts> =>
   (id && (await getResource<ImageFacts>("image", id).catch(ignoreNotFound))) || {};
+
+export const isServerBackup = (image: ImageFacts) => image.image_type === "backup";
 
 export const imageGib = (image: ImageFacts) => (image.disk_format === "iso" ? 0 : (image.virtual_size ?? 0) / 2 ** 30);
 

@@ -3,11 +3,12 @@
 import { bytes, capital, cli, gib, mib } from "../lib/format";
 import { image, remove, send } from "../lib/http";
 import { createResource } from "../lib/kinds";
-import type { Image } from "../lib/openstack";
+import type { Image, Server } from "../lib/openstack";
 import type { RouteProps } from "../lib/sections";
 import { isOperator, me } from "../lib/session";
-import { CREATED, nameColumn, projectColumn, STATUS } from "../parts/columns";
-import { Detail } from "../parts/detail";
+import { isServerBackup } from "../lib/sizing";
+import { CREATED, nameColumn, projectColumn } from "../parts/columns";
+import { Detail, useResource } from "../parts/detail";
 import { failure } from "../parts/fixes";
 import type { Job, Offers } from "../parts/jobs";
 import { ListPage } from "../parts/list";
@@ -15,6 +16,8 @@ import { Facts, Section } from "../parts/page";
 import { deletion, NAME, update } from "../parts/standard-jobs";
 import { Name } from "../parts/values";
 import { commonFacts } from "./storage/parts";
+import { manifestFacts, manifestOf, needsOwner, restoreJobs, rollbackTarget } from "./storage/server-restore";
+import { DamageNote, isDamaged, lastVerified, STATUS_OR_DAMAGE, statusOrDamage } from "./storage/verification";
 import { newVolume } from "./storage/volume-jobs";
 
 /** Format, offset and magic number. */
@@ -76,15 +79,17 @@ const editing = (it: Image) =>
     }),
   );
 
-export function imageJobs(it: Image): Offers {
-  const [isActive, isBackup] = [it.status === "active", it.image_type === "backup"];
+/** With its `server`, a backup also offers a rollback. */
+export function imageJobs(it: Image, server?: Server): Offers {
+  const [isActive, isBackup] = [it.status === "active", isServerBackup(it)];
   const isOwn = isOperator() || it.owner === me().project?.id;
   const needed = Math.max(Math.ceil((it.virtual_size ?? it.size ?? 0) / 2 ** 30), it.min_disk, 10);
   const warning = isBackup
     ? "The backup will be permanently deleted, with the backups of its volumes."
     : "New servers cannot use the image. Existing ones keep running.";
   return [
-    isActive && { label: isBackup ? "Restore to new server" : "New server", to: `/servers/new?image=${it.id}` },
+    ...(isBackup ? restoreJobs(it, server) : []),
+    isActive && !isBackup && { label: "New server", to: `/servers/new?image=${it.id}` },
     isActive && !isBackup && newVolume(["image", it.id], needed),
     isOwn && { ...editing(it), submit: "Save" },
     isOwn && !it.protected && deletion("image", it, warning),
@@ -95,12 +100,12 @@ export const Images = () => (
   <ListPage<Image>
     kind="image"
     create={uploadImage}
-    jobs={imageJobs}
+    jobs={(it) => imageJobs(it)}
     filters={[{ name: "visibility", label: "Visibility", options: VISIBILITIES }]}
     empty="There are no images yet. Upload a distribution's cloud image."
     columns={[
       nameColumn("image"),
-      STATUS,
+      STATUS_OR_DAMAGE,
       { name: "Visibility", kind: "wide", cell: (it) => capital(it.visibility) },
       { name: "Format", kind: "wider", sort: "disk_format", cell: (it) => it.disk_format },
       projectColumn(),
@@ -110,9 +115,14 @@ export const Images = () => (
   />
 );
 
-export const ImagePage = ({ id }: RouteProps) => (
-  <Detail<Image> kind="image" id={id} jobs={imageJobs}>
-    {(it) => (
+function ImageDetails({ it }: { it: Image }) {
+  const [isBackup, manifest] = [isServerBackup(it), manifestOf(it)];
+  return (
+    <>
+      {isDamaged(it) && <DamageNote />}
+      {isBackup && it.status === "active" && !isDamaged(it) && needsOwner(it) && (
+        <p class="note">This backup does not record its server's settings. Restore it as a member of its project.</p>
+      )}
       <Section title="Details">
         <Facts
           facts={{
@@ -122,10 +132,24 @@ export const ImagePage = ({ id }: RouteProps) => (
             "Minimum RAM": it.min_ram > 0 && mib(it.min_ram),
             Visibility: `${capital(it.visibility)}${it.protected ? ", protected from deletion" : ""}`,
             Server: it.instance_uuid && <Name kind="server" id={it.instance_uuid} />,
+            ...(manifest && manifestFacts(manifest)),
+            "Last verified": isBackup && lastVerified(it),
             ...commonFacts(it),
           }}
         />
       </Section>
-    )}
-  </Detail>
-);
+    </>
+  );
+}
+
+export function ImagePage({ id }: RouteProps) {
+  const loaded = useResource<Image>("image", id);
+  const target = loaded.value && rollbackTarget(loaded.value);
+  const server = useResource<Server>("server", target, [`server/${target}`]);
+  const jobs = (it: Image) => imageJobs(it, server.isStale ? undefined : server.value);
+  return (
+    <Detail<Image> kind="image" id={id} loaded={loaded} status={statusOrDamage} jobs={jobs}>
+      {(it) => <ImageDetails it={it} />}
+    </Detail>
+  );
+}

@@ -8,16 +8,16 @@ import { reloadAll } from "../lib/live";
 import { useFetch } from "../lib/load";
 import type { Flavor } from "../lib/openstack";
 import { mayChange } from "../lib/session";
-import { fits, imageFacts, recommendedRam, smallestFlavor } from "../lib/sizing";
+import { fits, imageFacts, isServerBackup, recommendedRam, smallestFlavor } from "../lib/sizing";
 import { Fields, submitted, type Values } from "../parts/fields";
 import { failure } from "../parts/fixes";
 import { notifyError, useSubmit } from "../parts/jobs";
 import { notify } from "../parts/notices";
 import { Page, Problem, Redirect } from "../parts/page";
 import type { Tone } from "../parts/values";
-import { ACCESS, basics, COUNT_MAX, networking } from "./new-server/fields";
+import { access, basics, COUNT_MAX, networking } from "./new-server/fields";
 import { Fits } from "./new-server/fits";
-import { commands, isChosen, launch } from "./new-server/launch";
+import { commands, isChosen, launch, NONE } from "./new-server/launch";
 import "../style/server.css";
 
 async function sizing({ image: id, flavor }: Values) {
@@ -35,7 +35,7 @@ export function NewServer() {
   const [steps, setSteps] = useState<Record<string, [Tone, string]>>({});
   const sized = useFetch(query.image && `${query.image} ${query.flavor}`, ["flavor"], () => sizing(query));
   const { image = {}, automatic, flavor } = sized.value ?? {};
-  const groups = { Server: basics(image, automatic, flavor), Networking: networking(), Access: ACCESS };
+  const groups = { Server: basics(image, automatic, flavor), Networking: networking(), Access: access(image) };
   const values = { ...query, ...texts };
   const wanted = Math.min(Math.max(Math.floor(Number(query.count)) || 1, 1), COUNT_MAX);
   const given: Values = { ...submitted(Object.values(groups).flat(), values), count: `${wanted}`, data: texts.data };
@@ -43,6 +43,11 @@ export function NewServer() {
     Object.keys(changed).some((name) => name in texts)
       ? setTexts((before) => ({ ...before, ...changed }))
       : setQuery(changed);
+  // A backup may be of a private server, so it does not inherit the floating IP that another image has preselected.
+  const isBackup = isServerBackup(image);
+  useLayoutEffect(() => {
+    if (isBackup && isChosen(query.address)) setQuery({ address: NONE });
+  }, [isBackup]);
 
   const step: Step = async (label, found, create) => {
     const show = (...state: [Tone, string]) => setSteps((before) => ({ ...before, [label]: state }));

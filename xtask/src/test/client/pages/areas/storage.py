@@ -4,7 +4,7 @@ from calendar import SATURDAY
 from datetime import datetime
 
 from chromium import until
-from cloud import Api, Cloud, Json
+from cloud import KEY, Api, Cloud, Json
 from look import TWO_SCREENS, look
 from person import Person
 from sample import Sample
@@ -24,6 +24,13 @@ PAGES = (
 )
 V3 = "/volume/v3"
 POLICY = "mainstay:backup"
+NETWORK = "/network/v2.0"
+# Until the page is reloaded, overrides attributes of the resources with this name in all JSON responses. Null removes one.
+OVERRIDE = """
+    const [name, attributes] = arguments;
+    const parse = JSON.parse;
+    const changed = (it) => Object.entries({...it, ...attributes}).filter(([key]) => attributes[key] !== null);
+    JSON.parse = (text) => parse(text, (_, it) => (it?.name === name ? Object.fromEntries(changed(it)) : it));"""
 
 
 def populate(_cloud: Cloud, api: Api, sample: Sample) -> None:
@@ -144,19 +151,143 @@ def backups(cloud: Cloud, me: Person) -> None:
     me.sees_column("Name", ["tuesday"])
     assert list(named(api, "backups")) == ["tuesday"]
 
+    me.script(OVERRIDE, "tuesday", {"verified_at": "2020-01-01T00:00:00.000000"})
+    me.presses("tuesday")
+    me.sees("Last verified", "days ago", "Restore to new volume")
+    me.open("/backups")
+    me.script(OVERRIDE, "tuesday", {"fail_reason": "its stored content is missing or damaged"})
+    me.presses("tuesday")
+    is_damaged(me)
+
+
+def is_damaged(me: Person) -> None:
+    me.is_in_state("Damaged")
+    me.sees_error("cannot be restored")
+    for label in ("Restore", "Roll back", "More"):
+        me.sees_no(label, ".heading")
+
+
+def settings_of(api: Api, server: str) -> dict[str, Json]:
+    shown = api.shown(server)
+    ports = api("GET", f"{NETWORK}/ports?device_id={server}")["ports"]
+    return {
+        "project": shown["tenant_id"],
+        "flavor": shown["flavor"]["original_name"],
+        "key": shown["key_name"],
+        "metadata": shown["metadata"],
+        "nics": sorted((it["network_id"], sorted(it["security_groups"])) for it in ports),
+        "volumes": len(shown["os-extended-volumes:volumes_attached"]),
+    }
+
+
+def network_resources(cloud: Cloud) -> set[str]:
+    """The ids in all projects, except for default security groups, which appear on first use."""
+    kinds = ("networks", "routers", "security-groups", "floatingips")
+    lists = [cloud.admin("GET", f"{NETWORK}/{kind}")[kind.replace("-", "_")] for kind in kinds]
+    return {it["id"] for rows in lists for it in rows if it.get("name") != "default"}
+
+
+def active_server(api: Api, name: str) -> str:
+    server = str(until(name, lambda: api("GET", f"/compute/v2.1/servers?name={name}")["servers"])[0]["id"])
+    api.reaches(server, "ACTIVE")
+    return server
+
+
+def private_server(api: Api, name: str) -> str:
+    """It has a volume, and settings that the creation form would not choose."""
+    group = api.create(f"{NETWORK}/security-groups", name="internal")
+    api("POST", "/compute/v2.1/os-keypairs", {"keypair": {"name": "laptop", "public_key": KEY}})
+    flavors = {it["name"]: it["id"] for it in api("GET", "/compute/v2.1/flavors")["flavors"]}
+    server = api.server(
+        name,
+        flavorRef=flavors["m1.small"],
+        key_name="laptop",
+        security_groups=[{"name": group}],
+        metadata={"tier": "db"},
+    )
+    volume = api.create(f"{V3}/volumes", name="books", size=1)
+    api.reaches(server, "ACTIVE")
+    api.has_status(f"{V3}/volumes/{volume}", "available")
+    api("POST", f"/compute/v2.1/servers/{server}/os-volume_attachments", {"volumeAttachment": {"volumeId": volume}})
+    api.has_status(f"{V3}/volumes/{volume}", "in-use")
+    return server
+
+
+def server_restore(cloud: Cloud, me: Person) -> None:
+    cloud.external()
+    api = cloud.tenant("rosa", "registry")
+    server = private_server(api, "clerk")
+    original, resources = settings_of(api, server), network_resources(cloud)
+    me.logs_in("rosa")
+    me.goes("Backups")
     me.presses("Server backups")
     me.sees("A server backup has")
     me.does("New backup", {"Server": "clerk", "Name": "whole"})
     me.sees_row("whole", "Active", "clerk")
-    me.picks("Restore to new server", row="whole")
-    me.fills({"Name": "clerk-again", "SSH key": "None"})
-    until("the backup as the image", lambda: me.value("Image").startswith("whole"))
-    me.presses("Create server")
-    again = until("the server", lambda: api("GET", "/compute/v2.1/servers?name=again")["servers"])[0]["id"]
-    api.reaches(again, "ACTIVE")
-    restored = api.shown(again)
-    assert restored["image"]["id"] == server_backups(api, server, "active")[0]["id"]
-    assert len(restored["os-extended-volumes:volumes_attached"]) == 1
+    backup = server_backups(api, server, "active")[0]["id"]
+
+    me.opens("Restore to new server", row="whole")
+    me.sees("private, with security group internal", "laptop")
+    look(me, "restore-server", TWO_SCREENS)
+    me.submits()
+    restored = active_server(api, "clerk-restored")
+    assert api.shown(restored)["image"]["id"] == backup
+    assert settings_of(api, restored) == original
+
+    rolls_back(api, me, server, backup)
+    assert settings_of(api, server) == original
+    backup_conditions(me, "whole")
+
+    for it in (server, restored):
+        api("DELETE", f"/compute/v2.1/servers/{it}")
+    until("the deletions", lambda: not api("GET", "/compute/v2.1/servers")["servers"], 60)
+    me.logs_in_as_operator()
+    me.open(f"/backups/servers?project={api.project}")
+    me.opens("Restore to new server", row="whole")
+    assert "Roll back" not in me.script("return document.querySelector('tbody').textContent")
+    me.submits({"Name": "larger", "Flavor": "m1.medium"})
+    assert settings_of(api, active_server(api, "larger")) == original | {"flavor": "m1.medium"}
+    assert network_resources(cloud) <= resources
+
+
+def rolls_back(api: Api, me: Person, server: str, backup: str) -> None:
+    path = f"/compute/v2.1/servers/{server}/os-volume_attachments"
+    volume = api("GET", path)["volumeAttachments"][0]["volumeId"]
+    api("DELETE", f"{path}/{volume}")
+    api.has_status(f"{V3}/volumes/{volume}", "available")
+    me.open(f"/servers/{server}/backups")
+    me.opens("Roll back", row="whole")
+    assert me.rejection("Confirmation")
+    look(me, "roll-back-server", TWO_SCREENS)
+    # A rebuild of only the root disk would be accepted without the volume.
+    me.sends({"Confirmation": "clerk"})
+    me.sees_error("no longer attached")
+    api("POST", path, {"volumeAttachment": {"volumeId": volume}})
+    api.has_status(f"{V3}/volumes/{volume}", "in-use")
+    me.open("/backups/servers")
+    me.does("Roll back", {"Confirmation": "clerk"}, row="whole")
+    until("the rollback", lambda: api.shown(server)["image"]["id"] == backup, 60)
+    api.reaches(server, "ACTIVE")
+
+
+def backup_conditions(me: Person, name: str) -> None:
+    """A verified backup, a damaged one, and one of an earlier release."""
+
+    def opens_with(**attributes: str | None) -> None:
+        me.open("/backups/servers")
+        me.script(OVERRIDE, name, attributes)
+        me.presses(name)
+
+    opens_with(os_glance_verified_at="2020-01-01T00:00:00Z")
+    me.sees("Last verified", "days ago", "m1.small", "Roll back")
+    me.sees_no("os_glance")
+    opens_with(os_glance_damaged="true")
+    is_damaged(me)
+    opens_with(os_glance_server=None)
+    me.is_in_state("Active")
+    me.picks("Restore to new server")
+    until("no floating IP", lambda: me.value("Floating IP") == "None")
+    assert me.value("Allow SSH") == "Only as the security group allows"
 
 
 def schedules(cloud: Cloud, me: Person) -> None:
@@ -238,4 +369,10 @@ def images(cloud: Cloud, me: Person) -> None:
     assert not api("GET", own)["images"]
 
 
-PARTS = {"volumes": volumes, "backups": backups, "schedules": schedules, "images": images}
+PARTS = {
+    "volumes": volumes,
+    "backups": backups,
+    "server-restore": server_restore,
+    "schedules": schedules,
+    "images": images,
+}

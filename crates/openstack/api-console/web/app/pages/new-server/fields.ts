@@ -7,7 +7,15 @@ import { matches, mib } from "../../lib/format";
 import { getResource, topicsOf } from "../../lib/kinds";
 import type { Flavor, Network } from "../../lib/openstack";
 import { me } from "../../lib/session";
-import { fits, flavorLabel, flavorsThat, type ImageFacts, imageFacts, recommendedRam } from "../../lib/sizing";
+import {
+  fits,
+  flavorLabel,
+  flavorsThat,
+  type ImageFacts,
+  imageFacts,
+  isServerBackup,
+  recommendedRam,
+} from "../../lib/sizing";
 import type { Field, Values } from "../../parts/fields";
 import { isChosen, NEW, NONE } from "./launch";
 
@@ -35,14 +43,15 @@ const networks: choices.Choices = async (search, values) => {
   return all;
 };
 
-const addresses: choices.Choices = async (search, { network, count }) => {
+const addresses: choices.Choices = async (search, { network, count, image }) => {
   if (!network) return [];
   // Each reason has its own value, so that the default returns with another network.
   if (network !== NEW && (await getResource<Network>("network", network)).shared)
     return [{ id: `${NONE}shared`, name: "None: the network is shared" }];
   const all = await addressChoices(me().project?.id ?? "", count === "1");
   if (!all.length) return [{ id: `${NONE}external`, name: "None: the cell has no external network" }];
-  return all.toSpliced(1, 0, { id: NONE, name: "None" }).filter((it) => matches(search, it.name));
+  const position = isServerBackup(await imageFacts(image)) ? 0 : 1;
+  return all.toSpliced(position, 0, { id: NONE, name: "None" }).filter((it) => matches(search, it.name));
 };
 
 export const basics = (image: ImageFacts, automatic: Flavor | undefined, flavor: Flavor | undefined): Field[] => [
@@ -89,7 +98,7 @@ export const networking = (): Field[] => [
     name: "address",
     label: "Floating IP",
     choices: addresses,
-    dependsOn: ["network", "count"],
+    dependsOn: ["network", "count", "image"],
     topics: ["floating IP", "network"],
     hint: ({ address }) => isChosen(address) && "A router is created and connected if needed.",
   },
@@ -102,7 +111,7 @@ export const networking = (): Field[] => [
   },
 ];
 
-export const ACCESS: Field[] = [
+export const access = (image: ImageFacts): Field[] => [
   {
     name: "key",
     label: "SSH key",
@@ -117,7 +126,7 @@ export const ACCESS: Field[] = [
     name: "ssh",
     label: "Allow SSH",
     choices: { any: "From anywhere", range: "From an address range", no: "Only as the security group allows" },
-    initial: "any",
+    initial: isServerBackup(image) ? "no" : "any",
   },
   { name: "source", label: "Source CIDR", validate: validateIpv4Range, when: ({ ssh }) => ssh === "range" },
   {

@@ -6,7 +6,7 @@ import { asApiError, post } from "../../lib/http";
 import { apiPath, linkTo } from "../../lib/kinds";
 import type { Volume } from "../../lib/openstack";
 import type { RouteProps } from "../../lib/sections";
-import { CREATED, nameColumn, projectColumn, relatedColumn, STATUS } from "../../parts/columns";
+import { CREATED, nameColumn, projectColumn, relatedColumn } from "../../parts/columns";
 import { Detail } from "../../parts/detail";
 import { failure } from "../../parts/fixes";
 import type { Offers } from "../../parts/jobs";
@@ -17,6 +17,7 @@ import { deletion, renaming } from "../../parts/standard-jobs";
 import { Name } from "../../parts/values";
 import { commonFacts, SIZE } from "./parts";
 import type { Copy } from "./types";
+import { DamageNote, isDamaged, LAST_VERIFIED, lastVerified, STATUS_OR_DAMAGE, statusOrDamage } from "./verification";
 import { inProjectOf, newCopy, newVolume } from "./volume-jobs";
 
 type CopyKind = "snapshot" | "backup";
@@ -77,7 +78,7 @@ function copyJobs(kind: CopyKind, row: Copy): Offers {
           },
         ];
   return [
-    ...(row.status === "available" ? restores : []),
+    ...(row.status === "available" && !isDamaged(row) ? restores : []),
     renaming(kind, row),
     deletion(kind, row, `The ${kind} will be permanently deleted. Volumes that were created from it remain.`),
   ];
@@ -93,9 +94,10 @@ const listOf = (kind: CopyKind, volume?: Volume) => ({
   jobs: (row: Copy) => copyJobs(kind, row),
   columns: [
     nameColumn(kind),
-    STATUS,
+    STATUS_OR_DAMAGE,
     !volume && relatedColumn<Copy>("Volume", "volume", (it) => it.volume_id),
     kind === "backup" && { name: "Type", kind: "wider" as const, cell: backupType },
+    kind === "backup" && LAST_VERIFIED,
     !volume && projectColumn(),
     SIZE,
     CREATED,
@@ -130,10 +132,11 @@ export const Backups = () => (
 export const copyPage =
   (kind: CopyKind) =>
   ({ id }: RouteProps) => (
-    <Detail<Copy> kind={kind} id={id} jobs={(row) => copyJobs(kind, row)}>
+    <Detail<Copy> kind={kind} id={id} status={statusOrDamage} jobs={(row) => copyJobs(kind, row)}>
       {(it) => (
         <>
-          {it.fail_reason && (
+          {isDamaged(it) && <DamageNote />}
+          {it.fail_reason && !isDamaged(it) && (
             <p class="note bad">
               <Message text={it.fail_reason} />
             </p>
@@ -144,6 +147,7 @@ export const copyPage =
                 Volume: <Name kind="volume" id={it.volume_id} />,
                 Size: gib(it.size),
                 Type: kind === "backup" && backupType(it),
+                "Last verified": kind === "backup" && lastVerified(it),
                 ...commonFacts(it),
               }}
             />

@@ -3,11 +3,13 @@
 import { of } from "../../lib/choices";
 import { cli } from "../../lib/format";
 import { get, post } from "../../lib/http";
-import { apiPath } from "../../lib/kinds";
+import { apiPath, getResource } from "../../lib/kinds";
 import { listResources } from "../../lib/lists";
 import { useFetch } from "../../lib/load";
+import { rememberNames } from "../../lib/names";
 import type { Action, Image, Server } from "../../lib/openstack";
-import { CREATED, nameColumn, projectColumn, relatedColumn, STATUS } from "../../parts/columns";
+import { inParallel } from "../../lib/pool";
+import { CREATED, nameColumn, projectColumn, relatedColumn } from "../../parts/columns";
 import type { Job } from "../../parts/jobs";
 import { List, ListPage } from "../../parts/list";
 import { Message } from "../../parts/message";
@@ -17,6 +19,8 @@ import { Ago } from "../../parts/values";
 import { imageJobs } from "../images";
 import { BackupTabs } from "./copies";
 import { Schedule } from "./schedule";
+import { rollbackTarget } from "./server-restore";
+import { LAST_VERIFIED, STATUS_OR_DAMAGE } from "./verification";
 import { datedName } from "./volume-jobs";
 
 const newBackup = (server?: Server): Job => ({
@@ -40,25 +44,48 @@ const newBackup = (server?: Server): Job => ({
   done: "Creating the backup.",
 });
 
+/** A symbol, because an image may have a property of any name. */
+const SERVER = Symbol();
+type Row = Image & { [SERVER]?: Server | undefined };
+
+/** Adds the servers that still exist. The compute API has no filter for several ids. */
+async function withServers(rows: Row[]): Promise<Row[]> {
+  const servers = new Map<string | undefined, Server>();
+  const ids = new Set(rows.flatMap((it) => rollbackTarget(it) ?? []));
+  await inParallel([...ids], async (id) => {
+    // A failed lookup must not hide the backups.
+    const server = await getResource<Server>("server", id).catch(() => undefined);
+    if (server) servers.set(id, server);
+  });
+  rememberNames("server", [...servers.values()]);
+  return rows.map((it) => ({ ...it, [SERVER]: servers.get(it.instance_uuid) }));
+}
+
 const listOf = (server?: Server) => ({
   kind: "image" as const,
   noun: "backup",
   query: { image_type: "backup", instance_uuid: server?.id },
   empty: "There are no backups yet. A server backup has all of its disks at one moment.",
   create: newBackup(server),
-  jobs: imageJobs,
+  jobs: (it: Row) => imageJobs(it, server ?? it[SERVER]),
   columns: [
     nameColumn("image"),
-    STATUS,
+    STATUS_OR_DAMAGE,
     !server && relatedColumn<Image>("Server", "server", (it) => it.instance_uuid),
     { name: "Type", kind: "wide" as const, cell: (it: Image) => <bdi>{it.backup_type}</bdi> },
+    LAST_VERIFIED,
     !server && projectColumn(),
     CREATED,
   ],
 });
 
 export const AllServerBackups = () => (
-  <ListPage<Image> {...listOf()} label="Backups" command="openstack image list --property image_type=backup">
+  <ListPage<Row>
+    {...listOf()}
+    extend={withServers}
+    label="Backups"
+    command="openstack image list --property image_type=backup"
+  >
     <BackupTabs current="Server backups" />
   </ListPage>
 );

@@ -12,6 +12,7 @@ export interface Copy extends NamedResource {
   metadata: Record<string, string>;
   is_incremental?: boolean;
   fail_reason?: string | null;
+  verified_at?: string | null;
 }
 
 export interface VolumeMessage {

@@ -11,6 +11,8 @@ import { failure } from "../../parts/fixes";
 import type { Job, Offers } from "../../parts/jobs";
 import { deletion, NAME, renaming } from "../../parts/standard-jobs";
 import { scheduleJob } from "./schedule-jobs";
+import type { Copy } from "./types";
+import { isDamaged } from "./verification";
 
 /** The attribute and the command's option for each kind of source. */
 const SOURCES = {
@@ -24,7 +26,8 @@ type Source = keyof typeof SOURCES;
 const types: Choices = async () => (await get<{ volume_types: NamedResource[] }>(volume("types"))).volume_types;
 const sources: Choices = (search, values) => {
   const kind = values.source as Source;
-  return of(kind, { status: { image: "active", volume: "" }[kind as string] ?? "available" })(search, values);
+  const status = { image: "active", volume: "" }[kind as string] ?? "available";
+  return of<Copy>(kind, { status }, kind === "backup" ? { where: (it) => !isDamaged(it) } : {})(search, values);
 };
 
 /** Restricts an operator's list to the project of `row`. */
