@@ -80,14 +80,10 @@ impl DebianVm {
         Ok(vm)
     }
 
-    /// Boots the VM with `qemu`, which already describes its hardware, and prints its output. `payload` is its second
-    /// disk, and `args` are the arguments of its script.
-    ///
-    /// # Errors
-    /// If the script fails.
-    pub(crate) fn run(
+    /// Completes the command line as [`Self::run`] does, for a caller that manages the process itself.
+    pub(crate) fn add_options(
         &self,
-        mut qemu: Command,
+        qemu: &mut Command,
         kernel_options: &str,
         payload: &Path,
         args: &[String],
@@ -100,6 +96,22 @@ impl DebianVm {
         }
         let first = "root=/dev/vda rw init=/first console=ttyS0 quiet loglevel=1 panic=-1";
         qemu.args(["-append", &format!("{first} {kernel_options} -- {}", args.join(" "))]);
+        Ok(())
+    }
+
+    /// Boots the VM with `qemu`, which already describes its hardware, and prints its output. `payload` is its second
+    /// disk, and `args` are the arguments of its script.
+    ///
+    /// # Errors
+    /// If the script fails.
+    pub(crate) fn run(
+        &self,
+        mut qemu: Command,
+        kernel_options: &str,
+        payload: &Path,
+        args: &[String],
+    ) -> anyhow::Result<()> {
+        self.add_options(&mut qemu, kernel_options, payload, args)?;
         let mut child = qemu.stdin(Stdio::null()).stdout(Stdio::piped()).spawn().context("cannot start the VM")?;
         let serial = child.stdout.take().context("the VM has no serial line")?;
         for line in BufReader::new(serial).split(b'\n') {

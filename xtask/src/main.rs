@@ -14,6 +14,7 @@ mod debian_vm;
 mod fuzz;
 mod go;
 mod host_image;
+mod integrity;
 mod on_debian;
 mod on_hardware;
 mod package;
@@ -123,6 +124,8 @@ enum Verb {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         args: Vec<OsString>,
     },
+    /// Mix storage operations with faults in QEMU, disks and S3, and verify every write that real guests have synced.
+    Integrity(integrity::Options),
     /// Fuzz the parsers of untrusted input: `cargo xtask fuzz dhcp --minutes 10`.
     Fuzz(fuzz::Options),
     /// Run a multi-host cell on this machine, one network namespace per host: `cargo xtask cell up --control 3 --nodes
@@ -227,6 +230,7 @@ fn perform(verb: Verb) -> anyhow::Result<()> {
         Verb::Sweep { args } => sim::by_hand("sweep", &args),
         Verb::Bench { args } => bench::bench(&args),
         Verb::Chaos { args } => chaos::chaos(&args),
+        Verb::Integrity(options) => integrity::check(&options),
         Verb::Fuzz(options) => fuzz::fuzz(&options),
         Verb::Cell { args } => cell::cell(&args),
         Verb::Upgrade(options) => upgrade::upgrade(&options),

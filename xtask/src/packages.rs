@@ -88,6 +88,11 @@ pub(crate) fn for_volume_benchmarks() -> anyhow::Result<()> {
     install(CEPH.iter().copied().chain(["zstd"]).collect())
 }
 
+/// Installs the tools that unpack Debian 13's QEMU.
+pub(crate) fn for_later_qemu() -> anyhow::Result<()> {
+    install(qemu::PACKAGES.iter().copied().collect())
+}
+
 /// Installs the packages for migrating servers and fencing hosts.
 pub(crate) fn for_migrations() -> anyhow::Result<()> {
     install(qemu::PACKAGES.iter().copied().chain(["fence-agents"]).collect())

@@ -196,7 +196,7 @@ fn copy_executable(from: &Path, to: &Path) -> anyhow::Result<()> {
 
 /// A command whose descendants end with it, or with this process. Daemons and guests are built to outlive their
 /// parents, and those of an interrupted check would disturb the resumed one.
-fn in_pid_namespace(program: &Path) -> Command {
+pub(crate) fn in_pid_namespace(program: &Path) -> Command {
     let mut command = run::command("setpriv");
     command.args(["--pdeathsig=KILL", "unshare", "--pid", "--mount-proc", "--kill-child"]);
     // The shell is the namespace's first process, and reaps orphans. Without `exit` it would replace itself.

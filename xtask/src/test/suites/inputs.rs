@@ -12,8 +12,16 @@ use super::Suite;
 use crate::{paths, run};
 
 /// Prefixes of the files that count only for the suites that list them. Documents are treated alike.
-const LISTED_BY_SUITES: &[&str] =
-    &["bench/", "docs/", "sim/", "tests/tests/", "xtask/src/test/acme", "xtask/src/test/client", "xtask/src/tidy"];
+const LISTED_BY_SUITES: &[&str] = &[
+    "bench/",
+    "docs/",
+    "sim/",
+    "tests/tests/",
+    "xtask/src/integrity",
+    "xtask/src/test/acme",
+    "xtask/src/test/client",
+    "xtask/src/tidy",
+];
 
 /// The state of the working tree and the environment.
 pub(super) struct Inputs {

@@ -1,9 +1,9 @@
 //! The long suites: those that take minutes or hours, or wait in real time. `docs/testing.md` describes them.
 
-use super::Suite;
 use super::selection::{Tests, prepend_path};
+use super::{Suite, read_seed};
 use crate::test::{self, TestOptions, acme, client, count, doctests};
-use crate::{cloud_image, host_image, package, packages, programs, python, qemu, run, sim, upgrade};
+use crate::{cloud_image, host_image, integrity, package, packages, programs, python, qemu, run, sim, upgrade};
 
 /// The suites of `--all`.
 pub(super) const SUITES: &[Suite] = &[
@@ -209,6 +209,13 @@ pub(super) const SUITES: &[Suite] = &[
         files: &["tests/tests/suites/buckets"],
         prepare: || programs::s3_server().map(drop),
         run: test_buckets,
+    },
+    Suite {
+        name: "integrity",
+        description: "real guests that verify their writes under storage operations and faults",
+        files: &["xtask/src/integrity"],
+        prepare: integrity::prepare,
+        run: || integrity::run_suite(read_seed()?),
     },
     Suite {
         name: "kernel",

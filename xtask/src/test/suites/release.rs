@@ -6,7 +6,7 @@ use super::long::{self, install_python};
 use super::selection::Tests;
 use super::{Suite, read_seed};
 use crate::test::client;
-use crate::{build, packages, programs, qemu, run, upgrade};
+use crate::{build, integrity, packages, programs, qemu, run, upgrade};
 
 /// The cases of the sweep: one workflow each of servers, volumes and migration.
 const SWEEP_CASES: &str = "boot,attach,resize";
@@ -75,6 +75,13 @@ pub(super) const CHECKS: &[Suite] = &[
         files: &["tests/tests/suites/buckets"],
         prepare: || programs::s3_server().map(drop),
         run: long::test_buckets,
+    },
+    Suite {
+        name: "integrity",
+        description: "real guests that verify their writes under each storage operation and fault",
+        files: &["xtask/src/integrity"],
+        prepare: packages::for_pools,
+        run: || integrity::run_sample(read_seed()?),
     },
     Suite {
         name: "client",

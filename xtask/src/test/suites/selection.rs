@@ -68,7 +68,7 @@ impl Tests {
 }
 
 /// Puts `dir` first in the `PATH` of a command.
-pub(super) fn prepend_path(command: &mut Command, dir: PathBuf) -> anyhow::Result<()> {
+pub(crate) fn prepend_path(command: &mut Command, dir: PathBuf) -> anyhow::Result<()> {
     let own = std::env::var_os("PATH").unwrap_or_default();
     command.env("PATH", std::env::join_paths(std::iter::once(dir).chain(std::env::split_paths(&own)))?);
     Ok(())
