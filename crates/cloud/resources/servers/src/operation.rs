@@ -53,6 +53,12 @@ pub(crate) const BOOT_WITH_HINTS: u32 = 3;
 pub(crate) const BOOT_WITH_VOLUMES: u32 = 4;
 /// The version of boots from a backup with a manifest.
 pub(crate) const BOOT_FROM_BACKUP: u32 = 5;
+
+/// The number of the step that claims a server's capacity and ports. A boot from a backup adds volumes before it.
+pub fn claim_step(operation: &coordinator::record::Operation) -> usize {
+    usize::from(operation.kind == BOOT && operation.version == BOOT_FROM_BACKUP)
+}
+
 /// The number of NICs that always fit in one transaction, regardless of their subnets and security groups.
 const NICS_PER_TXN: usize = 2;
 

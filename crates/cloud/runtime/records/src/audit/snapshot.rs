@@ -10,7 +10,7 @@ use networks::{Network, NetworkId, Port, Subnet, SubnetId};
 use nodes::Aggregate;
 use placement::tree::DEPTH_MAX;
 use placement::{Claim, Holder as ClaimHolder, Node, Provider, ProviderId};
-use servers::operation::{BOOT, MIGRATE, RESTORE, SHELVE};
+use servers::operation::{BOOT, MIGRATE, RESTORE, SHELVE, claim_step};
 use servers::{Migration, Reservation, ReservationId, Server, VmState};
 use store::{Key, Reader, Record};
 use volumes::VolumeRecord;
@@ -27,7 +27,7 @@ pub(crate) struct RecordSnapshot {
     pub(crate) claims: BTreeMap<Uuid, Claim>,
     pub(crate) providers: BTreeMap<ProviderId, Provider>,
     nodes: BTreeSet<String>,
-    /// Operations that are running or undoing their first step.
+    /// Operations that are running or undoing the step that claims, or an earlier one.
     claiming: BTreeSet<OperationId>,
     pub(crate) reservations: Vec<Reservation>,
     /// The reservation that holds each slot.
@@ -72,7 +72,7 @@ impl RecordSnapshot {
         let claims = |operation: &&OperationId| {
             let journal = coordinator::record::journal(reader, **operation).unwrap_or_default();
             match Progress::replay(usize::MAX, &journal).next() {
-                NextStep::Run(step) | NextStep::Undo(step) => step == 0,
+                NextStep::Run(step) | NextStep::Undo(step) => step <= claim_step(&operations[*operation]),
                 NextStep::Fail(_) => true,
                 NextStep::Succeed => false,
             }
