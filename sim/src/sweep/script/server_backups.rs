@@ -9,7 +9,7 @@ use volumes::{Attachment, Phase, VolumeRecord};
 use super::create::{ServerVariant, create_anti_affine, create_with};
 use super::disks::{self, VolumeAction};
 use super::{cx, id_of, outcome_of};
-use crate::cell::{Answer, Cell, caller, tenant};
+use crate::cell::{Answer, Cell, PROJECT, caller, tenant};
 use crate::churn::Oracle;
 use crate::churn::requests::plain_server;
 use crate::sweep::trial;
@@ -159,6 +159,14 @@ async fn create_with_remote_volumes(cell: &Cell, oracle: &Mutex<Oracle>) {
 }
 
 async fn create_with_many_volumes(cell: &Cell, oracle: &Mutex<Oracle>) {
+    let answer = cell.ask(|control| {
+        Box::pin(async move {
+            let unlimited = [("volumes".to_owned(), -1)].into();
+            control.servers.set_limits(&cx(&control, "req-quota"), PROJECT, &unlimited, false).await
+        })
+    });
+    let answer = answer.await;
+    cell.exec.note("operator", "lift the volume quota", &format!("{answer:?}"));
     create_with(cell, oracle, "it", ServerVariant::OnVolumes).await;
     for number in 2..WIDE_VOLUMES {
         let volume = format!("00000000-0000-4000-8000-000000000c{number:02}");
