@@ -98,6 +98,21 @@ fn audit_and_status_name_a_backup_without_content() {
 }
 
 #[test]
+fn backup_shows_its_verification_from_microversion_3_60() {
+    let cell = Cell::start(1);
+    let storage = Storage(cell.admin());
+    let (_, backup, _) = backed_up(&cell, &storage);
+    let is_shown = |version: &str| {
+        let headers = [("openstack-api-version", version)];
+        let shown = storage.0.send("GET", &format!("/volume/v3/backups/{backup}"), &headers, None).expect("an answer");
+        shown.is(200).body["backup"].get("verified_at").is_some()
+    };
+    assert!(cell.operator_text(&["audit", "--verify-data"]).0);
+    assert!(is_shown("volume 3.60"));
+    assert!(!is_shown("volume 3.59"));
+}
+
+#[test]
 fn verify_data_finds_a_flipped_bit() {
     let cell = Cell::start(1);
     corrupt(&blobs(&cell)[0]);

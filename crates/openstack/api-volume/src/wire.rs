@@ -83,7 +83,6 @@ fn backup(cx: &RequestCx, caller: &Caller, info: &VolumeInfo, backup: &Backup) -
         // Any backup can be deleted at any time.
         "has_dependent_backups": false,
         "fail_reason": record.fault.as_ref().map(fail_reason).or(loss),
-        "verified_at": info.condition.and_then(Condition::verified_at).map(iso_micro),
         "created_at": iso_micro(record.created),
         "updated_at": iso_micro(record.updated),
         "data_timestamp": iso_micro(record.created),
@@ -97,6 +96,10 @@ fn backup(cx: &RequestCx, caller: &Caller, info: &VolumeInfo, backup: &Backup) -
     }
     if version.at_least(3, 56) {
         out["user_id"] = json!(record.user.as_str());
+    }
+    // Cinder lacks this member, and Tempest refuses unknown ones at the earlier microversions that it requests.
+    if let Some(time) = info.condition.and_then(Condition::verified_at).filter(|_| version.at_least(3, 60)) {
+        out["verified_at"] = json!(iso_micro(time));
     }
     out
 }
