@@ -28,7 +28,8 @@ struct PageConditions(Mutex<Cache>);
 
 impl Derived for PageConditions {
     fn set_entry(&mut self, key: &Key, _: Option<&Entry>) {
-        let (cache, key) = (self.0.get_mut(), key.to_text());
+        let cache = self.0.get_mut();
+        let key = key.to_text();
         let id = key
             .strip_prefix(Replica::TABLE)
             .or_else(|| key.strip_prefix(Object::TABLE))

@@ -10,7 +10,7 @@ use blobstore::{BlobRef, Sha256};
 use config::keys;
 use parking_lot::Mutex;
 use store::Reader;
-use world::Wall;
+use world::{Mono, Wall};
 
 use crate::holders::{Object, ObjectState, Replica};
 use crate::replica::find_blob;
@@ -18,6 +18,10 @@ use crate::service::Images;
 
 /// The longest wait between two searches for replicas that are due. A search reads only the local view.
 const SEARCH_INTERVAL_MAX: Duration = Duration::from_secs(600);
+/// The first search comes early, so that a process which restarts often still makes progress.
+const FIRST_SEARCH_DELAY: Duration = Duration::from_secs(60);
+/// The longest wait until a damaged object is read again. Each read costs a download.
+const DAMAGED_INTERVAL_MAX: Duration = Duration::from_secs(6 * 3600);
 /// The pause after each blob, which bounds the commits for small ones.
 const PAUSE: Duration = Duration::from_millis(100);
 /// A time further in the future than this came from a wrong clock, and must not postpone the scrub.
@@ -27,6 +31,8 @@ const SKEW_MAX: Duration = Duration::from_secs(3600);
 #[derive(Default)]
 pub struct Scrub {
     problem: Mutex<Option<String>>,
+    /// When this service last read the objects that were known to be damaged.
+    damaged_read: Mutex<Option<Mono>>,
 }
 
 /// A replica to verify.
@@ -34,6 +40,7 @@ struct DueReplica {
     verified: Option<Wall>,
     hash: Sha256,
     holder: String,
+    is_damaged: bool,
 }
 
 impl Scrub {
@@ -50,18 +57,26 @@ impl Scrub {
     }
 
     async fn run(self: Arc<Self>, images: Weak<Images>) {
-        while let Some(service) = images.upgrade() {
-            let world = service.world.clone();
-            let settings = Arc::clone(&service.context.settings);
-            drop(service);
+        let Some(service) = images.upgrade() else { return };
+        let world = service.world.clone();
+        let settings = Arc::clone(&service.context.settings);
+        drop(service);
+        let mut searched = world.now();
+        let mut interval_max = FIRST_SEARCH_DELAY;
+        loop {
             let configured = settings.revision();
-            let wait = settings.get(&keys::IMAGE_SCRUB_INTERVAL).min(SEARCH_INTERVAL_MAX);
-            if world.timeout(wait, settings.changed(configured)).await.is_err()
-                && let Some(service) =
-                    images.upgrade().filter(|service| service.view.is_complete() && service.records_verifications())
-            {
+            let interval = settings.get(&keys::IMAGE_SCRUB_INTERVAL).min(interval_max);
+            // A change of the configuration may shorten the wait, but never begins it again.
+            let remaining = interval.saturating_sub(world.now().since(searched));
+            if !remaining.is_zero() && world.timeout(remaining, settings.changed(configured)).await.is_ok() {
+                continue;
+            }
+            let Some(service) = images.upgrade() else { return };
+            if service.view.is_complete() && service.records_verifications() {
                 self.verify_due(&service).await;
             }
+            searched = world.now();
+            interval_max = SEARCH_INTERVAL_MAX;
         }
     }
 
@@ -72,7 +87,17 @@ impl Scrub {
         let started = images.world.now();
         let mut count = 0;
         let mut problem = None;
-        for DueReplica { hash, holder, .. } in images.view.peek(|reader| find_due(images, reader, interval)) {
+        let damaged_interval =
+            if interval > SEARCH_INTERVAL_MAX { DAMAGED_INTERVAL_MAX.min(interval) } else { Duration::ZERO };
+        let reads_damaged = self.damaged_read.lock().is_none_or(|time| started.since(time) >= damaged_interval);
+        for DueReplica { hash, holder, is_damaged, .. } in images.view.peek(|reader| find_due(images, reader, interval))
+        {
+            if is_damaged {
+                if !reads_damaged {
+                    continue;
+                }
+                *self.damaged_read.lock() = Some(started);
+            }
             let rate = settings.get(&keys::IMAGE_SCRUB_RATE) << 20;
             let blob: Option<BlobRef> = images.view.peek(|reader| find_blob(reader, hash));
             let Some(blob) = blob.filter(|_| rate > 0) else { continue };
@@ -104,7 +129,12 @@ fn find_due(images: &Images, reader: &Reader<'_>, interval: Duration) -> Vec<Due
     let mut due = Vec::new();
     for (replica, _) in reader.all::<Replica>().flatten() {
         if replica.holder == *own && is_due(replica.verified, now, interval) {
-            due.push(DueReplica { verified: replica.verified, hash: replica.hash, holder: replica.holder });
+            due.push(DueReplica {
+                verified: replica.verified,
+                hash: replica.hash,
+                holder: replica.holder,
+                is_damaged: false,
+            });
         }
     }
     for (object, _) in reader.all::<Object>().flatten() {
@@ -115,7 +145,8 @@ fn find_due(images: &Images, reader: &Reader<'_>, interval: Duration) -> Vec<Due
             ObjectState::Uploading | ObjectState::Closed | ObjectState::Deleting => false,
         };
         if needs_read && services[usize::from(object.hash.0[0]) % services.len()] == *own {
-            due.push(DueReplica { verified: object.verified, hash: object.hash, holder: object.bucket });
+            let is_damaged = object.state == ObjectState::Damaged;
+            due.push(DueReplica { verified: object.verified, hash: object.hash, holder: object.bucket, is_damaged });
         }
     }
     due.sort_by_key(|replica| replica.verified);
