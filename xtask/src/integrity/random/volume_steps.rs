@@ -154,7 +154,9 @@ impl Tenant<'_> {
     /// Returns the volume after the retype's success or failure.
     pub(super) fn try_retype(&self, disk: &Disk, backend: Backend) -> anyhow::Result<Value> {
         let action = json!({ "os-retype": { "new_type": backend.name(), "migration_policy": "on-demand" } });
-        self.api.change_volume(&disk.id, action)
+        let volume = self.api.change_volume(&disk.id, action)?;
+        ensure!(volume["status"] != "error", "a failed retype has left the intact volume {} in error", disk.id);
+        Ok(volume)
     }
 
     pub(super) fn retype(&mut self, disk: &Disk) -> anyhow::Result<()> {

@@ -142,7 +142,10 @@ impl Conclusion<()> for RetypeConclusion {
             }
             if failure.is_some() {
                 next.volume_type = volume_type;
-                next.fault.clone_from(&failure);
+                // The data is intact, unless a node that was removed had switched the guest to its copy.
+                if reader.get::<Node>(&input.node)?.is_none() {
+                    next.fault.clone_from(&failure);
+                }
                 recharge(reader, &mut txn, &volume, &next)?;
             }
             txn.replace(next.key(), revision, next.encode());
