@@ -111,6 +111,7 @@ pub const TABLE: &[Rule] = &[
     // Served by programs outside the cell, so it cannot be called here.
     rule("/mainstay.scheduler.policy.v1.PolicyService/Choose", &[]),
     rule("/mainstay.image.v1.BlobsService/Fetch", &[Role::Agent]),
+    rule("/mainstay.image.v1.BlobsService/ListBaseChunks", &[Role::Agent]),
     rule("/mainstay.image.v1.BlobsService/Upload", &[Role::Agent]),
     rule("/mainstay.image.v1.PacksService/PutPack", &[Role::Agent]),
     rule("/mainstay.image.v1.PacksService/ListPacks", &[Role::Agent]),

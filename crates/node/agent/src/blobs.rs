@@ -1,5 +1,6 @@
 //! Transfer of image content between this node and the image service.
 
+mod base_chunks;
 mod interruptions;
 mod packs;
 
@@ -25,11 +26,14 @@ use throttle::{BudgetSettings, RetryBudget};
 use tokio::sync::oneshot;
 use world::World;
 
+use self::base_chunks::BaseChunks;
 use self::interruptions::Interruptions;
 use crate::files::{Chunks, Files};
 
 /// A transfer without progress for this long is abandoned, and retried.
 const STALL_TIMEOUT: Duration = Duration::from_secs(300);
+/// How long an upload waits for the chunk hashes of the previous backup.
+const LISTING_TIMEOUT: Duration = Duration::from_secs(30);
 /// The slowest rate at which an image service checks and replicates an upload before it responds.
 const COMMIT_BYTES_PER_SECOND: u64 = 8 << 20;
 /// The deadline that every call needs. It is longer than any transfer that makes progress.
@@ -118,19 +122,42 @@ impl Blobs {
     }
 
     async fn upload_to(&self, target: &Target, cx: &Cx, image: ImageId, path: &Path) -> Result<(), DriverError> {
+        let image = Bytes::copy_from_slice(image.as_uuid().as_bytes());
+        let size_bytes = self.files.size(path).map_err(|error| unreadable(&error))?;
+        let first = UploadRequest { image: image.clone(), size_bytes, ..UploadRequest::default() };
+        // Without a list, as from the previous release, all data is sent.
+        let listing = BaseChunks::fetch(self.client(target, cx), image);
+        if let Ok(Ok(base)) = self.ring.world().timeout(LISTING_TIMEOUT, listing).await
+            && !base.is_empty()
+        {
+            match self.send_file(self.client(target, cx), first.clone(), path, base).await {
+                Err(DriverError::Failed(error)) => {
+                    tracing::warn!(%error, "an incremental upload has failed; sending all data")
+                }
+                result @ (Ok(()) | Err(DriverError::Refused(_))) => return result,
+            }
+        }
+        self.send_file(self.client(target, cx), first, path, BaseChunks::default()).await
+    }
+
+    async fn send_file(
+        &self,
+        mut client: BlobsServiceClient<Channel>,
+        first: UploadRequest,
+        path: &Path,
+        base: BaseChunks,
+    ) -> Result<(), DriverError> {
         let chunks = self.files.read(path).map_err(|error| unreadable(&error))?;
         let (broken, breakage) = oneshot::channel();
-        let size_bytes = self.files.size(path).map_err(|error| unreadable(&error))?;
-        let image = Bytes::copy_from_slice(image.as_uuid().as_bytes());
-        let first = UploadRequest { image, data: Bytes::new(), size_bytes };
-        let sent = Arc::new(AtomicU64::new(0));
+        let size_bytes = first.size_bytes;
+        // References to the whole file fit into the buffers, so the service can be that far behind at any time.
+        let sent = Arc::new(AtomicU64::new(if base.is_empty() { 0 } else { size_bytes }));
         let counter = Arc::clone(&sent);
-        let rest = futures_util::stream::unfold((chunks, Some(broken)), next_chunk).map(move |request| {
-            counter.fetch_add(request.data.len() as u64, Ordering::Relaxed);
-            request
+        let rest = futures_util::stream::unfold((chunks, Some(broken)), next_chunk).flat_map(move |data| {
+            counter.fetch_add(data.len() as u64, Ordering::Relaxed);
+            futures_util::stream::iter(base.encode(data))
         });
         let requests = futures_util::stream::iter([first]).chain(rest);
-        let mut client = self.client(target, cx);
         let call = pin!(client.upload(requests));
         let breakage = pin!(async {
             match breakage.await {
@@ -168,10 +195,10 @@ fn stalled(transfer: &str) -> DriverError {
 type UploadState = (Chunks, Option<oneshot::Sender<std::io::Error>>);
 
 /// The next chunk of an upload. On a read error the stream stalls, because ending it would signal complete content.
-async fn next_chunk((mut chunks, broken): UploadState) -> Option<(UploadRequest, UploadState)> {
+async fn next_chunk((mut chunks, broken): UploadState) -> Option<(Bytes, UploadState)> {
     match chunks.recv().await {
         None => None,
-        Some(Ok(data)) => Some((UploadRequest { data, ..UploadRequest::default() }, (chunks, broken))),
+        Some(Ok(data)) => Some((data, (chunks, broken))),
         Some(Err(error)) => {
             if let Some(broken) = broken {
                 let _call_ended = broken.send(error);

@@ -59,6 +59,7 @@ pub mod startup;
 mod state;
 pub mod tasks;
 mod tombstone;
+pub mod upload_base;
 mod upload_slots;
 mod upload_totals;
 pub mod usage;

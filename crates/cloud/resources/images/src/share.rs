@@ -173,7 +173,7 @@ impl Images {
         Ok(Table::whole(base.content, chunks.finish()))
     }
 
-    async fn table(&self, blob: BlobRef) -> Result<Table, BlobError> {
+    pub(crate) async fn table(&self, blob: BlobRef) -> Result<Table, BlobError> {
         let refused = |reason: String| damaged(blob.hash, &format!("the table of a backup {reason}"));
         let bytes = self.read_verified(blob.hash, 0..blob.size_bytes, move |bytes| name_of(bytes) == blob).await;
         Table::decode(bytes.map_err(refused)?).map_err(|reason| refused(format!("is invalid: {reason}")))
@@ -228,27 +228,37 @@ impl Images {
         if table.size_bytes != size_bytes {
             return Err(damaged(hash, "the table of a backup belongs to other data"));
         }
-        let (images, wanted, known) = (self.clone(), range.clone(), Arc::clone(&table));
-        let extents = stream::unfold(range.start, move |from| {
-            let next = known.extent(from..wanted.end, EXTENT_CHUNKS);
-            std::future::ready(next.map(|extent| (extent, extent.from + extent.bytes)))
-        });
-        let (wanted, known) = (range.clone(), table);
-        let mut bytes = extents
-            .map(move |extent| {
-                let (images, table, wanted) = (images.clone(), Arc::clone(&known), wanted.clone());
-                async move {
-                    let bytes = images.read_extent(hash, table, extent).await?;
-                    let cut = |at: u64| (at.max(extent.from) - extent.from).min(extent.bytes) as usize;
-                    Ok::<_, BlobError>(bytes.slice(cut(wanted.start)..cut(wanted.end)))
-                }
-            })
-            .buffered(EXTENTS_AHEAD)
-            .boxed();
+        let mut bytes = self.read_range(hash, table, range.clone());
         // Read the first extent, so that the caller fails at once if it is unavailable.
         let first = bytes.next().await.transpose()?;
         let bytes = stream::iter(first.map(Ok)).chain(bytes).boxed();
         Ok(Blob { size_bytes, range, bytes })
+    }
+
+    /// Reads and verifies a range of the data `hash`.
+    pub(crate) fn read_range(
+        &self,
+        hash: Sha256,
+        table: Arc<Table>,
+        range: Range<u64>,
+    ) -> BoxStream<'static, Result<Bytes, BlobError>> {
+        let Range { start, end } = range;
+        let images = self.clone();
+        let layout = Arc::clone(&table);
+        let extents = stream::unfold(start, move |from| {
+            let next = layout.extent(from..end, EXTENT_CHUNKS);
+            std::future::ready(next.map(|extent| (extent, extent.from + extent.bytes)))
+        });
+        let reads = extents.map(move |extent| {
+            let images = images.clone();
+            let table = Arc::clone(&table);
+            async move {
+                let bytes = images.read_extent(hash, table, extent).await?;
+                let cut = |at: u64| (at.max(extent.from) - extent.from).min(extent.bytes) as usize;
+                Ok(bytes.slice(cut(start)..cut(end)))
+            }
+        });
+        reads.buffered(EXTENTS_AHEAD).boxed()
     }
 
     /// Reads an extent of the data `hash`.

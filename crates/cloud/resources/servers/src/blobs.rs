@@ -8,7 +8,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use coordinator::Operation;
-use futures_util::{Stream, StreamExt};
+use futures_util::stream::{self, BoxStream};
+use futures_util::{Stream, StreamExt, TryStreamExt};
+use images::upload_base::UploadBase;
 use images::{BlobError, ImageError, ImageId, Images, IngestError, Sha256, Viewer};
 use node_spec::{Failure, failure};
 use prost::Message;
@@ -16,8 +18,10 @@ use proto::compute::state::v1::{self as stored, ServerOperation};
 use proto::image::v1 as wire;
 use proto::image::v1::blobs_service_server::{BlobsService, BlobsServiceServer};
 use proto::image::v1::packs_service_server::{PacksService, PacksServiceServer};
+use proto::release::Format;
 use proto::volume::state::v1::VolumeOperation;
 use store::{Reader, Record, View};
+use store_format::mark::has_format;
 use tonic::{Request, Response, Status, Streaming};
 use volumes::attachment::BY_SERVER;
 use volumes::operation::{VOLUME_ATTACH, VOLUME_BACKUP, VOLUME_UPLOAD};
@@ -26,6 +30,9 @@ use volumes::{Attachment, VolumeRecord};
 use crate::location::{self, BY_NODE};
 use crate::operation::{BOOT, CHANGE, MIGRATE, SHELVE, SNAPSHOT};
 use crate::server::Server;
+
+/// The bytes of chunk hashes in one message.
+const HASH_PAGE_BYTES: usize = 256 << 10;
 
 struct Service {
     images: Arc<Images>,
@@ -63,6 +70,20 @@ impl BlobsService for Service {
         Ok(Response::new(Box::pin(chunks)))
     }
 
+    type ListBaseChunksStream = BoxStream<'static, Result<wire::ListBaseChunksResponse, Status>>;
+
+    async fn list_base_chunks(
+        &self,
+        request: Request<wire::ListBaseChunksRequest>,
+    ) -> Result<Response<Self::ListBaseChunksStream>, Status> {
+        let node = rpc::peer_of(&request)?.name;
+        let id = self.authorize_upload(&node, &request.get_ref().image).await?;
+        let hashes = self.open_base(id).await.map(|base| base.hashes()).unwrap_or_default();
+        let pages =
+            hashes.chunks(HASH_PAGE_BYTES).map(|page| wire::ListBaseChunksResponse { hashes: hashes.slice_ref(page) });
+        Ok(Response::new(stream::iter(Vec::from_iter(pages)).map(Ok).boxed()))
+    }
+
     async fn upload(
         &self,
         request: Request<Streaming<wire::UploadRequest>>,
@@ -71,13 +92,7 @@ impl BlobsService for Service {
         let mut chunks = request.into_inner();
         let first =
             chunks.message().await?.ok_or_else(|| Status::from(rpc::Error::no("the upload stream is empty")))?;
-        let id =
-            world::ids::uuid::Uuid::from_slice(&first.image).map_err(|error| Status::from(rpc::Error::no(error)))?;
-        let id = ImageId::from_uuid(id);
-        let awaited = self.view.read(|reader| may_upload(reader, id, &node)).await;
-        if !awaited.map_err(|error| Status::from(rpc::Error::not_now(error)))? {
-            return Err(Status::permission_denied(format!("the image {id} expects no upload from the node {node}")));
-        }
+        let id = self.authorize_upload(&node, &first.image).await?;
         let found = self.images.get(&Viewer::CLOUD, id).await.ok();
         if let Some(content) = found.as_ref().and_then(images::Image::content) {
             // A retry after a lost response: the image has its content.
@@ -85,14 +100,9 @@ impl BlobsService for Service {
         }
         let fits = self.images.check_size(Some(first.size_bytes));
         fits.map_err(|error| Status::from(upload_error(error)))?;
-        let rest = futures_util::stream::unfold(chunks, |mut chunks| async move {
-            match chunks.message().await {
-                Ok(Some(chunk)) => Some((Ok::<Bytes, Status>(chunk.data), chunks)),
-                Ok(None) => None,
-                Err(error) => Some((Err(error), chunks)),
-            }
-        });
-        let body = futures_util::stream::iter([Ok(first.data)]).chain(rest);
+        let base = self.open_base(id).await;
+        let messages = stream::iter([Ok(first)]).chain(chunks);
+        let body = messages.map(move |message| expand(message?, base.as_ref())).try_flatten();
         // A snapshot counts against its project's limits.
         let viewer = Viewer { project: found.map(|image| image.owner), ..Viewer::CLOUD };
         let image = self.images.ingest(&viewer, id, None, body).await;
@@ -100,6 +110,42 @@ impl BlobsService for Service {
         let sha256 = image.content().map(|content| content.sha256.to_string()).unwrap_or_default();
         Ok(Response::new(wire::UploadResponse { sha256 }))
     }
+}
+
+impl Service {
+    /// Parses the id of an image that expects an upload from `node`.
+    async fn authorize_upload(&self, node: &str, image: &[u8]) -> Result<ImageId, Status> {
+        let id = world::ids::uuid::Uuid::from_slice(image).map_err(|error| Status::from(rpc::Error::no(error)))?;
+        let id = ImageId::from_uuid(id);
+        let awaited = self.view.read(|reader| may_upload(reader, id, node)).await;
+        if !awaited.map_err(|error| Status::from(rpc::Error::not_now(error)))? {
+            return Err(Status::permission_denied(format!("the image {id} expects no upload from the node {node}")));
+        }
+        Ok(id)
+    }
+
+    async fn open_base(&self, id: ImageId) -> Option<UploadBase> {
+        // The upload may reach another service, and the previous release would ignore its references.
+        if !self.view.peek(|reader| has_format(reader, Format::V4)) {
+            return None;
+        }
+        let image = self.images.get(&Viewer::CLOUD, id).await.ok()?;
+        UploadBase::open(&self.images, &image).await
+    }
+}
+
+/// The content that a message of an upload contains or references.
+fn expand(
+    message: wire::UploadRequest,
+    base: Option<&UploadBase>,
+) -> Result<BoxStream<'static, Result<Bytes, Status>>, Status> {
+    let sent = stream::iter([Ok(message.data)]);
+    if message.base_bytes == 0 {
+        return Ok(sent.boxed());
+    }
+    let referenced = base.and_then(|base| base.read(message.base_offset, message.base_bytes));
+    let referenced = referenced.ok_or_else(|| Status::out_of_range("the previous backup lacks the referenced data"))?;
+    Ok(sent.chain(referenced.map_err(|error| Status::from(fetch_error(error)))).boxed())
 }
 
 /// Whether `node` may download the content with this hash.

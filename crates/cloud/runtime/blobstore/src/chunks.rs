@@ -121,6 +121,11 @@ impl Table {
         Table { size_bytes: blob.size_bytes, blobs: vec![blob], runs, hashes }
     }
 
+    /// The concatenated hashes of all chunks.
+    pub fn hashes(&self) -> &Bytes {
+        &self.hashes
+    }
+
     fn chunks(&self) -> u32 {
         count(self.size_bytes)
     }

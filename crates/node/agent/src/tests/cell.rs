@@ -25,6 +25,7 @@ use proto::coordinator::v1::{
 use proto::coordinator::v1::{ReportBalancersRequest, ReportBalancersResponse};
 use proto::image::v1::blobs_service_server::{BlobsService, BlobsServiceServer};
 use proto::image::v1::{FetchRequest, FetchResponse, UploadRequest, UploadResponse};
+use proto::image::v1::{ListBaseChunksRequest, ListBaseChunksResponse};
 use rpc::{Channel, Limits, Peers, Server, Target, Wire};
 use telemetry::metrics::Metrics;
 use telemetry::{Cx, Ring};
@@ -372,6 +373,15 @@ impl BalancerReportService for FakeControlPlane {
 
 #[tonic::async_trait]
 impl BlobsService for FakeControlPlane {
+    type ListBaseChunksStream = futures_util::stream::Empty<Result<ListBaseChunksResponse, Status>>;
+
+    async fn list_base_chunks(
+        &self,
+        _: Request<ListBaseChunksRequest>,
+    ) -> Result<Response<Self::ListBaseChunksStream>, Status> {
+        Err(Status::unimplemented("the previous release has no such method"))
+    }
+
     type FetchStream = ResponseStream<FetchResponse>;
 
     async fn fetch(&self, _request: Request<FetchRequest>) -> Result<Response<Self::FetchStream>, Status> {

@@ -84,7 +84,8 @@ pub(crate) fn require_within_quota(reader: &Reader<'_>, txn: &Txn) -> Result<(),
         if let Op::Add { key, delta, limit: Some(limit) } = op
             && reader.counter(key).saturating_add_signed(*delta) > *limit
         {
-            let (key, current) = (key.clone(), reader.counter(key));
+            let current = reader.counter(key);
+            let key = key.clone();
             return Err(
                 DecideError::Refused(CommitError::OverLimit { key, current, delta: *delta, limit: *limit }).into()
             );
