@@ -310,8 +310,10 @@ pub(super) fn has_copied(cell: &Cell) -> bool {
 
 /// Whether the volume is still in its pool with its original type, and records a fault.
 pub(super) fn has_stayed(cell: &Cell) -> bool {
-    let stayed =
-        |volume: &VolumeRecord| volume.pool.is_some() && volume.volume_type.is_none() && volume.fault.is_some();
+    let stayed = |volume: &VolumeRecord| {
+        let has_failed = volume.as_volume().is_some_and(|details| details.retype_succeeded == Some(false));
+        has_failed && volume.pool.is_some() && volume.volume_type.is_none() && volume.fault.is_none()
+    };
     all::<VolumeRecord>(cell).iter().any(stayed)
 }
 

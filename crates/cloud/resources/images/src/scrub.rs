@@ -18,8 +18,8 @@ use crate::service::Images;
 
 /// The longest wait between two searches for replicas that are due. A search reads only the local view.
 const SEARCH_INTERVAL_MAX: Duration = Duration::from_secs(600);
-/// The first search comes early, so that a process which restarts often still makes progress.
-const FIRST_SEARCH_DELAY: Duration = Duration::from_secs(60);
+/// The wait after a start if data is overdue, so that a process which restarts often still makes progress.
+const CATCH_UP_DELAY: Duration = Duration::from_secs(10);
 /// The longest wait until a damaged object is read again. Each read costs a download.
 const DAMAGED_INTERVAL_MAX: Duration = Duration::from_secs(6 * 3600);
 /// The pause after each blob, which bounds the commits for small ones.
@@ -60,9 +60,16 @@ impl Scrub {
         let Some(service) = images.upgrade() else { return };
         let world = service.world.clone();
         let settings = Arc::clone(&service.context.settings);
+        let view = Arc::clone(&service.view);
         drop(service);
+        view.complete().await;
+        let Some(service) = images.upgrade() else { return };
+        let due = view.peek(|reader| find_due(&service, reader, settings.get(&keys::IMAGE_SCRUB_INTERVAL)));
+        let is_behind = due.into_iter().any(|replica| replica.verified.is_some());
+        drop(service);
+        drop(view);
         let mut searched = world.now();
-        let mut interval_max = FIRST_SEARCH_DELAY;
+        let mut interval_max = if is_behind { CATCH_UP_DELAY } else { SEARCH_INTERVAL_MAX };
         loop {
             let configured = settings.revision();
             let interval = settings.get(&keys::IMAGE_SCRUB_INTERVAL).min(interval_max);

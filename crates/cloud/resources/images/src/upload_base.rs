@@ -9,12 +9,14 @@ use blobstore::blobs::BlobError;
 use blobstore::chunks::Table;
 use bytes::Bytes;
 use futures_util::stream::BoxStream;
+use futures_util::{FutureExt, StreamExt, TryStreamExt};
 
 use crate::image::Image;
 use crate::replication::is_bucket;
 use crate::service::Images;
 
 /// The data that an upload may reference.
+#[derive(Clone)]
 pub struct UploadBase {
     images: Arc<Images>,
     hash: Sha256,
@@ -40,6 +42,17 @@ impl UploadBase {
     /// Reads and verifies a range. `None` if it exceeds the data.
     pub fn read(&self, offset: u64, bytes: u64) -> Option<BoxStream<'static, Result<Bytes, BlobError>>> {
         let end = offset.checked_add(bytes).filter(|end| *end <= self.table.size_bytes)?;
-        Some(self.images.read_range(self.hash, Arc::clone(&self.table), offset..end))
+        let base = self.clone();
+        let bytes = self.images.read_range(self.hash, Arc::clone(&self.table), offset..end);
+        Some(bytes.or_else(move |error| base.clone().record_damage().map(|()| Err(error))).boxed())
+    }
+
+    /// Verifies the blobs, so that the full upload that follows shares none that is damaged.
+    async fn record_damage(self) {
+        for blob in &self.table.blobs {
+            if let Err(error) = self.images.verify_blob(*blob, 0).await {
+                tracing::warn!(blob = %blob.hash, %error, "cannot verify the previous backup");
+            }
+        }
     }
 }
