@@ -3,6 +3,19 @@
 groups:
   - name: mainstay
     rules:
+      - alert: MainstayTenantsAffected
+        expr: |
+          max by (cell, kind, subject) (
+            mainstay_problem_subjects{kind=~"server-lost|server-down|server-crash-loop|volume-down|router-down|balancer-down"}
+          )
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "Tenants are affected: {{ $labels.kind }} {{ $labels.subject }}"
+          description: "It does not serve, because of the cell. `mainstay status` begins with its name, project, cause and fix."
+          runbook_url: "file:///usr/share/doc/mainstay/troubleshooting.md#{{ $labels.kind }}"
+
       - alert: MainstayControlPlaneUnreachable
         expr: |
           (count by (cell) (up{job="mainstay"}) unless count by (cell) (mainstay_store_available))
@@ -68,7 +81,7 @@ groups:
       - alert: MainstayCriticalProblem
         expr: |
           max by (cell, kind, subject) (
-            mainstay_problem_subjects{severity="critical", kind!~"node-down|node-cannot-start-guests|etcd-member-down"}
+            mainstay_problem_subjects{severity="critical", kind!~"server-lost|server-down|server-crash-loop|volume-down|router-down|balancer-down|node-down|node-cannot-start-guests|etcd-member-down"}
           )
         for: 1m
         labels:

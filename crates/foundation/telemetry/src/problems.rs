@@ -11,4 +11,4 @@ mod problem;
 
 pub use certificate::CertificatePurpose;
 pub use kind::{ProblemKind, Severity};
-pub use problem::{AffectedServer, Problem, SERVERS_NAMED_MAX, printable};
+pub use problem::{AffectedServer, Impact, Problem, SERVERS_NAMED_MAX, printable};

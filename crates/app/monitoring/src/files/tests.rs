@@ -26,7 +26,8 @@ fn covers(rule: &str, kind: ProblemKind) -> bool {
     let selector = rest.split_once('}').unwrap().0;
     let is_excluded = quoted(selector, "kind!~\"").is_some_and(|kinds| kinds.split('|').any(|it| it == kind.name()));
     let has_severity = quoted(selector, "severity=\"") == Some(kind.severity().name());
-    quoted(selector, "kind=\"") == Some(kind.name()) || (has_severity && !is_excluded)
+    let listed = quoted(selector, "kind=\"").or(quoted(selector, "kind=~\""));
+    listed.is_some_and(|kinds| kinds.split('|').any(|it| it == kind.name())) || (has_severity && !is_excluded)
 }
 
 #[test]

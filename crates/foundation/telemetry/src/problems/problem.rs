@@ -1,5 +1,7 @@
 //! One occurrence of a kind of problem.
 
+use world::Wall;
+
 use crate::problems::kind::ProblemKind;
 
 /// The most servers that one problem names.
@@ -18,6 +20,39 @@ pub struct Problem {
     pub servers: Vec<AffectedServer>,
     /// The number of all affected servers.
     pub server_count: usize,
+    /// The details, if the subject is a tenant's resource that does not serve.
+    pub impact: Option<Box<Impact>>,
+}
+
+/// A tenant's resource that does not serve.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Impact {
+    /// The kind of problem.
+    pub kind: ProblemKind,
+    /// The type of the resource, such as `server`.
+    pub resource: &'static str,
+    /// Its id.
+    pub id: String,
+    /// Its name, as its user wrote it.
+    pub name: String,
+    /// Its project.
+    pub project: String,
+    /// When the problem began, if that is known.
+    pub since: Option<Wall>,
+    /// The cause.
+    pub cause: String,
+    /// The fix, or the cell's next step.
+    pub fix: String,
+}
+
+impl From<Impact> for Problem {
+    fn from(impact: Impact) -> Problem {
+        let Impact { kind, resource, id, name, project, cause, fix, .. } = &impact;
+        let problem =
+            Problem::new(*kind, id, format!("{resource} {name:?} ({id}) of project {project:?}: {cause}. {fix}"));
+        let server = (*resource == "server").then(|| AffectedServer { id: id.clone(), name: name.clone() });
+        Problem { impact: Some(Box::new(impact)), ..problem.affecting(usize::from(server.is_some()), server) }
+    }
 }
 
 /// A server that a problem affects.
@@ -33,7 +68,7 @@ impl Problem {
     /// A problem without affected servers.
     pub fn new(kind: ProblemKind, subject: impl AsRef<str>, message: impl AsRef<str>) -> Problem {
         let (subject, message) = (printable(subject.as_ref()), printable(message.as_ref()));
-        Problem { kind, subject, message, servers: Vec::new(), server_count: 0 }
+        Problem { kind, subject, message, servers: Vec::new(), server_count: 0, impact: None }
     }
 
     /// Adds the first of `count` affected servers. Only those that are named are taken from `servers`.
