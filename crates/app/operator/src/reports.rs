@@ -17,7 +17,7 @@ use world::{Mono, Wall};
 const AGENT_PROBLEMS_MAX: usize = 10;
 const AGENT_TEXT_MAX: usize = 600;
 /// The kinds of problems that an agent detects itself.
-const AGENT_KINDS: [ProblemKind; 7] = [
+const AGENT_KINDS: [ProblemKind; 9] = [
     ProblemKind::SignatureRefused,
     ProblemKind::OffersFileInvalid,
     ProblemKind::BootstrapFileInvalid,
@@ -25,6 +25,8 @@ const AGENT_KINDS: [ProblemKind; 7] = [
     ProblemKind::VersionWorkaround,
     ProblemKind::GuestQemuOutdated,
     ProblemKind::GuestCannotMigrate,
+    ProblemKind::NetworkSetupFailing,
+    ProblemKind::VolumeExportFailing,
 ];
 /// The most agents that one survey asks. Up to half of them are those that last reported a problem or did not answer.
 pub(crate) const SURVEYED_AGENTS_MAX: usize = 250;

@@ -178,6 +178,16 @@ impl QemuDriver {
         self.guests.cgroups.remove(&self.guests.world, guest).await
     }
 
+    /// Describes the networks that cannot be set up or repaired.
+    pub fn describe_network_problems(&self) -> Vec<String> {
+        self.guests.net.describe_problems()
+    }
+
+    /// Describes the exported volumes that cannot be served.
+    pub fn describe_export_problems(&self) -> Vec<String> {
+        self.guests.storage.exports.describe_problems()
+    }
+
     /// Ends the processes of load balancers, and removes their ports. The next agent starts them again.
     pub async fn stop_balancers(&self) -> Result<()> {
         self.guests.net.stop_balancers().await

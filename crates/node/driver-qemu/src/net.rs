@@ -53,6 +53,11 @@ pub(crate) trait Net: Network {
     /// Adds the facts that the cell needs about the node's connectivity to others.
     fn facts(&self, _facts: &mut BTreeMap<String, String>) {}
 
+    /// Describes the networks that cannot be set up or repaired.
+    fn describe_problems(&self) -> Vec<String> {
+        Vec::new()
+    }
+
     /// Whether guests can reach the metadata service; without it they always get a config drive.
     fn serves_metadata(&self) -> bool;
 
@@ -96,6 +101,10 @@ impl Net for NodeNetwork {
 
     fn facts(&self, facts: &mut BTreeMap<String, String>) {
         NodeNetwork::facts(self, facts);
+    }
+
+    fn describe_problems(&self) -> Vec<String> {
+        NodeNetwork::describe_problems(self)
     }
 
     fn serves_metadata(&self) -> bool {

@@ -23,6 +23,8 @@
 //!
 //! A load balancer is a namespace too, with a veth pair for each of its ports (`node/balancers.rs`).
 //!
+//! Devices that another program removes or disconnects are restored (`monitor.rs`, `node/repair.rs`).
+//!
 //! Out of scope: deciding which ports, addresses and rules should exist (the control plane does that), and changing
 //! devices that this agent did not create. Several agents of a cell may share a machine, each with its own part of
 //! every network.
@@ -42,6 +44,7 @@ pub mod lab;
 mod locations;
 mod locks;
 mod metadata;
+mod monitor;
 mod names;
 mod netlink;
 mod netns;

@@ -20,6 +20,11 @@ impl<K: Ord + Clone, V: Default> Locks<K, V> {
         self.0.lock().entry(key.clone()).or_default().clone()
     }
 
+    /// The entry for `key`, if it exists.
+    pub(crate) fn get(&self, key: &K) -> Option<Arc<Mutex<V>>> {
+        self.0.lock().get(key).cloned()
+    }
+
     /// Drops the entry of a deleted resource. `entry` is the caller's own reference, which must be unlocked.
     pub(crate) fn forget(&self, key: &K, entry: Arc<Mutex<V>>) {
         let mut all = self.0.lock();

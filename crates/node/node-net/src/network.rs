@@ -1,6 +1,6 @@
 //! The agent's asynchronous interface to [`NodeNet`], whose calls block.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
 
@@ -13,6 +13,8 @@ use node_balancer::Balancers;
 use parking_lot::Mutex;
 use world::World;
 
+use crate::bridges::HostDevices;
+use crate::monitor::Monitor;
 use crate::paths::Paths;
 use crate::sys::off_thread;
 use crate::{Config, FoundNetwork, NetError, NodeNet, bridges};
@@ -27,8 +29,9 @@ pub struct NodeNetwork {
     watcher: Mutex<Option<Arc<dyn Watcher>>>,
     world: World,
     paths: Arc<Paths>,
-    /// The host's bridges, as last seen.
-    bridges: Arc<Mutex<BTreeSet<String>>>,
+    /// As last seen.
+    host_devices: Arc<Mutex<HostDevices>>,
+    monitor: Arc<Monitor>,
 }
 
 impl NodeNetwork {
@@ -37,32 +40,62 @@ impl NodeNetwork {
 
     /// Prepares to create networks, without changing existing ones. Requires `CAP_NET_ADMIN`.
     pub fn open(world: &World, config: &Config, balancers: Balancers) -> Result<NodeNetwork, NetError> {
-        let node = NodeNet::open(config)?;
+        let node = Arc::new(NodeNet::open(config)?);
         let key = Arc::new(Mutex::new(node.public_key().map_err(|error| error.to_string())));
-        let bridges = Arc::new(Mutex::new(bridges::list()?));
-        let (watcher, paths) = Default::default();
-        Ok(NodeNetwork { node: Arc::new(node), balancers, key, watcher, world: world.clone(), paths, bridges })
+        let host_devices = Arc::new(Mutex::new(HostDevices::read(node.tag())?));
+        let monitor = Arc::new(Monitor::new(world, &node));
+        Ok(NodeNetwork {
+            node,
+            balancers,
+            key,
+            watcher: Mutex::default(),
+            world: world.clone(),
+            paths: Arc::default(),
+            host_devices,
+            monitor,
+        })
     }
 
-    /// Notifies `watcher` when the host's bridges change.
-    fn watch_bridges(&self, watcher: &Arc<dyn Watcher>) {
-        let (known, watcher) = (Arc::downgrade(&self.bridges), Arc::clone(watcher));
+    /// Notifies `watcher`, and inspects all networks, when the host's devices change.
+    fn watch_host_devices(&self, watcher: &Arc<dyn Watcher>) {
+        let node = Arc::downgrade(&self.node);
+        let monitor = Arc::downgrade(&self.monitor);
+        let known = Arc::clone(&self.host_devices);
+        let key = Arc::clone(&self.key);
+        let watcher = Arc::clone(watcher);
         let refresh = move || {
-            let Some(known) = known.upgrade() else { return false };
-            match bridges::list() {
-                Ok(found) => {
-                    let changed = std::mem::replace(&mut *known.lock(), found.clone()) != found;
-                    if changed {
-                        watcher.changed();
-                    }
+            let Some(node) = node.upgrade() else { return false };
+            let Some(monitor) = monitor.upgrade() else { return false };
+            let found = match HostDevices::read(node.tag()) {
+                Ok(found) => found,
+                Err(error) => {
+                    tracing::warn!(%error, "cannot list the host's devices");
+                    return true;
                 }
-                Err(error) => tracing::warn!(%error, "cannot list the host's bridges"),
+            };
+            let before = std::mem::replace(&mut *known.lock(), found.clone());
+            let has_lost_tunnel = before.is_tunnel_up && !found.is_tunnel_up;
+            if has_lost_tunnel {
+                // The private key exists only in the device. The cell distributes a new one as it does after a boot.
+                let current = node.public_key().map_err(|error| error.to_string());
+                *key.lock() = current;
+            }
+            if has_lost_tunnel || before.bridges != found.bridges {
+                watcher.changed();
+            }
+            if before != found {
+                monitor.inspect_all();
             }
             true
         };
         if let Err(error) = bridges::when_devices_change(refresh) {
             tracing::warn!(%error, "new bridges of the host are noticed only after a restart");
         }
+    }
+
+    /// Describes the networks that cannot be set up or repaired.
+    pub fn describe_problems(&self) -> Vec<String> {
+        self.monitor.describe_problems()
     }
 
     async fn on<T: Send + 'static>(
@@ -88,7 +121,7 @@ impl NodeNetwork {
             Ok(()) => (trunk::FACT.to_owned(), "802.1Q".to_owned()),
             Err(reason) => (trunk::MISSING_FACT.to_owned(), reason),
         }]);
-        let bridges: Vec<String> = self.bridges.lock().iter().cloned().collect();
+        let bridges: Vec<String> = self.host_devices.lock().bridges.keys().cloned().collect();
         facts.insert("bridges".into(), bridges.join(","));
         facts.extend(self.paths.describe().map(|problems| ("paths".to_owned(), problems)));
     }
@@ -100,7 +133,7 @@ impl NodeNetwork {
         self.node.watch(watcher);
         let for_balancers = Arc::clone(watcher);
         self.balancers.watch(Arc::new(move |balancer| for_balancers.balancer_health_changed(balancer)));
-        self.watch_bridges(watcher);
+        self.watch_host_devices(watcher);
         self.paths.watch(&self.world, &self.node, watcher);
     }
 
@@ -144,13 +177,16 @@ impl NodeNetwork {
 impl Network for NodeNetwork {
     async fn ensure_network(&self, network: &NetworkState) -> Result<(), DriverError> {
         let wanted = network.clone();
-        self.on("create a network", move |node| node.ensure(&wanted)).await?;
+        let result = self.on("create a network", move |node| node.ensure(&wanted)).await;
+        self.monitor.register(network.spec.id, &result);
+        result?;
         self.paths.register(self.world.now(), network);
         Ok(())
     }
 
     async fn ensure_no_network(&self, network: NetworkId) -> Result<(), DriverError> {
         self.paths.unregister(network);
+        self.monitor.unregister(network);
         self.on("remove a network", move |node| node.remove(network)).await
     }
 

@@ -3,6 +3,7 @@
 mod balancers;
 mod connections;
 mod remote;
+mod repair;
 mod taps;
 mod traffic;
 mod trunks;
@@ -11,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 
-use driver::{NetworkId, NetworkState, PortId, Watcher};
+use driver::{BalancerId, NetworkId, NetworkState, PortId, Watcher};
 
 use crate::dhcp::Lease;
 use crate::error::NetError;
@@ -41,6 +42,7 @@ pub struct NodeNet {
     listener: Listener,
     expected: connections::ExpectedConnections,
     networks: Locks<NetworkId, Network>,
+    balancers: Locks<BalancerId, balancers::PluggedBalancer>,
     /// Why subports cannot be connected, if they cannot.
     pub(crate) trunk_support: Result<(), String>,
 }
@@ -52,6 +54,10 @@ struct Network {
     state: Option<NetworkState>,
     /// Whether it is still fully applied, as far as this process knows. If not, the kernel state must be inspected.
     is_synced: bool,
+    /// Whether a repair has begun and not succeeded.
+    is_repairing: bool,
+    /// The ports whose tap a guest had open when it was last seen.
+    open_taps: BTreeSet<PortId>,
     numbers: BTreeMap<PortId, Index>,
     next_number: Index,
     /// The rules as they were last applied.
@@ -89,7 +95,18 @@ impl NodeNet {
         let services = Services::start(resolvers).map_err(NetError::io("start the network services thread"))?;
         let (routers, guard, tunnel, listener, expected, networks) = Default::default();
         let trunk_support = subports::probe();
-        Ok(NodeNet { tag, services, routers, guard, tunnel, listener, expected, networks, trunk_support })
+        Ok(NodeNet {
+            tag,
+            services,
+            routers,
+            guard,
+            tunnel,
+            listener,
+            expected,
+            networks,
+            balancers: Locks::default(),
+            trunk_support,
+        })
     }
 
     pub(crate) fn tag(&self) -> &Tag {
@@ -117,7 +134,12 @@ impl NodeNet {
     /// Updates that concern only other nodes are by far the most frequent, and are applied incrementally.
     pub fn ensure(&self, state: &NetworkState) -> Result<(), NetError> {
         let network = self.networks.of(&state.spec.id);
-        let waiting = self.ensure_locked(&mut network.lock(), state)?;
+        let waiting = {
+            let mut network = network.lock();
+            // This call completes a failed repair, or its caller retries.
+            network.is_repairing = false;
+            self.ensure_locked(&mut network, state)?
+        };
         self.connect_subports_in(&waiting).inspect_err(|_| network.lock().is_synced = false)
     }
 

@@ -111,8 +111,10 @@ pub(crate) fn ensure_device(namespace: &str, plan: &Plan<'_>, found: &Links) -> 
     };
     let mtu = plan.device_mtu();
     let enslave = Change::SetLink(OVERLAY, vec![Mtu(mtu.into()), Master(BRIDGE), Up]);
-    if existing.is_some_and(|link| link.vxlan == Some(wanted)) {
-        let done = existing.is_some_and(|it| it.up && it.mtu == u32::from(mtu) && it.master.as_deref() == Some(BRIDGE));
+    // A device that has left the bridge is replaced: the bridge has dropped its FDB entries, and only the device's own
+    // entries are compared.
+    if existing.is_some_and(|link| link.vxlan == Some(wanted) && link.is_up_on(BRIDGE)) {
+        let done = existing.is_some_and(|link| link.mtu == u32::from(mtu));
         rtnetlink::apply(Some(namespace), (!done).then_some(enslave).as_slice())?;
         return Ok(false);
     }

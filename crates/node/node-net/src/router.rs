@@ -162,6 +162,27 @@ impl Routers {
         Ok(true)
     }
 
+    /// Returns whether a router of the network has damaged devices. The next `ensure` then syncs it completely.
+    pub(crate) fn invalidate_damaged(&self, tag: &Tag, plan: &Plan<'_>) -> Result<bool, NetError> {
+        let mut is_damaged = false;
+        for id in joined(plan) {
+            self.with(id, |known| {
+                let links = rtnetlink::links(Some(&tag.router(id)))?;
+                let mut interfaces = plan.interfaces.iter().filter(|interface| interface.router == *id);
+                let is_intact = interfaces.all(|interface| links.get(&interface.inside).is_some_and(|link| link.up))
+                    && known.applied.as_ref().map_or(Ok(true), |applied| applied.is_intact(tag, &links))?;
+                if !is_intact {
+                    known.applied = None;
+                    // Another node may have answered for its addresses meanwhile.
+                    known.announced.clear();
+                    is_damaged = true;
+                }
+                Ok(())
+            })?;
+        }
+        Ok(is_damaged)
+    }
+
     /// Redirects the replies of connections that have migrated to this node with a port of `network`.
     pub(crate) fn announce(&self, router: &String, network: &NetworkState, connections: Vec<Connection>) {
         let shared = self.all.of(router);

@@ -48,6 +48,13 @@ pub(crate) struct Link {
     pub(crate) addresses: BTreeSet<IpNet>,
 }
 
+impl Link {
+    /// Whether it is up, and a port of `bridge`.
+    pub(crate) fn is_up_on(&self, bridge: &str) -> bool {
+        self.up && self.master.as_deref() == Some(bridge)
+    }
+}
+
 /// The parameters of a VXLAN device.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Vxlan {

@@ -21,6 +21,7 @@ mod outside;
 mod physical;
 mod qos;
 mod reach;
+mod repair;
 mod routers;
 mod rtnetlink;
 mod services;

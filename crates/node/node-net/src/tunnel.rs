@@ -97,6 +97,20 @@ impl Device {
         self.next_key.rotate(&tag.tunnel(), wait, report)
     }
 
+    /// Returns whether `underlay` needs the device and it is down, which deletes its address and routes. The next
+    /// `ensure` then configures it completely.
+    pub(crate) fn invalidate_if_down(&self, tag: &Tag, underlay: &Underlay) -> Result<bool, NetError> {
+        if underlay.own.and(underlay.tunnel_port).is_none() {
+            return Ok(false);
+        }
+        let mut applied = self.applied.lock();
+        let is_down = rtnetlink::link(None, &tag.tunnel())?.is_some_and(|link| !link.up);
+        if is_down {
+            *applied = None;
+        }
+        Ok(is_down)
+    }
+
     /// Sets the device's peers to those of `underlay`, if the underlay is encrypted. Networks are applied concurrently, so
     /// an earlier version may arrive later; it is ignored.
     pub(crate) fn ensure(&self, tag: &Tag, underlay: &Arc<Underlay>) -> Result<(), NetError> {

@@ -61,6 +61,8 @@ pub struct Exports {
     exporters: parking_lot::Mutex<BTreeMap<VolumeId, Arc<Running>>>,
     /// Volumes whose export process is restarted if it ends.
     supervised_exports: parking_lot::Mutex<BTreeSet<VolumeId>>,
+    /// The last error of each supervised export that is not served.
+    failures: parking_lot::Mutex<BTreeMap<VolumeId, String>>,
     /// Held while an export is started or ended, or a port is chosen.
     pub export_lock: tokio::sync::Mutex<()>,
 }
@@ -77,7 +79,24 @@ impl Exports {
         let (world, layout, tools, cgroups) = (world.clone(), layout.clone(), tools.clone(), cgroups.clone());
         let (exporters, supervised_exports, export_lock) = <_>::default();
         let layers = Arc::clone(layers);
-        Exports { world, layout, layers, tools, cgroups, root, exporters, supervised_exports, export_lock }
+        Exports {
+            world,
+            layout,
+            layers,
+            tools,
+            cgroups,
+            root,
+            exporters,
+            supervised_exports,
+            failures: <_>::default(),
+            export_lock,
+        }
+    }
+
+    /// Describes the exports whose process cannot be restarted.
+    pub fn describe_problems(&self) -> Vec<String> {
+        let failures = self.failures.lock();
+        failures.iter().map(|(volume, error)| format!("volume {volume} is not served to its server: {error}")).collect()
     }
 
     /// Starts, retains or ends the export of a volume, unless a later attachment owns it.
@@ -188,6 +207,7 @@ impl Exports {
 
     async fn end_export(self: &Arc<Self>, volume: VolumeId) -> Result<()> {
         self.stop_serving(volume).await?;
+        self.failures.lock().remove(&volume);
         self.layout.remove_export_record(volume)
     }
 
@@ -332,9 +352,14 @@ async fn supervise_export(exports: Weak<Exports>, volume: VolumeId) {
                 Ok(None) => {
                     exports.supervised_exports.lock().remove(&volume);
                     exports.exporters.lock().remove(&volume);
+                    exports.failures.lock().remove(&volume);
                     return;
                 }
                 Err(error) => Err(error),
+            };
+            match &served {
+                Ok(_) => exports.failures.lock().remove(&volume),
+                Err(error) => exports.failures.lock().insert(volume, error.to_string()),
             };
             (exports.world.clone(), served)
         };

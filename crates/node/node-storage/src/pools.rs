@@ -27,6 +27,8 @@ const REPORTS: &str = "pools.json";
 const NFS_INTERVAL: Duration = Duration::from_secs(15);
 /// Each measurement starts a tool, and is a request to the monitors.
 const CEPH_INTERVAL: Duration = Duration::from_secs(60);
+/// The interval for a pool that cannot be used, as when its hosts boot later than this one.
+const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 /// How often the versions of the OSDs are read.
 const VERSION_INTERVAL: Duration = Duration::from_secs(900);
 /// The time after which an NFS server counts as hung.
@@ -252,8 +254,15 @@ async fn monitor(pools: Weak<Pools>, pool: String, ceph: Option<Ceph>) {
             }
             pools.record(&pool, measured.map(|space| Measurement { space, marker: None, bad_version }));
         }
+        let has_failed = pools.state.lock().reports.get(&pool).is_some_and(|report| report.error.is_some());
         drop(pools);
-        let interval = if is_nfs(&pool) { NFS_INTERVAL } else { CEPH_INTERVAL };
+        let interval = if has_failed {
+            RETRY_INTERVAL
+        } else if is_nfs(&pool) {
+            NFS_INTERVAL
+        } else {
+            CEPH_INTERVAL
+        };
         let _either_way = world.timeout(interval, config.changed()).await;
     }
 }

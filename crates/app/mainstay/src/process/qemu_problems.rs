@@ -1,9 +1,14 @@
-//! Adds the problems of a node's QEMU processes to the health report of its agent.
+//! Adds the problems of a node's networks, exports and QEMU processes to the health report of its agent.
 
 use driver_qemu::{QemuDriver, QemuProblem};
 use telemetry::problems::ProblemKind;
 
 pub fn report(health: &rpc::Health, driver: &QemuDriver) {
+    // These come first, because a report is truncated.
+    let networks = driver.clone();
+    health.add_problem_source(ProblemKind::NetworkSetupFailing, move || networks.describe_network_problems());
+    let exports = driver.clone();
+    health.add_problem_source(ProblemKind::VolumeExportFailing, move || exports.describe_export_problems());
     for (kind, problem) in [
         (ProblemKind::KnownBadVersion, QemuProblem::BadVersion),
         (ProblemKind::VersionWorkaround, QemuProblem::Workaround),

@@ -39,10 +39,28 @@ const SETTINGS: [(&str, &str); 12] = [
     ("ipv6/conf/default/accept_ra", "0"),
 ];
 
+/// The state that this process has applied for a load balancer.
+#[derive(Default)]
+pub(super) struct PluggedBalancer {
+    /// `None` after a failure, which the agent retries.
+    pub(super) instance: Option<BalancerInstance>,
+    /// Whether a repair has begun and not succeeded.
+    pub(super) is_repairing: bool,
+}
+
 impl NodeNet {
     /// Creates the namespace of a balancer with its ports and routes, and returns its path. The networks must have been
     /// ensured with the ports. Existing ports are not interrupted.
     pub fn plug_balancer(&self, instance: &BalancerInstance) -> Result<PathBuf, NetError> {
+        let plugged = self.balancers.of(&instance.id());
+        let mut plugged = plugged.lock();
+        *plugged = PluggedBalancer::default();
+        let namespace = self.plug_balancer_locked(instance)?;
+        plugged.instance = Some(instance.clone());
+        Ok(namespace)
+    }
+
+    pub(super) fn plug_balancer_locked(&self, instance: &BalancerInstance) -> Result<PathBuf, NetError> {
         let namespace = self.tag.balancer(instance.id());
         netns::ensure(&namespace)?;
         let found = rtnetlink::links(Some(&namespace))?;
@@ -119,6 +137,10 @@ impl NodeNet {
 
     /// Removes the namespace of a balancer and its ports, if they exist.
     pub fn unplug_balancer(&self, balancer: BalancerId) -> Result<(), NetError> {
+        let plugged = self.balancers.of(&balancer);
+        // First, or a repair would restore the ports.
+        plugged.lock().instance = None;
+        self.balancers.forget(&balancer, plugged);
         netns::remove(&self.tag.balancer(balancer))
     }
 }

@@ -84,7 +84,8 @@ impl NodeNet {
     /// Removes a port's tap with the devices of its subports, if any. A process that has it open receives no more frames.
     pub fn unplug(&self, id: NetworkId, port: PortId) -> Result<(), NetError> {
         let network = self.networks.of(&id);
-        let _one_at_a_time = network.lock();
+        let mut network = network.lock();
+        network.open_taps.remove(&port);
         self.expected.forget(port);
         let namespace = self.tag.network(id);
         let tap = names::tap(port);

@@ -18,7 +18,7 @@ use super::{
 };
 use crate::error::NetError;
 use crate::locations::Counts;
-use crate::names::{ROUTER_OVERLAY, ROUTER_UPLINK};
+use crate::names::{ROUTER_OVERLAY, ROUTER_UPLINK, Tag};
 use crate::netns;
 use crate::overlay::same_transport;
 use crate::rtnetlink::{self, Links};
@@ -30,8 +30,27 @@ pub(super) struct AppliedState {
     nodes: BTreeMap<u16, String>,
     peers: Vec<Peer>,
     is_direct: bool,
+    has_overlay: bool,
     links: Links,
     addresses: Addresses,
+}
+
+impl AppliedState {
+    /// Whether the overlay and the uplink are still connected. `links`: the router's current devices.
+    pub(super) fn is_intact(&self, tag: &Tag, links: &Links) -> Result<bool, NetError> {
+        let is_up = |name: &str| links.get(name).is_some_and(|link| link.up);
+        if self.has_overlay && !is_up(ROUTER_OVERLAY) {
+            return Ok(false);
+        }
+        let state = &self.desired.state.value;
+        let Some(bridge) = state.gateway.as_ref().and_then(|gateway| gateway.bridge.as_ref()) else { return Ok(true) };
+        if !rtnetlink::link(None, bridge)?.is_some_and(|link| link.is_bridge) {
+            return Ok(!self.is_direct);
+        }
+        // A bridge can be replaced so quickly that the cell sends no new description.
+        let outer = rtnetlink::link(None, &tag.uplink(&state.id))?;
+        Ok(is_up(ROUTER_UPLINK) && outer.is_some_and(|link| link.is_up_on(bridge)))
+    }
 }
 
 /// The addresses of remote ports, each with its node.
@@ -110,8 +129,9 @@ pub(super) fn ensure(
     }
     routes::ensure(&namespace, &routes::all(&router, across::has_overlay(&router), outside))?;
     known.announcer.set_scope(Scope::of(&router, outside));
+    let has_overlay = across::has_overlay(&router);
     let (desired, underlay) = (desired.clone(), Arc::clone(underlay));
-    known.applied = Some(AppliedState { desired, underlay, nodes, peers, is_direct, links, addresses });
+    known.applied = Some(AppliedState { desired, underlay, nodes, peers, is_direct, has_overlay, links, addresses });
     Ok(())
 }
 
