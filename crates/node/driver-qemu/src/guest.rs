@@ -10,6 +10,7 @@ pub(crate) mod disk_header;
 pub(crate) mod firmware;
 mod full_pools;
 pub(crate) mod guests;
+mod hangs;
 pub(crate) mod hardware;
 pub(crate) mod io;
 mod iso;

@@ -211,6 +211,8 @@ pub enum RunState {
     Postmigrate,
     /// Powered off by the guest OS.
     Shutdown,
+    /// KVM has failed, and its vCPUs stay stopped.
+    InternalError,
     /// Running, or a state that needs no reaction.
     #[serde(other)]
     Other,

@@ -56,6 +56,11 @@ impl fmt::Display for Explanation {
     }
 }
 
+/// The code of a failure, even of one from a release that sends only a text.
+pub fn code_of(failure: &Failure) -> FailureCode {
+    cause_of(failure).code()
+}
+
 /// Translates a failure for a tenant.
 pub fn explain(failure: &Failure) -> Explanation {
     let cause = cause_of(failure);

@@ -118,6 +118,19 @@ pub(crate) fn template(code: Code) -> Template {
         }
         Code::GuestPoweredOff => (Tenant, "The guest powered itself off", "Start the server to run it again."),
         Code::GuestProcessEnded => (Infrastructure, "The server's process on its host ended unexpectedly", RESTART),
+        Code::RootDiskLost => (
+            Infrastructure,
+            "The server's root disk was lost on its host",
+            "Rebuild the server from an image or from one of its backups.",
+        ),
+        Code::GuestLost => (
+            Infrastructure,
+            "The server's host was removed or replaced",
+            "Hard-reboot the server to start it on another host with its volumes.",
+        ),
+        Code::CellShutdown => {
+            (Infrastructure, "The operator has shut the cloud down", "The server starts again with the cloud.")
+        }
         Code::HostRestarted => (Infrastructure, "The server's host was restarted", RESTART),
         Code::FlavorDiskTooSmall => (
             Tenant,
@@ -303,7 +316,7 @@ pub(crate) fn template(code: Code) -> Template {
         Code::PoolInaccessible => (
             Infrastructure,
             "The host has no access to the storage backend of the volume type",
-            "Choose another volume type, or contact your operator.",
+            "For a volume, choose another volume type. For a root disk, contact your operator.",
         ),
         Code::TraitMissing => (Capacity, "The host lacks a trait that the flavor or image requires", PROPERTY),
         Code::TransferFailed => (Infrastructure, "The transfer of the server to another host failed", OPERATOR),

@@ -17,12 +17,13 @@ use crate::guest::cpu_layout;
 use crate::guest::cpu_models::{CpuModels, RunnableModels};
 use crate::guest::firmware;
 use crate::guest::full_pools;
+use crate::guest::hangs;
 use crate::guest::hardware::{DEFAULT_CPU_MODEL, HardwareRecord};
 use crate::guest::io::NodeIo;
 use crate::guest::io::profile::BootNode;
 use crate::guest::io::support::IoSupport;
 use crate::guest::prepare::USERS_FIRST;
-use crate::guest::reports::Reports;
+use crate::guest::reports::{Reports, Stall};
 use crate::hotplug::relocation;
 use crate::layout::{GuestDir, Layout};
 use crate::migration::outgoing::OutgoingMigrations;
@@ -280,6 +281,13 @@ impl Guests {
         }
         let (weak, events) = (Arc::downgrade(&running), running.monitor.events());
         self.world.spawn("guest care", care(Arc::downgrade(self), guest, weak, events));
+        let weak = Arc::downgrade(self);
+        let report_hang = move |why| {
+            if let Some(guests) = weak.upgrade() {
+                guests.reports.lock().report_stall(guest, run, Stall::Process, why);
+            }
+        };
+        self.world.spawn("guest's monitor", hangs::watch(self.world.clone(), Arc::downgrade(&running), report_hang));
         if self.storage.ceph.is_some() {
             self.world.spawn("guest's pools", full_pools::watch(Arc::downgrade(self), guest, Arc::downgrade(&running)));
         }

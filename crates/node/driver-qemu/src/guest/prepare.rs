@@ -9,7 +9,7 @@ use driver::hardware::Firmware;
 use driver::{DriverError, GuestId, GuestSpec, ImageSource, Nic, content_path};
 use node_storage::{FREE_BYTES_MIN, space_needed};
 use qemu::files::write_atomic;
-use qemu::{Result, failed, io_error};
+use qemu::{Result, failed, io_error, refused};
 
 use crate::guest::guests::Guests;
 use crate::guest::hardware::HardwareRecord;
@@ -19,6 +19,8 @@ use crate::layout::{GuestDir, GuestRecord, PortRecord};
 use crate::migration::incoming;
 use crate::share::UidLock;
 
+/// An empty file which shows that the guest has had a root disk.
+pub(super) const DISK_MARKER: &str = "disk-created";
 /// The uids under which guests run: no account uses this range.
 pub(crate) const USERS_FIRST: u32 = 2_000_000_000;
 const USERS: u64 = 100_000_000;
@@ -34,6 +36,10 @@ impl Guests {
         if dir.disk().exists() && dir.record()?.is_some_and(|record| record.image != spec.image.sha256) {
             let text = "the guest's disk is based on another image, after a rebuild that failed: rebuild it again";
             return Err(DriverError::Refused(text.into()));
+        }
+        // A new disk from the image would look like a successful start, and hide the loss.
+        if spec.has_disk() && !dir.disk().exists() && dir.join(DISK_MARKER).exists() {
+            return Err(refused!(RootDiskLost, "its root disk {} is missing", dir.disk().display()));
         }
         self.record(&dir, spec).await?;
         self.reserve_devices(spec.id, &spec.assignment).await?;
@@ -60,6 +66,9 @@ impl Guests {
         } else if spec.has_disk() {
             let base = self.storage.images.ensure(&spec.image, images).await?;
             self.storage.img.ensure_overlay(&dir.disk(), &base, &spec.image, spec.disk_gib).await?;
+        }
+        if spec.has_disk() && !dir.join(DISK_MARKER).exists() {
+            File::create(dir.join(DISK_MARKER)).map_err(cannot)?;
         }
         if !spec.local_disks.is_empty() {
             Box::pin(LocalDisks { storage: &self.storage, dir: &dir }.ensure(spec)).await?;

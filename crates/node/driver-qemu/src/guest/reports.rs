@@ -14,13 +14,15 @@ pub(crate) struct Reports {
     stalled: BTreeMap<GuestId, (Run, BTreeMap<Stall, Failure>)>,
 }
 
-/// The storage on which a guest is out of space.
+/// The location of the cause of a stall.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Stall {
     /// On the disk of a host.
     Disk,
     /// In a pool.
     Pool,
+    /// In its QEMU.
+    Process,
 }
 
 impl Reports {

@@ -269,9 +269,12 @@ async fn pause(running: &Running) -> Result<()> {
     match running.execute(QueryStatus).await.context(CANNOT)?.status {
         RunState::Paused => Ok(()),
         RunState::IoError => Err(refused!("{CANNOT}: its server is waiting for free space")),
-        RunState::Prelaunch | RunState::Inmigrate | RunState::Postmigrate | RunState::Shutdown | RunState::Other => {
-            Err(failed!("{CANNOT}: its server is starting or stopping"))
-        }
+        RunState::Prelaunch
+        | RunState::Inmigrate
+        | RunState::Postmigrate
+        | RunState::Shutdown
+        | RunState::InternalError
+        | RunState::Other => Err(failed!("{CANNOT}: its server is starting or stopping")),
     }
 }
 
