@@ -126,6 +126,10 @@ pub(crate) const fn local() -> Shape<Arc<str>> {
     Shape::new(ValueKind::Local, Value::Text(""))
 }
 
+pub(crate) const fn webhook() -> Shape<Arc<str>> {
+    Shape::new(ValueKind::Webhook, Value::Text(""))
+}
+
 /// Addresses and networks, optionally with ports; none by default.
 pub(crate) const fn networks(most: usize) -> Shape<Networks> {
     Shape::new(ValueKind::Networks { most }, Value::Text(""))

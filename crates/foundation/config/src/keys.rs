@@ -8,7 +8,7 @@ use std::time::Duration;
 use crate::clients::ClientKeys;
 use crate::key::{
     Key, Spec, boolean, bucket, choice, client_keys, duration, integer, local, networks, nfs_pools, origins, physnets,
-    pools, ratio, role_names, syslog, weights, words,
+    pools, ratio, role_names, syslog, webhook, weights, words,
 };
 use crate::networks::Networks;
 use crate::scope::Level::{self, Cell, Node, Role, Zone};
@@ -246,9 +246,17 @@ table! {
     SHADOW_PROGRAM: Arc<str> = "scheduler.shadow_program", local(), schema 1, CELL;
     /// How much each weigher counts when suitable hosts are ranked. A zone's value applies to requests for that zone.
     WEIGHERS_OF_HOSTS: Weights = "scheduler.weighers", weights(WEIGHERS, "groups=2, spread=1"), schema 1, ZONES;
+    /// Whether a server that has stopped without its tenant's request is started again. Its metadata can override that.
+    /// In a cell of an earlier release it is false until it is set.
+    AUTO_RESTART: bool = "server.auto_restart", boolean(true), schema 1, CELL;
+    /// The least time between two automatic starts on one node.
+    RESTART_INTERVAL: u64 = "server.restart_interval_ms", integer("milliseconds", 0, 600_000, 1000), schema 1, CELL;
     /// The pool for the root disks of new servers: a Ceph or NFS pool. Such a server migrates without a copy of its
     /// disk, and is evacuated with its data. Empty: the hosts' local disks.
     ROOT_DISK_POOL: Pools = "server.root_disk_pool", pools(1), schema 1, CELL;
+    /// The URL to which new and resolved problems are posted. `file:/PATH` names a file with the URL on each control host,
+    /// which hides it from nodes. Empty: none.
+    WEBHOOK: Arc<str> = "status.webhook", webhook(), schema 1, CELL;
     /// The size of all records from which creates are refused. A small disk or etcd quota lowers it. Each control process
     /// holds all records in memory.
     STORE_SIZE_LIMIT: u64 = "store.size_limit_mib", integer("MiB", 1, 1 << 20, 2048), schema 1, CELL;

@@ -2,10 +2,12 @@
 
 use std::sync::Arc;
 
-use store::{DecodeError, Reader, Record, Revision, View};
+use proto::release::Format;
+use store::{DecodeError, Reader, Record, Revision, Txn, View};
 
-use crate::document::{Document, Slot, understand};
+use crate::document::{Document, Slot, StoredValue, understand};
 use crate::key::{FromValue, Key, Spec};
+use crate::keys;
 use crate::scope::Scope;
 use crate::stored::{Change, Head, ValueRecord};
 
@@ -43,6 +45,27 @@ pub fn cell_integer(reader: &Reader<'_>, spec: &Spec) -> u64 {
     let set = found.and_then(|(set, _)| spec.read(set.configured.schema, &set.configured.text));
     u64::from_value(&set.unwrap_or_else(|| spec.default())).expect("the key is an integer")
 }
+
+/// Whether servers restart automatically by default. A cell of an earlier release retains its behaviour.
+pub fn restarts_servers(reader: &Reader<'_>) -> bool {
+    let spec = keys::AUTO_RESTART.spec();
+    let found = reader.get::<ValueRecord>(&Slot { key: spec.name.to_owned(), scope: Scope::Cell }).ok().flatten();
+    let set = found.and_then(|(set, _)| bool::from_value(&spec.read(set.configured.schema, &set.configured.text)?));
+    set.unwrap_or_else(|| store_format::mark::has_format(reader, Format::V4))
+}
+
+/// Adds to `txn`, which finishes an upgrade, the values that retain the cell's behaviour where a default has changed.
+pub fn retain_earlier_defaults(reader: &Reader<'_>, txn: &mut Txn) {
+    let spec = keys::AUTO_RESTART.spec();
+    let slot = Slot { key: spec.name.to_owned(), scope: Scope::Cell };
+    let off = ValueRecord { slot, configured: StoredValue { schema: spec.schema, text: "false".to_owned() } };
+    if !store_format::mark::has_format(reader, Format::V4) && reader.entry(&off.key()).is_none() {
+        txn.create(off.key(), off.encode());
+    }
+}
+
+/// The table that changes with the configured values.
+pub const VALUES_TABLE: &str = ValueRecord::TABLE;
 
 /// The history, the oldest change first, each with its revision.
 pub fn history(reader: &Reader<'_>) -> Result<Vec<(Change, Revision)>, DecodeError> {

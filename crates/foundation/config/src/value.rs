@@ -221,6 +221,8 @@ pub enum ValueKind {
     },
     /// The address of a program on the same machine, or empty.
     Local,
+    /// An HTTP or HTTPS URL, or a file that contains one; stored as text.
+    Webhook,
     /// Addresses and networks, optionally with ports; stored as text.
     Networks {
         /// The maximum count.
@@ -307,9 +309,9 @@ impl ValueKind {
                 let count = digits(text).filter(|count| (least..=most).contains(count))?;
                 Some(Value::Duration(unit.span(count)))
             }
-            ValueKind::Boolean => match text {
-                "true" => Some(Value::Boolean(true)),
-                "false" => Some(Value::Boolean(false)),
+            ValueKind::Boolean => match text.trim().to_ascii_lowercase().as_str() {
+                "true" | "yes" | "on" => Some(Value::Boolean(true)),
+                "false" | "no" | "off" => Some(Value::Boolean(false)),
                 _ => None,
             },
             ValueKind::Choice { of } => of.iter().find(|word| **word == text).map(|word| Value::Choice(word)),
@@ -330,6 +332,7 @@ impl ValueKind {
                 let known = |weights: &Weights| weights.0.iter().all(|(name, _)| of.contains(&name.as_str()));
                 Weights::parse(text).filter(known).map(|weights| Value::Weights(weights.to_string().into()))
             }
+            ValueKind::Webhook => is_webhook(text.trim()).then(|| Value::Text(text.trim().into())),
             ValueKind::Local => (text.is_empty() || is_local_address(text)).then(|| Value::Text(text.into())),
             ValueKind::Bucket | ValueKind::Syslog if text.trim().is_empty() => Some(Value::Text("".into())),
             ValueKind::Syslog => Syslog::parse(text).map(|syslog| Value::Text(syslog.to_string().into())),
@@ -377,6 +380,7 @@ impl ValueKind {
                 | ValueKind::Words { .. }
                 | ValueKind::Weights { .. }
                 | ValueKind::Local
+                | ValueKind::Webhook
                 | ValueKind::Bucket
                 | ValueKind::Syslog
                 | ValueKind::Networks { .. }
@@ -404,7 +408,7 @@ impl ValueKind {
             ValueKind::Origins { .. } => "origins",
             ValueKind::Words { .. } => "words",
             ValueKind::Weights { .. } => "weights",
-            ValueKind::Local | ValueKind::Syslog => "address",
+            ValueKind::Local | ValueKind::Syslog | ValueKind::Webhook => "address",
             ValueKind::Bucket => "bucket",
             ValueKind::Networks { .. } => "networks",
             ValueKind::Physnets { .. } => "physical networks",
@@ -422,6 +426,7 @@ impl ValueKind {
             ValueKind::Ratio { .. } | ValueKind::Boolean | ValueKind::Choice { .. } | ValueKind::Text { .. } => "",
             ValueKind::Origins { .. } | ValueKind::Words { .. } | ValueKind::Weights { .. } => "",
             ValueKind::Local
+            | ValueKind::Webhook
             | ValueKind::Bucket
             | ValueKind::Syslog
             | ValueKind::Networks { .. }
@@ -446,6 +451,7 @@ impl ValueKind {
             ValueKind::Origins { most } => format!("up to {most} origins"),
             ValueKind::Words { of } => format!("any of {}", of.join(", ")),
             ValueKind::Weights { of } => format!("NAME=0 to {} of {}", Weights::MOST, of.join(", ")),
+            ValueKind::Webhook => "https://HOST/PATH, http://HOST/PATH, file:/PATH, nothing".into(),
             ValueKind::Local => "127.0.0.1:PORT, [::1]:PORT, unix:/PATH, nothing".into(),
             ValueKind::Syslog => "unix:/PATH, udp://HOST:PORT, tcp://HOST:PORT, nothing".into(),
             ValueKind::Bucket => "https://HOST/BUCKET, s3://BUCKET, nothing".into(),
@@ -488,7 +494,8 @@ impl ValueKind {
             ValueKind::Syslog => {
                 "the address of a syslog receiver (unix:/dev/log, udp://HOST:PORT or tcp://HOST:PORT), or nothing".into()
             }
-            ValueKind::Local => {
+            ValueKind::Webhook => "a URL that begins with https:// or http://, file:/PATH, or nothing".into(),
+ValueKind::Local => {
                 "the address of a program on the same machine (127.0.0.1:PORT, [::1]:PORT or unix:/PATH), or nothing"
                     .into()
             }
@@ -535,6 +542,13 @@ fn is_origin(text: &str) -> bool {
     !host.is_empty() && host.len() <= 255 && host.bytes().all(letter) && digits(port).is_some_and(|port| port <= 65_535)
 }
 
+fn is_webhook(text: &str) -> bool {
+    let lower = text.to_ascii_lowercase();
+    let rest = lower.strip_prefix("https://").or(lower.strip_prefix("http://")).or(text.strip_prefix("file:/"));
+    let is_plain = text.len() <= 2048 && text.bytes().all(|byte| byte.is_ascii_graphic());
+    text.is_empty() || (is_plain && rest.is_some_and(|rest| !rest.is_empty()))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -570,7 +584,10 @@ mod tests {
             check(NUMBER, bad, None);
         }
         check(ValueKind::Boolean, "true", Some("true"));
-        check(ValueKind::Boolean, "yes", None);
+        check(ValueKind::Boolean, "Off", Some("false"));
+        check(ValueKind::Boolean, "maybe", None);
+        check(ValueKind::Webhook, " HTTPS://chat.example/hook?a=b ", Some("HTTPS://chat.example/hook?a=b"));
+        check(ValueKind::Webhook, "chat.example/hook", None);
         check(ValueKind::Choice { of: &["info", "debug"] }, "debug", Some("debug"));
         check(ValueKind::Choice { of: &["info", "debug"] }, "Debug", None);
         check(ValueKind::Text { bytes_max: 5 }, "höre", Some("höre"));

@@ -152,7 +152,7 @@ fn public_value(slot: &Slot, stored: &StoredValue) -> String {
         | ValueKind::NfsPools { .. }
         | ValueKind::RoleNames { .. }
         | ValueKind::Pools { .. } => true,
-        ValueKind::Text { .. } | ValueKind::ClientKeys { .. } => false,
+        ValueKind::Text { .. } | ValueKind::ClientKeys { .. } | ValueKind::Webhook => false,
     });
     if is_public { redact::text(&stored.text).into_owned() } else { PLACEHOLDER.to_owned() }
 }
