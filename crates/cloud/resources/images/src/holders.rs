@@ -226,3 +226,29 @@ pub(crate) fn fingerprint(reader: &Reader<'_>) -> [(usize, u64); 5] {
         reader.range(range).fold((0, 0), |(count, newest), (_, entry)| (count + 1, newest.max(entry.modified.as_u64())))
     })
 }
+
+/// Removes the replica records of an image service that has left the cell. If it starts again, it records its files again.
+pub async fn forget(view: &store::View, holder: &str) -> Result<(), store::DecideError> {
+    /// Each removal is a precondition and an operation.
+    const REMOVALS_PER_COMMIT: usize = 40;
+    let keys: Vec<store::Key> = view.peek(|reader| {
+        reader
+            .all::<Replica>()
+            .flatten()
+            .filter(|(replica, _)| replica.holder == holder)
+            .map(|(replica, _)| replica.key())
+            .collect()
+    });
+    for batch in keys.chunks(REMOVALS_PER_COMMIT) {
+        let removal = view.decide(|reader, txn| {
+            for key in batch {
+                if let Some(entry) = reader.entry(key) {
+                    txn.remove(key.clone(), entry.modified);
+                }
+            }
+            Ok::<_, store::DecideError>(())
+        });
+        removal.await?;
+    }
+    Ok(())
+}

@@ -73,6 +73,7 @@ impl Archive {
             ring: Arc::clone(ring),
             channels: Arc::clone(peers),
             directory: Arc::clone(directory),
+            view: Arc::clone(&context.view),
         };
         Archive {
             replica: Replica::new(ring.world(), folder.clone()),

@@ -20,6 +20,7 @@ pub(crate) struct Peers {
     pub(crate) ring: Arc<Ring>,
     pub(crate) channels: Arc<dyn rpc::Peers>,
     pub(crate) directory: Arc<Directory>,
+    pub(crate) view: Arc<store::View>,
 }
 
 impl Peers {
@@ -27,6 +28,13 @@ impl Peers {
     pub(crate) fn all(&self) -> Vec<Arc<Listing>> {
         let mut all = self.directory.of(Role::Coordinator);
         all.retain(|listing| listing.identity != self.own && !matches!(listing.status, Status::Left { .. }));
+        if all.iter().any(|listing| !listing.takes_calls()) {
+            // The listing of a removed process lingers. Without any record, nothing is known about removals.
+            let members = self.view.peek(upgrade::control_processes);
+            all.retain(|listing| {
+                listing.takes_calls() || members.is_empty() || members.contains(&listing.identity.to_string())
+            });
+        }
         all
     }
 

@@ -51,6 +51,10 @@ impl Status {
         let mut processes = recorded(reader)?;
         for listing in listings {
             let is_connected = matches!(listing.status, names::Status::Alive | names::Status::Suspected { .. });
+            // From format 3 on, the store knows every process. The listing of a removed one lingers.
+            if !is_connected && format >= Format::V3 && !processes.contains_key(&listing.identity.to_string()) {
+                continue;
+            }
             let listed = Process {
                 release: listing.release.clone(),
                 format: Some(Format::new(listing.speaks.most)),

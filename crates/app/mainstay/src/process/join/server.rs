@@ -341,6 +341,7 @@ impl MembersService for JoinServer {
                 unjoined::check(&self.0.directory, &removal, &self.0.view.peek(holdings))?;
                 // The record is removed last, so that the command can be repeated after a crash.
                 self.0.token_keys.forget(&process).await?;
+                images::holders::forget(&self.0.view, &process).await.map_err(rpc::Error::not_now)?;
                 unjoined::forget(&self.0.view, &removal).await.map_err(rpc::Error::not_now)?;
                 tracing::warn!(%role, name = removal.name, by = removal.by, "a process that never joined was removed");
                 return Ok(Response::new(wire::RemoveMemberResponse::default()));
@@ -350,6 +351,7 @@ impl MembersService for JoinServer {
         // A crash in between leaves the member's tokens valid, and a node that audits miss. Repeating the command
         // reaches this point again.
         self.0.token_keys.forget(&process).await?;
+        images::holders::forget(&self.0.view, &process).await.map_err(rpc::Error::not_now)?;
         if role == Role::Agent {
             nodes::retire(&self.0.view, &removal.name).await.map_err(rpc::Error::not_now)?;
         }
