@@ -158,6 +158,7 @@ fn server(number: usize) -> Server {
         node: Some(name(number)),
         run: 1,
         stalled: None,
+        outage: None,
         has_user_data: false,
         has_files: false,
         config_drive: false,

@@ -15,6 +15,7 @@ pub(crate) mod error;
 pub mod flavors;
 pub mod groups;
 pub mod limits;
+pub(crate) mod lost;
 pub(crate) mod reservations;
 pub(crate) mod update;
 
@@ -81,6 +82,14 @@ impl Servers {
             request.budget = dispatch::FOREVER;
             let attachments = input.volumes.iter().filter_map(|volume| volume.attachment.as_ref());
             request.related.extend(attachments.map(|attachment| attachment.volume.clone()));
+            // The rebuild of a lost server erases its root volume.
+            let attached = reader
+                .by::<volumes::Attachment>(volumes::attachment::BY_SERVER, &server.id.to_string())
+                .flatten()
+                .find(|(it, _)| it.is_root);
+            if let Some((root, _)) = attached.filter(|_| input.image.is_empty()) {
+                request = request.covering(root.volume.as_uuid());
+            }
         }
         if kind == crate::operation::SNAPSHOT {
             // The snapshot of a volume-backed server uploads its root volume.

@@ -62,6 +62,11 @@ impl Step<ServerOperationState> for Destroy {
         // Without a claim no guest exists: a failed boot releases its claim last.
         let Some(node) = node else { return Ok(Advance::Done(Txn::new())) };
         let outcome = step::send_command(&self.0, cx, &node, Action::Destroy(step::destroy(cx).await?)).await;
+        if matches!(outcome, Ok(CommandOutcome::Unreachable(_)))
+            && cx.view.read(|reader| is_abandoned(reader, id)).await??
+        {
+            return Ok(Advance::Done(Txn::new()));
+        }
         let reason = match outcome {
             Ok(CommandOutcome::Done(_)) => return Ok(Advance::Done(Txn::new())),
             Ok(CommandOutcome::Unreachable(_)) if planted::is(Bug::DeletesWithoutTheNode) => {
@@ -84,6 +89,18 @@ impl Step<ServerOperationState> for Destroy {
         }
         Err(StepError::Retry { reason, unknown: true })
     }
+}
+
+/// Whether the server's node was removed, and cannot write to its volumes. That node will never confirm the deletion.
+fn is_abandoned(reader: &Reader<'_>, id: ServerId) -> Result<bool, StepError> {
+    let Some((claim, _)) = reader.get::<Claim>(&id.consumer())? else { return Ok(false) };
+    let Some(node) = claim.node(reader)?.filter(placement::Node::is_retired) else { return Ok(false) };
+    for (attachment, _) in step::attached(reader, id)? {
+        if reader.get::<VolumeRecord>(&attachment.volume)?.is_some_and(|(volume, _)| volume.is_on_nfs()) {
+            return Ok(Fence::of(reader, &node.name)?.is_some());
+        }
+    }
+    Ok(true)
 }
 
 /// The node that holds the server's claim.
@@ -162,7 +179,7 @@ fn release_volumes(cx: &StepCx, reader: &Reader<'_>, id: ServerId) -> Result<Opt
         }
         txn.remove(attachment.key(), revision);
         let volume = reader.get::<VolumeRecord>(&attachment.volume)?.filter(|_| attachment.delete_on_termination);
-        if attachment.export.is_some() || is_shelved {
+        if attachment.export.is_some() || is_shelved || is_abandoned(reader, id)? {
             match volume {
                 // Its data is on another node, so a separate delete operation erases it.
                 Some((volume, _)) => {

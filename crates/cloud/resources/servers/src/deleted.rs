@@ -229,6 +229,7 @@ fn tombstone(server: &Server, now: Wall) -> Server {
         nics: Vec::new(),
         ports: Vec::new(),
         stalled: None,
+        outage: None,
         has_user_data: false,
         has_files: false,
         hints: Hints::default(),

@@ -16,6 +16,7 @@
 //!    for the nodes of servers. [`reconcile`]: correcting records from a node's inventory. For the API: [`console`]:
 //!    guest consoles. For identity: [`ComputeQuotas`]: quotas as limits. For operators: [`failing_nodes`]: nodes
 //!    on which builds fail. [`firmware_state`] stores the TPM state and UEFI variables that nodes send.
+//!    [`recovery`] returns servers to the state that their tenants asked for.
 //!
 //! Out of scope: HTTP and its error formats; migrating servers (`migration`); node membership (`nodes`);
 //! running guests.
@@ -53,6 +54,7 @@ pub mod name_filter;
 pub mod needs;
 pub mod numa;
 pub mod operation;
+pub mod outage;
 pub mod password;
 pub mod pci;
 mod pci_alias;
@@ -60,10 +62,12 @@ pub mod placement_summary;
 mod port;
 mod power;
 pub mod reconcile;
+pub mod recovery;
 mod refusal;
 pub mod reports;
 pub mod request_groups;
 pub mod reservation;
+pub mod restart_policy;
 pub mod server;
 pub mod step;
 pub mod summary;
@@ -119,6 +123,14 @@ pub fn indexes() -> Vec<Index> {
         Index::new(migration::BY_STALE_COPY, Migration::TABLE, migration::stale_copy_terms),
         Index::new(migration::BY_SOURCE, Migration::TABLE, migration::sources),
         Index::of::<Server>(reports::BY_STALL, |server, terms| terms.extend(server.stall())),
+        Index::of::<Server>(outage::BY_OUTAGE, |server, terms| {
+            terms.extend(server.node.as_ref().filter(|_| server.outage.is_some()))
+        }),
+        Index::of::<Server>(restart_policy::BY_START_ORDER, |server, terms| {
+            if server.metadata.contains_key(restart_policy::ORDER_KEY) {
+                terms.add(&server.project);
+            }
+        }),
         Index::of(needs::BY_TRAIT, needs::trait_terms),
         Index::of(list::BY_AGE, list::terms),
         Index::of(list::BY_STATUS, list::status_terms),

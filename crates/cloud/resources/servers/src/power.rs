@@ -9,13 +9,18 @@ pub(crate) mod snapshot;
 use async_trait::async_trait;
 use coordinator::{Advance, Conclusion, Effect, Outcome, Step, StepCx, StepError, StepTime, Workflow};
 use dispatch::VERSION;
-use node_spec::{Failure, failure};
+use node_spec::{Failure, FailureCode, failure};
+use proto::agent::v1::agent_service_client::AgentServiceClient;
 use proto::agent::v1::perform_request::Action;
-use proto::agent::v1::{Pause, Reboot, Reconfigure, Start, Stop, Unpause};
+use proto::agent::v1::{Pause, Reboot, Reconfigure, Start, Stop, TakeStockRequest, Unpause};
 use proto::compute::state::v1::{ServerOperation, ServerOperationState};
 use store::{Record, Txn};
 
+use crate::fields::bytes;
 use crate::operation::POWER;
+use crate::outage;
+use crate::server::outage::REASON_BYTES_MAX;
+use crate::server::{OutageStage, Server, VmState};
 use crate::step::{self, Context};
 
 pub(crate) fn workflow(context: &Context) -> Workflow {
@@ -77,6 +82,10 @@ impl Step<ServerOperationState> for OnNode {
         // A failed evacuation has given its volumes attachment epochs that its node does not know.
         let has_new_epochs = volumes.iter().any(|(attachment, _)| attachment.attachment_epoch > 0);
         let action = PowerAction::from_stored(&step::input(cx)?)?;
+        let starts = matches!(action, PowerAction::Start | PowerAction::Reboot { .. });
+        if starts && (server.is_down() || server.is_lost()) && server.has_local_root() {
+            self.require_disk(cx, &node).await?;
+        }
         let outcome = if has_new_epochs && action == PowerAction::Start {
             let options = Reconfigure { starts: true, ..Reconfigure::default() };
             step::reconfigure(&self.0, cx, &node, (&server, ""), options).await?
@@ -86,6 +95,23 @@ impl Step<ServerOperationState> for OnNode {
         let response = step::unless_fenced(cx, &node, outcome).await?.done_or_fail(cx)?;
         step::record_response(state, &response);
         Ok(Advance::nothing())
+    }
+}
+
+impl OnNode {
+    /// Fails if `node` lacks the root disk. Without any file of the guest, the node would create a new one from the image.
+    async fn require_disk(&self, cx: &StepCx, node: &str) -> Result<(), StepError> {
+        // An earlier command may be in progress, and the check preceded it.
+        let Some(target) = self.0.sessions.target(node).filter(|_| !cx.maybe_sent) else { return Ok(()) };
+        cx.end_turn();
+        let mut client = AgentServiceClient::new(cx.peers.channel(&target, &cx.cx));
+        let inventory = client.take_stock(TakeStockRequest::default()).await;
+        let inventory = inventory
+            .map_err(|status| StepError::refused(format!("{node} cannot list its disks: {}", status.message())))?;
+        if inventory.get_ref().disks.contains(&bytes(step::subject(cx)?.as_uuid())) {
+            return Ok(());
+        }
+        Err(StepError::refused(outage::describe_loss(true, &format!("it is missing on {node}"))))
     }
 }
 
@@ -100,7 +126,16 @@ impl Step<ServerOperationState> for RecordState {
         let (mut server, revision) = step::server(cx)
             .await?
             .ok_or_else(|| StepError::fatal(failure!(ServerNotFound, "the server no longer exists")))?;
+        let before = server.state;
+        if PowerAction::from_stored(&step::input(cx)?)? == PowerAction::Stop {
+            // A crash during the stop is no outage. A shutdown of the cell is one.
+            server.outage.take_if(|outage| outage.hold.is_none() && !outage.is_caused_by(FailureCode::CellShutdown));
+        }
         step::apply_guest_state(&mut server, state.guest_state.cast_signed(), state.run);
+        // Only the cell starts and stops a server in these states.
+        if matches!(before, VmState::Resized | VmState::Rescued) {
+            step::enter_state(&mut server, before);
+        }
         server.task = None;
         server.updated = cx.cx.world().wall();
         let mut txn = Txn::new();
@@ -117,12 +152,13 @@ impl Conclusion<ServerOperationState> for ActionConclusion {
         &self,
         cx: &StepCx,
         _state: &mut ServerOperationState,
-        _reason: &Failure,
+        reason: &Failure,
     ) -> Result<Txn, StepError> {
         let mut txn = Txn::new();
         if let Some((mut server, revision)) = step::server(cx).await? {
             server.task = server.task.filter(|task| *task == crate::Task::Deleting);
             server.updated = cx.cx.world().wall();
+            record_failure(&mut server, reason);
             txn.replace(server.key(), revision, server.encode());
         }
         Ok(txn)
@@ -136,5 +172,18 @@ impl Conclusion<ServerOperationState> for ActionConclusion {
         times: &[StepTime],
     ) -> Result<Txn, StepError> {
         step::finish_action(cx, outcome, times).await
+    }
+}
+
+/// Updates the outage of a server whose action has failed.
+fn record_failure(server: &mut Server, reason: &Failure) {
+    if reason.code() == FailureCode::RootDiskLost && outage::can_be_lost(server) {
+        let now = server.updated;
+        outage::mark_lost(server, reason.clone(), now);
+    } else if !server.is_down() {
+        // A stop for a shutdown has left it running.
+        server.outage.take_if(|outage| outage.stage == OutageStage::Down && outage.attempts == 0);
+    } else if let Some(outage) = &mut server.outage {
+        reason[..reason.floor_char_boundary(REASON_BYTES_MAX)].clone_into(&mut outage.last_error);
     }
 }

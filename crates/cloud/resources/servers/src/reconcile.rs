@@ -1,5 +1,6 @@
-//! Compares the inventory of a node that has connected with the records, and corrects two kinds of difference.
+//! Compares the inventory of a node that has connected with the records, and corrects these differences.
 //!
+//! - A server whose guest or root disk is missing, or whose host was removed, goes into error until they return.
 //! - A volume whose data is missing on its host gets a fault, so that its owner sees `error`. The fault ends if the data returns.
 //! - In a cell that was restored from a backup, the records follow servers and volumes that migrated after that backup. The
 //!   evidence is that one node has the guest or the data, and the node on record does not. Claims on PCI devices and
@@ -10,6 +11,7 @@
 
 mod claims;
 mod follow;
+mod lost;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -57,10 +59,13 @@ impl<E: std::error::Error> From<E> for DeferReason {
 struct Inventory {
     guests: BTreeMap<Uuid, InventoryGuest>,
     volumes: BTreeSet<Uuid>,
+    /// The guests that have their root disk.
+    disks: BTreeSet<Uuid>,
 }
 
 /// Starts the reconciler of a coordinator.
 pub fn start(view: &Arc<View>, ring: &Arc<Ring>, peers: &Arc<dyn Peers>, sessions: &Arc<NodeSessions>) {
+    ring.world().spawn("servers of removed nodes", lost::follow_removals(ring.world().clone(), Arc::clone(view)));
     let (view, peers, sessions) = (Arc::clone(view), Arc::clone(peers), Arc::clone(sessions));
     ring.world().spawn("inventory reconciler", Reconciler { view, ring: Arc::clone(ring), peers, sessions }.run());
 }
@@ -109,7 +114,8 @@ impl Reconciler {
     async fn compare(&self, node: &str) -> Result<(), DeferReason> {
         let is_restored = self.view.revision().generation() > Generation::FIRST;
         let followed = if is_restored { self.follow(node).await } else { Ok(()) };
-        self.mark_missing_volumes(node).await.and(followed)
+        let volumes = self.mark_missing_volumes(node).await;
+        self.mark_lost_servers(node).await.and(volumes).and(followed)
     }
 
     async fn mark_missing_volumes(&self, node: &str) -> Result<(), DeferReason> {
@@ -150,7 +156,8 @@ impl Reconciler {
         let response = client.take_stock(TakeStockRequest::default()).await.map_err(rpc::Error::from)?.into_inner();
         let guests = response.guests.into_iter().filter_map(|it| Some((Uuid::from_slice(&it.guest).ok()?, it)));
         let volumes = response.volumes.iter().filter_map(|id| Uuid::from_slice(id).ok());
-        Ok(Inventory { guests: guests.collect(), volumes: volumes.collect() })
+        let disks = response.disks.iter().filter_map(|id| Uuid::from_slice(id).ok());
+        Ok(Inventory { disks: disks.collect(), guests: guests.collect(), volumes: volumes.collect() })
     }
 
     async fn commit(

@@ -18,7 +18,7 @@ use crate::action::Action;
 use crate::fence::Fence;
 use crate::migration::{BY_STALE_COPY, Migration, MigrationStage};
 use crate::server::{Server, ServerId, Stall, VmState};
-use crate::{location, password};
+use crate::{location, outage, password};
 
 /// The reports that are compared with the records in one read, which delays updates of the view.
 const REPORTS_PER_READ: usize = 128;
@@ -241,6 +241,10 @@ fn changed(server: &Server, report: &GuestReport, now: Wall) -> Option<Server> {
         GuestState::Stopped => VmState::Stopped,
         GuestState::Absent | GuestState::Unspecified => return None,
     };
+    // The node's log may know a guest whose disk is gone.
+    if state == VmState::Stopped && server.is_lost() {
+        return None;
+    }
     // A stopped guest without a cause has not ended: its next run is about to begin. Such a report may arrive long
     // after that run has begun and its command was answered.
     if state == VmState::Stopped && report.cause.is_empty() && server.state != VmState::Error {
@@ -277,8 +281,16 @@ fn changed(server: &Server, report: &GuestReport, now: Wall) -> Option<Server> {
         }
     }
     let same = (changed.run, changed.state, changed.is_off) == (server.run, server.state, server.is_off);
+    if state == VmState::Stopped && !report.cause.is_empty() {
+        changed.outage =
+            outage::begin(server, Failure::from_fields(report.cause.clone(), report.end_cause.clone()), now);
+    } else {
+        outage::settle(&mut changed);
+    }
     changed.updated = now;
-    (!same).then_some(changed)
+    // The response to a command shows only that the guest is off. This report adds that it has shut itself down.
+    let ends_outage = server.is_down() && changed.outage.is_none();
+    (!same || ends_outage).then_some(changed)
 }
 
 #[cfg(test)]

@@ -1,6 +1,7 @@
 //! A server's record and its states.
 
 pub mod hints;
+pub mod outage;
 mod stored;
 
 use std::collections::BTreeMap;
@@ -15,6 +16,7 @@ use world::Wall;
 
 use crate::flavor::Flavor;
 pub use hints::Hints;
+pub use outage::{DesiredPower, Outage, OutageStage};
 
 world::uuid_id! {
     /// A server's id, which is also the id of its guest and of its claim's consumer.
@@ -324,6 +326,8 @@ pub struct Server {
     pub run: u64,
     /// Why its node has paused it unrequested.
     pub stalled: Option<Stall>,
+    /// Its departure from the state that its tenant asked for.
+    pub outage: Option<Box<Outage>>,
     /// Whether its guest is powered off while resized or rescued, which those states do not show.
     pub is_off: bool,
     /// The image that it boots from while rescued.
@@ -471,6 +475,44 @@ impl Server {
     pub fn stall(&self) -> Option<&str> {
         let stalled = self.stalled.as_ref().filter(|stalled| stalled.run == self.run && self.state == VmState::Active);
         stalled.map(|stalled| &*stalled.reason)
+    }
+
+    /// Its outage, if that is in `stage`.
+    pub fn outage_in(&self, stage: OutageStage) -> Option<&Outage> {
+        self.outage.as_deref().filter(|outage| outage.stage == stage)
+    }
+
+    /// Whether its host lacks its guest or its root disk.
+    pub fn is_lost(&self) -> bool {
+        self.outage_in(OutageStage::Lost).is_some()
+    }
+
+    /// Whether its guest is off without its tenant's request.
+    pub fn is_down(&self) -> bool {
+        (self.state == VmState::Stopped || self.is_off) && self.outage_in(OutageStage::Down).is_some()
+    }
+
+    /// The power state that its tenant has asked for.
+    pub fn desired_power(&self) -> DesiredPower {
+        if let Some(outage) = self.outage.as_deref().filter(|outage| outage.stage != OutageStage::Restarted) {
+            return outage.desired;
+        }
+        match self.state {
+            VmState::Building | VmState::Active => DesiredPower::Running,
+            VmState::Resized | VmState::Rescued if !self.is_off => DesiredPower::Running,
+            VmState::Paused => DesiredPower::Paused,
+            VmState::Stopped
+            | VmState::Error
+            | VmState::Resized
+            | VmState::Rescued
+            | VmState::Suspended
+            | VmState::Shelved => DesiredPower::Off,
+        }
+    }
+
+    /// Whether its tenant wants it to run.
+    pub fn should_run(&self) -> bool {
+        self.desired_power() == DesiredPower::Running
     }
 
     /// Nova's `power_state`.

@@ -141,12 +141,16 @@ pub async fn send_unless_fenced(
     unless_fenced(cx, node, send_command(context, cx, node, action).await?).await
 }
 
-/// Treats an unreachable node that is fenced as having rejected the command.
+/// Treats an unreachable node that is fenced or removed as having rejected the command.
 pub async fn unless_fenced(cx: &StepCx, node: &str, outcome: CommandOutcome) -> Result<CommandOutcome, StepError> {
-    if matches!(outcome, CommandOutcome::Unreachable(_))
-        && cx.view.read(|reader| Fence::of(reader, node)).await??.is_some()
-    {
+    if !matches!(outcome, CommandOutcome::Unreachable(_)) {
+        return Ok(outcome);
+    }
+    if cx.view.read(|reader| Fence::of(reader, node)).await??.is_some() {
         return Ok(CommandOutcome::Refused(format!("the node {node} is fenced").into()));
+    }
+    if !dispatch::is_member(cx, node).await? {
+        return Ok(CommandOutcome::Refused(format!("the node {node} was removed").into()));
     }
     Ok(outcome)
 }
@@ -281,6 +285,7 @@ pub fn apply_guest_state(server: &mut Server, reported: i32, run: u64) {
     let has_ended = server.run == run && (server.state == VmState::Stopped || server.is_off);
     server.state = if has_ended { VmState::Stopped } else { reported };
     (server.run, server.is_off, server.fault) = (server.run.max(run), false, None);
+    crate::outage::settle(server);
 }
 
 /// Puts a server into a state that does not show whether its guest runs.

@@ -77,7 +77,9 @@ pub fn reset_to_backup(
 ) -> Result<(), DecodeError> {
     if let Some((volume, revision)) = reader.get::<VolumeRecord>(&volume)? {
         placement::claim::release(reader, volume.consumer(), txn)?;
-        let encryption = backup.encryption.clone().map(|it| crate::VolumeEncryption { is_new: false, ..it });
+        // The source is a backup of encrypted data, or else describes a plain image.
+        let is_new = backup.as_backup().is_none();
+        let encryption = backup.encryption.clone().map(|it| crate::VolumeEncryption { is_new, ..it });
         txn.replace(volume.key(), revision, VolumeRecord { encryption, ..volume.restored_from(backup, now) }.encode());
     }
     if let Some((attachment, revision)) = reader.get::<Attachment>(&volume)? {

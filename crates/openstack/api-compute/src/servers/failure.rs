@@ -69,7 +69,15 @@ pub(super) async fn require_host(
     action: &str,
 ) -> Result<(), Fault> {
     common::member(caller)?;
-    let Some(node) = with_server(cloud, caller, id, |_, server| Ok(server.node)).await? else { return Ok(()) };
+    let Some(node) = with_server(cloud, caller, id, |_, server| {
+        // The repair of a lost server, and the stop of one that is off, send its host nothing.
+        let needs_host = !(server.is_lost() || (action == "os-stop" && server.is_down()));
+        Ok(server.node.filter(|_| needs_host))
+    })
+    .await?
+    else {
+        return Ok(());
+    };
     let Some(lost) = lost_for(cloud, &node) else { return Ok(()) };
     cx.release_slot();
     let returned = async {

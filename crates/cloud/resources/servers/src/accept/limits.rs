@@ -23,12 +23,13 @@ pub fn check_metadata(quota: &EffectiveLimits, items: usize) -> Result<(), Accep
     }
 }
 
-/// Rejects a server's new metadata if its backup policy is invalid.
-pub(crate) fn check_backup_policy(
+/// Rejects a server's new metadata if its backup or restart policy is invalid.
+pub(crate) fn check_policies(
     reader: &Reader<'_>,
     before: &BTreeMap<String, String>,
     after: &BTreeMap<String, String>,
 ) -> Result<(), AcceptError> {
+    crate::restart_policy::check_change(before, after).map_err(|error| AcceptError::Invalid(error.to_string()))?;
     volumes::backup_policy::check_change(reader, before, after).map_err(|error| AcceptError::Invalid(error.to_string()))
 }
 

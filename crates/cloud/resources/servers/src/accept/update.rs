@@ -10,7 +10,7 @@ use telemetry::Cx;
 
 use super::access::{check_lock, permit, visible};
 use super::error::AcceptError;
-use super::limits::{check_backup_policy, check_metadata};
+use super::limits::{check_metadata, check_policies};
 use super::{Servers, note_done};
 use crate::server::Server;
 
@@ -82,7 +82,7 @@ impl Servers {
             check_lock(caller, server)?;
             let before = server.metadata.clone();
             change(&mut server.metadata);
-            check_backup_policy(reader, &before, &server.metadata)?;
+            check_policies(reader, &before, &server.metadata)?;
             // Items can still be removed when over a lowered limit.
             if server.metadata.len() < before.len() {
                 return Ok(());

@@ -340,6 +340,7 @@ fn record(
         node: None,
         run: 0,
         stalled: None,
+        outage: None,
         is_off: false,
         rescue: None,
         shelved_image: None,

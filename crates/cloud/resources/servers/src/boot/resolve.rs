@@ -52,7 +52,7 @@ pub(crate) fn resolve(
     }
     files::check(&new.files, quota)?;
     limits::check_metadata(quota, new.metadata.len())?;
-    limits::check_backup_policy(reader, &std::collections::BTreeMap::new(), &new.metadata)?;
+    limits::check_policies(reader, &std::collections::BTreeMap::new(), &new.metadata)?;
     if new.flavor.is_empty() {
         return Err(invalid("Invalid input for field/attribute server. 'flavorRef' is a required property".into()));
     }

@@ -14,6 +14,7 @@ use volumes::{VolumeRecord, reach};
 use super::restore_request;
 use crate::accept::access::{changeable, in_state, require_attachments_idle};
 use crate::accept::error::AcceptError;
+use crate::accept::lost;
 use crate::accept::update::check_size;
 use crate::accept::{Servers, limits, note_action};
 use crate::boot::files;
@@ -162,7 +163,12 @@ kind = RESTORE;
                 | ServerChange::Resume
                 | ServerChange::ConfirmResize => {}
             }
-            (server.task, server.updated) = (Some(task), cx.world().wall());
+            if server.is_lost() {
+if task != Task::Rebuilding { return Err(lost::refuse(&server, name)); }
+lost::check_repair(reader, &server, &input)?;
+kind = RESTORE;
+}
+(server.task, server.updated) = (Some(task), cx.world().wall());
             txn.replace(server.key(), revision, server.encode());
             self.new_operation(cx, reader, &server, kind, &input)?.begin(cx, txn);
             note_action(cx, caller, &server, name, txn);
@@ -204,7 +210,7 @@ fn new_disk(
          the volume is lost.";
         return if is_same { Ok(None) } else { Err(AcceptError::Invalid(text.into())) };
     }
-    if root.host().is_some_and(|host| Some(host) != server.node.as_deref()) {
+    if !server.is_lost() && root.host().is_some_and(|host| Some(host) != server.node.as_deref()) {
         return Err(AcceptError::Conflict("The server's boot volume is on another host: migrate it there.".into()));
     }
     let mut content = of(&Flavor { disk_gib: root.gib, ..server.flavor.clone() })?;
@@ -256,7 +262,7 @@ fn apply_rebuild_attributes(
     files::check(&new.files, &quota)?;
     if let Some(metadata) = new.metadata {
         limits::check_metadata(&quota, metadata.len())?;
-        limits::check_backup_policy(reader, &server.metadata, &metadata)?;
+        limits::check_policies(reader, &server.metadata, &metadata)?;
         server.metadata = metadata;
     }
     if let Some(name) = new.key_name {

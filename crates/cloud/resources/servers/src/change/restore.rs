@@ -2,12 +2,16 @@
 //!
 //! After the backup is verified, the server leaves its host as in a shelve, and its records are reset to the backup. It is
 //! then an ordinary shelved server, which the operation [`PLACE`] unshelves. So a failure from there on loses nothing.
+//!
+//! A server that its host has lost takes the same path without a backup: with a new root disk for a rebuild, and with its
+//! volumes for a hard reboot.
 
 use async_trait::async_trait;
 use coordinator::{Advance, Conclusion, Effect, Outcome, Step, StepCx, StepError, StepTime, Workflow};
 use dispatch::{OperationRequest, VERSION};
 use images::{Image, ImageId, needed, packs};
 use node_spec::failure;
+use placement::Node;
 use prost::Message;
 use proto::agent::v1::{self as wire, perform_request::Action};
 use proto::compute::state::v1::{MigrateOperation, ServerOperation, ServerOperationState};
@@ -21,7 +25,7 @@ use crate::backup_manifest::BackupManifest;
 use crate::fields::{bytes, uuid};
 use crate::firmware_state;
 use crate::operation::{PLACE, RESTORE};
-use crate::server::{Content, Task};
+use crate::server::{Content, Server, Task};
 use crate::step::{self, Context};
 
 /// The blobs that are verified between two journal entries.
@@ -36,6 +40,7 @@ pub(crate) fn workflow(context: &Context) -> Workflow {
         .step(shelve::Destroy(context.clone()))
         .step(shelve::Release)
         .step(ResetVolumes(context.clone()))
+        .step(DetachLostVolumes)
         .step(ResetServer)
         .build(StartPlacement)
 }
@@ -70,7 +75,7 @@ impl Step<ServerOperationState> for Verify {
     async fn run(&self, cx: &StepCx, state: &mut ServerOperationState) -> Result<Advance, StepError> {
         let volumes = step::backup_volumes(cx)?;
         let position = state.verified_disks as usize;
-        if position > volumes.len() {
+        if position > volumes.len() || step::input(cx)?.image.is_empty() {
             return Ok(Advance::nothing());
         }
         let blobs = cx.view.read(|reader| {
@@ -127,30 +132,91 @@ impl Step<ServerOperationState> for ResetVolumes {
     const EFFECT: Effect = Effect::Call;
 
     async fn run(&self, cx: &StepCx, state: &mut ServerOperationState) -> Result<Advance, StepError> {
-        let Some(next) = step::backup_volumes(cx)?.into_iter().nth(state.reset_volumes as usize) else {
+        let position = state.reset_volumes as usize;
+        let Some(VolumeReset { id, source }) = cx.view.read(|reader| find_reset(cx, reader, position)).await?? else {
             return Ok(Advance::nothing());
         };
-        let id = next.attachment.volume;
         let found = cx.view.read(|reader| {
             if coordinator::record::running(reader, &id.to_string()).is_some() {
                 return Err(StepError::Retry { reason: format!("the volume {id} is busy").into(), unknown: true });
             }
-            Ok((reader.get::<VolumeRecord>(&id)?, read_backup(reader, next.backup)?))
+            Ok(reader.get::<VolumeRecord>(&id)?)
         });
-        let (volume, backup) = found.await??;
-        if let Some((VolumeRecord { node: Some(node), pool, .. }, _)) = volume
-            && (pool.is_some() || dispatch::is_member(cx, &node).await?)
+        if let Some((volume, _)) = found.await??
+            && let Some(node) = self.find_eraser(cx, &volume).await?
         {
-            let erase = Action::Erase(wire::Erase { pool: pool.unwrap_or_default() });
+            let erase = Action::Erase(wire::Erase { pool: volume.pool.unwrap_or_default() });
             dispatch::send(&self.0.sessions, cx, &node, id, erase).await?.done_or_retry()?;
         }
         let reset = cx.view.read(|reader| {
             let mut txn = Txn::new();
-            reset_to_backup(reader, &mut txn, id, &backup, cx.cx.world().wall()).map(|()| txn)
+            reset_to_backup(reader, &mut txn, id, &source, cx.cx.world().wall()).map(|()| txn)
         });
         let txn = reset.await??;
         state.reset_volumes += 1;
         Ok(Advance::Again(txn))
+    }
+}
+
+impl ResetVolumes {
+    /// The node that erases the data of `volume`; `None` if it has none.
+    async fn find_eraser(&self, cx: &StepCx, volume: &VolumeRecord) -> Result<Option<String>, StepError> {
+        let Some(node) = &volume.node else { return Ok(None) };
+        if dispatch::is_member(cx, node).await? {
+            return Ok(Some(node.clone()));
+        }
+        let Some(pool) = &volume.pool else { return Ok(None) };
+        let connected = self.0.sessions.all();
+        let other = cx.view.read(|reader| {
+            let mut nodes = connected.iter().filter_map(|name| reader.get::<Node>(name).ok().flatten());
+            nodes
+                .find(|(node, _)| volumes::reach::pool_obstacle(reader, node, pool).is_none())
+                .map(|(node, _)| node.name)
+        });
+        let reason = format!("no connected node reaches the pool {pool}").into();
+        other.await?.map(Some).ok_or(StepError::Retry { reason, unknown: true })
+    }
+}
+
+/// A volume that gets other data.
+struct VolumeReset {
+    id: VolumeId,
+    /// Its backup, or its own record with a new image.
+    source: VolumeRecord,
+}
+
+fn find_reset(cx: &StepCx, reader: &Reader<'_>, position: usize) -> Result<Option<VolumeReset>, StepError> {
+    if let Some(volume) = step::backup_volumes(cx)?.get(position) {
+        return Ok(Some(VolumeReset { id: volume.attachment.volume, source: read_backup(reader, volume.backup)? }));
+    }
+    let input = step::input(cx)?;
+    let rebuilt = reader.get::<Server>(&step::subject(cx)?)?.filter(|_| input.image.is_empty() && position == 0);
+    let Some((server, _)) = rebuilt else { return Ok(None) };
+    Ok(super::new_root(reader, &server, &input)?.map(|source| VolumeReset { id: source.id, source }))
+}
+
+/// A volume without data would prevent the placement. It remains, in error, for a restore or a deletion.
+struct DetachLostVolumes;
+
+#[async_trait]
+impl Step<ServerOperationState> for DetachLostVolumes {
+    const NAME: &'static str = "detach lost volumes";
+    const EFFECT: Effect = Effect::Store;
+
+    async fn run(&self, cx: &StepCx, _state: &mut ServerOperationState) -> Result<Advance, StepError> {
+        let id = step::subject(cx)?;
+        let detached = cx.view.read(|reader| {
+            for (attachment, revision) in step::attached(reader, id)?.into_iter().filter(|(it, _)| !it.is_root) {
+                let volume = reader.get::<VolumeRecord>(&attachment.volume)?;
+                if volume.is_some_and(|(volume, _)| volumes::content::loss(reader, &volume).is_some()) {
+                    let mut txn = Txn::new();
+                    txn.remove(attachment.key(), revision);
+                    return Ok(Advance::Again(txn));
+                }
+            }
+            Ok(Advance::nothing())
+        });
+        detached.await?
     }
 }
 
@@ -163,16 +229,26 @@ impl Step<ServerOperationState> for ResetServer {
 
     async fn run(&self, cx: &StepCx, _state: &mut ServerOperationState) -> Result<Advance, StepError> {
         let (mut server, revision) = step::required_server(cx).await?;
-        let image = image_id(cx)?;
-        server.content = Content::from_stored(step::input(cx)?.content.unwrap_or_default());
-        server.shelved_image = server.has_local_root().then_some(image);
+        let input = step::input(cx)?;
+        let backup = if input.image.is_empty() { None } else { Some(image_id(cx)?) };
+        server.content = match backup {
+            Some(_) => Content::from_stored(input.content.unwrap_or_default()),
+            None => super::ChangeKind::Rebuild.next(&server, &input).content,
+        };
+        server.shelved_image = server.content.image.parse().ok().filter(|_| server.has_local_root());
         server.is_off = false;
         server.fault = None;
         let reset = cx.view.read(|reader| {
             let mut txn = Txn::new();
-            let (found, found_revision) = reader.get::<Image>(&image)?.ok_or_else(content_missing)?;
-            needed::need(&found, found_revision, &mut txn);
-            firmware_state::copy(reader, firmware_state::id_in_backup(image), server.id, &mut txn)?;
+            // If the image of a rebuild was deleted meanwhile, the placement fails with that cause.
+            if let Some(image) = backup.or(server.shelved_image)
+                && let Some((found, found_revision)) = reader.get::<Image>(&image)?
+            {
+                needed::need(&found, found_revision, &mut txn);
+            }
+            if let Some(image) = backup {
+                firmware_state::copy(reader, firmware_state::id_in_backup(image), server.id, &mut txn)?;
+            }
             txn.replace(server.key(), revision, server.encode());
             Ok(Advance::Done(txn))
         });

@@ -47,14 +47,19 @@ impl UndoableStep<ServerOperationState> for Stop {
     const EFFECT: Effect = Effect::Call;
 
     async fn run(&self, cx: &StepCx, state: &mut ServerOperationState) -> Result<Advance, StepError> {
+        if step::required_server(cx).await?.0.is_lost() {
+            return Ok(Advance::nothing());
+        }
         let stop = Action::Stop(wire::Stop { grace_ms: step::grace_ms() });
         step::record_response(state, &send_command(&self.0, cx, stop).await?.done_or_fail(cx)?);
         Ok(Advance::nothing())
     }
 
     async fn undo(&self, cx: &StepCx, state: &mut ServerOperationState) -> Result<Advance, StepError> {
+        let server = step::required_server(cx).await?.0;
         if step::input(cx)?.runs
-            && step::required_server(cx).await?.0.task != Some(Task::Deleting)
+            && server.task != Some(Task::Deleting)
+            && !server.is_lost()
             && let Ok(started) = send_command(&self.0, cx, Action::Start(wire::Start {})).await?.answered()?
         {
             step::record_response(state, &started);
@@ -118,7 +123,9 @@ impl Step<ServerOperationState> for Destroy {
     async fn run(&self, cx: &StepCx, _state: &mut ServerOperationState) -> Result<Advance, StepError> {
         let destroy = wire::Destroy { volumes: Vec::new(), ..step::destroy(cx).await? };
         let Some(node) = step::required_server(cx).await?.0.node else { return Ok(Advance::nothing()) };
-        step::send_command(&self.0, cx, &node, Action::Destroy(destroy)).await?.done_or_retry()?;
+        if dispatch::is_member(cx, &node).await? {
+            step::send_command(&self.0, cx, &node, Action::Destroy(destroy)).await?.done_or_retry()?;
+        }
         Ok(Advance::nothing())
     }
 }
@@ -142,7 +149,15 @@ impl Step<ServerOperationState> for Release {
             placement::claim::release(reader, server.id.consumer(), &mut txn)?;
             // A restore continues after this step.
             let task = server.task.filter(|task| *task != Task::Shelving);
-            let shelved = Server { state: VmState::Shelved, task, node: None, run: 0, updated: now, ..server.clone() };
+            let shelved = Server {
+                state: VmState::Shelved,
+                task,
+                node: None,
+                run: 0,
+                outage: None,
+                updated: now,
+                ..server.clone()
+            };
             txn.replace(shelved.key(), revision, shelved.encode());
             Ok(Advance::Done(txn))
         });
@@ -164,7 +179,15 @@ impl Conclusion<ServerOperationState> for ShelveConclusion {
         let mut txn = step::finish_action(cx, outcome, times).await?;
         if let (Outcome::Failed(_), Some((mut server, revision))) = (outcome, step::server(cx).await?) {
             if server.state != VmState::Suspended {
+                let before = server.clone();
                 step::apply_guest_state(&mut server, state.guest_state.cast_signed(), state.run);
+                if before.state == VmState::Active && server.state == VmState::Stopped {
+                    server.outage = crate::outage::begin(
+                        &before,
+                        "it did not start after a failed action".into(),
+                        cx.cx.world().wall(),
+                    );
+                }
             }
             (server.task, server.shelved_image) = (server.task.filter(|task| *task == Task::Deleting), None);
             server.updated = cx.cx.world().wall();

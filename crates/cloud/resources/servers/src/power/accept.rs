@@ -6,11 +6,12 @@ use proto::compute::state::v1::ServerOperation;
 use store::{Reader, Record};
 use telemetry::Cx;
 
-use crate::accept::access::{changeable, in_state};
+use crate::accept::access::{changeable, in_state, require_attachments_idle};
 use crate::accept::error::AcceptError;
-use crate::accept::{Servers, note_action};
+use crate::accept::lost;
+use crate::accept::{Servers, note_action, note_done};
 use crate::fields::bytes;
-use crate::operation::{POWER, SNAPSHOT};
+use crate::operation::{POWER, RESTORE, SNAPSHOT};
 use crate::server::{Server, Task, VmState};
 use crate::volume::accept::attached_to;
 
@@ -58,7 +59,7 @@ impl ServerAction {
         }
     }
 
-    fn task(&self) -> Task {
+    pub(crate) fn task(&self) -> Task {
         match self {
             ServerAction::Start => Task::PoweringOn,
             ServerAction::Stop => Task::PoweringOff,
@@ -94,7 +95,38 @@ impl Servers {
     ) -> Result<Server, AcceptError> {
         self.decide(cx, |reader, txn| {
             let (mut server, revision) = changeable(reader, caller, id)?;
+            if *action == ServerAction::Stop && server.is_down() && server.task.is_none() {
+                // The tenant accepts that it is off.
+                server.outage = None;
+                server.updated = cx.world().wall();
+                txn.replace(server.key(), revision, server.encode());
+                note_done(cx, caller, &server, action.name(), txn);
+                return Ok(server);
+            }
             in_state(action.name(), &server, action.allowed_in())?;
+            if server.is_lost() && *action != (ServerAction::Reboot { hard: true }) {
+                return Err(lost::refuse(&server, action.name()));
+            }
+            // With a local disk, the reboot checks whether that has returned.
+            if server.is_lost() && !server.has_local_root() {
+                let input =
+                    ServerOperation { action: action.name().to_owned(), runs: true, ..ServerOperation::default() };
+                lost::check_repair(reader, &server, &input)?;
+                require_attachments_idle(reader, &server, txn)?;
+                server.task = Some(Task::Rebuilding);
+                txn.replace(server.key(), revision, server.encode());
+                self.new_operation(cx, reader, &server, RESTORE, &input)?.begin(cx, txn);
+                note_action(cx, caller, &server, action.name(), txn);
+                return Ok(server);
+            }
+            if let Some(outage) = server.outage.as_deref_mut().filter(|_| action.task() != Task::Snapshotting) {
+                // The tenant's request replaces the automatic start, and its success ends the outage.
+                outage.attempts = 0;
+                outage.hold = None;
+            }
+            if *action == ServerAction::Stop {
+                server.outage = None;
+            }
             (server.task, server.updated) = (Some(action.task()), cx.world().wall());
             txn.replace(server.key(), revision, server.encode());
             let (kind, image) = match action {

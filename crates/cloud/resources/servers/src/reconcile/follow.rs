@@ -177,5 +177,5 @@ fn with_reported_state(server: &Server, guest: &InventoryGuest) -> Server {
         GuestState::Paused => VmState::Paused,
         GuestState::Stopped | GuestState::Absent | GuestState::Unspecified => VmState::Stopped,
     };
-    Server { state, run: guest.run, is_off: false, fault: None, ..server.clone() }
+    Server { state, run: guest.run, is_off: false, fault: None, outage: None, ..server.clone() }
 }

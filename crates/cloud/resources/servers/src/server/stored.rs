@@ -7,7 +7,7 @@ use proto::compute::state::v1 as stored;
 use store::{About, AuditRank, AuditSummary, OwnerField, Record, RecordLimit, Redaction, WrittenBy, audit};
 use world::Wall;
 
-use super::{Access, Content, Fault, Hints, Nic, Server, ServerId, Stall, Task, VmState};
+use super::{Access, Content, Fault, Hints, Nic, Outage, Server, ServerId, Stall, Task, VmState};
 use crate::fields::{bytes, non_empty, parsed, uuid};
 use crate::flavor::Flavor;
 
@@ -79,6 +79,7 @@ impl Record for Server {
                 .stalled
                 .as_ref()
                 .map(|stalled| stored::Stall { run: stalled.run, reason: stalled.reason.clone() }),
+            outage: self.outage.as_deref().map(Outage::to_stored),
             has_user_data: self.has_user_data,
             has_files: self.has_files,
             config_drive: self.config_drive,
@@ -159,6 +160,7 @@ impl Record for Server {
             node: non_empty(stored.node),
             run: stored.run,
             stalled: stored.stalled.map(|stalled| Stall { run: stalled.run, reason: stalled.reason }),
+            outage: stored.outage.map(Outage::from_stored).transpose()?.map(Box::new),
             has_user_data: stored.has_user_data,
             has_files: stored.has_files,
             config_drive: stored.config_drive,

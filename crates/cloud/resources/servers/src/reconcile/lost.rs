@@ -1,0 +1,148 @@
+//! Finds the servers whose host lacks their guest or root disk, or was removed.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use coordinator::record::busy_key;
+use placement::Node;
+use proto::agent::v1::GuestState;
+use store::{Reader, Record, Revision, Txn, View};
+use volumes::volume::BY_HOST;
+use volumes::{Attachment, VolumeRecord};
+use world::{Wall, World};
+
+use super::{DeferReason, Inventory, Reconciler};
+use crate::location::BY_NODE;
+use crate::server::{Server, VmState};
+use crate::{outage, step};
+
+/// The least time between two searches for removed nodes.
+const SEARCH_INTERVAL: Duration = Duration::from_secs(1);
+
+/// A server's record, as it was before the inventory.
+struct PlacedServer {
+    server: Server,
+    revision: Revision,
+    was_busy: bool,
+}
+
+impl PlacedServer {
+    fn all_on(reader: &Reader<'_>, node: &str) -> Vec<PlacedServer> {
+        PlacedServer::collect(reader, reader.by::<Server>(BY_NODE, node).flatten())
+    }
+
+    /// The servers on `node`, and those on other nodes that boot from its disk.
+    fn all_depending_on(reader: &Reader<'_>, node: &str) -> Vec<PlacedServer> {
+        let importers = reader.by::<VolumeRecord>(BY_HOST, node).flatten().filter_map(|(volume, _)| {
+            let root = reader.get::<Attachment>(&volume.id).ok()?.filter(|(it, _)| it.is_root)?.0;
+            let server = reader.get::<Server>(&root.server.into()).ok()?;
+            server.filter(|(server, _)| server.node.as_deref().is_some_and(|own| own != node))
+        });
+        PlacedServer::collect(reader, reader.by::<Server>(BY_NODE, node).flatten().chain(importers))
+    }
+
+    fn collect(reader: &Reader<'_>, servers: impl Iterator<Item = (Server, Revision)>) -> Vec<PlacedServer> {
+        // A resized server may still be reverted to its source.
+        let servers = servers.filter(|(server, _)| server.state != VmState::Resized);
+        servers
+            .map(|(server, revision)| PlacedServer {
+                was_busy: reader.entry(&busy_key(&server.id.to_string())).is_some(),
+                server,
+                revision,
+            })
+            .collect()
+    }
+
+    /// Adds `next` to `txn`, unless an operation may have caused the difference.
+    fn replace(&self, reader: &Reader<'_>, next: &Server, txn: &mut Txn) -> Result<(), DeferReason> {
+        let busy = busy_key(&next.id.to_string());
+        let is_unchanged = reader.entry(&next.key()).is_some_and(|entry| entry.modified == self.revision);
+        if !is_unchanged || self.was_busy || next.task.is_some() || reader.entry(&busy).is_some() {
+            return Err(DeferReason(format!("server {} is busy", next.id)));
+        }
+        txn.absent(busy).replace(next.key(), self.revision, next.encode());
+        Ok(())
+    }
+}
+
+impl Reconciler {
+    pub(super) async fn mark_lost_servers(&self, node: &str) -> Result<(), DeferReason> {
+        if self.view.peek(|reader| reader.keys_by(BY_NODE, node).next().is_none()) {
+            return Ok(());
+        }
+        let placed = self.view.read_skipping_unreadable(|reader| PlacedServer::all_on(reader, node)).await?;
+        let inventory = self.inventory(node).await?;
+        let now = self.ring.world().wall();
+        let mut result = Ok(());
+        for found in placed {
+            if let Some(next) = self.view.peek(|reader| correct(reader, &found.server, &inventory, now)) {
+                result = result.and(self.commit(|reader, txn| found.replace(reader, &next, txn)).await);
+            }
+        }
+        result
+    }
+}
+
+/// The record of `server` that matches its node's inventory, if that differs.
+fn correct(reader: &Reader<'_>, server: &Server, inventory: &Inventory, now: Wall) -> Option<Server> {
+    let state = inventory.guests.get(server.id.as_uuid()).map(|guest| guest.state());
+    let is_up = matches!(state, Some(GuestState::Running | GuestState::Paused));
+    let has_lost_root = match server.has_local_root() {
+        // A running guest has its file open.
+        true => !is_up && !inventory.disks.contains(server.id.as_uuid()),
+        false => has_lost_boot_volume(reader, server),
+    };
+    let is_lost = has_lost_root || state.is_none();
+    let mut next = (is_lost != server.is_lost()).then(|| server.clone())?;
+    if is_lost {
+        let event = format!("it is missing on {}", server.node.as_deref()?);
+        outage::mark_lost(&mut next, outage::describe_loss(has_lost_root, &event), now);
+    } else {
+        outage::mark_found(&mut next, now);
+        if let Some(guest) = inventory.guests.get(server.id.as_uuid()).filter(|_| is_up) {
+            next.state = VmState::Active;
+            step::apply_guest_state(&mut next, guest.state, guest.run);
+        }
+    }
+    Some(next)
+}
+
+fn has_lost_boot_volume(reader: &Reader<'_>, server: &Server) -> bool {
+    let root = step::attached(reader, server.id).unwrap_or_default().into_iter().find(|(it, _)| it.is_root);
+    let volume = root.and_then(|(root, _)| reader.get::<VolumeRecord>(&root.volume).ok().flatten());
+    volume.is_some_and(|(volume, _)| volumes::content::loss(reader, &volume).is_some())
+}
+
+/// Marks the servers of removed nodes, for the lifetime of the process.
+pub(super) async fn follow_removals(world: World, view: Arc<View>) {
+    view.complete().await;
+    loop {
+        let seen = view.revision();
+        let removed: Vec<_> =
+            view.peek(|reader| reader.all::<Node>().flatten().filter(|(node, _)| node.is_retired()).collect());
+        let mut is_complete = true;
+        for (node, revision) in removed {
+            let event = format!("the host {} was removed from the cell", node.name);
+            for found in view
+                .peek(|reader| PlacedServer::all_depending_on(reader, &node.name))
+                .into_iter()
+                .filter(|it| !it.server.is_lost())
+            {
+                let marked = view.decide(|reader, txn| {
+                    if reader.entry(&node.key()).is_none_or(|entry| entry.modified != revision) {
+                        return Err(DeferReason(format!("node {} has changed", node.name)));
+                    }
+                    let mut next = found.server.clone();
+                    let has_lost_root = next.has_local_root() || has_lost_boot_volume(reader, &next);
+                    outage::mark_lost(&mut next, outage::describe_loss(has_lost_root, &event), world.wall());
+                    found.replace(reader, &next, txn.unchanged(node.key(), revision))
+                });
+                is_complete &= marked.await.is_ok();
+            }
+        }
+        world.sleep(SEARCH_INTERVAL).await;
+        if is_complete {
+            view.changed(&[Node::TABLE], seen).await;
+        }
+    }
+}
