@@ -243,7 +243,8 @@ pub(crate) fn has_pending(cell: &Cell) -> bool {
 }
 
 /// The kinds of unfinished work, the cheapest check first.
-const PENDING: [fn(&Cell) -> Vec<String>; 8] = [
+const PENDING: [fn(&Cell) -> Vec<String>; 9] = [
+    invariants::restarts::pending,
     pending_operations,
     pending_nodes,
     Cell::absent,

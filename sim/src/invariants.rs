@@ -15,6 +15,7 @@ mod messages;
 mod offers;
 mod parts;
 pub(crate) mod remote_ports;
+pub(crate) mod restarts;
 mod runs;
 mod server_images;
 pub(crate) mod trunks;

@@ -7,6 +7,7 @@
 //!   loss, failures and delays. The first two are the crate `world-sim`, which tests of single crates use too.
 //! - [`cell`]: a control process and agents over fake machines, to be killed and started at any moment.
 //! - [`churn`]: clients and faults, then a healing phase, at whose end all operations must have ended.
+//! - [`forecast`]: each node of a random cell is fenced, with the result that was forecast.
 //! - [`lost`]: an agent whose log is lost while its guests run.
 //! - [`overload`]: floods and impatient clients meet a store and nodes of finite throughput.
 //! - [`invariants`]: the conditions that must then hold; one file each. [`ledger`], [`epochs`]: those that must hold at
@@ -23,6 +24,7 @@ pub mod cell;
 pub mod churn;
 pub mod content;
 pub mod epochs;
+pub mod forecast;
 pub mod invariants;
 pub mod ledger;
 pub mod linear;

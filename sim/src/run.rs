@@ -8,6 +8,7 @@ use planted::Bug;
 use crate::cell::{Cell, Shape, Size};
 use crate::churn::{self, Counts};
 use crate::exec::{Exec, Limits};
+use crate::forecast;
 use crate::lost;
 use crate::overload::{self, Protection};
 
@@ -19,8 +20,12 @@ pub enum Scenario {
     /// The same where each control role has processes of its own: two with the API, two coordinators, two liveness
     /// instances. Coordinators also die permanently or are partitioned, so that the other has to take over.
     Apart,
+    /// Each node of a random cell is fenced, and the result is compared with its forecast.
+    Forecast,
     /// An agent's log is lost while its guests run.
     LostLog,
+    /// Hosts lose power and return in any order, while a prober compares the guests with the status.
+    Outages,
     /// Floods, impatient clients and faults meet a store and nodes of finite throughput. Odd seeds have a process for
     /// each control role.
     Overload,
@@ -33,7 +38,14 @@ impl Scenario {
     pub const STORMS: [Scenario; 2] = [Scenario::Churn, Scenario::Apart];
 
     /// All that must pass.
-    pub const ALL: [Scenario; 4] = [Scenario::Churn, Scenario::Apart, Scenario::LostLog, Scenario::Overload];
+    pub const ALL: [Scenario; 6] = [
+        Scenario::Forecast,
+        Scenario::Outages,
+        Scenario::Churn,
+        Scenario::Apart,
+        Scenario::LostLog,
+        Scenario::Overload,
+    ];
 
     /// Its name on the command line.
     pub const fn name(self) -> &'static str {
@@ -41,6 +53,8 @@ impl Scenario {
             Scenario::Churn => "churn",
             Scenario::Apart => "apart",
             Scenario::LostLog => "lost-log",
+            Scenario::Forecast => "forecast",
+            Scenario::Outages => "outages",
             Scenario::Overload => "overload",
             Scenario::Unprotected => "unprotected",
         }
@@ -50,12 +64,20 @@ impl Scenario {
     const fn size(self, seed: u64) -> Size {
         let large = matches!(self, Scenario::Overload | Scenario::Unprotected);
         let control = match self {
+            // Its nodes lose power one at a time, so each has a machine of its own.
+            Scenario::Forecast => {
+                let agents = 3 + (seed % 4) as usize;
+                return Size { control: Shape::Together, agents, nodes: 1, bucket: false, upgraded: true, large };
+            }
             Scenario::Churn | Scenario::LostLog => Shape::Together,
             Scenario::Overload | Scenario::Unprotected if seed.is_multiple_of(2) => Shape::Together,
-            Scenario::Apart | Scenario::Overload | Scenario::Unprotected => {
+            Scenario::Apart | Scenario::Outages | Scenario::Overload | Scenario::Unprotected => {
                 Shape::Apart { apis: 2, coordinators: 2, instances: 2 }
             }
         };
+        if matches!(self, Scenario::Outages) {
+            return Size { control, agents: 3, nodes: 1, bucket: false, upgraded: true, large };
+        }
         Size { control, agents: 2, nodes: 2, bucket: matches!(self, Scenario::Apart), upgraded: large, large }
     }
 }
@@ -106,6 +128,8 @@ pub fn scenario(kind: Scenario, seed: u64, bug: Option<Bug>, echo: bool) -> Repo
     let scenario = async move {
         match kind {
             Scenario::Churn | Scenario::Apart => churn::run(again, exited).await,
+            Scenario::Outages => crate::sweep::script::outages::random::run(again, exited).await,
+            Scenario::Forecast => forecast::run(again).await,
             Scenario::LostLog => lost::run(again, exited).await,
             Scenario::Overload => overload::run(again, exited, Protection::On).await,
             Scenario::Unprotected => overload::run(again, exited, Protection::Off).await,

@@ -68,6 +68,15 @@ fn guest_exit_around_resume_is_shown_as_stopped() {
 }
 
 #[test]
+fn servers_return_after_outages() {
+    for script in Script::all().filter(|script| matches!(script, Script::Outage(_))) {
+        let trial = trial::run(script, 1, &[]);
+        assert_eq!((trial.violations, trial.stuck), (Vec::new(), Vec::new()), "{}", script.name());
+    }
+    assert_eq!(run::scenario(Scenario::Outages, 1, None, false).complaints, Vec::<String>::new());
+}
+
+#[test]
 fn every_change_script_reaches_its_result() {
     for script in Script::all().filter(|script| matches!(script, Script::Change(_))) {
         let trial = trial::run(script, 1, &[]);

@@ -254,6 +254,12 @@ impl ControlProcess {
             backup_schedule::start(ring, &view, &own_name, &owners);
             balancer_workflows::start(ring, &view, &balancing, &own_name, &owners);
             servers::reconcile::start(&view, ring, peers, &sessions);
+            servers::recovery::start(servers::recovery::Context {
+                own: own_name,
+                servers: Servers::new(&view, &owners),
+                sessions: Arc::clone(&sessions),
+                ring: Arc::clone(ring),
+            });
             upgrade::follow(world, &view, directory);
             cell.register_sessions(*daemon, *process, sessions);
         }

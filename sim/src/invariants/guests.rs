@@ -48,7 +48,7 @@ fn is_revert_copy(scene: &Scene<'_>, node: &str, guest: GuestId, seen: ObservedS
 fn differs(server: &Server, actual: Option<(&str, ObservedState)>, resumes: bool) -> Option<String> {
     let agrees = match (server.state, actual) {
         (VmState::Building, _) => true,
-        (VmState::Error | VmState::Shelved, None) => server.node.is_none(),
+        (VmState::Error | VmState::Shelved, None) => server.node.is_none() || server.is_lost(),
         (VmState::Error, Some((node, _))) => server.node.as_deref() == Some(node),
         (VmState::Active | VmState::Stopped | VmState::Paused, None) => false,
         (VmState::Resized | VmState::Rescued | VmState::Suspended, None) => false,

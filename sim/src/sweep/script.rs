@@ -13,6 +13,7 @@ mod firmware;
 mod many_volumes;
 mod nfs;
 mod nics;
+pub(crate) mod outages;
 mod relocations;
 mod removed_nodes;
 mod root_disks;
@@ -36,6 +37,7 @@ use disks::VolumeAction;
 use driver::PostOutcome;
 pub use many_volumes::ManyVolumes;
 pub use nfs::NfsCase;
+pub use outages::OutageCase;
 use parking_lot::Mutex;
 pub use relocations::RelocationCase;
 pub use removed_nodes::RemovedNodeCase;
@@ -90,6 +92,7 @@ impl Script {
             Script::Device(case) => case.prepare(cell, oracle).await,
             Script::Trunk(case) => case.prepare(cell, oracle).await,
             Script::RootDisk(case) => case.prepare(cell, oracle).await,
+            Script::Outage(case) => case.prepare(cell, oracle).await,
             Script::Relocation(case) => case.prepare(cell, oracle).await,
             Script::RemovedNode(case) => case.prepare(cell, oracle).await,
             Script::Nfs(case) => case.prepare(cell, oracle).await,
@@ -265,6 +268,7 @@ impl Script {
             Script::Device(case) => case.missed(cell),
             Script::Trunk(case) => case.missed(cell),
             Script::RootDisk(case) => case.missed(cell),
+            Script::Outage(case) => case.missed(cell),
             Script::Relocation(case) => case.missed(cell),
             Script::RemovedNode(case) => case.missed(cell),
             Script::Nfs(case) => case.missed(cell),
@@ -414,6 +418,7 @@ impl Script {
             Script::Device(case) => case.execute(cell, oracle).await,
             Script::Trunk(case) => case.execute(cell, oracle).await,
             Script::RootDisk(case) => case.execute(cell, oracle).await,
+            Script::Outage(case) => case.execute(cell, oracle).await,
             Script::Relocation(case) => case.execute(cell, oracle).await,
             Script::RemovedNode(case) => case.execute(cell, oracle).await,
             Script::Nfs(case) => case.execute(cell, oracle).await,

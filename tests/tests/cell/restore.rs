@@ -106,8 +106,8 @@ fn nodes_serve_a_restored_cell_and_refuse_the_old_one() {
     let admin = cell.admin();
     admin.reaches(&survivor, "ACTIVE");
     assert!(cell.guests().contains_key(&late), "a guest that the cell does not know is retained");
-    // The restored cell lists the deleted server as existing until a request touches it.
-    admin.reaches(&doomed, "ACTIVE");
+    // The restored cell lists the deleted server as lost.
+    admin.reaches(&doomed, "ERROR");
     let audit = audited(&new);
     let found = |kind: &str, about: &str| {
         let findings = audit["findings"].as_array().into_iter().flatten();

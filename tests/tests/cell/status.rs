@@ -59,8 +59,9 @@ fn missing_processes_are_problems_until_removed() {
 
     scheduler.terminate();
     hosts.kill("n1");
-    let missing = ["control-process-down scheduler/s2", "node-down agent/n1"];
-    let down = reports(&hosts, "first", 1, &missing)["problems"][1].clone();
+    let server_down = format!("server-down {id}");
+    let missing = [server_down.as_str(), "control-process-down scheduler/s2", "node-down agent/n1"];
+    let down = reports(&hosts, "first", 1, &missing)["problems"][2].clone();
     assert_eq!((&down["servers"], &down["server_count"]), (&json!([{ "id": id, "name": "web" }]), &json!(1)));
     let (succeeded, text) = hosts.run_binary(&["status", "--home", &home]);
     assert!(succeeded && text.contains("trouble: agent/n1 does not answer") && text.contains("\"web\""), "{text}");

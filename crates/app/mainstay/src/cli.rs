@@ -8,6 +8,7 @@ mod ask;
 mod audit_log;
 mod backup;
 mod bundle;
+mod capacity;
 mod client;
 mod colours;
 mod console;
@@ -34,6 +35,7 @@ mod sched_replay;
 mod serve;
 mod service;
 mod service_certs;
+mod shutdown;
 mod status;
 mod stdout;
 mod store_location;
@@ -68,12 +70,14 @@ pub fn run() -> anyhow::Result<bool> {
         Command::Serve(serve) => serve::run(&serve),
         Command::Agent(agent) => agent::run(&agent),
         Command::Down(down) => down::run(&down),
+        Command::Shutdown(options) => return shutdown::run(&options),
         Command::Status(options) => return status::run(&options),
         Command::Console(options) => console::run(&options),
         Command::Operation(operation) => ask::run(&operation.ask, operation.command.into()),
         Command::Node(node) => match node.command {
             args::NodesCommand::Query(request) => ask::run(&node.ask, request.into()),
             args::NodesCommand::Check(options) => return node_check::run(&node.ask, &options),
+            args::NodesCommand::Spare(options) => capacity::set_spare(&node.ask, &options),
             args::NodesCommand::Devices => node_devices::run(node.ask.output),
             args::NodesCommand::Maintenance(options) => return maintenance::run(&node.ask, options),
         },
@@ -91,6 +95,9 @@ pub fn run() -> anyhow::Result<bool> {
             ask::run(&options.ask, Request::Placements(request))
         }
         Command::Explain(options) => ask::run(&options.ask.clone(), options.into()),
+        Command::Rebalance(args) => return capacity::rebalance(&args),
+        Command::WhatIf(options) if options.lose_each => capacity::forecast_each(&options.ask),
+        Command::WhatIf(options) if !options.lose.is_empty() => capacity::forecast_loss(&options.ask, options.lose),
         Command::WhatIf(options) => ask::run(&options.ask.clone(), options.into()),
         Command::Sched(sched) => match sched.command {
             SchedCommand::Policy => ask::run(&sched.ask, Request::Placements(PlacementsRequest::Policies)),

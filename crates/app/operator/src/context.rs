@@ -1,5 +1,6 @@
 //! The state that the operator RPCs share.
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -16,6 +17,8 @@ use store::View;
 use telemetry::{Cx, Ring};
 use tonic::Status;
 
+use crate::fencing::FencePrograms;
+use crate::forecast_cache::ForecastCache;
 use crate::reports::RetainedAnswers;
 
 /// A process that does not respond in time is reported as silent.
@@ -50,6 +53,8 @@ pub struct Context {
     pub health: Health,
     /// The servers that the status probes.
     pub status: StatusSources,
+    /// The fence programs of this host.
+    pub fence_programs: FencePrograms,
     /// The event bus.
     pub bus: Arc<dyn Bus>,
     /// Empty until [`Operator::set_coordinator`].
@@ -63,12 +68,21 @@ pub struct StatusSources {
     pub(crate) etcd: Option<store_etcd::EtcdStore>,
     pub(crate) nats: Option<bus::nats::Probe>,
     pub(crate) answers: RetainedAnswers,
+    pub(crate) forecasts: ForecastCache,
+    /// When the resources that do not serve were first seen so, by id.
+    pub(crate) first_seen: parking_lot::Mutex<BTreeMap<String, world::Wall>>,
 }
 
 impl StatusSources {
     /// `None`: the store is embedded, or events are not sent to NATS.
     pub fn new(etcd: Option<store_etcd::EtcdStore>, nats: Option<bus::nats::Probe>) -> StatusSources {
-        StatusSources { etcd, nats, answers: RetainedAnswers::default() }
+        StatusSources {
+            first_seen: parking_lot::Mutex::default(),
+            etcd,
+            nats,
+            answers: RetainedAnswers::default(),
+            forecasts: ForecastCache::default(),
+        }
     }
 }
 

@@ -1,11 +1,15 @@
-//! The maintenance service: drains and fences nodes.
+//! The maintenance service: drains and fences nodes, holds spare ones, and rebalances the cell.
 
+mod rebalance;
+
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use coordinator::record::running;
 use migration::node_plan::{Reason, ServerPlan, plan};
+use migration::planner::{PlannedServer, Planner};
 use migration::volume_plan::{self, VolumePlan};
-use migration::{Migrations, NODE_DRAIN, NODE_FENCE, balancer_plan, on_node};
+use migration::{Migrations, NODE_DRAIN, NODE_FENCE, balancer_plan, node_progress, on_node};
 use names::Directory;
 use pki::Role;
 use placement::Node;
@@ -38,13 +42,13 @@ struct Service {
     programs: FencePrograms,
 }
 
-fn planned(server: Server, plan: ServerPlan) -> wire::PlannedServer {
+fn planned(server: Server, plan: ServerPlan, destination: String) -> wire::PlannedServer {
     let (plan, why) = match plan {
         ServerPlan::Migrates(migration_type) => (migration_type.as_str(), String::new()),
         ServerPlan::Busy(why) => ("busy", why),
-        ServerPlan::Stays(why) => ("stays", why),
+        ServerPlan::Stays(_, why) => ("stays", why),
     };
-    wire::PlannedServer { server: server.id.to_string(), name: server.name, fate: plan.to_owned(), why }
+    wire::PlannedServer { server: server.id.to_string(), name: server.name, fate: plan.to_owned(), why, destination }
 }
 
 fn planned_volume(volume: VolumeRecord, plan: VolumePlan) -> wire::PlannedVolume {
@@ -60,6 +64,25 @@ fn planned_volume(volume: VolumeRecord, plan: VolumePlan) -> wire::PlannedVolume
 
 fn is_alive(directory: &Directory, node: &str) -> bool {
     directory.get(Role::Agent, node).is_some_and(|agent| agent.status == names::Status::Alive)
+}
+
+/// The nodes whose agents are alive.
+pub(crate) fn nodes_up(directory: &Directory) -> BTreeSet<String> {
+    let alive = directory.of(Role::Agent).into_iter().filter(|agent| agent.status == names::Status::Alive);
+    alive.map(|agent| agent.identity.name.clone()).collect()
+}
+
+fn damaged(error: DecodeError) -> Status {
+    Status::failed_precondition(error.to_string())
+}
+
+fn reason_of(params: &wire::PlanRequest) -> Reason {
+    match params.reason() {
+        wire::Reason::Unspecified | wire::Reason::Drain => Reason::Drain,
+        wire::Reason::Return => Reason::Return,
+        wire::Reason::Fence => Reason::Fence { rebuild: false },
+        wire::Reason::FenceRebuild => Reason::Fence { rebuild: true },
+    }
 }
 
 fn planned_balancers(
@@ -89,22 +112,29 @@ fn plan_response(
     if reader.get::<Node>(&params.node)?.is_none() {
         return Ok(None);
     }
-    let (kind, reason) = match params.reason() {
-        wire::Reason::Unspecified | wire::Reason::Drain => (NODE_DRAIN, Reason::Drain),
-        wire::Reason::Return => (NODE_DRAIN, Reason::Return),
-        wire::Reason::Fence => (NODE_FENCE, Reason::Fence { rebuild: false }),
-        wire::Reason::FenceRebuild => (NODE_FENCE, Reason::Fence { rebuild: true }),
-    };
+    let reason = reason_of(params);
+    let kind = if matches!(reason, Reason::Fence { .. }) { NODE_FENCE } else { NODE_DRAIN };
     let revision = reader.revision().as_u64();
     let since = if params.since == 0 { revision } else { params.since };
     let all = plan(reader, &params.node, reason, since)?;
     let volumes = if reason == Reason::Drain { volume_plan::plan(reader, &params.node, since)? } else { Vec::new() };
     let balancers =
         if reason == Reason::Drain { planned_balancers(reader, directory, &params.node)? } else { Vec::new() };
-    let is_under_way = running(reader, &on_node(kind, &params.node)).is_some();
+    let operation = running(reader, &on_node(kind, &params.node));
+    let is_under_way = operation.is_some();
+    let stored = operation.map(|(operation, _)| node_progress::destinations(reader, operation.id));
+    let mut stored = stored.transpose()?.unwrap_or_default();
+    let servers = all.into_iter().map(|(server, _, plan)| {
+        let destination = match plan {
+            ServerPlan::Migrates(_) if reason == Reason::Return => params.node.clone(),
+            ServerPlan::Migrates(_) => stored.remove(&server.id).unwrap_or_default(),
+            ServerPlan::Busy(_) | ServerPlan::Stays(..) => String::new(),
+        };
+        planned(server, plan, destination)
+    });
     let waits = is_under_way && kind == NODE_FENCE && Fence::of(reader, &params.node)?.is_none();
     Ok(Some(wire::PlanResponse {
-        servers: all.into_iter().map(|(server, _, plan)| planned(server, plan)).collect(),
+        servers: servers.collect(),
         volumes: volumes.into_iter().map(|(volume, _, plan)| planned_volume(volume, plan)).collect(),
         balancers,
         revision,
@@ -120,6 +150,21 @@ fn check_concurrency(concurrency: u32) -> Result<u32, Status> {
     Some(concurrency).filter(|concurrency| (1..=CONCURRENCY_MAX).contains(concurrency)).ok_or_else(wrong)
 }
 
+impl Service {
+    /// The servers of `node`, with the destinations that a drain or a fence would choose now.
+    async fn plan_destinations(&self, node: &str, reason: Reason) -> Result<Vec<wire::PlannedServer>, DecodeError> {
+        let view = self.migrations.view();
+        let mut planner = Planner::load(view, &nodes_up(&self.directory)).await;
+        let mut servers = view.peek(|reader| planner.describe(reader, node, reason, reader.revision().as_u64()))?;
+        planner.assign(&mut servers);
+        let to_wire = |it: PlannedServer| {
+            let destination = it.host().unwrap_or_default().to_owned();
+            planned(it.server, it.plan, destination)
+        };
+        Ok(servers.into_iter().map(to_wire).collect())
+    }
+}
+
 #[async_trait::async_trait]
 impl MaintenanceService for Service {
     async fn plan(&self, request: Request<wire::PlanRequest>) -> Result<Response<wire::PlanResponse>, Status> {
@@ -130,8 +175,12 @@ impl MaintenanceService for Service {
             .read(|reader| plan_response(reader, &self.directory, &params))
             .await
             .map_err(unavailable)?;
-        let found = found.map_err(|error| Status::failed_precondition(error.to_string()))?;
+        let found = found.map_err(damaged)?;
         let mut plan = found.ok_or_else(|| Status::not_found(format!("there is no node {}", params.node)))?;
+        // With `since`, the caller follows an operation, whose destinations are stored.
+        if params.since == 0 && reason_of(&params) != Reason::Return {
+            plan.servers = self.plan_destinations(&params.node, reason_of(&params)).await.map_err(damaged)?;
+        }
         let is_fence = matches!(params.reason(), wire::Reason::Fence | wire::Reason::FenceRebuild);
         if is_fence && self.programs.file(&params.node).exists() {
             (plan.fence_levels, plan.fence_problems) = self.programs.check(&params.node);
@@ -176,5 +225,43 @@ impl MaintenanceService for Service {
             .await
             .map_err(refused)?;
         Ok(Response::new(wire::FenceResponse {}))
+    }
+
+    async fn set_spare(
+        &self,
+        request: Request<wire::SetSpareRequest>,
+    ) -> Result<Response<wire::SetSpareResponse>, Status> {
+        let cx = rpc::cx_of(&request)?;
+        let params = request.into_inner();
+        self.migrations.set_spare(&cx, &params.node, params.is_spare).await.map_err(refused)?;
+        let servers = self.migrations.view().read(|reader| reader.count_by(servers::BY_NODE, &params.node));
+        Ok(Response::new(wire::SetSpareResponse { servers: servers.await.map_err(unavailable)? as u64 }))
+    }
+
+    async fn rebalance(
+        &self,
+        request: Request<wire::RebalanceRequest>,
+    ) -> Result<Response<wire::RebalanceResponse>, Status> {
+        let cx = rpc::cx_of(&request)?;
+        let params = request.into_inner();
+        let concurrency = check_concurrency(params.concurrency)?;
+        let limit = rebalance::check_limit(params.migrations_max)?;
+        let view = self.migrations.view();
+        let revision = view.read(|reader| reader.revision()).await.map_err(unavailable)?;
+        let up = nodes_up(&self.directory);
+        let proposal = migration::rebalance::propose(cx.world(), view, &up, limit).await.map_err(damaged)?;
+        if !params.is_plan_only {
+            self.migrations.rebalance(&cx, &proposal, concurrency).await.map_err(refused)?;
+        }
+        Ok(Response::new(rebalance::describe(&proposal, revision)))
+    }
+
+    async fn get_rebalance(
+        &self,
+        request: Request<wire::GetRebalanceRequest>,
+    ) -> Result<Response<wire::GetRebalanceResponse>, Status> {
+        let plan = request.into_inner().plan.unwrap_or_default();
+        let progress = self.migrations.view().read(|reader| rebalance::read_progress(reader, &plan));
+        Ok(Response::new(progress.await.map_err(unavailable)?.map_err(damaged)?))
     }
 }

@@ -55,7 +55,7 @@ pub(crate) fn add_names(reader: &Reader<'_>, clients: &mut [wire::LimitedClient]
 }
 
 /// The name of a project, user or domain, and the name of its domain.
-fn names(reader: &Reader<'_>, kind: &str, id: &str) -> Option<(String, String)> {
+pub(crate) fn names(reader: &Reader<'_>, kind: &str, id: &str) -> Option<(String, String)> {
     let (name, domain) = match kind {
         "project" if id == NO_PROJECT => return Some(("(none)".to_owned(), String::new())),
         "project" => reader.get_by_text::<Project>(&id).ok()?.map(|(project, _)| (project.name, project.domain))?,

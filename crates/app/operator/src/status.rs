@@ -12,6 +12,8 @@ mod log;
 mod node_problems;
 mod pools;
 mod processes;
+mod settings;
+mod tenants;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -23,7 +25,7 @@ use store::{Record, Staleness};
 use telemetry::problems::{Problem, ProblemKind};
 
 use crate::context::{Context, Detail, Operator};
-use crate::{content, operations, overload};
+use crate::{content, forecast, operations, overload};
 
 use processes::Process;
 
@@ -77,6 +79,7 @@ impl Operator {
 /// The response to `mainstay status`.
 pub(crate) async fn of(context: &Context) -> wire::GetStatusResponse {
     let Findings { survey, processes, operations, stale, store } = collect(context, Detail::Full).await;
+    let forecast = forecast::summarize(context).await;
     let count = |number: usize| u32::try_from(number).unwrap_or(u32::MAX);
     let reports = processes.iter().filter_map(|it| Some((it.identity(), it.report()?.response.limited.clone())));
     let mut limited = overload::merge(reports.collect(), context.ring.world().wall());
@@ -90,14 +93,28 @@ pub(crate) async fn of(context: &Context) -> wire::GetStatusResponse {
         clock_skew_us: skews.get(&process.identity()).copied(),
         ..process.to_wire(&context.own)
     };
-    let mut rows: Vec<wire::Process> = processes.iter().map(row).collect();
+    // The listing of a removed process lingers.
+    let expected = context.view.peek(absent::expected);
+    let belongs = |listing: &names::Listing| {
+        listing.status == names::Status::Alive
+            || expected.contains(&(listing.identity.role, listing.identity.name.clone()))
+    };
+    let mut rows: Vec<wire::Process> = processes.iter().filter(|process| belongs(&process.listing)).map(row).collect();
     let own = context.own.to_string();
     rows.sort_by_key(|process| (process.identity != own, process.identity.clone()));
     let agents = context.directory.of(Role::Agent);
+    let down_kinds = [ProblemKind::ServerLost, ProblemKind::ServerDown, ProblemKind::ServerCrashLoop];
+    let servers_down = count(survey.problems.iter().filter(|problem| down_kinds.contains(&problem.kind)).count());
     let problems = abridge(survey.problems);
     // Scripts of earlier releases wait for an empty list, and must not wait for a node that was stopped on purpose,
-    // or for another QEMU.
-    let unlisted = [ProblemKind::NodeInMaintenance, ProblemKind::VersionWorkaround, ProblemKind::GuestQemuOutdated];
+    // for another QEMU, for a tenant or for a setting.
+    let unlisted = [
+        ProblemKind::NodeInMaintenance,
+        ProblemKind::VersionWorkaround,
+        ProblemKind::GuestQemuOutdated,
+        ProblemKind::GuestPanicked,
+        ProblemKind::AutoRestartOff,
+    ];
     let listed = problems.iter().filter(|problem| !unlisted.contains(&problem.kind));
     wire::GetStatusResponse {
         cell: context.cell.clone(),
@@ -107,6 +124,7 @@ pub(crate) async fn of(context: &Context) -> wire::GetStatusResponse {
         works: count(operations.len()),
         works_failing: count(survey.failing_operations),
         servers: count(servers),
+        servers_down,
         nodes_up: count(agents.iter().filter(|listing| listing.status == names::Status::Alive).count()),
         config: context.view.peek(config::source::document).revision,
         nodes: count(nodes),
@@ -121,6 +139,7 @@ pub(crate) async fn of(context: &Context) -> wire::GetStatusResponse {
         problems: problems.into_iter().map(to_wire).collect(),
         etcd_members: survey.etcd_members,
         certificates: survey.certificates,
+        forecast,
     }
 }
 
@@ -153,6 +172,7 @@ async fn collect(context: &Context, detail: Detail) -> Findings {
     let failing_operations = operations.iter().filter(|operation| operation.failures > 0).count();
     problems.extend(operations_failing(failing_operations));
     problems.extend(node_problems::all(context));
+    problems.extend(forecast::find_problems(context).await);
     problems.extend(context.view.peek(|reader| pools::all(reader, |node| context.sessions.target(node).is_some())));
     let (images_lacking, lacking) = content::status(context, detail);
     problems.extend(lacking);
@@ -162,6 +182,10 @@ async fn collect(context: &Context, detail: Detail) -> Findings {
     problems.extend(expiring);
     let (clock_skews, skewed) = clocks::assess(&processes);
     problems.extend(skewed);
+    let nodes: Vec<placement::Node> =
+        context.view.peek(|reader| reader.all().flatten().map(|(node, _)| node).collect());
+    problems.extend(context.view.peek(|reader| settings::all(reader, &context.settings, &nodes)));
+    problems.extend(tenants::all(context, &nodes, &problems));
     problems.sort_by(|one, other| rank(one).cmp(&rank(other)));
 
     let etcd_members = members.iter().map(etcd::to_wire).collect();
@@ -206,6 +230,14 @@ fn abridge(sorted: Vec<Problem>) -> Vec<Problem> {
 
 fn to_wire(problem: Problem) -> wire::Problem {
     let servers = problem.servers.into_iter().map(|server| wire::AffectedServer { id: server.id, name: server.name });
+    let details = problem.impact.map(|impact| wire::Problem {
+        since_us: impact.since.map_or(0, world::Wall::as_micros),
+        name: impact.name,
+        project: impact.project,
+        cause: impact.cause,
+        fix: impact.fix,
+        ..wire::Problem::default()
+    });
     wire::Problem {
         kind: problem.kind.name().to_owned(),
         severity: problem.kind.severity().name().to_owned(),
@@ -213,6 +245,7 @@ fn to_wire(problem: Problem) -> wire::Problem {
         message: problem.message,
         servers: servers.collect(),
         server_count: problem.server_count as u64,
+        ..details.unwrap_or_default()
     }
 }
 

@@ -14,11 +14,12 @@ use http::{HeaderMap, HeaderName, Method, StatusCode, header};
 use crate::{Console, gate};
 
 /// The first segments of the pages' paths, as in `web/app/lib/sections.ts`. None may be the prefix of an API.
-const SECTIONS: [&str; 29] = [
+const SECTIONS: [&str; 30] = [
     "audit",
     "backups",
     "capacity",
     "events",
+    "failover",
     "flavors",
     "floating-ips",
     "images",

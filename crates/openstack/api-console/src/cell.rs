@@ -20,6 +20,7 @@ use axum::routing::{get, post};
 use axum::{Json, Router};
 use http::StatusCode;
 use proto::operator::v1 as wire;
+use proto::operator::v1::forecast_service_client::ForecastServiceClient;
 use proto::operator::v1::inventory_service_client::InventoryServiceClient;
 use proto::operator::v1::operator_service_client::OperatorServiceClient;
 use proto::operator::v1::placements_service_client::PlacementsServiceClient;
@@ -67,6 +68,7 @@ pub(crate) fn routes() -> Router<Arc<Console>> {
         .route("/pools", get(passed_on!(InventoryServiceClient, list_pools, wire::ListPoolsRequest)))
         .route("/volumes", get(passed_on!(InventoryServiceClient, list_stored_volumes, wire::ListStoredVolumesRequest)))
         .route("/upgrade", get(passed_on!(UpgradeServiceClient, get_status, proto::upgrade::v1::GetStatusRequest)))
+        .route("/forecasts", get(passed_on!(ForecastServiceClient, list_forecasts, wire::ListForecastsRequest)))
         .route("/retry", post(retry))
         .route("/why", get(explain_placement))
         .route("/what-if", get(simulate))

@@ -1,5 +1,6 @@
 //! The simulator's commands, which `cargo xtask` runs.
 
+mod forecast;
 mod liveness;
 mod seeds;
 mod sweep;
@@ -21,6 +22,8 @@ enum Verb {
     Sweep(sweep::Args),
     #[command(override_usage = "cargo xtask bench liveness [OPTIONS]")]
     Liveness(liveness::Args),
+    #[command(override_usage = "cargo xtask bench forecast [OPTIONS]")]
+    Forecast(forecast::Args),
 }
 
 fn main() -> anyhow::Result<ExitCode> {
@@ -28,6 +31,7 @@ fn main() -> anyhow::Result<ExitCode> {
         Verb::Sim(args) => seeds::run(&args),
         Verb::Sweep(args) => sweep::run(&args),
         Verb::Liveness(args) => Ok(liveness::run(&args)),
+        Verb::Forecast(args) => forecast::run(&args),
     }
 }
 

@@ -1,8 +1,8 @@
 //! The cases, and their names.
 
 use super::{
-    BalancerCase, Change, Data, DedicatedCase, DeviceCase, ManyVolumes, NfsCase, RelocationCase, RemovedNodeCase,
-    RootDiskCase, ScheduleCase, ServerBackupCase, StreamedCase, TrunkCase, Wide,
+    BalancerCase, Change, Data, DedicatedCase, DeviceCase, ManyVolumes, NfsCase, OutageCase, RelocationCase,
+    RemovedNodeCase, RootDiskCase, ScheduleCase, ServerBackupCase, StreamedCase, TrunkCase, Wide,
 };
 
 /// A case to sweep.
@@ -144,6 +144,8 @@ pub enum Script {
     Nfs(NfsCase),
     /// An attached volume migrates.
     Relocation(RelocationCase),
+    /// A server stops or is lost without a request.
+    Outage(OutageCase),
     /// A node is removed during an operation.
     RemovedNode(RemovedNodeCase),
     /// A backup is streamed or restored.
@@ -171,6 +173,7 @@ impl Script {
         let all = all.chain(ScheduleCase::ALL.map(Script::Schedule));
         let all = all.chain(RootDiskCase::ALL.map(Script::RootDisk));
         let all = all.chain(NfsCase::ALL.map(Script::Nfs));
+        let all = all.chain(OutageCase::ALL.map(Script::Outage));
         let all = all.chain(RelocationCase::ALL.map(Script::Relocation));
         let all = all.chain(StreamedCase::ALL.map(Script::Streamed));
         let all = all.chain(BalancerCase::ALL.map(Script::Balancer));
@@ -252,6 +255,7 @@ impl Script {
             Script::Device(case) => case.name(),
             Script::RootDisk(case) => case.name(),
             Script::Nfs(case) => case.name(),
+            Script::Outage(case) => case.name(),
             Script::Relocation(case) => case.name(),
             Script::RemovedNode(case) => case.name(),
             Script::Streamed(case) => case.name(),

@@ -1,5 +1,6 @@
 //! Scripts that reconfigure or migrate a server.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -61,6 +62,8 @@ pub enum Change {
     Unshelve,
     /// The server's host is drained.
     Drain,
+    /// The server's host has become a spare, and a rebalance empties it.
+    Rebalance,
     /// The server's host, which resumes guests on boot, is powered off and fenced, and returns later.
     Fence,
     /// The same, and the operator repeats the request with other options during the evacuation.
@@ -86,12 +89,14 @@ enum Request {
     Revert,
     Abort,
     Drain,
+    Spare,
+    Rebalance,
     /// The node (default: the server's), and the number of concurrent evacuations.
     Fence(Option<String>, u32),
 }
 
 impl Change {
-    pub(super) const ALL: [Change; 25] = [
+    pub(super) const ALL: [Change; 26] = [
         Change::Live,
         Change::LiveWithVolume,
         Change::LiveInPool,
@@ -110,6 +115,7 @@ impl Change {
         Change::Shelve,
         Change::Unshelve,
         Change::Drain,
+        Change::Rebalance,
         Change::Fence,
         Change::FenceAgain,
         Change::Unfenced,
@@ -139,6 +145,7 @@ impl Change {
             Change::Shelve => "shelve",
             Change::Unshelve => "unshelve",
             Change::Drain => "drain",
+            Change::Rebalance => "rebalance",
             Change::Fence => "fence",
             Change::FenceAgain => "fence-again",
             Change::Unfenced => "evacuate-unfenced",
@@ -180,6 +187,7 @@ impl Change {
                 (Some(Request::Change(ServerChange::Shelve)), Request::Migrate(MigrationType::Unshelve, false))
             }
             Change::Drain => (None, Request::Drain),
+            Change::Rebalance => (Some(Request::Spare), Request::Rebalance),
             Change::Fence | Change::FenceAgain | Change::FenceWithTpm => (None, Request::Fence(None, 2)),
             Change::Unfenced => (None, Request::Migrate(MigrationType::Evacuation, false)),
         }
@@ -258,6 +266,7 @@ impl Change {
             | Change::LiveWithVolume
             | Change::LiveInPool
             | Change::Drain
+            | Change::Rebalance
             | Change::Fence
             | Change::FenceAgain
             | Change::LiveWithTpm
@@ -312,6 +321,7 @@ async fn send(cell: &Cell, oracle: &Mutex<Oracle>, request: Request) {
     let node = test_server(cell).and_then(|server| server.node).unwrap_or_default();
     let other = cell.nodes().into_iter().find(|other| *other != node);
     let number = disks::all::<Migration>(cell).pop().map_or(0, |last| last.number);
+    let up = BTreeSet::from_iter(cell.nodes());
     let what = format!("{request:?}");
     let name = format!("req-{}", cell.exec.now());
     let answer = cell.ask(move |control| {
@@ -334,6 +344,11 @@ async fn send(cell: &Cell, oracle: &Mutex<Oracle>, request: Request) {
                         .migrations
                         .control_migration(&cx, &caller, (&id, number), MigrationControl { abort: true, force: false })
                         .await
+                }
+                Request::Spare => control.migrations.set_spare(&cx, &node, true).await,
+                Request::Rebalance => {
+                    let proposal = migration::rebalance::propose(cx.world(), servers.view(), &up, 10).await?;
+                    control.migrations.rebalance(&cx, &proposal, 2).await
                 }
                 Request::Drain => control.migrations.drain(&cx, &node, 2).await,
                 Request::Fence(named, at_once) => {

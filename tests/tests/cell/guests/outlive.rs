@@ -51,10 +51,10 @@ fn guests_outlive_daemons_and_exits_are_detected() {
     assert_eq!(last_stop(&guests, &leaves), "the guest powered itself off");
     // Kill the guest, first as an adopted process, then as a child of this agent.
     signal(before[0], Signal::KILL);
-    assert_exit_reported(&guests, &stays, before[0]);
+    let process = wait_for_restart(&guests, &stays);
     assert!(last_stop(&guests, &stays).contains("QEMU process has ended"), "{}", last_stop(&guests, &stays));
-    start(&guests, &stays);
-    let process = guests.machine.process(&stays);
+    let stays_off = json!({ "metadata": { "mainstay:restart": "false" } });
+    guests.admin.post(&format!("/compute/v2.1/servers/{stays}/metadata"), &stays_off).is(200);
     signal(process, Signal::KILL);
     assert_exit_reported(&guests, &stays, process);
     assert!(last_stop(&guests, &stays).contains("killed by signal 9"), "{}", last_stop(&guests, &stays));
@@ -77,6 +77,16 @@ fn assert_exit_reported(guests: &Guests, server: &str, process: u32) {
         });
     });
     println!("the exit of {server} was reported after {delay:?}");
+}
+
+/// Waits until the cell has started the server by itself, and returns its new process.
+fn wait_for_restart(guests: &Guests, server: &str) -> u32 {
+    until("the server is restarted", ENDS_WITHIN, || {
+        let actions = guests.admin.get(&format!("/compute/v2.1/servers/{server}/os-instance-actions")).body;
+        if actions["instanceActions"][0]["action"] == "start" { Ok(()) } else { Err(actions.to_string()) }
+    });
+    guests.admin.reaches(server, "ACTIVE");
+    guests.machine.process(server)
 }
 
 fn start(guests: &Guests, server: &str) {

@@ -10,7 +10,15 @@ use super::{Tab, tenant, ticket};
 const TOPICS: [&str; 4] = ["port", "router", "security group", "application credential"];
 
 fn operator_routes_are_refused(tab: &Tab) {
-    for route in ["node?node=node-1", "plan?node=node-1&action=drain", "volumes?pool=local", "pools", "upgrade"] {
+    for route in [
+        "node?node=node-1",
+        "plan?node=node-1&action=drain",
+        "volumes?pool=local",
+        "pools",
+        "upgrade",
+        "forecasts",
+        "loss?lose=node-1",
+    ] {
         tab.get(&format!("/console/cell/{route}")).is(403);
     }
     for route in ["drain?node=node-1", "undrain?node=node-1", "fence?node=node-1", "bundle"] {

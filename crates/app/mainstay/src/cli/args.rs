@@ -14,6 +14,7 @@ mod placements;
 mod reach;
 mod replay;
 mod reservations;
+pub mod shutdown;
 mod top;
 mod upgrade;
 mod usage;
@@ -37,7 +38,7 @@ pub use configuration::Config;
 pub use infrastructure::{Bus, BusCommand, Quorum, QuorumCommand, StoreArgs, StoreCommand};
 pub use joining::{Init, JoinArgs, Token};
 pub use keys::{KeyType, Keys, KeysCommand, RetainedKeyType, RotateKey};
-pub use maintenance::{DrainArgs, Maintenance};
+pub use maintenance::{DrainArgs, Maintenance, RebalanceArgs, SpareArgs};
 pub use output::{ClientArgs, Output, OutputArgs};
 pub use placements::{Replay, SchedArgs, SchedCommand, WhatIf, Why, WhyNot};
 pub use reach::Explain;
@@ -78,6 +79,8 @@ pub enum Command {
     Agent(Agent),
     /// Stop the cell on this machine: its processes, guests and networks. Stored data is kept.
     Down(Down),
+    /// Shut the whole cell down for power work: servers, nodes, then control hosts. All return with the power.
+    Shutdown(shutdown::ShutdownArgs),
     /// Show problems with their fixes, processes, and the members of etcd.
     Status(StatusArgs),
     /// Show the CPU, memory, disk and network use of nodes and servers.
@@ -99,8 +102,10 @@ pub enum Command {
     WhyNot(WhyNot),
     /// Explain whether one server reaches another over its networks, and which rule, router or host decides.
     Explain(Explain),
-    /// Show whether a number of servers would fit now, and on which nodes.
+    /// Show whether a number of servers would fit now, or the outcome for servers if nodes fail.
     WhatIf(WhatIf),
+    /// Migrate servers off spare nodes, and from full nodes to emptier ones. Exits with 0 if all listed servers migrated.
+    Rebalance(RebalanceArgs),
     /// Show and try scheduling policies.
     Sched(SchedArgs),
     /// List and rotate the cell's keys.
@@ -386,6 +391,8 @@ pub enum NodesCommand {
     Query(NodesQuery),
     #[command(flatten)]
     Maintenance(Maintenance),
+    /// Hold a node's capacity for host failures: only evacuations and drains place servers on it.
+    Spare(SpareArgs),
     /// List this host's PCI devices, and whether each could be offered to guests. Needs no cell.
     Devices,
     /// Check this host's KVM, vhost, IOMMU, huge pages and clock, then boot a guest on it and migrate it live. Exits with 1 if

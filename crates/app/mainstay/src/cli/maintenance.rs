@@ -28,7 +28,7 @@ pub fn run(ask: &ClientArgs, command: Maintenance) -> anyhow::Result<bool> {
     let (mut table, mut value) = plan(0)?;
     let since = value["revision"].as_u64().unwrap_or_default();
     if reason.is_some() {
-        print(&(fence_devices(&value) + &table))?;
+        print(&(fence_devices(&value) + &table + &warn_of_stranded(&value)))?;
     }
     if !of.plan {
         exchange(&home, Request::Maintenance(request))?;
@@ -106,6 +106,14 @@ fn fence_devices(plan: &Value) -> String {
     let levels =
         levels.map(|(at, devices)| format!("{}: {devices}\n", if at == 0 { "fence devices" } else { "if that fails" }));
     levels.chain(lines(plan, "fence_problems").map(|problem| format!("problem: {problem}\n"))).collect()
+}
+
+fn warn_of_stranded(plan: &Value) -> String {
+    let servers = plan["servers"].as_array().map(Vec::as_slice).unwrap_or_default();
+    match servers.iter().filter(|server| server["plan"] == "stays").count() {
+        0 => String::new(),
+        count => format!("warning: {count} of {} servers cannot migrate\n", servers.len()),
+    }
 }
 
 fn progress(plan: &Value) -> String {

@@ -4,11 +4,13 @@ use std::fmt;
 
 use anyhow::Context;
 use telemetry::problems::Severity;
+use world::os::OsHost;
 
 use super::args::StatusArgs;
 use super::request::Request;
 use super::{ask, stdout};
-use crate::home::{self, Home};
+use crate::home::{self, Home, StoredAt};
+use crate::process::missing_quorum;
 
 /// The context of an error with which `status --check` got no answer.
 #[derive(Debug)]
@@ -28,9 +30,18 @@ impl fmt::Display for NoAnswer {
 /// Prints the status. `false`: `--check` was given, and there is a problem.
 pub fn run(args: &StatusArgs) -> anyhow::Result<bool> {
     let home = home::which(args.ask.home.as_deref()).and_then(|dir| Home::open(&dir));
-    let answer = home.and_then(|home| ask::exchange(&home, Request::Status));
+    let answer =
+        home.and_then(|home| ask::exchange(&home, Request::Status).map_err(|error| add_diagnosis(&home, error)));
     let (text, value) = if args.check { answer.context(NoAnswer)? } else { answer? };
     stdout::print(args.ask.output, &text, &value)?;
     let mut problems = value["problems"].as_array().into_iter().flatten();
     Ok(!args.check || problems.all(|problem| problem["severity"] == Severity::Notice.name()))
+}
+
+/// Control processes do not start without a quorum, so they cannot report its lack.
+fn add_diagnosis(home: &Home, error: anyhow::Error) -> anyhow::Error {
+    let StoredAt::Etcd(members) = &home.cell.store else { return error };
+    let Ok(runtime) = tokio::runtime::Builder::new_current_thread().enable_all().build() else { return error };
+    let world = OsHost::world(runtime.handle().clone(), &home.path("run"));
+    runtime.block_on(missing_quorum::describe(&world, members)).map_or(error, anyhow::Error::msg)
 }

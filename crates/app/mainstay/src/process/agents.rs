@@ -330,6 +330,7 @@ async fn start_node(
         .add_service(diagnostics.service())
         .add_service(sampler.service())
         .add_service(keys)
+        .add_service(super::host_power::service())
         .add_service(certificates.service())
         .add_service(telemetry::service::service(&ring))
         .add_service(health.service());

@@ -16,6 +16,7 @@ mod seed;
 mod storage;
 mod unreadable;
 mod usage_log;
+mod webhook;
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -331,6 +332,7 @@ async fn start_with_store(base: Base) -> anyhow::Result<RunningControl> {
         status: operator::StatusSources::new(etcd, publish::probe(&process.base)?),
         bus,
         coordinator: Default::default(),
+        fence_programs: fence_programs(&process),
         last_audit: Default::default(),
     });
     if plan.has(Role::Coordinator) {
@@ -338,6 +340,8 @@ async fn start_with_store(base: Base) -> anyhow::Result<RunningControl> {
             routes.add_service(operator.service()).add_service(operator.placements()).add_service(operator.reach());
         routes = routes.add_service(operator.top()).add_service(operator.load()).add_service(operator.inventory());
         routes = routes.add_service(operator::reservations::service(process.servers()));
+        routes = routes.add_service(operator.forecasts());
+        routes = routes.add_service(operator::shutdown::service(process.servers(), &sessions));
         let (directory, programs) = (&process.base.membership.directory, fence_programs(&process));
         routes = routes.add_service(operator::maintenance::service(process.migrations(), directory, programs));
         routes = routes.add_service(upgrade::service(world, view, directory));
@@ -361,6 +365,7 @@ async fn start_with_store(base: Base) -> anyhow::Result<RunningControl> {
         operator.set_coordinator(coordinator);
         operator.log_unreachable_processes();
         cell_metrics::start(&process.base, view, &operator);
+        webhook::start(&process.base, &operator, process.owners());
         upgrade::follow(world, view, &membership.directory);
         usage::inventory::start(world, view, &membership.own.to_string());
     }
@@ -527,10 +532,24 @@ fn start_coordinator(
     };
     nodes::push::start(view, ring, peers, sessions, settings, servers::guest::documents_of, others);
     servers::reconcile::start(view, ring, peers, sessions);
+    servers::recovery::start(servers::recovery::Context {
+        own: process.base.plan.name.clone(),
+        servers: process.servers(),
+        sessions: Arc::clone(sessions),
+        ring: Arc::clone(ring),
+    });
     servers::spawn_expiry(world, view, &process.base.plan.name, &process.owners());
     backup_schedule::start(ring, view, &process.base.plan.name, &process.owners());
     balancer_workflows::start(ring, view, &balancing, &process.base.plan.name, &process.owners());
     fence_programs(process).report_problems(view, &process.base.health);
-    fence_programs(process).watch(process.migrations(), ring, directory, settings);
+    let fencing = operator::AutomaticFencing {
+        programs: fence_programs(process),
+        migrations: process.migrations(),
+        ring: Arc::clone(ring),
+        directory: Arc::clone(directory),
+        settings: Arc::clone(settings),
+        prober: Arc::new(rpc::tls::TcpProber::new(world)),
+    };
+    fencing.start(&process.base.health);
     Ok(coordinator)
 }

@@ -15,7 +15,7 @@ use store_etcd::EtcdStore;
 use world::World;
 
 use super::certificates::Certificates;
-use super::{expiry, renew};
+use super::{expiry, missing_quorum, renew};
 use crate::home::{EtcdUser, Home, StoredAt};
 
 /// How often a member without the authority's key checks whether it has received the certificate for this release's user.
@@ -48,8 +48,13 @@ pub async fn open_following(
         }
         settings.tls = Some(tls.with_fallback(fallback));
     }
-    let generation =
-        store_etcd::generation(world, settings.clone()).await.context("the store on etcd cannot be read")?;
+    let generation = store_etcd::generation(world, settings.clone()).await;
+    if generation.is_err()
+        && let Some(diagnosis) = missing_quorum::describe(world, members).await
+    {
+        tracing::error!("{diagnosis}");
+    }
+    let generation = generation.context("the store on etcd cannot be read")?;
     opened(world, store_etcd::Settings { generation: number(generation), ..settings })
 }
 

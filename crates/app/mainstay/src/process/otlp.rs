@@ -7,20 +7,14 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context, bail};
-use bytes::Bytes;
-use http::{Request, StatusCode, Uri};
-use http_body_util::Full;
-use hyper_util::rt::TokioIo;
+use anyhow::Context;
+use http::{StatusCode, Uri};
 use telemetry::export::{Collector, Outbox, Refusal};
 use telemetry::metrics::Metrics;
-use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
-use tokio_rustls::TlsConnector;
-use tokio_rustls::rustls::pki_types::ServerName;
 use world::{BoxFuture, World};
 
 use super::RELEASE;
+use super::http_post::HttpEndpoint;
 use super::options::TelemetryOptions;
 
 /// A batch that is not accepted within this time is retried later.
@@ -40,80 +34,41 @@ pub fn start(world: &World, metrics: &Metrics, options: &TelemetryOptions) -> an
 
 struct HttpCollector {
     world: World,
-    tls: Option<(TlsConnector, ServerName<'static>)>,
-    /// `host:port`, for the connection and the `Host` header.
-    authority: String,
-    path: String,
+    endpoint: HttpEndpoint,
 }
 
 impl HttpCollector {
-    fn new(world: &World, endpoint: &str, ca: Option<&Path>) -> anyhow::Result<HttpCollector> {
-        let uri: Uri = endpoint.parse().context("it is not a URL")?;
-        let host = uri.host().context("it names no host: http://HOST:PORT")?;
-        let secure = match uri.scheme_str() {
-            Some("http") => false,
-            Some("https") => true,
-            _ => bail!("it must begin with http:// or https://"),
-        };
-        let port = uri.port_u16().unwrap_or(if secure { 443 } else { 4318 });
-        let bare = host.trim_start_matches('[').trim_end_matches(']');
-        let is_local = bare == "localhost" || bare.parse().is_ok_and(|address: std::net::IpAddr| address.is_loopback());
-        if !secure && !is_local {
-            tracing::warn!(endpoint, "spans leave this machine unencrypted; use https:// to protect them");
+    fn new(world: &World, url: &str, ca: Option<&Path>) -> anyhow::Result<HttpCollector> {
+        let uri: Uri = url.parse().context("it is not a URL")?;
+        let mut endpoint = HttpEndpoint::new(world, &uri, 4318, || {
+            let file = ca.context("specify the CA that verifies its certificate: --otlp-ca FILE")?;
+            std::fs::read_to_string(file).with_context(|| format!("cannot read {}", file.display()))
+        })?;
+        let host = uri.host().unwrap_or_default().trim_matches(['[', ']']);
+        let is_local = host == "localhost" || host.parse().is_ok_and(|address: std::net::IpAddr| address.is_loopback());
+        if uri.scheme_str() == Some("http") && !is_local {
+            tracing::warn!(
+                endpoint = endpoint.address,
+                "spans leave this machine unencrypted; use https:// to protect them"
+            );
         }
-        let tls = match (secure, ca) {
-            (false, _) => None,
-            (true, None) => bail!("specify the CA that verifies its certificate: --otlp-ca FILE"),
-            (true, Some(file)) => {
-                let pem = std::fs::read_to_string(file).with_context(|| format!("cannot read {}", file.display()))?;
-                let config = rpc::tls::anonymous_client_config(&pem)?;
-                Some((TlsConnector::from(Arc::new(config)), ServerName::try_from(bare.to_owned())?))
-            }
-        };
-        let path = format!("{}/v1/traces", uri.path().trim_end_matches('/'));
-        Ok(HttpCollector { world: world.clone(), tls, authority: format!("{host}:{port}"), path })
-    }
-
-    async fn post(&self, batch: Vec<u8>) -> Result<(StatusCode, Option<Duration>), String> {
-        let text = |error: &dyn std::fmt::Display| format!("{}: {error}", self.authority);
-        let socket = TcpStream::connect(&*self.authority).await.map_err(|error| text(&error))?;
-        match &self.tls {
-            None => self.post_on(socket, batch).await,
-            Some((connector, name)) => {
-                let stream = connector.connect(name.clone(), socket).await.map_err(|error| text(&error))?;
-                self.post_on(stream, batch).await
-            }
-        }
-    }
-
-    async fn post_on<S>(&self, stream: S, batch: Vec<u8>) -> Result<(StatusCode, Option<Duration>), String>
-    where
-        S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
-    {
-        let text = |error: hyper::Error| format!("{}: {error}", self.authority);
-        let (mut sender, connection) =
-            hyper::client::conn::http1::handshake(TokioIo::new(stream)).await.map_err(text)?;
-        self.world.spawn("spans out connection", async move {
-            // Connection errors surface through the request.
-            let _ended = connection.await;
-        });
-        let request = Request::post(&*self.path)
-            .header(http::header::HOST, &*self.authority)
-            .header(http::header::CONTENT_TYPE, "application/x-protobuf")
-            .body(Full::new(Bytes::from(batch)))
-            .map_err(|error| error.to_string())?;
-        let answer = sender.send_request(request).await.map_err(text)?;
-        let pause = answer.headers().get(http::header::RETRY_AFTER).and_then(|value| value.to_str().ok()?.parse().ok());
-        Ok((answer.status(), pause.map(Duration::from_secs)))
+        endpoint.path = format!("{}/v1/traces", uri.path().trim_end_matches('/'));
+        Ok(HttpCollector { world: world.clone(), endpoint })
     }
 }
 
 impl Collector for HttpCollector {
     fn send(&self, batch: Vec<u8>) -> BoxFuture<'_, Result<(), Refusal>> {
         Box::pin(async move {
-            let answer = self.world.timeout(SEND_WAIT_MAX, self.post(batch)).await;
-            let silent = |_| Refusal::Later(format!("{} does not answer", self.authority));
-            let (status, pause) = answer.map_err(silent)?.map_err(Refusal::Later)?;
+            let answer = self.world.timeout(SEND_WAIT_MAX, self.endpoint.post("application/x-protobuf", batch)).await;
+            let silent = |_| Refusal::Later(format!("{} does not answer", self.endpoint.address));
+            let head = answer.map_err(silent)?.map_err(|error| Refusal::Later(format!("{error:#}")))?;
+            let status = head.status;
+            let pause = head
+                .headers
+                .get(http::header::RETRY_AFTER)
+                .and_then(|value| value.to_str().ok()?.parse().ok())
+                .map(Duration::from_secs);
             match status {
                 status if status.is_success() => Ok(()),
                 // The statuses that OTLP defines as retryable.
@@ -121,7 +76,7 @@ impl Collector for HttpCollector {
                 | StatusCode::BAD_GATEWAY
                 | StatusCode::SERVICE_UNAVAILABLE
                 | StatusCode::GATEWAY_TIMEOUT => {
-                    let reason = format!("{} answers {status}", self.authority);
+                    let reason = format!("{} answers {status}", self.endpoint.address);
                     Err(match pause {
                         Some(pause) => Refusal::After(reason, pause),
                         None => Refusal::Later(reason),
@@ -129,7 +84,7 @@ impl Collector for HttpCollector {
                 }
                 status => Err(Refusal::Never(format!(
                     "{}{} answers {status}: is it a collector that takes OTLP over HTTP (mostly on port 4318)?",
-                    self.authority, self.path
+                    self.endpoint.address, self.endpoint.path
                 ))),
             }
         })

@@ -84,6 +84,9 @@ impl FenceFile {
                     "line {number}: the quotes or the comment count as part of {name}; put the exact value in double quotes"
                 ));
             }
+            if let Some(mistake) = find_paste_mistake(&name, written.trim()) {
+                warnings.push(format!("line {number}: {mistake}"));
+            }
             // `status` would succeed and leave the node running.
             if name == "action" || name == "option" {
                 return Err(format!("line {number}: the action is always off, leave it out"));
@@ -131,6 +134,37 @@ impl Section<'_> {
         let program = program.ok_or_else(|| format!("{scope}no line says agent=PROGRAM"))?.to_owned();
         Ok((level, Device { section: self.name.to_owned(), program, input: input + "action=off\n" }))
     }
+}
+
+/// The likely mistake in an option that was pasted from a command line or a formatted document.
+fn find_paste_mistake(name: &str, written: &str) -> Option<&'static str> {
+    if name.starts_with('-') {
+        return Some("write the option's name without leading dashes");
+    }
+    if name.starts_with("pcmk_") {
+        return Some("the program ignores Pacemaker's options; name the node's outlet with plug=");
+    }
+    let is_one_quoted_value = ['"', '\'']
+        .into_iter()
+        .any(|quote| unquote(written, quote).is_some_and(|value| !value.contains(&format!("{quote} "))));
+    if is_one_quoted_value {
+        return None;
+    }
+    let value = without_comment(written);
+    // These options contain the arguments of another program.
+    let has_arguments = name.ends_with("options") || name.ends_with("script");
+    let mut further = value.split(|it: char| it.is_whitespace() || ",;&".contains(it)).skip(1);
+    if !has_arguments && further.any(|word| word.contains('=') || word.starts_with('-')) {
+        return Some("it seems to have several options; write one on each line, or put the value in double quotes");
+    }
+    if value.ends_with(['\\', ',', ';']) {
+        return Some("its last character counts as part of the value; remove it, or put the value in double quotes");
+    }
+    let is_typographic = |it: char| {
+        matches!(it, '\u{a0}' | '\u{ab}' | '\u{ad}' | '\u{bb}' | '\u{2000}'..='\u{203a}' | '\u{2212}' | '\u{feff}')
+    };
+    (value.contains(is_typographic) || value.starts_with(['`', '<', '$']))
+        .then_some("its value has typographic characters or a placeholder; retype it, or put it in double quotes")
 }
 
 /// The value without its quotes and comment, and whether it was left as written because it may be a password.
@@ -220,5 +254,28 @@ mod tests {
             assert!(error.starts_with(cause), "{text:?}: {error}");
         }
         assert!(FenceFile::parse("[a]\nagent=fence_heuristics_ping\n[b]\nagent=fence_apc").is_ok());
+    }
+
+    #[test]
+    fn pasted_options_are_reported_with_their_line() {
+        let warnings = |line: &str| FenceFile::parse(&format!("agent=fence_ipmilan\n{line}")).unwrap().warnings;
+        let mistakes = [
+            "ip=10.0.0.1 username=admin lanplus=1",
+            r#"ip="10.0.0.1" username="admin""#,
+            "ip=10.0.0.1 --lanplus",
+            "--ip=10.0.0.1",
+            "ip=10.0.0.1 \\",
+            "password=\u{201c}word\u{201d}",
+            "ip=$BMC",
+            "pcmk_host_map=n1:3",
+        ];
+        for line in mistakes {
+            assert!(matches!(&warnings(line)[..], [warning] if warning.starts_with("line 2: ")), "{line}");
+        }
+        for line in
+            [r#"password="a b=c""#, "password=YQ==", "plug=1,2", "ssh_options=-o BatchMode=yes", "ip=bmc-1 # rack=3"]
+        {
+            assert_eq!(warnings(line), [""; 0], "{line}");
+        }
     }
 }

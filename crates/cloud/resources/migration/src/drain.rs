@@ -1,18 +1,19 @@
 //! Empties a node, for a drain or after a fence. Each server migrates in its own operation; these workflows only start
-//! them, a few at a time.
+//! them, a few at a time, after planning all [`destinations`].
 //!
 //! `PowerOff` (call) and `RecordFence` (store), for a fence: power the node off, and record that. `MigrateAll` (store):
 //! starts the next migration whenever the concurrency limit allows, and ends when no server, volume or load balancer is left
 //! that can migrate. An abort undoes nothing: running migrations complete.
 
 pub(crate) mod accept;
+mod destinations;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use bytes::Bytes;
-use coordinator::record::{Operation, busy_key};
+use coordinator::record::Operation;
 use coordinator::{Advance, Effect, NoConclusion, Step, StepCx, StepError, Workflow};
 use dispatch::VERSION;
 use placement::Node;
@@ -20,9 +21,8 @@ use prost::Message;
 use proto::agent::v1::ListGuestsRequest;
 use proto::agent::v1::agent_service_client::AgentServiceClient;
 use proto::compute::state::v1::{NodeOperation, NodeOperationState};
-use servers::action::Action;
 use servers::fence::Fence;
-use servers::fields::{bytes, uuid};
+use servers::fields::bytes;
 use servers::step::Context;
 use store::{Reader, Record, Txn};
 use volumes::Attachment;
@@ -31,7 +31,8 @@ use volumes::workflow::{migrate, relocate};
 
 use crate::balancer_plan;
 use crate::drain::accept::{NODE_DRAIN, NODE_FENCE};
-use crate::migrate::accept::{MigrationRequest, NewMigration, begin as begin_migration};
+use crate::launch::{self, launch};
+use crate::migrate::accept::NewMigration;
 use crate::node_plan::{Reason, ServerPlan, plan};
 use crate::volume_plan::{self, VolumePlan};
 
@@ -128,55 +129,71 @@ struct MigrateAll {
     is_fenced: bool,
 }
 
+/// The next action of [`MigrateAll`].
+enum NextAction {
+    /// Commit a transition, with this state.
+    Commit(Advance, NodeOperationState),
+    /// Plan the destinations of the remaining servers.
+    Plan(Reason),
+    /// Wait for the store to change.
+    Wait,
+}
+
 impl MigrateAll {
-    /// The next transition; `None` means waiting for the store to change.
+    /// `is_plan_fresh`: the destinations in `state` were just planned, so a server without one fits nowhere.
     fn next(
         &self,
         cx: &StepCx,
         reader: &Reader<'_>,
         input: &NodeOperation,
         state: &NodeOperationState,
-    ) -> Result<Option<(Advance, NodeOperationState)>, StepError> {
-        let is_migrating =
-            |server: &Bytes| uuid(server).is_ok_and(|id| reader.entry(&busy_key(&id.to_string())).is_some());
-        let mut migrating = state.migrating.clone();
-        migrating.retain(|server| is_migrating(server));
-        if migrating.len() >= input.concurrency.max(1) as usize {
-            return Ok(None);
+        is_plan_fresh: bool,
+    ) -> Result<NextAction, StepError> {
+        let mut state = state.clone();
+        state.migrating.retain(|id| launch::is_busy(reader, id));
+        if state.migrating.len() >= input.concurrency.max(1) as usize {
+            return Ok(NextAction::Wait);
         }
-        let done = Some((Advance::nothing(), NodeOperationState::default()));
+        let done = NextAction::Commit(Advance::nothing(), NodeOperationState::default());
         let reason = match (self.is_fenced, input.migrate_back) {
             (true, _) if Fence::of(reader, &input.node)?.is_none() => return Ok(done),
             (true, _) => Reason::Fence { rebuild: input.rebuild },
             (false, false) => Reason::Drain,
             (false, true) => Reason::Return,
         };
-        let mut waits = !migrating.is_empty();
+        let mut waits = !state.migrating.is_empty();
+        let mut ready = Vec::new();
         for (server, revision, server_plan) in plan(reader, &input.node, reason, input.since)? {
-            let migration_type = match server_plan {
-                ServerPlan::Migrates(migration_type) => migration_type,
-                ServerPlan::Busy(_) => {
-                    waits = true;
-                    continue;
-                }
-                ServerPlan::Stays(_) => continue,
-            };
-            let (mut txn, world) = (Txn::new(), cx.cx.world());
-            let request = format!("req-{}", world::ids::random_uuid(world));
-            let own = cx.cx.new_trace(Some(request.as_str().into()));
-            let action = Action::begun(&own, &server, migration_type.action());
-            txn.put(action.key(), action.encode());
-            migrating.push(bytes(server.id.as_uuid()));
+            match server_plan {
+                ServerPlan::Migrates(migration_type) => ready.push((server, revision, migration_type)),
+                ServerPlan::Busy(_) => waits = true,
+                ServerPlan::Stays(..) => {}
+            }
+        }
+        // A server that has become busy may change, so it is planned again later.
+        let ready_ids: BTreeSet<_> = ready.iter().map(|(server, ..)| bytes(server.id.as_uuid())).collect();
+        state.planned.retain(|planned| ready_ids.contains(&planned.server));
+        if !state.planned.is_empty() {
+            waits = true;
+            ready.retain(|(server, ..)| {
+                destinations::find(&state, server.id).is_some() && !destinations::follows_another(&state, server)
+            });
+        } else if !ready.is_empty() && reason != Reason::Return {
+            if state.migrating.iter().any(|server| destinations::is_claiming(reader, server)) {
+                return Ok(NextAction::Wait);
+            }
+            if !is_plan_fresh {
+                return Ok(NextAction::Plan(reason));
+            }
+        }
+        if let Some((server, revision, migration_type)) = ready.into_iter().next() {
             let new = NewMigration {
                 host: input.migrate_back.then(|| input.node.clone()),
+                planned: destinations::find(&state, server.id).map(|at| state.planned.remove(at)),
                 ..NewMigration::of_type(migration_type)
             };
-            let input = MigrationRequest { new: &new, flavor: None, user: String::new() };
-            let begun = begin_migration(&own, reader, &mut txn, (server, revision), input);
-            let operation =
-                begun.map_err(|error| StepError::Retry { reason: error.to_string().into(), unknown: false })?;
-            operation.follow_up(cx, reader)?.begin(&own, &mut txn);
-            return Ok(Some((Advance::Again(txn), NodeOperationState { migrating })));
+            state.migrating.push(bytes(server.id.as_uuid()));
+            return Ok(NextAction::Commit(Advance::Again(launch(cx, reader, server, revision, &new)?), state));
         }
         // A server that is being built there is not yet listed on the node.
         waits |= has_incoming_server(reader, &input.node, self.is_fenced || input.migrate_back);
@@ -187,9 +204,9 @@ impl MigrateAll {
                 if let Some((attachment, _)) = reader.get::<Attachment>(&volume.id)? {
                     let Ok(host) = Host::of(reader, &servers::ServerRecords, (&volume, &attachment))? else { continue };
                     let mut txn = Txn::new();
-                    migrating.push(bytes(volume.id.as_uuid()));
+                    state.migrating.push(bytes(volume.id.as_uuid()));
                     relocate::begin(cx, reader, (volume, revision), (&attachment, host), &mut txn)?;
-                    return Ok(Some((Advance::Again(txn), NodeOperationState { migrating })));
+                    return Ok(NextAction::Commit(Advance::Again(txn), state));
                 }
                 let is_connected = |node: &str| self.context.sessions.target(node).is_some();
                 let Some(destination) = volume_plan::destination(reader, &volume, is_connected)? else {
@@ -197,14 +214,14 @@ impl MigrateAll {
                     continue;
                 };
                 let mut txn = Txn::new();
-                migrating.push(bytes(volume.id.as_uuid()));
+                state.migrating.push(bytes(volume.id.as_uuid()));
                 migrate::begin(&self.context.volumes(), cx, reader, ((volume, revision), destination), &mut txn)?;
-                return Ok(Some((Advance::Again(txn), NodeOperationState { migrating })));
+                return Ok(NextAction::Commit(Advance::Again(txn), state));
             }
             waits |= is_busy || volume_plan::in_flight(reader).iter().any(|(_, to)| *to == input.node);
             waits |= self.has_leaving_balancer(reader, &input.node);
         }
-        Ok(if waits { None } else { done })
+        Ok(if waits { NextAction::Wait } else { done })
     }
 
     /// Whether `node` has a load balancer that can fail over.
@@ -235,14 +252,26 @@ impl Step<NodeOperationState> for MigrateAll {
 
     async fn run(&self, cx: &StepCx, state: &mut NodeOperationState) -> Result<Advance, StepError> {
         let input = input(cx)?;
+        let mut current = state.clone();
+        let mut is_plan_fresh = false;
         loop {
-            let (seen, next) = cx.view.read(|reader| (reader.revision(), self.next(cx, reader, &input, state))).await?;
-            if let Some((advance, next)) = next? {
-                *state = next;
-                return Ok(advance);
+            let read =
+                cx.view.read(|reader| (reader.revision(), self.next(cx, reader, &input, &current, is_plan_fresh)));
+            let (seen, next) = read.await?;
+            match next? {
+                NextAction::Commit(advance, next) => {
+                    *state = next;
+                    return Ok(advance);
+                }
+                NextAction::Plan(reason) => {
+                    current.planned = destinations::plan(&self.context, cx, &input, reason).await?;
+                    is_plan_fresh = true;
+                }
+                NextAction::Wait => {
+                    cx.end_turn();
+                    cx.view.advanced(seen).await;
+                }
             }
-            cx.end_turn();
-            cx.view.advanced(seen).await;
         }
     }
 }

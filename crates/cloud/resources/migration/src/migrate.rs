@@ -34,7 +34,7 @@ use proto::agent::v1 as wire;
 use proto::compute::state::v1::{MigrateOperation, MigrateOperationState};
 use proto::release::Format;
 use servers::fields::uuid;
-use servers::migration::{Migration, MigrationStage, StaleCopy};
+use servers::migration::{Migration, MigrationStage, MigrationType, StaleCopy};
 use servers::operation::MIGRATE;
 use servers::server::{Content, Server, ServerId};
 use servers::step::Context;
@@ -95,6 +95,13 @@ impl MigrationRecords {
 
     fn is_revert(&self) -> bool {
         self.migration.stage == MigrationStage::Reverting
+    }
+
+    /// Whether this is an evacuation, or part of a drain. Rebalancing and migrating back name their destination.
+    fn may_use_spare(&self) -> bool {
+        let Migration { migration_type, user, requested_host, .. } = &self.migration;
+        let is_drain = migration_type.has_source() && user.is_empty() && requested_host.is_none();
+        is_drain || *migration_type == MigrationType::Evacuation
     }
 
     /// The server's record after the migration.

@@ -1,4 +1,5 @@
-//! Plans each server of a node that is drained or fenced. Pure: the same plan is shown to the operator and executed.
+//! Decides whether and how each server of a drained or fenced node migrates. Pure: the same plan is shown to the
+//! operator and executed. [`crate::planner`] adds the destinations.
 
 use servers::location::{BY_NODE, GroupPlacement};
 use servers::migration::{BY_SOURCE, Migration, MigrationStage, MigrationType};
@@ -33,7 +34,47 @@ pub enum ServerPlan {
     /// Another operation has to end first.
     Busy(String),
     /// It stays, for this reason.
-    Stays(String),
+    Stays(Cause, String),
+}
+
+/// The kind of reason for which a server cannot leave its node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Cause {
+    /// Its root disk or an ephemeral disk is on the node.
+    LocalDisk,
+    /// One of its volumes is on the disk of a node that is down.
+    LocalVolume,
+    /// The suitable nodes are full.
+    Capacity,
+    /// Its server group or a scheduler hint rules out the other nodes.
+    Group,
+    /// No other node is available and suitable.
+    NoHost,
+    /// It has devices that cannot migrate live.
+    Device,
+    /// Its image was deleted.
+    Image,
+    /// Its state, or that of its node, has to change first.
+    State,
+    /// Its migration has failed.
+    Failed,
+}
+
+impl Cause {
+    /// Its stable name in the output of commands.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Cause::LocalDisk => "local-disk",
+            Cause::LocalVolume => "local-volume",
+            Cause::Capacity => "capacity",
+            Cause::Group => "group",
+            Cause::NoHost => "no-host",
+            Cause::Device => "device",
+            Cause::Image => "image",
+            Cause::State => "state",
+            Cause::Failed => "failed",
+        }
+    }
 }
 
 /// The servers that `reason` affects, in migration order. A migration that failed after the revision `since` is not
@@ -73,12 +114,17 @@ fn drained(reader: &Reader<'_>, node: &str, since: u64) -> Result<Vec<(Server, R
     Ok(found)
 }
 
-fn is_ha_enabled(server: &Server) -> bool {
+pub(crate) fn is_ha_enabled(server: &Server) -> bool {
     let is_yes = |value: &str| ["true", "yes", "1"].iter().any(|yes| value.trim().eq_ignore_ascii_case(yes));
     server.metadata.iter().any(|(name, value)| name.eq_ignore_ascii_case(HA_KEY) && is_yes(value))
 }
 
-fn server_plan(reader: &Reader<'_>, server: &Server, reason: Reason, since: u64) -> Result<ServerPlan, DecodeError> {
+pub(crate) fn server_plan(
+    reader: &Reader<'_>,
+    server: &Server,
+    reason: Reason,
+    since: u64,
+) -> Result<ServerPlan, DecodeError> {
     if let Some(task) = server.task {
         return Ok(ServerPlan::Busy(task.as_str().to_owned()));
     }
@@ -88,36 +134,38 @@ fn server_plan(reader: &Reader<'_>, server: &Server, reason: Reason, since: u64)
             && (last.migration_type == MigrationType::Evacuation) == matches!(reason, Reason::Fence { .. })
     };
     if let Some(why) = last.filter(is_own).and_then(|last| last.reason) {
-        return Ok(ServerPlan::Stays(why));
+        return Ok(ServerPlan::Stays(Cause::Failed, why));
     }
-    let stays = |why: &str| Ok(ServerPlan::Stays(why.to_owned()));
+    let stays = |cause: Cause, why: &str| Ok(ServerPlan::Stays(cause, why.to_owned()));
     let migration_type = match (reason, server.state) {
         (Reason::Fence { rebuild }, _) if rebuild || !has_local_data(server) || is_ha_enabled(server) => {
             MigrationType::Evacuation
         }
         (Reason::Fence { .. }, _) => {
             return stays(
+                Cause::LocalDisk,
                 "its disk is on this host; with --rebuild it is rebuilt from its image, and ephemeral disks are emptied",
             );
         }
         (_, VmState::Active | VmState::Paused) => MigrationType::Live,
         (_, VmState::Stopped) => MigrationType::Cold,
-        (_, VmState::Resized) => return stays("its owner has to confirm or revert a resize"),
-        (_, VmState::Rescued) => return stays("it is being rescued: unrescue it"),
-        (_, VmState::Suspended) => return stays("it is suspended: resume it"),
+        (_, VmState::Resized) => return stays(Cause::State, "its owner has to confirm or revert a resize"),
+        (_, VmState::Rescued) => return stays(Cause::State, "it is being rescued: unrescue it"),
+        (_, VmState::Suspended) => return stays(Cause::State, "it is suspended: resume it"),
         (_, VmState::Building | VmState::Error | VmState::Shelved) => {
-            return stays("it is in error: reboot or rebuild it");
+            return stays(Cause::State, "it is in error: reboot or rebuild it");
         }
     };
-    let neighbours = GroupPlacement::of_server(reader, server);
-    if migration_type != MigrationType::Evacuation && neighbours.policy == "affinity" && !neighbours.members.is_empty()
-    {
-        return stays("it must be on one host with the others of its group");
+    if migration_type != MigrationType::Evacuation {
+        let neighbours = GroupPlacement::of_server(reader, server);
+        if neighbours.policy == "affinity" && !neighbours.members.is_empty() {
+            return stays(Cause::Group, "it must be on one host with the others of its group");
+        }
     }
     Ok(migration_blocker(reader, server, migration_type)?.unwrap_or(ServerPlan::Migrates(migration_type)))
 }
 
 /// Whether an evacuation loses data of the server.
-fn has_local_data(server: &Server) -> bool {
+pub fn has_local_data(server: &Server) -> bool {
     server.has_local_root() || servers::local_disks::has_ephemeral(server)
 }

@@ -1,12 +1,15 @@
 //! The progress of a node's running drain or fence, derived from the store. So any client can follow one that another began.
 
+use std::collections::BTreeMap;
+
 use coordinator::OperationId;
-use coordinator::record::running;
+use coordinator::record::{journal, running};
 use prost::Message;
-use proto::compute::state::v1::NodeOperation;
+use proto::compute::state::v1::{NodeOperation, NodeOperationState};
+use servers::fields::uuid;
 use servers::location::BY_NODE;
 use servers::migration::{BY_SOURCE, Migration, MigrationStage};
-use servers::server::Server;
+use servers::server::{Server, ServerId};
 use store::{DecodeError, Reader};
 use world::Wall;
 
@@ -51,6 +54,13 @@ pub fn of(reader: &Reader<'_>, node: &str) -> Result<Vec<NodeProgress>, DecodeEr
         });
     }
     Ok(all)
+}
+
+/// The destinations that a running drain or fence has planned for the migrations that it has not started yet.
+pub fn destinations(reader: &Reader<'_>, operation: OperationId) -> Result<BTreeMap<ServerId, String>, DecodeError> {
+    let state = journal(reader, operation)?.pop().and_then(|entry| NodeOperationState::decode(entry.state).ok());
+    let planned = state.unwrap_or_default().planned.into_iter();
+    Ok(planned.filter_map(|it| Some((ServerId::from_uuid(uuid(&it.server).ok()?), it.destination))).collect())
 }
 
 fn migrated(reader: &Reader<'_>, node: &str, reason: Reason, since: u64) -> Result<usize, DecodeError> {

@@ -97,6 +97,30 @@ impl Manifest<'_> {
         let has = |part: &Provider, class: &str, amount: u64| self.check_capacity(part, class, amount).is_ok();
         choose(&parts(self.reader, root)?, groups, has).map_err(|group| shortage(self.reader, root, group))
     }
+
+    /// [`Manifest::select`], with the `planned` provider of each group if all of them still fit. Another choice could
+    /// take the NUMA cell that the plan has set aside for a later server.
+    ///
+    /// # Errors
+    /// If the groups do not fit.
+    pub fn select_planned(
+        &self,
+        root: ProviderId,
+        groups: &[RequestGroup],
+        planned: &[ProviderId],
+    ) -> Result<Vec<GroupAllocation>, ClaimError> {
+        if groups.is_empty() || planned.len() != groups.len() {
+            return self.select(root, groups);
+        }
+        let mut unused = parts(self.reader, root)?;
+        let has = |part: &Provider, class: &str, amount: u64| self.check_capacity(part, class, amount).is_ok();
+        let allocate = |(group, id): (&RequestGroup, &ProviderId)| {
+            let at = unused.iter().position(|part| part.id == *id)?;
+            choose(&[unused.swap_remove(at)], std::slice::from_ref(group), has).ok()?.pop()
+        };
+        let allocations: Option<Vec<_>> = groups.iter().zip(planned).map(allocate).collect();
+        allocations.map_or_else(|| self.select(root, groups), Ok)
+    }
 }
 
 /// Adds to `txn` the replacement of the groups in the claim of `consumer`. The new ones may use the same providers.

@@ -61,6 +61,8 @@ pub struct Node {
     pub release: String,
     /// The reason why scheduling to it is disabled, if it is.
     pub disabled: Option<String>,
+    /// Whether its capacity is held for evacuations and drains.
+    pub is_spare: bool,
     /// Its availability zone.
     pub zone: String,
     /// The highest incarnation of its agent that has connected.
@@ -92,6 +94,7 @@ impl Node {
             facts: BTreeMap::new(),
             release: String::new(),
             disabled: None,
+            is_spare: false,
             zone: String::new(),
             incarnation: 0,
             offer: 0,
@@ -161,6 +164,7 @@ impl Record for Node {
             release: self.release.clone(),
             disabled: self.disabled.is_some(),
             disabled_reason: self.disabled.clone().unwrap_or_default(),
+            spare: self.is_spare,
             zone: self.zone.clone(),
             incarnation: self.incarnation,
             offer: self.offer,
@@ -182,6 +186,7 @@ impl Record for Node {
             facts: stored.facts,
             release: stored.release,
             disabled: stored.disabled.then_some(stored.disabled_reason),
+            is_spare: stored.spare,
             zone: stored.zone,
             incarnation: stored.incarnation,
             offer: stored.offer,

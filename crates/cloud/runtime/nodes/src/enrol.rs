@@ -130,6 +130,7 @@ fn plan(
         facts: node_spec::health::facts_to_store(&request.facts, found.as_ref().map(|(node, _)| &node.facts)),
         release: request.release.clone(),
         disabled: found.as_ref().and_then(|(node, _)| node.disabled.clone()),
+        is_spare: found.as_ref().is_some_and(|(node, _)| node.is_spare),
         zone: found.as_ref().map_or_else(|| DEFAULT_ZONE.to_owned(), |(node, _)| node.zone.clone()),
         incarnation: request.incarnation.unwrap_or(known),
         offer: request.offer,

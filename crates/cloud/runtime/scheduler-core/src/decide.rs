@@ -37,6 +37,11 @@ pub struct Choice {
 /// reasons.
 pub fn decide(hosts: &Hosts, policy: &Policy, request: &Request) -> Decision {
     let Some(search) = Search::new(hosts, policy, request) else { return Decision::default() };
+    rank(hosts, policy, request, search)
+}
+
+/// The best hosts that `search` finds.
+pub(crate) fn rank(hosts: &Hosts, policy: &Policy, request: &Request, search: Search<'_>) -> Decision {
     let sample = search.sample(policy, request);
     let scales = Scorer::new(hosts, policy, request);
     let mut best: Vec<WeighedHost> = Vec::with_capacity(request.limit.min(sample.len()) + 1);

@@ -32,6 +32,8 @@ pub enum Reason<'a> {
     Disabled(&'a str),
     /// It cannot start guests, for this reason.
     Broken(&'a str),
+    /// Its capacity is held for evacuations and drains.
+    Spare,
     /// Its agent is not known to be alive.
     Absent(&'a str),
     /// It already has as many members of the anti-affinity group as allowed.
@@ -65,6 +67,7 @@ impl fmt::Display for Reason<'_> {
             Reason::OtherZone => f.write_str("the request names another availability zone"),
             Reason::Tried => f.write_str("it was tried already"),
             Reason::Disabled(reason) | Reason::Broken(reason) => write!(f, "disabled: {reason}"),
+            Reason::Spare => f.write_str("it is held as a spare for host failures"),
             Reason::Absent(reason) => f.write_str(reason),
             Reason::AntiAffinity => f.write_str("its server group allows no other member there"),
             Reason::Affinity => f.write_str("its server group is elsewhere"),
@@ -107,7 +110,7 @@ impl Refusals {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[expect(missing_docs, reason = "the variants are those of `Reason`")]
 pub enum ReasonKind {
-    /// The host is disabled or absent.
+    /// The host is disabled, a spare, or absent.
     Unavailable,
     Broken,
     OutOfRange,
@@ -129,7 +132,7 @@ pub enum ReasonKind {
 impl Reason<'_> {
     fn kind(&self) -> ReasonKind {
         match *self {
-            Reason::Disabled(_) | Reason::Absent(_) => ReasonKind::Unavailable,
+            Reason::Disabled(_) | Reason::Spare | Reason::Absent(_) => ReasonKind::Unavailable,
             Reason::Broken(_) => ReasonKind::Broken,
             Reason::OutOfRange(_) => ReasonKind::OutOfRange,
             Reason::MetadataMismatch(_) => ReasonKind::MetadataMismatch,
@@ -363,7 +366,12 @@ fn conditions<'a>(hosts: &'a Hosts, policy: &Policy, request: &'a Request) -> Ve
     if !request.excluded.is_empty() {
         conditions.push(Condition::Positions(Reason::Tried, Positions::NoneOf(positions(&request.excluded))));
     }
-    conditions.extend([Condition::Disabled, Condition::Absent]);
+    conditions.push(Condition::Disabled);
+    // Before the agent's state, so that no request waits for a spare that is unreachable.
+    if !request.may_use_spare {
+        conditions.push(Condition::Marks(Reason::Spare, Marks::NotOne(Some(facts.spare))));
+    }
+    conditions.push(Condition::Absent);
     if let Some(group) = request.group.as_ref().filter(|_| policy.has_filter(Filter::Groups)) {
         match group.policy {
             GroupPolicy::AntiAffinity => {

@@ -70,6 +70,7 @@ pub(crate) struct Host {
     pub(crate) zone: u32,
     pub(crate) disabled: Option<Arc<str>>,
     pub(crate) is_broken: bool,
+    pub(crate) is_spare: bool,
     pub(crate) address: Option<IpAddr>,
     pub(crate) absence: Option<Arc<Absence>>,
     pub(crate) parts: Box<[u32]>,
@@ -342,6 +343,7 @@ impl Hosts {
                 zone: 0,
                 disabled: None,
                 is_broken: false,
+                is_spare: false,
                 address: None,
                 absence: None,
                 parts: Box::default(),
@@ -420,6 +422,7 @@ impl Hosts {
         }
         marks.extend(aggregates.of(number).map(|entry| entry.mark));
         marks.extend((!aggregates.is_reserved(number)).then_some(facts.shared));
+        marks.extend(host.is_spare.then_some(facts.spare));
         let list = facts.list(marks);
         let before = std::mem::replace(&mut host.facts, list);
         facts.release(before);
@@ -512,6 +515,7 @@ impl Changes<'_> {
         let host = &mut hosts.hosts[number as usize];
         host.zone = zone;
         host.is_broken = node.as_ref().is_some_and(|node| node.is_broken);
+        host.is_spare = node.as_ref().is_some_and(|node| node.is_spare);
         host.disabled = node.as_ref().and_then(|node| node.disabled.as_deref().map(Arc::from));
         host.address = node.as_ref().and_then(|node| node.address);
         let before = std::mem::replace(&mut host.provider, node.map(|node| node.provider));

@@ -17,6 +17,8 @@ pub struct Node {
     pub disabled: Option<String>,
     /// Whether it is disabled only because it cannot start guests.
     pub is_broken: bool,
+    /// Whether its capacity is held for evacuations and drains.
+    pub is_spare: bool,
     /// Its agent's IP address, if known.
     pub address: Option<IpAddr>,
 }

@@ -12,6 +12,7 @@
 //! - [`mod@offer`]: the same hosts, for a policy program that chooses among them.
 //! - [`mod@explain`]: why hosts are rejected. Runs when nothing fits, or on request.
 //! - [`mod@simulate`]: the same request several times, on a copy.
+//! - [`plan`]: destinations for many different servers together, for drains, evacuations and rebalancing.
 //!
 //! The same table, policy and request give the same result on every machine, regardless of the table's history:
 //! positions follow from names, and scores are sums and quotients of IEEE numbers in a fixed order.
@@ -25,6 +26,7 @@ pub mod groups;
 pub mod hosts;
 pub mod input;
 pub mod offer;
+pub mod plan;
 pub mod policy;
 pub mod replay;
 pub mod request;

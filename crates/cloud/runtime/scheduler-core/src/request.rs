@@ -20,6 +20,8 @@ pub struct Request {
     pub host: Option<String>,
     /// Hosts that must not be chosen.
     pub excluded: Vec<String>,
+    /// Whether spare hosts are eligible.
+    pub may_use_spare: bool,
     /// The server group, if it is in one.
     pub group: Option<Group>,
     /// Hosts to avoid because of the `different_host` hint.

@@ -39,6 +39,9 @@ impl<'a> Search<'a> {
         let facts = &hosts.facts;
         let amounts = hosts.amounts(&request.resources).ok()?;
         let mut wanted = RowFilter { all: vec![facts.open], ..RowFilter::default() };
+        if !request.may_use_spare {
+            wanted.none.push(facts.spare);
+        }
         if let Some(zone) = request.zone.as_deref().filter(|_| policy.has_filter(Filter::Zones)) {
             wanted.all.push(facts.zones.find(zone)?);
         }
@@ -108,6 +111,13 @@ impl<'a> Search<'a> {
         refused.sort_unstable();
         let from = hosts.positions.home(mix(request.subject));
         Some(Search { hosts, wanted, amounts, groups: &request.groups, refused, only, near: request.near, from })
+    }
+
+    /// The same search without `hosts`.
+    pub(crate) fn without(mut self, hosts: impl Iterator<Item = HostNo>) -> Search<'a> {
+        self.refused.extend(hosts.map(|host| host.0));
+        self.refused.sort_unstable();
+        self
     }
 
     /// Distinct eligible hosts with their rows, up to the sample size of `policy`.

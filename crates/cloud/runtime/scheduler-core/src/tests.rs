@@ -21,7 +21,7 @@ fn provider(inventories: &[(&str, u64)]) -> Provider {
 
 fn node(number: u64) -> Node {
     let address = Some([10, 0, 0, u8::try_from(number % 256).unwrap()].into());
-    Node { provider: id(number), zone: "nova".into(), disabled: None, is_broken: false, address }
+    Node { provider: id(number), zone: "nova".into(), disabled: None, is_broken: false, is_spare: false, address }
 }
 
 /// Three hosts with 4 VCPU each, of which n1 has used 3 and n3 is disabled.
@@ -301,6 +301,7 @@ fn apply_fact(changes: &mut hosts::Changes<'_>, fact: &Fact) {
                 zone: format!("z{zone}"),
                 disabled: disabled.then(|| "off".into()),
                 is_broken: false,
+                is_spare: false,
                 address: Some([10, 0, 0, *host].into()),
             }),
         ),

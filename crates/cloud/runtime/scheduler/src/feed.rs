@@ -51,7 +51,14 @@ fn read<R: Record, T>(entry: Option<&Entry>, to: fn(R) -> T) -> Option<T> {
 fn node(node: Node) -> input::Node {
     let (address, disabled) = (node.address(), node.exclusion());
     let is_broken = disabled.is_some() && node.disabled.is_none();
-    input::Node { provider: id(node.provider.as_uuid()), zone: node.zone, disabled, is_broken, address }
+    input::Node {
+        provider: id(node.provider.as_uuid()),
+        zone: node.zone,
+        disabled,
+        is_broken,
+        is_spare: node.is_spare,
+        address,
+    }
 }
 
 fn provider(provider: Provider) -> input::Provider {

@@ -16,6 +16,7 @@ mod recent;
 mod scheduler;
 mod service;
 mod shadow;
+mod snapshot;
 mod wire;
 
 #[cfg(test)]
@@ -26,3 +27,5 @@ pub use program::{Adviser, ProgramConnector};
 pub use recent::DecisionRecord;
 pub use scheduler::{Context, Scheduler};
 pub use service::{reasons, service};
+pub use snapshot::{HostRecords, PlanPolicies};
+pub use wire::request as request_from_wire;

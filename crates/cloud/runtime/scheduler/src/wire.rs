@@ -14,7 +14,8 @@ use crate::shadow::Report;
 /// The maximum number of candidates in a response.
 const CANDIDATES_MAX: u32 = 16;
 
-pub(crate) fn request(message: wire::SelectRequest) -> Request {
+/// The requirements in a message.
+pub fn request(message: wire::SelectRequest) -> Request {
     let given = |text: String| (!text.is_empty()).then_some(text);
     let aggregate = |id: &Bytes| Id::try_from(id.as_ref()).ok();
     let any = |list: &wire::AnyAggregate| list.aggregates.iter().filter_map(aggregate).collect();
@@ -30,6 +31,7 @@ pub(crate) fn request(message: wire::SelectRequest) -> Request {
         zone: given(message.availability_zone),
         host: given(message.host),
         excluded: message.excluded,
+        may_use_spare: message.may_use_spare,
         group: GroupPolicy::named(&message.group_policy).map(|policy| Group { policy, hosts: message.group_hosts }),
         different_host: message.apart_hosts,
         same_host: message.beside_hosts.map(|hosts| hosts.names),

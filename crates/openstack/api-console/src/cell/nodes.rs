@@ -1,4 +1,4 @@
-//! A node's page: its details, and its drain and fence.
+//! A node's page: its details, the effect of its loss, and its drain and fence.
 //!
 //! A coordinator checks each request and runs it as an operation, which needs neither the page nor this process afterwards.
 //! The call carries the operator's origin, so the audit log and the signature name the operator.
@@ -11,8 +11,9 @@ use axum::{Json, Router};
 use http::StatusCode;
 use proto::maintenance::v1 as wire;
 use proto::maintenance::v1::maintenance_service_client::MaintenanceServiceClient;
+use proto::operator::v1::forecast_service_client::ForecastServiceClient;
 use proto::operator::v1::inventory_service_client::InventoryServiceClient;
-use proto::operator::v1::{ShowNodeRequest, ShowNodeResponse};
+use proto::operator::v1::{ForecastLossRequest, ForecastLossResponse, ShowNodeRequest, ShowNodeResponse};
 use rpc::Channel;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -31,6 +32,7 @@ pub(super) fn routes() -> Router<Arc<Console>> {
     Router::new()
         .route("/node", get(show))
         .route("/plan", get(plan))
+        .route("/loss", get(forecast_loss))
         .route("/drain", post(drain))
         .route("/undrain", post(undrain))
         .route("/fence", post(fence))
@@ -49,6 +51,25 @@ async fn show(
     let mut client = InventoryServiceClient::new(channel(&console)).max_decoding_message_size(RESPONSE_BYTES_MAX);
     let shown = response_of(&console, client.show_node(request)).await?.into_inner();
     if shown.node.is_some() { Ok(Json(shown)) } else { Err(ConsoleError(StatusCode::NOT_FOUND, unknown)) }
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct LossQuery {
+    /// Nodes and zones, separated by commas.
+    lose: String,
+}
+
+async fn forecast_loss(
+    State(console): Cell,
+    _: Operator,
+    Query(query): Query<LossQuery>,
+) -> JsonResult<ForecastLossResponse> {
+    let request = ForecastLossRequest { lose: query.lose.split(',').map(str::to_owned).collect() };
+    let mut client = ForecastServiceClient::new(channel(&console)).max_decoding_message_size(RESPONSE_BYTES_MAX);
+    let mut loss = response_of(&console, client.forecast_loss(request)).await?.into_inner();
+    loss.servers.truncate(ROWS_MAX);
+    Ok(Json(loss))
 }
 
 #[derive(Clone, Copy, Deserialize)]
@@ -77,6 +98,7 @@ struct PlanRow {
     name: String,
     plan: String,
     why: String,
+    destination: String,
 }
 
 async fn plan(State(console): Cell, _: Operator, Query(query): Query<PlanQuery>) -> JsonResult<Value> {
@@ -94,9 +116,21 @@ async fn plan(State(console): Cell, _: Operator, Query(query): Query<PlanQuery>)
 
 /// One list for all kinds of resources. Those that need the operator's attention come first, so that they are not cut.
 fn plan_to_json(response: wire::PlanResponse) -> Value {
-    let row = |kind: &str, id, name, plan, why| PlanRow { kind: kind.to_owned(), id, name, plan, why };
+    let row = |kind: &str, id, name, plan, why| PlanRow {
+        kind: kind.to_owned(),
+        id,
+        name,
+        plan,
+        why,
+        destination: String::new(),
+    };
     let mut rows: Vec<PlanRow> = Vec::new();
-    rows.extend(response.servers.into_iter().map(|it| row("server", it.server, it.name, it.fate, it.why)));
+    rows.extend(
+        response
+            .servers
+            .into_iter()
+            .map(|it| PlanRow { destination: it.destination, ..row("server", it.server, it.name, it.fate, it.why) }),
+    );
     rows.extend(response.volumes.into_iter().map(|it| row(it.kind.as_str(), it.id, it.name, it.plan, it.why)));
     rows.extend(response.balancers.into_iter().map(|it| row("load balancer", it.id, it.name, it.plan, it.why)));
     let count_of = |plan: &str| rows.iter().filter(|it| it.plan == plan).count();

@@ -1,4 +1,6 @@
-//! `mainstay node drain`, `undrain` and `fence`.
+//! `mainstay node drain`, `undrain`, `fence` and `spare`, and `mainstay rebalance`.
+
+use super::output::ClientArgs;
 
 /// The node, and options for migrating its servers.
 #[derive(Debug, clap::Args)]
@@ -8,7 +10,7 @@ pub struct DrainArgs {
     /// The number of concurrent migrations.
     #[arg(long, alias = "at-once", default_value_t = 2, value_parser = clap::value_parser!(u32).range(1..=64))]
     pub concurrency: u32,
-    /// Only show the plan for each server and volume.
+    /// Only show the plan for each server and volume, with the destinations of the servers.
     #[arg(long)]
     pub plan: bool,
     /// Do not wait for completion. Interrupting the wait does not cancel the migrations either.
@@ -42,4 +44,31 @@ pub enum Maintenance {
         #[arg(long, alias = "anew")]
         rebuild: bool,
     },
+}
+
+#[derive(Debug, clap::Args)]
+pub struct SpareArgs {
+    /// The name of the node.
+    pub node: String,
+    /// Allow new servers on the node again.
+    #[arg(long)]
+    pub release: bool,
+}
+
+#[derive(Debug, clap::Args)]
+pub struct RebalanceArgs {
+    #[command(flatten)]
+    pub ask: ClientArgs,
+    /// The maximum number of migrations.
+    #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..=200))]
+    pub max_migrations: u32,
+    /// The number of concurrent migrations.
+    #[arg(long, default_value_t = 2, value_parser = clap::value_parser!(u32).range(1..=64))]
+    pub concurrency: u32,
+    /// Only show the migrations.
+    #[arg(long)]
+    pub plan: bool,
+    /// Do not wait for completion. Interrupting the wait does not cancel the migrations either.
+    #[arg(long)]
+    pub no_wait: bool,
 }

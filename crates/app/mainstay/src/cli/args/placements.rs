@@ -26,13 +26,22 @@ pub struct WhyNot {
     pub node: String,
 }
 
+const NEW_SERVER_OPTIONS: [&str; 5] = ["count", "zone", "project", "image", "group"];
+
 #[derive(Debug, clap::Args)]
+#[command(group = clap::ArgGroup::new("question").required(true).args(["flavor", "lose", "lose_each"]))]
 pub struct WhatIf {
     #[command(flatten)]
     pub ask: ClientArgs,
-    /// The flavor's name or id.
+    /// Show the outcome for each server if this node or zone fails. Repeat it for several that fail together.
+    #[arg(long, value_name = "NODE|ZONE", value_delimiter = ',', num_args = 1.., conflicts_with_all = NEW_SERVER_OPTIONS)]
+    pub lose: Vec<String>,
+    /// Show for each node how many servers recover if it fails.
+    #[arg(long, conflicts_with_all = NEW_SERVER_OPTIONS)]
+    pub lose_each: bool,
+    /// Show whether new servers of this flavor would fit: its name or id.
     #[arg(long)]
-    pub flavor: String,
+    pub flavor: Option<String>,
     /// The number of servers.
     #[arg(long, default_value = "1")]
     pub count: u32,
@@ -53,7 +62,7 @@ pub struct WhatIf {
 impl From<WhatIf> for Request {
     fn from(args: WhatIf) -> Request {
         Request::Placements(PlacementsRequest::WhatIf(wire::SimulatePlacementRequest {
-            flavor: args.flavor,
+            flavor: args.flavor.unwrap_or_default(),
             count: args.count,
             availability_zone: args.zone,
             project: args.project,

@@ -23,10 +23,19 @@ pub(super) async fn ask(channel: Channel, request: MaintenanceRequest) -> Result
 
 fn render_plan(plan: &wire::PlanResponse) -> (String, Value) {
     let row = |it: &wire::PlannedServer| {
-        vec![it.server.clone(), it.name.escape_debug().to_string(), it.fate.clone(), it.why.clone()]
+        vec![
+            it.server.clone(),
+            it.name.escape_debug().to_string(),
+            it.fate.clone(),
+            it.destination.clone(),
+            it.why.clone(),
+        ]
     };
     let rows: Vec<_> = plan.servers.iter().map(row).collect();
-    let one = |it: &wire::PlannedServer| json!({ "id": it.server, "name": it.name, "plan": it.fate, "why": it.why });
+    let one = |it: &wire::PlannedServer| {
+        let wire::PlannedServer { server, name, fate, destination, why } = it;
+        json!({ "id": server, "name": name, "plan": fate, "destination": destination, "why": why })
+    };
     let volume_row = |it: &wire::PlannedVolume| {
         vec![it.id.clone(), it.name.escape_debug().to_string(), it.kind.clone(), it.plan.clone(), it.why.clone()]
     };
@@ -48,7 +57,7 @@ fn render_plan(plan: &wire::PlanResponse) -> (String, Value) {
         "fence_problems": plan.fence_problems,
     });
     let table = |head: &[&str], rows: &[Vec<String>]| if rows.is_empty() { String::new() } else { columns(head, rows) };
-    let servers = table(&["SERVER", "NAME", "PLAN", "WHY"], &rows);
+    let servers = table(&["SERVER", "NAME", "PLAN", "DESTINATION", "WHY"], &rows);
     let volumes = table(&["VOLUME", "NAME", "KIND", "PLAN", "WHY"], &volume_rows);
     ([servers, volumes, table(&["LOAD BALANCER", "NAME", "PLAN", "WHY"], &balancer_rows)].concat(), value)
 }

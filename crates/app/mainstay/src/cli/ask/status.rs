@@ -14,7 +14,7 @@ use world::{Wall, World};
 use crate::cli::client::{Operator, call_error};
 use crate::cli::colours::Colours;
 use crate::cli::table::{as_of, columns_in, evidence, span};
-use crate::cli::{names, overload};
+use crate::cli::{capacity, names, overload};
 use crate::home::Home;
 
 /// A coordinator answers within 6 s, however many processes hang.
@@ -82,7 +82,9 @@ fn replicas(wire::LackingImage { sha256, holders, there, wanted, used_by }: &wir
 fn to_text(status: &wire::GetStatusResponse, now: Wall, colours: Colours) -> String {
     let store =
         status.store.as_ref().map(|store| format!("  store {} of {} MiB", store.bytes >> 20, store.limit_bytes >> 20));
-    let mut out = format!(
+    let mut out = describe_impacts(status, now);
+    let _infallible = write!(
+        out,
         "cell {}  release {}  format {}  generation {}  revision {}  configuration {}\n\
          servers {}  nodes {} of {} up  operations in progress {} ({} failing){}\n\n",
         status.cell,
@@ -99,7 +101,7 @@ fn to_text(status: &wire::GetStatusResponse, now: Wall, colours: Colours) -> Str
         store.unwrap_or_default(),
     );
     out.push_str(&as_of(status.as_of_us, now));
-    for problem in &status.problems {
+    for problem in status.problems.iter().filter(|problem| !is_impact(problem)) {
         let is_notice = problem.severity == Severity::Notice.name();
         let prefix = if is_notice { "notice" } else { "trouble" }; // The prefix is kept for compatibility.
         let _infallible = writeln!(out, "{prefix}: {} [{}]", printable(&problem.message), problem.kind);
@@ -107,6 +109,7 @@ fn to_text(status: &wire::GetStatusResponse, now: Wall, colours: Colours) -> Str
     if !status.problems.is_empty() {
         out.push('\n');
     }
+    out += &capacity::describe_for_status(status.forecast.as_ref());
     out += &processes(status, now, colours);
     if !status.etcd_members.is_empty() {
         let rows: Vec<_> = status.etcd_members.iter().map(etcd_row).collect();
@@ -121,6 +124,26 @@ fn to_text(status: &wire::GetStatusResponse, now: Wall, colours: Colours) -> Str
         };
     }
     out + &overload::tables(status, now)
+}
+
+fn is_impact(problem: &wire::Problem) -> bool {
+    !problem.cause.is_empty() && problem.severity != Severity::Notice.name()
+}
+
+/// The tenants' resources that do not serve; empty if all do.
+fn describe_impacts(status: &wire::GetStatusResponse, now: Wall) -> String {
+    let mut lines = String::new();
+    for problem in status.problems.iter().filter(|problem| is_impact(problem)) {
+        let age = span(now.as_micros().saturating_sub(problem.since_us) / 1_000_000);
+        let _infallible = writeln!(lines, "trouble: for {age}, {} [{}]", printable(&problem.message), problem.kind); // The prefix is for compatibility.
+    }
+    if lines.is_empty() {
+        return lines;
+    }
+    format!(
+        "TENANTS ARE AFFECTED: {} of {} servers are down or unstable\n{lines}\n",
+        status.servers_down, status.servers
+    )
 }
 
 fn processes(status: &wire::GetStatusResponse, now: Wall, colours: Colours) -> String {
@@ -210,11 +233,13 @@ fn to_json(status: &wire::GetStatusResponse) -> Value {
     json!({
         "images_lacking": status.images_lacking,
         "cell": status.cell, "release": status.release, "revision": status.revision, "works": status.works,
-        "works_failing": status.works_failing, "servers": status.servers, "nodes": status.nodes,
+        "works_failing": status.works_failing, "servers": status.servers, "servers_down": status.servers_down,
+        "nodes": status.nodes,
         "nodes_up": status.nodes_up, "config": status.config, "generation": status.generation,
         "format": proto::release::Format::new(status.format).number(), "as_of_us": status.as_of_us, "troubles": status.troubles,
         "store": status.store, "limited": status.limited,
         "problems": status.problems, "etcd_members": status.etcd_members, "certificates": status.certificates,
+        "forecast": status.forecast,
         "processes": status.processes.iter().map(process).collect::<Vec<_>>(),
     })
 }

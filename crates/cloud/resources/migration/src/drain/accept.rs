@@ -115,6 +115,6 @@ impl Migrations {
     }
 }
 
-fn required(reader: &Reader<'_>, node: &str) -> Result<(Node, Revision), AcceptError> {
+pub(crate) fn required(reader: &Reader<'_>, node: &str) -> Result<(Node, Revision), AcceptError> {
     reader.get::<Node>(node)?.ok_or_else(|| AcceptError::NotFound { kind: "Node", id: node.to_owned() })
 }

@@ -9,7 +9,7 @@ use images::{DiskFormat, Image};
 use node_spec::MigrationControl;
 use node_spec::commands::Level;
 use placement::{Node, quota};
-use proto::compute::state::v1::MigrateOperation;
+use proto::compute::state::v1::{MigrateOperation, PlannedMigration};
 use servers::accept::access::{attached_subjects, changeable, in_state, require_attachments_idle, visible};
 use servers::accept::{note_action, note_done};
 use servers::flavor::Flavor;
@@ -21,7 +21,7 @@ use store::{DecodeError, Reader, Record, Revision, Txn};
 use telemetry::Cx;
 use volumes::{Attachment, Phase, VolumeRecord, attachment, reach};
 
-use crate::node_plan::ServerPlan;
+use crate::node_plan::{Cause, ServerPlan};
 use crate::service::Migrations;
 
 /// Maximum number of migration records retained per server.
@@ -35,6 +35,8 @@ pub struct NewMigration {
     pub migration_type: MigrationType,
     /// The destination; `None` lets the scheduler choose.
     pub host: Option<String>,
+    /// The destination that is tried before the scheduler chooses.
+    pub planned: Option<PlannedMigration>,
     /// For a resize: the id of the new flavor.
     pub flavor: Option<String>,
     /// For an unshelve: the server's new availability zone, or none.
@@ -53,6 +55,7 @@ impl NewMigration {
         NewMigration {
             migration_type,
             host: None,
+            planned: None,
             flavor: None,
             zone: None,
             auto_disk_config: None,
@@ -81,7 +84,7 @@ impl Migrations {
             };
             in_state(new.migration_type.action(), &server, allowed)?;
             match migration_blocker(reader, &server, new.migration_type)? {
-                Some(ServerPlan::Busy(why) | ServerPlan::Stays(why)) => {
+                Some(ServerPlan::Busy(why) | ServerPlan::Stays(_, why)) => {
                     return Err(AcceptError::Conflict(format!(
                         "Cannot '{}' instance {id}: {why}",
                         new.migration_type.action()
@@ -162,16 +165,19 @@ pub(crate) fn migration_blocker(
     server: &Server,
     migration_type: MigrationType,
 ) -> Result<Option<ServerPlan>, DecodeError> {
-    let stays = |why: String| Ok(Some(ServerPlan::Stays(why)));
+    let stays = |cause: Cause, why: String| Ok(Some(ServerPlan::Stays(cause, why)));
     match &server.node {
         Some(node) if let Err(why) = reach::require_level(reader, node, Level::Migrations) => {
-            return stays(why.to_string());
+            return stays(Cause::State, why.to_string());
         }
-        None if migration_type != MigrationType::Unshelve => return stays("it is on no host".into()),
+        None if migration_type != MigrationType::Unshelve => return stays(Cause::State, "it is on no host".into()),
         Some(_) | None => {}
     }
     if migration_type == MigrationType::Live && servers::pci::has_devices(reader, server) {
-        return stays("it has PCI devices, which cannot be migrated live: stop it, or migrate it cold".into());
+        return stays(
+            Cause::Device,
+            "it has PCI devices, which cannot be migrated live: stop it, or migrate it cold".into(),
+        );
     }
     if let Some(key) = attached_subjects(reader, server)?.iter().find(|part| reader.entry(&busy_key(part)).is_some()) {
         return Ok(Some(ServerPlan::Busy(format!("an operation is in progress on its volume or port {key}"))));
@@ -184,14 +190,14 @@ pub(crate) fn migration_blocker(
             return Ok(Some(ServerPlan::Busy(format!("its volume {} is attaching or detaching", attachment.volume))));
         }
         if migration_type == MigrationType::Evacuation && host == server.node {
-            return stays(format!("the data of its volume {} is on this host", attachment.volume));
+            return stays(Cause::LocalVolume, format!("the data of its volume {} is on this host", attachment.volume));
         }
     }
     let is_gone = |content: &Content| Ok::<_, DecodeError>(content.for_rebuild(reader)?.is_none());
     let needs_image = server.has_local_root()
         && (migration_type == MigrationType::Evacuation || server.content.format == DiskFormat::Iso);
     if needs_image && migration_type != MigrationType::Unshelve && is_gone(&server.content)? {
-        return stays(format!("it needs its image {}, which no longer exists", server.content.image));
+        return stays(Cause::Image, format!("it needs its image {}, which no longer exists", server.content.image));
     }
     Ok(None)
 }
@@ -329,7 +335,13 @@ pub(crate) fn begin(
         MigrationType::Evacuation => (Task::Rebuilding, FOREVER),
     };
     let (stays_off, admin_password) = (new.stays_off, new.admin_password.clone());
-    let input = MigrateOperation { number: migration.number, stays_off, admin_password, ..MigrateOperation::default() };
+    let input = MigrateOperation {
+        number: migration.number,
+        stays_off,
+        admin_password,
+        planned: new.planned.clone(),
+        ..MigrateOperation::default()
+    };
     start(cx, reader, txn, (server, revision), (task, budget, input))
 }
 

@@ -11,17 +11,19 @@ use node_spec::commands::Level;
 use node_spec::{Failure, Power, failure};
 use placement::claim::Manifest;
 use placement::provider::DISK_GB;
-use placement::{Allocations, Claim as CapacityClaim, ClaimError, ConsumerId, GroupAllocation, Holder, Node};
+use placement::{
+    Allocations, Claim as CapacityClaim, ClaimError, ConsumerId, GroupAllocation, Holder, Node, ProviderId,
+};
 use planted::Bug;
 use proto::agent::v1 as wire;
 use proto::compute::state::v1::MigrateOperationState;
 use proto::scheduler::v1::SelectRequest;
 use servers::fence::Fence;
-use servers::fields::bytes;
+use servers::fields::{bytes, uuid};
 use servers::migration::{CONSUMER, Migration, MigrationType, StaleCopy};
-use servers::server::{Content, Server, VmState};
+use servers::server::{Content, DesiredPower, Server, VmState};
 use servers::step::scheduling::{
-    CANDIDATES, NODES_TRIED_MAX, PlacementError, UNSUITABLE_MAX, bind, no_valid_host, select,
+    CANDIDATES, NODES_TRIED_MAX, PlacementError, UNSUITABLE_MAX, bind, bind_allowing_spare, no_valid_host, select,
 };
 use servers::step::{self, Context, disks};
 use store::{Reader, Record, Txn};
@@ -29,6 +31,7 @@ use volumes::allocation::{self, AllocationError, KeySource};
 use volumes::{Attachment, VolumeRecord, reach};
 
 use super::{MigrationRecords, migrated_volumes, precheck};
+use crate::compatibility::{self, volumes_of};
 
 /// Transaction operations that one more volume may need.
 const VOLUME_OPERATIONS: usize = 12;
@@ -59,15 +62,6 @@ fn allocation_error(error: AllocationError) -> PlacementError {
         AllocationError::NoCapacity(error) => claim_error(error),
         AllocationError::Unsuitable(why) => PlacementError::Unsuitable(why),
     }
-}
-
-/// The volumes of a server.
-fn volumes_of(reader: &Reader<'_>, server: &Server) -> Result<Vec<VolumeRecord>, store::DecodeError> {
-    let attached = step::attached(reader, server.id)?.into_iter();
-    attached
-        .filter_map(|(it, _)| reader.get::<VolumeRecord>(&it.volume).transpose())
-        .map(|found| Ok(found?.0))
-        .collect()
 }
 
 #[async_trait]
@@ -151,7 +145,9 @@ impl Claim {
         }
         let (same_host, elsewhere) = cx.view.read(|reader| requests(reader, records, state)).await??;
         let mut last_error = Failure::from_optional_fields(state.last_error.clone(), state.last_cause.clone());
-        if let Some(request) = same_host {
+        // The scheduler confirms a planned destination, since the cell may have changed after the plan.
+        let planned = super::input(cx)?.planned.map(|it| SelectRequest { host: it.destination, ..elsewhere.clone() });
+        if let Some(request) = same_host.or(planned) {
             let host = request.host.clone();
             if !select(&self.0, cx, request).await?.hosts.is_empty()
                 && let Ok(taken) = take(&host).await?
@@ -213,8 +209,11 @@ impl Claim {
             to: host.to_owned(),
             ..MigrateOperationState::default()
         };
-        let is_off = super::input(cx).map_err(PlacementError::Final)?.stays_off || records.server.is_off;
+        let input = super::input(cx).map_err(PlacementError::Final)?;
+        let is_off = input.stays_off || records.server.is_off;
         let is_off = is_off || matches!(records.server.state, VmState::Stopped | VmState::Suspended);
+        // The state of a lost server is `ERROR`, whether or not it ran.
+        let is_off = is_off || (records.server.is_lost() && records.server.desired_power() == DesiredPower::Off);
         let is_paused = records.server.state == VmState::Paused && migration_type == MigrationType::Live;
         let power = match (is_off, is_paused) {
             (true, _) => Power::Off,
@@ -234,14 +233,18 @@ impl Claim {
         txn.replace(records.server.key(), records.server_revision, records.server.encode());
         if !records.is_revert() {
             if state.from != state.to {
+                let bind = if records.may_use_spare() { bind_allowing_spare } else { bind };
                 bind(reader, &next, &node, &mut txn)?;
             }
             let needed =
                 if state.from == state.to { extra_resources(&records.server, &next) } else { next.resources() };
             let mut manifest = Manifest::new(reader);
             let takes = manifest.divide(node.provider, &needed).map_err(claim_error)?;
+            let planned = input.planned.iter().flat_map(|planned| &planned.providers);
+            let planned: Vec<_> = planned.filter_map(|id| uuid(id).ok()).map(ProviderId::from_uuid).collect();
             // Also on the same node, the groups are claimed in full: the new ones may need other parts.
-            let groups = manifest.select(node.provider, &next.request_groups(reader)).map_err(claim_error)?;
+            let groups =
+                manifest.select_planned(node.provider, &next.request_groups(reader), &planned).map_err(claim_error)?;
             claim_for_migration(&mut manifest, &mut records.migration, None, (takes, groups)).map_err(claim_error)?;
             txn.merge(manifest.finish());
             records.migration.destination = Some(node.name);
@@ -262,7 +265,7 @@ impl Claim {
         Ok((txn, state))
     }
 
-    /// Rejects a node to which the server cannot migrate.
+    /// Rejects a node to which the server cannot migrate. `planner::obstacles` has to predict each of these checks.
     fn check(
         &self,
         reader: &Reader<'_>,
@@ -289,27 +292,12 @@ impl Claim {
         if records.migration.migration_type != MigrationType::Live {
             return Ok(());
         }
-        if let Some(volume) = volumes.iter().find(|volume| volume.host() == Some(name)) {
-            return unsuitable(failure!(
-                HostIncompatible,
-                "{name} exports the volume {} to the server: only a cold migration to that host is possible",
-                volume.id
-            ));
+        if let Some(why) = compatibility::find_export(volumes, name) {
+            return unsuitable(why);
         }
         let source = reader.get::<Node>(records.server.node.as_deref().unwrap_or_default()).map_err(damaged)?;
         let facts = source.map(|(source, _)| source.facts).unwrap_or_default();
-        // A guest with host CPU passthrough needs the same CPU model.
-        let has_own = facts.get("processor").is_some_and(|processor| processor == "host");
-        // Release 0.1.0 reports no vendor.
-        let vendor = Some(node_spec::cpu_model::VENDOR_FACT)
-            .filter(|fact| facts.contains_key(*fact) && node.facts.contains_key(*fact));
-        let alike = ["acceleration"].into_iter().chain(vendor).chain(has_own.then_some("cpu_model"));
-        match alike.into_iter().find(|fact| facts.get(*fact) != node.facts.get(*fact)) {
-            Some(fact) => {
-                unsuitable(failure!(HostIncompatible, "{name} has a different {fact} than the server's host"))
-            }
-            None => Ok(()),
-        }
+        compatibility::compare_cpus(&facts, node).map_or(Ok(()), unsuitable)
     }
 
     /// Claims capacity for the next batch of volumes that migrate with the server. Without a source node, it allocates them instead
@@ -369,17 +357,19 @@ fn requests(
 ) -> Result<(Option<SelectRequest>, SelectRequest), StepError> {
     let (server, migration) = (&records.server, &records.migration);
     let next = records.next(state);
-    let mut request = SelectRequest { limit: CANDIDATES, excluded: state.excluded.clone(), ..next.request(reader) };
+    let mut request = SelectRequest {
+        limit: CANDIDATES,
+        excluded: state.excluded.clone(),
+        may_use_spare: records.may_use_spare(),
+        ..next.request(reader)
+    };
     let own = server.node.clone();
     let stays = migration.migration_type == MigrationType::Resize && migration.requested_host.is_none();
     let same_host = own.clone().filter(|own| stays && !state.excluded.contains(own));
     let same_host =
         same_host.map(|host| SelectRequest { host, resources: extra_resources(server, &next), ..request.clone() });
-    let volumes = volumes_of(reader, server)?;
-    let here = volumes.iter().filter(|volume| migration.migration_type.has_source() && volume.host() == own.as_deref());
-    let gib: u64 = here.map(|volume| volume.gib).sum();
-    if gib > 0 {
-        *request.resources.entry(DISK_GB.to_owned()).or_default() += gib;
+    if migration.migration_type.has_source() {
+        compatibility::add_local_volumes(&mut request, server, &volumes_of(reader, server)?);
     }
     request.excluded.extend(own);
     Ok((same_host, SelectRequest { host: migration.requested_host.clone().unwrap_or_default(), ..request }))

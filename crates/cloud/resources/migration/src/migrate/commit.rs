@@ -5,7 +5,7 @@
 use async_trait::async_trait;
 use coordinator::{Advance, Conclusion, Effect, Outcome, STEP_OPS_MAX, Step, StepCx, StepError, StepTime};
 use dispatch::OperationRequest;
-use node_spec::{Failure, failure};
+use node_spec::{Failure, Power, failure};
 use placement::{Claim, Holder, Node};
 use proto::compute::state::v1::MigrateOperationState;
 use servers::migration::{Migration, MigrationStage, MigrationType, StaleCopy, quota_increase};
@@ -99,13 +99,16 @@ fn commit_server(
         let has_ended = migration.ended_run >= state.run;
         (next.run, next.is_off) = (if has_ended { state.run } else { 0 }, has_ended);
         (next.state, next.stalled) = (VmState::Active, None);
-        migration.stale_copy = server.node.map(|node| StaleCopy {
+        migration.stale_copy = server.node.clone().map(|node| StaleCopy {
             node,
             below: migration.placement_epoch,
             volumes: migrated_volumes(state),
         });
     }
     step::apply_guest_state(&mut next, state.guest_state, state.run);
+    let ended_on_arrival = state.from != state.to && state.run > 0 && migration.ended_run >= state.run;
+    let ended = ended_on_arrival.then(|| Failure::from("its guest ended on the destination of a migration"));
+    note_outage(&mut next, &server, state, start_failure(state).or(ended), now);
     // No run is reported for a guest that stays off. A late report about the run that received it must not count as a
     // start.
     next.run = next.run.max(state.received_run);
@@ -115,6 +118,21 @@ fn commit_server(
     (next.node, next.shelved_image, next.updated) = (Some(state.to.clone()), None, now);
     txn.replace(next.key(), server_revision, next.encode());
     Ok(migration.write(reader, (revision, now), txn)?)
+}
+
+fn start_failure(state: &MigrateOperationState) -> Option<Failure> {
+    state.start_failure().map(|why| failure!(StartAfterMigrationFailed, "it has migrated, but does not start: {why}"))
+}
+
+/// Records an outage if `cause` has left a guest off that was to run, so that it is reported and restarted.
+fn note_outage(server: &mut Server, before: &Server, state: &MigrateOperationState, cause: Option<Failure>, now: Wall) {
+    if let Some(cause) = cause
+        && server.state == VmState::Stopped
+        && super::power(state) != Power::Off
+        && !server.is_down()
+    {
+        server.outage = servers::outage::begin(before, cause, now);
+    }
 }
 
 /// Adds to `txn` the update of the next batch of volumes for the server's new node.
@@ -171,10 +189,7 @@ impl Conclusion<MigrateOperationState> for MigrateConclusion {
             (Outcome::Succeeded, MigrationOutcome::Aborted(reason)) => Some(reason),
             (Outcome::Succeeded, MigrationOutcome::Migrated) => None,
         };
-        let start_failure = state
-            .start_failure()
-            .map(|why| failure!(StartAfterMigrationFailed, "it has migrated, but does not start: {why}"));
-        let failure = abort_reason.clone().or(start_failure);
+        let failure = abort_reason.clone().or(start_failure(state));
         let mut txn = step::finish_action(cx, &failure.map_or(Outcome::Succeeded, Outcome::Failed), times).await?;
         let now = cx.cx.world().wall();
         let ended = cx.view.read(|reader| {
@@ -182,7 +197,11 @@ impl Conclusion<MigrateOperationState> for MigrateConclusion {
             let is_revert = records.is_revert();
             let MigrationRecords { mut server, server_revision, migration, revision, .. } = records;
             if abort_reason.is_some() && migration.migration_type.has_source() {
+                let before = server.clone();
                 step::apply_guest_state(&mut server, state.guest_state, state.run);
+                // The later report of a guest that has died on the source changes nothing, so its outage begins here.
+                let died = abort_reason.clone().filter(|_| before.state != VmState::Stopped && !before.is_off);
+                note_outage(&mut server, &before, state, start_failure(state).or(died), now);
                 if is_revert {
                     step::enter_state(&mut server, VmState::Resized);
                 }

@@ -66,6 +66,21 @@ pub async fn select(context: &Context, cx: &StepCx, request: SelectRequest) -> R
 
 /// Rejects `node` if it violates a constraint of `server`, and adds the constraints to `txn` as preconditions.
 pub fn bind(reader: &Reader<'_>, server: &Server, node: &Node, txn: &mut Txn) -> Result<(), PlacementError> {
+    // This needs no precondition: a claim depends on the node's provider, which is rewritten when it becomes a spare.
+    if node.is_spare {
+        let reason = failure!(NoValidHost, "{} is held as a spare for host failures", node.name);
+        return Err(PlacementError::Unsuitable(reason));
+    }
+    bind_allowing_spare(reader, server, node, txn)
+}
+
+/// [`bind`] for an evacuation or a drain.
+pub fn bind_allowing_spare(
+    reader: &Reader<'_>,
+    server: &Server,
+    node: &Node,
+    txn: &mut Txn,
+) -> Result<(), PlacementError> {
     check_group(reader, server, &node.name, txn)?;
     check_hints(reader, server, node)?;
     if let Some(reason) = crate::cpu::obstacle(&server.content.hardware, &server.flavor, node) {

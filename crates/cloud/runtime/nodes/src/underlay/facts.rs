@@ -5,7 +5,7 @@ use config::{Settings, keys};
 /// The node facts for its public key, and for the reason that it has none.
 pub(super) const KEY: &str = "wireguard";
 pub(super) const NO_KEY: &str = "wireguard_missing";
-/// The node facts for its host's bridges (comma-separated), and for failed path probes to other nodes.
+/// The node facts for its host's bridges that are up (comma-separated), and for failed path probes to other nodes.
 pub(super) const BRIDGES: &str = "bridges";
 pub(super) const PATHS: &str = "paths";
 

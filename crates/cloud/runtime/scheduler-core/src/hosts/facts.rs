@@ -14,6 +14,8 @@ pub(crate) struct Facts {
     pub(crate) exists: Mark,
     /// It is enabled, and its agent is alive.
     pub(crate) open: Mark,
+    /// Its capacity is held for evacuations and drains.
+    pub(crate) spare: Mark,
     /// It has allocations.
     pub(crate) in_use: Mark,
     /// It is not reserved for any project.
@@ -52,6 +54,7 @@ impl Facts {
         Facts {
             exists: columns.mark(),
             open: columns.mark(),
+            spare: columns.mark(),
             in_use: columns.mark(),
             shared: columns.mark(),
             constrained: columns.mark(),

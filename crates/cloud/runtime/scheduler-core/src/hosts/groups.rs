@@ -3,6 +3,7 @@
 use super::parts::ProviderEntry;
 use super::{HostAllocation, HostNo, Hosts};
 use crate::groups::{RequestGroup, matching};
+use crate::input::Id;
 
 /// Why the groups of a request do not fit on a host.
 pub(crate) enum Shortage<'a> {
@@ -13,9 +14,12 @@ pub(crate) enum Shortage<'a> {
 }
 
 impl Hosts {
-    /// Allocates `groups` on a host, each from a different child provider.
+    /// Allocates `groups` on a host, each from a different child provider. Like a claim, it prefers the least
+    /// allocated ones.
     pub fn allocate_groups(&mut self, host: HostNo, groups: &[RequestGroup]) -> Option<HostAllocation> {
-        let slots = self.match_groups(host.0, groups).ok()?;
+        let mut children = self.children(host.0).to_vec();
+        children.sort_by_key(|slot| self.parts.get(*slot).inventories.iter().map(|(_, it)| it.used).sum::<u64>());
+        let slots = self.match_among(&children, groups).ok()?;
         let mut from = Vec::new();
         for (group, slot) in groups.iter().zip(slots) {
             for (class, amount) in self.supply(self.parts.get(slot), group).ok()? {
@@ -27,10 +31,25 @@ impl Hosts {
         Some(taken)
     }
 
+    /// The provider of each group in a result of [`Hosts::allocate_groups`].
+    pub(crate) fn providers_of(&self, allocation: &HostAllocation) -> Vec<Id> {
+        let mut providers: Vec<Id> = allocation.from.iter().map(|(slot, ..)| self.parts.get(*slot).id).collect();
+        // A group has one entry for each of its classes, and no two groups share a provider.
+        providers.dedup();
+        providers
+    }
+
     /// The slot of the provider for each group.
     pub(crate) fn match_groups<'a>(&self, host: u32, groups: &'a [RequestGroup]) -> Result<Vec<u32>, Shortage<'a>> {
+        self.match_among(self.children(host), groups)
+    }
+
+    fn children(&self, host: u32) -> &[u32] {
         // The first provider is the host's own.
-        let children = self.host(host).parts.get(1..).unwrap_or_default();
+        self.host(host).parts.get(1..).unwrap_or_default()
+    }
+
+    fn match_among<'a>(&self, children: &[u32], groups: &'a [RequestGroup]) -> Result<Vec<u32>, Shortage<'a>> {
         let mut candidates = Vec::with_capacity(groups.len());
         for group in groups {
             let (mut fitting, mut shortage) = (Vec::new(), Shortage::Class(group.main_amount().0));

@@ -13,6 +13,8 @@ const DEPTH_MAX: usize = 64;
 /// A provider.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ProviderEntry {
+    /// Its id, once it exists.
+    pub(crate) id: Id,
     /// Its inventories, by class number.
     pub(crate) inventories: Vec<(u32, ClassInventory)>,
     /// The marks of its traits and aggregates.
@@ -108,6 +110,7 @@ impl ProviderTable {
     pub(crate) fn set_parent(&mut self, id: Id, slot: u32, parent: Option<Id>) {
         let part = self.get_mut(slot);
         part.exists = true;
+        part.id = id;
         let before = std::mem::replace(&mut part.parent, parent);
         if before == parent {
             return;

@@ -11,10 +11,33 @@ export interface Status {
   works: number;
   works_failing: number;
   troubles: string[];
-  problems: { severity: string; message: string }[];
+  problems: CellProblem[];
+  servers_down: number;
+  forecast: ForecastSummary | null;
   limited: LimitedClient[];
   processes: { identity: string; roles: string[]; up: boolean; status: string; release: string }[];
   last_audit: { at_us: number; found: number; silent: number; findings: Finding[] } | null;
+}
+
+/** Only the problems that affect a tenant's resource have a cause. Their subject is its id. */
+export interface CellProblem {
+  kind: string;
+  severity: string;
+  subject: string;
+  message: string;
+  name: string;
+  project: string;
+  since_us: number;
+  cause: string;
+  fix: string;
+}
+
+export interface ForecastSummary {
+  servers: number;
+  recovered: number;
+  spare_nodes: string[];
+  is_outdated: boolean;
+  age_seconds: number;
 }
 
 export interface Finding {

@@ -39,6 +39,7 @@ export interface PlanRow {
   name: string;
   plan: "live-migration" | "migration" | "evacuation" | "failover" | "with-server" | "busy" | "stays";
   why: string;
+  destination: string;
 }
 
 /** `cell("plan", { node, action, since })` */

@@ -20,6 +20,7 @@ export const MENU: Record<string, Record<string, string>> = {
   Cell: {
     nodes: "Nodes",
     capacity: "Capacity",
+    failover: "Failover",
     operations: "Operations",
     usage: "Usage",
     upgrade: "Upgrade",

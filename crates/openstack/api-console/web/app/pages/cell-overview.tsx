@@ -14,6 +14,7 @@ import { Meters } from "../parts/quota";
 import { Table } from "../parts/table";
 import { Ago, type Tone } from "../parts/values";
 import { OPERATION_COLUMNS, useOperations } from "./operations";
+import { Outages } from "./outages";
 
 const PROBLEMS_MAX = 12;
 const TONES: Record<string, Tone> = { warning: "warn", notice: "idle" };
@@ -23,7 +24,7 @@ const alert = (tone: Tone, text: string): Alert => [text, tone, <Message text={t
 function alertsOfCell({ problems, troubles, last_audit, limited }: Status): Alert[] {
   // The previous release reports only `troubles`.
   const all = problems.length
-    ? problems.map((it) => alert(TONES[it.severity] ?? "bad", it.message))
+    ? problems.filter((it) => !it.cause).map((it) => alert(TONES[it.severity] ?? "bad", it.message))
     : troubles.map((text) => alert("bad", text));
   const throttled = new Set(limited.filter((it) => it.refused).map((it) => it.id)).size;
   if (all.length > PROBLEMS_MAX)
@@ -55,12 +56,15 @@ function Load({ loads }: { loads: NodeLoad[] }) {
 }
 
 export function CellOverview() {
-  const status = useGet<Status>(cell("status"), [...NODE_TOPICS, ...OPERATION_TOPICS]);
+  const status = useGet<Status>(cell("status"), [...NODE_TOPICS, ...OPERATION_TOPICS, "server"]);
   const [nodes, loads, operations, failed] = [useNodes(), useNodeLoads(), useOperations(), useServersIn("ERROR")];
   const [it, running] = [status.value, operations.value?.works];
   const failing = running?.filter(({ failures }) => failures).length;
   const disabled = nodes.value?.nodes.filter((node) => node.disabled).length;
   const audit = it?.last_audit;
+  const outages = it?.problems.filter(({ cause }) => cause) ?? [];
+  const otherFailures = failed.value?.servers.filter(({ id }) => !outages.some(({ subject }) => subject === id));
+  const concerns = [...(it ? alertsOfCell(it) : []), ...alertsOf(otherFailures, "warn", failure)];
   usePolling(status, it ? it.troubles.join() + it.limited.map(({ refused }) => refused || "").join("") : "");
   const auditJob = {
     label: "Check consistency",
@@ -81,22 +85,38 @@ export function CellOverview() {
       }
       actions={<JobButton job={auditJob} />}
     >
+      <Outages problems={outages} />
       {it && (
         <div class="tiles">
-          <Tile name="Servers" to="/servers" figure={number(it.servers)}>
-            in all projects
+          <Tile
+            name="Servers"
+            to="/servers"
+            figure={it.servers_down ? <span class="alarm">{number(it.servers_down)} down</span> : number(it.servers)}
+          >
+            {it.servers_down ? `of ${number(it.servers)} ` : ""}in all projects
           </Tile>
           <Tile name="Nodes up" to="/nodes" figure={number(it.nodes_up)}>
             of {number(it.nodes)}
             {disabled ? `, ${number(disabled)} disabled` : ""}
           </Tile>
+          {it.forecast && it.forecast.servers > 0 && (
+            <Tile name="Failover" to="/failover" figure={number(it.forecast.recovered)}>
+              of {count(it.forecast.servers, "server")} would recover
+            </Tile>
+          )}
           <Tile name="Operations" to="/operations" figure={number(running?.length ?? it.works)}>
             {failing ? `${number(failing)} failing` : "running"}
           </Tile>
           <Tile
-            name="Consistency"
+            name="Records"
             figure={
-              audit ? (audit.found ? count(audit.found, "finding") : audit.silent ? "Partial" : "Clean") : "Not checked"
+              audit
+                ? audit.found
+                  ? count(audit.found, "finding")
+                  : audit.silent
+                    ? "Partial"
+                    : "Consistent"
+                : "Not checked"
             }
           >
             {audit ? <Ago at={audit.at_us} /> : "since the coordinator started"}
@@ -104,10 +124,10 @@ export function CellOverview() {
           </Tile>
         </div>
       )}
-      <Alerts
-        concerns={[...(it ? alertsOfCell(it) : []), ...alertsOf(failed.value?.servers, "warn", failure)]}
-        from={[status, failed]}
-      />
+      {/* "No alerts" would contradict the outages above. */}
+      {(concerns.length > 0 || !outages.length || status.error) && (
+        <Alerts concerns={concerns} from={[status, failed]} />
+      )}
       <div class="halves">
         <Section title="Allocation" actions={<a href="/capacity">Check capacity</a>}>
           <When loaded={nodes}>{(all) => <Meters amounts={amountsOf(all.nodes)} />}</When>

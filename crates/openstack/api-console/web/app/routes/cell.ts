@@ -1,6 +1,7 @@
 // The operator's pages of the cell.
 
 export { Capacity } from "../pages/capacity";
+export { Failover } from "../pages/failover";
 export { NodePage } from "../pages/node";
 export { Nodes } from "../pages/nodes";
 export { OperationPage, Operations } from "../pages/operations";

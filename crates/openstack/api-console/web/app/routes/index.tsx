@@ -42,6 +42,7 @@ const TABLE: Routes = {
   throttling: [cell("Throttling")],
   support: [cell("Support")],
   capacity: [cell("Capacity")],
+  failover: [cell("Failover")],
   // compatibility: the released URL of the capacity page.
   room: [() => <Redirect to={`/capacity${location.search}`} />],
   operations: [cell("Operations"), cell("OperationPage")],

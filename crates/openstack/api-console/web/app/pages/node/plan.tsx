@@ -29,9 +29,9 @@ async function outcomeOf(node: string, action: MaintenanceAction): Promise<Plan>
   return { ...past, rows: past.rows.map((it) => ruled.get(it.id) ?? it) };
 }
 
-function describe(step: string, why: string): string {
+function describe(step: string, why: string, destination: string): string {
   if (step === "busy" && /migrat|resize|rebuild/.test(why)) return "Migrating";
-  const label = STEPS[step] ?? capital(step);
+  const label = (STEPS[step] ?? capital(step)) + (destination && ` to ${destination}`);
   return why && step !== "with-server" ? `${label}: ${withLabels(formatReason(why))}` : label;
 }
 
@@ -40,7 +40,7 @@ function Rows({ plan, isOver }: { plan: Plan; isOver?: boolean }) {
   return (
     // biome-ignore lint/a11y/noNoninteractiveTabindex: the keyboard has to scroll it
     <ul class="concerns batch" aria-label="Plan" tabIndex={0}>
-      {plan.rows.map(({ kind, id, name, plan: step, why }) => (
+      {plan.rows.map(({ kind, id, name, plan: step, why, destination }) => (
         <li key={id} class={step === "stays" ? "bad" : step === "busy" || isOver ? "warn" : "busy"}>
           <a href={linkTo(kind, id)}>
             <bdi>{titleOf({ id, name })}</bdi>
@@ -48,7 +48,7 @@ function Rows({ plan, isOver }: { plan: Plan; isOver?: boolean }) {
           {kind !== "server" && `(${kind}) `}
           <small>
             <bdi>
-              <Message text={isOver && step !== "stays" ? "Not migrated" : describe(step, why)} />
+              <Message text={isOver && step !== "stays" ? "Not migrated" : describe(step, why, destination)} />
             </bdi>
           </small>
         </li>

@@ -1,0 +1,36 @@
+//! Starts a migration from a step of another operation, and observes it.
+
+use bytes::Bytes;
+use coordinator::record::busy_key;
+use coordinator::{StepCx, StepError};
+use servers::Server;
+use servers::action::Action;
+use servers::fields::uuid;
+use store::{Reader, Record, Revision, Txn};
+
+use crate::migrate::accept::{MigrationRequest, NewMigration, begin};
+
+/// The transaction that starts `new` as a request of the cell itself.
+pub(crate) fn launch(
+    cx: &StepCx,
+    reader: &Reader<'_>,
+    server: Server,
+    revision: Revision,
+    new: &NewMigration,
+) -> Result<Txn, StepError> {
+    let mut txn = Txn::new();
+    let request_id = format!("req-{}", world::ids::random_uuid(cx.cx.world()));
+    let own = cx.cx.new_trace(Some(request_id.as_str().into()));
+    let action = Action::begun(&own, &server, new.migration_type.action());
+    txn.put(action.key(), action.encode());
+    let request = MigrationRequest { new, flavor: None, user: String::new() };
+    let begun = begin(&own, reader, &mut txn, (server, revision), request);
+    let operation = begun.map_err(|error| StepError::Retry { reason: error.to_string().into(), unknown: false })?;
+    operation.follow_up(cx, reader)?.begin(&own, &mut txn);
+    Ok(txn)
+}
+
+/// Whether an operation runs on the server or volume with this stored id.
+pub(crate) fn is_busy(reader: &Reader<'_>, id: &Bytes) -> bool {
+    uuid(id).is_ok_and(|id| reader.entry(&busy_key(&id.to_string())).is_some())
+}

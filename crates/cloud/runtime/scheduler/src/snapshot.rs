@@ -1,0 +1,74 @@
+//! A private table and the policies at one revision, for plans that are made outside a scheduler.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use config::{Document, Settings};
+use placement::Node;
+use scheduler_core::{Filter, Hosts, Policy};
+use servers::Server;
+use store::{Entry, Key, KeyRange, Reader, Record};
+
+use crate::feed;
+use crate::policies::Policies;
+
+/// The records of all hosts. They are only copied while the view is locked, and decoded afterwards.
+pub struct HostRecords {
+    entries: Vec<(Key, Entry)>,
+    configuration: Document,
+}
+
+impl HostRecords {
+    /// Copies the records. Servers are left out: they are many, and only the weighers `images` and `tenants` use them.
+    pub fn read(reader: &Reader<'_>) -> HostRecords {
+        let tables = feed::TABLES.into_iter().filter(|table| *table != Server::TABLE);
+        let entries = tables.flat_map(|table| reader.range(KeyRange::prefix(table.as_bytes())));
+        HostRecords {
+            entries: entries.map(|(key, entry)| (key.clone(), entry.clone())).collect(),
+            configuration: config::source::document(reader),
+        }
+    }
+
+    /// The table, in which every agent counts as alive.
+    pub fn build_table(&self) -> Hosts {
+        let mut hosts = Hosts::default();
+        hosts.change(|changes| self.entries.iter().for_each(|(key, entry)| feed::apply(changes, key, Some(entry))));
+        hosts
+    }
+
+    /// The nodes of that table.
+    pub fn nodes(&self) -> impl Iterator<Item = Node> {
+        let entries = self.entries.iter().filter(|(key, _)| key.as_bytes().starts_with(Node::TABLE.as_bytes()));
+        entries.filter_map(|(_, entry)| Some(Node::decode_entry(entry).ok()?.0))
+    }
+
+    /// The configured policies.
+    pub fn into_policies(self) -> PlanPolicies {
+        let settings = Settings::defaults();
+        settings.take(self.configuration);
+        let policies = Policies::of(&settings);
+        PlanPolicies {
+            cell: with_claim_filters(&policies.get(None).policy),
+            zones: policies.zones().map(|(zone, it)| (zone.clone(), with_claim_filters(&it.policy))).collect(),
+        }
+    }
+}
+
+/// The policies for plans.
+pub struct PlanPolicies {
+    cell: Arc<Policy>,
+    zones: BTreeMap<String, Arc<Policy>>,
+}
+
+impl PlanPolicies {
+    /// The policy for requests in `zone`.
+    pub fn get(&self, zone: Option<&str>) -> Arc<Policy> {
+        Arc::clone(zone.and_then(|zone| self.zones.get(zone)).unwrap_or(&self.cell))
+    }
+}
+
+/// A claim enforces groups and traits even if their filters are off, so a plan has to respect them.
+fn with_claim_filters(policy: &Policy) -> Arc<Policy> {
+    let applies = |filter: &Filter| policy.has_filter(*filter) || matches!(filter, Filter::Groups | Filter::Traits);
+    Arc::new(Policy { filters: Filter::ALL.into_iter().filter(applies).collect(), ..policy.clone() })
+}

@@ -1,0 +1,132 @@
+//! Servers return after a power loss and a shutdown, lost ones are repaired, and `status` and the webhook name them meanwhile.
+
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::TcpListener;
+use std::sync::mpsc::{Receiver, channel};
+use std::time::Duration;
+
+use cell_tests::{Cell, Client, until};
+use serde_json::{Value, json};
+
+const WITHIN: Duration = Duration::from_secs(90);
+
+/// Cuts the power of the whole cell, and boots it with a new boot id.
+fn reboot(cell: &mut Cell, boot: &str) {
+    cell.kill_all();
+    let file = cell.dir().join("boot-id");
+    std::fs::write(&file, boot).expect("the directory exists");
+    cell.set_options(&["--boot-id-file", &file.display().to_string()]);
+    cell.run();
+    cell.all_nodes_up();
+}
+
+fn create(admin: &Client, name: &str, metadata: Value) -> String {
+    let mut body = admin.server(name);
+    body["server"]["metadata"] = metadata;
+    let id = admin.post("/compute/v2.1/servers", &body).is(202).text("/server/id");
+    admin.reaches(&id, "ACTIVE");
+    id
+}
+
+/// Waits for exactly these kinds of problems, and returns the problems.
+fn wait_for_problems(cell: &Cell, kinds: &[&str]) -> Vec<Value> {
+    until(&format!("status reports {kinds:?}"), WITHIN, || {
+        let problems = cell.try_operator(&["status"])?["problems"].as_array().cloned().unwrap_or_default();
+        if problems.iter().map(|it| it["kind"].as_str().unwrap_or_default()).eq(kinds.iter().copied()) {
+            Ok(problems)
+        } else {
+            Err(format!("{problems:?}"))
+        }
+    })
+}
+
+/// When the server's latest action of this name began.
+fn find_time(admin: &Client, server: &str, action: &str) -> String {
+    let actions = admin.get(&format!("/compute/v2.1/servers/{server}/os-instance-actions")).is(200).body;
+    let named = actions["instanceActions"].as_array().into_iter().flatten().filter(|it| it["action"] == action);
+    named.map(|it| it["start_time"].to_string()).max().expect("it has such an action")
+}
+
+/// Makes a local listener the cell's webhook, and returns its posts.
+fn receive_posts(cell: &Cell) -> std::io::Result<Receiver<Value>> {
+    let listener = TcpListener::bind("127.0.0.1:0")?;
+    cell.operator(&["config", "set", "status.webhook", &format!("http://{}/hook", listener.local_addr()?)]);
+    let (sender, posts) = channel();
+    std::thread::spawn(move || -> std::io::Result<()> {
+        loop {
+            let mut stream = BufReader::new(listener.accept()?.0);
+            let head = stream.by_ref().lines().map_while(Result::ok).take_while(|line| !line.is_empty());
+            let length = head.filter_map(|line| line.strip_prefix("content-length: ")?.parse::<u64>().ok()).sum();
+            let post = serde_json::from_reader(stream.by_ref().take(length))?;
+            stream.get_mut().write_all(b"HTTP/1.1 204 No Content\r\n\r\n")?;
+            sender.send(post).map_err(std::io::Error::other)?;
+        }
+    });
+    Ok(posts)
+}
+
+#[test]
+fn servers_return_in_order_and_are_reported() {
+    let mut cell = Cell::start(2);
+    let admin = cell.admin();
+    let app = create(&admin, "app", json!({ "mainstay:start-order": "2" }));
+    let db = create(&admin, "db", json!({ "mainstay:start-order": "1", "mainstay:start-delay": "1s" }));
+    let batch = create(&admin, "batch", json!({ "mainstay:restart": "False" }));
+
+    reboot(&mut cell, "second");
+    let admin = cell.admin();
+    let posts = receive_posts(&cell).unwrap();
+    admin.reaches(&batch, "SHUTOFF");
+    let down = wait_for_problems(&cell, &["server-down"]).remove(0);
+    assert_eq!(json!([down["name"], down["project"]]), json!(["batch", "admin"]));
+    assert!(find_time(&admin, &db, "start") < find_time(&admin, &app, "start"));
+    let (is_healthy, text) = cell.operator_text(&["status", "--check"]);
+    assert!(!is_healthy && text.starts_with("TENANTS ARE AFFECTED: 1 of 3"), "{text}");
+    while !posts.recv_timeout(WITHIN).unwrap()["new"].to_string().contains(&batch) {}
+    admin.server_action(&batch, &json!({ "os-stop": null })).is(202);
+    wait_for_problems(&cell, &[]);
+
+    cell.operator(&["config", "set", "server.auto_restart", "off"]);
+    assert_eq!(cell.operator(&["shutdown", "--yes"])["servers"], 2);
+    assert!(cell.guests().values().all(|state| state.starts_with("stopped")));
+    assert!(find_time(&admin, &app, "stop") < find_time(&admin, &db, "stop"));
+    reboot(&mut cell, "third");
+    let admin = cell.admin();
+    wait_for_problems(&cell, &["auto-restart-off"]);
+    admin.reaches(&app, "ACTIVE");
+    admin.reaches(&batch, "SHUTOFF");
+
+    cell.operator(&["config", "set", "volume.pool", "volums"]);
+    wait_for_problems(&cell, &["setting-invalid", "auto-restart-off"]);
+}
+
+#[test]
+fn servers_of_a_removed_host_are_rebuilt_or_deleted() {
+    let mut hosts = cell_tests::Hosts::init();
+    hosts.join("n1", &hosts.token("first", "agent"), "n1");
+    hosts.agent("n1", "n1");
+    let wait_until_healthy = |hosts: &cell_tests::Hosts| {
+        until("the cell is healthy", WITHIN, || hosts.try_operator("first", &["status", "--check"]))
+    };
+    wait_until_healthy(&hosts);
+    let admin = hosts.admin("first");
+    let rebuilt = create(&admin, "rebuilt", json!({}));
+    let deleted = create(&admin, "deleted", json!({}));
+    hosts.join("n2", &hosts.token("first", "agent"), "n2");
+    hosts.agent("n2", "n2");
+    wait_until_healthy(&hosts);
+
+    hosts.kill("n1");
+    hosts.operator("first", &["node", "remove", "n1", "--force"]);
+    let lost = admin.reaches(&rebuilt, "ERROR");
+    assert!(lost["fault"]["message"].to_string().contains("root disk was lost"), "{lost}");
+    assert_eq!(hosts.operator("first", &["status"])["problems"][0]["kind"], "server-lost");
+    admin.post(&format!("/compute/v2.1/servers/{rebuilt}/action"), &json!({ "os-stop": null })).is(409);
+    admin.server_action(&rebuilt, &json!({ "rebuild": { "imageRef": lost["image"]["id"] } })).is(202);
+    let repaired = admin.reaches(&rebuilt, "ACTIVE");
+    assert_eq!(repaired["OS-EXT-SRV-ATTR:host"], "n2");
+    assert_eq!(repaired["addresses"], lost["addresses"]);
+    admin.delete(&format!("/compute/v2.1/servers/{deleted}")).is(204);
+    wait_until_healthy(&hosts);
+    until("the audit is clean", WITHIN, || hosts.try_operator("first", &["audit"]));
+}
