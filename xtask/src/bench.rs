@@ -16,7 +16,7 @@ const PROFILE: &str = "profiling";
 /// Runs benchmarks; `args` are passed to the load generator. A leading benchmark name is short for `--only` with that
 /// name.
 pub(crate) fn bench(args: &[OsString]) -> anyhow::Result<()> {
-    if let Some((first, rest)) = args.split_first().filter(|(first, _)| *first == "liveness") {
+    if let Some((first, rest)) = args.split_first().filter(|(first, _)| *first == "liveness" || *first == "forecast") {
         return sim::optimised(&first.to_string_lossy(), rest);
     }
     // The name of one benchmark, or of an area with several.

@@ -1,18 +1,19 @@
-"""The operator's view of the cell: capacity and operations."""
+"""The operator's view of the cell: capacity, failover and operations."""
 
 import os
 import signal
 
 from cloud import Cloud
+from look import TWO_SCREENS, look
 from person import Person
 
-OPERATOR_PAGES = ("/capacity", "/operations", "/requests/{request}")
+OPERATOR_PAGES = ("/capacity", "/failover", "/failover?lose={node}", "/operations", "/requests/{request}")
 
 
 def capacity(cloud: Cloud, me: Person) -> None:
     me.logs_in_as_operator()
     me.presses("Check consistency")
-    me.sees("Clean")
+    me.sees("Consistent")
     me.is_idle()
     cloud.admin.reaches(server := cloud.admin.server("probe"), "ACTIVE")
     spare = "node-2" if cloud.admin.shown(server)["OS-EXT-SRV-ATTR:host"] == "node-1" else "node-1"
@@ -25,6 +26,29 @@ def capacity(cloud: Cloud, me: Person) -> None:
     me.sees("No. Only 4 would fit", "Drained: 1 node")
     cloud.operator("node", "undrain", spare)
     me.sees("No. Only 5 would fit", f"{spare} could host it now")
+
+
+def forecast(cloud: Cloud, me: Person) -> None:
+    me.logs_in_as_operator()
+    servers = [
+        cloud.admin.server("cache", host="node-1", metadata={"HA_Enabled": "true"}),
+        cloud.admin.server("ledger", host="node-1"),
+    ]
+    for server in servers:
+        cloud.admin.reaches(server, "ACTIVE")
+    cloud.operator("node", "spare", "node-5")
+    me.goes("Failover")
+    me.sees_row("node-5", "Spare")
+    me.sees_row("node-1", "No fence device: 1")
+    me.fills({"Node or zone": "node-1"})
+    me.sees_row("cache", "Waits", "then evacuates to node-", "no usable fence device")
+    me.sees_row("ledger", "Down", "its disk is on node-1")
+    look(me, "failover", TWO_SCREENS)
+    me.fills({"Node or zone": "Zone nova"})
+    me.sees_row("cache", "Down", "no node fits")
+    cloud.operator("node", "spare", "node-5", "--release")
+    for server in servers:
+        cloud.admin("DELETE", f"/compute/v2.1/servers/{server}")
 
 
 def operations(cloud: Cloud, me: Person) -> None:
@@ -49,4 +73,4 @@ def operations(cloud: Cloud, me: Person) -> None:
     me.sees_no("agent/node-1")
 
 
-PARTS = {"capacity": capacity, "operations": operations}
+PARTS = {"capacity": capacity, "forecast": forecast, "operations": operations}

@@ -124,7 +124,7 @@ def fences(cloud: Cloud, me: Person, agent: subprocess.Popen[bytes], server: str
     me.opens("Fence")
     me.sees("has no fence devices", "its disk is on this host")
     me.fills({"Already powered off": True, "Rebuild servers": True, "Confirmation": "node-1"})
-    me.sees("mover Evacuation")
+    me.sees("mover Evacuation to node-")
     assert me.rejection("Confirmation")
     me.sends({"Confirmation": NODE})
     me.sees_error("is not off: its agent answers")
@@ -176,4 +176,18 @@ def maintenance(cloud: Cloud, me: Person) -> None:
     me.is_in_state("Removed")
 
 
-PARTS = {"nodes": maintenance}
+def outage(cloud: Cloud, me: Person) -> None:
+    me.logs_in_as_operator()
+    with spare_node(cloud) as agent:
+        cloud.admin.reaches(server := cloud.admin.server("shop", host=NODE), "ACTIVE")
+        agent.kill()
+        until("the end of the agent", lambda: service(cloud)["state"] == "down", 60)
+        cloud.operator("node", "fence", NODE, "--powered-off", "--no-wait")
+        me.sees("Tenants are affected", "The server shop is down", "Project admin", "Cause:", "Fix:", "1 down")
+        look(me, "outage", TWO_SCREENS)
+        cloud.operator("node", "fence", NODE, "--powered-off", "--rebuild")
+        me.sees_no("The server shop is down")
+        cloud.admin("DELETE", f"/compute/v2.1/servers/{server}")
+
+
+PARTS = {"nodes": maintenance, "outage": outage}
