@@ -49,6 +49,14 @@ pub(crate) fn mainstay() -> anyhow::Result<PathBuf> {
     program("mainstay")
 }
 
+/// The binary that `MAINSTAY_BIN` names, or else that of the working tree.
+pub(crate) fn binary_under_test() -> anyhow::Result<PathBuf> {
+    match std::env::var_os(BINARY_VARIABLE) {
+        Some(_) => Ok(harness::binary::path().to_path_buf()),
+        None => mainstay(),
+    }
+}
+
 /// Builds a program of the workspace and returns its path.
 pub(crate) fn program(name: &str) -> anyhow::Result<PathBuf> {
     build_target("--bin", name)

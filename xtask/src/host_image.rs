@@ -18,6 +18,8 @@ pub(crate) const PACKAGES: &[&str] = &["dpkg-dev", "mmdebstrap"];
 pub(crate) enum Release {
     /// Debian 12.
     Bookworm,
+    /// Debian 12 with QEMU, etcd, HAProxy and the Ceph client installed.
+    BookwormNode,
     /// Debian 13.
     Trixie,
 }
@@ -26,6 +28,7 @@ impl Release {
     const fn name(self) -> &'static str {
         match self {
             Release::Bookworm => "bookworm",
+            Release::BookwormNode => "bookworm-node",
             Release::Trixie => "trixie",
         }
     }
@@ -34,6 +37,12 @@ impl Release {
 /// The preinstalled packages, as on a freshly installed server.
 const INSTALLED: &str =
     "systemd-sysv,dbus,iproute2,procps,kmod,ca-certificates,openssh-server,openssh-client,curl,less";
+/// The further packages of [`Release::BookwormNode`]. Installing them on each host of each run would take minutes.
+const NODE_PACKAGES: &str =
+    "ceph-common,etcd-client,etcd-server,haproxy,nftables,qemu-block-extra,qemu-system-x86,qemu-utils";
+/// The services of those packages, which a cell does not use.
+const NODE_MASKED: &str = "etcd.service haproxy.service rbdmap.service";
+
 /// The packages in the local repository, which also gets their dependencies.
 const OFFERED: &[&str] = &[
     "etcd-client",
@@ -97,6 +106,13 @@ fn install(root: &Path, release: Release) -> anyhow::Result<()> {
     }
     command.arg(format!("--customize-hook=chroot \"$1\" systemctl --quiet mask {}", MASKED.join(" ")));
     command.arg("--customize-hook=rm -f \"$1\"/etc/hostname; echo uninitialized > \"$1\"/etc/machine-id");
+    if release == Release::BookwormNode {
+        command.arg(format!("--include={NODE_PACKAGES}"));
+        command.arg(format!("--customize-hook=chroot \"$1\" systemctl --quiet mask {NODE_MASKED}"));
+        // Its repository is empty, so that no host installs recommended packages.
+        command.arg("--customize-hook=mkdir \"$1\"/srv/repository");
+        return run::check(command.arg(Release::Bookworm.name()).arg(root));
+    }
     command.arg(format!(
         "--customize-hook=mkdir -p \"$1\"/srv/repository/partial; APT_CONFIG=\"$MMDEBSTRAP_APT_CONFIG\" apt-get --yes -qq \
          --download-only -o Dir::Cache::archives=\"$1\"/srv/repository install {}; rm -rf \"$1\"/srv/repository/partial \

@@ -29,9 +29,8 @@ use std::path::{Path, PathBuf};
 use anyhow::ensure;
 use clap::ValueEnum;
 
-use crate::test::suites::in_pid_namespace;
 use crate::test::suites::selection::prepend_path;
-use crate::{build, packages, qemu, run};
+use crate::{build, isolation, packages, qemu, run};
 
 const OPERATIONS: usize = 1000;
 const FAULTS: usize = 100;
@@ -123,10 +122,7 @@ pub(crate) fn check(options: &Options) -> anyhow::Result<()> {
     if let Some(image) = &options.isolated_with {
         return run_isolated(options, image, seed);
     }
-    let binary = match std::env::var_os(build::BINARY_VARIABLE) {
-        Some(_) => harness::binary::path().to_path_buf(),
-        None => build::mainstay()?,
-    };
+    let binary = build::binary_under_test()?;
     packages::for_a_cell()?;
     let image = image::build()?;
     let scenarios = if options.only.is_empty() { Scenario::value_variants() } else { &options.only };
@@ -136,8 +132,8 @@ pub(crate) fn check(options: &Options) -> anyhow::Result<()> {
             Scenario::PowerCut => power_cut::prepare()?,
             Scenario::Aborts | Scenario::Layered => {}
         }
-        let mut child = in_pid_namespace(Path::new("unshare"));
-        child.arg("--net").arg(std::env::current_exe()?).args(["integrity", "--isolated-with"]).arg(&image);
+        let mut child = isolation::command()?;
+        child.args(["integrity", "--isolated-with"]).arg(&image);
         child.arg(format!("--only={}", format_value(scenario))).arg(format!("--seed={seed}"));
         child.arg(format!("--operations={}", options.operations)).arg(format!("--faults={}", options.faults));
         child.arg(format!("--aborts={}", options.aborts));

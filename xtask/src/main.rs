@@ -15,8 +15,10 @@ mod fuzz;
 mod go;
 mod host_image;
 mod integrity;
+mod isolation;
 mod on_debian;
 mod on_hardware;
+mod outages;
 mod package;
 mod packages;
 mod paths;
@@ -126,6 +128,8 @@ enum Verb {
     },
     /// Mix storage operations with faults in QEMU, disks and S3, and verify every write that real guests have synced.
     Integrity(integrity::Options),
+    /// Cut the power of packaged hosts, and verify that guests return and that `status` names each outage.
+    Outages(outages::Options),
     /// Fuzz the parsers of untrusted input: `cargo xtask fuzz dhcp --minutes 10`.
     Fuzz(fuzz::Options),
     /// Run a multi-host cell on this machine, one network namespace per host: `cargo xtask cell up --control 3 --nodes
@@ -231,6 +235,7 @@ fn perform(verb: Verb) -> anyhow::Result<()> {
         Verb::Bench { args } => bench::bench(&args),
         Verb::Chaos { args } => chaos::chaos(&args),
         Verb::Integrity(options) => integrity::check(&options),
+        Verb::Outages(options) => outages::check(&options),
         Verb::Fuzz(options) => fuzz::fuzz(&options),
         Verb::Cell { args } => cell::cell(&args),
         Verb::Upgrade(options) => upgrade::upgrade(&options),

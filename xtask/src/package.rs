@@ -83,7 +83,12 @@ fn build_binary(quick: bool) -> anyhow::Result<PathBuf> {
 
 /// Packs the program that tests use, as the only package in `target/package/current`.
 pub(crate) fn current_for_tests() -> anyhow::Result<PathBuf> {
-    build_package(&build::mainstay()?, &prepare("current")?, &Origin::working_tree()?, true)
+    pack_for_tests(&build::mainstay()?, "current")
+}
+
+/// Packs `program` with the files of the working tree, as the only package in `target/package/NAME`.
+pub(crate) fn pack_for_tests(program: &Path, name: &str) -> anyhow::Result<PathBuf> {
+    build_package(program, &prepare(name)?, &Origin::working_tree()?, true)
 }
 
 /// Packs the binary of an earlier commit with that commit's units, maintainer scripts and manual, as the only package in

@@ -43,7 +43,6 @@ fn first_server_and_one_host_as_the_manual_says() {
     host.must("test -e /var/lib/mainstay/store/cell.db && ls /var/lib/mainstay-node/agents/c1/guests/*");
     host.must("apt-get -y install ~/mainstay_*_amd64.deb && systemctl start mainstay-control mainstay-agent");
     until("the node is up again", SETTLES_WITHIN, || site.nodes_up(1));
-    server.start();
     server.ssh_output(host, "uname");
 }
 
@@ -81,7 +80,6 @@ fn three_host_cluster_follows_the_manual() {
         until("every node is up after the reboot", SETTLES_WITHIN, || site.nodes_up(3));
         sessions.retain(|session| session.host != name);
         assert_all_alive(&site, &sessions);
-        server.start();
         assert_eq!(server.ssh_output(site.host(name), "cat note"), "kept");
         sessions.push(server.session(site.host(name)));
     }

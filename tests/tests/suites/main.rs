@@ -20,4 +20,3 @@ mod pools;
 mod rig;
 
 // Shared by `migration` and `networks`.
-mod tenant;

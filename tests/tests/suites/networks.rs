@@ -11,10 +11,10 @@ mod traffic;
 use std::time::Duration;
 
 use cell_tests::rig::external::{BRIDGE, ExternalNetwork};
+use cell_tests::rig::tenant::Tenant;
 use cell_tests::rig::{Daemon, Host, HostRole, Rig, Shape};
 use cell_tests::until;
 
-use crate::tenant::Tenant;
 use balancer::Balancer;
 
 #[test]

@@ -24,8 +24,11 @@ impl<'a> Server<'a> {
         let image = wait_for("the image is active", || {
             read_text(&api.get("/image/v2/images?name=tiny&status=active")?, "/images/0/id")
         })?;
-        let fields =
-            json!({ "name": "writer", "imageRef": image, "flavorRef": FLAVOR, "networks": networks, "host": node });
+        // The checker must know of each restart, so the scenario starts a crashed guest itself.
+        let fields = json!({
+            "name": "writer", "imageRef": image, "flavorRef": FLAVOR, "networks": networks, "host": node,
+            "metadata": { "mainstay:restart": "false" },
+        });
         let id = read_text(&api.post("/compute/v2.1/servers", json!({ "server": fields }))?, "/server/id")?;
         let server = Server { api, path: format!("/compute/v2.1/servers/{id}"), id };
         server.expect_status("ACTIVE")?;

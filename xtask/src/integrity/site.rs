@@ -15,7 +15,7 @@ use super::api::{Api, read_text, wait_for};
 use super::file_faults::FileFaults;
 use super::tally::Tally;
 use super::{block, checker, fuse};
-use crate::run;
+use crate::{isolation, run};
 
 /// A server cannot migrate live to the node that exports its volume, so it needs a third.
 pub(super) const NODES: [&str; 3] = ["node-1", "node-2", "node-3"];
@@ -125,10 +125,7 @@ impl Site {
 }
 
 fn prepare_namespaces() -> anyhow::Result<()> {
-    let links = run::output(run::command("ip").args(["link", "show", "up"]))?;
-    ensure!(links.trim().is_empty(), "a scenario needs new namespaces: omit --isolated-with");
-    run::check(run::command("ip").args(["link", "set", "lo", "up"]))?;
-    run::check(run::command("mount").args(["-t", "tmpfs", "run", "/run"]))?;
+    isolation::prepare()?;
     // The file systems have a descriptor for each cached inode.
     let limit = getrlimit(Resource::Nofile);
     Ok(setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit })?)

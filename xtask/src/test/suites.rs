@@ -18,6 +18,7 @@ use anyhow::{Context, bail, ensure};
 
 use self::inputs::Inputs;
 use self::results::{Outcome, Results, SuiteResult};
+use crate::isolation::in_pid_namespace;
 use crate::{build, packages, paths, run};
 
 /// The test targets with `test = false` in a `Cargo.toml`.
@@ -192,16 +193,6 @@ fn copy_executable(from: &Path, to: &Path) -> anyhow::Result<()> {
     let partial = to.with_extension("partial");
     fs::copy(from, &partial).with_context(|| format!("cannot copy {}", from.display()))?;
     Ok(fs::rename(partial, to)?)
-}
-
-/// A command whose descendants end with it, or with this process. Daemons and guests are built to outlive their
-/// parents, and those of an interrupted check would disturb the resumed one.
-pub(crate) fn in_pid_namespace(program: &Path) -> Command {
-    let mut command = run::command("setpriv");
-    command.args(["--pdeathsig=KILL", "unshare", "--pid", "--mount-proc", "--kill-child"]);
-    // The shell is the namespace's first process, and reaps orphans. Without `exit` it would replace itself.
-    command.args(["sh", "-c", "\"$@\"; exit", "sh"]).arg(program);
-    command
 }
 
 /// Runs a suite with its output in `log`, and prints the end of that if it fails. Returns whether it has passed.

@@ -34,7 +34,7 @@ pub fn command() -> Command {
     Command::new(path())
 }
 
-fn workspace_root() -> &'static Path {
+pub(crate) fn workspace_root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(3).expect("this crate is in crates/tools")
 }
 

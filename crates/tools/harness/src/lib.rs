@@ -6,6 +6,7 @@
 //! | [`SplitCell`], [`ProcessSet`], [`Homes`] | the roles of a stopped [`Cell`], as separate processes |
 //! | [`Hosts`] | hosts on loopback, which enter the cell with `init` and `join` |
 //! | [`rig::Rig`] | hosts in network namespaces, with etcd and NATS |
+//! | [`rig::site::Site`] | hosts in namespaces that boot Debian with systemd |
 //!
 //! Dropping one of them stops everything that it started. A [`Client`] speaks HTTPS and trusts only the cell's CA, and
 //! [`workload`] runs tenants with it. There are no fixed sleeps: [`until`] polls, and reports its last observation.
@@ -35,6 +36,7 @@ pub mod rig;
 mod rng;
 mod server_backups;
 mod split;
+mod ssh;
 mod wait;
 pub mod workload;
 
@@ -54,4 +56,5 @@ pub use raw::{RawConnection, RawEndpoint, RawResponse};
 pub use rng::SeededRng;
 pub use rustix::process::Signal;
 pub use split::{SPLIT_ROLES, SplitCell};
+pub use ssh::Login;
 pub use wait::{extend_bounds, pause, poll, retry_connect, timed, unchanged, until};

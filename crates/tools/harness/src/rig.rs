@@ -7,12 +7,15 @@
 //! A [`Rig`] is removed on drop, or left running with [`Rig::leave`] and removed later with [`Rig::remove`]. Simulated
 //! hosts deliberately have no special behaviour.
 
+pub mod booted;
 pub mod command_lines;
 pub mod external;
 mod host;
 mod mount_namespace;
 mod net;
 mod quorum;
+pub mod site;
+pub mod tenant;
 mod wireguard;
 
 use std::collections::BTreeMap;

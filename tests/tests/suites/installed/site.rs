@@ -81,10 +81,7 @@ impl Site {
 
     fn log_in(&self) -> Client {
         let first = self.host("c1");
-        let authority = self.dir.path().join("authority.crt");
-        std::fs::write(&authority, first.must("cat /var/lib/mainstay/pki/authority.crt")).expect("it can be written");
-        let password = first.must("cat /var/lib/mainstay/admin-password");
-        let admin = Client::anonymous(&self.url("c1"), &authority).login("admin", &password, "admin");
+        let admin = self.log_in_as_admin("c1", self.dir.path());
         let public = first.must("cat ~/.ssh/id_ed25519.pub");
         admin
             .post("/compute/v2.1/os-keypairs", &json!({ "keypair": { "name": "root", "public_key": public } }))
@@ -150,13 +147,6 @@ impl Server {
     pub(crate) fn delete(self) {
         self.admin.delete(&format!("/compute/v2.1/servers/{}", self.id)).is(204);
         self.admin.vanishes(&self.id);
-    }
-
-    /// Starts it, after its host was off.
-    pub(crate) fn start(&self) {
-        self.admin.reaches(&self.id, "SHUTOFF");
-        self.admin.server_action(&self.id, &json!({ "os-start": null })).is(202);
-        self.admin.reaches(&self.id, "ACTIVE");
     }
 
     /// Opens a long-lived SSH session.

@@ -26,7 +26,17 @@ fn power_loss_stops_or_resumes_guests_as_configured() {
     let networks = guests.machine.namespaces();
     assert!(!networks.is_empty());
 
-    // By default, guests that were running stay off, and the reason is recorded.
+    // By default, the cell starts the guests that were running.
+    power_is_lost(&mut guests);
+    set_boot_id(&mut guests.cell, &boot, "default", &[]);
+    comes_up(&mut guests, &networks);
+    assert_eq!(guests.ssh_output(&address, "cat note"), "kept");
+    guests.admin.reaches(&id, "ACTIVE");
+    assert_eq!(guests.machine.processes().len(), 1, "a stopped server stays stopped");
+
+    // Without that setting they stay off, and the reason is recorded.
+    let (is_set, output) = guests.cell.operator_text(&["config", "set", "server.auto_restart", "false"]);
+    assert!(is_set, "{output}");
     power_is_lost(&mut guests);
     set_boot_id(&mut guests.cell, &boot, "second", &[]);
     comes_up(&mut guests, &networks);

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use cell_tests::rig::external::{BRIDGE, ExternalNetwork};
+use cell_tests::rig::tenant::Tenant;
 use cell_tests::rig::{Rig, Shape};
 use cell_tests::until;
 use serde_json::json;
 
 use super::witness::Witness;
-use crate::tenant::Tenant;
 
 const SETTLED_WITHIN: Duration = Duration::from_secs(120);
 

@@ -6,11 +6,10 @@ use std::net::{SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
 
 use cell_tests::rig::external::ExternalNetwork;
+use cell_tests::rig::tenant::{Server, Tenant};
 use cell_tests::rig::{Daemon, Host, Rig};
 use cell_tests::{pause, until};
 use serde_json::{Value, json};
-
-use crate::tenant::{Server, Tenant};
 
 const API: &str = "/load-balancer/v2/lbaas";
 const MEMBER_PORT: u16 = 8080;

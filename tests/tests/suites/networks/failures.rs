@@ -4,11 +4,11 @@ use std::process::Command;
 use std::time::Duration;
 
 use cell_tests::rig::external::ExternalNetwork;
+use cell_tests::rig::tenant::{Losses, Pings, Server, Tenant};
 use cell_tests::rig::{Daemon, Host, Rig};
 use cell_tests::{pause, until};
 
 use super::wait_for_problem;
-use crate::tenant::{Losses, Pings, Server, Tenant};
 
 /// Tolerated losses: the last packet may be in flight when they are counted, and a busy machine may delay another.
 const IN_FLIGHT: u32 = 2;

@@ -11,11 +11,11 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use cell_tests::rig::external::{BRIDGE, ExternalNetwork};
+use cell_tests::rig::tenant::Tenant;
 use cell_tests::rig::{Daemon, Host, Rig, Shape};
 use cell_tests::{Client, Process, until};
 use serde_json::{Value, json};
 
-use crate::tenant::Tenant;
 use api_server::ApiServer;
 
 const NODE_PORT: u16 = 30080;

@@ -6,9 +6,8 @@ use std::time::Duration;
 
 use cell_tests::rig::Host;
 use cell_tests::rig::external::ExternalNetwork;
+use cell_tests::rig::tenant::{Server, Tenant};
 use cell_tests::until;
-
-use crate::tenant::{Server, Tenant};
 
 const PORT: u16 = 7007;
 const WITHIN: Duration = Duration::from_secs(90);

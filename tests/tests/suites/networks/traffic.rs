@@ -2,10 +2,9 @@
 
 use std::time::Duration;
 
+use cell_tests::rig::tenant::{Server, Tenant};
 use cell_tests::until;
 use serde_json::{Value, json};
-
-use crate::tenant::{Server, Tenant};
 
 const WITHIN: Duration = Duration::from_secs(120);
 

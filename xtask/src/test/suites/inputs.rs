@@ -18,6 +18,7 @@ const LISTED_BY_SUITES: &[&str] = &[
     "sim/",
     "tests/tests/",
     "xtask/src/integrity",
+    "xtask/src/outages",
     "xtask/src/test/acme",
     "xtask/src/test/client",
     "xtask/src/tidy",

@@ -3,7 +3,9 @@
 use super::selection::{Tests, prepend_path};
 use super::{Suite, read_seed};
 use crate::test::{self, TestOptions, acme, client, count, doctests};
-use crate::{cloud_image, host_image, integrity, package, packages, programs, python, qemu, run, sim, upgrade};
+use crate::{
+    cloud_image, host_image, integrity, outages, package, packages, programs, python, qemu, run, sim, upgrade,
+};
 
 /// The suites of `--all`.
 pub(super) const SUITES: &[Suite] = &[
@@ -157,21 +159,21 @@ pub(super) const SUITES: &[Suite] = &[
     Suite {
         name: "networks",
         description: "servers on three hosts with external access, under failures",
-        files: &["tests/tests/suites/networks", "tests/tests/suites/tenant.rs"],
+        files: &["tests/tests/suites/networks"],
         prepare: || Ok(()),
         run: test_networks,
     },
     Suite {
         name: "kubernetes",
         description: "the cloud controller and the CSI plugin of Kubernetes, with real guests",
-        files: &["tests/tests/suites/networks", "tests/tests/suites/tenant.rs"],
+        files: &["tests/tests/suites/networks"],
         prepare: || select_kubernetes_tests().map(drop),
         run: || select_kubernetes_tests()?.run(),
     },
     Suite {
         name: "migration",
         description: "server migration and reconfiguration, on hosts that are drained and fenced",
-        files: &["tests/tests/suites/migration", "tests/tests/suites/tenant.rs"],
+        files: &["tests/tests/suites/migration"],
         prepare: install_for_migrations,
         run: test_migrations,
     },
@@ -209,6 +211,13 @@ pub(super) const SUITES: &[Suite] = &[
         files: &["tests/tests/suites/buckets"],
         prepare: || programs::s3_server().map(drop),
         run: test_buckets,
+    },
+    Suite {
+        name: "outages",
+        description: "packaged hosts that lose power, processes and bridges, as tenants and `status` see it",
+        files: &["xtask/src/outages", "docs/cluster.md", "docs/recovery.md"],
+        prepare: outages::prepare,
+        run: || outages::run_suite(read_seed()?, outages::OUTAGES),
     },
     Suite {
         name: "integrity",

@@ -6,7 +6,7 @@ use super::long::{self, install_python};
 use super::selection::Tests;
 use super::{Suite, read_seed};
 use crate::test::client;
-use crate::{build, integrity, packages, programs, qemu, run, upgrade};
+use crate::{build, integrity, outages, packages, programs, qemu, run, upgrade};
 
 /// The cases of the sweep: one workflow each of servers, volumes and migration.
 const SWEEP_CASES: &str = "boot,attach,resize";
@@ -51,14 +51,14 @@ pub(super) const CHECKS: &[Suite] = &[
     Suite {
         name: "migration",
         description: "real guests that are migrated and verify their memory and disks",
-        files: &["tests/tests/suites/migration", "tests/tests/suites/tenant.rs"],
+        files: &["tests/tests/suites/migration"],
         prepare: long::install_for_migrations,
         run: test_migrations,
     },
     Suite {
         name: "networks",
         description: "servers on three hosts with external access, under failures",
-        files: &["tests/tests/suites/networks", "tests/tests/suites/tenant.rs"],
+        files: &["tests/tests/suites/networks"],
         prepare: || Ok(()),
         run: long::test_networks,
     },
@@ -75,6 +75,13 @@ pub(super) const CHECKS: &[Suite] = &[
         files: &["tests/tests/suites/buckets"],
         prepare: || programs::s3_server().map(drop),
         run: long::test_buckets,
+    },
+    Suite {
+        name: "outages",
+        description: "a power loss of all packaged hosts, and some other outages",
+        files: &["xtask/src/outages", "docs/cluster.md", "docs/recovery.md"],
+        prepare: outages::prepare,
+        run: || outages::run_suite(read_seed()?, outages::SAMPLE_OUTAGES),
     },
     Suite {
         name: "integrity",

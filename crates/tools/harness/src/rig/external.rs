@@ -4,7 +4,7 @@
 use std::process::Command;
 
 use super::net::ip;
-use super::{HostRole, Rig};
+use super::{HostRole, Net, Rig};
 
 /// Each node's bridge to the external network.
 pub const BRIDGE: &str = "br-ex";
@@ -18,7 +18,16 @@ pub struct ExternalNetwork {
 impl ExternalNetwork {
     /// Creates it and connects all nodes of `rig`.
     pub fn create(rig: &Rig) -> ExternalNetwork {
-        let outside = ExternalNetwork { number: rig.net.number(), switch: rig.net.namespace("outside") };
+        let outside = ExternalNetwork::beside(&rig.net);
+        for host in rig.hosts().into_iter().filter(|host| host.kind == HostRole::Node) {
+            outside.plug(&host.name());
+        }
+        outside
+    }
+
+    /// Creates it for the hosts of `net`, without connecting any.
+    pub fn beside(net: &Net) -> ExternalNetwork {
+        let outside = ExternalNetwork { number: net.number(), switch: net.namespace("outside") };
         let (switch, near) = (&outside.switch, format!("msq{}o", outside.number));
         ip(&["netns", "add", switch]);
         ip(&["-n", switch, "link", "add", "bridge", "type", "bridge", "forward_delay", "0"]);
@@ -27,15 +36,28 @@ impl ExternalNetwork {
         ip(&["-n", switch, "link", "set", "machine", "master", "bridge", "up"]);
         ip(&["address", "add", &format!("{}/24", outside.address(1)), "dev", &near]);
         ip(&["link", "set", &near, "up"]);
-        for host in rig.hosts().into_iter().filter(|host| host.kind == HostRole::Node) {
-            let (name, node) = (host.name(), rig.namespace(&host));
-            ip(&["-n", &node, "link", "add", BRIDGE, "type", "bridge", "forward_delay", "0"]);
-            ip(&["-n", switch, "link", "add", &name, "type", "veth", "peer", "name", "eth1", "netns", &node]);
-            ip(&["-n", switch, "link", "set", &name, "master", "bridge", "up"]);
-            ip(&["-n", &node, "link", "set", "eth1", "master", BRIDGE, "up"]);
-            ip(&["-n", &node, "link", "set", BRIDGE, "up"]);
-        }
         outside
+    }
+
+    /// Gives a node its link and its bridge.
+    pub fn plug(&self, node: &str) {
+        let namespace = Net::of(self.number).namespace(node);
+        ip(&["-n", &self.switch, "link", "add", node, "type", "veth", "peer", "name", "eth1", "netns", &namespace]);
+        ip(&["-n", &self.switch, "link", "set", node, "master", "bridge", "up"]);
+        self.add_bridge(node);
+    }
+
+    /// Removes a node's link.
+    pub fn unplug(&self, node: &str) {
+        ip(&["-n", &self.switch, "link", "delete", node]);
+    }
+
+    /// Creates the bridge of a node that has a link.
+    pub fn add_bridge(&self, node: &str) {
+        let namespace = Net::of(self.number).namespace(node);
+        ip(&["-n", &namespace, "link", "add", BRIDGE, "type", "bridge", "forward_delay", "0"]);
+        ip(&["-n", &namespace, "link", "set", "eth1", "master", BRIDGE, "up"]);
+        ip(&["-n", &namespace, "link", "set", BRIDGE, "up"]);
     }
 
     /// An address in it. This machine has the first and is the gateway.

@@ -4,35 +4,48 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use cell_tests::rig::external::ExternalNetwork;
-use cell_tests::rig::{Host, Rig};
-use cell_tests::{Client, Login, until};
 use serde_json::{Value, json};
+
+use super::external::ExternalNetwork;
+use super::{Host, Rig};
+use crate::{Client, Login, until};
 
 /// Allows for several emulated guests that boot concurrently.
 const ANSWERS_WITHIN: Duration = Duration::from_secs(400);
 const REACHED_WITHIN: Duration = Duration::from_secs(60);
 const KEY: &str = "test";
 
-pub(crate) struct Tenant {
-    pub(crate) admin: Client,
-    pub(crate) login: Login,
+/// The administrator in the role of a tenant.
+pub struct Tenant {
+    /// Its API client.
+    pub admin: Client,
+    /// The SSH login for its servers.
+    pub login: Login,
 }
 
 /// A server with its fixed IP and its floating IP.
 #[derive(Debug)]
-pub(crate) struct Server {
-    id: String,
-    pub(crate) port: String,
-    pub(crate) address: String,
-    pub(crate) floating: String,
+pub struct Server {
+    /// Its id.
+    pub id: String,
+    /// The id of its port.
+    pub port: String,
+    /// Its fixed IP.
+    pub address: String,
+    /// Its floating IP.
+    pub floating: String,
     floating_id: String,
 }
 
 impl Tenant {
     /// Logs in as the administrator, and allows SSH and ping to its servers.
-    pub(crate) fn start(rig: &Rig, control: &Host, dir: &Path) -> Tenant {
-        let (admin, login) = (rig.admin(control), Login::new(dir));
+    pub fn start(rig: &Rig, control: &Host, dir: &Path) -> Tenant {
+        Tenant::with_client(rig.admin(control), dir)
+    }
+
+    /// The same for an administrator who has logged in.
+    pub fn with_client(admin: Client, dir: &Path) -> Tenant {
+        let login = Login::new(dir);
         let key = json!({ "keypair": { "name": KEY, "public_key": login.public() } });
         admin.post("/compute/v2.1/os-keypairs", &key).is_created();
         let tenant = Tenant { admin, login };
@@ -42,7 +55,7 @@ impl Tenant {
     }
 
     /// Adds an ingress rule to the default security group.
-    pub(crate) fn allow(&self, protocol: &str, port: Option<u16>) {
+    pub fn allow(&self, protocol: &str, port: Option<u16>) {
         let groups = format!("security-groups?name=default&project_id={}", self.admin.project);
         let group = self.admin.get(&format!("/network/v2.0/{groups}")).is(200).text("/security_groups/0/id");
         self.make(
@@ -61,14 +74,14 @@ impl Tenant {
     }
 
     /// Creates a network with one subnet, and returns both ids.
-    pub(crate) fn network(&self, name: &str, range: &str) -> (String, String) {
+    pub fn network(&self, name: &str, range: &str) -> (String, String) {
         let network = self.make("network", &json!({ "name": name }));
         let subnet = self.make("subnet", &json!({ "network_id": network, "ip_version": 4, "cidr": range }));
         (network, subnet)
     }
 
     /// Connects subnets to a router with an external gateway, and returns the external network.
-    pub(crate) fn connect_external(&self, outside: &ExternalNetwork, subnets: &[&String]) -> String {
+    pub fn connect_external(&self, outside: &ExternalNetwork, subnets: &[&String]) -> String {
         let public = self.make(
             "network",
             &json!({
@@ -94,13 +107,13 @@ impl Tenant {
     }
 
     /// The router's SNAT address, used by servers without a floating IP.
-    pub(crate) fn snat_address(&self) -> String {
+    pub fn snat_address(&self) -> String {
         let routers = self.admin.get("/network/v2.0/routers?name=r").is(200);
         routers.text("/routers/0/external_gateway_info/external_fixed_ips/0/ip_address")
     }
 
     /// Creates a server on a host, with a floating IP.
-    pub(crate) fn server(&self, name: &str, host: &str, network: &str, public: &str) -> Server {
+    pub fn server(&self, name: &str, host: &str, network: &str, public: &str) -> Server {
         let mut body = self.admin.server(name);
         body["server"]["key_name"] = json!(KEY);
         body["server"]["networks"] = json!([{ "uuid": network }]);
@@ -114,14 +127,14 @@ impl Tenant {
     }
 
     /// Creates a floating IP for a port, and returns its id and its address.
-    pub(crate) fn floating_ip(&self, public: &str, port: &str) -> (String, String) {
+    pub fn floating_ip(&self, public: &str, port: &str) -> (String, String) {
         let id = self.make("floatingip", &json!({ "floating_network_id": public, "port_id": port }));
         let shown = self.admin.get(&format!("/network/v2.0/floatingips/{id}")).is(200);
         (id, shown.text("/floatingip/floating_ip_address"))
     }
 
     /// Live-migrates a server, and waits until it is on `host`.
-    pub(crate) fn migrate(&self, server: &Server, host: &str) {
+    pub fn migrate(&self, server: &Server, host: &str) {
         let path = format!("/compute/v2.1/servers/{}", server.id);
         let live = json!({ "os-migrateLive": { "host": host, "block_migration": true, "disk_over_commit": false } });
         self.admin.post(&format!("{path}/action"), &live).is(202);
@@ -133,14 +146,14 @@ impl Tenant {
     }
 
     /// Associates one server's floating IP with another server.
-    pub(crate) fn lead(&self, from: &Server, to: &Server) {
+    pub fn lead(&self, from: &Server, to: &Server) {
         let path = format!("/network/v2.0/floatingips/{}", from.floating_id);
         let response = self.admin.ask("PUT", &path, Some(&json!({ "floatingip": { "port_id": to.port } })));
         response.expect("an answer").is(200);
     }
 
     /// Associates or disassociates a server's own floating IP.
-    pub(crate) fn set_floating_ip(&self, server: &Server, has: bool) {
+    pub fn set_floating_ip(&self, server: &Server, has: bool) {
         let port = has.then_some(&server.port);
         let path = format!("/network/v2.0/floatingips/{}", server.floating_id);
         let changed = self.admin.ask("PUT", &path, Some(&json!({ "floatingip": { "port_id": port } })));
@@ -148,30 +161,30 @@ impl Tenant {
     }
 
     /// Starts a background ping from one server to another, which runs for some minutes regardless of replies.
-    pub(crate) fn start_ping(&self, from: &Server, to: &Server) {
+    pub fn start_ping(&self, from: &Server, to: &Server) {
         let ping = format!("(ping -w 240 {} > /dev/null 2>&1 &)", to.address);
         self.login.run(&from.floating, &ping).expect("it has just been reached");
     }
 
     /// Waits until a server accepts SSH on its floating IP, and returns the output of `command`.
-    pub(crate) fn ssh_output(&self, server: &Server, command: &str) -> String {
+    pub fn ssh_output(&self, server: &Server, command: &str) -> String {
         until(&format!("`{command}` at {}", server.floating), ANSWERS_WITHIN, || self.ssh_once(server, command))
     }
 
     /// The same with a single attempt; `Err` is the reason why the session failed.
-    pub(crate) fn ssh_once(&self, server: &Server, command: &str) -> Result<String, String> {
+    pub fn ssh_once(&self, server: &Server, command: &str) -> Result<String, String> {
         self.login.run(&server.floating, command)
     }
 
     /// Waits until a server reaches another by its name or address.
-    pub(crate) fn reaches(&self, from: &Server, to: &str) {
+    pub fn reaches(&self, from: &Server, to: &str) {
         until(&format!("{} reaches {to}", from.address), REACHED_WITHIN, || {
             self.login.run(&from.floating, &format!("ping -c 1 -W 2 {to}"))
         });
     }
 
     /// Pings between two servers and from outside while `meanwhile` runs. Returns its result and the packet losses.
-    pub(crate) fn pings<T>(&self, from: &Server, to: &Server, meanwhile: impl FnOnce() -> T) -> (T, Losses) {
+    pub fn pings<T>(&self, from: &Server, to: &Server, meanwhile: impl FnOnce() -> T) -> (T, Losses) {
         let stays = self
             .login
             .run(&from.floating, &format!("(ping {} > /tmp/pings 2>&1 & echo $! > /tmp/pinging)", to.address));
@@ -189,18 +202,22 @@ impl Tenant {
 
 /// Unanswered pings, sent at one per second inside and five per second from outside.
 #[derive(Debug)]
-pub(crate) struct Losses {
-    pub(crate) from_outside: u32,
-    pub(crate) inside: u32,
+pub struct Losses {
+    /// Of this machine.
+    pub from_outside: u32,
+    /// Between the servers.
+    pub inside: u32,
 }
 
 /// Pings from this machine.
-pub(crate) struct Pings(Child);
+pub struct Pings(Child);
 
 impl Pings {
-    pub(crate) const INTERVAL: Duration = Duration::from_millis(200);
+    /// The time between two pings.
+    pub const INTERVAL: Duration = Duration::from_millis(200);
 
-    pub(crate) fn to(address: &str) -> Pings {
+    /// Starts pinging an address.
+    pub fn to(address: &str) -> Pings {
         let mut ping = Command::new("ping");
         let interval = Self::INTERVAL.as_secs_f64().to_string();
         ping.args(["-i", &interval, "-W", "2", "-q", address]).stdout(Stdio::piped()).stderr(Stdio::null());
@@ -208,8 +225,8 @@ impl Pings {
     }
 
     /// Stops pinging and returns the number of lost packets.
-    pub(crate) fn end(self) -> u32 {
-        cell_tests::signal(self.0.id(), cell_tests::Signal::INT);
+    pub fn end(self) -> u32 {
+        crate::signal(self.0.id(), crate::Signal::INT);
         let output = self.0.wait_with_output().expect("it ends");
         let output = String::from_utf8_lossy(&output.stdout);
         lost(&output).unwrap_or_else(|| panic!("ping printed {output:?}"))

@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use std::time::Duration;
 
 /// An SSH key and a known-hosts file.
 pub struct Login {
@@ -32,8 +33,18 @@ impl Login {
 
     /// The same as another user.
     pub fn run_as(&self, user: &str, address: &str, command: &str) -> Result<String, String> {
+        self.run_with(Command::new("ssh"), user, address, command)
+    }
+
+    /// Like [`Login::run`], for a command that may hang.
+    pub fn run_within(&self, limit: Duration, address: &str, command: &str) -> Result<String, String> {
+        let mut ssh = Command::new("timeout");
+        ssh.args(["--verbose", &limit.as_secs_f64().to_string(), "ssh"]);
+        self.run_with(ssh, "tiny", address, command)
+    }
+
+    fn run_with(&self, mut ssh: Command, user: &str, address: &str, command: &str) -> Result<String, String> {
         let known_hosts = format!("UserKnownHostsFile={}", self.known_hosts.display());
-        let mut ssh = Command::new("ssh");
         ssh.arg("-i").arg(&self.key).args(["-o", &known_hosts, "-o", "StrictHostKeyChecking=no"]);
         ssh.args(["-o", "BatchMode=yes", "-o", "ConnectTimeout=5", "-o", "LogLevel=ERROR"]);
         ssh.args(["-o", "ServerAliveInterval=5", "-o", "ServerAliveCountMax=3"]);

@@ -1,16 +1,19 @@
 //! A site of booted hosts: the operator works on the first, and logs in to the others from there.
 
+use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 
 use super::Net;
 use super::booted::BootedHost;
-use crate::binary;
+use crate::{Client, binary};
 
 /// The Debian release of the hosts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Release {
     /// Debian 12.
     Bookworm,
+    /// Debian 12 with QEMU, etcd, HAProxy and the Ceph client installed.
+    BookwormNode,
     /// Debian 13.
     Trixie,
 }
@@ -20,6 +23,7 @@ impl Release {
     pub const fn name(self) -> &'static str {
         match self {
             Release::Bookworm => "bookworm",
+            Release::BookwormNode => "bookworm-node",
             Release::Trixie => "trixie",
         }
     }
@@ -115,9 +119,28 @@ impl Site {
         self.hosts.iter_mut().find(|host| host.name() == name).expect("the host exists")
     }
 
+    /// The network between the hosts.
+    pub fn net(&self) -> &Net {
+        &self.net
+    }
+
+    /// The address of a host.
+    pub fn address(&self, name: &str) -> Ipv4Addr {
+        self.net.address(octet(name))
+    }
+
+    /// Logs in as the administrator at the API of `host`. The cell's CA certificate is copied to `dir`.
+    pub fn log_in_as_admin(&self, host: &str, dir: &Path) -> Client {
+        let first = &self.hosts[0];
+        let authority = dir.join("authority.crt");
+        std::fs::write(&authority, first.must("cat /var/lib/mainstay/pki/authority.crt")).expect("it can be written");
+        let password = first.must("cat /var/lib/mainstay/admin-password");
+        Client::anonymous(&self.url(host), &authority).login("admin", &password, "admin")
+    }
+
     /// The API URL of a control host.
     pub fn url(&self, name: &str) -> String {
-        format!("https://{}:8774", self.net.address(octet(name)))
+        format!("https://{}:8774", self.address(name))
     }
 
     /// Copies this package to the operator's home directory, replacing any other.
@@ -130,9 +153,15 @@ impl Site {
     /// Runs a command block from the manual on the first host, with this site's addresses.
     #[track_caller]
     pub fn run_manual_block(&self, block: &str) -> String {
+        self.run_manual_block_on(self.hosts[0].name(), block)
+    }
+
+    /// The same on another host.
+    #[track_caller]
+    pub fn run_manual_block_on(&self, name: &str, block: &str) -> String {
         // 10.0.0.1 is 10.214.N.11 here.
         let own = self.net.address(1).to_string();
-        self.hosts[0].must(&format!("cd\n{}", block.replace("10.0.0.", &own)))
+        self.host(name).must(&format!("cd\n{}", block.replace("10.0.0.", &own)))
     }
 }
 
@@ -172,7 +201,7 @@ pub fn section(page: &str, heading: &str) -> String {
 }
 
 fn read(page: &str) -> String {
-    let file: PathBuf = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs").join(page);
+    let file: PathBuf = binary::workspace_root().join("docs").join(page);
     std::fs::read_to_string(file).expect("the page can be read")
 }
 

@@ -26,8 +26,8 @@ pub struct BootedHost {
     octet: u8,
     dir: PathBuf,
     release: Release,
-    /// The PID of its init process.
-    pid: u32,
+    /// The PID of its init process, unless it is off.
+    pid: Option<u32>,
     /// Whether it is killed on drop.
     owned: bool,
 }
@@ -43,7 +43,7 @@ impl BootedHost {
         }
         std::fs::write(dir.join("upper/etc/hostname"), format!("{name}\n")).expect("its name can be written");
         let (net, name, dir) = (net.clone(), name.to_owned(), dir.to_owned());
-        let mut host = BootedHost { net, name, octet, dir, release, pid: 0, owned: true };
+        let mut host = BootedHost { net, name, octet, dir, release, pid: None, owned: true };
         host.boot();
         host
     }
@@ -54,7 +54,7 @@ impl BootedHost {
         let name = dir.file_name()?.to_string_lossy().into_owned();
         // The host is only entered or killed, and neither needs its address or release.
         let (net, dir, release) = (net.clone(), dir.to_owned(), Release::Bookworm);
-        Some(BootedHost { net, name, octet: 0, dir, release, pid, owned: true })
+        Some(BootedHost { net, name, octet: 0, dir, release, pid: Some(pid), owned: true })
     }
 
     /// Leaves it running.
@@ -106,24 +106,53 @@ impl BootedHost {
 
     /// Shuts down gracefully, and boots again.
     pub fn reboot(&mut self) {
-        // The connection may close before the command returns.
-        let _may_be_cut = self.run("systemctl poweroff");
-        self.wait_off();
+        self.shut_down();
         self.boot();
     }
 
     /// Cuts the power, and boots again.
     pub fn lose_power(&mut self) {
-        signal(self.pid, Signal::KILL);
-        self.wait_off();
+        self.cut_power();
         self.boot();
     }
 
-    fn wait_off(&self) {
-        until("the host is off", ENDS_WITHIN, || match Path::new("/proc").join(self.pid.to_string()).exists() {
-            true => Err(format!("{} runs", self.pid)),
+    /// Whether it has power.
+    pub fn is_on(&self) -> bool {
+        self.pid.is_some()
+    }
+
+    /// Shuts down gracefully.
+    pub fn shut_down(&mut self) {
+        // The connection may close before the command returns.
+        let _may_be_cut = self.run("systemctl poweroff");
+        self.wait_off();
+    }
+
+    /// Kills all its processes at once. Writes that were not synced survive, since the kernel is shared.
+    pub fn cut_power(&mut self) {
+        self.kill();
+        self.wait_off();
+    }
+
+    /// The directory with the files that it has written. It may be changed only while the host is off.
+    pub fn written_files(&self) -> PathBuf {
+        self.dir.join("upper")
+    }
+
+    fn kill(&self) {
+        if let Some(pid) = self.pid {
+            signal(pid, Signal::KILL);
+        }
+    }
+
+    /// Waits until a shutdown has ended.
+    pub fn wait_off(&mut self) {
+        let Some(pid) = self.pid else { return };
+        until("the host is off", ENDS_WITHIN, || match Path::new("/proc").join(pid.to_string()).exists() {
+            true => Err(format!("{pid} runs")),
             false => Ok(()),
         });
+        self.pid = None;
         self.net.unplug(&self.name);
         // A cgroup can only be removed once its last process is gone.
         let group = self.group();
@@ -135,12 +164,20 @@ impl BootedHost {
     }
 
     fn boot(&mut self) {
+        self.power_on(|| ());
+        until("the host is up", BOOTS_WITHIN, || self.run("systemctl --quiet is-active multi-user.target").map(drop));
+    }
+
+    /// Starts systemd, without waiting for its units, which may need other hosts. `connect` runs before that, and may add
+    /// devices to the host's new network namespace.
+    pub fn power_on(&mut self, connect: impl FnOnce()) {
         let root = binary::target_dir().join("hosts").join(self.release.name());
         assert!(
             root.join("complete").exists(),
             "the host root file system is missing: build it with cargo xtask host-image"
         );
         self.net.plug(&self.name, self.octet);
+        connect();
         let group = self.group();
         std::fs::create_dir_all(&group).expect("a cgroup can be created");
         let log = File::create(self.dir.join("first.log")).expect("its directory can be written");
@@ -154,20 +191,21 @@ impl BootedHost {
         let mut child = command.stdin(Stdio::null()).stdout(output).stderr(log).spawn().expect("setsid is installed");
         let text = || std::fs::read_to_string(self.dir.join("first.log")).unwrap_or_default();
         let parent = child.id();
-        self.pid = until("systemd starts", BOOTS_WITHIN, || {
+        let pid = until("systemd starts", BOOTS_WITHIN, || {
             assert!(child.try_wait().is_ok_and(|ended| ended.is_none()), "{} does not boot: {}", self.name, text());
             first_child(parent).ok_or_else(text)
         });
-        std::fs::write(self.dir.join("pid"), self.pid.to_string()).expect("its directory can be written");
+        self.pid = Some(pid);
+        std::fs::write(self.dir.join("pid"), pid.to_string()).expect("its directory can be written");
         // The host is tracked by PID; this thread only reaps the child.
         std::thread::spawn(move || child.wait());
-        until("the host is up", BOOTS_WITHIN, || self.run("systemctl --quiet is-active multi-user.target").map(drop));
     }
 
     /// A command that runs as root on the host; the caller adds the arguments.
     pub fn enter(&self) -> Command {
+        let pid = self.pid.expect("the host is on");
         let mut command = Command::new("nsenter");
-        command.args(["--target", &self.pid.to_string(), "--all", "--root", "--wd", "--", "env", "-i", SEARCH]);
+        command.args(["--target", &pid.to_string(), "--all", "--root", "--wd", "--", "env", "-i", SEARCH]);
         command.args(["HOME=/root", "LANG=C.UTF-8"]);
         command
     }
@@ -185,7 +223,7 @@ impl Drop for BootedHost {
         if !self.owned {
             return;
         }
-        signal(self.pid, Signal::KILL);
+        self.kill();
         if !std::thread::panicking() {
             self.wait_off();
         }
