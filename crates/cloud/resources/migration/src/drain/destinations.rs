@@ -33,6 +33,11 @@ pub(super) async fn plan(
     let compute = async {
         // The view has the revision zero until it is loaded.
         cx.view.until(&[], |reader| reader.revision() > Revision::ZERO).await;
+        // The operator's policy program chooses every host, so each migration asks the scheduler.
+        let programs = cx.view.peek(|reader| config::source::values_anywhere(reader, &config::keys::POLICY_PROGRAM));
+        if programs.iter().any(|address| !address.is_empty()) {
+            return Vec::new();
+        }
         let up = context.sessions.all().into_iter().collect();
         let mut planner = Planner::new(cx.view.peek(HostRecords::read), &up);
         // An unreadable record is reported by the step's next read, or by the migration.
