@@ -8,7 +8,7 @@ use std::time::Duration;
 use driver::{Hypervisor, StopCause};
 use parking_lot::Mutex;
 use servers::recovery::shutdown::ShutdownPlan;
-use servers::{Rebuild, Server, ServerAction, ServerChange, VmState};
+use servers::{Rebuild, Server, ServerAction, ServerChange, ServerId, VmState};
 
 use super::create::{ServerVariant, create, create_with};
 use super::{ask, cx, disks, outcome_of};
@@ -18,6 +18,9 @@ use crate::sweep::trial;
 
 /// Enough for a node to connect and to report.
 const REPORTING: Duration = Duration::from_secs(10);
+
+/// The repairs that a tenant requests. Together they outlast the longest pause.
+const REPAIRS_MAX: usize = 300;
 
 /// An outage of a server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -82,7 +85,19 @@ impl OutageCase {
         }
         cell.switch_on(host);
         cell.outside.sleep(REPORTING).await;
-        let _checked_at_the_end = trial::wait_idle(cell).await;
+        // A fault can lose the request or delay the report, and the audit would find the server that remains lost.
+        for _ in 0..REPAIRS_MAX {
+            let _checked_at_the_end = trial::wait_idle(cell).await;
+            let is_missing = |node: String| !cell.machine.guests(&node).contains_key(&id.guest());
+            if !find(cell).and_then(|server| server.node).is_some_and(is_missing) {
+                return;
+            }
+            self.repair(cell, oracle, id).await;
+            cell.outside.sleep(REPORTING).await;
+        }
+    }
+
+    async fn repair(self, cell: &Cell, oracle: &Mutex<Oracle>, id: ServerId) {
         if self == OutageCase::RebootLost {
             ask(cell, oracle, ServerAction::Reboot { hard: true }).await;
         } else if self == OutageCase::RebuildLost && find(cell).is_some_and(|server| server.is_lost()) {
