@@ -17,6 +17,7 @@ pub mod coverage;
 mod outcome;
 mod passed;
 pub mod report;
+pub mod sample;
 pub mod script;
 pub mod trial;
 

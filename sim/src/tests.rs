@@ -16,12 +16,9 @@ use crate::exec::{Exec, Limits, Process};
 use crate::overload::SMALLEST_SEED;
 use crate::run::{self, Scenario};
 use crate::store::StoreDisk;
+use crate::sweep::sample::survives_crashes;
 use crate::sweep::trial::{self, FaultKind, Injection};
-use crate::sweep::{Change, Data, DedicatedCase, Script, Wide};
-
-/// The gate tries every n-th boundary, and the suite `sweep` all of them. Odd strides reach both sides of effects.
-const STRIDE: usize = 5;
-const LONG_SCRIPT_STRIDE: usize = 13;
+use crate::sweep::{DedicatedCase, Script, Wide};
 
 #[test]
 fn run_is_deterministic() {
@@ -45,26 +42,6 @@ fn delete_survives_crashes() {
 #[test]
 fn posted_password_survives_crashes() {
     survives_crashes(Script::PostPassword, 5);
-}
-
-#[test]
-fn import_from_the_web_survives_crashes() {
-    survives_crashes(Script::Import, 10);
-}
-
-#[test]
-fn import_of_staged_data_survives_crashes() {
-    survives_crashes(Script::ImportStaged, 10);
-}
-
-#[test]
-fn live_migration_survives_crashes() {
-    survives(Script::Change(Change::Live), FaultKind::Crash, 40, LONG_SCRIPT_STRIDE);
-}
-
-#[test]
-fn guest_exit_around_resume_is_shown_as_stopped() {
-    survives(Script::Change(Change::Resume), FaultKind::GuestsEnd, 20, 1);
 }
 
 #[test]
@@ -169,22 +146,6 @@ fn erase_neither_trusts_nor_awaits_a_removed_node() {
 }
 
 #[test]
-fn corrupt_backup_never_replaces_a_volume() {
-    survives_crashes(Script::Data(Data::RestoreCorrupt), 10);
-}
-
-#[test]
-fn drained_volumes_keep_their_content_across_crashes() {
-    survives(Script::Data(Data::Drain), FaultKind::Crash, 40, LONG_SCRIPT_STRIDE);
-}
-
-#[test]
-fn devices_are_not_leaked_by_crashes() {
-    survives(Script::Device(crate::sweep::DeviceCase::Boot), FaultKind::Crash, 5, LONG_SCRIPT_STRIDE);
-    survives(Script::Device(crate::sweep::DeviceCase::Delete), FaultKind::Crash, 5, LONG_SCRIPT_STRIDE);
-}
-
-#[test]
 fn changes_in_batches_survive_crashes() {
     for script in Wide::ALL.map(Script::Wide) {
         let trial = trial::run(script, 1, &[]);
@@ -207,21 +168,6 @@ fn overload_ends_with_its_triggers() {
     let report = run::scenario(Scenario::Overload, SMALLEST_SEED, None, false);
     assert_eq!(report.complaints, Vec::<String>::new());
     assert!(report.counts.refused > 50, "the cell was not overloaded: {:?}", report.counts);
-}
-
-fn survives_crashes(script: Script, least: usize) {
-    survives(script, FaultKind::Crash, least, STRIDE);
-}
-
-fn survives(script: Script, fault: FaultKind, least: usize, stride: usize) {
-    let boundaries = trial::run(script, 1, &[]).points.len();
-    assert!(boundaries > least, "{} has {boundaries} boundaries only", script.name());
-    for at in (0..boundaries).step_by(stride) {
-        let injection = Injection { at, fault };
-        let repeat = format!("cargo xtask sweep --script {} --strikes {injection}", script.name());
-        let trial = trial::run(script, 1, &[injection]);
-        assert!(trial.injected && trial.violations.is_empty() && trial.stuck.is_empty(), "{repeat}: {trial:?}");
-    }
 }
 
 struct SimulatedCell {

@@ -2,4 +2,5 @@
 
 mod planted;
 mod replays;
+mod samples;
 mod storms;

@@ -384,7 +384,7 @@ fn test_current_servers() -> anyhow::Result<()> {
 }
 
 fn test_simulation() -> anyhow::Result<()> {
-    run_simulations(&["storms::", "replays::"])?;
+    run_simulations(&["storms::", "replays::", "samples::"])?;
     sim::run_seeds()
 }
 

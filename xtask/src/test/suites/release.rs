@@ -126,7 +126,7 @@ fn test_migrations() -> anyhow::Result<()> {
 
 fn simulate() -> anyhow::Result<()> {
     run::check(run::command(build::program("sim")?).args(["sim", "--seed", &read_seed()?.to_string()]))?;
-    Tests::select_in("simulations", &["replays::boots_with_faults"])?.run()
+    Tests::select_in("simulations", &["replays::boots_with_faults", "samples::"])?.run()
 }
 
 fn sweep() -> anyhow::Result<()> {
