@@ -49,6 +49,9 @@ fn cell_is_restored_from_snapshots_in_a_bucket() {
     let refused = run("wrong", &["backup", "list", &to]).unwrap_err();
     assert!(refused.contains(&to), "{refused}");
 
+    until("the audit log has its first segment", WITHIN, || {
+        std::fs::metadata(cell.path("audit")).map_err(|error| error.to_string())
+    });
     // Everything of the control host is lost. The node's directory is in the same home, and stays.
     cell.kill_all();
     let unlock_key = cell.dir().join("unlock-key").display().to_string();
