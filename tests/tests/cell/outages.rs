@@ -112,10 +112,10 @@ fn servers_of_a_removed_host_are_rebuilt_or_deleted() {
     let admin = hosts.admin("first");
     let rebuilt = create(&admin, "rebuilt", json!({}));
     let deleted = create(&admin, "deleted", json!({}));
-    hosts.join("n2", &hosts.token("first", "agent"), "n2");
-    hosts.agent("n2", "n2");
-    wait_until_healthy(&hosts);
-
+    let flavor = json!({ "flavor": { "name": "larger", "vcpus": 2, "ram": 2048, "disk": 20 } });
+    let flavor = admin.post("/compute/v2.1/flavors", &flavor).is(200).text("/flavor/id");
+    admin.server_action(&rebuilt, &json!({ "resize": { "flavorRef": flavor } })).is(202);
+    admin.reaches(&rebuilt, "VERIFY_RESIZE");
     hosts.kill("n1");
     hosts.operator("first", &["node", "remove", "n1", "--force"]);
     let lost = admin.reaches(&rebuilt, "ERROR");
@@ -123,10 +123,22 @@ fn servers_of_a_removed_host_are_rebuilt_or_deleted() {
     assert_eq!(hosts.operator("first", &["status"])["problems"][0]["kind"], "server-lost");
     admin.post(&format!("/compute/v2.1/servers/{rebuilt}/action"), &json!({ "os-stop": null })).is(409);
     admin.server_action(&rebuilt, &json!({ "rebuild": { "imageRef": lost["image"]["id"] } })).is(202);
+    admin.delete(&format!("/compute/v2.1/servers/{deleted}")).is(204);
+    until("status lists the server without a host", WITHIN, || {
+        let first = hosts.try_operator("first", &["status"])?["problems"][0].to_string();
+        if first.contains(&format!("unshelve {rebuilt}")) { Ok(()) } else { Err(first) }
+    });
+    hosts.join("n2", &hosts.token("first", "agent"), "n2");
+    hosts.agent("n2", "n2");
+    until("a host builds it", WITHIN, || {
+        admin.post(&format!("/compute/v2.1/servers/{rebuilt}/action"), &json!({ "unshelve": null }));
+        let status = admin.get(&format!("/compute/v2.1/servers/{rebuilt}")).text("/server/status");
+        if status == "ACTIVE" { Ok(()) } else { Err(status) }
+    });
     let repaired = admin.reaches(&rebuilt, "ACTIVE");
     assert_eq!(repaired["OS-EXT-SRV-ATTR:host"], "n2");
     assert_eq!(repaired["addresses"], lost["addresses"]);
-    admin.delete(&format!("/compute/v2.1/servers/{deleted}")).is(204);
+
     wait_until_healthy(&hosts);
     until("the audit is clean", WITHIN, || hosts.try_operator("first", &["audit"]));
 }

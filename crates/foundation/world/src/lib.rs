@@ -10,6 +10,7 @@
 //! Out of scope: sockets, the file system at large, and environment variables.
 
 mod disk;
+pub mod duration;
 pub mod frames;
 pub mod ids;
 pub mod inputs;

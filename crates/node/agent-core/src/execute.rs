@@ -121,7 +121,7 @@ impl Core {
                 Err(error) => Err(error),
             },
             Stage::Halt => context.guest().map(|guest| Some(Op::Stop(guest, running.plan.grace.filter(|_| !undoing)))),
-            Stage::Prepare => context.spec().map(|spec| Some(Op::Prepare(spec))),
+            Stage::Prepare => context.spec().map(|spec| Some(Op::Prepare(spec, running.plan.missing_disks))),
             Stage::Run => context.spec().map(|spec| Some(Op::Run(spec, running.run))),
             Stage::Apply => rules.call(&context, undoing),
             Stage::Erase => {

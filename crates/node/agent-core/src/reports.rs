@@ -18,6 +18,7 @@ impl Core {
         }
         if let Some(unknown) = self.unknown_guests.get_mut(&guest) {
             *unknown = ObservedState::Stopped;
+            out.extend(self.reports().into_iter().find(|report| report.guest == guest).map(Effect::Report));
         }
         let Some(known) = self.state.guests.get(&guest) else { return };
         if known.run != run || !known.power_state.is_up() {

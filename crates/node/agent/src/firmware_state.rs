@@ -56,7 +56,7 @@ pub(crate) struct StateSync {
 impl StateSync {
     /// `None` unless `op` affects the firmware state of a guest.
     pub(crate) fn for_call(node: &Arc<Node>, op: &Op) -> Option<StateSync> {
-        if let Op::Prepare(spec)
+        if let Op::Prepare(spec, _)
         | Op::Run(spec, _)
         | Op::Reconfigure(spec, _)
         | Op::Send(spec, _)
@@ -77,7 +77,7 @@ impl StateSync {
     /// Makes the driver call, with the loads and saves that belong to it.
     pub(crate) async fn call(self, caller: Caller, op: Op) -> Result<()> {
         let mut is_first_start = false;
-        if let Op::Prepare(_) | Op::Reconfigure(..) = op {
+        if let Op::Prepare(..) | Op::Reconfigure(..) = op {
             self.load().await?;
         } else if let Op::Run(..) = op {
             is_first_start = self.retried(|target| self.get(target)).await?.state.is_empty();

@@ -21,7 +21,7 @@ pub(crate) struct Caller {
 /// Makes the call, within the trace of its requester.
 pub(crate) async fn call(config: &Config, blobs: &Blobs, caller: Caller, op: Op) -> Result<(), DriverError> {
     let (Caller { cx, subject, operation }, call) = (caller, op.name());
-    let started = if let Op::Prepare(spec) | Op::Run(spec, _) = &op { Some(spec.id) } else { None };
+    let started = if let Op::Prepare(spec, _) | Op::Run(spec, _) = &op { Some(spec.id) } else { None };
     let backup = if let Op::BackUp(job) = &op { Some(job.image) } else { None };
     let (cx, mut span) = cx.map(|cx| cx.span(call)).unzip();
     let result = if let Op::Snapshot(_, image) | Op::Upload(.., (image, _)) | Op::UploadUnallocated(_, (image, _)) = op

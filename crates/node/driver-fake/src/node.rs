@@ -235,6 +235,13 @@ impl Hypervisor for FakeDriver {
         self.machine.watch(&self.node, watcher);
     }
 
+    fn check_disks(&self, guest: &GuestSpec) -> Result<(), DriverError> {
+        if guest.has_disk() && self.observed(guest.id).is_none() {
+            return Err(DriverError::Refused(failure!(RootDiskLost, "its root disk is missing")));
+        }
+        Ok(())
+    }
+
     async fn ensure_prepared(&self, guest: &GuestSpec, images: &dyn ImageSource) -> Result<(), DriverError> {
         self.call("prepare", DriverCall::Prepare, async {
             if let Some(nic) = guest.nics.iter().find(|nic| !self.machine.has_network(&self.node, nic.network)) {

@@ -265,6 +265,10 @@ impl Hypervisor for QemuDriver {
         hotplug::holders::start_merges(&self.guests);
     }
 
+    fn check_disks(&self, guest: &GuestSpec) -> Result<()> {
+        self.guests.check_disks(guest)
+    }
+
     async fn ensure_prepared(&self, guest: &GuestSpec, images: &dyn ImageSource) -> Result<()> {
         self.guests.prepare(guest, images).await
     }

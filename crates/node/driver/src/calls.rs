@@ -44,7 +44,12 @@ impl Driver {
             Op::NoNetwork(network) => self.network.ensure_no_network(network).await,
             Op::Balancer(instance) => self.network.ensure_balancer(&instance).await,
             Op::NoBalancer(balancer) => self.network.ensure_no_balancer(balancer).await,
-            Op::Prepare(spec) => self.hypervisor.ensure_prepared(&spec, images).await,
+            Op::Prepare(spec, missing) => {
+                if missing == MissingDisks::Refuse {
+                    self.hypervisor.check_disks(&spec)?;
+                }
+                self.hypervisor.ensure_prepared(&spec, images).await
+            }
             Op::Run(spec, run) => self.hypervisor.ensure_running(&spec, run).await,
             Op::Stop(guest, grace) => self.hypervisor.ensure_stopped(guest, grace).await,
             Op::Pause(guest, paused) => self.hypervisor.ensure_paused(guest, paused).await,
@@ -118,6 +123,9 @@ pub trait Hypervisor: Send + Sync {
 
     /// Registers `watcher` for guests that end by themselves, including those found running.
     fn watch(&self, watcher: Arc<dyn Watcher>);
+
+    /// Refuses a guest whose local root disk or ephemeral disk is missing.
+    fn check_disks(&self, guest: &GuestSpec) -> Result<(), DriverError>;
 
     /// Creates a guest's disk, config drive and ports, without starting it. Its networks have been ensured.
     async fn ensure_prepared(&self, guest: &GuestSpec, images: &dyn ImageSource) -> Result<(), DriverError>;
@@ -366,6 +374,16 @@ pub trait Network: Send + Sync {
     }
 }
 
+/// The response to a missing local disk when a guest is prepared.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum MissingDisks {
+    /// Fail. A new disk would look like a successful start, and hide the loss.
+    #[default]
+    Refuse,
+    /// Create it, for a build or a rebuild.
+    Create,
+}
+
 /// A mutating driver call as a value, for [`Driver::execute`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Op {
@@ -378,7 +396,7 @@ pub enum Op {
     /// [`Network::ensure_no_balancer`].
     NoBalancer(BalancerId),
     /// [`Hypervisor::ensure_prepared`].
-    Prepare(Arc<GuestSpec>),
+    Prepare(Arc<GuestSpec>, MissingDisks),
     /// [`Hypervisor::ensure_running`].
     Run(Arc<GuestSpec>, Run),
     /// [`Hypervisor::ensure_stopped`].
@@ -442,7 +460,7 @@ impl Op {
             Op::NoNetwork(_) => "driver.no_network",
             Op::Balancer(_) => "driver.balancer",
             Op::NoBalancer(_) => "driver.no_balancer",
-            Op::Prepare(_) => "driver.prepare",
+            Op::Prepare(..) => "driver.prepare",
             Op::Run(..) => "driver.run",
             Op::Stop(..) => "driver.stop",
             Op::Pause(..) => "driver.pause",

@@ -19,7 +19,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use tokio::sync::mpsc;
 
-pub use calls::{Driver, Hypervisor, Network, Op, Storage};
+pub use calls::{Driver, Hypervisor, MissingDisks, Network, Op, Storage};
 pub use diagnostics::{Diagnostics, GuestStart, shell_command};
 pub use extents::Extents;
 pub use node_spec::QuiesceId;

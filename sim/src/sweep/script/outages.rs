@@ -35,10 +35,13 @@ pub enum OutageCase {
     RebuildLost,
     /// Its host loses its guest but not its volumes, and it is hard-rebooted.
     RebootLost,
+    /// Its disk disappears while it is stopped. Its start fails, and it is rebuilt.
+    StartLost,
 }
 
 impl OutageCase {
-    pub(super) const ALL: [OutageCase; 5] = [
+    pub(super) const ALL: [OutageCase; 6] = [
+        OutageCase::StartLost,
         OutageCase::Crash,
         OutageCase::RebootWhilePaused,
         OutageCase::Shutdown,
@@ -53,19 +56,24 @@ impl OutageCase {
             OutageCase::Shutdown => "restart-after-shutdown",
             OutageCase::RebuildLost => "rebuild-lost",
             OutageCase::RebootLost => "reboot-lost",
+            OutageCase::StartLost => "start-lost",
         }
     }
 
     pub(super) async fn prepare(self, cell: &Cell, oracle: &Mutex<Oracle>) {
         match self {
             OutageCase::RebootLost => create_with(cell, oracle, "it", ServerVariant::OnVolumes).await,
-            OutageCase::Crash | OutageCase::RebootWhilePaused | OutageCase::Shutdown | OutageCase::RebuildLost => {
-                create(cell, oracle, "it").await
-            }
+            OutageCase::Crash
+            | OutageCase::RebootWhilePaused
+            | OutageCase::Shutdown
+            | OutageCase::RebuildLost
+            | OutageCase::StartLost => create(cell, oracle, "it").await,
         }
         assert_eq!(trial::wait_idle(cell).await, Ok(()));
         if self == OutageCase::RebootWhilePaused {
             ask(cell, oracle, ServerAction::Pause).await;
+        } else if self == OutageCase::StartLost {
+            ask(cell, oracle, ServerAction::Stop).await;
         }
     }
 
@@ -78,12 +86,16 @@ impl OutageCase {
         if self == OutageCase::Shutdown {
             stop_all(cell).await;
         }
-        let host = host_of(cell, &node);
-        cell.switch_off(host);
-        if matches!(self, OutageCase::RebuildLost | OutageCase::RebootLost) {
+        let rebooted = (self != OutageCase::StartLost).then(|| host_of(cell, &node));
+        if let Some(host) = rebooted {
+            cell.switch_off(host);
+        }
+        if matches!(self, OutageCase::RebuildLost | OutageCase::RebootLost | OutageCase::StartLost) {
             let _may_be_hit_by_a_fault = cell.machine.driver(&node).ensure_absent(id.guest()).await;
         }
-        cell.switch_on(host);
+        if let Some(host) = rebooted {
+            cell.switch_on(host);
+        }
         cell.outside.sleep(REPORTING).await;
         // A fault can lose the request or delay the report, and the audit would find the server that remains lost.
         for _ in 0..REPAIRS_MAX {
@@ -100,7 +112,7 @@ impl OutageCase {
     async fn repair(self, cell: &Cell, oracle: &Mutex<Oracle>, id: ServerId) {
         if self == OutageCase::RebootLost {
             ask(cell, oracle, ServerAction::Reboot { hard: true }).await;
-        } else if self == OutageCase::RebuildLost && find(cell).is_some_and(|server| server.is_lost()) {
+        } else if find(cell).is_some_and(|server| server.is_lost()) {
             let rebuild = ServerChange::Rebuild(Box::new(Rebuild { image: IMAGE.into(), ..Rebuild::default() }));
             let answer = cell.ask(move |control| {
                 Box::pin(async move {
@@ -108,6 +120,8 @@ impl OutageCase {
                 })
             });
             cell.exec.note("client", "rebuild", &format!("{:?}", outcome_of(&answer.await)));
+        } else if self == OutageCase::StartLost {
+            ask(cell, oracle, ServerAction::Start).await;
         }
     }
 
@@ -116,7 +130,7 @@ impl OutageCase {
         let expected = if self == OutageCase::RebootWhilePaused { VmState::Paused } else { VmState::Active };
         let action = match self {
             OutageCase::Crash | OutageCase::RebootWhilePaused | OutageCase::Shutdown => "start",
-            OutageCase::RebuildLost => "rebuild",
+            OutageCase::RebuildLost | OutageCase::StartLost => "rebuild",
             OutageCase::RebootLost => "reboot",
         };
         let actions = disks::all::<servers::Action>(cell);

@@ -114,11 +114,11 @@ impl Manifest<'_> {
         }
         let mut unused = parts(self.reader, root)?;
         let has = |part: &Provider, class: &str, amount: u64| self.check_capacity(part, class, amount).is_ok();
-        let allocate = |(group, id): (&RequestGroup, &ProviderId)| {
+        let mut allocate = |group: &RequestGroup, id: &ProviderId| {
             let at = unused.iter().position(|part| part.id == *id)?;
             choose(&[unused.swap_remove(at)], std::slice::from_ref(group), has).ok()?.pop()
         };
-        let allocations: Option<Vec<_>> = groups.iter().zip(planned).map(allocate).collect();
+        let allocations: Option<Vec<_>> = groups.iter().zip(planned).map(|(group, id)| allocate(group, id)).collect();
         allocations.map_or_else(|| self.select(root, groups), Ok)
     }
 }

@@ -26,7 +26,7 @@ use crate::accept::charge::refund;
 use crate::action::Action as InstanceAction;
 use crate::deleted::record_deletion;
 use crate::fence::Fence;
-use crate::migration::{Migration, MigrationStage};
+use crate::migration::Migration;
 use crate::operation::DELETE;
 use crate::server::{Server, ServerId, VmState};
 use crate::step::{self, Context};
@@ -199,16 +199,10 @@ fn release_volumes(cx: &StepCx, reader: &Reader<'_>, id: ServerId) -> Result<Opt
 
 /// Ends the server's open migration, or deletes finished ones; `None` if only those that wait for a node are left.
 fn close_migrations(reader: &Reader<'_>, id: ServerId, now: Wall) -> Result<Option<Txn>, StepError> {
-    let mut txn = Txn::new();
-    if let Some((open, revision)) = Migration::open(reader, id)? {
-        if open.stale_copy.is_none()
-            && let Some(batch) = open.release_batch(reader, revision)?
-        {
-            return Ok(Some(batch));
-        }
-        Migration { stage: MigrationStage::Confirmed, ..open }.write(reader, (revision, now), &mut txn)?;
+    if let Some(txn) = Migration::confirm_open(reader, id, now)? {
         return Ok(Some(txn));
     }
+    let mut txn = Txn::new();
     for (over, revision) in
         Migration::of(reader, id)?.iter().filter(|(it, _)| it.stale_copy.is_none()).take(STEP_OPS_MAX / 2)
     {

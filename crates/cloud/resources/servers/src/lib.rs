@@ -124,7 +124,7 @@ pub fn indexes() -> Vec<Index> {
         Index::new(migration::BY_SOURCE, Migration::TABLE, migration::sources),
         Index::of::<Server>(reports::BY_STALL, |server, terms| terms.extend(server.stall())),
         Index::of::<Server>(outage::BY_OUTAGE, |server, terms| {
-            terms.extend(server.node.as_ref().filter(|_| server.outage.is_some()))
+            terms.extend(server.outage.is_some().then(|| server.node.as_deref().unwrap_or_default()))
         }),
         Index::of::<Server>(restart_policy::BY_START_ORDER, |server, terms| {
             if server.metadata.contains_key(restart_policy::ORDER_KEY) {

@@ -269,6 +269,19 @@ impl Migration {
         [("cores", self.extra.0), ("ram", self.extra.1)].into_iter().filter(|(_, amount)| *amount > 0)
     }
 
+    /// The next transaction that confirms the open resize of a server without a guest; `None` if it has none.
+    pub(crate) fn confirm_open(reader: &Reader<'_>, server: ServerId, now: Wall) -> Result<Option<Txn>, DecodeError> {
+        let Some((open, revision)) = Migration::open(reader, server)? else { return Ok(None) };
+        if open.stale_copy.is_none()
+            && let Some(batch) = open.release_batch(reader, revision)?
+        {
+            return Ok(Some(batch));
+        }
+        let mut txn = Txn::new();
+        Migration { stage: MigrationStage::Confirmed, ..open }.write(reader, (revision, now), &mut txn)?;
+        Ok(Some(txn))
+    }
+
     /// The transaction that releases a batch of its claims; `None` if the rest fits beside other changes. A step repeats
     /// this before the commit that releases or settles the migration, because each local volume has a claim.
     pub fn release_batch(&self, reader: &Reader<'_>, revision: Revision) -> Result<Option<Txn>, DecodeError> {

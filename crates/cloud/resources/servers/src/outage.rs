@@ -30,6 +30,10 @@ pub fn begin(before: &Server, cause: Failure, now: Wall) -> Option<Box<Outage>> 
 
 /// Updates the outage after a node has confirmed the power state that the server now has.
 pub(crate) fn settle(server: &mut Server) {
+    if let Some(state @ (VmState::Resized | VmState::Rescued)) = prior_state(server) {
+        server.is_off = server.state == VmState::Stopped;
+        server.state = state;
+    }
     let is_down = server.is_down();
     let Some(outage) = server.outage.as_deref_mut().filter(|_| !is_down) else { return };
     let is_automatic = outage.stage != OutageStage::Lost && outage.attempts > 0;
@@ -44,34 +48,46 @@ pub(crate) fn settle(server: &mut Server) {
     }
 }
 
+fn prior_state(server: &Server) -> Option<VmState> {
+    server.outage.as_deref()?.prior_state
+}
+
+/// The outage of a server that has left its host for a repair or a rollback. It lasts until a host has built the guest.
+pub(crate) fn await_host(server: &Server, now: Wall) -> Box<Outage> {
+    let since = server.outage_in(OutageStage::Lost).map_or(now, |outage| outage.since);
+    let cause = "it has no host after its repair or rollback".into();
+    Box::new(Outage::new(OutageStage::Down, cause, DesiredPower::Running, since))
+}
+
 /// Puts a server into error because its host lacks its guest or its root disk.
 pub(crate) fn mark_lost(server: &mut Server, cause: Failure, now: Wall) {
-    let outage = Outage::new(OutageStage::Lost, cause, server.desired_power(), now);
+    let outage = Outage {
+        prior_state: Some(server.state),
+        ..Outage::new(OutageStage::Lost, cause, server.desired_power(), now)
+    };
     server.fault = Some(Fault { code: 500, message: outage.cause.clone(), at: now });
     server.outage = Some(Box::new(outage));
     server.state = VmState::Error;
     server.is_off = false;
-    server.rescue = None;
     server.updated = now;
 }
 
 /// Reverses [`mark_lost`] for a guest that is off, as after a late mount of the host's file system.
 pub(crate) fn mark_found(server: &mut Server, now: Wall) {
     let desired = server.desired_power();
+    let prior = prior_state(server).filter(|it| matches!(it, VmState::Resized | VmState::Rescued | VmState::Suspended));
+    server.state = prior.unwrap_or(VmState::Stopped);
+    server.is_off = matches!(server.state, VmState::Resized | VmState::Rescued);
     let cause = failure!(HostRestarted, "its disk was missing on its host, and has returned");
     server.outage =
         (desired != DesiredPower::Off).then(|| Box::new(Outage::new(OutageStage::Down, cause, desired, now)));
-    server.state = VmState::Stopped;
     server.fault = None;
     server.updated = now;
 }
 
-/// Whether a server may be marked as lost now. A resized one may still be reverted to its source.
+/// Whether a server may be marked as lost now.
 pub(crate) fn can_be_lost(server: &Server) -> bool {
-    !server.is_lost()
-        && server.task.is_none()
-        && server.state != VmState::Resized
-        && VmState::ON_A_HOST.contains(&server.state)
+    !server.is_lost() && server.task.is_none() && VmState::ON_A_HOST.contains(&server.state)
 }
 
 /// The cause for a server whose guest is missing. `event` names its host.

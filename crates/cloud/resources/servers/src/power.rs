@@ -10,13 +10,11 @@ use async_trait::async_trait;
 use coordinator::{Advance, Conclusion, Effect, Outcome, Step, StepCx, StepError, StepTime, Workflow};
 use dispatch::VERSION;
 use node_spec::{Failure, FailureCode, failure};
-use proto::agent::v1::agent_service_client::AgentServiceClient;
 use proto::agent::v1::perform_request::Action;
-use proto::agent::v1::{Pause, Reboot, Reconfigure, Start, Stop, TakeStockRequest, Unpause};
+use proto::agent::v1::{Pause, Reboot, Reconfigure, Start, Stop, Unpause};
 use proto::compute::state::v1::{ServerOperation, ServerOperationState};
 use store::{Record, Txn};
 
-use crate::fields::bytes;
 use crate::operation::POWER;
 use crate::outage;
 use crate::server::outage::REASON_BYTES_MAX;
@@ -82,10 +80,6 @@ impl Step<ServerOperationState> for OnNode {
         // A failed evacuation has given its volumes attachment epochs that its node does not know.
         let has_new_epochs = volumes.iter().any(|(attachment, _)| attachment.attachment_epoch > 0);
         let action = PowerAction::from_stored(&step::input(cx)?)?;
-        let starts = matches!(action, PowerAction::Start | PowerAction::Reboot { .. });
-        if starts && (server.is_down() || server.is_lost()) && server.has_local_root() {
-            self.require_disk(cx, &node).await?;
-        }
         let outcome = if has_new_epochs && action == PowerAction::Start {
             let options = Reconfigure { starts: true, ..Reconfigure::default() };
             step::reconfigure(&self.0, cx, &node, (&server, ""), options).await?
@@ -95,23 +89,6 @@ impl Step<ServerOperationState> for OnNode {
         let response = step::unless_fenced(cx, &node, outcome).await?.done_or_fail(cx)?;
         step::record_response(state, &response);
         Ok(Advance::nothing())
-    }
-}
-
-impl OnNode {
-    /// Fails if `node` lacks the root disk. Without any file of the guest, the node would create a new one from the image.
-    async fn require_disk(&self, cx: &StepCx, node: &str) -> Result<(), StepError> {
-        // An earlier command may be in progress, and the check preceded it.
-        let Some(target) = self.0.sessions.target(node).filter(|_| !cx.maybe_sent) else { return Ok(()) };
-        cx.end_turn();
-        let mut client = AgentServiceClient::new(cx.peers.channel(&target, &cx.cx));
-        let inventory = client.take_stock(TakeStockRequest::default()).await;
-        let inventory = inventory
-            .map_err(|status| StepError::refused(format!("{node} cannot list its disks: {}", status.message())))?;
-        if inventory.get_ref().disks.contains(&bytes(step::subject(cx)?.as_uuid())) {
-            return Ok(());
-        }
-        Err(StepError::refused(outage::describe_loss(true, &format!("it is missing on {node}"))))
     }
 }
 

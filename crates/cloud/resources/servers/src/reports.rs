@@ -17,7 +17,7 @@ use world::{Wall, World};
 use crate::action::Action;
 use crate::fence::Fence;
 use crate::migration::{BY_STALE_COPY, Migration, MigrationStage};
-use crate::server::{Server, ServerId, Stall, VmState};
+use crate::server::{DesiredPower, Server, ServerId, Stall, VmState};
 use crate::{location, outage, password};
 
 /// The reports that are compared with the records in one read, which delays updates of the view.
@@ -232,6 +232,12 @@ fn unrequested_action(world: &World, server: &Server, action: &str, message: Opt
 
 /// The server after applying the report; `None` if the report changes nothing or is about an older run.
 fn changed(server: &Server, report: &GuestReport, now: Wall) -> Option<Server> {
+    // An agent that has lost its log knows neither the run that has ended, nor why.
+    let is_unlogged_end = !report.known && report.state() == GuestState::Stopped && report.run == 0;
+    if is_unlogged_end && server.task.is_none() && server.desired_power() != DesiredPower::Off {
+        let cause = "its host's agent has lost its log, and cannot start it".to_owned();
+        return changed(server, &GuestReport { run: server.run, known: true, cause, ..report.clone() }, now);
+    }
     if report.run < server.run {
         return None;
     }
@@ -385,6 +391,37 @@ mod tests {
         }
         let ended = changed(&active, &stopped_report(2, "killed"), Wall::default());
         assert_eq!(ended.map(|server| server.state), Some(VmState::Stopped));
+    }
+
+    fn example(state: stored::VmState) -> Server {
+        let mut server = stored::Server { project: "p".into(), user: "u".into(), run: 2, ..stored::Server::default() };
+        server.id = vec![1; 16].into();
+        server.set_state(state);
+        Server { node: Some("n1".into()), ..Server::from_stored(server).unwrap() }
+    }
+
+    #[test]
+    fn stopped_guest_without_a_log_is_an_outage() {
+        let report = GuestReport { state: GuestState::Stopped.into(), ..GuestReport::default() };
+        let down = changed(&example(stored::VmState::Active), &report, Wall::default()).unwrap();
+        assert!(down.is_down());
+        assert_eq!(changed(&down, &report, Wall::default()), None);
+        assert_eq!(changed(&example(stored::VmState::Stopped), &report, Wall::default()), None);
+    }
+
+    #[test]
+    fn lost_server_returns_to_its_state() {
+        for state in [stored::VmState::Rescued, stored::VmState::Resized, stored::VmState::Suspended] {
+            let before = example(state);
+            let was_up = before.should_run();
+            let mut server = before.clone();
+            outage::mark_lost(&mut server, outage::describe_loss(true, "it is missing"), Wall::default());
+            let running = GuestReport { state: GuestState::Running.into(), run: 3, ..GuestReport::default() };
+            let rebooted = changed(&server, &running, Wall::default()).unwrap();
+            assert_eq!(rebooted.state, if was_up { before.state } else { VmState::Active });
+            outage::mark_found(&mut server, Wall::default());
+            assert_eq!((server.state, server.is_down()), (before.state, was_up));
+        }
     }
 
     #[test]

@@ -78,15 +78,11 @@ impl RestartPolicy {
 }
 
 fn parse_delay(text: &str) -> Option<Duration> {
-    let number = text.trim_end_matches(char::is_alphabetic);
-    let unit_seconds = match &text[number.len()..] {
-        "" | "s" | "sec" | "second" | "seconds" => 1,
-        "m" | "min" | "minute" | "minutes" => 60,
-        "h" | "hour" => 3600,
-        _ => return None,
-    };
-    let count: u32 = number.trim().parse().ok()?;
-    Some(Duration::from_secs(unit_seconds) * count).filter(|delay| *delay <= DELAY_MAX)
+    text.parse()
+        .ok()
+        .map(Duration::from_secs)
+        .or_else(|| world::duration::parse(text))
+        .filter(|delay| *delay <= DELAY_MAX)
 }
 
 /// Rejects new metadata with an item that would not take effect. Unchanged items are not checked.

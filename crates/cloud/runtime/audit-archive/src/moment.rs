@@ -42,36 +42,10 @@ pub fn parse(text: &str, now: Wall, bound: RangeEnd) -> Result<Wall, ParseError>
     micros.map(Wall::from_micros).ok_or_else(|| ParseError(text.to_owned()))
 }
 
-/// Parses a duration such as `26h`, `1h30m` or `2 days`.
-pub fn duration(text: &str) -> Option<std::time::Duration> {
-    age(&text.trim().to_ascii_lowercase()).map(std::time::Duration::from_micros)
-}
-
-/// Splits after the leading digits.
-fn split_digits(text: &str) -> (&str, &str) {
-    text.split_at(text.bytes().take_while(u8::is_ascii_digit).count())
-}
-
 /// `2h`, `1h30m`, `3 days ago`, in microseconds.
 fn age(text: &str) -> Option<u64> {
-    let mut rest = text.strip_suffix("ago").or_else(|| text.strip_prefix('-')).unwrap_or(text).trim();
-    let mut total = None;
-    while !rest.is_empty() {
-        let (count, after) = split_digits(rest);
-        let after = after.trim_start();
-        let (unit, after) = after.split_at(after.bytes().take_while(u8::is_ascii_alphabetic).count());
-        let seconds = match unit {
-            "s" | "sec" | "secs" | "second" | "seconds" => 1,
-            "m" | "min" | "mins" | "minute" | "minutes" => 60,
-            "h" | "hour" | "hours" => 3600,
-            "d" | "day" | "days" => 86_400,
-            "w" | "week" | "weeks" => 7 * 86_400,
-            _ => return None,
-        };
-        total = Some(count.parse::<u64>().ok()?.checked_mul(seconds * SECOND_US)?.checked_add(total.unwrap_or(0))?);
-        rest = after.trim_start();
-    }
-    total
+    let span = text.strip_suffix("ago").or_else(|| text.strip_prefix('-')).unwrap_or(text);
+    u64::try_from(world::duration::parse(span)?.as_micros()).ok()
 }
 
 /// `2026-12-25`, `2026/12/25`, `20261225`, `25.12.2026`, `25 dec 2026` or `dec 25, 2026`. `12/11/2026` is ambiguous.

@@ -123,6 +123,11 @@ pub(crate) fn template(code: Code) -> Template {
             "The server's root disk was lost on its host",
             "Rebuild the server from an image or from one of its backups.",
         ),
+        Code::EphemeralDiskLost => (
+            Infrastructure,
+            "An ephemeral disk of the server was lost on its host",
+            "Shelve and unshelve the server to start it with empty ephemeral disks.",
+        ),
         Code::GuestLost => (
             Infrastructure,
             "The server's host was removed or replaced",

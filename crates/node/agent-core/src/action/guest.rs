@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use driver::{
-    DriverError, GuestSpec, ImageId, MigrationState, NetworkId, Nic, Op, Reconfigure, Volume, VolumeId, VolumeLocation,
-    failure,
+    DiskChange, DriverError, GuestSpec, ImageId, MigrationState, MissingDisks, NetworkId, Nic, Op, Reconfigure, Volume,
+    VolumeId, VolumeLocation, failure,
 };
 use node_spec::message::{self, bytes, id};
 use proto::agent::state::v1::{self as stored, Unit, action_begun::Action as Log};
@@ -53,14 +53,24 @@ impl Rules for GuestAction {
         let starting = |stages, grace| Plan { grace, undone: Some(Stopped), ..Plan::new(stages, &[Halt]) };
         let observed = |stages, evidence| Plan { evidence, ..Plan::new(stages, &[Observe]) };
         match self {
-            Self::Build(_) => {
-                Plan { undone: Some(Absent), ..Plan::new(&[Networks, Prepare, Run], &[Apply, Erase, RemoveNetworks]) }
-            }
+            Self::Build(_) => Plan {
+                undone: Some(Absent),
+                missing_disks: MissingDisks::Create,
+                ..Plan::new(&[Networks, Prepare, Run], &[Apply, Erase, RemoveNetworks])
+            },
             Self::Destroy { .. } => Plan::removal(&[Apply, Erase, RemoveNetworks]),
             Self::Start => starting(&[Networks, Prepare, Run], None),
             Self::Reboot(grace) => starting(&[Halt, Networks, Prepare, Run], *grace),
-            Self::Reconfigure(to) if to.starts => starting(&[Halt, Apply, Networks, Prepare, Run], to.grace),
-            Self::Reconfigure(to) => starting(&[Halt, Apply, Networks, Prepare], to.grace),
+            Self::Reconfigure(to) => {
+                let missing_disks = match to.disk {
+                    DiskChange::Rebuild(_) | DiskChange::RecreateLocal => MissingDisks::Create,
+                    DiskChange::Unchanged | DiskChange::Grow | DiskChange::Revert => MissingDisks::Refuse,
+                };
+                match to.starts {
+                    true => Plan { missing_disks, ..starting(&[Halt, Apply, Networks, Prepare, Run], to.grace) },
+                    false => Plan { missing_disks, ..starting(&[Halt, Apply, Networks, Prepare], to.grace) },
+                }
+            }
             Self::Stop(grace) => Plan { grace: *grace, ..observed(&[Halt], Some(Stopped)) },
             Self::Pause => observed(&[Apply], Some(Paused)),
             Self::Unpause => observed(&[Apply], Some(Running)),

@@ -12,8 +12,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use driver::{
-    BalancerPlacement, DriverError, Failure, GuestId, GuestSpec, MigrationState, NetworkId, Nic, Op, PortId, Volume,
-    VolumeId, VolumeLocation,
+    BalancerPlacement, DriverError, Failure, GuestId, GuestSpec, MigrationState, MissingDisks, NetworkId, Nic, Op,
+    PortId, Volume, VolumeId, VolumeLocation,
 };
 use proto::agent::state::v1 as stored;
 
@@ -61,6 +61,8 @@ pub(crate) struct Plan {
     pub(crate) persists: bool,
     /// Whether it reads a volume through the guest that has it attached.
     pub(crate) reads_volume: bool,
+    /// Whether [`Stage::Prepare`] creates disks.
+    pub(crate) missing_disks: MissingDisks,
     /// The graceful shutdown timeout of [`Stage::Halt`].
     pub(crate) grace: Option<Duration>,
     /// The power state that shows that a failed action took effect anyway.

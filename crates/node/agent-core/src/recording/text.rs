@@ -114,7 +114,7 @@ fn arguments(op: &Op) -> String {
             format!("load balancer {id}, placement epoch {epoch}, generation {}, ports {ports}", instance.generation)
         }
         Op::NoBalancer(balancer) => format!("load balancer {balancer}"),
-        Op::Prepare(spec) | Op::Reconfigure(spec, _) => guest(spec),
+        Op::Prepare(spec, _) | Op::Reconfigure(spec, _) => guest(spec),
         Op::Run(spec, run) => format!("guest {}, run {}", spec.id, run.0),
         Op::Stop(guest, timeout) => format!("guest {guest}, {}", grace(*timeout)),
         Op::Pause(guest, paused) => format!("guest {guest}, {}", if *paused { "pause" } else { "resume" }),

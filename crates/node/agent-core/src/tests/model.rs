@@ -169,7 +169,7 @@ impl Machine {
                 self.balancers.insert(instance.id(), Arc::clone(instance));
             }
             Op::NoBalancer(id) => drop(self.balancers.remove(id)),
-            Op::Prepare(spec) => {
+            Op::Prepare(spec, _) => {
                 let plugged =
                     |nic: &Nic| self.networks.get(&nic.network).is_some_and(|ports| ports.contains_key(&nic.port));
                 assert!(spec.nics.iter().all(plugged), "networks and ports come first");

@@ -57,6 +57,22 @@ pub(crate) struct LocalDisks<'a> {
 }
 
 impl LocalDisks<'_> {
+    /// Refuses a guest that has lost an ephemeral disk.
+    pub(crate) fn check_present(&self, spec: &GuestSpec) -> Result<()> {
+        for disk in spec.local_disks.iter().filter(|disk| !disk.is_swap()) {
+            let file = path(self.dir, disk);
+            let is_added_by_resize = std::fs::metadata(file.with_extension(PRE_RESIZE)).is_ok_and(|it| it.len() == 0);
+            if !file.exists() && !is_added_by_resize {
+                return Err(refused!(
+                    EphemeralDiskLost,
+                    "its ephemeral disk {} is missing. Shelve and unshelve the server for an empty one",
+                    file.display()
+                ));
+            }
+        }
+        Ok(())
+    }
+
     /// Creates the missing disks. Those that a migration is about to fill must read as zeros, and are not formatted.
     pub(crate) async fn ensure(&self, spec: &GuestSpec) -> Result<()> {
         let transfer = spec.incoming_migration().filter(|incoming| !incoming.key.is_empty());

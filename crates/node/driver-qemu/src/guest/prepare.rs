@@ -19,8 +19,6 @@ use crate::layout::{GuestDir, GuestRecord, PortRecord};
 use crate::migration::incoming;
 use crate::share::UidLock;
 
-/// An empty file which shows that the guest has had a root disk.
-pub(super) const DISK_MARKER: &str = "disk-created";
 /// The uids under which guests run: no account uses this range.
 pub(crate) const USERS_FIRST: u32 = 2_000_000_000;
 const USERS: u64 = 100_000_000;
@@ -29,6 +27,14 @@ const CHOICE_WAIT_MAX: Duration = Duration::from_secs(5);
 const CHOOSE_AGAIN: Duration = Duration::from_millis(5);
 
 impl Guests {
+    pub(crate) fn check_disks(&self, spec: &GuestSpec) -> Result<()> {
+        let dir = self.layout.guest(spec.id);
+        if spec.has_disk() && !dir.disk().try_exists().map_err(|error| io_error("cannot read its root disk", &error))? {
+            return Err(refused!(RootDiskLost, "its root disk {} is missing", dir.disk().display()));
+        }
+        LocalDisks { storage: &self.storage, dir: &dir }.check_present(spec)
+    }
+
     pub(crate) async fn prepare(self: &Arc<Self>, spec: &GuestSpec, images: &dyn ImageSource) -> Result<()> {
         let (dir, spec) = (self.layout.guest(spec.id), &*incoming::effective_spec(spec));
         let cannot = |error: std::io::Error| io_error("cannot prepare the guest", &error);
@@ -36,10 +42,6 @@ impl Guests {
         if dir.disk().exists() && dir.record()?.is_some_and(|record| record.image != spec.image.sha256) {
             let text = "the guest's disk is based on another image, after a rebuild that failed: rebuild it again";
             return Err(DriverError::Refused(text.into()));
-        }
-        // A new disk from the image would look like a successful start, and hide the loss.
-        if spec.has_disk() && !dir.disk().exists() && dir.join(DISK_MARKER).exists() {
-            return Err(refused!(RootDiskLost, "its root disk {} is missing", dir.disk().display()));
         }
         self.record(&dir, spec).await?;
         self.reserve_devices(spec.id, &spec.assignment).await?;
@@ -66,9 +68,6 @@ impl Guests {
         } else if spec.has_disk() {
             let base = self.storage.images.ensure(&spec.image, images).await?;
             self.storage.img.ensure_overlay(&dir.disk(), &base, &spec.image, spec.disk_gib).await?;
-        }
-        if spec.has_disk() && !dir.join(DISK_MARKER).exists() {
-            File::create(dir.join(DISK_MARKER)).map_err(cannot)?;
         }
         if !spec.local_disks.is_empty() {
             Box::pin(LocalDisks { storage: &self.storage, dir: &dir }.ensure(spec)).await?;

@@ -67,9 +67,7 @@ impl Guests {
         let dir = self.layout.guest(spec.id);
         LocalDisks { storage: &self.storage, dir: &dir }.remove()?;
         // Another OS may need different hardware.
-        for file in
-            [dir.join(super::prepare::DISK_MARKER), dir.disk(), dir.pre_resize_disk(), dir.nvram(), dir.hardware()]
-        {
+        for file in [dir.disk(), dir.pre_resize_disk(), dir.nvram(), dir.hardware()] {
             remove_synced(&file)?;
         }
         self.firmware.commit_variables(spec)

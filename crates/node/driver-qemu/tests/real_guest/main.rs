@@ -301,7 +301,9 @@ async fn guest_with_uefi_and_other_devices_keeps_its_hardware() {
     agent.ensure_stopped(spec.id, None).await.unwrap();
     agent.ensure_running(&spec, Run(2)).await.unwrap();
     assert_eq!(recorded(), first);
+    agent.check_disks(&spec).unwrap();
     agent.ensure_absent(spec.id).await.unwrap();
+    assert!(agent.check_disks(&spec).unwrap_err().to_string().contains("root disk"));
 
     spec.hardware.insert("hw_disk_bus".into(), "punched cards".into());
     match agent.ensure_prepared(&spec, &source).await {

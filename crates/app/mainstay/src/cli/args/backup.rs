@@ -36,7 +36,7 @@ pub struct Backup {
 }
 
 fn parse_duration(text: &str) -> Result<Duration, String> {
-    let duration = audit_archive::moment::duration(text).filter(|duration| !duration.is_zero());
+    let duration = world::duration::parse(text).filter(|duration| !duration.is_zero());
     duration.ok_or_else(|| format!("{text:?} is not a duration, such as 90m, 26h or 8d"))
 }
 

@@ -289,6 +289,9 @@ pub(crate) fn begin(
         // The host failed before the owner confirmed or reverted the previous migration.
         Migration { stage: MigrationStage::Confirmed, ..open }.write(reader, (migration_revision, now), txn)?;
         server.state = if server.is_off { VmState::Stopped } else { VmState::Active };
+        if let Some(outage) = &mut server.outage {
+            outage.prior_state = None;
+        }
     }
     let expired = earlier.iter().rev().skip(HISTORY_MAX - 2).filter(|(old, _)| old.stale_copy.is_none());
     for (old, migration_revision) in expired.take(2) {

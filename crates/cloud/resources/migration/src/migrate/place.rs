@@ -26,7 +26,11 @@ impl Step<MigrateOperationState> for StartUnshelve {
     async fn run(&self, cx: &StepCx, _state: &mut MigrateOperationState) -> Result<Advance, StepError> {
         let input = super::input(cx)?;
         let id = ServerId::from_uuid(uuid(&input.server).map_err(StepError::fatal)?);
-        let new = NewMigration { stays_off: input.stays_off, ..NewMigration::of_type(MigrationType::Unshelve) };
+        let new = NewMigration {
+            stays_off: input.stays_off,
+            admin_password: input.admin_password,
+            ..NewMigration::of_type(MigrationType::Unshelve)
+        };
         let started = cx.view.read(|reader| {
             let mut txn = Txn::new();
             // Otherwise it is being deleted.

@@ -24,6 +24,7 @@ use super::shelve;
 use crate::backup_manifest::BackupManifest;
 use crate::fields::{bytes, uuid};
 use crate::firmware_state;
+use crate::migration::Migration;
 use crate::operation::{PLACE, RESTORE};
 use crate::server::{Content, Server, Task};
 use crate::step::{self, Context};
@@ -38,6 +39,7 @@ pub(crate) fn workflow(context: &Context) -> Workflow {
         .step(Confirm)
         .no_return()
         .step(shelve::Destroy(context.clone()))
+        .step(ConfirmResize)
         .step(shelve::Release)
         .step(ResetVolumes(context.clone()))
         .step(DetachLostVolumes)
@@ -120,6 +122,21 @@ impl Step<ServerOperationState> for Confirm {
         let mut txn = Txn::new();
         txn.replace(server.key(), revision, server.encode());
         Ok(Advance::Done(txn))
+    }
+}
+
+/// A resized server that was lost retains its new flavor: a revert needs its disks.
+struct ConfirmResize;
+
+#[async_trait]
+impl Step<ServerOperationState> for ConfirmResize {
+    const NAME: &'static str = "confirm resize";
+    const EFFECT: Effect = Effect::Store;
+
+    async fn run(&self, cx: &StepCx, _state: &mut ServerOperationState) -> Result<Advance, StepError> {
+        let id = step::subject(cx)?;
+        let next = cx.view.read(|reader| Migration::confirm_open(reader, id, cx.cx.world().wall())).await??;
+        Ok(next.map_or_else(Advance::nothing, Advance::Again))
     }
 }
 
@@ -272,7 +289,13 @@ impl Conclusion<ServerOperationState> for StartPlacement {
             return shelve::ShelveConclusion.ended(cx, state, outcome, times).await;
         }
         let server = bytes(step::subject(cx)?.as_uuid());
-        let input = MigrateOperation { server, stays_off: !step::input(cx)?.runs, ..MigrateOperation::default() };
+        let request = step::input(cx)?;
+        let input = MigrateOperation {
+            server,
+            stays_off: !request.runs,
+            admin_password: request.admin_password,
+            ..MigrateOperation::default()
+        };
         // A subject has one operation at a time, so this commit cannot start the unshelve itself.
         let started = cx.view.read(|reader| {
             let mut txn = Txn::new();

@@ -149,12 +149,14 @@ impl Step<ServerOperationState> for Release {
             placement::claim::release(reader, server.id.consumer(), &mut txn)?;
             // A restore continues after this step.
             let task = server.task.filter(|task| *task != Task::Shelving);
+            let returns = task == Some(Task::Rebuilding) && step::input(cx)?.runs;
             let shelved = Server {
                 state: VmState::Shelved,
                 task,
                 node: None,
                 run: 0,
-                outage: None,
+                rescue: None,
+                outage: returns.then(|| crate::outage::await_host(&server, now)),
                 updated: now,
                 ..server.clone()
             };

@@ -13,7 +13,7 @@ use world::{Wall, World};
 
 use super::{DeferReason, Inventory, Reconciler};
 use crate::location::BY_NODE;
-use crate::server::{Server, VmState};
+use crate::server::Server;
 use crate::{outage, step};
 
 /// The least time between two searches for removed nodes.
@@ -42,8 +42,6 @@ impl PlacedServer {
     }
 
     fn collect(reader: &Reader<'_>, servers: impl Iterator<Item = (Server, Revision)>) -> Vec<PlacedServer> {
-        // A resized server may still be reverted to its source.
-        let servers = servers.filter(|(server, _)| server.state != VmState::Resized);
         servers
             .map(|(server, revision)| PlacedServer {
                 was_busy: reader.entry(&busy_key(&server.id.to_string())).is_some(),
@@ -97,12 +95,11 @@ fn correct(reader: &Reader<'_>, server: &Server, inventory: &Inventory, now: Wal
     if is_lost {
         let event = format!("it is missing on {}", server.node.as_deref()?);
         outage::mark_lost(&mut next, outage::describe_loss(has_lost_root, &event), now);
+    } else if let Some(guest) = inventory.guests.get(server.id.as_uuid()).filter(|_| is_up) {
+        step::apply_guest_state(&mut next, guest.state, guest.run);
+        next.updated = now;
     } else {
         outage::mark_found(&mut next, now);
-        if let Some(guest) = inventory.guests.get(server.id.as_uuid()).filter(|_| is_up) {
-            next.state = VmState::Active;
-            step::apply_guest_state(&mut next, guest.state, guest.run);
-        }
     }
     Some(next)
 }

@@ -82,8 +82,11 @@ fn describe(server: &Server, since: Option<Wall>, cause: String, fix: String) ->
 fn describe_outage(reader: &Reader<'_>, server: &Server, down: &DownNodes) -> Option<Impact> {
     let outage = server.outage.as_deref()?;
     let id = server.id;
-    let node = server.node.as_deref()?;
     let since = Some(outage.since);
+    let Some(node) = server.node.as_deref() else {
+        let fix = format!("Fix the error in its event list, and run `openstack server unshelve {id}`");
+        return server.task.is_none().then(|| describe(server, since, outage.cause.to_string(), fix));
+    };
     if outage.stage == OutageStage::Lost {
         let fix = match outage.is_caused_by(FailureCode::GuestLost) {
             true => format!("Run `openstack server reboot --hard {id}`"),

@@ -167,7 +167,8 @@ impl Context {
         let is_pending = |server: &Server| {
             // A host that is still off has not reported the end of its guests.
             let is_unknown = server.node.as_deref().is_some_and(|node| !self.is_connected(node));
-            server.should_run()
+            server.node.is_some()
+                && server.should_run()
                 && !server.is_lost()
                 && (server.is_down() || is_unknown)
                 && rules::restarts(reader, server)

@@ -4,6 +4,8 @@ use node_spec::{Failure, FailureCode};
 use proto::compute::state::v1 as stored;
 use world::Wall;
 
+use super::VmState;
+
 /// The longest text of a node that is stored.
 pub(crate) const REASON_BYTES_MAX: usize = 512;
 
@@ -50,6 +52,8 @@ pub struct Outage {
     pub last_error: String,
     /// During a shutdown of the cell: the agent incarnation that must end before the server starts.
     pub hold: Option<String>,
+    /// The state of a lost server before its loss.
+    pub prior_state: Option<VmState>,
 }
 
 impl Outage {
@@ -66,6 +70,7 @@ impl Outage {
             request: String::new(),
             last_error: String::new(),
             hold: None,
+            prior_state: None,
         }
     }
 
@@ -96,6 +101,7 @@ impl Outage {
             request: self.request.clone(),
             last_error: self.last_error.clone(),
             hold: self.hold.clone().unwrap_or_default(),
+            prior_state: self.prior_state.map(VmState::to_stored).unwrap_or_default().into(),
         }
     }
 
@@ -115,6 +121,7 @@ impl Outage {
         };
         Ok(Outage {
             stage,
+            prior_state: VmState::from_stored(stored.prior_state()),
             since: Wall::from_micros(stored.since_us),
             cause: Failure::from_fields(stored.reason, stored.cause),
             desired,

@@ -41,17 +41,7 @@ impl Record for Server {
     }
 
     fn to_stored(&self) -> stored::Server {
-        let state = match self.state {
-            VmState::Building => stored::VmState::Building,
-            VmState::Active => stored::VmState::Active,
-            VmState::Stopped => stored::VmState::Stopped,
-            VmState::Paused => stored::VmState::Paused,
-            VmState::Error => stored::VmState::Error,
-            VmState::Resized => stored::VmState::Resized,
-            VmState::Rescued => stored::VmState::Rescued,
-            VmState::Suspended => stored::VmState::Suspended,
-            VmState::Shelved => stored::VmState::Shelved,
-        };
+        let state = self.state.to_stored();
         let (key_name, public_key) = self.key.clone().unwrap_or_default();
         stored::Server {
             id: bytes(self.id.as_uuid()),
@@ -117,18 +107,7 @@ impl Record for Server {
     }
 
     fn from_stored(stored: stored::Server) -> Result<Server, String> {
-        let state = match stored.state() {
-            stored::VmState::Building => VmState::Building,
-            stored::VmState::Active => VmState::Active,
-            stored::VmState::Stopped => VmState::Stopped,
-            stored::VmState::Paused => VmState::Paused,
-            stored::VmState::Error => VmState::Error,
-            stored::VmState::Resized => VmState::Resized,
-            stored::VmState::Rescued => VmState::Rescued,
-            stored::VmState::Suspended => VmState::Suspended,
-            stored::VmState::Shelved => VmState::Shelved,
-            stored::VmState::Unspecified => return Err(format!("no such state: {}", stored.state)),
-        };
+        let state = VmState::from_stored(stored.state()).ok_or_else(|| format!("no such state: {}", stored.state))?;
         let task = match stored.task.as_str() {
             "" => None,
             word => Some(Task::named(word).ok_or_else(|| format!("no such task: {word}"))?),
@@ -288,6 +267,37 @@ fn nic_from_stored(stored: stored::Nic) -> Result<Nic, String> {
     }
     let fixed_ip = non_empty(stored.fixed_ip).map(|text| parsed(&text)).transpose()?;
     Ok(Nic { port: PortRequest::Network { network: NetworkId::from_uuid(uuid(&stored.network)?), fixed_ip }, tag })
+}
+
+impl VmState {
+    pub(super) fn to_stored(self) -> stored::VmState {
+        match self {
+            VmState::Building => stored::VmState::Building,
+            VmState::Active => stored::VmState::Active,
+            VmState::Stopped => stored::VmState::Stopped,
+            VmState::Paused => stored::VmState::Paused,
+            VmState::Error => stored::VmState::Error,
+            VmState::Resized => stored::VmState::Resized,
+            VmState::Rescued => stored::VmState::Rescued,
+            VmState::Suspended => stored::VmState::Suspended,
+            VmState::Shelved => stored::VmState::Shelved,
+        }
+    }
+
+    pub(super) fn from_stored(stored: stored::VmState) -> Option<VmState> {
+        Some(match stored {
+            stored::VmState::Building => VmState::Building,
+            stored::VmState::Active => VmState::Active,
+            stored::VmState::Stopped => VmState::Stopped,
+            stored::VmState::Paused => VmState::Paused,
+            stored::VmState::Error => VmState::Error,
+            stored::VmState::Resized => VmState::Resized,
+            stored::VmState::Rescued => VmState::Rescued,
+            stored::VmState::Suspended => VmState::Suspended,
+            stored::VmState::Shelved => VmState::Shelved,
+            stored::VmState::Unspecified => return None,
+        })
+    }
 }
 
 #[cfg(test)]
