@@ -41,7 +41,8 @@ fn others(files: Vec<ListedFile>, own: &str) -> Option<(Vec<String>, Vec<String>
     let now = files.iter().find(|file| file.name == own)?.modified;
     let (mut live, mut expired) = (Vec::new(), Vec::new());
     for file in files.into_iter().filter(|file| file.name != own) {
-        let names = if now - file.modified < EXPIRY_SECS { &mut live } else { &mut expired };
+        // A dead run may have left a file from the future.
+        let names = if (now - file.modified).abs() < EXPIRY_SECS { &mut live } else { &mut expired };
         names.push(file.name);
     }
     Some((live, expired))
@@ -110,6 +111,15 @@ impl<'a> Lock<'a> {
             "pruning of {} was paused for too long, and has stopped: run it again",
             self.destination.location
         );
+        if self.name.starts_with(PRUNE) {
+            // The prune has deleted all expired files. A new one that is as far from its own belongs to a run that ignores it.
+            let listed = others(self.destination.list(LOCKS).await?, &self.name);
+            ensure!(
+                listed.is_some_and(|(_, distant)| distant.is_empty()),
+                "the clock of {} has jumped while another run began, so pruning has stopped: run it again",
+                self.destination.location
+            );
+        }
         if age >= REFRESH_INTERVAL { self.refresh().await } else { Ok(()) }
     }
 

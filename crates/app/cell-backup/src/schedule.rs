@@ -12,6 +12,7 @@ use crate::text;
 
 /// The file in the home.
 pub const FILE: &str = "backup-status.json";
+const FUTURE_MAX: Duration = Duration::from_secs(7 * 86_400);
 /// The length of an error in the status.
 const ERROR_CHARS_MAX: usize = 600;
 
@@ -76,8 +77,12 @@ impl BackupStatus {
             format!("the last backup failed ({error}). Fix the cause, and run `systemctl start mainstay-backup` there")
         });
         let since_us = self.last_success_us.unwrap_or(self.first_run_us);
-        let age = Duration::from_micros(now.as_micros().saturating_sub(since_us));
-        let overdue = (age > Duration::from_secs(self.overdue_after_secs)).then(|| {
+
+        let since = Wall::from_micros(since_us);
+        let age = now.apparent_since(since);
+        // A date from a wrong clock must not silence the report until then.
+        let is_postdated = since.apparent_since(now) > FUTURE_MAX;
+        let overdue = (is_postdated || age > Duration::from_secs(self.overdue_after_secs)).then(|| {
             format!(
                 "no backup has succeeded since {}: check `systemctl status mainstay-backup.timer mainstay-backup` there. If the \
                  host no longer takes backups, delete {}",

@@ -10,6 +10,7 @@ mod backup;
 mod bundle;
 mod capacity;
 mod client;
+mod clock;
 mod colours;
 mod console;
 mod dev;
@@ -69,6 +70,7 @@ pub fn run() -> anyhow::Result<bool> {
         Command::Dev(dev) => dev::run(&dev),
         Command::Serve(serve) => serve::run(&serve),
         Command::Agent(agent) => agent::run(&agent),
+        Command::Clock(options) => clock::run(&options),
         Command::Down(down) => down::run(&down),
         Command::Shutdown(options) => return shutdown::run(&options),
         Command::Status(options) => return status::run(&options),

@@ -23,6 +23,7 @@
 
 mod cell;
 mod certificates;
+pub mod clock;
 mod etcd_user;
 mod joined;
 mod restored;

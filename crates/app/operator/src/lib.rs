@@ -8,6 +8,7 @@
 
 mod audit;
 mod backup;
+pub mod clock;
 mod config;
 pub mod console;
 mod content;

@@ -23,7 +23,7 @@ const LIST_BYTES_MAX: usize = 64 << 20;
 pub(crate) fn all(context: &Context, reader: &Reader<'_>) -> Vec<wire::Operation> {
     let mut operations: Vec<Operation> =
         reader.all::<Operation>().filter_map(Result::ok).map(|(operation, _)| operation).collect();
-    operations.sort_by_key(|operation| operation.accepted);
+    operations.sort_by_key(|operation| operation.accepted.sort_key());
     operations.iter().map(|operation| describe(context, reader, operation)).collect()
 }
 

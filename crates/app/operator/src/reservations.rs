@@ -112,7 +112,7 @@ impl ReservationsService for Service {
         let cx = rpc::cx_of(&request)?;
         let wire::ExtendRequest { id, seconds } = request.into_inner();
         let id = self.find(id).await?;
-        let until = cx.world().wall() + Duration::from_secs(seconds);
+        let until = cx.world().time().estimate() + Duration::from_secs(seconds);
         let reservation = self.0.extend_reservation(&cx, &id, until).await.map_err(refused)?;
         Ok(Response::new(wire::ExtendResponse { reservation: self.show(&reservation).await? }))
     }

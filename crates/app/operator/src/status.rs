@@ -176,7 +176,7 @@ async fn collect(context: &Context, detail: Detail) -> Findings {
     problems.extend(context.view.peek(|reader| pools::all(reader, |node| context.sessions.target(node).is_some())));
     let (images_lacking, lacking) = content::status(context, detail);
     problems.extend(lacking);
-    problems.extend(context.view.peek(|reader| backup_schedule::problems(reader, now)));
+    problems.extend(context.view.peek(|reader| backup_schedule::problems(reader, world.time())));
     problems.extend(context.view.peek(|reader| load_balancers::all(reader, now)));
     let (certificates, expiring) = certificates::assess(&processes, &members, &nats, now);
     problems.extend(expiring);

@@ -73,7 +73,7 @@ impl Attempt {
         let blank = IdempotencyRecord {
             name: name.to_string(),
             digest: Bytes::copy_from_slice(digest),
-            at: world.wall(),
+            at: world.time().estimate(),
             token: world.random::<16>().to_vec().into(),
             created: Vec::new(),
             request_id: request_id.to_owned(),

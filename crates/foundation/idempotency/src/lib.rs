@@ -26,7 +26,7 @@ use std::time::Duration;
 
 use store::limit::RESERVED_RECORDS;
 use store::{CommitError, Index, Key, OwnerKind, ReadError, Reader, Record, Revision, Txn, View};
-use world::{Wall, World};
+use world::{Mono, Wall, World};
 
 pub use answer::Answer;
 pub use attempt::{Attempt, Outcome};
@@ -129,7 +129,10 @@ impl Once {
 
     /// Some expired records of `owner`; if that is empty, of all owners.
     fn old(&self, owner: &str) -> Vec<ExpiredRecord> {
-        let now = self.world.wall();
+        let time = self.world.time();
+        // After a whole retention, the records from before this process are old by any clock. Waiting for a confirmation
+        // would let the later ones fill their owners' limits.
+        let now = if self.world.now().since(Mono::START) > RETENTION { time.estimate() } else { time.earliest() };
         let mut oldest = self.view.peek(|reader| oldest(reader, owner, now));
         let mut drawn = Vec::new();
         while !oldest.is_empty() && drawn.len() < REMOVED_AT_ONCE {
@@ -154,7 +157,11 @@ fn oldest(reader: &Reader<'_>, owner: &str, now: Wall) -> Vec<ExpiredRecord> {
     let oldest = reader.terms_under(BY_AGE, &format!("{owner}/"), (None, None)).take(OLDEST);
     let old = oldest.filter_map(|(_, key)| {
         let (record, revision) = IdempotencyRecord::decode_entry(reader.entry(key)?).ok()?;
-        (record.at + RETENTION < now).then(|| ExpiredRecord { key: key.clone(), revision, charge: record.charge })
+        (record.at + RETENTION).is_before(now).then(|| ExpiredRecord {
+            key: key.clone(),
+            revision,
+            charge: record.charge,
+        })
     });
     old.collect()
 }

@@ -86,6 +86,9 @@ bugs! {
     // Data.
     RestoresUnverified "restores-unverified" "A restore erases the volume although the backup has no intact replica."
     IgnoresFailedCopy "ignores-failed-copy" "A volume migration erases the source although the copy has failed."
+    // Clocks.
+    ExpiresByWallClock "expires-by-wall-clock" "Expiry trusts a wall clock that has jumped ahead."
+    ScheduleStaysAhead "schedule-stays-ahead" "A backup that a wrong clock has scheduled stays in the future."
     // The agent.
     ActsBeforeTheLog "acts-before-the-log" "The agent proceeds before its log entry is durable."
     AnswersWhenBegun "answers-when-begun" "The agent answers a command as soon as its start is logged."

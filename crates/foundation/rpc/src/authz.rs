@@ -159,7 +159,7 @@ pub const TABLE: &[Rule] = &[
     rule("/mainstay.join.v1.TrustService/ApplyRotation", &[Role::Operator]),
     rule("/mainstay.identity.v1.TokenKeysService/Rotate", &[Role::Coordinator]),
     rule("/mainstay.identity.v1.TokenKeysService/RemoveOwner", &[Role::Coordinator]),
-    rule("/mainstay.health.v1.HealthService/Check", &[Role::Operator, Role::Coordinator]),
+    rule("/mainstay.health.v1.HealthService/Check", &[Role::Operator, Role::Coordinator, Role::Api]),
     rule("/mainstay.telemetry.v1.TelemetryService/FindSpans", &[Role::Operator, Role::Coordinator]),
     rule("/mainstay.diagnostics.v1.DiagnosticsService/FindSubjects", OPERATOR_OR_CONSOLE),
     rule("/mainstay.diagnostics.v1.DiagnosticsService/Collect", OPERATOR_OR_CONSOLE),

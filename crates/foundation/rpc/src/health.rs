@@ -9,6 +9,7 @@ use proto::health::v1 as wire;
 use proto::health::v1::health_service_server::{HealthService, HealthServiceServer};
 use telemetry::problems::{CertificatePurpose, ProblemKind};
 use tonic::{Request, Response, Status};
+use world::clock_guard::ClockGuard;
 use world::{Mono, Wall, World};
 
 /// The health that a process reports. Cloning shares it.
@@ -23,6 +24,7 @@ struct Inner {
     serving: AtomicBool,
     views: OnceLock<Box<dyn Fn() -> Views + Send + Sync>>,
     metrics: OnceLock<String>,
+    clock: OnceLock<ClockGuard>,
     problems: Mutex<Vec<ProblemSource>>,
     certificates: Mutex<Vec<(CertificatePurpose, ExpirySource)>>,
     limited: OnceLock<Box<dyn Fn() -> Vec<wire::LimitedClient> + Send + Sync>>,
@@ -56,6 +58,7 @@ impl Health {
             serving: AtomicBool::new(false),
             views: OnceLock::new(),
             metrics: OnceLock::new(),
+            clock: OnceLock::new(),
             problems: Mutex::default(),
             certificates: Mutex::default(),
             limited: OnceLock::new(),
@@ -70,6 +73,11 @@ impl Health {
     /// Registers `views`, which returns the progress of the process's views of the store.
     pub fn views(&self, views: impl Fn() -> Views + Send + Sync + 'static) {
         let _first_wins = self.0.views.set(Box::new(views));
+    }
+
+    /// Offers the clock of a control process to the others, while it is confirmed.
+    pub fn offer_clock(&self, guard: &ClockGuard) {
+        let _first_wins = self.0.clock.set(guard.clone());
     }
 
     /// Records that the process serves metrics at `address`.
@@ -101,7 +109,7 @@ impl Health {
         let mut earliest = BTreeMap::new();
         for (purpose, expiry) in self.0.certificates.lock().iter() {
             if let Some(end) = expiry() {
-                earliest.entry(*purpose).and_modify(|other: &mut Wall| *other = end.min(*other)).or_insert(end);
+                earliest.entry(*purpose).and_modify(|other: &mut Wall| *other = end.earlier(*other)).or_insert(end);
             }
         }
         earliest
@@ -126,6 +134,8 @@ impl Health {
             purpose: purpose.name().to_owned(),
             expires_us: end.as_micros(),
         };
+        // One reading, so that no step can fall between the time and its confirmation.
+        let clock = inner.clock.get().map(ClockGuard::state);
         wire::CheckResponse {
             status: status.into(),
             release: inner.release.to_owned(),
@@ -138,7 +148,8 @@ impl Health {
             problems,
             problem_kinds,
             certificates: self.certificates().into_iter().map(certificate).collect(),
-            now_us: inner.world.wall().as_micros(),
+            now_us: clock.map_or_else(|| inner.world.wall(), |clock| clock.bounds().wall()).as_micros(),
+            is_clock_reference: clock.is_some_and(|clock| clock.is_reference()),
             limited: inner.limited.get().map(|limited| limited()).unwrap_or_default(),
         }
     }

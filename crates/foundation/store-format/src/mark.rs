@@ -212,3 +212,10 @@ fn check_mark(mark: Option<&(Mark, Revision)>, supported: Format) -> Result<Form
         State::Filling => Err(NotACell::Incomplete { from: mark.location.clone() }),
     }
 }
+
+/// Orders the record at `key` by its creation, for a retention. A restore loses that order, so only records from before the last
+/// change of the mark depend on their timestamp `created`.
+pub fn creation_order(reader: &Reader<'_>, key: &Key, created: Wall) -> impl Ord + use<> {
+    let marked = reader.entry(&Mark::KEY).map(|mark| mark.modified);
+    (reader.entry(key).map(|entry| entry.created).max(marked), created.sort_key())
+}

@@ -25,3 +25,11 @@ pub fn parse(text: &str) -> Option<Duration> {
     }
     total.map(Duration::from_micros)
 }
+
+/// Rounds a duration for a message, as in `3 days`.
+pub fn describe(span: Duration) -> String {
+    let seconds = span.as_secs();
+    let units = [(86_400, "days"), (3600, "hours"), (60, "minutes")];
+    let (length, unit) = units.into_iter().find(|(length, _)| seconds >= length * 3 / 2).unwrap_or((1, "s"));
+    format!("{} {unit}", seconds.saturating_add(length / 2) / length)
+}

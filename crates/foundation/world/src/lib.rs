@@ -9,6 +9,7 @@
 //!
 //! Out of scope: sockets, the file system at large, and environment variables.
 
+pub mod clock_guard;
 mod disk;
 pub mod duration;
 pub mod frames;
@@ -18,6 +19,7 @@ pub mod origin;
 pub mod os;
 pub mod permits;
 mod time;
+mod time_bounds;
 
 use std::future::Future;
 use std::pin::Pin;
@@ -26,6 +28,7 @@ use std::time::Duration;
 
 pub use disk::{Disk, DiskError, Folder, Log, Tally};
 pub use time::{Mono, Wall};
+pub use time_bounds::{CLOCK_CHECK_INTERVAL, TimeBounds};
 
 /// A boxed future that may move between threads.
 pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
@@ -38,6 +41,10 @@ pub trait Host: Send + Sync {
     fn now(&self) -> Mono;
     /// The wall clock. It may jump; nothing is ordered by it.
     fn wall(&self) -> Wall;
+    /// The guarded time. A host that wraps another must pass it on.
+    fn time(&self) -> TimeBounds {
+        TimeBounds::exact(self.wall())
+    }
     /// Completes at `when` or soon after.
     fn sleep_until(&self, when: Mono) -> BoxFuture<'static, ()>;
     /// Fills `bytes` with randomness that is fit for secrets (in the simulator: drawn from the seed).
@@ -76,6 +83,11 @@ impl World {
     /// The wall clock: for display and for certificates, never for ordering.
     pub fn wall(&self) -> Wall {
         self.host.wall()
+    }
+
+    /// The time for decisions about expiry and schedules.
+    pub fn time(&self) -> TimeBounds {
+        self.host.time()
     }
 
     /// Waits for `span`.

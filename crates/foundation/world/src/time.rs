@@ -43,7 +43,10 @@ impl Sub for Mono {
     }
 }
 
-/// A moment on the wall clock: microseconds since 1970-01-01T00:00:00Z.
+/// A timestamp from the wall clock of some host: microseconds since 1970-01-01T00:00:00Z.
+///
+/// Any such clock can be wrong, so timestamps have neither an order nor a difference. Measure durations with [`Mono`], and decide
+/// about expiry with [`TimeBounds`](crate::TimeBounds). `docs/clocks.md` lists every exception.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Wall(u64);
 
@@ -61,6 +64,39 @@ impl Wall {
     /// Whole seconds since the Unix epoch.
     pub const fn as_secs(self) -> u64 {
         self.0 / 1_000_000
+    }
+
+    /// Its position in a list or a queue. It does not show which of two events was first.
+    pub const fn sort_key(self) -> u64 {
+        self.0
+    }
+
+    /// The timestamp `span` earlier.
+    #[must_use]
+    pub fn before(self, span: Duration) -> Wall {
+        Wall(self.0.saturating_sub(u64::try_from(span.as_micros()).unwrap_or(u64::MAX)))
+    }
+
+    /// Compares two timestamps for display, or two of one origin.
+    pub const fn is_before(self, other: Wall) -> bool {
+        self.0 < other.0
+    }
+
+    /// The lesser of two timestamps.
+    #[must_use]
+    pub fn earlier(self, other: Wall) -> Wall {
+        Wall(self.0.min(other.0))
+    }
+
+    /// The greater of two timestamps.
+    #[must_use]
+    pub fn later(self, other: Wall) -> Wall {
+        Wall(self.0.max(other.0))
+    }
+
+    /// The time since `earlier` if both clocks were right, or zero if that is later. For display, and for two of one origin.
+    pub const fn apparent_since(self, earlier: Wall) -> Duration {
+        Duration::from_micros(self.0.saturating_sub(earlier.0))
     }
 }
 

@@ -53,6 +53,6 @@ impl LogHistory {
     pub(crate) fn since(&self, node: Option<&str>, since: Wall) -> Vec<TimedRecord> {
         // A record starts with its node, so the records of other nodes need no decoding.
         let prefix = Record { node: node.unwrap_or_default().to_owned(), entry: None }.encode_to_vec();
-        self.records.iter().filter(|it| it.time >= since && it.record.starts_with(&prefix)).cloned().collect()
+        self.records.iter().filter(|it| !it.time.is_before(since) && it.record.starts_with(&prefix)).cloned().collect()
     }
 }

@@ -124,7 +124,7 @@ impl Hypervisor {
 /// The first part of the output of `uptime`.
 fn uptime(booted: Wall, now: Wall) -> String {
     let minute = |seconds: u64| (seconds / 3600 % 24, seconds / 60 % 60);
-    let ((hour, past), up) = (minute(now.as_secs()), now.as_secs().saturating_sub(booted.as_secs()));
+    let ((hour, past), up) = (minute(now.as_secs()), now.apparent_since(booted).as_secs());
     let (days, (hours, minutes)) = (up / 86_400, minute(up));
     let days = match days {
         0 => String::new(),

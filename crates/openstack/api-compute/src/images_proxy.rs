@@ -149,7 +149,7 @@ async fn found(cloud: &Compute, caller: &Caller, pairs: &[(String, String)]) -> 
         list.in_order(reader, SortOrder::default(), None).filter(|image| admits(&filters, image)).collect::<Vec<_>>()
     });
     let mut all = all.await?;
-    all.sort_by_key(|image| (std::cmp::Reverse(image.created), image.id));
+    all.sort_by_key(|image| (std::cmp::Reverse(image.created.sort_key()), image.id));
     Ok(all)
 }
 

@@ -40,23 +40,22 @@ impl UsagePeriod {
             parsed.map(Some).ok_or_else(|| Fault::bad_request(format!("Datetime is in invalid format: {text}")))
         };
         let end = time_param("end")?.unwrap_or(now);
-        let start =
-            time_param("start")?.unwrap_or(Wall::from_micros(end.as_micros().saturating_sub(DEFAULT_PERIOD_US)));
-        if start > end {
+        let start = time_param("start")?.unwrap_or(end.before(std::time::Duration::from_micros(DEFAULT_PERIOD_US)));
+        if end.is_before(start) {
             return Err(Fault::bad_request("Invalid start time. The start time cannot occur after the end time."));
         }
-        Ok(UsagePeriod { now, start, end: end.min(now.max(start)) })
+        Ok(UsagePeriod { now, start, end: end.earlier(now.later(start)) })
     }
 
     fn hours(&self, server: &Server) -> f64 {
-        let from = self.start.max(server.launched.unwrap_or(server.created));
-        let until = self.end.min(server.terminated.unwrap_or(self.now));
-        until.as_micros().saturating_sub(from.as_micros()) as f64 / 3.6e9
+        let from = self.start.later(server.launched.unwrap_or(server.created));
+        let until = self.end.earlier(server.terminated.unwrap_or(self.now));
+        until.apparent_since(from).as_secs_f64() / 3600.0
     }
 
     /// Whether a server's hours count: it was launched before the end of the period.
     fn counts(&self, server: &Server) -> bool {
-        server.launched.is_some_and(|launched| launched <= self.end)
+        server.launched.is_some_and(|launched| !self.end.is_before(launched))
     }
 }
 
@@ -80,7 +79,7 @@ fn servers_of(
     let after = page.marker().map(|marker| marker_server(reader, owner, marker)).transpose()?;
     let start = span.start;
     let all = in_order(reader, Existence::All, owner, after.as_ref(), span.now, move |listed| {
-        listed.deleted.is_none_or(|deleted| deleted > start)
+        listed.deleted.is_none_or(|deleted| start.is_before(deleted))
     });
     let counted = all.filter(|found| !matches!(found, Ok(server) if !span.counts(server)));
     Ok(fill(counted, *limit)?)
@@ -122,7 +121,7 @@ fn usage(project: &str, servers: &[Server], span: &UsagePeriod, detailed: bool) 
                 "started_at": iso_micro(started),
                 "ended_at": server.terminated.map(iso_micro),
                 "state": if server.terminated.is_some() { "terminated" } else { server.vm_state() },
-                "uptime": server.terminated.unwrap_or(span.now).as_secs().saturating_sub(started.as_secs()),
+                "uptime": server.terminated.unwrap_or(span.now).apparent_since(started).as_secs(),
             }));
         }
     }

@@ -82,7 +82,7 @@ impl Field {
                 let size = |image: &Image| image.content().map(|content| content.size_bytes);
                 size(one).cmp(&size(other))
             }
-            Field::Created | Field::Updated => self.timestamp(one).cmp(&self.timestamp(other)),
+            Field::Created | Field::Updated => self.timestamp(one).sort_key().cmp(&self.timestamp(other).sort_key()),
             Field::MinDisk => one.min_disk_gib.cmp(&other.min_disk_gib),
             Field::MinRam => one.min_ram_mib.cmp(&other.min_ram_mib),
             Field::Id

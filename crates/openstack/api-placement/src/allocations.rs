@@ -178,7 +178,7 @@ pub(crate) async fn of_provider(Path(id): Path<String>, request: Request) -> Res
             one["consumer_generation"] = Value::from(generation(&claim));
         }
         all.insert(claim.consumer.to_string(), one);
-        newest = newest.max(claim.client_updated);
+        newest = newest.into_iter().chain(claim.client_updated).reduce(world::Wall::later);
     }
     let out = json!({ "allocations": all, "resource_provider_generation": of_provider });
     Ok(request.json_response(out, newest.unwrap_or_else(|| request.now())))

@@ -78,7 +78,7 @@ pub(crate) async fn list(request: Request) -> Result<Response, Fault> {
         other => with_context("Invalid trait(s) in \"required\" parameter", other),
     })?;
     let found = gathered.matching(&filter)?;
-    let newest = found.iter().map(|found| found.provider.updated).max();
+    let newest = found.iter().map(|found| found.provider.updated).reduce(world::Wall::later);
     let shown: Vec<Value> = found.iter().map(|found| shown(&request, found)).collect();
     Ok(request.json_response(json!({ "resource_providers": shown }), newest.unwrap_or_else(|| request.now())))
 }

@@ -126,8 +126,8 @@ impl Filter {
             Filter::Time { of, compared, to, holds } => {
                 let time = of(&info.volume);
                 let is_match = match compared {
-                    Comparison::Before => time < *to,
-                    Comparison::After => time > *to,
+                    Comparison::Before => time.is_before(*to),
+                    Comparison::After => to.is_before(time),
                     Comparison::At => time == *to,
                 };
                 is_match == *holds

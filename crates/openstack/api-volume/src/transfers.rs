@@ -106,7 +106,7 @@ fn visible_transfers(
             found.extend(reader.get::<Transfer>(&volume.id)?.map(|(transfer, _)| (transfer, volume)));
         }
     }
-    found.sort_by_key(|(transfer, _)| transfer.created);
+    found.sort_by_key(|(transfer, _)| transfer.created.sort_key());
     Ok(found)
 }
 

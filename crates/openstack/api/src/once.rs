@@ -221,8 +221,9 @@ impl KeyedRequest<'_> {
         let mut response = match Answer::of(&record, &self.name).and_then(to_response) {
             Some(response) => response,
             None => {
-                let now = self.cx.platform.world.wall();
-                if !ended && record.at <= now && now < record.at + RESPONSE_SPAN {
+                let time = self.cx.platform.world.time();
+                if !ended && time.has_probably_passed(record.at) && !time.has_probably_passed(record.at + RESPONSE_SPAN)
+                {
                     return Err(in_flight());
                 }
                 let resumed =

@@ -102,7 +102,8 @@ impl ScheduleCase {
     pub(super) fn missed(self, cell: &Cell) -> Option<String> {
         let schedule = records::<Schedule>(cell).pop();
         let is_done = schedule.as_ref().is_some_and(|it| {
-            it.failure.is_none() && matches!(it.backups[..], [older, newer] if older.started + LEAD <= newer.started)
+            it.failure.is_none()
+                && matches!(it.backups[..], [older, newer] if newer.started.apparent_since(older.started) >= LEAD)
         });
         (!is_done).then(|| format!("{} has not taken its backup: {schedule:?}", self.name()))
     }
@@ -131,7 +132,9 @@ async fn wait_for_backup(cell: &Cell) -> Option<Schedule> {
     for _ in 0..POLLS_MAX {
         content::write(cell);
         let schedule = records::<Schedule>(cell).pop()?;
-        if schedule.due > Some(cell.outside.wall() + LEAD * 2) && schedule.running.is_none() && !schedule.needs_pruning
+        if schedule.due.is_some_and(|due| due.apparent_since(cell.outside.wall()) > LEAD * 2)
+            && schedule.running.is_none()
+            && !schedule.needs_pruning
         {
             return Some(schedule);
         }

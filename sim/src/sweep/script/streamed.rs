@@ -118,7 +118,7 @@ impl StreamedCase {
         let all = records::<VolumeRecord>(cell);
         let is_streamed = |it: &VolumeRecord| it.image.as_ref().is_some_and(|image| image.is_streamed);
         let mut complete: Vec<_> = all.iter().filter(|it| it.as_backup().is_some() && is_streamed(it)).collect();
-        complete.sort_by_key(|backup| backup.created);
+        complete.sort_by_key(|backup| backup.created.sort_key());
         let failed = all.iter().filter(|it| it.is_failed_copy).count();
         let volume = all.iter().find(|it| it.as_volume().is_some());
         let captures = volume.and_then(|it| {
@@ -152,7 +152,10 @@ impl StreamedCase {
 async fn cancel(cell: &Cell) {
     cell.outside.sleep(SLOW.min / 2).await;
     let backups = records::<VolumeRecord>(cell).into_iter().filter(|it| it.as_backup().is_some());
-    let Some(latest) = backups.max_by_key(|backup| backup.created).map(|backup| backup.id.to_string()) else { return };
+    let Some(latest) = backups.max_by_key(|backup| backup.created.sort_key()).map(|backup| backup.id.to_string())
+    else {
+        return;
+    };
     let answer = cell.ask(move |control| {
         Box::pin(async move {
             let (cx, named) = (cx(&control, "req-cancel"), (ResourceKind::Backups, latest.as_str()));

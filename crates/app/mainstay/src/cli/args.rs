@@ -3,6 +3,7 @@
 mod audit_log;
 mod backup;
 mod bundle;
+pub mod clock;
 mod configuration;
 mod infrastructure;
 mod joining;
@@ -81,6 +82,9 @@ pub enum Command {
     Down(Down),
     /// Shut the whole cell down for power work: servers, nodes, then control hosts. All return with the power.
     Shutdown(shutdown::ShutdownArgs),
+    /// Check or confirm the clock of this control host, after a jump or a long shutdown.
+    #[command(subcommand)]
+    Clock(clock::ClockCommand),
     /// Show problems with their fixes, processes, and the members of etcd.
     Status(StatusArgs),
     /// Show the CPU, memory, disk and network use of nodes and servers.

@@ -30,7 +30,11 @@ pub fn run(args: &BundleArgs) -> anyhow::Result<()> {
     let collected = runtime.block_on(async {
         let world = OsHost::world(tokio::runtime::Handle::current(), &home.path("run"));
         let since = moment::parse(&args.since, world.wall(), RangeEnd::Since).context("--since")?;
-        ensure!(since <= world.wall(), "--since {} is in the future. Times without an offset are UTC", args.since);
+        ensure!(
+            !world.wall().is_before(since),
+            "--since {} is in the future. Times without an offset are UTC",
+            args.since
+        );
         let credentials = home.credentials(&world, Role::Operator, "admin");
         let caller = credentials.map(|credentials| (home.identity(Role::Operator, "admin"), credentials));
         let plan = Box::pin(bundle_plan::of(&world, &home, caller, since, args.server.clone(), args.timeout)).await;

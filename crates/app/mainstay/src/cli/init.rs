@@ -26,6 +26,7 @@ pub fn run(args: &Init) -> anyhow::Result<()> {
             ..HomeOptions::default()
         };
         let home = Home::open_or_create(&world, &args.home, &options)?;
+        crate::home::clock::confirm(&world, &home)?;
         let (cell, dir) = (&home.cell.name, home.path("").display().to_string());
         let value = serde_json::json!({ "cell": cell, "home": dir });
         stdout::print(args.format.get(), &format!("created the cell {cell} in {dir}\n"), &value)

@@ -9,7 +9,7 @@ use super::table::{columns, span};
 pub(super) fn tables(status: &wire::GetStatusResponse, now: Wall) -> String {
     let mut out = String::new();
     if !status.limited.is_empty() {
-        let ago = |at_us: u64| format!("{} ago", span(now.as_micros().saturating_sub(at_us) / 1_000_000));
+        let ago = |at_us: u64| format!("{} ago", span(now.apparent_since(Wall::from_micros(at_us)).as_secs()));
         let row = |client: &wire::LimitedClient| {
             vec![
                 label(&client.kind, &client.id, &client.name, &client.domain),

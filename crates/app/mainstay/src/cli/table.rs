@@ -77,7 +77,7 @@ pub(super) fn as_of(as_of_us: u64, now: Wall) -> String {
     if as_of_us == 0 {
         return String::new();
     }
-    let age = now.as_secs().saturating_sub(Wall::from_micros(as_of_us).as_secs());
+    let age = now.apparent_since(Wall::from_micros(as_of_us)).as_secs();
     format!("this answer is {age} s old and may be out of date\n\n")
 }
 
@@ -230,7 +230,7 @@ pub(super) fn nodes(nodes: &[wire::Node], now: Wall, colours: Colours) -> String
 pub(super) fn evidence(text: &str, since_us: u64, now: Wall) -> String {
     match since_us {
         0 => text.to_owned(),
-        since => format!("{text}, for {}", span(now.as_micros().saturating_sub(since) / 1_000_000)),
+        since => format!("{text}, for {}", span(now.apparent_since(Wall::from_micros(since)).as_secs())),
     }
 }
 

@@ -8,6 +8,7 @@ mod base;
 mod cell_metrics;
 mod certificate;
 mod client_files;
+mod clock;
 mod console_bundles;
 mod key_services;
 mod public;
@@ -367,6 +368,7 @@ async fn start_with_store(base: Base) -> anyhow::Result<RunningControl> {
         cell_metrics::start(&process.base, view, &operator);
         webhook::start(&process.base, &operator, process.owners());
         upgrade::follow(world, view, &membership.directory);
+        usage::clock_faults::start(&process.base.clock.guard, view, &membership.own.to_string());
         usage::inventory::start(world, view, &membership.own.to_string());
     }
     let (api, api_ended) = match public {

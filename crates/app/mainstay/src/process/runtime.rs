@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::runtime::{Builder, Handle, Runtime};
-use world::{BoxFuture, Disk, Host, Mono, Wall, World};
+use world::{BoxFuture, Disk, Host, Mono, TimeBounds, Wall, World};
 
 /// The number of tasks that a busy worker polls between two checks of sockets and timers.
 ///
@@ -49,6 +49,10 @@ impl Host for OtherRuntime {
 
     fn wall(&self) -> Wall {
         self.world.wall()
+    }
+
+    fn time(&self) -> TimeBounds {
+        self.world.time()
     }
 
     fn sleep_until(&self, when: Mono) -> BoxFuture<'static, ()> {

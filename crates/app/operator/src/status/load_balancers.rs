@@ -26,7 +26,11 @@ fn problem(reader: &Reader<'_>, id: BalancerId, now: Wall) -> Option<Problem> {
     let cause = match (&balancer.failure, &balancer.node) {
         (Some(reason), _) => format!("is in ERROR ({})", bounded(reason)),
         (None, _) if balancer.deleting => return None,
-        (None, None) => (balancer.common.updated + PLACEMENT_WAIT_MAX < now).then(|| "has no node".to_owned())?,
+        (None, None) => {
+            // A date in the future must not hide it.
+            let age = now.apparent_since(balancer.common.updated).max(balancer.common.updated.apparent_since(now));
+            (age > PLACEMENT_WAIT_MAX).then(|| "has no node".to_owned())?
+        }
         (None, Some(node)) => {
             let reason = health::of(reader, &balancer).ok()??.problem?;
             format!("does not run on {node} ({})", bounded(&reason))

@@ -115,7 +115,10 @@ fn of_router(reader: &Reader<'_>, settings: &Settings, router: Router, down: &Do
     if nodes.iter().any(|node| !down.contains_key(node)) {
         return None;
     }
-    let last = nodes.iter().filter_map(|name| down.get_key_value(name)).max_by_key(|(_, node)| node.since);
+    let last = nodes
+        .iter()
+        .filter_map(|name| down.get_key_value(name))
+        .max_by_key(|(_, node)| node.since.map(world::Wall::sort_key));
     let cause = match last {
         Some((name, node)) => format!("its last gateway node {name} {}", node.state),
         None => format!("none of its nodes has a bridge to the physical network {physical}"),

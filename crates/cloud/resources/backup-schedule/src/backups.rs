@@ -89,7 +89,8 @@ impl Source {
         owners: &Owners,
         txn: &mut Txn,
     ) -> Result<ScheduledBackup, AcceptError> {
-        let (id, started) = (world::ids::random_uuid(cx.world()), cx.world().wall());
+        let id = world::ids::random_uuid(cx.world());
+        let started = cx.world().time().estimate();
         match self {
             Source::Server(server, revision) => {
                 let new = servers::backup::NewBackup {
@@ -121,7 +122,7 @@ impl Source {
 
     /// Adds to `txn` the report of `miss` to the owner: a failed action of a server, or a message about a volume.
     pub(crate) fn report(&self, cx: &Cx, reader: &Reader<'_>, miss: &Miss, txn: &mut Txn) {
-        let now = cx.world().wall();
+        let now = cx.world().time().estimate();
         match self {
             Source::Server(server, _) => {
                 let begun = Action::begun(cx, server, ACTION);
@@ -136,6 +137,7 @@ impl Source {
                 let text = format!("{} {}", message.text, miss.detail).trim_end().to_owned();
                 let request_id = cx.request().map(ToString::to_string).unwrap_or_default();
                 UserMessage { text, request_id, ..message }.add(reader, txn);
+                volumes::message::delete_expired(reader, cx.world().time(), txn);
             }
         }
     }

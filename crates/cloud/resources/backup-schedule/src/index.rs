@@ -25,6 +25,8 @@ const VOLUME_SCHEDULE: &str = "backup schedule of a volume";
 const CHANGED: &str = "changed ";
 /// Schedules by due time.
 const BY_DUE: &str = "backup schedule by due time";
+/// Schedules by the time one period before that, which is past unless a clock was wrong.
+const BY_PERIOD_START: &str = "backup schedule by start of period";
 /// Schedules under [`ACTIVE`] and [`FAILING`].
 const BY_STATE: &str = "backup schedule by state";
 /// A backup is running, or the retention has to be applied.
@@ -72,6 +74,7 @@ pub fn indexes() -> Vec<Index> {
             },
         ),
         Index::of::<Schedule>(BY_DUE, |it, terms| terms.extend(it.due.map(due_term))),
+        Index::of::<Schedule>(BY_PERIOD_START, |it, terms| terms.extend(period_start(it).map(due_term))),
         Index::of(BY_STATE, state_terms),
     ];
     indexes.extend(overview::indexes());
@@ -135,6 +138,10 @@ fn orphaned(subject: Option<Subject>, policy: Option<Policy>) -> Vec<String> {
     changed_terms(subject.filter(|_| policy.is_none()))
 }
 
+fn period_start(schedule: &Schedule) -> Option<Wall> {
+    Some(schedule.due?.before(schedule.policy.parse::<volumes::backup_policy::Policy>().ok()?.timetable.period()))
+}
+
 fn due_term(due: Wall) -> String {
     format!("{:016x}", due.as_micros())
 }
@@ -165,4 +172,10 @@ pub(crate) fn by_due<'r>(reader: &'r Reader<'_>) -> impl DoubleEndedIterator<Ite
 /// The subjects whose schedule is [`ACTIVE`] or [`FAILING`].
 pub(crate) fn in_state(reader: &Reader<'_>, state: &str) -> Vec<Subject> {
     reader.keys_by(BY_STATE, state).filter_map(subject_at).collect()
+}
+
+/// The subjects whose backup is due more than their policy's own period after `now`.
+pub(crate) fn beyond_period(reader: &Reader<'_>, now: Wall) -> Vec<Subject> {
+    let first = due_term(now);
+    reader.terms_under(BY_PERIOD_START, "", (Some(&first), None)).filter_map(|(_, key)| subject_at(key)).collect()
 }

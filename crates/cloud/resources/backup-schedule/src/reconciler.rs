@@ -17,13 +17,13 @@ use store_format::Mark;
 use telemetry::{Cx, Ring};
 use volumes::{VolumeRecord, Volumes};
 use world::origin::{Actor, ActorType, Origin};
-use world::{Mono, Wall, World};
+use world::{CLOCK_CHECK_INTERVAL, Mono, TimeBounds, Wall, World};
 
 use crate::backups::{self, BackupState, Source};
 use crate::index;
 use crate::miss::Miss;
 use crate::record::{Schedule, Subject};
-use crate::step::{StepContext, effective_policy};
+use crate::step::{StepContext, effective_policy, period_if_ahead, rewind};
 
 /// The tables whose changes can make a step possible.
 const TABLES: &[&str] =
@@ -34,8 +34,6 @@ const SCAN_PAUSE: Duration = Duration::from_secs(1);
 const STAGGER: Duration = Duration::from_secs(1);
 /// The pause before a step that has failed is repeated.
 const RETRY_PAUSE: Duration = Duration::from_secs(5);
-/// The longest timer, since the wall clock may be set.
-const SLEEP_MAX: Duration = Duration::from_secs(600);
 /// The timeout of one commit.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The longest time for which a due backup waits for a busy server or volume.
@@ -48,7 +46,7 @@ const CATCH_UP_SPREAD: Duration = Duration::from_secs(150);
 pub fn start(ring: &Arc<Ring>, view: &Arc<View>, own: &str, owners: &Owners) {
     let world = ring.world().clone();
     let reconciler = Reconciler {
-        started: world.wall(),
+        started: world.now(),
         volumes: Volumes::new(&world, view, owners, Arc::new(ServerRecords)),
         world,
         ring: Arc::clone(ring),
@@ -66,7 +64,7 @@ struct Reconciler {
     volumes: Volumes,
     own: String,
     owners: Owners,
-    started: Wall,
+    started: Mono,
 }
 
 /// A subject whose schedule needs a step.
@@ -77,14 +75,14 @@ struct Pending {
 }
 
 /// The subjects that need a step, and the next due time of the others.
-fn scan(reader: &Reader<'_>, now: Wall) -> (BTreeSet<Subject>, Option<Wall>) {
+fn scan(reader: &Reader<'_>, time: TimeBounds) -> (BTreeSet<Subject>, Option<Wall>) {
     if !store_format::mark::has_format(reader, Format::V3) {
         return (BTreeSet::new(), None);
     }
     let mut subjects = index::changed(reader);
     subjects.extend(index::in_state(reader, index::ACTIVE).into_iter().filter(|it| !is_waiting(reader, *it)));
     for (due, subject) in index::by_due(reader) {
-        if due > now {
+        if !time.has_probably_passed(due) {
             return (subjects, Some(due));
         }
         subjects.insert(subject);
@@ -102,9 +100,11 @@ fn is_waiting(reader: &Reader<'_>, subject: Subject) -> bool {
 impl Reconciler {
     async fn run(&self) {
         let mut pending: BTreeMap<Subject, Pending> = BTreeMap::new();
+        let mut rewound = BTreeMap::new();
         loop {
-            let wall = self.world.wall();
-            let (seen, (subjects, next_due)) = self.view.peek(|reader| (reader.revision(), scan(reader, wall)));
+            self.rewind(&mut rewound).await;
+            let time = self.world.time();
+            let (seen, (subjects, next_due)) = self.view.peek(|reader| (reader.revision(), scan(reader, time)));
             pending.retain(|subject, _| subjects.contains(subject));
             // A step that has changed nothing causes no further change either.
             let rescan = (!subjects.is_empty()).then_some(RETRY_PAUSE);
@@ -124,16 +124,32 @@ impl Reconciler {
                     }
                 }
             }
-            let (now, wall) = (self.world.now(), self.world.wall());
-            let until_due = next_due.map(|due| Duration::from_micros(due.as_micros().saturating_sub(wall.as_micros())));
+            let now = self.world.now();
+            let until_due = next_due.map(|due| due.apparent_since(self.world.time().estimate()));
             let timer = pending.values().map(|it| it.next_attempt.since(now)).chain(until_due).chain(rescan).min();
             let changed = async {
                 self.view.changed(TABLES, seen).await;
                 self.world.sleep(SCAN_PAUSE).await;
             };
             match timer {
-                Some(timer) => drop(self.world.timeout(timer.min(SLEEP_MAX), changed).await),
+                Some(timer) => drop(self.world.timeout(timer.min(CLOCK_CHECK_INTERVAL), changed).await),
                 None => changed.await,
+            }
+        }
+    }
+
+    /// Replaces the due times that a wrong clock has computed. `rewound` has the end of each subject's pause: a coordinator that is
+    /// still ahead takes a backup after each replacement, and a stream of those would displace the older ones.
+    async fn rewind(&self, rewound: &mut BTreeMap<Subject, Mono>) {
+        rewound.retain(|_, until| *until > self.world.now());
+        let time = self.world.time();
+        for subject in self.view.peek(|reader| index::beyond_period(reader, time.estimate())) {
+            let period =
+                self.view.peek(|reader| period_if_ahead(reader, &reader.get::<Schedule>(&subject).ok()??.0, time));
+            let Some(period) = period.filter(|_| !rewound.contains_key(&subject)) else { continue };
+            let committed = self.view.decide(|reader, txn| rewind(reader, subject, time, txn)).await;
+            if committed.is_ok() {
+                rewound.insert(subject, self.world.now() + period);
             }
         }
     }
@@ -142,7 +158,7 @@ impl Reconciler {
     fn due(&self, subject: Subject) -> Option<(Wall, Duration)> {
         self.view.peek(|reader| {
             let (schedule, _) = reader.get::<Schedule>(&subject).ok()??;
-            let due = schedule.due.filter(|due| *due <= self.world.wall())?;
+            let due = schedule.due.filter(|due| self.world.time().has_probably_passed(*due))?;
             Some((due, effective_policy(reader, &schedule.policy).ok()?.timetable.period()))
         })
     }
@@ -152,7 +168,8 @@ impl Reconciler {
         let owners = self.owners.live();
         let rank =
             rendezvous::rank(OperationId::from_uuid(subject.uuid()), &self.own, owners.iter().map(String::as_str));
-        let missed = self.due(subject).filter(|(due, _)| *due < self.started);
+        let uptime = self.world.now().since(self.started);
+        let missed = self.due(subject).filter(|(due, _)| self.world.time().has_probably_passed(*due + uptime));
         let catch_up = missed.map_or(0, |(_, period)| {
             let spread = (period / 8).min(CATCH_UP_SPREAD).as_secs().max(1);
             spread + subject.seed() % spread

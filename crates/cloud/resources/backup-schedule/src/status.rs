@@ -4,25 +4,33 @@ use std::collections::BTreeMap;
 
 use store::Reader;
 use telemetry::problems::{Problem, ProblemKind};
-use volumes::backup_policy::PERIOD_MAX;
-use world::Wall;
+use world::TimeBounds;
 
 use crate::backups::time_text;
 use crate::index;
 use crate::reconciler::PATIENCE_MAX;
 use crate::record::{Schedule, Subject};
-use crate::step::has_project;
+use crate::step::{has_project, period_if_ahead};
 
 /// The most schedules that are reported.
 const REPORTED_MAX: usize = 1000;
 
 /// One problem for each schedule whose last backup has failed or was missed, or that is not advancing.
-pub fn problems(reader: &Reader<'_>, now: Wall) -> Vec<Problem> {
-    let overdue = index::by_due(reader).take_while(|(due, _)| *due + PATIENCE_MAX * 2 < now);
-    let too_far = index::by_due(reader).rev().take_while(|(due, _)| *due > now + PERIOD_MAX * 2);
+pub fn problems(reader: &Reader<'_>, time: TimeBounds) -> Vec<Problem> {
+    let overdue = index::by_due(reader).take_while(|(due, _)| time.has_probably_passed(*due + PATIENCE_MAX * 2));
+    let too_far = index::beyond_period(reader, time.estimate()).into_iter().filter_map(|subject| {
+        let schedule = reader.get::<Schedule>(&subject).ok()??.0;
+        Some((period_if_ahead(reader, &schedule, time).and(schedule.due)?, subject))
+    });
     let overdue = overdue.map(|(due, subject)| (subject, format!("a backup has been due since {}", time_text(due))));
     let too_far = too_far.map(|(due, subject)| {
-        (subject, format!("a wrong clock has scheduled the next backup for {}; change the policy", time_text(due)))
+        (
+            subject,
+            format!(
+                "a wrong clock has scheduled the next backup for {}, which is corrected within one period",
+                time_text(due)
+            ),
+        )
     });
     let mut found: BTreeMap<Subject, Option<String>> =
         index::in_state(reader, index::FAILING).into_iter().map(|subject| (subject, None)).collect();

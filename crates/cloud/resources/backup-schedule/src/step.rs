@@ -1,18 +1,48 @@
 //! The next commit of one schedule. Every commit writes the schedule's record, and has its revision as a precondition.
 
+use std::time::Duration;
+
 use auth::ProjectId;
 use dispatch::Owners;
 use identity::record::Project;
+use planted::Bug;
 use servers::AcceptError;
 use store::{DecodeError, Reader, Record, Txn};
 use telemetry::Cx;
 use volumes::Volumes;
 use volumes::backup_policy::{Policy, PolicyError};
-use world::Wall;
+use world::{TimeBounds, Wall};
 
 use crate::backups::{self, BackupState, Source};
 use crate::miss::{self, Miss};
 use crate::record::{Schedule, ScheduledBackup, Subject};
+
+/// The skew between coordinators that causes no second backup. A shorter period has its own length instead.
+const SKEW_MAX: Duration = Duration::from_secs(300);
+
+/// The period of a schedule whose due time only a clock that was ahead can have computed.
+pub(crate) fn period_if_ahead(reader: &Reader<'_>, schedule: &Schedule, time: TimeBounds) -> Option<Duration> {
+    let period = effective_policy(reader, &schedule.policy).ok()?.timetable.period();
+    let is_ahead = !time.has_probably_passed(schedule.due?.before(period + period.min(SKEW_MAX)));
+    (is_ahead && !planted::is(Bug::ScheduleStaysAhead)).then_some(period)
+}
+
+/// Adds to `txn` a new due time for such a schedule.
+pub(crate) fn rewind(
+    reader: &Reader<'_>,
+    subject: Subject,
+    time: TimeBounds,
+    txn: &mut Txn,
+) -> Result<(), AcceptError> {
+    if let Some((mut schedule, revision)) = reader.get::<Schedule>(&subject)?
+        && period_if_ahead(reader, &schedule, time).is_some()
+        && let Ok(policy) = effective_policy(reader, &schedule.policy)
+    {
+        schedule.due = Some(policy.timetable.next_after(time.estimate(), subject.seed()));
+        txn.replace(schedule.key(), revision, schedule.encode());
+    }
+    Ok(())
+}
 
 /// The inputs of a step besides the store.
 pub(crate) struct StepContext<'a> {
@@ -64,7 +94,9 @@ impl StepContext<'_> {
         schedule: &mut Schedule,
         txn: &mut Txn,
     ) -> Result<(), AcceptError> {
-        let (now, text) = (self.cx.world().wall(), source.policy().unwrap_or_default().to_owned());
+        let time = self.cx.world().time();
+        let now = time.estimate();
+        let text = source.policy().unwrap_or_default().to_owned();
         let policy = effective_policy(reader, &text);
         if !has_project(reader, &schedule.project)? {
             *schedule = Schedule { policy: text, ..Schedule::new(schedule.subject, schedule.project.clone()) };
@@ -73,7 +105,7 @@ impl StepContext<'_> {
         if schedule.policy != text {
             schedule.policy = text;
             // A backup that is due already is not dropped.
-            let overdue = schedule.due.filter(|due| *due <= now);
+            let overdue = schedule.due.filter(|due| time.has_probably_passed(*due));
             let first = |policy: &Policy| policy.timetable.next_after(now, schedule.subject.seed());
             schedule.due = policy.as_ref().ok().map(|policy| overdue.unwrap_or_else(|| first(policy)));
             if let Err(error) = policy {
@@ -94,7 +126,7 @@ impl StepContext<'_> {
             source.require_unchanged(txn);
             return Ok(self.prune(reader, &policy, schedule, txn)?);
         }
-        match schedule.due.filter(|due| *due <= now) {
+        match schedule.due.filter(|due| time.has_probably_passed(*due)) {
             Some(due) => self.start(reader, source, (&policy, due), schedule, txn),
             None => Ok(()),
         }
@@ -109,10 +141,11 @@ impl StepContext<'_> {
         schedule: &mut Schedule,
         txn: &mut Txn,
     ) -> Result<(), AcceptError> {
-        let (now, seed) = (self.cx.world().wall(), schedule.subject.seed());
+        let now = self.cx.world().time().estimate();
+        let seed = schedule.subject.seed();
         let latest = policy.timetable.latest(now, seed);
         // All backups that an outage has missed become one.
-        if due + policy.timetable.period() <= latest {
+        if !latest.is_before(due + policy.timetable.period()) {
             schedule.due = Some(latest);
             self.record_miss(reader, &source, &Miss::new(miss::LATE), schedule, txn);
             return Ok(());
@@ -156,7 +189,7 @@ impl StepContext<'_> {
         }
         schedule.backups = existing.iter().map(|(backup, _)| *backup).collect();
         let deletion = |backup: ScheduledBackup| Some((backup, self.deletion(reader, schedule, backup).ok()?));
-        match expired(policy, &existing).into_iter().find_map(deletion) {
+        match expired(policy, &existing, self.cx.world().time()).into_iter().find_map(deletion) {
             Some((deleted, deletion)) => {
                 if !backups::is_partial(schedule.subject, deleted.id, &deletion) {
                     schedule.backups.retain(|backup| *backup != deleted);
@@ -195,10 +228,17 @@ fn settle(reader: &Reader<'_>, schedule: &mut Schedule) -> Result<bool, DecodeEr
 /// The backups that the policy no longer retains, the oldest first. `existing` says of each whether it is good.
 ///
 /// An unusable backup never displaces a good one. It is retained as if it were good, since its data may return.
-pub(crate) fn expired(policy: &Policy, existing: &[(ScheduledBackup, bool)]) -> Vec<ScheduledBackup> {
+pub(crate) fn expired(policy: &Policy, existing: &[(ScheduledBackup, bool)], time: TimeBounds) -> Vec<ScheduledBackup> {
     let retained = |backups: Vec<ScheduledBackup>| {
-        let started: Vec<Wall> = backups.iter().map(|backup| backup.started).collect();
-        let flags = policy.retention.retained(&started);
+        let mut started: Vec<Wall> = backups.iter().map(|backup| backup.started).collect();
+        let as_dated = policy.retention.retained(&started);
+        // A wrong date would count as a new day, month and year. No backup is later than its successor, or than the present.
+        let mut limit = time.earliest();
+        for date in started.iter_mut().rev() {
+            limit = limit.earlier(*date);
+            *date = limit;
+        }
+        let flags = as_dated.into_iter().zip(policy.retention.retained(&started)).map(|(one, other)| one || other);
         backups.into_iter().zip(flags).filter_map(|(backup, is_retained)| is_retained.then_some(backup))
     };
     let all: Vec<ScheduledBackup> = existing.iter().map(|(backup, _)| *backup).collect();

@@ -14,7 +14,7 @@ use store_format::Mark;
 use telemetry::Ring;
 use volumes::{UserMessage, VolumeId, VolumeRecord};
 use world::ids::uuid::Uuid;
-use world::{Wall, World};
+use world::{TimeBounds, Wall, World};
 
 use crate::{Schedule, ScheduledBackup, Subject};
 
@@ -82,12 +82,12 @@ impl Cell {
     fn backups(&self) -> Vec<VolumeRecord> {
         let mut backups = self.all::<VolumeRecord>();
         backups.retain(|record| record.as_backup().is_some());
-        backups.sort_by_key(|backup| backup.created);
+        backups.sort_by_key(|backup| backup.created.sort_key());
         backups
     }
 
     fn problems(&self) -> Vec<String> {
-        let problems = self.view.peek(|reader| crate::problems(reader, self.world.wall()));
+        let problems = self.view.peek(|reader| crate::problems(reader, self.world.time()));
         problems.into_iter().map(|problem| problem.message).collect()
     }
 
@@ -216,7 +216,7 @@ fn daily_and_weekly_retention_fits_the_default_quota() {
         let started = Wall::from_micros(0) + HOUR * 24 * day;
         existing.push((ScheduledBackup { id: Uuid::from_u128(day.into()), started }, true));
         peak = peak.max(existing.len());
-        let expired = crate::step::expired(&policy, &existing);
+        let expired = crate::step::expired(&policy, &existing, TimeBounds::exact(started));
         existing.retain(|(backup, _)| !expired.contains(backup));
     }
     let defaults = quota::Defaults::default();
@@ -303,9 +303,40 @@ fn unusable_backup_never_displaces_a_good_one() {
         let backup =
             |number: u64| ScheduledBackup { id: Uuid::from_u128(number.into()), started: Wall::from_micros(number) };
         let existing: Vec<_> = (0..).map(backup).zip(states.iter().copied()).collect();
-        crate::step::expired(&policy, &existing).iter().map(|backup| backup.started.as_micros()).collect::<Vec<_>>()
+        crate::step::expired(&policy, &existing, TimeBounds::exact(Wall::default() + HOUR))
+            .iter()
+            .map(|backup| backup.started.as_micros())
+            .collect::<Vec<_>>()
     };
     assert_eq!(expired(&[true, true, true]), [0]);
     assert_eq!(expired(&[true, true, false, false, true]), [0, 2]);
     assert!(expired(&[true, false, false, false]).is_empty() && expired(&[false, false, false]).is_empty());
+}
+
+#[test]
+fn schedule_resumes_after_a_clock_was_ahead() {
+    world_sim::run(async {
+        let cell = Cell::new("hourly, keep 100", -1).await;
+        let exec = world_sim::process("clock").0;
+        let _running = [cell.start("one").await, cell.start("two").await];
+        cell.pass_due().await;
+        // These processes have no guard, as if the wrong time had been confirmed.
+        exec.skew_wall("two", 8 * 3_600_000_000);
+        cell.world.sleep(MINUTE * 30).await;
+        let during = cell.backups().len();
+        assert!(during <= 4, "disagreeing coordinators have taken {during} backups");
+        exec.skew_wall("two", 0);
+        cell.world.sleep(HOUR * 3).await;
+        assert_eq!((cell.backups().len(), cell.problems()), (during + 3, Vec::new()));
+    });
+}
+
+#[test]
+fn backup_with_a_wrong_date_displaces_no_period() {
+    let policy = "daily, keep 3 monthly".parse().unwrap();
+    let day = |day: u32| Wall::default() + HOUR * 24 * day;
+    let existing =
+        [10, 40, 70, 500, 71].map(|it| (ScheduledBackup { id: Uuid::from_u128(it.into()), started: day(it) }, true));
+    assert_eq!(crate::step::expired(&policy, &existing[..4], TimeBounds::new(day(500), day(70))), []);
+    assert_eq!(crate::step::expired(&policy, &existing, TimeBounds::exact(day(71))), []);
 }

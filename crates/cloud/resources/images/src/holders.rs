@@ -113,7 +113,7 @@ impl Object {
 }
 
 /// What is known about some stored data. The condition of a whole is the lowest of its parts.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Condition {
     /// A part has no replica.
     Lost,
@@ -121,6 +121,19 @@ pub enum Condition {
     Unverified,
     /// Each part has a replica that was found intact at this time, or later.
     Verified(Wall),
+}
+
+impl Ord for Condition {
+    fn cmp(&self, other: &Condition) -> std::cmp::Ordering {
+        let rank = |it: &Condition| (*it != Condition::Lost, it.verified_at().map(Wall::sort_key));
+        rank(self).cmp(&rank(other))
+    }
+}
+
+impl PartialOrd for Condition {
+    fn partial_cmp(&self, other: &Condition) -> Option<std::cmp::Ordering> {
+        Some(self.cmp(other))
+    }
 }
 
 impl Condition {

@@ -99,12 +99,12 @@ impl Import {
 
     /// Whether it is shown.
     pub fn is_shown(&self, now: Wall) -> bool {
-        self.expires().is_none_or(|end| end > now)
+        self.expires().is_none_or(|end| now.is_before(end))
     }
 
     /// The latest end time of an import that is no longer shown.
     pub(crate) fn expiry_cutoff(now: Wall) -> Wall {
-        Wall::from_micros(now.as_micros().saturating_sub(VISIBLE_FOR.as_micros() as u64))
+        now.before(VISIBLE_FOR)
     }
 }
 

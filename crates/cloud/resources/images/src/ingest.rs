@@ -470,7 +470,7 @@ impl Images {
             let content = content.clone();
             let status = match claim.purpose {
                 Purpose::Data | Purpose::Import => Status::Active(content),
-                Purpose::Staging => Status::StagedData(StagedData { content, since: now }),
+                Purpose::Staging => Status::StagedData(StagedData { content, since: self.world.time().estimate() }),
             };
             // From here on it references only the blobs of its own data.
             let (table, parts) = (arrival.table, arrival.parts.clone());

@@ -149,15 +149,17 @@ impl Images {
 
     /// Requeues images whose staged data has expired. Returns the time of the next expiry.
     async fn release_stale(&self, index: &ReplicaIndex) -> Result<Option<Mono>, ImageError> {
-        let (now, mut next) = (self.world.wall(), None);
+        let time = self.world.time();
+        let mut next = None;
         for (id, since) in &index.staged {
-            let waited = Duration::from_micros(now.as_micros().saturating_sub(since.as_micros()));
-            let Some(left) = STAGED_SPAN_MAX.checked_sub(waited).filter(|left| !left.is_zero()) else {
+            let left = time.wait_for(*since + STAGED_SPAN_MAX);
+            if left.is_zero() {
                 tracing::info!(image = %id, "staged data was not imported in time: the image is queued again");
                 self.unstage(*id, *since).await?;
                 continue;
-            };
-            let due = self.world.now() + left;
+            }
+            // The clock may be corrected or confirmed meanwhile.
+            let due = self.world.now() + left.min(STAGED_SPAN_MAX);
             next = Some(next.map_or(due, |next: Mono| next.min(due)));
         }
         Ok(next)

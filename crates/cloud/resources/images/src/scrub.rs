@@ -156,12 +156,12 @@ fn find_due(images: &Images, reader: &Reader<'_>, interval: Duration) -> Vec<Due
             due.push(DueReplica { verified: object.verified, hash: object.hash, holder: object.bucket, is_damaged });
         }
     }
-    due.sort_by_key(|replica| replica.verified);
+    due.sort_by_key(|replica| replica.verified.map(Wall::sort_key));
     due
 }
 
 fn is_due(verified: Option<Wall>, now: Wall, interval: Duration) -> bool {
-    verified.is_none_or(|time| time + interval <= now || time > now + SKEW_MAX)
+    verified.is_none_or(|time| !now.is_before(time + interval) || (now + SKEW_MAX).is_before(time))
 }
 
 #[cfg(test)]

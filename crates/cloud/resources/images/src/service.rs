@@ -267,7 +267,7 @@ impl Images {
                 txn.remove(image.key(), revision);
                 // No tenant has seen the id of a backup's data as an image id.
                 if retires_id && (image.name.is_some() || !needed::is_retained(&image)) {
-                    tombstone::add(&image, self.world.wall(), txn);
+                    tombstone::add(&image, self.world.time().latest(), txn);
                 }
                 Ok(Some(image))
             });

@@ -89,7 +89,7 @@ pub fn plan(
         Reason::Drain | Reason::Fence { .. } => reader.by::<Server>(BY_NODE, node).collect::<Result<Vec<_>, _>>()?,
         Reason::Return => drained(reader, node, since)?,
     };
-    servers.sort_by_key(|(server, _)| (!is_ha_enabled(server), server.created));
+    servers.sort_by_key(|(server, _)| (!is_ha_enabled(server), server.created.sort_key()));
     let planned = servers.into_iter().map(|(server, revision)| {
         let server_plan = server_plan(reader, &server, reason, since)?;
         Ok((server, revision, server_plan))

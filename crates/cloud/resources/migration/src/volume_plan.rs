@@ -40,7 +40,7 @@ pub fn plan(
     since: u64,
 ) -> Result<Vec<(VolumeRecord, Revision, VolumePlan)>, DecodeError> {
     let mut volumes = reader.by::<VolumeRecord>(BY_HOST, node).collect::<Result<Vec<_>, _>>()?;
-    volumes.sort_by_key(|(volume, _)| (volume.snapshot_of().is_some(), volume.created));
+    volumes.sort_by_key(|(volume, _)| (volume.snapshot_of().is_some(), volume.created.sort_key()));
     let others = if volumes.is_empty() { Vec::new() } else { candidates(reader, node)? };
     let planned = volumes.into_iter().map(|(volume, revision)| {
         let plan = plan_for(reader, &volume, &others, since)?;

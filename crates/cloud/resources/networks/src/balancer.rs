@@ -177,7 +177,7 @@ pub fn ports_of(reader: &Reader<'_>, balancer: BalancerId) -> Result<Vec<(Port, 
     let mut ports = plan::ports(reader, PortTerm::Device(&balancer_device(balancer)))?;
     // Users can give their own ports the same device id.
     ports.retain(|(port, _)| port.balancer().is_some());
-    ports.sort_by_key(|(port, _)| (port.balancer(), port.standard.created, port.id));
+    ports.sort_by_key(|(port, _)| (port.balancer(), port.standard.created.sort_key(), port.id));
     Ok(ports)
 }
 

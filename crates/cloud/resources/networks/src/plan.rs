@@ -278,14 +278,14 @@ impl<'a> Plan<'a> {
 /// The subnets of a network, oldest first.
 pub fn subnets(reader: &Reader<'_>, network: NetworkId) -> Result<Vec<(Subnet, Revision)>, NetError> {
     let mut subnets = reader.by::<Subnet>(keys::SUBNETS, &keys::on(network)).collect::<Result<Vec<_>, _>>()?;
-    subnets.sort_by_key(|(subnet, _)| (subnet.standard.created, subnet.id));
+    subnets.sort_by_key(|(subnet, _)| (subnet.standard.created.sort_key(), subnet.id));
     Ok(subnets)
 }
 
 /// [`subnets`] from the view's cache of decoded records.
 pub fn cached_subnets(reader: &Reader<'_>, network: NetworkId) -> Result<Vec<(Arc<Subnet>, Revision)>, NetError> {
     let mut subnets = reader.shared_by::<Subnet>(keys::SUBNETS, &keys::on(network)).collect::<Result<Vec<_>, _>>()?;
-    subnets.sort_by_key(|(subnet, _)| (subnet.standard.created, subnet.id));
+    subnets.sort_by_key(|(subnet, _)| (subnet.standard.created.sort_key(), subnet.id));
     Ok(subnets)
 }
 

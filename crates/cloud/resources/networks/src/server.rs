@@ -250,8 +250,8 @@ pub fn port_ids_of(reader: &Reader<'_>, server: GuestId) -> Result<Vec<PortId>, 
     Ok(cached_ports_of(reader, server)?.iter().map(|(port, _)| port.id).collect())
 }
 
-fn nic_order(port: &Port) -> (u32, Wall, PortId) {
-    (port.nic(), port.standard.created, port.id)
+fn nic_order(port: &Port) -> (u32, u64, PortId) {
+    (port.nic(), port.standard.created.sort_key(), port.id)
 }
 
 /// Gives a server's ports its new host name, except ports that their owner has named.

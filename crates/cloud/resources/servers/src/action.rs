@@ -141,10 +141,12 @@ fn surplus(reader: &Reader<'_>, new: &Key, _value: &[u8], max: usize) -> Vec<Key
     if excess == 0 {
         return Vec::new();
     }
-    let mut by_start: Vec<_> =
-        stored().filter_map(|(key, entry)| Some((Action::decode_entry(entry).ok()?.0.start, key))).collect();
-    by_start.sort_unstable();
-    by_start.into_iter().take(excess).map(|(_, key)| key.clone()).collect()
+    let order = |key, start| store_format::mark::creation_order(reader, key, start);
+    let mut by_age: Vec<_> = stored()
+        .filter_map(|(key, entry)| Some((order(key, Action::decode_entry(entry).ok()?.0.start), key)))
+        .collect();
+    by_age.sort_unstable();
+    by_age.into_iter().take(excess).map(|(_, key)| key.clone()).collect()
 }
 
 impl Record for Action {

@@ -58,7 +58,7 @@ pub fn state(reader: &Reader<'_>, image: ImageId) -> Result<BackupState, DecodeE
 pub fn last_failure(reader: &Reader<'_>, server: ServerId) -> Option<String> {
     let actions = reader.range(Action::of(server)).filter_map(|(_, entry)| Some(Action::decode_entry(entry).ok()?.0));
     let finished = actions.filter(|action| action.action == accept::CREATE_BACKUP && action.finish.is_some());
-    finished.max_by_key(|action| action.start)?.message.map(|failure| failure.to_string())
+    finished.max_by_key(|action| action.start.sort_key())?.message.map(|failure| failure.to_string())
 }
 
 /// The complete backups of a server, newest first.
@@ -80,7 +80,9 @@ pub fn of_server(
             }
         }
     }
-    found.sort_by_key(|(image, _)| std::cmp::Reverse(image.created));
+    found.sort_by_key(|(image, _)| {
+        std::cmp::Reverse(store_format::mark::creation_order(reader, &image.key(), image.created))
+    });
     Ok(found)
 }
 

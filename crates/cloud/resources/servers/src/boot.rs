@@ -29,7 +29,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use coordinator::record::Operation;
 use coordinator::{
     Advance, Conclusion, Effect, Outcome, STEP_OPS_MAX, Step, StepCx, StepError, StepTime, UndoableStep, Workflow,
 };
@@ -157,7 +156,7 @@ impl UndoableStep<ServerOperationState> for Claim {
                 continue;
             }
             let reason = no_valid_host(&decision.refusals, step::last_error(state).as_ref());
-            if decision.refusals.is_empty() && is_recent(cx).await? {
+            if decision.refusals.is_empty() && cx.time_in_step() < FIRST_HOST_TIMEOUT {
                 // The first hosts of a new cell may be about to register.
                 return Err(StepError::Retry { reason, unknown: false });
             }
@@ -397,14 +396,6 @@ fn release(reader: &Reader<'_>, id: ServerId) -> Result<Advance, StepError> {
     }
     txn.merge(ports.txn);
     Ok(Advance::Done(txn))
-}
-
-/// Whether the operation was accepted only recently.
-async fn is_recent(cx: &StepCx) -> Result<bool, StepError> {
-    let operation = cx.view.read(|reader| reader.get::<Operation>(&cx.operation)).await??;
-    let now = cx.cx.world().wall().as_micros();
-    let until = |operation: Operation| Duration::from_micros(operation.accepted.as_micros()) + FIRST_HOST_TIMEOUT;
-    Ok(operation.is_some_and(|(operation, _)| Duration::from_micros(now) < until(operation)))
 }
 
 struct Build(Context);

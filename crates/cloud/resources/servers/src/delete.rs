@@ -78,7 +78,7 @@ impl Step<ServerOperationState> for Destroy {
         if !state.vanished
             && let Some(txn) = cx
                 .view
-                .read(|reader| hide_from_tenant(reader, id, step::claim_holder(cx), cx.cx.world().wall()))
+                .read(|reader| hide_from_tenant(reader, id, step::claim_holder(cx), cx.cx.world().time().estimate()))
                 .await??
         {
             state.vanished = true;
@@ -158,10 +158,12 @@ impl Step<ServerOperationState> for Release {
         if let Some(txn) = cx.view.read(|reader| release_volumes(cx, reader, id)).await?? {
             return Ok(Advance::Again(txn));
         }
-        if let Some(txn) = cx.view.read(|reader| close_migrations(reader, id, cx.cx.world().wall())).await?? {
+        if let Some(txn) =
+            cx.view.read(|reader| close_migrations(reader, id, cx.cx.world().time().estimate())).await??
+        {
             return Ok(Advance::Again(txn));
         }
-        cx.view.read(|reader| release_next(reader, id, cx.cx.world().wall())).await?
+        cx.view.read(|reader| release_next(reader, id, cx.cx.world().time().estimate())).await?
     }
 }
 

@@ -58,9 +58,7 @@ pub fn all(reader: &Reader<'_>, now: Wall) -> Vec<FailingNode> {
 
 fn describe(reader: &Reader<'_>, node: &Node, now: Wall) -> Option<FailingNode> {
     let health = node.health();
-    let is_recent = |builds: &FailingBuilds| {
-        Duration::from_micros(now.as_micros().saturating_sub(builds.at.as_micros())) < REPORTED_FOR
-    };
+    let is_recent = |builds: &FailingBuilds| now.apparent_since(builds.at) < REPORTED_FOR;
     let builds = health.failing_builds.filter(is_recent);
     let (mut names, mut servers) = (Vec::new(), Vec::new());
     for guest in builds.iter().flat_map(|builds| &builds.guests) {

@@ -119,7 +119,10 @@ pub fn in_order<'r>(
     let present = (existence != Existence::Deleted).then(|| listed::<Server>(reader, BY_AGE, scope, after));
     let deleted =
         (existence != Existence::Present).then(|| listed::<DeletedServer>(reader, DELETED_BY_AGE, scope, after));
-    let deleted = deleted.into_iter().flatten().filter(move |listed| listed.deleted >= Some(horizon));
+    let deleted = deleted
+        .into_iter()
+        .flatten()
+        .filter(move |listed| listed.deleted.is_some_and(|deleted| !deleted.is_before(horizon)));
     let all = merged(present.into_iter().flatten(), deleted).filter(filter);
     all.filter_map(|listed| Some((listed.deleted.is_some(), reader.entry(listed.key)?))).map(|(is_deleted, entry)| {
         if is_deleted { Ok(DeletedServer::decode_entry(entry)?.0.0) } else { Ok(Server::decode_entry(entry)?.0) }

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use dispatch::VERSION;
 use store::{DecodeError, Reader};
-use world::Wall;
 
 use crate::group::ServerGroup;
 use crate::server::{Content, Hints, Server};
@@ -85,19 +84,17 @@ pub fn own_boot_budget(server: &Server) -> Duration {
     BOOT_BUDGET + Duration::from_secs(size_bytes.saturating_add(unpacked) / IMAGE_BYTES_PER_SECOND)
 }
 
-/// The time budget of a boot accepted at `now`. Time spent waiting for the servers that its hints name is added to its
-/// own.
-pub(crate) fn boot_budget(reader: &Reader<'_>, server: &Server, now: Wall) -> Result<Duration, DecodeError> {
+/// The time budget of a boot. That of the servers which its hints name is added to its own, because it waits for them.
+pub(crate) fn boot_budget(reader: &Reader<'_>, server: &Server) -> Result<Duration, DecodeError> {
     let own = own_boot_budget(server);
     if server.hints.pending_server(reader)?.is_none() {
         return Ok(own);
     }
     let named = server.hints.apart_from.iter().chain(&server.hints.beside);
     let boots = named.filter_map(|id| coordinator::record::running(reader, &id.to_string()));
-    let left = boots.filter(|(operation, _)| operation.kind == BOOT).map(|(operation, _)| {
-        let spent = now.as_micros().saturating_sub(operation.accepted.as_micros());
-        Duration::from_millis(operation.budget_ms).saturating_sub(Duration::from_micros(spent))
-    });
+    let left = boots
+        .filter(|(operation, _)| operation.kind == BOOT)
+        .map(|(operation, _)| Duration::from_millis(operation.budget_ms));
     Ok(own.saturating_add(left.max().unwrap_or_default()))
 }
 
@@ -135,9 +132,8 @@ mod tests {
             stored.set_state(stored::VmState::Building);
             let mut last = Server::from_stored(stored).unwrap();
             // Each is accepted a minute after the one that it waits for.
-            for budget in [600, 600 + 540, 600 + 1080] {
-                let now = world.wall();
-                let found = view.read(|reader| boot_budget(reader, &last, now)).await.unwrap().unwrap();
+            for budget in [600, 1200, 1800] {
+                let found = view.read(|reader| boot_budget(reader, &last)).await.unwrap().unwrap();
                 assert_eq!(found, Duration::from_secs(budget));
                 let boot = NewOperation {
                     id: OperationId::random(&world),

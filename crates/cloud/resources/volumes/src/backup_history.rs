@@ -3,7 +3,7 @@
 use coordinator::Operation;
 use images::{Image, ImageId};
 use node_spec::VolumeId;
-use store::{DecodeError, Reader, Revision};
+use store::{DecodeError, Reader, Record, Revision};
 
 use crate::error::VolumeError;
 use crate::operation::{BACKUP_STREAMED, VOLUME_BACKUP};
@@ -27,7 +27,9 @@ pub(crate) fn latest(reader: &Reader<'_>, volume: VolumeId) -> Result<Option<Sto
     for backup in reader.by::<VolumeRecord>(BY_ORIGINAL, &backups_of(volume)) {
         backups.push(backup?.0);
     }
-    backups.sort_by_key(|backup| std::cmp::Reverse(backup.created));
+    backups.sort_by_key(|backup| {
+        std::cmp::Reverse(store_format::mark::creation_order(reader, &backup.key(), backup.created))
+    });
     for record in backups.into_iter().filter(|backup| !backup.is_failed_copy) {
         if let Some((image, image_revision)) = reader.get::<Image>(&image_of(record.id))?
             && image.content().is_some()

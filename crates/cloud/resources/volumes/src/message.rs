@@ -4,7 +4,6 @@
 //! messages above its limit, and some expired ones of any project. Readers skip expired messages, so expiry needs no
 //! write. The deletion of a project deletes its messages.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use ::bytes::Bytes;
@@ -19,7 +18,7 @@ use store::{
     Txn, WrittenBy, audit,
 };
 use user_error::FailureKind;
-use world::Wall;
+use world::{TimeBounds, Wall};
 
 use crate::error::VolumeError;
 use crate::fields::{bytes, uuid};
@@ -153,10 +152,7 @@ impl UserMessage {
         txn.create(self.key(), self.encode());
         let max = config::source::cell_integer(reader, LIMIT_VOLUME_MESSAGES.spec());
         let surplus = surplus(reader, &self.key(), &[], usize::try_from(max).unwrap_or(usize::MAX));
-        let oldest_shown = format!("{ALL}{}", expiry_bound(self.created));
-        let expired = reader.terms_under(INDEX, ALL, (None, Some(&oldest_shown))).map(|(_, key)| key.clone());
-        let trimmed: BTreeSet<Key> = surplus.into_iter().take(TRIMMED_MAX).chain(expired.take(TRIMMED_MAX)).collect();
-        for key in trimmed {
+        for key in store::limit::draw_surplus(surplus, &self.key(), TRIMMED_MAX) {
             txn.delete(key);
         }
     }
@@ -170,9 +166,19 @@ fn sort_key(micros: u64) -> String {
     format!("{micros:016x}")
 }
 
+/// Adds to `txn` the deletion of a few expired messages.
+pub fn delete_expired(reader: &Reader<'_>, time: TimeBounds, txn: &mut Txn) {
+    let oldest_shown = format!("{ALL}{}", expiry_bound(time.earliest()));
+    for (_, key) in reader.terms_under(INDEX, ALL, (None, Some(&oldest_shown))).take(TRIMMED_MAX) {
+        if txn.ops.iter().all(|op| op.key() != key) {
+            txn.delete(key.clone());
+        }
+    }
+}
+
 /// A text that sorts after the positions of the messages that have expired at `now`, and before all others.
 fn expiry_bound(now: Wall) -> String {
-    sort_key(now.as_micros().saturating_sub(lifetime_us()))
+    sort_key(now.before(LIFETIME).sort_key())
 }
 
 /// The oldest messages of the project of the `new` one, beyond the `max` that are retained.
@@ -215,7 +221,7 @@ pub fn visible(reader: &Reader<'_>, caller: &Caller, id: &str, now: Wall) -> Res
     let found = id.parse::<MessageId>().ok().and_then(|id| reader.by::<UserMessage>(INDEX, &format!("id {id}")).next());
     let found = found.transpose()?.map(|(message, _)| message);
     let missing = || VolumeError::Missing { resource: "Message", id: id.chars().take(64).collect() };
-    found.filter(|message| message.expires() >= now && caller.may_see(&message.project)).ok_or_else(missing)
+    found.filter(|message| !message.expires().is_before(now) && caller.may_see(&message.project)).ok_or_else(missing)
 }
 
 /// Adds to `txn` the deletion of a message by its project.

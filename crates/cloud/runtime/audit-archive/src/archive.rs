@@ -3,6 +3,7 @@
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use audit_log::StoredEntry;
 use blobstore::s3::Buckets;
@@ -21,6 +22,7 @@ use crate::chain::{DAY_US, Head, Snapshot};
 use crate::peers::Peers;
 use crate::problems::{Problems, Topic};
 use crate::replica::Replica;
+use crate::retention::Retention;
 use crate::segment::{self, Block};
 
 /// This many entries in the store are reported as a backlog: ten seconds at the highest rate.
@@ -103,10 +105,9 @@ impl Archive {
         self.context.ring.world()
     }
 
-    /// The time before which blocks may expire.
-    pub(crate) fn cutoff_us(&self) -> u64 {
+    pub(crate) fn retention(&self) -> Retention {
         let days = self.context.settings.get(&keys::AUDIT_RETENTION_DAYS);
-        self.world().wall().as_micros().saturating_sub(days * DAY_US)
+        Retention { time: self.world().time(), span: Duration::from_micros(days * DAY_US) }
     }
 
     /// The head as the view has it, without a request to the store.

@@ -152,10 +152,11 @@ impl Archiver {
             archive.fetch(&head.retained()).await;
             segments = archive.replica.segments();
         }
-        let (now_us, cutoff_us) = (archive.world().wall().as_micros(), archive.cutoff_us());
+        let retention = archive.retention();
+        let now_us = retention.time.estimate().as_micros();
         let is_head_forged =
             snapshot.head().is_some_and(|it| it.header.check_signature(&archive.context.verifier).is_err());
-        let proposal = Proposal { snapshot, entries, segments: &segments, is_head_forged, now_us, cutoff_us };
+        let proposal = Proposal { snapshot, entries, segments: &segments, is_head_forged, now_us, retention };
         let head = proposal.sign(&archive.context.signer);
         let (before, value) = (snapshot.head.as_ref().map(|(_, revision)| *revision), head.encode());
         let decided = archive.context.view.decide(|reader, txn| {

@@ -11,6 +11,7 @@ use store::{About, DecodeError, Key, Reader, Record, RecordLimit, Redaction, Rev
 
 use crate::block_set::{self, BlockSet};
 use crate::replica::Segment;
+use crate::retention::Retention;
 use crate::segment::{self, Block, Header, RECORD_BYTES};
 
 /// The limit on a block's keys, so that the head fits into one value of the store.
@@ -145,8 +146,7 @@ pub(crate) struct Proposal<'a> {
     /// makes verification check that signature, and it lists the head as a block that must exist.
     pub(crate) is_head_forged: bool,
     pub(crate) now_us: u64,
-    /// Segments that were completed before this time expire.
-    pub(crate) cutoff_us: u64,
+    pub(crate) retention: Retention,
 }
 
 impl Proposal<'_> {
@@ -220,7 +220,7 @@ impl Proposal<'_> {
             retained.insert(fields.previous_number..=fields.previous_number);
             fields.expired_below = fields.expired_below.min(fields.previous_number);
         }
-        for expired in self.segments.iter().take_while(|segment| segment.summary.chained_us < self.cutoff_us) {
+        for expired in self.retention.expired(self.segments).iter().filter(|segment| self.retention.is_over(segment)) {
             fields.expired_below = fields.expired_below.max(expired.summary.last.saturating_add(1));
             fields.expired_before_us = fields.expired_before_us.max(expired.summary.chained_us + 1);
         }

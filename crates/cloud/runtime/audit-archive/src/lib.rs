@@ -32,6 +32,7 @@ mod peers;
 mod problems;
 mod read;
 mod replica;
+mod retention;
 pub mod segment;
 mod service;
 mod tenant;

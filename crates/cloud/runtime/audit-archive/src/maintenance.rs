@@ -76,7 +76,9 @@ async fn catch_up(archive: &Archive, head: &Head, with_lost: bool) -> bool {
 /// Deletes expired files and writes indexes. Returns whether that succeeded.
 async fn tidy(archive: &Archive, head: &Head) -> bool {
     // The local clock must agree, so that one host with a wrong clock cannot empty every replica.
-    let result = match archive.replica.remove_expired(head.header.fields.expired_below, archive.cutoff_us()).await {
+    let segments = archive.replica.segments();
+    let agreed_below = archive.retention().expired(&segments).last().map_or(0, |it| it.summary.last.saturating_add(1));
+    let result = match archive.replica.remove_expired(head.header.fields.expired_below.min(agreed_below)).await {
         Ok(()) => archive.replica.write_indexes().await,
         Err(error) => Err(error),
     };

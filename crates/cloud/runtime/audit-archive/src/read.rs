@@ -108,7 +108,8 @@ impl Archive {
             // Files of earlier generations may go beyond the head.
             Some(_) | None => block_set::number(snapshot.store_generation, 0),
         };
-        let expired_before_us = snapshot.head().map_or(0, |head| head.header.fields.expired_before_us);
+        let expired_before =
+            snapshot.head().and_then(|head| crate::retention::find_horizon(&head.header.fields, &segments));
         Ok(Scan {
             archive: Arc::clone(self),
             segments: segments.into_iter().filter(|segment| segment.first <= last_block).collect(),
@@ -116,7 +117,7 @@ impl Archive {
             last_block,
             stored: Some(stored),
             warnings,
-            expired_before: (expired_before_us > 0).then_some(Wall::from_micros(expired_before_us)),
+            expired_before,
         })
     }
 }

@@ -210,11 +210,11 @@ impl Replica {
         Ok(())
     }
 
-    /// Deletes the files whose blocks are all below `block`, and were chained before `before_us`.
-    pub(crate) async fn remove_expired(&self, block: u64, before_us: u64) -> Result<(), DiskError> {
+    /// Deletes the files whose blocks are all below `block`.
+    pub(crate) async fn remove_expired(&self, block: u64) -> Result<(), DiskError> {
         let folder = self.open().await?;
         let _writing = self.writing.lock().await;
-        let is_expired = |it: &&Segment| it.summary.last < block && it.summary.chained_us < before_us;
+        let is_expired = |it: &&Segment| it.summary.last < block;
         let files: Vec<u64> =
             self.catalog.lock().range(..block).map(|(_, it)| it).filter(is_expired).map(|it| it.file).collect();
         for file in files {

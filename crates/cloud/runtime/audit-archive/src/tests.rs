@@ -140,6 +140,46 @@ fn expiry_deletes_files_and_is_not_a_finding() {
 }
 
 #[test]
+fn clock_jump_expires_nothing() {
+    world_sim::run(async {
+        let mut cluster = Cluster::start(1).await;
+        cluster.write_days(2, 5).await;
+        for days in [500, -500, 0] {
+            cluster.set_clock(0, days);
+            cluster.write(5).await;
+            pass(20).await;
+        }
+        cluster.assert_complete().await;
+    });
+}
+
+#[test]
+fn wrongly_confirmed_clock_spares_other_replicas() {
+    world_sim::run(async {
+        let mut cluster = Cluster::start(2).await;
+        cluster.write_days(1, 5).await;
+        // The fixture's guards trust the clock that they start with.
+        for days in [500, 0] {
+            cluster.kill(0);
+            cluster.set_clock(0, days);
+            cluster.boot_all().await;
+            cluster.write(5).await;
+            pass(20).await;
+        }
+        let mut scan = cluster.archive(1).search(Filter::default()).await.unwrap();
+        let first = scan.next().await.unwrap().unwrap().remove(0);
+        assert_eq!(
+            (first.request_id.as_str(), scan.expired_before()),
+            ("0", Some(world::Wall::from_micros(first.at_us)))
+        );
+
+        cluster.configure("audit.retention_days", "1");
+        cluster.write_days(3, 5).await;
+        assert!(cluster.read(1).await[0] >= 15, "the segment from the future blocks expiry");
+    });
+}
+
+#[test]
 fn restore_continues_the_chain_with_or_without_files() {
     for has_files in [true, false] {
         world_sim::run(async move {

@@ -80,7 +80,9 @@ pub(crate) struct Author {
 impl Author {
     /// `entry` with a new id, the current time and this process's name.
     pub(crate) fn stamp(&self, entry: Entry) -> StoredEntry {
-        let (id, at_us) = (self.world.random::<16>().to_vec().into(), self.world.wall().as_micros());
+        let id = self.world.random::<16>().to_vec().into();
+        // Bills are sums of these times.
+        let at_us = self.world.time().estimate().as_micros();
         StoredEntry(Entry { id, at_us, process: self.process.clone(), ..entry })
     }
 

@@ -15,6 +15,7 @@ use signing::Signer;
 use signing::operation::SignedOperation;
 use store::{DecodeError, ReadError, Reader, Revision, Txn};
 use telemetry::Cx;
+use world::Mono;
 use world::{Wall, inputs};
 
 use crate::queue::{CommandSlot, Participant};
@@ -65,6 +66,7 @@ pub struct StepCx {
     pub signer: Arc<Signer>,
     /// Guards to hold until the outcome of this attempt's transaction is known.
     pub(crate) guards: parking_lot::Mutex<Vec<Box<dyn std::any::Any + Send>>>,
+    pub(crate) step_began: Mono,
     pub(crate) participant: Arc<Participant>,
     pub(crate) floor: FloorSource,
 }
@@ -73,6 +75,12 @@ impl StepCx {
     /// The age of the oldest unfinished operation.
     pub fn floor(&self) -> Revision {
         Revision::from_u64(inputs::read("oldest operation", || (self.floor)().unwrap_or(self.created).as_u64()))
+    }
+
+    /// The time since this coordinator's first attempt at the step. It begins again after a takeover.
+    pub fn time_in_step(&self) -> Duration {
+        let elapsed = || u64::try_from(self.cx.world().now().since(self.step_began).as_millis()).unwrap_or(u64::MAX);
+        Duration::from_millis(inputs::read("time in step", elapsed))
     }
 
     /// Holds `guard` until the outcome of this attempt's transaction is known: picks of free addresses, for example.

@@ -3,12 +3,14 @@
 use std::future::Future;
 use std::sync::Arc;
 
-use world::{BoxFuture, Disk, Host, Mono, Wall, World, inputs};
+use world::{BoxFuture, Disk, Host, Mono, TimeBounds, Wall, World, inputs};
 
 use crate::tape::Tape;
 
 /// The longest random value that is recorded: a UUID. Longer ones are keys, and are zero in a replay.
 const RANDOM_BYTES_MAX: usize = 16;
+/// A wall reading which says that the next three are unconfirmed bounds. Confirmed ones are one plain reading.
+const UNCONFIRMED: Wall = Wall::from_micros(u64::MAX);
 
 /// `world`, with its clocks, timers and randomness passing through the current tape.
 pub fn world_of(world: &World) -> World {
@@ -20,6 +22,13 @@ pub async fn backoff(pause: impl Future<Output = ()>) {
     if Tape::current().is_none_or(|tape| tape.script().is_none()) {
         inputs::unrecorded(pause).await;
     }
+}
+
+/// Records `live`, or returns the recorded reading instead.
+fn pass_wall(tape: &Tape, live: Wall) -> Wall {
+    let micros = tape.script().map_or(live.as_micros(), |script| script.lock().wall_us());
+    tape.log().add_reading(|transition, _| transition.wall_us.push(micros));
+    Wall::from_micros(micros)
 }
 
 struct RecordedHost(World);
@@ -38,9 +47,18 @@ impl Host for RecordedHost {
 
     fn wall(&self) -> Wall {
         let Some(tape) = Tape::current() else { return self.0.wall() };
-        let micros = tape.script().map_or_else(|| self.0.wall().as_micros(), |script| script.lock().wall_us());
-        tape.log().add_reading(|transition, _| transition.wall_us.push(micros));
-        Wall::from_micros(micros)
+        pass_wall(&tape, self.0.wall())
+    }
+
+    fn time(&self) -> TimeBounds {
+        let live = self.0.time();
+        let Some(tape) = Tape::current() else { return live };
+        let first = pass_wall(&tape, if live.is_confirmed() { live.wall() } else { UNCONFIRMED });
+        if first != UNCONFIRMED {
+            return TimeBounds::exact(first);
+        }
+        TimeBounds::new(pass_wall(&tape, live.wall()), pass_wall(&tape, live.expected()))
+            .with_estimate(pass_wall(&tape, live.estimate()))
     }
 
     fn sleep_until(&self, when: Mono) -> BoxFuture<'static, ()> {

@@ -14,7 +14,7 @@ use proto::release::Format;
 use proto::usage::state::v1::InventoryProgress;
 use store::{About, Key, KeyRange, Reader, Record, RecordLimit, Redaction, Txn, View, WrittenBy};
 use store_format::Mark;
-use world::{Wall, World};
+use world::{TimeBounds, Wall, World};
 
 use crate::month::Month;
 use crate::size::{ResourceType, Size};
@@ -36,10 +36,12 @@ pub(crate) struct Progress(pub(crate) InventoryProgress);
 impl Progress {
     pub(crate) const ID: &'static str = "inventory";
 
-    /// Whether no batch is due at `now`.
-    fn is_current(&self, now: Wall) -> bool {
+    /// Whether no batch is due. An inventory with a wrong date would spoil that month, and reports can do without one for a while.
+    fn is_current(&self, time: TimeBounds) -> bool {
         let began = Wall::from_micros(self.0.began_us);
-        self.0.is_complete && began >= Month::containing(now).start() && began <= now + FUTURE_MAX
+        let is_outdated =
+            time.has_surely_passed(Month::containing(began).end()) || !time.may_have_passed(began.before(FUTURE_MAX));
+        self.0.is_complete && !(is_outdated && time.is_confirmed())
     }
 }
 
@@ -76,11 +78,12 @@ async fn run(world: &World, view: &View, process: &str) {
     }
     let mut pause = RETRY_PAUSE_MIN;
     loop {
-        let now = world.wall();
+        let time = world.time();
         let progress = view.peek(|reader| reader.get::<Progress>(Progress::ID));
-        if matches!(progress, Ok(Some((progress, _))) if progress.is_current(now)) {
-            let left = Month::containing(now).end().as_micros().saturating_sub(now.as_micros());
-            world.sleep(Duration::from_micros(left).clamp(RETRY_PAUSE_MIN, SLEEP_MAX)).await;
+        if matches!(progress, Ok(Some((progress, _))) if progress.is_current(time)) {
+            world
+                .sleep(time.wait_for(Month::containing(time.estimate()).end()).clamp(RETRY_PAUSE_MIN, SLEEP_MAX))
+                .await;
         } else if let Err(error) = view.decide(|reader, txn| add_batch(world, process, reader, txn)).await {
             tracing::warn!(%error, "the usage inventory cannot be written; retrying");
             world.sleep(pause).await;
@@ -98,13 +101,18 @@ pub(crate) fn has_log(reader: &Reader<'_>) -> bool {
 
 /// Adds the next batch to `txn`, if one is due. An unfinished inventory is completed before the next one begins.
 pub(crate) fn add_batch(world: &World, process: &str, reader: &Reader<'_>, txn: &mut Txn) -> Result<(), String> {
-    let (now, key) = (world.wall(), Progress::key_of(Progress::ID));
+    let time = world.time();
+    let now = time.estimate();
+    let key = Progress::key_of(Progress::ID);
     let found = reader.get::<Progress>(Progress::ID).map_err(|error| error.to_string())?;
     let fresh = |first_began_us| InventoryProgress { began_us: now.as_micros(), first_began_us, ..<_>::default() };
     let mut progress = match &found {
-        Some((progress, _)) if progress.is_current(now) => return Ok(()),
+        Some((progress, _)) if progress.is_current(time) => return Ok(()),
         Some((Progress(progress), _)) if !progress.is_complete => progress.clone(),
-        Some((Progress(progress), _)) => fresh(progress.first_began_us.min(now.as_micros())),
+        Some((Progress(progress), _)) => InventoryProgress {
+            clock_faults: progress.clock_faults.clone(),
+            ..fresh(progress.first_began_us.min(now.as_micros()))
+        },
         None => fresh(now.as_micros()),
     };
     let (usage, cursor) = read_batch(reader, &Key::new(progress.cursor.clone()));

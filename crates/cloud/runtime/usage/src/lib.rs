@@ -9,6 +9,7 @@
 //! Out of scope: prices, quotas, and measured load such as CPU time or traffic.
 
 mod change;
+pub mod clock_faults;
 pub mod export;
 pub mod inventory;
 mod ledger;

@@ -155,6 +155,6 @@ mod tests {
         assert_eq!(february.end().as_secs() - february.start().as_secs(), 29 * 86_400);
         assert_eq!(Month::containing(Wall::from_micros(february.end().as_micros() - 1)), february);
         assert_eq!(Month::new(2026, 12).unwrap().end(), Month::new(2027, 1).unwrap().start());
-        assert!(Month::containing(Wall::from_micros(u64::MAX)).end() > february.end());
+        assert!(february.end().is_before(Month::containing(Wall::from_micros(u64::MAX)).end()));
     }
 }

@@ -77,33 +77,37 @@ pub(crate) async fn report(
     month: Month,
     project: &str,
 ) -> Result<ReportUsageResponse, rpc::Error> {
-    let log_began = log_began(view).await?;
-    let now = world.wall();
-    if month.start() > now {
+    let Progress(progress) = read_progress(view).await?;
+    // From the first inventory on, every resource is in the log.
+    let log_began = Wall::from_micros(progress.first_began_us);
+    let time = world.time();
+    let now = time.estimate();
+    if !time.may_have_passed(month.start()) {
         let current = Month::containing(now);
         return Err(rpc::Error::no(format!(
             "the month {month} has not begun in UTC: choose {current} or an earlier one"
         )));
     }
     let mut reading = Reading { log, ledger: Ledger::default(), losses: Losses::default() };
-    if month.end() > log_began {
+    if log_began.is_before(month.end()) {
         reading.read_month(view, month, now).await?;
     }
     let Reading { ledger, losses: Losses { expired_before, mut damage }, .. } = reading;
-    let until = month.end().min(now);
-    let from = month.start().max(log_began).max(expired_before.unwrap_or_default()).min(until);
+    let until = month.end().earlier(now);
+    let from = month.start().later(log_began).later(expired_before.unwrap_or_default()).earlier(until);
 
     let mut gaps = Vec::new();
-    if let Some(expired) = expired_before.filter(|expired| *expired > month.start().max(log_began)) {
+    if let Some(expired) = expired_before.filter(|expired| month.start().later(log_began).is_before(*expired)) {
         let expired = timestamp(expired.as_micros());
         gaps.push(format!("the audit log's entries before {expired} have expired, so earlier usage is not counted"));
-    } else if log_began > month.start() {
+    } else if month.start().is_before(log_began) {
         let began = timestamp(log_began.as_micros());
         gaps.push(format!("the audit log begins at {began}, so earlier usage is not counted"));
     }
-    if until < month.end() {
+    if until.is_before(month.end()) {
         gaps.push(format!("the month is not over: usage is counted until {}", timestamp(until.as_micros())));
     }
+    damage.extend(crate::clock_faults::describe_doubts(&progress.clock_faults, month, time));
     damage.sort();
     damage.dedup();
     gaps.extend(damage.iter().map(|part| format!("{DAMAGE_GAP}: {part}")));
@@ -112,16 +116,14 @@ pub(crate) async fn report(
     Ok(ReportUsageResponse { from_us: from.as_micros(), until_us: until.as_micros(), gaps, projects })
 }
 
-/// The time from which every resource is in the log: that of the first inventory.
-async fn log_began(view: &View) -> Result<Wall, rpc::Error> {
+async fn read_progress(view: &View) -> Result<Progress, rpc::Error> {
     let read = view.read(|reader| (inventory::has_log(reader), reader.get::<Progress>(Progress::ID))).await;
     let (has_log, progress) = read.map_err(rpc::Error::not_now)?;
     if !has_log {
         return Err(rpc::Error::no("usage comes from the audit log, which begins with `mainstay upgrade finish`"));
     }
     let pending = || rpc::Error::not_now("the first usage inventory has not begun; try again soon");
-    let (Progress(progress), _) = progress.map_err(rpc::Error::no)?.ok_or_else(pending)?;
-    Ok(Wall::from_micros(progress.first_began_us))
+    Ok(progress.map_err(rpc::Error::no)?.ok_or_else(pending)?.0)
 }
 
 /// The parts of the log that were read so far.
@@ -135,14 +137,14 @@ impl Reading<'_> {
     /// Reads the month's entries, and later ones up to the first complete inventory. The month has none if the cell was
     /// stopped or empty. If no later month has one either, the current state stands in.
     async fn read_month(&mut self, view: &View, month: Month, now: Wall) -> Result<(), rpc::Error> {
-        let (mut since, mut last) = (earlier_by_skew(month.start()), month);
+        let (mut since, mut last) = (month.start().before(CLOCK_SKEW), month);
         loop {
             let until = last.end() + CLOCK_SKEW;
             self.scan(since, until).await?;
             if self.ledger.has_inventory() {
                 return Ok(());
             }
-            if last.end() > now {
+            if now.is_before(last.end()) {
                 break;
             }
             (since, last) = (until, Month::containing(last.end()));
@@ -155,20 +157,17 @@ impl Reading<'_> {
             cursor = next;
         }
         // The changes that led to that state.
-        self.scan(earlier_by_skew(now), last.end() + CLOCK_SKEW).await
+        self.scan(now.before(CLOCK_SKEW), last.end() + CLOCK_SKEW).await
     }
 
     async fn scan(&mut self, since: Wall, until: Wall) -> Result<(), rpc::Error> {
         let ledger = &mut self.ledger;
         let losses = self.log.scan(since, until, &mut |entry| ledger.add(entry)).await?;
-        self.losses.expired_before = self.losses.expired_before.max(losses.expired_before);
+        self.losses.expired_before =
+            self.losses.expired_before.into_iter().chain(losses.expired_before).reduce(Wall::later);
         self.losses.damage.extend(losses.damage);
         Ok(())
     }
-}
-
-fn earlier_by_skew(time: Wall) -> Wall {
-    Wall::from_micros(time.as_micros().saturating_sub(CLOCK_SKEW.as_secs() * 1_000_000))
 }
 
 /// The projects that match `wanted`, in order. Those that still exist get their current names.

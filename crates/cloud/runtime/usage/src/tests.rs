@@ -50,7 +50,7 @@ impl Log for Cell {
         until: Wall,
         visit: &mut (dyn for<'e> FnMut(&'e Entry) + Send),
     ) -> Result<Losses, rpc::Error> {
-        let range = since.max(self.losses.expired_before.unwrap_or_default()).as_micros()..until.as_micros();
+        let range = since.later(self.losses.expired_before.unwrap_or_default()).as_micros()..until.as_micros();
         let entries = self.entries().await;
         // Backwards, and each twice.
         entries.iter().rev().chain(&entries).filter(|entry| range.contains(&entry.at_us)).for_each(visit);
@@ -348,6 +348,27 @@ fn clock_skew_cannot_reorder_a_deletion() {
         let next = cell.end_month().await;
         for month in [month, next] {
             assert_eq!(rounded(cell.usage(month, "blue").await.servers), (1, [0.0; 4]), "{month}");
+        }
+    });
+}
+
+#[test]
+fn start_with_a_wrong_clock_flags_both_months() {
+    run(|world| async move {
+        let cell = Cell::new(world).await;
+        cell.world.sleep(HOUR).await;
+        let now = cell.world.wall();
+        let correction = world::clock_guard::Correction { from: now + HOUR * 24 * 70, to: now, span: HOUR / 2 };
+        let added = cell.view.decide(|reader, txn| {
+            crate::clock_faults::add(reader, "c1", correction, txn);
+            Ok::<_, String>(())
+        });
+        added.await.unwrap();
+        for is_flagged in [true, false, true, false] {
+            let month = cell.end_month().await;
+            cell.add_batch().await;
+            let gaps = cell.report(month, "").await.unwrap().gaps;
+            assert_eq!(gaps.concat().contains("the clock of c1 was corrected"), is_flagged, "{month}: {gaps:?}");
         }
     });
 }

@@ -35,7 +35,7 @@ impl Provider for SpanFiles {
         }
         if let Some(ring) = &self.ring {
             let is_wanted = |record: &Record| {
-                *record.process == *ring.process() && (request.only_subjects || record.start >= request.since)
+                *record.process == *ring.process() && (request.only_subjects || !record.start.is_before(request.since))
             };
             let mut spans = select(ring.select(is_wanted).into_iter().map(Into::into).collect(), request);
             if spans.len() > RECENT_SPANS_MAX {

@@ -22,6 +22,20 @@ pub type HasQuota = fn(&Reader<'_>, &str) -> bool;
 /// have at most this many. The new record is not stored yet, and counts as one.
 pub type Surplus = fn(&Reader<'_>, &Key, &[u8], usize) -> Vec<Key>;
 
+/// Chooses at most `count` of the `surplus` keys for the commit that writes `new`.
+///
+/// The choice depends on `new`. If concurrent commits all deleted the oldest keys, they would add more than they delete.
+pub fn draw_surplus(mut surplus: Vec<Key>, new: &Key, count: usize) -> Vec<Key> {
+    if surplus.len() > count {
+        // Not the standard library's hash, which may change: a replay in a later release must choose the same keys.
+        let mix = |hash: u64, byte: &u8| (hash ^ u64::from(*byte)).wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(31);
+        let first = new.as_bytes().iter().fold(0, mix) % surplus.len() as u64;
+        surplus.rotate_left(usize::try_from(first).unwrap_or(0));
+        surplus.truncate(count);
+    }
+    surplus
+}
+
 /// The bound on the records of a table. Each `setting` is a configuration key.
 #[derive(Clone, Copy, Debug)]
 pub enum RecordLimit {
@@ -82,7 +96,7 @@ pub enum RecordLimit {
         /// The owner.
         owner: OwnerField,
     },
-    /// A history that is bounded for the whole cell too, and pruned by the workflow step that adds to it.
+    /// A history that is bounded for the whole cell too, and pruned in the background.
     Pruned {
         /// The maximum length per owner.
         setting: &'static str,

@@ -84,9 +84,7 @@ impl History {
 
     /// Sets the present, to which the other methods refer.
     pub(super) fn advance(&mut self, mono: Mono, wall: Wall) {
-        let by_mono = (mono.as_nanos() / 1000).saturating_sub(self.mono.as_nanos() / 1000);
-        let by_wall = wall.as_micros().saturating_sub(self.wall.as_micros());
-        let elapsed = if by_wall > by_mono + MICROS_PER_SECOND { by_wall } else { by_mono };
+        let elapsed = (mono.as_nanos() / 1000).saturating_sub(self.mono.as_nanos() / 1000);
         (self.clock_us, self.mono, self.wall) = (self.clock_us.saturating_add(elapsed), mono, wall);
     }
 

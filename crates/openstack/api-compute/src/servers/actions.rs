@@ -40,7 +40,9 @@ fn visible_actions(
             (server, actions)
         }
     };
-    actions.sort_by(|one, other| other.start.cmp(&one.start).then(other.request_id.cmp(&one.request_id)));
+    actions.sort_by(|one, other| {
+        other.start.sort_key().cmp(&one.start.sort_key()).then(other.request_id.cmp(&one.request_id))
+    });
     Ok((server, actions))
 }
 
@@ -93,12 +95,12 @@ pub(crate) async fn list(
         api::time::parse(text).map(Some).ok_or_else(invalid)
     };
     if let Some(since) = time_param("changes-since")? {
-        actions.retain(|action| action.finish.unwrap_or(action.start) >= since);
+        actions.retain(|action| !action.finish.unwrap_or(action.start).is_before(since));
     }
     if version.at_least(2, 66)
         && let Some(before) = time_param("changes-before")?
     {
-        actions.retain(|action| action.finish.unwrap_or(action.start) <= before);
+        actions.retain(|action| !before.is_before(action.finish.unwrap_or(action.start)));
     }
     let paged = common::page(&pairs).cut(actions, PAGE_ENTRIES_MAX, |action| action.request_id.clone())?;
     let all: Vec<_> = paged.entries.iter().map(|action| summary(action, &caller, version)).collect();

@@ -30,7 +30,8 @@ pub(super) fn fault_message(reader: &Reader<'_>, server: &Server, fault: &server
     // An action gets its message only after the undo.
     let candidates =
         actions.map(|(action, _)| action).filter(|action| action.message.is_some() || action.finish.is_none());
-    let failed = candidates.max_by_key(|action| (action.message.as_deref() == Some(&*fault.message), action.start));
+    let failed =
+        candidates.max_by_key(|action| (action.message.as_deref() == Some(&*fault.message), action.start.sort_key()));
     user_error::explain(&fault.message).with_request(failed.as_ref().map_or("", |action| &action.request_id))
 }
 
@@ -54,7 +55,7 @@ fn lost_for(cloud: &Compute, node: &str) -> Option<Duration> {
     match &agent.status {
         Status::Alive | Status::Suspected { .. } => None,
         Status::Unreachable { since, .. } | Status::Dead { since, .. } | Status::Left { since } => {
-            Some(Duration::from_micros(cloud.world.wall().as_micros().saturating_sub(since.as_micros())))
+            Some(cloud.world.wall().apparent_since(*since))
         }
     }
 }

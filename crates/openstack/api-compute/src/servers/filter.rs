@@ -119,7 +119,7 @@ impl ServerQuery {
         let moment = |wanted: fn(&Filter) -> Option<Wall>| query.filters.iter().find_map(wanted);
         let since = moment(|filter| if let Filter::Since(moment) = filter { Some(*moment) } else { None });
         let before = moment(|filter| if let Filter::Before(moment) = filter { Some(*moment) } else { None });
-        if since.zip(before).is_some_and(|(since, before)| since > before) {
+        if since.zip(before).is_some_and(|(since, before)| before.is_before(since)) {
             return Err(Fault::bad_request("The value of changes-since must be less than or equal to changes-before."));
         }
         Ok(query)

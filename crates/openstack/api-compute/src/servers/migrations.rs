@@ -136,8 +136,8 @@ pub(crate) async fn all(
             && is("status", &[Some(it.stage.as_str())])
             && is("user_id", &[Some(&it.user)])
             && is("project_id", &[Some(it.project.as_str())])
-            && earliest.is_none_or(|earliest| it.updated >= earliest)
-            && latest.is_none_or(|latest| it.updated <= latest)
+            && earliest.is_none_or(|earliest| !it.updated.is_before(earliest))
+            && latest.is_none_or(|latest| !latest.is_before(it.updated))
     };
     let found = cloud.view.read(|reader| {
         reader.all::<Migration>().filter_map(Result::ok).map(|(it, _)| it).filter(is_wanted).collect::<Vec<_>>()

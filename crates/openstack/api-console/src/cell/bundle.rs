@@ -103,7 +103,7 @@ impl BundleQuery {
         let text = if self.since.trim().is_empty() { SINCE_DEFAULT } else { self.since.as_str() };
         let since = moment::parse(text, now, RangeEnd::Since);
         let since = since.map_err(|error| ConsoleError::bad_request(format!("{error}.")))?;
-        if since > now {
+        if now.is_before(since) {
             return Err(ConsoleError::bad_request("The period starts in the future. Times without an offset are UTC."));
         }
         let seconds = self.timeout.unwrap_or(TIMEOUT_SECONDS_DEFAULT);

@@ -122,7 +122,7 @@ async fn selected(
     let tenant = scope.tenant(query.project.trim())?;
     let text = if query.month.trim().is_empty() { "current" } else { query.month.as_str() };
     let month = Month::parse(text, now).map_err(|error| ConsoleError::bad_request(format!("{error}.")))?;
-    if month.start() > now {
+    if now.is_before(month.start()) {
         return Err(ConsoleError::bad_request(format!(
             "The month {month} has not begun in UTC. Choose an earlier one."
         )));

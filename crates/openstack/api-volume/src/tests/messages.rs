@@ -30,6 +30,7 @@ impl Cloud {
             );
             let mut txn = Txn::new();
             UserMessage { request_id: request.to_owned(), ..message }.add(reader, &mut txn);
+            volumes::message::delete_expired(reader, world::TimeBounds::exact(message.created), &mut txn);
             txn
         });
         let txn = added.await.unwrap();

@@ -118,7 +118,7 @@ fn why(placement: &wire::ExplainPlacementResponse, now: Wall) -> String {
         );
     }
     for decision in &placement.decisions {
-        let age = span(now.as_micros().saturating_sub(decision.at_us) / 1_000_000);
+        let age = span(now.apparent_since(Wall::from_micros(decision.at_us)).as_secs());
         let _infallible = writeln!(
             out,
             "\ndecided {age} ago by {}: {}\nas of revision {}, among {} hosts that could take it",
@@ -297,7 +297,7 @@ fn shadow(response: &wire::ListPoliciesResponse, now: Wall) -> String {
             "{process} tests {} in shadow mode\nagainst {}, for {}: {} decisions compared, {} skipped\n",
             shadow.policy,
             policy.policy,
-            span(now.as_micros().saturating_sub(shadow.since_us) / 1_000_000),
+            span(now.apparent_since(Wall::from_micros(shadow.since_us)).as_secs()),
             shadow.compared,
             shadow.skipped
         );

@@ -44,7 +44,7 @@ pub(super) async fn ask(channel: Channel, request: ReservationsRequest, now: Wal
 
 fn table(all: &[wire::Reservation], now: Wall) -> String {
     let row = |reservation: &wire::Reservation| {
-        let left = span(reservation.expires_us.saturating_sub(now.as_micros()) / 1_000_000);
+        let left = span(Wall::from_micros(reservation.expires_us).apparent_since(now).as_secs());
         let mut hosts = reservation.hosts.clone();
         hosts.sort();
         hosts.dedup();

@@ -118,7 +118,7 @@ fn to_text(status: &wire::GetStatusResponse, now: Wall, colours: Colours) -> Str
     }
     if let Some(first) = status.certificates.iter().min_by_key(|certificate| certificate.expires_us) {
         let (purpose, holder) = (&first.purpose, printable(&first.holder));
-        let _infallible = match first.expires_us.saturating_sub(now.as_micros()) / 1_000_000 {
+        let _infallible = match Wall::from_micros(first.expires_us).apparent_since(now).as_secs() {
             0 => writeln!(out, "\nthe {purpose} certificate of {holder} has expired"),
             left => writeln!(out, "\nthe next certificate expires in {}: {purpose} of {holder}", span(left)),
         };
@@ -134,7 +134,7 @@ fn is_impact(problem: &wire::Problem) -> bool {
 fn describe_impacts(status: &wire::GetStatusResponse, now: Wall) -> String {
     let mut lines = String::new();
     for problem in status.problems.iter().filter(|problem| is_impact(problem)) {
-        let age = span(now.as_micros().saturating_sub(problem.since_us) / 1_000_000);
+        let age = span(now.apparent_since(Wall::from_micros(problem.since_us)).as_secs());
         let _infallible = writeln!(lines, "trouble: for {age}, {} [{}]", printable(&problem.message), problem.kind); // The prefix is for compatibility.
     }
     if lines.is_empty() {

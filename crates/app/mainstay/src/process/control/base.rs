@@ -22,6 +22,7 @@ use tonic::service::Routes;
 use world::World;
 
 use super::Plan;
+use super::clock::{self, ProcessClock};
 use crate::process::bundle_part::{self, Retention};
 use crate::process::certificates::Certificates;
 use crate::process::join::{self, JoinServer};
@@ -34,6 +35,7 @@ pub(super) struct Base {
     /// The same world on the foreground runtime.
     pub(super) foreground: World,
     pub(super) plan: Plan,
+    pub(super) clock: ProcessClock,
     /// Its RPC address.
     pub(super) target: Target,
     pub(super) ring: Arc<Ring>,
@@ -66,8 +68,10 @@ impl Base {
     pub(super) async fn start(world: &World, plan: Plan) -> anyhow::Result<Base> {
         let role = plan.certificate_role();
         let own = plan.home.identity(role, &plan.name);
-        let ring = Ring::new(world, own.to_string());
         let dir = bundle_part::control_dir(&plan.home, role, &plan.name);
+        let clock = clock::start(world, &plan.home, &format!("{role}-{}", plan.name), &dir)?;
+        let world = &clock.guard.world();
+        let ring = Ring::new(world, own.to_string());
         let retention = Retention::start(&dir, &ring);
         let credentials = plan.home.credentials(world, role, &plan.name)?;
         let joined = plan.home.is_member(role, &plan.name) && !plan.home.holds_authority();
@@ -140,6 +144,18 @@ impl Base {
         if plan.has(Role::Coordinator) {
             spans::fetch_from_peers(&retention.failed, &ring, &membership.peers, &membership.directory);
         }
+        // Only these roles expire anything.
+        if plan.has(Role::Api) || plan.has(Role::Coordinator) {
+            let check = operator::clock::ClockCheck {
+                guard: clock.guard.clone(),
+                is_new: clock.is_new && plan.home.is_member(role, &plan.name),
+                own: membership.own.clone(),
+                ring: Arc::clone(&ring),
+                peers: Arc::clone(&membership.peers),
+                directory: Arc::clone(&membership.directory),
+            };
+            check.start(&health);
+        }
         membership::report_load(world, &membership, &server);
         membership::remember_instances(world, &plan.home, &membership, address);
         if joined {
@@ -157,6 +173,7 @@ impl Base {
             world: world.clone(),
             foreground: crate::process::runtime::world_on(&plan.foreground, world),
             plan,
+            clock,
             target,
             ring,
             metrics,

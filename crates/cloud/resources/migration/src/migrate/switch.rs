@@ -343,7 +343,7 @@ async fn restore_stopped(
     records: &MigrationRecords,
     state: &mut MigrateOperationState,
 ) -> Result<Advance, StepError> {
-    if cx.cx.world().wall() > records.migration.updated + RESTORE_TIMEOUT {
+    if cx.time_in_step() > RESTORE_TIMEOUT {
         return halt(context, cx, state).await;
     }
     let (server, consumer) = if records.is_revert() {

@@ -38,7 +38,7 @@ pub async fn propose(world: &World, view: &View, up: &BTreeSet<String>, limit: u
         planner.pace(world).await;
     }
     // A hint `same_host` names older servers, which have to arrive first.
-    proposal.from_spares.sort_by_key(|planned| (planned.is_deferred(), planned.server.created));
+    proposal.from_spares.sort_by_key(|planned| (planned.is_deferred(), planned.server.created.sort_key()));
     proposal.has_more = proposal.from_spares.len() > limit;
     proposal.from_spares.truncate(limit);
 

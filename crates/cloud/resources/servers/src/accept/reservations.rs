@@ -148,7 +148,7 @@ impl Servers {
             );
             return Err(AcceptError::Invalid(text));
         }
-        let created = cx.world().wall();
+        let created = cx.world().time().estimate();
         let reservation = Reservation {
             id: ReservationId::random(cx.world()),
             project: new.project.clone(),
@@ -205,7 +205,7 @@ impl Servers {
             let mut pending = assigned.as_slice();
             while !pending.is_empty() {
                 let outcome = self.decide(cx, move |reader, txn| {
-                    Ok(batches::claim(reader, reservation, needs, pending, cx.world().wall(), txn)?)
+                    Ok(batches::claim(reader, reservation, needs, pending, cx.world().time().estimate(), txn)?)
                 });
                 match outcome.await? {
                     ClaimOutcome::Claimed(count) => {
@@ -280,7 +280,7 @@ impl Servers {
 
     /// The number of unused slots in a reservation.
     pub(crate) async fn slots_left(&self, cx: &Cx, id: &str) -> Result<u32, AcceptError> {
-        let (reservation, _) = self.view().read(|reader| required(reader, id, cx.world().wall())).await??;
+        let (reservation, _) = self.view().read(|reader| required(reader, id, cx.world().time().estimate())).await??;
         Ok(u32::try_from(reservation.slots.len()).unwrap_or(u32::MAX))
     }
 
@@ -290,9 +290,9 @@ impl Servers {
     /// If the reservation does not exist, or would last too long.
     pub async fn extend_reservation(&self, cx: &Cx, id: &str, expires: Wall) -> Result<Reservation, AcceptError> {
         self.decide(cx, |reader, txn| {
-            let now = cx.world().wall();
+            let now = cx.world().time().estimate();
             let (reservation, revision) = required(reader, id, now)?;
-            if expires <= now || expires > reservation.created + DURATION_MAX {
+            if !now.is_before(expires) || (reservation.created + DURATION_MAX).is_before(expires) {
                 let days = DURATION_MAX.as_secs() / 86_400;
                 let text =
                     format!("a reservation must expire in the future, and at most {days} days after it was created");
@@ -320,7 +320,7 @@ impl Servers {
         loop {
             let released = self.view().decide_until(deadline, |reader, txn| {
                 let Some(found) = reader.get::<Reservation>(&id)? else { return Ok::<_, AcceptError>(None) };
-                Ok(Some(batches::release(reader, found, cx.world().wall(), txn)?))
+                Ok(Some(batches::release(reader, found, cx.world().time().estimate(), txn)?))
             });
             match released.await?.value {
                 Some(true) => return Ok(true),
@@ -339,7 +339,7 @@ fn not_found(id: &str) -> AcceptError {
 /// A complete reservation that has not expired at `now`.
 fn required(reader: &Reader<'_>, id: &str, now: Wall) -> Result<(Reservation, Revision), AcceptError> {
     let parsed: ReservationId = id.parse().map_err(|_| not_found(id))?;
-    let found = reader.get::<Reservation>(&parsed)?.filter(|(reservation, _)| reservation.expires > now);
+    let found = reader.get::<Reservation>(&parsed)?.filter(|(reservation, _)| now.is_before(reservation.expires));
     let (reservation, revision) = found.ok_or_else(|| not_found(id))?;
     match reservation.state {
         ReservationState::Complete => Ok((reservation, revision)),

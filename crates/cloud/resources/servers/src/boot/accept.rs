@@ -267,7 +267,7 @@ impl Servers {
                 admin_password: new.admin_password.clone(),
                 ..restored.unwrap_or_default()
             };
-            let budget = boot_budget(reader, &server, cx.world().wall())?;
+            let budget = boot_budget(reader, &server)?;
             let budget = budget + restore.as_ref().map_or(Duration::ZERO, |restore| restore.budget(reader));
             let version = if restore.is_some() {
                 BOOT_FROM_BACKUP
@@ -280,7 +280,7 @@ impl Servers {
             let operation = operation.assign(cx, reader, &self.owners)?;
             if let Some(id) = &new.reservation {
                 let holder_id = HolderId::from_uuid(*operation.id().as_uuid());
-                reservations::consume_slot(reader, id, &server, holder_id, cx.world().wall(), txn)?;
+                reservations::consume_slot(reader, id, &server, holder_id, cx.world().time().estimate(), txn)?;
             }
             operation.begin(cx, txn);
             note_action(cx, caller, &server, "create", txn);

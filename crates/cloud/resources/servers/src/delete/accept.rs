@@ -50,7 +50,7 @@ impl Servers {
                         // The boot operation waits for a node's confirmation; the tenant need not.
                         txn.remove(server.key(), revision);
                         let request = requested_action(cx, caller, &server, "delete");
-                        record_requested_deletion(reader, &server, Some(request), cx.world().wall(), txn);
+                        record_requested_deletion(reader, &server, Some(request), cx.world().time().estimate(), txn);
                         refund(&server, txn);
                         refund_ports(&server, txn);
                         return Ok(());

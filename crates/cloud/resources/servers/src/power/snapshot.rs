@@ -106,7 +106,12 @@ pub(crate) fn replaced(
             all.extend(reader.get::<Image>(&image.id)?);
         }
     }
-    all.sort_by_key(|(image, _)| std::cmp::Reverse((image.id == newest.id, image.created)));
+    all.sort_by_key(|(image, _)| {
+        std::cmp::Reverse((
+            image.id == newest.id,
+            store_format::mark::creation_order(reader, &image.key(), image.created),
+        ))
+    });
     let mut good = 0;
     let mut surplus = Vec::new();
     for (image, revision) in all {

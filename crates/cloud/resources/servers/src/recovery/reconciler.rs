@@ -130,7 +130,7 @@ impl Context {
             self.ring.world().sleep(Duration::from_micros(1)).await;
         }
         // A server whose starts fail must not use up the interval of its node.
-        found.sort_by_key(|it| (it.candidate.attempts, it.candidate.policy.rank(), it.server.created));
+        found.sort_by_key(|it| (it.candidate.attempts, it.candidate.policy.rank(), it.server.created.sort_key()));
         found
     }
 

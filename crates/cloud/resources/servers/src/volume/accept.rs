@@ -72,7 +72,11 @@ impl Servers {
                 is_root: false,
                 is_cdrom: false,
                 boot_index: None,
-                since: cx.world().wall(),
+                // It orders the attachments, so it must rise even if a clock was wrong.
+                since: others
+                    .iter()
+                    .map(|it| it.since + std::time::Duration::from_micros(1))
+                    .fold(cx.world().wall(), world::Wall::later),
                 is_new: false,
                 is_fresh: false,
                 export: None,
@@ -173,7 +177,7 @@ pub fn attached_to(reader: &Reader<'_>, server: &Server) -> Result<Vec<Attachmen
     let server = server.id.to_string();
     let found = reader.by::<Attachment>(attachment::BY_SERVER, &server);
     let mut found = found.map(|found| Ok(found?.0)).collect::<Result<Vec<_>, AcceptError>>()?;
-    found.sort_by_key(|attachment| (!attachment.is_root, attachment.since, attachment.volume));
+    found.sort_by_key(|attachment| (!attachment.is_root, attachment.since.sort_key(), attachment.volume));
     Ok(found)
 }
 

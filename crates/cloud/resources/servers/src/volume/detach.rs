@@ -11,7 +11,6 @@
 use std::time::Duration;
 
 use async_trait::async_trait;
-use coordinator::record::Operation;
 use coordinator::{Advance, Conclusion, Effect, Outcome, Step, StepCx, StepError, StepTime, Workflow};
 use dispatch::{CommandOutcome, VERSION};
 use node_spec::{Failure, failure};
@@ -74,17 +73,11 @@ async fn detach_without_node(
     node: &str,
     reason: &Failure,
 ) -> Result<Advance, StepError> {
-    let now = cx.cx.world().wall();
+    if cx.time_in_step() < UNREACHABLE_MIN {
+        return Err(StepError::Retry { reason: reason.clone(), unknown: false });
+    }
     let decided = cx.view.read(|reader| {
-        let (operation, _) = reader
-            .get::<Operation>(&cx.operation)?
-            .ok_or_else(|| StepError::fatal("the operation no longer exists"))?;
-        if now.as_micros().saturating_sub(operation.accepted.as_micros())
-            < u64::try_from(UNREACHABLE_MIN.as_micros()).unwrap_or(0)
-        {
-            return Err(StepError::Retry { reason: reason.clone(), unknown: false });
-        }
-        let mut txn = Txn::new();
+let mut txn = Txn::new();
         if let Some((attachment, revision)) = reader.get::<Attachment>(&volume.id)? {
             if volume.is_on_nfs() && !Fence::require(reader, node, &mut txn)? {
                 let reason = failure!(

@@ -73,10 +73,10 @@ fn due_times_repeat_and_are_spread_over_their_window() {
         let (timetable, mut times) = (policy(text).timetable, BTreeSet::new());
         for seed in (1..100).map(|number| number * 7919) {
             let due = timetable.next_after(at(0), seed);
-            assert!(at(earliest) <= due && due < at(earliest + window), "{text}: {due:?}");
+            assert!(!due.is_before(at(earliest)) && due.is_before(at(earliest + window)), "{text}: {due:?}");
             assert_eq!(timetable.next_after(due, seed).as_secs(), due.as_secs() + period, "{text}");
             assert_eq!(timetable.latest(due, seed), due, "{text}");
-            times.insert(due);
+            times.insert(due.sort_key());
         }
         assert_eq!(times.len(), 99, "{text}");
     }

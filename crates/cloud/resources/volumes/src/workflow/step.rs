@@ -169,13 +169,16 @@ impl<S: Send> Step<S> for ReleaseVolume {
 
 /// A transaction that tells the project of the operation's volume that `action` failed. The message has the operation's id.
 pub(super) async fn failure_message(cx: &StepCx, action: FailedAction, reason: &Failure) -> Result<Txn, StepError> {
-    let (id, now) = (subject(cx)?, cx.cx.world().wall());
+    let id = subject(cx)?;
+    let time = cx.cx.world().time();
+    let now = time.estimate();
     let request_id = cx.cx.request().map(|request| request.to_string()).unwrap_or_default();
     let added = cx.view.read(|reader| {
         let mut txn = Txn::new();
         if let Some((volume, _)) = reader.get::<VolumeRecord>(&id)? {
             let message = UserMessage::new(MessageId::from_uuid(*cx.operation.as_uuid()), &volume, action, reason, now);
             UserMessage { request_id: request_id.clone(), ..message }.add(reader, &mut txn);
+            crate::message::delete_expired(reader, time, &mut txn);
         }
         Ok::<_, StepError>(txn)
     });

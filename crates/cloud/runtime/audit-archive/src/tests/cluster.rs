@@ -173,6 +173,7 @@ impl Cluster {
     async fn boot(&mut self, host: usize) {
         let own = identity(Role::Coordinator, host);
         let (process, world) = self.exec.process(&own.name, &self.hosts[host].disk);
+        let world = world::clock_guard::ClockGuard::new(&world).world();
         let store = SlowStore { world: world.clone(), inner: self.store.clone(), commits: self.commits.clone() };
         let ring = Ring::new(&world, own.to_string());
         let archive = crate::start(Context {
@@ -213,6 +214,10 @@ impl Cluster {
     /// Stops the host's process, which stays listed as alive.
     pub(super) fn pause(&self, host: usize) {
         self.exec.pause(self.hosts[host].running.as_ref().unwrap().0);
+    }
+
+    pub(super) fn set_clock(&self, host: usize, days_ahead: i64) {
+        self.exec.skew_wall(&identity(Role::Coordinator, host).name, days_ahead * 86_400_000_000);
     }
 
     pub(super) fn resume(&self, host: usize) {

@@ -135,6 +135,7 @@ async fn load<'a>(
     let machine = Machine {
         times: times.collect(),
         progress: Progress::replay(workflow.steps.len(), &journal).restored(operation.restores),
+        current_step: None,
         give_up_at: coordinator.ring.world().now() + Duration::from_millis(left),
         maybe_sent: has_predecessor,
         coordinator,

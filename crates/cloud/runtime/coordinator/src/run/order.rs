@@ -24,7 +24,7 @@ pub(super) fn fair_order<'a, T>(
     mut operations: Vec<(Operation, T)>,
     workflow: impl Fn(&Operation) -> Option<&'a Workflow>,
 ) -> Vec<T> {
-    operations.sort_by_key(|(operation, _)| operation.accepted);
+    operations.sort_by_key(|(operation, _)| operation.accepted.sort_key());
     let mut counts = BTreeMap::new();
     let ranked = operations.into_iter().map(|(operation, item)| {
         let class = Class::of(&operation.heading());

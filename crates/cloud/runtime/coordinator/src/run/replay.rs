@@ -81,6 +81,7 @@ impl Replayer {
             progress: Progress::from_recorded(workflow.steps.len(), &before).restored(operation.restores),
             ahead: before.ahead_step.map(|step| (step as usize, before.ahead_state.clone())),
             maybe_sent: before.maybe_sent,
+            current_step: None,
             give_up_at: Mono::from_nanos(before.give_up_ns),
             failures: before.failures,
             times: Vec::new(),

@@ -82,6 +82,8 @@ pub(super) struct Machine<'a> {
     pub(super) ahead: Option<(usize, Bytes)>,
     pub(super) maybe_sent: bool,
     pub(super) give_up_at: Mono,
+    /// The step of the last attempt, and when its first one began.
+    pub(super) current_step: Option<(usize, Mono)>,
     pub(super) failures: u32,
     pub(super) times: Vec<StepTime>,
     pub(super) participant: &'a Arc<Participant>,
@@ -171,6 +173,7 @@ impl Machine<'_> {
             failure,
             signature: self.signature.clone(),
             signer: Arc::clone(&coordinator.options.signatures.signer),
+            step_began: Mono::START,
             guards: parking_lot::Mutex::default(),
             participant: Arc::clone(self.participant),
         }
@@ -186,6 +189,8 @@ impl Machine<'_> {
         let (inside, mut span) = cx.cx.span(listed.name);
         cx.cx = inside;
         let start = (cx.cx.world().wall(), cx.cx.world().now());
+        self.current_step.take_if(|(current, _)| *current != step);
+        cx.step_began = self.current_step.get_or_insert((step, start.1)).1;
         let attempt = if undo { listed.body.undo(cx, state) } else { listed.body.run(cx, state) };
         let result = match select(attempt, pin!(self.changed.notified())).await {
             Either::Left((result, _)) => Some(span.note(result)),

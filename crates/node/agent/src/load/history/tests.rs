@@ -125,13 +125,13 @@ fn restarted_or_stopped_guest_leaves_a_gap() {
 }
 
 #[test]
-fn only_a_forward_jump_of_the_wall_clock_leaves_a_gap() {
+fn jumps_of_the_wall_clock_displace_no_points() {
     let mut host = Host::new();
     host.wall_seconds -= 86_400;
     host.measure(1);
     host.wall_seconds += 4 * INTERVAL_SECONDS;
     host.measure(2);
-    assert_eq!(host.cpu(), "50 50 - - - - - 50");
+    assert_eq!(host.cpu(), "50 50 50 50");
     host.wait(INTERVAL_SECONDS_MAX + 1);
     assert!(host.history.current(SUBJECT).is_none());
 }

@@ -256,7 +256,7 @@ async fn killed_service_leaves_whole_backups_and_nothing_else() {
             let images = home.open(inner, Limits::default()).await;
             until("unneeded images are deleted", || images.view.peek(needed::unneeded).is_empty()).await;
             let mut all = images.list(|_| true).await.unwrap();
-            all.sort_by_key(|image| image.created);
+            all.sort_by_key(|image| image.created.sort_key());
             for image in &mut all {
                 let bytes = if image.layout.is_incremental { &second } else { &first };
                 if image.status == Status::Queued {

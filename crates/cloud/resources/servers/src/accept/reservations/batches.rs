@@ -134,7 +134,7 @@ pub(super) fn release(
         txn.remove(reservation.key(), revision);
     } else {
         reservation.state = ReservationState::Releasing;
-        reservation.expires = reservation.expires.min(now + BATCH_TIMEOUT);
+        reservation.expires = reservation.expires.earlier(now + BATCH_TIMEOUT);
         txn.replace(reservation.key(), revision, reservation.encode());
     }
     txn.merge(batch.finish());

@@ -6,40 +6,48 @@
 //!
 //! The same timer undoes a reservation whose creator has stopped between two batches, and finishes an interrupted release.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use coordinator::{OperationId, rendezvous};
 use dispatch::Owners;
 use futures_util::future::{Either, select};
-use store::{DecideError, DecideOutcome, DecodeError, Reader, Record, Revision, View, WatchError};
-use world::{Wall, World};
+use store::{DecideError, DecideOutcome, DecodeError, Record, Revision, View, WatchError};
+use world::{CLOCK_CHECK_INTERVAL, Mono, Wall, World};
 
 use super::batches;
-use crate::reservation::{Reservation, ReservationState};
+use crate::reservation::{Reservation, ReservationId, ReservationState};
 
 /// The additional delay per coordinator rank.
 const STAGGER: Duration = Duration::from_secs(1);
 /// Backoff after a store failure.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
-/// Maximum timer duration: expiry uses the wall clock, which may be adjusted meanwhile.
-const SLEEP_MAX: Duration = Duration::from_secs(600);
 
 /// Expires reservations for the lifetime of the process, which is the coordinator `own` among `owners`.
 pub fn spawn_expiry(world: &World, view: &Arc<View>, own: &str, owners: &Owners) {
     let reconciler =
         ExpiryReconciler { world: world.clone(), view: Arc::clone(view), own: own.to_owned(), owners: owners.clone() };
     world.spawn("reservations", async move {
+        let mut timers = Timers::new();
         loop {
             let seen = reconciler.view.revision();
-            if let Err(error) = reconciler.follow(seen).await {
+            if let Err(error) = reconciler.follow(seen, &mut timers).await {
                 tracing::debug!(%error, "restarting the reservation watch");
             }
             reconciler.world.sleep(RETRY_PAUSE).await;
         }
     });
 }
+
+/// Ends a reservation without the wall clock, once it has had one expiry for its whole lifetime.
+#[derive(Clone, Copy)]
+struct Timer {
+    expires: Wall,
+    ends: Mono,
+}
+
+type Timers = BTreeMap<ReservationId, Timer>;
 
 struct ExpiryReconciler {
     world: World,
@@ -49,18 +57,15 @@ struct ExpiryReconciler {
 }
 
 impl ExpiryReconciler {
-    async fn follow(&self, seen: Revision) -> Result<(), WatchError> {
+    async fn follow(&self, seen: Revision, timers: &mut Timers) -> Result<(), WatchError> {
         let mut watch = self.view.store().watch(&Reservation::all(), seen).await?;
         // Unreadable reservations stay, and do not block others from expiring.
         let mut unreadable = BTreeSet::new();
         loop {
-            let due =
-                |reservation: &Reservation| (!unreadable.contains(&reservation.id)).then(|| self.due(reservation));
-            let Some((reservation, due)) = self.view.peek(|reader| next(reader, due)) else {
+            let Some((reservation, left)) = self.find_next(timers, &unreadable) else {
                 watch.next().await?;
                 continue;
             };
-            let left = Duration::from_micros(due.as_micros().saturating_sub(self.world.wall().as_micros()));
             if left.is_zero() {
                 if let Err(error) = self.expire(&reservation).await {
                     tracing::error!(reservation = %reservation.id, %error, "cannot expire an unreadable reservation");
@@ -70,25 +75,41 @@ impl ExpiryReconciler {
             }
             // Waiting on a watch is cancel-safe.
             if let Either::Left((changed, _)) =
-                select(watch.next(), Box::pin(self.world.sleep(left.min(SLEEP_MAX)))).await
+                select(watch.next(), Box::pin(self.world.sleep(left.min(CLOCK_CHECK_INTERVAL)))).await
             {
                 changed?;
             }
         }
     }
 
-    /// When this coordinator would expire the reservation.
-    fn due(&self, reservation: &Reservation) -> Wall {
+    /// Updates the timers. Returns the reservation that this coordinator would expire next, and the wait for it.
+    fn find_next(&self, timers: &mut Timers, unreadable: &BTreeSet<ReservationId>) -> Option<(Reservation, Duration)> {
+        let now = self.world.now();
+        let time = self.world.time();
         let owners = self.owners.live();
-        let operation = OperationId::from_uuid(*reservation.id.as_uuid());
-        reservation.expires + STAGGER * rendezvous::rank(operation, &self.own, owners.iter().map(String::as_str))
+        let earlier = std::mem::take(timers);
+        let all: Vec<_> = self.view.peek(|reader| reader.all::<Reservation>().flatten().collect());
+        let waits = all.into_iter().filter(|(it, _)| !unreadable.contains(&it.id)).map(|(reservation, _)| {
+            let lifetime = match reservation.state {
+                ReservationState::Complete => reservation.expires.apparent_since(reservation.created),
+                ReservationState::Claiming | ReservationState::Releasing => batches::BATCH_TIMEOUT,
+            };
+            let running = earlier.get(&reservation.id).filter(|timer| timer.expires == reservation.expires);
+            let timer = running.copied().unwrap_or(Timer { expires: reservation.expires, ends: now + lifetime });
+            timers.insert(reservation.id, timer);
+            let operation = OperationId::from_uuid(*reservation.id.as_uuid());
+            let stagger = STAGGER * rendezvous::rank(operation, &self.own, owners.iter().map(String::as_str));
+            let left = time.wait_for(reservation.expires + stagger).min((timer.ends + stagger).since(now));
+            (reservation, left)
+        });
+        waits.min_by_key(|(_, left)| *left)
     }
 
     /// Releases one batch of slots. The reservation stays due until the last.
     async fn expire(&self, reservation: &Reservation) -> Result<(), DecodeError> {
-        let now = self.world.wall();
+        let now = self.world.time().estimate();
         let ended = self.view.decide(|reader, txn| match reader.get::<Reservation>(&reservation.id)? {
-            Some(found) if found.0.expires <= now => Ok(batches::release(reader, found, now, txn)?),
+            Some(found) if found.0.expires == reservation.expires => Ok(batches::release(reader, found, now, txn)?),
             // Another coordinator has expired it, or it was extended.
             Some(_) | None => Ok(false),
         });
@@ -119,13 +140,4 @@ enum ExpireError {
     Damaged(#[from] DecodeError),
     #[error(transparent)]
     Undecided(#[from] DecideError),
-}
-
-/// The reservation that is due next, and when.
-fn next(reader: &Reader<'_>, due: impl Fn(&Reservation) -> Option<Wall>) -> Option<(Reservation, Wall)> {
-    let all = reader
-        .all::<Reservation>()
-        .filter_map(Result::ok)
-        .filter_map(|(reservation, _)| Some((due(&reservation)?, reservation)));
-    all.min_by_key(|(due, reservation)| (*due, reservation.id)).map(|(due, reservation)| (reservation, due))
 }

@@ -258,7 +258,7 @@ fn reservation_expires_without_its_coordinator() {
             }
         };
         cell.world.timeout(ENOUGH, ends).await.expect("the capacity is released");
-        assert!(cell.world.wall() >= reservation.expires, "it does not expire early");
+        assert!(!cell.world.wall().is_before(reservation.expires), "it does not expire early");
         let now = cell.world.wall();
         let late = cell.view.read(|reader| required(reader, &reservation.id.to_string(), now).is_err()).await.unwrap();
         assert!(late, "an expired reservation hands out no slots");
