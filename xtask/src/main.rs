@@ -225,6 +225,7 @@ fn perform(verb: Verb) -> anyhow::Result<()> {
                 scripts::fix()?;
             }
             scripts::check_python()?;
+            scripts::check_lua()?;
             scripts::check_typescript()
         }
         Verb::Docs => docs(),

@@ -145,6 +145,11 @@ pub(crate) fn for_python() -> anyhow::Result<()> {
     install(["python3", "python3-venv"].into())
 }
 
+/// Installs the linter for Lua.
+pub(crate) fn for_lua() -> anyhow::Result<()> {
+    install(["lua-check"].into())
+}
+
 /// Installs Node.js and npm, unless they are installed by other means. They only launch the locked native tools, so
 /// their version does not affect the results.
 pub(crate) fn for_typescript() -> anyhow::Result<()> {

@@ -1,4 +1,4 @@
-//! The format, lints and types of all Python and TypeScript, and the console's committed assets.
+//! The format, lints and types of all Python and TypeScript, the lints of Lua, and the console's committed assets.
 //!
 //! Git lists the files, so a new one is checked without being registered. Only [`fix`] modifies them.
 
@@ -68,6 +68,14 @@ pub(crate) fn check_typescript() -> anyhow::Result<()> {
     ensure!(stale.is_empty(), "{stale:?} in {ASSETS} do not match their sources: run `cargo xtask scripts --fix`");
     println!("{count} TypeScript files are formatted, linted and typed, and the console's assets match them");
     Ok(())
+}
+
+/// Lints every Lua file, for the oldest version that HAProxy embeds.
+pub(crate) fn check_lua() -> anyhow::Result<()> {
+    packages::for_lua()?;
+    let sources = Sources::read()?;
+    let files = sources.all().filter(|file| has_extension(file, &["lua"])).map(|file| &file.path);
+    run::check(run::command("luacheck").args(["--quiet", "--no-config", "--std", "lua53"]).args(files))
 }
 
 /// Formats all scripts, applies the linters' safe fixes, and rebuilds the console's assets.

@@ -22,7 +22,7 @@ use crate::isolation::in_pid_namespace;
 use crate::{build, packages, paths, run};
 
 /// The test targets with `test = false` in a `Cargo.toml`.
-pub(super) const LONG_TARGETS: &[&str] = &["suites", "simulations", "real_guest", "kernel"];
+pub(super) const LONG_TARGETS: &[&str] = &["suites", "simulations", "real_guest", "kernel", "balancer_rate"];
 /// The seed of all random choices, unless `MAINSTAY_SEED` has another.
 const DEFAULT_SEED: u64 = 1;
 const SEED_VARIABLE: &str = "MAINSTAY_SEED";

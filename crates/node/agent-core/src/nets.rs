@@ -51,7 +51,7 @@ pub(crate) struct Net {
     applied: AppliedState,
     /// The call in progress, identified by its target state.
     busy: Option<AppliedState>,
-    /// Whether it is to be removed. A description that becomes durable meanwhile cancels that.
+    /// Whether it is to be removed. [`Core::network_wanted`] cancels that.
     leaving: bool,
     /// Whether that removal belongs to no action.
     is_collected: bool,
@@ -131,7 +131,15 @@ impl Core {
         }
     }
 
+    /// Cancels a removal of `network`, unless its completion is already being logged.
     pub(crate) fn network_wanted(&mut self, network: NetworkId) {
+        // That entry makes the node forget the network, so a copy that the driver created now would never be removed.
+        // A new user of the network logs its description after that entry (`must_log`).
+        let forgets_it =
+            |entry: &Entry| matches!(entry, Entry::Ended { networks_gone, .. } if networks_gone.contains(&network));
+        if self.appends.values().flat_map(|(entries, _)| entries).any(forgets_it) {
+            return;
+        }
         let net = self.nets.entry(network).or_insert_with(Net::fresh);
         (net.leaving, net.is_collected) = (false, false);
     }

@@ -4,6 +4,7 @@ mod balancers;
 mod codec;
 mod groups;
 mod model;
+mod network_removal;
 mod recording;
 mod script;
 mod staleness;

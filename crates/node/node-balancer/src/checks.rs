@@ -128,7 +128,10 @@ fn open_sockets(kind: MonitorType, targets: &[(MemberId, SocketAddr)]) -> io::Re
                 (Type::STREAM, Protocol::TCP)
             }
         };
-        Socket::new(Domain::for_address(target), style.nonblocking(), Some(protocol))
+        let socket = Socket::new(Domain::for_address(target), style.nonblocking(), Some(protocol))?;
+        // A new listener may need the source port of a TCP check.
+        socket.set_reuse_address(style == Type::STREAM)?;
+        Ok(socket)
     };
     targets.iter().map(|(_, target)| open(*target)).collect()
 }

@@ -5,6 +5,7 @@
 //! The cgroup lists the processes; the record names the serving one. A process that the record lacks, after a crash of
 //! the agent, is drained.
 
+mod acl;
 mod cli;
 mod launch;
 mod plan;

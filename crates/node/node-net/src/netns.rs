@@ -10,6 +10,12 @@ use crate::sys::{has_ipv6, in_namespace};
 
 const DIRECTORY: &str = "/run/netns";
 
+/// Tracks a closed TCP connection for 30 seconds. With the default of 120, a load balancer's 1,500 connections a second
+/// and those to its members would fill the table of 262,144. The sysctl exists once any rule has used conntrack.
+///
+/// Routers retain the default, which stops SNAT from reusing a port that the remote host still has in `TIME_WAIT`.
+pub(crate) const SHORT_TIME_WAIT: (&str, &str) = ("netfilter/nf_conntrack_tcp_timeout_time_wait", "30");
+
 /// The namespace's bind-mount file.
 pub(crate) fn path(name: &str) -> PathBuf {
     Path::new(DIRECTORY).join(name)

@@ -211,6 +211,8 @@ impl NodeNet {
             network.rules = Some(rules);
             network.members = Members::of(plan);
         }
+        // After the rules, which load the kernel module.
+        netns::settings(&namespace, &[netns::SHORT_TIME_WAIT])?;
         let mut found = rtnetlink::links(Some(&namespace))?;
         subports::remove_stale(&namespace, plan, &mut found)?;
         let bridge = devices::create_bridge(plan, &found);

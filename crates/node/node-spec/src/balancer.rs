@@ -5,6 +5,7 @@
 //! spec. Disabled monitors, policies and rules are omitted from a spec. A disabled balancer has only disabled listeners.
 
 mod names;
+mod regex;
 mod rules;
 mod status;
 #[cfg(test)]
@@ -17,6 +18,7 @@ use std::net::IpAddr;
 use ipnet::IpNet;
 
 pub use names::{Algorithm, Comparison, HttpMethod, ListenerProtocol, MonitorType, PoolProtocol, RuleType};
+pub use regex::RegexShape;
 pub use rules::{
     ALLOWED_CIDRS_MAX, CONNECTIONS_MAX, LISTENERS_MAX, MEMBERS_MAX, POLICIES_MAX, POLICY_RULES_MAX, POOLS_MAX,
     RULES_MAX, TIMEOUT_MAX_MS, VIPS_MAX, WEIGHT_MAX, check_member_address,
@@ -67,7 +69,7 @@ pub struct Listener {
     pub insert_headers: InsertHeaders,
     /// The pool for traffic that no policy matches.
     pub default_pool: Option<PoolId>,
-    /// The L7 policies of an HTTP listener. The first match decides.
+    /// The L7 policies of an HTTP listener, by position. Rejections precede redirects, which precede pools.
     pub policies: Vec<Policy>,
 }
 

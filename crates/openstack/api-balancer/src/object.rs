@@ -59,7 +59,7 @@ impl Context<'_> {
 impl Entry {
     /// Its position in the default order of lists.
     pub(crate) fn position(&self) -> balancers::query::Position {
-        (self.created, self.id)
+        (self.created.sort_key(), self.id)
     }
 
     /// Its attributes that are named in `fields`, or all if that is empty.

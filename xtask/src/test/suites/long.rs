@@ -164,6 +164,14 @@ pub(super) const SUITES: &[Suite] = &[
         run: test_networks,
     },
     Suite {
+        name: "balancer-rate",
+        description: "1,500 new connections a second through a load balancer to one member",
+        files: &["crates/node/node-net/tests/balancer_rate"],
+        prepare: || Ok(()),
+        // The tests share their namespaces, and each needs a core.
+        run: || Tests::select_in("balancer_rate", &[""])?.with_option("--test-threads=1").run(),
+    },
+    Suite {
         name: "kubernetes",
         description: "the cloud controller and the CSI plugin of Kubernetes, with real guests",
         files: &["tests/tests/suites/networks"],

@@ -7,7 +7,6 @@ mod member;
 mod monitor;
 mod policy;
 mod pool;
-mod regex;
 mod validate;
 
 use bytes::Bytes;

@@ -8,7 +8,6 @@ use std::sync::Arc;
 use networks::{ProjectId, Requester};
 use store::list_index::{Column, Marker, Search, SortOrder, Summary, summaries, summary_term};
 use store::{DecodeError, Index, Key, Reader, Terms};
-use world::Wall;
 use world::ids::uuid::Uuid;
 
 use crate::choice::ProvisioningStatus;
@@ -72,11 +71,11 @@ impl Scope<'_> {
     }
 }
 
-/// The position of an object in lists: its creation time, and its id.
-pub type Position = (Wall, Uuid);
+/// The position of an object in lists: the sort key of its creation time, and its id.
+pub type Position = (u64, Uuid);
 
 fn list_term(prefix: &str, (created, id): Position) -> String {
-    format!("{prefix}{:016x}/{id}", created.as_micros())
+    format!("{prefix}{created:016x}/{id}")
 }
 
 fn object_term(kind: ObjectKind, id: &Uuid) -> String {
@@ -97,7 +96,7 @@ fn list_terms(balancer: &Balancer, terms: &mut Terms) {
     for (kind, id, common) in objects(balancer) {
         for name in Some(common.name.as_str()).filter(|name| !name.is_empty()).into_iter().chain([""]) {
             let scopes = [None, Some(&balancer.project)].map(|project| Scope { kind, project, name });
-            terms.extend(scopes.map(|scope| list_term(&scope.prefix(), (common.created, *id))));
+            terms.extend(scopes.map(|scope| list_term(&scope.prefix(), (common.created.sort_key(), *id))));
         }
     }
 }

@@ -272,7 +272,7 @@ fn objects_are_found_only_by_their_project() {
             let created = cell.send(Request::CreateBalancer(cell.new_balancer(vec![new]))).await;
             let listener = &created.tree.balancer.listeners[0];
             ids.push(*listener.id.as_uuid());
-            positions.push((listener.common.created, *listener.id.as_uuid()));
+            positions.push((listener.common.created.sort_key(), *listener.id.as_uuid()));
         }
         let list = |project: Option<&str>, name: &str, from: Option<usize>, back: bool| -> Vec<Uuid> {
             let (project, from) = (project.map(|it| requester(it).project), from.map(|at| positions[at]));

@@ -498,6 +498,14 @@ impl World {
         }
     }
 
+    /// Executes all effects but appends, as if the disk were slow.
+    pub(super) fn settle_without_disk(&mut self) {
+        while let Some(at) = self.effects.iter().position(|effect| !matches!(effect, Effect::Append(..))) {
+            self.effects.make_contiguous()[..=at].rotate_right(1);
+            self.step();
+        }
+    }
+
     /// The agent dies during the next append, if there is one: only its first entry survives.
     pub(super) fn tear(&mut self) {
         if let Some(Effect::Append(_, entries)) = self.effects.front()

@@ -18,6 +18,7 @@ use qemu::{Context, Launch, Limits, Process, Result, Sandbox, failed, files, ref
 use rustix::fs::{FileType, MemfdFlags, Mode, OFlags};
 use socket2::{Domain, Socket, Type};
 
+use super::acl::REGEX_SCRIPT;
 use super::cli::Cli;
 use super::plan::{ADMIN_FD, CONFIG_FD, FIRST_LISTENER_FD, Plan, STATE_FD};
 use crate::config::{Config, cgroup};
@@ -130,6 +131,9 @@ impl Launcher {
         for (address, number) in plan.sockets.iter().zip(FIRST_LISTENER_FD..) {
             let socket = inherited.remove(address).map_or_else(|| listen(*address), Ok)?;
             descriptors.push((socket.into(), number));
+        }
+        if let Some(number) = plan.script_fd {
+            descriptors.push((memory_file(REGEX_SCRIPT)?, number));
         }
         let program = self.config.haproxy.as_path();
         let sandbox = Sandbox { read: Vec::new(), write: groups.clone(), network: true }.prepare(program)?;

@@ -10,10 +10,11 @@ use std::net::SocketAddr;
 use ipnet::IpNet;
 use node_spec::balancer::{
     Algorithm, BalancerSpec, CONNECTIONS_MAX, Comparison, L7Rule, Listener, ListenerProtocol, MemberId, Monitor,
-    MonitorType, Persistence, PolicyAction, Pool, PoolId, PoolProtocol, RuleId, RuleType,
+    MonitorType, Persistence, Policy, PolicyAction, Pool, PoolId, PoolProtocol, RuleId,
 };
 use rustix::process::{Resource, getrlimit};
 
+use super::acl::{self, REGEX_SCRIPT};
 use super::text::{argument, log_format, word};
 use crate::health::{
     CheckStates, agent_monitor, check_host, check_target, enabled_members, haproxy_monitor, is_failed,
@@ -57,6 +58,8 @@ pub(crate) struct Plan {
     pub(super) text: String,
     /// The addresses of the listening sockets, in the order of their descriptors.
     pub(super) sockets: Vec<SocketAddr>,
+    /// The descriptor of the script for regular expressions, if a rule has one.
+    pub(super) script_fd: Option<i32>,
     /// The rules by line number.
     pub(super) rule_lines: BTreeMap<usize, RuleId>,
     /// The rules that HAProxy has rejected, which it omits.
@@ -107,6 +110,23 @@ fn server_numbers(pool: &Pool) -> BTreeMap<MemberId, u128> {
     numbers
 }
 
+fn list_regex_rules(listener: &Listener) -> impl Iterator<Item = &L7Rule> {
+    listener.policies.iter().flat_map(|policy| &policy.rules).filter(|rule| rule.comparison == Comparison::Regex)
+}
+
+/// The policies that can match, in Octavia's order: by action, and then by position.
+fn order_policies<'a>(spec: &BalancerSpec, listener: &'a Listener) -> Vec<&'a Policy> {
+    let rank = |policy: &Policy| match policy.action {
+        PolicyAction::Reject => Some(0),
+        PolicyAction::RedirectToUrl(..) | PolicyAction::RedirectPrefix(..) => Some(1),
+        PolicyAction::RedirectToPool(pool) => spec.pool(pool)?.is_enabled.then_some(2),
+    };
+    let mut policies: Vec<&Policy> = listener.policies.iter().collect();
+    policies.retain(|policy| !policy.rules.is_empty() && rank(policy).is_some());
+    policies.sort_by_key(|policy| rank(policy));
+    policies
+}
+
 impl Plan {
     /// The configuration for a valid spec.
     pub(crate) fn of(spec: &BalancerSpec) -> Plan {
@@ -133,7 +153,11 @@ impl Plan {
             return plan;
         }
         let checks: usize = checked.iter().map(|(pool, _)| pool.members.len()).sum();
-        let connections = connections_max(listeners.len() * spec.vips.len() + checks);
+        let sockets = listeners.len() * spec.vips.len();
+        let connections = connections_max(sockets + checks);
+        let has_regex = listeners.iter().any(|listener| list_regex_rules(listener).next().is_some());
+        // After the sockets, which an agent of another release must find at the same numbers.
+        plan.script_fd = has_regex.then_some(FIRST_LISTENER_FD + sockets as i32);
         plan.global(connections);
         for listener in listeners {
             plan.frontend(spec, listener, connections);
@@ -153,6 +177,7 @@ impl Plan {
     pub(super) fn digest(&self) -> Option<u64> {
         let mut hasher = DefaultHasher::new();
         hasher.write(self.text.as_bytes());
+        hasher.write(REGEX_SCRIPT.as_bytes());
         (!self.text.is_empty()).then(|| hasher.finish())
     }
 
@@ -206,10 +231,16 @@ impl Plan {
         put!(self, "  stats socket fd@{ADMIN_FD} level admin");
         self.push("  stats timeout 2m");
         put!(self, "  server-state-file /proc/self/fd/{STATE_FD}");
+        if let Some(number) = self.script_fd {
+            put!(self, "  lua-load /proc/self/fd/{number}");
+        }
         self.push("defaults");
         self.push("  load-server-state-from-file global");
         self.push("  retries 3");
         self.push("  option redispatch 1");
+        // This binds no address, in either IP version, but sets SO_REUSEADDR on connections to members. Otherwise a new
+        // listener could not open a port that one of them has as its source port.
+        self.push("  source 0.0.0.0");
     }
 
     /// The name of the backend through which `listener` uses `pool`.
@@ -262,15 +293,22 @@ impl Plan {
     }
 
     fn http_rules(&mut self, spec: &BalancerSpec, listener: &Listener) {
-        // HAProxy chooses the backend after all `http-request` rules, so a variable records the first match.
+        if list_regex_rules(listener).next().is_some() {
+            // Without memory for the script, no regular expression would match.
+            self.push("  http-request deny deny_status 503 unless { str(),lua.begin_request -m found }");
+        }
+        for condition in list_regex_rules(listener).filter_map(acl::render_value_limit).collect::<BTreeSet<_>>() {
+            put!(self, "  http-request deny deny_status 400 if {condition}");
+        }
+        // HAProxy chooses the backend after it has inserted headers, so a variable records the first match.
         let mut switches = Vec::new();
-        for (index, policy) in listener.policies.iter().enumerate().filter(|(_, policy)| !policy.rules.is_empty()) {
+        for (index, policy) in order_policies(spec, listener).into_iter().enumerate() {
             let rules: Vec<&L7Rule> = policy.rules.iter().filter(|it| !self.invalid_rules.contains(&it.id)).collect();
             // An invalid rule must not open what it protects: it matches in a rejecting policy, and in no other.
             if rules.len() < policy.rules.len() && policy.action != PolicyAction::Reject {
                 continue;
             }
-            rules.iter().for_each(|rule| self.acl(rule));
+            rules.iter().for_each(|rule| self.declare_acl(rule, &policy.action));
             let action = match &policy.action {
                 PolicyAction::Reject => "deny".to_owned(),
                 PolicyAction::RedirectToUrl(url, code) => {
@@ -304,30 +342,14 @@ impl Plan {
     }
 
     /// Declares the ACL of a rule. It matches if any of its lines does.
-    fn acl(&mut self, rule: &L7Rule) {
-        let mut method = match rule.comparison {
-            Comparison::EqualTo => "str",
-            Comparison::StartsWith => "beg",
-            Comparison::EndsWith => "end",
-            Comparison::Contains => "sub",
-            Comparison::Regex => "reg",
-        };
-        let (key, mut value) = (rule.key.as_ref().map(argument).unwrap_or_default(), rule.value.to_string());
-        let samples = match rule.kind {
-            RuleType::HostName => vec!["req.hdr(host),field(1,:) -i".to_owned(), "req.hdr(host) -i".to_owned()],
-            RuleType::Path => vec!["path".to_owned()],
-            RuleType::FileType if rule.comparison == Comparison::EqualTo => {
-                (method, value) = ("end", format!(".{}", value.trim_start_matches('.')));
-                vec!["path".to_owned()]
-            }
-            RuleType::FileType => vec!["path,field(-1,/),field(2,.,0),field(-1,.)".to_owned()],
-            // The whole value, and each of its comma-separated parts.
-            RuleType::Header => vec![format!("req.fhdr({key})"), format!("req.hdr({key})")],
-            RuleType::Cookie => vec![format!("req.cook({key})")],
-        };
-        for sample in samples {
-            // After `--`, no word is a flag.
-            put!(self, "  acl {} {sample} -m {method} -- {}", rule.id, word(&value));
+    fn declare_acl(&mut self, rule: &L7Rule, action: &PolicyAction) {
+        if rule.comparison == Comparison::Regex {
+            // No condition uses it. The script compiles on demand, and an error must be found at the start.
+            put!(self, "  acl syntax-{} path -m reg -- {}", rule.id, word(rule.value.as_str()));
+            self.rule_lines.insert(self.lines, rule.id);
+        }
+        for expression in acl::render(rule, action) {
+            put!(self, "  acl {} {expression}", rule.id);
             self.rule_lines.insert(self.lines, rule.id);
         }
     }

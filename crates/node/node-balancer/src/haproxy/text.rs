@@ -23,3 +23,8 @@ pub(super) fn argument(token: &Token) -> String {
 pub(super) fn log_format(url: &RedirectUrl) -> String {
     word(&url.as_str().replace('%', "%%"))
 }
+
+/// An argument of a Lua converter, which decodes it.
+pub(super) fn hexadecimal(text: &str) -> String {
+    text.bytes().map(|byte| format!("{byte:02x}")).collect()
+}

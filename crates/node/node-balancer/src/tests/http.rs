@@ -10,21 +10,21 @@ use super::lab::{Lab, PEER6, PEERS};
 /// Every punctuation character of a token.
 const HOSTILE_TOKEN: &str = "-f'$PATH#%!&*+.^_`|~";
 
-fn rule(lab: &Lab, kind: RuleType, key: Option<&str>, comparison: Comparison, value: &str) -> L7Rule {
+pub(super) fn rule(lab: &Lab, kind: RuleType, key: Option<&str>, comparison: Comparison, value: &str) -> L7Rule {
     let (key, value) = (key.map(|key| Token::new(key).unwrap()), Pattern::new(value).unwrap());
     L7Rule { id: RuleId::random(&lab.world), kind, key, comparison, value, is_inverted: false }
 }
 
-fn policy(lab: &Lab, action: PolicyAction, rules: Vec<L7Rule>) -> Policy {
+pub(super) fn policy(lab: &Lab, action: PolicyAction, rules: Vec<L7Rule>) -> Policy {
     Policy { id: PolicyId::random(&lab.world), action, rules }
 }
 
-fn url(text: &str) -> RedirectUrl {
+pub(super) fn url(text: &str) -> RedirectUrl {
     RedirectUrl::new(text).unwrap()
 }
 
 #[test]
-fn first_matching_policy_decides() {
+fn policies_route_reject_and_redirect() {
     let lab = Lab::new();
     let mut spec = lab.spec(ListenerProtocol::Http, lab.pool(PoolProtocol::Http, &[&lab.server(PEERS[0], 8001)]));
     let other = lab.pool(PoolProtocol::Http, &[&lab.server(PEERS[0], 8002)]);
@@ -48,14 +48,14 @@ fn first_matching_policy_decides() {
     spec.pools.push(other);
     lab.ensure(&spec);
 
-    assert_eq!(lab.get("/a.exe", "Host: WWW.example.com:80\r\n").member(), 8002);
+    assert_eq!(lab.get("/a", "Host: WWW.example.com:80\r\n").member(), 8002);
     assert_eq!(lab.get("/public", "Host: www.example.com\r\n").member(), 8001);
     for (path, headers) in
         [("/a.exe?x", ""), ("/a.b.sh", ""), ("/", "Cookie: a=1; role=banned\r\n"), ("/", "x-list: a, b\r\n")]
     {
         assert_eq!(lab.get(path, headers).status(), 403, "{path} {headers}");
     }
-    for path in ["/exe", "/sh", "/a.sh/b"] {
+    for path in ["/exe/", "/sh", "/a.sh/b"] {
         assert_eq!(lab.get(path, "").member(), 8001, "{path}");
     }
     let moved = lab.get("/old?x", "");

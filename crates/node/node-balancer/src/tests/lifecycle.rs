@@ -8,6 +8,7 @@ use node_spec::balancer::{ListenerProtocol, PoolProtocol};
 use qemu::Process;
 
 use super::lab::{Lab, PEER6, PEERS, SILENCE, TIMEOUT};
+use crate::namespace::Namespace;
 
 #[test]
 fn reloads_lose_no_connection_and_no_count() {
@@ -164,4 +165,25 @@ fn missing_haproxy_is_named() {
     let result = lab.try_ensure(&lab.spec(ListenerProtocol::Tcp, lab.pool(PoolProtocol::Tcp, &[])));
     assert!(matches!(&result, Err(DriverError::Refused(why)) if why.contains("package haproxy")), "{result:?}");
     assert_eq!(lab.balancers.probe(), result);
+}
+
+#[test]
+fn listener_opens_the_source_port_of_a_connection() {
+    for address in [PEERS[0], PEER6] {
+        let lab = Lab::new();
+        let namespace = Namespace::open(&lab.namespace()).unwrap();
+        let set_ports =
+            |range: &str| namespace.enter(|| std::fs::write("/proc/sys/net/ipv4/ip_local_port_range", range)).unwrap();
+        let mut spec = lab.spec(ListenerProtocol::Tcp, lab.pool(PoolProtocol::Tcp, &[&lab.server(address, 8001)]));
+        lab.ensure(&spec);
+        set_ports("8080 8080");
+        let mut open = lab.connect(PEERS[0], 80);
+        assert_eq!(open.get("/", "").unwrap().member(), 8001);
+
+        set_ports("9000 9999");
+        spec.listeners.push(lab.listener(ListenerProtocol::Tcp, 8080, &spec.pools[0]));
+        lab.ensure(&spec);
+        assert_eq!(lab.connect(address, 8080).get("/", "").unwrap().member(), 8001);
+        assert_eq!(open.get("/", "").unwrap().member(), 8001);
+    }
 }

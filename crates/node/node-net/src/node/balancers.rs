@@ -39,6 +39,18 @@ const SETTINGS: [(&str, &str); 12] = [
     ("ipv6/conf/default/accept_ra", "0"),
 ];
 
+/// The sysctls for many short connections to one member. Each occupies a source port for a minute after its end.
+const RATE_SETTINGS: [(&str, &str); 4] = [
+    // These three apply to IPv6 too.
+    ("ipv4/ip_local_port_range", "1025 65534"),
+    ("ipv4/tcp_tw_reuse", "1"),
+    // Reuse needs TCP timestamps, which a member may lack. Beyond this number, connections skip `TIME_WAIT`. It is well
+    // below half of the range, from where the kernel's search for a port is slow.
+    ("ipv4/tcp_max_tw_buckets", "16384"),
+    // With a UDP listener, the namespace tracks TCP too.
+    netns::SHORT_TIME_WAIT,
+];
+
 /// The state that this process has applied for a load balancer.
 #[derive(Default)]
 pub(super) struct PluggedBalancer {
@@ -71,6 +83,8 @@ impl NodeNet {
         }
         let ports = instance.nics.iter().map(|nic| self.plug_balancer_port(instance, &namespace, nic, &found));
         let ports = ports.collect::<Result<Vec<_>, _>>()?;
+        // Each time, since an earlier release may have created the namespace.
+        netns::settings(&namespace, &RATE_SETTINGS)?;
         balancer_routes::ensure(&namespace, &instance.spec.vips, &ports)?;
         // Connection tracking has a cost, and only forwarded datagrams need it.
         if ports.len() > 1 && instance.spec.listeners.iter().any(|it| it.protocol == ListenerProtocol::Udp) {

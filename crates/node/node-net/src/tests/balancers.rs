@@ -143,10 +143,17 @@ fn balancer_serves_clients_members_and_its_floating_ip() {
     // A restart of the agent drops no connection.
     let mut open = [client.connect(vip, ECHO).unwrap(), world.0.connect(floating, ECHO).unwrap()];
     assert!(open.iter_mut().all(echoes));
+    // An earlier release has left the kernel's default.
+    let reuse = "/proc/sys/net/ipv4/tcp_tw_reuse";
+    inside.run(|| std::fs::write(reuse, "2")).unwrap();
     hosts.first.restart();
     engine.restart();
     topology.ensure(&hosts);
     engine.apply(&hosts.first.net, &both);
+    assert_eq!(inside.run(|| std::fs::read_to_string(reuse)).unwrap(), "1\n");
+    let bridged = Guest::within(hosts.first.net.tag().network(ports[0].network), &[]);
+    let time_wait = || std::fs::read_to_string("/proc/sys/net/netfilter/nf_conntrack_tcp_timeout_time_wait");
+    assert_eq!(bridged.run(time_wait).unwrap(), "30\n");
     assert!(open.iter_mut().all(echoes));
 
     // Without a port on its network, the member is reached through the router.

@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 
 use ipnet::IpNet;
 use networks::{Subnet, SubnetId};
+use node_spec::balancer::RegexShape;
 use store::Reader;
 
 use super::edit::check_count;
-use super::regex;
 use crate::choice::{Algorithm, Comparison, ListenerProtocol, PoolProtocol};
 use crate::error::BalancerError;
 use crate::limits::{BACKEND_MEMBERS_MAX, MEMBER_SUBNETS_MAX};
@@ -27,9 +27,7 @@ pub(super) fn check(tree: &BalancerTree) -> Result<(), BalancerError> {
     }
     let rules = balancer.policies().flat_map(|(_, policy)| &policy.rules);
     for rule in rules.filter(|rule| rule.comparison == Comparison::Regex) {
-        regex::check(&rule.value).map_err(|cause| {
-            BalancerError::Invalid(format!("The regular expression of an L7 rule is invalid: {cause}."))
-        })?;
+        RegexShape::parse(&rule.value).map_err(|error| BalancerError::Invalid(format!("{error}.")))?;
     }
     if backend_members(tree) > BACKEND_MEMBERS_MAX {
         return Err(BalancerError::Limit(format!(

@@ -3,6 +3,8 @@
 //! HAProxy matches bytes and captures nothing, so there are no back references and no Unicode classes. Verbs,
 //! recursion, conditions, comments and quoting are refused too. Errors do not repeat the pattern.
 
+use super::text::SpecError;
+
 /// PCRE2 copies a repeated group, and compiles at most 64 KiB. The sizes are upper bounds, in bytes.
 const SIZE_MAX: usize = 60_000;
 const ITEM_SIZE: usize = 12;
@@ -18,14 +20,31 @@ const UNSUPPORTED_GROUP: &str = "it has an unsupported group or flag";
 
 type Parsed<T> = Result<T, &'static str>;
 
-/// Checks a pattern of at most 255 bytes. The error is the cause of its refusal.
-pub(super) fn check(pattern: &str) -> Parsed<()> {
+/// The properties of a valid pattern that a node needs. Each is false unless the syntax proves it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct RegexShape {
+    /// If it matches anywhere in a line, it matches at the start too: `^a` or `.*a`.
+    pub is_anchored: bool,
+    /// Each match contains a dot or a slash, so it matches no bare file extension.
+    pub needs_separator: bool,
+}
+
+impl RegexShape {
+    /// Validates a pattern of at most 255 bytes.
+    pub fn parse(pattern: &str) -> Result<RegexShape, SpecError> {
+        let whole = check(pattern)
+            .map_err(|cause| SpecError(format!("The regular expression of an L7 rule is invalid: {cause}")))?;
+        Ok(RegexShape { is_anchored: whole.is_anchored, needs_separator: whole.needs_separator })
+    }
+}
+
+fn check(pattern: &str) -> Parsed<Part> {
     let mut parser = Parser { rest: pattern.as_bytes(), names: Vec::new() };
     let whole = parser.alternatives()?;
     if !parser.rest.is_empty() {
         return Err("a closing parenthesis has no opening one");
     }
-    if whole.size > SIZE_MAX { Err("it repeats a group too often") } else { Ok(()) }
+    if whole.size > SIZE_MAX { Err("it repeats a group too often") } else { Ok(whole) }
 }
 
 /// A part of a pattern.
@@ -36,9 +55,27 @@ struct Part {
     width: Option<usize>,
     is_group: bool,
     is_repeatable: bool,
+    /// It only sets flags, as `(?i)` does.
+    is_flag: bool,
+    is_anchored: bool,
+    needs_separator: bool,
 }
 
-const BYTE: Part = Part { size: ITEM_SIZE, width: Some(1), is_group: false, is_repeatable: true };
+struct Quantifier {
+    min: usize,
+    max: Option<usize>,
+    is_possessive: bool,
+}
+
+const BYTE: Part = Part {
+    size: ITEM_SIZE,
+    width: Some(1),
+    is_group: false,
+    is_repeatable: true,
+    is_flag: false,
+    is_anchored: false,
+    needs_separator: false,
+};
 const ASSERTION: Part = Part { width: Some(0), is_repeatable: false, ..BYTE };
 
 struct Parser<'a> {
@@ -73,15 +110,19 @@ impl<'a> Parser<'a> {
             let other = self.sequence()?;
             all.size = all.size.saturating_add(other.size);
             all.width = all.width.filter(|_| all.width == other.width);
+            all.is_anchored &= other.is_anchored;
+            all.needs_separator &= other.needs_separator;
         }
         Ok(all)
     }
 
     fn sequence(&mut self) -> Parsed<Part> {
-        let mut all = Part { size: GROUP_SIZE, width: Some(0), is_group: true, is_repeatable: true };
+        let mut all = Part { size: GROUP_SIZE, width: Some(0), is_group: true, ..BYTE };
+        let mut is_first = true;
         while !matches!(self.rest.first(), None | Some(b'|' | b')')) {
+            let is_wildcard = self.rest.starts_with(b".");
             let mut part = self.atom()?;
-            if let Some((min, max)) = self.quantifier()? {
+            if let Some(Quantifier { min, max, is_possessive }) = self.quantifier()? {
                 if !part.is_repeatable {
                     return Err("an anchor, assertion or flag cannot be repeated");
                 }
@@ -89,16 +130,23 @@ impl<'a> Parser<'a> {
                     part.size = part.size.saturating_mul(max.unwrap_or(min).max(1));
                 }
                 part.width = part.width.filter(|_| max == Some(min)).map(|width| width.saturating_mul(min));
+                // `.*` also consumes the bytes before any later start, provided that it can backtrack.
+                let skips_any_prefix = is_wildcard && max.is_none();
+                part.is_anchored = !is_possessive && (skips_any_prefix || (part.is_anchored && min > 0));
+                part.needs_separator &= min > 0;
             }
+            all.is_anchored |= is_first && part.is_anchored;
+            is_first &= part.is_flag;
+            all.needs_separator |= part.needs_separator;
             all.size = all.size.saturating_add(part.size);
             all.width = all.width.zip(part.width).map(|(before, width)| before.saturating_add(width));
         }
         Ok(all)
     }
 
-    /// The least and the most repetitions, if a quantifier follows.
-    fn quantifier(&mut self) -> Parsed<Option<(usize, Option<usize>)>> {
-        let bounds = if self.skip("*") {
+    /// The quantifier that follows, if any.
+    fn quantifier(&mut self) -> Parsed<Option<Quantifier>> {
+        let (min, max) = if self.skip("*") {
             (0, None)
         } else if self.skip("+") {
             (1, None)
@@ -109,8 +157,8 @@ impl<'a> Parser<'a> {
         } else {
             return Ok(None);
         };
-        let _is_lazy_or_possessive = self.skip("?") || self.skip("+");
-        Ok(Some(bounds))
+        let is_lazy = self.skip("?");
+        Ok(Some(Quantifier { min, max, is_possessive: !is_lazy && self.skip("+") }))
     }
 
     fn bounds(&mut self) -> Option<(usize, Option<usize>)> {
@@ -135,7 +183,11 @@ impl<'a> Parser<'a> {
         if self.is_at_posix_class() {
             return Err("a POSIX class must be inside brackets");
         }
-        if ["^", "$", r"\A", r"\b", r"\B", r"\z", r"\Z"].iter().any(|assertion| self.skip(assertion)) {
+        if self.skip("^") || self.skip(r"\A") {
+            Ok(Part { is_anchored: true, ..ASSERTION })
+        } else if [r"\.", "[.]", r"[\.]", "/", r"\/"].iter().any(|separator| self.skip(separator)) {
+            Ok(Part { needs_separator: true, ..BYTE })
+        } else if ["$", r"\b", r"\B", r"\z", r"\Z"].iter().any(|assertion| self.skip(assertion)) {
             Ok(ASSERTION)
         } else if self.skip("(") {
             self.group()
@@ -182,13 +234,15 @@ impl<'a> Parser<'a> {
                 self.skip_while(is_flag);
             }
             if self.skip(")") {
-                return Ok(ASSERTION);
+                return Ok(Part { is_flag: true, ..ASSERTION });
             }
             if !self.skip(":") {
                 return Err(UNSUPPORTED_GROUP);
             }
         }
-        let content = self.alternatives()?;
+        let mut content = self.alternatives()?;
+        // An atomic group cannot backtrack.
+        content.is_anchored &= !is_plain;
         if !self.skip(")") {
             return Err("a closing parenthesis is missing");
         }
@@ -251,7 +305,7 @@ mod tests {
             [a-c-e] [[:alpha:]()]+ (?<=ab|c{2})d (?!/x).* (?P<id>\d{1,5})(?<b>) ([0-9a-f]{4}-){3,}
             a{65535} /{id} \x2f\b é+ a|";
         for pattern in patterns.split_whitespace() {
-            assert_eq!(check(pattern), Ok(()), "{pattern}");
+            assert_eq!(check(pattern).err(), None, "{pattern}");
         }
     }
 
@@ -263,5 +317,16 @@ mod tests {
         for pattern in patterns.split_whitespace() {
             assert!(check(pattern).is_err(), "{pattern}");
         }
+    }
+
+    #[test]
+    fn shape_holds_for_every_alternative() {
+        let select = |patterns: &'static str, property: fn(RegexShape) -> bool| -> Vec<&str> {
+            patterns.split(' ').filter(|pattern| property(RegexShape::parse(pattern).unwrap())).collect()
+        };
+        let starts = r"^a (?i)(.+)a ^a|.*?b a ^a|b (^a)?b .*+a (?>.*?a)b .?a \.*a \b.*a (?!^)a";
+        assert_eq!(select(starts, |shape| shape.is_anchored), ["^a", "(?i)(.+)a", "^a|.*?b"]);
+        let types = r"\.(a|b)$ [.]a|/b .a \.?a \.a|b [^/]+ (?!\.)a";
+        assert_eq!(select(types, |shape| shape.needs_separator), [r"\.(a|b)$", "[.]a|/b"]);
     }
 }
