@@ -17,6 +17,7 @@ mod node;
 mod offers;
 mod power;
 mod scratch;
+pub(crate) mod views;
 mod web;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -127,6 +128,8 @@ pub struct Cell {
     pub store: Arc<StoreDisk>,
     /// Controls the fate of commits with an unknown outcome.
     pub doubts: Arc<Doubts>,
+    /// The faults and checks of views.
+    pub(crate) views: views::Views,
     /// The data that faults have damaged.
     pub damage: Mutex<crate::content::Damage>,
     /// The devices that the operator has declared.
@@ -187,6 +190,7 @@ impl Cell {
             blobs: ImageDirs::new(exec.seed(), (first, &sha256(IMAGE_BYTES).to_string(), IMAGE_BYTES), size.bucket),
             store: StoreDisk::new(exec),
             doubts: Arc::default(),
+            views: views::Views::default(),
             start_times: StartTimes::default(),
             machines: Mutex::new(machines.collect()),
             damage: Mutex::default(),
@@ -205,6 +209,7 @@ impl Cell {
 
     /// Ends everything, which breaks the reference cycles between the network and its listeners.
     pub fn end(&self) {
+        *self.views.auditor.lock() = None;
         self.exec.end();
         self.net.end();
     }

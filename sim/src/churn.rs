@@ -17,6 +17,7 @@ pub mod requests;
 mod storage;
 pub(crate) mod trunking;
 mod unknown_guests;
+mod views;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -151,6 +152,7 @@ pub async fn run(cell: Arc<Cell>, mut exited: tokio::sync::mpsc::UnboundedReceiv
     world.spawn("fencer", fencer::run(Arc::clone(&storm)));
     world.spawn("planner", planner::run(Arc::clone(&storm)));
     world.spawn("unknown guests", unknown_guests::run(Arc::clone(&storm)));
+    world.spawn("views", views::run(Arc::clone(&storm)));
     world.spawn("faults", faults::run(Arc::clone(&storm)));
     world.sleep(STORM * u32::try_from(storm.stretch).unwrap_or(1)).await;
     *storm.over.lock() = true;

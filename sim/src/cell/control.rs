@@ -29,6 +29,7 @@ use world::World;
 use super::blobs::ProcessDir;
 use super::bootstrap::{PROJECT, caller};
 use super::member::{self, Member};
+use super::views::Auditor;
 use super::web::ProcessWeb;
 use super::{Cell, Daemon, admission, bootstrap};
 use crate::exec::Process;
@@ -172,7 +173,7 @@ impl ControlProcess {
             if cell.size.upgraded {
                 bootstrap::mark(world, &*store).await?;
             }
-            routes = routes.add_service(store_remote::service(world, Arc::clone(&store)));
+            routes = routes.add_service(store_remote::service(world, cell.views.wrap(&cell.exec, &store)));
         }
         let in_transit = cell.outside_process;
         let store: Arc<dyn Store> = Arc::new(LossyStore::new(store, &cell.doubts, &cell.exec, in_transit));
@@ -181,6 +182,7 @@ impl ControlProcess {
         let store: Arc<dyn Store> = Arc::new(store_format::Guard::new(recorded, records::required_format));
         let view = View::open(world, Arc::clone(&store), indexes()).await.map_err(|error| error.to_string())?;
         recorder.attach(&view);
+        routes = routes.add_service(store_remote::views::service(&view));
         let mut local_scheduler = None;
         if self.plays(Role::Scheduler) {
             let scheduler = Scheduler::start(scheduler::Context {
@@ -261,6 +263,8 @@ impl ControlProcess {
                 ring: Arc::clone(ring),
             });
             upgrade::follow(world, &view, directory);
+            let auditor = Auditor { process: *process, ring: Arc::clone(ring), peers: Arc::clone(peers) };
+            *cell.views.auditor.lock() = Some(auditor);
             cell.register_sessions(*daemon, *process, sessions);
         }
         if let Some(images) = images {

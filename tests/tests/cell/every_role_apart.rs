@@ -26,6 +26,11 @@ fn split_roles_finish_a_killed_coordinators_operations() {
     }
     servers.iter().for_each(|id| drop(admin.reaches(id, "ACTIVE")));
     assert_eq!(cell.guests().len(), servers.len());
+    let audit = cell.audits_clean(Duration::from_secs(60));
+    let views = audit["views"].as_array().expect("the audit lists the compared views");
+    let roles = Vec::from_iter(views.iter().filter_map(|process| process.as_str()?.split('/').next()));
+    assert_eq!(roles, ["api", "coordinator", "scheduler", "store"]);
+    assert_eq!(audit["skipped_views"][0]["node"], "control/main", "the stopped process is named: {audit}");
     servers.iter().for_each(|id| drop(admin.delete(&format!("/compute/v2.1/servers/{id}")).is(204)));
     servers.iter().for_each(|id| admin.vanishes(id));
     cell.settles_empty(Duration::from_secs(30));

@@ -1,7 +1,10 @@
-//! Audits the cell: checks the ledger at one revision of the store, and compares the nodes with it.
+//! Audits the cell: checks the ledger at one revision of the store, and compares the nodes and the processes'
+//! [views] with it.
 //!
 //! The store is read at one revision, and nodes are inspected slightly earlier. So a node with differences is inspected
 //! again, and only findings from both passes are reported: no running operation causes the same difference twice.
+
+mod views;
 
 use std::collections::BTreeMap;
 
@@ -11,6 +14,7 @@ use proto::agent::v1 as agent;
 use proto::operator::v1 as wire;
 use records::audit::{Comparison, Finding};
 use store::{DecodeError, Reader, Record};
+use telemetry::Cx;
 use tonic::Status;
 use world::ids::uuid::Uuid;
 
@@ -33,11 +37,14 @@ struct AuditPass {
     silent: BTreeMap<String, String>,
 }
 
-pub(crate) async fn run(context: &Context) -> Result<wire::AuditResponse, Status> {
+pub(crate) async fn run(context: &Context, cx: &Cx) -> Result<wire::AuditResponse, Status> {
+    // First, because the other checks read this process's view.
+    let views = Box::pin(views::compare_all(context, cx)).await;
     let (look, content) = futures_util::future::join(confirmed(context), crate::content::audit(context)).await;
     let mut look = look?;
     look.balance.extend(content?);
-    let response = to_response(look);
+    let mut response = to_response(look);
+    views::report(views, &mut response);
     let count = |number: usize| u32::try_from(number).unwrap_or(u32::MAX);
     *context.last_audit.lock() = Some(wire::LastAudit {
         at_us: context.ring.world().wall().as_micros(),
@@ -150,6 +157,8 @@ fn to_response(look: AuditPass) -> wire::AuditResponse {
         silent: look.silent.into_iter().map(|(node, reason)| wire::SilentNode { node, reason }).collect(),
         findings: findings.into_iter().map(finding).collect(),
         under_way,
+        views: Vec::new(),
+        skipped_views: Vec::new(),
     }
 }
 

@@ -101,8 +101,8 @@ impl OperatorService for Operator {
         Ok(Response::new(wire::ListNodesResponse { nodes, as_of_us: status::as_of_us(stale.as_ref()) }))
     }
 
-    async fn audit(&self, _: Request<wire::AuditRequest>) -> Result<Response<wire::AuditResponse>, Status> {
-        audit::run(&self.0).await.map(Response::new)
+    async fn audit(&self, request: Request<wire::AuditRequest>) -> Result<Response<wire::AuditResponse>, Status> {
+        audit::run(&self.0, &rpc::cx_of(&request)?).await.map(Response::new)
     }
 
     async fn verify_data(

@@ -1,18 +1,22 @@
 //! A NATS client that can only publish.
 //!
 //! One connection, with mutual TLS using this process's certificate. While disconnected, events wait in a bounded
-//! queue, and are dropped when it is full. Reconnects use exponential backoff. Events that were written but not
-//! received when a connection breaks are lost: NATS guarantees no more.
+//! queue, and are dropped when it is full. Reconnects use exponential backoff. Each batch of events ends with a ping, and the next
+//! one waits for the reply. So a server that fails or falls silent loses one batch at most. It is not sent again, because it may
+//! have arrived.
 //!
 //! Deliberately absent: subscriptions, headers, clusters' hints, streams.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::FutureExt;
+use futures_util::future::{Either, select};
+use rpc::outgoing::{self, OutgoingStream};
 use rpc::tls::{Credentials, TlsError};
 use rustls::pki_types::ServerName;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
-use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 use world::World;
@@ -26,8 +30,12 @@ const PAUSE: (Duration, Duration) = (Duration::from_millis(200), Duration::from_
 const GREETING_WAIT_MAX: Duration = Duration::from_secs(5);
 /// How long a [`Probe`] waits for a server.
 const PROBE_WAIT_MAX: Duration = Duration::from_secs(2);
-/// How long one event may take to be written.
-const WRITE_WAIT_MAX: Duration = Duration::from_secs(10);
+/// An idle connection is pinged this often.
+const PING_INTERVAL: Duration = Duration::from_secs(4);
+/// How long a server may be silent. It is short, because the queue fills meanwhile, but exceeds [`PING_INTERVAL`].
+const SILENCE_MAX: Duration = Duration::from_secs(8);
+/// The maximum number of events in a batch.
+const BATCH_EVENTS_MAX: usize = 256;
 /// The maximum length of a line from a server.
 const LINE_BYTES_MAX: u64 = 64 * 1024;
 
@@ -40,7 +48,7 @@ pub struct Nats {
 type ConnectionError = Box<dyn std::error::Error + Send + Sync>;
 
 struct Connection {
-    stream: BufReader<TlsStream<TcpStream>>,
+    stream: BufReader<TlsStream<OutgoingStream>>,
 }
 
 impl Nats {
@@ -92,7 +100,7 @@ impl Probe {
     }
 
     async fn check(&self, server: &str) -> ProbedServer {
-        let connected = self.world.timeout(PROBE_WAIT_MAX, Box::pin(connect(&self.tls, server))).await;
+        let connected = self.world.timeout(PROBE_WAIT_MAX, Box::pin(connect(&self.world, &self.tls, server))).await;
         let certificate = connected.unwrap_or_else(|late| Err(late.into())).map(|connection| {
             let presented = connection.stream.get_ref().get_ref().1.peer_certificates();
             presented.and_then(<[_]>::first).map(|der| der.to_vec()).unwrap_or_default()
@@ -104,7 +112,7 @@ impl Probe {
 async fn run(world: &World, tls: &TlsConnector, servers: &[String], prefix: &str, queue: &Queue<Arc<Event>>) {
     let mut retry = throttle::Retry::new(PAUSE.0, PAUSE.1);
     for server in servers.iter().cycle() {
-        let connected = world.timeout(GREETING_WAIT_MAX, connect(tls, server)).await;
+        let connected = world.timeout(GREETING_WAIT_MAX, Box::pin(connect(world, tls, server))).await;
         let ended = match connected.unwrap_or_else(|late| Err(late.into())) {
             Ok(mut connection) => {
                 tracing::info!(server, "sending events to NATS");
@@ -121,9 +129,8 @@ async fn run(world: &World, tls: &TlsConnector, servers: &[String], prefix: &str
     }
 }
 
-async fn connect(tls: &TlsConnector, server: &str) -> Result<Connection, ConnectionError> {
-    let tcp = TcpStream::connect(server).await?;
-    tcp.set_nodelay(true)?;
+async fn connect(world: &World, tls: &TlsConnector, server: &str) -> Result<Connection, ConnectionError> {
+    let tcp = outgoing::connect(world, server).await?.with_silence_max(SILENCE_MAX);
     // The server speaks first, in the clear; then both change to TLS.
     let mut plain = BufReader::with_capacity(1, tcp);
     let info = line(&mut plain).await?;
@@ -136,15 +143,8 @@ async fn connect(tls: &TlsConnector, server: &str) -> Result<Connection, Connect
     let mut connection = Connection { stream: BufReader::new(stream) };
     let hello =
         r#"{"verbose":false,"pedantic":false,"tls_required":true,"lang":"rust","version":"1","name":"mainstay"}"#;
-    connection.write(format!("CONNECT {hello}\r\nPING\r\n").as_bytes()).await?;
-    loop {
-        let received = line(&mut connection.stream).await?;
-        match received.as_str() {
-            "PONG" => return Ok(connection),
-            refused if refused.starts_with("-ERR") => return Err(refused.to_owned().into()),
-            _ => {}
-        }
-    }
+    connection.send_confirmed(format!("CONNECT {hello}\r\n").into_bytes()).await?;
+    Ok(connection)
 }
 
 async fn line<R: AsyncBufReadExt + Unpin>(from: &mut R) -> Result<String, ConnectionError> {
@@ -160,58 +160,52 @@ impl Connection {
         self.stream.write_all(bytes).await?;
         Ok(self.stream.flush().await?)
     }
+
+    /// Sends `commands` and a ping. The server replies after it has processed them.
+    async fn send_confirmed(&mut self, mut commands: Vec<u8>) -> Result<(), ConnectionError> {
+        commands.extend_from_slice(b"PING\r\n");
+        self.write(&commands).await?;
+        loop {
+            match line(&mut self.stream).await?.as_str() {
+                "PONG" => return Ok(()),
+                "PING" => self.write(b"PONG\r\n").await?,
+                refused if refused.starts_with("-ERR") => return Err(refused.to_owned().into()),
+                _ => {}
+            }
+        }
+    }
 }
 
-/// Sends queued events and answers the server's pings until the connection breaks.
+/// Sends queued events and pings until the connection breaks.
 async fn serve(
     world: &World,
     connection: &mut Connection,
     prefix: &str,
     queue: &Queue<Arc<Event>>,
 ) -> Result<std::convert::Infallible, ConnectionError> {
-    let mut received = Vec::new();
     loop {
-        let answer = {
-            let next = std::pin::pin!(queue.next());
+        let batch = {
+            let next = pin!(world.timeout(PING_INTERVAL, next_batch(prefix, queue)));
             // Cancel-safe: received bytes stay in the buffer.
-            let incoming = std::pin::pin!(connection.stream.fill_buf());
-            match futures_util::future::select(incoming, next).await {
-                futures_util::future::Either::Left((bytes, _)) => {
-                    received.extend_from_slice(bytes?);
-                    None
-                }
-                futures_util::future::Either::Right((event, _)) => Some(published(prefix, &event)),
+            let incoming = pin!(connection.stream.fill_buf());
+            match select(incoming, next).await {
+                // An empty batch processes the server's message, or finds the connection closed without losing an event.
+                Either::Left((received, _)) => received.map(|_| Vec::new())?,
+                Either::Right((batch, _)) => batch.unwrap_or_default(),
             }
         };
-        let bytes = match answer {
-            Some(bytes) => bytes,
-            None => {
-                let incoming = connection.stream.buffer().len();
-                connection.stream.consume(incoming);
-                if incoming == 0 || received.len() > LINE_BYTES_MAX as usize {
-                    return Err("the server closed the connection".into());
-                }
-                replies(&mut received)?
-            }
-        };
-        if !bytes.is_empty() {
-            world.timeout(WRITE_WAIT_MAX, connection.write(&bytes)).await??;
-        }
+        connection.send_confirmed(batch).await?;
     }
 }
 
-/// The replies to the complete lines in `received`, which are removed from it.
-fn replies(received: &mut Vec<u8>) -> Result<Vec<u8>, ConnectionError> {
-    let mut replies = Vec::new();
-    while let Some(end) = received.iter().position(|byte| *byte == b'\n') {
-        let line: Vec<u8> = received.drain(..=end).collect();
-        match String::from_utf8_lossy(&line).trim_end() {
-            "PING" => replies.extend_from_slice(b"PONG\r\n"),
-            refused if refused.starts_with("-ERR") => return Err(refused.to_owned().into()),
-            _ => {}
-        }
+/// Waits for an event, and returns the commands that publish it and the following ones. Cancel-safe.
+async fn next_batch(prefix: &str, queue: &Queue<Arc<Event>>) -> Vec<u8> {
+    let first = queue.next().await;
+    let mut batch = published(prefix, &first);
+    for event in std::iter::from_fn(|| queue.next().now_or_never()).take(BATCH_EVENTS_MAX - 1) {
+        batch.extend(published(prefix, &event));
     }
-    Ok(replies)
+    batch
 }
 
 fn published(prefix: &str, event: &Event) -> Vec<u8> {

@@ -14,6 +14,7 @@ use serde_json::{Map, json};
 use server::Server;
 use telemetry::metrics::Metrics;
 use world::World;
+use world_sim::hurry::FastClock;
 
 fn draft(world: &World, kind: &str) -> Draft {
     let data = Map::from_iter([("name".to_owned(), json!("web"))]);
@@ -46,7 +47,7 @@ async fn signed_events_arrive_and_resume_after_restart() {
             certificate = probe.run().await.remove(0).certificate.ok();
         }
     }
-    assert!(pki::end_of(&certificate.unwrap()).unwrap() > world.wall());
+    assert!(world.wall().is_before(pki::end_of(&certificate.unwrap()).unwrap()));
     let event = Event::read(&bytes).unwrap();
     assert_eq!((event.kind(), event.text("subject")), ("compute.instance.create.end", "7"));
     let now = world.wall();
@@ -85,4 +86,36 @@ async fn signed_events_arrive_and_resume_after_restart() {
     let (_, bytes) = world.timeout(Duration::from_secs(60), later).await.expect("delivery resumes");
     assert!(check(&Event::read(&bytes).unwrap()).is_ok());
     drop(Arc::clone(&bus));
+}
+
+#[tokio::test]
+async fn idle_client_leaves_a_stopped_server() {
+    let real = world::os::OsHost::world(tokio::runtime::Handle::current(), std::path::Path::new("/nonexistent"));
+    let (clock, world) = FastClock::new(real.clone());
+    let authority = Authority::create(&world, "c.mainstay").unwrap();
+    let identity = Identity { cell: "c.mainstay".into(), role: Role::Api, name: "one".into() };
+    let issued = authority.issue(&world, &identity).unwrap();
+    let credentials = Credentials::new(&issued, &authority.certificate_pem).unwrap();
+    let first = Server::start(&world, &authority, harness::free_port());
+    let mut at_first = first.subscribe(&credentials, "mainstay.>").await;
+    // The second server starts later, so that the first event cannot reach it.
+    let port = harness::free_port();
+    let servers = vec![first.address(), format!("127.0.0.1:{port}")];
+    let nats = Nats::start(&world, "c.mainstay", servers, &credentials).unwrap();
+    let bus = LocalBus::start(&world, &Metrics::default(), Signer::new(identity, &credentials), Some(nats));
+    bus.publish(draft(&world, "image.create"));
+    assert_eq!(at_first.next().await.0, "mainstay.c.mainstay.image.create");
+
+    let second = Server::start(&world, &authority, port);
+    let mut at_second = second.subscribe(&credentials, "mainstay.>").await;
+    // The kernel of a stopped process continues to accept connections and data.
+    let pid = first.child.as_ref().unwrap().id().to_string();
+    assert!(std::process::Command::new("kill").args(["-STOP", &pid]).status().unwrap().success());
+    // In steps, so that a stall of the machine does not shorten the silence that the client observes.
+    for _ in 0..16 {
+        clock.while_waiting(world.sleep(Duration::from_secs(1))).await;
+    }
+    bus.publish(draft(&world, "image.delete"));
+    let (subject, _) = real.timeout(Duration::from_secs(60), at_second.next()).await.expect("the event is not lost");
+    assert_eq!(subject, "mainstay.c.mainstay.image.delete");
 }

@@ -12,11 +12,12 @@
 //! - [`Link`] reports when the peer's host was last heard on a call's connection, and a [`Prober`] tries to connect to
 //!   a silent host.
 //! - [`Plain`] connects to a program on this machine that is not part of the cell.
+//! - [`outgoing`] connects to other servers outside the cell, and notices when they fall silent.
 //! - Every call states its sender's format level ([`format_of`]), and a [`Server`] refuses peers that are too old.
 //! - [`Error`] has a [`Verdict`]: *no*, *not now*, or *unknown outcome*. Undo and retry depend on it.
 //!
 //! The boundary between the real and the simulated world is the `tower::Service` of requests: everything in this crate
-//! but [`tls`] and [`Plain`] runs unchanged in the simulator.
+//! but [`tls`], [`outgoing`] and [`Plain`] runs unchanged in the simulator.
 
 mod admission;
 pub mod authz;
@@ -28,6 +29,7 @@ mod headers;
 mod health;
 mod link;
 mod origins;
+pub mod outgoing;
 mod plain;
 mod probe;
 mod revoked;

@@ -17,7 +17,7 @@ mod pinned;
 mod probe;
 mod server;
 mod socket;
-mod tcp_info;
+pub(crate) mod tcp_info;
 mod trust;
 mod unauthenticated;
 mod verify;

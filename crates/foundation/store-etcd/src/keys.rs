@@ -2,7 +2,8 @@
 //!
 //! All keys of a cell begin with its prefix, so that cells and other applications can share an etcd. Below it are
 //! `committer/ID/INCARNATION`, the fences; `data/KEY`, the port's entries; and `head`, which every commit writes. They
-//! sort in that order, so that data and head form one range for a watch.
+//! sort in that order, so that data and head form one range for a watch. The head's value is the least number of events
+//! of its commit; releases before 0.3.0 leave it empty, and ignore it.
 //!
 //! The first byte of a value in `data/` is its kind, so that records and counters do not mix and etcd can compare kinds.
 
@@ -51,6 +52,10 @@ impl Keys {
 
     pub(crate) fn head(&self) -> Bytes {
         self.join(HEAD, b"")
+    }
+
+    pub(crate) fn is_head(&self, key: &[u8]) -> bool {
+        key.strip_prefix(&self.prefix[..]) == Some(HEAD)
     }
 
     /// Sorts before the watched range.

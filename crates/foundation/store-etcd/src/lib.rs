@@ -8,6 +8,7 @@
 //! - `merge`: the committer's pure logic: which waiting transactions can share an etcd transaction, and how to
 //!   interpret its response.
 //! - `commit`: the I/O around it. `read`, `walk`, `watch`: the rest of the port. `compaction`: when history is removed.
+//!   `gap`: the checks of a watch.
 //! - `cluster`, `member`, `connection`, `endpoint`: calls with failover between members. `health`: when to fail over.
 //!   `wire`: etcd's messages.
 //! - [`users`]: permissions. `generation`: the generation of the cell. `inspect`, `probe`: the state of members.
@@ -19,6 +20,7 @@ mod commit;
 mod compaction;
 mod connection;
 mod endpoint;
+mod gap;
 mod generation;
 mod health;
 mod inspect;

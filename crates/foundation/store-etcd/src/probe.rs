@@ -234,7 +234,7 @@ mod tests {
         let members = probe(&world, &store, |all| healthy(all) == 3 && all.iter().any(|it| it.is_leader)).await;
         for member in &members {
             assert!(!member.name.is_empty() && member.version.starts_with("3.") && member.file > 0, "{member:?}");
-            assert!(pki::end_of(member.certificate.as_ref().unwrap()).unwrap() > world.wall());
+            assert!(world.wall().is_before(pki::end_of(member.certificate.as_ref().unwrap()).unwrap()));
         }
 
         etcd.member(2).kill();

@@ -10,6 +10,7 @@ use store::port::Snapshot;
 use store::{Entry, Key, KeyRange, Page, ReadError, Revision, Value};
 
 use crate::cluster::{CallError, Etcd};
+use crate::gap::CommitStamp;
 use crate::keys::{self, Keys};
 use crate::revision::Generation;
 use crate::walk::Walk;
@@ -67,11 +68,12 @@ impl Reader {
         Ok(self.get(&Key::HEAD).await?.map_or(self.revision(0), |entry| entry.modified))
     }
 
-    /// The etcd revision of the cell's last write at or before `revision`; 0 if there was none.
-    pub(crate) async fn last_write_as_of(&self, revision: u64) -> Result<u64, ReadError> {
-        let head = pb::RangeRequest { revision: revision.cast_signed(), ..wire::range(self.keys.head()) };
-        let kv = self.ask(vec![head]).await?.1.pop().and_then(one);
-        Ok(kv.map_or(0, |head| keys::number(head.mod_revision)))
+    /// The cell's last commit at or before the etcd revision `revision`; `None`: the newest.
+    pub(crate) async fn last_commit(&self, revision: Option<u64>) -> Result<CommitStamp, CallError> {
+        let head = pb::RangeRequest { revision: revision.unwrap_or(0).cast_signed(), ..wire::range(self.keys.head()) };
+        let request = pb::TxnRequest { success: vec![wire::read(head)], ..pb::TxnRequest::default() };
+        let head = wire::ranges(self.etcd.read(request).await?.responses).next().and_then(one);
+        Ok(CommitStamp::of(&head.unwrap_or_default()))
     }
 
     pub(crate) async fn range(&self, range: &KeyRange, limit: usize) -> Result<Page, ReadError> {

@@ -15,11 +15,11 @@ use world::World;
 use crate::wire::{self, pb};
 use crate::{EtcdStore, Settings, Tls, open};
 
-fn world() -> World {
+pub(crate) fn world() -> World {
     world::os::OsHost::world(tokio::runtime::Handle::current(), Path::new("/nonexistent"))
 }
 
-fn start(members: usize) -> Etcd {
+pub(crate) fn start(members: usize) -> Etcd {
     Etcd::start(&world(), &Options::members(members))
 }
 
@@ -30,7 +30,7 @@ fn settings(etcd: &Etcd, prefix: &str) -> Settings {
     Settings { endpoints, tls: Some(tls), prefix, generation: 0, user: None }
 }
 
-fn store(etcd: &Etcd, prefix: &str) -> EtcdStore {
+pub(crate) fn store(etcd: &Etcd, prefix: &str) -> EtcdStore {
     open(&world(), settings(etcd, prefix)).unwrap()
 }
 
@@ -45,7 +45,7 @@ impl EtcdStore {
     }
 }
 
-fn create(name: &str) -> Txn {
+pub(crate) fn create(name: &str) -> Txn {
     let mut txn = Txn::new();
     txn.create(Key::from(name), "");
     txn

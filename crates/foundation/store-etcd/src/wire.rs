@@ -111,7 +111,7 @@ pub(crate) fn question(next: &NextRequest, plan: &Plan, keys: &Keys, fence: &Byt
                 Change::Delete => delete(keys.data(key)),
                 Change::Sum(sum) => put(keys.data(key), keys::counter(*sum)),
             }));
-            request.success.push(put(keys.head(), Bytes::new()));
+            request.success.push(put(keys.head(), number(plan.events_min() as u64)));
             request.success.push(put(fence.clone(), number(*write)));
             request.failure = failed.iter().map(|asked| ask(keys, asked)).collect();
             request.failure.push(read(range(fence.clone())));

@@ -105,7 +105,7 @@ impl Store for RemoteStore {
     async fn watch(&self, range: &KeyRange, after: Revision) -> Result<Box<dyn Watch>, WatchError> {
         let request = wire::WatchRequest { range: Some(convert::range_to_wire(range)), after: after.as_u64() };
         let stream = self.remote.client().watch(request).await.map_err(closed)?.into_inner();
-        Ok(Box::new(RemoteWatch { stream }))
+        Ok(Box::new(RemoteWatch { stream, after: (*range == KeyRange::all()).then_some(after) }))
     }
 
     async fn snapshot(&self) -> Result<Box<dyn Snapshot>, ReadError> {
@@ -137,6 +137,19 @@ impl Store for RemoteStore {
 
 struct RemoteWatch {
     stream: Streaming<wire::WatchResponse>,
+    /// The last revision that was delivered, if the watch covers all keys and so receives every commit.
+    after: Option<Revision>,
+}
+
+impl RemoteWatch {
+    /// Checks that no commit is missing. The served store is the embedded engine, whose revisions are consecutive.
+    fn advance(&mut self, batches: &[Arc<Batch>]) -> Result<(), WatchError> {
+        let Some(after) = self.after else { return Ok(()) };
+        let last =
+            batches.iter().try_fold(after, |last, batch| (batch.revision == last.next()).then_some(batch.revision));
+        self.after = Some(last.ok_or(WatchError::Compacted { after })?);
+        Ok(())
+    }
 }
 
 #[async_trait]
@@ -150,7 +163,9 @@ impl Watch for RemoteWatch {
             return Err(WatchError::Compacted { after: Revision::from_u64(compacted.after) });
         }
         let batches = response.batches.into_iter().map(|batch| convert::batch_from_wire(batch).map(Arc::new));
-        batches.collect::<Result<_, _>>().map_err(|what| broken(&what))
+        let batches = batches.collect::<Result<Vec<_>, _>>().map_err(|what| broken(&what))?;
+        self.advance(&batches)?;
+        Ok(batches)
     }
 }
 

@@ -217,3 +217,18 @@ async fn large_answers_come_in_chunks() {
         seen += watch.next().await.unwrap().len();
     }
 }
+
+#[tokio::test]
+async fn missing_commit_is_a_gap() {
+    let lossy = store::double::LossyWatches::losing(Arc::new(memory::open(&world())), Key::from("lost"));
+    let (remote, _) = remote_as(Role::Api, Arc::new(lossy));
+    let after = remote.commit(create("first")).await.unwrap();
+    let view = store::View::open(&world(), Arc::new(remote.clone()), Vec::new()).await.unwrap();
+    let mut watch = remote.watch(&KeyRange::all(), after).await.unwrap();
+    remote.commit(create("lost")).await.unwrap();
+    remote.commit(create("next")).await.unwrap();
+    assert_eq!(watch.next().await, Err(WatchError::Compacted { after }));
+    view.advanced(after).await;
+    assert_eq!(view.peek(|reader| reader.range(KeyRange::all()).count()), 3);
+    assert_eq!(view.reload_count(store::view::ReloadCause::Gap), 1);
+}

@@ -10,7 +10,7 @@ use async_trait::async_trait;
 use parking_lot::Mutex;
 
 use crate::port::{
-    CommitError, Entry, Key, KeyRange, Page, ReadError, Revision, Snapshot, Store, Txn, Watch, WatchError,
+    Batch, CommitError, Entry, Key, KeyRange, Page, ReadError, Revision, Snapshot, Store, Txn, Watch, WatchError,
 };
 
 /// A store that delegates every method that it does not override.
@@ -132,5 +132,61 @@ impl Double for LostAnswer {
             self.inner.commit(other).await?;
         }
         Err(CommitError::Unknown { reason: "its answer was lost".into() })
+    }
+}
+
+/// Changes the batches that a watch is about to deliver.
+type BatchFilter = Arc<dyn Fn(&mut Vec<Arc<Batch>>) + Send + Sync>;
+
+/// A store whose watches of all keys, such as a view's, lose changes without an error.
+pub struct LossyWatches {
+    inner: Arc<dyn Store>,
+    filter: BatchFilter,
+}
+
+impl LossyWatches {
+    /// Wraps `inner`; `filter` removes the lost changes from each delivery.
+    pub fn new(inner: Arc<dyn Store>, filter: impl Fn(&mut Vec<Arc<Batch>>) + Send + Sync + 'static) -> LossyWatches {
+        LossyWatches { inner, filter: Arc::new(filter) }
+    }
+
+    /// Wraps `inner`, and loses each commit that changes `key`.
+    pub fn losing(inner: Arc<dyn Store>, key: Key) -> LossyWatches {
+        LossyWatches::new(inner, move |batches| {
+            batches.retain(|batch| batch.events.iter().all(|event| event.key != key));
+        })
+    }
+}
+
+#[async_trait]
+impl Double for LossyWatches {
+    fn real(&self) -> &dyn Store {
+        &*self.inner
+    }
+
+    async fn watch(&self, range: &KeyRange, after: Revision) -> Result<Box<dyn Watch>, WatchError> {
+        let inner = self.inner.watch(range, after).await?;
+        if *range != KeyRange::all() {
+            return Ok(inner);
+        }
+        Ok(Box::new(FilteredWatch { inner, filter: Arc::clone(&self.filter) }))
+    }
+}
+
+struct FilteredWatch {
+    inner: Box<dyn Watch>,
+    filter: BatchFilter,
+}
+
+#[async_trait]
+impl Watch for FilteredWatch {
+    async fn next(&mut self) -> Result<Vec<Arc<Batch>>, WatchError> {
+        loop {
+            let mut batches = self.inner.next().await?;
+            (self.filter)(&mut batches);
+            if !batches.is_empty() {
+                return Ok(batches);
+            }
+        }
     }
 }

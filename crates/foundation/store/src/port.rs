@@ -398,7 +398,8 @@ impl ReadError {
 /// A watch ended.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum WatchError {
-    /// The store no longer has the history that this watch needs next: list again, then watch from that revision.
+    /// The store no longer has the history that this watch needs next, or the watch has missed changes: list again, then watch
+    /// from that revision.
     #[error("the store no longer has the history after revision {after}")]
     Compacted {
         /// The last revision that the watch has delivered.

@@ -4,7 +4,8 @@
 //! So a list does not scan the store, and every process sees the writes of the others.
 //!
 //! The view applies whole commits in order, so a reader never sees half a transaction. When the store no longer has the history
-//! that the view needs next, the view lists everything again and replaces its state at once.
+//! that the view needs next, or its watch has a gap, the view lists everything again and replaces its state at once.
+//! It does the same if a [comparison](View::compare) with the store finds a difference.
 //!
 //! A view can be read before it is loaded: it then fetches the keys that the read needs, and the result is as correct
 //! as any other ([`pages`]). A large table that a read needs is loaded ahead of the others.
@@ -19,6 +20,7 @@
 mod attempts;
 mod cache;
 mod changes;
+mod compare;
 mod decide;
 mod index;
 mod loading;
@@ -27,6 +29,7 @@ mod postings;
 mod read_set;
 mod reader;
 mod relay;
+mod reload;
 mod schema;
 mod state;
 pub mod tally;
@@ -47,17 +50,20 @@ use world::{Mono, Wall, World};
 use self::attempts::ReadAttempts;
 use self::cache::Caching;
 use self::changes::Changes;
+use self::reload::Reloads;
 use self::schema::{PreparedChange, Schema};
 use crate::about::limit::Limiter;
 use crate::commit_hook::{CommitObserver, ObservedStore};
 use crate::port::{Batch, ReadError, Revision, Store};
 use crate::table::{DecodeError, Record};
 
+pub use compare::{DIFFERENCES_MAX, TableDifference, ViewComparison};
 pub use decide::{DECIDE_TIMEOUT, DecideError, DecideOutcome, Writer};
 pub use index::{Derived, Index, IndexJoin, Terms};
 pub use read_set::ReadSet;
 pub use reader::Reader;
 pub(crate) use relay::{Relay, watch};
+pub use reload::ReloadCause;
 pub use state::State;
 pub use unreadable::TableOf;
 pub use walk::{Source, merged};
@@ -88,6 +94,7 @@ pub struct View {
     revision: AtomicU64,
     is_complete: AtomicBool,
     changes: Changes,
+    reloads: Reloads,
     /// The empty buffer of [`View::apply`]. A new one of that size would cause page faults.
     prepared: Mutex<Vec<PreparedChange>>,
     relay: Arc<Relay>,
@@ -155,6 +162,7 @@ impl View {
             is_complete: AtomicBool::new(state.pages.is_none()),
             inner: RwLock::new(state),
             changes: Changes::default(),
+            reloads: Reloads::default(),
             prepared: Mutex::default(),
             relay,
             advanced: Notify::new(),
@@ -361,9 +369,10 @@ impl View {
     }
 
     /// Replaces the state. The view then follows the store from its revision.
-    fn replace(&self, state: State) {
+    fn replace(&self, mut state: State) {
         let revision = state.revision;
         let mut inner = self.inner.write();
+        state.incarnation = inner.incarnation + 1;
         self.revision.store(revision.as_u64(), Ordering::SeqCst);
         self.is_complete.store(state.pages.is_none(), Ordering::SeqCst);
         // The old state is freed after the lock is released, because that takes a while.

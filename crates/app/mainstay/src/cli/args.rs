@@ -114,7 +114,7 @@ pub enum Command {
     Sched(SchedArgs),
     /// List and rotate the cell's keys.
     Keys(Keys),
-    /// Check quotas, capacity and nodes against the records; exits with 0 if they agree. `audit log` shows the audit log.
+    /// Check quotas, capacity, nodes and views against the records; exits with 0 if they agree. `audit log` shows the audit log.
     Audit(Audit),
     /// Show a month's usage of servers, volumes, images and floating IPs by project.
     Usage(UsageArgs),

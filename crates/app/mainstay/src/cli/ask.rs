@@ -28,13 +28,15 @@ use crate::home::{self, Home};
 
 /// Timeout for a response.
 const ANSWER_WAIT_MAX: Duration = Duration::from_secs(10);
+/// Timeout for an audit, in which every control process reads the whole store.
+const AUDIT_WAIT_MAX: Duration = Duration::from_secs(600);
 
 /// Sends the request and prints the response.
 pub fn run(ask: &ClientArgs, request: Request) -> anyhow::Result<()> {
     send_and_print(ask, ask.output, request).map(drop)
 }
 
-/// Runs an audit and prints its findings. Returns `true` if there are none and every node was compared.
+/// Runs an audit and prints its findings. Returns `true` if there are none and every node and view was compared.
 pub fn audit(args: &Audit) -> anyhow::Result<bool> {
     let output = args.ask.output;
     let home = Home::open(&home::which(args.ask.home.as_deref())?)?;
@@ -76,8 +78,9 @@ async fn answer(home: &Home, request: Request, colours: Colours) -> anyhow::Resu
     let world = OsHost::world(tokio::runtime::Handle::current(), &home.path("run"));
     let operator = Operator::of(&world, home)?;
     let target = coordinator(&world, home).await?;
+    let wait_max = if matches!(request, Request::Audit) { AUDIT_WAIT_MAX } else { ANSWER_WAIT_MAX };
     let mut client =
-        OperatorServiceClient::new(operator.channel(&target, ANSWER_WAIT_MAX)).max_decoding_message_size(64 << 20);
+        OperatorServiceClient::new(operator.channel(&target, wait_max)).max_decoding_message_size(64 << 20);
     let failed = |status: tonic::Status| call_error(&target, status);
     Ok(match request {
         Request::Status => Box::pin(status::ask(&world, home, (&operator, &target), colours)).await?,
@@ -176,6 +179,7 @@ fn audit_json(found: &wire::AuditResponse) -> Value {
     let silent = |silent: &wire::SilentNode| json!({ "node": silent.node, "reason": silent.reason });
     json!({
         "revision": found.revision, "accounts": found.accounts, "entries": found.entries, "compared": found.compared,
+        "views": found.views, "skipped_views": found.skipped_views.iter().map(silent).collect::<Vec<_>>(),
         "silent": found.silent.iter().map(silent).collect::<Vec<_>>(),
         "findings": found.findings.iter().map(finding).collect::<Vec<_>>(), "under_way": found.under_way,
     })

@@ -47,14 +47,18 @@ pub(super) const NO_PROBLEMS: &str = "no problems found\n";
 /// The findings of an audit.
 pub(super) fn audit(response: &wire::AuditResponse) -> String {
     let mut out = format!(
-        "revision {}  accounts {}  entries {}  nodes compared {}\n",
+        "revision {}  accounts {}  entries {}  nodes compared {}  views compared {}\n",
         response.revision,
         response.accounts,
         response.entries,
-        response.compared.len()
+        response.compared.len(),
+        response.views.len()
     );
     for silent in &response.silent {
         let _infallible = writeln!(out, "{} was not compared: {}", silent.node, silent.reason);
+    }
+    for skipped in &response.skipped_views {
+        let _infallible = writeln!(out, "the view of {} was skipped: {}", skipped.node, skipped.reason);
     }
     for text in &response.under_way {
         let _infallible = writeln!(out, "in progress: {text}");
@@ -66,7 +70,7 @@ pub(super) fn audit(response: &wire::AuditResponse) -> String {
         });
         let _infallible = writeln!(out, "    next: {}", finding.next);
     }
-    if response.findings.is_empty() {
+    if response.findings.is_empty() && response.silent.is_empty() {
         out.push_str(NO_PROBLEMS);
     }
     out

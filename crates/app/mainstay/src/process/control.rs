@@ -292,6 +292,7 @@ async fn start_with_store(base: Base) -> anyhow::Result<RunningControl> {
     }
 
     let mut routes = key_services::add_services(&process, keyring, process.base.routes.clone());
+    routes = routes.add_service(store_remote::views::service(view));
     if engine.is_some() {
         let rights = super::write_rights::for_embedded_store(&process.base.settings);
         let file = plan.home.path(storage::FILE);

@@ -10,7 +10,6 @@ use http::{Request, Uri, header};
 use http_body_util::Full;
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls::pki_types::ServerName;
 use world::World;
@@ -71,7 +70,7 @@ impl HttpEndpoint {
         }
         let request = request.header(header::USER_AGENT, "mainstay").body(Full::new(Bytes::from(body)))?;
         let exchange = async {
-            let socket = TcpStream::connect(&self.address).await?;
+            let socket = rpc::outgoing::connect(&self.world, &self.address).await?;
             match &self.tls {
                 None => self.send(socket, request).await,
                 Some((connector, name)) => self.send(connector.connect(name.clone(), socket).await?, request).await,

@@ -13,6 +13,7 @@ use monitoring::{Scraper, ServerTls};
 use names::Listing;
 use rpc::tls::Credentials;
 use store::View;
+use store::view::ReloadCause;
 use telemetry::metrics::{Counter, Histogram, Metric, Metrics, Sample, table};
 use tokio::net::TcpListener;
 use world::{Mono, World};
@@ -142,6 +143,10 @@ impl store_embedded::Observer for StoreWrites {
 
 /// The revision of the process's view. If two processes differ for long, one is not following the store.
 pub fn count_view(metrics: &Metrics, view: &Arc<View>) {
+    let reloaded = Arc::clone(view);
+    metrics.read(&table::VIEW_RELOADS, move || {
+        ReloadCause::ALL.map(|cause| (vec![cause.name().to_owned()], reloaded.reload_count(cause) as f64)).to_vec()
+    });
     let view = Arc::clone(view);
     metrics.read(&table::VIEW_REVISION, move || vec![(Vec::new(), view.revision().as_u64() as f64)]);
 }

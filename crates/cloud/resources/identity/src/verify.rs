@@ -46,6 +46,8 @@ pub struct VerifiedToken {
     /// When the owner's password expires, if it does.
     pub password_expires: Option<Wall>,
     epoch: Option<Revision>,
+    /// The view's incarnation: a reload can remove a right without a new epoch.
+    incarnation: u64,
 }
 
 impl VerifiedToken {
@@ -100,8 +102,10 @@ impl Identity {
             self.sync_view().await;
         }
         if let Some(cached) = self.cache.get(&digest).filter(|_| loaded) {
-            let epoch = self.view.peek(|reader| self.epoch_in(reader));
-            if cached.epoch == epoch && now < cached.caller.expires {
+            let is_current = self
+                .view
+                .peek(|reader| cached.epoch == self.epoch_in(reader) && cached.incarnation == reader.incarnation());
+            if is_current && now < cached.caller.expires {
                 return Ok(cached);
             }
         }
@@ -224,7 +228,16 @@ impl Identity {
             trust: claims.trust.clone(),
         };
         let (caller, password_expires, epoch) = (Arc::new(caller), user.password_expires, self.epoch_in(reader));
-        Ok(VerifiedToken { caller, roles, claims, credential, trust, password_expires, epoch })
+        Ok(VerifiedToken {
+            caller,
+            roles,
+            claims,
+            credential,
+            trust,
+            password_expires,
+            epoch,
+            incarnation: reader.incarnation(),
+        })
     }
 }
 

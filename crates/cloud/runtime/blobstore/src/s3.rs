@@ -12,7 +12,6 @@ use config::Bucket;
 use http_body_util::BodyExt;
 use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
 use hyper_util::client::legacy::Client;
-use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioExecutor;
 use object_store::aws::AmazonS3Builder;
 use object_store::client::{
@@ -23,6 +22,7 @@ use object_store::path::Path;
 use object_store::prefix::PrefixStore;
 use object_store::{ObjectStore, RetryConfig};
 use parking_lot::Mutex;
+use rpc::outgoing;
 use rustls::ClientConfig;
 use world::World;
 
@@ -35,10 +35,13 @@ const SESSION_TOKEN: &str = "AWS_SESSION_TOKEN";
 const REGION: &str = "AWS_REGION";
 /// Services other than Amazon's accept this region by default.
 const DEFAULT_REGION: &str = "us-east-1";
-/// The timeout for the start of a response. Each MiB of the request adds a second.
+/// The timeout for the start of a response from a server that is not silent. The request's size adds to it.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
-/// How long a request with a transient failure is retried.
-const RETRY_SPAN: Duration = Duration::from_secs(30);
+const UPLOAD_BYTES_PER_SECOND_MIN: u64 = 64 << 10;
+/// How long a request with a transient failure is retried. Below [`outgoing::SILENCE_MAX`], so that silence is reported at once.
+const RETRY_SPAN: Duration = Duration::from_secs(20);
+/// An idle connection fails after [`outgoing::SILENCE_MAX`], and must not be reused at that moment.
+const REUSE_SPAN: Duration = Duration::from_secs(15);
 const RETRIES_MAX: usize = 4;
 
 /// Opens buckets.
@@ -106,7 +109,7 @@ struct Connector(World);
 
 struct Connections {
     world: World,
-    client: Client<HttpsConnector<HttpConnector>, HttpRequestBody>,
+    client: Client<HttpsConnector<outgoing::Connector>, HttpRequestBody>,
 }
 
 impl object_store::client::HttpConnector for Connector {
@@ -119,8 +122,9 @@ impl object_store::client::HttpConnector for Connector {
             .map_err(|error| failed(error.into()))?
             .with_root_certificates(roots)
             .with_no_client_auth();
-        let connector = HttpsConnectorBuilder::new().with_tls_config(config).https_or_http().enable_http1().build();
-        let client = Client::builder(TokioExecutor::new()).build(connector);
+        let connector = HttpsConnectorBuilder::new().with_tls_config(config).https_or_http().enable_http1();
+        let connector = connector.wrap_connector(outgoing::Connector::new(&self.0));
+        let client = Client::builder(TokioExecutor::new()).pool_idle_timeout(REUSE_SPAN).build(connector);
         Ok(HttpClient::new(Connections { world: self.0.clone(), client }))
     }
 }
@@ -140,15 +144,58 @@ impl fmt::Debug for Connections {
 #[async_trait]
 impl HttpService for Connections {
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
-        let timeout = RESPONSE_TIMEOUT + Duration::from_secs(request.body().content_length() as u64 >> 20);
+        let upload_seconds = request.body().content_length() as u64 / UPLOAD_BYTES_PER_SECOND_MIN;
+        let timeout = RESPONSE_TIMEOUT + Duration::from_secs(upload_seconds);
         let response = self.world.timeout(timeout, self.client.request(request)).await;
         let response = response.map_err(|error| HttpError::new(HttpErrorKind::Timeout, error))?;
         let response = response.map_err(|error| {
             let kind = if error.is_connect() { HttpErrorKind::Connect } else { HttpErrorKind::Request };
-            HttpError::new(kind, error)
+            http_error(kind, &error)
         })?;
         let (head, body) = response.into_parts();
-        let body = body.map_err(|error| HttpError::new(HttpErrorKind::Interrupted, error));
+        let body = body.map_err(|error| http_error(HttpErrorKind::Interrupted, &error));
         Ok(HttpResponse::from_parts(head, HttpResponseBody::new(body)))
+    }
+}
+
+/// Reports the innermost cause of `error`, because hyper's own text names only the step.
+fn http_error(kind: HttpErrorKind, error: &dyn std::error::Error) -> HttpError {
+    match error.source() {
+        Some(cause) => http_error(kind, cause),
+        None => HttpError::new(kind, std::io::Error::other(error.to_string())),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use object_store::client::HttpConnector;
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    use tokio::net::TcpListener;
+    use world::os::OsHost;
+    use world_sim::hurry::FastClock;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn silence_fails_the_handshake_the_head_and_the_body() {
+        let real = OsHost::world(tokio::runtime::Handle::current(), std::path::Path::new("/nonexistent"));
+        let (clock, world) = FastClock::new(real);
+        let client = Connector(world.clone()).connect(&ClientOptions::default()).unwrap();
+        for (scheme, sent) in
+            [("https", ""), ("http", ""), ("http", "HTTP/1.1 200 OK\r\ncontent-length: 9\r\n\r\npart")]
+        {
+            let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+            let mut request = HttpRequest::new(HttpRequestBody::empty());
+            *request.uri_mut() = format!("{scheme}://{}/object", listener.local_addr().unwrap()).parse().unwrap();
+            world.spawn("stopping server", async move {
+                let (mut stream, _) = listener.accept().await.unwrap();
+                stream.read_u8().await.unwrap();
+                stream.write_all(sent.as_bytes()).await.unwrap();
+                std::future::pending::<()>().await;
+            });
+            let download = async { client.execute(request).await?.into_body().bytes().await };
+            let error = clock.while_waiting(download).await.unwrap_err().to_string();
+            assert!(error.contains("silent for 25 s"), "{scheme} {sent:?}: {error}");
+        }
     }
 }

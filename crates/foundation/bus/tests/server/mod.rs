@@ -18,7 +18,7 @@ use world::World;
 pub(crate) struct Server {
     dir: tempfile::TempDir,
     port: u16,
-    child: Option<Child>,
+    pub(crate) child: Option<Child>,
 }
 
 impl Server {

@@ -1,4 +1,4 @@
-//! Asks the kernel when it last received a segment from the peer of a TCP connection.
+//! Asks the kernel when it last received a segment from the peer of a TCP connection, and how much the peer has received.
 #![expect(unsafe_code, reason = "TCP_INFO has no safe form")]
 
 use std::io;
@@ -39,14 +39,24 @@ impl SocketHandle {
 
 /// How long ago the peer's kernel acknowledged or sent anything on `socket`.
 fn heard(socket: RawFd) -> io::Result<Duration> {
+    let info = read_info(socket)?;
+    Ok(Duration::from_millis(info.tcpi_last_ack_recv.min(info.tcpi_last_data_recv).into()))
+}
+
+/// The number of bytes that the peer's kernel has acknowledged.
+pub(crate) fn acknowledged_bytes(socket: &TcpStream) -> io::Result<u64> {
+    Ok(read_info(socket.as_raw_fd())?.tcpi_bytes_acked)
+}
+
+fn read_info(socket: RawFd) -> io::Result<libc::tcp_info> {
     // SAFETY: `tcp_info` is plain data for which all zeroes is a valid value.
     let mut info: libc::tcp_info = unsafe { zeroed() };
     let mut size = libc::socklen_t::try_from(size_of::<libc::tcp_info>()).map_err(io::Error::other)?;
     let into = (&raw mut info).cast::<libc::c_void>();
     // SAFETY: the kernel writes no more than `size` bytes to `into`, which points to as many and outlives the call. The
-    // descriptor is open: before it is closed, it is cleared under the lock that is held here.
+    // descriptor is open: callers borrow the socket, or hold the lock under which it is cleared before it is closed.
     if unsafe { libc::getsockopt(socket, libc::IPPROTO_TCP, libc::TCP_INFO, into, &raw mut size) } != 0 {
         return Err(io::Error::last_os_error());
     }
-    Ok(Duration::from_millis(info.tcpi_last_ack_recv.min(info.tcpi_last_data_recv).into()))
+    Ok(info)
 }

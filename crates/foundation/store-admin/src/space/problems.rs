@@ -6,6 +6,9 @@ use crate::space::policy::{Assessment, Capacity, Quota};
 
 const DEFRAGMENT: &str = "`mainstay quorum etcdctl defrag`";
 const RAISE_QUOTA: &str = "raise ETCD_QUOTA_BACKEND_BYTES on all members";
+/// The alarm does not identify the member: depending on the release, it names none, or one that differs from the leader.
+const REPLACE_CORRUPT: &str = "the members of etcd hold different data, so it refuses reads and writes (alarm CORRUPT): find the member \
+     whose hash differs with `mainstay quorum etcdctl endpoint hashkv`, and replace it before you disarm the alarm";
 
 impl Assessment {
     /// The current problems, each as one sentence with a suggested fix. `largest` names the owners of the largest records.
@@ -40,7 +43,10 @@ impl Assessment {
 
     fn etcd_problem(&self, quota: &Quota) -> Option<String> {
         let uses = |bytes: u64| format!("etcd uses {} of {} MiB", bytes >> 20, quota.limit >> 20);
-        if !quota.alarms.is_empty() {
+        // Also beside another alarm: `alarm disarm` clears them all, and would let the corrupt member serve again.
+        if quota.alarms.iter().any(|alarm| alarm.contains("CORRUPT")) {
+            Some(REPLACE_CORRUPT.to_owned())
+        } else if !quota.alarms.is_empty() {
             let (uses, alarms) = (uses(quota.file), quota.alarms.join("; "));
             Some(format!(
                 "{uses} and raises an alarm ({alarms}): run {DEFRAGMENT}, then `mainstay quorum etcdctl alarm disarm`"
@@ -91,6 +97,14 @@ mod tests {
             (problems(1, etcd(1, 2048, &["alarm:NOSPACE"])), "NOSPACE", "alarm disarm"),
         ] {
             assert!(text.contains(state) && text.contains(fix), "{text}");
+        }
+    }
+
+    #[test]
+    fn corrupt_member_is_replaced_and_not_defragmented() {
+        for alarms in [&["alarm:CORRUPT "][..], &["memberID:7 alarm:NOSPACE ", "memberID:9 alarm:CORRUPT "]] {
+            let text = problems(1, etcd(1, 2, alarms));
+            assert!(text.contains("replace it before") && !text.contains("defrag"), "{text}");
         }
     }
 }

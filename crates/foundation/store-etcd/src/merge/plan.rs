@@ -153,6 +153,12 @@ impl Plan {
         self.changes.iter()
     }
 
+    /// The number of events that the commit certainly causes. Deleting an absent key causes none.
+    pub(crate) fn events_min(&self) -> usize {
+        let exists = |key: &Key| self.comparisons.get(key).is_some_and(|all| !all.contains(&Comparison::Absent));
+        self.changes.iter().filter(|(key, change)| **change != Change::Delete || exists(key)).count()
+    }
+
     /// The keys to read before the changes on success, and whether with their values.
     pub(crate) fn asks(&self) -> impl Iterator<Item = (&Key, bool)> {
         self.asks.iter().map(|(key, value)| (key, *value))

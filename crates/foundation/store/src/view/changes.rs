@@ -16,6 +16,8 @@ pub(super) struct Subscription {
     prefixes: &'static [&'static str],
     /// Nothing under the prefixes has changed after this revision.
     latest: AtomicU64,
+    /// Rises when entries may have changed without a commit.
+    invalidations: AtomicU64,
     changed: Notify,
 }
 
@@ -30,7 +32,12 @@ impl Changes {
         if let Some(found) = all.iter().find(|it| it.prefixes == prefixes) {
             return Arc::clone(found);
         }
-        let new = Arc::new(Subscription { prefixes, latest: AtomicU64::new(now().as_u64()), changed: Notify::new() });
+        let new = Arc::new(Subscription {
+            prefixes,
+            latest: AtomicU64::new(now().as_u64()),
+            invalidations: AtomicU64::new(0),
+            changed: Notify::new(),
+        });
         all.push(Arc::clone(&new));
         new
     }
@@ -44,6 +51,14 @@ impl Changes {
         }
     }
 
+    /// Wakes all waiting tasks, also those that have seen the view's revision.
+    pub(super) fn invalidate(&self) {
+        for subscription in self.0.lock().iter() {
+            subscription.invalidations.fetch_add(1, Ordering::SeqCst);
+            subscription.changed.notify_waiters();
+        }
+    }
+
     /// The view was replaced by the state at `revision`.
     pub(super) fn publish_all(&self, revision: Revision) {
         self.0.lock().iter().for_each(|subscription| subscription.advance(revision));
@@ -52,10 +67,13 @@ impl Changes {
 
 impl Subscription {
     pub(super) async fn changed_after(&self, seen: Revision) {
+        let invalidations = self.invalidations.load(Ordering::SeqCst);
         loop {
             let mut changed = std::pin::pin!(self.changed.notified());
             changed.as_mut().enable();
-            if self.latest.load(Ordering::SeqCst) > seen.as_u64() {
+            if self.latest.load(Ordering::SeqCst) > seen.as_u64()
+                || self.invalidations.load(Ordering::SeqCst) != invalidations
+            {
                 return;
             }
             changed.await;

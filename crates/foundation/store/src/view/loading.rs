@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use futures_util::future::{OptionFuture, join};
+use futures_util::future::{Either, OptionFuture, join, select};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use tokio::sync::oneshot;
 use world::World;
@@ -334,18 +334,21 @@ pub(super) fn follow(view: &Arc<View>) {
 async fn keep_up(view: Weak<View>) {
     loop {
         let Some((world, compacted)) = follow_once(&view).await else { return };
-        if compacted {
-            let Some(view) = view.upgrade() else { return };
-            if view.list().await.is_ok() {
-                continue;
-            }
+        if let Some(view) = view.upgrade()
+            && (compacted || view.reloads.is_requested())
+            && view.reload().await.is_ok()
+        {
+            continue;
         }
         world.sleep(throttle::jitter(&world, RETRY_PAUSE)).await;
     }
 }
 
-/// Follows one watch to its end; returns whether the history that is needed next is gone. `None`: the view is dropped.
+/// Follows one watch to its end, or until a reload is requested. Returns whether the history that is needed next is gone.
+/// `None`: the view is dropped.
 async fn follow_once(view: &Weak<View>) -> Option<(World, bool)> {
+    let requests = view.upgrade()?.reloads.requests();
+    let mut requested = std::pin::pin!(requests.notified());
     let (world, mut watch) = {
         let view = view.upgrade()?;
         let watch = view.plain.watch(&KeyRange::all(), view.revision()).await;
@@ -353,7 +356,10 @@ async fn follow_once(view: &Weak<View>) -> Option<(World, bool)> {
     };
     loop {
         let batches = match &mut watch {
-            Ok(watch) => watch.next().await,
+            Ok(watch) => match select(requested.as_mut(), watch.next()).await {
+                Either::Left(_) => return Some((world, false)),
+                Either::Right((batches, _)) => batches,
+            },
             Err(error) => Err(error.clone()),
         };
         match batches {

@@ -49,6 +49,11 @@ impl<'a> Reader<'a> {
         self.state.revision
     }
 
+    /// Rises when the view is reloaded. A reload can correct entries without a new revision, so a cache of results must compare it.
+    pub fn incarnation(&self) -> u64 {
+        self.state.incarnation
+    }
+
     /// Runs `read`, and also returns the part of the state that it used. [Derived](Reader::derived) data and the
     /// [tally](Reader::tally) are not included.
     pub fn observed<T>(&self, read: impl FnOnce(&Reader<'a>) -> T) -> (T, ReadSet<'a>) {

@@ -6,8 +6,10 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use async_trait::async_trait;
+use futures_util::future::{Either, select};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
@@ -23,6 +25,8 @@ const BYTES_MAX: usize = 12 << 20;
 pub(crate) struct Relay {
     latest: Mutex<RecentBatches>,
     published: Notify,
+    /// Rises when the relayed batches have proved to be incomplete.
+    invalidations: AtomicU64,
 }
 
 #[derive(Default)]
@@ -73,6 +77,12 @@ impl Relay {
         self.published.notify_waiters();
     }
 
+    /// Fails all open watches, so that their owners list again: they have missed the same changes as the view.
+    pub(super) fn invalidate(&self) {
+        self.invalidations.fetch_add(1, Ordering::SeqCst);
+        self.published.notify_waiters();
+    }
+
     /// The view receives nothing any more.
     pub(super) fn end(&self) {
         *self.latest.lock() = RecentBatches::default();
@@ -91,9 +101,10 @@ pub(crate) async fn watch(
     range: &KeyRange,
     after: Revision,
 ) -> Result<Box<dyn Watch>, WatchError> {
+    let invalidations = relay.invalidations.load(Ordering::SeqCst);
     let own = if relay.reaches_back_to(after) { None } else { Some(store.watch(range, after).await?) };
     let (relay, store, range) = (Arc::clone(relay), Arc::clone(store), range.clone());
-    Ok(Box::new(RelayedWatch { relay, store, range, after, own }))
+    Ok(Box::new(RelayedWatch { relay, store, range, after, own, invalidations }))
 }
 
 struct RelayedWatch {
@@ -102,6 +113,8 @@ struct RelayedWatch {
     range: KeyRange,
     after: Revision,
     own: Option<Box<dyn Watch>>,
+    /// The relay's count when this watch was opened.
+    invalidations: u64,
 }
 
 impl RelayedWatch {
@@ -126,16 +139,22 @@ impl Watch for RelayedWatch {
     async fn next(&mut self) -> Result<Vec<Arc<Batch>>, WatchError> {
         let relay = Arc::clone(&self.relay);
         loop {
+            let mut published = std::pin::pin!(relay.published.notified());
+            published.as_mut().enable();
+            if relay.invalidations.load(Ordering::SeqCst) != self.invalidations {
+                return Err(WatchError::Compacted { after: self.after });
+            }
             if let Some(own) = &mut self.own {
-                let batches = own.next().await?;
+                let batches = match select(own.next(), published).await {
+                    Either::Left((batches, _)) => batches?,
+                    Either::Right(_) => continue,
+                };
                 self.after = batches.last().map_or(self.after, |last| last.revision);
                 if relay.reaches_back_to(self.after) {
                     self.own = None;
                 }
                 return Ok(batches);
             }
-            let mut published = std::pin::pin!(relay.published.notified());
-            published.as_mut().enable();
             match self.take_retained() {
                 Some(found) if found.is_empty() => published.await,
                 Some(found) => return Ok(found),

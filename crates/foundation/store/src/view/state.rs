@@ -23,6 +23,8 @@ use crate::port::{Batch, Entry, Key, Revision};
 pub struct State {
     pub(super) schema: Arc<Schema>,
     pub(super) revision: Revision,
+    /// The number of states that its view had before.
+    pub(super) incarnation: u64,
     pub(super) entries: Dictionary<Key, Entry>,
     pub(super) postings: Postings,
     /// For each record of a joined index, the keys of the records that it belongs to.
@@ -44,6 +46,7 @@ impl State {
         State {
             schema: Arc::clone(schema),
             revision,
+            incarnation: 0,
             entries: Dictionary::default(),
             postings: Postings::new(schema.named.len()),
             joined: HashMap::default(),

@@ -351,7 +351,7 @@ async fn read_without_the_store_reports_staleness() {
     let (found, stale) = view.read_or_peek(|reader| tagged(reader, "dog")).await;
     assert_eq!(found, ["pet/rex"]);
     let stale = stale.expect("the state may be outdated");
-    assert!(stale.as_of <= world.wall() && stale.as_of.as_secs() > 0 && !stale.reason.is_empty(), "{stale:?}");
+    assert!(!world.wall().is_before(stale.as_of) && stale.as_of.as_secs() > 0 && !stale.reason.is_empty(), "{stale:?}");
 }
 
 #[tokio::test]

@@ -160,6 +160,8 @@ table! {
     STORE_SYNCS = "mainstay_store_sync_seconds", Seconds [];
     /// Stored records that this process cannot decode. Garbage collection is paused while there are any.
     UNREADABLE_RECORDS = "mainstay_unreadable_records", Gauge [];
+    /// Reloads of this process's view, by cause: gap (its watch could not continue), or audit (it differed from the store).
+    VIEW_RELOADS = "mainstay_view_reloads_total", Counter ["cause"];
     /// The store's revision that this process's view shows. Processes that differ for long do not follow the store.
     VIEW_REVISION = "mainstay_view_revision", Gauge [];
     /// Operations in progress, by workflow and state: running, queued, waiting, failing, or undoing.

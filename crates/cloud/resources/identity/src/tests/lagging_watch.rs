@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use store::double::Double;
+use store::double::{Double, LossyWatches};
 use store::{Batch, KeyRange, ReadError, Revision, Store, View, Watch, WatchError};
 use tokio::sync::watch;
 
@@ -61,4 +61,22 @@ async fn revocation_applies_despite_lagging_watch() {
     // Simulate that the last synchronization was long ago.
     *other.identity.compared.lock() = None;
     other.assert_rejected(&token, "the role was revoked").await;
+}
+
+#[tokio::test]
+async fn reload_ends_a_role_whose_deletion_was_lost() {
+    let cloud = cloud().await;
+    let (_, _, grant, token) = cloud.member("member").await;
+    let lossy = LossyWatches::new(Arc::clone(cloud.identity.view.store()), |batches| {
+        for batch in batches {
+            Arc::make_mut(batch).events.retain(|event| event.entry.is_some());
+        }
+    });
+    let view = View::open(&os_world(), Arc::new(lossy), crate::indexes()).await.unwrap();
+    let other = Cloud { identity: Identity::new(&os_world(), Arc::clone(&view), Passwords::start(1).unwrap()) };
+    cloud.identity.revoke_grant(&grant).await.unwrap();
+    view.read(|_| ()).await.unwrap();
+    assert_eq!(other.roles(&token).await.unwrap(), "member reader", "the token is cached with the new epoch");
+    assert_eq!(view.compare().await.unwrap().tables.len(), 1);
+    other.assert_rejected(&token, "the view was reloaded").await;
 }

@@ -16,12 +16,13 @@ use blobstore::authorities;
 use blobstore::blobs::run_blocking;
 use bytes::Bytes;
 use config::{Settings, keys};
-use futures_util::StreamExt;
+use futures_util::{StreamExt, TryFutureExt};
 use http::{HeaderValue, Request, Response, StatusCode, header};
 use http_body_util::{BodyExt, Empty};
 use hyper::body::{Body as _, Incoming};
 use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
+use rpc::outgoing::{OutgoingStream, limit_silence};
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, RootCertStore};
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -123,8 +124,9 @@ impl WebClient {
         let mut failed = WebError::Unresolved { host: host(url) };
         for address in self.addresses(url).await? {
             let connecting = TcpStream::connect(SocketAddr::new(address, port(url)));
+            let connecting = connecting.map_ok(|socket| OutgoingStream::new(&self.world, socket));
             match self.world.timeout(CONNECT_TIMEOUT, connecting).await {
-                Ok(Ok(stream)) if url.scheme() == "https" => return self.encrypt(url, stream).await,
+                Ok(Ok(stream)) if url.scheme() == "https" => return Box::pin(self.encrypt(url, stream)).await,
                 Ok(Ok(stream)) => return Ok(Box::new(stream)),
                 Ok(Err(error)) => failed = unreachable(error.to_string()),
                 Err(_) => failed = unreachable("it does not answer".into()),
@@ -141,7 +143,7 @@ impl WebClient {
             return address::admit(url, address, &allowed).map(|()| vec![address]);
         }
         let mut refused = WebError::Unresolved { host: host(url) };
-        let found = self.resolver.resolve(&host(url)).await.unwrap_or_else(|error| {
+        let found = limit_silence(&self.world, self.resolver.resolve(&host(url))).await.unwrap_or_else(|error| {
             tracing::info!(host = host(url), %error, "cannot resolve a name for an image download");
             Vec::new()
         });
@@ -160,7 +162,7 @@ impl WebClient {
         if admitted.is_empty() { Err(refused) } else { Ok(admitted) }
     }
 
-    async fn encrypt(&self, url: &Url, stream: TcpStream) -> Result<Box<dyn Wire>, WebError> {
+    async fn encrypt(&self, url: &Url, stream: OutgoingStream) -> Result<Box<dyn Wire>, WebError> {
         let unreachable =
             |error: &dyn std::error::Error| WebError::Unreachable { host: host(url), reason: with_cause(error) };
         let roots = match &self.authorities {

@@ -103,11 +103,15 @@ fn names(known: &[(&str, &[IpAddr])]) -> Arc<FakeResolver> {
 }
 
 fn client(names: &Arc<FakeResolver>, allowed: &str) -> WebClient {
+    client_in(&world(), names, allowed)
+}
+
+fn client_in(world: &World, names: &Arc<FakeResolver>, allowed: &str) -> WebClient {
     let settings = Settings::defaults();
     let slot = Slot { key: "image.import_from".into(), scope: Scope::Cell };
     let held = StoredValue { schema: 1, text: allowed.into() };
     settings.take(Document { revision: 1, values: [(slot, held)].into(), ..Document::default() });
-    WebClient::new(&world(), &settings, Arc::clone(names) as Arc<dyn Resolver>)
+    WebClient::new(world, &settings, Arc::clone(names) as Arc<dyn Resolver>)
 }
 
 async fn fetch(client: &WebClient, url: &str) -> Result<(Option<u64>, String), WebError> {
@@ -222,4 +226,23 @@ async fn https_needs_a_certificate_of_a_trusted_authority() {
         let refused = fetch(client, &url(host)).await.unwrap_err().to_string();
         assert!(refused.contains("certificate"), "{refused}");
     }
+}
+
+#[tokio::test]
+async fn silent_server_fails_the_download() {
+    let (clock, world) = world_sim::hurry::FastClock::new(world());
+    let listener = TcpListener::bind((LOOPBACK, 0)).await.unwrap();
+    let address = listener.local_addr().unwrap().to_string();
+    let client = client_in(&world, &names(&[]), &address);
+    let url = format!("http://{address}/image");
+    let serve = async {
+        let (mut stream, _) = listener.accept().await.unwrap();
+        stream.read_u8().await.unwrap();
+        stream.write_all(response("200 OK", &["Content-Length: 9"], "part").as_bytes()).await.unwrap();
+        stream
+    };
+    let (download, _open) = tokio::join!(client.open(&url), serve);
+    let body = world.timeout(std::time::Duration::from_secs(59), download.unwrap().body.try_collect::<Vec<Bytes>>());
+    let error = clock.while_waiting(body).await.expect("the silence is noticed").unwrap_err();
+    assert!(error.contains("silent for 25 s"), "{error}");
 }

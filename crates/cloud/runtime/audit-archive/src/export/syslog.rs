@@ -9,9 +9,10 @@ use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 
 use config::Syslog;
+use rpc::outgoing::{self, limit_silence};
 use serde_json::Value;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{TcpStream, UdpSocket, UnixDatagram, lookup_host};
+use tokio::net::{UdpSocket, UnixDatagram, lookup_host};
 use world::World;
 
 use crate::json;
@@ -51,17 +52,19 @@ pub(super) async fn send(world: &World, receiver: &Syslog, messages: &[String]) 
             let socket = UnixDatagram::unbound()?;
             socket.connect(path)?;
             for message in messages {
-                socket.send(message.as_bytes()).await?;
+                // A send waits while the queue of the receiver is full.
+                limit_silence(world, socket.send(message.as_bytes())).await?;
             }
             Ok(())
         }
         Syslog::Udp(address) => send_udp(world, address, messages).await,
-        Syslog::Tcp(address) => send_tcp(address, messages).await,
+        Syslog::Tcp(address) => send_tcp(world, address, messages).await,
     }
 }
 
 async fn send_udp(world: &World, address: &str, messages: &[String]) -> io::Result<()> {
-    let remote = lookup_host(address).await?.next().ok_or_else(|| io::Error::other("the name has no address"))?;
+    let remote = limit_silence(world, lookup_host(address.to_owned())).await?.next();
+    let remote = remote.ok_or_else(|| io::Error::other("the name has no address"))?;
     let local: SocketAddr =
         if remote.is_ipv4() { (Ipv4Addr::UNSPECIFIED, 0).into() } else { (Ipv6Addr::UNSPECIFIED, 0).into() };
     let socket = UdpSocket::bind(local).await?;
@@ -76,14 +79,14 @@ async fn send_udp(world: &World, address: &str, messages: &[String]) -> io::Resu
     socket.take_error()?.map_or(Ok(()), Err)
 }
 
-async fn send_tcp(address: &str, messages: &[String]) -> io::Result<()> {
+async fn send_tcp(world: &World, address: &str, messages: &[String]) -> io::Result<()> {
     let frames: String = messages.iter().map(|message| format!("{} {message}", message.len())).collect();
-    let mut stream = TcpStream::connect(address).await?;
+    let mut stream = outgoing::connect(world, address).await?;
     stream.write_all(frames.as_bytes()).await?;
     stream.shutdown().await?;
     // A receiver that closes with unread data resets the connection, which is an error here.
     while stream.read(&mut [0; 256]).await? > 0 {}
-    stream.take_error()?.map_or(Ok(()), Err)
+    stream.socket().take_error()?.map_or(Ok(()), Err)
 }
 
 #[cfg(test)]
@@ -148,5 +151,20 @@ mod tests {
         assert_eq!((sent.is_ok(), text.as_str()), (true, "3 one5 three"));
         let (sent, _) = tokio::join!(send(&world, &receiver, &messages), receive(5));
         assert!(sent.is_err());
+    }
+
+    #[tokio::test]
+    async fn stopped_receivers_time_out() {
+        let (clock, world) = world_sim::hurry::FastClock::new(os_world());
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("log");
+        let _unix = UnixDatagram::bind(&path).unwrap();
+        let tcp = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let messages = vec!["entry".to_owned(); 5000];
+        for receiver in [Syslog::Unix(path.display().to_string()), Syslog::Tcp(tcp.local_addr().unwrap().to_string())] {
+            let sending = world.timeout(Duration::from_secs(100), Box::pin(send(&world, &receiver, &messages)));
+            let sent = clock.while_waiting(sending).await.expect("the silence is noticed");
+            assert_eq!(sent.unwrap_err().kind(), io::ErrorKind::TimedOut, "{receiver}");
+        }
     }
 }

@@ -73,13 +73,13 @@ impl Inbox {
         collected.batches.is_empty() && collected.failure.is_none()
     }
 
-    /// Opens one watch after another, until one fails without any commit.
+    /// Opens one watch after another, until one has a gap, or fails without any commit.
     async fn fill(&self, world: &World, view: &View, mut after: Revision) {
         loop {
             view.advanced(after).await;
             let before = after;
             if let Err(error) = self.read(world, view, &mut after).await
-                && after == before
+                && (after == before || matches!(error, WatchError::Compacted { .. }))
             {
                 self.collected.lock().failure = Some(error.to_string());
                 return self.filled.notify_one();

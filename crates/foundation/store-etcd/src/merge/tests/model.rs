@@ -110,7 +110,8 @@ impl Model {
             Request::RequestPut(put) => {
                 let create_revision = self.state.get(&put.key).map_or(now, |kv| kv.create_revision);
                 let (key, value) = (put.key.clone(), put.value);
-                let kv = mvccpb::KeyValue { key, create_revision, mod_revision: now, value };
+                let version = self.state.get(&key).map_or(0, |kv| kv.version) + 1;
+                let kv = mvccpb::KeyValue { key, create_revision, mod_revision: now, version, value };
                 self.state.insert(put.key, kv);
                 Response::ResponsePut(pb::PutResponse {})
             }
