@@ -96,6 +96,11 @@ impl AuditTrail {
         }
     }
 
+    /// Forgets the creations that were checked so far.
+    pub(crate) fn forget_history(&self) {
+        self.0.lock().recorded.clear();
+    }
+
     /// The first violation.
     pub fn violation(&self) -> Option<String> {
         self.0.lock().first.clone()

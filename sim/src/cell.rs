@@ -90,6 +90,8 @@ struct ProcessTable {
     /// The node sessions of each coordinator.
     node_sessions: BTreeMap<Daemon, Arc<NodeSessions>>,
     nodes: BTreeMap<String, Arc<agent::Node>>,
+    /// The spans of each node that has run.
+    node_rings: BTreeMap<String, Arc<telemetry::Ring>>,
     /// The recorders of all coordinators that have run.
     recorders: Vec<Arc<recording::Recorder>>,
     /// Counts of the activities that kills interrupted, by process kind and activity.
@@ -217,6 +219,18 @@ impl Cell {
     /// Takes the recorders of all coordinators that have run.
     pub fn take_recorders(&self) -> Vec<Arc<recording::Recorder>> {
         std::mem::take(&mut self.table.lock().recorders)
+    }
+
+    /// The spans of all nodes that have run.
+    pub fn node_rings(&self) -> Vec<Arc<telemetry::Ring>> {
+        self.table.lock().node_rings.values().cloned().collect()
+    }
+
+    /// Frees the simulator's own history, so that the heap shows the product's. Violations are retained.
+    pub fn forget_history(&self) {
+        self.exec.clear_lines();
+        self.store.forget_history();
+        self.machines.lock().iter().for_each(|machine| machine.epochs.lock().begun.clear());
     }
 
     /// All processes that a cell has.

@@ -15,7 +15,7 @@ use store::{Batch, Record};
 /// The epochs of operations, as the store has them.
 #[derive(Debug, Default)]
 pub struct StoreEpochs {
-    operations: BTreeMap<String, Operation>,
+    pub(crate) operations: BTreeMap<String, Operation>,
     /// Operations that were taken over from another coordinator.
     pub taken: u64,
     /// The first violation.
@@ -67,7 +67,7 @@ impl StoreEpochs {
 /// The epochs under which the nodes of one log have begun commands.
 #[derive(Debug, Default)]
 pub struct NodeEpochs {
-    begun: BTreeMap<(String, agent_core::OperationId), agent_core::Epoch>,
+    pub(crate) begun: BTreeMap<(String, agent_core::OperationId), agent_core::Epoch>,
     /// The first violation.
     pub first: Option<String>,
 }

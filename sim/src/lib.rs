@@ -19,6 +19,7 @@
 //!
 //! Out of scope: HTTP, TLS, SQLite, QEMU. They are tested with real processes.
 
+pub mod allocator;
 pub mod audit_trail;
 pub mod cell;
 pub mod churn;

@@ -179,6 +179,15 @@ impl StoreDisk {
         std::mem::take(&mut self.inside.lock().operations)
     }
 
+    /// Frees the checks' history of ended operations and of requests.
+    pub(crate) fn forget_history(&self) {
+        let DiskState { state, copy, operations, epochs, audit_trail, .. } = &mut *self.inside.lock();
+        *copy = None;
+        *operations = Operations::default();
+        epochs.operations.retain(|_, operation| state.contains_key(&operation.key()));
+        audit_trail.forget_history();
+    }
+
     /// Commits that crashes have lost so far.
     pub fn lost(&self) -> u64 {
         self.inside.lock().lost

@@ -95,7 +95,14 @@ pub fn build_command() -> PerformRequest {
         signature: None,
         networks: Vec::new(),
         ports: Vec::new(),
-        operation: Some(OperationRef { operation: vec![9; 16].into(), epoch: 1, step: 2, floor: 3, created: 4 }),
+        operation: Some(OperationRef {
+            operation: vec![9; 16].into(),
+            epoch: 1,
+            step: 2,
+            floor: 3,
+            created: 4,
+            ended: Vec::new(),
+        }),
         guest: vec![7; 16].into(),
         action: Some(perform_request::Action::Build(Build { spec: Some(spec), ..Build::default() })),
     }

@@ -262,6 +262,7 @@ impl ControlProcess {
                 sessions: Arc::clone(&sessions),
                 ring: Arc::clone(ring),
             });
+            records::collector::start(world, &view);
             upgrade::follow(world, &view, directory);
             let auditor = Auditor { process: *process, ring: Arc::clone(ring), peers: Arc::clone(peers) };
             *cell.views.auditor.lock() = Some(auditor);

@@ -78,6 +78,7 @@ pub(super) async fn run(cell: Arc<Cell>, process: Process, world: World, nodes: 
         cell.net.listen(name, process, server);
         member.serving();
         cell.node_runs(name, &node);
+        cell.table.lock().node_rings.insert(name.clone(), ring);
     }
     format!("the log failed: {}", journal.failed().await)
 }

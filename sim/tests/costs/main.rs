@@ -3,15 +3,18 @@
 //! Each request is measured in a small simulated cell, and in one with ten times the nodes, projects, networks, routers
 //! and servers. The requester's own network has ten times the ports there, on the same three nodes.
 
-mod allocator;
 mod tenants;
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use sim::allocator;
 use sim::cell::{Cell, Shape, Size};
 use tenants::{Request, Tenants};
 use world_sim::exec::{Exec, Limits};
+
+#[global_allocator]
+static HEAP: allocator::Counting = allocator::Counting;
 
 const COUNTS: [&str; 5] = ["commits", "bytes stored", "bytes sent to nodes", "allocations", "bytes allocated"];
 type Cost = [u64; COUNTS.len()];

@@ -4,3 +4,4 @@ mod planted;
 mod replays;
 mod samples;
 mod storms;
+mod years;

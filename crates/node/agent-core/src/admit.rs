@@ -10,6 +10,7 @@ use crate::effect::{Continuation, Effect, Ticket};
 use crate::entry::{ActionBegun, Entry};
 use crate::ids::{Epoch, Generation, SubjectId};
 use crate::running::RunningAction;
+use crate::state::State;
 use crate::status::{Answer, GuestStatus, Outcome, PowerState, Refusal};
 
 impl Core {
@@ -24,7 +25,7 @@ impl Core {
             self.forget();
         }
         let known = self.state.operations.get(&command.operation);
-        if let Some(refusal) = fenced(known.map(|operation| operation.epoch), &command, self.state.floor) {
+        if let Some(refusal) = fenced(known.map(|operation| operation.epoch), &command, &self.state) {
             return self.reply(ticket, Err(refusal), out);
         }
         let rose = known.is_some_and(|operation| command.epoch > operation.epoch);
@@ -59,7 +60,7 @@ impl Core {
     /// Whether the answer to `command` follows from earlier ones: it is fenced or superseded, or its step has ended.
     pub fn is_stale(&self, command: &Command) -> bool {
         let known = self.state.operations.get(&command.operation);
-        fenced(known.map(|operation| operation.epoch), command, self.state.floor).is_some()
+        fenced(known.map(|operation| operation.epoch), command, &self.state).is_some()
             || known
                 .is_some_and(|operation| command.step < operation.step || operation.ended.contains_key(&command.step))
     }
@@ -141,7 +142,7 @@ impl Core {
                 return self.balancer_is_idle(subject, out);
             };
             let known = self.state.operations.get(&command.operation).map(|operation| operation.epoch);
-            let fenced = || fenced(known, &command, self.state.floor);
+            let fenced = || fenced(known, &command, &self.state);
             match self.check_generation(Generation::of(command.epoch.0)).or_else(fenced) {
                 Some(refusal) => self.answer(tickets, &Err(refusal), out),
                 None => self.begin(command, tickets, out),
@@ -198,7 +199,8 @@ fn seen_entry(command: &Command) -> Entry {
     Entry::Seen { operation: command.operation, epoch: command.epoch, created: command.created, floor: command.floor }
 }
 
-fn fenced(known: Option<Epoch>, command: &Command, floor: u64) -> Option<Refusal> {
+fn fenced(known: Option<Epoch>, command: &Command, state: &State) -> Option<Refusal> {
+    let floor = state.floor;
     match known {
         None if command.created < floor => Some(Refusal::No(
             format!(
@@ -207,6 +209,9 @@ fn fenced(known: Option<Epoch>, command: &Command, floor: u64) -> Option<Refusal
             )
             .into(),
         )),
+        None if state.has_ended(command.created) => {
+            Some(Refusal::No(format!("the operation has ended: it began at {}", command.created).into()))
+        }
         Some(now) if command.epoch < now => {
             Some(Refusal::No(format!("stale epoch {}, now {}", command.epoch.0, now.0).into()))
         }

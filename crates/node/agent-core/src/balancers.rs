@@ -58,7 +58,7 @@ impl Core {
             epoch: Epoch(self.state.generation.first()),
             step: Step(0),
             floor: self.state.floor,
-            created: self.state.floor,
+            created: self.state.own_command_revision(),
             subject: Subject::Balancer(id),
             action: Action::Balancer(BalancerAction::Remove(ended)),
             networks: Vec::new(),

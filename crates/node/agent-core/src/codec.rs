@@ -14,6 +14,7 @@ use crate::entry::{ActionBegun, Entry};
 use crate::ids::{Epoch, Generation, OperationId, Step, SubjectId};
 use crate::legacy;
 use crate::status::{GuestStatus, Outcome, PowerState};
+use crate::watermarks::Watermarks;
 
 /// A log record cannot be decoded: it is damaged, or was written by an unknown release.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -38,9 +39,12 @@ pub(crate) fn encode_entry(entry: &Entry) -> stored::record::Entry {
         Entry::Format(format) => To::Format(format.number()),
         Entry::SignedCommand(signed) => To::SignedCommand(signed.clone()),
         Entry::SigningKey(key) => To::SigningKey(key.clone()),
-        Entry::Counters { floor, run, generation } => {
-            To::Counters(stored::Counters { floor: *floor, run: run.0, generation: generation.0 })
-        }
+        Entry::Counters { floor, run, generation, watermarks } => To::Counters(stored::Counters {
+            floor: *floor,
+            run: run.0,
+            generation: generation.0,
+            ..watermarks.to_stored()
+        }),
         Entry::Network(network) => To::NetworkState(network.into()),
         Entry::Port(port) => To::PortState(port.into()),
         Entry::Group(group) => To::GroupState(group.into()),
@@ -123,6 +127,7 @@ pub(crate) fn decode_entry(entry: stored::record::Entry) -> Result<Entry> {
             floor: counters.floor,
             run: Run(counters.run),
             generation: Generation(counters.generation),
+            watermarks: Watermarks::from_stored(&counters),
         },
         From::NetworkState(network) => Entry::Network(network.try_into()?),
         From::PortState(port) => Entry::Port(port.try_into()?),

@@ -1,6 +1,7 @@
 //! The state machine of one node: its data, and the dispatch of each input.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::Range;
 use std::sync::Arc;
 
 use driver::{Failure, GuestId, GuestSpec, NetworkId, ObservedState, Op, PortId, Run, failure};
@@ -26,6 +27,9 @@ pub(crate) const EARLY_MAX: usize = 1024;
 /// The maximum number of callers waiting for one action. A caller that gives up is not visible here, so the oldest are
 /// dropped.
 pub(crate) const TICKETS_MAX: usize = 64;
+
+/// The removals of load balancers that are retained while a stuck operation holds the floor.
+pub(crate) const REMOVALS_MAX: usize = 64;
 
 pub(crate) enum Phase {
     /// The driver is listing its guests; inputs received meanwhile are queued.
@@ -157,6 +161,7 @@ impl Core {
             Input::Found(result) => self.found(result, out),
             Input::Reported(guest, run) => self.reported(guest, run, out),
             Input::Served(generation) => self.serve(generation, out),
+            Input::OperationsEnded(generation, ranges) => self.forget_operations(generation, &ranges),
             Input::PlacedElsewhere(elsewhere) => self.placement_received(elsewhere, out),
             Input::BalancerCurrent(balancer, reported) => self.balancer_is_current(balancer, reported, out),
             Input::Tick => self.tick(out),
@@ -168,8 +173,7 @@ impl Core {
     fn serve(&mut self, generation: Generation, out: &mut Vec<Effect>) {
         if generation > self.state.generation {
             self.state.generation = generation;
-            let counters = Entry::Counters { floor: self.state.floor, run: self.state.run, generation };
-            self.append(vec![counters], Continuation::Nothing, out);
+            self.append(vec![self.state.counters_entry()], Continuation::Nothing, out);
         }
     }
 
@@ -336,6 +340,7 @@ impl Core {
             self.networks_follow(entry, touched, out);
             self.balancers_follow(entry, out);
         }
+        self.state.described.forget_left_routers();
         for network in all_touched {
             self.collect_if_unused(network, out);
         }
@@ -387,14 +392,30 @@ impl Core {
         out.push(Effect::Reply(ticket, answer));
     }
 
-    /// Forgets operations and removals of load balancers below the floor that are not in progress.
+    fn forget_operations(&mut self, generation: Generation, ranges: &[Range<u64>]) {
+        // During discovery, unfinished actions do not count as running yet. Later commands repeat the ranges.
+        let is_usable = matches!(self.phase, Phase::Up { .. }) && generation >= self.state.generation;
+        if !is_usable || !self.state.watermarks.add_ended(ranges) {
+            return;
+        }
+        // A stuck operation may concern any load balancer, so removals are limited by number instead.
+        let mut removals: Vec<u64> = self.state.balancers.removed.values().map(|ended| ended.revision).collect();
+        removals.sort_unstable();
+        if let Some(newest_surplus) = removals.iter().rev().nth(REMOVALS_MAX) {
+            let removals_floor = &mut self.state.watermarks.removals_floor;
+            *removals_floor = newest_surplus.saturating_add(1).max(*removals_floor);
+        }
+        self.forget();
+    }
+
+    /// Forgets ended operations and old removals of load balancers that are not in progress.
     pub(crate) fn forget(&mut self) {
         let Core { state, actions: running, queues, .. } = self;
         state.forget_ended(|operation: OperationId| {
             running.values().any(|running| running.step().is_some_and(|(of, _)| of == operation))
                 || queues.values().flatten().any(|(command, _)| command.operation == operation)
         });
-        let floor = state.floor;
+        let floor = state.floor.max(state.watermarks.removals_floor);
         state
             .balancers
             .removed

@@ -4,6 +4,7 @@ use driver::balancer_instance::port_owner;
 use driver::{Failure, FailureCode, NetworkId, Nic, PortState, VersionedState, Volume, VolumeId};
 
 use crate::action::rules::{Decision, PortChecks};
+use crate::action::{Action, BalancerAction};
 use crate::command::Command;
 use crate::core::Core;
 use crate::ids::SubjectId;
@@ -28,6 +29,12 @@ pub(crate) enum VolumeConflict {
 impl Core {
     /// Decides a command, as far as possible without the driver.
     pub(crate) fn decide(&self, command: &Command, conflicts: Conflicts) -> Decision {
+        // It may precede a forgotten removal. The retry of a valid command reads the load balancer again.
+        if let Action::Balancer(BalancerAction::Apply(instance)) = &command.action
+            && instance.placement.revision < self.state.watermarks.removals_floor
+        {
+            return Decision::Later("the description of the load balancer is outdated".into());
+        }
         let (rules, context) = (command.action.rules(), self.context(command.subject));
         let plan = rules.plan();
         rules.decide_placement(&context).unwrap_or_else(|| match conflicts.volume {

@@ -13,6 +13,7 @@ use node_spec::{GroupChange, RouterState, VersionedState};
 
 use crate::entry::Entry;
 use crate::ids::Generation;
+use crate::left_routers::LeftRouters;
 use crate::local_ports::LocalPorts;
 use crate::relation::Relation;
 use crate::remote::{RemoteCache, RemoteUpdate};
@@ -101,6 +102,7 @@ pub(crate) struct NetworkStore {
     interfaces: Relation<String, NetworkId>,
     /// The routers that connect each network, local or not.
     routed_by: Relation<NetworkId, String>,
+    left_routers: LeftRouters,
 }
 
 impl NetworkStore {
@@ -201,7 +203,10 @@ impl NetworkStore {
 
     fn remove_network_spec(&mut self, network: NetworkId) {
         if let Some(known) = self.networks.remove(&network) {
-            known.value.routers.iter().for_each(|interface| self.interfaces.remove(&interface.router, &network));
+            for interface in known.value.routers.iter() {
+                self.interfaces.remove(&interface.router, &network);
+                self.left_routers.push(&interface.router);
+            }
         }
     }
 
@@ -214,6 +219,7 @@ impl NetworkStore {
     }
 
     pub(crate) fn router_changed(&mut self, update: &VersionedState<RouterState>) -> bool {
+        self.left_routers.refresh(&update.value.id);
         is_change(self.routers.get_mut(&update.value.id), update)
     }
 
@@ -229,6 +235,14 @@ impl NetworkStore {
     fn remove_router(&mut self, id: &str) {
         if let Some(known) = self.routers.remove(id) {
             known.value.networks.iter().for_each(|network| self.routed_by.remove(network, &known.value.id));
+        }
+    }
+
+    /// Forgets the routers that the node left longest ago.
+    pub(crate) fn forget_left_routers(&mut self) {
+        let interfaces = &self.interfaces;
+        for router in self.left_routers.take_surplus(|router| interfaces.get(router).is_empty()) {
+            self.remove_router(&router);
         }
     }
 
@@ -283,6 +297,7 @@ impl NetworkStore {
     /// Forgets groups that no port refers to, because their removal notice may have been lost, and routers that connect
     /// no local network.
     pub(crate) fn forget_unnamed(&mut self) {
+        self.left_routers = LeftRouters::default();
         let unused = self.routers.keys().filter(|id| self.interfaces.get(id.as_str()).is_empty());
         for id in unused.cloned().collect::<Vec<_>>() {
             self.remove_router(&id);

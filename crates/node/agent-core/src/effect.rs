@@ -1,6 +1,7 @@
 //! The core's inputs and effects, and the records with which it matches a result to its request.
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 
 use driver::{
     BalancerId, BalancerPlacement, DriverError, Failure, FoundGuest, GroupId, GuestId, NetworkId, ObservedState, Op,
@@ -69,6 +70,8 @@ pub enum Input {
     Reported(GuestId, Run),
     /// The node has connected to a coordinator of this cell generation.
     Served(Generation),
+    /// According to a coordinator of this generation, all operations that were created at these revisions have ended.
+    OperationsEnded(Generation, Vec<Range<u64>>),
     /// A coordinator lists the guests of this node whose servers have been placed on other nodes.
     PlacedElsewhere(BTreeSet<GuestId>),
     /// A coordinator confirms that a load balancer still has the reported placement.

@@ -13,6 +13,7 @@ use crate::action::Action;
 use crate::balancer_table::LoggedBalancer;
 use crate::ids::{Epoch, Generation, OperationId, Step, Subject, SubjectId};
 use crate::status::{Outcome, PowerState};
+use crate::watermarks::Watermarks;
 
 /// An action that has begun.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -66,6 +67,8 @@ pub enum Entry {
         run: Run,
         /// The highest cell generation that this node has served.
         generation: Generation,
+        /// The forgotten history above the floor.
+        watermarks: Watermarks,
     },
     /// The desired state of a network, without its ports.
     Network(VersionedState<NetworkSpec>),

@@ -304,7 +304,7 @@ impl Core {
             if let Some(answer) = ended.map(Outcome::answer) {
                 self.answer(running.tickets, &answer, out);
             }
-            if created < self.state.floor {
+            if self.state.has_ended(created) {
                 self.forget();
             }
             if let Some(guest) = guest {

@@ -23,7 +23,7 @@ impl Core {
             epoch: Epoch(self.state.generation.first()),
             step: Step(0),
             floor: self.state.floor,
-            created: self.state.floor,
+            created: self.state.own_command_revision(),
             subject: Subject::Guest(guest),
             action: Action::Migration(MigrationStep::Activate {
                 placement_epoch: spec.placement_epoch,

@@ -13,7 +13,7 @@
 //!
 //! - [`State`] is the logged state, and the content of a compacted log: entries are applied to it once they are
 //!   durable. Three numbers run ahead of the log, because that can only reject more: epochs, the floor (the low-water
-//!   mark of operations) and the cell generation.
+//!   mark of operations) with its [`Watermarks`], and the cell generation.
 //! - A [`Subject`] (a guest, a load balancer or an unattached volume) has one [`Action`] at a time; further commands for
 //!   it wait in a short queue. A queued removal makes the running action give up at its next stage boundary.
 //! - A guest's logged specification lists a volume from before it is attached until after it is released; so two guests
@@ -46,6 +46,7 @@ mod entry;
 mod execute;
 mod hand_over;
 mod ids;
+mod left_routers;
 mod legacy;
 mod local_ports;
 mod nets;
@@ -61,6 +62,7 @@ mod status;
 #[cfg(test)]
 mod tests;
 mod unused_networks;
+mod watermarks;
 
 pub use action::{Action, BackupAction, BalancerAction, GuestAction, PortAction, RelocationAction, VolumeAction};
 pub use balancer_table::LoggedBalancer;
@@ -76,3 +78,4 @@ pub use ids::{Epoch, Generation, OperationId, Step, Subject, SubjectId};
 pub use remote::{RemoteSnapshot, RemoteUpdate};
 pub use state::State;
 pub use status::{Answer, BalancerStatus, GuestStatus, Outcome, PowerState, Refusal, StatusReport};
+pub use watermarks::Watermarks;

@@ -12,6 +12,7 @@ use crate::described::{NetworkStore, parents_first};
 use crate::entry::{ActionBegun, Entry};
 use crate::ids::{Epoch, Generation, OperationId, Step, SubjectId};
 use crate::status::{Outcome, PowerState};
+use crate::watermarks::Watermarks;
 
 /// The usual size of a guest with its port in a compacted log.
 const GUEST_BYTES_USUAL: u64 = 2048;
@@ -50,6 +51,7 @@ pub(crate) struct Operation {
 pub struct State {
     pub(crate) boot: String,
     pub(crate) floor: u64,
+    pub(crate) watermarks: Watermarks,
     /// The highest cell generation served; commands of earlier generations are stale.
     pub(crate) generation: Generation,
     /// The highest run number assigned. One counter for the node, so a guest's numbers increase even if it is removed
@@ -74,7 +76,8 @@ impl State {
         match entry {
             Entry::Boot(boot) => self.boot.clone_from(boot),
             Entry::Format(_) | Entry::SignedCommand(_) | Entry::SigningKey(_) => {}
-            Entry::Counters { floor, run, generation } => {
+            Entry::Counters { floor, run, generation, watermarks } => {
+                self.watermarks.merge(watermarks);
                 self.counters(*floor, *run);
                 self.generation = self.generation.max(*generation);
             }
@@ -376,10 +379,34 @@ impl State {
         self.run
     }
 
-    /// Forgets operations below the floor, except those that `busy` still needs.
+    /// Whether the operations that were created at this revision are known to have ended.
+    pub(crate) fn has_ended(&self, created: u64) -> bool {
+        created < self.floor || self.watermarks.ended().iter().any(|range| range.contains(&created))
+    }
+
+    /// The creation revision for a command of the node itself: not ended yet, and not held by a stuck operation.
+    pub(crate) fn own_command_revision(&self) -> u64 {
+        self.watermarks.ended().last().map_or(0, |range| range.end).max(self.floor)
+    }
+
+    /// The entry that reproduces the counters.
+    pub(crate) fn counters_entry(&self) -> Entry {
+        Entry::Counters {
+            floor: self.floor,
+            run: self.run,
+            generation: self.generation,
+            watermarks: self.watermarks.clone(),
+        }
+    }
+
+    /// Forgets ended operations, except those that `busy` still needs.
     pub(crate) fn forget_ended(&mut self, busy: impl Fn(OperationId) -> bool) {
-        let below: Vec<_> = self.ages.range(..(self.floor, OperationId::from_uuid(Uuid::nil()))).copied().collect();
-        for (created, operation) in below {
+        self.watermarks.drop_below(self.floor);
+        let first_at = |revision: u64| (revision, OperationId::from_uuid(Uuid::nil()));
+        let ranges = self.watermarks.ended().iter();
+        let above = ranges.flat_map(|range| self.ages.range(first_at(range.start)..first_at(range.end)));
+        let ended: Vec<_> = self.ages.range(..first_at(self.floor)).chain(above).copied().collect();
+        for (created, operation) in ended {
             if !busy(operation) {
                 self.ages.remove(&(created, operation));
                 self.operations.remove(&operation);
@@ -406,8 +433,7 @@ impl State {
 
     /// The entries that a compacted log needs to reproduce this state.
     pub fn live(&self) -> Vec<Entry> {
-        let counters = Entry::Counters { floor: self.floor, run: self.run, generation: self.generation };
-        let mut entries = vec![Entry::Boot(self.boot.clone()), counters];
+        let mut entries = vec![Entry::Boot(self.boot.clone()), self.counters_entry()];
         entries.extend(self.described.live_networks());
         entries.extend(self.operations.keys().filter_map(|operation| self.operation_entry(*operation)));
         entries.extend(self.guests.values().map(Guest::entry));

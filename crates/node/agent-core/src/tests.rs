@@ -6,6 +6,7 @@ mod groups;
 mod model;
 mod network_removal;
 mod recording;
+mod routers;
 mod script;
 mod staleness;
 mod sweep;

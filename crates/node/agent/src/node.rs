@@ -259,7 +259,8 @@ impl Node {
         self.inner.lock().core.state().generation()
     }
 
-    pub(crate) fn live(&self) -> Vec<Entry> {
+    /// The entries that a compacted log would have.
+    pub fn live(&self) -> Vec<Entry> {
         self.inner.lock().core.state().live()
     }
 

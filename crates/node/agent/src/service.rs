@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use agent_core::{Action, BackupAction, Command, Refusal, VolumeAction};
+use agent_core::{Action, BackupAction, Command, Generation, Input, Refusal, VolumeAction};
 use driver::{BalancerId, ConsoleSession, DriverError, MigrationControl, NetworkId, PortId, VolumeId};
 use driver::{Freeze, MigrationState, Quiesce, QuiesceId};
 use futures_util::Stream;
@@ -74,6 +74,10 @@ impl AgentService for Agent {
         for known in &request.keys {
             let volume = VolumeId::from_uuid(id(&known.volume).map_err(bad)?);
             self.0.config.driver.storage.set_volume_key(volume, &known.key).map_err(driver_status)?;
+        }
+        if let Some(operation) = request.operation.as_ref().filter(|operation| !operation.ended.is_empty()) {
+            let ranges = operation.ended.iter().map(|range| range.start..range.end).collect();
+            self.0.feed(Input::OperationsEnded(Generation::of(operation.epoch), ranges));
         }
         let command = Command::try_from(request).map_err(bad)?;
         let exported = if let Action::Volume(VolumeAction::Export(volume, export)) = &command.action {

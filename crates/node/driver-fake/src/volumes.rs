@@ -121,6 +121,9 @@ impl Volumes {
         } else {
             nodes.insert(node.to_owned(), state);
         }
+        if nodes.is_empty() {
+            self.states.remove(&volume);
+        }
     }
 
     fn on(&self, node: &str) -> impl Iterator<Item = (VolumeId, &VolumeState)> {

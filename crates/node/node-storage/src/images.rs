@@ -106,16 +106,21 @@ impl Images {
         result.map(|()| path)
     }
 
+    fn share_lock(&self, name: &str) -> Arc<tokio::sync::Mutex<()>> {
+        let mut locks = self.fetches.lock();
+        // Otherwise every image that the node has ever used would leave an entry. Guards and waiters hold references.
+        locks.retain(|_, lock| Arc::strong_count(lock) > 1);
+        Arc::clone(locks.entry(name.to_owned()).or_default())
+    }
+
     /// Locks the entry with this name, in the node's cache or in that of a pool.
     pub(crate) async fn lock(&self, name: &str) -> tokio::sync::OwnedMutexGuard<()> {
-        let lock = Arc::clone(self.fetches.lock().entry(name.to_owned()).or_default());
-        lock.lock_owned().await
+        self.share_lock(name).lock_owned().await
     }
 
     /// Locks the image with this hash against being fetched or used, unless it is locked already.
     pub fn try_lock(&self, sha256: &str) -> Option<tokio::sync::OwnedMutexGuard<()>> {
-        let lock = Arc::clone(self.fetches.lock().entry(sha256.to_owned()).or_default());
-        lock.try_lock_owned().ok()
+        self.share_lock(sha256).try_lock_owned().ok()
     }
 
     fn intact(&self, path: &Path, image: &ImageRef) -> bool {
@@ -286,6 +291,16 @@ mod tests {
         std::fs::write(one.clone().unwrap(), b"cut").unwrap();
         assert_eq!(images.ensure(&image, &source).await, one);
         assert_eq!((source.fetches.load(Ordering::Relaxed), std::fs::read(one.unwrap()).unwrap()), (2, source.content));
+    }
+
+    #[test]
+    fn only_held_locks_are_retained() {
+        let dir = tempfile::tempdir().unwrap();
+        let images = Images::open(&Layout::create(dir.path()).unwrap(), &Tools::default()).unwrap();
+        let _held = images.try_lock("held").unwrap();
+        drop(images.try_lock("released").unwrap());
+        assert!(images.try_lock("held").is_none());
+        assert_eq!(images.fetches.lock().len(), 1);
     }
 
     /// Each kind of file, created from one disk with the standard tools.

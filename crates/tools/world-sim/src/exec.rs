@@ -227,6 +227,17 @@ impl Exec {
         self.inner.state.lock().skews.get(name).copied().unwrap_or(0)
     }
 
+    /// Advances all clocks at once, as if every process had been paused. Timers that fall into `idle` fire at its end.
+    pub fn skip(&self, idle: std::time::Duration) {
+        let mut state = self.inner.state.lock();
+        state.now = state.now.saturating_add(u64::try_from(idle.as_nanos()).unwrap_or(u64::MAX));
+    }
+
+    /// Frees the event log.
+    pub fn clear_lines(&self) {
+        self.inner.state.lock().lines = Vec::new();
+    }
+
     /// Polls so far.
     pub fn steps(&self) -> u64 {
         self.inner.state.lock().steps

@@ -392,7 +392,7 @@ fn test_current_servers() -> anyhow::Result<()> {
 }
 
 fn test_simulation() -> anyhow::Result<()> {
-    run_simulations(&["storms::", "replays::", "samples::"])?;
+    run_simulations(&["storms::", "replays::", "samples::", "years::"])?;
     sim::run_seeds()
 }
 

@@ -370,6 +370,7 @@ async fn start_with_store(base: Base) -> anyhow::Result<RunningControl> {
         webhook::start(&process.base, &operator, process.owners());
         upgrade::follow(world, view, &membership.directory);
         usage::clock_faults::start(&process.base.clock.guard, view, &membership.own.to_string());
+        records::collector::start(world, view);
         usage::inventory::start(world, view, &membership.own.to_string());
     }
     let (api, api_ended) = match public {

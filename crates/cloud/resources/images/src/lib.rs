@@ -58,7 +58,7 @@ mod share;
 pub mod startup;
 mod state;
 pub mod tasks;
-mod tombstone;
+pub mod tombstone;
 pub mod upload_base;
 mod upload_slots;
 mod upload_totals;

@@ -1,15 +1,19 @@
 //! The ids of deleted images. They cannot be reused, because servers and tenants' scripts still refer to them.
 //!
 //! Each project retains its newest ones, whose value is `OWNER/TIME`. Those of public images and of earlier releases have an
-//! empty value, and are retained for ever.
+//! empty value, and are retained for ever. Those of a deleted project expire.
+
+use std::time::Duration;
 
 use store::limit::OwnerLocation;
 use store::{Index, Key, OwnerField, OwnerKind, Reader, RecordLimit, Redaction, Table, Txn, WrittenBy};
-use world::Wall;
+use world::{TimeBounds, Wall};
 
 use crate::image::{Image, ImageId, Visibility};
 
 const PREFIX: &str = "image-deleted/";
+/// How long a deleted project retains an id after the image's deletion: other projects may have used the image.
+const ORPHAN_RETENTION: Duration = Duration::from_secs(400 * 24 * 60 * 60);
 /// The index of tombstones by their values: by owner, and then by age.
 const BY_AGE: &str = "deleted image by age";
 
@@ -45,6 +49,20 @@ pub(crate) fn add(image: &Image, now: Wall, txn: &mut Txn) {
         key(image.id),
         if is_permanent { String::new() } else { format!("{}/{:016x}", image.owner, now.as_micros()) },
     );
+}
+
+/// The first owner of tombstones after `previous`, which is empty at the start.
+pub fn find_next_owner<'r>(reader: &'r Reader<'_>, previous: &str) -> Option<&'r str> {
+    // It sorts after every hexadecimal time.
+    let after = format!("{previous}/g");
+    let (term, _) = reader.terms_under(BY_AGE, "", (Some(&after), None)).next()?;
+    owner_in(term.as_bytes())
+}
+
+/// The tombstones of the deleted project `owner` that have expired.
+pub fn find_expired<'r>(reader: &'r Reader<'_>, owner: &str, time: TimeBounds) -> impl Iterator<Item = &'r Key> {
+    let oldest_retained = format!("{owner}/{:016x}", time.earliest().before(ORPHAN_RETENTION).as_micros());
+    reader.terms_under(BY_AGE, &format!("{owner}/"), (None, Some(&oldest_retained))).map(|(_, key)| key)
 }
 
 fn owner_in(value: &[u8]) -> Option<&str> {

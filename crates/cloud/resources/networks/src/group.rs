@@ -259,6 +259,31 @@ pub fn delete(plan: &mut Plan<'_>, id: GroupId) -> Result<(), NetError> {
     Ok(())
 }
 
+/// Deletes the default group of the requester's project, unless that would lose a rule, a tag or a reference that a user
+/// has added. Returns the deleted group.
+pub fn delete_unused_default(plan: &mut Plan<'_>) -> Result<Option<GroupId>, NetError> {
+    let Some(id) = find_default(plan.reader, &plan.requester.project) else { return Ok(None) };
+    let (group, _) = plan::owned::<SecurityGroup>(plan.reader, plan.requester, &id)?;
+    let is_initial = |rule: &SecurityRule| {
+        let remote = if rule.direction == RuleDirection::Ingress { Remote::Group(id) } else { Remote::Any };
+        rule.remote == remote && rule.protocol.is_none() && rule.description.is_empty() && rule.tags.is_empty()
+    };
+    let is_customised = !group.rules.iter().all(is_initial) || !group.standard.tags.is_empty();
+    let term = GroupTerm::Remote(id).text();
+    let is_used = plan.reader.keys_by(keys::GROUPS, &term).any(|referrer| *referrer != group.key())
+        || port::any_in_group(plan, id).is_some()
+        || !policy::on(plan.reader, Object::SecurityGroup(id))?.is_empty();
+    if is_customised || is_used {
+        return Ok(None);
+    }
+    delete(plan, id).map(|()| Some(id))
+}
+
+fn find_default(reader: &Reader<'_>, project: &ProjectId) -> Option<GroupId> {
+    let id = reader.entry(&keys::default_group(project))?.record()?;
+    Uuid::from_slice(id).ok().map(GroupId::from_uuid)
+}
+
 /// The group's existing rule that is equivalent to `new`.
 pub fn rule_like(
     reader: &Reader<'_>,
@@ -476,19 +501,16 @@ impl Plan<'_> {
         if let Some(id) = self.defaults.get(project) {
             return Ok(*id);
         }
-        let key = keys::default_group(project);
-        let known = self.reader.entry(&key).and_then(store::Entry::record).and_then(|id| Uuid::from_slice(id).ok());
-        let id = match known {
+        let id = match find_default(self.reader, project) {
             Some(id) => {
                 // An administrator may delete it concurrently.
-                let id = GroupId::from_uuid(id);
                 self.txn.exists(SecurityGroup::key_of(&id));
                 id
             }
             None => {
                 let created = default_of(self.world, project);
                 self.txn.create(created.key(), created.encode());
-                self.txn.create(key, Bytes::copy_from_slice(created.id.as_uuid().as_bytes()));
+                self.txn.create(keys::default_group(project), Bytes::copy_from_slice(created.id.as_uuid().as_bytes()));
                 // Every project needs one, so it counts against the quota but is never rejected.
                 self.txn.add(Resource::SecurityGroup.use_key(project), 1, None);
                 let rules = i64::try_from(created.rules.len()).unwrap_or(i64::MAX);

@@ -1,8 +1,7 @@
 //! Tombstones of deleted servers, with their last actions. The API shows them for a while.
 //!
-//! The commit that deletes a server writes this record. It also prunes a few records that are expired or over their
-//! project's limit. It prunes more than it adds, so no background sweep is needed. Readers skip expired records that
-//! are still stored.
+//! The commit that deletes a server writes this record. The collector in `records` deletes those that are expired or over
+//! a limit. Readers skip expired records that are still stored, so a wrong clock only hides them until it is corrected.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,7 +15,7 @@ use proto::compute::state::v1 as stored;
 use store::{
     About, AuditClass, DecodeError, Index, Key, OwnerField, Reader, Record, RecordLimit, Redaction, Txn, WrittenBy,
 };
-use world::Wall;
+use world::{TimeBounds, Wall};
 
 use crate::action::{Action, ActionStep};
 use crate::flavor::Flavor;
@@ -27,8 +26,6 @@ use crate::server::{Content, Hints, Server, ServerId};
 pub const RETENTION: Duration = Duration::from_secs(62 * 24 * 60 * 60);
 /// The cell retains as many tombstones as this many projects at their limit.
 const PROJECTS_AT_LIMIT: usize = 5;
-/// Records pruned for each one that is added.
-const PRUNED_PER_DELETE: usize = 2;
 /// Maximum size of a record without its actions. A larger one omits metadata, tags and extra specs.
 const RECORD_BYTES_MAX: usize = 4 * 1024;
 /// Maximum size of a record's actions: about 25 without their steps.
@@ -100,8 +97,8 @@ pub fn visible_tombstone(
     now: Wall,
 ) -> Result<Option<DeletedServer>, DecodeError> {
     let found = reader.get::<DeletedServer>(&id)?.map(|(deleted, _)| deleted);
-    Ok(found
-        .filter(|DeletedServer(server, _)| caller.may_see(&server.project) && server.terminated >= Some(horizon(now))))
+    let is_retained = |server: &Server| server.terminated.is_some_and(|end| !end.is_before(horizon(now)));
+    Ok(found.filter(|DeletedServer(server, _)| caller.may_see(&server.project) && is_retained(server)))
 }
 
 /// Adds a tombstone dated `now` to `txn`, which deletes `server`.
@@ -121,21 +118,12 @@ pub(crate) fn record_requested_deletion(
     let actions = stored.map(|(action, _)| action).chain(request).collect();
     let record = DeletedServer(tombstone(server, now), last_actions(actions, now));
     txn.put(record.key(), record.encode());
-    // A process with a partial view leaves pruning to others.
-    if reader.is_complete() {
-        let of_project = config::source::cell_integer(reader, config::keys::LIMIT_DELETED_SERVERS.spec());
-        let of_project = usize::try_from(of_project).unwrap_or(usize::MAX);
-        let retained = [of_project, of_project.saturating_mul(PROJECTS_AT_LIMIT)];
-        for key in prunable(reader, |scope| oldest(reader, scope), server.project.as_str(), now, retained) {
-            txn.delete(key);
-        }
-    }
 }
 
 /// The newest actions that fit into a tombstone, all finished. Steps are retained in the space that is left.
 fn last_actions(mut actions: Vec<Action>, now: Wall) -> Vec<Action> {
     // The deletion is the last action, whatever the clocks of the API processes say.
-    actions.sort_by_key(|action| Reverse((action.action == DELETE_ACTION, action.start)));
+    actions.sort_by_key(|action| Reverse((action.action == DELETE_ACTION, action.start.sort_key())));
     let mut free = ACTIONS_BYTES_MAX;
     let (mut retained, mut steps) = (Vec::new(), Vec::new());
     for action in actions {
@@ -158,9 +146,9 @@ fn last_actions(mut actions: Vec<Action>, now: Wall) -> Vec<Action> {
 /// The final state of an action whose server is deleted at `now`.
 fn concluded(mut action: Action, now: Wall) -> Action {
     if action.finish.is_none() {
-        action.finish = Some(now.max(action.start));
+        action.finish = Some(now.later(action.start));
         if action.action == DELETE_ACTION {
-            let took_us = now.as_micros().saturating_sub(action.start.as_micros());
+            let took_us = u64::try_from(now.apparent_since(action.start).as_micros()).unwrap_or(u64::MAX);
             let name = DELETE_ACTION.to_owned();
             action.steps = vec![ActionStep { name, start: action.start, took_us, error: None, undo: false }];
         } else {
@@ -174,32 +162,34 @@ fn concluded(mut action: Action, now: Wall) -> Action {
 
 /// The earliest deletion time that is still reported.
 pub(crate) fn horizon(now: Wall) -> Wall {
-    let span = u64::try_from(RETENTION.as_micros()).unwrap_or(u64::MAX);
-    Wall::from_micros(now.as_micros().saturating_sub(span))
+    now.before(RETENTION)
 }
 
-/// The records of a project, or of all, by the time of the deletion.
-fn oldest<'r>(reader: &'r Reader<'_>, scope: &str) -> impl Iterator<Item = (&'r str, &'r Key)> + use<'r> {
-    reader.terms_under(BY_DELETION_TIME, &format!("{scope}/"), (None, None))
+impl DeletedServer {
+    /// The tombstones of `scope`, a project or [`list::ALL`], that are expired or over its limit, oldest first.
+    pub fn find_prunable<'r>(reader: &'r Reader<'_>, scope: &str, time: TimeBounds) -> impl Iterator<Item = &'r Key> {
+        let projects = if scope == list::ALL { PROJECTS_AT_LIMIT } else { 1 };
+        let surplus = reader.count_by(COUNTED, scope).saturating_sub(read_limit(reader).saturating_mul(projects));
+        let oldest_retained = format!("{scope}/{:016x}", horizon(time.earliest()).as_micros());
+        let oldest = reader.terms_under(BY_DELETION_TIME, &format!("{scope}/"), (None, None)).enumerate();
+        oldest
+            .take_while(move |(position, (term, _))| *position < surplus || *term < oldest_retained.as_str())
+            .map(|(_, (_, key))| key)
+    }
+
+    /// The first project after `previous` that may be over its limit.
+    pub fn find_next_project<'r>(reader: &'r Reader<'_>, previous: &str) -> Option<&'r str> {
+        if reader.count_by(COUNTED, list::ALL) <= read_limit(reader) {
+            return None;
+        }
+        reader.terms_under(COUNTED, "", (Some(previous.max(list::ALL)), None)).next().map(|(project, _)| project)
+    }
 }
 
-/// A few records that are expired, or over the per-project or total limit; `oldest` iterates over either scope.
-fn prunable<'r, I: Iterator<Item = (&'r str, &'r Key)>>(
-    reader: &Reader<'_>,
-    oldest: impl Fn(&str) -> I,
-    project: &str,
-    now: Wall,
-    [of_project, of_all]: [usize; 2],
-) -> BTreeSet<Key> {
-    let surplus = |scope: &str, most: usize| {
-        // One more is about to be added.
-        let is_full = reader.keys_from(COUNTED, scope, most - 1).next().is_some();
-        is_full.then(|| oldest(scope)).into_iter().flatten()
-    };
-    let horizon = format!("{}/{:016x}", list::ALL, horizon(now).as_micros());
-    let expired = oldest(list::ALL).take_while(|(term, _)| *term < horizon.as_str());
-    let all = surplus(project, of_project).chain(surplus(list::ALL, of_all)).chain(expired);
-    all.map(|(_, key)| key.clone()).take(PRUNED_PER_DELETE).collect()
+/// The most tombstones of one project.
+fn read_limit(reader: &Reader<'_>) -> usize {
+    let limit = config::source::cell_integer(reader, config::keys::LIMIT_DELETED_SERVERS.spec());
+    usize::try_from(limit).unwrap_or(usize::MAX)
 }
 
 /// The fields that the API shows of a deleted server.
@@ -264,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn deleted_servers_are_retained_within_bounds() {
+    fn tombstones_expire_only_by_a_confirmed_clock() {
         world_sim::run(async {
             let world = world_sim::world();
             let view = View::open(&world, Arc::new(store::memory::open(&world)), crate::indexes()).await.unwrap();
@@ -289,21 +279,15 @@ mod tests {
             for (project, name, end) in [("p", "a", 100), ("p", "b", 101), ("q", "c", 102), ("p", "d", 103)] {
                 delete(project, name, day(end)).await;
             }
-            let pruned = async |now: Wall, bounds: [usize; 2]| {
-                let keys = view.read(|reader| {
-                    let keys = prunable(reader, |scope| oldest(reader, scope), "p", now, bounds);
-                    let server = |key: &Key| DeletedServer::decode_entry(reader.entry(key).unwrap()).unwrap().0.0.name;
-                    keys.iter().map(server).collect::<BTreeSet<_>>().into_iter().collect::<String>()
-                });
-                keys.await.unwrap()
+            let pruned = async |time: TimeBounds| {
+                view.read(|reader| DeletedServer::find_prunable(reader, list::ALL, time).count()).await.unwrap()
             };
-            assert_eq!(pruned(day(104), [4, 5]).await, "", "one more record fits");
-            assert_eq!(pruned(day(104), [3, 5]).await, "ab", "the oldest of the project");
-            assert_eq!(pruned(day(104), [9, 4]).await, "ab", "the oldest of all");
-            assert_eq!(pruned(day(163), [9, 9]).await, "a", "the expired record");
+            assert_eq!(pruned(TimeBounds::exact(day(162))).await, 0);
+            assert_eq!(pruned(TimeBounds::exact(day(163))).await, 1);
+            assert_eq!(pruned(TimeBounds::new(day(469), day(104))).await, 0, "the clock has jumped a year");
             assert_eq!(listed("p", day(163)).await.len(), 2, "an expired record is not listed, though still stored");
-            delete("q", "e", day(164)).await;
-            assert_eq!(listed("p", day(104)).await, ["d"], "a deletion prunes old records");
+            delete("q", "e", day(469)).await;
+            assert_eq!(listed("p", day(104)).await.len(), 3, "a deletion under a wrong clock prunes nothing");
         });
     }
 
@@ -359,16 +343,11 @@ mod tests {
                 txn.create(record.key(), record.encode());
             }
             view.store().commit(txn).await.unwrap();
-            for (bounds, pruned) in [([41, 41], 0), ([40, 41], 2), ([41, 40], 2)] {
-                let counted = view.read(|reader| {
-                    let scanned = std::cell::Cell::new(0);
-                    let oldest = |scope: &str| oldest(reader, scope).inspect(|_| scanned.set(scanned.get() + 1));
-                    (prunable(reader, oldest, "p", now, bounds).len(), scanned.get())
-                });
-                let (found, scanned) = counted.await.unwrap();
-                assert_eq!(found, pruned);
-                assert!(scanned <= PRUNED_PER_DELETE, "{scanned} records were scanned");
-            }
+            let deleted = server(&world, "p", "b");
+            let read = view.read(|reader| {
+                reader.observed(|reader| record_deletion(reader, &deleted, now, &mut Txn::new())).1.entries.len()
+            });
+            assert_eq!(read.await.unwrap(), 0);
         });
     }
 }

@@ -6,6 +6,7 @@
 //!
 //! - [`record`]: operations and journals as they are stored; transaction fragments that accept, abort and queue operations.
 //! - [`mod@carry`]: converting operations when the cell moves to another store.
+//! - [`floor`]: which operations have ended, so that nodes can forget them.
 //! - [`name`]: which process acts under an owner's name.
 //! - [`period`]: signing periods. `verify`: whether an operation's signature was valid when it was created. Pure.
 //! - [`progress`]: an operation's position and next step, from its journal alone. Pure.
@@ -24,6 +25,7 @@
 
 pub mod carry;
 mod fields;
+pub mod floor;
 pub mod name;
 pub mod period;
 pub mod progress;

@@ -33,12 +33,13 @@ use throttle::{BudgetSettings, Report, RetryBudget};
 use tokio::sync::{Notify, Semaphore};
 use world::World;
 
+use crate::floor::FloorSource;
 use crate::name::{Incarnation, Name, Owner};
 use crate::period::AuthorityHash;
 use crate::queue::{Participant, Queues};
 use crate::record::{self, Heading, JournalEntry, Operation, OperationId, PREFIX};
 use crate::takeover::TakeOver;
-use crate::workflow::{FloorSource, Workflow};
+use crate::workflow::Workflow;
 
 use admit::Admitter;
 pub use replay::Replayer;

@@ -18,6 +18,7 @@ use telemetry::Cx;
 use world::Mono;
 use world::{Wall, inputs};
 
+use crate::floor::{EndedOperations, FloorSource};
 use crate::queue::{CommandSlot, Participant};
 use crate::record::{Epoch, OperationId};
 
@@ -29,9 +30,6 @@ pub enum Effect {
     /// Another process, by a call that may be sent again. Its end is journalled with the next step's transaction.
     Call,
 }
-
-/// Returns the age of the oldest unfinished operation; `None` if there is none.
-pub(crate) type FloorSource = Arc<dyn Fn() -> Option<Revision> + Send + Sync>;
 
 /// The context of a step. A step takes the store, peers, time and randomness only from here, so that it can be replayed.
 pub struct StepCx {
@@ -72,9 +70,10 @@ pub struct StepCx {
 }
 
 impl StepCx {
-    /// The age of the oldest unfinished operation.
-    pub fn floor(&self) -> Revision {
-        Revision::from_u64(inputs::read("oldest operation", || (self.floor)().unwrap_or(self.created).as_u64()))
+    /// The operations that are known to have ended.
+    pub fn ended_operations(&self) -> EndedOperations {
+        let older = || EndedOperations { floor: self.created.as_u64(), gaps: Vec::new() };
+        inputs::read("oldest operation", || (self.floor)().unwrap_or_else(older))
     }
 
     /// The time since this coordinator's first attempt at the step. It begins again after a takeover.

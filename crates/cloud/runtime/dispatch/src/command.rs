@@ -101,11 +101,13 @@ impl Command {
         if let (true, Subject::Guest(guest)) = (request.action.as_ref().is_some_and(opens_volumes), subject) {
             request.keys = cx.view.read(|reader| keys(reader, guest)).await??;
         }
+        let ended = cx.ended_operations();
         request.operation = Some(wire::OperationRef {
             operation: Bytes::copy_from_slice(cx.operation.as_uuid().as_bytes()),
             epoch: cx.epoch.as_u64(),
             step: cx.command_number,
-            floor: cx.floor().as_u64(),
+            floor: ended.floor,
+            ended: ended.gaps.iter().map(|gap| wire::RevisionRange { start: gap.start, end: gap.end }).collect(),
             created: cx.created.as_u64(),
         });
         // The same bytes are signed, recorded and sent.

@@ -4,6 +4,7 @@
 //! [`events`], the [`audit`] and etcd permissions cover every table. Tidy checks that no crate with tables is missing.
 
 pub mod audit;
+pub mod collector;
 pub mod events;
 mod format;
 #[cfg(test)]

@@ -31,7 +31,7 @@ use positions::{Positions, Relocations};
 use shapes::Shapes;
 
 pub(crate) use groups::Shortage;
-pub(crate) use guests::image_id;
+pub(crate) use guests::{hash_project, image_id};
 
 /// Classes that nearly every host has and every server uses, stored in columns. Their numbers come first.
 pub(crate) const MAIN: [&str; 3] = ["VCPU", "MEMORY_MB", "DISK_GB"];
@@ -107,7 +107,6 @@ pub struct Hosts {
     parts: ProviderTable,
     classes: Names,
     zones: Names,
-    projects: Names,
     pub(crate) zone_capacities: Vec<ZoneCapacity>,
     pub(crate) capacities: [Capacity<Number>; MAIN.len()],
     pub(crate) facts: Facts,
@@ -137,7 +136,6 @@ impl Default for Hosts {
             parts: ProviderTable::default(),
             classes,
             zones: Names::default(),
-            projects: Names::default(),
             zone_capacities: Vec::new(),
             capacities,
             facts,
@@ -301,10 +299,6 @@ impl Hosts {
 
     pub(crate) fn zone_of(&self, host: u32) -> &Arc<str> {
         self.zones.name(self.host(host).zone)
-    }
-
-    pub(crate) fn project(&self, project: &str) -> Option<u32> {
-        self.projects.find(project)
     }
 
     pub(crate) fn shape(&self, amounts: &Amounts) -> Option<Mark> {
@@ -589,7 +583,7 @@ impl Changes<'_> {
     pub fn server(&mut self, id: Id, server: Option<&Server>) {
         let guest = server.map(|server| Guest {
             host: self.0.intern(&server.node),
-            project: self.0.projects.number(&server.project),
+            project: hash_project(&server.project),
             image: image_id(&server.image),
         });
         for (host, mark, has) in self.0.guests.put(&mut self.0.columns, id, guest) {

@@ -2,7 +2,7 @@
 
 use crate::columns::{Mark, Row};
 
-use crate::hosts::{Hosts, MAIN, image_id};
+use crate::hosts::{Hosts, MAIN, hash_project, image_id};
 use crate::policy::{Policy, Weigher};
 use crate::request::{GroupPolicy, Request};
 
@@ -22,7 +22,7 @@ pub(crate) struct Scorer<'a> {
     /// The hosts of its group's members, with 1 for soft affinity or -1 for soft anti-affinity.
     group: Option<(Vec<u32>, f64)>,
     image: Option<Mark>,
-    project: Option<u32>,
+    project: u64,
 }
 
 /// A host's remaining capacity for the requested classes after placing the request.
@@ -51,7 +51,7 @@ impl<'a> Scorer<'a> {
             counts: policy.weight(Weigher::Holes) > 0.0,
             group,
             image: hosts.guests.image(&image_id(&request.image)),
-            project: hosts.project(&request.project),
+            project: hash_project(&request.project),
         }
     }
 

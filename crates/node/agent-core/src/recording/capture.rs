@@ -12,6 +12,7 @@ use crate::effect::{AppendId, CallFor, CallId, Continuation, Input, Ticket};
 use crate::entry::Entry;
 use crate::ids::{Generation, OperationId, Step, SubjectId};
 use crate::status::Answer;
+use crate::watermarks::Watermarks;
 
 /// A recording takes no further input once it has this many events: a removal may be retried forever.
 const EVENTS_MAX: usize = 512;
@@ -53,11 +54,12 @@ pub(crate) enum Decision {
 }
 
 /// The counters that all subjects of a node share.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Counters {
     pub(super) floor: u64,
     pub(super) run: Run,
     pub(super) generation: Generation,
+    pub(super) watermarks: Watermarks,
 }
 
 #[derive(Clone, Debug)]
@@ -180,6 +182,7 @@ impl Core {
             | Input::Stalled(..)
             | Input::Reported(..)
             | Input::Served(_)
+            | Input::OperationsEnded(..)
             | Input::PlacedElsewhere(_)
             | Input::BalancerCurrent(..)
             | Input::Tick => {}
@@ -226,7 +229,12 @@ impl Core {
         {
             recording.fail(error.to_string());
         }
-        let counters = Counters { floor: self.state.floor, run: self.state.run, generation: self.state.generation };
+        let counters = Counters {
+            floor: self.state.floor,
+            run: self.state.run,
+            generation: self.state.generation,
+            watermarks: self.state.watermarks.clone(),
+        };
         recording.push(TimedEvent { time: self.now, counters: Some(counters), event });
         self.recorder.touched.push(subject);
     }

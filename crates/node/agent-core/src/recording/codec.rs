@@ -20,10 +20,11 @@ impl RawRecording {
         let start = self.events.first().map(|first| first.time);
         let events = self.events.iter().map(|timed| wire::Event {
             elapsed_us: start.map_or(0, |start| timed.time.since(start).as_micros().try_into().unwrap_or(u64::MAX)),
-            counters: timed.counters.map(|it| stored::Counters {
+            counters: timed.counters.as_ref().map(|it| stored::Counters {
                 floor: it.floor,
                 run: it.run.0,
                 generation: it.generation.0,
+                ..it.watermarks.to_stored()
             }),
             event: Some(encode_event(&timed.event)),
         });

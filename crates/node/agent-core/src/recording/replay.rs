@@ -17,6 +17,7 @@ use crate::ids::{Generation, SubjectId};
 use crate::remote::RemoteSnapshot;
 use crate::state::State;
 use crate::status::Answer;
+use crate::watermarks::Watermarks;
 
 /// The result of a replay.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -42,7 +43,7 @@ struct RecordedEvent<'a> {
     /// `None`: a decision.
     decoded: Option<Event>,
     /// Only with an input.
-    counters: Option<Counters>,
+    counters: Option<&'a Counters>,
 }
 
 impl RecordedEvent<'_> {
@@ -92,7 +93,7 @@ fn decode_events(recording: &Recording) -> message::Result<Vec<RecordedEvent<'_>
     let mut events = Vec::new();
     for event in &recording.events {
         let encoded = event.event.as_ref().ok_or_else(|| decode_error("an unknown event"))?;
-        events.push(RecordedEvent { encoded, decoded: decode_event(encoded)?, counters: event.counters });
+        events.push(RecordedEvent { encoded, decoded: decode_event(encoded)?, counters: event.counters.as_ref() });
     }
     Ok(events)
 }
@@ -138,10 +139,11 @@ impl ReplayedNode {
     }
 
     /// Returns the resulting lookups and decisions. `None`: the core does not wait for `input`.
-    fn feed(&mut self, counters: Counters, input: Event) -> Option<VecDeque<Event>> {
+    fn feed(&mut self, counters: &Counters, input: Event) -> Option<VecDeque<Event>> {
         let (core, subject, effects) = (&mut self.core, self.subject, &mut Vec::new());
         let guest = GuestId::from_uuid(*subject.as_uuid());
         core.state.floor = counters.floor;
+        core.state.watermarks = Watermarks::from_stored(counters);
         core.state.run = Run(counters.run);
         core.state.generation = Generation(counters.generation);
         match input {

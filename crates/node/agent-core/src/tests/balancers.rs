@@ -184,3 +184,26 @@ fn balancer_retains_its_network_and_follows_pushes() {
     assert_eq!(world.machine.networks[&nic(11).network][&nic(11).port], "changed");
     assert_eq!(serving(&world), Some((1, 1)), "it is applied again with the changed port");
 }
+
+#[test]
+fn removals_are_bounded_while_an_operation_is_stuck() {
+    let mut world = started();
+    run(&mut world, remove(2, 1)).unwrap();
+    for number in 100..200_u64 {
+        let removal = BalancerAction::Remove(BalancerPlacement { epoch: 1, revision: number });
+        run(&mut world, command(number.into(), 1, 1, number.into(), Action::Balancer(removal))).unwrap();
+    }
+    world.feed(crate::Input::OperationsEnded(crate::Generation::of(1), vec![4..90, 91..200]));
+    world.log = world.core.state().live();
+    world.crash();
+    assert_eq!(world.core.state().balancers.removed.len(), crate::core::REMOVALS_MAX);
+    assert!(matches!(run(&mut world, apply(3, 1, 2, &[11])), Err(Refusal::NotNow(_))));
+    assert_eq!(serving(&world), None, "a late command does not undo a forgotten removal");
+
+    let mut retry = apply(3, 2, 2, &[11]);
+    if let Action::Balancer(BalancerAction::Apply(instance)) = &mut retry.action {
+        Arc::make_mut(instance).placement.revision = 200;
+    }
+    run(&mut world, retry).unwrap();
+    assert_eq!(serving(&world), Some((2, 2)));
+}

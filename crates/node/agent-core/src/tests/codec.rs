@@ -123,7 +123,7 @@ fn full_group() -> VersionedState<GroupState> {
     VersionedState { revision: 9, value: Arc::new(GroupState { id: group(4), members }) }
 }
 
-fn router() -> VersionedState<RouterState> {
+pub(super) fn router() -> VersionedState<RouterState> {
     let gateway = Gateway {
         bridge: Some("br-ex".into()),
         vlan: Some(7),
@@ -265,7 +265,7 @@ fn every_entry_round_trips() {
         Entry::Format(proto::release::Format::CURRENT),
         Entry::SignedCommand(bytes::Bytes::from_static(b"signed")),
         Entry::SigningKey(bytes::Bytes::from_static(b"key")),
-        Entry::Counters { floor: 4, run, generation: crate::Generation(2) },
+        Entry::Counters { floor: 4, run, generation: crate::Generation(2), watermarks: crate::Watermarks::default() },
         Entry::Network(full_network()),
         Entry::Port(full_port()),
         Entry::Port(port_with_foreign_pair()),

@@ -84,8 +84,13 @@ pub(super) fn build(number: u128) -> Action {
 
 /// The first step of a new operation.
 pub(super) fn command(operation: u64, number: u128, action: Action) -> PerformRequest {
-    let operation =
-        OperationRef { operation: id(u128::from(operation)), epoch: 1, step: 1, floor: 0, created: operation };
+    let operation = OperationRef {
+        operation: id(u128::from(operation)),
+        epoch: 1,
+        step: 1,
+        created: operation,
+        ..OperationRef::default()
+    };
     PerformRequest { operation: Some(operation), guest: id(number), action: Some(action), ..PerformRequest::default() }
 }
 

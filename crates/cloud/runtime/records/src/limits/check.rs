@@ -3,7 +3,7 @@
 use config::keys;
 use config::source::cell_integer;
 use proto::release::Format;
-use store::limit::RESERVED_RECORDS;
+use store::limit::{RESERVED_RECORDS, draw_surplus};
 use store::tally::{ORPHANS, Share, Tally, UsageChange};
 use store::{Key, OwnerKind, Reader, RecordLimit};
 use world::origin::ApiCaller;
@@ -62,7 +62,7 @@ impl<'a> Check<'a> {
                 max = max.min(RESERVED_RECORDS);
             }
             let oldest = surplus(self.reader, change.key, value, usize::try_from(max).unwrap_or(usize::MAX));
-            Some(oldest.into_iter().take(TRIMMED_MAX))
+            Some(draw_surplus(oldest, change.key, TRIMMED_MAX))
         };
         let surplus: Vec<Key> = self.changes.iter().filter_map(of_change).flatten().collect();
         // A rollback could not restore them, and the previous format has no audit log that would retain a copy.

@@ -239,6 +239,31 @@ fn history_is_trimmed_and_never_refused() {
 }
 
 #[test]
+fn concurrent_commits_do_not_lengthen_a_history() {
+    const CONCURRENT: usize = 20;
+    world_sim::run(async {
+        let cell = cell(&[("limits.server_actions", 20)]).await;
+        cell.finish_upgrade().await;
+        for round in 0..30 {
+            let decided = cell.view.read(|reader| {
+                let decide = |number| {
+                    let mut txn = Txn::new();
+                    txn.create(Key::from(format!("action/{round:02}-{number:02}")), "blue");
+                    cell.limits.enforce(reader, &mut txn).unwrap();
+                    txn
+                };
+                (0..CONCURRENT).map(decide).collect::<Vec<_>>()
+            });
+            for txn in decided.await.unwrap() {
+                cell.view.store().commit(txn).await.unwrap();
+            }
+        }
+        let retained = cell.keys("action/").await.len();
+        assert!((20..=20 + 2 * CONCURRENT).contains(&retained), "{retained} records");
+    });
+}
+
+#[test]
 fn history_is_complete_until_the_upgrade_is_finished() {
     world_sim::run(async {
         let cell = cell(&[("limits.server_actions", 20)]).await;

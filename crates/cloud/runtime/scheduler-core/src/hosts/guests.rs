@@ -1,6 +1,7 @@
 //! The servers on each host, as far as a choice depends on them: their images and their projects.
 
 use std::collections::BTreeMap;
+use std::hash::{DefaultHasher, Hasher};
 
 use crate::columns::{Columns, Mark};
 
@@ -10,7 +11,7 @@ use crate::input::Id;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Guest {
     pub(crate) host: u32,
-    pub(crate) project: u32,
+    pub(crate) project: u64,
     pub(crate) image: Id,
 }
 
@@ -27,7 +28,7 @@ pub(crate) struct Guests {
     /// How many of a host's servers started from an image.
     started: BTreeMap<(u32, Id), u32>,
     /// How many of a host's servers belong to a project.
-    owned: BTreeMap<(u32, u32), u32>,
+    owned: BTreeMap<(u32, u64), u32>,
     images: BTreeMap<Id, Image>,
     /// Reusable marks of images that no host has any more; new images keep appearing.
     spare: Vec<Mark>,
@@ -41,6 +42,13 @@ pub(crate) fn image_id(sha256: &str) -> Id {
         *byte = u8::from_str_radix(text, 16).unwrap_or_default();
     }
     id
+}
+
+/// A project's number. Unlike an interned name it needs no memory after the last server. A collision only changes a weight.
+pub(crate) fn hash_project(project: &str) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    hasher.write(project.as_bytes());
+    hasher.finish()
 }
 
 impl Guests {
@@ -100,9 +108,9 @@ impl Guests {
     }
 
     /// The share of a host's servers that belong to a project: 1 if the host is empty.
-    pub(crate) fn share(&self, host: u32, project: Option<u32>) -> f64 {
-        let all: u32 = self.owned.range((host, 0)..=(host, u32::MAX)).map(|(_, count)| *count).sum();
-        let own = project.and_then(|project| self.owned.get(&(host, project))).copied().unwrap_or_default();
+    pub(crate) fn share(&self, host: u32, project: u64) -> f64 {
+        let all: u32 = self.owned.range((host, 0)..=(host, u64::MAX)).map(|(_, count)| *count).sum();
+        let own = self.owned.get(&(host, project)).copied().unwrap_or_default();
         if all == 0 { 1.0 } else { f64::from(own) / f64::from(all) }
     }
 }
@@ -116,4 +124,22 @@ fn decrement<K: Ord>(counts: &mut BTreeMap<K, u32>, key: K) -> bool {
         counts.remove(&key);
     }
     is_last
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::hosts::Hosts;
+    use crate::input::Server;
+
+    #[test]
+    fn projects_without_servers_leave_no_state() {
+        let mut hosts = Hosts::default();
+        let states = ["first", "second"].map(|project| {
+            let server = Server { node: "node".into(), project: project.into(), image: String::new() };
+            hosts.change(|changes| changes.server([1; 16], Some(&server)));
+            hosts.change(|changes| changes.server([1; 16], None));
+            format!("{hosts:?}")
+        });
+        assert_eq!(states[0], states[1]);
+    }
 }

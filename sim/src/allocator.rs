@@ -5,19 +5,23 @@
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;
 
-#[global_allocator]
-static HEAP: Counting = Counting;
-
 thread_local! {
     static TOTALS: Cell<(u64, u64)> = const { Cell::new((0, 0)) };
+    static FREED_BYTES: Cell<u64> = const { Cell::new(0) };
 }
 
 /// The number and the bytes of this thread's allocations so far.
-pub(crate) fn totals() -> (u64, u64) {
+pub fn totals() -> (u64, u64) {
     TOTALS.get()
 }
 
-struct Counting;
+/// The bytes that this thread has allocated and not freed.
+pub fn live_bytes() -> u64 {
+    TOTALS.get().1.saturating_sub(FREED_BYTES.get())
+}
+
+/// The global allocator of a test that reads these figures.
+pub struct Counting;
 
 // SAFETY: every call is passed to the system's allocator unchanged. The provided `realloc` and `alloc_zeroed` call `alloc`.
 unsafe impl GlobalAlloc for Counting {
@@ -29,6 +33,7 @@ unsafe impl GlobalAlloc for Counting {
     }
 
     unsafe fn dealloc(&self, pointer: *mut u8, layout: Layout) {
+        FREED_BYTES.set(FREED_BYTES.get() + layout.size() as u64);
         // SAFETY: `pointer` is from `System`, with this layout.
         unsafe { System.dealloc(pointer, layout) }
     }
