@@ -358,6 +358,7 @@ fn person(number: usize) -> record::User {
         password_expires: None,
         earlier_hashes: Vec::new(),
         tokens_valid_from: time(number),
+        token_generation: time(number).as_micros(),
         extra: record::Extra::default(),
         options: record::UserOptions::default(),
     }

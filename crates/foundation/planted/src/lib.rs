@@ -56,6 +56,8 @@ bugs! {
     AddsKnowNoLimit "adds-know-no-limit" "A bounded add ignores its bound."
     ZerosAreRecords "zeros-are-records" "The zeros at the end of a torn log are parsed as an empty record."
     AuditEntryAfterChange "audit-entry-after-change" "A change and its audit log entry are committed in separate transactions."
+    // Identity.
+    SweepRevocationsByWallClock "sweep-revocations-by-wall-clock" "Revocations are deleted as soon as the wall clock shows that their tokens have expired."
     // The coordinator.
     SkipsTheName "skips-the-name" "A coordinator takes over operations without checking that it still holds its name."
     DrivesOtherIncarnation "drives-anothers-life" "A coordinator drives operations that were assigned to another incarnation of its name."

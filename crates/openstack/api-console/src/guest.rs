@@ -47,7 +47,7 @@ pub(crate) async fn open(
 ) -> Response {
     let (mut parts, _) = request.into_parts();
     let Ok(socket) = WebSocketUpgrade::from_request_parts(&mut parts, &()).await else {
-        return match console.servers.ticket_console_type(&query.token, console.world.wall()).await {
+        return match console.servers.ticket_console_type(&query.token, console.world.time().latest()).await {
             Ok(Some(ConsoleType::Screen)) => assets::document(POLICY, PAGE.replace("CONSOLE_TYPE", "screen")),
             Ok(Some(ConsoleType::Serial)) => assets::document(POLICY, PAGE.replace("CONSOLE_TYPE", "serial")),
             Ok(None) => used_up(),
@@ -62,7 +62,7 @@ pub(crate) async fn open(
         Ok(visitor) => visitor,
         Err(refusal) => return refusal.into_response(),
     };
-    let ticket = match console.servers.use_console_ticket(&query.token, console.world.wall()).await {
+    let ticket = match console.servers.use_console_ticket(&query.token, console.world.time().latest()).await {
         Ok(Some(ticket)) => ticket,
         // Some WebSocket clients read the body of a failed handshake as frames, and wait for the connection to end.
         Ok(None) => return (StatusCode::FORBIDDEN, [(header::CONNECTION, "close")]).into_response(),

@@ -113,7 +113,7 @@ fn ticket_error(error: LoginError) -> Response {
 }
 
 async fn revoke(console: &Console, token: Option<String>) -> Result<(), ConsoleError> {
-    match console.identity.inspect(&token.unwrap_or_default()).await {
+    match console.identity.inspect_for_logout(&token.unwrap_or_default()).await {
         Ok(verified) => console.identity.revoke(&verified).await.map_err(ConsoleError::unavailable),
         Err(AuthError::Invalid(_)) => Ok(()),
         Err(AuthError::Unavailable(reason)) => Err(ConsoleError::unavailable(reason)),

@@ -110,7 +110,8 @@ impl Visitor {
                     false => drop(view.advanced(seen).await),
                 }
             };
-            let left = Duration::from_micros(self.caller.expires.as_micros().saturating_sub(world.wall().as_micros()));
+            // The clock may jump meanwhile.
+            let left = self.caller.expires.apparent_since(world.time().latest()).min(world::CLOCK_CHECK_INTERVAL);
             let _either_is_a_reason_to_look = world.timeout(left, changed).await;
             world.sleep(RECHECK_INTERVAL).await;
         }

@@ -80,7 +80,7 @@ type TokenResponse = (StatusCode, HeaderMap, Json<Value>);
 fn staleness_headers(stale: Option<&Staleness>, now: Wall) -> HeaderMap {
     let mut headers = HeaderMap::new();
     if let Some(stale) = stale {
-        headers.insert(AGE, HeaderValue::from(now.as_secs().saturating_sub(stale.as_of.as_secs())));
+        headers.insert(AGE, HeaderValue::from(now.apparent_since(stale.as_of).as_secs()));
         headers.insert(WARNING, HeaderValue::from_static("111 mainstay \"Revalidation Failed\""));
     }
     headers

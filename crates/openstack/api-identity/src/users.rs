@@ -125,10 +125,10 @@ impl TimeFilter<'_> {
 
     fn compare(&self, time: Wall) -> bool {
         match self.comparison {
-            "lt" => time < self.with,
-            "lte" => time <= self.with,
-            "gt" => time > self.with,
-            "gte" => time >= self.with,
+            "lt" => time.is_before(self.with),
+            "lte" => !self.with.is_before(time),
+            "gt" => self.with.is_before(time),
+            "gte" => !time.is_before(self.with),
             "neq" => time != self.with,
             _ => time == self.with,
         }

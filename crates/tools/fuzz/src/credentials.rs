@@ -31,6 +31,7 @@ fn token_seeds() -> Vec<Vec<u8>> {
             user: "alice".parse().expect("an id"),
             scope,
             issued: NOW,
+            stamp: Some(token::Stamp { signed: NOW, generation: 5 }),
             expires: Wall::from_micros(2000),
             audit: [3; 16],
             chain: Some([4; 16]),
@@ -59,7 +60,7 @@ fn token(input: &[u8]) -> bool {
     }
     let signature = PAIR.0.sign(&[&b"mainstay token\0"[..], input].concat());
     let Ok(claims) = verify(&URL_SAFE_NO_PAD.encode([input, signature.as_ref()].concat())) else { return false };
-    assert!(claims.expires > NOW, "an expired token is valid");
+    assert!(NOW.is_before(claims.expires), "an expired token is valid");
     assert_eq!(verify(&token::sign(&claims, &KEY)), Ok(claims));
     true
 }

@@ -66,6 +66,7 @@ impl Cell {
             extra: Extra::default(),
             parent: None,
             valid_from: Wall::default(),
+            unused_steps: Vec::new(),
             used_step: 0,
             last_use: Default::default(),
         };

@@ -223,6 +223,7 @@ impl<F: Fn() -> String> BootstrapTxn<'_, F> {
             password_expires: None,
             earlier_hashes: Vec::new(),
             tokens_valid_from: Wall::default(),
+            token_generation: 0,
             extra: Extra::default(),
             options: UserOptions::default(),
         };

@@ -3,16 +3,19 @@
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use planted::Bug;
 use store::{CommitHook, Hookable, Key, KeyRange, Reader, Record, Txn, View, Writer};
-use world::{BoxFuture, World};
+use world::{BoxFuture, Wall, World};
 
 use crate::error::Error;
 use crate::index::{TRUST_ENDS, TRUSTS, TrustTerm};
-use crate::record::{Epoch, RevokedToken};
-use crate::token::expired_cutoff;
+use crate::key_clock::{self, SWEEP_DELAY};
+use crate::record::{Epoch, RevokedToken, TokenKeySet};
 
 /// Maximum records of expired tokens and trusts that each commit also deletes.
-const SWEPT_PER_COMMIT: usize = 8;
+const SWEPT_PER_COMMIT: usize = 6;
+/// The oldest records among which those are drawn, so that concurrent commits delete different ones.
+const SWEEP_CANDIDATES: usize = 256;
 
 /// Maximum operations per change, leaving space for the sweep and the epoch.
 pub(crate) const CHANGE_OPERATIONS_MAX: usize = 80;
@@ -86,18 +89,14 @@ impl Committer {
     }
 
     async fn commit(&self, decide: &Plan<'_>) -> Result<(), Error> {
-        let expired = if self.sweeps { self.expired_keys() } else { Vec::new() };
+        let expired = if self.sweeps { self.find_expired() } else { ExpiredRecords::default() };
         let decided = self.view.decide(|reader, txn| {
             let Decision { txn: planned, outcome: (), reason } = decide(reader)?;
             *txn = planned;
             if !txn.ops.is_empty() {
-                if let Some(reason) = reason {
+                let has_ended_tokens = expired.delete(reader, txn)?;
+                if let Some(reason) = reason.or(has_ended_tokens.then_some("tokens have expired")) {
                     txn.put(self.epoch.clone(), Epoch { reason: reason.to_owned() }.encode());
-                }
-                for key in &expired {
-                    if txn.ops.iter().all(|op| op.key() != key) {
-                        txn.delete(key.clone());
-                    }
                 }
             }
             Ok::<_, Error>(())
@@ -111,15 +110,53 @@ impl Committer {
 
     /// Some records of tokens and trusts that expired so long ago that no service may validate them any more. They are
     /// deleted with the next change.
-    fn expired_keys(&self) -> Vec<Key> {
-        let then = expired_cutoff(self.world.wall());
+    fn find_expired(&self) -> ExpiredRecords {
+        let time = self.world.time();
+        let now = if planted::is(Bug::SweepRevocationsByWallClock) { time.wall() } else { time.earliest() };
+        let then = now.before(SWEEP_DELAY);
         let end = RevokedToken::key_of_text(&format_args!("{:010}", then.as_secs()));
         let tokens = KeyRange { start: RevokedToken::all().start, end: Some(end) };
         self.view.peek(|reader| {
+            let tokens = reader.range(tokens).filter_map(|(_, entry)| RevokedToken::decode_entry(entry).ok());
+            let tokens: Vec<_> = tokens.map(|(token, _)| token).take(SWEEP_CANDIDATES).collect();
             let trusts = reader.terms_under(TRUSTS, TRUST_ENDS, (None, Some(&TrustTerm::End(then).text())));
-            let tokens = reader.range(tokens).map(|(key, _)| key);
-            tokens.chain(trusts.map(|(_, key)| key)).take(SWEPT_PER_COMMIT).cloned().collect()
+            let keys = tokens.iter().map(RevokedToken::key).chain(trusts.map(|(_, key)| key.clone()));
+            ExpiredRecords {
+                keys: keys.take(SWEEP_CANDIDATES).collect(),
+                last_expiry: tokens.iter().map(|token| token.expires).reduce(Wall::later),
+            }
         })
+    }
+}
+
+/// The revocations and trusts that a commit may also delete.
+#[derive(Default)]
+struct ExpiredRecords {
+    keys: Vec<Key>,
+    /// The latest expiry of the revoked tokens.
+    last_expiry: Option<Wall>,
+}
+
+impl ExpiredRecords {
+    /// Adds the deletions to `txn`. Returns whether it then ends tokens too.
+    fn delete(&self, reader: &Reader<'_>, txn: &mut Txn) -> Result<bool, Error> {
+        let writes = |txn: &Txn, key: &Key| txn.ops.iter().any(|op| op.key() == key);
+        // A transaction writes a key only once, so a change of token keys leaves the sweep to the next commit.
+        if self.keys.is_empty() || writes(txn, &TokenKeySet::key_of(TokenKeySet::ID)) {
+            return Ok(false);
+        }
+        let Some(first) = txn.ops.first() else { return Ok(false) };
+        let drawn = store::limit::draw_surplus(self.keys.clone(), first.key(), SWEPT_PER_COMMIT);
+        for key in drawn {
+            if !writes(txn, &key) {
+                txn.delete(key);
+            }
+        }
+        // Even a confirmed time can be wrong, so the tokens must stay invalid without their revocations.
+        match self.last_expiry.filter(|_| !planted::is(Bug::SweepRevocationsByWallClock)) {
+            Some(expires) => Ok(key_clock::finalize_expiry(reader, txn, expires)?),
+            None => Ok(false),
+        }
     }
 }
 

@@ -12,19 +12,20 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use store::{DecodeError, Reader, Record, Revision, Txn, View};
-use world::{Wall, World};
+use store::{DecodeError, Reader, Record, Txn, View};
+use world::{TimeBounds, Wall, World};
 
 use crate::commit::{Committer, Decision};
 use crate::error::Error;
-use crate::record::{TokenKey, TokenKeySet};
+use crate::key_clock::{self, ClockHistory, RESOLUTION, SetChange, is_in_future};
+use crate::record::{KeyClock, TokenKey};
 use crate::signing::SigningKey;
 use crate::token::TOKEN_SPAN_MAX;
 
 /// Maximum number of keys, so that one commit can delete them all. Rotations that would exceed it are rejected.
 const KEYS_MAX: usize = 64;
-/// The tolerated clock skew between processes: a key outlives its tokens by this much.
-const CLOCK_SKEW: Duration = Duration::from_secs(300);
+/// How long a retired key is retained. Its last token may be dated a little after the recorded time.
+pub(crate) const RETENTION: Duration = TOKEN_SPAN_MAX.saturating_add(RESOLUTION);
 
 /// The result of a rotation.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -40,10 +41,10 @@ pub struct RotationResult {
 pub async fn rotate(world: &World, view: &Arc<View>, void_tokens: bool) -> Result<RotationResult, Error> {
     Committer::without_sweep(world, view)
         .change(|reader| {
-            let mut set = KeySet::read(reader, world.wall())?;
-            let removed = set.remove(|key, now| void_tokens || is_expired(key, now));
-            let (retained, signing) =
-                (set.keys.len(), set.keys.iter().filter(|(key, _)| key.retired.is_none()).count());
+            let mut set = KeySet::read(reader, world.time())?;
+            let signing = if void_tokens { 0 } else { set.keys.iter().filter(|key| key.retired.is_none()).count() };
+            let removed = if void_tokens { set.remove(|_| true) } else { set.remove_expired(signing) };
+            let retained = set.keys.len();
             // Each process that signs will publish one more.
             if retained + signing > KEYS_MAX {
                 return Err(Error::Invalid(format!(
@@ -61,8 +62,8 @@ pub async fn rotate(world: &World, view: &Arc<View>, void_tokens: bool) -> Resul
 pub async fn forget(world: &World, view: &Arc<View>, owner: &str) -> Result<(), Error> {
     Committer::without_sweep(world, view)
         .change(|reader| {
-            let mut set = KeySet::read(reader, world.wall())?;
-            if set.remove(|key, _| key.owner == owner) == 0 {
+            let mut set = KeySet::read(reader, world.time())?;
+            if set.remove(|key| key.owner == owner) == 0 {
                 return Decision::nothing(());
             }
             Decision::rights("the keys of a process were removed", set.txn(), ())
@@ -81,18 +82,27 @@ pub(crate) async fn publish(changes: &Committer, world: &World, key: &SigningKey
                 let other = || Error::Signing("two keys have the same random id; try again".to_owned());
                 return if existing.public == public { Decision::nothing(()) } else { Err(other()) };
             }
-            let mut set = KeySet::read(reader, world.wall())?;
-            set.remove(is_expired);
+            let mut set = KeySet::read(reader, world.time())?;
+            set.remove_expired(1);
+            if set.keys.len() >= KEYS_MAX {
+                // A clock that keeps jumping uses up keys. Logins matter more than the tokens of one retired key.
+                let retired = set.keys.iter().filter(|old| old.retired.is_some());
+                let oldest =
+                    retired.min_by_key(|old| (old.owner != owner, old.retired.map(Wall::sort_key))).map(|old| old.id);
+                set.remove(|old| Some(old.id) == oldest);
+            }
             if set.keys.len() >= KEYS_MAX {
                 return Err(Error::Signing(format!(
                     "there are {KEYS_MAX} keys already: rotate them, and void the tokens"
                 )));
             }
             let owner = owner.to_owned();
-            let record = TokenKey { id: key.id, public, owner, created: set.latest, retired: None };
+            let record = TokenKey { id: key.id, public, owner, created: set.time.latest(), retired: None };
+            *set.record.clock(&record) = KeyClock { signed: set.time.latest(), reached: set.time.earliest() };
+            let reason = set.epoch_reason();
             let mut txn = set.txn();
             txn.create(record.key(), record.encode());
-            Decision::plain(txn, ())
+            Ok(Decision { txn, outcome: (), reason })
         })
         .await
 }
@@ -102,7 +112,7 @@ pub(crate) async fn publish(changes: &Committer, world: &World, key: &SigningKey
 pub(crate) async fn strip_seeds(changes: &Committer, world: &World) -> Result<(), Error> {
     changes
         .change(|reader| {
-            let mut set = KeySet::read(reader, world.wall())?;
+            let mut set = KeySet::read(reader, world.time())?;
             let seeded = |(_, entry): (_, &store::Entry)| entry.record().is_some_and(|bytes| TokenKey::has_seed(bytes));
             if !reader.range(TokenKey::all()).any(seeded) {
                 return Decision::nothing(());
@@ -114,6 +124,87 @@ pub(crate) async fn strip_seeds(changes: &Committer, world: &World) -> Result<()
         .await
 }
 
+/// The change that stores the `history` of `owner`, and retires its keys that are ahead of `time`. Its outcome is the
+/// step back that it stores.
+pub(crate) fn plan_clock(
+    reader: &Reader<'_>,
+    owner: &str,
+    history: &ClockHistory,
+    time: TimeBounds,
+) -> Result<Decision<Option<Wall>>, Error> {
+    let mut set = KeySet::read(reader, time)?;
+    let now = time.latest();
+    let mut has_signed = false;
+    if let Some(last_use) = history.last_use
+        && let Some(key) = set.keys.iter().find(|key| key.id == last_use.key)
+        && is_in_future(last_use.at, set.record.clock(key).signed)
+    {
+        set.record.clock(key).signed = last_use.at;
+        has_signed = true;
+    }
+    for key in &mut set.keys {
+        // Either time may be the wrong one, so tokens that have expired by one of them end, whichever key signed them.
+        if let Some(from) = history.set_back_from {
+            set.record.advance(key, from);
+        }
+        if key.owner != owner {
+            continue;
+        }
+        if has_signed {
+            set.record.advance(key, time.earliest());
+        }
+        let is_ahead = match key.retired {
+            Some(retired) => is_in_future(retired, now),
+            None => set.record.clock(key).is_ahead_of(now),
+        };
+        if is_ahead {
+            key.retired = Some(now);
+            set.txn.put(key.key(), key.encode());
+        }
+    }
+    let reason = set.epoch_reason().or(history.set_back_from.map(|_| "the clock was set back"));
+    if reason.is_none() && !has_signed {
+        return Decision::nothing(None);
+    }
+    Ok(Decision { txn: set.txn(), outcome: history.set_back_from, reason })
+}
+
+/// A key that has signed or was retired in the future.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct FutureKey {
+    id: [u8; 4],
+    /// That time, in microseconds.
+    micros: u64,
+}
+
+/// The keys of any owner that are dated after `time`.
+pub(crate) fn find_future(reader: &Reader<'_>, time: TimeBounds) -> Result<Vec<FutureKey>, DecodeError> {
+    let mut future = Vec::new();
+    for found in reader.all::<TokenKey>() {
+        let (key, _) = found?;
+        let dated = key.retired.unwrap_or(key_clock::read(reader, key.id)?.signed);
+        if is_in_future(dated, time.latest()) {
+            future.push(FutureKey { id: key.id, micros: dated.as_micros() });
+        }
+    }
+    Ok(future)
+}
+
+/// The change that removes those of the `overdue` keys that have not signed since.
+pub(crate) fn plan_future_removal(
+    reader: &Reader<'_>,
+    overdue: &[FutureKey],
+    time: TimeBounds,
+) -> Result<Decision<()>, Error> {
+    let mut unchanged = find_future(reader, time)?;
+    unchanged.retain(|key| overdue.contains(key));
+    let mut set = KeySet::read(reader, time)?;
+    if set.remove(|key| unchanged.iter().any(|future| future.id == key.id)) == 0 {
+        return Decision::nothing(());
+    }
+    Decision::rights("token keys from the future were removed", set.txn(), ())
+}
+
 /// Whether a login that reads this state may sign with `key`.
 pub(crate) fn signs(reader: &Reader<'_>, key: &SigningKey) -> Result<bool, DecodeError> {
     let published = reader.get::<TokenKey>(&hex::encode(key.id))?;
@@ -122,56 +213,61 @@ pub(crate) fn signs(reader: &Reader<'_>, key: &SigningKey) -> Result<bool, Decod
 
 /// Whether all tokens that `key` can have signed have expired.
 pub(crate) fn is_expired(key: &TokenKey, now: Wall) -> bool {
-    key.retired.is_some_and(|retired| retired + TOKEN_SPAN_MAX + CLOCK_SKEW < now)
+    key.retired.is_some_and(|retired| (retired + RETENTION).is_before(now))
 }
 
 /// All keys of one state, with the pending changes to them.
 struct KeySet {
     /// The keys that remain.
-    keys: Vec<(TokenKey, Revision)>,
-    now: Wall,
-    /// The current time, but no earlier than any recorded time: the wall clock may have been set back.
-    latest: Wall,
+    keys: Vec<TokenKey>,
+    /// Its precondition covers all keys, so each of them takes one operation, and all fit into one commit.
+    record: SetChange,
+    time: TimeBounds,
     txn: Txn,
 }
 
 impl KeySet {
-    fn read(reader: &Reader<'_>, now: Wall) -> Result<KeySet, DecodeError> {
-        let keys = reader.all::<TokenKey>().collect::<Result<Vec<_>, _>>()?;
-        let times = keys.iter().map(|(key, _)| key.retired.unwrap_or(key.created));
-        let latest = times.fold(now, Wall::max);
-        let mut txn = Txn::new();
-        match reader.get::<TokenKeySet>(TokenKeySet::ID)? {
-            Some((set, revision)) => {
-                txn.replace(set.key(), revision, TokenKeySet { changes: set.changes + 1 }.encode());
-            }
-            None => {
-                let first = TokenKeySet { changes: 1 };
-                txn.create(first.key(), first.encode());
-            }
-        }
-        Ok(KeySet { keys, now, latest, txn })
+    fn read(reader: &Reader<'_>, time: TimeBounds) -> Result<KeySet, DecodeError> {
+        let keys = reader.all::<TokenKey>().map(|found| found.map(|(key, _)| key)).collect::<Result<_, _>>()?;
+        Ok(KeySet { keys, record: SetChange::read(reader)?, time, txn: Txn::new() })
     }
 
     /// Removes the matching keys and returns their number.
-    fn remove(&mut self, which: impl Fn(&TokenKey, Wall) -> bool) -> usize {
-        let (removed, keys): (Vec<_>, Vec<_>) = self.keys.drain(..).partition(|(key, _)| which(key, self.now));
+    fn remove(&mut self, which: impl Fn(&TokenKey) -> bool) -> usize {
+        let (removed, keys): (Vec<_>, Vec<_>) = self.keys.drain(..).partition(which);
         self.keys = keys;
-        for (key, revision) in &removed {
-            self.txn.remove(key.key(), *revision);
+        for key in &removed {
+            self.record.set.clocks.remove(&key.id);
+            self.txn.delete(key.key());
         }
         removed.len()
     }
 
+    /// Removes the keys whose tokens have expired, and returns their number. An unconfirmed time counts only if
+    /// `needed` more keys would not fit otherwise, so that rotations continue after a long shutdown.
+    fn remove_expired(&mut self, needed: usize) -> usize {
+        let time = self.time;
+        let removed = self.remove(|key| is_expired(key, time.earliest()));
+        let is_full = self.keys.len() + needed > KEYS_MAX;
+        removed + self.remove(|key| is_full && is_expired(key, time.latest()))
+    }
+
     /// Retires the matching keys.
     fn retire(&mut self, which: impl Fn(&TokenKey) -> bool) {
-        for (key, revision) in self.keys.iter_mut().filter(|(key, _)| key.retired.is_none() && which(key)) {
-            key.retired = Some(self.latest);
-            self.txn.replace(key.key(), *revision, key.encode());
+        for key in self.keys.iter_mut().filter(|key| key.retired.is_none() && which(key)) {
+            // This clock may be behind that of the key's owner.
+            key.retired = Some(self.time.latest().later(key.created).later(self.record.clock(key).signed));
+            self.txn.put(key.key(), key.encode());
         }
     }
 
-    fn txn(self) -> Txn {
+    /// The reason to verify cached tokens again, if a key was removed or retired.
+    fn epoch_reason(&self) -> Option<&'static str> {
+        (!self.txn.ops.is_empty()).then_some("token keys have ended")
+    }
+
+    fn txn(mut self) -> Txn {
+        self.record.write(&mut self.txn);
         self.txn
     }
 }
@@ -188,7 +284,7 @@ mod tests {
         let store: Arc<dyn store::Store> = Arc::new(store::memory::open(&world));
         let view = View::open(&world, Arc::clone(&store), crate::indexes()).await.unwrap();
         // A rotation that voids tokens decides on the state before another process publishes, and must not miss its key.
-        let read = || view.peek(|reader| KeySet::read(reader, world.wall()).unwrap().txn());
+        let read = || view.peek(|reader| KeySet::read(reader, world.time()).unwrap().txn());
         for _ in 0..2 {
             let (rotation, publication) = (read(), read());
             let revision = store.commit(publication).await.unwrap();

@@ -12,6 +12,7 @@
 //! - [`verify`]: from a token to a [`auth::Caller`], all that the rest of the product sees.
 //! - [`mod@reference`]: ties a record to the rights of the token that created it.
 //! - [`signing`]: this process's signing key. [`keys`]: all public keys, and their rotation.
+//! - `generation`: revocation by counters. `key_clock`, `clock_watch`: expiry that a wrong clock cannot undo.
 //! - [`token`]: token encoding, pure. [`password`]: argon2id on dedicated threads.
 //! - [`signature`]: verifies requests signed with stored credentials, pure.
 //!
@@ -20,11 +21,14 @@
 pub mod bootstrap;
 mod cache;
 mod check;
+mod clock_watch;
 mod commit;
 mod error;
 mod gather;
+mod generation;
 pub mod image_limits;
 pub mod index;
+mod key_clock;
 pub mod keys;
 mod ledger_limits;
 pub mod login;

@@ -152,6 +152,8 @@ struct Authentication {
     /// The authentication is void if the user's `tokens_valid_from` is later, as after a password change. `None`: it
     /// does not depend on the password.
     since: Option<Wall>,
+    /// The tokens and receipts that were presented. The authentication is void once their generation has ended.
+    presented: Vec<Claims>,
 }
 
 impl Identity {
@@ -209,7 +211,8 @@ impl Identity {
         let tokens_valid_from = claims.issued + Duration::from_micros(1);
         self.change(|reader| {
             let found = reader.get::<User>(&claims.user)?;
-            let Some((user, revision)) = found.filter(|(user, _)| user.tokens_valid_from < tokens_valid_from) else {
+            let Some((user, revision)) = found.filter(|(user, _)| user.tokens_valid_from.is_before(tokens_valid_from))
+            else {
                 return Decision::nothing(());
             };
             let mut txn = store::Txn::new();
@@ -233,6 +236,7 @@ impl Authentication {
             devices: Vec::new(),
             default_scope: None,
             since: Some(since),
+            presented: Vec::new(),
         }
     }
 
@@ -243,11 +247,14 @@ impl Authentication {
         let mut methods = [self.methods, other.methods].concat();
         methods.sort();
         methods.dedup();
-        let (expires, chain) = (self.expires.min(other.expires), self.chain.or(other.chain));
+        let expires = self.expires.earlier(other.expires);
+        let chain = self.chain.or(other.chain);
+        let since = self.since.into_iter().chain(other.since).reduce(Wall::earlier);
+        let presented = [self.presented, other.presented].concat();
         let mut devices = [self.devices, other.devices].concat();
-        devices.sort();
+        devices.sort_by_key(|(id, since)| (id.clone(), since.sort_key()));
         devices.dedup_by(|next, first| next.0 == first.0);
-        Ok(Authentication { methods, expires, chain, devices, since: self.since.min(other.since), ..other })
+        Ok(Authentication { methods, expires, chain, devices, since, presented, ..other })
     }
 }
 

@@ -77,6 +77,8 @@ impl Drop for Workers {
 #[derive(Clone)]
 pub struct Passwords {
     workers: Arc<Workers>,
+    /// See [`Passwords::simulated`].
+    is_simulated: bool,
 }
 
 impl Passwords {
@@ -90,13 +92,23 @@ impl Passwords {
         Ok(passwords)
     }
 
+    /// For simulated time, which cannot wait for threads: hashes in the calling task, at a cost that protects nothing.
+    pub fn simulated() -> Passwords {
+        Passwords { is_simulated: true, ..Passwords::without_threads() }
+    }
+
     fn without_threads() -> Passwords {
         let jobs = Jobs { queue: Mutex::new(Some(FairQueue::new(QUEUE_JOBS_MAX))), changed: Condvar::new() };
-        Passwords { workers: Arc::new(Workers(Arc::new(jobs))) }
+        Passwords { workers: Arc::new(Workers(Arc::new(jobs))), is_simulated: false }
     }
 
     /// Hashes `password` into a PHC string for storage.
     pub async fn hash(&self, world: &World, password: &str) -> Result<String, Busy> {
+        if self.is_simulated {
+            let cheapest =
+                Params::new(Params::MIN_M_COST, 1, 1, Some(OUTPUT_BYTES)).expect("argon2 allows its minimum");
+            return hash_with(cheapest, password, &world.random(), &mut Vec::new()).ok_or(Busy);
+        }
         let (done, result) = oneshot::channel();
         self.submit(password, Task::Hash { salt: world.random(), done });
         result.await.map_err(|_| Busy)
@@ -104,6 +116,9 @@ impl Passwords {
 
     /// Whether `password` matches `hash`. Without a hash the result is `false`, after the same delay.
     pub async fn verify(&self, password: &str, hash: Option<String>) -> Result<bool, Busy> {
+        if self.is_simulated {
+            return Ok(hash.is_some() && verify(password, hash.as_deref(), &mut Vec::new()));
+        }
         let (done, result) = oneshot::channel();
         self.submit(password, Task::Verify { hash, done });
         result.await.map_err(|_| Busy)
@@ -152,7 +167,10 @@ fn derive(password: &str, salt: &[u8], params: Params, memory: &mut Vec<Block>) 
 }
 
 fn hash(password: &str, salt: &[u8; 16], memory: &mut Vec<Block>) -> Option<String> {
-    let params = params();
+    hash_with(params(), password, salt, memory)
+}
+
+fn hash_with(params: Params, password: &str, salt: &[u8; 16], memory: &mut Vec<Block>) -> Option<String> {
     let out = derive(password, salt, params.clone(), memory)?;
     let salt = SaltString::encode_b64(salt).ok()?;
     let phc = PasswordHash {

@@ -30,7 +30,7 @@ pub use filter::{EndpointFilter, EndpointGroup, EndpointSelector, ProjectEndpoin
 pub use limit::{Limit, LimitOwner, LimitScope, RegisteredLimit};
 pub use options::UserOptions;
 pub use pass::OperatorPass;
-pub use secret::{ApplicationCredential, RevokedToken, TokenKey, TokenKeySet};
+pub use secret::{ApplicationCredential, KeyClock, RevokedToken, TokenKey, TokenKeySet};
 pub use trust::{Trust, TrustLink};
 
 use crate::index::DOMAINS;

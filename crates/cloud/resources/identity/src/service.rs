@@ -14,6 +14,7 @@ use world::{Mono, World};
 use crate::cache::Cache;
 use crate::commit::{Committer, Decision, require_by_text};
 use crate::error::Error;
+use crate::key_clock::ClockHistory;
 use crate::passcode_limiter::PasscodeLimiter;
 use crate::password::Passwords;
 use crate::record::Epoch;
@@ -29,6 +30,7 @@ pub struct Identity {
     pub(crate) cache: Arc<Cache<VerifiedToken>>,
     /// When the view was last synchronized with the store to verify a token.
     pub(crate) compared: Arc<Mutex<Option<Mono>>>,
+    pub(crate) clock_history: Arc<Mutex<ClockHistory>>,
     pub(crate) epoch: Key,
     pub(crate) settings: Arc<Settings>,
     pub(crate) changes: Committer,
@@ -70,6 +72,7 @@ impl Identity {
             passwords,
             cache,
             compared,
+            clock_history: Arc::default(),
             epoch,
             settings,
             changes,

@@ -3,6 +3,7 @@
 mod access_rules;
 mod assignments;
 mod child_credentials;
+mod clocks;
 mod credentials;
 mod domain_managers;
 mod exchange;
@@ -51,16 +52,21 @@ async fn cloud_in(world: &World) -> Cloud {
     configured(world, &[]).await
 }
 
-/// A cloud with these values in its configuration.
-async fn configured(world: &World, values: &[(&str, &str)]) -> Cloud {
-    let store = Arc::new(store::memory::open(world));
-    let view = View::open(world, store, crate::indexes()).await.unwrap();
+fn settings_with(values: &[(&str, &str)]) -> Arc<Settings> {
     let settings = Settings::defaults();
     let value = |(key, text): &(&str, &str)| {
         let slot = Slot { key: (*key).to_owned(), scope: Scope::Cell };
         (slot, StoredValue { schema: 1, text: (*text).to_owned() })
     };
     settings.take(Document { revision: 1, values: values.iter().map(value).collect(), ..Document::default() });
+    settings
+}
+
+/// A cloud with these values in its configuration.
+async fn configured(world: &World, values: &[(&str, &str)]) -> Cloud {
+    let store = Arc::new(store::memory::open(world));
+    let view = View::open(world, store, crate::indexes()).await.unwrap();
+    let settings = settings_with(values);
     let keys = (Signer::in_memory(world), Vault::in_memory(world));
     let identity = Identity::with(world, view, Passwords::start(1).unwrap(), keys, &[], &settings);
     identity.bootstrap(&params()).await.unwrap();

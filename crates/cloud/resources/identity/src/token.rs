@@ -24,12 +24,6 @@ pub const TOKEN_SPAN_MAX: Duration = Duration::from_secs(3600 * config::keys::TO
 /// How long after its expiry services may still validate a token.
 pub const ALLOW_EXPIRED_SPAN: Duration = Duration::from_secs(48 * 3600);
 
-/// The cutoff before which expired tokens can no longer be validated.
-pub(crate) fn expired_cutoff(now: Wall) -> Wall {
-    let micros = u64::try_from(ALLOW_EXPIRED_SPAN.as_micros()).unwrap_or(u64::MAX);
-    Wall::from_micros(now.as_micros().saturating_sub(micros))
-}
-
 /// A domain separation prefix, so that a signature over other data cannot pass for a token.
 const TOKEN: &[u8] = b"mainstay token\0";
 /// The same for receipts.
@@ -83,6 +77,15 @@ pub enum TokenScope {
     System,
 }
 
+/// The state in which a token was signed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Stamp {
+    /// The issuer's time.
+    pub signed: Wall,
+    /// The sum of the token generations of its users and credentials.
+    pub generation: u64,
+}
+
 /// The claims of a token.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Claims {
@@ -90,8 +93,10 @@ pub struct Claims {
     pub user: UserId,
     /// The scope.
     pub scope: TokenScope,
-    /// When it was issued.
+    /// When it was issued, but no earlier than the last revocation for its users and credentials.
     pub issued: Wall,
+    /// `None` in a token of release 0.2.0 or older.
+    pub stamp: Option<Stamp>,
     /// When it expires.
     pub expires: Wall,
     /// Its audit id.
@@ -111,6 +116,11 @@ pub struct Claims {
 }
 
 impl Claims {
+    /// When it was issued, by the issuer's clock.
+    pub(crate) fn signed(&self) -> Wall {
+        self.stamp.map_or(self.issued, |stamp| stamp.signed)
+    }
+
     /// The audit id as text.
     pub fn audit_id(&self) -> String {
         URL_SAFE_NO_PAD.encode(self.audit)
@@ -182,7 +192,7 @@ fn verify_as(
     public.verify(&[context, signed].concat(), signature).map_err(|_| "its signature is wrong")?;
     let message = stored::Token::decode(&signed[HEAD_BYTES..]).map_err(|_| "it is damaged")?;
     let claims = from_message(message).ok_or("it is damaged")?;
-    if now >= claims.expires { Err("it has expired") } else { Ok(claims) }
+    if now.is_before(claims.expires) { Ok(claims) } else { Err("it has expired") }
 }
 
 /// The signed part of a token.
@@ -217,6 +227,8 @@ fn to_message(claims: &Claims) -> stored::Token {
         project_id,
         domain_id,
         issued_micros: claims.issued.as_micros(),
+        signed_micros: claims.stamp.map_or(0, |stamp| stamp.signed.as_micros()),
+        generation: claims.stamp.map_or(0, |stamp| stamp.generation),
         expires_micros: claims.expires.as_micros(),
         audit_id: Bytes::copy_from_slice(&claims.audit),
         chain_id: claims.chain.map_or_else(Bytes::new, |chain| Bytes::copy_from_slice(&chain)),
@@ -247,10 +259,12 @@ fn from_message(message: stored::Token) -> Option<Claims> {
     });
     let methods = methods.collect::<Option<Vec<_>>>()?;
     let chain = message.chain_id.as_ref();
+    let stamp = Stamp { signed: Wall::from_micros(message.signed_micros), generation: message.generation };
     Some(Claims {
         user: message.user_id.parse().ok()?,
         scope,
         issued: Wall::from_micros(message.issued_micros),
+        stamp: (message.signed_micros > 0).then_some(stamp),
         expires: Wall::from_micros(message.expires_micros),
         audit: message.audit_id.as_ref().try_into().ok()?,
         chain: if chain.is_empty() { None } else { Some(chain.try_into().ok()?) },
@@ -275,6 +289,7 @@ mod tests {
             user: "u1".parse().unwrap(),
             scope: TokenScope::Project("p1".parse().unwrap()),
             issued: Wall::from_micros(5),
+            stamp: Some(Stamp { signed: Wall::from_micros(4), generation: 7 }),
             expires: Wall::from_micros(100),
             audit: [3; 16],
             chain: Some([4; 16]),

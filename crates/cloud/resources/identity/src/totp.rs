@@ -1,5 +1,7 @@
 //! TOTP (RFC 6238): six-digit passcodes with a 30-second time step. Pure.
 
+use std::ops::Range;
+
 use ring::hmac;
 use world::Wall;
 
@@ -9,6 +11,8 @@ const STEP_SECS: u64 = 30;
 const CODES: u32 = 1_000_000;
 /// The number of past steps that are accepted, for lagging clocks and slow typing.
 const EARLIER_STEPS: u64 = 1;
+/// The most ranges of unused steps that are stored per credential.
+const GAPS_MAX: usize = 32;
 
 /// The time step that contains `now`.
 pub(crate) fn step(now: Wall) -> u64 {
@@ -41,10 +45,43 @@ pub(crate) fn parse_code(passcode: &str) -> Option<u32> {
     if plain { digits.parse().ok() } else { None }
 }
 
-/// The step that `code` matches, if it is acceptable at `now`. Codes are single-use: steps up to `used` are rejected.
-pub(crate) fn accepted(secret: &[u8], code: u32, now: Wall, used: u64) -> Option<u64> {
+/// The steps whose passcodes count as used: all up to the last one, except for some gaps.
+///
+/// A device and the cell may share a wrong time source. Without the gaps, one login a year ahead would use up the
+/// passcodes of that year.
+#[derive(Default)]
+pub(crate) struct UsedSteps {
+    pub(crate) last: u64,
+    /// Oldest first.
+    pub(crate) gaps: Vec<Range<u64>>,
+}
+
+impl UsedSteps {
+    fn is_free(&self, step: u64, present: u64) -> bool {
+        // Another host may be one step ahead without any clock being wrong.
+        let was_set_back = present + 1 < self.last;
+        step > self.last || (was_set_back && self.gaps.iter().any(|gap| gap.contains(&step)))
+    }
+
+    /// Marks `step` as used.
+    pub(crate) fn insert(&mut self, step: u64) {
+        if step > self.last {
+            self.gaps.push(self.last + 1..step);
+            self.last = step;
+        } else if let Some(index) = self.gaps.iter().position(|gap| gap.contains(&step)) {
+            let end = std::mem::replace(&mut self.gaps[index].end, step);
+            self.gaps.insert(index + 1, step + 1..end);
+        }
+        // If a jump caused a gap, true time has left it after as many steps as it is long. So few gaps remain.
+        self.gaps.retain(|gap| step.saturating_sub(gap.end) < gap.end.saturating_sub(gap.start));
+        self.gaps.truncate(GAPS_MAX);
+    }
+}
+
+/// The step that `code` matches, if it is acceptable at `now`. Codes are single-use: `used` steps are rejected.
+pub(crate) fn accepted(secret: &[u8], code: u32, now: Wall, used: &UsedSteps) -> Option<u64> {
     let present = step(now);
-    let steps = present.saturating_sub(EARLIER_STEPS).max(used + 1)..=present;
+    let steps = (present.saturating_sub(EARLIER_STEPS)..=present).filter(|step| used.is_free(*step, present));
     // Compare all steps, without returning early.
     steps.fold(None, |found, step| if code_at(secret, step) == code { Some(step) } else { found })
 }
@@ -67,13 +104,17 @@ mod tests {
         Wall::from_micros(secs * 1_000_000)
     }
 
+    fn up_to(last: u64) -> UsedSteps {
+        UsedSteps { last, gaps: Vec::new() }
+    }
+
     /// The last six digits of the test vectors in RFC 6238.
     #[test]
     fn passcodes_match_rfc_6238() {
         let secret = secret("GEZDGNBVGY3TQOJQGEZDGNBVGY3TQOJQ").unwrap();
         assert_eq!(secret, b"12345678901234567890");
         for (secs, code) in [(59, 287_082), (1_111_111_109, 81_804), (2_000_000_000, 279_037)] {
-            assert_eq!(accepted(&secret, code, at(secs), 0), Some(secs / 30), "{secs}");
+            assert_eq!(accepted(&secret, code, at(secs), &up_to(0)), Some(secs / 30), "{secs}");
         }
     }
 
@@ -81,11 +122,11 @@ mod tests {
     fn passcode_is_valid_for_two_steps_and_once() {
         let secret = b"12345678901234567890";
         let (code, step) = (81_804, 1_111_111_109 / 30);
-        assert_eq!(accepted(secret, code, at((step + 1) * 30), 0), Some(step));
-        assert_eq!(accepted(secret, code, at((step + 2) * 30), 0), None, "it is too old");
-        assert_eq!(accepted(secret, code, at((step - 1) * 30), 0), None, "it is from the future");
-        assert_eq!(accepted(secret, code, at(step * 30), step), None, "it was used");
-        assert_eq!(accepted(secret, code, at(step * 30), step - 1), Some(step));
+        assert_eq!(accepted(secret, code, at((step + 1) * 30), &up_to(0)), Some(step));
+        assert_eq!(accepted(secret, code, at((step + 2) * 30), &up_to(0)), None, "it is too old");
+        assert_eq!(accepted(secret, code, at((step - 1) * 30), &up_to(0)), None, "it is from the future");
+        assert_eq!(accepted(secret, code, at(step * 30), &up_to(step)), None, "it was used");
+        assert_eq!(accepted(secret, code, at(step * 30), &up_to(step - 1)), Some(step));
     }
 
     #[test]
@@ -96,5 +137,18 @@ mod tests {
             (parse_code(" 081 804\n"), parse_code("81804"), parse_code("+81804"), parse_code("0818044")),
             (Some(81_804), None, None, None)
         );
+    }
+
+    #[test]
+    fn steps_used_ahead_leave_the_present_usable() {
+        let mut used = UsedSteps::default();
+        let steps = [1000, 9000, 9002, 1005, 5000, 1010, 9500];
+        for step in steps {
+            assert!(used.is_free(step, step), "{step}");
+            used.insert(step);
+        }
+        assert_eq!(steps.map(|step| used.is_free(step, step)), [false; 7]);
+        (10..5000).for_each(|login| used.insert(login * 1000));
+        assert_eq!(used.gaps.len(), 1, "regular logins accumulate no gaps");
     }
 }

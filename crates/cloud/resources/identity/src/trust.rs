@@ -27,9 +27,9 @@ pub(crate) fn claims(reader: &Reader<'_>, id: &str, claims: Claims, now: Wall) -
     // The process that changed a password may have a clock that is ahead of this one.
     let mut issued = claims.issued;
     for user in trust.users() {
-        issued = issued.max(reader.get::<User>(user)?.map(|(user, _)| user.tokens_valid_from).unwrap_or_default());
+        issued = issued.later(reader.get::<User>(user)?.map(|(user, _)| user.tokens_valid_from).unwrap_or_default());
     }
-    let expires = trust.expires.map_or(claims.expires, |end| end.min(claims.expires));
+    let expires = trust.expires.map_or(claims.expires, |end| end.earlier(claims.expires));
     Ok(Some(Claims { scope: TokenScope::Project(trust.project), trust: Some(trust.id), issued, expires, ..claims }))
 }
 

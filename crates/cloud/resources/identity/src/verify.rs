@@ -13,7 +13,7 @@ use store::{DecodeError, Reader, Record, Revision};
 use world::Wall;
 
 use crate::cache::digest;
-use crate::keys;
+use crate::key_clock::{self, exceeds_lifetime};
 use crate::privilege::{ADMIN, MANAGER, administers_cloud};
 use crate::record::credential::{EC2, TOTP};
 use crate::record::{
@@ -21,8 +21,9 @@ use crate::record::{
 };
 use crate::rights::{self, Roles};
 use crate::service::Identity;
-use crate::token::{self, Claims, TokenScope, expired_cutoff};
+use crate::token::{self, ALLOW_EXPIRED_SPAN, Claims, TOKEN_SPAN_MAX, TokenScope};
 use crate::trust::{self, Delegation};
+use crate::{generation, keys};
 
 /// How long tokens are verified against the view before it is checked against the store's newest state.
 const SYNC_INTERVAL: Duration = Duration::from_millis(500);
@@ -95,7 +96,7 @@ impl Identity {
     /// All details of `token`.
     pub async fn inspect(&self, token: &str) -> Result<Arc<VerifiedToken>, AuthError> {
         let digest = digest(token);
-        let now = self.world.wall();
+        let now = self.world.time().latest();
         // An incomplete view cannot be trusted: the epoch record may still be missing.
         let loaded = self.view.is_complete();
         if loaded && token::is_plausible(token) {
@@ -105,17 +106,19 @@ impl Identity {
             let is_current = self
                 .view
                 .peek(|reader| cached.epoch == self.epoch_in(reader) && cached.incarnation == reader.incarnation());
-            if is_current && now < cached.caller.expires {
+            let expires = cached.caller.expires;
+            if is_current && now.is_before(expires) && !exceeds_lifetime(expires, TOKEN_SPAN_MAX, now) {
                 return Ok(cached);
             }
         }
         let refused = Err(ClaimsError::Refused("it is not known yet"));
-        let local = if loaded { self.view.peek(|reader| self.verify(reader, token, now)) } else { refused };
+        let local =
+            if loaded { self.view.peek(|reader| self.verify(reader, token, now, Duration::ZERO)) } else { refused };
         let verified = match local {
             Ok(verified) => verified,
             // The token may be newer than this process's view.
             Err(ClaimsError::Refused(_) | ClaimsError::Forbidden(_)) if token::is_plausible(token) => {
-                let read = self.view.read(|reader| self.verify(reader, token, now)).await;
+                let read = self.view.read(|reader| self.verify(reader, token, now, Duration::ZERO)).await;
                 read.map_err(|error| AuthError::Unavailable(error.to_string()))?.map_err(auth_error)?
             }
             Err(error) => return Err(auth_error(error)),
@@ -142,6 +145,9 @@ impl Identity {
             // While the store is unresponsive, avoid making every request wait for it.
             let compared = if stale.is_some() { self.world.now() } else { now };
             *self.compared.lock() = Some(compared);
+            if stale.is_none() {
+                self.check_clock().await;
+            }
         }
     }
 
@@ -151,18 +157,40 @@ impl Identity {
         if !token::is_plausible(token) {
             return Err(AuthError::Invalid("it is not a token of this cloud"));
         }
-        // Verify at an earlier time, at which neither the token nor its credential or trust had expired.
-        let then = expired_cutoff(self.world.wall());
-        let verified = self.view.read(|reader| self.verify(reader, token, then)).await;
+        self.inspect_at(token, self.world.time().latest(), ALLOW_EXPIRED_SPAN).await
+    }
+
+    /// As [`Identity::inspect`], but regardless of this host's clock. A logout needs that: a token that only a wrong
+    /// clock refuses would work again after the correction. The result must not authorize any other action.
+    pub async fn inspect_for_logout(&self, token: &str) -> Result<Arc<VerifiedToken>, AuthError> {
+        let signed = token::is_plausible(token).then(|| token::without_signature(token)).flatten();
+        let unverified = signed.and_then(|signed| token::unsigned_claims(&signed));
+        let (_, claims) = unverified.ok_or(AuthError::Invalid("it is not a token of this cloud"))?;
+        self.inspect_at(token, claims.expires.before(Duration::from_micros(1)), Duration::ZERO).await
+    }
+
+    async fn inspect_at(&self, token: &str, now: Wall, grace: Duration) -> Result<Arc<VerifiedToken>, AuthError> {
+        let verified = self.view.read(|reader| self.verify(reader, token, now, grace)).await;
         verified.map_err(|error| AuthError::Unavailable(error.to_string()))?.map(Arc::new).map_err(auth_error)
     }
 
-    fn verify(&self, reader: &Reader<'_>, token: &str, now: Wall) -> Result<VerifiedToken, ClaimsError> {
-        let claims = signed_claims(reader, now, |find| token::verify(token, now, find))?;
+    /// Verifies `token`, which may have expired within `grace`, as may its credential or trust.
+    fn verify(
+        &self,
+        reader: &Reader<'_>,
+        token: &str,
+        now: Wall,
+        grace: Duration,
+    ) -> Result<VerifiedToken, ClaimsError> {
+        let then = now.before(grace);
+        let claims = signed_claims(reader, now, grace, |find| token::verify(token, then, find))?;
+        if exceeds_lifetime(claims.expires, TOKEN_SPAN_MAX, now) {
+            return Err(ClaimsError::Refused("its expiry is beyond the longest lifetime: a clock is or was wrong"));
+        }
         if reader.entry(&RevokedToken::key_for(&claims.audit_id(), claims.expires)).is_some() {
             return Err(ClaimsError::Refused("it was revoked"));
         }
-        self.resolve_claims(reader, claims, now)
+        self.resolve_claims(reader, claims, then)
     }
 
     fn epoch_in(&self, reader: &Reader<'_>) -> Option<Revision> {
@@ -195,6 +223,9 @@ impl Identity {
                 (user, domain, Some(trust), roles)
             }
         };
+        if !generation::is_current(reader, &claims)? {
+            return Err(ClaimsError::Refused("its password or credential was changed, or its user was disabled since"));
+        }
         if let Some(credential) = &credential {
             let allowed = rights::closure(reader, credential.roles.iter().cloned().collect())?;
             roles.retain(|id, _| allowed.contains(id));
@@ -216,7 +247,7 @@ impl Identity {
             project,
             domain,
             roles: names,
-            issued: claims.issued,
+            issued: claims.signed(),
             expires: claims.expires,
             audit_ids: claims.audit_ids(),
             methods: claims.methods.iter().map(|method| method.as_str().to_owned()).collect(),
@@ -244,24 +275,24 @@ impl Identity {
 /// Looks up a public key by its id.
 type FindKey<'a> = &'a mut dyn FnMut([u8; 4]) -> Option<[u8; 32]>;
 
-/// Runs `verify` with a lookup of the unexpired public keys.
+/// Runs `verify` with a lookup of the unexpired public keys, and checks the claims against their key's recorded times.
 pub(crate) fn signed_claims(
     reader: &Reader<'_>,
     now: Wall,
+    grace: Duration,
     verify: impl FnOnce(FindKey<'_>) -> Result<Claims, &'static str>,
 ) -> Result<Claims, ClaimsError> {
-    let mut damaged = None;
-    let claims = verify(&mut |id| match reader.get::<TokenKey>(&hex::encode(id)) {
-        Ok(found) => found.filter(|(key, _)| !keys::is_expired(key, now)).map(|(key, _)| key.public),
-        Err(error) => {
-            damaged = Some(error);
-            None
-        }
+    let mut found = Ok(None);
+    let claims = verify(&mut |id| {
+        found = reader.get::<TokenKey>(&hex::encode(id));
+        let (key, _) = found.as_ref().ok()?.as_ref()?;
+        (!keys::is_expired(key, now.before(grace))).then_some(key.public)
     });
-    match damaged {
-        Some(error) => Err(error.into()),
-        None => claims.map_err(ClaimsError::Refused),
-    }
+    let found = found?;
+    let claims = claims.map_err(ClaimsError::Refused)?;
+    let (key, _) = found.ok_or(ClaimsError::Refused("its key is unknown"))?;
+    key_clock::read(reader, key.id)?.check(&key, &claims, grace).map_err(ClaimsError::Refused)?;
+    Ok(claims)
 }
 
 /// The user and its domain, if a token issued at `issued` is still valid for that user.
@@ -273,7 +304,7 @@ pub(crate) fn usable_user(
     let user = reader.get::<User>(id)?.map(|(user, _)| user);
     let user = user.filter(|user| user.enabled && !user.deleting);
     let user = user.ok_or(ClaimsError::Refused("its user is deleted or disabled"))?;
-    if issued < user.tokens_valid_from {
+    if issued.is_before(user.tokens_valid_from) {
         return Err(ClaimsError::Refused("its user's password was changed or its user's tokens were revoked since"));
     }
     let domain = enabled_domain(reader, &user.domain)?;
@@ -323,7 +354,7 @@ fn live_credential(
     let credential = reader.get::<ApplicationCredential>(id)?.map(|(credential, _)| credential);
     let credential = credential.filter(|credential| {
         credential.user == claims.user
-            && credential.expires.is_none_or(|expires| now < expires)
+            && credential.expires.is_none_or(|expires| now.is_before(expires))
             && claims.scope == TokenScope::Project(credential.project.clone())
     });
     // A credential is invalid without its ancestors, even if their deletion was interrupted.
@@ -339,7 +370,7 @@ fn check_ec2_credential(reader: &Reader<'_>, id: &str, claims: &Claims) -> Resul
         credential.is(EC2)
             && credential.user == claims.user
             && credential.parent == claims.credential
-            && credential.valid_from <= claims.issued
+            && !claims.issued.is_before(credential.valid_from)
             && credential.project.map(TokenScope::Project).as_ref() == Some(&claims.scope)
     });
     if is_valid { Ok(()) } else { Err(ClaimsError::Refused("its EC2 credential was changed or removed")) }
@@ -348,8 +379,9 @@ fn check_ec2_credential(reader: &Reader<'_>, id: &str, claims: &Claims) -> Resul
 /// Checks that the token's TOTP credential is unchanged.
 fn check_device(reader: &Reader<'_>, id: &str, claims: &Claims) -> Result<(), ClaimsError> {
     let device = reader.get::<UserCredential>(id)?.map(|(device, _)| device);
-    let is_valid = device
-        .is_some_and(|device| device.is(TOTP) && device.user == claims.user && device.valid_from <= claims.issued);
+    let is_valid = device.is_some_and(|device| {
+        device.is(TOTP) && device.user == claims.user && !claims.issued.is_before(device.valid_from)
+    });
     if is_valid { Ok(()) } else { Err(ClaimsError::Refused("its TOTP credential was changed or removed")) }
 }
 

@@ -2,6 +2,8 @@
 //!
 //! The cell stores only a digest, so reading the store or a backup of it grants no console access.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use proto::agent::v1 as wire;
 use proto::compute::state::v1 as stored;
@@ -10,6 +12,11 @@ use world::Wall;
 
 use crate::fields::{bytes, uuid};
 use crate::server::ServerId;
+
+/// How long a ticket is valid.
+pub(crate) const TICKET_LIFETIME: Duration = Duration::from_secs(600);
+/// How far the issuer's clock may be ahead.
+const CLOCK_SKEW: Duration = Duration::from_secs(600);
 
 /// The type of a console.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,6 +52,13 @@ pub struct ConsoleTicket {
     pub requester: Bytes,
     /// The server's project. Empty in a ticket of the previous release.
     pub project: String,
+}
+
+impl ConsoleTicket {
+    /// Whether it has neither expired, nor was issued by a clock that was ahead.
+    pub(crate) fn is_valid_at(&self, now: Wall) -> bool {
+        now.is_before(self.expires) && self.expires.is_before(now + TICKET_LIFETIME + CLOCK_SKEW)
+    }
 }
 
 /// The stored digest of a secret.
@@ -93,5 +107,24 @@ impl Record for ConsoleTicket {
             requester: stored.requester,
             project: stored.project,
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ticket_from_the_future_is_invalid() {
+        let minute = |minute: u64| Wall::default() + Duration::from_secs(60 * minute);
+        let ticket = ConsoleTicket {
+            digest: String::new(),
+            server: ServerId::from_uuid(world::ids::uuid::Uuid::from_u128(1)),
+            console_type: ConsoleType::Serial,
+            expires: minute(1000) + TICKET_LIFETIME,
+            requester: Bytes::new(),
+            project: String::new(),
+        };
+        assert_eq!([0, 998, 1009, 1010].map(|now| ticket.is_valid_at(minute(now))), [false, true, true, false]);
     }
 }

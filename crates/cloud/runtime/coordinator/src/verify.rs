@@ -5,11 +5,11 @@
 use std::collections::{HashSet, VecDeque};
 use std::sync::Arc;
 
-use members::RemovedMember;
+use members::{Member, RemovedMember};
 use signing::operation::OperationClaims;
 use signing::{Refusal, SignerInfo, Verifier};
 use store::{Reader, Revision};
-use world::Wall;
+use world::TimeBounds;
 
 use crate::period::SigningPeriod;
 use crate::record::{Operation, OperationId};
@@ -37,29 +37,42 @@ fn describes(claims: &OperationClaims, operation: &Operation) -> bool {
 }
 
 /// Checks that the key of `signer` was valid for an operation that was created at revision `created`.
-pub(crate) fn check_key(reader: &Reader<'_>, signer: &SignerInfo, created: Revision, now: Wall) -> Result<(), Refusal> {
+pub(crate) fn check_key(
+    reader: &Reader<'_>,
+    signer: &SignerInfo,
+    created: Revision,
+    time: TimeBounds,
+) -> Result<(), Refusal> {
     let removal = reader.entry_of::<RemovedMember>(&signer.certificate_key);
     let was_removed = removal.is_some_and(|removal| removal.created < created);
     let period = SigningPeriod::shared(reader).ok().flatten();
-    let was_valid = period.is_none_or(|(period, revision)| was_valid((&*period, revision), signer, created, now));
+    let was_valid = period.is_none_or(|(period, revision)| {
+        let is_expired = created > revision && had_expired(&period, signer, time) && !is_member(reader, signer);
+        !is_expired && was_valid((&*period, revision), signer, created)
+    });
     if was_valid && !was_removed { Ok(()) } else { Err(Refusal::RevokedKey(signer.identity.clone())) }
 }
 
-fn was_valid(
-    (period, revision): (&SigningPeriod, Revision),
-    signer: &SignerInfo,
-    created: Revision,
-    now: Wall,
-) -> bool {
+/// Whether the certificate had expired when `period` began. A refusal is final, so the clock that began the period and
+/// this process's confirmed time must agree on that.
+fn had_expired(period: &SigningPeriod, signer: &SignerInfo, time: TimeBounds) -> bool {
+    signer.expires.is_before(period.began) && time.has_surely_passed(signer.expires)
+}
+
+/// Whether the signer has the recorded key of a member. All certificates of a member have that key, so the dates of one
+/// of them do not matter.
+fn is_member(reader: &Reader<'_>, signer: &SignerInfo) -> bool {
+    let member = reader.get::<Member>(&Member::id_of(signer.identity.role, &signer.identity.name));
+    member.ok().flatten().is_some_and(|(member, _)| member.key == signer.certificate_key)
+}
+
+fn was_valid((period, revision): (&SigningPeriod, Revision), signer: &SignerInfo, created: Revision) -> bool {
     // Commits may share a revision. An operation that shares one with the start of a period was signed before it.
     if created <= revision {
         let its_period = period.earlier.iter().rfind(|began| **began < created);
         return its_period.is_none_or(|began| began.as_u64() == signer.period);
     }
-    // Both clocks must agree on an expiry, so that one wrong clock refuses nothing.
-    signer.period == revision.as_u64()
-        && signer.expires >= period.began.min(now)
-        && !period.retired_authorities.contains(&signer.authority)
+    signer.period == revision.as_u64() && !period.retired_authorities.contains(&signer.authority)
 }
 
 /// The latest operations that have ended. One that exists again is a replay; older replays have a key of an earlier period.
@@ -92,6 +105,7 @@ impl EndedOperations {
 
 #[cfg(test)]
 mod tests {
+    use world::Wall;
     use world::ids::uuid::Uuid;
 
     use super::*;
@@ -112,7 +126,7 @@ mod tests {
         let period = SigningPeriod { earlier: vec![Revision::from_u64(5)], ..SigningPeriod::default() };
         let is_valid = |key, created| {
             let current = (&period, Revision::from_u64(9));
-            was_valid(current, &signer_of_period(key), Revision::from_u64(created), Wall::default())
+            was_valid(current, &signer_of_period(key), Revision::from_u64(created))
         };
         assert_eq!([8, 9, 10].map(|created| is_valid(5, created)), [true, true, false]);
         assert_eq!([8, 9, 10].map(|created| is_valid(9, created)), [false, false, true]);
@@ -123,7 +137,7 @@ mod tests {
         let signer = signer_of_period(5);
         let is_valid = |began, now| {
             let period = SigningPeriod { began: Wall::from_micros(began), ..SigningPeriod::default() };
-            was_valid((&period, Revision::from_u64(5)), &signer, Revision::from_u64(6), Wall::from_micros(now))
+            !had_expired(&period, &signer, TimeBounds::exact(Wall::from_micros(now)))
         };
         assert_eq!([is_valid(50, 200), is_valid(150, 200), is_valid(150, 60)], [true, false, true]);
     }
@@ -136,5 +150,13 @@ mod tests {
         assert_eq!((periods, ended.contains(id(0))), (2, true));
         ended.insert(id(usize::MAX));
         assert_eq!((ended.contains(id(0)), ended.contains(id(1))), (false, true));
+    }
+
+    #[test]
+    fn unconfirmed_jump_of_all_clocks_expires_no_key() {
+        let ahead = Wall::default() + std::time::Duration::from_secs(365 * 86_400);
+        let period = SigningPeriod { began: ahead, ..SigningPeriod::default() };
+        let times = [TimeBounds::new(ahead, Wall::from_micros(50)), TimeBounds::exact(ahead)];
+        assert_eq!(times.map(|time| had_expired(&period, &signer_of_period(5), time)), [false, true]);
     }
 }

@@ -16,7 +16,14 @@ const EXPIRY_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The ticket's user, in the newest state. `None` for a ticket of the previous release, which names no user.
 pub(super) async fn requester(console: &Console, ticket: &ConsoleTicket) -> Result<Option<Arc<Caller>>, AuthError> {
-    let checked = console.servers.view().read(|reader| check(console, reader, ticket)).await;
+    let redeem = |reader: &Reader<'_>| {
+        // This host's clock may have been set back since the ticket expired.
+        if identity::reference::has_reached(reader, &ticket.requester, ticket.expires) {
+            return Err(AuthError::Invalid("it has expired"));
+        }
+        check(console, reader, ticket)
+    };
+    let checked = console.servers.view().read(redeem).await;
     checked.map_err(|error| AuthError::Unavailable(error.to_string()))?
 }
 

@@ -72,6 +72,7 @@ async fn serve(process: &Process, images: Arc<Images>, stop: Arc<tokio::sync::No
     let identity = Identity::with(world, Arc::clone(view), passwords, secrets, user_cleanups, settings);
     let identity = identity.with_ledgers(&[&servers::ComputeQuotas, &networks::NetworkQuotas]);
     let identity = identity.with_project_tables(&[volumes::UserMessage::TABLE, balancers::Quota::TABLE]);
+    world.spawn("token clock", Arc::clone(&identity).watch_clock());
     let platform = Platform {
         world: world.clone(),
         auth: Arc::clone(&identity) as Arc<dyn api::Authenticator>,

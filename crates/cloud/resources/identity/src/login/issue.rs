@@ -7,12 +7,13 @@ use world::Wall;
 
 use super::{Authentication, LoginError, ScopeRequest, find, rules};
 use crate::error::Error;
+use crate::key_clock::{self, KeyUse};
 use crate::record::{User, UserCredential};
 use crate::service::Identity;
 use crate::signing::SigningKey;
-use crate::token::{self, Claims, TokenScope};
+use crate::token::{self, Claims, Stamp, TokenScope};
 use crate::verify::{ClaimsError, VerifiedToken};
-use crate::{keys, trust};
+use crate::{generation, keys, trust};
 
 /// Maximum attempts to obtain a signing key per login; a concurrent rotation may retire it.
 const SIGN_ATTEMPTS_MAX: usize = 4;
@@ -26,6 +27,8 @@ impl Identity {
     pub(crate) async fn prepare_to_sign(&self) -> Result<(), Error> {
         let signer = &self.signer;
         let _one_at_a_time = signer.creating.lock().await;
+        // This retires a key that is ahead of the clock.
+        self.record_clock().await?;
         if let Some(current) = signer.current()
             && self.query(|reader| Ok(keys::signs(reader, &current)?)).await?
         {
@@ -51,7 +54,12 @@ impl Identity {
     ) -> Result<(String, Arc<VerifiedToken>), LoginError> {
         let audit = self.world.random();
         for _ in 0..SIGN_ATTEMPTS_MAX {
-            let now = self.world.wall();
+            let now = self.world.time().latest();
+            if let Some(key) = self.signer.current() {
+                // Before the token exists, so that a correction finds the time even after a crash.
+                self.clock_history.lock().record_use(KeyUse { key: key.id, at: now });
+                self.check_clock().await;
+            }
             let issue = |reader: &Reader<'_>| self.issue_on(reader, &proven, requested, now, audit);
             let issued = match requested {
                 ScopeRequest::Trust(id) => self.issue_counted(id, issue).await?,
@@ -80,15 +88,20 @@ impl Identity {
     ) -> Result<Option<(String, Arc<VerifiedToken>)>, LoginError> {
         let user = reader.get::<User>(&proven.user)?.map(|(user, _)| user);
         let valid_from = user.as_ref().map(|user| user.tokens_valid_from).unwrap_or_default();
-        if proven.since.is_some_and(|since| since < valid_from) {
+        let mut is_void = proven.since.is_some_and(|since| since.is_before(valid_from));
+        for presented in &proven.presented {
+            is_void |= !generation::is_current(reader, presented)?;
+        }
+        if is_void {
             return Err(LoginError::Refused("its user's password was changed or its user's tokens were revoked since"));
         }
         // The process that changed the password may have a clock that is ahead of this one.
-        let issued = now.max(valid_from).max(signed_from(reader, proven)?).max(devices_from(reader, proven)?);
+        let issued = now.later(valid_from).later(signed_from(reader, proven)?).later(devices_from(reader, proven)?);
         let claims = |scope: TokenScope| Claims {
             user: proven.user.clone(),
             scope,
             issued,
+            stamp: None,
             expires: proven.expires,
             audit,
             chain: proven.chain,
@@ -133,13 +146,16 @@ impl Identity {
                 self.resolve_claims(reader, claims.ok_or(LoginError::Refused("no such trust"))?, now)
             }
         };
-        let verified = verified.map_err(|unsupported| match unsupported {
+        let mut verified = verified.map_err(|unsupported| match unsupported {
             ClaimsError::Refused(why) => LoginError::Refused(why),
             ClaimsError::Forbidden(why) => LoginError::Forbidden(why),
             ClaimsError::Damaged(error) => LoginError::Damaged(error),
         })?;
+        // Only now are all of its users known: a trust adds some.
+        verified.claims.stamp = Some(Stamp { signed: now, generation: generation::read(reader, &verified.claims)? });
+        Arc::make_mut(&mut verified.caller).issued = now;
         let Some(key) = self.signer.current() else { return Ok(None) };
-        if !keys::signs(reader, &key)? {
+        if !keys::signs(reader, &key)? || key_clock::read(reader, key.id)?.is_ahead_of(now) {
             return Ok(None);
         }
         match required {
@@ -164,8 +180,8 @@ fn devices_from(reader: &Reader<'_>, proven: &Authentication) -> Result<Wall, Lo
     let mut from = Wall::default();
     for (id, since) in &proven.devices {
         let device = reader.get::<UserCredential>(id)?.map(|(device, _)| device.valid_from);
-        match device.filter(|valid_from| valid_from <= since) {
-            Some(valid_from) => from = from.max(valid_from),
+        match device.filter(|valid_from| !since.is_before(*valid_from)) {
+            Some(valid_from) => from = from.later(valid_from),
             None => return Err(LoginError::Refused("its TOTP credential was changed or removed since")),
         }
     }

@@ -11,6 +11,7 @@ use world::Wall;
 
 use crate::commit::Decision;
 use crate::error::Error;
+use crate::key_clock::is_in_future;
 use crate::record::options::IGNORE_LOCKOUT;
 use crate::record::{FailedLogins, User};
 use crate::service::Identity;
@@ -24,7 +25,7 @@ struct Lockout {
 
 impl Lockout {
     fn is_locked(&self, failed: &FailedLogins, now: Wall) -> bool {
-        failed.count >= self.failures && (self.span.is_zero() || now < failed.last + self.span)
+        failed.count >= self.failures && (self.span.is_zero() || now.is_before(failed.last + self.span))
     }
 }
 
@@ -45,15 +46,21 @@ impl Identity {
         if failures == 0 || user.options.is_on(IGNORE_LOCKOUT) {
             return Ok(good);
         }
-        let (lockout, now) = (Lockout { failures, span }, self.world.wall());
+        let lockout = Lockout { failures, span };
+        // The estimate ignores an unconfirmed jump, which therefore neither lifts nor prolongs a lock.
+        let now = self.world.time().estimate();
         // This write is not the request's own change, so the request's commit hook is detached.
         self.with_commit_hook(None)
             .change(|reader| {
                 let found = reader.get::<FailedLogins>(&user.id)?;
-                if found.as_ref().is_some_and(|(failed, _)| lockout.is_locked(failed, now)) {
-                    return Decision::nothing(false);
-                }
                 let mut txn = Txn::new();
+                if let Some((failed, revision)) = found.as_ref().filter(|(failed, _)| lockout.is_locked(failed, now)) {
+                    if is_in_future(failed.last, now) {
+                        // The lock's age is unknown. It starts again, and does not last until that date.
+                        txn.replace(failed.key(), *revision, FailedLogins { last: now, ..failed.clone() }.encode());
+                    }
+                    return Decision::plain(txn, false);
+                }
                 match found {
                     Some((failed, revision)) if good => drop(txn.remove(failed.key(), revision)),
                     None if good => {}

@@ -13,6 +13,7 @@ use super::{Authentication, DomainRef, LoginError, Ref, ScopeRequest, find};
 use crate::cache::digest;
 use crate::commit::Decision;
 use crate::error::Error;
+use crate::key_clock::exceeds_lifetime;
 use crate::record::OperatorPass;
 use crate::service::Identity;
 use crate::token::Method;
@@ -27,20 +28,22 @@ fn admin() -> Ref<DomainRef> {
 }
 
 fn pass_at(reader: &Reader<'_>, key: &Key, now: Wall) -> Result<Option<(OperatorPass, Revision)>, DecodeError> {
-    Ok(reader.entry(key).map(OperatorPass::decode_entry).transpose()?.filter(|(pass, _)| now < pass.expires))
+    let is_ahead = |pass: &OperatorPass| pass.is_ticket() && exceeds_lifetime(pass.expires, TICKET_SPAN, now);
+    let found = reader.entry(key).map(OperatorPass::decode_entry).transpose()?;
+    Ok(found.filter(|(pass, _)| now.is_before(pass.expires) && !is_ahead(pass)))
 }
 
 impl Identity {
     /// Creates a ticket for `operator`. Only its digest is stored.
     pub async fn operator_ticket(&self, operator: &str) -> Result<String, Error> {
-        let now = self.world.wall();
-        let expires = now + TICKET_SPAN;
+        let time = self.world.time();
+        let expires = time.latest() + TICKET_SPAN;
         let ticket = format!("{}-{}", expires.as_secs(), hex::encode(self.world.random::<24>()));
         let pass = OperatorPass { name: hex::encode(digest(&ticket)), operator: operator.to_owned(), expires };
         let created = self.change(|reader| {
             let mut txn = Txn::new();
             let first = reader.all::<OperatorPass>().filter_map(Result::ok).take(SWEPT);
-            for (expired, revision) in first.filter(|(it, _)| it.expires <= now) {
+            for (expired, revision) in first.filter(|(it, _)| time.has_surely_passed(it.expires)) {
                 txn.remove(expired.key(), revision);
             }
             txn.create(pass.key(), pass.encode());
@@ -53,7 +56,8 @@ impl Identity {
     pub async fn login_operator(&self, ticket: &str) -> Result<String, LoginError> {
         const USED_UP: LoginError = LoginError::Refused("it was used already, or is too old");
         let second = ticket.split_once('-').and_then(|(second, _)| second.parse().ok()).ok_or(USED_UP)?;
-        let (key, now) = (OperatorPass::key_for(&hex::encode(digest(ticket)), second), self.world.wall());
+        let key = OperatorPass::key_for(&hex::encode(digest(ticket)), second);
+        let now = self.world.time().latest();
         self.view.read(|reader| pass_at(reader, &key, now)).await??.ok_or(USED_UP)?;
         let user = self.view.read(|reader| find::user(reader, &admin())).await??;
         let user = user.ok_or(LoginError::Refused("operators act as the user admin, and there is none"))?;
@@ -73,7 +77,8 @@ impl Identity {
     /// The operator that this token belongs to, if any.
     pub async fn operator_of(&self, caller: &Caller) -> Result<Option<String>, Error> {
         let Some(first) = caller.audit_ids.last() else { return Ok(None) };
-        let (key, now) = (OperatorPass::key_for(first, caller.expires.as_secs()), self.world.wall());
+        let key = OperatorPass::key_for(first, caller.expires.as_secs());
+        let now = self.world.time().latest();
         // Fall back to the cached view: operators need access most when the store is unavailable.
         let (found, _) = self.view.read_or_peek(|reader| pass_at(reader, &key, now)).await;
         Ok(found?.map(|(pass, _)| pass.operator))

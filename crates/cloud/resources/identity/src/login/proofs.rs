@@ -1,13 +1,17 @@
 //! Verification of each kind of proof.
 
+use std::time::Duration;
+
 use auth::AuthError;
 use bytes::Bytes;
 use store::{Hookable, ReadError, Reader, Record, Txn};
 use world::Wall;
 
+use super::rules::RECEIPT_SPAN;
 use super::{Authentication, DomainRef, LoginError, Ref, ScopeRequest, find};
 use crate::commit::Decision;
 use crate::index::SECRETS_BY_USER;
+use crate::key_clock::{exceeds_lifetime, is_in_future};
 use crate::record::credential::TOTP;
 use crate::record::{ApplicationCredential, User, UserCredential};
 use crate::service::Identity;
@@ -29,7 +33,7 @@ impl Identity {
             return Err(LoginError::Refused(WRONG_PASSWORD));
         }
         let user = user.ok_or(LoginError::Refused(WRONG_PASSWORD))?;
-        let now = self.world.wall();
+        let now = self.world.time().latest();
         if user.password_has_expired(now) {
             return Err(LoginError::PasswordExpired(user.id));
         }
@@ -47,12 +51,12 @@ impl Identity {
             self.query(|_| Ok(())).await?;
             return Err(LoginError::Refused(WRONG_PASSCODE));
         };
-        let now = self.world.wall();
+        let now = self.world.now();
         if !self.passcode_limiter.may_try(&user.id, now) {
             return Err(LoginError::Refused("there were too many wrong passcodes within half a minute"));
         }
         let device = match totp::parse_code(passcode) {
-            Some(code) => self.use_passcode(&user, code, now).await?,
+            Some(code) => self.use_passcode(&user, code).await?,
             None => None,
         };
         if device.is_some() {
@@ -62,12 +66,15 @@ impl Identity {
             return Err(LoginError::Refused(WRONG_PASSCODE));
         }
         let proven =
-            Authentication::with_method(user.id, Method::Totp, (now + self.token_span(), user.tokens_valid_from));
+            Authentication::with_method(user.id, Method::Totp, (self.token_expiry(None), user.tokens_valid_from));
         Ok(Authentication { devices: device.into_iter().collect(), ..proven })
     }
 
     /// Consumes the code. Returns the user's matching TOTP credential and the time from which its secret is valid.
-    async fn use_passcode(&self, user: &User, code: u32, now: Wall) -> Result<Option<(String, Wall)>, LoginError> {
+    async fn use_passcode(&self, user: &User, code: u32) -> Result<Option<(String, Wall)>, LoginError> {
+        // After the clock was set back, the device may agree with either time.
+        let time = self.world.time();
+        let times = [time.wall(), time.latest()];
         let without_hook = self.with_commit_hook(None);
         let this_use = Bytes::copy_from_slice(&self.world.random::<16>());
         let used = without_hook.change(|reader| {
@@ -78,9 +85,13 @@ impl Identity {
                     continue;
                 }
                 let secret = totp::secret(&self.vault.decrypt(&device.id, &device.encrypted)?);
-                let step = secret.and_then(|secret| totp::accepted(&secret, code, now, device.used_step));
+                let mut used = totp::UsedSteps { last: device.used_step, gaps: device.unused_steps };
+                let step =
+                    secret.and_then(|secret| times.iter().find_map(|now| totp::accepted(&secret, code, *now, &used)));
                 if let Some(step) = step {
-                    device.used_step = step;
+                    used.insert(step);
+                    device.used_step = used.last;
+                    device.unused_steps = used.gaps;
                     device.last_use = this_use.clone();
                     let mut txn = Txn::new();
                     txn.replace(device.key(), revision, device.encode());
@@ -112,6 +123,9 @@ impl Identity {
         {
             return Err(LoginError::Forbidden("a system-scoped token cannot be rescoped to a project or a domain"));
         }
+        // A token from a clock that is ahead ends at the correction, and must not pass its late expiry on.
+        let is_ahead = is_in_future(claims.signed(), self.world.time().latest());
+        let expires = if is_ahead { claims.expires.earlier(self.token_expiry(None)) } else { claims.expires };
         let mut methods = claims.methods.clone();
         methods.push(Method::Token);
         methods.sort();
@@ -122,7 +136,8 @@ impl Identity {
             credential: verified.credential.clone(),
             default_scope: verified.credential.is_some().then(|| claims.scope.clone()),
             devices: devices_of(claims),
-            ..Authentication::with_method(claims.user.clone(), Method::Token, (claims.expires, claims.issued))
+            presented: vec![claims.clone()],
+            ..Authentication::with_method(claims.user.clone(), Method::Token, (expires, claims.issued))
         })
     }
 
@@ -147,29 +162,36 @@ impl Identity {
             signed_with: None,
             devices: Vec::new(),
             since: None,
+            presented: Vec::new(),
         })
     }
 
     /// The expiry of a new token, capped at that of its application credential.
     pub(super) fn token_expiry(&self, credential: Option<&ApplicationCredential>) -> Wall {
-        let usual = self.world.wall() + self.token_span();
-        credential.and_then(|credential| credential.expires).map_or(usual, |end| end.min(usual))
+        let usual = self.world.time().latest() + self.token_span();
+        credential.and_then(|credential| credential.expires).map_or(usual, |end| end.earlier(usual))
     }
 
     pub(super) async fn by_receipt(&self, receipt: &str) -> Result<Authentication, LoginError> {
-        let now = self.world.wall();
-        let read = |reader: &Reader<'_>| signed_claims(reader, now, |find| token::verify_receipt(receipt, now, find));
+        let now = self.world.time().latest();
+        let read = |reader: &Reader<'_>| {
+            signed_claims(reader, now, Duration::ZERO, |find| token::verify_receipt(receipt, now, find))
+        };
         let claims = self.view.read(read).await?.map_err(|unsupported| match unsupported {
             ClaimsError::Refused(_) | ClaimsError::Forbidden(_) => LoginError::Refused("its receipt is not valid"),
             ClaimsError::Damaged(error) => LoginError::Damaged(error),
         })?;
+        if exceeds_lifetime(claims.expires, RECEIPT_SPAN, now) {
+            return Err(LoginError::Refused("its receipt is dated in the future"));
+        }
         // Another release may have issued it.
         if claims.methods.contains(&Method::ApplicationCredential) {
             return Err(LoginError::Refused("an application credential cannot be combined with other methods"));
         }
         let devices = devices_of(&claims);
+        let presented = vec![claims.clone()];
         let proven = Authentication::with_method(claims.user, Method::Token, (now + self.token_span(), claims.issued));
-        Ok(Authentication { methods: claims.methods, chain: claims.chain, devices, ..proven })
+        Ok(Authentication { methods: claims.methods, chain: claims.chain, devices, presented, ..proven })
     }
 }
 

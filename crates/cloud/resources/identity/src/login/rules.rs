@@ -16,7 +16,7 @@ use crate::token::{self, Claims, Method, TokenScope};
 use crate::verify::VerifiedToken;
 
 /// The lifetime of a receipt.
-const RECEIPT_SPAN: Duration = Duration::from_secs(300);
+pub(super) const RECEIPT_SPAN: Duration = Duration::from_secs(300);
 /// The methods that a login can have.
 const METHODS: [Method; 4] = [Method::Password, Method::Token, Method::ApplicationCredential, Method::Totp];
 
@@ -65,7 +65,8 @@ pub(super) fn unmet(rules: &[Vec<String>], methods: &[Method]) -> Option<Vec<Vec
 
 /// Issues a receipt for the methods that `verified` has completed.
 pub(super) fn receipt(verified: &VerifiedToken, required: Vec<Vec<String>>, key: &SigningKey) -> Receipt {
-    let (caller, issued) = (&verified.caller, verified.claims.issued);
+    let caller = &verified.caller;
+    let issued = verified.claims.signed();
     let claims = Claims {
         scope: TokenScope::Unscoped,
         expires: issued + RECEIPT_SPAN,

@@ -53,7 +53,7 @@ impl Identity {
         if !signed.is_signed_with(&secret).map_err(LoginError::Refused)? {
             return Err(LoginError::Refused("its signature is wrong"));
         }
-        if at.is_some_and(|at| at + SIGNED_SPAN < self.world.wall()) {
+        if at.is_some_and(|at| self.world.time().may_have_passed(at + SIGNED_SPAN)) {
             return Err(LoginError::Refused("it was signed too long ago"));
         }
         let project = credential.project.clone().ok_or(LoginError::Refused("its EC2 credential has no project"))?;
@@ -74,6 +74,7 @@ impl Identity {
             devices: Vec::new(),
             default_scope: Some(TokenScope::Project(project)),
             since: None,
+            presented: Vec::new(),
         };
         self.issue(proven, &ScopeRequest::Default).await
     }

@@ -58,7 +58,7 @@ impl Identity {
     pub async fn create_credential(&self, new: NewCredential) -> Result<(ApplicationCredential, String), Error> {
         check::name(&new.name, check::LONG_NAME_CHARS_MAX)?;
         check::text("description", &new.description)?;
-        if new.expires.is_some_and(|expires| expires <= self.world.wall()) {
+        if new.expires.is_some_and(|expires| self.world.time().may_have_passed(expires)) {
             return Err(Error::Invalid("Invalid input for field 'expires_at': it is in the past".to_owned()));
         }
         let secret = new.secret.clone().unwrap_or_else(|| URL_SAFE_NO_PAD.encode(self.world.random::<48>()));
@@ -145,7 +145,7 @@ fn parent(reader: &Reader<'_>, txn: &mut Txn, id: &str) -> Result<ApplicationCre
 
 /// Rejects a credential with more rights than its parent. Its roles are already limited to the caller's.
 fn check_within_parent(parent: &ApplicationCredential, created: &ApplicationCredential) -> Result<(), Error> {
-    if parent.expires.is_some_and(|end| created.expires.is_none_or(|expires| expires > end)) {
+    if parent.expires.is_some_and(|end| created.expires.is_none_or(|expires| end.is_before(expires))) {
         let text = "expires_at is later than the expiry of the application credential that you use.";
         return Err(Error::Refused(text.to_owned()));
     }

@@ -9,6 +9,7 @@ use world::Wall;
 use crate::check;
 use crate::commit::{Decision, require_by_text};
 use crate::error::Error;
+use crate::key_clock::is_in_future;
 use crate::record::User;
 use crate::record::options::{IGNORE_EXPIRY, IGNORE_FIRST_USE, LOCK_PASSWORD};
 use crate::service::Identity;
@@ -75,9 +76,11 @@ impl PasswordRules {
                         Please contact your administrator to reset your password.";
             return Err(Error::Invalid(text.to_owned()));
         }
-        let free = user.password_set.as_secs() + self.min_days * DAY.as_secs();
-        if user.chose_password && now.as_secs() < free {
-            let (days, left) = (self.min_days, (free - now.as_secs()) / DAY.as_secs());
+        let days = self.min_days;
+        let free = user.password_set + Duration::from_secs(days * DAY.as_secs());
+        // The age of a password that was set in the future is unknown, and must not prevent its replacement.
+        if days > 0 && user.chose_password && now.is_before(free) && !is_in_future(user.password_set, now) {
+            let left = free.apparent_since(now).as_secs() / DAY.as_secs();
             return Err(Error::Invalid(format!(
                 "You cannot change your password at this time due to the minimum password age. Once you change your password, \
                  it must be used for {days} day(s) before it can be changed. Please try again in {left} day(s) or contact \
@@ -108,7 +111,8 @@ impl Identity {
             return Ok(false);
         }
         let Some(known) = user else { return Ok(false) };
-        let (rules, now) = (self.password_rules(), self.world.wall());
+        let rules = self.password_rules();
+        let now = self.world.time().latest();
         rules.check_change(&known, now)?;
         check::password(new)?;
         for recent in rules.recent_hashes(&known) {
@@ -128,7 +132,7 @@ impl Identity {
                 return Decision::nothing(false);
             }
             rules.set(&mut user, hash.clone(), SetBy::User, now);
-            user.tokens_valid_from = now;
+            user.revoke_tokens(now);
             let mut txn = Txn::new();
             txn.replace(user.key(), revision, user.encode());
             Decision::rights("a password was changed", txn, true)
@@ -164,6 +168,7 @@ mod tests {
             password_expires: None,
             earlier_hashes: Vec::new(),
             tokens_valid_from: Wall::default(),
+            token_generation: 0,
             extra: Extra::default(),
             options: UserOptions::default(),
         }

@@ -58,8 +58,8 @@ pub enum TrustFilter {
 impl Identity {
     /// A new trust.
     pub async fn create_trust(&self, new: &NewTrust) -> Result<Trust, Error> {
-        let now = self.world.wall();
-        if new.expires.is_some_and(|expires| expires <= now) {
+        let now = self.world.time().latest();
+        if new.expires.is_some_and(|expires| !now.is_before(expires)) {
             return Err(Error::Invalid("Invalid input for field 'expires_at': it is in the past".to_owned()));
         }
         let id = world::ids::random_uuid(&self.world).simple().to_string();
@@ -116,7 +116,7 @@ impl Identity {
 
     /// An unexpired trust, even if it has no remaining uses.
     pub async fn trust(&self, id: &str) -> Result<Trust, Error> {
-        let now = self.world.wall();
+        let now = self.world.time().latest();
         self.query(|reader| trust::find(reader, id, now)?.ok_or_else(|| Error::not_found("trust", id))).await
     }
 
@@ -128,7 +128,7 @@ impl Identity {
             TrustFilter::Trustee(user) => Some(TrustTerm::Trustee(user).text()),
         };
         let source = term.map_or_else(|| Source::Range(Trust::all()), |term| Source::Term(TRUSTS, term));
-        let now = self.world.wall();
+        let now = self.world.time().latest();
         let mut trusts = self.gather::<Trust>(&[source]).await?;
         trusts.retain(|trust| !trust.deleting && !trust.has_expired(now));
         Ok(trusts)
@@ -196,7 +196,7 @@ fn check_within_parent(from: &Trust, trust: &Trust) -> Result<(), Error> {
     if trust.remaining_uses.is_some() {
         return refused("remaining_uses must not be set in order to redelegate a trust");
     }
-    if from.expires.is_some_and(|end| trust.expires.is_none_or(|expires| expires > end)) {
+    if from.expires.is_some_and(|end| trust.expires.is_none_or(|expires| end.is_before(expires))) {
         return refused("Requested expiration time is more than redelegated trust can provide");
     }
     if from.project != trust.project || !trust.roles.iter().all(|role| from.roles.contains(role)) {

@@ -10,7 +10,6 @@ use bytes::Bytes;
 use secrets::Subject;
 use serde_json::{Value, json};
 use store::{Record, Txn};
-use world::Wall;
 
 use super::{depend_on, set};
 use crate::commit::{Decision, require};
@@ -73,8 +72,10 @@ impl Identity {
             kind: new.kind,
             extra: Extra::new(new.extra),
             parent: new.parent,
-            valid_from: Wall::default(),
+            // An access key can be created again, and must not revive the tokens of its predecessor.
+            valid_from: self.world.time().latest(),
             used_step: 0,
+            unused_steps: Vec::new(),
             last_use: Bytes::new(),
         };
         check(&credential, &new.blob)?;
@@ -110,7 +111,7 @@ impl Identity {
 
     /// Updates a credential. Tokens obtained with it are invalidated if anything that they depend on changes.
     pub async fn update_user_credential(&self, id: &str, patch: &UserCredentialPatch) -> Result<UserCredential, Error> {
-        let now = self.world.wall();
+        let now = self.world.time().latest();
         self.change(|reader| {
             let (mut credential, revision) = require::<UserCredential>(reader, KIND, id)?;
             let mut txn = Txn::new();
@@ -129,7 +130,7 @@ impl Identity {
             }
             credential.extra.apply(&patch.extra);
             // Strictly increasing, even if this clock is behind that of the previous change.
-            credential.valid_from = now.max(credential.valid_from + Duration::from_micros(1));
+            credential.valid_from = now.later(credential.valid_from + Duration::from_micros(1));
             let blob = match &patch.blob {
                 Some(blob) => blob.clone(),
                 None => self.vault.decrypt(id, &credential.encrypted)?,

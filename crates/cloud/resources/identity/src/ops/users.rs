@@ -64,7 +64,8 @@ pub struct UserPatch {
 impl Identity {
     /// A new user in `domain`.
     pub async fn create_user(&self, domain: &DomainId, new: NewUser) -> Result<User, Error> {
-        let (now, hash) = (self.world.wall(), self.hash(new.password.as_deref()).await?);
+        let hash = self.hash(new.password.as_deref()).await?;
+        let now = self.world.time().latest();
         let mut user = User {
             id: UserId::random(&self.world),
             domain: domain.clone(),
@@ -80,6 +81,7 @@ impl Identity {
             password_expires: None,
             earlier_hashes: Vec::new(),
             tokens_valid_from: Wall::default(),
+            token_generation: 0,
             extra: Extra::new(new.extra),
             options: UserOptions::default(),
         };
@@ -101,7 +103,8 @@ impl Identity {
     /// Changes a user.
     pub async fn update_user(&self, id: &str, patch: &UserPatch) -> Result<User, Error> {
         let hash = self.hash(patch.password.as_deref()).await?;
-        let (now, rules) = (self.world.wall(), self.password_rules());
+        let rules = self.password_rules();
+        let now = self.world.time().latest();
         self.change(|reader| {
             let (mut user, revision) = require_by_text::<User>(reader, "user", id)?;
             let old = user.clone();
@@ -116,7 +119,7 @@ impl Identity {
                 rules.set(&mut user, hash.clone(), SetBy::Administrator, now);
             }
             if hash.is_some() || (old.enabled && !user.enabled) {
-                user.tokens_valid_from = now;
+                user.revoke_tokens(now);
             }
             check_user(&user)?;
             let mut txn = Txn::new();

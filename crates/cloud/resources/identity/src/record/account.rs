@@ -1,5 +1,7 @@
 //! Domains, projects, users and groups.
 
+use std::time::Duration;
+
 use proto::identity::state::v1 as stored;
 use store::{About, AuditRank, AuditSummary, OwnerField, OwnerKind, Record, RecordLimit, Redaction, WrittenBy};
 
@@ -165,8 +167,10 @@ pub struct User {
     pub password_expires: Option<Wall>,
     /// The hashes of previous passwords that may not be reused yet, latest first.
     pub earlier_hashes: Vec<String>,
-    /// Tokens issued before this time are invalid.
+    /// Tokens issued before this time are invalid. It never decreases.
     pub tokens_valid_from: Wall,
+    /// Rises whenever all of its tokens are revoked. A token is valid only in the generation in which it was issued.
+    pub token_generation: u64,
     /// Extra attributes.
     pub extra: Extra,
     /// Password policy exemptions and MFA rules.
@@ -176,7 +180,16 @@ pub struct User {
 impl User {
     /// Whether the password must be changed before the user can log in.
     pub fn password_has_expired(&self, now: Wall) -> bool {
-        self.password_expires.is_some_and(|end| end <= now) && !self.options.is_on(IGNORE_EXPIRY)
+        // A password for the first use only expires when it is set, even if that clock was ahead.
+        let has_ended = |end: Wall| end == self.password_set || !now.is_before(end);
+        self.password_expires.is_some_and(has_ended) && !self.options.is_on(IGNORE_EXPIRY)
+    }
+
+    /// Revokes all of its tokens.
+    pub(crate) fn revoke_tokens(&mut self, now: Wall) {
+        // The previous release and its tokens know only this time, so the counter skips ahead to the present.
+        self.tokens_valid_from = now.later(self.tokens_valid_from + Duration::from_micros(1));
+        self.token_generation = self.tokens_valid_from.as_micros();
     }
 }
 
@@ -219,6 +232,8 @@ impl Record for User {
             password_hash: text_of(&self.password_hash),
             password_set_micros: self.password_set.as_micros(),
             tokens_valid_from_micros: self.tokens_valid_from.as_micros(),
+            token_generation: Some(self.token_generation)
+                .filter(|generation| *generation != self.tokens_valid_from.as_micros()),
             extra_json: self.extra.to_stored(),
             chose_password: self.chose_password,
             password_expires_micros: self.password_expires.map_or(0, Wall::as_micros),
@@ -239,6 +254,7 @@ impl Record for User {
             password_hash: Some(stored.password_hash).filter(|hash| !hash.is_empty()),
             password_set: Wall::from_micros(stored.password_set_micros),
             tokens_valid_from: Wall::from_micros(stored.tokens_valid_from_micros),
+            token_generation: stored.token_generation.unwrap_or(stored.tokens_valid_from_micros),
             chose_password: stored.chose_password,
             password_expires: (stored.password_expires_micros > 0)
                 .then(|| Wall::from_micros(stored.password_expires_micros)),

@@ -1,5 +1,7 @@
 //! Stored user credentials, and counts of failed logins.
 
+use std::ops::Range;
+
 use bytes::Bytes;
 use proto::identity::state::v1 as stored;
 use store::{About, AuditClass, AuditRank, AuditSummary, OwnerField, Record, RecordLimit, Redaction, WrittenBy, audit};
@@ -43,10 +45,12 @@ pub struct UserCredential {
     pub extra: Extra,
     /// The application credential used to create it, which bounds its rights.
     pub parent: Option<String>,
-    /// Tokens obtained with it before this time are invalid.
+    /// Tokens obtained with it before this time are invalid. It rises with each change, and so serves as their generation.
     pub valid_from: Wall,
     /// The last TOTP time step whose passcode was used; 0: none.
     pub used_step: u64,
+    /// Earlier steps whose passcodes were never used, for the case that `used_step` is from a clock that was ahead.
+    pub unused_steps: Vec<Range<u64>>,
     /// A nonce of the login that used the passcode. Without it, two logins with one passcode would write identical
     /// values, and each could mistake the other's commit for its own.
     pub last_use: Bytes,
@@ -93,6 +97,11 @@ impl Record for UserCredential {
             application_credential_id: self.parent.clone().unwrap_or_default(),
             valid_from_micros: self.valid_from.as_micros(),
             used_step: self.used_step,
+            unused_steps: self
+                .unused_steps
+                .iter()
+                .map(|steps| stored::StepRange { start: steps.start, end: steps.end })
+                .collect(),
             last_use: self.last_use.clone(),
         }
     }
@@ -107,6 +116,7 @@ impl Record for UserCredential {
             parent: Some(stored.application_credential_id).filter(|id| !id.is_empty()),
             valid_from: Wall::from_micros(stored.valid_from_micros),
             used_step: stored.used_step,
+            unused_steps: stored.unused_steps.iter().map(|steps| steps.start..steps.end).collect(),
             last_use: stored.last_use,
         })
     }

@@ -16,6 +16,11 @@ pub struct OperatorPass {
 }
 
 impl OperatorPass {
+    /// Whether it is an unused ticket. Its name is then a SHA-256 in hexadecimal, which is longer than an audit id.
+    pub(crate) fn is_ticket(&self) -> bool {
+        self.name.len() == 64
+    }
+
     /// The key of a pass that expires in this second. Keys sort by expiry.
     pub(crate) fn key_for(name: &str, second: u64) -> Key {
         OperatorPass::key_of_text(&format_args!("{second:010}-{name}"))

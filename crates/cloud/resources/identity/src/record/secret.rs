@@ -1,5 +1,6 @@
 //! Application credentials, token verification keys, and revoked tokens.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -173,11 +174,22 @@ impl Record for TokenKey {
     }
 }
 
+/// The recorded times of a token key. Neither decreases while the key exists.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct KeyClock {
+    /// The latest time at which it has signed, to within five minutes.
+    pub signed: Wall,
+    /// The latest confirmed time that was recorded for it. Its tokens that expire by then are invalid on any clock.
+    pub reached: Wall,
+}
+
 /// A record that every key change rewrites, so that concurrent changes conflict.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TokenKeySet {
     /// The number of changes.
     pub changes: u64,
+    /// The recorded times, by key id. An entry is removed with its key.
+    pub clocks: BTreeMap<[u8; 4], KeyClock>,
 }
 
 impl TokenKeySet {
@@ -189,7 +201,7 @@ impl Record for TokenKeySet {
     const TABLE: &'static str = "token-key-set/";
     const ABOUT: About<TokenKeySet> = About::new("set of token keys", WrittenBy::Api, RecordLimit::Operators)
         .with_redaction(Redaction::Withheld)
-        .with_audit_class(AuditClass::Internal);
+        .with_audit_class(AuditClass::Bookkeeping);
     type Stored = stored::TokenKeySet;
     type Id = str;
 
@@ -197,10 +209,20 @@ impl Record for TokenKeySet {
         TokenKeySet::ID.to_owned()
     }
     fn to_stored(&self) -> stored::TokenKeySet {
-        stored::TokenKeySet { changes: self.changes }
+        let clocks = self.clocks.iter().map(|(id, clock)| stored::KeyClock {
+            key_id: u32::from_be_bytes(*id),
+            signed_micros: clock.signed.as_micros(),
+            reached_micros: clock.reached.as_micros(),
+        });
+        stored::TokenKeySet { changes: self.changes, clocks: clocks.collect() }
     }
     fn from_stored(stored: stored::TokenKeySet) -> Result<TokenKeySet, String> {
-        Ok(TokenKeySet { changes: stored.changes })
+        let clocks = stored.clocks.iter().map(|clock| {
+            let signed = Wall::from_micros(clock.signed_micros);
+            let reached = Wall::from_micros(clock.reached_micros);
+            (clock.key_id.to_be_bytes(), KeyClock { signed, reached })
+        });
+        Ok(TokenKeySet { changes: stored.changes, clocks: clocks.collect() })
     }
 }
 

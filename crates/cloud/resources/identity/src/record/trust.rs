@@ -65,7 +65,7 @@ impl Trust {
 
     /// Whether it has expired.
     pub fn has_expired(&self, now: Wall) -> bool {
-        self.expires.is_some_and(|expires| expires <= now)
+        self.expires.is_some_and(|expires| !now.is_before(expires))
     }
 }
 

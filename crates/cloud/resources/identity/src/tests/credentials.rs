@@ -17,7 +17,12 @@ use crate::signature::SignedText;
 use crate::{Error, VerifiedToken};
 
 impl Cloud {
-    async fn ec2(&self, user: &User, project: &Project, parent: Option<String>) -> (UserCredential, String, String) {
+    pub(super) async fn ec2(
+        &self,
+        user: &User,
+        project: &Project,
+        parent: Option<String>,
+    ) -> (UserCredential, String, String) {
         let blob = self.identity.new_ec2_pair();
         let new = NewUserCredential {
             user: user.id.clone(),
@@ -31,7 +36,7 @@ impl Cloud {
         (self.identity.create_user_credential(new).await.unwrap(), text("access"), text("secret"))
     }
 
-    async fn signed(&self, access: &str, secret: &str) -> Result<(String, Arc<VerifiedToken>), LoginError> {
+    pub(super) async fn signed(&self, access: &str, secret: &str) -> Result<(String, Arc<VerifiedToken>), LoginError> {
         let key = hmac::Key::new(hmac::HMAC_SHA1_FOR_LEGACY_USE_ONLY, secret.as_bytes());
         let signature = STANDARD.encode(hmac::sign(&key, b"GET /photo"));
         let signed = SignedPayload::Text(SignedText { signature, text: b"GET /photo".to_vec() });

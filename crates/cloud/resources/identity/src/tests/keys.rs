@@ -85,11 +85,11 @@ impl Cloud {
         self.login("admin", "Secret-0", ScopeRequest::Unscoped).await.unwrap()
     }
 
-    async fn assert_valid(&self, token: &str) {
+    pub(super) async fn assert_valid(&self, token: &str) {
         self.identity.authenticate(token).await.expect("a valid token");
     }
 
-    async fn rotate(&self, void_tokens: bool) -> (usize, usize) {
+    pub(super) async fn rotate(&self, void_tokens: bool) -> (usize, usize) {
         let rotated = keys::rotate(self.identity.world(), &self.identity.view, void_tokens).await.unwrap();
         (rotated.retained, rotated.removed)
     }
@@ -124,13 +124,16 @@ async fn rotation_keeps_old_tokens_and_retires_old_keys() {
     let late = crate::TOKEN_SPAN_MAX + Duration::from_secs(301);
     let claims = one.identity.inspect(&tokens[0]).await.unwrap().claims.clone();
     let endless = token::sign(&token::Claims { expires: claims.expires + late, ..claims }, &oldest);
-    one.assert_valid(&endless).await;
+    one.assert_rejected(&endless, "it expires beyond the longest lifetime").await;
+    clock.ahead_secs.store(7200, Ordering::Relaxed);
+    three.assert_valid(&endless).await;
     clock.ahead_secs.store(late.as_secs(), Ordering::Relaxed);
     two.identity.view.peek(|reader| assert!(reader.entry(&TokenKey::key_of(&hex::encode(oldest.id))).is_some()));
     two.assert_rejected(&endless, "its key is invalid after its last token expires, removed or not").await;
     assert_eq!(three.rotate(false).await, (2, 2), "the latest keys are retained, those with expired tokens removed");
     // A clock that was set back does not expire a key early.
     clock.ahead_secs.store(0, Ordering::Relaxed);
+    two.identity.record_clock().await.unwrap();
     let newest = one.admin().await;
     assert_eq!(three.rotate(false).await, (3, 0));
     clock.ahead_secs.store(late.as_secs() - 302, Ordering::Relaxed);

@@ -24,7 +24,7 @@ const SECRET: &str = "GEZDGNBVGY3TQOJQGEZDGNBVGY3TQOJQ";
 
 impl Cloud {
     /// Creates a TOTP credential for a user.
-    async fn device(&self, user: &User) -> UserCredential {
+    pub(super) async fn device(&self, user: &User) -> UserCredential {
         let device = NewUserCredential {
             user: user.id.clone(),
             project: None,
@@ -44,14 +44,14 @@ impl Cloud {
         txn
     }
 
-    async fn rules(&self, user: &User, rules: &[&[&str]]) {
+    pub(super) async fn rules(&self, user: &User, rules: &[&[&str]]) {
         let rules = rules.iter().map(|rule| rule.iter().map(|&method| method.to_owned()).collect()).collect();
         let options = OptionsPatch { rules: Some(Some(rules)), ..OptionsPatch::default() };
         self.identity.update_user(user.id.as_str(), &UserPatch { options, ..UserPatch::default() }).await.unwrap();
     }
 
     /// The current passcode.
-    fn passcode(&self) -> String {
+    pub(super) fn passcode(&self) -> String {
         let step = totp::step(self.identity.world().wall());
         format!("{:06}", totp::code_at(&totp::secret(SECRET).unwrap(), step))
     }

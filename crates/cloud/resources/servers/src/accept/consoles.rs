@@ -1,7 +1,5 @@
 //! Console tickets: issued to callers that may change a server, and redeemed once by their bearer.
 
-use std::time::Duration;
-
 use auth::Caller;
 use bytes::Bytes;
 use store::Record;
@@ -11,10 +9,8 @@ use world::Wall;
 use super::Servers;
 use super::access::{self, visible};
 use super::error::AcceptError;
-use crate::ticket::{ConsoleTicket, ConsoleType, digest};
+use crate::ticket::{ConsoleTicket, ConsoleType, TICKET_LIFETIME, digest};
 
-/// How long a ticket is valid.
-const TICKET_LIFETIME: Duration = Duration::from_secs(600);
 /// Maximum expired tickets deleted when a new one is issued.
 const SWEEP_MAX: usize = 16;
 /// The tickets that are examined for that. They follow the new one in the table, so they are a random sample.
@@ -32,7 +28,7 @@ impl Servers {
         console_type: ConsoleType,
     ) -> Result<String, AcceptError> {
         let secret = hex::encode(cx.world().random::<32>());
-        let now = cx.world().wall();
+        let now = cx.world().time().latest();
         let issued = self.decide(cx, |reader, txn| {
             let (server, _) = visible(reader, caller, id)?;
             access::permit(caller, &server)?;
@@ -43,7 +39,8 @@ impl Servers {
             let sides = [ConsoleTicket::all().after(&new), ConsoleTicket::all().between(None, Some(&new))];
             let sample = sides.into_iter().flat_map(|side| reader.range(side)).take(SAMPLE_MAX);
             let old = sample.filter_map(|(_, entry)| ConsoleTicket::decode_entry(entry).ok());
-            for (old, revision) in old.filter(|(old, _)| old.expires <= now).take(SWEEP_MAX) {
+            // This does not wait for a confirmed time: a ticket is easily replaced, and a refused one must not return.
+            for (old, revision) in old.filter(|(old, _)| !old.is_valid_at(now)).take(SWEEP_MAX) {
                 txn.remove(old.key(), revision);
             }
             let ticket = ConsoleTicket {
@@ -65,14 +62,14 @@ impl Servers {
     pub async fn ticket_console_type(&self, secret: &str, now: Wall) -> Result<Option<ConsoleType>, AcceptError> {
         let digest = digest(secret);
         let found = self.view().read(|reader| reader.get::<ConsoleTicket>(&digest)).await??;
-        Ok(found.filter(|(ticket, _)| ticket.expires > now).map(|(ticket, _)| ticket.console_type))
+        Ok(found.filter(|(ticket, _)| ticket.is_valid_at(now)).map(|(ticket, _)| ticket.console_type))
     }
 
     /// Consumes a ticket. `None` if it is invalid or expired.
     pub async fn use_console_ticket(&self, secret: &str, now: Wall) -> Result<Option<ConsoleTicket>, AcceptError> {
         let digest = digest(secret);
         let used = self.view.decide(|reader, txn| {
-            let found = reader.get::<ConsoleTicket>(&digest)?.filter(|(ticket, _)| ticket.expires > now);
+            let found = reader.get::<ConsoleTicket>(&digest)?.filter(|(ticket, _)| ticket.is_valid_at(now));
             Ok::<_, AcceptError>(found.map(|(ticket, revision)| {
                 txn.remove(ticket.key(), revision);
                 ticket

@@ -121,7 +121,7 @@ impl Admitter {
                 if self.required_after(reader).is_none_or(|since| created <= since) {
                     return Some(Ok(operation.signature.clone().filter(|_| signer.is_ok())));
                 }
-                let checked = signer.and_then(|signer| verify::check_key(reader, &signer, created, self.world.wall()));
+                let checked = signer.and_then(|signer| verify::check_key(reader, &signer, created, self.world.time()));
                 Some(match checked {
                     Ok(()) if self.ended.lock().contains(id) => Err(Refusal::Replayed),
                     checked => checked.map(|()| operation.signature.clone()),
