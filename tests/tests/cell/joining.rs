@@ -195,9 +195,6 @@ fn member_renews_its_certificate_with_the_same_key() {
     hosts.kill("one");
     let ended = issue_on(&hosts.home("first"), "agent/n1", &key, Duration::ZERO);
     std::fs::write(&file, ended).expect("the certificate can be written");
-    let home = hosts.home("one").display().to_string();
-    let output = hosts.run_binary(&["agent", "--driver", "fake", "--node", "n1", "--home", &home]);
-    refused(output, "run mainstay join with it here again");
     hosts.join("one", &hosts.token("first", "agent"), "n1");
     assert_eq!(std::fs::read_to_string(file.with_extension("key")).expect("the key"), key);
     hosts.agent("one", "n1");
@@ -208,5 +205,27 @@ fn member_renews_its_certificate_with_the_same_key() {
     until("an audit reaches every node", WITHIN, || match hosts.run_binary(&["audit", "--home", &home]) {
         (true, _) => Ok(()),
         (false, output) => Err(output),
+    });
+}
+
+#[test]
+fn node_that_missed_a_rotation_returns_on_approval() {
+    let mut hosts = Hosts::init();
+    hosts.join("one", &hosts.token("first", "agent"), "n1");
+    hosts.operator("first", &["keys", "rotate", "ca", "--ignore", "n1"]);
+    refused(hosts.run_on("first", &["node", "approve", "n1"]), "does not wait");
+    hosts.agent("one", "n1");
+    until("the status lists the node", WITHIN, || {
+        let (_, status) = hosts.run_on("first", &["status"]);
+        if status.contains("`mainstay node approve agent/n1`") { Ok(()) } else { Err(status) }
+    });
+    up(&hosts, "first", 0);
+    assert_eq!(hosts.operator("first", &["node", "approve", "n1"])["approved"][0], "agent/n1");
+    up(&hosts, "first", 1);
+    let admin = hosts.admin("first");
+    admin.reaches(&admin.create("returned"), "ACTIVE");
+    until("the audit log has the approval", WITHIN, || {
+        let (_, log) = hosts.run_on("first", &["audit", "log"]);
+        if log.lines().any(|line| line.contains("ApproveMembers") && line.contains("n1")) { Ok(()) } else { Err(log) }
     });
 }

@@ -540,9 +540,9 @@ mod tests {
         days(0);
         let first = agent(Duration::ZERO);
         assert_ne!(first, early, "the clock was ahead");
-        days(58);
-        assert_eq!(agent(Duration::ZERO), first, "it is valid for another month");
-        days(61);
+        days(6);
+        assert_eq!(agent(Duration::ZERO), first, "it is less than a week old");
+        days(8);
         assert_eq!(agent(day * 2), first, "a process with a grace period waits");
         let second = agent(Duration::ZERO);
         assert_ne!(second, first);
@@ -563,9 +563,9 @@ mod tests {
 
         // Without the CA key, a certificate is used until it expires, and no longer.
         fs::remove_file(home.path("pki/authority.key")).unwrap();
-        days(61 + 80);
+        days(8 + 80);
         let last = agent(Duration::ZERO);
-        days(61 + 91);
+        days(8 + 91);
         assert!(home.issued(&world, Role::Agent, "node-1", Duration::ZERO).is_err(), "{last}");
 
         for entry in fs::read_dir(home.path("pki")).unwrap().chain(fs::read_dir(home.path("")).unwrap()) {

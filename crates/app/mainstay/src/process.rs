@@ -8,6 +8,7 @@ mod bootstrap_file;
 pub mod bundle_part;
 pub mod bundle_plan;
 pub mod certificates;
+pub mod clock_comparison;
 pub mod control;
 pub mod etcd_store;
 pub mod etcd_users;

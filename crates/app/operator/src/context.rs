@@ -19,6 +19,7 @@ use tonic::Status;
 
 use crate::fencing::FencePrograms;
 use crate::forecast_cache::ForecastCache;
+use crate::peer_clocks::PeerClocks;
 use crate::reports::RetainedAnswers;
 
 /// A process that does not respond in time is reported as silent.
@@ -68,6 +69,7 @@ pub struct StatusSources {
     pub(crate) etcd: Option<store_etcd::EtcdStore>,
     pub(crate) nats: Option<bus::nats::Probe>,
     pub(crate) answers: RetainedAnswers,
+    pub(crate) peer_clocks: PeerClocks,
     pub(crate) forecasts: ForecastCache,
     /// When the resources that do not serve were first seen so, by id.
     pub(crate) first_seen: parking_lot::Mutex<BTreeMap<String, world::Wall>>,
@@ -75,11 +77,16 @@ pub struct StatusSources {
 
 impl StatusSources {
     /// `None`: the store is embedded, or events are not sent to NATS.
-    pub fn new(etcd: Option<store_etcd::EtcdStore>, nats: Option<bus::nats::Probe>) -> StatusSources {
+    pub fn new(
+        etcd: Option<store_etcd::EtcdStore>,
+        nats: Option<bus::nats::Probe>,
+        peer_clocks: PeerClocks,
+    ) -> StatusSources {
         StatusSources {
             first_seen: parking_lot::Mutex::default(),
             etcd,
             nats,
+            peer_clocks,
             answers: RetainedAnswers::default(),
             forecasts: ForecastCache::default(),
         }

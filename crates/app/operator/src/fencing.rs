@@ -4,6 +4,7 @@
 //! switches stay out of the store.
 
 mod automatic;
+mod evidence;
 mod file;
 mod programs;
 

@@ -26,6 +26,7 @@ pub mod maintenance;
 mod nodes;
 mod operations;
 mod overload;
+mod peer_clocks;
 mod placements;
 mod reach;
 mod reports;
@@ -40,4 +41,5 @@ mod volumes;
 
 pub use context::{Context, Operator, StatusSources};
 pub use fencing::{AutomaticFencing, FencePrograms};
+pub use peer_clocks::PeerClocks;
 pub use status::Survey;

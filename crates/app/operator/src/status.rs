@@ -4,6 +4,7 @@
 //! Both query processes, etcd and the store concurrently, and work without a quorum.
 
 mod absent;
+mod absent_members;
 mod certificates;
 mod clocks;
 mod etcd;
@@ -180,7 +181,9 @@ async fn collect(context: &Context, detail: Detail) -> Findings {
     problems.extend(context.view.peek(|reader| load_balancers::all(reader, now)));
     let (certificates, expiring) = certificates::assess(&processes, &members, &nats, now);
     problems.extend(expiring);
-    let (clock_skews, skewed) = clocks::assess(&processes);
+    problems
+        .extend(context.view.peek(|reader| absent_members::find_problems(reader, &context.directory, world.time())));
+    let (clock_skews, skewed) = clocks::assess(&processes, sources.peer_clocks.measure(world));
     problems.extend(skewed);
     let nodes: Vec<placement::Node> =
         context.view.peek(|reader| reader.all().flatten().map(|(node, _)| node).collect());

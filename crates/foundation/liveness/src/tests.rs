@@ -355,3 +355,17 @@ async fn directory_knows_when_it_is_complete() {
     drop(one);
     lab.until("it gets no more updates", || complete_from(&early).is_none()).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn instance_with_a_late_session_is_followed_back() {
+    let lab = Lab::new();
+    let one = lab.instance("one", "127.0.0.1:0", &[]);
+    let first = [one.thing.1.clone()];
+    let two = lab.instance("two", "127.0.0.1:0", &first);
+    let _agent = lab.agent("n1", &first);
+    lab.until("two follows one", || seen(&two.thing.0, "n1").is_some()).await;
+    let second = [two.thing.1.clone()];
+    let identity = Lab::identity(Role::Liveness, "two");
+    let _session = lab.process_at(Some(second[0].endpoint.clone()), identity, &[Role::Liveness], &second);
+    lab.until("one follows two", || seen(&one.thing.0, "two").is_some()).await;
+}

@@ -1,13 +1,15 @@
-//! The rules for joining, renewing certificates, and removing members. Pure; each reads one state and returns the
+//! The rules for joining and removing members. Pure; each reads one state and returns the
 //! transaction to commit.
 
 use pki::{KeyHash, Role};
-use store::{DecodeError, Reader, Record, Revision, Txn};
-use world::Wall;
+use store::{Reader, Record, Revision, Txn};
+use world::{TimeBounds, Wall};
 
-use crate::record::{JoinToken, Member, RemovedHead, RemovedMember, TOKEN_RETENTION, TokenHash, Use};
+use crate::record::{
+    GrantedCertificate, JoinToken, Member, RemovedHead, RemovedMember, TOKEN_RETENTION, TokenHash, Use, is_postdated,
+};
 use crate::refusal::{Decision, DecisionResult, Refusal};
-use crate::rotation;
+use crate::{renewal, rotation};
 
 /// Expired records that a commit removes along the way.
 const SWEPT_PER_COMMIT: usize = 16;
@@ -66,10 +68,12 @@ pub struct Join {
     pub name: String,
     /// The key that it has proven to own.
     pub key: KeyHash,
+    /// The certificate that it receives if it is admitted.
+    pub certificate: GrantedCertificate,
 }
 
 /// Decides on `join`; `present`: whether a process with that role and name is running now.
-pub(crate) fn join(reader: &Reader<'_>, join: &Join, present: bool, now: Wall) -> DecisionResult<Member> {
+pub(crate) fn join(reader: &Reader<'_>, join: &Join, present: bool, time: TimeBounds) -> DecisionResult<Member> {
     let Some((token, revision)) = reader.get::<JoinToken>(&join.token)? else {
         return Ok(Err(Refusal::UnknownToken));
     };
@@ -78,7 +82,7 @@ pub(crate) fn join(reader: &Reader<'_>, join: &Join, present: bool, now: Wall) -
         return Ok(Err(refusal));
     }
     let existing = reader.get::<Member>(&Member::id_of(join.role, &join.name))?;
-    if let Err(refusal) = admissible(&token, join, now) {
+    if let Err(refusal) = admissible(&token, join, time) {
         return Ok(Err(refusal));
     }
     if reader.entry(&RemovedMember::key_of(&join.key)).is_some() {
@@ -89,13 +93,15 @@ pub(crate) fn join(reader: &Reader<'_>, join: &Join, present: bool, now: Wall) -
         Some((member, _)) if member.key != join.key => return Ok(Err(taken())),
         // A repeated request gets the same answer.
         Some((member, _)) if token.used.is_some() => return nothing(member.clone()),
-        // The member that used it was removed. The removal record may have expired, or a clock may have been ahead.
+        // The member that used it was removed. An earlier release may have deleted the record of that.
         None if token.used.is_some() => return Ok(Err(Refusal::KeyRemoved)),
         None if present => return Ok(Err(taken())),
         Some(_) | None => {}
     }
     let Join { role, name, key, .. } = join.clone();
-    let member = Member { role, name: name.clone(), key, joined: now, token: token.hash };
+    let certificate = renewal::is_recorded(reader, role).then_some(join.certificate);
+    let member =
+        Member { role, name: name.clone(), key, joined: time.wall(), token: token.hash, certificate, request: None };
     txn.replace(token.key(), revision, JoinToken { used: Some(Use { name, key }), ..token }.encode());
     txn.absent(RemovedMember::key_of(&key));
     match existing {
@@ -106,7 +112,7 @@ pub(crate) fn join(reader: &Reader<'_>, join: &Join, present: bool, now: Wall) -
 }
 
 /// Whether `token` permits `join`.
-fn admissible(token: &JoinToken, join: &Join, now: Wall) -> Result<(), Refusal> {
+fn admissible(token: &JoinToken, join: &Join, time: TimeBounds) -> Result<(), Refusal> {
     check(join.role, &join.name)?;
     if token.role != join.role {
         return Err(Refusal::WrongRole { good_for: token.role, wanted: join.role });
@@ -120,8 +126,11 @@ fn admissible(token: &JoinToken, join: &Join, now: Wall) -> Result<(), Refusal> 
         }
         return Ok(());
     }
-    if now >= token.expires {
-        return Err(Refusal::Expired { ago_secs: now.as_secs().saturating_sub(token.expires.as_secs()) });
+    if time.may_have_passed(token.expires) {
+        return Err(Refusal::Expired { ago_secs: time.latest().apparent_since(token.expires).as_secs() });
+    }
+    if is_postdated(token.created, time) {
+        return Err(Refusal::Postdated);
     }
     match &token.name {
         Some(name) if *name != join.name => {
@@ -131,23 +140,8 @@ fn admissible(token: &JoinToken, join: &Join, now: Wall) -> Result<(), Refusal> 
     }
 }
 
-/// Decides whether the process with the name `role`/`name` and this key is still a member.
-pub(crate) fn renew(
-    reader: &Reader<'_>,
-    role: Role,
-    name: &str,
-    key: KeyHash,
-) -> Result<Result<(), Refusal>, DecodeError> {
-    let id = Member::id_of(role, name);
-    Ok(match reader.get::<Member>(&id)? {
-        Some((member, _)) if member.key == key => Ok(()),
-        Some(_) => Err(Refusal::OtherKey(id)),
-        None => Err(Refusal::NoMember(id)),
-    })
-}
-
 /// Stores `token`, and removes some tokens that expired long ago.
-pub(crate) fn create(reader: &Reader<'_>, token: &JoinToken, now: Wall) -> DecisionResult<()> {
+pub(crate) fn create(reader: &Reader<'_>, token: &JoinToken, time: TimeBounds) -> DecisionResult<()> {
     if let Err(refusal) = check(token.role, token.name.as_deref().unwrap_or("any")) {
         return Ok(Err(refusal));
     }
@@ -160,7 +154,10 @@ pub(crate) fn create(reader: &Reader<'_>, token: &JoinToken, now: Wall) -> Decis
     }
     txn.create(token.key(), token.encode());
     for (old, revision) in reader.all::<JoinToken>().filter_map(Result::ok) {
-        if old.expires + TOKEN_RETENTION < now && txn.ops.len() <= SWEPT_PER_COMMIT {
+        // A postdated token would become valid when its date arrives.
+        let is_obsolete = time.has_surely_passed(old.expires + TOKEN_RETENTION)
+            || (time.is_confirmed() && is_postdated(old.created, time));
+        if is_obsolete && txn.ops.len() <= SWEPT_PER_COMMIT {
             txn.remove(old.key(), revision);
         }
     }
@@ -199,9 +196,9 @@ pub(crate) fn remove(reader: &Reader<'_>, removal: &Removal, holdings: Holdings,
     let Some((member, revision)) = reader.get::<Member>(&id)? else {
         // A repeated request gets the newest removal of that name as its answer.
         let of_it = |one: &RemovedMember| one.role == removal.role && one.name == removal.name;
-        let before = reader.all::<RemovedMember>().filter_map(Result::ok).map(|(one, _)| one).filter(of_it);
-        return match before.max_by_key(|one| one.removed) {
-            Some(before) => nothing(before.key),
+        let before = reader.all::<RemovedMember>().filter_map(Result::ok).filter(|(one, _)| of_it(one));
+        return match before.max_by_key(|(_, revision)| *revision) {
+            Some((before, _)) => nothing(before.key),
             None => Ok(Err(Refusal::NoMember(id))),
         };
     };
@@ -213,11 +210,6 @@ pub(crate) fn remove(reader: &Reader<'_>, removal: &Removal, holdings: Holdings,
     }
     let mut txn = Txn::new();
     txn.remove(member.key(), revision);
-    for (old, revision) in reader.all::<RemovedMember>().filter_map(Result::ok) {
-        if old.over() < now && txn.ops.len() <= SWEPT_PER_COMMIT {
-            txn.remove(old.key(), revision);
-        }
-    }
     let removed = RemovedMember {
         key: member.key,
         role: member.role,

@@ -4,15 +4,22 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::time::Duration;
 
-use pki::{KeyHash, LEAF_VALID, Role};
+use pki::{KeyHash, Role};
 use ring::digest::{SHA256, digest};
 use store::{Reader, Record, Revision};
-use world::Wall;
+use world::{TimeBounds, Wall};
 
 /// How long a token is listed after it has expired; until then the same key may ask again with it.
 pub(crate) const TOKEN_RETENTION: Duration = Duration::from_secs(86_400);
-/// How much longer than its certificates are valid a removed key is refused, because clocks differ.
-pub(crate) const REFUSED_LONGER: Duration = Duration::from_secs(86_400);
+/// How far the clock that dated a token or an approval may be ahead of the one that checks it.
+const ISSUER_AHEAD_MAX: Duration = Duration::from_secs(300);
+/// How long a member can use an approval.
+const APPROVAL_VALID: Duration = Duration::from_secs(86_400);
+
+/// Whether `created` is from a clock that was ahead, or this one is behind. Its age is unknown then.
+pub(crate) fn is_postdated(created: Wall, time: TimeBounds) -> bool {
+    !time.may_have_passed(created.before(ISSUER_AHEAD_MAX))
+}
 
 /// The SHA-256 of a token's secret, under which the token is stored. Its beginning is the token's id.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -85,6 +92,44 @@ pub struct Member {
     pub joined: Wall,
     /// The token that it joined with.
     pub token: TokenHash,
+    /// The certificate that it received last; `None`: unknown, or it issues its own.
+    pub certificate: Option<GrantedCertificate>,
+    /// Its request to return. Removed when it receives a certificate.
+    pub request: Option<ApprovalRequest>,
+}
+
+/// A certificate that a member has received.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct GrantedCertificate {
+    /// When it expires.
+    pub expires: Wall,
+    /// The fingerprint of its CA.
+    pub authority: [u8; 32],
+}
+
+/// A member has proven its key with a certificate that is no longer accepted.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ApprovalRequest {
+    /// The IP address from which it asked.
+    pub address: String,
+    /// When that certificate expires.
+    pub certificate_expires: Wall,
+    /// Whether its CA was replaced.
+    pub missed_rotation: bool,
+    /// When an operator approved it.
+    pub approved: Option<Wall>,
+}
+
+impl ApprovalRequest {
+    /// Whether its cause persists. A certificate that only seemed expired is valid again once the clock is right.
+    pub fn is_open(&self, time: TimeBounds) -> bool {
+        self.missed_rotation || time.may_have_passed(self.certificate_expires)
+    }
+
+    /// Whether it has an approval that is still valid.
+    pub fn is_approved(&self, time: TimeBounds) -> bool {
+        self.approved.is_some_and(|at| !time.may_have_passed(at + APPROVAL_VALID) && !is_postdated(at, time))
+    }
 }
 
 impl Member {
@@ -94,7 +139,7 @@ impl Member {
     }
 }
 
-/// A revoked key. Deleted by a later removal, once every certificate for it has expired.
+/// A revoked key. Never deleted: its certificates would be valid again on any host whose clock is behind.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RemovedMember {
     /// The key.
@@ -107,13 +152,6 @@ pub struct RemovedMember {
     pub removed: Wall,
     /// The remover, as role/name.
     pub removed_by: String,
-}
-
-impl RemovedMember {
-    /// When the last certificate for the key has expired.
-    pub(crate) fn over(&self) -> Wall {
-        self.removed + LEAF_VALID + REFUSED_LONGER
-    }
 }
 
 /// The number of removals. Every removal rewrites it, and nothing else does, so its revision is that of the revocation

@@ -19,6 +19,22 @@ pub enum Refusal {
         /// How long ago, in seconds.
         ago_secs: u64,
     },
+    /// The token was created at a later time than the present.
+    #[error(
+        "the join token is dated in the future, so a control host's clock is or was wrong; correct it, and ask for another (mainstay token create)"
+    )]
+    Postdated,
+    /// A member's return is not approved yet.
+    #[error("{0} needs an operator's approval to return: run `mainstay node approve --all` on a control host")]
+    NotApproved(String),
+    /// The cell's format cannot store an approval.
+    #[error(
+        "{0} needs an operator's approval to return, which requires `mainstay upgrade finish`; until then, run mainstay join here with a new token"
+    )]
+    ApprovalUnsupported(String),
+    /// There is no request to approve.
+    #[error("{0} does not wait for an approval; start it first. `mainstay status` lists the nodes that wait")]
+    NotWaiting(String),
     /// The token was used with another key.
     #[error(
         "the join token was used by {by}, with another key; if that was not you, remove {by} and ask for another token"

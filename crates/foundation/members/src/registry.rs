@@ -11,10 +11,13 @@ use crate::decide::{self, Join, Removal};
 use crate::invite::Invite;
 use crate::record::{JoinToken, Member, RemovedMember, TokenHash};
 use crate::refusal::{DecisionResult, Refusal};
+use crate::renewal::{self, Rejoin, Renewal, Selection};
 use crate::rotation::{self, Rotation};
 
 /// The longest validity of a join token.
 pub(crate) const TOKEN_SPAN_MAX: Duration = Duration::from_secs(30 * 86_400);
+/// The members that one commit approves.
+const APPROVED_PER_COMMIT: usize = 16;
 
 /// Nothing was decided, or the outcome is unknown.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
@@ -70,11 +73,12 @@ impl MemberRegistry {
         by: &str,
     ) -> Result<(Invite, JoinToken), Error> {
         let invite = Invite { authority, secret: self.world.random(), role, cell: cell.to_owned() };
-        let created = self.world.wall();
+        let time = self.world.time();
+        let created = time.latest();
         let expires = created + span.min(TOKEN_SPAN_MAX);
         let token =
             JoinToken { hash: invite.hash(), role, name, expires, created_by: by.to_owned(), created, used: None };
-        self.change(|reader| decide::create(reader, &token, created)).await?;
+        self.change(|reader| decide::create(reader, &token, time)).await?;
         Ok((invite, token))
     }
 
@@ -82,7 +86,7 @@ impl MemberRegistry {
     pub async fn tokens(&self) -> Result<Vec<JoinToken>, Error> {
         let read = |reader: &Reader<'_>| reader.all::<JoinToken>().collect::<Result<Vec<_>, _>>();
         let mut tokens: Vec<JoinToken> = self.view.read(read).await??.into_iter().map(|(token, _)| token).collect();
-        tokens.sort_by_key(|token| (token.created, token.hash));
+        tokens.sort_by_key(|token| (token.created.sort_key(), token.hash));
         Ok(tokens)
     }
 
@@ -94,12 +98,34 @@ impl MemberRegistry {
     /// Admits a process, or repeats its earlier answer; `present`: whether a process with that role and name is running
     /// now.
     pub async fn join(&self, join: &Join, present: bool) -> Result<Member, Error> {
-        self.change(|reader| decide::join(reader, join, present, self.world.wall())).await
+        self.change(|reader| decide::join(reader, join, present, self.world.time())).await
     }
 
-    /// Whether the member `role`/`name` with this `key` may have another certificate.
-    pub async fn renew(&self, role: Role, name: &str, key: KeyHash) -> Result<(), Error> {
-        Ok(self.view.read(|reader| decide::renew(reader, role, name, key)).await???)
+    /// Checks that a member with a valid certificate may have another.
+    pub async fn renew(&self, renewal: &Renewal) -> Result<(), Error> {
+        self.view.read(|reader| renewal::find_member(reader, renewal)).await???;
+        Ok(())
+    }
+
+    /// Records its new certificate, whose expiry is reported while the member is absent.
+    pub async fn record_renewal(&self, renewal: &Renewal) -> Result<(), Error> {
+        self.change(|reader| renewal::grant(reader, renewal)).await
+    }
+
+    /// Grants a certificate to a member that has no valid one, or stores its request for an approval and fails.
+    pub async fn rejoin(&self, rejoin: &Rejoin) -> Result<(), Error> {
+        let is_granted = self.change(|reader| renewal::rejoin(reader, rejoin, self.world.time())).await?;
+        if is_granted { Ok(()) } else { Err(Refusal::NotApproved(rejoin.renewal.member.clone()).into()) }
+    }
+
+    /// Approves the return of members that have asked for it. Returns them, as role/name.
+    pub async fn approve(&self, selection: &Selection) -> Result<Vec<String>, Error> {
+        let time = self.world.time();
+        let ids = self.view.read(|reader| renewal::select(reader, selection, time)).await??;
+        for batch in ids.chunks(APPROVED_PER_COMMIT) {
+            self.change(|reader| renewal::approve(reader, batch, time)).await?;
+        }
+        Ok(ids)
     }
 
     /// Removes a member; `holdings` returns the resources that this would lose. Returns the revoked key.
@@ -135,7 +161,7 @@ impl MemberRegistry {
         Ok(self.view.read(|reader| rotation::require_none(reader, &mut store::Txn::new())).await???)
     }
 
-    /// Members, by role and name, and removals that are still remembered.
+    /// Members, by role and name, and removals.
     pub async fn members(&self) -> Result<(Vec<Member>, Vec<RemovedMember>), Error> {
         let read = |reader: &Reader<'_>| {
             let members = reader.all::<Member>().map(|found| found.map(|(one, _)| one)).collect::<Result<_, _>>()?;

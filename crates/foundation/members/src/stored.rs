@@ -6,7 +6,9 @@ use proto::members::state::v1 as stored;
 use store::{About, AuditClass, AuditRank, AuditSummary, Record, RecordLimit, Redaction, WrittenBy};
 use world::Wall;
 
-use crate::record::{JoinToken, Member, RemovedHead, RemovedMember, TokenHash, Use};
+use crate::record::{
+    ApprovalRequest, GrantedCertificate, JoinToken, Member, RemovedHead, RemovedMember, TokenHash, Use,
+};
 
 fn bytes32(bytes: &Bytes) -> Result<[u8; 32], String> {
     bytes.as_ref().try_into().map_err(|_| "a hash is not 32 bytes".to_owned())
@@ -59,6 +61,10 @@ impl Record for JoinToken {
     }
 }
 
+fn decode_certificate(stored: stored::GrantedCertificate) -> Result<GrantedCertificate, String> {
+    Ok(GrantedCertificate { expires: Wall::from_micros(stored.expires_us), authority: bytes32(&stored.authority)? })
+}
+
 impl Record for Member {
     const TABLE: &'static str = "member/";
     const ABOUT: About<Member> = About::<Self>::new("member", WrittenBy::Cell, RecordLimit::Operators)
@@ -78,6 +84,16 @@ impl Record for Member {
             key_hash: hash(self.key.0),
             joined_us: self.joined.as_micros(),
             token: hash(self.token.0),
+            certificate: self.certificate.map(|certificate| stored::GrantedCertificate {
+                expires_us: certificate.expires.as_micros(),
+                authority: hash(certificate.authority),
+            }),
+            request: self.request.as_ref().map(|request| stored::ApprovalRequest {
+                address: request.address.clone(),
+                certificate_expires_us: request.certificate_expires.as_micros(),
+                missed_rotation: request.missed_rotation,
+                approved_us: request.approved.map(Wall::as_micros),
+            }),
         }
     }
 
@@ -88,6 +104,13 @@ impl Record for Member {
             key: KeyHash(bytes32(&stored.key_hash)?),
             joined: Wall::from_micros(stored.joined_us),
             token: TokenHash(bytes32(&stored.token)?),
+            certificate: stored.certificate.map(decode_certificate).transpose()?,
+            request: stored.request.map(|request| ApprovalRequest {
+                address: request.address,
+                certificate_expires: Wall::from_micros(request.certificate_expires_us),
+                missed_rotation: request.missed_rotation,
+                approved: request.approved_us.map(Wall::from_micros),
+            }),
         })
     }
 }
@@ -168,7 +191,20 @@ mod tests {
             created: at,
             used,
         });
-        same(Member { role: Role::Control, name: "c".into(), key, joined: at, token: hash });
+        same(Member {
+            role: Role::Control,
+            name: "c".into(),
+            key,
+            joined: at,
+            token: hash,
+            certificate: Some(GrantedCertificate { expires: at, authority: [3; 32] }),
+            request: Some(ApprovalRequest {
+                address: "192.0.2.1".into(),
+                certificate_expires: at,
+                missed_rotation: true,
+                approved: Some(at),
+            }),
+        });
         same(RemovedMember {
             key,
             role: Role::Agent,

@@ -1,5 +1,7 @@
 //! Tests of the rules over a real engine: single use, role, name, expiry, and removal.
 
+mod clocks;
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -8,8 +10,11 @@ use pki::{KeyHash, Role};
 use store::View;
 use world::World;
 
+use crate::renewal::Renewal;
 use crate::rotation::{AuthorityKind, Phase, Rotation};
-use crate::{Error, Invite, Join, MemberRegistry, Refusal, Removal, TokenHash, refused, refused_revision};
+use crate::{
+    Error, GrantedCertificate, Invite, Join, MemberRegistry, Refusal, Removal, TokenHash, refused, refused_revision,
+};
 
 /// A world with a wall clock that the test can shift.
 struct ShiftedClock(World, AtomicU64);
@@ -36,6 +41,7 @@ impl world::Host for ShiftedClock {
 }
 
 struct Cell {
+    world: World,
     clock: Arc<ShiftedClock>,
     view: Arc<View>,
     registry: MemberRegistry,
@@ -48,10 +54,18 @@ async fn cell() -> Cell {
     let clock = Arc::new(ShiftedClock(own, AtomicU64::new(0)));
     let world = World::new(Arc::clone(&clock) as Arc<dyn world::Host>);
     let view = View::open(&world, Arc::new(store::memory::open(&world)), Vec::new()).await.unwrap();
-    Cell { clock, registry: MemberRegistry::new(&world, &view), view }
+    Cell { clock, registry: MemberRegistry::new(&world, &view), view, world }
 }
 
 impl Cell {
+    fn certificate(&self) -> GrantedCertificate {
+        GrantedCertificate { expires: self.world.wall() + pki::LEAF_VALID, authority: [1; 32] }
+    }
+
+    fn renewal(&self, name: &str, key: u8) -> Renewal {
+        Renewal { member: format!("agent/{name}"), key: KeyHash([key; 32]), certificate: self.certificate() }
+    }
+
     async fn token(&self, role: Role, name: Option<&str>) -> TokenHash {
         let created =
             self.registry.create_token(("c", [1; 32]), (role, name.map(str::to_owned)), HOUR, "operator/admin");
@@ -59,7 +73,8 @@ impl Cell {
     }
 
     async fn join(&self, token: TokenHash, role: Role, name: &str, key: u8) -> Result<(), Refusal> {
-        let join = Join { token, role, name: name.to_owned(), key: KeyHash([key; 32]) };
+        let join =
+            Join { token, role, name: name.to_owned(), key: KeyHash([key; 32]), certificate: self.certificate() };
         self.registry.join(&join, false).await.map(drop).map_err(why)
     }
 
@@ -114,7 +129,13 @@ fn token_is_single_use_and_idempotent_per_key() {
         // A name that belongs to another key or to a running process is refused with another token too.
         let second = cell.token(Role::Agent, None).await;
         assert_eq!(cell.join(second, Role::Agent, "n1", 2).await, Err(Refusal::NameTaken("agent/n1".into())));
-        let join = Join { token: second, role: Role::Agent, name: "n3".into(), key: KeyHash([3; 32]) };
+        let join = Join {
+            token: second,
+            role: Role::Agent,
+            name: "n3".into(),
+            key: KeyHash([3; 32]),
+            certificate: cell.certificate(),
+        };
         let taken = Refusal::NameTaken("agent/n3".into());
         assert_eq!(cell.registry.join(&join, true).await.map_err(why), Err(taken));
         assert_eq!(cell.join(second, Role::Agent, "n3", 3).await, Ok(()));
@@ -158,7 +179,7 @@ fn removed_key_is_refused_but_its_name_is_free() {
         let token = cell.token(Role::Agent, None).await;
         assert_eq!(cell.remove("n1", &[], false).await, Err(Refusal::NoMember("agent/n1".into())));
         cell.join(token, Role::Agent, "n1", 1).await.unwrap();
-        let renew = async |key: u8| cell.registry.renew(Role::Agent, "n1", KeyHash([key; 32])).await.map_err(why);
+        let renew = async |key: u8| cell.registry.renew(&cell.renewal("n1", key)).await.map_err(why);
         assert_eq!((renew(1).await, renew(2).await), (Ok(()), Err(Refusal::OtherKey("agent/n1".into()))));
         assert_eq!(cell.view.peek(refused_revision).as_u64(), 0);
 
@@ -176,10 +197,10 @@ fn removed_key_is_refused_but_its_name_is_free() {
         assert_eq!(cell.join(fresh, Role::Agent, "n1", 1).await, Err(Refusal::KeyRemoved));
         assert_eq!(cell.join(fresh, Role::Agent, "n1", 2).await, Ok(()));
 
-        // Once every certificate for it has expired, the next removal deletes the key's record.
+        // Its certificates seem to have expired, but the clock may be wrong.
         cell.clock.1.store(92 * 86_400, Ordering::Relaxed);
         assert_eq!(cell.remove("n1", &[], false).await, Ok(KeyHash([2; 32])));
-        assert_eq!(cell.view.peek(refused), [KeyHash([2; 32])].into());
+        assert_eq!(cell.view.peek(refused), [KeyHash([1; 32]), KeyHash([2; 32])].into());
         assert_eq!(cell.join(token, Role::Agent, "n1", 1).await, Err(Refusal::KeyRemoved), "a token is valid once");
     });
 }

@@ -17,13 +17,7 @@ use crate::encryption::UnlockKey;
 use crate::identity::Identity;
 use crate::request::CertificateRequest;
 use crate::trust;
-
-/// How long a certificate of a process is valid. It is renewed long before, also while the process runs.
-pub const LEAF_VALID: Duration = Duration::from_secs(90 * 86_400);
-/// How long the authority is valid.
-const AUTHORITY_VALID: Duration = Duration::from_secs(20 * 365 * 86_400);
-/// Certificates are backdated by this much, to tolerate clock skew.
-const CLOCK_SKEW_SECS: u64 = 3600;
+use crate::validity::{LEAF_VALID, Validity};
 
 /// A key or certificate could not be created or read.
 #[derive(Debug, thiserror::Error)]
@@ -49,6 +43,8 @@ pub struct Authority {
     cell: String,
     /// Cross-certificates (PEM) that follow the certificates of holders outside the cell.
     chain: String,
+    /// A period that every issued certificate includes.
+    covered: Option<Validity>,
 }
 
 /// A certificate with its key, both PEM.
@@ -60,15 +56,18 @@ pub struct IssuedCertificate {
     pub key_pem: String,
 }
 
-/// The validity period of a certificate.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Validity {
-    /// The start of its validity; a clock that shows an earlier time is wrong.
-    pub start: Wall,
-    /// When renewal is due: a third of its validity is left for retries.
-    pub renew: Wall,
-    /// When it expires.
-    pub end: Wall,
+impl Validity {
+    /// The validity of a certificate in DER.
+    pub fn from_der(der: &[u8]) -> Result<Validity, PkiError> {
+        let parsed = x509_parser::parse_x509_certificate(der);
+        let (_, certificate) = parsed.map_err(|error| PkiError::Damaged(error.to_string()))?;
+        Ok(read_validity(&certificate))
+    }
+
+    /// The validity of the first certificate in a PEM text.
+    pub fn from_pem(pem: &str) -> Result<Validity, PkiError> {
+        trust::read(pem, |certificate| Ok(read_validity(certificate)))
+    }
 }
 
 impl IssuedCertificate {
@@ -79,8 +78,7 @@ impl IssuedCertificate {
             if certificate.public_key().raw != KeyPair::from_pem(&self.key_pem)?.subject_public_key_info() {
                 return Err(PkiError::Damaged("the key does not belong to this certificate".into()));
             }
-            let (start, end) = (secs(certificate.validity().not_before), secs(certificate.validity().not_after));
-            Ok(Validity { start: wall(start), renew: wall(end - end.saturating_sub(start) / 3), end: wall(end) })
+            Ok(read_validity(certificate))
         })
     }
 
@@ -129,17 +127,13 @@ impl IssuedCertificate {
 
 /// When the certificate (DER) of a peer expires.
 pub fn end_of(der: &[u8]) -> Result<Wall, PkiError> {
-    let parsed = x509_parser::parse_x509_certificate(der);
-    let (_, certificate) = parsed.map_err(|error| PkiError::Damaged(error.to_string()))?;
-    Ok(wall(secs(certificate.validity().not_after)))
+    Ok(Validity::from_der(der)?.end)
 }
 
-fn secs(time: ASN1Time) -> u64 {
-    u64::try_from(time.timestamp()).unwrap_or(0)
-}
-
-fn wall(secs: u64) -> Wall {
-    Wall::from_micros(secs.saturating_mul(1_000_000))
+fn read_validity(certificate: &X509Certificate<'_>) -> Validity {
+    let convert =
+        |time: ASN1Time| Wall::from_micros(u64::try_from(time.timestamp()).unwrap_or(0).saturating_mul(1_000_000));
+    Validity { start: convert(certificate.validity().not_before), end: convert(certificate.validity().not_after) }
 }
 
 fn alternative_names<'a>(certificate: &'a X509Certificate<'a>) -> Result<&'a [GeneralName<'a>], PkiError> {
@@ -180,7 +174,7 @@ impl Authority {
             certificate_pem.ok_or_else(|| PkiError::Damaged("the CA key matches no CA certificate".into()))?;
         let issuer = Issuer::from_ca_cert_pem(&certificate_pem, key)?;
         let (key_pem, cell) = (key_pem.to_owned(), cell.to_owned());
-        Ok(Authority { issuer, certificate_pem, key_pem, cell, chain: String::new() })
+        Ok(Authority { issuer, certificate_pem, key_pem, cell, chain: String::new(), covered: None })
     }
 
     /// Appends `cross_certificates` (the newest first), from the one for this authority on, to each certificate for a
@@ -190,6 +184,19 @@ impl Authority {
         let own = trust::subject_of(&self.certificate_pem).ok();
         let chain = cross_certificates.iter().skip_while(|cross| trust::subject_of(cross).ok() != own);
         Authority { chain: chain.map(String::as_str).collect(), ..self }
+    }
+
+    /// Issues certificates that are valid whenever `previous_pem` is, if that is from this authority. Replacing it is then
+    /// harmless with any clock.
+    #[must_use]
+    pub fn covering(self, previous_pem: &str) -> Authority {
+        let is_own = trust::names_issuer(previous_pem, &self.certificate_pem);
+        Authority { covered: Validity::from_pem(previous_pem).ok().filter(|_| is_own), ..self }
+    }
+
+    fn choose_validity(&self, world: &World, span: Duration) -> Validity {
+        let validity = Validity::for_leaf(world.time(), span);
+        self.covered.map_or(validity, |covered| validity.extend_over(covered))
     }
 
     /// The cell.
@@ -257,7 +264,8 @@ impl Authority {
         common_name: &str,
         request: &CertificateRequest,
     ) -> Result<String, PkiError> {
-        let certificate = leaf(world, common_name, Vec::new(), LEAF_VALID)?.signed_by(request.key(), &self.issuer)?;
+        let certificate = leaf(common_name, Vec::new(), self.choose_validity(world, LEAF_VALID))?
+            .signed_by(request.key(), &self.issuer)?;
         Ok(format!("{}{}", certificate.pem(), self.chain))
     }
 
@@ -270,7 +278,7 @@ impl Authority {
         request: &CertificateRequest,
         span: Duration,
     ) -> Result<String, PkiError> {
-        let params = leaf(world, &identity.to_string(), names_of(identity)?, span)?;
+        let params = leaf(&identity.to_string(), names_of(identity)?, self.choose_validity(world, span))?;
         Ok(params.signed_by(request.key(), &self.issuer)?.pem())
     }
 
@@ -282,7 +290,7 @@ impl Authority {
         span: Duration,
     ) -> Result<IssuedCertificate, PkiError> {
         let key = KeyPair::generate()?;
-        let certificate = leaf(world, common_name, sans, span)?.signed_by(&key, &self.issuer)?;
+        let certificate = leaf(common_name, sans, self.choose_validity(world, span))?.signed_by(&key, &self.issuer)?;
         Ok(IssuedCertificate { certificate_pem: certificate.pem(), key_pem: key.serialize_pem() })
     }
 }
@@ -292,7 +300,7 @@ fn authority_params(world: &World, common_name: String) -> Result<CertificatePar
     params.distinguished_name.push(DnType::CommonName, common_name);
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-    set_validity(&mut params, world.wall(), AUTHORITY_VALID);
+    set_validity(&mut params, Validity::for_authority(world.wall()));
     Ok(params)
 }
 
@@ -305,7 +313,7 @@ fn names_of(identity: &Identity) -> Result<Vec<SanType>, PkiError> {
     Ok(names)
 }
 
-fn leaf(world: &World, common_name: &str, sans: Vec<SanType>, span: Duration) -> Result<CertificateParams, PkiError> {
+fn leaf(common_name: &str, sans: Vec<SanType>, validity: Validity) -> Result<CertificateParams, PkiError> {
     let mut params = CertificateParams::new(Vec::new())?;
     params.distinguished_name.push(DnType::CommonName, common_name);
     params.subject_alt_names = sans;
@@ -313,7 +321,7 @@ fn leaf(world: &World, common_name: &str, sans: Vec<SanType>, span: Duration) ->
     params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
     // RFC 5280, section 4.2.1.1. Python 3.13 and later refuse a server without it.
     params.use_authority_key_identifier_extension = true;
-    set_validity(&mut params, world.wall(), span);
+    set_validity(&mut params, validity);
     Ok(params)
 }
 
@@ -332,13 +340,13 @@ impl Identity {
     }
 }
 
-fn set_validity(params: &mut CertificateParams, now: Wall, span: Duration) {
+fn set_validity(params: &mut CertificateParams, validity: Validity) {
     let at = |secs: u64| {
         OffsetDateTime::from_unix_timestamp(i64::try_from(secs).unwrap_or(i64::MAX))
             .unwrap_or(OffsetDateTime::UNIX_EPOCH)
     };
-    params.not_before = at(now.as_secs().saturating_sub(CLOCK_SKEW_SECS));
-    params.not_after = at(now.as_secs().saturating_add(span.as_secs()));
+    params.not_before = at(validity.start.as_secs());
+    params.not_after = at(validity.end.as_secs());
 }
 
 #[cfg(test)]
@@ -349,15 +357,14 @@ mod tests {
     use crate::identity::Role;
 
     #[tokio::test]
-    async fn validity_has_renewal_time_and_checks_the_key() {
+    async fn validity_is_90_days_and_checks_the_key() {
         let world = OsHost::world(tokio::runtime::Handle::current(), std::path::Path::new("/nonexistent"));
         let authority = Authority::create(&world, "c.mainstay").unwrap();
         let identity = Identity { cell: "c.mainstay".into(), role: Role::Api, name: "one".into() };
         let (one, two) = (authority.issue(&world, &identity).unwrap(), authority.issue(&world, &identity).unwrap());
         let validity = one.validity().unwrap();
-        let (day, now) = (86_400, world.wall().as_secs());
-        assert!((59 * day..=60 * day).contains(&(validity.renew.as_secs() - now)), "{validity:?}");
-        assert!((89 * day..=90 * day).contains(&(validity.end.as_secs() - now)), "{validity:?}");
+        let day = Duration::from_secs(86_400);
+        assert!((day * 89..=day * 90).contains(&validity.end.apparent_since(world.wall())), "{validity:?}");
         let mixed = IssuedCertificate { key_pem: two.key_pem, ..one };
         assert!(matches!(mixed.validity(), Err(PkiError::Damaged(_))));
     }

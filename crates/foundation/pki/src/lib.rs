@@ -12,10 +12,12 @@ mod fingerprint;
 mod identity;
 mod request;
 mod trust;
+mod validity;
 
-pub use authority::{Authority, IssuedCertificate, LEAF_VALID, PkiError, Validity, end_of};
+pub use authority::{Authority, IssuedCertificate, PkiError, end_of};
 pub use encryption::{DecryptError, UNLOCK_BYTES, UnlockKey};
 pub use fingerprint::{KeyHash, fingerprint};
 pub use identity::{Identity, Role};
 pub use request::CertificateRequest;
 pub use trust::{RetiredAuthority, TrustBundle, certificates, contains, names_issuer, subject_of};
+pub use validity::{CLOCK_SKEW_MAX, LEAF_VALID, Validity};

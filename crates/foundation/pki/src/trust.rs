@@ -24,7 +24,7 @@ pub struct RetiredAuthority {
 pub struct TrustBundle {
     /// The certificates of the trusted CAs, PEM: one, or two during a rotation.
     pub trusted_pem: String,
-    /// The retired CAs, the oldest first. They serve only to verify old signatures.
+    /// The retired CAs, the oldest first. They verify only old signatures, and hosts that ask to rejoin.
     pub retired: Vec<RetiredAuthority>,
 }
 
@@ -34,10 +34,10 @@ impl TrustBundle {
         TrustBundle { trusted_pem: trusted_pem.to_owned(), retired: Vec::new() }
     }
 
-    /// The certificates (PEM) of the CAs that were not retired yet at `at`.
-    pub fn trusted_at(&self, at: Wall) -> String {
-        let retired = self.retired.iter().filter(|authority| at < authority.retired);
-        let all = std::iter::once(&self.trusted_pem).chain(retired.map(|authority| &authority.certificate_pem));
+    /// The certificates (PEM) of the trusted and the retired CAs.
+    pub fn all_pem(&self) -> String {
+        let retired = self.retired.iter().map(|authority| &authority.certificate_pem);
+        let all = std::iter::once(&self.trusted_pem).chain(retired);
         all.flat_map(|pem| certificates(pem)).collect()
     }
 }
@@ -73,7 +73,6 @@ pub(crate) fn read<T>(pem: &str, f: impl FnOnce(&X509Certificate<'_>) -> Result<
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
 
     use world::os::OsHost;
 
@@ -99,16 +98,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn retired_authority_is_trusted_only_for_earlier_times() {
+    async fn retired_authority_is_listed_whatever_its_date() {
         let world = OsHost::world(tokio::runtime::Handle::current(), std::path::Path::new("/nonexistent"));
         let [old, new] = [(); 2].map(|()| Authority::create(&world, "c.mainstay").unwrap().certificate_pem);
-        let before = world.wall();
-        let retired = before + Duration::from_secs(1);
+        let retired = Wall::from_micros(0);
         let bundle = TrustBundle {
             trusted_pem: new.clone(),
             retired: vec![RetiredAuthority { certificate_pem: old.clone(), retired }],
         };
-        assert_eq!(certificates(&bundle.trusted_at(before)), [new.clone(), old]);
-        assert_eq!(bundle.trusted_at(retired), new);
+        assert_eq!(certificates(&bundle.all_pem()), [new, old]);
     }
 }

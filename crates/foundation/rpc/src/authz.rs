@@ -25,7 +25,7 @@ const fn endless(method: &'static str, callers: &'static [Role]) -> Rule {
     Rule { method, callers, endless: true, unauthenticated: false }
 }
 
-/// A method only for peers without a certificate.
+/// A method only for peers without a valid certificate.
 const fn for_unauthenticated(method: &'static str) -> Rule {
     Rule { method, callers: &[], endless: false, unauthenticated: true }
 }
@@ -145,9 +145,13 @@ pub const TABLE: &[Rule] = &[
         &[Role::Operator, Role::Names, Role::Api, Role::Coordinator],
     ),
     endless("/mainstay.liveness.v1.LivenessService/Exchange", &[Role::Liveness]),
-    rule("/mainstay.liveness.v1.LivenessService/Reach", &[Role::Liveness]),
+    rule("/mainstay.liveness.v1.LivenessService/Reach", &[Role::Liveness, Role::Coordinator]),
     rule("/mainstay.liveness.v1.LivenessService/Publish", &[Role::Store, Role::Coordinator]),
     for_unauthenticated("/mainstay.join.v1.JoinService/Join"),
+    // Served only at the rejoin endpoint, where the caller proves the key of a certificate that may be out of date.
+    for_unauthenticated("/mainstay.join.v1.RejoinService/CompareClocks"),
+    for_unauthenticated("/mainstay.join.v1.RejoinService/Rejoin"),
+    rule("/mainstay.join.v1.MembersService/ApproveMembers", &[Role::Operator]),
     rule("/mainstay.join.v1.MembersService/Renew", ALL_PROCESSES),
     rule("/mainstay.join.v1.MembersService/FetchKeys", &[Role::Control]),
     rule("/mainstay.join.v1.MembersService/CreateToken", &[Role::Operator]),
@@ -264,7 +268,8 @@ mod tests {
     #[test]
     fn unauthenticated_peers_may_only_join() {
         let open: Vec<_> = TABLE.iter().filter(|rule| rule.unauthenticated).map(|rule| rule.method).collect();
-        assert_eq!(open, ["/mainstay.join.v1.JoinService/Join"]);
+        let expected = ["JoinService/Join", "RejoinService/CompareClocks", "RejoinService/Rejoin"];
+        assert_eq!(open, expected.map(|method| format!("/mainstay.join.v1.{method}")));
         assert!(allows_unauthenticated(open[0]) && !allows_unauthenticated("/mainstay.join.v1.MembersService/Renew"));
         assert!(Role::ALL.iter().all(|role| !may(*role, open[0])));
         // Only control hosts receive the CA key.

@@ -21,4 +21,10 @@ pub enum Probe {
 pub trait Prober: Send + Sync {
     /// Tries to connect to `endpoint` (`address:port`), and takes no longer than `within`.
     fn probe(&self, endpoint: &str, within: Duration) -> BoxFuture<'static, Probe>;
+
+    /// Whether a process at `endpoint` answers a TLS handshake within this time, if only with an alert. Unlike a connection,
+    /// which the kernel accepts, that shows that the process runs. Always false on a network without TLS.
+    fn answers_tls(&self, _endpoint: &str, _within: Duration) -> BoxFuture<'static, bool> {
+        Box::pin(std::future::ready(false))
+    }
 }

@@ -15,6 +15,8 @@ mod http2;
 mod keepalive;
 mod pinned;
 mod probe;
+mod rejoin;
+mod restricted;
 mod server;
 mod socket;
 pub(crate) mod tcp_info;
@@ -24,6 +26,7 @@ mod verify;
 
 use std::fmt;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures_util::StreamExt;
@@ -41,9 +44,11 @@ use self::trust::TrustedCas;
 use crate::revoked::RevokedKeys;
 
 pub use client::TlsPeers;
+pub use clock::{has_expired, is_date_error};
 pub use handshakes::{HandshakeSlot, Handshakes};
-pub use pinned::{PinnedWire, pinned};
+pub use pinned::{PinnedWire, ServerDates, connect_to_rejoin, pinned};
 pub use probe::TcpProber;
+pub use rejoin::{PresentedCertificate, RejoinEndpoint};
 pub use server::{ListenError, Listener};
 
 /// How long calls may continue after the peer's certificate has expired.
@@ -77,6 +82,8 @@ pub struct Credentials {
     revoked: Arc<RevokedKeys>,
     /// The only key that servers may present.
     server_key: Option<KeyHash>,
+    /// Set when a peer's certificate is rejected for its dates.
+    rejected_dates: Arc<AtomicBool>,
 }
 
 /// A process's key, to sign something outside of a connection. ECDSA on P-256 with SHA-256.
@@ -169,7 +176,7 @@ impl Credentials {
     pub fn trusting(own: &IssuedCertificate, bundle: TrustBundle) -> Result<Credentials, TlsError> {
         let own = Arc::new(OwnCertificate(RwLock::new(OwnCertificate::read(own)?)));
         let trusted = Arc::new(TrustedCas::new(bundle)?);
-        Ok(Credentials { own, trusted, revoked: Arc::default(), server_key: None })
+        Ok(Credentials { own, trusted, revoked: Arc::default(), server_key: None, rejected_dates: Arc::default() })
     }
 
     /// The same credentials, for calls to a server that must have the key `key` in addition to a valid certificate.
@@ -196,6 +203,11 @@ impl Credentials {
     /// Revoked keys, which are refused on every connection that was or will be made with these credentials.
     pub fn revoked(&self) -> &Arc<RevokedKeys> {
         &self.revoked
+    }
+
+    /// Whether a peer's certificate was rejected as expired or not yet valid since the last call.
+    pub fn take_date_rejection(&self) -> bool {
+        self.rejected_dates.swap(false, Ordering::Relaxed)
     }
 
     /// Uses `own` from the next handshake on. Returns whether the certificate changed.

@@ -18,7 +18,7 @@ const LENGTH_MAX: usize = 10;
 /// The reason why clients would reject a certificate file, worded to follow its name.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum ChainError {
-    #[error("has the certificate {subject:?}, which expired at {}. Renew it", date(*.end))]
+    #[error("has the certificate {subject:?}, which expired at {}. Renew it, or correct the clock of this host", date(*.end))]
     Expired { subject: String, end: i64 },
     #[error(
         "has the certificate {subject:?}, which is not valid before {}. Check the clock of this host, or wait until then",

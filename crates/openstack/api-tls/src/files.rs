@@ -137,6 +137,11 @@ impl OperatorCertificate {
         Wall::from_micros(u64::try_from(end).unwrap_or(0).saturating_mul(1_000_000))
     }
 
+    pub(crate) fn is_valid_at(&self, now: Wall) -> bool {
+        let (_, (start, end)) = self.first_to_expire;
+        (start..=end).contains(&seconds(now))
+    }
+
     /// A warning if it has expired, or will soon.
     pub(crate) fn expiry_warning(&self, file: &Path, now: Wall) -> Option<String> {
         let (subject, (start, end)) = &self.first_to_expire;

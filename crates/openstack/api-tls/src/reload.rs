@@ -57,11 +57,16 @@ impl Reloader {
         self.seen.1 = self.seen.1.wrapping_add(1);
         let has_problem = self.refusal.is_some() || self.current.unknown_issuer.is_some();
         let is_due = self.seen.1 == 1 || (has_problem && self.seen.1.is_multiple_of(RETRY_CHECKS));
-        if !is_due {
+        // With a wrong clock, the wrong one of several certificates in the file may have been chosen.
+        let may_choose_another = !self.current.is_valid_at(now) && self.seen.1.is_multiple_of(RETRY_CHECKS);
+        if !is_due && !may_choose_another {
             return;
         }
         let checked =
             read.and_then(|content| self.files.check(&content, &(self.system_roots)(), Some(&self.current), now));
+        if !is_due && checked.is_err() {
+            return;
+        }
         let installed = checked.map_err(|error| error.to_string()).and_then(|next| {
             if next.certified.cert != self.current.certified.cert || next.client_trust != self.current.client_trust {
                 install(&next)?;
@@ -90,7 +95,7 @@ impl Reloader {
             )
         });
         let invalid = |text| (ProblemKind::ApiCertificateInvalid, text);
-        let has_expired = self.current.expiry() < now;
+        let has_expired = self.current.expiry().is_before(now);
         let kind = if has_expired { ProblemKind::CertificateExpired } else { ProblemKind::CertificateExpiring };
         let expiry = self.current.expiry_warning(file, now).map(|text| (kind, text));
         refusal.map(invalid).chain(expiry).chain(unknown.map(invalid)).collect()

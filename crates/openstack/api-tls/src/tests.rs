@@ -347,3 +347,15 @@ fn expiry_is_reported_and_refusals_are_retried() {
     serves(&reloader, &[&next]);
     reports(&reloader, day(92), &[]);
 }
+
+#[test]
+fn certificate_is_chosen_again_after_a_clock_correction() {
+    let root = ca("root", None);
+    let old = issue(params(HOST, 0..20), Some(&root));
+    let new = issue_for(KeyPair::from_pem(&old.key).unwrap(), params(HOST, 15..90), Some(&root));
+    let host = Host::with(&[&old, &new, &root], &old);
+    let mut reloader = host.open();
+    serves(&reloader, &[&old]);
+    assert_eq!(checks(&mut reloader, RETRY_CHECKS, day(30)), 1);
+    serves(&reloader, &[&new]);
+}

@@ -1,12 +1,14 @@
 //! A cell of shared-nothing hosts: each has its own home, created with `mainstay init` or `mainstay join`.
 
 use std::collections::BTreeMap;
+use std::ffi::OsString;
 use std::path::PathBuf;
+use std::process::Command;
 
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::{Client, Process, binary, free_port, output, retry_connect};
+use crate::{Client, Clocks, Process, binary, free_port, output, retry_connect};
 
 /// The hosts. Dropping them kills every process.
 pub struct Hosts {
@@ -17,6 +19,8 @@ pub struct Hosts {
     /// The RPC address of the first control host.
     members: String,
     apis: BTreeMap<String, String>,
+    /// `None`: all hosts have the real time.
+    clocks: Option<Clocks>,
 }
 
 impl Hosts {
@@ -29,10 +33,26 @@ impl Hosts {
 
     /// Creates the home of `first` with extra arguments for `mainstay init`. Nothing runs yet.
     pub fn create(args: &[&str]) -> Hosts {
+        Hosts::create_on(None, args)
+    }
+
+    /// As [`Hosts::init`], with a clock for each host.
+    pub fn init_with_clocks() -> Hosts {
+        let mut hosts = Hosts::create_with_clocks(&[]);
+        hosts.first();
+        hosts
+    }
+
+    /// As [`Hosts::create`], with a clock for each host.
+    pub fn create_with_clocks(args: &[&str]) -> Hosts {
+        Hosts::create_on(Some(Clocks::new()), args)
+    }
+
+    fn create_on(clocks: Option<Clocks>, args: &[&str]) -> Hosts {
         let dir = tempfile::Builder::new().prefix("mainstay-hosts-").tempdir().expect("a directory for hosts");
         let at = format!("127.0.0.1:{}", free_port());
         let members = format!("127.0.0.1:{}", free_port());
-        let hosts = Hosts { running: BTreeMap::new(), dir, at, members, apis: BTreeMap::new() };
+        let hosts = Hosts { running: BTreeMap::new(), dir, at, members, apis: BTreeMap::new(), clocks };
         let home = hosts.home("first").display().to_string();
         let init = ["init", "--home", &home, "--name", "one.cloud.example", "--driver", "fake"];
         let (created, text) = hosts.run_binary(&[&init, args].concat());
@@ -66,9 +86,29 @@ impl Hosts {
         output::read_text(binary::command().args(args))
     }
 
+    /// The same with the home and the clock of `host`.
+    pub fn run_on(&self, host: &str, args: &[&str]) -> (bool, String) {
+        output::read_text(&mut self.build_command(host, args))
+    }
+
+    fn build_command(&self, host: &str, args: &[&str]) -> Command {
+        let mut command = binary::command();
+        command.args(args).arg("--home").arg(self.home(host)).envs(self.environment(host));
+        command
+    }
+
+    fn environment(&self, host: &str) -> Vec<(String, OsString)> {
+        self.clocks.as_ref().map(|clocks| clocks.environment(host)).unwrap_or_default()
+    }
+
+    /// The clocks of hosts that were created with them.
+    pub fn clocks(&self) -> &Clocks {
+        self.clocks.as_ref().expect("the hosts were created with clocks")
+    }
+
     /// An operator's command on `host`.
     pub fn try_operator(&self, host: &str, args: &[&str]) -> Result<Value, String> {
-        output::read_json(binary::command().args(args).arg("--home").arg(self.home(host)))
+        output::read_json(&mut self.build_command(host, args))
     }
 
     /// The same, which must succeed.
@@ -86,9 +126,8 @@ impl Hosts {
 
     /// Joins `host` as `name`.
     pub fn try_join(&self, host: &str, token: &str, name: &str, args: &[&str]) -> (bool, String) {
-        let home = self.home(host).display().to_string();
-        let join = ["join", "--home", &home, "--token", token, "--at", &self.at, "--name", name];
-        self.run_binary(&[&join, args].concat())
+        let join = ["join", "--token", token, "--at", &self.at, "--name", name];
+        self.run_on(host, &[&join, args].concat())
     }
 
     /// The same, which must succeed.
@@ -111,11 +150,22 @@ impl Hosts {
 
     /// Starts the binary with these arguments on `host`.
     pub fn start(&mut self, host: &str, args: &[&str]) {
+        self.launch(host, args);
+        self.process(host).ready();
+    }
+
+    /// The same, without waiting until it is ready.
+    pub fn launch(&mut self, host: &str, args: &[&str]) {
         let home = self.home(host).display().to_string();
         let args: Vec<String> = [args, &["--home", &home]].concat().into_iter().map(str::to_owned).collect();
-        let mut process = Process::start(&args, &self.dir.path().join(format!("{host}.log")));
-        process.ready();
+        let log = self.dir.path().join(format!("{host}.log"));
+        let process = Process::start_within(&args, &log, &self.environment(host));
         self.running.insert(host.to_owned(), process);
+    }
+
+    /// The process that was started on `host`.
+    pub fn process(&mut self, host: &str) -> &mut Process {
+        self.running.get_mut(host).expect("a process was started on the host")
     }
 
     /// `kill -9` to the process of `host`.

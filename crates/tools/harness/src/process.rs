@@ -156,6 +156,10 @@ impl Process {
 
     /// `kill -9`, and waits until it is gone.
     pub fn kill(&mut self) {
+        if !self.has_ended() {
+            // While the PID is still its own.
+            crate::clocks::remove_shared_memory(self.id());
+        }
         // It may have exited already.
         let _gone = self.child.kill();
         let _status = self.child.wait();

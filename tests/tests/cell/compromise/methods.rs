@@ -19,8 +19,8 @@ pub(super) type Callers = BTreeMap<String, BTreeMap<String, Vec<Role>>>;
 
 /// One gRPC frame, whose only byte is no protobuf tag.
 const UNDECODABLE: &str = "\0\0\0\0\x01\x07";
-/// Hosts join on another port and without a certificate, and policy programs are outside the cell.
-const UNREACHABLE: [&str; 2] = ["JoinService", "PolicyService"];
+/// Hosts join and rejoin at endpoints that grant no role, and policy programs are outside the cell.
+const UNREACHABLE: [&str; 3] = ["JoinService", "RejoinService", "PolicyService"];
 
 /// Calls each method on all `servers` with the keys of each thief.
 pub(super) async fn try_all(world: &World, thieves: &[StolenKeys], servers: &[Target]) -> Callers {

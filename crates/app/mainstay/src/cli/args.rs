@@ -423,6 +423,15 @@ pub enum NodesQuery {
     List,
     /// List processes that joined with a token, and those that were removed.
     Members,
+    /// Let nodes return that were off until their certificates expired, or while the CA was replaced. `mainstay status` lists them.
+    Approve {
+        /// The nodes. Another process is named as ROLE/NAME.
+        #[arg(required_unless_present = "all", conflicts_with = "all", value_delimiter = ',')]
+        names: Vec<String>,
+        /// Approve all that wait.
+        #[arg(long)]
+        all: bool,
+    },
     /// Remove a process from the cell. Its key is refused everywhere and its connections end at once. A node's guests keep
     /// running, unmanaged. A process of the home that created the cell must be stopped first, and its key stays valid.
     Remove {
@@ -442,6 +451,9 @@ impl From<NodesQuery> for Request {
         match request {
             NodesQuery::List => Request::Nodes,
             NodesQuery::Members => Request::Members(MembersRequest::Members),
+            NodesQuery::Approve { names, all } => {
+                Request::Members(MembersRequest::Approve(join::ApproveMembersRequest { names, all }))
+            }
             NodesQuery::Remove { name, role, force } => {
                 let role = role.to_string();
                 Request::Members(MembersRequest::Remove(join::RemoveMemberRequest { role, name, force }))

@@ -18,8 +18,8 @@ use rpc::tls::{Credentials, TlsPeers};
 use rpc::{Peers, Target};
 use store::Record;
 use telemetry::{Cx, Ring};
-use world::World;
 use world::os::OsHost;
+use world::{Wall, World};
 
 use super::args::JoinArgs;
 use crate::home::{self, Cell, Home, JoinGrant, JoinedIdentity, Keys, QuorumCertificates};
@@ -157,17 +157,18 @@ impl Joiner<'_> {
         if pki::fingerprint(&answer.authority)? != self.invite.authority {
             bail!("the answer comes from another certificate authority than the one in the token");
         }
-        let (now, theirs) = (self.world.wall().as_secs(), answer.now_us / 1_000_000);
+        let now = self.world.wall();
+        let theirs = Wall::from_micros(answer.now_us);
+        let skew_secs = now.later(theirs).apparent_since(now.earlier(theirs)).as_secs();
         let validity = own.validity().context("the issued certificate is for another key")?;
-        if self.world.wall() < validity.start {
+        if now.is_before(validity.start) {
             bail!(
-                "the certificate is not valid yet by this machine's clock, which is {} s behind the cell's: set the clock, \
-                 and run the same command again",
-                theirs.saturating_sub(now)
+                "the certificate is not valid yet by this machine's clock, which is {skew_secs} s behind the cell's: set the clock, \
+                 and run the same command again"
             );
         }
-        if now.abs_diff(theirs) > CLOCK_SKEW_WARN_SECS {
-            eprintln!("mainstay: this machine's clock and the cell's differ by {} s: set them", now.abs_diff(theirs));
+        if skew_secs > CLOCK_SKEW_WARN_SECS {
+            eprintln!("mainstay: this machine's clock and the cell's differ by {skew_secs} s: set them");
         }
         Ok(())
     }
@@ -205,8 +206,6 @@ fn explain(at: &str, reason: &str) -> String {
     let low = reason.to_lowercase();
     let hint = if low.contains("not part of the cell") {
         "; is this the cell's --join-listen address, and is the token for that cell? A rotation of its CA ends all tokens"
-    } else if low.contains("not valid yet") || low.contains("notvalidyet") || low.contains("expired") {
-        "; is this machine's clock right?"
     } else {
         ""
     };
@@ -221,7 +220,6 @@ mod tests {
     fn connection_errors_include_a_hint() {
         for (reason, hint) in [
             ("cannot connect to h:1: the server is not part of the cell", "--join-listen"),
-            ("invalid peer certificate: certificate not valid yet", "clock"),
             ("cannot connect to h:1: Connection refused (os error 111)", "refused"),
         ] {
             let message = explain("h:1", reason);

@@ -40,7 +40,7 @@ pub fn run(request: &QuorumCommand) -> anyhow::Result<()> {
 
 /// Creates the key and certificate of an etcd member named `hosts`, in the directory `to`.
 fn member(world: &World, home: &Home, hosts: &[String], to: &Path) -> anyhow::Result<()> {
-    service_certs::write(to, "member", world, (&home.quorum_authority(world)?, &home.quorum_certificate()?), hosts)
+    service_certs::write(to, "member", world, home.quorum_authority(world)?, &home.quorum_certificate()?, hosts)
 }
 
 /// Validity of the etcd root certificate that is issued for one command.

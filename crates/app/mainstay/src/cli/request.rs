@@ -43,6 +43,7 @@ pub enum MembersRequest {
     RevokeToken(String),
     Members,
     Remove(join::RemoveMemberRequest),
+    Approve(join::ApproveMembersRequest),
 }
 
 /// Node drain and fence requests.

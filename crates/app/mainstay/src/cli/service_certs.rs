@@ -18,10 +18,13 @@ pub fn write(
     to: &Path,
     name: &str,
     world: &World,
-    (authority, trusted_pem): (&Authority, &str),
+    authority: Authority,
+    trusted_pem: &str,
     hosts: &[String],
 ) -> anyhow::Result<()> {
-    let issued = authority.issue_named(world, name, hosts)?;
+    // This runs at every boot, often before the clock is set, and the server cannot renew its certificate afterwards.
+    let previous = std::fs::read_to_string(to.join(format!("{name}.crt"))).unwrap_or_default();
+    let issued = authority.covering(&previous).issue_named(world, name, hosts)?;
     make_dir(to)?;
     write_private(&to.join("authority.crt"), trusted_pem.as_bytes())?;
     write_private(&to.join(format!("{name}.key")), issued.key_pem.as_bytes())?;
@@ -83,7 +86,7 @@ pub fn bus(request: &BusCommand) -> anyhow::Result<()> {
     let home = Home::open(home)?;
     let world = OsHost::world(runtime.handle().clone(), &home.path("run"));
     create_owned_dir(to, owner.as_deref())?;
-    write(to, "server", &world, (&home.authority()?, &home.trust_bundle()?.trusted_pem), hosts)?;
+    write(to, "server", &world, home.authority()?, &home.trust_bundle()?.trusted_pem, hosts)?;
     write_private(&to.join("clients.conf"), clients(&home.cell.name).as_bytes())?;
     write_private(&to.join("nats.conf"), nats_configuration(&std::path::absolute(to)?, hosts).as_bytes())?;
     let files = ["authority.crt", "server.crt", "server.key", "clients.conf", "nats.conf"];

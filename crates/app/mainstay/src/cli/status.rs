@@ -10,7 +10,7 @@ use super::args::StatusArgs;
 use super::request::Request;
 use super::{ask, stdout};
 use crate::home::{self, Home, StoredAt};
-use crate::process::missing_quorum;
+use crate::process::{clock_comparison, etcd_store, missing_quorum};
 
 /// The context of an error with which `status --check` got no answer.
 #[derive(Debug)]
@@ -38,10 +38,15 @@ pub fn run(args: &StatusArgs) -> anyhow::Result<bool> {
     Ok(!args.check || problems.all(|problem| problem["severity"] == Severity::Notice.name()))
 }
 
-/// Control processes do not start without a quorum, so they cannot report its lack.
+/// Control processes do not start without a quorum, and a wrong clock prevents the connection to them. So they can
+/// report neither.
 fn add_diagnosis(home: &Home, error: anyhow::Error) -> anyhow::Error {
-    let StoredAt::Etcd(members) = &home.cell.store else { return error };
     let Ok(runtime) = tokio::runtime::Builder::new_current_thread().enable_all().build() else { return error };
     let world = OsHost::world(runtime.handle().clone(), &home.path("run"));
-    runtime.block_on(missing_quorum::describe(&world, members)).map_or(error, anyhow::Error::msg)
+    if let Some(diagnosis) = runtime.block_on(clock_comparison::diagnose(&world, home)) {
+        return error.context(diagnosis);
+    }
+    let StoredAt::Etcd(members) = &home.cell.store else { return error };
+    let diagnosis = runtime.block_on(missing_quorum::describe(&world, members));
+    diagnosis.or_else(|| runtime.block_on(etcd_store::diagnose_dates(&world, home))).map_or(error, anyhow::Error::msg)
 }

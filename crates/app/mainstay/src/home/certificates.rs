@@ -52,6 +52,10 @@ impl Home {
 
     /// The key and certificate of a process, issued at its first start and again once renewal is overdue by `grace`.
     pub fn issued(&self, world: &World, role: Role, name: &str, grace: Duration) -> anyhow::Result<IssuedCertificate> {
+        if self.depends_on_issuer(role, name) {
+            // Even if it has expired: it proves the key when the member asks to rejoin.
+            return self.member(role, name).context("run mainstay join here again, with a new token");
+        }
         // The CA key is read only to issue a certificate: a process that already has one never sees it.
         let identity = self.identity(role, name);
         let issue = || match self.is_member(role, name) {
@@ -139,12 +143,10 @@ impl Home {
             // leaves this to them.
             let is_complete =
                 !grace.is_zero() || (existing.names_its_authority() && complete(&existing).unwrap_or(false));
-            let now = world.wall();
-            // A certificate that is not valid yet was issued with a clock that was ahead; peers would reject it.
-            let is_timely = validity.start <= now && now < validity.renew + grace;
+            let is_timely = !validity.needs_renewal(world.time(), grace);
             let is_current = is_complete && is_timely && self.is_from_issuer(kind, &existing.certificate_pem);
             // Without the CA key, keep using a certificate that has not expired.
-            (is_current || (now < validity.end && self.authority().is_err())).then_some(existing)
+            (is_current || (world.wall().is_before(validity.end) && self.authority().is_err())).then_some(existing)
         };
         if let Some(existing) = usable() {
             return Ok(existing);

@@ -7,6 +7,7 @@
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
+use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail};
 use members::rotation::{AuthorityKind, Rotation};
@@ -157,6 +158,26 @@ impl Home {
         self.cell.joined.as_ref().is_some_and(|joined| joined.is(role, name))
     }
 
+    /// Whether `role`/`name` is that member, and receives its certificates from a control host.
+    pub fn depends_on_issuer(&self, role: Role, name: &str) -> bool {
+        self.is_member(role, name) && !self.holds_authority()
+    }
+
+    /// Replaces the CAs of such a member with the cell's current ones. `quorum_authority` is empty unless it uses etcd.
+    pub fn adopt_authorities(
+        &self,
+        authority: &str,
+        quorum_authority: &str,
+        rotations: &[Rotation],
+    ) -> anyhow::Result<()> {
+        let _lock = self.lock_pki()?;
+        self.adopt_rotations(rotations)?;
+        if !quorum_authority.is_empty() {
+            write_private(&self.path("pki/quorum.crt"), quorum_authority.as_bytes())?;
+        }
+        write_private(&self.path("pki/authority.crt"), authority.as_bytes())
+    }
+
     /// Issues a new certificate for this home's member, if the home holds the CA key.
     pub(super) fn certify_member(&self, world: &World, role: Role, name: &str) -> anyhow::Result<IssuedCertificate> {
         let authority = self.issuer(role, name)?;
@@ -169,12 +190,6 @@ impl Home {
     /// The CA, or an error that explains why this home cannot issue a certificate to `role`/`name`.
     pub(super) fn issuer(&self, role: Role, name: &str) -> anyhow::Result<pki::Authority> {
         if let Some(joined) = self.cell.joined.as_ref().filter(|_| !self.holds_authority()) {
-            if joined.is(role, name) {
-                bail!(
-                    "the certificate of {joined} has expired without renewal: create a token on a control host \
-                     (mainstay token create) and run mainstay join with it here again"
-                );
-            }
             if role == Role::Operator {
                 bail!(
                     "operators' commands work on a control host, and this one has joined as {joined}: run this there"
@@ -194,8 +209,7 @@ impl Home {
     pub fn renewal_request(&self, world: &World, role: Role, name: &str) -> anyhow::Result<Option<String>> {
         let issued = self.member(role, name)?;
         // A certificate that does not match its key counts as missing.
-        let now = world.wall();
-        let due = issued.validity().map_or(true, |validity| now < validity.start || validity.renew <= now);
+        let due = issued.validity().map_or(true, |validity| validity.needs_renewal(world.time(), Duration::ZERO));
         let due = due || self.lacks_quorum_client(EtcdUser { role, format: Format::V3 });
         let is_outdated = !self.is_from_issuer(AuthorityKind::Cell, &issued.certificate_pem);
         let due = due || is_outdated || self.has_outdated_quorum_client(role);
@@ -218,8 +232,7 @@ impl Home {
     ) -> anyhow::Result<IssuedCertificate> {
         let fresh = IssuedCertificate { certificate_pem, ..self.member(role, name)? };
         let validity = fresh.validity().context("the new certificate is for another key")?;
-        let now = world.wall();
-        if now < validity.start || validity.end <= now {
+        if !validity.contains(world.wall()) {
             bail!("the new certificate is not valid now: this machine's clock is wrong, or the issuer's is");
         }
         for (format, certificate) in for_quorum {

@@ -27,6 +27,7 @@ use world::{DiskError, World};
 
 use super::bundle_part::{self, Retention};
 use super::certificates::Certificates;
+use super::clock_comparison::RejoinClient;
 use super::logs::Logs;
 use super::membership::{self, JoinOptions, Membership};
 use super::options::{Acceleration, CpuOptions, MachineShare, TelemetryOptions};
@@ -295,6 +296,22 @@ async fn start_node(
             join::start_renewal(world, home, (Role::Agent, name), &ring, &membership, (&credentials, &certificates))
         }
         false => renew::start_agent_renewal(world, home, name, &credentials),
+    }
+    // All nodes of a process share its clock, and a home that has joined runs only one.
+    if is_first {
+        let reconnector = join::Reconnector {
+            home: home.clone(),
+            client: RejoinClient {
+                ring: Arc::clone(&ring),
+                cell: home.cell.name.clone(),
+                credentials: credentials.clone(),
+            },
+            membership: membership.clone(),
+            certificates: certificates.clone(),
+            bootstrap: process.bootstrap.clone(),
+            clocks: operator::PeerClocks::default(),
+        };
+        reconnector.start();
     }
     let keys = super::keys::node_service(&driver);
     let session = Arc::clone(&membership.session);

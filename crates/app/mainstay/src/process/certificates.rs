@@ -116,7 +116,8 @@ impl Certificates {
         });
     }
 
-    async fn reload(&self) -> anyhow::Result<()> {
+    /// Loads the files of the home, after renewing those that are due.
+    pub async fn reload(&self) -> anyhow::Result<()> {
         let Inner { world, home, role, name, credentials, reloading, .. } = &*self.0;
         let _one_at_a_time = reloading.lock().await;
         if credentials.replace_trust(home.trust_bundle()?)? {

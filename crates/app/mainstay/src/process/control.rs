@@ -319,6 +319,7 @@ async fn start_with_store(base: Base) -> anyhow::Result<RunningControl> {
     let join_server =
         JoinServer::new(world, &plan.home, view, &membership.directory, &process.base.target, token_keys.clone());
     routes = routes.add_service(join_server.service());
+    process.base.rejoin.set_issuer(&join_server);
     let operator = Operator::new(operator::Context {
         cell: plan.home.cell.name.clone(),
         release: RELEASE,
@@ -331,7 +332,7 @@ async fn start_with_store(base: Base) -> anyhow::Result<RunningControl> {
         sessions: Arc::clone(&sessions),
         settings: Arc::clone(&process.base.settings),
         health: health.clone(),
-        status: operator::StatusSources::new(etcd, publish::probe(&process.base)?),
+        status: operator::StatusSources::new(etcd, publish::probe(&process.base)?, process.base.rejoin.clocks.clone()),
         bus,
         coordinator: Default::default(),
         fence_programs: fence_programs(&process),
@@ -553,6 +554,8 @@ fn start_coordinator(
         directory: Arc::clone(directory),
         settings: Arc::clone(settings),
         prober: Arc::new(rpc::tls::TcpProber::new(world)),
+        peers: Arc::clone(peers),
+        own: membership.own.clone(),
     };
     fencing.start(&process.base.health);
     Ok(coordinator)

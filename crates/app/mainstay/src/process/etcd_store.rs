@@ -20,6 +20,11 @@ use crate::home::{EtcdUser, Home, StoredAt};
 
 /// How often a member without the authority's key checks whether it has received the certificate for this release's user.
 const CERTIFICATE_POLL: Duration = Duration::from_millis(200);
+/// How often a starting process tries again while the members' certificates are not valid by its clock.
+const CLOCK_POLL: Duration = Duration::from_secs(5);
+const DIAGNOSIS_WAIT_MAX: Duration = Duration::from_secs(10);
+const CERTIFICATE_HINT: &str = "check the clocks of the control hosts. If they were off for months, the certificates of etcd's \
+    members have expired: run `systemctl start mainstay-etcd-certificate` on each";
 
 /// Opens the store for a process of `role`. Its etcd client certificate is renewed while it runs.
 pub async fn open(world: &World, home: &Home, members: &[String], role: Role) -> anyhow::Result<EtcdStore> {
@@ -48,14 +53,36 @@ pub async fn open_following(
         }
         settings.tls = Some(tls.with_fallback(fallback));
     }
-    let generation = store_etcd::generation(world, settings.clone()).await;
-    if generation.is_err()
-        && let Some(diagnosis) = missing_quorum::describe(world, members).await
-    {
-        tracing::error!("{diagnosis}");
+    let generation = loop {
+        match store_etcd::generation(world, settings.clone()).await {
+            // The process stays up, so that the other control hosts can report its clock.
+            Err(error) if process.is_some() && rpc::tls::is_date_error(&error.to_string()) => {
+                tracing::error!(%error, "waiting for etcd: {CERTIFICATE_HINT}");
+            }
+            result => break result,
+        }
+        world.sleep(CLOCK_POLL).await;
+    };
+    if generation.is_err() {
+        // Members that refuse each other's certificates do not even begin a handshake with a client.
+        match missing_quorum::describe(world, members).await {
+            Some(diagnosis) => tracing::error!("{diagnosis}"),
+            None => tracing::error!("etcd runs, but does not serve this process: {CERTIFICATE_HINT}"),
+        }
     }
     let generation = generation.context("the store on etcd cannot be read")?;
     opened(world, store_etcd::Settings { generation: number(generation), ..settings })
+}
+
+/// Describes the failure if the members' certificates are not valid by this host's clock.
+pub async fn diagnose_dates(world: &World, home: &Home) -> Option<String> {
+    let settings = as_root(world, home, &home.quorum_certificate().ok()?).ok()?;
+    let error =
+        world.timeout(DIAGNOSIS_WAIT_MAX, Box::pin(store_etcd::generation(world, settings))).await.ok()?.err()?;
+    rpc::tls::is_date_error(&error.to_string()).then(|| {
+        let now = api::time::rfc3339(world.wall());
+        format!("the clock of this host shows {now}, when etcd's certificates are not valid: {CERTIFICATE_HINT}")
+    })
 }
 
 fn reload_on_change(world: &World, home: &Home, user: EtcdUser, tls: &store_etcd::Tls, certificates: &Certificates) {

@@ -29,5 +29,5 @@ pub fn report_etcd(health: &Health, home: &Home, tls: &store_etcd::Tls) {
 }
 
 fn earliest_end(pem: &str) -> Option<Wall> {
-    CertificateDer::pem_slice_iter(pem.as_bytes()).filter_map(|der| pki::end_of(&der.ok()?).ok()).min()
+    CertificateDer::pem_slice_iter(pem.as_bytes()).filter_map(|der| pki::end_of(&der.ok()?).ok()).reduce(Wall::earlier)
 }

@@ -7,12 +7,16 @@
 //! The rules and records are in the crate `members`; this module handles certificates, keys and sockets.
 
 mod holdings;
+mod reconnect;
+mod rejoin;
 mod renewal;
 mod revocation;
 mod rotation;
 mod server;
 mod unjoined;
 
+pub use reconnect::Reconnector;
+pub use rejoin::RejoinServer;
 pub use renewal::start_renewal;
 pub use revocation::refuse_removed;
 pub use server::{JoinServer, start};

@@ -248,7 +248,9 @@ pub fn remember_instances(world: &World, home: &Home, membership: &Membership, r
             let addresses: BTreeSet<String> =
                 live.iter().filter_map(|listing| listing.target()).map(|it| it.endpoint).collect();
             let addresses: Vec<String> = addresses.into_iter().collect();
-            if let Err(error) = home.note_instances(&addresses, elsewhere) {
+            // A host that has joined and reaches no other, as with a wrong clock, must not replace their addresses with its own.
+            let is_isolated = home.cell.joined.is_some() && addresses == [rpc_address.to_string()];
+            if !is_isolated && let Err(error) = home.note_instances(&addresses, elsewhere) {
                 tracing::warn!(error = format!("{error:#}"), "the bootstrap file cannot be written");
             }
             directory.control_changed(seen).await;

@@ -1,20 +1,58 @@
 //! Renews the certificates of running processes before they expire.
 //!
-//! Renewal is due when a third of the validity is left, which leaves a month to restore a missing CA key. Established
-//! connections are unaffected; the next handshake uses the new certificate.
+//! Renewal is due after a week, and when the clock has jumped out of a certificate's validity. Established connections are
+//! unaffected; the next handshake uses the new certificate.
 
 use std::time::Duration;
 
 use pki::{IssuedCertificate, Role};
 use rpc::tls::Credentials;
-use world::World;
+use world::{Mono, Wall, World};
 
 use crate::home::Home;
 
-/// The wall clock may jump at any time, so it is checked periodically.
-const CHECK_INTERVAL: Duration = Duration::from_secs(12 * 3600);
+/// How often certificates are read while the clock runs steadily.
+pub(super) const CHECK_INTERVAL: Duration = Duration::from_secs(3600);
+const RETRY_INTERVAL: Duration = Duration::from_secs(60);
+/// How often the clock is read.
+const TICK: Duration = Duration::from_secs(5);
+/// A smaller step of the wall clock does not matter to certificates.
+const JUMP_MIN: Duration = Duration::from_secs(60);
 /// An agent's supervisor renews its certificate. An unsupervised agent renews it itself, this much later.
 pub(super) const AGENT_GRACE: Duration = Duration::from_secs(2 * 86_400);
+
+/// The next time to read the clock. It is the same for all nodes of a process, which thus wakes once.
+pub(super) fn next_tick(world: &World) -> Mono {
+    let tick = u64::try_from(TICK.as_nanos()).unwrap_or(u64::MAX);
+    Mono::from_nanos(world.now().as_nanos() / tick * tick + tick)
+}
+
+/// A timer that also fires when the wall clock jumps.
+pub(super) struct RenewalTimer {
+    world: World,
+    last_wall: Wall,
+    last_read: Mono,
+}
+
+impl RenewalTimer {
+    pub(super) fn new(world: &World) -> RenewalTimer {
+        RenewalTimer { world: world.clone(), last_wall: world.wall(), last_read: world.now() }
+    }
+
+    /// Sleeps for `span`, or until it finds a jump since the previous call returned.
+    pub(super) async fn sleep(&mut self, span: Duration) {
+        let deadline = self.world.now() + span;
+        while self.world.now() < deadline {
+            self.world.sleep_until(next_tick(&self.world).min(deadline)).await;
+            let expected = self.last_wall + self.world.now().since(self.last_read);
+            self.last_wall = self.world.wall();
+            self.last_read = self.world.now();
+            if expected.later(self.last_wall).apparent_since(expected.earlier(self.last_wall)) >= JUMP_MIN {
+                return;
+            }
+        }
+    }
+}
 
 /// Periodically updates the certificate of `credentials`. `issued` reads the current one, and renews it if due.
 pub fn start_renewal(
@@ -34,11 +72,15 @@ pub fn start_renewal_with(
     issued: impl Fn() -> anyhow::Result<IssuedCertificate> + Send + 'static,
     install: impl Fn(&IssuedCertificate) -> anyhow::Result<bool> + Send + 'static,
 ) {
-    let own = world.clone();
+    let mut timer = RenewalTimer::new(world);
     world.spawn("certificate", async move {
+        // The clock may have been corrected since the certificate was loaded.
+        let mut pause = TICK;
         loop {
-            own.sleep(CHECK_INTERVAL).await;
-            match issued().and_then(|issued| install(&issued)) {
+            timer.sleep(pause).await;
+            let result = issued().and_then(|issued| install(&issued));
+            pause = if result.is_ok() { CHECK_INTERVAL } else { RETRY_INTERVAL };
+            match result {
                 Ok(true) => tracing::info!(subject, "a certificate was renewed"),
                 Ok(false) => {}
                 Err(error) => tracing::error!(subject, error = format!("{error:#}"), "a certificate cannot be renewed"),

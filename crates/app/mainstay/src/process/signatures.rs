@@ -8,7 +8,7 @@ use rpc::tls::Credentials;
 use signing::{Refusals, Signatures, Signer, Verifier};
 use telemetry::metrics::Metrics;
 use telemetry::problems::ProblemKind;
-use world::{Wall, World};
+use world::World;
 
 use super::certificates::Certificates;
 
@@ -40,7 +40,7 @@ pub fn verifier(credentials: &Credentials) -> Arc<Verifier> {
 /// Returns every CA that the cell has had: an operation may be older than the current one.
 fn authorities(credentials: &Credentials) -> impl Fn() -> String + Send + Sync + use<> {
     let credentials = credentials.clone();
-    move || credentials.trust().trusted_at(Wall::default())
+    move || credentials.trust().all_pem()
 }
 
 /// Passes the retired CAs to `coordinator`, now and after each change.

@@ -1,6 +1,6 @@
 //! Fences the hosts that have been silent for `node.fence_seconds`, on this process's monotonic clock.
 //!
-//! Liveness stops watching an agent that has died, so its host is probed from here. An agent that was stopped on purpose,
+//! The [`evidence`] must hold for that whole time, also if the agent died first. An agent that was stopped on purpose,
 //! or has not been seen since a cold start, belongs to a host that is probably booting, and is left alone.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,20 +13,20 @@ use futures_util::future::join_all;
 use migration::{Migrations, NODE_FENCE, on_node};
 use names::{Directory, Status};
 use parking_lot::Mutex;
-use pki::Role;
+use pki::{Identity, Role};
 use placement::Node;
-use rpc::{Probe, Prober};
+use rpc::{Peers, Prober};
 use servers::Fence;
 use servers::recovery::shutdown::is_shut_down;
 use telemetry::problems::ProblemKind;
 use telemetry::{Cx, Ring};
 use world::Mono;
 
+use super::evidence::{self, HostState, Objection};
 use super::programs::FencePrograms;
 
 /// Polling interval while an agent has failed.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 /// How many servers of an automatically fenced node are evacuated concurrently.
 const CONCURRENT_EVACUATIONS: u32 = 8;
@@ -46,8 +46,12 @@ pub struct AutomaticFencing {
     pub directory: Arc<Directory>,
     /// The configuration.
     pub settings: Arc<Settings>,
-    /// Probes the hosts of dead agents.
+    /// Probes the hosts of failed agents.
     pub prober: Arc<dyn Prober>,
+    /// Channels to the other control processes.
+    pub peers: Arc<dyn Peers>,
+    /// The identity of this process.
+    pub own: Identity,
 }
 
 /// Whether so many nodes are unreachable that the network is the likely cause.
@@ -67,6 +71,10 @@ impl SilenceTimers {
         self.0 = timed.iter().map(|node| (node.clone(), self.0.get(node).copied().unwrap_or(now))).collect();
     }
 
+    fn reset(&mut self, node: &str) {
+        self.0.remove(node);
+    }
+
     fn find_overdue(&self, span: Duration, now: Mono) -> Vec<&str> {
         self.0
             .iter()
@@ -77,15 +85,15 @@ impl SilenceTimers {
 }
 
 impl AutomaticFencing {
-    /// Runs it for the lifetime of the process, which reports its suspension in `health`.
+    /// Runs it for the lifetime of the process, which reports in `health` why a node is not fenced.
     pub fn start(self, health: &rpc::Health) {
-        let suspension = Arc::new(Mutex::new(None));
-        let reported = Arc::clone(&suspension);
-        health.add_problem_source(ProblemKind::FencingSuspended, move || Vec::from_iter(reported.lock().clone()));
-        self.ring.world().clone().spawn("fences", self.run(suspension));
+        let problems = Arc::new(Mutex::new(Vec::new()));
+        let reported = Arc::clone(&problems);
+        health.add_mixed_problem_source(move || reported.lock().clone());
+        self.ring.world().clone().spawn("fences", self.run(problems));
     }
 
-    async fn run(self, suspension: Arc<Mutex<Option<String>>>) {
+    async fn run(self, reported: Arc<Mutex<Vec<(ProblemKind, String)>>>) {
         let world = self.ring.world();
         // They outlast their listings.
         let mut failed = BTreeSet::new();
@@ -103,16 +111,25 @@ impl AutomaticFencing {
                 };
             }
             let nodes: Vec<Node> = failed.iter().filter_map(|name| self.find_unfenced(name)).collect();
-            let verdicts = join_all(nodes.iter().map(|node| self.is_silent(node))).await;
-            let silent: Vec<String> = nodes
-                .iter()
-                .zip(verdicts)
-                .filter(|(_, is_silent)| *is_silent)
-                .map(|(node, _)| node.name.clone())
-                .collect();
+            let states = join_all(nodes.iter().map(|node| self.probe(node))).await;
+            let probed: Vec<(&Node, HostState)> = nodes.iter().zip(states).collect();
+            let silent: Vec<String> =
+                probed.iter().filter(|(_, state)| state.has_failed()).map(|(node, _)| node.name.clone()).collect();
             timers.update(&silent, alive, world.now());
+            let mut problems = Vec::from_iter(
+                self.describe_suspension(&silent, alive).map(|text| (ProblemKind::FencingSuspended, text)),
+            );
+            // Otherwise no timer runs. This also limits the number of questions to the witnesses.
+            if !is_network_suspected(silent.len(), alive) {
+                for (node, state) in probed {
+                    let Err(objection) = self.confirm(node, state).await else { continue };
+                    timers.reset(&node.name);
+                    let text = format!("{} is unreachable from here, but is not fenced: {objection}", node.name);
+                    problems.push((ProblemKind::FenceWithheld, text));
+                }
+            }
             let span = self.settings.get(&keys::FENCE_SPAN);
-            *suspension.lock() = self.describe_suspension(&silent, alive).filter(|_| !span.is_zero());
+            *reported.lock() = if span.is_zero() { Vec::new() } else { problems };
             for name in timers.find_overdue(span, world.now()) {
                 self.fence(name).await;
             }
@@ -131,10 +148,23 @@ impl AutomaticFencing {
         })
     }
 
-    async fn is_silent(&self, node: &Node) -> bool {
+    async fn probe(&self, node: &Node) -> HostState {
         let listing = self.directory.get(Role::Agent, &node.name);
-        listing.is_some_and(|listing| matches!(listing.status, Status::Unreachable { .. }))
-            || matches!(self.prober.probe(&node.endpoint, PROBE_TIMEOUT).await, Probe::Silent)
+        let is_unreachable = listing.is_some_and(|listing| matches!(listing.status, Status::Unreachable { .. }));
+        evidence::probe(&*self.prober, &node.endpoint, is_unreachable).await
+    }
+
+    async fn confirm(&self, node: &Node, state: HostState) -> Result<(), Objection> {
+        if state == HostState::NotFailed || !self.programs.has(&node.name) {
+            return Ok(());
+        }
+        if state == HostState::Running {
+            return Err(Objection::AgentRuns);
+        }
+        let recorded = self.migrations.view().peek(upgrade::control_processes);
+        let witnesses = evidence::find_witnesses(&recorded, &self.directory, &self.own);
+        let cx = Cx::root(&self.ring, None, self.ring.world().now() + REQUEST_TIMEOUT);
+        evidence::confirm(&*self.peers, &cx, &witnesses, &node.endpoint, state).await
     }
 
     fn describe_suspension(&self, silent: &[String], alive: usize) -> Option<String> {

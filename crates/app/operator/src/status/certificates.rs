@@ -1,6 +1,5 @@
 //! The expiry of the certificates that processes report, and that etcd's members and NATS servers present. Pure.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bus::nats::ProbedServer;
@@ -18,11 +17,12 @@ pub(super) fn assess(
     nats: &[ProbedServer],
     now: Wall,
 ) -> (Vec<wire::CertificateExpiry>, Vec<Problem>) {
-    let (mut all, mut problems) = (BTreeSet::new(), Vec::new());
+    let mut all: Vec<(CertificatePurpose, String, Wall)> = Vec::new();
+    let mut problems = Vec::new();
     for process in processes {
         for (purpose, end) in process.report().into_iter().flat_map(|report| &report.certificates) {
             let is_shared = [CertificatePurpose::Ca, CertificatePurpose::EtcdCa].contains(purpose);
-            all.insert((*purpose, if is_shared { "cell".to_owned() } else { process.identity() }, *end));
+            all.push((*purpose, if is_shared { "cell".to_owned() } else { process.identity() }, *end));
         }
     }
     let mut presented = |purpose: CertificatePurpose, holder: &str, der: Option<&[u8]>, error: Option<&str>| {
@@ -41,9 +41,9 @@ pub(super) fn assess(
     }
     problems.extend(nats.iter().filter_map(nats_problem));
     // During a rotation, processes may trust different CAs: the first to expire counts.
-    let mut all: Vec<_> = all.into_iter().collect();
+    all.sort_by_cached_key(|(purpose, holder, end)| (*purpose, holder.clone(), end.sort_key()));
     all.dedup_by(|later, first| (later.0, &later.1) == (first.0, &first.1));
-    let left = |end: &Wall| Duration::from_micros(end.as_micros().saturating_sub(now.as_micros()));
+    let left = |end: &Wall| end.apparent_since(now);
     problems.extend(all.iter().filter_map(|(purpose, holder, end)| purpose.problem(holder, left(end))));
     let to_wire = |(purpose, holder, end): (CertificatePurpose, String, Wall)| wire::CertificateExpiry {
         purpose: purpose.name().to_owned(),

@@ -3,8 +3,12 @@
 //! A health check bounds the offset of a clock from both sides. Only the gap between two such intervals counts as skew, so a
 //! slow call makes a measurement less sensitive, and never causes a problem.
 
-use pki::Role;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use pki::{Identity, Role};
 use telemetry::problems::{Problem, ProblemKind};
+use world::duration::describe;
 
 use super::processes::Process;
 use crate::reports::ClockOffset;
@@ -12,11 +16,19 @@ use crate::reports::ClockOffset;
 /// The skew above which a clock is a problem, in microseconds.
 const SKEW_MAX_US: u64 = 1_000_000;
 
-/// The skew of each process that reports its clock, and the problems.
-pub(super) fn assess(processes: &[Process]) -> (Vec<(String, i64)>, Vec<Problem>) {
-    let offsets = || processes.iter().filter_map(|process| Some((process, process.report()?.clock?)));
-    let control = offsets().filter(|(process, _)| process.listing.identity.role != Role::Agent);
-    let mut control: Vec<ClockOffset> = control.map(|(_, offset)| offset).collect();
+/// The skew of each process that reports its clock, and the problems. `compared` has the offsets that were measured
+/// without a health check.
+pub(super) fn assess(
+    processes: &[Process],
+    compared: Vec<(Identity, ClockOffset)>,
+) -> (Vec<(String, i64)>, Vec<Problem>) {
+    let mut offsets = BTreeMap::from_iter(compared);
+    for process in processes {
+        let Some(checked) = process.report().and_then(|report| report.clock) else { continue };
+        offsets.insert(process.listing.identity.clone(), checked);
+    }
+    let control = offsets.iter().filter(|(identity, _)| identity.role != Role::Agent);
+    let mut control: Vec<ClockOffset> = control.map(|(_, offset)| *offset).collect();
     control.sort_by_key(|offset| offset.least.midpoint(offset.most));
     // With three or more, the median is right even if this process's clock is wrong.
     let (reference, other) = match control.len() {
@@ -24,12 +36,13 @@ pub(super) fn assess(processes: &[Process]) -> (Vec<(String, i64)>, Vec<Problem>
         count => (control[count / 2], "the control hosts'"),
     };
     let mut skews: Vec<(String, i64)> =
-        offsets().map(|(process, offset)| (process.identity(), gap(offset, reference))).collect();
+        offsets.iter().map(|(identity, offset)| (identity.to_string(), gap(*offset, reference))).collect();
     skews.sort();
     let problem = |(identity, skew): &(String, i64)| {
-        let (seconds, direction) = (skew.unsigned_abs() as f64 / 1e6, if *skew > 0 { "ahead of" } else { "behind" });
-        let message =
-            format!("the clock of {identity} is {seconds:.1} s {direction} {other}: check NTP with `timedatectl`");
+        let span = Duration::from_micros(skew.unsigned_abs());
+        let amount = if span.as_secs() < 600 { format!("{:.1} s", span.as_secs_f64()) } else { describe(span) };
+        let direction = if *skew > 0 { "ahead of" } else { "behind" };
+        let message = format!("the clock of {identity} is {amount} {direction} {other}: check NTP with `timedatectl`");
         Problem::new(ProblemKind::ClockSkew, identity, message)
     };
     let problems = skews.iter().filter(|(_, skew)| skew.unsigned_abs() > SKEW_MAX_US).map(problem).collect();
@@ -53,7 +66,7 @@ mod tests {
             let clock = Some(ClockOffset { least: least * 1000, most: most * 1000 });
             Process::example(identity, Some(Ok(Report { clock, ..Report::default() })))
         };
-        let (_, problems) = assess(&offsets.iter().map(process).collect::<Vec<_>>());
+        let (_, problems) = assess(&offsets.iter().map(process).collect::<Vec<_>>(), Vec::new());
         problems.into_iter().map(|problem| problem.message.split(':').next().unwrap().to_owned()).collect()
     }
 

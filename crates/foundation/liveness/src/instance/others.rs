@@ -104,16 +104,27 @@ impl Instance {
         let cx = Cx::root(&self.options.ring, None, self.world.now() + ANSWER_WAIT_MAX);
         let mut client = LivenessServiceClient::new(self.options.peers.channel(target, &cx));
         let request = ExchangeRequest { heard: Some(convert::version(*heard)), endpoint: self.own_endpoint().await };
+        let lacks_endpoint = request.endpoint.is_empty();
         let mut stream = client.exchange(request).await?.into_inner();
         let cell = &self.options.own.cell;
         let mut statements = Vec::new();
         loop {
             let watched = name.clone();
-            let gone = std::pin::pin!(self.unheard(watched));
+            let unheard = std::pin::pin!(self.unheard(watched));
+            // Calls again once it has an address: the other instance may have no other way to learn it.
+            let addressable = std::pin::pin!(async {
+                if !lacks_endpoint {
+                    std::future::pending::<()>().await;
+                }
+                while self.find_own_endpoint().is_none() {
+                    self.world.sleep(WATCH_EVERY).await;
+                }
+            });
+            let gone = futures_util::future::select(unheard, addressable);
             let message = std::pin::pin!(stream.message());
             let response = match futures_util::future::select(message, gone).await {
                 futures_util::future::Either::Left((message, _)) => message?,
-                futures_util::future::Either::Right(((), _)) => return Ok(false),
+                futures_util::future::Either::Right(_) => return Ok(false),
             };
             let Some(response) = response else { return Ok(false) };
             if response.instance == self.name {
@@ -134,12 +145,15 @@ impl Instance {
         }
     }
 
+    fn find_own_endpoint(&self) -> Option<String> {
+        let own = Arc::new((self.options.own.role, self.options.own.name.clone()));
+        self.inside.lock().core.get(&own)?.endpoints.get(Listing::RPC).cloned()
+    }
+
     /// The address of this instance, as soon as its own session has it, which takes only moments. Otherwise empty.
     async fn own_endpoint(&self) -> String {
-        let own = Arc::new((self.options.own.role, self.options.own.name.clone()));
         for _ in 0..OWN_LOOKS {
-            let listing = self.inside.lock().core.get(&own).cloned();
-            if let Some(endpoint) = listing.and_then(|listing| listing.endpoints.get(Listing::RPC).cloned()) {
+            if let Some(endpoint) = self.find_own_endpoint() {
                 return endpoint;
             }
             self.world.sleep(OWN_LOOK_EVERY).await;

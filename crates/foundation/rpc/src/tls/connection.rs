@@ -214,7 +214,7 @@ impl Inner {
     }
 
     async fn connect(self: &Arc<Self>) -> Result<OpenConnection, String> {
-        let text = |error: std::io::Error| error.to_string();
+        let text = |error: std::io::Error| clock::explain(error.to_string());
         let socket = TcpStream::connect(self.endpoint.authority.as_str()).await.map_err(text)?;
         tune_outgoing(&socket).map_err(text)?;
         let stream = self.endpoint.tls.connect(self.endpoint.server_name.clone(), socket).await.map_err(text)?;
@@ -224,7 +224,7 @@ impl Inner {
         let (client, mut connection) = http2::handshake(&self.world, stream).await.map_err(|error| chain(&error))?;
         let (world, owner, revoked) = (self.world.clone(), Arc::downgrade(self), Arc::clone(&self.endpoint.revoked));
         self.world.spawn("rpc client", async move {
-            let (ended, refused) = (pin!(clock::reached(&world, end)), pin!(revoked.wait_until_revoked(key)));
+            let (ended, refused) = (pin!(clock::wait_for_expiry(&world, end)), pin!(revoked.wait_until_revoked(key)));
             let over = pin!(polled_when_woken(select(ended, refused)));
             match select(connection.as_mut(), over).await {
                 Either::Left(_) => {}
@@ -277,7 +277,7 @@ fn chain(error: &dyn std::error::Error) -> String {
         }
         source = inner.source();
     }
-    text
+    clock::explain(text)
 }
 
 #[cfg(test)]

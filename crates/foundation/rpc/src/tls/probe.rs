@@ -1,14 +1,17 @@
-//! Probes a host by opening and closing a plain TCP connection.
+//! Probes a host by opening and closing a plain TCP connection, and a process by beginning a TLS handshake.
 
 use std::io::ErrorKind;
+use std::sync::Arc;
 use std::time::Duration;
 
+use rustls::pki_types::ServerName;
 use tokio::net::TcpStream;
+use tokio_rustls::TlsConnector;
 use world::{BoxFuture, World};
 
 use crate::probe::{Probe, Prober};
 
-/// Tries TCP connections, without certificates: they test the host, not the process.
+/// Tries TCP connections, without certificates, so no clock affects the result.
 pub struct TcpProber {
     world: World,
 }
@@ -31,6 +34,25 @@ impl Prober for TcpProber {
             }
         })
     }
+
+    fn answers_tls(&self, endpoint: &str, within: Duration) -> BoxFuture<'static, bool> {
+        let world = self.world.clone();
+        let endpoint = endpoint.to_owned();
+        Box::pin(async move {
+            let Ok(Err(error)) = world.timeout(within, Box::pin(begin_handshake(&endpoint))).await else {
+                return false;
+            };
+            error.get_ref().is_some_and(|cause| cause.is::<rustls::Error>())
+        })
+    }
+}
+
+/// Never succeeds, because no CA is trusted. The error is one of TLS if the peer has sent a certificate or an alert.
+async fn begin_handshake(endpoint: &str) -> std::io::Result<()> {
+    let config = super::anonymous_client_config("").map_err(std::io::Error::other)?;
+    let socket = TcpStream::connect(endpoint).await?;
+    let name = ServerName::from(socket.peer_addr()?.ip());
+    TlsConnector::from(Arc::new(config)).connect(name, socket).await.map(drop)
 }
 
 /// Classifies a connect error. Only known errors count, because many are local: running out of descriptors says nothing
@@ -60,6 +82,7 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let endpoint = listener.local_addr().unwrap().to_string();
         assert_eq!(prober.probe(&endpoint, within).await, Probe::Connected);
+        assert!(!prober.answers_tls(&endpoint, within).await, "only the kernel answers");
         drop(listener);
         assert_eq!(prober.probe(&endpoint, within).await, Probe::Refused);
         assert_eq!(prober.probe("nowhere", within).await, Probe::Untried);

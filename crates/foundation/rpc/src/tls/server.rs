@@ -8,9 +8,10 @@ use std::time::Duration;
 use futures_util::future::{Either, select};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use pki::{Identity, KeyHash};
+use rustls::ServerConfig;
 use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
-use tokio_rustls::TlsAcceptor;
+use tokio_rustls::LazyConfigAcceptor;
 use tokio_rustls::server::TlsStream;
 use tonic::body::Body;
 use tower_service::Service;
@@ -18,6 +19,7 @@ use world::{Wall, World};
 
 use super::handshakes::{Handshakes, SLOTS};
 use super::keepalive::SlottedTimer;
+use super::rejoin::RejoinEndpoint;
 use super::socket::AcceptedSocket;
 use super::trust::{Direction, VerifiedPeer};
 use super::{Credentials, EXPIRY_GRACE, STREAMS_MAX, TlsError, clock, polled_when_woken};
@@ -65,6 +67,13 @@ pub enum ListenError {
 pub struct Listener {
     socket: TcpListener,
     address: SocketAddr,
+    rejoin: Option<RejoinEndpoint>,
+}
+
+/// The TLS configurations of a listener.
+struct Acceptor {
+    config: Arc<ServerConfig>,
+    rejoin: Option<RejoinEndpoint>,
 }
 
 impl Listener {
@@ -75,7 +84,13 @@ impl Listener {
         socket.set_reuseaddr(true).and_then(|()| socket.bind(address)).map_err(failed)?;
         let socket = socket.listen(BACKLOG).map_err(failed)?;
         let address = socket.local_addr().map_err(failed)?;
-        Ok(Listener { socket, address })
+        Ok(Listener { socket, address, rejoin: None })
+    }
+
+    /// Makes [`Listener::serve`] serve `rejoin` too.
+    #[must_use]
+    pub fn with_rejoin(self, rejoin: Option<RejoinEndpoint>) -> Listener {
+        Listener { rejoin, ..self }
     }
 
     /// The address that was bound.
@@ -91,9 +106,10 @@ impl Listener {
     pub fn serve(self, world: &World, server: Server, credentials: &Credentials) -> Result<(), ListenError> {
         let mut config = credentials.server_config()?;
         config.time_provider = clock::of(world);
-        let acceptor = TlsAcceptor::from(Arc::new(config));
+        let acceptor = Arc::new(Acceptor { config: Arc::new(config), rejoin: self.rejoin });
+        let socket = self.socket;
         let (accepting, credentials) = (world.clone(), credentials.clone());
-        let accepted = async move { accept(&accepting, &self.socket, &acceptor, &server, &credentials).await };
+        let accepted = async move { accept(&accepting, &socket, &acceptor, &server, &credentials).await };
         world.spawn("rpc accept", accepted);
         Ok(())
     }
@@ -102,7 +118,7 @@ impl Listener {
 async fn accept(
     world: &World,
     listener: &TcpListener,
-    acceptor: &TlsAcceptor,
+    acceptor: &Arc<Acceptor>,
     server: &Server,
     credentials: &Credentials,
 ) {
@@ -124,10 +140,11 @@ async fn accept(
                 continue;
             }
         };
-        let (acceptor, server, task) = (acceptor.clone(), server.clone(), world.clone());
+        let (acceptor, server, task) = (Arc::clone(acceptor), server.clone(), world.clone());
         let Credentials { revoked, trusted, .. } = credentials.clone();
         world.spawn("rpc connection", async move {
-            let opening = task.timeout(HANDSHAKE_WAIT_MAX, open(&task, &acceptor, socket));
+            // Boxed, so that an open connection does not retain its memory.
+            let opening = task.timeout(HANDSHAKE_WAIT_MAX, Box::pin(open(&task, &acceptor, socket, from)));
             let opened = match select(pin!(opening), pin!(slot.evicted())).await {
                 Either::Left((opened, _)) => opened.ok(),
                 Either::Right(_) => None,
@@ -147,7 +164,7 @@ async fn accept(
                 }
                 Some(Ok(None)) => tracing::debug!(
                     %from,
-                    "a peer connected and closed the connection without a handshake, as probes do"
+                    "a probe or a call to the rejoin endpoint has ended"
                 ),
                 Some(Err(reason)) => tracing::info!(%from, %reason, "refused a connection"),
                 None => tracing::info!(%from, "a peer did not finish its handshake in time"),
@@ -167,11 +184,27 @@ struct VerifiedConnection {
     link: Link,
 }
 
-/// `None`: the peer closed the connection before the handshake, as probes do that only check whether a host is up.
-async fn open(world: &World, acceptor: &TlsAcceptor, socket: TcpStream) -> Result<Option<VerifiedConnection>, String> {
+/// `None`: the peer closed the connection before the handshake, as probes do that only check whether a host is up,
+/// or it has called the rejoin endpoint.
+async fn open(
+    world: &World,
+    acceptor: &Acceptor,
+    socket: TcpStream,
+    from: SocketAddr,
+) -> Result<Option<VerifiedConnection>, String> {
     let socket = AcceptedSocket::new(world, socket).map_err(|error| error.to_string())?;
     let link = socket.link();
-    let stream = match acceptor.accept(socket).into_fallible().await {
+    let hello = match Box::pin(LazyConfigAcceptor::new(rustls::server::Acceptor::default(), socket)).await {
+        Ok(hello) => hello,
+        Err(error) if error.kind() == std::io::ErrorKind::UnexpectedEof => return Ok(None),
+        Err(error) => return Err(error.to_string()),
+    };
+    let rejoin = acceptor
+        .rejoin
+        .as_ref()
+        .filter(|rejoin| hello.client_hello().server_name() == Some(rejoin.server_name.as_str()));
+    let config = rejoin.map_or(&acceptor.config, |rejoin| &rejoin.config);
+    let stream = match hello.into_stream(Arc::clone(config)).into_fallible().await {
         Ok(stream) => stream,
         Err((error, _)) if error.kind() == std::io::ErrorKind::UnexpectedEof => return Ok(None),
         Err((error, mut socket)) => {
@@ -180,14 +213,18 @@ async fn open(world: &World, acceptor: &TlsAcceptor, socket: TcpStream) -> Resul
             return Err(error.to_string());
         }
     };
+    if let Some(rejoin) = rejoin {
+        // Within the slot and the time limit of the handshake, so this peer costs no more than any unverified one.
+        return Box::pin(rejoin.serve(world, stream, from)).await.map(|()| None);
+    }
     let certificate = stream.get_ref().1.peer_certificates().and_then(|chain| chain.first());
     let certificate = certificate.ok_or("the peer presented no certificate")?;
     let identity = Identity::from_certificate(certificate).map_err(|error| error.to_string())?;
     let key = KeyHash::of_certificate(certificate).map_err(|error| error.to_string())?;
     let end = pki::end_of(certificate).map_err(|error| error.to_string())?;
-    if world.wall() >= end {
-        // TLS counts in whole seconds.
-        return Err(format!("the certificate of {identity} has just expired"));
+    if clock::has_expired(world, identity.role, end) {
+        // TLS counts in whole seconds, and believes the wall clock.
+        return Err(format!("the certificate of {identity} has expired"));
     }
     Ok(Some(VerifiedConnection { stream, peer: identity, key, end, link }))
 }
@@ -230,7 +267,7 @@ async fn serve(
         .keep_alive_timeout(KEEPALIVE_WAIT)
         .max_concurrent_streams(u32::try_from(STREAMS_MAX).ok());
     let mut connection = pin!(http.serve_connection(TokioIo::new(stream), service));
-    let mut ended = pin!(clock::reached(world, end));
+    let mut ended = pin!(clock::wait_for_expiry(world, end));
     // How a connection ends does not matter here: every call on it has had its own outcome.
     let distrusted = pin!(Arc::clone(&verified).distrusted());
     let has_expired = {

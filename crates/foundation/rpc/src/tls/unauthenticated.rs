@@ -11,18 +11,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::{Either, select};
-use http_body_util::{BodyExt, Limited};
-use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsAcceptor;
-use tonic::Status;
-use tonic::body::Body;
 use world::World;
 
 use super::handshakes::Handshakes;
 use super::server::{ACCEPT_PAUSE, ListenError, Listener};
 use super::socket::AcceptedSocket;
-use super::{Credentials, EXPIRY_GRACE};
+use super::{Credentials, restricted};
 use crate::server::{Server, UnauthenticatedPeer};
 use crate::shutdown::Stage;
 
@@ -30,11 +26,6 @@ use crate::shutdown::Stage;
 const SLOTS: usize = 64;
 /// The lifetime limit of a connection, including the handshake: it is meant for a single call.
 const CONNECTION_TIME_MAX: Duration = Duration::from_secs(15);
-/// The limit of calls in progress on one connection.
-const STREAMS_MAX: u32 = 4;
-/// The size limit of a request, and how long its arrival may take.
-const REQUEST_BYTES_MAX: usize = 16 * 1024;
-const REQUEST_WAIT_MAX: Duration = Duration::from_secs(2);
 
 impl Listener {
     /// Serves the methods of `server` that are open to unauthenticated peers, until the process exits or shuts down.
@@ -86,20 +77,7 @@ async fn serve_connection(
 ) -> Result<(), String> {
     let socket = AcceptedSocket::new(world, socket).map_err(|error| error.to_string())?;
     let stream = acceptor.accept(socket).await.map_err(|error| error.to_string())?;
-    let service = hyper::service::service_fn(move |mut request: http::Request<hyper::body::Incoming>| {
-        request.extensions_mut().insert(UnauthenticatedPeer(from));
-        let (server, world) = (server.clone(), world.clone());
-        async move {
-            let (head, body) = request.into_parts();
-            let collected = world.timeout(REQUEST_WAIT_MAX, Limited::new(body, REQUEST_BYTES_MAX).collect()).await;
-            let Ok(Ok(collected)) = collected else {
-                let refusal = Status::invalid_argument("the request is too long, or did not arrive in time");
-                return Ok::<_, std::convert::Infallible>(refusal.into_http());
-            };
-            Ok(server.answer(http::Request::from_parts(head, Body::new(collected))).await)
-        }
-    });
-    let mut http = hyper::server::conn::http2::Builder::new(TokioExecutor::new());
-    http.timer(TokioTimer::new()).max_concurrent_streams(STREAMS_MAX).keep_alive_interval(Some(EXPIRY_GRACE));
-    http.serve_connection(TokioIo::new(stream), service).await.map_err(|error| error.to_string())
+    let mut peer = http::Extensions::new();
+    peer.insert(UnauthenticatedPeer(from));
+    restricted::serve(world, server, stream, peer).await
 }

@@ -3,7 +3,9 @@
 //! The checks of certificates are those of rustls. This adds the list of revoked keys, and finds the authority for a process
 //! that knows only its hash, because it has not joined yet.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, LazyLock};
+use std::time::Duration;
 
 use pki::KeyHash;
 use ring::digest::{SHA256, digest};
@@ -11,11 +13,12 @@ use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::WebPkiSupportedAlgorithms;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::server::WebPkiClientVerifier;
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, RootCertStore, SignatureScheme};
 
 use super::trust::{TrustedCas, Verifiers};
-use super::{Credentials, TlsError, provider};
+use super::{Credentials, TlsError, clock, provider, roots};
 use crate::revoked::RevokedKeys;
 
 static ALGORITHMS: LazyLock<WebPkiSupportedAlgorithms> = LazyLock::new(|| provider().signature_verification_algorithms);
@@ -53,6 +56,16 @@ fn check_not_revoked(revoked: &RevokedKeys, certificate: &CertificateDer<'_>) ->
     if revoked.contains(&key) { Err(Error::InvalidCertificate(CertificateError::Revoked)) } else { Ok(()) }
 }
 
+fn note_date_error(rejected_dates: &AtomicBool, error: &Error) {
+    rejected_dates.fetch_or(clock::is_date_error(&error.to_string()), Ordering::Relaxed);
+}
+
+/// The time at which to verify a certificate regardless of its dates. A backdated start may precede that of its CA.
+pub(super) fn read_last_valid_time(certificate: &CertificateDer<'_>) -> Result<UnixTime, Error> {
+    let end = pki::end_of(certificate).map_err(|_| Error::InvalidCertificate(CertificateError::BadEncoding))?;
+    Ok(UnixTime::since_unix_epoch(Duration::from_secs(end.as_secs())))
+}
+
 fn current(trusted: &TrustedCas) -> Result<Verifiers, Error> {
     trusted.verifiers().map_err(|error| Error::General(error.to_string()))
 }
@@ -62,13 +75,14 @@ fn current(trusted: &TrustedCas) -> Result<Verifiers, Error> {
 pub(super) struct ClientVerifier {
     trusted: Arc<TrustedCas>,
     revoked: Arc<RevokedKeys>,
+    rejected_dates: Arc<AtomicBool>,
 }
 
 impl ClientVerifier {
     pub(super) fn new(credentials: &Credentials) -> Result<Arc<ClientVerifier>, TlsError> {
-        let Credentials { trusted, revoked, .. } = credentials.clone();
+        let Credentials { trusted, revoked, rejected_dates, .. } = credentials.clone();
         trusted.verifiers()?;
-        Ok(Arc::new(ClientVerifier { trusted, revoked }))
+        Ok(Arc::new(ClientVerifier { trusted, revoked, rejected_dates }))
     }
 }
 
@@ -84,7 +98,8 @@ impl ClientCertVerifier for ClientVerifier {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        let verified = current(&self.trusted)?.of_clients.verify_client_cert(end_entity, intermediates, now)?;
+        let verified = current(&self.trusted)?.of_clients.verify_client_cert(end_entity, intermediates, now);
+        let verified = verified.inspect_err(|error| note_date_error(&self.rejected_dates, error))?;
         check_not_revoked(&self.revoked, end_entity)?;
         Ok(verified)
     }
@@ -97,14 +112,15 @@ impl ClientCertVerifier for ClientVerifier {
 pub(super) struct ServerVerifier {
     trusted: Arc<TrustedCas>,
     revoked: Arc<RevokedKeys>,
+    rejected_dates: Arc<AtomicBool>,
     server_key: Option<KeyHash>,
 }
 
 impl ServerVerifier {
     pub(super) fn new(credentials: &Credentials) -> Result<Arc<ServerVerifier>, TlsError> {
-        let Credentials { trusted, revoked, server_key, .. } = credentials.clone();
+        let Credentials { trusted, revoked, rejected_dates, server_key, .. } = credentials.clone();
         trusted.verifiers()?;
-        Ok(Arc::new(ServerVerifier { trusted, revoked, server_key }))
+        Ok(Arc::new(ServerVerifier { trusted, revoked, rejected_dates, server_key }))
     }
 }
 
@@ -118,7 +134,8 @@ impl ServerCertVerifier for ServerVerifier {
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         let verifier = current(&self.trusted)?.of_servers;
-        let verified = verifier.verify_server_cert(end_entity, intermediates, server_name, ocsp_response, now)?;
+        let verified = verifier.verify_server_cert(end_entity, intermediates, server_name, ocsp_response, now);
+        let verified = verified.inspect_err(|error| note_date_error(&self.rejected_dates, error))?;
         check_not_revoked(&self.revoked, end_entity)?;
         if self.server_key.is_some_and(|key| KeyHash::of_certificate(end_entity).ok() != Some(key)) {
             return Err(Error::General("the server has another key than the one that it joined with".into()));
@@ -157,6 +174,52 @@ impl ServerCertVerifier for PinnedCaVerifier {
         let verifier = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider()).build();
         let verifier = verifier.map_err(|error| Error::General(error.to_string()))?;
         verifier.verify_server_cert(end_entity, &[], server_name, ocsp_response, now)
+    }
+
+    signatures!();
+}
+
+/// Accepts any certificate that a CA of the cell has ever issued, unless its key is revoked. Only for the rejoin endpoint.
+#[derive(Debug)]
+pub(super) struct UndatedClientVerifier(pub(super) Arc<ClientVerifier>);
+
+impl ClientCertVerifier for UndatedClientVerifier {
+    fn root_hint_subjects(&self) -> &[DistinguishedName] {
+        &[]
+    }
+
+    fn verify_client_cert(
+        &self,
+        end_entity: &CertificateDer<'_>,
+        _intermediates: &[CertificateDer<'_>],
+        _now: UnixTime,
+    ) -> Result<ClientCertVerified, Error> {
+        let roots = roots(&self.0.trusted.bundle().all_pem()).map_err(|error| Error::General(error.to_string()))?;
+        let verifier = WebPkiClientVerifier::builder_with_provider(roots, provider()).build();
+        let verifier = verifier.map_err(|error| Error::General(error.to_string()))?;
+        let verified = verifier.verify_client_cert(end_entity, &[], read_last_valid_time(end_entity)?)?;
+        check_not_revoked(&self.0.revoked, end_entity)?;
+        Ok(verified)
+    }
+
+    signatures!();
+}
+
+/// Verifies everything about a server except its dates.
+#[derive(Debug)]
+pub(super) struct UndatedServerVerifier(pub(super) Arc<ServerVerifier>);
+
+impl ServerCertVerifier for UndatedServerVerifier {
+    fn verify_server_cert(
+        &self,
+        end_entity: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        server_name: &ServerName<'_>,
+        ocsp_response: &[u8],
+        _now: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        let at = read_last_valid_time(end_entity)?;
+        self.0.verify_server_cert(end_entity, intermediates, server_name, ocsp_response, at)
     }
 
     signatures!();

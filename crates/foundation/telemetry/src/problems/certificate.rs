@@ -63,7 +63,7 @@ impl CertificatePurpose {
     /// The problem of a certificate of `subject`, if any. `left` is zero once it has expired.
     pub fn problem(self, subject: &str, left: Duration) -> Option<Problem> {
         const RENEWAL: &str = "its renewal has failed; find the cause in the log of the process";
-        // Renewal begins 30 days before the end, or 28 for an agent. A CA must be replaced at the clients too.
+        // The previous release renews only 30 days before the end. A CA must be replaced at the clients too.
         let (certificate, days_min, fix) = match self {
             CertificatePurpose::Process => ("its certificate", 21, RENEWAL),
             CertificatePurpose::Api => ("the API's certificate", 21, RENEWAL),

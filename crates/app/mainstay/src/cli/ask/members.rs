@@ -37,6 +37,14 @@ pub(super) async fn ask(
             let members = client.list_members(wire::ListMembersRequest {}).await?.into_inner().members;
             (members_table(&members, now), Value::Array(members.iter().map(member_json).collect()))
         }
+        MembersRequest::Approve(request) => {
+            let approved = client.approve_members(request).await?.into_inner().members;
+            let text = match approved.is_empty() {
+                true => "no node waits for an approval; a node asks for one once its agent runs\n".to_owned(),
+                false => approved.iter().map(|member| format!("approved {member}\n")).collect(),
+            };
+            (text, json!({ "approved": approved }))
+        }
         MembersRequest::Remove(request) => {
             let member_name = format!("{}/{}", request.role, request.name);
             let key_hash = client.remove_member(request).await?.into_inner().key_hash;
@@ -57,19 +65,21 @@ pub(super) async fn ask(
 
 /// Formats a timestamp relative to `now`.
 fn relative_time(us: u64, now: Wall) -> String {
-    match us.abs_diff(now.as_micros()) / 1_000_000 {
+    let at = Wall::from_micros(us);
+    match now.is_before(at) {
         _ if us == 0 => "-".to_owned(),
-        secs if us <= now.as_micros() => format!("{} ago", span(secs)),
-        secs => format!("in {}", span(secs)),
+        true => format!("in {}", span(at.apparent_since(now).as_secs())),
+        false => format!("{} ago", span(now.apparent_since(at).as_secs())),
     }
 }
 
 fn tokens_table(tokens: &[wire::Token], now: Wall, colours: Colours) -> String {
-    let state = |token: &wire::Token| match (token.used_by.as_str(), token.expires_us <= now.as_micros()) {
-        ("", false) => "valid".to_owned(),
-        ("", true) => "expired".to_owned(),
-        (member_name, _) => format!("used by {member_name}"),
-    };
+    let state =
+        |token: &wire::Token| match (token.used_by.as_str(), !now.is_before(Wall::from_micros(token.expires_us))) {
+            ("", false) => "valid".to_owned(),
+            ("", true) => "expired".to_owned(),
+            (member_name, _) => format!("used by {member_name}"),
+        };
     let row = |token: &wire::Token| {
         let name = if token.name.is_empty() { "any".to_owned() } else { token.name.clone() };
         let (created, expires) = (relative_time(token.created_us, now), relative_time(token.expires_us, now));

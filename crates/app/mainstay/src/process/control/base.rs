@@ -25,7 +25,8 @@ use super::Plan;
 use super::clock::{self, ProcessClock};
 use crate::process::bundle_part::{self, Retention};
 use crate::process::certificates::Certificates;
-use crate::process::join::{self, JoinServer};
+use crate::process::clock_comparison::RejoinClient;
+use crate::process::join::{self, JoinServer, Reconnector, RejoinServer};
 use crate::process::membership::{self, JoinOptions, Membership};
 use crate::process::{RELEASE, format, metrics, otlp, overload, renew};
 
@@ -59,6 +60,8 @@ pub(super) struct Base {
     pub(super) credentials: rpc::tls::Credentials,
     /// Reloads its certificates when a CA is rotated.
     pub(super) certificates: Certificates,
+    /// Serves processes whose certificate is not accepted.
+    pub(super) rejoin: RejoinServer,
     metrics_at: String,
     pub(super) metrics_tls: metrics::TlsEndpoint,
 }
@@ -74,7 +77,7 @@ impl Base {
         let ring = Ring::new(world, own.to_string());
         let retention = Retention::start(&dir, &ring);
         let credentials = plan.home.credentials(world, role, &plan.name)?;
-        let joined = plan.home.is_member(role, &plan.name) && !plan.home.holds_authority();
+        let joined = plan.home.depends_on_issuer(role, &plan.name);
         if !joined {
             start_renewal(world, &plan, role, &credentials);
         }
@@ -99,6 +102,8 @@ impl Base {
         plan.logs.follow(world, &settings);
         metrics::describe_release(&metrics, &settings);
         join::refuse_removed(world, &settings, &credentials);
+        let rejoin = RejoinServer::new(&ring, &own);
+        let rejoin_endpoint = rejoin.create_endpoint(&plan.home, &metrics, &credentials, &certificates);
         let instance = plan.has(Role::Liveness).then(|| start_instance(world, &plan, &own, &tls, &ring, &settings));
         let routes = Routes::new(health.service()).add_service(telemetry::service::service(&ring));
         let listener = Listener::bind(plan.rpc_listen).await?;
@@ -118,7 +123,7 @@ impl Base {
         server.calls().report_to(&report);
         membership::bound_calls(world, &settings, &server);
         membership::stamp(&server, &settings);
-        listener.serve(world, server.clone(), &credentials)?;
+        listener.with_rejoin(rejoin_endpoint).serve(world, server.clone(), &credentials)?;
         if instance.is_some() {
             tls.serve_here(Role::Liveness, &server);
         }
@@ -138,6 +143,19 @@ impl Base {
         let metrics_tls =
             metrics_tls.serve(world, &plan.home, (&credentials, &certificates), &settings, &membership)?;
         format::follow(world, &settings, &server, &membership, (!plan.uses_store()).then(|| plan.home.clone()));
+        let reconnector = Reconnector {
+            home: plan.home.clone(),
+            client: RejoinClient {
+                ring: Arc::clone(&ring),
+                cell: plan.home.cell.name.clone(),
+                credentials: credentials.clone(),
+            },
+            membership: membership.clone(),
+            certificates: certificates.clone(),
+            bootstrap: plan.bootstrap.clone(),
+            clocks: rejoin.clocks.clone(),
+        };
+        reconnector.start();
         if instance.is_none() {
             membership.found().await?;
         }
@@ -190,6 +208,7 @@ impl Base {
             tls,
             credentials,
             certificates,
+            rejoin,
             metrics_at,
             metrics_tls,
         };

@@ -53,7 +53,12 @@ fn from_cell(base: &Base, hosts: Vec<String>) -> anyhow::Result<PublicCertificat
 }
 
 fn from_operator(base: &Base, files: CertificateFiles) -> anyhow::Result<PublicCertificate> {
-    let reloader = Reloader::open(files, base.world.wall()).context("the API's certificate cannot be used")?;
+    // A clock that may be wrong does not prevent the start. If the certificate has really expired, that is reported.
+    let time = base.world.time();
+    let open_at = |now| Reloader::open(files.clone(), now);
+    let reloader = open_at(time.wall())
+        .or_else(|error| open_at(time.earliest()).or_else(|_| open_at(time.latest())).map_err(|_| error));
+    let reloader = reloader.context("the API's certificate cannot be used")?;
     let client_trust = base.plan.home.path(CLIENT_TRUST);
     let served = ServedCertificate::new(Arc::clone(&reloader.current().certified));
     let (replaced, file) = (served.clone(), client_trust.clone());

@@ -1,7 +1,6 @@
 //! Renews members' certificates through a process that holds the CA key.
 //!
-//! Renewal is due when a third of the validity is left, which leaves a month for retries. After each failure the member
-//! logs an error and keeps its certificate.
+//! After a failure the member logs an error and keeps its certificate. Without a valid one it [reconnects](super::reconnect).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,12 +20,11 @@ use super::AUTHORITY;
 use crate::home::{EtcdUser, Home};
 use crate::process::certificates::Certificates;
 use crate::process::membership::Membership;
+use crate::process::renew::{CHECK_INTERVAL, RenewalTimer};
 
-/// The wall clock may jump at any time, so it is checked periodically.
-const CHECK_INTERVAL: Duration = Duration::from_secs(12 * 3600);
 /// Retry interval for a renewal that is due.
 const RETRY_INTERVAL: Duration = Duration::from_secs(600);
-/// Quick retries after the start, when the processes with the CA key may not be in the directory yet.
+/// Quick retries: the processes with the CA key may not be in the directory yet, or not have noticed a jump of the clocks.
 const FIRST_TRIES: u32 = 20;
 const FIRST_TRY_EVERY: Duration = Duration::from_millis(500);
 /// Between two requests for the certificate of this release's etcd user, at most.
@@ -78,6 +76,7 @@ struct Renewer {
 impl Renewer {
     async fn run(self: Arc<Self>) {
         let (mut tries, member) = (0, format!("{}/{}", self.role, self.name));
+        let mut timer = RenewalTimer::new(&self.world);
         loop {
             let listed = self.directory.changes();
             let pause = match self.renew_if_due().await {
@@ -87,6 +86,7 @@ impl Renewer {
                     FIRST_TRY_EVERY
                 }
                 Ok(renewed) => {
+                    tries = 0;
                     if renewed {
                         tracing::info!(member, "a certificate was renewed");
                     }
@@ -101,7 +101,7 @@ impl Renewer {
                     throttle::jitter(&self.world, RETRY_INTERVAL)
                 }
             };
-            self.world.sleep(pause).await;
+            timer.sleep(pause).await;
         }
     }
 
@@ -118,17 +118,13 @@ impl Renewer {
     /// Tries each process with the CA key until one responds.
     async fn request_renewal(&self, certificate_request: String) -> anyhow::Result<IssuedCertificate> {
         let mut errors = Vec::new();
-        for target in self.authorities() {
+        for target in find_authorities(&self.directory) {
             let cx = Cx::root(&self.ring, None, self.world.now() + ANSWER_WAIT_MAX);
             let mut client = MembersServiceClient::new(self.peers.channel(&target, &cx));
             let request = RenewRequest { certificate_request: certificate_request.clone() };
             match client.renew(request).await {
                 Ok(answer) => {
-                    let RenewResponse { certificate, quorum_certificate, format_3_quorum_certificate } =
-                        answer.into_inner();
-                    let for_quorum = [(Format::V2, &*quorum_certificate), (Format::V3, &*format_3_quorum_certificate)];
-                    let member = (self.role, self.name.as_str());
-                    match self.home.store_renewed(&self.world, member, certificate, for_quorum) {
+                    match store_certificates(&self.world, &self.home, self.role, &self.name, answer.into_inner()) {
                         Ok(fresh) => return Ok(fresh),
                         Err(error) => errors.push(format!("{target}: {error:#}")),
                     }
@@ -141,13 +137,27 @@ impl Renewer {
         }
         Err(anyhow::anyhow!("{}", errors.join("; "))).context("no control host has renewed the certificate")
     }
+}
 
-    fn authorities(&self) -> Vec<Target> {
-        let all = self.directory.all();
-        let holders = all.iter().filter(|one| one.endpoints.contains_key(AUTHORITY) && !one.status.is_final());
-        let mut holders: Vec<_> = holders.collect();
-        // The newest release first: it issues the certificates of all etcd users.
-        holders.sort_by_key(|one| std::cmp::Reverse(one.speaks.most));
-        holders.into_iter().filter_map(|one| one.target()).collect()
-    }
+/// Writes the certificates that the member `role`/`name` has received.
+pub(super) fn store_certificates(
+    world: &World,
+    home: &Home,
+    role: Role,
+    name: &str,
+    received: RenewResponse,
+) -> anyhow::Result<IssuedCertificate> {
+    let RenewResponse { certificate, quorum_certificate, format_3_quorum_certificate } = received;
+    let for_quorum = [(Format::V2, &*quorum_certificate), (Format::V3, &*format_3_quorum_certificate)];
+    home.store_renewed(world, (role, name), certificate, for_quorum)
+}
+
+/// The processes that hold the CA key.
+pub(super) fn find_authorities(directory: &Directory) -> Vec<Target> {
+    let all = directory.all();
+    let holders = all.iter().filter(|one| one.endpoints.contains_key(AUTHORITY) && !one.status.is_final());
+    let mut holders: Vec<_> = holders.collect();
+    // The newest release first: it issues the certificates of all etcd users.
+    holders.sort_by_key(|one| std::cmp::Reverse(one.speaks.most));
+    holders.into_iter().filter_map(|one| one.target()).collect()
 }

@@ -5,8 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
+use members::renewal::{Rejoin, Renewal, Selection};
 use members::rotation::{AuthorityKind, Phase, Rotation};
-use members::{Error, Invite, Join, JoinToken, Member, MemberRegistry, Refusal, Removal};
+use members::{
+    ApprovalRequest, Error, GrantedCertificate, Invite, Join, JoinToken, Member, MemberRegistry, Refusal, Removal,
+};
 use names::Directory;
 use operator::token_keys::TokenKeys;
 use pki::{CertificateRequest, Identity, KeyHash, LEAF_VALID, Role};
@@ -14,7 +17,7 @@ use proto::join::v1 as wire;
 use proto::join::v1::join_service_server::{JoinService, JoinServiceServer};
 use proto::join::v1::members_service_server::{MembersService, MembersServiceServer};
 use proto::release::Format;
-use rpc::tls::{Credentials, Listener};
+use rpc::tls::{Credentials, Listener, PresentedCertificate};
 use rpc::{Server, Target, UnauthenticatedPeer, peer_of};
 use store::{Reader, Record, View};
 use telemetry::Ring;
@@ -80,6 +83,67 @@ impl JoinServer {
     pub fn service(&self) -> MembersServiceServer<JoinServer> {
         MembersServiceServer::new(self.clone())
     }
+
+    /// Replaces the certificate that a member at `address` has presented, if the rules permit it.
+    pub(super) async fn rejoin(
+        &self,
+        presented: &PresentedCertificate,
+        address: String,
+        certificate_request: &str,
+    ) -> Result<wire::RejoinResponse, Status> {
+        let Identity { role, name, .. } = &presented.identity;
+        // A retired CA may have certified any name, and it is logged.
+        members::decide::check(*role, name).map_err(rejected)?;
+        if *role == Role::Control {
+            // Its certificate would give access to the CA key.
+            return Err(rejected("a control host cannot rejoin: run mainstay join there, with a new token"));
+        }
+        let request = CertificateRequest::read(certificate_request)
+            .map_err(|error| Status::invalid_argument(error.to_string()))?;
+        // A request can be replayed. Only the handshake proves that the caller has the key now.
+        if request.key_hash() != presented.key {
+            return Err(Status::invalid_argument("the request is for another key than the presented certificate"));
+        }
+        let rotations = self.0.completed_rotations().await?;
+        let authority = self.0.authority()?;
+        let identity = self.0.identity(*role, name);
+        let rejoin = Rejoin {
+            renewal: Renewal {
+                member: identity.to_string(),
+                key: presented.key,
+                certificate: self.0.describe_grant(&authority)?,
+            },
+            request: ApprovalRequest {
+                address,
+                certificate_expires: presented.validity.end,
+                missed_rotation: !presented.is_trusted,
+                approved: None,
+            },
+            is_connected: self.0.directory.get(*role, name).is_some_and(|it| it.status == names::Status::Alive),
+        };
+        self.0.desk.rejoin(&rejoin).await.map_err(status)?;
+        tracing::info!(process = %identity, from = rejoin.request.address, "a member has rejoined the cell");
+        Ok(wire::RejoinResponse {
+            certificates: Some(self.0.certify(&authority, &identity, &request)?),
+            authority: authority.certificate_pem.clone(),
+            quorum_authority: self.0.quorum_authority(*role)?,
+            rotations: rotations.iter().map(Record::encode).collect(),
+        })
+    }
+}
+
+/// The certificate of the name that hosts join at. It is renewed while the process runs.
+pub(super) fn load_credentials(world: &World, home: &Home, certificates: &Certificates) -> anyhow::Result<Credentials> {
+    let credentials = Credentials::new(&home.join_certificate(world)?, &home.read_pki("authority.crt")?)?;
+    let issue = {
+        let world = world.clone();
+        let home = home.clone();
+        move || home.join_certificate(&world)
+    };
+    renew::start_renewal(world, "joining".to_owned(), &credentials, issue.clone());
+    let rotated = credentials.clone();
+    certificates.on_change(move || Ok(rotated.replace(&issue()?).map(drop)?));
+    Ok(credentials)
 }
 
 /// Serves unauthenticated peers at `listen`, a dedicated port.
@@ -97,12 +161,7 @@ pub async fn start(
             "only a control host that holds the authority's key can let others join: leave --join-listen out"
         );
     }
-    let issued = home.join_certificate(world)?;
-    let credentials = Credentials::new(&issued, &home.read_pki("authority.crt")?)?;
-    let (own, renewal_home) = (world.clone(), home.clone());
-    renew::start_renewal(world, "joining".to_owned(), &credentials, move || renewal_home.join_certificate(&own));
-    let (own, rotated_home, rotated) = (world.clone(), home.clone(), credentials.clone());
-    certificates.on_change(move || Ok(rotated.replace(&rotated_home.join_certificate(&own)?).map(drop)?));
+    let credentials = load_credentials(world, home, certificates)?;
     let routes = Routes::new(JoinServiceServer::new(join_server.clone())).prepare();
     let server = Server::new(ring, metrics, rpc::Limits { calls: UNAUTHENTICATED_CALLS_MAX }, routes);
     let refusing = server.clone();
@@ -155,6 +214,28 @@ impl Inner {
         authority.certify_named(&self.world, &EtcdUser { role, format }.to_string(), request).map_err(failed)
     }
 
+    /// The record of a certificate that `authority` issues now.
+    fn describe_grant(&self, authority: &pki::Authority) -> Result<GrantedCertificate, Status> {
+        Ok(GrantedCertificate {
+            expires: self.world.time().latest() + LEAF_VALID,
+            authority: pki::fingerprint(&authority.certificate_pem).map_err(failed)?,
+        })
+    }
+
+    /// Issues all certificates of a member.
+    fn certify(
+        &self,
+        authority: &pki::Authority,
+        identity: &Identity,
+        request: &CertificateRequest,
+    ) -> Result<wire::RenewResponse, Status> {
+        Ok(wire::RenewResponse {
+            certificate: authority.certify(&self.world, identity, request, LEAF_VALID).map_err(failed)?,
+            quorum_certificate: self.quorum_certificate(identity.role, Format::V2, request)?,
+            format_3_quorum_certificate: self.quorum_certificate(identity.role, Format::V3, request)?,
+        })
+    }
+
     fn identity(&self, role: Role, name: &str) -> Identity {
         self.home.identity(role, name)
     }
@@ -191,7 +272,13 @@ impl JoinService for JoinServer {
         let rotations = self.0.completed_rotations().await?;
         let authority = self.0.authority()?;
         let token = members::TokenHash::of(&params.secret);
-        let join = Join { token, role, name: params.name, key: certificate_request.key_hash() };
+        let join = Join {
+            token,
+            role,
+            name: params.name,
+            key: certificate_request.key_hash(),
+            certificate: self.0.describe_grant(&authority)?,
+        };
         let present = self.0.is_running(role, &join.name);
         let member = self.0.desk.join(&join, present).await.map_err(|error| {
             tracing::warn!(%from, role = %join.role, name = join.name, token = token.id(), %error, "a join was refused");
@@ -226,13 +313,30 @@ impl MembersService for JoinServer {
         let read = CertificateRequest::read(&request.into_inner().certificate_request);
         let read = read.map_err(|error| Status::invalid_argument(error.to_string()))?;
         let authority = self.0.authority()?;
-        self.0.desk.renew(peer.role, &peer.name, read.key_hash()).await.map_err(status)?;
         let identity = self.0.identity(peer.role, &peer.name);
-        let certificate = authority.certify(&self.0.world, &identity, &read, LEAF_VALID).map_err(failed)?;
-        let quorum_certificate = self.0.quorum_certificate(peer.role, Format::V2, &read)?;
-        let format_3_quorum_certificate = self.0.quorum_certificate(peer.role, Format::V3, &read)?;
+        let renewal = Renewal {
+            member: identity.to_string(),
+            key: read.key_hash(),
+            certificate: self.0.describe_grant(&authority)?,
+        };
+        self.0.desk.renew(&renewal).await.map_err(status)?;
+        let certificates = self.0.certify(&authority, &identity, &read)?;
+        // A store that is full, or that this role may not write, must not let certificates expire.
+        if let Err(error) = self.0.desk.record_renewal(&renewal).await {
+            tracing::warn!(process = %identity, %error, "the expiry of a member's certificate was not recorded");
+        }
         tracing::info!(process = %identity, "a member's certificate was renewed");
-        Ok(Response::new(wire::RenewResponse { certificate, quorum_certificate, format_3_quorum_certificate }))
+        Ok(Response::new(certificates))
+    }
+
+    async fn approve_members(
+        &self,
+        request: Request<wire::ApproveMembersRequest>,
+    ) -> Result<Response<wire::ApproveMembersResponse>, Status> {
+        let params = request.into_inner();
+        let selection = if params.all { Selection::All } else { Selection::Named(params.names) };
+        let members = self.0.desk.approve(&selection).await.map_err(status)?;
+        Ok(Response::new(wire::ApproveMembersResponse { members }))
     }
 
     async fn fetch_keys(

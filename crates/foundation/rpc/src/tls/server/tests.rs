@@ -13,12 +13,13 @@ use telemetry::metrics::Metrics;
 use telemetry::{Cx, Ring};
 use tokio::sync::Semaphore;
 use tonic::service::Routes;
+use world::clock_guard::ClockGuard;
 use world::os::OsHost;
 use world_sim::hurry::FastClock;
 
 use super::*;
-use crate::tls::TlsPeers;
-use crate::{Limits, Peers, Target, link_of};
+use crate::tls::{ServerDates, TcpProber, TlsPeers, connect_to_rejoin};
+use crate::{Limits, Peers, Prober, Target, link_of};
 
 /// Long enough for a machine that stalls for some seconds; a passing test does not wait for it.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -350,4 +351,63 @@ async fn server_with_another_key_than_required_is_refused() {
     fixture.call(&requiring(&fixture.certificate)).await.unwrap();
     let refused = fixture.call(&requiring(&issued)).await.unwrap_err();
     assert!(refused.message().contains("another key"), "{refused}");
+}
+
+#[tokio::test]
+async fn running_process_answers_a_probe_without_certificate() {
+    let fixture = Fixture::new().await;
+    assert!(TcpProber::new(&fixture.world).answers_tls(&fixture.target.endpoint, TIMEOUT).await);
+}
+
+#[tokio::test]
+async fn expired_certificate_reaches_only_the_rejoin_endpoint() {
+    let mut fixture = Fixture::new().await;
+    let listener = Listener::bind("127.0.0.1:0".parse().unwrap()).await.unwrap();
+    fixture.target.endpoint = listener.address().to_string();
+    let Fixture { world, authority, credentials, server, .. } = &fixture;
+    let name = "join.c.mainstay";
+    let load = |issued: &pki::IssuedCertificate| Credentials::new(issued, &authority.certificate_pem).unwrap();
+    let presented = load(&authority.issue_public(world, &[name.to_owned()]).unwrap());
+    let rejoin = RejoinEndpoint::new(name, server.clone(), &presented, credentials).unwrap();
+    listener.with_rejoin(Some(rejoin)).serve(world, server.clone(), credentials).unwrap();
+    let admin = identity(Role::Operator, "admin");
+    let expired = authority.issue_for(world, &admin, Duration::ZERO).unwrap();
+    let expired_server = authority.issue_named_for(world, "join", &[name.to_owned()], Duration::ZERO).unwrap();
+    fixture.hurry.while_waiting(world.sleep(Duration::from_secs(2))).await;
+
+    fixture.call(&fixture.admin()).await.unwrap();
+    assert!(!credentials.take_date_rejection());
+    let refused = fixture.call(&fixture.client(&expired)).await.unwrap_err();
+    assert!(refused.message().contains("clock") && credentials.take_date_rejection(), "{refused}");
+
+    // `Unauthenticated` is from the guard: the handshake has succeeded, and has granted no identity.
+    let connects = async |issued: &pki::IssuedCertificate, dates| {
+        let wire = connect_to_rejoin(world, &fixture.target.endpoint, name, &load(issued), dates).unwrap();
+        let cx = Cx::root(&fixture.ring, None, world.now() + TIMEOUT);
+        let refused = HealthServiceClient::new(wire.channel(&cx)).check(CheckRequest {}).await.unwrap_err();
+        refused.code() == tonic::Code::Unauthenticated
+    };
+    assert!(connects(&expired, ServerDates::Verified).await);
+    let foreign = Authority::create(world, "c.mainstay").unwrap().issue(world, &admin).unwrap();
+    assert!(!connects(&foreign, ServerDates::Verified).await);
+    presented.replace(&expired_server).unwrap();
+    assert!(!connects(&expired, ServerDates::Verified).await);
+    assert!(connects(&expired, ServerDates::Ignored).await);
+    credentials.revoked().set([x509_key(&expired)].into());
+    assert!(!connects(&expired, ServerDates::Ignored).await);
+}
+
+#[tokio::test]
+async fn clock_that_is_behind_revives_no_member_certificate() {
+    let mut fixture = Fixture::new().await;
+    let guard = ClockGuard::new(&fixture.world);
+    guard.accept(fixture.world.wall() + pki::LEAF_VALID * 2);
+    let listener = Listener::bind("127.0.0.1:0".parse().unwrap()).await.unwrap();
+    fixture.target.endpoint = listener.address().to_string();
+    listener.serve(&guard.world(), fixture.server.clone(), &fixture.credentials).unwrap();
+    let issued = fixture.authority.issue(&fixture.world, &identity(Role::Coordinator, "c")).unwrap();
+    fixture.call(&fixture.client(&issued)).await.unwrap_err();
+    fixture.call(&fixture.admin()).await.unwrap();
+    guard.confirm();
+    fixture.call(&fixture.client(&issued)).await.unwrap();
 }
