@@ -9,7 +9,9 @@
 mod admission;
 mod blobs;
 mod bootstrap;
+pub(crate) mod clocks;
 mod control;
+pub(crate) mod extension;
 mod faulty_driver;
 mod layout;
 mod member;
@@ -78,6 +80,8 @@ struct Machine {
 
 #[derive(Default)]
 struct ProcessTable {
+    /// The disks of the control hosts.
+    disks: BTreeMap<Daemon, Arc<SimDisk>>,
     processes: BTreeMap<Daemon, Process>,
     /// Processes that stay down until the whole cell is restarted.
     gone: BTreeSet<Daemon>,
@@ -136,6 +140,8 @@ pub struct Cell {
     pub damage: Mutex<crate::content::Damage>,
     /// The devices that the operator has declared.
     pub offers: Offers,
+    pub(crate) guards: clocks::Guards,
+    pub(crate) extension: Mutex<Option<extension::Extension>>,
     machines: Mutex<Vec<Machine>>,
     table: Mutex<ProcessTable>,
     rng: Mutex<Rng>,
@@ -197,6 +203,8 @@ impl Cell {
             machines: Mutex::new(machines.collect()),
             damage: Mutex::default(),
             offers: Offers::default(),
+            guards: clocks::Guards::default(),
+            extension: Mutex::default(),
             table: Mutex::default(),
             rng: Mutex::new(Rng::new(exec.seed(), "cell")),
             exec: exec.clone(),
@@ -211,6 +219,7 @@ impl Cell {
 
     /// Ends everything, which breaks the reference cycles between the network and its listeners.
     pub fn end(&self) {
+        *self.extension.lock() = None;
         *self.views.auditor.lock() = None;
         self.exec.end();
         self.net.end();
@@ -272,7 +281,12 @@ impl Cell {
         let cell = Arc::clone(self);
         let (process, main): (Process, BoxFuture<'static, String>) = match daemon {
             Daemon::Store | Daemon::Api(_) | Daemon::Coordinator(_) | Daemon::Scheduler | Daemon::Liveness(_) => {
-                let (process, world) = self.exec.process(&name, &SimDisk::new(self.exec.seed(), &name));
+                let disk = Arc::clone(
+                    self.table.lock().disks.entry(daemon).or_insert_with(|| SimDisk::new(self.exec.seed(), &name)),
+                );
+                disk.crash();
+                let (process, world) = self.exec.process(&name, &disk);
+                let world = self.guards.resume(daemon, &world).world();
                 (process, Box::pin(control::run(cell, daemon, process, world)))
             }
             Daemon::Agent(number) => {

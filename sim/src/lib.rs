@@ -23,6 +23,7 @@ pub mod allocator;
 pub mod audit_trail;
 pub mod cell;
 pub mod churn;
+mod clocks;
 pub mod content;
 pub mod epochs;
 pub mod forecast;

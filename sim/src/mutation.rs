@@ -45,6 +45,9 @@ pub fn hunt(bug: Bug) -> Option<Detection> {
         let mut scenarios = Scenario::STORMS.into_iter().chain([Scenario::LostLog]);
         scenarios.find_map(|scenario| by_storm(bug, scenario, seeds.clone()))
     };
+    if matches!(bug, Bug::ExpiresByWallClock | Bug::ScheduleStaysAhead | Bug::SweepRevocationsByWallClock) {
+        return by_storm(bug, Scenario::Clocks, FEW.start..MORE.end);
+    }
     if let Some(found) = only_in(bug).and_then(single) {
         return Some(found);
     }

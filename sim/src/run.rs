@@ -20,6 +20,8 @@ pub enum Scenario {
     /// The same where each control role has processes of its own: two with the API, two coordinators, two liveness
     /// instances. Coordinators also die permanently or are partitioned, so that the other has to take over.
     Apart,
+    /// Wall clocks drift and jump, on running and on booting hosts, and the cell is off for over a year.
+    Clocks,
     /// Each node of a random cell is fenced, and the result is compared with its forecast.
     Forecast,
     /// An agent's log is lost while its guests run.
@@ -38,7 +40,8 @@ impl Scenario {
     pub const STORMS: [Scenario; 2] = [Scenario::Churn, Scenario::Apart];
 
     /// All that must pass.
-    pub const ALL: [Scenario; 6] = [
+    pub const ALL: [Scenario; 7] = [
+        Scenario::Clocks,
         Scenario::Forecast,
         Scenario::Outages,
         Scenario::Churn,
@@ -53,6 +56,7 @@ impl Scenario {
             Scenario::Churn => "churn",
             Scenario::Apart => "apart",
             Scenario::LostLog => "lost-log",
+            Scenario::Clocks => "clocks",
             Scenario::Forecast => "forecast",
             Scenario::Outages => "outages",
             Scenario::Overload => "overload",
@@ -71,11 +75,11 @@ impl Scenario {
             }
             Scenario::Churn | Scenario::LostLog => Shape::Together,
             Scenario::Overload | Scenario::Unprotected if seed.is_multiple_of(2) => Shape::Together,
-            Scenario::Apart | Scenario::Outages | Scenario::Overload | Scenario::Unprotected => {
+            Scenario::Apart | Scenario::Clocks | Scenario::Outages | Scenario::Overload | Scenario::Unprotected => {
                 Shape::Apart { apis: 2, coordinators: 2, instances: 2 }
             }
         };
-        if matches!(self, Scenario::Outages) {
+        if matches!(self, Scenario::Outages | Scenario::Clocks) {
             return Size { control, agents: 3, nodes: 1, bucket: false, upgraded: true, large };
         }
         Size { control, agents: 2, nodes: 2, bucket: matches!(self, Scenario::Apart), upgraded: large, large }
@@ -120,6 +124,7 @@ pub fn scenario(kind: Scenario, seed: u64, bug: Option<Bug>, echo: bool) -> Repo
     let exec = Exec::new(seed, echo);
     let (cell, exited) = Cell::new(&exec, kind.size(seed));
     let limits = match bug {
+        _ if kind == Scenario::Clocks => Limits { nanos: u64::MAX, ..LIMITS },
         _ if cell.size.large => LIMITS_LARGE,
         Some(_) => LIMITS_PLANTED,
         None => LIMITS,
@@ -129,6 +134,7 @@ pub fn scenario(kind: Scenario, seed: u64, bug: Option<Bug>, echo: bool) -> Repo
         match kind {
             Scenario::Churn | Scenario::Apart => churn::run(again, exited).await,
             Scenario::Outages => crate::sweep::script::outages::random::run(again, exited).await,
+            Scenario::Clocks => crate::clocks::run(again).await,
             Scenario::Forecast => forecast::run(again).await,
             Scenario::LostLog => lost::run(again, exited).await,
             Scenario::Overload => overload::run(again, exited, Protection::On).await,

@@ -17,6 +17,7 @@ use crate::{cloud_image, debian_vm, host_image, paths, qemu};
 const CELL: &[&str] = &[
     "ca-certificates",
     "haproxy",
+    "libfaketime",
     "iproute2",
     "ipxe-qemu",
     "nftables",

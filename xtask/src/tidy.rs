@@ -4,6 +4,7 @@
 //! not only the first. Exceptions are listed beside their rule, each with a reason, and an unused exception is a
 //! violation too.
 
+mod clocks;
 mod cycles;
 mod dependencies;
 mod dispatch;
@@ -42,6 +43,7 @@ fn violations() -> anyhow::Result<Vec<String>> {
         files::check(&sources),
         words::check(&sources),
         vocabulary::check(&sources),
+        clocks::check(&sources),
         cycles::check(&sources),
         dispatch::check(&sources),
         methods::check(&sources),

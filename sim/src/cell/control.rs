@@ -28,6 +28,7 @@ use world::World;
 
 use super::blobs::ProcessDir;
 use super::bootstrap::{PROJECT, caller};
+use super::extension::ProcessParts;
 use super::member::{self, Member};
 use super::views::Auditor;
 use super::web::ProcessWeb;
@@ -221,6 +222,18 @@ impl ControlProcess {
             routes = routes.add_service(servers::blobs::pack_service(images));
             routes = routes.add_service(images::exchange::service(images));
             routes = routes.add_service(images::verify::rpc::service(images));
+        }
+        if let Some(extend) = &*cell.extension.lock() {
+            let parts = ProcessParts {
+                daemon: *daemon,
+                own: cell.size.control.identity(*daemon),
+                ring: Arc::clone(ring),
+                view: Arc::clone(&view),
+                peers: Arc::clone(peers),
+                directory: Arc::clone(directory),
+                owners: owners.clone(),
+            };
+            routes = extend(parts, routes);
         }
         server.started(routes.prepare());
         if self.plays(Role::Coordinator) {

@@ -9,6 +9,7 @@ use store::conformance::Fault as StoreFault;
 
 use super::{Storm, rng_for};
 use crate::cell::Daemon;
+use crate::cell::clocks;
 use crate::disk::DiskFault;
 use crate::net::faults::Quirk;
 use crate::rng::Rng;
@@ -51,8 +52,6 @@ const VERY_LATE_US: (u64, u64) = (1_000, 3 * 24 * 3600 * 1_000_000);
 const SLOW_US: (u64, u64) = (100_000, 5_000_000);
 /// How long a hypervisor is broken: mostly long enough for its node to be excluded from scheduling.
 const BROKEN_US: (u64, u64) = (500_000, 8_000_000);
-/// The maximum skew of wall clocks.
-const SKEW_US: i64 = 2 * 3600 * 1_000_000;
 
 /// Injects faults until the storm is over.
 pub(super) async fn run(storm: Arc<Storm>) {
@@ -290,12 +289,8 @@ fn disk(storm: &Storm, rng: &mut Rng, agents: usize) {
 }
 
 fn skew(storm: &Storm, rng: &mut Rng) {
-    let names: Vec<String> = storm.cell.daemons().iter().map(Daemon::to_string).collect();
-    let name = rng.pick(&names).clone();
-    let most = u64::try_from(2 * SKEW_US).unwrap_or(0);
-    let micros = i64::try_from(rng.below(most)).unwrap_or(0) - SKEW_US;
-    note(storm, &name, &format!("the wall clock jumps to {micros} us off"));
-    storm.cell.exec.skew_wall(&name, micros);
+    let daemon = *rng.pick(&storm.cell.daemons());
+    clocks::set_error(&storm.cell.exec, daemon, clocks::draw_error(rng), rng);
 }
 
 fn end_guest(storm: &Storm, rng: &mut Rng) {

@@ -8,7 +8,7 @@ mod create;
 mod data;
 mod dedicated;
 mod devices;
-mod disks;
+pub(crate) mod disks;
 mod firmware;
 mod many_volumes;
 mod nfs;

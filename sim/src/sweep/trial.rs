@@ -330,7 +330,7 @@ async fn play(
 }
 
 /// Waits until the cell is idle. On timeout, returns the unfinished items.
-pub(super) async fn wait_idle(cell: &Cell) -> Result<(), Vec<String>> {
+pub(crate) async fn wait_idle(cell: &Cell) -> Result<(), Vec<String>> {
     let start = cell.outside.now();
     let mut polls = 0;
     loop {

@@ -5,6 +5,7 @@
 
 mod buckets;
 mod chaos;
+mod clocks;
 mod distributions;
 mod hardware;
 mod installed;

@@ -47,7 +47,7 @@ impl Sub for Mono {
 ///
 /// Any such clock can be wrong, so timestamps have neither an order nor a difference. Measure durations with [`Mono`], and decide
 /// about expiry with [`TimeBounds`](crate::TimeBounds). `docs/clocks.md` lists every exception.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Wall(u64);
 
 impl Wall {

@@ -75,11 +75,19 @@ pub(crate) struct State {
     /// Paused processes, with their runnable tasks.
     paused: BTreeMap<Process, Vec<u64>>,
     pub(crate) hook: Option<points::Hook>,
-    /// The wall clock skew in microseconds, by process name.
-    skews: BTreeMap<String, i64>,
+    /// The wrong wall clocks, by process name.
+    skews: BTreeMap<String, Skew>,
     next_process: u64,
     lines: Vec<String>,
     echo: bool,
+}
+
+/// The error of a wall clock.
+struct Skew {
+    micros: i64,
+    drift_ppm: i64,
+    /// The simulated time at which the error was `micros`.
+    since: u64,
 }
 
 struct ProcessState {
@@ -220,11 +228,20 @@ impl Exec {
 
     /// Skews the wall clock of the processes named `name` by `micros`.
     pub fn skew_wall(&self, name: &str, micros: i64) {
-        self.inner.state.lock().skews.insert(name.to_owned(), micros);
+        self.drift_wall(name, micros, 0);
+    }
+
+    /// The same, and the clock then gains `drift_ppm` microseconds a second.
+    pub fn drift_wall(&self, name: &str, micros: i64, drift_ppm: i64) {
+        let skew = Skew { micros, drift_ppm, since: self.now() };
+        self.inner.state.lock().skews.insert(name.to_owned(), skew);
     }
 
     fn wall_skew(&self, name: &str) -> i64 {
-        self.inner.state.lock().skews.get(name).copied().unwrap_or(0)
+        let state = self.inner.state.lock();
+        state.skews.get(name).map_or(0, |skew| {
+            skew.micros + ((state.now - skew.since) / 1_000_000).cast_signed() * skew.drift_ppm / 1000
+        })
     }
 
     /// Advances all clocks at once, as if every process had been paused. Timers that fall into `idle` fire at its end.

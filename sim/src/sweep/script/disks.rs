@@ -112,7 +112,7 @@ async fn the_snapshot(control: &Control) -> Result<String, AcceptError> {
 }
 
 /// Creates the volume, which needs no operation.
-pub(super) async fn create(cell: &Cell) {
+pub(crate) async fn create(cell: &Cell) {
     create_in(cell, None).await;
 }
 

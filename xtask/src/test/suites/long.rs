@@ -115,6 +115,13 @@ pub(super) const SUITES: &[Suite] = &[
         run: || Tests::select(&["patience::"])?.run(),
     },
     Suite {
+        name: "clocks",
+        description: "real processes whose clocks are wrong by minutes to a year, and long shutdowns",
+        files: &["tests/tests/suites/clocks"],
+        prepare: || Ok(()),
+        run: || Tests::select(&["clocks::"])?.run(),
+    },
+    Suite {
         name: "guests",
         description: "real guests under node faults and power loss",
         files: &["tests/tests/suites/machines"],

@@ -42,6 +42,13 @@ pub(super) const CHECKS: &[Suite] = &[
         run: || Tests::select(&["rig::"])?.run(),
     },
     Suite {
+        name: "clocks",
+        description: "real processes whose clocks are wrong by a year",
+        files: &["tests/tests/suites/clocks"],
+        prepare: || Ok(()),
+        run: || Tests::select(&["clocks::wrong_by_a_year"])?.run(),
+    },
+    Suite {
         name: "guests",
         description: "real guests under node faults and power loss",
         files: &["tests/tests/suites/machines"],
