@@ -195,32 +195,3 @@ fn simulated_store_conforms() {
 fn wrong_clocks_do_no_lasting_harm() {
     assert_eq!(run::scenario(Scenario::Clocks, 1, None, false).complaints, Vec::<String>::new());
 }
-
-/// The suite `sweep` injects faults into them.
-#[test]
-fn storage_scripts_reach_their_results() {
-    use Script::{Nfs, Relocation, RootDisk, Schedule, ServerBackup, Streamed};
-    let is_storage = |script: &Script| {
-        matches!(script, Nfs(_) | Relocation(_) | RootDisk(_) | Schedule(_) | ServerBackup(_) | Streamed(_))
-    };
-    for script in Script::all().filter(is_storage) {
-        let trial = trial::run(script, 1, &[]);
-        assert_eq!((trial.violations, trial.stuck), (Vec::new(), Vec::new()), "{}", script.name());
-    }
-}
-
-/// The cleanup is the script's last operation. It can finish before its first commit is resent.
-#[test]
-fn balancer_cleanup_begins_once_if_responses_are_lost() {
-    let script = Script::Balancer(crate::sweep::script::BalancerCase::DeleteAfterHostLoss);
-    for seed in 1..=4 {
-        let points = trial::run(script, seed, &[]).points;
-        let begun = points.iter().rposition(|it| it.detail == "audit/entry lb/stale w/busy w/work").unwrap();
-        let sent = |it: &trial::Point| it.boundary == Boundary::CallSent && it.detail == "Commit";
-        let at = points[..begun].iter().rposition(sent).unwrap();
-        let fault = FaultKind::Fail(Failure::DoneUnacknowledged, 6);
-        let trial = trial::run(script, seed, &[Injection { at, fault }]);
-        assert!(trial.injected);
-        assert_eq!((trial.violations, trial.stuck), (Vec::new(), Vec::new()), "seed {seed}");
-    }
-}

@@ -9,7 +9,7 @@ use std::sync::{Mutex, RwLock, mpsc};
 use anyhow::{Context, ensure};
 
 use super::count::{self, Count};
-use super::suites::LONG_TARGETS;
+use super::suites::{LONG_TARGETS, SLOW_CELL_TESTS};
 use crate::build::{self, Executable};
 use crate::run;
 
@@ -75,6 +75,10 @@ impl Runner<'_> {
             run::command(&executable.path)
         };
         command.args(["--skip", TIDY_TEST]).args(self.test_args).stdin(Stdio::null());
+        // A test that is selected by name runs in any case.
+        if self.test_args.is_empty() {
+            command.args(SLOW_CELL_TESTS.iter().flat_map(|name| ["--skip", name]));
+        }
         command.current_dir(&executable.package).env("CARGO_MANIFEST_DIR", &executable.package);
         let (count, status) = if lane == Lane::Exclusive {
             count::streamed(&mut command)?

@@ -23,6 +23,17 @@ use crate::{build, packages, paths, run};
 
 /// The test targets with `test = false` in a `Cargo.toml`.
 pub(super) const LONG_TARGETS: &[&str] = &["suites", "simulations", "real_guest", "kernel", "balancer_rate"];
+
+/// The tests of whole cells that take the most CPU time. The suite `slow-cells` runs them instead of the gate.
+pub(super) const SLOW_CELL_TESTS: [&str; 7] = [
+    "guests::volumes::",
+    "guests::released::",
+    "guests::local_disks::",
+    "guests::iso_install::",
+    "every_route::wrong_types",
+    "every_route::bad_paths",
+    "every_route::bad_headers",
+];
 /// The seed of all random choices, unless `MAINSTAY_SEED` has another.
 const DEFAULT_SEED: u64 = 1;
 const SEED_VARIABLE: &str = "MAINSTAY_SEED";

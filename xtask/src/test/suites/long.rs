@@ -122,6 +122,13 @@ pub(super) const SUITES: &[Suite] = &[
         run: || Tests::select(&["clocks::"])?.run(),
     },
     Suite {
+        name: "slow-cells",
+        description: "the disks of real guests, and bad input to every route",
+        files: &["tests/tests/cell"],
+        prepare: || Ok(()),
+        run: || Tests::select_in("cell", &super::SLOW_CELL_TESTS)?.run(),
+    },
+    Suite {
         name: "guests",
         description: "real guests under node faults and power loss",
         files: &["tests/tests/suites/machines"],

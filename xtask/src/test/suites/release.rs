@@ -49,6 +49,13 @@ pub(super) const CHECKS: &[Suite] = &[
         run: || Tests::select(&["clocks::wrong_by_a_year"])?.run(),
     },
     Suite {
+        name: "slow-cells",
+        description: "the disks of real guests, and bad input to every route",
+        files: &["tests/tests/cell"],
+        prepare: || Ok(()),
+        run: || Tests::select_in("cell", &super::SLOW_CELL_TESTS)?.run(),
+    },
+    Suite {
         name: "guests",
         description: "real guests under node faults and power loss",
         files: &["tests/tests/suites/machines"],
