@@ -53,6 +53,8 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const SETTLING: Duration = Duration::from_secs(30);
 /// Afterwards nothing may be written for this long: longer than the delay of any message.
 const IDLE: Duration = Duration::from_secs(4 * 24 * 3600);
+/// Within this time the scrub records the replicas from before the upgrade was finished.
+const FIRST_SCRUB: Duration = Duration::from_secs(660);
 /// The configured number of replicas of a blob, if there are enough locations.
 const COPIES: usize = 2;
 /// One in this many storms is slow, so that long-running activities finish within it.
@@ -173,6 +175,7 @@ pub async fn run(cell: Arc<Cell>, mut exited: tokio::sync::mpsc::UnboundedReceiv
         let counts = *storm.counts.lock();
         return (complaints, counts);
     }
+    world.sleep(FIRST_SCRUB).await;
     let before = cell.store.revision();
     world.sleep(IDLE).await;
     let after = cell.store.revision();
