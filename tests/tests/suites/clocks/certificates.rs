@@ -113,6 +113,7 @@ fn node_that_renewed_at_a_wrong_issuer_recovers_unaided() {
     hosts.clocks().set_all(40 * DAY);
     // Otherwise the new certificate would cover the real time too.
     hosts.operator("first", &["clock", "confirm"]);
+    wait_for_problems(&hosts, "clock-jump", &[]);
     restart(&mut hosts, &["n1"]);
     wait_for_renewal(&hosts, old);
     let postdated = read_validity(hosts.home("n1/pki/agent-n1.crt"));

@@ -1,6 +1,8 @@
 //! Opens the store of a process: embedded in it, served by another process, or on etcd.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::{Context, bail};
 use pki::Role;
@@ -11,11 +13,15 @@ use store_admin::space::Backend;
 
 use super::base::Base;
 use crate::home::StoredAt;
+use crate::process::clock_comparison::{ClockComparison, RejoinClient};
 use crate::process::space::{EtcdBackend, LocalBackend, RemoteBackend};
 use crate::process::{etcd_store, logs, metrics};
 
 /// The file of the embedded store, in the home.
 pub(super) const FILE: &str = "store/cell.db";
+const CLOCK_POLL: Duration = Duration::from_secs(5);
+/// After a correction, certificates are replaced and sessions resume within this many polls.
+const POLLS_AFTER_CORRECTION: u32 = 4;
 
 /// An open store.
 pub(super) struct OpenStore {
@@ -51,6 +57,9 @@ pub(super) async fn open(base: &Base) -> anyhow::Result<OpenStore> {
         StoredAt::Embedded => {
             let peers = Arc::clone(&base.membership.peers);
             let store = store_remote::RemoteStore::new(peers, Target::any(Role::Store), &base.ring);
+            if plan.home.cell.joined.is_some() {
+                Box::pin(wait_for_clocks(base, &store)).await;
+            }
             Ok(OpenStore {
                 store: Arc::new(store.clone()),
                 engine: None,
@@ -70,6 +79,30 @@ pub(super) async fn open(base: &Base) -> anyhow::Result<OpenStore> {
             let backend = Arc::new(EtcdBackend::new(world, &store));
             Ok(OpenStore { store: Arc::new(store.clone()), engine: None, etcd: Some(store), backend, publishes })
         }
+    }
+}
+
+/// Waits while a wrong clock keeps this host from the store. Each comparison lets the other hosts report that.
+async fn wait_for_clocks(base: &Base, store: &dyn Store) {
+    let client = RejoinClient {
+        ring: Arc::clone(&base.ring),
+        cell: base.plan.home.cell.name.clone(),
+        credentials: base.credentials.clone(),
+    };
+    let endpoints: BTreeSet<String> = base.plan.bootstrap.iter().map(|target| target.endpoint.clone()).collect();
+    let mut polls_left = 0;
+    while store_format::mark::check(store).await.is_err() {
+        let answers = client.compare_all(&endpoints).await;
+        match answers.iter().find(|it| it.skew() >= pki::CLOCK_SKEW_MAX).and_then(ClockComparison::describe_skew) {
+            Some(skew) => {
+                tracing::error!("waiting for the store: {skew}; check NTP with `timedatectl`");
+                polls_left = POLLS_AFTER_CORRECTION;
+            }
+            // The caller's own check reports any other cause.
+            None if polls_left == 0 => return,
+            None => polls_left -= 1,
+        }
+        base.world.sleep(CLOCK_POLL).await;
     }
 }
 
