@@ -314,6 +314,18 @@ impl Cell {
         );
     }
 
+    /// Restarts the processes that exit by themselves, as their units would.
+    pub(crate) fn supervise(self: &Arc<Self>, mut exited: mpsc::UnboundedReceiver<Daemon>) {
+        let supervised = Arc::clone(self);
+        self.outside.spawn("supervisor", async move {
+            while let Some(daemon) = exited.recv().await {
+                supervised.kill(daemon);
+                supervised.outside.sleep(std::time::Duration::from_secs(1)).await;
+                supervised.start(daemon);
+            }
+        });
+    }
+
     /// Ends `daemon` as `kill -9` and a power cut together would. Returns whether it was running.
     pub fn kill(&self, daemon: Daemon) -> bool {
         let (process, handles) = {

@@ -17,6 +17,7 @@ use bytes::Bytes;
 use identity::Identity;
 use servers::{NewReservation, Reservation};
 use telemetry::Cx;
+use tokio::sync::mpsc::UnboundedReceiver;
 use volumes::{Change, ResourceKind, VolumeRecord};
 
 use crate::cell::{Answer, Cell, Daemon, FLAVOR, PROJECT, caller, clocks};
@@ -36,7 +37,8 @@ const DAY: Duration = Duration::from_secs(86_400);
 const CATCH_UP: Duration = Duration::from_secs(330);
 
 /// Runs the scenario up to its first violation.
-pub(crate) async fn run(cell: Arc<Cell>) -> (Vec<String>, Counts) {
+pub(crate) async fn run(cell: Arc<Cell>, exited: UnboundedReceiver<Daemon>) -> (Vec<String>, Counts) {
+    cell.supervise(exited);
     let result = async {
         let mut run = Run::prepare(cell).await?;
         for round in 0..ROUNDS {

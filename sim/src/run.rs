@@ -134,7 +134,7 @@ pub fn scenario(kind: Scenario, seed: u64, bug: Option<Bug>, echo: bool) -> Repo
         match kind {
             Scenario::Churn | Scenario::Apart => churn::run(again, exited).await,
             Scenario::Outages => crate::sweep::script::outages::random::run(again, exited).await,
-            Scenario::Clocks => crate::clocks::run(again).await,
+            Scenario::Clocks => crate::clocks::run(again, exited).await,
             Scenario::Forecast => forecast::run(again).await,
             Scenario::LostLog => lost::run(again, exited).await,
             Scenario::Overload => overload::run(again, exited, Protection::On).await,

@@ -34,15 +34,8 @@ const PROBES_FOR_RECOVERY: u64 = 9;
 const POWERED_OFF: &str = "powered-off";
 
 /// Runs the scenario to its end, and returns the violations.
-pub(crate) async fn run(cell: Arc<Cell>, mut exited: UnboundedReceiver<Daemon>) -> (Vec<String>, Counts) {
-    let supervised = Arc::clone(&cell);
-    cell.outside.spawn("supervisor", async move {
-        while let Some(daemon) = exited.recv().await {
-            supervised.kill(daemon);
-            supervised.outside.sleep(Duration::from_secs(1)).await;
-            supervised.start(daemon);
-        }
-    });
+pub(crate) async fn run(cell: Arc<Cell>, exited: UnboundedReceiver<Daemon>) -> (Vec<String>, Counts) {
+    cell.supervise(exited);
     cell.daemons().into_iter().for_each(|daemon| cell.start(daemon));
     let oracle = Mutex::new(Oracle::default());
     assert_eq!(trial::wait_idle(&cell).await, Ok(()));
