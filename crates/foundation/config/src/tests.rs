@@ -340,7 +340,8 @@ fn refused_keys_travel_with_the_configuration() {
             .await
             .unwrap();
         let key = pki::KeyHash([3; 32]);
-        let join = members::Join { token: invite.hash(), role: pki::Role::Agent, name: "n1".into(), key };
+        let certificate = members::GrantedCertificate { expires: world::Wall::default(), authority: [0; 32] };
+        let join = members::Join { token: invite.hash(), role: pki::Role::Agent, name: "n1".into(), key, certificate };
         desk.join(&join, false).await.unwrap();
         let by = "operator/admin".to_owned();
         let removal = members::Removal { role: pki::Role::Agent, name: "n1".into(), by, force: false };

@@ -87,7 +87,16 @@ fn offline_processes_block_unless_recorded_as_new() {
     world_sim::run(async {
         let cell = Cell::open().await;
         let (key, token) = (KeyHash([1; 32]), TokenHash([2; 32]));
-        cell.put(&Member { role: Role::Control, name: "c3".into(), key, joined: Wall::from_micros(1), token }).await;
+        cell.put(&Member {
+            role: Role::Control,
+            name: "c3".into(),
+            key,
+            joined: Wall::from_micros(1),
+            token,
+            certificate: None,
+            request: None,
+        })
+        .await;
         cell.coordinator_starts("founder").await;
         let node = |name| Node { endpoint: "there".into(), ..Node::new(name, ProviderId::random(&world_sim::world())) };
         cell.put(&Node { release: "0.1.0".into(), ..node("n1") }).await;
