@@ -18,6 +18,8 @@ use world::{Mono, Wall};
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// A later answer would not be within the guard's tolerance.
 const ANSWER_WAIT_MAX: Duration = Duration::from_secs(2);
+/// A virtual machine steps its clock by less after a snapshot or a migration, which must not fail `status --check` for an hour.
+const WARNED_JUMP_MIN: Duration = Duration::from_secs(600);
 /// Shorter shutdowns are routine, and delay expiry by too little to mention.
 const REPORTED_SHUTDOWN_MIN: Duration = Duration::from_secs(6 * 3600);
 
@@ -99,7 +101,9 @@ pub fn find_problem(state: &ClockState) -> Option<(ProblemKind, String)> {
              time is right, run `mainstay clock confirm` there",
             describe(ahead.max(behind))
         );
-        return Some((ProblemKind::ClockJump, text));
+        let kind =
+            if ahead.max(behind) > WARNED_JUMP_MIN { ProblemKind::ClockJump } else { ProblemKind::ClockUnconfirmed };
+        return Some((kind, text));
     }
     let gap = time.estimate().apparent_since(time.expected());
     (gap > if state.was_off { REPORTED_SHUTDOWN_MIN } else { REPORTED_JUMP_MIN }).then(|| {
@@ -107,4 +111,19 @@ let text = format!("its clock has advanced by {} while it was stopped, so expire
              right, run `mainstay clock confirm` there", describe(gap), describe(state.probation_left()));
 (ProblemKind::ClockUnconfirmed, text)
 })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_large_jump_is_a_warning() {
+        let kinds = [30, 120, -120, 3600, -3600].map(|seconds| {
+            let state =
+                ClockState { offset_ns: seconds * 1_000_000_000, ..ClockState::confirmed(Wall::from_micros(1 << 50)) };
+            find_problem(&state).map_or("", |(kind, _)| kind.name())
+        });
+        assert_eq!(kinds, ["", "clock-unconfirmed", "clock-unconfirmed", "clock-jump", "clock-jump"]);
+    }
 }

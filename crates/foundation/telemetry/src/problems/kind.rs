@@ -102,7 +102,7 @@ kinds! {
     ApiCertificateInvalid "api-certificate-invalid" Warning "The files of the API's certificate are refused or incomplete."
     ClockSkew "clock-skew" Warning "The clock of a host differs from that of the control hosts."
     ClockJump "clock-jump" Warning "The clock of a control host has jumped."
-    ClockUnconfirmed "clock-unconfirmed" Notice "Expiry waits, because a control host was off or has started with a later clock."
+    ClockUnconfirmed "clock-unconfirmed" Notice "Expiry waits after a shutdown or a small jump of a clock."
     ReplicasMissing "replicas-missing" Warning "An image or a volume backup has too few replicas."
     DataMissing "data-missing" Critical "The data of an image, a volume backup or a volume cannot be read."
     VolumeExportFailing "volume-export-failing" Critical "A node cannot serve a volume to a server on another node."
