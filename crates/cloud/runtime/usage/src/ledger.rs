@@ -145,7 +145,8 @@ impl Ledger {
 
     /// The usage of each project that has any between `from` and `until`.
     pub(crate) fn totals(mut self, from: Wall, until: Wall) -> Vec<ProjectUsage> {
-        let (from, until) = (from.as_micros(), until.later(from).as_micros());
+        let until = until.later(from).as_micros();
+        let from = from.as_micros();
         self.samples.sort_unstable_by_key(|sample| (sample.resource, sample.revision, sample.is_change));
         let mut sums: BTreeMap<(u32, ResourceType), Sums> = BTreeMap::new();
         for history in self.samples.chunk_by(|one, other| one.resource == other.resource) {

@@ -137,7 +137,8 @@ impl Reading<'_> {
     /// Reads the month's entries, and later ones up to the first complete inventory. The month has none if the cell was
     /// stopped or empty. If no later month has one either, the current state stands in.
     async fn read_month(&mut self, view: &View, month: Month, now: Wall) -> Result<(), rpc::Error> {
-        let (mut since, mut last) = (month.start().before(CLOCK_SKEW), month);
+        let mut since = month.start().before(CLOCK_SKEW);
+        let mut last = month;
         loop {
             let until = last.end() + CLOCK_SKEW;
             self.scan(since, until).await?;
