@@ -1,4 +1,4 @@
-# Prometheus alert rules for Mainstay; see monitoring.md in the manual.
+# Prometheus alert rules for Mainstay; see operator/monitoring.md in the manual.
 # Every control host reports the whole cell, so each rule aggregates. The label `cell` comes from service discovery.
 groups:
   - name: mainstay
@@ -14,7 +14,7 @@ groups:
         annotations:
           summary: "Tenants are affected: {{ $labels.kind }} {{ $labels.subject }}"
           description: "It does not serve, because of the cell. `mainstay status` begins with its name, project, cause and fix."
-          runbook_url: "file:///usr/share/doc/mainstay/troubleshooting.md#{{ $labels.kind }}"
+          runbook_url: "file:///usr/share/doc/mainstay/operator/troubleshooting.md#{{ $labels.kind }}"
 
       - alert: MainstayControlPlaneUnreachable
         expr: |
@@ -26,7 +26,7 @@ groups:
         annotations:
           summary: "No control host of the cell {{ $labels.cell }} delivers metrics"
           description: "All control hosts are down, or Prometheus cannot reach them or is refused. Other problems go unnoticed."
-          runbook_url: "file:///usr/share/doc/mainstay/troubleshooting.md#metrics-are-missing"
+          runbook_url: "file:///usr/share/doc/mainstay/operator/troubleshooting.md#metrics-are-missing"
 
       - alert: MainstayScrapeFailing
         expr: |
@@ -39,7 +39,7 @@ groups:
         annotations:
           summary: "Prometheus cannot scrape {{ $labels.process }}"
           description: "The process is down, or its metrics port is blocked. Prometheus' list of targets shows the error."
-          runbook_url: "file:///usr/share/doc/mainstay/troubleshooting.md#metrics-are-missing"
+          runbook_url: "file:///usr/share/doc/mainstay/operator/troubleshooting.md#metrics-are-missing"
 
       # A partitioned control host reports every node as down, so a node that another one sees does not count.
       - alert: MainstayNodeDown
@@ -52,7 +52,7 @@ groups:
         annotations:
           summary: "Node {{ $labels.node }} is down"
           description: "Its agent is not running, or does not answer. `mainstay status` shows the evidence and the affected servers."
-          runbook_url: "file:///usr/share/doc/mainstay/troubleshooting.md#node-down"
+          runbook_url: "file:///usr/share/doc/mainstay/operator/troubleshooting.md#node-down"
 
       - alert: MainstayNodeCannotStartGuests
         expr: |
@@ -65,7 +65,7 @@ groups:
         annotations:
           summary: "Node {{ $labels.node }} cannot start guests"
           description: "Its self-check fails, so it gets no new servers. `mainstay status` shows QEMU's error."
-          runbook_url: "file:///usr/share/doc/mainstay/troubleshooting.md#node-cannot-start-guests"
+          runbook_url: "file:///usr/share/doc/mainstay/operator/troubleshooting.md#node-cannot-start-guests"
 
       - alert: MainstayEtcdMemberDown
         expr: |
@@ -76,7 +76,7 @@ groups:
         annotations:
           summary: "The etcd member {{ $labels.member }} is down"
           description: "A control host gets no answer from it. The cell accepts no changes without a majority of the members."
-          runbook_url: "file:///usr/share/doc/mainstay/troubleshooting.md#etcd-member-down"
+          runbook_url: "file:///usr/share/doc/mainstay/operator/troubleshooting.md#etcd-member-down"
 
       - alert: MainstayCriticalProblem
         expr: |
@@ -89,7 +89,7 @@ groups:
         annotations:
           summary: "{{ $labels.kind }}: {{ $labels.subject }}"
           description: "Tenants are affected, or one more failure would affect them. `mainstay status` shows the cause and the fix."
-          runbook_url: "file:///usr/share/doc/mainstay/troubleshooting.md#{{ $labels.kind }}"
+          runbook_url: "file:///usr/share/doc/mainstay/operator/troubleshooting.md#{{ $labels.kind }}"
 
       - alert: MainstayProblem
         expr: |
@@ -100,7 +100,7 @@ groups:
         annotations:
           summary: "{{ $labels.kind }}: {{ $labels.subject }}"
           description: "It needs a repair, but not at once. `mainstay status` shows the cause and the fix."
-          runbook_url: "file:///usr/share/doc/mainstay/troubleshooting.md#{{ $labels.kind }}"
+          runbook_url: "file:///usr/share/doc/mainstay/operator/troubleshooting.md#{{ $labels.kind }}"
 
       - alert: MainstayCapacityLow
         expr: |
@@ -112,4 +112,4 @@ groups:
         annotations:
           summary: "{{ $value | humanizePercentage }} of {{ $labels.class }} is allocated in the zone {{ $labels.zone }}"
           description: "New servers may find no host, and the servers of a failed node may not fit elsewhere."
-          runbook_url: "file:///usr/share/doc/mainstay/troubleshooting.md#capacity-is-low"
+          runbook_url: "file:///usr/share/doc/mainstay/operator/troubleshooting.md#capacity-is-low"

@@ -135,16 +135,8 @@ fn build_package(program: &Path, out: &Path, origin: &Origin, quick: bool) -> an
 
     let own = staged_path("usr/bin/mainstay")?;
     run::check(run::command("strip").arg("-o").arg(&own).arg(program))?;
-    for (from, to) in [
-        ("packaging/systemd", "usr/lib/systemd/system"),
-        ("docs", "usr/share/doc/mainstay"),
-        ("docs/pictures", "usr/share/doc/mainstay/pictures"),
-        ("docs/reference", "usr/share/doc/mainstay/reference"),
-    ] {
-        for file in files(&source(from))? {
-            copy(&file, &staged_path(&format!("{to}/{}", name(&file)))?)?;
-        }
-    }
+    copy_tree(&source("packaging/systemd"), &tree.join("usr/lib/systemd/system"))?;
+    copy_tree(&source("docs"), &tree.join("usr/share/doc/mainstay"))?;
     // The previous release has no such files.
     if source("packaging/monitoring").exists() {
         for file in files(&source("packaging/monitoring"))? {
@@ -213,6 +205,20 @@ fn name(file: &Path) -> String {
 fn copy(from: &Path, to: &Path) -> anyhow::Result<()> {
     fs::copy(from, to).with_context(|| format!("cannot copy {}", from.display()))?;
     Ok(fs::set_permissions(to, fs::Permissions::from_mode(0o644))?)
+}
+
+fn copy_tree(from: &Path, to: &Path) -> anyhow::Result<()> {
+    fs::create_dir_all(to)?;
+    for entry in fs::read_dir(from).with_context(|| format!("cannot list {}", from.display()))? {
+        let source = entry?.path();
+        let destination = to.join(name(&source));
+        if source.is_dir() {
+            copy_tree(&source, &destination)?;
+        } else {
+            copy(&source, &destination)?;
+        }
+    }
+    Ok(())
 }
 
 fn kibibytes(tree: &Path) -> anyhow::Result<u64> {

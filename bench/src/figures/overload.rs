@@ -2,7 +2,7 @@
 //!
 //! Throughput falls as a cell fills, and depends on the number of projects. So every run has a fresh cell and the same
 //! duration, and each scenario is compared with a capacity run that has the same projects and the same fault.
-//! docs/measuring.md describes the method.
+//! docs/internals/measuring.md describes the method.
 
 mod census;
 mod flood;

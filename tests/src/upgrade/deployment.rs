@@ -161,7 +161,7 @@ impl Deployment {
     }
 
     /// Waits until `mainstay status` shows every running member as serving, and every node as up. If all members run,
-    /// images must also have their replicas and the audit must be clean, as in `docs/upgrade.md`.
+    /// images must also have their replicas and the audit must be clean, as in `docs/operator/upgrade.md`.
     pub(super) fn wait_until_healthy(&self) {
         until("the cell is healthy", SETTLES_WITHIN, || {
             let status = self.query(&["status"])?;

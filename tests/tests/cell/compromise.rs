@@ -1,6 +1,6 @@
 //! The compromise matrix: the keys in each role's home try every RPC method and every table of both stores.
 //!
-//! The result must equal the tables in `docs/security.md`. With `MAINSTAY_UPDATE_DOCS=1` the test rewrites them.
+//! The result must equal the tables in `docs/operator/security.md`. With `MAINSTAY_UPDATE_DOCS=1` the test rewrites them.
 
 mod document;
 mod keys;

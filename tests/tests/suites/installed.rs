@@ -23,7 +23,7 @@ fn first_server_and_one_host_as_the_manual_says() {
     let site = Site::new(31, Release::Trixie, &["c1"]);
     let host = site.host("c1");
     site.install_package_file(Package::Current);
-    let mut blocks = commands("install.md").into_iter();
+    let mut blocks = commands("operator/install.md").into_iter();
     let output = site.run_manual_block(&blocks.next().expect("the first server"));
     assert!(output.contains("The guest says:") && output.contains("Linux first"), "{output}");
     assert!(output.contains("The first server is at the floating IP "), "{output}");
@@ -50,7 +50,7 @@ fn first_server_and_one_host_as_the_manual_says() {
 fn three_host_cluster_follows_the_manual() {
     let mut site = Site::new(32, Release::Bookworm, &["c1", "c2", "c3", "n1"]);
     site.install_package_file(Package::Current);
-    for page in ["cluster.md", "events.md"] {
+    for page in ["operator/cluster.md", "operator/events.md"] {
         commands(page).iter().for_each(|block| drop(site.run_manual_block(block)));
     }
     until("every node is up", SETTLES_WITHIN, || site.nodes_up(3));
@@ -87,8 +87,8 @@ fn three_host_cluster_follows_the_manual() {
     until("every node is up after the power loss", SETTLES_WITHIN, || site.nodes_up(3));
     sessions.retain(|session| session.host != "c2");
 
-    site.run_manual_block(&section("keys.md", "Keep the unlock key elsewhere"));
-    site.run_manual_block(&section("certificates.md", "Certificates"));
+    site.run_manual_block(&section("operator/keys.md", "Keep the unlock key elsewhere"));
+    site.run_manual_block(&section("operator/certificates.md", "Certificates"));
     until("every node is up after the maintenance", SETTLES_WITHIN, || site.nodes_up(3));
     recovery::back_up_and_recover(&site);
     assert_all_alive(&site, &sessions);

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use prometheus::Prometheus;
 use site::{CELL, Site};
 
-const TROUBLESHOOTING: &str = include_str!("../../../docs/troubleshooting.md");
+const TROUBLESHOOTING: &str = include_str!("../../../docs/operator/troubleshooting.md");
 const CONTROL: [&str; 2] = ["control/main", "control/c2"];
 /// All processes, after n3 was removed.
 const PROCESSES: [&str; 4] = ["control/main", "control/c2", "agent/n1", "agent/n2"];

@@ -1,4 +1,4 @@
-//! Three hosts that are installed as `docs/cluster.md` says, with a physical network and a Ceph cluster beside them.
+//! Three hosts that are installed as `docs/operator/cluster.md` says, with a physical network and a Ceph cluster beside them.
 
 use std::fs;
 use std::path::Path;
@@ -47,7 +47,7 @@ impl Cluster {
             }
         }
         cluster.site.copy_package(package);
-        for block in site::commands("cluster.md") {
+        for block in site::commands("operator/cluster.md") {
             cluster.site.run_manual_block(&block);
         }
         let first = cluster.site.host(HOSTS[0]);

@@ -86,9 +86,9 @@ fn join_successor(cluster: &mut Cluster) -> anyhow::Result<()> {
     cluster.power_on(LOST);
     poll("the successor boots", SETTLES_WITHIN, || cluster.site.host(SURVIVOR).run(&format!("ssh {LOST} true")))?;
     let blocks = [
-        section("recovery.md", "Replace a control host").replace("c3 --role control", "main --role control"),
-        section("recovery.md", "Replace a member of etcd"),
-        section("cluster.md", "Nodes").replace("c1 c2 c3", "c3"),
+        section("operator/recovery.md", "Replace a control host").replace("c3 --role control", "main --role control"),
+        section("operator/recovery.md", "Replace a member of etcd"),
+        section("operator/cluster.md", "Nodes").replace("c1 c2 c3", "c3"),
     ];
     for block in blocks {
         // In the manual, the operator replaces c3 from c1.

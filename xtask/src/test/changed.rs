@@ -122,7 +122,7 @@ mod tests {
     #[test]
     fn documents_affect_only_their_readers() {
         assert!(list_affected("ARCHITECTURE.md").is_empty());
-        let affected = list_affected("docs/limits.md");
+        let affected = list_affected("docs/reference/limits.md");
         assert!(affected.contains(&"records".to_owned()) && !affected.contains(&"store".to_owned()), "{affected:?}");
     }
 

@@ -2,7 +2,7 @@
 
 use super::sources::Sources;
 
-const PAGE: &str = "docs/clocks.md";
+const PAGE: &str = "docs/internals/clocks.md";
 /// This crate is pure, and has an `is_before` of its own.
 const WITHOUT_CLOCK: &str = "scheduler-core";
 /// The ways to compare or subtract two timestamps.

@@ -1,4 +1,4 @@
-//! The upgrade test with Debian packages: hosts with systemd, real guests, and the commands of `docs/upgrade.md`.
+//! The upgrade test with Debian packages: hosts with systemd, real guests, and the commands of `docs/operator/upgrade.md`.
 //!
 //! This module builds the two packages and the hosts' root file system. The test is `tests/tests/suites/installed/upgrade.rs`.
 

@@ -54,7 +54,11 @@ pub fn check(cloud: &dyn Cloud, options: &Options<'_>, report: &mut Report<'_>) 
     let vcpus = own["vcpus"].as_u64().unwrap_or(1).clamp(1, 2);
     match run.boot(vcpus, report) {
         Ok(server) if nodes.iter().any(is_destination) => report.add(run.migrate(&server).unwrap_or_else(|error| {
-            Finding::failed("live migration", format!("{error:#}"), "see `mainstay status`, and docs/migration.md")
+            Finding::failed(
+                "live migration",
+                format!("{error:#}"),
+                "see `mainstay status`, and docs/operator/migration.md",
+            )
         })),
         Ok(_) => report.add(Finding::warning("live migration", "not tested: no other node is up", "add a node")),
         Err(error) => {

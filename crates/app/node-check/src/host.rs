@@ -121,8 +121,10 @@ fn clock(root: &Path) -> Finding {
 pub fn secure_boot() -> Finding {
     const CHECK: &str = "Secure Boot";
     let path = secure_boot::template();
-    let fix =
-        format!("install a current ovmf, or create {} as docs/nodes.md describes", secure_boot::OPERATOR_TEMPLATE);
+    let fix = format!(
+        "install a current ovmf, or create {} as docs/operator/nodes.md describes",
+        secure_boot::OPERATOR_TEMPLATE
+    );
     match secure_boot::read_template().map(|template| secure_boot::missing_certificates(&template)) {
         Ok(missing) if missing.is_empty() => Finding::ok(CHECK, format!("{path} has Microsoft's certificates of 2023")),
         Ok(missing) => Finding::warning(

@@ -6,7 +6,7 @@
 use serde_json::{Map, Value};
 use world::Wall;
 
-/// The version of the schema, in `dataschema`. Documented in `docs/events.md`.
+/// The version of the schema, in `dataschema`. Documented in `docs/operator/events.md`.
 pub const VERSION: u32 = 1;
 
 /// An event before it is signed.

@@ -99,7 +99,7 @@ impl Refusals {
             latest.as_ref().filter(|latest| self.world.now().since(latest.at) < SHOWN_FOR)?;
         Some(format!(
             "{text} (refusals since this process started: {count}). A key or the store may be compromised: follow \
-             docs/signatures.md, and reset the state of the resource if it stays busy"
+             docs/internals/signatures.md, and reset the state of the resource if it stays busy"
         ))
     }
 }

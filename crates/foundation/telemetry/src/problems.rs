@@ -1,7 +1,7 @@
 //! The conditions that need an operator: their kinds and severities, and one occurrence of a kind.
 //!
 //! The name of a kind is stable. It appears in `mainstay status --json` and in metrics, and is the anchor of its section in
-//! `docs/troubleshooting.md`.
+//! `docs/operator/troubleshooting.md`.
 //!
 //! Out of scope: detection, which is in the crate that owns the state, and collection, which is in `operator`.
 

@@ -46,7 +46,7 @@ impl Sub for Mono {
 /// A timestamp from the wall clock of some host: microseconds since 1970-01-01T00:00:00Z.
 ///
 /// Any such clock can be wrong, so timestamps have neither an order nor a difference. Measure durations with [`Mono`], and decide
-/// about expiry with [`TimeBounds`](crate::TimeBounds). `docs/clocks.md` lists every exception.
+/// about expiry with [`TimeBounds`](crate::TimeBounds). `docs/internals/clocks.md` lists every exception.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Wall(u64);
 

@@ -135,11 +135,12 @@ mod tests {
 
     #[test]
     fn manual_lists_every_bug() {
-        let manual = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../../docs/nodes.md")).unwrap();
+        let manual =
+            std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../../docs/operator/nodes.md")).unwrap();
         for bug in ALL {
             let fixes: Vec<String> = bug.versions.iter().map(|range| range.end.to_string()).collect();
             let row = format!("| {} | {} | {} |", fixes.join(", "), bug.effect, bug.response);
-            assert!(manual.contains(&row), "docs/nodes.md lacks {row}");
+            assert!(manual.contains(&row), "docs/operator/nodes.md lacks {row}");
         }
     }
 }

@@ -3,7 +3,7 @@
 //! A running request holds a *slot*. Reads, changes and password checks have separate pools of slots, whose sizes follow
 //! measured latency (`pool`). A request without a slot waits in the *lane* of its [`Flow`] and [`Class`] (`lane`), and lanes
 //! are served in equal shares of weighted cost (`cost`). `scheduler` makes all decisions and is pure; [`Admission`] is its
-//! shell. docs/overload.md describes the behavior.
+//! shell. docs/internals/overload.md describes the behavior.
 //!
 //! Out of scope: HTTP, authentication, and the classification of requests, which are in `api`.
 

@@ -1,6 +1,6 @@
 //! Tenants that send requests while a cell is disturbed, and check that every acknowledged request stays in effect.
 //!
-//! A [`Workload`] sends the requests of all its tenants, retries them as `docs/idempotency.md` recommends, and records
+//! A [`Workload`] sends the requests of all its tenants, retries them as `docs/tenant/idempotency.md` recommends, and records
 //! their outcomes and the pauses in writes. A [`Tenant`] uses it to create, change and delete servers. Other scripts call
 //! [`Workload::send`] directly.
 

@@ -45,9 +45,9 @@ pub(crate) fn run(args: Args) -> ExitCode {
 fn boot(dir: &Path) {
     down(dir);
     let site = Site::new(NUMBER, dir, Release::Bookworm, &["c1", "c2", "c3"]);
-    println!("three hosts have booted; setting them up according to docs/cluster.md");
+    println!("three hosts have booted; setting them up according to docs/operator/cluster.md");
     site.copy_package(&Package::Current.file());
-    commands("cluster.md").iter().for_each(|block| drop(site.run_manual_block(block)));
+    commands("operator/cluster.md").iter().for_each(|block| drop(site.run_manual_block(block)));
     // The host's file, with the path of the CA certificate adjusted.
     let (own, here) = ("/var/lib/mainstay", dir.join("c1/upper/var/lib/mainstay"));
     let clouds = std::fs::read_to_string(here.join("clouds.yaml")).expect("control has written it");

@@ -1,4 +1,4 @@
-//! The commands of `docs/monitoring.md` for a control host, and the requests that Prometheus then sends.
+//! The commands of `docs/operator/monitoring.md` for a control host, and the requests that Prometheus then sends.
 
 use std::time::Duration;
 
@@ -8,14 +8,14 @@ use serde_json::Value;
 
 use super::site::Site;
 
-/// The name in `docs/cluster.md`.
+/// The name in `docs/operator/cluster.md`.
 const CELL: &str = "one.cloud.example";
 const PROCESSES: [&str; 6] = ["agent/c1", "agent/c2", "agent/c3", "control/c2", "control/c3", "control/main"];
 const WITHIN: Duration = Duration::from_secs(120);
 
 /// Creates a client in the cluster of three hosts. Each control host must list all processes, and each must answer.
 pub(crate) fn connect_prometheus(site: &Site) {
-    let output = site.run_manual_block(&section("monitoring.md", "Connect Prometheus"));
+    let output = site.run_manual_block(&section("operator/monitoring.md", "Connect Prometheus"));
     let urls = output.lines().filter_map(|line| line.strip_prefix("service discovery: https://"));
     let servers: Vec<&str> = urls.filter_map(|url| url.strip_suffix("/targets")).collect();
     assert!(servers.len() == 3 && servers.iter().all(|server| server.ends_with(":5003")), "{output}");

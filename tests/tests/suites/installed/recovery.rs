@@ -1,4 +1,4 @@
-//! Backups and recoveries with the commands of `docs/backup.md` and `docs/recovery.md`, while a guest keeps running.
+//! Backups and recoveries with the commands of `docs/operator/backup.md` and `docs/operator/recovery.md`, while a guest keeps running.
 
 use std::time::Duration;
 
@@ -8,8 +8,8 @@ use serde_json::json;
 
 use super::site::{NO_WIREGUARD, Server, Site};
 
-const BACKUP: &str = "backup.md";
-const RECOVERY: &str = "recovery.md";
+const BACKUP: &str = "operator/backup.md";
+const RECOVERY: &str = "operator/recovery.md";
 const PREPARE: &str = "1. Prepare the hosts";
 const CHECK: &str = "6. Check the cell";
 const ONE_HOST: &str = "Recover a cell on one host";
@@ -131,7 +131,7 @@ pub(crate) fn back_up_and_recover(site: &Site) {
         operator.follow(BACKUP, heading);
     }
 
-    operator.follow("nodes.md", "Add a node");
+    operator.follow("operator/nodes.md", "Add a node");
     CONTROL.iter().for_each(|host| drop(site.host(host).must(LOSE_CONTROL_HOST)));
     for heading in [
         PREPARE,
@@ -144,7 +144,7 @@ pub(crate) fn back_up_and_recover(site: &Site) {
     }
     until("the node that joined after the backup is up too", WITHIN, || site.nodes_up(4));
     operator.follow(RECOVERY, "Join a node again");
-    operator.follow("nodes.md", "Remove a host");
+    operator.follow("operator/nodes.md", "Remove a host");
     operator.check_cell();
     site.host("c3").must("grep -q -e --nats /etc/mainstay/control.env");
     tenant.assert_unharmed();

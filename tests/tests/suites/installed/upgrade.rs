@@ -1,4 +1,4 @@
-//! A rolling upgrade from the previous release's package, a rollback, and the finished upgrade, with the commands of `docs/upgrade.md`.
+//! A rolling upgrade from the previous release's package, a rollback, and the finished upgrade, with the commands of `docs/operator/upgrade.md`.
 //!
 //! Every host runs a guest with an open SSH session. After each step the same guests and sessions run, and the audit is clean.
 
@@ -10,7 +10,7 @@ use serde_json::Value;
 
 use super::site::{Server, Session, Site};
 
-const PAGE: &str = "upgrade.md";
+const PAGE: &str = "operator/upgrade.md";
 const HOSTS: [&str; 4] = ["c1", "c2", "c3", "n1"];
 const WITHIN: Duration = Duration::from_secs(120);
 
@@ -120,10 +120,10 @@ impl Cluster {
     fn install() -> Cluster {
         let site = Site::new(33, Release::Bookworm, &HOSTS);
         site.install_package_file(Package::Previous);
-        for page in ["cluster.md", "events.md"] {
+        for page in ["operator/cluster.md", "operator/events.md"] {
             commands(page).iter().for_each(|block| drop(site.run_manual_block(block)));
         }
-        site.run_manual_block(&section("nodes.md", "Add a node"));
+        site.run_manual_block(&section("operator/nodes.md", "Add a node"));
         site.run_manual_block("mkdir old new; mv mainstay_*.deb old");
         site.install_package_file(Package::Current);
         site.run_manual_block("mv mainstay_*.deb new");

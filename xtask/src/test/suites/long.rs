@@ -1,4 +1,4 @@
-//! The long suites: those that take minutes or hours, or wait in real time. `docs/testing.md` describes them.
+//! The long suites: those that take minutes or hours, or wait in real time. `docs/internals/testing.md` describes them.
 
 use super::selection::{Tests, prepend_path};
 use super::{Suite, read_seed};
@@ -75,7 +75,7 @@ pub(super) const SUITES: &[Suite] = &[
     Suite {
         name: "monitoring",
         description: "each alert in Debian's Prometheus, for its fault in a real cell",
-        files: &["tests/tests/suites/monitoring", "docs/troubleshooting.md"],
+        files: &["tests/tests/suites/monitoring", "docs/operator/troubleshooting.md"],
         prepare: || packages::unpack_prometheus().map(drop),
         run: || Tests::select(&["monitoring::"])?.with_programs(packages::unpack_prometheus()?)?.run(),
     },
@@ -237,7 +237,7 @@ pub(super) const SUITES: &[Suite] = &[
     Suite {
         name: "outages",
         description: "packaged hosts that lose power, processes and bridges, as tenants and `status` see it",
-        files: &["xtask/src/outages", "docs/cluster.md", "docs/recovery.md"],
+        files: &["xtask/src/outages", "docs/operator/cluster.md", "docs/operator/recovery.md"],
         prepare: outages::prepare,
         run: || outages::run_suite(read_seed()?, outages::OUTAGES),
     },

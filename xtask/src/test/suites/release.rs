@@ -93,7 +93,7 @@ pub(super) const CHECKS: &[Suite] = &[
     Suite {
         name: "outages",
         description: "a power loss of all packaged hosts, and some other outages",
-        files: &["xtask/src/outages", "docs/cluster.md", "docs/recovery.md"],
+        files: &["xtask/src/outages", "docs/operator/cluster.md", "docs/operator/recovery.md"],
         prepare: outages::prepare,
         run: || outages::run_suite(read_seed()?, outages::SAMPLE_OUTAGES),
     },

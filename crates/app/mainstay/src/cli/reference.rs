@@ -120,7 +120,7 @@ fn configuration() -> String {
 
 fn events() -> String {
     let mut page = format!(
-        "# Types of events\n\n{NOTE}[events.md](../events.md) says how to receive events, and what they look like. `data` has these \
+        "# Types of events\n\n{NOTE}[events.md](../operator/events.md) says how to receive events, and what they look like. `data` has these \
          members; one that the resource lacks is null.\n\n| type | when | `data` |\n| --- | --- | --- |\n"
     );
     for records::events::EventType { name, when, data } in records::events::types() {
@@ -132,7 +132,7 @@ fn events() -> String {
 fn metrics() -> String {
     let mut page = format!(
         "# Metrics\n\n{NOTE}Each process serves its metrics to Prometheus on loopback, at the [address](ports.md) of its \
-         `--metrics-listen`, which `mainstay status` shows, and [over TLS](../monitoring.md) to a central one. Coordinators also \
+         `--metrics-listen`, which `mainstay status` shows, and [over TLS](../operator/monitoring.md) to a central one. Coordinators also \
          report the whole cell, so aggregate those metrics with `max`.\n\n| metric | kind | labels | |\n| --- | --- | --- | --- |\n"
     );
     for metric in telemetry::metrics::table::TABLE {

@@ -29,7 +29,8 @@ pub async fn describe(world: &World, members: &[String]) -> Option<String> {
     (running < needed).then(|| {
         format!(
             "etcd has no quorum: {running} of {} members run, and it needs {needed}. Missing: {}. Start those hosts, or \
-             check `systemctl status mainstay-etcd` there; the cell then starts by itself. If they are lost, see recovery.md",
+             check `systemctl status mainstay-etcd` there; the cell then starts by itself. If they are lost, \
+             see docs/operator/recovery.md",
             members.len(),
             missing.join(", ")
         )

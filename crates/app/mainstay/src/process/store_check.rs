@@ -20,7 +20,7 @@ pub async fn admit(home: &Home, store: &dyn Store) -> anyhow::Result<()> {
     if !note(home, store).await? && home.noted_generation()?.is_some() {
         bail!(
             "the store of this cell ({}) is empty, and held the cell before. Restore it from a backup, with `mainstay \
-             restore --from DESTINATION` (docs/recovery.md)",
+             restore --from DESTINATION` (docs/operator/recovery.md)",
             home.cell.store
         );
     }

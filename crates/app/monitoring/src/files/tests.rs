@@ -62,14 +62,14 @@ fn each_problem_but_notices_has_one_alert_of_its_severity() {
 
 #[test]
 fn each_alert_is_documented_and_links_to_a_section() {
-    let (troubleshooting, monitoring) = (page("troubleshooting.md"), page("monitoring.md"));
+    let (troubleshooting, monitoring) = (page("operator/troubleshooting.md"), page("operator/monitoring.md"));
     let headings = troubleshooting.lines().filter(|line| line.starts_with('#'));
     let anchors: Vec<String> =
         headings.map(|line| line.trim_start_matches(['#', ' ']).to_lowercase().replace(' ', "-")).collect();
     for rule in rules() {
         let name = rule.lines().next().unwrap();
         assert!(monitoring.contains(&format!("| `{name}` |")), "{name} is not in monitoring.md");
-        let anchor = quoted(rule, &format!("runbook_url: \"{INSTALLED_MANUAL}/troubleshooting.md#")).unwrap();
+        let anchor = quoted(rule, &format!("runbook_url: \"{INSTALLED_MANUAL}/operator/troubleshooting.md#")).unwrap();
         let covered = ProblemKind::ALL.iter().filter(|kind| covers(rule, **kind));
         for kind in covered.clone() {
             assert_eq!(anchor.replace("{{ $labels.kind }}", kind.name()), kind.anchor(), "{name}");
@@ -78,7 +78,9 @@ fn each_alert_is_documented_and_links_to_a_section() {
             if anchor.contains("{{") { covered.map(|kind| kind.anchor()).collect() } else { vec![anchor] };
         linked.into_iter().for_each(|anchor| assert!(anchors.iter().any(|it| it == anchor), "{name}: #{anchor}"));
     }
-    assert!(alerts("https://docs.example/m/").contains("\"https://docs.example/m/troubleshooting.md#node-down\""));
+    assert!(
+        alerts("https://docs.example/m/").contains("\"https://docs.example/m/operator/troubleshooting.md#node-down\"")
+    );
 }
 
 #[test]

@@ -83,7 +83,7 @@ fn manual_lists_the_declared_limits() {
     let mut expected = String::new();
     rows.values().for_each(|row| writeln!(expected, "{row}").unwrap());
 
-    let path = repository().join("docs/limits.md");
+    let path = repository().join("docs/reference/limits.md");
     let page = std::fs::read_to_string(&path).unwrap();
     let (before, rest) = page.split_once(HEAD).expect("the page has the table of records");
     let (listed, after) = rest.split_at(rest.find("\n\n").expect("text follows the table") + 1);
@@ -92,7 +92,7 @@ fn manual_lists_the_declared_limits() {
     } else {
         assert!(
             listed == expected,
-            "docs/limits.md must have these rows; MAINSTAY_UPDATE_DOCS=1 writes them:\n{expected}"
+            "docs/reference/limits.md must have these rows; MAINSTAY_UPDATE_DOCS=1 writes them:\n{expected}"
         );
     }
     for spec in keys::TABLE.iter().filter(|spec| spec.name.starts_with("limits.")) {

@@ -136,7 +136,7 @@ impl ProblemKind {
         ProblemKind::ALL.iter().copied().find(|kind| kind.name() == name)
     }
 
-    /// The anchor of its section in `docs/troubleshooting.md`.
+    /// The anchor of its section in `docs/operator/troubleshooting.md`.
     pub const fn anchor(self) -> &'static str {
         self.name()
     }
@@ -148,7 +148,8 @@ mod tests {
 
     #[test]
     fn each_kind_has_its_own_name_and_section() {
-        let page = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../../docs/troubleshooting.md"));
+        let page =
+            std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../../docs/operator/troubleshooting.md"));
         let page = page.unwrap();
         for kind in ProblemKind::ALL {
             assert_eq!(ProblemKind::named(kind.name()), Some(*kind));

@@ -15,7 +15,7 @@ pub(crate) struct Args {
 #[derive(Subcommand)]
 pub(crate) enum Verb {
     /// Create the cell and leave it running: three booted hosts with systemd and the Debian package, set up according
-    /// to docs/cluster.md. With --control, --nodes or --driver, create any number of lightweight hosts instead, each a
+    /// to docs/operator/cluster.md. With --control, --nodes or --driver, create any number of lightweight hosts instead, each a
     /// network namespace.
     Up {
         /// Number of control hosts [default: 3].

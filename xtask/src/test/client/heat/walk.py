@@ -1,4 +1,4 @@
-"""Installs Heat beside a cell as docs/heat.md says. A project's member then creates, updates and deletes `shop.yaml`.
+"""Installs Heat beside a cell as docs/operator/heat.md says. A project's member then creates, updates and deletes `shop.yaml`.
 
     walk.py CLOUDS_YAML PORT DIRECTORY
 

@@ -18,8 +18,8 @@ const ETCD: &str = include_str!("../../../../../../packaging/systemd/mainstay-et
 
 pub(super) fn page() -> String {
     let mut page = format!(
-        "# Ports\n\n{NOTE}The services of the Debian package listen on these ports. Options in `/etc/mainstay` [change them](../configuration.md#services). \
-         [install.md](../install.md#ports) says which clients need which port.\n\nProcesses that are started by hand listen where the column \
+        "# Ports\n\n{NOTE}The services of the Debian package listen on these ports. Options in `/etc/mainstay` [change them](../operator/configuration.md#services). \
+         [install.md](../operator/install.md#ports) says which clients need which port.\n\nProcesses that are started by hand listen where the column \
          \"by hand\" says, and so does a cell that `mainstay up` or `mainstay dev` starts. Port 0 is any free port, which `mainstay status` \
          shows.\n\n| role | port | protocol | option | by hand | |\n| --- | --- | --- | --- | --- | --- |\n"
     );

@@ -112,7 +112,7 @@ fn check_store_change(home: &Home, store: &StoredAt) -> anyhow::Result<()> {
 
 fn start_etcd(store: &StoredAt) -> String {
     format!(
-        "start empty members for the store {store}, with certificates from `mainstay quorum member` (docs/recovery.md)"
+        "start empty members for the store {store}, with certificates from `mainstay quorum member` (docs/operator/recovery.md)"
     )
 }
 
@@ -170,7 +170,7 @@ impl Restorer<'_> {
         if self.list.snapshots.first().is_some_and(|newest| newest.manifest.authorities != source.manifest.authorities)
         {
             self.say(
-                "warning: a CA was rotated after that snapshot, so every node must join again (docs/recovery.md)\n",
+                "warning: a CA was rotated after that snapshot, so every node must join again (docs/operator/recovery.md)\n",
             )?;
         }
         Ok(home)
@@ -283,7 +283,8 @@ impl Restorer<'_> {
                 if let Err(error) = self.create_etcd_users(home, location).await {
                     bail!("{error:#}. Next, {}; then run this again", start_etcd(&location.stored_at()));
                 }
-                "stop all control hosts, and replace the members of etcd with empty ones (docs/recovery.md)".to_owned()
+                "stop all control hosts, and replace the members of etcd with empty ones (docs/operator/recovery.md)"
+                    .to_owned()
             }
         };
         let (target, _) = location.open_to_fill(self.world, home, Generation::FIRST).await?;
