@@ -82,6 +82,8 @@ struct Inside {
     incoming: BTreeMap<Observer, Link>,
     /// The addresses of the other instances that follow this one, by the number of their stream.
     callers: BTreeMap<u64, Target>,
+    /// The endpoints of the other followers of each instance that this one follows, by that instance's endpoint.
+    introduced: BTreeMap<String, Vec<String>>,
 }
 
 /// Tasks to wake, indexed by the changes that they watch.
@@ -157,6 +159,7 @@ impl Instance {
             questions: 0,
             incoming: BTreeMap::new(),
             callers: BTreeMap::new(),
+            introduced: BTreeMap::new(),
         };
         let instance = Arc::new(Instance {
             world: world.clone(),

@@ -369,3 +369,18 @@ async fn instance_with_a_late_session_is_followed_back() {
     let _session = lab.process_at(Some(second[0].endpoint.clone()), identity, &[Role::Liveness], &second);
     lab.until("one follows two", || seen(&one.thing.0, "two").is_some()).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn instances_that_know_only_a_third_find_each_other() {
+    let lab = Lab::new();
+    let one = lab.instance("one", "127.0.0.1:0", &[]);
+    let first = [one.thing.1.clone()];
+    let two = lab.instance("two", "127.0.0.1:0", &first);
+    let three = lab.instance("three", "127.0.0.1:0", &first);
+    let _sessions = [&two.thing.1, &three.thing.1].map(|own| {
+        let identity = Lab::identity(Role::Liveness, &own.name);
+        lab.process_at(Some(own.endpoint.clone()), identity, &[Role::Liveness], std::slice::from_ref(own))
+    });
+    lab.until("two follows three", || seen(&two.thing.0, "three") == Some(Status::Alive)).await;
+    lab.until("three follows two", || seen(&three.thing.0, "two") == Some(Status::Alive)).await;
+}

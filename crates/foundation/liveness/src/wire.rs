@@ -214,6 +214,7 @@ pub(crate) fn exchange_messages(instance: &str, batch: &StatementBatch) -> Vec<w
         change: statement.change,
     };
     let message = |statements: Vec<wire::Statement>, more| wire::ExchangeResponse {
+        followers: Vec::new(),
         whole: batch.whole,
         version: Some(version(batch.version)),
         statements,

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use names::{Listing, Version};
 use parking_lot::Mutex;
+use pki::Role;
 use proto::liveness::v1::ExchangeRequest;
 use proto::liveness::v1::liveness_service_client::LivenessServiceClient;
 use rpc::Target;
@@ -31,7 +32,7 @@ const OWN_LOOK_EVERY: Duration = Duration::from_millis(20);
 const OWN_LOOKS: u32 = 10;
 
 impl Instance {
-    /// Follows every instance that the bootstrap addresses and the sessions name.
+    /// Follows every instance that the bootstrap addresses, the sessions and other instances name.
     pub(super) async fn follow_others(self: Arc<Self>) {
         let following: Arc<Mutex<BTreeSet<String>>> = Arc::default();
         loop {
@@ -58,9 +59,13 @@ impl Instance {
         };
         // An instance with a new address knows the others' addresses, but they do not know its own, so it calls first.
         let callers: Vec<Target> = self.inside.lock().callers.values().cloned().collect();
+        // Two hosts that have joined at the same time know only the earlier ones, which do not relay statements.
+        let introduced: Vec<String> = self.inside.lock().introduced.values().flatten().cloned().collect();
+        let introduced =
+            introduced.into_iter().map(|endpoint| Target { role: Role::Liveness, name: String::new(), endpoint });
         // A target with a name is better than an address alone.
         let mut by_endpoint: BTreeMap<String, Target> = BTreeMap::new();
-        for target in self.options.bootstrap.iter().cloned().chain(listed).chain(callers) {
+        for target in introduced.chain(self.options.bootstrap.iter().cloned()).chain(listed).chain(callers) {
             by_endpoint.insert(target.endpoint.clone(), target);
         }
         by_endpoint.into_values().filter(|target| !target.endpoint.is_empty()).collect()
@@ -86,6 +91,7 @@ impl Instance {
                     );
                 }
             }
+            self.inside.lock().introduced.remove(&target.endpoint);
             if let Some(name) = &name {
                 self.with(|core, now| core.lose_instance(now, name));
             }
@@ -131,6 +137,10 @@ impl Instance {
                 return Ok(true);
             }
             *name = Some(response.instance.clone());
+            if !response.followers.is_empty() {
+                self.inside.lock().introduced.insert(target.endpoint.clone(), response.followers);
+                self.follow.notify_one();
+            }
             if let Some(config) = response.config {
                 self.publish(ConfigDocument { revision: config.revision, document: config.document });
             }

@@ -186,6 +186,13 @@ struct ExchangeSender {
 }
 
 impl ExchangeSender {
+    fn list_other_followers(&self) -> Vec<String> {
+        let inside = self.instance.inside.lock();
+        let (role, name) = &*self.from.0;
+        let others = inside.callers.values().filter(|caller| caller.role != *role || caller.name != *name);
+        others.map(|caller| caller.endpoint.clone()).collect()
+    }
+
     async fn next(&mut self) -> wire::ExchangeResponse {
         loop {
             if let Some(message) = self.queue.pop() {
@@ -198,11 +205,16 @@ impl ExchangeSender {
             };
             self.heard = batch.version;
             // The first message is sent even without statements: it identifies this instance.
-            if !std::mem::take(&mut self.first) && batch.statements.is_empty() && !batch.whole && config.is_none() {
+            let is_first = std::mem::take(&mut self.first);
+            if !is_first && batch.statements.is_empty() && !batch.whole && config.is_none() {
                 self.wake.notified().await;
                 continue;
             }
             let mut messages = convert::exchange_messages(&self.instance.name, &batch);
+            // Once is enough: of two followers, the later one learns of the earlier one, which then follows it back.
+            if let Some(message) = messages.first_mut().filter(|_| is_first) {
+                message.followers = self.list_other_followers();
+            }
             if let (Some(config), Some(last)) = (config, messages.last_mut()) {
                 self.config = config.revision;
                 last.config = Some(wire::Config { revision: config.revision, document: config.document });
