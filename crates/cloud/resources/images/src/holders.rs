@@ -23,7 +23,7 @@ use crate::pack_page::PackPage;
 pub(crate) const BY_BLOB: &str = "image-by-blob";
 
 /// An image service: a process that stores blobs. Written at its start; removed by a service that has its directory
-/// under another name.
+/// under another name, and by [`forget`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Holder {
     /// Role and name of the process.
@@ -240,7 +240,7 @@ pub(crate) fn fingerprint(reader: &Reader<'_>) -> [(usize, u64); 5] {
     })
 }
 
-/// Removes the replica records of an image service that has left the cell. If it starts again, it records its files again.
+/// Removes the records of an image service that has left the cell. If it starts again, it records its files again.
 pub async fn forget(view: &store::View, holder: &str) -> Result<(), store::DecideError> {
     /// Each removal is a precondition and an operation.
     const REMOVALS_PER_COMMIT: usize = 40;
@@ -250,6 +250,7 @@ pub async fn forget(view: &store::View, holder: &str) -> Result<(), store::Decid
             .flatten()
             .filter(|(replica, _)| replica.holder == holder)
             .map(|(replica, _)| replica.key())
+            .chain([Holder::key_of(holder)])
             .collect()
     });
     for batch in keys.chunks(REMOVALS_PER_COMMIT) {
