@@ -3,6 +3,7 @@
 //! Each request is measured in a small simulated cell, and in one with ten times the nodes, projects, networks, routers
 //! and servers. The requester's own network has ten times the ports there, on the same three nodes.
 
+mod gateways;
 mod tenants;
 
 use std::sync::Arc;

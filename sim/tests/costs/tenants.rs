@@ -126,7 +126,7 @@ impl Tenants {
 }
 
 /// Runs a request that must succeed in the API process.
-async fn ask<T, E, F>(cell: &Cell, request: impl FnOnce(Control) -> F + Send) -> T
+pub(crate) async fn ask<T, E, F>(cell: &Cell, request: impl FnOnce(Control) -> F + Send) -> T
 where
     T: Send + 'static,
     E: Debug + Send + 'static,
@@ -150,18 +150,18 @@ async fn decide<T: Send + 'static>(
     .await
 }
 
-fn cx(control: &Control) -> Cx {
+pub(crate) fn cx(control: &Control) -> Cx {
     Cx::root(&control.ring, None, control.ring.world().now() + DEADLINE)
 }
 
-async fn server(cell: &Cell, project: &str, network: NetworkId, node: &str) -> ServerId {
+pub(crate) async fn server(cell: &Cell, project: &str, network: NetworkId, node: &str) -> ServerId {
     let nics = NicRequest::Nics(vec![Nic::plain(PortRequest::Network { network, fixed_ip: None })]);
     let new = NewServer { nics, host: Some(node.to_owned()), ..plain_server("web") };
     let caller = member_of(project);
     ask(cell, move |control| async move { control.servers.create(&cx(&control), &caller, &new).await }).await[0].id
 }
 
-async fn external_network(cell: &Cell) -> NetworkId {
+pub(crate) async fn external_network(cell: &Cell) -> NetworkId {
     ask(cell, |control| async move {
         let set = ChangeRequest::Set(Slot { key: "network.physnets".into(), scope: Scope::Cell }, "outer:br-ex".into());
         config::change(control.ring.world(), control.servers.view(), "operator", &set).await.map(drop)
@@ -175,7 +175,7 @@ async fn external_network(cell: &Cell) -> NetworkId {
 }
 
 /// Lifts the quotas of `project`, and creates its network with a router to `external`.
-async fn routed_network(cell: &Cell, project: &str, external: NetworkId) -> NetworkId {
+pub(crate) async fn routed_network(cell: &Cell, project: &str, external: NetworkId) -> NetworkId {
     let limits = BTreeMap::from(["instances", "cores", "ram"].map(|resource| (resource.to_owned(), -1)));
     let (limits, mut txn) = (Limits { project: project.to_owned(), limits }, Txn::new());
     txn.create(limits.key(), limits.encode());

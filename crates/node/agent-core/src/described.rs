@@ -102,6 +102,8 @@ pub(crate) struct NetworkStore {
     interfaces: Relation<String, NetworkId>,
     /// The routers that connect each network, local or not.
     routed_by: Relation<NetworkId, String>,
+    /// The routers whose dedicated gateway node this is, each with the network that the node joins for it.
+    pub(crate) gateway_networks: BTreeMap<String, NetworkId>,
     left_routers: LeftRouters,
 }
 
@@ -228,11 +230,13 @@ impl NetworkStore {
         if self.routers.get(id).is_none_or(|known| known.revision < update.revision) {
             self.remove_router(id);
             update.value.networks.iter().for_each(|network| self.routed_by.insert(*network, id.clone()));
+            self.gateway_networks.extend(update.value.gateway_network.map(|network| (id.clone(), network)));
             self.routers.insert(id.clone(), update.clone());
         }
     }
 
     fn remove_router(&mut self, id: &str) {
+        self.gateway_networks.remove(id);
         if let Some(known) = self.routers.remove(id) {
             known.value.networks.iter().for_each(|network| self.routed_by.remove(network, &known.value.id));
         }
@@ -240,10 +244,17 @@ impl NetworkStore {
 
     /// Forgets the routers that the node left longest ago.
     pub(crate) fn forget_left_routers(&mut self) {
-        let interfaces = &self.interfaces;
-        for router in self.left_routers.take_surplus(|router| interfaces.get(router).is_empty()) {
+        let is_unused =
+            |router: &str| self.interfaces.get(router).is_empty() && !self.gateway_networks.contains_key(router);
+        let surplus = self.left_routers.take_surplus(is_unused);
+        for router in surplus {
             self.remove_router(&router);
         }
+    }
+
+    /// Whether the node joins `network` as the dedicated gateway node of a router.
+    pub(crate) fn is_gateway_network(&self, network: NetworkId) -> bool {
+        self.routed_by.get(&network).iter().any(|router| self.gateway_networks.get(router) == Some(&network))
     }
 
     /// The local networks that the router connects.
@@ -299,6 +310,7 @@ impl NetworkStore {
     pub(crate) fn forget_unnamed(&mut self) {
         self.left_routers = LeftRouters::default();
         let unused = self.routers.keys().filter(|id| self.interfaces.get(id.as_str()).is_empty());
+        let unused = unused.filter(|id| !self.gateway_networks.contains_key(*id));
         for id in unused.cloned().collect::<Vec<_>>() {
             self.remove_router(&id);
         }

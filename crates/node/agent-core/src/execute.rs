@@ -361,6 +361,7 @@ impl Core {
             || self.actions.values().any(|running| running.stage == Stage::Logging && running.joins(network))
             || self.has_balancer_on(network)
             || self.has_subport_on(network)
+            || self.is_gateway_for(network)
     }
 
     /// Networks that may be left without a guest when the action on `subject` ends. A guest may have joined more

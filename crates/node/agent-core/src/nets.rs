@@ -163,8 +163,9 @@ impl Core {
         let mut skipped = NetworksApplied { ports_unknown, networks_behind, groups_behind: Vec::new() };
 
         // A network without guests would never be removed again: the description may have overtaken a removal.
-        let joined: BTreeSet<_> =
+        let mut joined: BTreeSet<_> =
             ports.iter().filter_map(|port| port.value.parent().map(|_| port.value.network)).collect();
+        joined.extend(update.routers.iter().filter_map(|router| router.value.gateway_network));
         let is_needed =
             |one: &VersionedState<NetworkSpec>| joined.contains(&one.value.id) || self.is_used(one.value.id);
         let used: Vec<_> = update.networks.into_iter().filter(is_needed).collect();

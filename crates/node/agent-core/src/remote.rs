@@ -288,6 +288,7 @@ mod tests {
     /// The peers that the driver gets for a router on the network; `None`: it keeps its setup.
     fn peers(cache: &RemoteCache, listed: Option<&str>) -> Option<String> {
         let state = RouterState {
+            gateway_network: None,
             id: "r".to_owned(),
             segment: None,
             networks: vec![network(1)],

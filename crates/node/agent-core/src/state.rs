@@ -330,7 +330,12 @@ impl State {
             Entry::Port(port) => self.described.networks_changed_by(&port.value).collect(),
             Entry::Group(group) => self.described.networks_naming(group.value.id),
             Entry::GroupChange(change) => self.described.networks_naming(change.group),
-            Entry::Router(router) => self.described.joined_by(&router.value.id),
+            Entry::Router(router) => {
+                let mut networks = self.described.joined_by(&router.value.id);
+                // It may become unused, and may have lost its interface already.
+                networks.extend(self.described.gateway_networks.get(&router.value.id));
+                networks
+            }
             Entry::Begun(begun) => {
                 let ports = begun.ports.iter().flat_map(|port| self.described.networks_changed_by(&port.value));
                 begun.networks.iter().map(|network| network.value.id).chain(ports).collect()

@@ -1,4 +1,4 @@
-//! Removes networks that have lost their last port without an action, which happens to the networks of subports.
+//! Removes networks that become unused without an action: those of subports, and those of a dedicated gateway node.
 //!
 //! The removal is not logged. Until the log is compacted, each new process finds the network unused and repeats it.
 
@@ -37,6 +37,19 @@ impl Core {
         };
         self.state.described.has_subport_on(network)
             || self.appends.values().flat_map(|(entries, _)| entries).any(adds_one)
+    }
+
+    /// Whether the node joins `network` as a dedicated gateway node, or that is being logged.
+    pub(crate) fn is_gateway_for(&self, network: NetworkId) -> bool {
+        let joins =
+            |entry: &Entry| matches!(entry, Entry::Router(router) if router.value.gateway_network == Some(network));
+        self.state.described.is_gateway_network(network)
+            || self.appends.values().flat_map(|(entries, _)| entries).any(joins)
+    }
+
+    /// The ids of the routers whose dedicated gateway node this is.
+    pub fn list_dedicated_routers(&self) -> Vec<String> {
+        self.state.described.gateway_networks.keys().cloned().collect()
     }
 
     /// Unlike [`Core::is_used`], this counts NICs that are being removed: their action removes the network.

@@ -226,6 +226,10 @@ impl Node {
         answer.await.unwrap_or_else(|_| Err(Refusal::Unknown("the agent is shutting down".into())))
     }
 
+    pub(crate) fn list_dedicated_routers(&self) -> Vec<String> {
+        self.inner.lock().core.list_dedicated_routers()
+    }
+
     /// The other node that has `port`, as far as this node knows.
     pub(crate) fn elsewhere(&self, network: NetworkId, port: PortId) -> Option<String> {
         self.inner.lock().core.elsewhere(network, port)

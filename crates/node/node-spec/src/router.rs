@@ -35,6 +35,8 @@ pub struct RouterState {
     pub routes: Vec<(IpNet, IpAddr)>,
     /// For each connected subnet, the index of the node that resolves addresses not bound to a port on any node.
     pub finders: BTreeMap<IpNet, u16>,
+    /// The network that this node joins as the router's dedicated gateway node, even without a port in it.
+    pub gateway_network: Option<NetworkId>,
 }
 
 /// A router's external gateway.
@@ -113,6 +115,7 @@ impl From<&VersionedState<RouterState>> for message::RouterState {
             gateway: value.gateway.as_ref().map(Into::into),
             routes: value.routes.iter().map(route).collect(),
             finders: value.finders.iter().map(finder).collect(),
+            gateway_network: value.gateway_network.map(|network| bytes(network.as_uuid())).unwrap_or_default(),
         }
     }
 }
@@ -121,6 +124,7 @@ impl TryFrom<message::RouterState> for VersionedState<RouterState> {
     type Error = DecodeError;
     fn try_from(router: message::RouterState) -> Result<VersionedState<RouterState>> {
         let route = |route: &message::Route| Ok((parse(&route.destination)?, parse(&route.next_hop)?));
+        let gateway_network = (!router.gateway_network.is_empty()).then(|| id(&router.gateway_network)).transpose()?;
         let value = RouterState {
             id: router.id,
             segment: (router.segment > 0).then_some(router.segment),
@@ -128,6 +132,7 @@ impl TryFrom<message::RouterState> for VersionedState<RouterState> {
             node_index: node_index(router.node_index)?,
             peers: router.peers.into_iter().map(|it| Ok((to_u16(it.number)?, it.node))).collect::<Result<_>>()?,
             has_network_peers: router.has_network_peers,
+            gateway_network: gateway_network.map(NetworkId::from_uuid),
             gateway: router.gateway.map(TryInto::try_into).transpose()?,
             routes: router.routes.iter().map(route).collect::<Result<_>>()?,
             finders: router

@@ -14,6 +14,7 @@ mod activation;
 mod assignment;
 mod associations;
 mod changes;
+mod dedicated_gateways;
 mod forwardings;
 mod history;
 mod maps;

@@ -105,6 +105,9 @@ impl<'a> Describer<'a> {
         let router_nodes = stored.map_or_else(|| Arc::new(RouterNodes::none(id)), |stored| stored.first);
         let interfaces = cached_ports(reader, PortTerm::Router(id))?;
         let networks: BTreeSet<NetworkId> = interfaces.iter().map(|(port, _)| port.network).collect();
+        let dedicated = router_nodes.dedicated_gateway.as_ref().filter(|gateway| gateway.node == node);
+        // The record names another network only some time after an interface was removed.
+        let gateway_network = dedicated.map(|gateway| gateway.network).filter(|network| networks.contains(network));
         Ok(Some(RouterState {
             id: id.to_string(),
             segment: segment::of(reader, id.as_uuid())?,
@@ -115,6 +118,7 @@ impl<'a> Describer<'a> {
             gateway: self.gateway(&router, node, router_nodes.gateway_node, bridge)?,
             finders: self.finders(&interfaces, &router_nodes)?,
             routes: router.routes.clone(),
+            gateway_network,
         }))
     }
 

@@ -55,12 +55,30 @@ pub struct RouterNodes {
     pub gateway_node: Option<u16>,
     /// Per network, the index of the node that resolves unbound addresses on behalf of nodes without that network.
     pub finders: BTreeMap<NetworkId, u16>,
+    /// A node that runs the router because no node with its servers reaches the external network.
+    pub dedicated_gateway: Option<DedicatedGateway>,
+}
+
+/// A node that runs a router without a server behind it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DedicatedGateway {
+    /// The node's name.
+    pub node: String,
+    /// The network of the router that the node joins. One is enough: it reaches the others through their nodes.
+    pub network: NetworkId,
 }
 
 impl RouterNodes {
     /// A router without nodes.
     pub fn none(router: RouterId) -> RouterNodes {
-        RouterNodes { router, page: 0, nodes: BTreeMap::new(), gateway_node: None, finders: BTreeMap::new() }
+        RouterNodes {
+            router,
+            page: 0,
+            nodes: BTreeMap::new(),
+            gateway_node: None,
+            finders: BTreeMap::new(),
+            dedicated_gateway: None,
+        }
     }
 
     /// The index of a node of this page.
@@ -158,6 +176,10 @@ impl Record for RouterNodes {
                 .map(|(node_index, node)| pb::RouterNode { number: (*node_index).into(), node: node.clone() })
                 .collect(),
             gateway_node: self.gateway_node.unwrap_or_default().into(),
+            dedicated_gateway: self.dedicated_gateway.as_ref().map(|gateway| pb::DedicatedGateway {
+                node: gateway.node.clone(),
+                network: bits(gateway.network.as_uuid()),
+            }),
             finders: self
                 .finders
                 .iter()
@@ -173,12 +195,19 @@ impl Record for RouterNodes {
         let number = |number: u32| u16::try_from(number).map_err(|_| "a node index is too large");
         let nodes = stored.nodes.into_iter().map(|node_index| Ok((number(node_index.number)?, node_index.node)));
         let finder = |it: pb::Finder| Ok((NetworkId::from_uuid(uuid(&it.network)?), number(it.node_index)?));
+        let decode_gateway = |gateway: pb::DedicatedGateway| {
+            Ok::<_, String>(DedicatedGateway {
+                network: NetworkId::from_uuid(uuid(&gateway.network)?),
+                node: gateway.node,
+            })
+        };
         Ok(RouterNodes {
             router: RouterId::from_uuid(uuid(&stored.router)?),
             page: number(stored.page)?,
             nodes: nodes.collect::<Result<_, String>>()?,
             gateway_node: Some(number(stored.gateway_node)?).filter(|node_index| *node_index > 0),
             finders: stored.finders.into_iter().map(finder).collect::<Result<_, String>>()?,
+            dedicated_gateway: stored.dedicated_gateway.map(decode_gateway).transpose()?,
         })
     }
 }
@@ -194,7 +223,10 @@ mod tests {
         let (router, network) = (RouterId::from_uuid(Uuid::from_u128(1)), NetworkId::from_uuid(Uuid::from_u128(2)));
         let first = RouterNodes::numbered(router, &["a", "b", "c"].into(), Some("b"), &[(network, "c")].into());
         assert_eq!((first.gateway_node, first.finders[&network]), (Some(2), 3));
-        for page in [RouterNodes { page: 7, ..first.clone() }, first] {
+        let dedicated_gateway = Some(DedicatedGateway { node: "b".to_owned(), network });
+        for page in
+            [RouterNodes { page: 7, ..first.clone() }, RouterNodes { dedicated_gateway, ..first.clone() }, first]
+        {
             assert_eq!(RouterNodes::decode(&page.encode()).unwrap(), page);
             assert_eq!(parse_page_id(&page.id()), Some((router, page.page)));
         }

@@ -74,8 +74,13 @@ pub fn start(
     others: CellMembers,
 ) {
     let world = ring.world().clone();
-    let reconciler =
-        RouterReconciler { world: world.clone(), view: Arc::clone(view), settings: Arc::clone(settings), others };
+    let reconciler = RouterReconciler {
+        world: world.clone(),
+        view: Arc::clone(view),
+        settings: Arc::clone(settings),
+        others,
+        without_gateway: parking_lot::Mutex::default(),
+    };
     let caller = Arc::new(NodeCaller {
         view: Arc::clone(view),
         ring: Arc::clone(ring),
@@ -244,7 +249,10 @@ impl<'a> Pusher<'a> {
         for batch in self.feed.take()? {
             self.state.apply(&batch, &mut new);
         }
-        let NewChanges { mut changes, endpoints } = new;
+        let NewChanges { mut changes, endpoints, has_new_bridges } = new;
+        if has_new_bridges || endpoints.is_some() {
+            self.retry_routers_without_gateway();
+        }
         for ((router, node), mark) in std::mem::take(&mut changes.floating) {
             if !self.reconciler.has_uplink(router, &node) {
                 changes.routers.entry(router).or_default().merge(mark);
@@ -309,11 +317,18 @@ impl<'a> Pusher<'a> {
             let before = std::mem::replace(&mut self.unreachable, others.unreachable());
             changed.extend(before.symmetric_difference(&self.unreachable).cloned());
         }
+        if !changed.is_empty() {
+            self.retry_routers_without_gateway();
+        }
         if self.settles.take_if(|settles| *settles <= now).is_some() {
             self.state.router_nodes.extend(self.state.tracker.routers());
         } else if self.settles.is_none() {
             self.state.router_nodes.extend(changed.iter().flat_map(|node| self.state.tracker.routers_on(node)));
         }
+    }
+
+    fn retry_routers_without_gateway(&mut self) {
+        self.state.router_nodes.append(&mut self.reconciler.without_gateway.lock());
     }
 
     /// Stores the node assignments of routers that are due.

@@ -3,7 +3,8 @@
 //!
 //! One of the nodes that reach a router's external network is its gateway node, which answers for the router's address
 //! there. One node of each network is its finder, which resolves virtual IPs on behalf of nodes without that network.
-//! Both keep their role while they are connected.
+//! Both keep their role while they are connected. If none of a router's nodes has a bridge to its external network, another
+//! node joins them as a dedicated gateway node.
 //!
 //! Every coordinator sees the due updates. The first in the router's rendezvous order writes immediately, and each
 //! further one a second later than the previous, if the update is still due. The store resolves concurrent writes.
@@ -17,8 +18,11 @@ use coordinator::{OperationId, rendezvous};
 use futures_util::future::join_all;
 use names::{Directory, Status};
 use networks::affected::{NodeName, Tracker};
+use networks::router_nodes::DedicatedGateway;
 use networks::{NetError, Network, NetworkId, Router, RouterId, RouterNodes, segment};
+use parking_lot::Mutex;
 use pki::Role;
+use placement::Node;
 use proto::release::Format;
 use store::{DecideError, Reader, Record, Txn, View};
 use world::ids::uuid::Uuid;
@@ -67,6 +71,8 @@ pub(crate) struct RouterReconciler {
     pub(crate) view: Arc<View>,
     pub(crate) settings: Arc<Settings>,
     pub(crate) others: CellMembers,
+    /// The routers that need a dedicated gateway node and have found none. Any node that changes may become theirs.
+    pub(crate) without_gateway: Mutex<BTreeSet<RouterId>>,
 }
 
 /// Why an update could not be stored yet.
@@ -236,7 +242,8 @@ impl RouterReconciler {
         endpoints: &Endpoints,
         is_connected: IsConnected<'_>,
     ) -> Result<PlannedChange, RouterNodesError> {
-        let Some(plan) = tracker.plan_nodes(id, self.settings.format() >= PAGED_FORMAT) else {
+        self.without_gateway.lock().remove(&id);
+        let Some(mut plan) = tracker.plan_nodes(id, self.settings.format() >= PAGED_FORMAT) else {
             return Ok(PlannedChange::None);
         };
         // The commit that the tracker lacks will schedule the router again.
@@ -254,6 +261,7 @@ impl RouterReconciler {
             }
             return Ok(change);
         };
+        plan.dedicated_gateway = self.choose_dedicated_gateway(reader, &router, tracker, endpoints, is_connected)?;
         let gateway_node = self.gateway_node(reader, &router, tracker, is_connected)?;
         let mut finders = BTreeMap::new();
         for network in tracker.joined_by(id) {
@@ -267,6 +275,55 @@ impl RouterReconciler {
         Ok(if plan.is_small() { PlannedChange::Small } else { PlannedChange::Large })
     }
 
+    /// Chooses a further node for a router whose own nodes have no bridge to its external network.
+    fn choose_dedicated_gateway(
+        &self,
+        reader: &Reader<'_>,
+        router: &Router,
+        tracker: &Tracker,
+        endpoints: &Endpoints,
+        is_connected: IsConnected<'_>,
+    ) -> Result<Option<DedicatedGateway>, RouterNodesError> {
+        let is_supported = self.settings.format() >= Format::V4;
+        let Some(physical) = physical_network(reader, router)?.filter(|_| is_supported) else { return Ok(None) };
+        let Some(network) = tracker.joined_by(router.id).find(|network| tracker.has_guests(*network)) else {
+            return Ok(None);
+        };
+        let has_bridge = |node: &str| underlay::bridge(reader, &self.settings, node, &physical).is_some();
+        let can_forward = |node: &str| {
+            let is_member = matches!(reader.shared::<Node>(node), Ok(Some((record, _))) if !record.is_retired());
+            is_member && has_bridge(node) && matches!(underlay::has_overlay(reader, &self.settings, node), Ok(true))
+        };
+        let stored = tracker.dedicated_gateway(router.id);
+        let present = stored.filter(|gateway| {
+            can_forward(&gateway.node) && tracker.joined_by(router.id).any(|joined| joined == gateway.network)
+        });
+        // It stays even if it is no longer needed, since a change would end the SNAT connections that it tracks.
+        if present.is_some_and(|gateway| is_connected(&gateway.node)) {
+            return Ok(present.cloned());
+        }
+        // Disconnected nodes count, so that the restart of an agent adds no node to its routers.
+        let is_other = |node: &str| stored.is_none_or(|gateway| gateway.node != node);
+        let gateway_node = tracker.gateway_node(router.id).filter(|node| tracker.runs(node, router.id));
+        // The gateway node comes first, and usually ends the search.
+        if gateway_node
+            .into_iter()
+            .chain(tracker.nodes_running(router.id))
+            .any(|node| is_other(node) && has_bridge(node))
+        {
+            return Ok(None);
+        }
+        let key = OperationId::from_uuid(*router.id.as_uuid());
+        let peers = tracker.nodes_with(network).find_map(|node| endpoints.list_possible_peers(node));
+        let eligible = peers.into_iter().flatten().filter(|node| is_connected(node) && can_forward(node));
+        let Some(node) = eligible.max_by_key(|node| rendezvous::weight(key, node)) else {
+            self.without_gateway.lock().insert(router.id);
+            // Its host may still be up.
+            return Ok(present.cloned());
+        };
+        Ok(Some(DedicatedGateway { node: node.clone(), network }))
+    }
+
     /// Chooses the router's gateway node among its nodes.
     fn gateway_node<'t>(
         &self,
@@ -277,9 +334,11 @@ impl RouterReconciler {
     ) -> Result<Option<&'t str>, RouterNodesError> {
         let Some(physical) = physical_network(reader, router)? else { return Ok(None) };
         let present = tracker.gateway_node(router.id).filter(|node| tracker.runs(node, router.id));
-        let is_eligible =
-            |node: &&str| is_connected(node) && underlay::bridge(reader, &self.settings, node, &physical).is_some();
-        Ok(candidates(router.id.as_uuid(), present, tracker.nodes_running(router.id)).find(is_eligible))
+        let has_bridge = |node: &&str| underlay::bridge(reader, &self.settings, node, &physical).is_some();
+        let mut nodes = candidates(router.id.as_uuid(), present, tracker.nodes_running(router.id));
+        let connected = nodes.find(|node| is_connected(node) && has_bridge(node));
+        // Without a successor it keeps the role: its host still forwards while the agent restarts.
+        Ok(connected.or_else(|| present.map(|node| &**node).filter(has_bridge)))
     }
 
     /// Chooses the node that resolves the virtual IPs of `network`, among its nodes.

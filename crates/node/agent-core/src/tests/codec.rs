@@ -152,6 +152,7 @@ pub(super) fn router() -> VersionedState<RouterState> {
         peers: [(3, "n3".to_owned())].into(),
         has_network_peers: true,
         gateway: Some(gateway),
+        gateway_network: None,
         routes: vec![("10.8.0.0/16".parse().unwrap(), "10.0.0.9".parse().unwrap())],
         finders: [("10.0.0.0/24".parse().unwrap(), 3)].into(),
     };

@@ -41,6 +41,7 @@ impl Topology {
             node_index: None,
             peers: BTreeMap::new(),
             has_network_peers: false,
+            gateway_network: None,
             gateway: None,
             routes: Vec::new(),
             finders: networks.iter().flat_map(finders).collect(),

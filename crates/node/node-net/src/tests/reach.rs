@@ -20,6 +20,7 @@ fn packets_match_the_reachability_oracle() {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
     let world = world::os::OsHost::world(runtime.handle().clone(), Path::new("/nonexistent"));
     let (mut passed, mut stopped, mut stateless) = (0, 0, [0, 0]);
+    let mut dedicated_gateways = 0;
     for seed in SEEDS {
         let cell = runtime.block_on(Cell::draw(&world, seed));
         let hosts = Hosts::new("re", &FURTHER[..cell.hosts - 1]);
@@ -27,6 +28,7 @@ fn packets_match_the_reachability_oracle() {
         for host in 0..cell.hosts {
             for state in runtime.block_on(cell.on(host)) {
                 hosts.ensure(host, &state).unwrap();
+                dedicated_gateways += usize::from(state.ports.iter().next().is_none());
                 for port in &state.ports {
                     guests.insert(port.id, started(hosts.lab(host), &state, port));
                 }
@@ -45,6 +47,7 @@ fn packets_match_the_reachability_oracle() {
             }
         });
     }
+    assert!(dedicated_gateways > 0, "no host has run a router without a guest");
     assert!(passed > 50 && stopped > 50, "too little variety: {passed} passed, {stopped} did not");
     assert!(stateless.iter().all(|count| *count > 2), "too few replies of stateless ports: {stateless:?}");
 }

@@ -14,7 +14,7 @@ use super::Tracker;
 use super::changes::{ChangeMark, ChangeSet, NodeName, Urgency};
 use super::topics::{ChangedIndexes, Subject};
 use crate::name::{NetworkId, RouterId};
-use crate::router_nodes::{KnownIndex, RouterNodes, indexes_of, page_of};
+use crate::router_nodes::{DedicatedGateway, KnownIndex, RouterNodes, indexes_of, page_of};
 
 /// A page that a commit has written or removed, with its number.
 pub(super) type ChangedPage = (u16, Option<(RouterNodes, Revision)>);
@@ -32,6 +32,7 @@ pub(super) struct Assignment {
     pub(super) highest: u16,
     pub(super) free: BTreeSet<u16>,
     pub(super) gateway_node: Option<u16>,
+    pub(super) dedicated_gateway: Option<DedicatedGateway>,
     pub(super) finders: BTreeMap<NetworkId, u16>,
     /// The nodes that run the router without an index, or have an index without running it.
     pub(super) unsettled: BTreeSet<NodeName>,
@@ -73,6 +74,7 @@ impl Assignment {
             if *number == 0 {
                 self.unpaged = nodes().map(|(index, _)| *index).filter(|index| page_of(*index) > 0).collect();
                 self.gateway_node = page.and_then(|page| page.gateway_node);
+                self.dedicated_gateway = page.and_then(|page| page.dedicated_gateway.clone());
                 self.finders = page.map(|page| page.finders.clone()).unwrap_or_default();
             }
         }
@@ -157,6 +159,7 @@ impl Tracker {
         if was != is {
             self.activations.move_gateway(router, (was, is), out);
         }
+        self.follow_dedicated_gateway(router, out);
     }
 
     /// The effect of an index that `node` has gained or lost.

@@ -53,6 +53,8 @@ pub struct NodeChanges {
     pub ports: BTreeSet<PortId>,
     /// Routers that join its networks.
     pub routers: BTreeSet<RouterId>,
+    /// Routers whose dedicated gateway node it may no longer be. They may have been deleted.
+    pub released: BTreeSet<RouterId>,
     /// Topics whose complete state it needs.
     pub complete: BTreeSet<Topic>,
     /// Topics for which a difference suffices, unless they are also in `complete`.
@@ -71,6 +73,7 @@ impl NodeChanges {
         self.networks.extend(later.networks);
         self.ports.extend(later.ports);
         self.routers.extend(later.routers);
+        self.released.extend(later.released);
         later.unreferenced.into_iter().for_each(|group| self.forget_group(group));
         later.complete.into_iter().for_each(|topic| self.add_complete(topic));
         self.differences.extend(later.differences);

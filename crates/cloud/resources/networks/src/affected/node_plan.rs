@@ -7,7 +7,7 @@ use store::{Record, Revision, Txn};
 use super::Tracker;
 use super::assignment::Assignment;
 use crate::name::{NetworkId, RouterId};
-use crate::router_nodes::{RouterNodes, indexes_of, page_id, page_of};
+use crate::router_nodes::{DedicatedGateway, RouterNodes, indexes_of, page_id, page_of};
 
 /// The most pages that one commit changes besides the first. Further changes follow in the next.
 const PAGES_PER_COMMIT: usize = 32;
@@ -21,6 +21,8 @@ pub struct NodePlan<'t> {
     joined: BTreeMap<u16, &'t str>,
     /// The further pages to write.
     pages: BTreeSet<u16>,
+    /// The dedicated gateway node afterwards. It gets its index in the next commit.
+    pub dedicated_gateway: Option<DedicatedGateway>,
 }
 
 impl Tracker {
@@ -35,6 +37,7 @@ impl Tracker {
             left: BTreeSet::new(),
             joined: BTreeMap::new(),
             pages: BTreeSet::new(),
+            dedicated_gateway: stored.dedicated_gateway.clone(),
         };
         let leaving = stored.unsettled.iter().filter_map(|node| stored.indexes.get(node).copied());
         let left: BTreeSet<u16> = leaving.filter(|index| plan.include(*index)).collect();
@@ -88,7 +91,10 @@ impl NodePlan<'_> {
         let gateway_node = gateway_node.and_then(|node| self.index_of(node));
         let finders = finders.iter().filter_map(|(network, node)| Some((*network, self.index_of(node)?))).collect();
         let has_same_nodes = self.left.is_empty() && self.joined.is_empty() && self.pages.is_empty();
-        if has_same_nodes && gateway_node == self.stored.gateway_node && finders == self.stored.finders {
+        let dedicated_gateway = self.dedicated_gateway.clone();
+        let has_same_gateway =
+            gateway_node == self.stored.gateway_node && dedicated_gateway == self.stored.dedicated_gateway;
+        if has_same_nodes && has_same_gateway && finders == self.stored.finders {
             return false;
         }
         let none = || RouterNodes::none(self.router);
@@ -100,7 +106,7 @@ impl NodePlan<'_> {
         let further = self.stored.unpaged.iter().chain(self.joined.keys()).copied();
         let nodes = self.nodes(indexes_of(0).chain(further.filter(|index| !self.pages.contains(&page_of(*index)))));
         let is_empty = self.stored.nodes.len() + self.joined.len() == self.left.len();
-        self.write_page(txn, &RouterNodes { nodes, gateway_node, finders, ..none() }, is_empty);
+        self.write_page(txn, &RouterNodes { nodes, gateway_node, finders, dedicated_gateway, ..none() }, is_empty);
         true
     }
 

@@ -109,12 +109,33 @@ impl Profiles {
             router,
             gateway_of,
         };
-        let profile = self.0.get(&profile).cloned().unwrap_or_else(|| {
+        let profile = self.intern(profile);
+        TrackedPort { profile, node, mac: *port.mac.as_bytes(), address_bytes, packed: packed.as_slice().into() }
+    }
+
+    /// A port without a record or an address, by which `node` is a member of `network`.
+    pub(super) fn create_placeholder(&mut self, network: NetworkId, node: NodeName, mac: [u8; 6]) -> TrackedPort {
+        let profile = self.intern(Profile {
+            network,
+            groups: Vec::new(),
+            project: String::new(),
+            domain: String::new(),
+            pairs: Vec::new(),
+            is_enabled: true,
+            is_urgent: true,
+            has_server: false,
+            router: None,
+            gateway_of: None,
+        });
+        TrackedPort { profile, node: Some(node), mac, address_bytes: 0, packed: Box::default() }
+    }
+
+    fn intern(&mut self, profile: Profile) -> Arc<Profile> {
+        self.0.get(&profile).cloned().unwrap_or_else(|| {
             let new = Arc::new(profile);
             self.0.insert(Arc::clone(&new));
             new
-        });
-        TrackedPort { profile, node, mac: *port.mac.as_bytes(), address_bytes, packed: packed.as_slice().into() }
+        })
     }
 
     /// Drops a port, and its profile if no other port has it.

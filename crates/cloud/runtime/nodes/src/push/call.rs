@@ -46,6 +46,8 @@ pub(super) enum Answer {
         unknown: BTreeSet<PortId>,
         /// The topics for which it needs a complete update.
         behind: BTreeSet<Topic>,
+        /// The routers that it runs as their dedicated gateway node.
+        dedicated: BTreeSet<RouterId>,
     },
 }
 
@@ -75,7 +77,9 @@ impl NodeCaller {
                 let described = self.view.read(|reader| self.describe(reader, node, &routers, &networks, chunk)).await;
                 let (of_routers, on_node) = described.map_err(|error| rpc::Error::not_now(error.to_string()))?;
                 unsent = &unsent[on_node.ports_handled..];
-                (request.routers, request.networks, request.ports) = (of_routers, on_node.networks, on_node.ports);
+                request.routers.extend(of_routers);
+                request.networks = on_node.networks;
+                request.ports = on_node.ports;
             }
             let is_last = unsent.is_empty();
             if is_last && unknown.is_empty() && behind.is_empty() {
@@ -90,7 +94,8 @@ impl NodeCaller {
             behind.extend(ids(&answer.networks_behind).map(NetworkId::from_uuid).map(Topic::Network));
             behind.extend(ids(&answer.groups_behind).map(GroupId::from_uuid).map(Topic::Group));
             if is_last {
-                return Ok(Answer::Applied { unknown, behind });
+                let dedicated = answer.dedicated_routers.iter().filter_map(|id| id.parse().ok()).collect();
+                return Ok(Answer::Applied { unknown, behind, dedicated });
             }
             routers.clear();
             networks.clear();

@@ -44,6 +44,8 @@ pub(super) struct NewChanges {
     pub(super) changes: ChangeSet,
     /// The newest revision that changed the endpoint of a node.
     pub(super) endpoints: Option<u64>,
+    /// Whether the bridges of a node have changed.
+    pub(super) has_new_bridges: bool,
 }
 
 pub(super) struct PushState {
@@ -86,6 +88,7 @@ impl PushState {
         self.tracker.apply(batch, &mut new.changes);
         self.progress.activated(batch.revision.as_u64(), self.tracker.take_activated());
         let nodes = self.endpoints.apply(batch);
+        new.has_new_bridges |= !nodes.bridges.is_empty();
         for node in &nodes.endpoints {
             new.endpoints = Some(batch.revision.as_u64());
             self.tracker.endpoint_changed(node, &mut new.changes);
@@ -177,9 +180,18 @@ impl PushState {
         let is_all = self.unknown_ports.get(node).is_none_or(|ports| ports.keys().all(|it| parts.ports.contains(it)));
         // The agent may have restarted since, and the new process lacks the state pushed to this one.
         let incarnation = self.connected.get(node).and_then(|session| session.incarnation).filter(|_| is_all);
+        let mut routers = parts.routers.clone();
+        for router in &parts.released {
+            if self.tracker.runs(node, *router) {
+                routers.insert(*router);
+            } else {
+                // An empty description also works for a deleted router, and reveals nothing about one that the agent has named.
+                request.routers.push(wire::RouterState { id: router.to_string(), revision, ..Default::default() });
+            }
+        }
         // An agent waits for the networks that a push names or changes. A router that it has logged already changes none,
         // even if applying it has failed.
-        let joined = parts.routers.iter().flat_map(|router| self.tracker.joined_by(*router));
+        let joined = routers.iter().flat_map(|router| self.tracker.joined_by(*router));
         let mut networks = parts.networks.clone();
         networks.extend(joined.filter(|network| self.tracker.has_network(node, *network)));
         let list = |router: RouterId| match updates.is_packed {
@@ -188,7 +200,7 @@ impl PushState {
         };
         PreparedPush {
             request,
-            routers: parts.routers.iter().map(|router| (*router, list(*router))).collect(),
+            routers: routers.iter().map(|router| (*router, list(*router))).collect(),
             networks,
             ports: parts.ports.iter().copied().collect(),
             known: incarnation.map(|incarnation| wire::KnownNetworks { incarnation, revision }),
@@ -205,7 +217,12 @@ impl PushState {
                 return self.schedule.behind(node, backlog, now, known);
             }
             Answer::Known(_) => (BTreeSet::new(), BTreeSet::new()),
-            Answer::Applied { unknown, behind } => (unknown, behind),
+            Answer::Applied { unknown, behind, mut dedicated } => {
+                // Those of this push are not repeated, so that a faulty agent cannot cause a loop.
+                dedicated.retain(|router| !backlog.parts.released.contains(router));
+                self.release_outdated_gateways(node, dedicated, now);
+                (unknown, behind)
+            }
         };
         self.schedule.succeeded(node);
         self.progress.applied(node, through);
@@ -214,6 +231,15 @@ impl PushState {
         let missing: Vec<Topic> = backlog.parts.differences.intersection(&behind).filter(is_needed).copied().collect();
         if !missing.is_empty() {
             self.schedule.force(node, now, self.seen.as_u64(), |parts| parts.complete.extend(missing));
+        }
+    }
+
+    /// Corrects a node that has missed the end of its role as a dedicated gateway node. It would keep answering for the
+    /// addresses of those routers.
+    fn release_outdated_gateways(&mut self, node: &NodeName, mut routers: BTreeSet<RouterId>, now: Mono) {
+        routers.retain(|router| self.tracker.dedicated_gateway(*router).is_none_or(|gateway| *gateway.node != **node));
+        if !routers.is_empty() {
+            self.schedule.force(node, now, self.seen.as_u64(), |parts| parts.released.extend(routers));
         }
     }
 

@@ -1,6 +1,7 @@
 //! Tests of pushes to nodes that hang.
 
 mod confirmations;
+mod dedicated_gateways;
 mod differences;
 mod routers;
 

@@ -135,6 +135,12 @@ impl Endpoints {
         self.meshes.get(&Mesh { is_simulated: false, is_encrypted: false }).filter(|members| !members.is_empty())
     }
 
+    /// The nodes that can be peers of `node`, apart from encryption: real nodes cannot reach simulated ones.
+    pub(crate) fn list_possible_peers(&self, node: &str) -> Option<&BTreeSet<String>> {
+        let is_simulated = self.nodes.get(node)?.address?.is_simulated;
+        self.meshes.get(&Mesh { is_simulated, is_encrypted: false })
+    }
+
     /// Appends the packed record of `node`, if the node is known.
     pub(crate) fn write_peer(&self, node: &str, into: &mut Vec<u8>) {
         if let Some(known) = self.nodes.get(node) {

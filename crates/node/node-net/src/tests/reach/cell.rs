@@ -16,6 +16,7 @@ use networks::node::{Describer, NodeList};
 use networks::port::{NewPort, Port};
 use networks::reach::{self, Obstacle, Reach, Traffic};
 use networks::router::{Interface, NewRouter};
+use networks::router_nodes::DedicatedGateway;
 use networks::subnet::{NewSubnet, Range};
 use networks::{
     AddressGroup, AddressGroupId, AllowedPair, GroupId, Network, Networks, PortRequest, Remote, Requester, RouterNodes,
@@ -167,13 +168,22 @@ impl Cell {
                 cloud.decide(&requester, |plan| networks::server_ports(plan, &needs, usize::MAX)).await.unwrap();
             ports.extend(bound);
         }
+        // In some cells, a further host runs the router without a guest.
+        let dedicated = (seed.is_multiple_of(2) && hosts <= FURTHER.len())
+            .then(|| DedicatedGateway { node: name(hosts), network: nets[0].0.id });
+        let hosts = hosts + usize::from(dedicated.is_some());
         // As a coordinator stores it.
-        let nodes: BTreeSet<&str> = ports.iter().filter_map(Port::node).collect();
+        let mut nodes: BTreeSet<&str> = ports.iter().filter_map(Port::node).collect();
+        nodes.extend(dedicated.iter().map(|gateway| gateway.node.as_str()));
         let finders = nets.iter().filter_map(|(network, _)| {
             let ports = ports.iter().filter(|port| port.network == network.id);
             Some((network.id, ports.filter_map(Port::node).max()?))
         });
-        let router_nodes = RouterNodes::numbered(joining.id, &nodes, None, &finders.collect());
+        let mut finders: BTreeMap<_, _> = finders.collect();
+        // So traffic to shared addresses passes through it.
+        finders.extend(dedicated.iter().map(|gateway| (gateway.network, gateway.node.as_str())));
+        let mut router_nodes = RouterNodes::numbered(joining.id, &nodes, None, &finders);
+        router_nodes.dedicated_gateway = dedicated;
         let mut txn = store::Txn::new();
         txn.create(router_nodes.key(), router_nodes.encode());
         cloud.view().store().commit(txn).await.unwrap();
@@ -213,15 +223,12 @@ impl Cell {
                 .map(|id| (id, Arc::new(GroupState { id, members: tracker.members(id).into_iter().collect() })))
                 .collect();
             let mut states: BTreeMap<_, NetworkState> = BTreeMap::new();
-            for port in &self.ports {
-                if networks::trunk::node_of(reader, port)?.as_deref() != Some(node) {
-                    continue;
-                }
-                let spec = Arc::new(describer.network(port.network)?.unwrap());
+            for network in tracker.all_on(node).networks {
+                let spec = Arc::new(describer.network(network)?.unwrap());
                 let joins = |id: &String| spec.routers.iter().any(|interface| interface.router == *id);
                 let remote = RemoteState {
                     underlay: underlay(host, hosts),
-                    locations: Some(elsewhere(port.network)),
+                    locations: Some(elsewhere(network)),
                     routers: routers
                         .iter()
                         .filter(|(id, _)| joins(id))
@@ -229,7 +236,13 @@ impl Cell {
                         .collect(),
                 };
                 let new = NetworkState { version: 1, spec, ports: Default::default(), groups: groups.clone(), remote };
-                let state = states.entry(port.network).or_insert(new);
+                states.insert(network, new);
+            }
+            for port in &self.ports {
+                if networks::trunk::node_of(reader, port)?.as_deref() != Some(node) {
+                    continue;
+                }
+                let state = states.get_mut(&port.network).unwrap();
                 state.ports.extend(describer.port(port, driver::Documents::default())?.map(Arc::new));
             }
             Ok(states.into_values().collect())

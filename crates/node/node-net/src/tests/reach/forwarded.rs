@@ -30,7 +30,12 @@ fn forwarded_packets_match_the_reachability_oracle() {
         let mut states: Vec<_> = (0..cell.hosts).map(|host| runtime.block_on(cell.on(host))).collect();
         let with_first =
             states.iter().flatten().find(|state| state.ports.iter().any(|port| port.id == first.target.port));
-        let gateway_node = with_first.unwrap().remote.routers.values().next().unwrap().state.value.node_index;
+        let dedicated = states
+            .iter()
+            .flatten()
+            .find(|state| state.remote.routers.values().any(|router| router.state.value.gateway_network.is_some()));
+        let gateway_node =
+            dedicated.or(with_first).unwrap().remote.routers.values().next().unwrap().state.value.node_index;
         let mut guests = BTreeMap::new();
         for (host, states) in states.iter_mut().enumerate() {
             for state in states {

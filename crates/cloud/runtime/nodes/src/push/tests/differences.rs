@@ -18,6 +18,7 @@ struct AgentState {
     requests: Vec<wire::ApplyNetworksRequest>,
     /// The revision of its copy of each network and group.
     revisions: BTreeMap<Bytes, u64>,
+    dedicated_routers: BTreeSet<String>,
 }
 
 /// An agent that checks digests and revisions.
@@ -49,6 +50,14 @@ impl UnaryService<wire::ApplyNetworksRequest> for Agent {
                 behind.push(id);
             }
         }
+        for router in &request.routers {
+            if router.gateway_network.is_empty() {
+                received.dedicated_routers.remove(&router.id);
+            } else {
+                received.dedicated_routers.insert(router.id.clone());
+            }
+        }
+        response.dedicated_routers = received.dedicated_routers.iter().cloned().collect();
         received.requests.push(request);
         std::future::ready(Ok(tonic::Response::new(response)))
     }
@@ -77,7 +86,7 @@ pub(super) struct Cell {
     pub(super) me: Requester,
     pub(super) network: NetworkId,
     agents: Arc<Agents>,
-    settings: Arc<Settings>,
+    pub(super) settings: Arc<Settings>,
     sessions: Arc<NodeSessions>,
     /// The stream of each connected node.
     streams: Mutex<BTreeMap<String, u64>>,
@@ -122,6 +131,12 @@ impl Cell {
 
     pub(super) fn set_format(&self, format: Format) {
         self.settings.take(Document { revision: self.settings.revision() + 1, format, ..Document::default() });
+    }
+
+    /// The nodes that consider themselves dedicated gateway nodes.
+    pub(super) fn list_dedicated_gateways(&self) -> Vec<&str> {
+        let dedicated = self.agents.0.iter().filter(|(_, agent)| !agent.0.lock().dedicated_routers.is_empty());
+        dedicated.map(|(node, _)| node.as_str()).collect()
     }
 
     /// Creates a server on each of these nodes.

@@ -28,7 +28,7 @@ async fn add_router(cell: &Cell) -> (RouterId, SubnetId) {
 }
 
 /// Deletes the server of a node.
-async fn leave(cell: &Cell, node: &str) {
+pub(super) async fn leave(cell: &Cell, node: &str) {
     let released = cell.cloud.read(|reader| {
         let port = reader.all::<Port>().map(|it| it.unwrap().0).find(|port| port.node() == Some(node)).unwrap();
         release_ports(reader, port.server().unwrap(), usize::MAX)
@@ -37,7 +37,7 @@ async fn leave(cell: &Cell, node: &str) {
 }
 
 /// The stored pages, each with its revision.
-async fn pages(cell: &Cell) -> Vec<(RouterNodes, u64)> {
+pub(super) async fn pages(cell: &Cell) -> Vec<(RouterNodes, u64)> {
     let all = cell.cloud.read(|reader| {
         Ok(reader.all::<RouterNodes>().map(Result::unwrap).map(|(page, revision)| (page, revision.as_u64())).collect())
     });
