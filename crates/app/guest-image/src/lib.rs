@@ -6,8 +6,9 @@
 //! files are in a directory beside the result. Nothing is mounted or installed on the host, and no privilege is needed:
 //! owners are written into the filesystem with debugfs.
 //!
-//! It does not fetch package lists (`apt-get update`), does not install [`PACKAGES`], and does not boot the result.
+//! It does not update the host's package lists, does not install [`PACKAGES`], and does not boot the result.
 
+mod archive;
 mod command;
 mod cpio;
 mod disk;
@@ -21,6 +22,8 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail};
 
+use archive::Archive;
+pub use archive::MIRROR_VARIABLE;
 use command::run;
 use packages::Package;
 
@@ -75,7 +78,8 @@ fn build_with(variant: &Variant, out: &Path, progress: &mut dyn FnMut(&str)) -> 
     let guest = parent.join("guest");
     remove(&guest)?;
     tar::Archive::new(GUEST).unpack(&guest).with_context(|| format!("cannot write {}", guest.display()))?;
-    let packages = packages::resolve(variant.kernel)?;
+    let archive = Archive::open(&parent.join("apt"), progress)?;
+    let packages = packages::resolve(&archive, variant.kernel)?;
     let inputs = stamp::of(&guest, &packages)?;
     if stamp::is_current(out, &inputs)? {
         progress(&format!("{} is up to date", out.display()));
@@ -85,7 +89,7 @@ fn build_with(variant: &Variant, out: &Path, progress: &mut dyn FnMut(&str)) -> 
     let operation_dir = parent.join("work");
     remove(&operation_dir)?;
     fs::create_dir_all(&operation_dir)?;
-    let unpacked = unpack_all(&packages, &parent.join("debs"), &operation_dir, progress)?;
+    let unpacked = unpack_all(&archive, &packages, &parent.join("debs"), &operation_dir, progress)?;
 
     progress("writing initramfs and filesystems");
     let kernel = Kernel::find(&unpacked)?;
@@ -139,6 +143,7 @@ impl UnpackedPackages {
 }
 
 fn unpack_all(
+    archive: &Archive,
     packages: &[Package],
     cache: &Path,
     operation_dir: &Path,
@@ -146,7 +151,7 @@ fn unpack_all(
 ) -> anyhow::Result<UnpackedPackages> {
     let dir = operation_dir.join("packages");
     for package in packages {
-        let deb = packages::fetch(package, cache, progress)?;
+        let deb = packages::fetch(archive, package, cache, progress)?;
         let target = dir.join(&package.role);
         fs::create_dir_all(&target)?;
         run("dpkg-deb", ["-x", path(&deb)?, path(&target)?])?;

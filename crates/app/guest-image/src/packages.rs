@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail};
 
-use super::command::{run, run_in};
+use super::archive::Archive;
 use super::path;
 use super::stamp::sha256;
 
@@ -50,19 +50,19 @@ impl Package {
 }
 
 /// Looks up the candidate versions in apt's lists. The kernel is the one that `metapackage` depends on.
-pub(super) fn resolve(metapackage: &str) -> anyhow::Result<Vec<Package>> {
-    let meta = show(&[metapackage])?;
+pub(super) fn resolve(archive: &Archive, metapackage: &str) -> anyhow::Result<Vec<Package>> {
+    let meta = show(archive, &[metapackage])?;
     let kernel = field(&meta, "Depends")
         .and_then(|depends| depends.split([' ', ',']).find(|word| word.starts_with("linux-image-")))
         .with_context(|| format!("the package {metapackage} names no kernel"))?;
     let names: Vec<&str> = WANTED.iter().map(|name| if *name == KERNEL { kernel } else { *name }).collect();
-    let all = show(&names)?;
+    let all = show(archive, &names)?;
     let mut packages = Vec::new();
     for (role, name) in WANTED.iter().zip(&names) {
         let stanza = all
             .split("\n\n")
             .find(|stanza| field(stanza, "Package") == Some(name))
-            .with_context(|| format!("apt knows no package {name}; run `apt-get update` (Debian 12 is expected)"))?;
+            .with_context(|| format!("apt knows no package {name}; run `apt-get update`"))?;
         let part = |key: &str| {
             field(stanza, key).map(str::to_owned).with_context(|| format!("apt's entry for {name} has no {key}"))
         };
@@ -77,10 +77,11 @@ pub(super) fn resolve(metapackage: &str) -> anyhow::Result<Vec<Package>> {
     Ok(packages)
 }
 
-fn show(names: &[&str]) -> anyhow::Result<String> {
-    let tool_output = run("apt-cache", ["show", "--no-all-versions"].iter().chain(names))
-        .context("apt's package lists lack packages that the guest image needs; run `apt-get update`")?;
-    Ok(tool_output.out)
+fn show(archive: &Archive, names: &[&str]) -> anyhow::Result<String> {
+    let arguments = [["show", "--no-all-versions"].as_slice(), names].concat();
+    archive
+        .run(Path::new("."), "apt-cache", &arguments)
+        .context("apt's package lists lack packages that the guest image needs; run `apt-get update`")
 }
 
 /// The value of a single-line field.
@@ -89,7 +90,12 @@ fn field<'a>(stanza: &'a str, key: &str) -> Option<&'a str> {
 }
 
 /// The archive of a package, downloaded unless the cache has it with the right content.
-pub(super) fn fetch(package: &Package, cache: &Path, progress: &mut dyn FnMut(&str)) -> anyhow::Result<PathBuf> {
+pub(super) fn fetch(
+    archive: &Archive,
+    package: &Package,
+    cache: &Path,
+    progress: &mut dyn FnMut(&str),
+) -> anyhow::Result<PathBuf> {
     fs::create_dir_all(cache)?;
     let file = cache.join(package.file_name());
     if file.exists() && sha256(&file)? == package.sha256 {
@@ -99,7 +105,8 @@ pub(super) fn fetch(package: &Package, cache: &Path, progress: &mut dyn FnMut(&s
     // Download into a directory that only this call uses; apt chooses the file name.
     let partial = cache.join(format!("partial-{}", package.name));
     fs::create_dir_all(&partial)?;
-    run_in(&partial, "apt-get", ["download", "-qq", &format!("{}={}", package.name, package.version)])
+    archive
+        .run(&partial, "apt-get", &["download", "-qq", &format!("{}={}", package.name, package.version)])
         .with_context(|| format!("cannot download {}; if it is gone, run `apt-get update`", package.name))?;
     let fresh = partial.join(package.file_name());
     if sha256(&fresh)? != package.sha256 {

@@ -120,12 +120,15 @@ fn clock(root: &Path) -> Finding {
 /// Checks that new guests with Secure Boot accept boot loaders that Microsoft signs today.
 pub fn secure_boot() -> Finding {
     const CHECK: &str = "Secure Boot";
-    let path = secure_boot::template();
+    let Some(file) = secure_boot::find_template() else {
+        return Finding::warning(CHECK, "this node has no UEFI firmware with enrolled certificates", "install ovmf");
+    };
+    let path = file.display();
     let fix = format!(
         "install a current ovmf, or create {} as docs/operator/nodes.md describes",
         secure_boot::OPERATOR_TEMPLATE
     );
-    match secure_boot::read_template().map(|template| secure_boot::missing_certificates(&template)) {
+    match secure_boot::read_template(&file).map(|template| secure_boot::missing_certificates(&template)) {
         Ok(missing) if missing.is_empty() => Finding::ok(CHECK, format!("{path} has Microsoft's certificates of 2023")),
         Ok(missing) => Finding::warning(
             CHECK,
@@ -134,6 +137,21 @@ pub fn secure_boot() -> Finding {
         ),
         Err(error) => Finding::warning(CHECK, format!("{path}: {error}"), fix),
     }
+}
+
+/// Checks that an enforced `AppArmor` profile of swtpm, as on Ubuntu, has Mainstay's rules. `None`: there is no such profile.
+pub fn check_swtpm_profile(root: &Path) -> Option<Finding> {
+    let loaded = read(&root.join("sys/kernel/security/apparmor/profiles"));
+    loaded.lines().find(|profile| profile.trim_start_matches("/usr/bin/") == "swtpm (enforce)")?;
+    let local = read(&root.join("etc/apparmor.d/local/usr.bin.swtpm"));
+    if local.contains("mainstay/apparmor/swtpm") || local.contains("firmware/tpm") {
+        return Some(Finding::ok("AppArmor", "the profile of swtpm has the rules for guests' TPMs"));
+    }
+    Some(Finding::warning(
+        "AppArmor",
+        "the profile of swtpm denies the state of guests' TPMs, so servers with a TPM do not start",
+        "run `dpkg-reconfigure mainstay`; without the package, see docs/operator/install.md",
+    ))
 }
 
 /// Checks that the kernel's clock is synchronized.
@@ -172,5 +190,21 @@ mod tests {
         let findings = kernel(root.path());
         assert!(findings.iter().all(|it| it.outcome == Outcome::Ok), "{findings:?}");
         assert!(findings[2].detail.ends_with(": 512 of 2048kB"));
+    }
+
+    #[test]
+    fn confined_swtpm_without_our_rules_is_reported() {
+        let root = tempfile::tempdir().unwrap();
+        let check_with = |file: &str, content: &str| {
+            let path = root.path().join(file);
+            std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+            std::fs::write(path, content).unwrap();
+            check_swtpm_profile(root.path()).map(|finding| finding.to_string().contains("denies"))
+        };
+        let profiles = "sys/kernel/security/apparmor/profiles";
+        assert_eq!(check_with(profiles, "swtpm (complain)\n"), None);
+        assert_eq!(check_with(profiles, "tcpdump (enforce)\nswtpm (enforce)\n"), Some(true));
+        let include = "include if exists \"/usr/share/mainstay/apparmor/swtpm\"\n";
+        assert_eq!(check_with("etc/apparmor.d/local/usr.bin.swtpm", include), Some(false));
     }
 }

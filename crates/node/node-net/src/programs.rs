@@ -22,7 +22,7 @@ pub(crate) fn run(namespace: Option<&str>, name: &str, arguments: &[&str], input
     let what = || [&[name], arguments].concat().join(" ");
     let missing = |source| NetError::Io {
         what: format!(
-            "run `{}` (Debian packages iproute2, nftables and wireguard-tools provide ip, tc, nft and wg)",
+            "run `{}` (the packages iproute2, nftables and wireguard-tools provide ip, tc, nft and wg)",
             what()
         ),
         source,

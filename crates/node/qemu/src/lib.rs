@@ -4,7 +4,7 @@
 //! - QMP: `commands` (typed), `qmp` (lines), `monitor` (the connection), `running` (a managed process)
 //! - sequences of commands: `block` with `drive` (pure), `backing` and `file_io`, `migration` with `tls`, `cpu`, `console`, `resume`
 //! - for quiesces: `activity` (counters), `unmanaged` (a guest without an agent)
-//! - the node: `host`, `tools` and their `sandbox`, `files`, `tail` (bounded logs), `stats` (resource use)
+//! - the node: `host`, `firmware`, `tools` and their `sandbox`, `files`, `tail` (bounded logs), `stats` (resource use)
 //!
 //! Out of scope: the records of guests and volumes.
 
@@ -20,6 +20,7 @@ mod drive;
 mod error;
 mod file_io;
 pub mod files;
+pub mod firmware;
 pub mod host;
 mod launch;
 mod migration;

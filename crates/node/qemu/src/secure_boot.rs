@@ -1,26 +1,28 @@
 //! The template of the UEFI variables of new guests with Secure Boot.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-/// The template of Debian's ovmf package, with Microsoft's and Debian's certificates.
-pub const PACKAGED_TEMPLATE: &str = "/usr/share/OVMF/OVMF_VARS_4M.ms.fd";
+use crate::firmware::{UefiFirmware, UefiVariant, VARIABLES_BYTES};
+
 /// The operator's template, which takes precedence.
 pub const OPERATOR_TEMPLATE: &str = "/etc/mainstay/secure-boot-vars.fd";
 /// The common names of the certificates that replace Microsoft's of 2011.
 const CURRENT_CERTIFICATES: [&str; 3] =
     ["Microsoft Corporation KEK 2K CA 2023", "Windows UEFI CA 2023", "Microsoft UEFI CA 2023"];
 
-/// The template that this node uses.
-pub fn template() -> &'static str {
-    if Path::new(OPERATOR_TEMPLATE).exists() { OPERATOR_TEMPLATE } else { PACKAGED_TEMPLATE }
+/// The template that this node uses. `None`: it has no firmware for Secure Boot.
+pub fn find_template() -> Option<PathBuf> {
+    let packaged = UefiFirmware::find(UefiVariant::SecureBoot)?.template;
+    Some(if Path::new(OPERATOR_TEMPLATE).exists() { OPERATOR_TEMPLATE.into() } else { packaged })
 }
 
 /// Reads it. The firmware's code is mapped directly above the variables, so their size is fixed.
-pub fn read_template() -> std::io::Result<Vec<u8>> {
-    let content = std::fs::read(template())?;
-    let expected = std::fs::metadata(PACKAGED_TEMPLATE)?.len();
-    if content.len() as u64 != expected {
-        return Err(std::io::Error::other(format!("it must have {expected} bytes, like {PACKAGED_TEMPLATE}")));
+pub fn read_template(template: &Path) -> std::io::Result<Vec<u8>> {
+    let content = std::fs::read(template)?;
+    if content.len() as u64 != VARIABLES_BYTES {
+        return Err(std::io::Error::other(format!(
+            "it must have {VARIABLES_BYTES} bytes, like that of the package ovmf"
+        )));
     }
     Ok(content)
 }

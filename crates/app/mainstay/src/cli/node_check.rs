@@ -27,6 +27,7 @@ pub fn run(client: &ClientArgs, args: &NodeCheck) -> anyhow::Result<bool> {
     host::kernel(Path::new("/"))
         .into_iter()
         .chain([host::ntp(), host::secure_boot()])
+        .chain(host::check_swtpm_profile(Path::new("/")))
         .chain(node_check::versions::check())
         .for_each(|finding| report.add(finding));
 

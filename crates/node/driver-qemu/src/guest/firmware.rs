@@ -30,16 +30,12 @@ use driver::hardware::{Firmware, Hardware, Properties};
 use driver::security::{SECURE_BOOT, SECURE_BOOT_TRAIT, TPM_MODEL, TPM_TRAITS, TPM_VERSION};
 use driver::{DriverError, FirmwareState, GuestId, GuestSpec, Security, Watcher};
 use qemu::files::remove_synced;
+use qemu::firmware::{UefiFirmware, UefiVariant};
 use qemu::{Context, Result, Running, failed, refused, secure_boot};
 use world::World;
 
 use crate::layout::{GuestDir, Layout};
 
-/// UEFI firmware from Debian's ovmf package: its code and initial variables.
-pub(crate) const UEFI_CODE: &str = "/usr/share/OVMF/OVMF_CODE_4M.fd";
-pub(crate) const UEFI_VARIABLES: &str = "/usr/share/OVMF/OVMF_VARS_4M.fd";
-/// The code for Secure Boot, which needs SMM.
-const SECURE_CODE: &str = "/usr/share/OVMF/OVMF_CODE_4M.secboot.fd";
 /// How often the files of a running guest are checked for changes. Neither QEMU nor swtpm reports them.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -104,7 +100,15 @@ pub(crate) fn discard_unchanged(dir: &GuestDir, before: &Stamps) -> Result<()> {
 }
 
 fn has_secure_boot() -> bool {
-    [SECURE_CODE, secure_boot::PACKAGED_TEMPLATE].iter().all(|path| Path::new(path).exists())
+    UefiFirmware::find(UefiVariant::SecureBoot).is_some()
+}
+
+pub(crate) fn require_uefi(variant: UefiVariant) -> Result<UefiFirmware> {
+    UefiFirmware::find(variant).ok_or_else(refuse_uefi)
+}
+
+fn refuse_uefi() -> DriverError {
+    refused!(FirmwareUnavailable, "hw_firmware_type uefi needs the package ovmf, which this node lacks")
 }
 
 /// The traits of this node for TPMs and Secure Boot.
@@ -206,9 +210,10 @@ impl NodeFirmware {
             opened.map(OwnedFd::from).context(&format!("cannot open {}", path.display()))
         };
         if wanted.firmware == Firmware::Uefi {
-            let code = Path::new(if wanted.security.secure_boot { SECURE_CODE } else { UEFI_CODE });
+            let variant = if wanted.security.secure_boot { UefiVariant::SecureBoot } else { UefiVariant::Plain };
+            let code = require_uefi(variant)?.code;
             let variables = if is_encrypted { variables_file(dir) } else { dir.nvram() };
-            files.flash = Some((open(code, false)?, open(&variables, true)?));
+            files.flash = Some((open(&code, false)?, open(&variables, true)?));
             if is_encrypted {
                 files.key = Some(in_memory(self.key(guest)?.as_bytes())?.into());
             }
@@ -239,10 +244,12 @@ fn wanted(spec: &GuestSpec) -> Result<Hardware> {
 
 fn initial_variables(wanted: &Hardware) -> Result<Vec<u8>> {
     if wanted.security.secure_boot {
-        return secure_boot::read_template()
-            .map_err(|error| refused!("Secure Boot needs {}: {error}", secure_boot::template()));
+        let template = secure_boot::find_template().ok_or_else(refuse_uefi)?;
+        return secure_boot::read_template(&template)
+            .map_err(|error| refused!("Secure Boot needs {}: {error}", template.display()));
     }
-    std::fs::read(UEFI_VARIABLES).map_err(|error| refused!("UEFI needs {UEFI_VARIABLES} of the package ovmf: {error}"))
+    let template = require_uefi(UefiVariant::Plain)?.template;
+    std::fs::read(&template).map_err(|error| refused!("UEFI needs {}: {error}", template.display()))
 }
 
 /// An anonymous in-memory file with this content, positioned at its start.

@@ -16,13 +16,14 @@ use driver::hardware::Hardware;
 use driver::{DriverError, GuestSpec, PortId, VolumeId};
 use qemu::accel::Accel;
 use qemu::files::write_atomic;
+use qemu::firmware::{UefiFirmware, UefiVariant};
 use qemu::tools::Tools;
 use qemu::{Context, Result, files, refused};
 use serde::{Deserialize, Serialize};
 
 use self::io_profile::IoProfile;
 use crate::guest::cpu_layout::CpuLayout;
-use crate::guest::firmware::{UEFI_CODE, UEFI_VARIABLES};
+use crate::guest::firmware::require_uefi;
 use crate::layout::GuestDir;
 
 /// The CPU model of a guest for which neither the operator nor the cell has chosen one.
@@ -44,21 +45,16 @@ const HOTPLUGGED_NIC: &str = "later port ";
 
 /// Whether guests can boot with UEFI on this node.
 pub(crate) fn has_uefi() -> bool {
-    [UEFI_CODE, UEFI_VARIABLES].iter().all(|path| std::path::Path::new(path).exists())
+    UefiFirmware::find(UefiVariant::Plain).is_some()
 }
 
 /// Creates a guest's firmware variables, if it has none.
 pub(crate) fn ensure_nvram(dir: &GuestDir) -> Result<()> {
-    if !has_uefi() {
-        return Err(refused!(
-            FirmwareUnavailable,
-            "hw_firmware_type uefi needs the package ovmf, which this node lacks"
-        ));
-    }
+    let firmware = require_uefi(UefiVariant::Plain)?;
     if dir.nvram().exists() {
         return Ok(());
     }
-    let created = std::fs::read(UEFI_VARIABLES).and_then(|bytes| write_atomic(&dir.nvram(), &bytes));
+    let created = std::fs::read(firmware.template).and_then(|bytes| write_atomic(&dir.nvram(), &bytes));
     created.context("cannot create the guest's firmware variables")
 }
 
@@ -230,7 +226,18 @@ pub(crate) fn wanted(spec: &GuestSpec) -> Result<Hardware> {
 fn machine_in(listed: &str, name: &str) -> Option<String> {
     let line = listed.lines().find(|line| line.split_whitespace().next() == Some(name))?;
     let alias = line.split("(alias of ").nth(1).and_then(|rest| rest.split(')').next());
-    Some(alias.unwrap_or(name).to_owned())
+    let target = alias.unwrap_or(name);
+    // A distribution's own type, such as pc-q35-noble, exists on no other distribution, and its name hides its limits.
+    let family = ["pc-i440fx-", "pc-q35-"].into_iter().find(|family| target.starts_with(family));
+    let upstream = family.filter(|family| parse_machine_version(target, family).is_none()).and_then(|family| {
+        let names = listed.lines().filter_map(|line| line.split_whitespace().next());
+        names.filter_map(|name| Some((parse_machine_version(name, family)?, name))).max()
+    });
+    Some(upstream.map_or(target, |(_, newest)| newest).to_owned())
+}
+
+fn parse_machine_version(name: &str, family: &str) -> Option<Vec<u32>> {
+    name.strip_prefix(family)?.split('.').map(|number| number.parse().ok()).collect()
 }
 
 #[cfg(test)]
@@ -291,5 +298,14 @@ mod tests {
         assert!(
             matches!(HardwareRecord::fresh(&tools, &old, DEFAULT_CPU_MODEL).await, Err(DriverError::Refused(text)) if text.contains("pc-q35-0.1"))
         );
+    }
+
+    #[test]
+    fn alias_of_a_distribution_resolves_to_an_upstream_type() {
+        let listed = "ubuntu PC (alias of pc-i440fx-noble)\npc-i440fx-noble PC (default)\npc PC (alias of pc-i440fx-8.2)\n\
+                      q35 PC (alias of pc-q35-noble)\npc-q35-noble PC\npc-q35-2.12 PC\npc-q35-8.2 PC\npc-q35-7.2 PC\n";
+        for (name, recorded) in [("pc", "pc-i440fx-8.2"), ("q35", "pc-q35-8.2"), ("pc-q35-7.2", "pc-q35-7.2")] {
+            assert_eq!(machine_in(listed, name).unwrap(), recorded);
+        }
     }
 }
