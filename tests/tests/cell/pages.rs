@@ -1,5 +1,6 @@
 //! The web console without a browser: authentication, the data that each user receives, and the end of a session.
 
+mod history;
 mod load;
 mod operator_routes;
 mod tenant_routes;

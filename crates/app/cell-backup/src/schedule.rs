@@ -12,6 +12,8 @@ use crate::text;
 
 /// The file in the home.
 pub const FILE: &str = "backup-status.json";
+/// The file in the home with the time of the last snapshot that was taken by hand, in microseconds since 1970.
+pub const MANUAL_FILE: &str = "run/last-manual-backup";
 const FUTURE_MAX: Duration = Duration::from_secs(7 * 86_400);
 /// The length of an error in the status.
 const ERROR_CHARS_MAX: usize = 600;
@@ -34,6 +36,13 @@ pub enum BackupProblem {
     Failed(String),
     /// No run has succeeded for too long.
     Overdue(String),
+}
+
+/// When the host of `home` last wrote a complete snapshot, on schedule or by hand.
+pub fn read_last_success(home: &Path) -> Option<Wall> {
+    let scheduled_us = BackupStatus::read(home).and_then(|status| status.last_success_us);
+    let manual_us = std::fs::read_to_string(home.join(MANUAL_FILE)).ok().and_then(|text| text.parse::<u64>().ok());
+    scheduled_us.max(manual_us).map(Wall::from_micros)
 }
 
 impl BackupStatus {

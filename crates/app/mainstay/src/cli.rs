@@ -75,7 +75,10 @@ pub fn run() -> anyhow::Result<bool> {
         Command::Shutdown(options) => return shutdown::run(&options),
         Command::Status(options) => return status::run(&options),
         Command::Console(options) => console::run(&options),
-        Command::Operation(operation) => ask::run(&operation.ask, operation.command.into()),
+        Command::Operation(operation) => match operation.command {
+            args::OperationCommand::Query(request) => ask::run(&operation.ask, request.into()),
+            args::OperationCommand::History(options) => audit_log::print_history(&operation.ask, &options),
+        },
         Command::Node(node) => match node.command {
             args::NodesCommand::Query(request) => ask::run(&node.ask, request.into()),
             args::NodesCommand::Check(options) => return node_check::run(&node.ask, &options),

@@ -25,6 +25,7 @@ struct Inner {
     views: OnceLock<Box<dyn Fn() -> Views + Send + Sync>>,
     metrics: OnceLock<String>,
     clock: OnceLock<ClockGuard>,
+    last_backup: OnceLock<Box<dyn Fn() -> Option<Wall> + Send + Sync>>,
     problems: Mutex<Vec<ProblemSource>>,
     certificates: Mutex<Vec<(CertificatePurpose, ExpirySource)>>,
     limited: OnceLock<Box<dyn Fn() -> Vec<wire::LimitedClient> + Send + Sync>>,
@@ -59,6 +60,7 @@ impl Health {
             views: OnceLock::new(),
             metrics: OnceLock::new(),
             clock: OnceLock::new(),
+            last_backup: OnceLock::new(),
             problems: Mutex::default(),
             certificates: Mutex::default(),
             limited: OnceLock::new(),
@@ -120,6 +122,11 @@ impl Health {
         let _first_wins = self.0.limited.set(Box::new(limited));
     }
 
+    /// Registers `read`, which returns when this host last backed up the cell.
+    pub fn report_last_backup(&self, read: impl Fn() -> Option<Wall> + Send + Sync + 'static) {
+        let _first_wins = self.0.last_backup.set(Box::new(read));
+    }
+
     /// The current health check response.
     pub fn answer(&self) -> wire::CheckResponse {
         let inner = &self.0;
@@ -149,6 +156,7 @@ impl Health {
             problem_kinds,
             certificates: self.certificates().into_iter().map(certificate).collect(),
             now_us: clock.map_or_else(|| inner.world.wall(), |clock| clock.bounds().wall()).as_micros(),
+            last_backup_us: inner.last_backup.get().and_then(|read| read()).map_or(0, Wall::as_micros),
             is_clock_reference: clock.is_some_and(|clock| clock.is_reference()),
             limited: inner.limited.get().map(|limited| limited()).unwrap_or_default(),
         }

@@ -82,6 +82,17 @@ pub struct Origin {
     pub login: Mutex<Option<Login>>,
     /// The audit log's state for this request.
     pub logged: Mutex<LoggedEntries>,
+    /// The result of the operation that this work drives, if its current transition ends it.
+    pub operation_end: Mutex<Option<OperationEnd>>,
+}
+
+/// The result of an operation, for the history that its last commit carries.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct OperationEnd {
+    /// The operation's id.
+    pub id: [u8; 16],
+    /// The reason for its failure; `None`: it has succeeded.
+    pub failure: Option<String>,
 }
 
 /// The caller of an HTTP API, for limits that depend on it.
@@ -153,6 +164,23 @@ pub fn scope<F: Future>(origin: Arc<Origin>, work: F) -> impl Future<Output = F:
 pub fn acts_on(id: &str) {
     if let Some(origin) = current() {
         let _first_stays = origin.subject.set(id.to_owned());
+    }
+}
+
+/// Announces a transition of the operation `id`. If it ends the operation, that is a success unless a failure is announced.
+pub fn announce_transition(id: [u8; 16]) {
+    if let Some(origin) = current() {
+        *origin.operation_end.lock() = Some(OperationEnd { id, failure: None });
+    }
+}
+
+/// Records the operation as failed, if the current transition ends it. A workflow calls this if all its steps have run
+/// without fulfilling the request.
+pub fn announce_operation_failure(reason: &str) {
+    let Some(origin) = current() else { return };
+    let mut announced = origin.operation_end.lock();
+    if let Some(end) = announced.as_mut() {
+        end.failure = Some(reason.to_owned());
     }
 }
 

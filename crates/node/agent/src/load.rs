@@ -1,7 +1,7 @@
 //! Records the load of a node and its guests for the console's graphs: measures them periodically, into bounded buffers.
 //!
 //! `reading` turns counters into rates, `ring` stores them, and `history` decides where the gaps are; these three are
-//! pure. `saved` carries the buffers over a restart of the agent.
+//! pure. `saved` carries the buffers over a restart of the agent or a power loss.
 //!
 //! Measurements bypass the core, so they are not logged, recorded or ordered with commands. Only the binary starts them:
 //! a simulated node has no recorder.
@@ -12,13 +12,13 @@ mod ring;
 mod saved;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use driver::{GuestId, GuestSpec};
 use parking_lot::{Mutex, MutexGuard};
 use proto::agent::v1::{LoadHistory, LoadPeriod};
-use tokio::sync::{Semaphore, oneshot};
+use tokio::sync::{Notify, Semaphore, oneshot};
 
 use self::history::{History, INTERVAL, INTERVAL_MIN, Subject};
 use self::reading::{Reading, Size};
@@ -39,13 +39,15 @@ pub struct LoadRecorder {
     node: Arc<Node>,
     history: Mutex<History>,
     first_points: Arc<Semaphore>,
+    /// Notified when a graph was read. The recorders of a process share it, as they share their file.
+    viewed: OnceLock<Arc<Notify>>,
 }
 
 impl LoadRecorder {
     pub(crate) fn new(node: &Arc<Node>) -> Arc<LoadRecorder> {
         let history = Mutex::new(History::new(node.world.now(), node.world.wall()));
         let first_points = Arc::new(Semaphore::new(FIRST_POINTS_MAX));
-        Arc::new(LoadRecorder { node: Arc::clone(node), history, first_points })
+        Arc::new(LoadRecorder { node: Arc::clone(node), history, first_points, viewed: OnceLock::new() })
     }
 
     /// The history of `guest`, or of the node. One without a current point, such as a new guest, is measured first.
@@ -61,7 +63,11 @@ impl LoadRecorder {
             });
             let _measured_or_not = world.timeout(FIRST_POINT_WAIT_MAX, measured).await;
         }
-        self.history().read(subject, period)
+        let history = self.history().read(subject, period);
+        if let Some(viewed) = self.viewed.get().filter(|_| !history.points.is_empty()) {
+            viewed.notify_one();
+        }
+        history
     }
 
     /// The history, with its clock set to the present.

@@ -14,16 +14,19 @@ use http::{HeaderMap, HeaderName, Method, StatusCode, header};
 use crate::{Console, gate};
 
 /// The first segments of the pages' paths, as in `web/app/lib/sections.ts`. None may be the prefix of an API.
-const SECTIONS: [&str; 30] = [
+const SECTIONS: [&str; 33] = [
     "audit",
     "backups",
     "capacity",
+    "control",
     "events",
     "failover",
     "flavors",
     "floating-ips",
+    "history",
     "images",
     "load-balancers",
+    "manual",
     "networks",
     "nodes",
     "operations",

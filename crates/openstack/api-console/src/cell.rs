@@ -10,6 +10,7 @@ mod limit;
 mod nodes;
 mod schedules;
 mod scope;
+mod server_counts;
 mod usage_report;
 
 use std::sync::Arc;
@@ -73,6 +74,7 @@ pub(crate) fn routes() -> Router<Arc<Console>> {
         .route("/why", get(explain_placement))
         .route("/what-if", get(simulate))
         .route("/reach", get(reach))
+        .route("/server-counts", get(server_counts::count))
         .merge(nodes::routes())
         .merge(audit_entries::routes())
         .merge(usage_report::routes())

@@ -19,6 +19,7 @@ mod gate;
 mod guest;
 mod live;
 mod load;
+mod manual;
 mod notification;
 mod relay;
 mod session;
@@ -84,6 +85,7 @@ pub fn router(console: Console) -> Router {
         .route("/console", get(guest::open))
         .route("/console/{asset}", get(assets::asset))
         .route("/console/authority.crt", get(assets::authority))
+        .route("/console/manual/{*path}", get(manual::serve))
         .route("/console/session", get(session::show).post(session::begin).delete(session::end))
         .route("/console/api/{*path}", any(gate::proxy))
         .nest("/console/cell", cell::routes())

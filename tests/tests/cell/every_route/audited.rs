@@ -174,6 +174,28 @@ fn entries(cell: &Cell, is_last: impl Fn(&Value) -> bool) -> Vec<Value> {
     })
 }
 
+/// A resource that is stored in its parent's record is the main resource of its own requests, and of no others.
+fn assert_children_are_named(all: &[Value]) {
+    for (collection, expected) in [
+        ("listeners", "listener HTTP 80"),
+        ("pools", "pool HTTP SOURCE_IP"),
+        ("healthmonitors", "health monitor TCP check of pool HTTP SOURCE_IP"),
+        ("l7policies", "L7 policy REJECT"),
+        ("security-group-rules", "security group rule ingress IPv4 any protocol from anywhere"),
+        ("loadbalancers", "load balancer "),
+    ] {
+        let is_request = |entry: &&Value| {
+            let mut segments = entry["action"].as_str().unwrap_or_default().rsplit('/');
+            segments.find(|segment| !segment.starts_with('{')) == Some(collection)
+        };
+        let main: Vec<&Value> = all.iter().filter(is_request).map(|entry| &entry["resources"][0]).collect();
+        assert_eq!(["type", "name"].map(|field| main[0][field].as_str().unwrap_or_default()).join(" "), expected);
+        assert!(main.len() > 1 && main.iter().all(|resource| resource["id"] == main[0]["id"]), "{main:?}");
+    }
+    let deleted = all.iter().map(|entry| &entry["resources"][0]).filter(|main| main["detail"] == "deleted");
+    assert_eq!(deleted.filter(|main| main["type"] == "health monitor").count(), 1);
+}
+
 #[test]
 fn each_successful_change_is_audited_once() {
     let cell = Cell::start(1);
@@ -192,7 +214,12 @@ fn each_successful_change_is_audited_once() {
     let mut routes = distinct_routes(&cell);
     routes.retain(|route| ["PUT", "PATCH", "DELETE"].contains(&route.method.as_str()));
     // The parts of a resource are deleted before it.
-    routes.sort_by_key(|route| (route.method == "DELETE", std::cmp::Reverse(route.path.split('/').count())));
+    routes.sort_by_key(|route| {
+        // These are parts too, although their paths are not nested.
+        let is_part =
+            ["/healthmonitors/", "/l7policies/", "/security-group-rules/"].iter().any(|part| route.path.contains(part));
+        (route.method == "DELETE", !is_part, std::cmp::Reverse(route.path.split('/').count()))
+    });
     routes.iter().for_each(|route| tour.try_route(route));
     assert!(tour.succeeded.len() > 100, "only {} requests have succeeded", tour.succeeded.len());
 
@@ -208,6 +235,7 @@ fn each_successful_change_is_audited_once() {
         (own.len() != expected || !own.iter().all(is_complete)).then(|| format!("{request}: {}", json!(own)))
     });
     assert_eq!(wrong.collect::<Vec<_>>().join("\n"), "");
+    assert_children_are_named(&all);
     let text = json!(all).to_string();
     assert!([SECRET, admin.token(), "PRIVATE KEY"].iter().all(|secret| !text.contains(secret)), "{text}");
 }

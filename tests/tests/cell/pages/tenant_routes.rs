@@ -17,6 +17,7 @@ fn operator_routes_are_refused(tab: &Tab) {
         "pools",
         "upgrade",
         "forecasts",
+        "history",
         "loss?lose=node-1",
     ] {
         tab.get(&format!("/console/cell/{route}")).is(403);
@@ -139,6 +140,8 @@ fn tenant_reads_only_its_own_log_usage_and_changes() {
     other.post("/volume/v3/volumes", &json!({ "volume": { "size": 1 } })).is(202);
     let server = own.create("web");
     own.reaches(&server, "ACTIVE");
+    assert_eq!(tab.get("/console/cell/server-counts").is(200).body, json!({ "ACTIVE": 1 }));
+    assert_eq!(other_tab.get("/console/cell/server-counts").is(200).body, json!({}));
     let operator = Tab::logged_in(&cell, &ticket(&cell)).expect("a cookie");
     let action = format!("/console/api/compute/v2.1/servers/{server}/action");
     operator.send("POST", &action, &[], &json!({ "lock": null })).is(202);

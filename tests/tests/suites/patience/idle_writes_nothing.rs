@@ -1,4 +1,6 @@
 //! An idle cell writes nothing: no heartbeat, no lease, no periodic record.
+//!
+//! The exception is the load history, which a node with running guests saves every five minutes. This test ends before that.
 
 use std::time::Duration;
 

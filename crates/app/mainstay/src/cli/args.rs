@@ -33,7 +33,7 @@ use crate::process::options::{CpuOptions, EventOptions, MachineShare, PublicOpti
 
 pub use self::bundle::BundleArgs;
 pub use self::monitoring::{AddMonitoringClient, MonitoringArgs, MonitoringCommand};
-pub use audit_log::{AuditCommand, AuditLogArgs, AuditLogCommand};
+pub use audit_log::{AuditCommand, AuditLogCommand, HistoryArgs, LogFilters};
 pub use backup::{Backup, BackupCommand, Restore, SnapshotOptions};
 pub use configuration::Config;
 pub use infrastructure::{Bus, BusCommand, Quorum, QuorumCommand, StoreArgs, StoreCommand};
@@ -357,6 +357,14 @@ pub struct Operation {
 
 #[derive(Debug, Subcommand)]
 pub enum OperationCommand {
+    #[command(flatten)]
+    Query(OperationQuery),
+    /// List operations that have ended, oldest first: actor, resource, start, duration and outcome.
+    History(HistoryArgs),
+}
+
+#[derive(Debug, Subcommand)]
+pub enum OperationQuery {
     /// List operations in progress.
     List,
     /// Show an operation and its journal.
@@ -371,12 +379,12 @@ pub enum OperationCommand {
     },
 }
 
-impl From<OperationCommand> for Request {
-    fn from(request: OperationCommand) -> Request {
+impl From<OperationQuery> for Request {
+    fn from(request: OperationQuery) -> Request {
         match request {
-            OperationCommand::List => Request::Operations,
-            OperationCommand::Show { operation } => Request::Operation(operation),
-            OperationCommand::Retry { operation } => Request::Retry(operation),
+            OperationQuery::List => Request::Operations,
+            OperationQuery::Show { operation } => Request::Operation(operation),
+            OperationQuery::Retry { operation } => Request::Retry(operation),
         }
     }
 }

@@ -1,11 +1,11 @@
-//! `mainstay audit log` and `mainstay audit log verify`.
+//! `mainstay audit log`, `mainstay audit log verify`, and `mainstay operation history`, which reads the same log.
 
 use std::time::Duration;
 
-use anyhow::{Context, bail};
-use audit_archive::json;
+use anyhow::{Context, bail, ensure};
 use audit_archive::moment::{self, RangeEnd};
-use audit_log::{ActorType, Entry};
+use audit_archive::{ActionFilter, NO_HISTORY, json};
+use audit_log::{ActorType, Entry, Outcome};
 use prost::Message;
 use proto::audit::v1 as wire;
 use proto::audit::v1::log_service_client::LogServiceClient;
@@ -14,7 +14,7 @@ use serde_json::json;
 use world::os::OsHost;
 use world::{Wall, World};
 
-use super::args::{Audit, AuditCommand, AuditLogArgs, AuditLogCommand, Output};
+use super::args::{Audit, AuditCommand, AuditLogCommand, ClientArgs, HistoryArgs, LogFilters, Output};
 use super::client::{Operator, call_error, coordinator};
 use super::{stdout, table};
 use crate::home::{self, Home};
@@ -26,6 +26,7 @@ const SILENCE_MAX: Duration = Duration::from_secs(120);
 /// A longer result is printed as several tables, so that memory stays bounded.
 const TABLE_ROWS_MAX: usize = 10_000;
 const HEADINGS: [&str; 6] = ["TIME (UTC)", "ACTOR", "CLIENT", "OUTCOME", "ACTION", "RESOURCE"];
+const HISTORY_HEADINGS: [&str; 6] = ["STARTED (UTC)", "DURATION", "ACTOR", "OUTCOME", "KIND", "RESOURCE"];
 
 /// Runs the command. `false`: the verification found a problem.
 pub fn run(audit: &Audit, AuditCommand::Log(args): &AuditCommand) -> anyhow::Result<bool> {
@@ -36,13 +37,13 @@ pub fn run(audit: &Audit, AuditCommand::Log(args): &AuditCommand) -> anyhow::Res
     let home = Home::open(&home::which(audit.ask.home.as_deref())?)?;
     tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
         let world = OsHost::world(tokio::runtime::Handle::current(), &home.path("run"));
-        let request = request(args, world.wall())?;
+        let request = request(&args.filters, args.action.as_deref(), world.wall())?;
         let (operator, target) = (Operator::of(&world, &home)?, coordinator(&world, &home).await?);
         let client = LogServiceClient::new(operator.channel(&target, CALL_WAIT_MAX));
         match args.command {
             None => query(&world, client, &target, request, output).await.map(|()| true),
             Some(AuditLogCommand::Verify)
-                if request == (wire::QueryRequest { limit: args.limit, ..Default::default() }) =>
+                if request == (wire::QueryRequest { limit: args.filters.limit, ..Default::default() }) =>
             {
                 verify(client, &target, output).await
             }
@@ -51,7 +52,24 @@ pub fn run(audit: &Audit, AuditCommand::Log(args): &AuditCommand) -> anyhow::Res
     })
 }
 
-fn request(args: &AuditLogArgs, now: Wall) -> anyhow::Result<wire::QueryRequest> {
+/// `mainstay operation history`
+pub fn print_history(ask: &ClientArgs, args: &HistoryArgs) -> anyhow::Result<()> {
+    let home = Home::open(&home::which(ask.home.as_deref())?)?;
+    tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
+        let world = OsHost::world(tokio::runtime::Handle::current(), &home.path("run"));
+        let mut request = request(&args.filters, args.kind.as_deref(), world.wall())?;
+        request.of_operations = true;
+        if args.failed {
+            request.outcome = json::outcome(Outcome::Failure).to_owned();
+        }
+        let operator = Operator::of(&world, &home)?;
+        let target = coordinator(&world, &home).await?;
+        let client = LogServiceClient::new(operator.channel(&target, CALL_WAIT_MAX));
+        query(&world, client, &target, request, ask.output).await
+    })
+}
+
+fn request(args: &LogFilters, action: Option<&str>, now: Wall) -> anyhow::Result<wire::QueryRequest> {
     let micros =
         |text: Option<&str>, bound| text.map(|text| moment::parse(text, now, bound).map(Wall::as_micros)).transpose();
     let since_us = micros(args.since.as_deref(), RangeEnd::Since).context("--since")?.unwrap_or(0);
@@ -66,6 +84,9 @@ fn request(args: &AuditLogArgs, now: Wall) -> anyhow::Result<wire::QueryRequest>
         since_us,
         until_us: until_us.unwrap_or(0),
         limit: args.limit,
+        action: action.unwrap_or_default().to_owned(),
+        outcome: args.outcome.clone().unwrap_or_default(),
+        of_operations: false,
     })
 }
 
@@ -76,6 +97,9 @@ async fn query(
     request: wire::QueryRequest,
     output: Output,
 ) -> anyhow::Result<()> {
+    let filter = ActionFilter::parse(&request).context("--outcome")?;
+    let is_history = request.of_operations;
+    let headings = if is_history { HISTORY_HEADINGS } else { HEADINGS };
     let (failed, silent) = (|status| call_error(target, status), || format!("{target} does not answer"));
     let response = world.timeout(SILENCE_MAX, Box::pin(client.query(request))).await.with_context(silent)?;
     let mut responses = response.map_err(failed)?.into_inner();
@@ -85,15 +109,28 @@ async fn query(
     {
         let mut text = String::new();
         for wire::Match { sequence, entry } in response.matches {
+            let entry = match Entry::decode(entry) {
+                Ok(entry) => entry,
+                Err(error) => {
+                    notes.push(format!("entry {sequence} is damaged: {error}"));
+                    continue;
+                }
+            };
+            // A coordinator of the previous release answers with the audit log.
+            ensure!(!is_history || entry.started_us > 0, NO_HISTORY);
+            if !filter.accepts(&entry) {
+                continue;
+            }
             count += 1;
-            match (Entry::decode(entry), output) {
-                (Ok(entry), Output::Json) => text += &(json::line(&json::object(sequence, &entry)) + "\n"),
-                (Ok(entry), Output::Table) => rows.push(row(&entry)),
-                (Err(error), _) => notes.push(format!("entry {sequence} is damaged: {error}")),
+            match output {
+                Output::Json if is_history => text += &(json::line(&json::ended_operation(&entry)) + "\n"),
+                Output::Json => text += &(json::line(&json::object(sequence, &entry)) + "\n"),
+                Output::Table if is_history => rows.push(format_operation(&entry)),
+                Output::Table => rows.push(row(&entry)),
             }
         }
         if rows.len() >= TABLE_ROWS_MAX {
-            text = table::columns(&HEADINGS, &std::mem::take(&mut rows));
+            text = table::columns(&headings, &std::mem::take(&mut rows));
         }
         if !stdout::write(&text)? {
             return Ok(());
@@ -106,40 +143,71 @@ async fn query(
         );
     }
     if !rows.is_empty() {
-        stdout::write(&table::columns(&HEADINGS, &rows))?;
+        stdout::write(&table::columns(&headings, &rows))?;
     }
     notes.extend((count == 0).then(|| "no entry matches".to_owned()));
     notes.iter().for_each(|note| eprintln!("mainstay: {}", printable(note)));
     Ok(())
 }
 
-fn row(entry: &Entry) -> Vec<String> {
-    let joined = |parts: &[&str]| parts.iter().copied().filter(|part| !part.is_empty()).collect::<Vec<_>>().join(" ");
+fn join_words(parts: &[&str]) -> String {
+    parts.iter().copied().filter(|part| !part.is_empty()).collect::<Vec<_>>().join(" ")
+}
+
+fn format_time(micros: u64) -> String {
+    json::timestamp(micros).replace('T', " ").chars().take("2026-12-25 14:30:00".len()).collect()
+}
+
+fn format_cells(cells: &[String]) -> Vec<String> {
+    cells.iter().map(|it| if it.is_empty() { "-".to_owned() } else { printable(it) }).collect()
+}
+
+fn name_actor(entry: &Entry) -> String {
     let actor = entry.actor.clone().unwrap_or_default();
     let name = [&actor.name, &actor.id].into_iter().find(|name| !name.is_empty()).map_or("", String::as_str);
-    let actor = match actor.r#type() {
+    match actor.r#type() {
         ActorType::User if actor.domain.is_empty() || actor.domain.eq_ignore_ascii_case("default") => name.to_owned(),
         ActorType::User => format!("{name}@{}", actor.domain),
         ActorType::Process => entry.process.clone(),
         ActorType::Operator if !actor.id.is_empty() => actor.id.clone(),
-        other @ (ActorType::Operator | ActorType::Unspecified) => joined(&[json::actor_type(other), name]),
-    };
+        other @ (ActorType::Operator | ActorType::Unspecified) => join_words(&[json::actor_type(other), name]),
+    }
+}
+
+fn format_operation(operation: &Entry) -> Vec<String> {
+    let duration = json::duration(operation);
+    let main = operation.resources.first().cloned().unwrap_or_default();
+    let id = if main.id == main.name { "" } else { main.id.as_str() };
+    let reason = if operation.reason.is_empty() { String::new() } else { format!("({})", operation.reason) };
+    let is_automatic = operation.actor.as_ref().is_some_and(|actor| actor.r#type() == ActorType::Process);
+    format_cells(&[
+        format_time(operation.started_us),
+        if duration.as_secs() < 60 {
+            format!("{:.2} s", duration.as_secs_f64())
+        } else {
+            table::span(duration.as_secs())
+        },
+        if is_automatic { "the cell".to_owned() } else { name_actor(operation) },
+        json::outcome(operation.outcome()).to_owned(),
+        operation.action.clone(),
+        join_words(&[&main.r#type, &main.name, id, &reason]),
+    ])
+}
+
+fn row(entry: &Entry) -> Vec<String> {
     let repeated = if entry.count > 1 { format!("x{}", entry.count) } else { String::new() };
     let main = entry.resources.first().cloned().unwrap_or_default();
     let others =
         if entry.resources.len() > 1 { format!("and {} more", entry.resources.len() - 1) } else { String::new() };
     let reason = if entry.reason.is_empty() { String::new() } else { format!("({})", entry.reason) };
-    let time: String =
-        json::timestamp(entry.at_us).replace('T', " ").chars().take("2026-12-25 14:30:00".len()).collect();
-    let cells = [
-        time,
-        actor,
+    format_cells(&[
+        format_time(entry.at_us),
+        name_actor(entry),
         entry.client.clone(),
-        joined(&[json::outcome(entry.outcome()), &repeated]),
+        join_words(&[json::outcome(entry.outcome()), &repeated]),
         entry.action.clone(),
-        joined(&[&main.r#type, &main.name, &main.id, &main.detail, &others, &reason]),
-    ];
-    cells.iter().map(|cell| if cell.is_empty() { "-".to_owned() } else { printable(cell) }).collect()
+        join_words(&[&main.r#type, &main.name, &main.id, &main.detail, &others, &reason]),
+    ])
 }
 
 /// Escapes control and formatting characters, with which users' text could forge a row or control the terminal.

@@ -120,6 +120,8 @@ impl Process {
                 views_loaded: response.views_loaded,
                 revision: response.revision,
                 view_entries: response.view_entries,
+                // A node takes no backups, and must not hide that the cell has none.
+                last_backup_us: if listing.identity.role == Role::Agent { 0 } else { response.last_backup_us },
                 metrics: response.metrics.clone(),
                 troubles: problems.iter().map(|(_, text)| text.clone()).collect(),
                 ..known

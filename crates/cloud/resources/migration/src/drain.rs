@@ -163,11 +163,12 @@ impl MigrateAll {
         };
         let mut waits = !state.migrating.is_empty();
         let mut ready = Vec::new();
+        let mut staying = 0;
         for (server, revision, server_plan) in plan(reader, &input.node, reason, input.since)? {
             match server_plan {
                 ServerPlan::Migrates(migration_type) => ready.push((server, revision, migration_type)),
                 ServerPlan::Busy(_) => waits = true,
-                ServerPlan::Stays(..) => {}
+                ServerPlan::Stays(..) => staying += 1,
             }
         }
         // A server that has become busy may change, so it is planned again later.
@@ -199,6 +200,7 @@ impl MigrateAll {
         waits |= has_incoming_server(reader, &input.node, self.is_fenced || input.migrate_back);
         if reason == Reason::Drain {
             let volumes = volume_plan::plan(reader, &input.node, input.since)?;
+            staying += volumes.iter().filter(|(.., plan)| matches!(plan, VolumePlan::Stays(..))).count();
             let is_busy = volumes.iter().any(|(.., plan)| matches!(plan, VolumePlan::Busy(_)));
             for (volume, revision, _) in volumes.into_iter().filter(|(.., plan)| *plan == VolumePlan::Migrates) {
                 if let Some((attachment, _)) = reader.get::<Attachment>(&volume.id)? {
@@ -220,6 +222,11 @@ impl MigrateAll {
             }
             waits |= is_busy || volume_plan::in_flight(reader).iter().any(|(_, to)| *to == input.node);
             waits |= self.has_leaving_balancer(reader, &input.node);
+        }
+        if !waits && staying > 0 {
+            world::origin::announce_operation_failure(&format!(
+                "{staying} of its servers and volumes could not be migrated"
+            ));
         }
         Ok(if waits { NextAction::Wait } else { done })
     }

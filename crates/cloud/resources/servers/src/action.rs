@@ -114,6 +114,10 @@ pub async fn finish_action_on(
     outcome: &Outcome,
     times: &[StepTime],
 ) -> Result<Txn, StepError> {
+    // A rollback after the point of no return is a success for the coordinator.
+    if let Outcome::Failed(reason) = outcome {
+        world::origin::announce_operation_failure(reason);
+    }
     let mut txn = Txn::new();
     let key = Action::key_for(id, cx.cx.request().map_or("", |request| &request[..]));
     let found = cx.view.read_again(|reader| reader.entry(&key).map(Action::decode_entry).transpose()).await??;

@@ -7,6 +7,7 @@
 //! reads only the servers whose [filters](crate::name_filter) match.
 
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
 use std::fmt::{self, Display};
 
 use store::{DecodeError, Key, Reader, Record, Terms};
@@ -175,6 +176,29 @@ pub fn named(reader: &Reader<'_>, bits: u128, project: Option<&str>, after: Opti
     });
     found.sort_unstable_by(|one, other| position(one).cmp(&position(other)));
     Some(found)
+}
+
+/// The number of servers of `project`, or of all projects, with each status that occurs. No server is decoded.
+pub fn count_by_status(reader: &Reader<'_>, project: Option<&str>) -> BTreeMap<String, usize> {
+    let scope = project.unwrap_or(ALL);
+    let mut counts = BTreeMap::new();
+    let mut after = String::new();
+    // `~` sorts after every status.
+    while let Some((term, _)) = reader.terms_under(BY_STATUS, "", (Some(after.as_str()), Some("~"))).next() {
+        let status = term.split(':').next().unwrap_or_default();
+        let count = reader.terms_under(BY_STATUS, &format!("{status}:{scope}/"), (None, None)).count();
+        counts.insert(status.to_owned(), count);
+        // `;` follows `:`, so this skips the other projects' servers with this status.
+        after = format!("{status};");
+    }
+    let total = match project {
+        Some(project) => reader.terms_under(BY_AGE, &format!("{project}/"), (None, None)).count(),
+        None => reader.count(Server::all()),
+    };
+    let active = total.saturating_sub(counts.values().sum());
+    counts.insert(UNINDEXED_STATUS.to_owned(), active);
+    counts.retain(|_, count| *count > 0);
+    counts
 }
 
 /// Sorts like the terms and keys of [`BY_AGE`].

@@ -5,6 +5,8 @@
 
 use prost::encoding::{WireType, decode_key, decode_varint};
 
+use crate::action::{ActionFields, ActionFilter};
+
 /// The version byte of the entries that this release reads.
 pub(crate) const ENTRY_VERSION: u8 = 1;
 
@@ -21,8 +23,12 @@ pub struct Filter {
     pub since_us: u64,
     /// The exclusive latest time.
     pub until_us: Option<u64>,
-    /// Whether to include entries that only record usage.
+    /// Whether to include entries that only record usage or the end of an operation.
     pub with_usage: bool,
+    /// The conditions on action and outcome.
+    pub action: ActionFilter,
+    /// Whether to select the operations that entries have ended, in place of the entries.
+    pub of_operations: bool,
 }
 
 /// The searchable fields. The numbers are part of the index format.
@@ -37,7 +43,9 @@ pub(crate) enum Field {
 #[derive(Default)]
 pub(crate) struct Outline<'a> {
     pub(crate) at_us: u64,
-    is_usage: bool,
+    /// It only records usage, or the end of an operation.
+    is_routine: bool,
+    action: ActionFields<'a>,
     user: &'a [u8],
     domain: &'a [u8],
 }
@@ -79,33 +87,72 @@ impl Filter {
         latest_us >= self.since_us && self.until_us.is_none_or(|until| earliest_us < until)
     }
 
+    /// Visits the matching messages of a stored value: its entry, or its ended operations. `None` if it is unreadable.
+    pub(crate) fn select(&self, value: &[u8], mut visit: impl FnMut(&[u8])) -> Option<()> {
+        let entry = value.strip_prefix(&[ENTRY_VERSION])?;
+        let mut check = |message: &[u8]| {
+            if self.matches_message(message)? {
+                visit(message);
+            }
+            Some(())
+        };
+        if self.of_operations { visit_operations(entry, check) } else { check(entry) }
+    }
+
     /// Whether a stored value matches; `None` if it is unreadable.
     pub(crate) fn matches(&self, value: &[u8]) -> Option<bool> {
+        self.matches_message(value.strip_prefix(&[ENTRY_VERSION])?)
+    }
+
+    fn matches_message(&self, message: &[u8]) -> Option<bool> {
         let mut matched = [&self.resources, &self.users, &self.projects].map(Vec::is_empty);
-        let outline = terms(value, |field, term| {
+        let outline = read_outline(message, |field, term| {
             matched[field as usize] |= self.wanted(field).iter().any(|it| is_same(it, term));
         })?;
         let mut qualified = self.users.iter().flat_map(|user| qualified_names(user));
         matched[Field::User as usize] |=
             qualified.any(|(name, domain)| is_same(name, outline.user) && is_same(domain, outline.domain));
-        let is_wanted = self.with_usage || !outline.is_usage;
+        let is_wanted = (self.with_usage || !outline.is_routine) && self.action.matches(&outline.action);
         Some(is_wanted && matched == [true; 3] && self.overlaps(outline.at_us, outline.at_us))
     }
 }
 
-/// Visits the searchable texts of a stored `Entry`. `None` if it is unreadable.
+/// Visits the searchable texts of a stored `Entry` and of its ended operations. `None` if it is unreadable.
 pub(crate) fn terms(value: &[u8], mut visit: impl FnMut(Field, &[u8])) -> Option<Outline<'_>> {
-    let mut entry = value.strip_prefix(&[ENTRY_VERSION])?;
+    let entry = value.strip_prefix(&[ENTRY_VERSION])?;
+    visit_operations(entry, |operation| read_outline(operation, &mut visit).map(|_| ()))?;
+    read_outline(entry, visit)
+}
+
+/// Visits the field `ended_operations` of an encoded `Entry`.
+fn visit_operations(mut entry: &[u8], mut visit: impl FnMut(&[u8]) -> Option<()>) -> Option<()> {
+    while !entry.is_empty() {
+        if let (14, _, operation) = next_field(&mut entry)? {
+            visit(operation)?;
+        }
+    }
+    Some(())
+}
+
+/// Visits the searchable texts of one encoded `Entry`.
+fn read_outline(mut entry: &[u8], mut visit: impl FnMut(Field, &[u8])) -> Option<Outline<'_>> {
     let mut outline = Outline::default();
+    let mut resource_count = 0;
     while !entry.is_empty() {
         let (tag, number, mut inner) = next_field(&mut entry)?;
         match tag {
             2 => outline.at_us = number,
-            // `action` and `inventory`.
-            7 => outline.is_usage |= inner == b"usage",
-            20 => outline.is_usage = true,
+            // `action`, `outcome`, `started_us` and `inventory`.
+            7 => {
+                outline.action.action = inner;
+                outline.is_routine |= inner == b"usage" || inner == audit_log::OPERATION_ENDED.as_bytes();
+            }
+            9 => outline.action.outcome = i32::try_from(number).unwrap_or_default(),
+            15 => outline.action.is_operation = true,
+            20 => outline.is_routine = true,
             // `actor` and `resources`.
             4 | 8 => {
+                resource_count += usize::from(tag == 8);
                 while !inner.is_empty() {
                     let (inner_tag, _, text) = next_field(&mut inner)?;
                     match (tag, inner_tag) {
@@ -115,6 +162,8 @@ pub(crate) fn terms(value: &[u8], mut visit: impl FnMut(Field, &[u8])) -> Option
                             visit(Field::User, text);
                         }
                         (4, 4) => outline.domain = text,
+                        (8, 1) if resource_count == 1 => outline.action.resource_type = text,
+                        (8, 5) if resource_count == 1 => outline.action.detail = text,
                         (8, 2 | 3) => visit(Field::Resource, text),
                         (4, 5 | 6) | (8, 4) => visit(Field::Project, text),
                         _ => {}

@@ -1,6 +1,7 @@
 //! Entries as JSON lines, for exports and `mainstay audit log --json`.
 
 use std::fmt::Write;
+use std::time::Duration;
 
 use proto::audit::state::v1::{ActorType, Entry, Outcome, Resource, Usage};
 use serde_json::{Value, json};
@@ -20,6 +21,7 @@ pub fn outcome(outcome: Outcome) -> &'static str {
         Outcome::Success => "success",
         Outcome::Denied => "denied",
         Outcome::Failure => "failure",
+        Outcome::Cancelled => "cancelled",
     }
 }
 
@@ -44,19 +46,44 @@ fn usage(usage: &Usage) -> Value {
             "project_name": usage.project_name })
 }
 
+fn actor(entry: &Entry) -> Value {
+    let actor = entry.actor.clone().unwrap_or_default();
+    json!({ "type": actor_type(actor.r#type()), "id": actor.id, "name": actor.name, "domain": actor.domain,
+        "project_id": actor.project_id, "project_name": actor.project_name, "credential": actor.credential })
+}
+
+/// The time from the acceptance of an ended operation to its end. Two hosts' clocks measure it, so it is only displayed.
+pub fn duration(operation: &Entry) -> Duration {
+    Duration::from_micros(operation.at_us.saturating_sub(operation.started_us))
+}
+
+/// One of the `ended_operations` of an entry.
+pub fn ended_operation(operation: &Entry) -> Value {
+    let (kind, variant) = operation.action.split_once(' ').unwrap_or((operation.action.as_str(), ""));
+    let resources = operation.resources.iter().filter(|resource| resource.r#type != "operation");
+    json!({
+        "id": store::audit::uuid(&operation.id), "kind": kind, "variant": variant, "actor": actor(operation),
+        "resources": resources.map(resource).collect::<Vec<_>>(),
+        "started": timestamp(operation.started_us), "ended": timestamp(operation.at_us),
+        "seconds": duration(operation).as_secs_f64(), "outcome": outcome(operation.outcome()), "reason": operation.reason,
+        "trigger": operation.trigger, "request_id": operation.request_id, "coordinator": operation.process,
+    })
+}
+
 /// An entry at `sequence`, which is 0 if it is not in a segment yet.
 pub fn object(sequence: u64, entry: &Entry) -> Value {
-    let actor = entry.actor.clone().unwrap_or_default();
     let operation = world::ids::uuid::Uuid::from_slice(&entry.operation).ok();
-    json!({
+    let mut object = json!({
         "sequence": (sequence > 0).then_some(sequence), "id": hex::encode(&entry.id), "time": timestamp(entry.at_us),
         "process": entry.process, "client": entry.client, "request_id": entry.request_id, "action": entry.action,
-        "actor": { "type": actor_type(actor.r#type()), "id": actor.id, "name": actor.name, "domain": actor.domain,
-                   "project_id": actor.project_id, "project_name": actor.project_name, "credential": actor.credential },
-        "resources": entry.resources.iter().map(resource).collect::<Vec<_>>(),
+        "actor": actor(entry), "resources": entry.resources.iter().map(resource).collect::<Vec<_>>(),
         "outcome": outcome(entry.outcome()), "reason": entry.reason, "count": entry.count.max(1),
         "operation": operation.map(|id| id.to_string()), "usage": entry.usage.iter().map(usage).collect::<Vec<_>>(),
-    })
+    });
+    if !entry.ended_operations.is_empty() {
+        object["ended_operations"] = entry.ended_operations.iter().map(ended_operation).collect();
+    }
+    object
 }
 
 /// One line of printable ASCII, without the line break. Users' text can then neither end the line nor control a

@@ -12,10 +12,12 @@
 //! - [`segment`]: the file format. [`replica`]: the files of one process. [`index`], [`filter`]: finding entries.
 //! - [`read`]: queries and scans. [`verify`]: comparison with the chain. [`export`]: S3 and syslog.
 //! - [`page`]: pages for the console. [`tenant`]: the part of an entry that a project may read.
+//! - [`action`]: the conditions on action and outcome. The same queries read the history of operations, which entries carry.
 //! - [`backup`]: the blocks that belong to a backup of the store.
 //!
 //! Out of scope: the content of entries, and when they are written (`audit-log`).
 
+mod action;
 mod archive;
 mod archiver;
 pub mod backup;
@@ -40,6 +42,7 @@ mod verify;
 
 use std::sync::Arc;
 
+pub use action::{ActionFilter, NO_HISTORY, UnknownOutcomeError};
 pub use archive::{Archive, Context};
 pub use filter::Filter;
 pub use page::is_marker;

@@ -47,9 +47,9 @@ pub struct FoundEntry {
 }
 
 impl FoundEntry {
-    /// Copies the message out of a stored value that a filter has read.
-    fn of(sequence: u64, value: &[u8]) -> FoundEntry {
-        FoundEntry { sequence, entry: Bytes::copy_from_slice(&value[1..]) }
+    /// Copies a message that a filter has selected.
+    fn of(sequence: u64, message: &[u8]) -> FoundEntry {
+        FoundEntry { sequence, entry: Bytes::copy_from_slice(message) }
     }
 }
 
@@ -97,10 +97,8 @@ impl Archive {
         warnings.extend(snapshot.head().and_then(|head| gaps(head, &snapshot, &segments, &filter)));
         let mut stored = Vec::new();
         for entry in snapshot.chained.iter().filter(|_| !has_head).chain(&snapshot.unchained) {
-            match filter.matches(&entry.value) {
-                Some(true) => stored.push(FoundEntry::of(0, &entry.value)),
-                Some(false) => {}
-                None => warnings.push(format!("the entry {} is damaged, or of a newer release", entry.key)),
+            if filter.select(&entry.value, |message| stored.push(FoundEntry::of(0, message))).is_none() {
+                warnings.push(format!("the entry {} is damaged, or of a newer release", entry.key));
             }
         }
         let last_block = match snapshot.head() {
@@ -218,12 +216,11 @@ impl Scan {
         for block in parsed.blocks.iter().filter(|block| wanted.contains(&block.header.number())) {
             let mut entries = 0;
             for record in block.records() {
-                let matches = filter.matches(record.value);
-                if matches == Some(true) {
+                let read = filter.select(record.value, |message| {
                     is_intact &= record.is_intact();
-                    found.push(FoundEntry::of(record.sequence, record.value));
-                }
-                entries += u32::from(matches.is_some());
+                    found.push(FoundEntry::of(record.sequence, message));
+                });
+                entries += u32::from(read.is_some());
             }
             is_intact &= entries == block.header.fields.entries;
             blocks += 1;

@@ -12,6 +12,7 @@ use proto::release::Format;
 use tonic::{Request, Response, Status};
 use world::DiskError;
 
+use crate::action::{ActionFilter, NO_HISTORY};
 use crate::archive::Archive;
 use crate::block_set::label;
 use crate::filter::Filter;
@@ -47,13 +48,17 @@ impl Service {
         Err(rpc::Error::no("this cell has no audit log yet: it begins with `mainstay upgrade finish`").into())
     }
 
-    async fn filter(&self, request: &wire::QueryRequest) -> Result<Filter, ReadError> {
+    async fn filter(&self, request: &wire::QueryRequest) -> Result<Filter, Status> {
         let context = &self.0.context;
+        if request.of_operations && !context.view.peek(|reader| store_format::mark::has_format(reader, Format::V4)) {
+            return Err(rpc::Error::no(NO_HISTORY).into());
+        }
+        let action = ActionFilter::parse(request).map_err(rpc::Error::no)?;
         let one = |text: &str| if text.is_empty() { Vec::new() } else { vec![text.to_owned()] };
         let mut projects = one(&request.project);
         if !request.project.is_empty() {
             projects.extend(context.view.peek(|reader| (context.project_ids)(reader, &request.project)));
-            projects.extend(self.0.logged_projects(&request.project, request.since_us).await?);
+            projects.extend(self.0.logged_projects(&request.project, request.since_us).await.map_err(read_error)?);
             projects.sort_unstable();
             projects.dedup();
         }
@@ -64,6 +69,8 @@ impl Service {
             since_us: request.since_us,
             until_us: (request.until_us > 0).then_some(request.until_us),
             with_usage: false,
+            action,
+            of_operations: request.of_operations,
         })
     }
 }
@@ -78,7 +85,7 @@ impl LogService for Service {
         if request.limit > LIMIT_MAX {
             return Err(rpc::Error::no(format!("the limit is at most {LIMIT_MAX}; use 0 for all entries")).into());
         }
-        let filter = self.filter(&request).await.map_err(read_error)?;
+        let filter = self.filter(&request).await?;
         let mut scan = self.0.search(filter).await.map_err(read_error)?;
         let since_us = request.since_us;
         if request.limit > 0 {
@@ -110,7 +117,12 @@ impl LogService for Service {
         if before.is_none() && !marker.is_empty() {
             return Err(rpc::Error::no("the marker is invalid; begin with the first page").into());
         }
-        let (filter, is_tenant) = (self.filter(&query).await.map_err(read_error)?, !tenant.is_empty());
+        let is_tenant = !tenant.is_empty();
+        // The actions and failures of operations name nodes.
+        if is_tenant && query.of_operations {
+            return Err(rpc::Error::no("only operators may read the history of operations").into());
+        }
+        let filter = self.filter(&query).await?;
         let page = PageRequest { filter, before, limit: query.limit as usize, tenant: is_tenant.then_some(tenant) };
         let Page { entries, next, scan } = Box::pin(page.read(&self.0)).await.map_err(read_error)?;
         // The scan's own warnings name files and hosts.

@@ -8,6 +8,15 @@ pub(crate) const PORTS: &str = "port/";
 pub(crate) const NODES: &str = "p/node/";
 pub(crate) const GRANTS: &str = "grant/";
 pub(crate) const SECURITY_GROUPS: &str = "sg/";
+pub(crate) const ADDRESS_GROUPS: &str = "address-group/";
+pub(crate) const FLOATING_IPS: &str = "floatingip/";
+pub(crate) const QOS_POLICIES: &str = "net-qos/";
+pub(crate) const BALANCERS: &str = "lb/balancer/";
+pub(crate) const POOL_MEMBERS: &str = "lb/members/";
+pub(crate) const IMAGES: &str = "image/";
+pub(crate) const DELETED_SERVERS: &str = "srv/deleted/";
+pub(crate) const MIGRATIONS: &str = "srv/migration/";
+pub(crate) const DOMAINS: &str = "domain/";
 pub(crate) const OPERATIONS: &str = "w/work/";
 
 /// All tables of the cell.

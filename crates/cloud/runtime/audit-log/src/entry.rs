@@ -79,10 +79,14 @@ pub(crate) struct Author {
 
 impl Author {
     /// `entry` with a new id, the current time and this process's name.
-    pub(crate) fn stamp(&self, entry: Entry) -> StoredEntry {
+    pub(crate) fn stamp(&self, mut entry: Entry) -> StoredEntry {
         let id = self.world.random::<16>().to_vec().into();
         // Bills are sums of these times.
         let at_us = self.world.time().estimate().as_micros();
+        // Queries skip files by the times of their entries, so these must have the same time.
+        for operation in &mut entry.ended_operations {
+            operation.at_us = at_us;
+        }
         StoredEntry(Entry { id, at_us, process: self.process.clone(), ..entry })
     }
 

@@ -2,7 +2,7 @@
 //!
 //! - [`Recorder`]: a store wrapper that adds an entry to each commit of a request, so that the two are atomic. It reads the
 //!   request from [`world::origin::current`], so no handler can omit it.
-//! - `resources`, `catalog`: the resources that a transaction changes.
+//! - `resources`, `children`, `catalog`: the resources that a transaction changes. `history`: the operations that it ends.
 //! - [`AuditLog`]: entries without a change in the store. Logins, sessions and refusals pass through `limiter`.
 //! - [`StoredEntry`]: the table in which entries wait to be archived.
 //!
@@ -11,7 +11,9 @@
 //! Out of scope: the hash chain, retention, queries and export.
 
 mod catalog;
+mod children;
 mod entry;
+mod history;
 mod limiter;
 mod log;
 mod recorder;
@@ -22,7 +24,7 @@ mod tests;
 pub use entry::{StoredEntry, resource};
 pub use log::AuditLog;
 pub use proto::audit::state::v1::{Actor, ActorType, Entry, Outcome, Resource, Usage};
-pub use recorder::{Meter, Recorder};
+pub use recorder::{Meter, OPERATION_ENDED, Recorder};
 
 store::tables! {
     /// All tables of this crate.

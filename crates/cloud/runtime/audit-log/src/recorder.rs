@@ -24,11 +24,15 @@ use world::origin::{LoggedEntries, Origin, Resources};
 
 use crate::catalog::Catalog;
 use crate::entry::Author;
+use crate::history;
 use crate::log::AuditLog;
 use crate::resources::{CREATED, DELETED, Describer, Effects, starts_operation};
 
 /// The billable sizes that a transaction changes, given the state before it.
 pub type Meter = fn(&Reader<'_>, &Txn) -> Vec<Usage>;
+
+/// The action of an entry that only carries the history of operations.
+pub const OPERATION_ENDED: &str = "operation ended";
 
 /// The most resources in one entry. A transaction changes at most 100 records; related resources come last.
 const RESOURCES_MAX: usize = 160;
@@ -84,25 +88,35 @@ impl Recorder {
         Ok(format)
     }
 
-    async fn draft(&self, txn: &Txn, origin: Option<&Origin>) -> Result<Option<Draft>, CommitError> {
+    async fn draft(&self, txn: &Txn, origin: Option<&Origin>, level: Format) -> Result<Option<Draft>, CommitError> {
         let not_now = |reason: String| CommitError::NotNow { reason };
         let view = self.view.get().and_then(Weak::upgrade).ok_or_else(|| not_now("the process has no view".into()))?;
-        let draft = |reader: &Reader<'_>| self.draft_on(reader, txn, origin);
+        let draft = |reader: &Reader<'_>| self.draft_on(reader, txn, origin, level);
         if view.is_complete() {
             return Ok(view.peek(draft));
         }
         Box::pin(view.read_skipping_unreadable(draft)).await.map_err(|error| not_now(error.reason))
     }
 
-    fn draft_on(&self, reader: &Reader<'_>, txn: &Txn, origin: Option<&Origin>) -> Option<Draft> {
+    fn draft_on(&self, reader: &Reader<'_>, txn: &Txn, origin: Option<&Origin>, level: Format) -> Option<Draft> {
         let usage = (self.meter)(reader, txn);
         let describer = Describer { reader, catalog: &self.catalog };
+        let ended_operations =
+            if level >= Format::V4 { history::describe_ended(&describer, txn, origin) } else { Vec::new() };
         match origin.and_then(|origin| self.change_entry(&describer, txn, origin)) {
-            Some((entry, recorded)) => Some((Entry { usage, ..entry }, recorded)),
-            None if usage.is_empty() => None,
+            Some((entry, recorded)) => Some((Entry { usage, ended_operations, ..entry }, recorded)),
+            None if usage.is_empty() && ended_operations.is_empty() => None,
             None => {
-                let (actor, action) = (Some(self.author.actor()), "usage".to_owned());
-                Some((Entry { actor, action, outcome: Outcome::Success.into(), usage, ..Entry::default() }, None))
+                let action = if usage.is_empty() { OPERATION_ENDED } else { "usage" };
+                let entry = Entry {
+                    actor: Some(self.author.actor()),
+                    action: action.to_owned(),
+                    outcome: Outcome::Success.into(),
+                    usage,
+                    ended_operations,
+                    ..Entry::default()
+                };
+                Some((entry, None))
             }
         }
     }
@@ -193,11 +207,12 @@ fn confirm(logged: &mut LoggedEntries, recorded: Resources) {
 #[async_trait]
 impl Store for Recorder {
     async fn commit(&self, mut txn: Txn) -> Result<Revision, CommitError> {
-        if self.level_after(&txn).await? < Format::V3 {
+        let level = self.level_after(&txn).await?;
+        if level < Format::V3 {
             return self.store.commit(txn).await;
         }
         let origin = world::origin::current();
-        let Some((entry, recorded)) = self.draft(&txn, origin.as_deref()).await? else {
+        let Some((entry, recorded)) = self.draft(&txn, origin.as_deref(), level).await? else {
             return self.store.commit(txn).await;
         };
         let entry = self.author.stamp(entry);

@@ -3,18 +3,18 @@
 use prost::Message;
 use proto::audit::state::v1::Resource;
 use proto::identity::state::v1 as identity;
-use proto::network::state::v1 as network;
-use store::audit::{self, decode, uuid};
+use store::audit::{self, decode};
 use store::{AuditClass, AuditRank, AuditSummary, Key, Op, Precondition, Reader, Table, Txn};
 
 use crate::catalog::{self, Catalog};
+use crate::children;
 use crate::entry::{resource, truncated};
 
 /// The details of a resource that the commit creates or deletes.
 pub(crate) const CREATED: &str = "created";
 pub(crate) const DELETED: &str = "deleted";
-/// The most security group rules that are listed for one group.
-const RULES_MAX: usize = 50;
+/// The rank of the members of a load balancer's pool: after the load balancer and its other children, before its ports.
+const MEMBER_RANK: AuditRank = AuditRank(31);
 
 /// One changed resource.
 pub(crate) struct Change {
@@ -22,6 +22,8 @@ pub(crate) struct Change {
     /// Unchanged resources that it refers to.
     pub(crate) related: Vec<Resource>,
     rank: AuditRank,
+    /// For a new child, the id of the record that contains it.
+    parent: Option<String>,
 }
 
 /// The effects of a transaction.
@@ -86,6 +88,15 @@ impl Describer<'_> {
                     let rest = id_in(table, op.key());
                     indirect.push((owner, rest.split('/').next().unwrap_or_default().to_owned()));
                 }
+                (AuditClass::Internal, Some(table)) if table.prefix == catalog::POOL_MEMBERS => {
+                    let members = children::find_changed(self, table.prefix, self.value(op.key()), after);
+                    effects.changes.extend(members.into_iter().map(|resource| Change {
+                        resource,
+                        related: Vec::new(),
+                        rank: MEMBER_RANK,
+                        parent: None,
+                    }));
+                }
                 (AuditClass::Internal, _) | (_, None) => {}
             }
             effects.is_change = true;
@@ -98,12 +109,14 @@ impl Describer<'_> {
             if !effects.changes.iter().any(|change| change.resource.id == id)
                 && let Some(resource) = self.find(table, &id)
             {
-                effects.changes.push(Change { resource, related: Vec::new(), rank: AuditRank(0) });
+                effects.changes.push(Change { resource, related: Vec::new(), rank: AuditRank(0), parent: None });
             }
         }
-        effects.changes.sort_by_key(|Change { resource, rank, .. }| {
+        effects.changes.sort_by_key(|Change { resource, rank, parent, .. }| {
             let is_updated = resource.detail != CREATED && resource.detail != DELETED;
-            (!path_ids.contains(&resource.id), is_updated, *rank)
+            // A child that is created under its parent's path precedes that parent.
+            let is_addressed = path_ids.iter().any(|id| *id == resource.id || Some(id) == parent.as_ref());
+            (!is_addressed, is_updated, *rank)
         });
         effects
     }
@@ -111,8 +124,10 @@ impl Describer<'_> {
     fn add_change(&self, changes: &mut Vec<Change>, table: &Table, key: &Key, after: Option<&[u8]>) {
         let before = self.value(key);
         let Some(value) = after.or(before) else { return };
-        let rank = table.audit.rank;
         let mut summary = summarize(table, value);
+        // A project's first security group is created together with its default one, which was not requested.
+        let is_implied = table.prefix == catalog::SECURITY_GROUPS && before.is_none() && summary.name == "default";
+        let rank = if is_implied { AuditRank(u16::MAX) } else { table.audit.rank };
         let related = std::mem::take(&mut summary.related).into_iter();
         let related: Vec<Resource> = related.map(|(table, id)| self.find_or_id(table, &id)).collect();
         let mut resource = to_resource(table, key, summary);
@@ -125,14 +140,19 @@ impl Describer<'_> {
         if table.prefix == catalog::GRANTS {
             resource.name = assignment_name(value, &related);
         }
-        if let (catalog::SECURITY_GROUPS, Some(before), Some(after)) = (table.prefix, before, after) {
-            let rules = changed_rules(before, after, &resource.project_id).into_iter();
-            changes.extend(rules.map(|resource| Change { resource, related: Vec::new(), rank }));
+        // The creation or deletion of a record implies that of its children.
+        if before.is_some() && after.is_some() {
+            for child in children::find_changed(self, table.prefix, before, after) {
+                // Not for deleted children: the deletion of a load balancer begins by removing them.
+                let parent = (child.detail == CREATED).then(|| resource.id.clone());
+                changes.push(Change { resource: child, related: Vec::new(), rank, parent });
+            }
         }
-        changes.push(Change { resource, related, rank });
+        changes.push(Change { resource, related, rank, parent: None });
     }
 
-    fn value(&self, key: &Key) -> Option<&[u8]> {
+    /// The record with this key, before the commit.
+    pub(crate) fn value(&self, key: &Key) -> Option<&[u8]> {
         self.reader.entry(key).and_then(store::Entry::record).map(|value| &value[..])
     }
 
@@ -199,21 +219,4 @@ fn assignment_name(grant: &[u8], related: &[Resource]) -> String {
         [grantee, role] => format!("{} for {} on the system", label(role), label(grantee)),
         _ => String::new(),
     })
-}
-
-/// The rules that differ between two versions of a security group, in whose record they are stored.
-fn changed_rules(before: &[u8], after: &[u8], project: &str) -> Vec<Resource> {
-    let ids = |group: &[u8]| -> std::collections::BTreeSet<_> {
-        let rules = decode::<network::SecurityGroup>(group).map(|group| group.rules).unwrap_or_default();
-        rules.into_iter().map(|rule| rule.id).collect()
-    };
-    let (before, after) = (ids(before), ids(after));
-    let created = after.difference(&before).map(|id| (id, CREATED));
-    let changed = created.chain(before.difference(&after).map(|id| (id, DELETED))).take(RULES_MAX);
-    let rules = changed.map(|(id, detail)| Resource {
-        project_id: project.to_owned(),
-        detail: detail.to_owned(),
-        ..resource("security group rule", &uuid(id), "")
-    });
-    rules.collect()
 }

@@ -236,6 +236,51 @@ fn background_work_records_only_operations_and_usage() {
     });
 }
 
+fn operation(abort: &str) -> Option<Vec<u8>> {
+    stored(Operation { id: vec![7; 16].into(), subject: "1".into(), abort: abort.to_owned(), ..Operation::default() })
+}
+
+#[test]
+fn each_end_of_an_operation_is_in_its_own_commit() {
+    world_sim::run(async {
+        let cell = Cell::behind(|store| Arc::new(ForgetfulStore::new(store))).await;
+        cell.write(&[("srv/server/1", server("web"))]).await;
+        for (abort, is_rolled_back) in [("", false), ("", true), ("deleted", true), ("too late", false)] {
+            cell.write(&[("w/work/7", operation(abort))]).await;
+            let before = cell.view.store().head().await.unwrap();
+            let end = async {
+                world::origin::announce_transition([7; 16]);
+                if is_rolled_back {
+                    world::origin::announce_operation_failure("rolled back");
+                }
+                cell.write(&[("w/work/7", None)]).await;
+            };
+            world::origin::scope(Origin::background("server.move", ""), end).await;
+            assert_eq!(cell.view.store().head().await.unwrap(), before.next());
+        }
+        // One is replaced while it waits, and its replacement is refused.
+        cell.write(&[("w/work/7", operation(""))]).await;
+        cell.write(&[("w/work/7", None), ("w/work/8", operation(""))]).await;
+        cell.write(&[("w/work/8", None)]).await;
+
+        let ended: Vec<Entry> = cell.entries().await.into_iter().flat_map(|entry| entry.ended_operations).collect();
+        let outcomes: Vec<Outcome> = ended.iter().map(Entry::outcome).collect();
+        assert_eq!(
+            outcomes,
+            [
+                Outcome::Success,
+                Outcome::Failure,
+                Outcome::Cancelled,
+                Outcome::Success,
+                Outcome::Cancelled,
+                Outcome::Denied
+            ]
+        );
+        assert_eq!(ended[1].reason, "rolled back");
+        assert!(ended.iter().all(|operation| operation.resources[0].name == "web"));
+    });
+}
+
 #[test]
 fn entries_begin_with_the_end_of_the_upgrade() {
     world_sim::run(async {

@@ -130,6 +130,11 @@ impl History {
         });
     }
 
+    /// Whether a guest has a recent point.
+    pub(super) fn has_running_guest(&self) -> bool {
+        self.tracks.keys().any(|subject| *subject != Subject::Node && self.current(*subject).is_some())
+    }
+
     /// The newest point, if it is recent.
     pub(super) fn current(&self, subject: Subject) -> Option<Point> {
         let track = self.tracks.get(&subject)?;

@@ -1,9 +1,11 @@
 //! The audit log, newest first: in pages, and as a file. The coordinator selects and redacts a tenant's entries.
+//! Operators read the history of operations from the same log.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use audit_archive::moment::{self, RangeEnd};
+use audit_archive::{ActionFilter, NO_HISTORY};
 use audit_log::Entry;
 use axum::body::Body;
 use axum::extract::{Query, State};
@@ -23,6 +25,7 @@ use super::scope::Scope;
 use super::{Cell, JsonResult, RESPONSE_BYTES_MAX, RPC_TIMEOUT, channel, download, limit, response_of};
 use crate::Console;
 use crate::error::ConsoleError;
+use crate::visitor::Operator;
 
 /// The entries that an export fetches in one call, and in all. A browser holds the file in memory.
 const EXPORT_PAGE: u32 = 2000;
@@ -34,6 +37,7 @@ pub(super) fn routes() -> Router<Arc<Console>> {
     Router::new()
         .route("/audit-log", get(list))
         .route("/audit-log/export", get(export))
+        .route("/history", get(list_operations))
         .route_layer(Extension(Arc::new(Semaphore::new(TENANT_QUERIES_MAX))))
 }
 
@@ -43,6 +47,8 @@ struct LogQuery {
     resource: String,
     user: String,
     project: String,
+    action: String,
+    outcome: String,
     since: String,
     until: String,
     marker: String,
@@ -55,6 +61,7 @@ struct Pager {
     tenant_queries: Arc<Semaphore>,
     scope: Scope,
     conditions: wire::QueryRequest,
+    action: ActionFilter,
     /// The start of the next page. It is empty before the first page, and after the last.
     marker: String,
     warnings: BTreeSet<String>,
@@ -81,15 +88,20 @@ impl Pager {
             since_us,
             until_us: until_us.unwrap_or(0),
             limit: 0,
+            action: query.action.clone(),
+            outcome: query.outcome.clone(),
+            of_operations: false,
         };
+        let action =
+            ActionFilter::parse(&conditions).map_err(|error| ConsoleError::bad_request(format!("{error}.")))?;
         let marker = query.marker.clone();
         if !marker.is_empty() && !audit_archive::is_marker(&marker) {
             return Err(ConsoleError::bad_request("The marker is invalid. Return to the first page."));
         }
-        Ok(Pager { console, tenant_queries, scope, conditions, marker, warnings: BTreeSet::new() })
+        Ok(Pager { console, tenant_queries, scope, conditions, action, marker, warnings: BTreeSet::new() })
     }
 
-    /// The next entries, as `mainstay audit log --json` prints them.
+    /// The next entries, as `mainstay audit log --json` or `mainstay operation history --json` prints them.
     async fn next_page(&mut self, limit: u32) -> Result<Vec<Value>, ConsoleError> {
         let request = wire::ListEntriesRequest {
             query: Some(wire::QueryRequest { limit, ..self.conditions.clone() }),
@@ -102,7 +114,15 @@ impl Pager {
         let mut entries = Vec::new();
         for wire::Match { sequence, entry } in response.matches {
             let entry = Entry::decode(entry).map_err(ConsoleError::unavailable)?;
-            entries.push(audit_archive::json::object(sequence, &entry));
+            if self.conditions.of_operations {
+                // A coordinator of the previous release answers with the audit log.
+                if entry.started_us == 0 {
+                    return Err(rpc::Error::no(NO_HISTORY).into());
+                }
+                entries.push(audit_archive::json::ended_operation(&entry));
+            } else if self.action.accepts(&entry) {
+                entries.push(audit_archive::json::object(sequence, &entry));
+            }
         }
         Ok(entries)
     }
@@ -135,9 +155,22 @@ async fn list(
     scope: Scope,
     Query(query): Query<LogQuery>,
 ) -> JsonResult<Value> {
-    let limit = limit::of_page(query.limit)?;
-    let mut pager = Pager::new(console, tenant_queries, scope, &query)?;
-    let entries = pager.next_page(limit).await?;
+    read_page(Pager::new(console, tenant_queries, scope, &query)?, query.limit).await
+}
+
+async fn list_operations(
+    State(console): Cell,
+    Extension(tenant_queries): Extension<Arc<Semaphore>>,
+    _: Operator,
+    Query(query): Query<LogQuery>,
+) -> JsonResult<Value> {
+    let mut pager = Pager::new(console, tenant_queries, Scope::Cell, &query)?;
+    pager.conditions.of_operations = true;
+    read_page(pager, query.limit).await
+}
+
+async fn read_page(mut pager: Pager, limit: Option<u32>) -> JsonResult<Value> {
+    let entries = pager.next_page(limit::of_page(limit)?).await?;
     Ok(Json(json!({ "entries": entries, "next_marker": pager.marker, "warnings": pager.warnings })))
 }
 

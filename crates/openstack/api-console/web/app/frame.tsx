@@ -36,7 +36,7 @@ function pageAt(path: string): ComponentChildren {
       </MessagePage>
     );
   }
-  if (!me().project) {
+  if (!me().project && section !== "manual") {
     return (
       <MessagePage title="No project" command="openstack role add --user USER --project PROJECT member">
         You have no role in any project. Ask an administrator for one, and log in again.
@@ -88,6 +88,7 @@ function Account() {
       <span class="badge" title="User">
         <bdi>{operator ? "Operator" : user.name}</bdi>
       </span>
+      <a href="/manual">Manual</a>
       <button type="button" class="quiet" onClick={() => logOut().catch(notifyError)}>
         Log out
       </button>
@@ -173,8 +174,8 @@ export function Frame() {
     isFirst.current = false;
     setMenuOpen(false);
     document.querySelector(".side [aria-current]")?.scrollIntoView({ block: "nearest" });
-    scrollTo(0, 0);
-  }, [url.pathname, url.searchParams.get("after")]);
+    if (!url.hash) scrollTo(0, 0);
+  }, [url.pathname, url.searchParams.get("after"), url.searchParams.get("page")]);
   return (
     <div class={isMenuOpen ? "frame open" : "frame"}>
       <header class="top">

@@ -36,7 +36,15 @@ pub(super) async fn create(
 ) -> anyhow::Result<()> {
     ensure!(home.holds_authority(), "{} lacks the cell's keys: run this on a control host", home.path("").display());
     let _only_run = lock_home(home)?;
-    let Some(overdue_after) = args.overdue_after else { return write_snapshot(world, home, location, args).await };
+    let Some(overdue_after) = args.overdue_after else {
+        write_snapshot(world, home, location, args).await?;
+        let now_us = world.wall().as_micros();
+        // The time is only displayed, so a full disk must not fail a backup that has succeeded.
+        if let Err(error) = write_private(&home.path(schedule::MANUAL_FILE), now_us.to_string().as_bytes()) {
+            eprintln!("mainstay: the console will not show the time of this backup: {error:#}");
+        }
+        return Ok(());
+    };
     let mut status = BackupStatus::begin(BackupStatus::read(&home.path("")), world.wall(), overdue_after);
     let save = |status: &BackupStatus| write_private(&home.path(schedule::FILE), &serde_json::to_vec_pretty(status)?);
     save(&status)?;

@@ -1,12 +1,15 @@
-//! Reports failed and overdue backups of this host, once it has run a scheduled one.
+//! Reports the last backup of this host, and failed and overdue ones once it has run a scheduled one.
 
-use cell_backup::schedule::{BackupProblem, BackupStatus};
+use cell_backup::schedule::{BackupProblem, BackupStatus, read_last_success};
 use telemetry::problems::ProblemKind;
 
 use super::base::Base;
 
 pub(super) fn report(base: &Base) {
-    let (world, home) = (base.world.clone(), base.plan.home.path(""));
+    let home = base.plan.home.path("");
+    base.health.report_last_backup(move || read_last_success(&home));
+    let world = base.world.clone();
+    let home = base.plan.home.path("");
     base.health.add_mixed_problem_source(move || {
         let found = BackupStatus::read(&home).map(|status| status.problems(world.wall(), &home)).unwrap_or_default();
         let classify = |problem| match problem {

@@ -32,9 +32,9 @@ const REFUSAL_WAIT: Duration = Duration::from_millis(100);
 /// The message for an entry in JSON.
 pub(super) fn message(cell: &str, mut object: Value) -> String {
     let mut line = json::line(&object);
-    for (list, retained) in [("usage", 0), ("resources", 8), ("resources", 1)] {
+    for (list, retained) in [("usage", 0), ("ended_operations", 0), ("resources", 8), ("resources", 1)] {
         if line.len() > JSON_BYTES_MAX
-            && let Some(items) = object[list].as_array_mut()
+            && let Some(items) = object.get_mut(list).and_then(Value::as_array_mut)
         {
             items.truncate(retained);
             object["truncated"] = true.into();

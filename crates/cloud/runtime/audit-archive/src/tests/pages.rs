@@ -2,7 +2,7 @@
 
 use prost::Message;
 
-use super::cluster::{Cluster, numbers};
+use super::cluster::{Cluster, entry, numbers};
 use crate::Filter;
 use crate::page::{PageRequest, Position};
 
@@ -36,4 +36,21 @@ fn pages_have_each_entry_once_despite_equal_times() {
         assert_eq!(read_pages(&cluster, &by_actor, None).await, [21, 11, 1]);
         assert!(read_pages(&cluster, &by_actor, Some("owner-1")).await.is_empty(), "a hidden actor matches no filter");
     });
+}
+
+#[test]
+fn ended_operations_are_indexed_and_selected_separately() {
+    let carrier = audit_log::Entry { ended_operations: vec![entry(2, 5), entry(3, 5)], ..entry(1, 5) };
+    let value = store::Record::encode(&audit_log::StoredEntry(carrier));
+    let mut terms = Vec::new();
+    crate::filter::terms(&value, |_, term| terms.push(term.to_vec())).unwrap();
+    for (name, of_operations, expected) in
+        [("web-1", false, 1), ("web-1", true, 0), ("web-3", false, 0), ("web-3", true, 1)]
+    {
+        let filter = Filter { resources: vec![name.to_owned()], of_operations, ..Filter::default() };
+        let mut count = 0;
+        filter.select(&value, |_| count += 1).unwrap();
+        assert_eq!(count, expected, "{filter:?}");
+        assert!(terms.iter().any(|term| term == name.as_bytes()), "a query would skip the file with {name}");
+    }
 }

@@ -127,6 +127,7 @@ impl Machine<'_> {
 
     /// Performs the next transition. Rare paths are boxed, so that the future of the usual one is small.
     pub(super) async fn transition(&mut self) -> Continuation {
+        world::origin::announce_transition(*self.operation.id.as_uuid().as_bytes());
         let continuation = match self.next() {
             NextStep::Run(step) if self.should_abort(step) => {
                 let reason = self.operation.abort.clone().unwrap_or_default();
@@ -377,6 +378,9 @@ impl Machine<'_> {
             Outcome::Succeeded => None,
             Outcome::Failed(reason) => Some(reason.clone()),
         };
+        if let Some(reason) = &failure {
+            world::origin::announce_operation_failure(reason);
+        }
         let cx = self.cx(self.workflow.steps.len(), failure);
         let times = self.recorded_times();
         let conclusion = match self.workflow.conclusion.ended(&cx, &state, &outcome, &times).await {

@@ -24,9 +24,22 @@ export interface AuditEntry {
   operation: string | null;
 }
 
-/** `cell("audit-log", { resource, user, project, since, until, marker, limit })` */
-export interface AuditPage {
-  entries: AuditEntry[];
+/** An operation in the history. */
+export interface EndedOperation extends Pick<AuditEntry, "id" | "actor" | "resources" | "request_id" | "reason"> {
+  kind: string;
+  /** The request that a workflow with several purposes has served, such as `reboot`. */
+  variant: string;
+  started: string;
+  ended: string;
+  seconds: number;
+  outcome: AuditEntry["outcome"] | "cancelled";
+  trigger: string;
+  coordinator: string;
+}
+
+/** `cell("audit-log" or "history", { resource, user, project, action, outcome, since, until, marker, limit })` */
+export interface LogPage<T> {
+  entries: T[];
   next_marker: string;
   warnings: string[];
 }

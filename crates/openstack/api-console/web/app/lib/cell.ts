@@ -15,8 +15,40 @@ export interface Status {
   servers_down: number;
   forecast: ForecastSummary | null;
   limited: LimitedClient[];
-  processes: { identity: string; roles: string[]; up: boolean; status: string; release: string }[];
+  processes: CellProcess[];
+  etcd_members: EtcdMember[];
+  certificates: Certificate[];
   last_audit: { at_us: number; found: number; silent: number; findings: Finding[] } | null;
+}
+
+export interface CellProcess {
+  identity: string;
+  roles: string[];
+  up: boolean;
+  serving: boolean;
+  status: string;
+  release: string;
+  /** 0: its host has taken no backup, or does not answer. */
+  last_backup_us: number;
+}
+
+export interface EtcdMember {
+  name: string;
+  address: string;
+  responds: boolean;
+  healthy: boolean;
+  leader: boolean;
+  learner: boolean;
+  version: string;
+  size_bytes: number;
+  alarms: string[];
+  error: string;
+}
+
+export interface Certificate {
+  purpose: string;
+  holder: string;
+  expires_us: number;
 }
 
 /** Only the problems that affect a tenant's resource have a cause. Their subject is its id. */

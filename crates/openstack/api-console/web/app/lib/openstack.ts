@@ -28,6 +28,7 @@ export interface Server extends NamedResource {
   "OS-EXT-STS:task_state": string | null;
   "OS-EXT-AZ:availability_zone": string;
   "OS-EXT-SRV-ATTR:host"?: string | null;
+  tags: string[];
   metadata: Record<string, string>;
 }
 
@@ -71,6 +72,7 @@ export interface Image extends NamedResource {
   image_type?: string;
   backup_type?: string;
   instance_uuid?: string;
+  os_glance_failed_import?: string;
   /** Only server backups have these read-only attributes. */
   os_glance_verified_at?: string;
   os_glance_damaged?: string;

@@ -19,9 +19,11 @@ export const MENU: Record<string, Record<string, string>> = {
   Project: { project: "Quota and access", audit: "Audit log", events: "Events" },
   Cell: {
     nodes: "Nodes",
+    control: "Control plane",
     capacity: "Capacity",
     failover: "Failover",
     operations: "Operations",
+    history: "Task history",
     usage: "Usage",
     upgrade: "Upgrade",
     throttling: "Throttling",

@@ -11,8 +11,10 @@ import { Message } from "../parts/message";
 import { amountsOf, byUrgency, NO_NODES, nodeColumns, percent, sum, useNodes } from "../parts/nodes";
 import { Empty, Page, Section, Tile, When } from "../parts/page";
 import { Meters } from "../parts/quota";
+import { ServerCounts } from "../parts/server-counts";
 import { Table } from "../parts/table";
 import { Ago, type Tone } from "../parts/values";
+import { ControlTiles } from "./control-plane";
 import { OPERATION_COLUMNS, useOperations } from "./operations";
 import { Outages } from "./outages";
 
@@ -93,7 +95,8 @@ export function CellOverview() {
             to="/servers"
             figure={it.servers_down ? <span class="alarm">{number(it.servers_down)} down</span> : number(it.servers)}
           >
-            {it.servers_down ? `of ${number(it.servers)} ` : ""}in all projects
+            {it.servers_down ? `of ${number(it.servers)}: ` : ""}
+            <ServerCounts hasOutage={it.servers_down > 0} />
           </Tile>
           <Tile name="Nodes up" to="/nodes" figure={number(it.nodes_up)}>
             of {number(it.nodes)}
@@ -124,6 +127,7 @@ export function CellOverview() {
           </Tile>
         </div>
       )}
+      {it && <ControlTiles status={it} to="/control" />}
       {/* "No alerts" would contradict the outages above. */}
       {(concerns.length > 0 || !outages.length || status.error) && (
         <Alerts concerns={concerns} from={[status, failed]} />
@@ -149,7 +153,14 @@ export function CellOverview() {
           )}
         </When>
       </Section>
-      <Section title="Running operations" actions={<a href="/operations">All operations</a>}>
+      <Section
+        title="Running operations"
+        actions={
+          <>
+            <a href="/operations">All operations</a> · <a href="/history">Task history</a>
+          </>
+        }
+      >
         <When loaded={operations}>
           {({ works }) => (
             <Table

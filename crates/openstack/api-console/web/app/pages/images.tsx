@@ -10,11 +10,12 @@ import { isServerBackup } from "../lib/sizing";
 import { CREATED, nameColumn, projectColumn } from "../parts/columns";
 import { Detail, useResource } from "../parts/detail";
 import { failure } from "../parts/fixes";
-import type { Job, Offers } from "../parts/jobs";
+import { type Job, JobButton, type Offers } from "../parts/jobs";
 import { ListPage } from "../parts/list";
 import { Facts, Section } from "../parts/page";
 import { deletion, NAME, update } from "../parts/standard-jobs";
-import { Name } from "../parts/values";
+import { Name, State } from "../parts/values";
+import { ImportFailure, importAgain, importImage } from "./image-import";
 import { commonFacts } from "./storage/parts";
 import { manifestFacts, manifestOf, needsOwner, restoreJobs, rollbackTarget } from "./storage/server-restore";
 import { DamageNote, isDamaged, lastVerified, STATUS_OR_DAMAGE, statusOrDamage } from "./storage/verification";
@@ -91,21 +92,26 @@ export function imageJobs(it: Image, server?: Server): Offers {
     ...(isBackup ? restoreJobs(it, server) : []),
     isActive && !isBackup && { label: "New server", to: `/servers/new?image=${it.id}` },
     isActive && !isBackup && newVolume(["image", it.id], needed),
+    isOwn && it.os_glance_failed_import && importAgain(it),
     isOwn && { ...editing(it), submit: "Save" },
     isOwn && !it.protected && deletion("image", it, warning),
   ];
 }
 
+/** The API reports a failed import as `queued`. */
+const showStatus = (it: Image) => (it.os_glance_failed_import ? <State state="import failed" /> : statusOrDamage(it));
+
 export const Images = () => (
   <ListPage<Image>
     kind="image"
     create={uploadImage}
+    actions={<JobButton job={importImage} />}
     jobs={(it) => imageJobs(it)}
     filters={[{ name: "visibility", label: "Visibility", options: VISIBILITIES }]}
-    empty="There are no images yet. Upload a distribution's cloud image."
+    empty="There are no images yet. Import or upload a distribution's cloud image."
     columns={[
       nameColumn("image"),
-      STATUS_OR_DAMAGE,
+      { ...STATUS_OR_DAMAGE, cell: showStatus },
       { name: "Visibility", kind: "wide", cell: (it) => capital(it.visibility) },
       { name: "Format", kind: "wider", sort: "disk_format", cell: (it) => it.disk_format },
       projectColumn(),
@@ -120,6 +126,7 @@ function ImageDetails({ it }: { it: Image }) {
   return (
     <>
       {isDamaged(it) && <DamageNote />}
+      {it.os_glance_failed_import && <ImportFailure id={it.id} />}
       {isBackup && it.status === "active" && !isDamaged(it) && needsOwner(it) && (
         <p class="note">This backup does not record its server's settings. Restore it as a member of its project.</p>
       )}
@@ -148,7 +155,7 @@ export function ImagePage({ id }: RouteProps) {
   const server = useResource<Server>("server", target, [`server/${target}`]);
   const jobs = (it: Image) => imageJobs(it, server.isStale ? undefined : server.value);
   return (
-    <Detail<Image> kind="image" id={id} loaded={loaded} status={statusOrDamage} jobs={jobs}>
+    <Detail<Image> kind="image" id={id} loaded={loaded} status={showStatus} jobs={jobs}>
       {(it) => <ImageDetails it={it} />}
     </Detail>
   );

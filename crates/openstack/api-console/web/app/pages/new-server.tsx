@@ -15,16 +15,18 @@ import { notifyError, useSubmit } from "../parts/jobs";
 import { notify } from "../parts/notices";
 import { Page, Problem, Redirect } from "../parts/page";
 import type { Tone } from "../parts/values";
+import { adjustForBootDisk, diskFields, listVolumeSizes } from "./new-server/disks";
 import { access, basics, COUNT_MAX, networking } from "./new-server/fields";
 import { Fits } from "./new-server/fits";
 import { commands, isChosen, launch, NONE } from "./new-server/launch";
 import "../style/server.css";
 
-async function sizing({ image: id, flavor }: Values) {
+async function sizing({ image: id, flavor, boot }: Values) {
   const image = await imageFacts(id);
+  const needs = adjustForBootDisk(image, { boot });
   const automatic =
-    (await smallestFlavor((it) => fits(it, image) && it.ram >= recommendedRam(image))) ??
-    (await smallestFlavor((it) => fits(it, image)));
+    (await smallestFlavor((it) => fits(it, needs) && it.ram >= recommendedRam(image))) ??
+    (await smallestFlavor((it) => fits(it, needs)));
   return { image, automatic, flavor: flavor ? await getResource<Flavor>("flavor", flavor) : automatic };
 }
 
@@ -33,9 +35,16 @@ export function NewServer() {
   // These stay out of the URL: user data may contain secrets, and a link must not inject a script or a key.
   const [texts, setTexts] = useState<Values>({ data: "", public_key: "" });
   const [steps, setSteps] = useState<Record<string, [Tone, string]>>({});
-  const sized = useFetch(query.image && `${query.image} ${query.flavor}`, ["flavor"], () => sizing(query));
+  const sized = useFetch(query.image && `${query.image} ${query.flavor} ${!query.boot}`, ["flavor"], () =>
+    sizing(query),
+  );
   const { image = {}, automatic, flavor } = sized.value ?? {};
-  const groups = { Server: basics(image, automatic, flavor), Networking: networking(), Access: access(image) };
+  const groups = {
+    Server: basics(image, automatic, flavor),
+    Disks: diskFields(image, flavor),
+    Networking: networking(),
+    Access: access(image),
+  };
   const values = { ...query, ...texts };
   const wanted = Math.min(Math.max(Math.floor(Number(query.count)) || 1, 1), COUNT_MAX);
   const given: Values = { ...submitted(Object.values(groups).flat(), values), count: `${wanted}`, data: texts.data };
@@ -87,7 +96,11 @@ export function NewServer() {
   }, [steps, error]);
   if (!mayChange()) return <Redirect to="/servers" />;
   return (
-    <Page title="New server" within={["Servers", "/servers"]} command={commands({ ...given, flavor: flavor?.id })}>
+    <Page
+      title="New server"
+      within={["Servers", "/servers"]}
+      command={commands({ ...given, flavor: flavor?.id }, image)}
+    >
       <div class="launch">
         <form class="card" onSubmit={submit}>
           {Object.entries(groups).map(([title, fields]) => (
@@ -119,6 +132,8 @@ export function NewServer() {
           flavor={flavor}
           image={query.image}
           wanted={wanted}
+          volumeSizes={listVolumeSizes(given)}
+          placement={given.placement ?? ""}
           newAddress={isChosen(given.address) && !given.address.includes("/")}
         />
       </div>

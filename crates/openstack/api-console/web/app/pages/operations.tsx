@@ -10,6 +10,7 @@ import { LocalList } from "../parts/list";
 import { Facts, Page, Section, When } from "../parts/page";
 import { type Column, Table } from "../parts/table";
 import { Ago, Name, State } from "../parts/values";
+import { EndedOperationPage, kindWord } from "./task-history";
 
 const attempts = (operations: Operation[] = []) => operations.map((it) => `${it.id} ${it.step} ${it.failures}`).join();
 
@@ -19,8 +20,6 @@ export function useOperations() {
   return loaded;
 }
 
-const kindWord = (kind: string) =>
-  capital(kind.replace("move", "migrate").replace("balancer", "load balancer").replace(/[._-]/g, " "));
 const stepOf = (it: Operation) => capital(it.undoing ? `undo: ${it.step}` : it.step);
 
 /** An operation's kind begins with that of its subject. */
@@ -72,7 +71,7 @@ export const OPERATION_COLUMNS: Column<Operation>[] = [
 export function Operations() {
   const loaded = useOperations();
   return (
-    <Page title="Operations" command="mainstay operation list">
+    <Page title="Operations" command="mainstay operation list" actions={<a href="/history">Task history</a>}>
       <LocalList
         label="Operations"
         noun="operation"
@@ -95,15 +94,7 @@ export function OperationPage({ id }: { id: string }) {
   const operation = loaded.value?.work;
   usePolling(loaded, attempts(operation && [operation]));
   const frame = { within: ["Operations", "/operations"] as [string, string], command: `mainstay operation show ${id}` };
-  if (loaded.error?.status === 422) {
-    return (
-      <Page title="This operation has ended" {...frame}>
-        <p class="note">
-          Its journal has been deleted. The result is in its server's history, and under <a href="/events">Events</a>.
-        </p>
-      </Page>
-    );
-  }
+  if (loaded.error?.status === 422) return <EndedOperationPage id={id} />;
   return (
     <Page
       title={operation ? kindWord(operation.kind) : "Operation"}

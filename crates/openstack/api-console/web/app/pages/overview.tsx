@@ -9,6 +9,7 @@ import { type Alert, Alerts, alertsOf, FEW, failure, useServersIn } from "../par
 import { JobButton } from "../parts/jobs";
 import { Page, Section, When } from "../parts/page";
 import { Meters, useQuota } from "../parts/quota";
+import { ServerCounts } from "../parts/server-counts";
 import { Table } from "../parts/table";
 import { share } from "../parts/values";
 import { CellOverview } from "./cell-overview";
@@ -51,6 +52,13 @@ function ProjectOverview() {
     <Page
       title="Overview"
       command="openstack server list; openstack quota show --usage"
+      beside={
+        !isNew && (
+          <small>
+            Servers: <ServerCounts />
+          </small>
+        )
+      }
       actions={<JobButton job={NEW_SERVER} look={isNew ? "" : "primary"} />}
     >
       {isNew && <GettingStarted />}

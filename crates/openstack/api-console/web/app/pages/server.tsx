@@ -16,6 +16,7 @@ import { Connect } from "./server/connect";
 import { Console, Log } from "./server/guest";
 import { History } from "./server/history";
 import { isUnbuilt, jobsOf } from "./server/jobs";
+import { Labels } from "./server/labels";
 import { Networking } from "./server/networking";
 import { Volumes } from "./server/volumes";
 import { Placement } from "./server/why";
@@ -55,6 +56,7 @@ export function ServerPage({ id, part }: RouteProps) {
           command(`console url show --${consoleType === "screen" ? "novnc" : "serial"}`),
         ],
         mayChange() && ["log", "Log", <Log key={id} id={id} />, command("console log show")],
+        ["metadata", "Tags and metadata", <Labels key={id} server={server} />],
         ["history", "History", <History key={id} id={id} />, command("server event list")],
         [
           "placement",
@@ -150,6 +152,7 @@ function Overview({ server }: { server: Server }) {
             facts={{
               Node: isOperator() && node && <Name kind="node" id={node} />,
               Project: isOperator() && <Name kind="project" id={server.tenant_id} />,
+              Tags: nameList(server.tags),
               Locked: server.locked && "Yes",
               Created: <Ago at={server.created} />,
               ID: <code>{id}</code>,

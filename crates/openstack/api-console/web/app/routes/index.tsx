@@ -13,10 +13,12 @@ const balancers = lazily(() => import("./balancers"));
 const project = lazily(() => import("./project"));
 const cell = lazily(() => import("./cell"));
 const identity = lazily(() => import("./identity"));
+const manual = lazily(() => import("../pages/manual"));
 
 const TABLE: Routes = {
   "": [Overview],
   search: [SearchPage],
+  manual: [manual("Manual")],
   servers: [compute("Servers"), compute("ServerPage")],
   "servers/new": [compute("NewServer")],
   images: [compute("Images"), compute("ImagePage")],
@@ -38,6 +40,8 @@ const TABLE: Routes = {
   events: [project("Events")],
   nodes: [cell("Nodes"), cell("NodePage")],
   pools: [cell("Pools")],
+  control: [cell("ControlPlane")],
+  history: [cell("TaskHistory")],
   upgrade: [cell("Upgrade")],
   throttling: [cell("Throttling")],
   support: [cell("Support")],

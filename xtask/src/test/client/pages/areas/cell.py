@@ -68,7 +68,7 @@ def operations(cloud: Cloud, me: Person) -> None:
         me.picture("operation")
     finally:
         os.kill(cloud.agent(), signal.SIGCONT)
-    me.sees("This operation has ended")
+    me.is_in_state("Succeeded")
     me.goes("Overview")
     me.sees_no("agent/node-1")
 

@@ -13,6 +13,7 @@ PAGES = (
     "/servers/{server}/volumes",
     "/servers/{server}/placement",
     "/servers/{server}/history",
+    "/servers/{server}/metadata",
     "/servers/{server}/log",
     "/servers/{server}/console",
 )

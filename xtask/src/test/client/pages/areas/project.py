@@ -132,7 +132,7 @@ def audit(cloud: Cloud, me: Person) -> None:
     me.fills({"From (UTC)": "1h", "Project": "outsiders", "Outcome": "Success", "User": "oda\n"})
     me.sees_no("payroll")
     me.sees_row("oda", "Create", "foreign")
-    me.sees("mainstay audit log --since 1h --user oda --project outsiders")
+    me.sees("mainstay audit log --since 1h --user oda --project outsiders --outcome success")
 
 
 PARTS = {"project": access, "usage": usage, "audit": audit}

@@ -17,7 +17,9 @@ import {
   recommendedRam,
 } from "../../lib/sizing";
 import type { Field, Values } from "../../parts/fields";
+import { adjustForBootDisk } from "./disks";
 import { isChosen, NEW, NONE } from "./launch";
+import { listServerGroups, NEW_GROUPS } from "./server-group";
 
 export const COUNT_MAX = 20;
 
@@ -54,6 +56,16 @@ const addresses: choices.Choices = async (search, { network, count, image }) => 
   return all.toSpliced(position, 0, { id: NONE, name: "None" }).filter((it) => matches(search, it.name));
 };
 
+const placements: choices.Choices = async (search) => {
+  const existing = (await listServerGroups()).map(({ id, name, policy }) => ({
+    id,
+    name: `Group ${name} (${policy})`,
+  }));
+  return [...Array.from(NEW_GROUPS, ([id, name]) => ({ id, name })), ...existing].filter((it) =>
+    matches(search, it.name),
+  );
+};
+
 export const basics = (image: ImageFacts, automatic: Flavor | undefined, flavor: Flavor | undefined): Field[] => [
   { name: "name", label: "Name" },
   { name: "count", label: "Count", kind: "number", initial: "1", max: COUNT_MAX },
@@ -62,16 +74,24 @@ export const basics = (image: ImageFacts, automatic: Flavor | undefined, flavor:
     name: "flavor",
     label: "Flavor",
     choices: async (search, values) => {
-      const facts = await imageFacts(values.image);
+      const facts = adjustForBootDisk(await imageFacts(values.image), values);
       return flavorsThat((it) => fits(it, facts))(search, values);
     },
-    dependsOn: ["image"],
+    dependsOn: ["image", "boot"],
     topics: ["flavor"],
     optional: automatic ? `Automatic: ${flavorLabel(automatic)}` : "Automatic",
     hint:
       flavor &&
       flavor.ram < recommendedRam(image) &&
       `This image may not boot with less than ${mib(recommendedRam(image))}.`,
+  },
+  {
+    name: "placement",
+    label: "Placement",
+    optional: "Any host",
+    choices: placements,
+    hint: ({ placement = "" }) =>
+      NEW_GROUPS.has(placement) && "Creates a server group with the server's name, which later servers can join.",
   },
 ];
 

@@ -9,24 +9,36 @@ import { isOperator, me } from "../../lib/session";
 import { Section, When } from "../../parts/page";
 import { Meters, useQuota } from "../../parts/quota";
 import { Refusals } from "../server/why";
+import { NEW_GROUPS } from "./server-group";
 
 export function Fits(props: {
   flavor: Flavor | undefined;
   image: string | undefined;
   wanted: number;
   newAddress: boolean;
+  volumeSizes: number[];
+  placement: string;
 }) {
-  const { flavor, image, wanted } = props;
+  const { flavor, image, wanted, volumeSizes, placement } = props;
+  const isNewGroup = NEW_GROUPS.has(placement);
   const quota = useQuota();
-  const whatIf = cell("what-if", { flavor: flavor?.id, image, count: wanted, project: me().project?.id });
+  const whatIf = cell("what-if", {
+    flavor: flavor?.id,
+    image,
+    count: wanted,
+    project: me().project?.id,
+    group_policy: isNewGroup && placement,
+  });
   const capacity = useGet<Fit>(flavor && whatIf, ["server", "liveness", "node"]);
-  const { instances, cores, ram, floatingip } = quota.value ?? {};
+  const { instances, cores, ram, floatingip, volumes, gigabytes } = quota.value ?? {};
   const after = (
     [
       [instances, 1],
       [cores, flavor?.vcpus],
       [ram, flavor?.ram],
       [props.newAddress && floatingip, 1],
+      [volumeSizes.length > 0 && volumes, volumeSizes.length],
+      [volumeSizes.length > 0 && gigabytes, volumeSizes.reduce((sum, size) => sum + size, 0)],
     ] as const
   ).flatMap(([amount, each = 0]) => (amount ? [{ ...amount, used: amount.used + each * wanted }] : []));
   const over = after.filter(({ used, limit }) => limit >= 0 && used > limit).map(({ name }) => name);
@@ -46,9 +58,12 @@ export function Fits(props: {
                     <li class="bad">
                       The cell has capacity for{" "}
                       {fit ? `only ${number(fit)} of ${count(wanted, "server")}` : "none of this size"}. Choose a
-                      smaller size{fit ? ", or fewer" : ""}.
+                      smaller size{fit ? ", or fewer" : ""}
+                      {isNewGroup && ", or another placement"}.
                     </li>
                   )}
+                  {volumeSizes.length > 0 && <li class="idle">The check assumes the flavor's disk, and no volumes.</li>}
+                  {placement && !isNewGroup && <li class="idle">The check does not include the group's policy.</li>}
                   {over.length ? (
                     <li class="bad">
                       Over the project's quota: {over.join(", ")}. Request less, delete some, or ask an administrator

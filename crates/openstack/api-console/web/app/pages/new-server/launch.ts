@@ -17,10 +17,13 @@ import {
 } from "../../lib/connectivity";
 import { cli, escapeRegExp, formatReason, quoted } from "../../lib/format";
 import { compute, get, pause, post } from "../../lib/http";
-import { createResource, getResource } from "../../lib/kinds";
+import { getResource } from "../../lib/kinds";
 import { addressesOf, type Network, type Server } from "../../lib/openstack";
 import { me } from "../../lib/session";
+import { type ImageFacts, imageFacts } from "../../lib/sizing";
 import { failure } from "../../parts/fixes";
+import { describeDisks } from "./disks";
+import { ensureServerGroup, NEW_GROUPS } from "./server-group";
 
 /** Options that are no resource. Names of keys cannot contain these characters. */
 export const [NEW, NONE] = ["+", "!"];
@@ -48,20 +51,24 @@ async function ensureKey(text: string, step: Step): Promise<string> {
 }
 
 /** A tag with a digest of the request identifies the servers of an earlier, interrupted attempt. */
-async function ensureServers(name: string, count: number, request: object, step: Step): Promise<Server[]> {
+async function ensureServers(name: string, count: number, request: { server: object }, step: Step): Promise<Server[]> {
   const digest = await crypto.subtle.digest("SHA-256", utf8(JSON.stringify(request)));
   const tag = `console-${base64(new Uint8Array(digest)).replace(/\W/g, "").slice(0, 8)}`;
   const filter = { name: `^${escapeRegExp(name)}${count > 1 ? "-[0-9]+" : ""}$`, all_tenants: false };
-  const named = () => find<Server & { tags: string[] }>("server", filter);
+  const named = () => find<Server>("server", filter);
   const existing = (await named()).filter((it) => it.status !== "ERROR" && it["OS-EXT-STS:task_state"] !== "deleting");
   const found = existing.filter((it) => it.tags.includes(tag));
   if (existing[0] && found.length !== count)
     throw failure(`A server named ${existing[0].name} exists. Choose another name.`, showServer(existing[0].id));
   return step<Server[]>(count > 1 ? "Servers" : "Server", existing[0] && found, async () => {
-    const body = { ...request, tags: [tag], min_count: count, max_count: count };
-    if (count < 2) return [await getResource<Server>("server", (await createResource("server", body)).id)];
+    const server = { ...request.server, tags: [tag], min_count: count, max_count: count };
+    if (count < 2) {
+      const created = await post<{ server: Server }>(compute("servers"), { ...request, server });
+      return [await getResource<Server>("server", created.server.id)];
+    }
     const { reservation_id } = await post<Values>(compute("servers"), {
-      server: { ...body, return_reservation_id: true },
+      ...request,
+      server: { ...server, return_reservation_id: true },
     });
     return find<Server>("server", { reservation_id, all_tenants: false });
   });
@@ -99,15 +106,17 @@ export async function launch(values: Values, step: Step): Promise<Server[]> {
     : values.group
       ? [values.group]
       : [];
-  const request = {
+  const attributes = {
     name,
-    imageRef: values.image,
+    ...describeDisks(values, await imageFacts(values.image)),
     flavorRef: values.flavor,
     networks: [{ uuid: target.id }],
     key_name,
     security_groups: [...new Set(groups)].map((name) => ({ name })),
     user_data: data ? base64(utf8(data)) : undefined,
   };
+  const hints = values.placement ? { group: await ensureServerGroup(values.placement, name, step) } : undefined;
+  const request = { server: attributes, "os:scheduler_hints": hints };
   const servers = await ensureServers(name, Number(values.count), request, step);
   if (!isChosen(address)) return servers;
   for (const server of servers) {
@@ -123,8 +132,10 @@ export async function launch(values: Values, step: Step): Promise<Server[]> {
   return servers;
 }
 
-export function commands(values: Values): string {
-  const { name, image, flavor, key, address, count } = values;
+export function commands(values: Values, image: ImageFacts): string {
+  const { name, flavor, key, address, count, placement = "" } = values;
+  const disks = describeDisks(values, image);
+  const isNewGroup = NEW_GROUPS.has(placement);
   const [isNew, source] = [values.network === NEW, sshSource(values)];
   const [network, ssh] = [isNew ? values.network_name : values.network, source && sshGroupName(source)];
   const [external, unused] = isChosen(address) ? address.split("/") : [];
@@ -142,11 +153,18 @@ export function commands(values: Values): string {
     isNew && external && cli("router add subnet", {}, router, network),
     ssh && cli("security group create", {}, ssh),
     ssh && cli("security group rule create", { protocol: "tcp", "dst-port": 22, "remote-ip": source }, ssh),
+    isNewGroup && cli("server group create", { policy: placement }, name),
     cli(
       "server create",
       {
-        image,
+        image: disks.imageRef,
         flavor,
+        "block-device": disks.block_device_mapping_v2?.map((disk) =>
+          Object.entries(disk)
+            .map((pair) => pair.join("="))
+            .join(),
+        ),
+        "server-group": isNewGroup ? name || "NAME" : placement,
         network,
         "security-group": [values.group || (ssh && "default"), ssh],
         "key-name": key === NEW ? "key" : isChosen(key) && key,

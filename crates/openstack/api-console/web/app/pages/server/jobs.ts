@@ -113,7 +113,11 @@ export const attachVolume = (server: Server): Job | false =>
   };
 
 export function deleteServer(server: Server): Job {
-  const job = deletion("server", server, "The server and its local disk are permanently deleted.");
+  const job = deletion(
+    "server",
+    server,
+    "The server and its local disk are permanently deleted, and so are volumes that were set to be deleted with it.",
+  );
   const floating = addressesOf(server)
     .filter((it) => it.isFloating)
     .map((it) => it.address);
