@@ -143,6 +143,9 @@ fn build_package(program: &Path, out: &Path, origin: &Origin, quick: bool) -> an
             copy(&file, &staged_path(&format!("usr/share/mainstay/monitoring/{}", name(&file)))?)?;
         }
     }
+    if source("packaging/apparmor").exists() {
+        copy_tree(&source("packaging/apparmor"), &tree.join("usr/share/mainstay/apparmor"))?;
+    }
     copy(&source("packaging/sysusers.conf"), &staged_path("usr/lib/sysusers.d/mainstay.conf")?)?;
     copy(&paths::guest_image(), &staged_path("usr/share/mainstay/tiny.qcow2")?)?;
     fs::create_dir_all(tree.join("etc/mainstay"))?;

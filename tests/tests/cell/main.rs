@@ -60,4 +60,5 @@ mod trunks;
 mod unreadable;
 mod upgrade;
 mod usage;
+mod virtual_ip;
 mod volumes;

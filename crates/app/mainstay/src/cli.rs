@@ -124,6 +124,7 @@ pub fn run() -> anyhow::Result<bool> {
         Command::Store(store) => restore::store(&store),
         Command::Completion { shell } => manual::completion(shell),
         Command::QuiesceWatchdog { dir, id } => driver_qemu::run_quiesce_watchdog(&dir, &id).map_err(Into::into),
+        Command::VirtualIpHelper { request } => crate::process::virtual_ip::run_helper(&request),
         Command::Manual { to } => manual::write(&to),
         Command::Reference { to } => reference::write(&to),
         Command::Trace(trace) => ask::run(&trace.ask, Request::Trace(trace.subject)),

@@ -23,6 +23,7 @@ mod qemu_problems;
 pub mod renew;
 pub mod runtime;
 pub mod tiny_image;
+pub mod virtual_ip;
 
 mod expiry;
 mod format;

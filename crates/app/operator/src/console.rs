@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use api_console::PublicUrl;
 use identity::Identity;
 use identity::login::TICKET_SPAN;
 use pki::Role;
@@ -12,13 +13,13 @@ use tonic::{Request, Response, Status};
 use crate::context::unavailable;
 
 /// Creates the service for the API process at `public_url`.
-pub fn service(identity: &Arc<Identity>, public_url: &str) -> ConsoleServiceServer<impl ConsoleService + use<>> {
-    ConsoleServiceServer::new(Service { identity: Arc::clone(identity), public_url: public_url.to_owned() })
+pub fn service(identity: &Arc<Identity>, public_url: &PublicUrl) -> ConsoleServiceServer<impl ConsoleService + use<>> {
+    ConsoleServiceServer::new(Service { identity: Arc::clone(identity), public_url: public_url.clone() })
 }
 
 struct Service {
     identity: Arc<Identity>,
-    public_url: String,
+    public_url: PublicUrl,
 }
 
 #[async_trait::async_trait]

@@ -15,6 +15,7 @@ mod pools;
 mod processes;
 mod settings;
 mod tenants;
+mod virtual_ip;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -170,6 +171,7 @@ async fn collect(context: &Context, detail: Detail) -> Findings {
     problems.extend(overload::problems(&space, &store));
     problems.extend(context.view.peek(|reader| absent::problems(reader, &processes, detail)));
     problems.extend(processes.iter().flat_map(Process::problems));
+    problems.extend(virtual_ip::find_problem(context.settings.get(&config::keys::API_VIRTUAL_IP), &processes));
     let failing_operations = operations.iter().filter(|operation| operation.failures > 0).count();
     problems.extend(operations_failing(failing_operations));
     problems.extend(node_problems::all(context));

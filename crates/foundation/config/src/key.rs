@@ -2,6 +2,7 @@
 //! set.
 
 use std::marker::PhantomData;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -170,6 +171,11 @@ pub(crate) const fn syslog() -> Shape<Option<Syslog>> {
     Shape::new(ValueKind::Syslog, Value::Text(""))
 }
 
+/// An IP address that other hosts can reach; none by default.
+pub(crate) const fn unicast_address() -> Shape<Option<IpAddr>> {
+    Shape::new(ValueKind::UnicastAddress, Value::Text(""))
+}
+
 /// A Rust type that values of some kind have.
 pub trait FromValue: Sized {
     /// From a value, if it is of that kind.
@@ -202,5 +208,6 @@ typed! {
     Pools: Text(text) => Pools::parse(text)?;
     RoleNames: Text(text) => RoleNames::parse(text)?;
     Option<Bucket>: Text(text) => if text.is_empty() { None } else { Some(Bucket::parse(text)?) };
+    Option<IpAddr>: Text(text) => if text.is_empty() { None } else { Some(text.parse().ok()?) };
     Option<Syslog>: Text(text) => if text.is_empty() { None } else { Some(Syslog::parse(text)?) };
 }

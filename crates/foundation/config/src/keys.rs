@@ -2,13 +2,14 @@
 //!
 //! [`Settings`]: crate::Settings
 
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use crate::clients::ClientKeys;
 use crate::key::{
     Key, Spec, boolean, bucket, choice, client_keys, duration, integer, local, networks, nfs_pools, origins, physnets,
-    pools, ratio, role_names, syslog, webhook, weights, words,
+    pools, ratio, role_names, syslog, unicast_address, webhook, weights, words,
 };
 use crate::networks::Networks;
 use crate::scope::Level::{self, Cell, Node, Role, Zone};
@@ -53,6 +54,11 @@ table! {
     /// Addresses and networks of the HTTP proxies whose api.proxy_header is believed. Empty: a client's address is that
     /// of its connection. An entry with a port applies only to API processes that listen on that port.
     API_TRUSTED_PROXIES: Networks = "api.trusted_proxies", networks(64), schema 1, ZONES;
+    /// An unused address in a subnet of all control hosts. One healthy host holds it, and the catalog names it unless
+    /// --public-url is set. Empty: none.
+    API_VIRTUAL_IP: Option<IpAddr> = "api.virtual_ip", unicast_address(), schema 1, CELL;
+    /// The VRRP router id of api.virtual_ip. Cells on one link need different ones. 0: the last byte of the address.
+    API_VIRTUAL_ROUTER_ID: u64 = "api.virtual_router_id", integer("VRID", 0, 255, 0), schema 1, CELL;
     /// An S3 bucket that receives the audit log as JSON lines. Empty: none. Coordinators read the credentials from their
     /// environment.
     AUDIT_BUCKET: Option<Bucket> = "audit.bucket", bucket(), schema 1, CELL;

@@ -199,6 +199,10 @@ fn target(
         ChangeRequest::Set(slot, _) if slot.key == keys::NFS_POOLS.spec().name && document.format < Format::V3 => {
             return Ok(Err(Refusal::UpgradeUnfinished { key: keys::NFS_POOLS.spec().name }));
         }
+        // The previous release would neither take the address over nor name it in its catalog.
+        ChangeRequest::Set(slot, _) if slot.key == keys::API_VIRTUAL_IP.spec().name && document.format < Format::V4 => {
+            return Ok(Err(Refusal::UpgradeUnfinished { key: keys::API_VIRTUAL_IP.spec().name }));
+        }
         ChangeRequest::Set(slot, text) => match check(slot, text) {
             Ok(configured) => drop(values.insert(slot.clone(), configured)),
             Err(refusal) => return Ok(Err(refusal)),

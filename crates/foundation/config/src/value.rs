@@ -8,6 +8,7 @@ mod physnets;
 mod pools;
 mod role_names;
 mod syslog;
+mod unicast;
 
 use std::fmt;
 use std::sync::Arc;
@@ -19,6 +20,7 @@ pub use self::physnets::Physnets;
 pub use self::pools::{LOCAL, Pools};
 pub use self::role_names::RoleNames;
 pub use self::syslog::Syslog;
+pub use self::unicast::parse_unicast_address;
 use crate::clients::ClientKeys;
 use crate::networks::Networks;
 
@@ -237,6 +239,8 @@ pub enum ValueKind {
     Bucket,
     /// The address of a syslog receiver, or empty; stored as text.
     Syslog,
+    /// An IP address that other hosts can reach, or empty; stored as text.
+    UnicastAddress,
     /// Named hashes of public keys; stored as text.
     ClientKeys {
         /// The maximum count.
@@ -334,7 +338,12 @@ impl ValueKind {
             }
             ValueKind::Webhook => is_webhook(text.trim()).then(|| Value::Text(text.trim().into())),
             ValueKind::Local => (text.is_empty() || is_local_address(text)).then(|| Value::Text(text.into())),
-            ValueKind::Bucket | ValueKind::Syslog if text.trim().is_empty() => Some(Value::Text("".into())),
+            ValueKind::Bucket | ValueKind::Syslog | ValueKind::UnicastAddress if text.trim().is_empty() => {
+                Some(Value::Text("".into()))
+            }
+            ValueKind::UnicastAddress => {
+                parse_unicast_address(text).map(|address| Value::Text(address.to_string().into()))
+            }
             ValueKind::Syslog => Syslog::parse(text).map(|syslog| Value::Text(syslog.to_string().into())),
             ValueKind::Bucket => Bucket::parse(text).map(|bucket| Value::Text(bucket.to_string().into())),
             ValueKind::Networks { most } => {
@@ -383,6 +392,7 @@ impl ValueKind {
                 | ValueKind::Webhook
                 | ValueKind::Bucket
                 | ValueKind::Syslog
+                | ValueKind::UnicastAddress
                 | ValueKind::Networks { .. }
                 | ValueKind::Physnets { .. }
                 | ValueKind::ClientKeys { .. }
@@ -408,7 +418,7 @@ impl ValueKind {
             ValueKind::Origins { .. } => "origins",
             ValueKind::Words { .. } => "words",
             ValueKind::Weights { .. } => "weights",
-            ValueKind::Local | ValueKind::Syslog | ValueKind::Webhook => "address",
+            ValueKind::Local | ValueKind::Syslog | ValueKind::UnicastAddress | ValueKind::Webhook => "address",
             ValueKind::Bucket => "bucket",
             ValueKind::Networks { .. } => "networks",
             ValueKind::Physnets { .. } => "physical networks",
@@ -429,6 +439,7 @@ impl ValueKind {
             | ValueKind::Webhook
             | ValueKind::Bucket
             | ValueKind::Syslog
+            | ValueKind::UnicastAddress
             | ValueKind::Networks { .. }
             | ValueKind::Physnets { .. }
             | ValueKind::ClientKeys { .. }
@@ -453,6 +464,7 @@ impl ValueKind {
             ValueKind::Weights { of } => format!("NAME=0 to {} of {}", Weights::MOST, of.join(", ")),
             ValueKind::Webhook => "https://HOST/PATH, http://HOST/PATH, file:/PATH, nothing".into(),
             ValueKind::Local => "127.0.0.1:PORT, [::1]:PORT, unix:/PATH, nothing".into(),
+            ValueKind::UnicastAddress => "an IPv4 or IPv6 address, nothing".into(),
             ValueKind::Syslog => "unix:/PATH, udp://HOST:PORT, tcp://HOST:PORT, nothing".into(),
             ValueKind::Bucket => "https://HOST/BUCKET, s3://BUCKET, nothing".into(),
             ValueKind::Networks { most } => format!("up to {most} addresses or networks"),
@@ -493,6 +505,10 @@ impl ValueKind {
             ),
             ValueKind::Syslog => {
                 "the address of a syslog receiver (unix:/dev/log, udp://HOST:PORT or tcp://HOST:PORT), or nothing".into()
+            }
+            ValueKind::UnicastAddress => {
+                "one IPv4 or IPv6 address without prefix length or port, and not loopback, link-local or multicast; or nothing"
+                    .into()
             }
             ValueKind::Webhook => "a URL that begins with https:// or http://, file:/PATH, or nothing".into(),
 ValueKind::Local => {

@@ -149,6 +149,7 @@ fn public_value(slot: &Slot, stored: &StoredValue) -> String {
         | ValueKind::Physnets { .. }
         | ValueKind::Bucket
         | ValueKind::Syslog
+        | ValueKind::UnicastAddress
         | ValueKind::NfsPools { .. }
         | ValueKind::RoleNames { .. }
         | ValueKind::Pools { .. } => true,

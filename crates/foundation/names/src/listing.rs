@@ -84,6 +84,8 @@ impl Listing {
     pub const RPC: &str = "rpc";
     /// The kind of endpoint of the public API.
     pub const HTTPS: &str = "https";
+    /// The API's virtual IP, while the host of this process holds it.
+    pub const VIRTUAL_IP: &str = "virtual-ip";
     /// The kind of endpoint of Prometheus metrics.
     pub const METRICS: &str = "metrics";
     /// The kind of endpoint of Prometheus metrics over TLS.

@@ -38,6 +38,7 @@ use telemetry::Ring;
 use tokio::sync::watch;
 use world::World;
 
+pub use api::PublicUrl;
 pub use cell::bundle::{BundleCollector, BundleDownload, BundleError, BundleOptions, BundleResult};
 
 /// The maximum size of a body that the console itself reads, rather than an API.
@@ -52,7 +53,7 @@ pub struct Console {
     /// The cell's name.
     pub cell: String,
     /// Where clients reach the APIs.
-    pub public_url: String,
+    pub public_url: PublicUrl,
     /// The file with the CA certificates that clients of the APIs must trust. Its content can change.
     pub authority: std::path::PathBuf,
     /// Verifies tokens and identifies operators.

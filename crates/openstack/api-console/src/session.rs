@@ -36,7 +36,7 @@ fn session_response(console: &Console, Visitor { caller, operator, .. }: &Visito
         "roles": caller.roles,
         "operator": operator,
         "is_credential": caller.application_credential.is_some(),
-        "public_url": console.public_url,
+        "public_url": console.public_url.as_str(),
         "region": identity::REGION,
     });
     ([(header::CACHE_CONTROL, "no-store")], Json(session))

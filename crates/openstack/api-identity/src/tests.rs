@@ -44,7 +44,8 @@ async fn cloud() -> Cloud {
     let shared_view = Arc::clone(&view);
     let identity = Identity::new(&world, view, Passwords::start(1).unwrap());
     let identity = identity.with_ledgers(&[&networks::NetworkQuotas]);
-    let (region, public_url) = ("RegionOne".to_owned(), "https://here:1".to_owned());
+    let region = "RegionOne".to_owned();
+    let public_url = "https://here:1".into();
     let params = BootstrapParams { admin_password: "Secret-0".to_owned(), region: region.clone() };
     identity.bootstrap(&params).await.unwrap();
     let auth = Arc::clone(&identity) as Arc<_>;

@@ -1,14 +1,15 @@
 //! The certificate that the next handshake presents.
 
 use std::fmt;
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use parking_lot::RwLock;
 use rustls::ServerConfig;
 use rustls::crypto::ring::default_provider;
 use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use rustls::server::{ClientHello, ResolvesServerCert};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
+use rustls::server::{ClientHello, ParsedCertificate, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 
 /// A replaceable certificate chain with its key. Cloning shares it.
@@ -35,6 +36,13 @@ impl ServedCertificate {
         let differs = current.cert != next.cert;
         *current = next;
         differs
+    }
+
+    /// Whether the current certificate is valid for this address.
+    pub fn names(&self, address: IpAddr) -> bool {
+        let current = Arc::clone(&self.0.read());
+        let leaf = current.end_entity_cert().and_then(ParsedCertificate::try_from);
+        leaf.is_ok_and(|leaf| rustls::client::verify_server_name(&leaf, &ServerName::from(address)).is_ok())
     }
 
     /// A server for TLS 1.2 and 1.3 that asks for no client certificates.

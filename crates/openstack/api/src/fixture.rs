@@ -16,7 +16,7 @@ pub fn platform(world: &World, view: &Arc<View>, auth: Arc<dyn Authenticator>) -
         auth,
         observer: Arc::new(NoopObserver),
         region: "RegionOne".to_owned(),
-        public_url: "https://cloud".to_owned(),
+        public_url: "https://cloud".into(),
         replays: Replays::new(world, view),
     }
 }

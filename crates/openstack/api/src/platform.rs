@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 use store::View;
 use world::World;
 
+use crate::public_url::PublicUrl;
 use crate::request::RequestCx;
 
 /// Verifies tokens. Called once for each request that needs a caller, so it must be fast.
@@ -53,8 +54,8 @@ pub struct Platform {
     pub observer: Arc<dyn RequestObserver>,
     /// The region's name, as in the catalog.
     pub region: String,
-    /// The address at which clients reach the API: `https://host:port`, without a trailing slash.
-    pub public_url: String,
+    /// The address at which clients reach the API.
+    pub public_url: PublicUrl,
     /// The idempotency state.
     pub replays: Replays,
 }

@@ -2,7 +2,7 @@
 //! routes.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, LazyLock};
+use std::sync::Arc;
 
 use axum::Router;
 use axum::extract::Request;
@@ -13,6 +13,7 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use http::Method;
 use http::header::CONTENT_TYPE;
+use parking_lot::Mutex;
 use store::Hookable;
 use tokio::sync::Semaphore;
 
@@ -260,13 +261,17 @@ impl<S: Hookable + Clone + Send + Sync + 'static> Routes<S> {
         family.replay_router = replay_router(prefix, &self.entries, self.replay, &state);
         let mut entries = self.entries;
         if let Some((title, about)) = document {
-            let server = format!("{}{prefix}", platform.public_url);
+            let public_url = platform.public_url.clone();
+            let prefix = prefix.to_owned();
             let newest = self.negotiation.map(|negotiation| negotiation.max);
             // Rendered at the first request: few processes get one, and it would be the largest cost of a start.
-            let render = move || Bytes::from(openapi(title, &server, newest, &about).to_string());
-            let document = Arc::new(LazyLock::new(render));
+            let render = Arc::new(move |url: &str| {
+                Bytes::from(openapi(title, &format!("{url}{prefix}"), newest, &about).to_string())
+            });
+            let by_url = Arc::new(Mutex::new(BTreeMap::<&'static str, Bytes>::new()));
             let answer = move || {
-                let body = Bytes::clone(LazyLock::force(&*document));
+                let url = public_url.as_str();
+                let body = by_url.lock().entry(url).or_insert_with(|| render(url)).clone();
                 std::future::ready(([(CONTENT_TYPE, "application/json")], body))
             };
             entries.push((Method::GET, "/openapi.json".to_owned(), routing::get(answer)));

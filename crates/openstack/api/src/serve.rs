@@ -20,6 +20,7 @@ mod exchange;
 mod handshake;
 mod head_timer;
 mod idle;
+mod listeners;
 mod owner;
 mod pace;
 mod service;
@@ -40,7 +41,7 @@ use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 use rustls::ServerConfig;
 use throttle::Report;
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio_rustls::TlsAcceptor;
 use tower::Service;
@@ -64,7 +65,7 @@ pub(crate) use exchange::{
     reserve_large_body,
 };
 pub use exchange::{identify, offload};
-pub use handshake::listen;
+pub use listeners::{Listeners, VirtualListener, listen};
 
 /// The interval at which a connection checks the rate of its responses.
 const RATE_CHECK_INTERVAL: Duration = Duration::from_secs(5);
@@ -113,7 +114,7 @@ impl Default for Limits {
 ///
 /// Sets the ALPN protocols of `tls`, so that clients can negotiate HTTP/2. Each request gets a [`ClientAddress`].
 pub async fn serve(
-    listener: TcpListener,
+    listeners: Listeners,
     mut tls: ServerConfig,
     router: impl Service<Request, Future = RouteFuture<Infallible>> + Clone + Send + Sync + 'static,
     world: World,
@@ -138,7 +139,7 @@ pub async fn serve(
     let server = ConnectionServer { handshakes, router, world: world.clone(), resources, limits, proxies, end };
     let mut stop = pin!(stop);
     for number in 0.. {
-        let next = pin!(accept(&listener, &connections, number, &world));
+        let next = pin!(accept(&listeners, &connections, number, &world));
         match select(stop.as_mut(), next).await {
             Either::Left(((), _)) => break,
             Either::Right(((stream, peer, guard), _)) => {
@@ -147,7 +148,7 @@ pub async fn serve(
             }
         }
     }
-    drop(listener);
+    drop(listeners);
     // Sending fails only if there is no receiver to notify.
     let _nobody = ending.send(true);
     let _late = world.timeout(shutdown_grace, connections.empty()).await;
@@ -157,13 +158,13 @@ const H2: &[u8] = b"h2";
 
 /// Accepts the next connection and acquires a slot for it.
 async fn accept(
-    listener: &TcpListener,
+    listeners: &Listeners,
     connections: &Arc<Connections>,
     number: u64,
     world: &World,
 ) -> (TcpStream, IpAddr, ConnectionGuard) {
     loop {
-        match listener.accept().await {
+        match listeners.accept(number).await {
             Ok((stream, peer)) => {
                 return (stream, peer.ip(), connections.admit(number, Owner::of_address(peer.ip())).await);
             }

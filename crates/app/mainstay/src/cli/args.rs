@@ -161,6 +161,12 @@ pub enum Command {
         /// The id of the quiesce.
         id: String,
     },
+    /// Run keepalived for this host's control process. The package's unit starts this.
+    #[command(hide = true)]
+    VirtualIpHelper {
+        /// The file with the control process's request.
+        request: PathBuf,
+    },
     /// Write man pages into a directory.
     #[command(hide = true)]
     Manual {

@@ -65,7 +65,7 @@ fn etcdctl(world: &World, home: &Home, args: &[OsString]) -> anyhow::Result<()> 
         let mut command = Command::new("etcdctl");
         command.env("ETCDCTL_API", "3").env("ETCDCTL_ENDPOINTS", members.join(",")).env("ETCDCTL_CACERT", authority?);
         command.env("ETCDCTL_CERT", certificate?).env("ETCDCTL_KEY", key?);
-        let ended = command.args(args).status().context("cannot run etcdctl (Debian's package etcd-client)")?;
+        let ended = command.args(args).status().context("cannot run etcdctl (package etcd-client)")?;
         ensure!(ended.success(), "etcdctl exited with {ended}");
         Ok(())
     };

@@ -17,6 +17,7 @@ mod seed;
 mod storage;
 mod unreadable;
 mod usage_log;
+mod virtual_ip;
 mod webhook;
 
 use std::collections::BTreeSet;
@@ -314,7 +315,7 @@ async fn start_with_store(base: Base) -> anyhow::Result<RunningControl> {
         routes = routes.add_service(servers::blobs::pack_service(&public.images));
         routes = routes.add_service(images::exchange::service(&public.images));
         routes = routes.add_service(images::verify::rpc::service(&public.images));
-        routes = routes.add_service(operator::console::service(&public.identity, &public.url));
+        routes = routes.add_service(operator::console::service(&public.identity, &public.published_url));
     }
     let join_server =
         JoinServer::new(world, &plan.home, view, &membership.directory, &process.base.target, token_keys.clone());

@@ -32,7 +32,7 @@ async fn site(tokens: &Arc<Tokens>) -> Router {
     let view = store::View::open(&world, Arc::new(store::memory::open(&world)), Vec::new()).await.unwrap();
     let admission = Admission::new(&world, &Default::default(), None);
     let platform = Platform {
-        public_url: "https://here:1".to_owned(),
+        public_url: "https://here:1".into(),
         ..crate::fixture::platform(&world, &view, Arc::clone(tokens) as Arc<dyn Authenticator>)
     };
     let wait_for_node = async |cx: RequestCx| {

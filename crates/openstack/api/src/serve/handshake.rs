@@ -1,16 +1,14 @@
-//! The start of a connection: the listen backlog and the TLS handshake.
+//! The start of a connection: the TLS handshake.
 //!
 //! Handshakes precede admission control, so a burst of connections queues here. Time in the queue is not charged to the
 //! client, and a client that has disconnected meanwhile costs no signature.
 
-use std::io;
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use throttle::Report;
 use tokio::io::Interest;
-use tokio::net::{TcpListener, TcpSocket, TcpStream};
+use tokio::net::TcpStream;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 use world::World;
@@ -18,18 +16,8 @@ use world::World;
 use super::cpu::CpuPool;
 use super::owner::Owner;
 
-/// The number of connections that may wait to be accepted. The kernel lowers it to `net.core.somaxconn`.
-const BACKLOG: u32 = 4096;
 /// The maximum duration of a handshake, including its time in the queue.
 const QUEUED_SPAN_MAX: Duration = Duration::from_secs(60);
-
-/// Listens on `address`, with a backlog that holds a burst of connections.
-pub fn listen(address: SocketAddr) -> io::Result<TcpListener> {
-    let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
-    socket.set_reuseaddr(true)?;
-    socket.bind(address)?;
-    socket.listen(BACKLOG)
-}
 
 /// Runs TLS handshakes off the async workers.
 #[derive(Clone)]
@@ -79,6 +67,7 @@ mod tests {
     use world_sim::hurry::FastClock;
 
     use super::*;
+    use crate::serve::listen;
 
     /// Counts the handshakes that reach the choice of a certificate, and ends them there.
     #[derive(Debug, Default)]

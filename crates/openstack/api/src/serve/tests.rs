@@ -47,7 +47,7 @@ async fn server(limits: Limits) -> Server {
 async fn server_in(world: World, limits: Limits) -> Server {
     let view = store::View::open(&world, Arc::new(store::memory::open(&world)), Vec::new()).await.unwrap();
     let platform = Platform {
-        public_url: "https://here:1".to_owned(),
+        public_url: "https://here:1".into(),
         ..crate::fixture::platform(&world, &view, Arc::new(ProjectTokens))
     };
     let routes = Routes::<()>::new(Dialect::Nova)
@@ -67,7 +67,9 @@ async fn server_in(world: World, limits: Limits) -> Server {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     let proxies = TrustedProxies::default();
-    world.clone().spawn("server", serve(listener, tls, router, world, limits, proxies.clone(), std::future::pending()));
+    world
+        .clone()
+        .spawn("server", serve(listener.into(), tls, router, world, limits, proxies.clone(), std::future::pending()));
     Server { address, root, proxies }
 }
 

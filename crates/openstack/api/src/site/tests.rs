@@ -24,7 +24,7 @@ fn pages_get_only_the_paths_outside_the_families() {
         let world = world_sim::world();
         let view = store::View::open(&world, Arc::new(store::memory::open(&world)), Vec::new()).await.unwrap();
         let platform = Platform {
-            public_url: "https://here:1".to_owned(),
+            public_url: "https://here:1".into(),
             ..crate::fixture::platform(&world, &view, Arc::new(NoTokens))
         };
         let routes = Routes::<()>::new(Dialect::Neutron).get("/ports", async || "ports");

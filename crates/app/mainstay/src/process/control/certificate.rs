@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use anyhow::Context;
 use api_tls::{CertificateFiles, OperatorCertificate, Reloader, ServedCertificate};
+use config::keys;
 use pki::IssuedCertificate;
 use telemetry::problems::CertificatePurpose;
 
@@ -16,17 +17,35 @@ use crate::process::renew;
 const CLIENT_TRUST: &str = "api-ca.crt";
 
 /// The API's certificate, and the file that its clients must trust.
+#[derive(Clone)]
 pub(super) struct PublicCertificate {
     pub(super) served: ServedCertificate,
     pub(super) client_trust: PathBuf,
+    /// `None` for an operator's certificate.
+    reissue: Option<Reissue>,
 }
 
-/// Loads the certificate, and keeps it current. `host` is that of the public URL; the cell's own certificate names all `hosts`.
+type Reissue = Arc<dyn Fn() -> anyhow::Result<()> + Send + Sync>;
+
+impl PublicCertificate {
+    /// Replaces the cell's own certificate if the virtual IP has changed.
+    pub(super) fn refresh(&self) -> anyhow::Result<()> {
+        self.reissue.as_ref().map_or(Ok(()), |reissue| reissue())
+    }
+}
+
+/// Loads the certificate, and keeps it current. `host` is that of the public URL; the cell's own certificate names all `hosts`
+/// and the virtual IP.
 pub(super) fn start(base: &Base, host: String, hosts: Vec<String>) -> anyhow::Result<PublicCertificate> {
     let options = &base.plan.public;
     let Some(chain) = options.tls_cert.clone() else { return from_cell(base, hosts) };
     let key = options.tls_key.clone().unwrap_or_else(|| chain.clone());
-    from_operator(base, CertificateFiles { chain, key, ca: options.tls_ca.clone(), host })
+    let files = CertificateFiles { chain, key, ca: options.tls_ca.clone(), host };
+    // All hosts may share a certificate that names only the virtual IP. One that lacks it does not prevent the start.
+    let virtual_ip = base.settings.get(&keys::API_VIRTUAL_IP).filter(|_| options.public_url.is_none());
+    let shared = virtual_ip
+        .and_then(|address| open_files(base, &CertificateFiles { host: address.to_string(), ..files.clone() }).ok());
+    from_operator(base, shared.map_or_else(|| open_files(base, &files), Ok)?)
 }
 
 fn lock<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -34,8 +53,16 @@ fn lock<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 fn from_cell(base: &Base, hosts: Vec<String>) -> anyhow::Result<PublicCertificate> {
-    let (world, home) = (base.world.clone(), base.plan.home.clone());
-    let issued = move || home.public_certificate(&world, &hosts);
+    let world = base.world.clone();
+    let home = base.plan.home.clone();
+    let settings = Arc::clone(&base.settings);
+    let issued = move || {
+        // A home without the CA's key can only use the certificate that it has.
+        let virtual_ip = settings.get(&keys::API_VIRTUAL_IP).filter(|_| home.holds_authority());
+        // The first names determine the certificate's file.
+        let names: Vec<String> = virtual_ip.iter().map(ToString::to_string).chain(hosts.iter().cloned()).collect();
+        home.public_certificate(&world, &names)
+    };
     let parse = |issued: &IssuedCertificate| ServedCertificate::parse(&issued.certificate_pem, &issued.key_pem);
     let first = issued()?;
     let served = ServedCertificate::new(parse(&first)?);
@@ -48,17 +75,25 @@ fn from_cell(base: &Base, hosts: Vec<String>) -> anyhow::Result<PublicCertificat
         anyhow::Ok(replaced.replace(certified))
     };
     renew::start_renewal_with(&base.world, "public API".to_owned(), issued.clone(), install.clone());
-    base.certificates.on_change(move || install(&issued()?).map(drop));
-    Ok(PublicCertificate { served, client_trust: base.plan.home.path("pki/authority.crt") })
+    let reissue = move || install(&issued()?).map(drop);
+    base.certificates.on_change(reissue.clone());
+    Ok(PublicCertificate {
+        served,
+        client_trust: base.plan.home.path("pki/authority.crt"),
+        reissue: Some(Arc::new(reissue)),
+    })
 }
 
-fn from_operator(base: &Base, files: CertificateFiles) -> anyhow::Result<PublicCertificate> {
+fn open_files(base: &Base, files: &CertificateFiles) -> anyhow::Result<Reloader> {
     // A clock that may be wrong does not prevent the start. If the certificate has really expired, that is reported.
     let time = base.world.time();
     let open_at = |now| Reloader::open(files.clone(), now);
     let reloader = open_at(time.wall())
         .or_else(|error| open_at(time.earliest()).or_else(|_| open_at(time.latest())).map_err(|_| error));
-    let reloader = reloader.context("the API's certificate cannot be used")?;
+    reloader.context("the API's certificate cannot be used")
+}
+
+fn from_operator(base: &Base, reloader: Reloader) -> anyhow::Result<PublicCertificate> {
     let client_trust = base.plan.home.path(CLIENT_TRUST);
     let served = ServedCertificate::new(Arc::clone(&reloader.current().certified));
     let (replaced, file) = (served.clone(), client_trust.clone());
@@ -86,5 +121,5 @@ fn from_operator(base: &Base, files: CertificateFiles) -> anyhow::Result<PublicC
             *lock(&state) = (reloader.problems(world.wall()), reloader.current().expiry());
         }
     });
-    Ok(PublicCertificate { served, client_trust })
+    Ok(PublicCertificate { served, client_trust, reissue: None })
 }

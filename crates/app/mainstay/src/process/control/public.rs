@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use anyhow::Context;
-use api::serve::{ProxyHeader, TrustedProxies};
-use api::{Platform, Site};
+use api::serve::{Listeners, ProxyHeader, TrustedProxies};
+use api::{Platform, PublicUrl, Site};
 use config::{Settings, keys};
 use identity::{Identity, Passwords, Signer};
 use images::Images;
@@ -18,6 +18,7 @@ use volumes::Volumes;
 use world::World;
 
 use super::base::Base;
+use super::virtual_ip::{Candidate, ClientUrl, Endpoint};
 use super::{Process, admission, certificate, client_files, console_bundles, seed};
 use crate::home::REGION;
 use crate::process::request_metrics::Observer;
@@ -27,8 +28,12 @@ const PASSWORD_THREADS: usize = 2;
 
 /// The running public API.
 pub(super) struct Public {
-    /// Its URL.
+    /// The URL in this process's listing, and so in DNS. The virtual IP does not replace it.
     pub(super) url: String,
+    /// The URL in the catalog and in links.
+    pub(super) published_url: PublicUrl,
+    client_url: ClientUrl,
+    candidate: Arc<Candidate>,
     /// The file with the certificates that its clients must trust.
     client_trust: PathBuf,
     /// The image service behind it.
@@ -46,10 +51,12 @@ impl Public {
         serve(process, images, stop).await
     }
 
-    /// Creates the cell's default resources and client files, once the view is loaded.
+    /// Creates the cell's default resources and client files, and applies for the virtual IP, once the view is loaded.
     pub(super) async fn seed_defaults(&self, process: &Process) -> anyhow::Result<()> {
         seed::seed(process, &self.identity, &process.networks, &self.images).await?;
-        client_files::maintain(process, self.url.clone(), self.client_trust.clone())
+        client_files::maintain(process, self.client_url.clone(), self.client_trust.clone())?;
+        self.candidate.start();
+        Ok(())
     }
 }
 
@@ -65,6 +72,19 @@ async fn serve(process: &Process, images: Arc<Images>, stop: Arc<tokio::sync::No
     let public_url = plan.public.public_url.clone().unwrap_or_else(|| format!("https://{address}"));
     let certificate =
         certificate::start(base, host_of(&public_url).unwrap_or_default(), hosts([listens, address], &public_url))?;
+    let listeners = Listeners::from(listener);
+    let client_url =
+        ClientUrl { fallback: public_url.clone(), is_explicit: plan.public.public_url.is_some(), port: listens.port() };
+    let published_url = PublicUrl::from(client_url.resolve(settings).as_str());
+    let endpoint = Endpoint {
+        listens,
+        listener: listeners.virtual_ip.clone(),
+        certificate: certificate.clone(),
+        url: client_url.clone(),
+        published_url: published_url.clone(),
+    };
+    let (stopped, stopping) = tokio::sync::watch::channel(());
+    let candidate = Candidate::prepare(base, view, endpoint, stopping.clone())?;
     let passwords = Passwords::start(PASSWORD_THREADS)?;
     let user_cleanups = &[keypairs::remove_of_user as identity::UserCleanup];
     let signer = Signer::new(membership.own.to_string(), plan.home.token_key(world, &membership.own));
@@ -78,7 +98,7 @@ async fn serve(process: &Process, images: Arc<Images>, stop: Arc<tokio::sync::No
         auth: Arc::clone(&identity) as Arc<dyn api::Authenticator>,
         observer: Observer::new(metrics),
         region: REGION.into(),
-        public_url: public_url.clone(),
+        public_url: published_url.clone(),
         replays: api::Replays::new(world, view),
     };
     let backlog = dispatch::backlog::Backlog::start(world, view, &base.report);
@@ -136,12 +156,11 @@ async fn serve(process: &Process, images: Arc<Images>, stop: Arc<tokio::sync::No
     let balancing = api_balancer::LoadBalancing { balancers: process.balancers(), ring: Arc::clone(ring) };
     let (site, table) = api_balancer::mount(site, balancing).build_for_server();
     plan.home.note_routes(&table)?;
-    let (stopped, stopping) = tokio::sync::watch::channel(());
     let pages = api_console::router(api_console::Console {
         site: site.to_router(),
         admission,
         cell: plan.home.cell.name.clone(),
-        public_url: public_url.clone(),
+        public_url: published_url.clone(),
         authority: certificate.client_trust.clone(),
         identity: Arc::clone(&identity),
         servers: process.servers(),
@@ -164,10 +183,19 @@ async fn serve(process: &Process, images: Arc<Images>, stop: Arc<tokio::sync::No
             stop.notified().await;
             drop(stopped);
         };
-        api::serve(listener, tls, router, serving, limits, proxies, stop).await;
+        api::serve(listeners, tls, router, serving, limits, proxies, stop).await;
         let _no_receiver = ended.send(());
     });
-    Ok(Public { url: public_url, client_trust: certificate.client_trust, images, ended: api_ended, identity })
+    Ok(Public {
+        url: public_url,
+        published_url,
+        client_url,
+        candidate,
+        client_trust: certificate.client_trust,
+        images,
+        ended: api_ended,
+        identity,
+    })
 }
 
 /// The proxies that may name the client of an API process that listens on `port`.
