@@ -42,8 +42,10 @@ const RETRY_TIMEOUT: Duration = Duration::from_secs(6);
 /// Between two rounds in which no member answered.
 const ROUND_PAUSE: Duration = Duration::from_millis(50);
 
-const NO_SPACE: &str = "etcd is out of space: compact its history (etcdctl compact), defragment each member (etcdctl defrag), \
-     then disarm the alarm (etcdctl alarm disarm), all of it as etcd's root; or raise ETCD_QUOTA_BACKEND_BYTES on all members";
+/// etcd's error while the alarm `CORRUPT` is raised.
+const CORRUPT: &str = "corrupt cluster";
+const NO_SPACE: &str = "etcd is out of space: run `mainstay quorum defrag`, which includes etcdctl's `alarm disarm`; or raise \
+     ETCD_QUOTA_BACKEND_BYTES on all members";
 
 /// A call failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -61,6 +63,11 @@ pub(crate) enum CallError {
 }
 
 impl CallError {
+    /// Whether etcd refuses the call because of an alarm.
+    pub(crate) fn is_alarm(&self) -> bool {
+        *self == CallError::Full || matches!(self, CallError::Refused(why) if why.ends_with(CORRUPT))
+    }
+
     /// Whether the user lacks the rights for the call.
     pub(crate) fn is_denial(&self) -> bool {
         matches!(self, CallError::Refused(why) if why.ends_with("permission denied"))
@@ -80,13 +87,15 @@ impl std::fmt::Display for CallError {
 /// A client of an etcd cluster.
 pub(crate) struct Cluster {
     world: World,
-    /// The members, with separate connections for each identity.
-    by_identity: Vec<Vec<Arc<Member>>>,
+    /// The members, with separate connections for each identity. The lists only grow, so indexes stay valid.
+    by_identity: Mutex<Vec<Vec<Arc<Member>>>>,
     /// The identity that is used first.
     identity: AtomicUsize,
     health: Arc<Mutex<Health>>,
     /// Notified when the preferred member changes.
     switched: Notify,
+    /// Notified when a member fails a call.
+    failed: Notify,
     /// The key that probes read.
     probe_key: Bytes,
     /// Separate budgets, so that many reads cannot keep the committer from failing over.
@@ -118,10 +127,11 @@ impl Cluster {
         let members = |all: Vec<Endpoint>| all.into_iter().map(Member::new).map(Arc::new).collect();
         Cluster {
             world: world.clone(),
-            by_identity: by_identity.into_iter().map(members).collect(),
+            by_identity: Mutex::new(by_identity.into_iter().map(members).collect()),
             identity: AtomicUsize::new(0),
             health: Arc::new(Mutex::new(Health::new(count, preferred))),
             switched: Notify::new(),
+            failed: Notify::new(),
             probe_key,
             read_budget: RetryBudget::default(),
             write_budget: RetryBudget::default(),
@@ -210,7 +220,41 @@ impl Cluster {
 
     /// The members, with the identity that is in use.
     pub(crate) fn endpoints(&self) -> Vec<Endpoint> {
-        self.by_identity[self.identity.load(Ordering::Relaxed)].iter().map(|member| member.endpoint.clone()).collect()
+        let identity = self.identity.load(Ordering::Relaxed);
+        let active = self.health.lock().active();
+        active.into_iter().map(|index| self.member(identity, index).endpoint.clone()).collect()
+    }
+
+    /// The member at `url`, which need not be one of the endpoints. `None` if the URL is invalid, or has another scheme.
+    pub(crate) fn endpoint_at(&self, url: &str) -> Option<Endpoint> {
+        self.endpoints().iter().find_map(|endpoint| endpoint.sibling(url))
+    }
+
+    /// Sends calls to the members at `urls` from now on, unless none of the URLs is usable.
+    pub(crate) fn set_endpoints(&self, urls: &[String]) {
+        let mut by_identity = self.by_identity.lock();
+        for members in by_identity.iter_mut() {
+            for url in urls {
+                if !members.iter().any(|member| member.endpoint.url() == *url)
+                    && let Some(endpoint) = members[0].endpoint.sibling(url).filter(|endpoint| endpoint.url() == *url)
+                {
+                    members.push(Arc::new(Member::new(endpoint)));
+                }
+            }
+        }
+        let members = &by_identity[0];
+        let active: Vec<usize> =
+            (0..members.len()).filter(|index| urls.contains(&members[*index].endpoint.url())).collect();
+        self.update(|health| health.set_active(members.len(), &active));
+    }
+
+    fn member(&self, identity: usize, index: usize) -> Arc<Member> {
+        Arc::clone(&self.by_identity.lock()[identity][index])
+    }
+
+    /// Completes when a member has failed a call since the previous completion.
+    pub(crate) async fn wait_for_failure(&self) {
+        self.failed.notified().await;
     }
 
     /// A call on `connection`, without failover.
@@ -226,6 +270,7 @@ impl Cluster {
     /// Asks the other members first for a while.
     pub(crate) fn avoid(&self, member: usize) {
         self.health.lock().failed(member, self.world.now());
+        self.failed.notify_one();
     }
 
     /// Retries an idempotent call until a member answers, or the timeout or the budget is used up.
@@ -255,15 +300,14 @@ impl Cluster {
     /// Asks the members with one identity, and with the other if etcd denies the call.
     async fn round<T: Send>(&self, job: &mut Job<'_, T>) -> Result<(usize, T), CallError> {
         let first = self.identity.load(Ordering::Relaxed);
-        let other = (first + 1) % self.by_identity.len();
+        let other = (first + 1) % self.by_identity.lock().len();
         let mut identity = first;
         loop {
-            let members = &self.by_identity[identity];
-            let answer = self.round_as(members, job).await;
+            let answer = self.round_as(identity, job).await;
             let is_denied = answer.as_ref().is_err_and(CallError::is_denial);
             if is_denied && other != first {
                 // The certificate may be replaced before the next attempt.
-                members.iter().for_each(|member| member.disconnect(job.purpose));
+                self.by_identity.lock()[identity].iter().for_each(|member| member.disconnect(job.purpose));
             }
             if !is_denied || identity == other {
                 if answer.is_ok() && identity != first {
@@ -276,15 +320,16 @@ impl Cluster {
     }
 
     /// Tries each member once. A call with an unknown outcome is retried only if it is idempotent.
-    async fn round_as<T: Send>(&self, members: &[Arc<Member>], job: &mut Job<'_, T>) -> Result<(usize, T), CallError> {
+    async fn round_as<T: Send>(&self, identity: usize, job: &mut Job<'_, T>) -> Result<(usize, T), CallError> {
         let budget = if job.is_idempotent { &self.read_budget } else { &self.write_budget };
         let mut last = CallError::NotSent("there is no member to ask".into());
         let ranking = self.health.lock().ranking(self.world.now());
         for index in ranking {
-            let (member, is_sent) = (&members[index], AtomicBool::new(false));
+            let member = self.member(identity, index);
+            let is_sent = AtomicBool::new(false);
             let attempt = self.health.lock().begin(index, self.world.now());
-            let call = pin!(self.try_one(member, job.purpose, job.call_fn, job.wait_max, &is_sent));
-            let status = match select(call, pin!(self.supervise(members, &attempt, budget))).await {
+            let call = pin!(self.try_one(&member, job.purpose, job.call_fn, job.wait_max, &is_sent));
+            let status = match select(call, pin!(self.supervise(identity, &attempt, budget))).await {
                 Either::Left((Ok(answer), _)) => {
                     budget.succeeded();
                     self.update(|health| health.succeeded(&attempt));
@@ -331,11 +376,13 @@ impl Cluster {
     }
 
     /// Probes the members once `attempt` is slow, and returns when it should be given up.
-    async fn supervise(&self, members: &[Arc<Member>], attempt: &Attempt, budget: &RetryBudget) -> Failover {
-        if members.len() == 1 {
-            return std::future::pending().await;
-        }
+    async fn supervise(&self, identity: usize, attempt: &Attempt, budget: &RetryBudget) -> Failover {
         self.world.sleep(SLOW_AFTER).await;
+        // A single member has no alternative, unless a learner was promoted meanwhile.
+        while self.health.lock().active().len() == 1 {
+            self.failed.notify_one();
+            self.world.sleep(SLOW_AFTER).await;
+        }
         loop {
             let now = self.world.now();
             let failover = self.health.lock().judge(attempt, now);
@@ -343,7 +390,7 @@ impl Cluster {
                 return failover;
             }
             let due = self.health.lock().start_probes(now);
-            due.into_iter().for_each(|index| self.probe(index, Arc::clone(&members[index])));
+            due.into_iter().for_each(|index| self.probe(index, self.member(identity, index)));
             self.world.sleep(JUDGE_EVERY).await;
         }
     }
@@ -431,7 +478,7 @@ impl Cluster {
             return CallError::Lost(text);
         }
         let old_token = message.contains("invalid auth token") || message.contains("revision of auth store is old");
-        // A learner answers only once it has caught up; other members can.
+        // A learner serves no calls; other members do.
         let learner = message.contains("learner");
         if old_token || learner || message == "etcdserver: no leader" || message == "etcdserver: too many requests" {
             if old_token {
@@ -489,7 +536,7 @@ impl Call {
     }
 }
 
-fn txn(call: Call, request: pb::TxnRequest) -> BoxFuture<'static, Result<pb::TxnResponse, Status>> {
+pub(crate) fn txn(call: Call, request: pb::TxnRequest) -> BoxFuture<'static, Result<pb::TxnResponse, Status>> {
     let mut client = KvClient::new(call.connection.clone()).max_decoding_message_size(usize::MAX);
     async move { Ok(client.txn(call.with(request)?).await?.into_inner()) }.boxed()
 }

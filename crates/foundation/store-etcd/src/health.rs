@@ -32,6 +32,8 @@ pub(crate) struct Health {
 
 #[derive(Clone, Copy, Default)]
 struct MemberHealth {
+    /// It is no voter any more. Its index stays, because calls in progress use it.
+    is_retired: bool,
     backoff: Duration,
     backoff_until: Mono,
     /// When the probe in progress was sent.
@@ -87,10 +89,32 @@ impl Health {
         self.preferred
     }
 
+    /// The members that may be asked.
+    pub(crate) fn active(&self) -> Vec<usize> {
+        (0..self.members.len()).filter(|index| !self.members[*index].is_retired).collect()
+    }
+
+    /// Asks only the members in `active` from now on, of `count` that were ever known.
+    pub(crate) fn set_active(&mut self, count: usize, active: &[usize]) {
+        let Some(first) = active.first() else { return };
+        self.members.resize(count, MemberHealth::default());
+        for (index, member) in self.members.iter_mut().enumerate() {
+            let is_retired = !active.contains(&index);
+            if member.is_retired != is_retired {
+                // A replacement at the same address does not inherit the backoff.
+                *member = MemberHealth { is_retired, ..MemberHealth::default() };
+            }
+        }
+        if !active.contains(&self.preferred) {
+            self.preferred = *first;
+        }
+    }
+
     /// The members in the order in which to try them.
     pub(crate) fn ranking(&self, now: Mono) -> Vec<usize> {
         let count = self.members.len();
         let mut ranking: Vec<usize> = (0..count).map(|step| (self.preferred + step) % count).collect();
+        ranking.retain(|index| !self.members[*index].is_retired);
         ranking.sort_by_key(|index| {
             let member = &self.members[*index];
             (member.is_unresponsive(now), Some(member.backoff_until).filter(|until| *until > now))
@@ -126,7 +150,7 @@ impl Health {
     pub(crate) fn start_probes(&mut self, now: Mono) -> Vec<usize> {
         let mut due = Vec::new();
         for (index, member) in self.members.iter_mut().enumerate() {
-            if member.probe_sent.is_none() && member.next_probe <= now {
+            if !member.is_retired && member.probe_sent.is_none() && member.next_probe <= now {
                 member.probe_sent = Some(now);
                 member.silent_since.get_or_insert(now);
                 due.push(index);
@@ -157,7 +181,7 @@ impl Health {
             [self.preferred, attempt.member].into_iter().chain(0..self.members.len()).find(|index| {
                 let member = &self.members[*index];
                 let has_answered = member.answer.is_some_and(|(at, term)| at > attempt.begun && term >= term_min);
-                has_answered && !member.is_unresponsive(now)
+                has_answered && !member.is_retired && !member.is_unresponsive(now)
             })
         };
         if attempt.term > 0
@@ -265,5 +289,16 @@ mod tests {
         health.prefer(1);
         health.succeeded(&attempt);
         assert_eq!(health.preferred(), 1);
+    }
+
+    #[test]
+    fn retired_member_is_neither_asked_nor_probed() {
+        let mut health = Health::new(2, 0);
+        health.set_active(3, &[1, 2]);
+        assert_eq!(health.preferred(), 1);
+        assert_eq!(health.ranking(at(0)), [1, 2]);
+        assert_eq!(health.start_probes(at(0)), [1, 2]);
+        health.set_active(3, &[]);
+        assert_eq!(health.active(), [1, 2], "a client always has a member to ask");
     }
 }

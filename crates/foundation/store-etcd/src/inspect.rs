@@ -12,7 +12,7 @@ use crate::wire::pb::maintenance_client::MaintenanceClient;
 use crate::wire::pb::{MemberListRequest, MemberListResponse, StatusRequest, StatusResponse, TxnRequest};
 use crate::wire::{range, read};
 
-/// A member that serves up-to-date reads.
+/// A member that serves up-to-date reads, or a learner that has a leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MemberState {
     /// Whether it is the leader.
@@ -40,14 +40,16 @@ pub async fn member_state(world: &World, settings: Settings, url: &str) -> Resul
     let tls = settings.tls.clone();
     let settings = Settings { endpoints: vec![url.to_owned()], ..settings };
     let (etcd, keys) = cluster(world, settings).map_err(|error| error.to_string())?;
-    // A read completes only if the member has a leader and has caught up.
-    let head = TxnRequest { success: vec![read(range(keys.head()))], ..TxnRequest::default() };
-    etcd.read(head).await.map_err(|error| error.to_string())?;
     let status = |call: Call| -> BoxFuture<'static, Result<StatusResponse, Status>> {
         let mut client = MaintenanceClient::new(call.connection.clone());
         async move { Ok(client.status(call.with(StatusRequest {})?).await?.into_inner()) }.boxed()
     };
     let status = etcd.query(&status).await.map_err(|error| error.to_string())?;
+    // A read completes only if the member has a leader and has caught up. A learner serves none.
+    if !status.is_learner {
+        let head = TxnRequest { success: vec![read(range(keys.head()))], ..TxnRequest::default() };
+        etcd.read(head).await.map_err(|error| error.to_string())?;
+    }
     Ok(MemberState {
         is_leader: status.header.is_some_and(|header| header.member_id == status.leader),
         trusted_subjects: tls.map(|tls| tls.requested_subjects()).unwrap_or_default(),

@@ -63,6 +63,16 @@ impl Keys {
         self.join(b"cell/generation", b"")
     }
 
+    /// Exists once Mainstay has changed the members. Sorts before the watched range.
+    pub(crate) fn managed(&self) -> Bytes {
+        self.join(b"cell/managed", b"")
+    }
+
+    /// Exists while members are changed or defragmented. Sorts before the watched range.
+    pub(crate) fn lock(&self) -> Bytes {
+        self.join(b"cell/lock", b"")
+    }
+
     pub(crate) fn fence(&self, committer: &str, incarnation: u64) -> Bytes {
         self.join(COMMITTER, format!("{committer}/{incarnation}").as_bytes())
     }

@@ -12,19 +12,23 @@
 //! - `cluster`, `member`, `connection`, `endpoint`: calls with failover between members. `health`: when to fail over.
 //!   `wire`: etcd's messages.
 //! - [`users`]: permissions. `generation`: the generation of the cell. `inspect`, `probe`: the state of members.
+//! - [`admin`]: membership and maintenance. `lock`: one such change at a time. `discovery`: finds the current voters.
 //!
 //! Not used: etcd's leases, locks and progress notifications. The port needs none of them.
 
+pub mod admin;
 mod cluster;
 mod commit;
 mod compaction;
 mod connection;
+mod discovery;
 mod endpoint;
 mod gap;
 mod generation;
 mod health;
 mod inspect;
 mod keys;
+mod lock;
 mod member;
 mod merge;
 mod open;
@@ -42,8 +46,10 @@ mod wire;
 #[cfg(test)]
 mod tests;
 
+pub use discovery::Membership;
 pub use generation::{GenerationError, generation, raise};
 pub use inspect::{MemberState, member_state, member_urls};
+pub use lock::Lock;
 pub use open::{EtcdStore, open};
 pub use probe::MemberReport;
 pub use settings::{OpenError, Settings, User};

@@ -24,17 +24,29 @@ const ANSWER_WAIT_MAX: Duration = Duration::from_millis(2500);
 /// A read that was forwarded to a leader that hangs is repeated after this time.
 const READ_WAIT_MAX: Duration = Duration::from_secs(1);
 const READ_PAUSE: Duration = Duration::from_millis(100);
+/// A learner that lacks more log entries than this counts as failed. It does not notice that it is partitioned.
+const LEARNER_LAG_MAX: u64 = 1000;
+/// A learner's response to a read.
+const LEARNER: &str = "rpc not supported for learner";
 
 /// One member.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MemberReport {
+    /// Its id; zero: no member has returned the list.
+    pub id: u64,
+    /// The URL at which the other members reach it.
+    pub peer_url: String,
+    /// Whether it was added, and has never started.
+    pub is_unstarted: bool,
+    /// The index of the last log entry that it has applied.
+    pub applied: u64,
     /// Its name; empty: unknown.
     pub name: String,
     /// Its client URL, or its peer URL if it has never started.
     pub address: String,
     /// Whether it answers.
     pub responds: bool,
-    /// Why it serves no up-to-date reads; `None`: it does.
+    /// Why it serves no up-to-date reads; `None`: it does, or it is a learner that follows the leader.
     pub error: Option<String>,
     /// Whether it is the leader.
     pub is_leader: bool,
@@ -54,6 +66,18 @@ pub struct MemberReport {
     pub certificate: Option<Vec<u8>>,
 }
 
+impl MemberReport {
+    /// Whether it takes part in the replication. Alarms do not affect the probe's read.
+    pub fn is_live(&self) -> bool {
+        self.error.is_none()
+    }
+
+    /// Its name, or else its address.
+    pub fn label(&self) -> &str {
+        if self.name.is_empty() { &self.address } else { &self.name }
+    }
+}
+
 /// The responses from one address.
 #[derive(Default)]
 struct Answer {
@@ -71,6 +95,10 @@ impl Answer {
         listed.or(self.status.as_ref().and_then(|status| status.header)).map(|header| header.member_id)
     }
 
+    fn is_leader(&self) -> bool {
+        self.status.as_ref().is_some_and(|status| self.id() == Some(status.leader))
+    }
+
     fn is_from(&self, member: &pb::Member) -> bool {
         self.id().map_or_else(|| member.client_urls.contains(&self.address), |id| id == member.id)
     }
@@ -81,15 +109,15 @@ impl EtcdStore {
     pub async fn probe_members(&self, world: &World) -> Vec<MemberReport> {
         let endpoints = self.reader.etcd.endpoints();
         let mut answers = join_all(endpoints.iter().map(|endpoint| self.ask(world, endpoint))).await;
-        // A member without a leader may have an outdated list.
-        let lists = answers.iter().filter_map(|answer| Some((answer.error.is_some(), answer.list.as_ref()?)));
-        let listed = lists.min_by_key(|(is_failing, _)| *is_failing).map(|(_, list)| list.members.clone());
-        let listed = listed.unwrap_or_default();
+        let listed = newest_list(&answers);
         let unasked = listed.iter().filter(|member| !answers.iter().any(|answer| answer.is_from(member)));
         let added: Vec<Endpoint> =
             unasked.filter_map(|member| endpoints.first()?.sibling(member.client_urls.first()?)).collect();
         answers.extend(join_all(added.iter().map(|endpoint| self.ask(world, endpoint))).await);
-        combine(&listed, &answers)
+        // A server at a member's address may belong to another cluster, and must not supply the list.
+        let of_members = answers.iter().filter(|answer| listed.iter().any(|member| answer.is_from(member)));
+        let confirmed = newest_list(of_members);
+        combine(if confirmed.is_empty() { &listed } else { &confirmed }, &answers)
     }
 
     async fn ask(&self, world: &World, endpoint: &Endpoint) -> Answer {
@@ -140,12 +168,27 @@ impl EtcdStore {
                 Ok(Err(status)) => status.message().trim_start_matches("etcdserver: ").to_owned(),
                 Err(_) => "its reads time out".to_owned(),
             };
-            if world.now() + READ_PAUSE >= deadline {
+            if error == LEARNER || world.now() + READ_PAUSE >= deadline {
                 return Err(error);
             }
             world.sleep(READ_PAUSE).await;
         }
     }
+}
+
+/// The leader's list of members, if it has answered: that of a follower can be outdated, above all without a quorum.
+fn newest_list<'a>(answers: impl IntoIterator<Item = &'a Answer>) -> Vec<pb::Member> {
+    let with_list = answers.into_iter().filter(|answer| answer.list.is_some());
+    let newest = with_list.min_by_key(|answer| (answer.error.is_some(), !answer.is_leader()));
+    newest.and_then(|answer| answer.list.clone()).map(|list| list.members).unwrap_or_default()
+}
+
+/// The error of a learner that answers. It serves no reads, so only its status shows whether it follows the leader.
+fn judge_learner(status: Option<&pb::StatusResponse>, lag: u64) -> Option<String> {
+    if status?.leader == 0 {
+        return Some("no leader".to_owned());
+    }
+    (lag > LEARNER_LAG_MAX).then(|| format!("it lacks {lag} log entries"))
 }
 
 /// One report for each of the `listed` members, by name and address; without a list, one for each answer.
@@ -166,7 +209,8 @@ fn combine(listed: &[pb::Member], answers: &[Answer]) -> Vec<MemberReport> {
             address: answer.address.clone(),
             responds: answer.responds,
             error: answer.error.clone(),
-            is_leader: answer.status.is_some() && answer.id() == Some(status.leader),
+            is_leader: answer.is_leader(),
+            applied: status.raft_applied_index,
             file: number(status.db_size),
             in_use: number(status.db_size_in_use),
             lag: answer.status.as_ref().map_or(0, |status| committed.saturating_sub(status.raft_applied_index)),
@@ -186,8 +230,19 @@ fn combine(listed: &[pb::Member], answers: &[Answer]) -> Vec<MemberReport> {
             ..MemberReport::default()
         };
         let answer = answers.iter().filter(|answer| answer.is_from(member)).min_by_key(|answer| !answer.responds);
-        let (name, alarms) = (member.name.clone(), alarms(Some(member.id)));
-        MemberReport { name, is_learner: member.is_learner, alarms, ..answer.map_or_else(unasked, report) }
+        let mut found = answer.map_or_else(unasked, report);
+        if member.is_learner && found.error.as_deref() == Some(LEARNER) {
+            found.error = judge_learner(answer.and_then(|answer| answer.status.as_ref()), found.lag);
+        }
+        MemberReport {
+            id: member.id,
+            name: member.name.clone(),
+            peer_url: member.peer_urls.first().cloned().unwrap_or_default(),
+            is_learner: member.is_learner,
+            is_unstarted: member.client_urls.is_empty(),
+            alarms: alarms(Some(member.id)),
+            ..found
+        }
     };
     let mut reports: Vec<MemberReport> = match listed {
         [] => answers.iter().map(report).collect(),
@@ -251,7 +306,7 @@ mod tests {
     #[test]
     fn alarms_and_lag_belong_to_their_member() {
         let answer = |member_id: u64, raft_applied_index| {
-            let header = Some(pb::StatusHeader { member_id });
+            let header = Some(pb::StatusHeader { member_id, cluster_id: 1 });
             let errors = vec!["memberID:12 alarm:NOSPACE ".to_owned()];
             let status =
                 pb::StatusResponse { header, errors, leader: 1, raft_index: 90, raft_applied_index, ..<_>::default() };

@@ -46,7 +46,7 @@ fn compare(key: Bytes, result: CompareResult, target: CompareTarget, with: Targe
     pb::Compare { result: result.into(), target: target.into(), key, target_union: Some(with) }
 }
 
-fn is_value(key: Bytes, value: Bytes) -> pb::Compare {
+pub(crate) fn is_value(key: Bytes, value: Bytes) -> pb::Compare {
     compare(key, CompareResult::Equal, CompareTarget::Value, TargetUnion::Value(value))
 }
 
@@ -55,7 +55,7 @@ fn is_absent(key: Bytes) -> pb::Compare {
     compare(key, CompareResult::Equal, CompareTarget::Version, TargetUnion::Version(0))
 }
 
-fn comparison(key: Bytes, comparison: Comparison) -> pb::Compare {
+pub(crate) fn comparison(key: Bytes, comparison: Comparison) -> pb::Compare {
     match comparison {
         Comparison::Absent => is_absent(key),
         Comparison::Exist => compare(key, CompareResult::Greater, CompareTarget::Version, TargetUnion::Version(0)),

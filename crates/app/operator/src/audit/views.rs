@@ -18,7 +18,7 @@ use crate::context::Context;
 const ROLES: [Role; 4] = [Role::Store, Role::Api, Role::Coordinator, Role::Scheduler];
 
 const NEXT_STEP: &str = "the process reloads its view by itself; run `mainstay audit` again to confirm that. On etcd, also compare \
-                         the members with `mainstay quorum etcdctl endpoint hashkv`";
+                         the members with `mainstay quorum check`";
 
 /// The result for one process.
 pub(super) enum ViewOutcome {

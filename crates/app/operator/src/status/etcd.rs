@@ -5,7 +5,7 @@ use proto::operator::v1 as wire;
 use store_etcd::MemberReport;
 use telemetry::problems::{Problem, ProblemKind};
 
-/// One problem for each member that serves no reads.
+/// One problem for each member that has failed, and one if exactly two members vote.
 pub(super) fn problems(members: &[MemberReport]) -> Vec<Problem> {
     let voters = || members.iter().filter(|member| !member.is_learner);
     let (count, needed) = (voters().count(), voters().count() / 2 + 1);
@@ -23,17 +23,51 @@ pub(super) fn problems(members: &[MemberReport]) -> Vec<Problem> {
         // A member that only lacks its peers needs no repair.
         let error = member.error.as_ref().filter(|_| !member.responds || responding >= needed)?;
         let (state, fix) = match member.responds {
-            true if member.is_learner => ("is a learner", "Promote it with `mainstay quorum etcdctl member promote`"),
+            _ if member.is_unstarted => (
+                "does not run",
+                "Repeat `mainstay host join` on its host, or run `mainstay quorum rejoin` there. If the host is gone, run \
+                 `mainstay host remove`",
+            ),
+            true if member.is_learner => {
+                ("does not follow the leader", "Check its disk, and its connections to the other members")
+            }
             true => ("serves no reads", "Check its disk, and its connections to the other members"),
-            false => ("does not answer", "Check `systemctl status mainstay-etcd` on its host"),
+            false => (
+                "does not answer",
+                "Check `systemctl status mainstay-etcd` on its host. If its data is lost, run `mainstay quorum rejoin` there",
+            ),
         };
-        let subject = subject(member);
+        let margin =
+            if member.is_learner { "it is a learner, which the quorum does not need" } else { margin.as_str() };
+        let subject = member.label();
         let label =
             if member.name.is_empty() { subject.to_owned() } else { format!("{subject} at {}", member.address) };
         let message = format!("etcd member {label} {state} ({error}); {margin}. {fix}");
         Some(Problem::new(ProblemKind::EtcdMemberDown, subject, message))
     };
-    members.iter().filter_map(problem).collect()
+    members.iter().filter_map(problem).chain(find_two_voters(members)).collect()
+}
+
+/// Two voters are less available than one: the quorum needs both.
+fn find_two_voters(members: &[MemberReport]) -> Option<Problem> {
+    // A report without an id stands for a configured address, which may be a proxy.
+    let voters: Vec<&str> = members.iter().filter(|it| it.id != 0 && !it.is_learner).map(MemberReport::label).collect();
+    let [first, second] = voters.as_slice() else { return None };
+    let fix = match members.iter().find(|member| member.is_learner) {
+        Some(learner) => {
+            format!(
+                "On the host of the learner {}, repeat `mainstay host join`, or run `mainstay quorum rejoin`",
+                learner.label()
+            )
+        }
+        None => {
+            "Join a third control host (`mainstay host add`). To stay with two, run `mainstay quorum rejoin` on one, \
+                 which makes it a learner"
+                .to_owned()
+        }
+    };
+    let message = format!("etcd has two voters, {first} and {second}, so the loss of either stops the cell. {fix}");
+    Some(Problem::new(ProblemKind::EtcdTwoVoters, "etcd", message))
 }
 
 /// One problem for each known bug of a member's running version.
@@ -41,16 +75,12 @@ pub(super) fn bad_versions(members: &[MemberReport]) -> Vec<Problem> {
     let mut problems = Vec::new();
     for member in members {
         let Some(version) = Version::find_in(&member.version) else { continue };
-        let subject = subject(member);
+        let subject = member.label();
         for bug in known_bugs::of("etcd", version).filter_map(|bug| bug.describe(version)) {
             problems.push(Problem::new(ProblemKind::KnownBadVersion, subject, format!("etcd member {subject}: {bug}")));
         }
     }
     problems
-}
-
-fn subject(member: &MemberReport) -> &str {
-    if member.name.is_empty() { &member.address } else { &member.name }
 }
 
 pub(super) fn to_wire(member: &MemberReport) -> wire::EtcdMember {
@@ -74,12 +104,15 @@ pub(super) fn to_wire(member: &MemberReport) -> wire::EtcdMember {
 mod tests {
     use super::*;
 
-    /// The problems of members that are `h`ealthy, `d`ead, or `r`espond without serving reads.
+    /// The problems of members that are `h`ealthy, `d`ead, `r`espond without serving reads, or are `l`earners, also `u`nstarted.
     fn of(states: &str) -> Vec<Problem> {
         let member = |(index, state): (usize, char)| MemberReport {
             name: format!("c{index}"),
-            responds: state != 'd',
-            error: (state != 'h').then(|| "cause".to_owned()),
+            id: index as u64 + 1,
+            is_learner: "lu".contains(state),
+            is_unstarted: state == 'u',
+            responds: !"du".contains(state),
+            error: (!"hl".contains(state)).then(|| "cause".to_owned()),
             ..MemberReport::default()
         };
         problems(&states.chars().enumerate().map(member).collect::<Vec<_>>())
@@ -97,6 +130,21 @@ mod tests {
             let found = of(states);
             assert_eq!(found.iter().map(|it| it.subject.as_str()).collect::<Vec<_>>().join(" "), subjects);
             assert!(found[0].message.contains(margin), "{found:?}");
+        }
+    }
+
+    #[test]
+    fn unfinished_membership_is_named_with_its_fix() {
+        for states in ["h", "hl", "hhhl", "hhhh"] {
+            assert_eq!(of(states), [], "{states}");
+        }
+        for (states, kind, fix) in [
+            ("hh", ProblemKind::EtcdTwoVoters, "mainstay host add"),
+            ("hhl", ProblemKind::EtcdTwoVoters, "learner c2, repeat `mainstay host join`"),
+            ("hu", ProblemKind::EtcdMemberDown, "does not need. Repeat `mainstay host join`"),
+        ] {
+            let found = of(states);
+            assert!(found.len() == 1 && found[0].kind == kind && found[0].message.contains(fix), "{found:?}");
         }
     }
 }

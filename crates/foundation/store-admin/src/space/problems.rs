@@ -4,11 +4,11 @@ use ::telemetry::problems::ProblemKind;
 
 use crate::space::policy::{Assessment, Capacity, Quota};
 
-const DEFRAGMENT: &str = "`mainstay quorum etcdctl defrag`";
+const DEFRAGMENT: &str = "`mainstay quorum defrag`";
 const RAISE_QUOTA: &str = "raise ETCD_QUOTA_BACKEND_BYTES on all members";
 /// The alarm does not identify the member: depending on the release, it names none, or one that differs from the leader.
 const REPLACE_CORRUPT: &str = "the members of etcd hold different data, so it refuses reads and writes (alarm CORRUPT): find the member \
-     whose hash differs with `mainstay quorum etcdctl endpoint hashkv`, and replace it before you disarm the alarm";
+     whose hash differs with `mainstay quorum check`, and replace it before you disarm the alarm";
 
 impl Assessment {
     /// The current problems, each as one sentence with a suggested fix. `largest` names the owners of the largest records.
@@ -49,7 +49,7 @@ impl Assessment {
         } else if !quota.alarms.is_empty() {
             let (uses, alarms) = (uses(quota.file), quota.alarms.join("; "));
             Some(format!(
-                "{uses} and raises an alarm ({alarms}): run {DEFRAGMENT}, then `mainstay quorum etcdctl alarm disarm`"
+                "{uses} and raises an alarm ({alarms}): run {DEFRAGMENT}, which includes etcdctl's `alarm disarm`"
             ))
         } else if quota.is_fragmented() {
             Some(format!("{} including free pages, so large writes are refused: run {DEFRAGMENT}", uses(quota.file)))
