@@ -1,4 +1,4 @@
-//! `mainstay down --purge` never deletes a store that is in use.
+//! `mainstay down --purge` never deletes a store that is in use, or a home whose cell was adopted.
 
 use std::fs::{self, File};
 use std::os::unix::fs::symlink;
@@ -40,4 +40,17 @@ fn purge_refuses_while_another_process_holds_the_store() {
     lock.unlock().unwrap();
     let (succeeded, output) = cell.operator_text(&["down", "--purge"]);
     assert!(succeeded && output.contains("guests and networks") && !cell.home().exists(), "{output}");
+}
+
+#[test]
+fn adopted_home_is_neither_purged_nor_reused() {
+    let home = tempfile::tempdir().unwrap();
+    fs::create_dir(home.path().join("up")).unwrap();
+    fs::write(home.path().join("adopted"), "").unwrap();
+    for words in ["down", "down --purge", "init", "status"] {
+        let output = command().args(words.split(' ')).arg("--home").arg(home.path()).output().unwrap();
+        let message = String::from_utf8_lossy(&output.stderr);
+        assert!(!output.status.success() && message.contains("runs as services"), "{words}: {message}");
+        assert_eq!(fs::read_dir(home.path()).unwrap().count(), 2, "{words}");
+    }
 }

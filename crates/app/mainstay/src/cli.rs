@@ -16,6 +16,7 @@ mod console;
 mod dev;
 mod down;
 mod events;
+mod host;
 mod init;
 mod join;
 mod keys;
@@ -66,6 +67,7 @@ pub fn run() -> anyhow::Result<bool> {
         Command::Init(init) => init::run(&init),
         Command::Join(join) => join::run(&join),
         Command::Token(token) => ask::run(&token.ask, token.command.into()),
+        Command::Host(args) => host::run(&args),
         Command::Up(up) => up::run(&up),
         Command::Dev(dev) => dev::run(&dev),
         Command::Serve(serve) => serve::run(&serve),

@@ -21,6 +21,7 @@
 //! recreated. A joined home (`mainstay join`) has only cell.json, bootstrap.json and its own part of pki/, plus the CA
 //! key on a control host.
 
+pub mod adopted;
 mod cell;
 mod certificates;
 pub mod clock;
@@ -76,11 +77,13 @@ pub struct HomeOptions {
     pub nodes: Option<u32>,
     pub store: Option<StoredAt>,
     pub resume_guests_after_boot: Option<bool>,
+    pub process_name: Option<String>,
 }
 
 impl Home {
     /// Opens the existing home in `dir`.
     pub fn open(dir: &Path) -> anyhow::Result<Home> {
+        adopted::refuse(dir)?;
         let none = |error: std::io::Error| {
             let path = dir.display();
             if error.kind() == std::io::ErrorKind::PermissionDenied {
@@ -103,6 +106,7 @@ impl Home {
     /// Opens the home in `dir`, or creates it. Existing settings are fixed, except for the listen address, the number
     /// of nodes and whether guests resume after a boot, which may change at each start.
     pub fn open_or_create(world: &World, dir: &Path, options: &HomeOptions) -> anyhow::Result<Home> {
+        adopted::refuse(dir)?;
         if dir.join("cell.json").exists() {
             let mut home = Home::open(dir)?;
             if let Some(driver) = options.driver.filter(|driver| *driver != home.cell.driver) {
@@ -140,6 +144,7 @@ impl Home {
             store: options.store.clone().unwrap_or_default(),
             resume_guests_after_boot: options.resume_guests_after_boot.unwrap_or(false),
             joined: None,
+            process_name: options.process_name.clone(),
         };
         let home = Home { dir, cell };
         home.initialize(world)?;
@@ -170,6 +175,12 @@ impl Home {
     /// Records the new location of the cell's store.
     pub fn set_store_location(&mut self, store: StoredAt) -> anyhow::Result<()> {
         self.cell.store = store;
+        self.save()
+    }
+
+    /// Gives the control process of a home that has not joined the name `main`.
+    pub fn reset_process_name(&mut self) -> anyhow::Result<()> {
+        self.cell.process_name = None;
         self.save()
     }
 

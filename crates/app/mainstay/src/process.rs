@@ -12,6 +12,7 @@ pub mod clock_comparison;
 pub mod control;
 pub mod etcd_store;
 pub mod etcd_users;
+pub mod etcd_voters;
 mod host_power;
 mod http_post;
 pub mod logs;
@@ -27,7 +28,7 @@ pub mod virtual_ip;
 
 mod expiry;
 mod format;
-mod join;
+pub mod join;
 mod keys;
 mod metrics;
 mod offers_file;

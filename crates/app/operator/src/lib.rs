@@ -17,6 +17,7 @@ mod events;
 mod fencing;
 mod forecast;
 mod forecast_cache;
+pub mod hosts;
 mod inventory;
 pub mod key_rotation;
 mod load;

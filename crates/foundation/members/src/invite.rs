@@ -31,7 +31,9 @@ pub struct Invite {
 
 /// A text is not a join token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("this is no join token: a token begins with {HEAD}, and is one line as printed by `mainstay token create`")]
+#[error(
+    "this is no join token: a token begins with {HEAD}, and is one line as printed by `mainstay token create`. A token of `mainstay host add` needs `mainstay host join`"
+)]
 pub struct NoInvite;
 
 impl Invite {

@@ -14,6 +14,7 @@
 mod tests;
 
 pub mod decide;
+pub mod host;
 mod invite;
 mod record;
 mod refusal;
@@ -33,5 +34,5 @@ pub use registry::{Error, MemberRegistry};
 
 store::tables! {
     /// All tables of this crate.
-    pub TABLES: record::JoinToken, record::Member, record::RemovedMember, record::RemovedHead, rotation::Rotation
+    pub TABLES: host::Host, record::JoinToken, record::Member, record::RemovedMember, record::RemovedHead, rotation::Rotation
 }

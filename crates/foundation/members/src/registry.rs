@@ -101,6 +101,12 @@ impl MemberRegistry {
         self.change(|reader| decide::join(reader, join, present, self.world.time())).await
     }
 
+    /// Fails as [`MemberRegistry::join`] would, but leaves the token unused.
+    pub async fn check_join(&self, join: &Join, present: bool) -> Result<(), Error> {
+        self.view.read(|reader| decide::join(reader, join, present, self.world.time())).await???;
+        Ok(())
+    }
+
     /// Checks that a member with a valid certificate may have another.
     pub async fn renew(&self, renewal: &Renewal) -> Result<(), Error> {
         self.view.read(|reader| renewal::find_member(reader, renewal)).await???;

@@ -148,6 +148,7 @@ pub const TABLE: &[Rule] = &[
     rule("/mainstay.liveness.v1.LivenessService/Reach", &[Role::Liveness, Role::Coordinator]),
     rule("/mainstay.liveness.v1.LivenessService/Publish", &[Role::Store, Role::Coordinator]),
     for_unauthenticated("/mainstay.join.v1.JoinService/Join"),
+    for_unauthenticated("/mainstay.join.v1.JoinService/CheckHost"),
     // Served only at the rejoin endpoint, where the caller proves the key of a certificate that may be out of date.
     for_unauthenticated("/mainstay.join.v1.RejoinService/CompareClocks"),
     for_unauthenticated("/mainstay.join.v1.RejoinService/Rejoin"),
@@ -161,6 +162,11 @@ pub const TABLE: &[Rule] = &[
     rule("/mainstay.join.v1.MembersService/RemoveMember", &[Role::Operator]),
     rule("/mainstay.join.v1.MembersService/GetRotation", &[Role::Operator]),
     rule("/mainstay.join.v1.MembersService/AdvanceRotation", &[Role::Operator]),
+    rule("/mainstay.join.v1.HostService/ListHosts", &[Role::Operator]),
+    rule("/mainstay.join.v1.HostService/GetHost", &[Role::Operator, Role::Agent]),
+    rule("/mainstay.join.v1.HostService/PutHost", &[Role::Operator]),
+    rule("/mainstay.join.v1.HostService/ReportHost", &[Role::Operator, Role::Agent]),
+    rule("/mainstay.join.v1.HostService/DeleteHost", &[Role::Operator]),
     rule("/mainstay.join.v1.TrustService/ApplyRotation", &[Role::Operator]),
     rule("/mainstay.identity.v1.TokenKeysService/Rotate", &[Role::Coordinator]),
     rule("/mainstay.identity.v1.TokenKeysService/RemoveOwner", &[Role::Coordinator]),
@@ -268,7 +274,8 @@ mod tests {
     #[test]
     fn unauthenticated_peers_may_only_join() {
         let open: Vec<_> = TABLE.iter().filter(|rule| rule.unauthenticated).map(|rule| rule.method).collect();
-        let expected = ["JoinService/Join", "RejoinService/CompareClocks", "RejoinService/Rejoin"];
+        let expected =
+            ["JoinService/Join", "JoinService/CheckHost", "RejoinService/CompareClocks", "RejoinService/Rejoin"];
         assert_eq!(open, expected.map(|method| format!("/mainstay.join.v1.{method}")));
         assert!(allows_unauthenticated(open[0]) && !allows_unauthenticated("/mainstay.join.v1.MembersService/Renew"));
         assert!(Role::ALL.iter().all(|role| !may(*role, open[0])));

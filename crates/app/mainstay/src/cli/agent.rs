@@ -6,6 +6,7 @@ use world::os::OsHost;
 
 use super::args::Agent;
 use super::service::{ready, wait_for_shutdown};
+use super::up::bridge::Bridge;
 use crate::home::{Home, make_dir};
 use crate::process::agents::{self, Plan};
 use crate::process::logs;
@@ -15,6 +16,9 @@ pub fn run(args: &Agent) -> anyhow::Result<()> {
     let logs = logs::start();
     let home = Home::open(&args.home)?;
     home.prepare()?;
+    if let Some(gateway) = args.local_gateway {
+        Bridge::of(&home.cell.tag).restore(gateway);
+    }
     let dir = home.path("agents").join(args.nodes.first().context("no node is specified")?);
     make_dir(&dir)?;
     let runtime = crate::process::runtime::start()?;

@@ -5,6 +5,7 @@ mod backup;
 mod bundle;
 pub mod clock;
 mod configuration;
+pub mod host;
 mod infrastructure;
 mod joining;
 mod keys;
@@ -70,6 +71,8 @@ pub enum Command {
     Join(JoinArgs),
     /// Manage join tokens. Each lets one process on another host join.
     Token(Token),
+    /// Set up the first host, and add, list and remove hosts.
+    Host(host::HostArgs),
     /// Start a cell on this machine, create a first server and log in to it.
     Up(Up),
     /// Run a whole cell for one machine in the foreground.
@@ -292,6 +295,9 @@ pub struct Agent {
     /// a boot.
     #[arg(long, default_value = BOOT_ID_FILE)]
     pub boot_id_file: PathBuf,
+    /// Create the bridge of the external network of `mainstay up`, with this address. `host setup` sets it for an adopted cell.
+    #[arg(long, env = "MAINSTAY_LOCAL_GATEWAY", value_name = "ADDRESS/LENGTH")]
+    pub local_gateway: Option<ipnet::Ipv4Net>,
     /// Exit when standard input closes, for use under a supervising process.
     #[arg(long, alias = "until-input-ends")]
     pub exit_on_stdin_close: bool,

@@ -3,7 +3,7 @@
 //! The file is written under a temporary name, read back as a restore would read it, and only then renamed, so a file
 //! that exists is intact. It contains the store's secrets; only its owner may read it.
 
-mod host_files;
+pub(super) mod host_files;
 pub mod report;
 mod snapshots;
 mod source;

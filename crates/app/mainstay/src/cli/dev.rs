@@ -36,6 +36,7 @@ pub fn run(args: &Dev) -> anyhow::Result<()> {
         let world = OsHost::world(tokio::runtime::Handle::current(), &args.home.join("run"));
         let options = HomeOptions {
             name: None,
+            process_name: None,
             listen: args.listen,
             driver: args.driver,
             nodes: args.nodes,

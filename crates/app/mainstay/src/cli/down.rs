@@ -1,5 +1,6 @@
 //! `mainstay down`: removes everything that a cell has set up on this machine.
 
+mod installed;
 mod purge;
 
 use std::fs;
@@ -34,6 +35,9 @@ pub fn run(args: &Down) -> anyhow::Result<()> {
         return stdout::print(Output::Json, "", &value);
     }
     if !cell.dir().exists() {
+        if args.home.is_none() {
+            installed::refuse_if_present(cell.dir())?;
+        }
         println!("there is no cell in {}", cell.dir().display());
         return Ok(());
     }
@@ -44,8 +48,9 @@ pub fn run(args: &Down) -> anyhow::Result<()> {
     {
         return up::rerun_as_root(&cell, if args.purge { &["down", "--purge"] } else { &["down"] });
     }
+    installed::refuse_if_running(cell.dir())?;
     let mut stages = Stages::new();
-    stages.run("processes", || daemons::stop(&cell))?;
+    stages.run("processes", || daemons::stop(&cell, |line| println!("{line}")))?;
     // A purge that is refused leaves the guests running.
     let purge = args.purge.then(|| Purge::prepare(&cell)).transpose()?;
     if cell.dir().join("cell.json").exists() {

@@ -34,7 +34,7 @@ pub fn run(args: &Init) -> anyhow::Result<()> {
 }
 
 /// A cell's name is a lowercase DNS name with at least two labels, because it appears in every certificate.
-fn check_name(name: &str) -> anyhow::Result<()> {
+pub(super) fn check_name(name: &str) -> anyhow::Result<()> {
     let good = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
     let label = |label: &str| {
         (1..=63).contains(&label.len()) && label.bytes().all(good) && !label.starts_with('-') && !label.ends_with('-')

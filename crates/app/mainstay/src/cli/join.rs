@@ -4,7 +4,7 @@
 //! between, the same command resumes: joining is idempotent for the same key and token. With a new token, it renews a
 //! home with an expired certificate, or one that has missed the rotation of a CA.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail};
@@ -29,27 +29,50 @@ const ANSWER_WAIT_MAX: Duration = Duration::from_secs(20);
 /// Clock skew above this many seconds produces a warning.
 const CLOCK_SKEW_WARN_SECS: u64 = 300;
 
+/// The process that a home joins for.
+pub(super) struct JoinPlan {
+    pub(super) home: PathBuf,
+    pub(super) invite: Invite,
+    pub(super) role: Role,
+    pub(super) name: String,
+    /// The join addresses of control hosts.
+    pub(super) at: Vec<String>,
+}
+
+impl JoinPlan {
+    /// Returns the path of the process's private key.
+    pub(super) fn locate_key(&self) -> PathBuf {
+        self.home.join(format!("pki/{}-{}.key", self.role, self.name))
+    }
+}
+
 /// Joins the cell and prints the new identity.
 pub fn run(args: &JoinArgs) -> anyhow::Result<()> {
     let invite: Invite = args.token.parse()?;
     let role = args.role.unwrap_or(invite.role);
-    let has_other_ca = check_home(&args.home, &invite, role, &args.name)?;
-    home::make_dir(&args.home)?;
+    let joined =
+        join_home(&JoinPlan { home: args.home.clone(), invite, role, name: args.name.clone(), at: args.at.clone() })?;
+    let identity = joined.cell.joined.as_ref().map(ToString::to_string).unwrap_or_default();
+    let dir = args.home.display().to_string();
+    let value = serde_json::json!({ "cell": joined.cell.name, "identity": identity, "home": dir });
+    super::stdout::print(args.format.get(), &format!("joined {identity}\n"), &value)
+}
+
+/// Creates or renews the home.
+pub(super) fn join_home(plan: &JoinPlan) -> anyhow::Result<Home> {
+    let has_other_ca = check_home(&plan.home, &plan.invite, plan.role, &plan.name)?;
+    home::make_dir(&plan.home)?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(async {
-        let world = OsHost::world(tokio::runtime::Handle::current(), &args.home.join("run"));
-        let joining = Joiner { ring: Ring::new(&world, format!("{role}/{}", args.name)), world, invite, role, args };
-        let joined = match joining.join().await {
+        let world = OsHost::world(tokio::runtime::Handle::current(), &plan.home.join("run"));
+        let joining = Joiner { ring: Ring::new(&world, format!("{}/{}", plan.role, plan.name)), world, plan };
+        match joining.join().await {
             Err(error) if has_other_ca => Err(error.context(format!(
                 "{} trusts another CA than the token: unless the CA was rotated, the token is for another cell",
-                args.home.display()
+                plan.home.display()
             ))),
             joined => joined,
-        }?;
-        let identity = joined.cell.joined.as_ref().map(ToString::to_string).unwrap_or_default();
-        let dir = args.home.display().to_string();
-        let value = serde_json::json!({ "cell": joined.cell.name, "identity": identity, "home": dir });
-        super::stdout::print(args.format.get(), &format!("joined {identity}\n"), &value)
+        }
     })
 }
 
@@ -91,9 +114,7 @@ fn check_lineage(dir: &Path, authority: &str, rotations: &[Rotation]) -> anyhow:
 struct Joiner<'a> {
     world: World,
     ring: std::sync::Arc<Ring>,
-    invite: Invite,
-    role: Role,
-    args: &'a JoinArgs,
+    plan: &'a JoinPlan,
 }
 
 impl Joiner<'_> {
@@ -102,14 +123,14 @@ impl Joiner<'_> {
     }
 
     async fn join(&self) -> anyhow::Result<Home> {
-        let key_pem = home::key_for(&self.args.home, self.role, &self.args.name)?;
+        let key_pem = home::key_for(&self.plan.home, self.plan.role, &self.plan.name)?;
         let answer = self.request_join(&CertificateRequest::write(&key_pem)?).await?;
         let own = IssuedCertificate { certificate_pem: answer.certificate.clone(), key_pem };
         self.check(&answer, &own)?;
         let rotations: Result<Vec<_>, _> = answer.rotations.iter().map(|bytes| Rotation::decode(bytes)).collect();
         let rotations = rotations.context("the cell's record of its CA rotations cannot be read")?;
-        check_lineage(&self.args.home, &answer.authority, &rotations)?;
-        let keys = if self.role == Role::Control { Some(self.fetch_keys(&answer, &own).await?) } else { None };
+        check_lineage(&self.plan.home, &answer.authority, &rotations)?;
+        let keys = if self.plan.role == Role::Control { Some(self.fetch_keys(&answer, &own).await?) } else { None };
         let cell = Cell {
             name: answer.cell,
             tag: answer.tag,
@@ -118,7 +139,8 @@ impl Joiner<'_> {
             nodes: 0,
             store: answer.store.parse().map_err(|error| anyhow!("the cell's store location is invalid: {error}"))?,
             resume_guests_after_boot: false,
-            joined: Some(JoinedIdentity { role: self.role.to_string(), name: self.args.name.clone() }),
+            process_name: None,
+            joined: Some(JoinedIdentity { role: self.plan.role.to_string(), name: self.plan.name.clone() }),
         };
         let grant = JoinGrant {
             cell,
@@ -129,19 +151,24 @@ impl Joiner<'_> {
             keys,
             rotations,
         };
-        Home::join(&self.world, &self.args.home, grant)
+        Home::join(&self.world, &self.plan.home, grant)
     }
 
     /// Tries each address in turn. A rejection from any control host is final.
     async fn request_join(&self, certificate_request: &str) -> anyhow::Result<wire::JoinResponse> {
         let mut errors = Vec::new();
-        for at in &self.args.at {
-            let wire = rpc::tls::pinned(&self.world, at, &home::join_name(&self.invite.cell), self.invite.authority)?;
+        for at in &self.plan.at {
+            let wire = rpc::tls::pinned(
+                &self.world,
+                at,
+                &home::join_name(&self.plan.invite.cell),
+                self.plan.invite.authority,
+            )?;
             let request = wire::JoinRequest {
-                secret: self.invite.secret.to_vec().into(),
+                secret: self.plan.invite.secret.to_vec().into(),
                 certificate_request: certificate_request.to_owned(),
-                role: self.role.to_string(),
-                name: self.args.name.clone(),
+                role: self.plan.role.to_string(),
+                name: self.plan.name.clone(),
             };
             match JoinServiceClient::new(wire.channel(&self.cx())).join(request).await {
                 Ok(answer) => return Ok(answer.into_inner()),
@@ -154,7 +181,7 @@ impl Joiner<'_> {
 
     /// Checks that the response is from the expected CA and that its certificate is usable.
     fn check(&self, answer: &wire::JoinResponse, own: &IssuedCertificate) -> anyhow::Result<()> {
-        if pki::fingerprint(&answer.authority)? != self.invite.authority {
+        if pki::fingerprint(&answer.authority)? != self.plan.invite.authority {
             bail!("the answer comes from another certificate authority than the one in the token");
         }
         let now = self.world.wall();
@@ -175,7 +202,7 @@ impl Joiner<'_> {
 
     /// Fetches the additional keys that a control host needs, using the new certificate.
     async fn fetch_keys(&self, answer: &wire::JoinResponse, own: &IssuedCertificate) -> anyhow::Result<Keys> {
-        let identity = Identity { cell: answer.cell.clone(), role: self.role, name: self.args.name.clone() };
+        let identity = Identity { cell: answer.cell.clone(), role: self.plan.role, name: self.plan.name.clone() };
         let peers = TlsPeers::new(&self.world, identity, &Credentials::new(own, &answer.authority)?)?;
         let (role, name) = answer.server.split_once('/').context("the answer does not name its sender")?;
         let role = role.parse().map_err(|error: String| anyhow!(error))?;
@@ -196,7 +223,7 @@ impl Joiner<'_> {
 }
 
 /// Whether a status is a rejection by the cell, rather than a transport failure.
-fn is_rejection(status: &tonic::Status) -> bool {
+pub(super) fn is_rejection(status: &tonic::Status) -> bool {
     use tonic::Code;
     [Code::FailedPrecondition, Code::InvalidArgument, Code::PermissionDenied].contains(&status.code())
 }

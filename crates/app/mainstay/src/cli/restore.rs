@@ -122,6 +122,24 @@ pub fn store(args: &StoreArgs) -> anyhow::Result<()> {
 }
 
 async fn copy(world: &World, from: &StoreLocation, to: &StoreLocation, output: Output) -> anyhow::Result<()> {
+    let CopySummary { entries, generation } = Box::pin(copy_cell(world, from, to)).await?;
+    let text = format!(
+        "{entries} entries were copied from {from} and compared; the cell is in {to}, generation {generation}\n\
+         the old store {from} will not start again and may be removed\n\
+         next: start the control hosts\n"
+    );
+    let value = json!({ "from": from.to_string(), "to": to.to_string(), "entries": entries, "generation": generation.as_u64() });
+    stdout::print(output, &text, &value)
+}
+
+/// The result of a copy.
+pub struct CopySummary {
+    pub entries: u64,
+    pub generation: Generation,
+}
+
+/// Copies a stopped cell to another store, and records the new location in its home.
+pub async fn copy_cell(world: &World, from: &StoreLocation, to: &StoreLocation) -> anyhow::Result<CopySummary> {
     let target_home = to.home().filter(|home| home.join("cell.json").exists()).map(Home::open).transpose()?;
     if let Some(target_home) = &target_home {
         target_home.may_hold_store()?;
@@ -155,7 +173,14 @@ async fn copy(world: &World, from: &StoreLocation, to: &StoreLocation, output: O
         home.copy_secrets_keys(world, &key_home)?;
         home.note_generation(generation)?;
     }
-    let (target, generation) = to.open_to_fill(world, &key_home, generation).await?;
+    let (target, generation) = match to.open_to_fill(world, &key_home, generation).await {
+        Ok(opened) => opened,
+        Err(error) => {
+            // The caller may open the source again.
+            source.close().await;
+            return Err(error);
+        }
+    };
     let ends = StoreNames { from: from.to_string(), to: to.to_string(), at: world.wall() };
     let copied = store_admin::copy::copy(&*source.store, &*target.store, &ends, &carry(CarryMode::Copied)).await;
     let copied = copied.with_context(|| format!("the cell was not copied from {from} to {to}"));
@@ -166,19 +191,7 @@ async fn copy(world: &World, from: &StoreLocation, to: &StoreLocation, output: O
     for home in &mut noted {
         home.set_store_location(to.stored_at())?;
     }
-    let text = format!(
-        "{} entries were copied from {from} and compared; the cell is in {to}, generation {generation}\n\
-         the old store {from} will not start again and may be removed\n\
-         next: start the control hosts\n",
-        copied.entries
-    );
-    let (from, to, generation) = (from.to_string(), to.to_string(), generation.as_u64());
-    stdout::print(
-        output,
-        &text,
-        &json!({ "from": from, "to": to, "entries": copied.entries, "generation": generation }),
-    )?;
-    Ok(())
+    Ok(CopySummary { entries: copied.entries, generation })
 }
 
 #[cfg(test)]

@@ -6,11 +6,8 @@ use world::os::OsHost;
 use super::args::Serve;
 use super::service::{ready, wait_for_shutdown};
 use crate::home::Home;
-use crate::process::control::{self, Plan};
+use crate::process::control::{self, NO_RESTART, Plan};
 use crate::process::{logs, membership};
-
-/// The exit status for which the package's unit is not restarted: `EX_CONFIG`.
-const NO_RESTART: i32 = 78;
 
 /// Ends a service whose home does not exist, which no restart would change.
 fn exit_service_without_home(args: &Serve) {
@@ -32,6 +29,7 @@ pub fn run(args: &Serve) -> anyhow::Result<()> {
     let foreground = crate::process::runtime::start_foreground()?;
     runtime.block_on(async {
         let world = OsHost::world(tokio::runtime::Handle::current(), &args.home.join("run"));
+        Box::pin(super::host::etcd::conversion::complete(&world, &args.home)).await?;
         let mut home = Home::open(&args.home)?;
         home.prepare()?;
         home.encrypt_plaintext_keys(&world)?;

@@ -104,7 +104,7 @@ pub fn rerun_as_root(cell: &CellDir, command: &[impl AsRef<OsStr>]) -> anyhow::R
         again.arg("-n").stdin(Stdio::null());
     }
     again.arg("env");
-    for name in ["PATH", "HOME", tiny_image::VARIABLE] {
+    for name in ["PATH", "HOME", tiny_image::VARIABLE, guest_image::MIRROR_VARIABLE] {
         if let Some(value) = std::env::var_os(name) {
             let mut assignment = OsString::from(format!("{name}="));
             assignment.push(value);
@@ -131,6 +131,8 @@ fn print_next_steps(cell: &CellDir, login: &Login<'_>, is_floating: bool) -> any
     println!("    {sudo}{own} console login --home {home}");
     println!("The status of the cell:");
     println!("    {sudo}{own} status --home {home}");
+    println!("To run it as services that start with this host, with its servers:");
+    println!("    {sudo}{own} host setup --from {home}");
     println!("To stop it (--purge also deletes its data):");
     println!("    {sudo}{own} down --home {home}");
     Ok(())

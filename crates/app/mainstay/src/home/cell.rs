@@ -29,6 +29,9 @@ pub struct Cell {
     /// The identity with which this home joined the cell; `None` if the cell was created here.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub joined: Option<JoinedIdentity>,
+    /// The default name of the control process, in a home that has not joined.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub process_name: Option<String>,
 }
 
 impl Cell {

@@ -122,8 +122,9 @@ impl Home {
         Ok(home)
     }
 
-    /// The process name: `given`, else the name with which this home joined, else `otherwise`.
+    /// The process name: `given`, else the name with which this home joined or was set up, else `otherwise`.
     pub fn name_or(&self, given: Option<&str>, otherwise: &str) -> String {
+        let otherwise = self.cell.process_name.as_deref().unwrap_or(otherwise);
         let own = self.cell.joined.as_ref().map_or(otherwise, |joined| joined.name.as_str());
         given.unwrap_or(own).to_owned()
     }

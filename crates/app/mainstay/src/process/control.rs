@@ -58,6 +58,9 @@ use crate::home::Home;
 use base::Base;
 use public::Public;
 
+/// The exit status for which the package's unit is not restarted: `EX_CONFIG`.
+pub const NO_RESTART: i32 = 78;
+
 /// How long a stopping process waits for calls in progress.
 const DRAIN_WAIT_MAX: Duration = Duration::from_secs(2);
 
@@ -277,6 +280,9 @@ async fn start_with_store(base: Base) -> anyhow::Result<RunningControl> {
     let Process { base: Base { world, ring, membership, plan, health, server, .. }, view, .. } = &process;
     // The configuration is only a few records, which load immediately.
     process.base.settings.take(view.read(config::source::document).await.context("cannot read the configuration")?);
+    if view.read(|reader| super::join::is_removed_first_host(reader, &plan.home)).await? {
+        exit_removed();
+    }
     let keyring = key_services::follow_keyring(&process).await;
     let stop = Arc::new(tokio::sync::Notify::new());
     // The public API is served from here on. Everything else waits for the view, because it acts on the absence of
@@ -317,8 +323,15 @@ async fn start_with_store(base: Base) -> anyhow::Result<RunningControl> {
         routes = routes.add_service(images::verify::rpc::service(&public.images));
         routes = routes.add_service(operator::console::service(&public.identity, &public.published_url));
     }
-    let join_server =
-        JoinServer::new(world, &plan.home, view, &membership.directory, &process.base.target, token_keys.clone());
+    let join_server = JoinServer::new(
+        world,
+        &plan.home,
+        view,
+        &membership.directory,
+        &process.base.target,
+        token_keys.clone(),
+        &process.base.settings,
+    );
     routes = routes.add_service(join_server.service());
     process.base.rejoin.set_issuer(&join_server);
     let operator = Operator::new(operator::Context {
@@ -345,6 +358,9 @@ async fn start_with_store(base: Base) -> anyhow::Result<RunningControl> {
         routes = routes.add_service(operator.top()).add_service(operator.load()).add_service(operator.inventory());
         routes = routes.add_service(operator::reservations::service(process.servers()));
         routes = routes.add_service(operator.forecasts());
+        let hosts =
+            operator::hosts::HostRegistry { world: world.clone(), view: Arc::clone(view), vault: plan.home.vault() };
+        routes = routes.add_service(operator::hosts::service(hosts, &membership.directory));
         routes = routes.add_service(operator::shutdown::service(process.servers(), &sessions));
         let (directory, programs) = (&process.base.membership.directory, fence_programs(&process));
         routes = routes.add_service(operator::maintenance::service(process.migrations(), directory, programs));
@@ -444,6 +460,14 @@ fn exit_superseded() {
          each coordinator a --name of its own",
     );
     std::process::exit(70);
+}
+
+/// Exits because this host was removed while it was off.
+fn exit_removed() {
+    super::logs::fatal(
+        "this host was removed from the cell. To use it again, run `mainstay host add NAME` on a control host",
+    );
+    std::process::exit(NO_RESTART);
 }
 
 /// Exits because the cell has moved to another store or a newer format, so writes to this store no longer count.

@@ -12,10 +12,11 @@ use pki::{IssuedCertificate, Role};
 use proto::release::Format;
 use store::Generation;
 use store_etcd::EtcdStore;
+use store_etcd::admin::Admin;
 use world::World;
 
 use super::certificates::Certificates;
-use super::{expiry, missing_quorum, renew};
+use super::{etcd_voters, expiry, missing_quorum, renew};
 use crate::home::{EtcdUser, Home, StoredAt};
 
 /// How often a member without the authority's key checks whether it has received the certificate for this release's user.
@@ -31,7 +32,8 @@ pub async fn open(world: &World, home: &Home, members: &[String], role: Role) ->
     open_following(world, home, members, role, None).await
 }
 
-/// The same for a process with `certificates`, which reload the client when etcd's CA is rotated, and a health report.
+/// The same for a process with `certificates`, which reload the client when etcd's CA is rotated, and a health report. It
+/// follows the voters of a managed etcd.
 pub async fn open_following(
     world: &World,
     home: &Home,
@@ -53,6 +55,14 @@ pub async fn open_following(
         }
         settings.tls = Some(tls.with_fallback(fallback));
     }
+    let follows = process.is_some() && etcd_voters::can_be_managed(members);
+    if follows && etcd_voters::is_following(home) {
+        // The voters may have changed while this host was off.
+        let searching = opened(world, settings.clone())?;
+        if let Some(found) = etcd_voters::find(world, home, &searching).await {
+            settings.endpoints = found.voters;
+        }
+    }
     let generation = loop {
         match store_etcd::generation(world, settings.clone()).await {
             // The process stays up, so that the other control hosts can report its clock.
@@ -71,7 +81,32 @@ pub async fn open_following(
         }
     }
     let generation = generation.context("the store on etcd cannot be read")?;
-    opened(world, store_etcd::Settings { generation: number(generation), ..settings })
+    let store = opened(world, store_etcd::Settings { generation: number(generation), ..settings })?;
+    if follows {
+        etcd_voters::follow(world, home, &store);
+    }
+    Ok(store)
+}
+
+/// A client of etcd's root user, for the `members` at these URLs.
+pub fn open_admin_at(world: &World, home: &Home, members: &[String]) -> anyhow::Result<Admin> {
+    let store = opened(world, settings(home, members, || root(world, home), Generation::FIRST)?)?;
+    Ok(Admin { world: world.clone(), store })
+}
+
+/// The same for the cell's etcd. It finds the current voters also while this host's control process is stopped.
+pub async fn open_admin(world: &World, home: &Home) -> anyhow::Result<Admin> {
+    let StoredAt::Etcd(members) = etcd_voters::read_location(home) else {
+        anyhow::bail!("the store of this cell is not on etcd")
+    };
+    let admin = open_admin_at(world, home, &members)?;
+    if etcd_voters::can_be_managed(&members)
+        && let Some(found) = etcd_voters::find(world, home, &admin.store).await
+    {
+        admin.store.set_endpoints(&found.voters);
+        etcd_voters::record(home, &found)?;
+    }
+    Ok(admin)
 }
 
 /// Describes the failure if the members' certificates are not valid by this host's clock.

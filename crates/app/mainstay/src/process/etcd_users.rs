@@ -18,6 +18,7 @@ use super::etcd_store::{self, root, settings};
 use super::write_rights;
 use crate::home::{EtcdUser, Home, StoredAt};
 
+const NOT_SET_UP: &str = "the etcd users are not set up yet";
 /// The roles that use the store.
 const ROLES: [Role; 4] = [Role::Control, Role::Api, Role::Coordinator, Role::Scheduler];
 
@@ -38,24 +39,34 @@ pub async fn establish(world: &World, home: &Home, store: Option<&StoredAt>) -> 
         bail!("the store of this cell is not on etcd: specify etcd with --store etcd:URL,…")
     };
     let as_root = settings(home, members, || root(world, home), Generation::FIRST)?;
-    let failed = "the etcd users are not set up yet";
+
     let is_new_cell = store.is_none() && home.noted_generation()?.is_none();
-    let store = etcd_store::opened(world, as_root.clone())?;
-    let format = match Mark::of(&store).await.context(failed)? {
+    let store = etcd_store::opened(world, as_root)?;
+    let format = match Mark::of(&store).await.context(NOT_SET_UP)? {
         Some((mark, _)) => mark.format,
-        None if is_new_cell && store.range(&KeyRange::all(), 1).await.context(failed)?.entries.is_empty() => Format::V3,
+        None if is_new_cell && store.range(&KeyRange::all(), 1).await.context(NOT_SET_UP)?.entries.is_empty() => {
+            Format::V3
+        }
         // The store may receive a copy or a backup of a cell of format 2.
         None => Format::V2,
     };
+    establish_for(world, home, members, format).await
+}
+
+/// The same on the etcd at `members`, for a cell of a known `format`.
+pub async fn establish_for(world: &World, home: &Home, members: &[String], format: Format) -> anyhow::Result<()> {
+    let as_root = root_settings(world, home, members)?;
     let mut previous = rights(Format::V2);
     if format > Format::V2 {
         previous.iter_mut().for_each(|rights| rights.writes.clear());
     }
-    users::establish(world, as_root.clone(), &[&rights(Format::V3)[..], &previous].concat()).await.context(failed)?;
+    users::establish(world, as_root.clone(), &[&rights(Format::V3)[..], &previous].concat())
+        .await
+        .context(NOT_SET_UP)?;
     for rights in previous.iter().filter(|rights| rights.writes.is_empty()) {
-        users::revoke_writes(world, as_root.clone(), &rights.user).await.context(failed)?;
+        users::revoke_writes(world, as_root.clone(), &rights.user).await.context(NOT_SET_UP)?;
     }
-    narrow(world, &as_root).await.context(failed)
+    narrow(world, &as_root).await.context(NOT_SET_UP)
 }
 
 /// Revokes the rights that this release's users were granted earlier and no longer need. Those of format 2 keep theirs.

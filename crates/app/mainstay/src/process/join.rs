@@ -7,6 +7,7 @@
 //! The rules and records are in the crate `members`; this module handles certificates, keys and sockets.
 
 mod holdings;
+pub mod host_check;
 mod reconnect;
 mod rejoin;
 mod renewal;
@@ -20,6 +21,7 @@ pub use rejoin::RejoinServer;
 pub use renewal::start_renewal;
 pub use revocation::refuse_removed;
 pub use server::{JoinServer, start};
+pub use unjoined::is_removed_first_host;
 
 /// The endpoint kind of a process that holds the CA key and serves members.
 pub const AUTHORITY: &str = "authority";

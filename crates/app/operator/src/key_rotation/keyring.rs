@@ -1,13 +1,14 @@
 //! The rotation of the secrets key, after the new key has reached the control hosts.
 //!
 //! Each step is one commit, and every state between them is valid: secrets name their keys, and a key is dropped only in a
-//! state in which no secret names it. Encrypted secrets exist in three tables: credentials, volumes (with snapshots and
-//! backups) and firmware states. Operations refer to them by id, and contain no copies.
+//! state in which no secret names it. Encrypted secrets exist in four tables: credentials, volumes (with snapshots and
+//! backups), firmware states and hosts. Operations refer to them by id, and contain no copies.
 
 use std::collections::BTreeSet;
 
 use identity::index::SECRETS_BY_KEY;
 use identity::record::UserCredential;
+use members::host::{self, Host};
 use secrets::{SecretsKey, SecretsKeys, Subject, Vault};
 use servers::firmware_state::{self, FirmwareStateRecord};
 use store::{Entry, Key, Reader, Record, Txn, View};
@@ -17,7 +18,7 @@ use world::World;
 use crate::key_rotation::error::{RotationError, require_format};
 
 /// The indexes of all stored secrets by key id.
-const INDEXES: [&str; 3] = [SECRETS_BY_KEY, BY_SECRETS_KEY, firmware_state::BY_SECRETS_KEY];
+const INDEXES: [&str; 4] = [SECRETS_BY_KEY, host::BY_SECRETS_KEY, BY_SECRETS_KEY, firmware_state::BY_SECRETS_KEY];
 /// A record takes two of a transaction's 100 operations.
 pub(crate) const BATCH_RECORDS_MAX: usize = 32;
 /// A batch ends when it has this many bytes. With one more record of the largest size it fits into a transaction.
@@ -116,6 +117,13 @@ fn reencrypt_record(
         let fresh = vault.reencrypt(world, (reader, txn), Subject::FirmwareState(&server), &state.key);
         state.key = fresh.map_err(|error| format!("server {server}: {}", error.0))?;
         state.encode()
+    } else if key.as_bytes().starts_with(Host::TABLE.as_bytes()) {
+        let mut host = Host::decode_entry(entry).map_err(|error| error.to_string())?.0;
+        if let Some(saved) = &mut host.settings {
+            let fresh = vault.reencrypt(world, (reader, txn), Subject::HostSettings(&host.name), &saved.encrypted);
+            saved.encrypted = fresh.map_err(|error| format!("host {}: {}", host.name, error.0))?;
+        }
+        host.encode()
     } else {
         let (mut volume, _) = VolumeRecord::decode_entry(entry).map_err(|error| error.to_string())?;
         if let Some(encryption) = &mut volume.encryption {

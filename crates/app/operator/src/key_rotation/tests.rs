@@ -29,7 +29,7 @@ impl Cell {
         let indexes = identity::indexes()
             .into_iter()
             .chain(volumes::indexes())
-            .chain([servers::firmware_state::index()])
+            .chain([servers::firmware_state::index(), records::index_host_settings()])
             .collect();
         let view = View::open(&world, Arc::new(ForgetfulStore::new(Arc::clone(&store))), indexes).await.unwrap();
         let keys = Arc::new(Mutex::new(Keyring::initial(UnlockKey::generate(&world))));
@@ -274,5 +274,25 @@ fn firmware_state_key_is_reencrypted() {
         let (record, _) =
             cell.view.read(|reader| reader.get::<FirmwareStateRecord>(&server)).await.unwrap().unwrap().unwrap();
         assert_eq!(cell.vault().decrypt_for(Subject::FirmwareState(&id), &record.key).unwrap(), "key");
+    });
+}
+
+#[test]
+fn host_settings_are_reencrypted() {
+    use crate::hosts::registry::{Caller, HostRegistry};
+
+    world_sim::run(async {
+        let cell = Cell::open().await;
+        let open = || HostRegistry { world: cell.world.clone(), view: Arc::clone(&cell.view), vault: cell.vault() };
+        let settings = vec![7; members::host::SETTINGS_BYTES_MAX];
+        for name in ["n1", "n2", "n3"] {
+            open().put(&crate::hosts::tests::describe_node(name), Some(&settings)).await.unwrap();
+        }
+        cell.activate(&cell.distribute()).await.unwrap();
+        assert_eq!(cell.drop_unused().await, Vec::<String>::new());
+        assert_eq!(cell.reencrypt(4).await, (vec![1, 1, 1], Vec::new()));
+        assert_eq!(cell.drop_unused().await, [secrets::INITIAL_KEY]);
+        let host = open().get(Caller::Operator, "n2").await.unwrap();
+        assert_eq!(open().decrypt_settings(&host).unwrap(), settings);
     });
 }

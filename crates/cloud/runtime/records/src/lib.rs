@@ -82,7 +82,14 @@ pub fn indexes() -> Vec<Index> {
         balancers::indexes(),
         balancer_workflows::indexes(),
     ];
-    all.into_iter().flatten().chain([Index::of_unreadable(table_of)]).collect()
+    all.into_iter().flatten().chain([index_host_settings(), Index::of_unreadable(table_of)]).collect()
+}
+
+/// The index [`members::host::BY_SECRETS_KEY`]. It is built here because `members` is in a layer below `secrets`.
+pub fn index_host_settings() -> Index {
+    Index::of::<members::host::Host>(members::host::BY_SECRETS_KEY, |host, terms| {
+        terms.extend(host.settings.as_ref().map(|saved| secrets::key_id(&saved.encrypted)));
+    })
 }
 
 #[cfg(test)]

@@ -28,12 +28,15 @@ pub enum Subject<'a> {
     VolumeKey,
     /// The TPM state and UEFI variables of the server with this id.
     FirmwareState(&'a str),
+    /// The settings files of the host with this name.
+    HostSettings(&'a str),
 }
 
 impl Subject<'_> {
     fn context(self) -> String {
         match self {
             Subject::Credential(id) => format!("credential {id}"),
+            Subject::HostSettings(name) => format!("settings of host {name}"),
             Subject::VolumeKey => "volume key".to_owned(),
             Subject::FirmwareState(id) => format!("firmware state key of server {id}"),
         }

@@ -39,6 +39,44 @@ pub struct Quorum {
 
 #[derive(Debug, Subcommand)]
 pub enum QuorumCommand {
+    /// Show the members of etcd. Needs no running control process, and fails without a quorum.
+    Status {
+        /// The cell's home directory.
+        #[arg(long, env = "MAINSTAY_HOME", default_value = INSTALLED)]
+        home: PathBuf,
+        #[command(flatten)]
+        format: super::OutputArgs,
+    },
+    /// Defragment the members one at a time, the leader last, and clear the alarm NOSPACE.
+    Defrag {
+        /// The cell's home directory.
+        #[arg(long, env = "MAINSTAY_HOME", default_value = INSTALLED)]
+        home: PathBuf,
+        /// Only members whose file is mostly free pages, and only without an alarm. A timer runs this.
+        #[arg(long)]
+        if_worthwhile: bool,
+        #[command(flatten)]
+        format: super::OutputArgs,
+    },
+    /// Compare the members' data, and name a corrupt member.
+    Check {
+        /// The cell's home directory.
+        #[arg(long, env = "MAINSTAY_HOME", default_value = INSTALLED)]
+        home: PathBuf,
+        /// Clear the alarm CORRUPT if the data is equal.
+        #[arg(long)]
+        disarm: bool,
+        #[command(flatten)]
+        format: super::OutputArgs,
+    },
+    /// Replace this host's member, if its data is lost or corrupt. The old data is set aside. Needs root.
+    Rejoin {
+        /// The cell's home directory.
+        #[arg(long, env = "MAINSTAY_HOME", default_value = INSTALLED)]
+        home: PathBuf,
+        #[command(flatten)]
+        format: super::OutputArgs,
+    },
     /// Create the certificates of an etcd member: authority.crt, member.crt and member.key. Runs on a control host.
     Member {
         /// The cell's home directory.
@@ -67,7 +105,7 @@ pub enum QuorumCommand {
         #[command(flatten)]
         format: super::OutputArgs,
     },
-    /// Run `etcdctl` as etcd's root user, to manage members, alarms and defragmentation. Runs on a control host.
+    /// Run `etcdctl` as etcd's root user. Runs on a control host.
     Etcdctl {
         /// The cell's home directory.
         #[arg(long, env = "MAINSTAY_HOME", default_value = INSTALLED)]

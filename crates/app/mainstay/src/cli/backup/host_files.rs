@@ -52,7 +52,7 @@ pub(super) fn collect(world: &World, home: &Home, included: &[PathBuf]) -> anyho
 }
 
 /// The files of the API's certificate in the options that `environment`, a file of systemd, gives to the service.
-fn certificate_files(environment: &str) -> Vec<PathBuf> {
+pub(in crate::cli) fn certificate_files(environment: &str) -> Vec<PathBuf> {
     let joined = environment.replace("\\\n", "");
     let options =
         joined.lines().filter_map(|line| line.trim().strip_prefix("OPTIONS=")).next_back().unwrap_or_default();

@@ -2,7 +2,7 @@
 //! floating IPs and servers reach it. Anything further depends on the machine's own forwarding.
 //!
 //! The bridge is identified by its name, which contains the cell's tag: `up` completes its setup after a crash or a
-//! reboot, and `down` removes it.
+//! reboot, and `down` removes it. In an adopted cell, the agent sets it up.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -40,6 +40,19 @@ impl Bridge {
             ip(&add)?;
         }
         ip(&["link", "set", "dev", &self.name, "up"]).map(drop)
+    }
+
+    /// Sets the bridge up for an agent. Guests need that agent even if this fails.
+    pub fn restore(&self, gateway: Ipv4Net) {
+        if let Err(error) = self.ensure().and_then(|()| self.set_address(gateway)) {
+            tracing::error!(
+                bridge = self.name,
+                error = format!("{error:#}"),
+                "cannot set up the local external network"
+            );
+            // `mainstay status` reports a missing bridge, but not one without its address.
+            let _may_not_exist = self.remove();
+        }
     }
 
     /// Whether no router is attached to the bridge.

@@ -5,20 +5,21 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context;
 
-use crate::home::USER_DIR;
+use crate::home::{USER_DIR, adopted};
 
 /// A cell's directory.
 pub struct CellDir {
     dir: PathBuf,
 }
 
-/// The absolute path of the named directory, or else of `~/.mainstay`.
+/// The absolute path of the named directory, or else of `~/.mainstay`. Fails if its cell has been adopted.
 pub fn choose(named: Option<&Path>) -> anyhow::Result<CellDir> {
     let dir = match named {
         Some(dir) => dir.to_owned(),
         None => PathBuf::from(std::env::var_os("HOME").context("no HOME in the environment: name one with --home")?)
             .join(USER_DIR),
     };
+    adopted::refuse(&dir)?;
     Ok(CellDir { dir: std::path::absolute(dir)? })
 }
 

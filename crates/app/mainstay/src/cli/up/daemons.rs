@@ -5,7 +5,7 @@ use std::fs;
 use std::io::{Read as _, Seek as _, SeekFrom};
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::MetadataExt as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
@@ -23,6 +23,63 @@ const READY_TIMEOUT: Duration = Duration::from_secs(90);
 const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 /// How much of the log is shown when the daemon does not come up.
 const LOG_SHOWN_LINES: usize = 30;
+/// The file with the options of the last start, in the form of `/proc/PID/cmdline`.
+const OPTIONS_FILE: &str = "options";
+
+/// How `mainstay dev` was started.
+#[derive(Default)]
+pub struct Invocation {
+    command: Vec<u8>,
+    environment: Vec<u8>,
+    working_dir: PathBuf,
+}
+
+impl Invocation {
+    /// Empty for a process that has exited.
+    fn read(process: &Path) -> Invocation {
+        Invocation {
+            command: fs::read(process.join("cmdline")).unwrap_or_default(),
+            environment: fs::read(process.join("environ")).unwrap_or_default(),
+            working_dir: fs::read_link(process.join("cwd")).unwrap_or_default(),
+        }
+    }
+
+    pub fn find_option(&self, name: &str) -> Option<&str> {
+        let separate = words(&self.command).skip_while(|word| *word != name).nth(1);
+        separate.and_then(OsStr::to_str).or_else(|| find_assignment(&self.command, name))
+    }
+
+    /// The value of an option, as an absolute path.
+    pub fn find_path(&self, name: &str) -> Option<PathBuf> {
+        self.find_option(name).map(|path| self.working_dir.join(path))
+    }
+
+    pub fn find_variable(&self, name: &str) -> Option<&str> {
+        find_assignment(&self.environment, name)
+    }
+}
+
+fn find_assignment<'a>(list: &'a [u8], name: &str) -> Option<&'a str> {
+    words(list).find_map(|word| word.to_str()?.strip_prefix(name)?.strip_prefix('='))
+}
+
+/// How the cell's running daemon was started, or else the last one that `up` has recorded.
+pub fn read_invocation(cell: &CellDir) -> anyhow::Result<Invocation> {
+    Ok(match processes(cell, is_dev)?.first() {
+        Some(pid) => Invocation::read(Path::new(&format!("/proc/{}", pid.as_raw_nonzero()))),
+        None => {
+            Invocation { command: fs::read(cell.up().join(OPTIONS_FILE)).unwrap_or_default(), ..Invocation::default() }
+        }
+    })
+}
+
+/// The homes of all cells that `up` runs on this machine.
+pub fn list_running_homes() -> anyhow::Result<Vec<PathBuf>> {
+    let all = fs::read_dir("/proc").context("cannot list processes")?.flatten().map(|entry| entry.path());
+    let daemons = all.filter(|process| fs::read(process.join("cmdline")).is_ok_and(|command| is_dev(&command)));
+    let homes = daemons.filter_map(|process| Invocation::read(&process).find_path("--home"));
+    Ok(homes.filter(|home| home.join("up").exists()).collect())
+}
 
 /// Starts the cell in the background unless it is running, and waits for its `ready` line. `image` is the image for its
 /// first guests, and `options` are further options of `mainstay dev`, each followed by its value.
@@ -57,7 +114,7 @@ pub fn start(cell: &CellDir, image: &Path, options: &[OsString]) -> anyhow::Resu
             return Err(error);
         }
     }
-    Ok(())
+    crate::home::write_private(&cell.up().join(OPTIONS_FILE), options.join(OsStr::new("\0")).as_bytes())
 }
 
 fn has_options(command: &[u8], options: &[OsString]) -> bool {
@@ -89,26 +146,26 @@ fn ready_line(log: &mut fs::File, from: u64, child: &mut Child) -> anyhow::Resul
 }
 
 /// Sends SIGTERM to the daemons, and SIGKILL after a timeout. The cell survives that as it survives a power cut.
-pub fn stop(cell: &CellDir) -> anyhow::Result<()> {
+pub fn stop(cell: &CellDir, report: fn(&str)) -> anyhow::Result<()> {
     let running = daemons(cell)?;
     if running.is_empty() {
-        println!("no process of the cell is running");
+        report("no process of the cell is running");
         return Ok(());
     }
-    println!("stopping:");
-    signal(&running, Signal::TERM);
+    report("stopping:");
+    signal(&running, Signal::TERM, report);
     let gone = || Ok(if daemons(cell)?.is_empty() { Ok(()) } else { Err("not all of them have exited".to_owned()) });
     if wait_for("the daemons' graceful shutdown", STOP_TIMEOUT, gone).is_err() {
-        println!("some still run after {} s: killing them", STOP_TIMEOUT.as_secs());
-        signal(&daemons(cell)?, Signal::KILL);
+        report(&format!("some still run after {} s: killing them", STOP_TIMEOUT.as_secs()));
+        signal(&daemons(cell)?, Signal::KILL, report);
         wait_for("the daemons to exit", STOP_TIMEOUT, gone)?;
     }
     Ok(())
 }
 
-fn signal(processes: &[Pid], signal: Signal) {
+fn signal(processes: &[Pid], signal: Signal, report: fn(&str)) {
     for pid in processes {
-        println!("process {}", pid.as_raw_nonzero());
+        report(&format!("process {}", pid.as_raw_nonzero()));
         // A process may have exited meanwhile; the caller checks afterwards whether any is left.
         let _ended = kill_process(*pid, signal);
     }
@@ -118,7 +175,7 @@ fn signal(processes: &[Pid], signal: Signal) {
 pub fn restart_agents(cell: &CellDir) -> anyhow::Result<()> {
     println!("restarting agents:");
     let old = processes(cell, is_dev_agent)?;
-    signal(&old, Signal::TERM);
+    signal(&old, Signal::TERM, |line| println!("{line}"));
     wait_for("the agents' graceful shutdown", STOP_TIMEOUT, || {
         let still = processes(cell, is_dev_agent)?.iter().any(|pid| old.contains(pid));
         Ok(if still { Err("not all of them have exited".to_owned()) } else { Ok(()) })
@@ -154,6 +211,10 @@ fn words(command: &[u8]) -> impl Iterator<Item = &OsStr> {
 
 fn is_daemon(command: &[u8]) -> bool {
     words(command).nth(1).is_some_and(|verb| ["dev", "serve", "agent"].iter().any(|name| verb == *name))
+}
+
+fn is_dev(command: &[u8]) -> bool {
+    words(command).nth(1).is_some_and(|verb| verb == "dev")
 }
 
 /// Whether this is an agent started by `mainstay dev`; only those are restarted.
@@ -211,5 +272,14 @@ mod tests {
         check("mainstay status --home /var/cell", false);
         check("qemu-system-x86_64 -D /var/cell", false);
         check("vi /var/cell", false);
+    }
+
+    #[test]
+    fn options_are_read_in_both_forms() {
+        let command = b"mainstay\0dev\0--tls-cert\0/my cert.pem\0--tls-key=key.pem\0".to_vec();
+        let daemon = Invocation { command, working_dir: "/srv".into(), ..Invocation::default() };
+        assert_eq!(daemon.find_path("--tls-cert"), Some("/my cert.pem".into()));
+        assert_eq!(daemon.find_path("--tls-key"), Some("/srv/key.pem".into()));
+        assert_eq!(daemon.find_option("--tls"), None);
     }
 }

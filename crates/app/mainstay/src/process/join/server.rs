@@ -26,10 +26,10 @@ use tonic::service::Routes;
 use tonic::{Request, Response, Status};
 use world::World;
 
-use super::{holdings, rotation, unjoined};
+use super::{holdings, host_check, rotation, unjoined};
 use crate::home::{EtcdUser, Home};
 use crate::process::certificates::Certificates;
-use crate::process::{etcd_users, renew};
+use crate::process::{etcd_users, etcd_voters, renew};
 
 /// The limit on concurrent unauthenticated calls; each costs a signature and a commit.
 const UNAUTHENTICATED_CALLS_MAX: usize = 16;
@@ -47,6 +47,7 @@ struct Inner {
     /// The RPC address at which this process serves members.
     own: Target,
     token_keys: TokenKeys,
+    settings: Arc<config::Settings>,
 }
 
 fn rejected(error: impl std::fmt::Display) -> Status {
@@ -73,10 +74,20 @@ impl JoinServer {
         directory: &Arc<Directory>,
         own: &Target,
         token_keys: TokenKeys,
+        settings: &Arc<config::Settings>,
     ) -> JoinServer {
         let (desk, view) = (MemberRegistry::new(world, view), Arc::clone(view));
         let (world, home, directory, own) = (world.clone(), home.clone(), Arc::clone(directory), own.clone());
-        JoinServer(Arc::new(Inner { world, home, desk, view, directory, own, token_keys }))
+        JoinServer(Arc::new(Inner {
+            world,
+            home,
+            desk,
+            view,
+            directory,
+            own,
+            token_keys,
+            settings: Arc::clone(settings),
+        }))
     }
 
     /// The gRPC service for members and operators.
@@ -242,7 +253,11 @@ impl Inner {
 
     /// Whether a process with that role and name is, or may be, running.
     fn is_running(&self, role: Role, name: &str) -> bool {
-        let is_listed = self.directory.get(role, name).is_some_and(|listing| !listing.status.is_final());
+        let is_listed = self.directory.get(role, name).is_some_and(|listing| {
+            let responds = matches!(listing.status, names::Status::Alive | names::Status::Suspected { .. });
+            // A dead host stays listed as unreachable after its removal.
+            responds || (!listing.status.is_final() && self.view.peek(|reader| unjoined::is_known(reader, role, name)))
+        });
         is_listed || (role, name) == (self.own.role, self.own.name.as_str())
     }
 
@@ -260,6 +275,38 @@ impl Inner {
 
 #[async_trait::async_trait]
 impl JoinService for JoinServer {
+    async fn check_host(
+        &self,
+        request: Request<wire::CheckHostRequest>,
+    ) -> Result<Response<wire::CheckHostResponse>, Status> {
+        let params = request.into_inner();
+        let join = Join {
+            token: members::TokenHash::of(&params.secret),
+            role: params.role.parse().map_err(Status::invalid_argument)?,
+            name: params.name.clone(),
+            // A host without a key is checked with one that no member has.
+            key: KeyHash(params.key_hash.as_ref().try_into().unwrap_or_default()),
+            certificate: self.0.describe_grant(&self.0.authority()?)?,
+        };
+        let is_running = self.0.is_running(join.role, &join.name);
+        let mut checked = self.0.desk.check_join(&join, is_running).await;
+        let is_key_removed = checked == Err(Refusal::KeyRemoved.into());
+        if is_key_removed {
+            // The host discards that key only if the token admits a new one.
+            checked = self.0.desk.check_join(&Join { key: KeyHash([0; 32]), ..join }, is_running).await;
+        }
+        checked.map_err(status)?;
+        let unreachable_ports = host_check::check(&self.0.world, &self.0.view, &params).await?;
+        Ok(Response::new(wire::CheckHostResponse {
+            now_us: self.0.world.wall().as_micros(),
+            is_key_removed,
+            unreachable_ports,
+            mtu: self.0.settings.get(&config::keys::UNDERLAY_MTU),
+            is_encrypted: self.0.settings.get(&config::keys::NETWORK_ENCRYPTION) != "off",
+            padding: params.padding,
+        }))
+    }
+
     async fn join(&self, request: Request<wire::JoinRequest>) -> Result<Response<wire::JoinResponse>, Status> {
         let from =
             request.extensions().get::<UnauthenticatedPeer>().map_or_else(String::new, |peer| peer.0.to_string());
@@ -295,7 +342,7 @@ impl JoinService for JoinServer {
             liveness: self.0.liveness(),
             tag: cell.tag.clone(),
             driver: cell.driver.as_str().to_owned(),
-            store: cell.store.to_string(),
+            store: etcd_voters::read_location(&self.0.home).to_string(),
             quorum_authority: self.0.quorum_authority(member.role)?,
             quorum_certificate: self.0.quorum_certificate(member.role, Format::V2, &certificate_request)?,
             server: format!("{}/{}", self.0.own.role, self.0.own.name),
@@ -441,7 +488,9 @@ impl MembersService for JoinServer {
             false => holdings::of_image_service(reader, &self.0.directory, &process),
         };
         let key = match self.0.desk.remove(&removal, holdings).await {
-            Err(Error::Refused(Refusal::NoMember(_))) if self.0.view.peek(|it| unjoined::is_known(it, &removal)) => {
+            Err(Error::Refused(Refusal::NoMember(_)))
+                if self.0.view.peek(|it| unjoined::is_known(it, role, &removal.name)) =>
+            {
                 unjoined::check(&self.0.directory, &removal, &self.0.view.peek(holdings))?;
                 // The record is removed last, so that the command can be repeated after a crash.
                 self.0.token_keys.forget(&process).await?;

@@ -3,6 +3,7 @@
 //! The cell does not know its key, and cannot revoke it. So only a process that is down can be removed, and it belongs to the
 //! cell again if it starts.
 
+use members::host::{Host, HostState};
 use members::{Holdings, Member, Removal};
 use names::{Directory, Status as Liveness};
 use pki::Role;
@@ -10,15 +11,24 @@ use placement::Node;
 use store::{Reader, View};
 use tonic::Status;
 
+use crate::home::Home;
+
 /// The most resources that a refusal names.
 const NAMED_MAX: usize = 5;
 
-/// Whether the cell expects the process of `removal` to run.
-pub(super) fn is_known(reader: &Reader<'_>, removal: &Removal) -> bool {
-    match removal.role == Role::Agent {
-        true => reader.get::<Node>(&removal.name).is_ok_and(|node| node.is_some_and(|(node, _)| !node.is_retired())),
-        false => upgrade::control_processes(reader).contains(&Member::id_of(removal.role, &removal.name)),
+/// Whether the cell expects the process to run.
+pub(super) fn is_known(reader: &Reader<'_>, role: Role, name: &str) -> bool {
+    match role == Role::Agent {
+        true => reader.get::<Node>(name).is_ok_and(|node| node.is_some_and(|(node, _)| !node.is_retired())),
+        false => upgrade::control_processes(reader).contains(&Member::id_of(role, name)),
     }
+}
+
+/// Whether `home` is that of a first host which `mainstay host remove` has removed. Its successor has the same process name.
+pub fn is_removed_first_host(reader: &Reader<'_>, home: &Home) -> bool {
+    let Some(name) = &home.cell.process_name else { return false };
+    let has_successor = matches!(reader.get::<Member>(&Member::id_of(Role::Control, name)), Ok(Some(_)));
+    has_successor || matches!(reader.get::<Host>(name), Ok(Some((host, _))) if host.state != HostState::Joined)
 }
 
 /// Fails if the process may be running, or if resources would be lost without `--force`.
