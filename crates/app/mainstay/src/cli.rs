@@ -12,11 +12,15 @@ mod capacity;
 mod client;
 mod clock;
 mod colours;
+mod command_line;
+mod completion;
 mod console;
 mod dev;
 mod down;
 mod events;
+mod help;
 mod host;
+mod image;
 mod init;
 mod join;
 mod keys;
@@ -26,6 +30,7 @@ mod monitoring;
 mod names;
 mod node_check;
 mod node_devices;
+mod node_scheduling;
 mod overload;
 mod quorum;
 mod reference;
@@ -48,15 +53,13 @@ mod up;
 mod upgrade;
 mod usage;
 
-use clap::Parser;
-
-use args::{Args, Command, SchedCommand};
+use args::{Command, SchedCommand};
 use request::{PlacementsRequest, Request};
 pub use status::NoAnswer;
 
 /// Runs the command. `false`: it ran, but found a problem.
 pub fn run() -> anyhow::Result<bool> {
-    let args = Args::parse();
+    let args = command_line::parse()?;
     if let Some(file) = args.unlock_key {
         crate::home::unlock::set_file(file);
     }
@@ -64,10 +67,11 @@ pub fn run() -> anyhow::Result<bool> {
         eprintln!("mainstay: the planted bug {} is enabled: {}", bug.name(), bug.what());
     }
     let result = match args.command {
+        Command::Host(args) => host::run(&args),
+        Command::Image(args) => image::run(&args),
         Command::Init(init) => init::run(&init),
         Command::Join(join) => join::run(&join),
         Command::Token(token) => ask::run(&token.ask, token.command.into()),
-        Command::Host(args) => host::run(&args),
         Command::Up(up) => up::run(&up),
         Command::Dev(dev) => dev::run(&dev),
         Command::Serve(serve) => serve::run(&serve),
@@ -84,6 +88,8 @@ pub fn run() -> anyhow::Result<bool> {
         Command::Node(node) => match node.command {
             args::NodesCommand::Query(request) => ask::run(&node.ask, request.into()),
             args::NodesCommand::Check(options) => return node_check::run(&node.ask, &options),
+            args::NodesCommand::Disable(options) => node_scheduling::disable(&node.ask, &options),
+            args::NodesCommand::Enable(options) => node_scheduling::enable(&node.ask, &options),
             args::NodesCommand::Spare(options) => capacity::set_spare(&node.ask, &options),
             args::NodesCommand::Devices => node_devices::run(node.ask.output),
             args::NodesCommand::Maintenance(options) => return maintenance::run(&node.ask, options),
@@ -124,7 +130,9 @@ pub fn run() -> anyhow::Result<bool> {
         Command::Backup(backup) => return backup::run(&backup),
         Command::Restore(restore) => return restore::restore(&restore),
         Command::Store(store) => restore::store(&store),
-        Command::Completion { shell } => manual::completion(shell),
+        Command::Completion { shell } => completion::print_script(shell),
+        Command::ArgumentValues { words } => return completion::print_values(&words),
+        Command::Version(format) => help::print_version(format.get()),
         Command::QuiesceWatchdog { dir, id } => driver_qemu::run_quiesce_watchdog(&dir, &id).map_err(Into::into),
         Command::VirtualIpHelper { request } => crate::process::virtual_ip::run_helper(&request),
         Command::Manual { to } => manual::write(&to),

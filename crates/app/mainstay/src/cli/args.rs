@@ -6,6 +6,7 @@ mod bundle;
 pub mod clock;
 mod configuration;
 pub mod host;
+pub mod image;
 mod infrastructure;
 mod joining;
 mod keys;
@@ -23,6 +24,7 @@ mod usage;
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use clap::{Parser, Subcommand};
 use pki::Role;
@@ -40,7 +42,7 @@ pub use configuration::Config;
 pub use infrastructure::{Bus, BusCommand, Quorum, QuorumCommand, StoreArgs, StoreCommand};
 pub use joining::{Init, JoinArgs, Token};
 pub use keys::{KeyType, Keys, KeysCommand, RetainedKeyType, RotateKey};
-pub use maintenance::{DrainArgs, Maintenance, RebalanceArgs, SpareArgs};
+pub use maintenance::{DisableArgs, DrainArgs, EnableArgs, Maintenance, RebalanceArgs, SpareArgs};
 pub use output::{ClientArgs, Output, OutputArgs};
 pub use placements::{Replay, SchedArgs, SchedCommand, WhatIf, Why, WhyNot};
 pub use reach::Explain;
@@ -65,14 +67,16 @@ pub struct Args {
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
+    /// Set up the first host, and add, list and remove hosts.
+    Host(host::HostArgs),
+    /// Add the official cloud images of Linux distributions.
+    Image(image::ImageArgs),
     /// Create the home of a new cell. Nothing is started.
     Init(Init),
     /// Join a running cell: create a home on this host for one process, with a join token.
     Join(JoinArgs),
     /// Manage join tokens. Each lets one process on another host join.
     Token(Token),
-    /// Set up the first host, and add, list and remove hosts.
-    Host(host::HostArgs),
     /// Start a cell on this machine, create a first server and log in to it.
     Up(Up),
     /// Run a whole cell for one machine in the foreground.
@@ -97,7 +101,7 @@ pub enum Command {
     /// Show operations that are running or stuck, and retry them.
     #[command(alias = "work")]
     Operation(Operation),
-    /// List, drain and fence nodes, and remove hosts from the cell.
+    /// List, show, disable, drain and fence nodes.
     Node(Nodes),
     /// Show the progress of an upgrade, and finish it.
     Upgrade(Upgrade),
@@ -107,9 +111,9 @@ pub enum Command {
     Why(Why),
     /// Explain whether a node could host a server now, and if not, why.
     WhyNot(WhyNot),
-    /// Explain whether one server reaches another over its networks, and which rule, router or host decides.
+    /// Explain whether one server reaches another: the rule, router or host that decides.
     Explain(Explain),
-    /// Show whether a number of servers would fit now, or the outcome for servers if nodes fail.
+    /// Show whether servers would fit now, or the outcome if nodes fail.
     WhatIf(WhatIf),
     /// Migrate servers off spare nodes, and from full nodes to emptier ones. Exits with 0 if all listed servers migrated.
     Rebalance(RebalanceArgs),
@@ -135,11 +139,11 @@ pub enum Command {
     Events(Events),
     /// Show the path of a request through all processes.
     Trace(Trace),
-    /// Collect logs, spans, records and recorded operations from all processes into one file, without secrets.
+    /// Collect diagnostics from all processes into one file: logs, spans, records and recorded operations, without secrets.
     Bundle(BundleArgs),
     /// Run the operations in a bundle again, and show each decision; exits with 1 if this build decides differently.
     Replay(ReplayArgs),
-    /// Back up the data of the control hosts to a directory or a bucket, or only the records to a file.
+    /// Back up the data of the control hosts to a directory or a bucket. A file receives only the records.
     Backup(Backup),
     /// Restore a cell from a backup. Later changes are lost, but nodes keep their guests.
     Restore(Restore),
@@ -149,6 +153,15 @@ pub enum Command {
     Completion {
         /// The shell.
         shell: clap_complete::Shell,
+    },
+    /// Print the release of this program.
+    Version(OutputArgs),
+    /// Print the values of the next argument of a command line. Completion scripts call this.
+    #[command(hide = true)]
+    ArgumentValues {
+        /// The words between the program's name and the cursor's word.
+        #[arg(last = true)]
+        words: Vec<String>,
     },
     /// Write the manual's reference pages into a directory.
     #[command(hide = true)]
@@ -343,6 +356,21 @@ pub struct StatusArgs {
     /// Exit with 1 if there is a problem, and with 3 if the cell does not answer. Notices are no problems.
     #[arg(long)]
     pub check: bool,
+    /// Wait until the cell is ready, for at most this time [default: 5m].
+    ///
+    /// It is ready when all processes, etcd members and the virtual IP serve, all images have their replicas, and an audit
+    /// is clean. With --check, it must also have no other problem.
+    /// Exits with 1 if it is not ready in time, and with 3 if it does not answer.
+    #[arg(long, value_name = "DURATION", num_args = 0..=1, default_missing_value = "5m", value_parser = parse_timeout)]
+    pub wait: Option<Duration>,
+}
+
+/// Parses a duration of at most a week. A bare number counts seconds.
+fn parse_timeout(text: &str) -> Result<Duration, String> {
+    const TIMEOUT_SECONDS_MAX: u64 = 7 * 86_400;
+    let timeout = text.trim().parse().ok().map(Duration::from_secs).or_else(|| world::duration::parse(text));
+    let valid = timeout.filter(|timeout| (1..=TIMEOUT_SECONDS_MAX).contains(&timeout.as_secs()));
+    valid.ok_or_else(|| "give a duration from 1s to 7d, such as 90, 90s, 10m or 1h30m".to_owned())
 }
 
 #[derive(Debug, clap::Args)]
@@ -415,6 +443,12 @@ pub enum NodesCommand {
     Query(NodesQuery),
     #[command(flatten)]
     Maintenance(Maintenance),
+    /// Schedule no new servers to a node. Its servers keep running there.
+    #[command(alias = "cordon")]
+    Disable(DisableArgs),
+    /// Schedule new servers to a disabled node again.
+    #[command(alias = "uncordon")]
+    Enable(EnableArgs),
     /// Hold a node's capacity for host failures: only evacuations and drains place servers on it.
     Spare(SpareArgs),
     /// List this host's PCI devices, and whether each could be offered to guests. Needs no cell.
@@ -441,6 +475,11 @@ pub struct NodeCheck {
 pub enum NodesQuery {
     /// List nodes, their capacity, and guests that the cell does not know.
     List,
+    /// Show a node's state, release and capacity.
+    Show {
+        /// The name of the node.
+        node: String,
+    },
     /// List processes that joined with a token, and those that were removed.
     Members,
     /// Let nodes return that were off until their certificates expired, or while the CA was replaced. `mainstay status` lists them.
@@ -470,6 +509,7 @@ impl From<NodesQuery> for Request {
     fn from(request: NodesQuery) -> Request {
         match request {
             NodesQuery::List => Request::Nodes,
+            NodesQuery::Show { node } => Request::Node(node),
             NodesQuery::Members => Request::Members(MembersRequest::Members),
             NodesQuery::Approve { names, all } => {
                 Request::Members(MembersRequest::Approve(join::ApproveMembersRequest { names, all }))
@@ -583,9 +623,8 @@ mod tests {
 
     #[test]
     fn every_operator_command_accepts_json() {
-        // Daemons, generated documents, and the output of another program.
-        const EXCEPTIONS: [&str; 8] =
-            ["dev", "serve", "agent", "quiesce-watchdog", "completion", "reference", "manual", "quorum etcdctl"];
+        // Daemons, a generated script, and the output of another program. Hidden commands are not for operators.
+        const EXCEPTIONS: [&str; 5] = ["dev", "serve", "agent", "completion", "quorum etcdctl"];
         let mut root = <Args as clap::CommandFactory>::command();
         root.build();
         let (mut pending, mut lacking) = (vec![(String::new(), &root)], Vec::new());
@@ -594,7 +633,7 @@ mod tests {
             if !command.is_subcommand_required_set() && (!has("json") || !has("output")) {
                 lacking.push(path.trim().to_owned());
             }
-            let children = command.get_subcommands().filter(|child| child.get_name() != "help");
+            let children = command.get_subcommands().filter(|child| child.get_name() != "help" && !child.is_hide_set());
             pending.extend(children.map(|child| (format!("{path} {}", child.get_name()), child)));
         }
         lacking.sort();
@@ -610,6 +649,7 @@ mod tests {
             ("node --json list", Output::Json),
             ("node list --json", Output::Json),
             ("node list --output json", Output::Json),
+            ("node list -o JSON", Output::Json),
         ] {
             let args = Args::try_parse_from(["mainstay"].into_iter().chain(line.split(' '))).unwrap();
             let Command::Node(nodes) = args.command else { panic!("{line}") };
@@ -625,5 +665,15 @@ mod tests {
         let Command::Serve(serve) = args.command else { panic!("expected the serve command") };
         assert_eq!(serve.listen, "10.0.0.1:443".parse().ok());
         assert_eq!(serve.events.nats, ["one:4222", "two:4222"]);
+    }
+
+    #[test]
+    fn timeout_has_optional_units_and_bounds() {
+        for text in ["90", "90s", "1m30s", " 90 Seconds"] {
+            assert_eq!(parse_timeout(text), Ok(Duration::from_secs(90)), "{text}");
+        }
+        for text in ["", "0", "0s", "-1", "soon", "8d", "18446744073709551615"] {
+            assert!(parse_timeout(text).is_err(), "{text}");
+        }
     }
 }

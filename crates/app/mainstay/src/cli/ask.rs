@@ -6,7 +6,7 @@ mod members;
 mod placements;
 mod reach;
 mod reservations;
-mod status;
+pub(super) mod status;
 mod verify;
 mod waterfall;
 
@@ -74,7 +74,7 @@ pub(super) fn exchange(home: &Home, request: Request) -> anyhow::Result<(String,
     runtime.block_on(answer(home, request, Colours::of_stdout()))
 }
 
-async fn answer(home: &Home, request: Request, colours: Colours) -> anyhow::Result<(String, Value)> {
+pub(super) async fn answer(home: &Home, request: Request, colours: Colours) -> anyhow::Result<(String, Value)> {
     let world = OsHost::world(tokio::runtime::Handle::current(), &home.path("run"));
     let operator = Operator::of(&world, home)?;
     let target = coordinator(&world, home).await?;
@@ -83,7 +83,10 @@ async fn answer(home: &Home, request: Request, colours: Colours) -> anyhow::Resu
         OperatorServiceClient::new(operator.channel(&target, wait_max)).max_decoding_message_size(64 << 20);
     let failed = |status: tonic::Status| call_error(&target, status);
     Ok(match request {
-        Request::Status => Box::pin(status::ask(&world, home, (&operator, &target), colours)).await?,
+        Request::Status => {
+            let status = Box::pin(status::fetch(&world, home, &operator, &target)).await?;
+            (status::to_text(&status, world.wall(), colours), status::to_json(&status))
+        }
         Request::Operations => {
             let wire::ListWorkResponse { works: operations, as_of_us } =
                 client.list_work(wire::ListWorkRequest::default()).await.map_err(failed)?.into_inner();
@@ -110,6 +113,13 @@ async fn answer(home: &Home, request: Request, colours: Colours) -> anyhow::Resu
                 table::as_of(as_of_us, world.wall()) + &table::nodes(&nodes, world.wall(), colours),
                 Value::Array(nodes.iter().map(node_json).collect()),
             )
+        }
+        Request::Node(name) => {
+            let list = client.list_nodes(wire::ListNodesRequest {}).await.map_err(failed)?.into_inner();
+            let Some(node) = list.nodes.iter().find(|node| node.name == name) else {
+                bail!("there is no node {name:?}: `mainstay node list` names them");
+            };
+            (table::as_of(list.as_of_us, world.wall()) + &table::describe_node(node, world.wall()), node_json(node))
         }
         Request::Audit => {
             let found = client.audit(wire::AuditRequest {}).await.map_err(failed)?.into_inner();

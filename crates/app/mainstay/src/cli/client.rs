@@ -10,6 +10,7 @@ use rpc::{Channel, Peers, Target};
 use telemetry::{Cx, Ring};
 use tonic::Code;
 use world::World;
+use world::os::OsHost;
 
 use super::names;
 use crate::home::Home;
@@ -31,6 +32,22 @@ impl Operator {
     pub fn channel(&self, target: &Target, within: Duration) -> Channel {
         self.peers.channel(target, &Cx::root(&self.ring, None, self.ring.world().now() + within))
     }
+}
+
+/// Runs `calls` in a runtime of its own. `None`: they were cancelled after `timeout`.
+pub fn run_within<T>(
+    home: &Home,
+    timeout: Duration,
+    calls: impl AsyncFnOnce(&World) -> anyhow::Result<T>,
+) -> anyhow::Result<Option<T>> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let world = OsHost::world(runtime.handle().clone(), &home.path("run"));
+    runtime.block_on(async {
+        tokio::select! {
+            result = Box::pin(calls(&world)) => result.map(Some),
+            () = world.sleep(timeout) => Ok(None),
+        }
+    })
 }
 
 /// Converts a failed call into an error that suggests a fix.

@@ -8,7 +8,10 @@ mod session;
 mod unlock;
 mod wireguard;
 
+use std::io::{self, IsTerminal};
+
 use anyhow::ensure;
+use clap::ValueEnum;
 use members::rotation::AuthorityKind;
 use pki::Role;
 use proto::keys::v1 as wire;
@@ -31,8 +34,11 @@ pub fn run(args: &Keys) -> anyhow::Result<()> {
         KeysCommand::Drop { key: RetainedKeyType::Secrets } => return run_steps(ask, home()?, secrets::drop_old),
         KeysCommand::Rotate(options) => options,
     };
-    check_options(options)?;
-    match options.key {
+    let key = select_key(options)?;
+    if options.key.is_none() && !options.revoke_tokens {
+        confirm_default_key()?;
+    }
+    match key {
         KeyType::Token => ask::run(ask, Request::RotateKeys { revoke_tokens: options.revoke_tokens }),
         KeyType::Signing => run_steps(ask, home()?, rotate_signing),
         KeyType::Secrets => run_steps(ask, home()?, secrets::rotate),
@@ -43,12 +49,28 @@ pub fn run(args: &Keys) -> anyhow::Result<()> {
     }
 }
 
-/// Refuses options that would have no effect on the chosen key.
-fn check_options(RotateKey { key, revoke_tokens, node, ignore }: &RotateKey) -> anyhow::Result<()> {
-    ensure!(!revoke_tokens || *key == KeyType::Token, "--revoke-tokens is only for `mainstay keys rotate token`");
-    ensure!(node.is_empty() || *key == KeyType::Wireguard, "--node is only for `mainstay keys rotate wireguard`");
-    let is_authority = [KeyType::Ca, KeyType::EtcdCa].contains(key);
+/// The key to rotate. Refuses options that would have no effect on it.
+fn select_key(RotateKey { key, revoke_tokens, node, ignore }: &RotateKey) -> anyhow::Result<KeyType> {
+    let key = key.unwrap_or(KeyType::Token);
+    ensure!(!revoke_tokens || key == KeyType::Token, "--revoke-tokens is only for `mainstay keys rotate token`");
+    ensure!(node.is_empty() || key == KeyType::Wireguard, "--node is only for `mainstay keys rotate wireguard`");
+    let is_authority = [KeyType::Ca, KeyType::EtcdCa].contains(&key);
     ensure!(ignore.is_empty() || is_authority, "--ignore is only for `mainstay keys rotate ca` and `etcd-ca`");
+    Ok(key)
+}
+
+/// A person who names no key may only expect the list of keys. Scripts rely on the default, and are not asked.
+fn confirm_default_key() -> anyhow::Result<()> {
+    if !(io::stdin().is_terminal() && io::stdout().is_terminal() && io::stderr().is_terminal()) {
+        return Ok(());
+    }
+    let values = KeyType::value_variants().iter().filter_map(KeyType::to_possible_value);
+    let names: Vec<String> = values.map(|value| value.get_name().to_owned()).collect();
+    eprint!("No key was named ({}).\nRotate the token keys? [y/N] ", names.join(", "));
+    let mut answer = String::new();
+    io::stdin().read_line(&mut answer)?;
+    let is_confirmed = matches!(answer.trim().to_lowercase().as_str(), "y" | "yes");
+    ensure!(is_confirmed, "no key was rotated: name one, as in `mainstay keys rotate token`");
     Ok(())
 }
 
@@ -106,7 +128,7 @@ mod tests {
     fn parse(words: &str) -> anyhow::Result<KeyType> {
         let args = Args::try_parse_from(["mainstay", "keys", "rotate"].into_iter().chain(words.split_whitespace()))?;
         let Command::Keys(Keys { command: KeysCommand::Rotate(options), .. }) = args.command else { panic!("{words}") };
-        check_options(&options).map(|()| options.key)
+        select_key(&options)
     }
 
     #[test]

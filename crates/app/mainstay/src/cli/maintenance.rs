@@ -15,9 +15,10 @@ use crate::home::{self, Home};
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
 
 /// Returns `true` if no server, volume or load balancer is left, or if the command did not wait. A plan fails if
-/// the fence file has a problem.
+/// it needs the fence file, and that has a problem.
 pub fn run(ask: &ClientArgs, command: Maintenance) -> anyhow::Result<bool> {
     let home = Home::open(&home::which(ask.home.as_deref())?)?;
+    let is_powered_off = matches!(command, Maintenance::Fence { powered_off: true, .. });
     let (of, reason, request) = split_command(command);
     let is_table = matches!(ask.output, Output::Table);
     let print = |text: &str| stdout::progress(ask.output, text);
@@ -28,14 +29,15 @@ pub fn run(ask: &ClientArgs, command: Maintenance) -> anyhow::Result<bool> {
     let (mut table, mut value) = plan(0)?;
     let since = value["revision"].as_u64().unwrap_or_default();
     if reason.is_some() {
-        print(&(fence_devices(&value) + &table + &warn_of_stranded(&value)))?;
+        let devices = if is_powered_off { String::new() } else { fence_devices(&value) };
+        print(&(devices + &table + &warn_of_stranded(&value)))?;
     }
     if !of.plan {
         exchange(&home, Request::Maintenance(request))?;
     }
     let waits = !of.plan && !of.no_wait && reason.is_some();
     if waits {
-        (table, value) = wait_for_plan(|| plan(since), print)?;
+        (table, value) = wait_for_plan(|| plan(since), print, is_powered_off)?;
     }
     let node = &of.node;
     print(&match (of.plan, reason, waits, table.is_empty()) {
@@ -50,13 +52,18 @@ pub fn run(ask: &ClientArgs, command: Maintenance) -> anyhow::Result<bool> {
     if !is_table {
         stdout::write(&(serde_json::to_string_pretty(&value)? + "\n"))?;
     }
-    Ok(if of.plan { lines(&value, "fence_problems").next().is_none() } else { !waits || table.is_empty() })
+    Ok(if of.plan {
+        is_powered_off || lines(&value, "fence_problems").next().is_none()
+    } else {
+        !waits || table.is_empty()
+    })
 }
 
 /// Polls until the plan is no longer being executed, and returns its final state.
 fn wait_for_plan(
     plan: impl Fn() -> anyhow::Result<(String, Value)>,
     print: impl Fn(&str) -> anyhow::Result<()>,
+    is_powered_off: bool,
 ) -> anyhow::Result<(String, Value)> {
     let mut last_printed = String::new();
     loop {
@@ -64,7 +71,7 @@ fn wait_for_plan(
         if value["under_way"] != true {
             return Ok((table, value));
         }
-        let now = progress(&value);
+        let now = progress(&value, is_powered_off);
         if now != last_printed {
             print(&now)?;
             last_printed = now;
@@ -116,10 +123,23 @@ fn warn_of_stranded(plan: &Value) -> String {
     }
 }
 
-fn progress(plan: &Value) -> String {
-    if let Some(awaited) = plan["waits_for"].as_str().filter(|awaited| !awaited.is_empty()) {
+fn progress(plan: &Value, is_powered_off: bool) -> String {
+    // The cell reports a wait for the fence program until the fence is recorded, even if no program runs.
+    if let Some(awaited) = plan["waits_for"].as_str().filter(|awaited| !awaited.is_empty() && !is_powered_off) {
         return format!("waiting for {awaited}\n");
     }
     let all = ["servers", "volumes", "load_balancers"].into_iter().filter_map(|list| plan[list].as_array()).flatten();
     format!("{} still to migrate\n", all.filter(|it| it["plan"] != "stays" && it["plan"] != "with-server").count())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn powered_off_node_awaits_no_fence_program() {
+        let plan = serde_json::json!({ "waits_for": "the fence program", "servers": [{ "plan": "evacuates" }] });
+        assert_eq!(progress(&plan, false), "waiting for the fence program\n");
+        assert_eq!(progress(&plan, true), "1 still to migrate\n");
+    }
 }

@@ -11,9 +11,10 @@ use anyhow::Context;
 use clap::CommandFactory;
 
 use super::args::Args;
+use super::help::{GROUPS, find_examples};
 
 /// Options common to all operator commands, which the page documents once.
-const COMMON: [&str; 4] = ["help", "home", "output", "unlock_key"];
+const COMMON: [&str; 5] = ["help", "home", "json", "output", "unlock_key"];
 const NOTE: &str = "<!-- Made by `cargo xtask docs`. -->\n\n";
 
 /// Writes the pages into a directory.
@@ -40,12 +41,13 @@ fn pages() -> [(&'static str, String); 6] {
 fn commands() -> String {
     let mut page = format!(
         "# Commands\n\n{NOTE}`--home` names the cell's home directory, also as `MAINSTAY_HOME`. Commands that ask a running cell find \
-         it by themselves, and print JSON with `--output json`. `--unlock-key` names the file that opens the cell's keys.\n"
+         it by themselves, and print JSON with `--json` or `-o json`. `--unlock-key` names the file that opens the cell's keys.\n"
     );
     let mut all = Args::command();
     all.build();
-    for command in all.get_subcommands().filter(|command| !command.is_hide_set() && command.get_name() != "help") {
-        describe(&mut page, "mainstay", command);
+    for group in GROUPS {
+        let _infallible = write!(page, "\n## {}\n", group.title);
+        group.find_commands(&all).into_iter().for_each(|command| describe(&mut page, "mainstay", command));
     }
     page
 }
@@ -53,14 +55,21 @@ fn commands() -> String {
 fn describe(page: &mut String, before: &str, command: &clap::Command) {
     let name = format!("{before} {}", command.get_name());
     let about = command.get_long_about().or_else(|| command.get_about()).map(ToString::to_string).unwrap_or_default();
-    let parts: Vec<_> = command.get_subcommands().filter(|part| part.get_name() != "help").collect();
+    let parts: Vec<_> =
+        command.get_subcommands().filter(|part| part.get_name() != "help" && !part.is_hide_set()).collect();
     let positional: String = command.get_positionals().map(|arg| format!(" {arg}")).collect();
-    if parts.is_empty() || command.get_arguments().any(|arg| !is_common(arg)) {
-        let _infallible = write!(page, "\n## {name}{positional}\n\n{}\n", sentence(&about));
+    let is_top_level = before == "mainstay";
+    if is_top_level || parts.is_empty() || command.get_arguments().any(|arg| !is_common(arg)) {
+        let _infallible = write!(page, "\n### {name}{positional}\n\n{}\n", sentence(&about));
         let rows: String = command.get_arguments().filter(|arg| !is_common(arg)).map(row).collect();
         if !rows.is_empty() {
             let _infallible = write!(page, "\n| option | |\n| --- | --- |\n{rows}");
         }
+    }
+    let examples = find_examples(&name);
+    if is_top_level && !examples.is_empty() {
+        let lines: Vec<_> = examples.iter().map(|it| format!("mainstay {}  # {}", it.line, it.purpose)).collect();
+        let _infallible = write!(page, "\n```sh\n{}\n```\n", lines.join("\n"));
     }
     parts.into_iter().for_each(|part| describe(page, &name, part));
 }
@@ -87,7 +96,7 @@ fn help(arg: &clap::Arg) -> String {
 
 /// Help texts end without a full stop.
 fn sentence(text: &str) -> String {
-    let text = text.trim().replace('\n', " ");
+    let text = text.split_whitespace().collect::<Vec<_>>().join(" ");
     if text.is_empty() || text.ends_with(['.', ']']) { text } else { text + "." }
 }
 

@@ -13,6 +13,7 @@ pub enum Request {
     Operation(String),
     Retry(String),
     Nodes,
+    Node(String),
     RotateKeys { revoke_tokens: bool },
     Trace(String),
     Audit,

@@ -1,4 +1,7 @@
-//! `mainstay status`, and its exit code with `--check`.
+//! `mainstay status`, and its exit code with `--check` and `--wait`.
+
+mod readiness;
+mod wait;
 
 use std::fmt;
 
@@ -12,7 +15,7 @@ use super::{ask, stdout};
 use crate::home::{self, Home, StoredAt};
 use crate::process::{clock_comparison, etcd_store, missing_quorum};
 
-/// The context of an error with which `status --check` got no answer.
+/// The context of an error with which `status --check` or `--wait` got no answer.
 #[derive(Debug)]
 pub struct NoAnswer;
 
@@ -27,8 +30,11 @@ impl fmt::Display for NoAnswer {
     }
 }
 
-/// Prints the status. `false`: `--check` was given, and there is a problem.
+/// Prints the status. `false`: `--check` was given, and there is a problem, or `--wait` has timed out.
 pub fn run(args: &StatusArgs) -> anyhow::Result<bool> {
+    if let Some(timeout) = args.wait {
+        return wait::run(args, timeout);
+    }
     let home = home::which(args.ask.home.as_deref()).and_then(|dir| Home::open(&dir));
     let answer =
         home.and_then(|home| ask::exchange(&home, Request::Status).map_err(|error| add_diagnosis(&home, error)));

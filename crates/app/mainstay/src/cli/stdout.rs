@@ -31,6 +31,12 @@ pub fn write(text: &str) -> anyhow::Result<bool> {
     write_to(&mut std::io::stdout().lock(), text)
 }
 
+/// Quotes a word of a suggested command, if a shell would otherwise interpret it.
+pub fn quote(word: &str) -> String {
+    let is_plain = !word.is_empty() && word.chars().all(|c| c.is_alphanumeric() || "-_./:=,@+".contains(c));
+    if is_plain { word.to_owned() } else { format!("'{}'", word.replace('\'', r"'\''")) }
+}
+
 fn write_to(out: &mut impl Write, text: &str) -> anyhow::Result<bool> {
     match out.write_all(text.as_bytes()).and_then(|()| out.flush()) {
         Ok(()) => Ok(true),

@@ -190,18 +190,11 @@ pub(super) fn operation(response: &wire::ShowWorkResponse) -> String {
 /// Nodes.
 pub(super) fn nodes(nodes: &[wire::Node], now: Wall, colours: Colours) -> String {
     let row = |node: &wire::Node| {
-        let state = match (node.up, node.disabled.is_empty()) {
-            (true, true) if !node.self_check_failure.is_empty() => "up, cannot start guests".to_owned(),
-            (true, true) => "up".to_owned(),
-            (true, false) => format!("up, disabled: {}", node.disabled),
-            (false, _) if node.status.is_empty() => "not seen yet".to_owned(),
-            (false, _) => node.status.clone(),
-        };
         let amounts: Vec<String> =
             node.amounts.iter().map(|amount| format!("{} {}/{}", amount.class, amount.used, amount.capacity)).collect();
         vec![
             node.name.clone(),
-            state,
+            describe_node_state(node),
             node.machine.clone(),
             node.hypervisor.clone(),
             node.zone.clone(),
@@ -228,6 +221,42 @@ pub(super) fn nodes(nodes: &[wire::Node], now: Wall, colours: Colours) -> String
         }
     }
     out
+}
+
+fn describe_node_state(node: &wire::Node) -> String {
+    match (node.up, node.disabled.is_empty()) {
+        (true, true) if !node.self_check_failure.is_empty() => "up, cannot start guests".to_owned(),
+        (true, true) => "up".to_owned(),
+        (true, false) => format!("up, disabled: {}", node.disabled),
+        (false, _) if node.status.is_empty() => "not seen yet".to_owned(),
+        (false, _) => node.status.clone(),
+    }
+}
+
+/// One node: a line for each known attribute, then its capacity.
+pub(super) fn describe_node(node: &wire::Node, now: Wall) -> String {
+    let attributes = [
+        ("name", node.name.clone()),
+        ("state", describe_node_state(node)),
+        ("evidence", evidence(&node.evidence, node.since_us, now)),
+        ("disabled", node.disabled.clone()),
+        ("refused", node.refused.clone()),
+        ("self-check", node.self_check_failure.clone()),
+        ("release", node.release.clone()),
+        ("endpoint", node.endpoint.clone()),
+        ("machine", node.machine.clone()),
+        ("hypervisor", node.hypervisor.clone()),
+        ("zone", node.zone.clone()),
+        ("servers", node.servers.to_string()),
+        ("unknown guests", node.unknown_guests.join(", ")),
+    ];
+    let mut out = String::new();
+    for (name, value) in attributes.iter().filter(|(_, value)| !value.is_empty()) {
+        let _infallible = writeln!(out, "{name:<16}{}", printable(value));
+    }
+    let row = |amount: &wire::Amount| vec![amount.class.clone(), amount.used.to_string(), amount.capacity.to_string()];
+    let rows: Vec<_> = node.amounts.iter().map(row).collect();
+    out + "\n" + &columns(&["RESOURCE", "CLAIMED", "CAPACITY"], &rows)
 }
 
 /// The evidence for a status, and its duration.

@@ -92,7 +92,11 @@ fn encryption(nodes: &[Node], settings: &Settings) -> Vec<Problem> {
     }
     let lacks = |node: &Node| {
         let (name, why) = (&node.name, node.facts.get(NO_KEY)?);
-        let text = format!("networks end at {name}, which has no encrypted tunnel to other hosts: {why}");
+        let text = format!(
+            "networks end at {name}, which has no encrypted tunnel to other hosts: {why}. Install wireguard-tools and a \
+             kernel with WireGuard and IPv6 there, and restart its agent. On a trusted network, run `mainstay config set \
+             network.encryption off` instead"
+        );
         Some(problem_of(node, ProblemKind::TunnelMissing, text))
     };
     nodes.into_iter().filter_map(lacks).collect()

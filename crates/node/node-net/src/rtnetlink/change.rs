@@ -1,5 +1,6 @@
 //! Changes, encoded with the same flags and defaults as the equivalent `ip` and `bridge` commands.
 
+use std::fmt;
 use std::fs::File;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -101,6 +102,72 @@ pub(crate) enum LinkType<'a> {
     WireGuard,
 }
 
+impl fmt::Display for Change<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Change::AddLink(name, settings, link_type) => {
+                write!(f, "creating the {link_type} device {name}{}", describe_settings(settings))
+            }
+            Change::SetLink(name, settings) => write!(f, "changing the device {name}{}", describe_settings(settings)),
+            Change::DeleteLink(name) => write!(f, "deleting the device {name}"),
+            Change::Address(verb, name, address) => write!(f, "{verb} the address {address} on {name}"),
+            Change::AddAddressNoDad(name, address) => write!(f, "adding the address {address} on {name}"),
+            Change::Route(verb, route) => {
+                let gateway = route.gateway.map(|gateway| format!(" via {gateway}")).unwrap_or_default();
+                let device = route.device.as_ref().map(|device| format!(" on {device}")).unwrap_or_default();
+                write!(f, "{verb} the route to {}{gateway}{device} in table {}", route.to, route.table)
+            }
+            Change::AddRule { priority, table, .. } | Change::AddSourceRule { priority, table, .. } => {
+                write!(f, "adding the routing rule {priority} for table {table}")
+            }
+            Change::Neighbour(verb, name, address, _) => write!(f, "{verb} the neighbour {address} on {name}"),
+            Change::VxlanFdb(verb, name, mac, _) | Change::BridgeFdb(verb, name, mac) => {
+                write!(f, "{verb} the FDB entry {mac} on {name}")
+            }
+        }
+    }
+}
+
+impl fmt::Display for Verb {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Verb::Add | Verb::Append => "adding",
+            Verb::Replace => "setting",
+            Verb::Delete => "deleting",
+        })
+    }
+}
+
+impl fmt::Display for LinkType<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            LinkType::Bridge => f.write_str("bridge"),
+            LinkType::Veth(..) => f.write_str("veth"),
+            LinkType::Vlan(id) => write!(f, "VLAN {id}"),
+            LinkType::Vxlan(vxlan) => write!(f, "VXLAN {}", vxlan.id),
+            LinkType::Ifb => f.write_str("IFB"),
+            LinkType::WireGuard => f.write_str("WireGuard"),
+        }
+    }
+}
+
+/// The settings in the words of `ip link`, in parentheses; empty if there are none.
+fn describe_settings(settings: &[Setting<'_>]) -> String {
+    let describe = |setting: &Setting<'_>| match setting {
+        Setting::Up => "up".to_owned(),
+        Setting::Down => "down".to_owned(),
+        Setting::Mtu(mtu) => format!("mtu {mtu}"),
+        Setting::MacAddress(mac) => format!("address {mac}"),
+        Setting::Alias(alias) => format!("alias {alias}"),
+        Setting::Master(master) => format!("master {master}"),
+        Setting::Parent(parent) => format!("link {parent}"),
+        Setting::Namespace(namespace) => format!("netns {namespace}"),
+        Setting::NoLinkLocal => "addrgenmode none".to_owned(),
+    };
+    let words: Vec<String> = settings.iter().map(describe).collect();
+    if words.is_empty() { String::new() } else { format!(" ({})", words.join(", ")) }
+}
+
 /// Applies the changes in order, and stops at the first that fails. A change may name a device that an earlier one
 /// creates.
 pub(crate) fn apply(namespace: Option<&str>, changes: &[Change<'_>]) -> Result<(), NetError> {
@@ -110,7 +177,7 @@ pub(crate) fn apply(namespace: Option<&str>, changes: &[Change<'_>]) -> Result<(
     with_socket(namespace, "configure the devices", |socket| {
         changes.iter().try_for_each(|change| {
             let result = send(socket, std::slice::from_ref(change));
-            result.map_err(|error| io::Error::new(error.kind(), format!("{change:?}: {error}")))
+            result.map_err(|error| io::Error::new(error.kind(), format!("{change}: {error}")))
         })
     })
 }
@@ -306,5 +373,18 @@ impl Encoder<'_> {
         message.attributes = attributes;
         message.attributes.push(NeighbourAttribute::LinkLayerAddress(mac.0.into()));
         Ok(verb.message((libc::RTM_NEWNEIGH, libc::RTM_DELNEIGH), emit(&message)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn changes_are_described_for_operators() {
+        let add = Change::AddLink("wg", Vec::new(), LinkType::WireGuard);
+        assert_eq!(add.to_string(), "creating the WireGuard device wg");
+        let set = Change::SetLink("tap", vec![Setting::Mtu(9000), Setting::Master("br")]);
+        assert_eq!(set.to_string(), "changing the device tap (mtu 9000, master br)");
     }
 }

@@ -18,6 +18,8 @@ pub struct Config {
 
 #[derive(Debug, Subcommand)]
 pub enum ConfigCommand {
+    /// List all keys with their values, including defaults.
+    List,
     /// Show values that were set.
     Get {
         /// The key [default: all that were set].
@@ -98,6 +100,7 @@ impl From<ConfigCommand> for Request {
         let stored = |key: &str| stored_name(key).to_owned();
         let at = |scope: Scope| config::Scope::from(scope).to_string();
         Request::Config(match command {
+            ConfigCommand::List => ConfigRequest::Get(wire::GetConfigRequest { key: String::new(), all: true }),
             ConfigCommand::Get { key, all } => {
                 ConfigRequest::Get(wire::GetConfigRequest { key: stored(&key.unwrap_or_default()), all })
             }

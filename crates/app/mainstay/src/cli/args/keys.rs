@@ -26,9 +26,9 @@ pub enum KeysCommand {
 
 #[derive(Debug, clap::Args)]
 pub struct RotateKey {
-    /// The key to replace.
-    #[arg(value_enum, ignore_case = true, default_value = "token")]
-    pub key: KeyType,
+    /// The key to replace [default: token, which a terminal must confirm].
+    #[arg(value_enum, ignore_case = true)]
+    pub key: Option<KeyType>,
     /// For token: also revoke all earlier tokens, in case a key was stolen.
     #[arg(long, alias = "void-tokens")]
     pub revoke_tokens: bool,

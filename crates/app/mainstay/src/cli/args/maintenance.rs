@@ -1,4 +1,6 @@
-//! `mainstay node drain`, `undrain`, `fence` and `spare`, and `mainstay rebalance`.
+//! `mainstay node drain`, `undrain`, `fence`, `disable`, `enable` and `spare`, and `mainstay rebalance`.
+
+use std::path::PathBuf;
 
 use super::output::ClientArgs;
 
@@ -44,6 +46,24 @@ pub enum Maintenance {
         #[arg(long, alias = "anew")]
         rebuild: bool,
     },
+}
+
+#[derive(Debug, clap::Args)]
+pub struct EnableArgs {
+    /// The name of the node.
+    pub node: String,
+    /// An administrator's credentials [default: openrc in the cell's home].
+    #[arg(long, value_name = "FILE")]
+    pub openrc: Option<PathBuf>,
+}
+
+#[derive(Debug, clap::Args)]
+pub struct DisableArgs {
+    #[command(flatten)]
+    pub target: EnableArgs,
+    /// The reason, which `node list` shows.
+    #[arg(long, alias = "disable-reason")]
+    pub reason: Option<String>,
 }
 
 #[derive(Debug, clap::Args)]

@@ -16,7 +16,7 @@ pub enum Output {
 #[derive(Clone, Debug, Args)]
 pub struct OutputArgs {
     /// The output format.
-    #[arg(long, value_enum, default_value = "table", global = true)]
+    #[arg(long, short, value_enum, ignore_case = true, default_value = "table", global = true)]
     output: Output,
     /// The same as `--output json`.
     #[arg(long, global = true)]

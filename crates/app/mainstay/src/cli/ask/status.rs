@@ -25,12 +25,12 @@ const FAILOVERS_MAX: usize = 2;
 const AGENTS_SHOWN_MAX: usize = 16;
 
 /// Asks `first`, or else another coordinator, which can then report that `first` hangs.
-pub(super) async fn ask(
+pub async fn fetch(
     world: &World,
     home: &Home,
-    (operator, first): (&Operator, &Target),
-    colours: Colours,
-) -> anyhow::Result<(String, Value)> {
+    operator: &Operator,
+    first: &Target,
+) -> anyhow::Result<wire::GetStatusResponse> {
     let mut answer = request(operator, first).await;
     if answer.is_err() {
         let listed = names::resolve(world, home, Role::Coordinator).await.unwrap_or_default();
@@ -42,8 +42,7 @@ pub(super) async fn ask(
             }
         }
     }
-    let status = classify(answer?);
-    Ok((to_text(&status, world.wall(), colours), to_json(&status)))
+    answer.map(classify)
 }
 
 async fn request(operator: &Operator, target: &Target) -> anyhow::Result<wire::GetStatusResponse> {
@@ -57,7 +56,7 @@ fn classify(mut status: wire::GetStatusResponse) -> wire::GetStatusResponse {
     if !status.problems.is_empty() {
         return status;
     }
-    let lacking = status.images_lacking.iter().map(|image| (ProblemKind::ReplicasMissing, replicas(image)));
+    let lacking = status.images_lacking.iter().map(|image| (ProblemKind::ReplicasMissing, describe_replicas(image)));
     let texts = status.troubles.iter().map(|text| match text.starts_with("network.encryption is off") {
         true => (ProblemKind::NetworkEncryptionOff, text.clone()),
         false => (ProblemKind::Unclassified, text.clone()),
@@ -73,13 +72,15 @@ fn classify(mut status: wire::GetStatusResponse) -> wire::GetStatusResponse {
     status
 }
 
-fn replicas(wire::LackingImage { sha256, holders, there, wanted, used_by }: &wire::LackingImage) -> String {
+pub fn describe_replicas(
+    wire::LackingImage { sha256, holders, there, wanted, used_by }: &wire::LackingImage,
+) -> String {
     let holders = if holders.is_empty() { "no host".to_owned() } else { holders.join(", ") };
     let users = if used_by.is_empty() { format!("blob {sha256}") } else { used_by.join(", ") };
     format!("the content of {users} has {there} of {wanted} replicas, on {holders}")
 }
 
-fn to_text(status: &wire::GetStatusResponse, now: Wall, colours: Colours) -> String {
+pub fn to_text(status: &wire::GetStatusResponse, now: Wall, colours: Colours) -> String {
     let store =
         status.store.as_ref().map(|store| format!("  store {} of {} MiB", store.bytes >> 20, store.limit_bytes >> 20));
     let mut out = describe_impacts(status, now);
@@ -220,7 +221,7 @@ fn etcd_row(member: &wire::EtcdMember) -> Vec<String> {
     known.into_iter().chain(details).chain([or_dash(&member.alarms.join(","))]).collect()
 }
 
-fn to_json(status: &wire::GetStatusResponse) -> Value {
+pub fn to_json(status: &wire::GetStatusResponse) -> Value {
     let process = |process: &wire::Process| {
         json!({ "identity": process.identity, "roles": process.roles, "up": process.up, "release": process.release,
                 "endpoint": process.endpoint, "uptime_us": process.uptime_us, "serving": process.serving,

@@ -12,10 +12,14 @@ use ureq::http;
 use ureq::unversioned::resolver::DefaultResolver;
 use ureq::unversioned::transport::{Connector as _, TcpConnector};
 
-use super::tls::TlsConnector;
+pub use super::tls::TlsConnector;
 
-/// Request timeout. This client makes no long-running calls.
+/// The timeout of every request but an upload.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+/// The longest silence during an upload. The cell syncs and replicates the data before it responds.
+const UPLOAD_SILENCE_MAX: Duration = Duration::from_secs(600);
+/// The media type of a `PATCH`, which only the image API has.
+const IMAGE_PATCH: &str = "application/openstack-images-v2.1-json-patch";
 
 /// A service of the catalog.
 #[derive(Debug, Clone, Copy)]
@@ -51,6 +55,35 @@ pub struct ApiResponse {
     pub body: Value,
 }
 
+impl ApiResponse {
+    fn read(mut response: http::Response<ureq::Body>) -> anyhow::Result<ApiResponse> {
+        let id = response.headers().get("x-openstack-request-id").and_then(|id| id.to_str().ok()).map(str::to_owned);
+        let text = response.body_mut().read_to_string()?;
+        let body = serde_json::from_str(&text).unwrap_or(Value::String(text));
+        Ok(ApiResponse { status: response.status().as_u16(), request_id: id, body })
+    }
+
+    /// The body of a success, or else the API's message as an error.
+    pub fn into_result(self) -> anyhow::Result<Value> {
+        if (200..300).contains(&self.status) {
+            return Ok(self.body);
+        }
+        // Most services wrap the message in an object whose name varies.
+        let wrapped = self.body.as_object().into_iter().flat_map(|body| body.values());
+        let message = wrapped.chain([&self.body]).find_map(|error| error["message"].as_str()).or(self.body.as_str());
+        let message = message.map_or_else(|| self.body.to_string(), strip_html);
+        bail!("{} (HTTP {})", message.trim(), self.status)
+    }
+}
+
+/// The message of an error page. The image API sends HTML, as Glance does.
+fn strip_html(page: &str) -> String {
+    let Some((_, rest)) = page.split_once("</h1>") else { return page.to_owned() };
+    let text = rest.split('<').next().unwrap_or_default().to_owned();
+    let entities = [("&lt;", "<"), ("&gt;", ">"), ("&amp;", "&")];
+    entities.into_iter().fold(text, |text, (entity, character)| text.replace(entity, character))
+}
+
 /// A logged-in client.
 pub struct Api {
     agent: ureq::Agent,
@@ -61,6 +94,15 @@ pub struct Api {
 }
 
 impl Api {
+    /// Logs in with `openrc`, or else with the administrator's credentials in the cell's home.
+    pub fn login_as_admin(home: Option<&Path>, openrc: Option<&Path>) -> anyhow::Result<Api> {
+        match openrc {
+            Some(file) => Api::login(file),
+            None => Api::login(&crate::home::which(home)?.join("openrc"))
+                .context("this command needs a running cell, and the openrc of a control host's home or --openrc FILE"),
+        }
+    }
+
     /// Logs in with the variables of an `openrc`.
     pub fn login(openrc: &Path) -> anyhow::Result<Api> {
         let text = fs::read_to_string(openrc).with_context(|| format!("cannot read {}", openrc.display()))?;
@@ -115,6 +157,29 @@ impl Api {
         self.accepted(http::Method::PUT, service, path, Some(body))
     }
 
+    pub fn patch_image(&self, id: &str, operations: &Value) -> anyhow::Result<Value> {
+        self.accepted(http::Method::PATCH, Service::Image, &format!("/images/{id}"), Some(operations))
+    }
+
+    /// Streams a file, which must be at its start, as the data of an image.
+    pub fn upload_image(&self, id: &str, mut file: fs::File) -> anyhow::Result<()> {
+        let config = self.agent.put(self.locate(Service::Image, &format!("/images/{id}/file"))?).config();
+        let request = config
+            .timeout_global(None)
+            .timeout_connect(Some(REQUEST_TIMEOUT))
+            .timeout_await_100(Some(REQUEST_TIMEOUT))
+            .timeout_per_read(Some(UPLOAD_SILENCE_MAX))
+            .timeout_per_write(Some(UPLOAD_SILENCE_MAX))
+            .build()
+            .header("x-auth-token", &self.token)
+            .header("accept", "application/json")
+            .header("content-type", "application/octet-stream")
+            .header("content-length", file.metadata()?.len())
+            // Otherwise a refusal for lack of space or quota would appear as a broken pipe.
+            .header("expect", "100-continue");
+        ApiResponse::read(request.send(ureq::SendBody::from_reader(&mut file))?)?.into_result().map(drop)
+    }
+
     pub fn delete(&self, service: Service, path: &str) -> anyhow::Result<ApiResponse> {
         self.call(http::Method::DELETE, service, path, None)
     }
@@ -126,11 +191,13 @@ impl Api {
         path: &str,
         body: Option<&Value>,
     ) -> anyhow::Result<Value> {
-        let answer = self.call(method.clone(), service, path, body)?;
-        if !(200..300).contains(&answer.status) {
-            bail!("{method} {path} was answered with {}: {}", answer.status, answer.body);
-        }
-        Ok(answer.body)
+        self.call(method.clone(), service, path, body)?.into_result().with_context(|| format!("{method} {path}"))
+    }
+
+    fn locate(&self, service: Service, path: &str) -> anyhow::Result<String> {
+        let kind = service.kind();
+        let endpoint = self.endpoints.get(kind).with_context(|| format!("the catalog has no {kind} service"))?;
+        Ok(format!("{}{}{path}", endpoint.trim_end_matches('/'), service.prefix()))
     }
 
     pub fn call(
@@ -140,9 +207,7 @@ impl Api {
         path: &str,
         body: Option<&Value>,
     ) -> anyhow::Result<ApiResponse> {
-        let kind = service.kind();
-        let endpoint = self.endpoints.get(kind).with_context(|| format!("the catalog has no {kind} service"))?;
-        let url = format!("{}{}{path}", endpoint.trim_end_matches('/'), service.prefix());
+        let url = self.locate(service, path)?;
         let request = http::Request::builder().method(&method).uri(&url).header("x-auth-token", &self.token);
         let mut request = request.header("accept", "application/json");
         if let (Service::Compute, Some(version)) = (service, self.compute_version) {
@@ -150,15 +215,12 @@ impl Api {
         }
         let response = match body {
             Some(body) => {
-                self.agent.run(request.header("content-type", "application/json").body(serde_json::to_vec(body)?)?)
+                let media_type = if method == http::Method::PATCH { IMAGE_PATCH } else { "application/json" };
+                self.agent.run(request.header("content-type", media_type).body(serde_json::to_vec(body)?)?)
             }
             None => self.agent.run(request.body(())?),
         };
-        let mut response = response.with_context(|| format!("{method} {url}"))?;
-        let id = response.headers().get("x-openstack-request-id").and_then(|id| id.to_str().ok()).map(str::to_owned);
-        let text = response.body_mut().read_to_string()?;
-        let body = serde_json::from_str(&text).unwrap_or(Value::String(text));
-        Ok(ApiResponse { status: response.status().as_u16(), request_id: id, body })
+        ApiResponse::read(response.with_context(|| format!("{method} {url}"))?)
     }
 }
 
@@ -173,7 +235,7 @@ fn agent(authority: &Path) -> anyhow::Result<ureq::Agent> {
     let tls =
         TlsConnector::trusting(&pem).with_context(|| format!("{} has no usable certificate", authority.display()))?;
     // Do not treat error statuses as transport errors: their bodies should be shown to the user.
-    let config = ureq::Agent::config_builder().http_status_as_error(false).proxy(None);
+    let config = ureq::Agent::config_builder().http_status_as_error(false).https_only(true).proxy(None);
     let config = config.timeout_global(Some(REQUEST_TIMEOUT)).build();
     Ok(ureq::Agent::with_parts(config, ().chain(TcpConnector::default()).chain(tls), DefaultResolver::default()))
 }

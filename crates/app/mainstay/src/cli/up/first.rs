@@ -139,7 +139,12 @@ fn fault(server: &Value) -> &str {
 pub fn wait_for_login_prompt(api: &Api, id: &str) -> anyhow::Result<()> {
     let body = json!({ "os-getConsoleOutput": { "length": 50 } });
     wait_for("a login prompt on the console", PROMPT_WITHIN, || {
-        let answer = api.post(Service::Compute, &format!("/servers/{id}/action"), &body)?;
+        let response = api.call(http::Method::POST, Service::Compute, &format!("/servers/{id}/action"), Some(&body))?;
+        // A restarted cell is ready before its node has connected.
+        if response.status == http::StatusCode::SERVICE_UNAVAILABLE {
+            return Ok(Err(response.body.to_string()));
+        }
+        let answer = response.into_result().context("cannot read the server's console")?;
         let console = answer["output"].as_str().unwrap_or_default();
         let last_line = console.lines().rev().find(|line| !line.trim().is_empty()).unwrap_or("an empty console");
         Ok(if console.contains(" login:") { Ok(()) } else { Err(last_line.to_owned()) })

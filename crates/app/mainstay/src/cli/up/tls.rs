@@ -1,4 +1,4 @@
-//! TLS for the API client of `up`. It trusts a file of certificates as curl does: each may be a CA, or the server's own.
+//! TLS for the HTTP clients of commands. It trusts a file of certificates as curl does: each may be a CA, or the server's own.
 //!
 //! ureq's verifier accepts only CAs. That would exclude an operator's certificate that is self-signed, or whose root is not on
 //! this host.
@@ -12,7 +12,7 @@ use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{ClientConfig, ClientConnection, DigitallySignedStruct, RootCertStore, SignatureScheme, StreamOwned};
 use ureq::unversioned::transport::{
-    Buffers, ConnectionDetails, Connector, LazyBuffers, NextTimeout, Transport, TransportAdapter,
+    Buffers, ConnectionDetails, Connector, Either, LazyBuffers, NextTimeout, Transport, TransportAdapter,
 };
 
 /// Adds TLS to ureq's TCP connections.
@@ -34,16 +34,20 @@ impl TlsConnector {
 }
 
 impl<Tcp: Transport> Connector<Tcp> for TlsConnector {
-    type Out = TlsTransport;
+    type Out = Either<Tcp, TlsTransport>;
 
-    fn connect(&self, details: &ConnectionDetails<'_>, tcp: Option<Tcp>) -> Result<Option<TlsTransport>, ureq::Error> {
+    fn connect(&self, details: &ConnectionDetails<'_>, tcp: Option<Tcp>) -> Result<Option<Self::Out>, ureq::Error> {
         let Some(tcp) = tcp else { return Ok(None) };
+        // The connection to a proxy passes through the same connectors.
+        if !details.needs_tls() {
+            return Ok(Some(Either::A(tcp)));
+        }
         let host = details.uri.host().unwrap_or_default().trim_matches(['[', ']']).to_owned();
         let name = ServerName::try_from(host).map_err(|_| ureq::Error::Tls("the URL has an invalid host"))?;
         let socket = TransportAdapter::new(tcp.boxed(), Arc::clone(&details.current_time));
         let stream = StreamOwned::new(ClientConnection::new(Arc::clone(&self.0), name)?, socket);
         let buffers = LazyBuffers::new(details.config.input_buffer_size(), details.config.output_buffer_size());
-        Ok(Some(TlsTransport { stream, buffers }))
+        Ok(Some(Either::B(TlsTransport { stream, buffers })))
     }
 }
 

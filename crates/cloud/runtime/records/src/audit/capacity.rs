@@ -183,7 +183,10 @@ fn of_volume(
 fn size(claim: &Claim, server: Option<&servers::Server>) -> Option<(FindingKind, String)> {
     let claimed = claim.ungrouped();
     let other = server.filter(|server| server.resources() != claimed)?;
-    Some((FindingKind::NotHeld, format!("{claimed:?} are claimed for a server that needs {:?}", other.resources())))
+    let [claimed, needed] = [claimed, other.resources()].map(|amounts| {
+        amounts.iter().map(|(class, amount)| format!("{amount} {class}")).collect::<Vec<_>>().join(", ")
+    });
+    Some((FindingKind::NotHeld, format!("{claimed} are claimed for a server that needs {needed}")))
 }
 
 /// Whether a counter only signals changes, and refers to something that exists.

@@ -60,7 +60,11 @@ fn check_idle(balancer: &Balancer, ports: &[&Port], subnets: &BTreeSet<SubnetId>
     // A member port without a use is unbound until it can be released.
     let in_use = || ports.iter().filter(|port| port.node().is_some() || port.id == balancer.vip_port);
     for port in in_use().filter(|port| port.node() != balancer.node.as_deref()) {
-        let text = format!("it is bound to {:?}, and its load balancer is on {:?}", port.node(), balancer.node);
+        let text = format!(
+            "it is bound to {}, and its load balancer is on {}",
+            port.node().unwrap_or("no node"),
+            balancer.node.as_deref().unwrap_or("no node")
+        );
         ledger.report(FindingKind::NoHolder, port.key(), text, behind(balancer.id));
     }
     let reached: BTreeSet<SubnetId> = in_use().flat_map(|port| &port.fixed_ips).map(|fixed| fixed.subnet).collect();

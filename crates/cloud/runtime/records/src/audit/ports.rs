@@ -76,8 +76,11 @@ fn check_binding(snapshot: &RecordSnapshot, port: &Port, server: Uuid, ledger: &
             ledger.report(FindingKind::NoHolder, port.key(), text, behind());
         }
         Some(claim) if snapshot.node_of(claim) != port.node() => {
-            let text =
-                format!("it is bound to {:?}, and its server's claim to {:?}", port.node(), snapshot.node_of(claim));
+            let text = format!(
+                "it is bound to {}, and its server's claim to {}",
+                port.node().unwrap_or("no node"),
+                snapshot.node_of(claim).unwrap_or("no node")
+            );
             ledger.report(FindingKind::NoHolder, port.key(), text, behind());
         }
         Some(_) => {}

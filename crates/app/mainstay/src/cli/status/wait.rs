@@ -1,0 +1,149 @@
+//! `mainstay status --wait`: repeats a check of the cell until it passes, or until a deadline.
+//!
+//! A check is a status, an audit, and a second status. The second one shows that the first is still true after the
+//! audit, and that no process was about to restart.
+
+use std::time::Duration;
+
+use anyhow::anyhow;
+use proto::operator::v1 as wire;
+use serde_json::{Value, json};
+use telemetry::problems::printable;
+use world::World;
+
+use super::{NoAnswer, add_diagnosis, readiness};
+use crate::cli::args::StatusArgs;
+use crate::cli::client::{self, Operator};
+use crate::cli::colours::Colours;
+use crate::cli::request::Request;
+use crate::cli::{ask, stdout};
+use crate::home::{self, Home};
+
+/// The pause between two statuses.
+const POLL_PAUSE: Duration = Duration::from_millis(500);
+/// An audit reads the whole store, so a failed one is repeated after its own duration, and at least this time.
+const AUDIT_PAUSE_MIN: Duration = Duration::from_secs(2);
+/// The most blockers that are printed at once.
+const BLOCKERS_SHOWN_MAX: usize = 10;
+
+/// A status in both output formats.
+struct RenderedStatus {
+    text: String,
+    json: Value,
+}
+
+/// The latest results. They outlive a check that the deadline cancels.
+struct Progress {
+    is_strict: bool,
+    status: anyhow::Result<RenderedStatus>,
+    /// The blockers that the latest status shows.
+    status_blockers: Vec<String>,
+    /// The blockers that the latest audit, or the comparison of two statuses, has found.
+    audit_blockers: Vec<String>,
+    printed: Vec<String>,
+}
+
+/// Waits, and prints the last status. `false`: the cell answers, but is not ready in time.
+pub fn run(args: &StatusArgs, timeout: Duration) -> anyhow::Result<bool> {
+    let start = steps::now();
+    let remaining = || timeout.saturating_sub(start.elapsed());
+    // The home is opened for each check: a starting process may still create it, or change its addresses.
+    let open_home = || Home::open(&home::which(args.ask.home.as_deref())?);
+    let mut progress = Progress {
+        is_strict: args.check,
+        status: Err(anyhow!("no coordinator has answered")),
+        status_blockers: Vec::new(),
+        audit_blockers: vec!["the check has not finished: allow more time".to_owned()],
+        printed: Vec::new(),
+    };
+    while !remaining().is_zero() {
+        let check =
+            |home: Home| client::run_within(&home, remaining(), async |world| progress.check(world, &home).await);
+        match open_home().and_then(check) {
+            Ok(Some(true) | None) => break,
+            Ok(Some(false)) => {}
+            Err(error) => {
+                progress.print(vec![format!("{error:#}")]);
+                progress.status = Err(error);
+            }
+        }
+        #[expect(clippy::disallowed_methods, reason = "a command waits in real time")]
+        std::thread::sleep(POLL_PAUSE.min(remaining()));
+    }
+    let mut status = progress.status.map_err(|error| match open_home() {
+        Ok(home) => add_diagnosis(&home, error).context(NoAnswer),
+        Err(_) => error.context(NoAnswer),
+    })?;
+    let blockers = if progress.status_blockers.is_empty() { progress.audit_blockers } else { progress.status_blockers };
+    status.json["waiting_for"] = json!(blockers);
+    stdout::print(args.ask.output, &status.text, &status.json)?;
+    if !blockers.is_empty() {
+        eprintln!(
+            "mainstay: the cell is not ready after {} s:\n  {}",
+            timeout.as_secs(),
+            abridge(&blockers).join("\n  ")
+        );
+    }
+    Ok(blockers.is_empty())
+}
+
+impl Progress {
+    /// Returns whether the cell is ready. An error means that it has sent no status.
+    async fn check(&mut self, world: &World, home: &Home) -> anyhow::Result<bool> {
+        let Some(before) = self.fetch_ready_status(world, home).await? else { return Ok(false) };
+        let start = world.now();
+        let findings = match Box::pin(ask::answer(home, Request::Audit, Colours::Off)).await {
+            Ok((_, audit)) => readiness::find_audit_blockers(&audit),
+            Err(error) => vec![format!("the audit has failed: {error:#}")],
+        };
+        if !findings.is_empty() {
+            self.audit_blockers.clone_from(&findings);
+            self.print(findings);
+            world.sleep(world.now().since(start).max(AUDIT_PAUSE_MIN)).await;
+            return Ok(false);
+        }
+        world.sleep_until(start + POLL_PAUSE).await;
+        let gap = world.now().since(start);
+        let Some(after) = self.fetch_ready_status(world, home).await? else { return Ok(false) };
+        // Only a complete check may empty this list, because the exit code follows from it.
+        self.audit_blockers = readiness::find_restarts(&before, &after, gap);
+        self.print(self.audit_blockers.clone());
+        Ok(self.audit_blockers.is_empty())
+    }
+
+    /// Records the current status, and returns it unless it has blockers.
+    async fn fetch_ready_status(
+        &mut self,
+        world: &World,
+        home: &Home,
+    ) -> anyhow::Result<Option<wire::GetStatusResponse>> {
+        let operator = Operator::of(world, home)?;
+        let target = client::coordinator(world, home).await?;
+        let status = Box::pin(ask::status::fetch(world, home, &operator, &target)).await?;
+        let text = ask::status::to_text(&status, world.wall(), Colours::of_stdout());
+        self.status = Ok(RenderedStatus { text, json: ask::status::to_json(&status) });
+        self.status_blockers = readiness::find_blockers(&status, self.is_strict);
+        if self.status_blockers.is_empty() {
+            return Ok(Some(status));
+        }
+        self.print(self.status_blockers.clone());
+        Ok(None)
+    }
+
+    /// Prints the blockers that are new.
+    fn print(&mut self, blockers: Vec<String>) {
+        let lines = abridge(&blockers);
+        for line in lines.iter().filter(|line| !self.printed.contains(line)) {
+            eprintln!("waiting: {line}");
+        }
+        self.printed = lines;
+    }
+}
+
+fn abridge(blockers: &[String]) -> Vec<String> {
+    let mut lines: Vec<String> = blockers.iter().take(BLOCKERS_SHOWN_MAX).map(|blocker| printable(blocker)).collect();
+    if blockers.len() > lines.len() {
+        lines.push(format!("and {} more", blockers.len() - lines.len()));
+    }
+    lines
+}
