@@ -18,7 +18,7 @@ pub(crate) const PACKAGES: &[&str] = &["dpkg-dev", "mmdebstrap"];
 pub(crate) enum Release {
     /// Debian 12.
     Bookworm,
-    /// Debian 12 with QEMU, etcd, HAProxy and the Ceph client installed.
+    /// Debian 12 with the programs that a cell uses already installed.
     BookwormNode,
     /// Debian 13.
     Trixie,
@@ -38,10 +38,10 @@ impl Release {
 const INSTALLED: &str =
     "systemd-sysv,dbus,iproute2,procps,kmod,ca-certificates,openssh-server,openssh-client,curl,less";
 /// The further packages of [`Release::BookwormNode`]. Installing them on each host of each run would take minutes.
-const NODE_PACKAGES: &str =
-    "ceph-common,etcd-client,etcd-server,haproxy,nftables,qemu-block-extra,qemu-system-x86,qemu-utils";
-/// The services of those packages, which a cell does not use.
-const NODE_MASKED: &str = "etcd.service haproxy.service rbdmap.service";
+const NODE_PACKAGES: &str = "ceph-common,etcd-client,etcd-server,haproxy,keepalived,libfaketime,nats-server,nftables,\
+                             qemu-block-extra,qemu-system-x86,qemu-utils";
+/// The services of those packages, which a cell does not use. Debian's own etcd runs, as on a real host.
+const NODE_MASKED: &str = "haproxy.service nats-server.service rbdmap.service";
 
 /// The packages in the local repository, which also gets their dependencies.
 const OFFERED: &[&str] = &[
@@ -49,6 +49,7 @@ const OFFERED: &[&str] = &[
     "etcd-server",
     "haproxy",
     "ipxe-qemu",
+    "keepalived",
     "nats-server",
     "nftables",
     "ovmf",

@@ -3,36 +3,56 @@
 //!
 //! A long suite. It needs root and the output of `cargo xtask host-image` and `cargo xtask package`; `cargo xtask test
 //! --suite installed` builds both. The module `upgrade` also needs the previous release's package, and is run by `cargo
-//! xtask upgrade`.
+//! xtask upgrade`. Each test has its own network, and can run alone.
 
+mod adoption;
+mod checks;
+mod cluster;
+mod guides;
+mod interruptions;
 mod monitoring;
 mod recovery;
 mod site;
 mod upgrade;
+mod virtual_ip;
+mod workstation;
 
-use std::time::Duration;
-
-use cell_tests::rig::site::{Package, Release, commands, section};
+use cell_tests::rig::site::{Package, Release};
 use cell_tests::until;
-use site::{Session, Site};
+use site::{CONTROL, FirstGuest, SETTLES_WITHIN, Session, Site};
 
-const SETTLES_WITHIN: Duration = Duration::from_secs(120);
+const INSTALL: &str = "operator/install.md";
 
 #[test]
-fn first_server_and_one_host_as_the_manual_says() {
-    let site = Site::new(31, Release::Trixie, &["c1"]);
-    let host = site.host("c1");
-    site.install_package_file(Package::Current);
-    let mut blocks = commands("operator/install.md").into_iter();
-    let output = site.run_manual_block(&blocks.next().expect("the first server"));
+fn first_server_survives_setup_and_reboot() {
+    let mut site = Site::new(30, Release::Bookworm, &["c1"]);
+    site.copy_package(&Package::Current.file());
+    let output = site.follow(INSTALL, "A first server");
     assert!(output.contains("The guest says:") && output.contains("Linux first"), "{output}");
     assert!(output.contains("The first server is at the floating IP "), "{output}");
+    let guest = FirstGuest::watch(&site, &output);
+    site.follow(INSTALL, "A permanent cell on one host");
+    site.await_nodes(1);
+    guest.assert_undisturbed(&site);
+
+    guest.run(&site, "'echo kept > note'");
+    site.host_mut("c1").reboot();
+    assert_eq!(guest.run(&site, "cat note"), "kept");
+    site.await_nodes(1);
+}
+
+#[test]
+fn one_host_survives_recovery_and_package_removal() {
+    let site = Site::new(31, Release::Trixie, &["c1"]);
+    let host = site.host("c1");
+    site.copy_package(&Package::Current.file());
+    site.follow(INSTALL, "A first server");
     let bridges = || host.must("ip -brief link show type bridge");
     assert!(bridges().starts_with("mainstay-"), "floating IPs are behind a bridge of the host");
-    // The remaining blocks begin by removing the first cell.
-    blocks.for_each(|block| drop(site.run_manual_block(&block)));
+    host.must("mainstay down --purge");
+    site.follow(INSTALL, "A permanent cell on one host");
     assert_eq!(bridges(), "");
-    until("the node is up", SETTLES_WITHIN, || site.nodes_up(1));
+    site.await_nodes(1);
     let server = site.server("stays");
     recovery::recover_one_host(&site, &server);
 
@@ -47,12 +67,10 @@ fn first_server_and_one_host_as_the_manual_says() {
 }
 
 #[test]
-fn three_host_cluster_follows_the_manual() {
-    let mut site = Site::new(32, Release::Bookworm, &["c1", "c2", "c3", "n1"]);
-    site.install_package_file(Package::Current);
-    for page in ["operator/cluster.md", "operator/events.md"] {
-        commands(page).iter().for_each(|block| drop(site.run_manual_block(block)));
-    }
+fn guests_survive_restarts_and_reboots_of_hosts() {
+    let mut site = Site::with_packages(32, Release::BookwormNode, &CONTROL);
+    site.form_cluster();
+    site.follow("operator/events.md", "Send events to NATS");
     until("every node is up", SETTLES_WITHIN, || site.nodes_up(3));
     let servers: Vec<_> = (1..=3).map(|number| site.server(&format!("web-{number}"))).collect();
     until("events are published", SETTLES_WITHIN, || site.events_published());
@@ -86,10 +104,5 @@ fn three_host_cluster_follows_the_manual() {
     site.host_mut("c2").lose_power();
     until("every node is up after the power loss", SETTLES_WITHIN, || site.nodes_up(3));
     sessions.retain(|session| session.host != "c2");
-
-    site.run_manual_block(&section("operator/keys.md", "Keep the unlock key elsewhere"));
-    site.run_manual_block(&section("operator/certificates.md", "Certificates"));
-    until("every node is up after the maintenance", SETTLES_WITHIN, || site.nodes_up(3));
-    recovery::back_up_and_recover(&site);
     assert_all_alive(&site, &sessions);
 }

@@ -6,7 +6,7 @@ use std::path::Path;
 use anyhow::Context;
 use harness::ceph::{self, Ceph};
 use harness::rig::external::{BRIDGE, ExternalNetwork};
-use harness::rig::site::{self, Release, Site};
+use harness::rig::site::{Release, Site};
 use tempfile::TempDir;
 
 use super::status::Cause;
@@ -41,16 +41,19 @@ impl Cluster {
         let cluster = Cluster { site, external, ceph, dir, _lock: lock };
         for name in HOSTS {
             cluster.external.plug(name);
+            cluster.site.install(name, package);
             for file in fs::read_dir(cluster.ceph.etc())? {
                 let file = file?;
                 cluster.site.host(name).put(&file.path(), &format!("/etc/ceph/{}", file.file_name().display()));
             }
         }
-        cluster.site.copy_package(package);
-        for block in site::commands("operator/cluster.md") {
-            cluster.site.run_manual_block(&block);
-        }
         let first = cluster.site.host(HOSTS[0]);
+        // The package may be of a revision that lacks these commands.
+        if first.run("mainstay host --help").is_ok() {
+            cluster.site.form_cluster();
+        } else {
+            cluster.site.form_released_cluster(package);
+        }
         // The shared kernel may lack WireGuard.
         first.must("mainstay config set network.encryption off");
         first.must(&format!("mainstay config set network.physnets physnet1:{BRIDGE}"));

@@ -3,7 +3,7 @@
 use std::fs;
 
 use anyhow::ensure;
-use harness::rig::site::section;
+use harness::rig::manual::Page;
 use harness::{poll, until};
 use serde_json::json;
 
@@ -77,24 +77,19 @@ fn lose_host_after_its_agent(cluster: &mut Cluster) -> anyhow::Result<()> {
 /// The successor has the same name and packages, and none of the cell's data.
 fn join_successor(cluster: &mut Cluster) -> anyhow::Result<()> {
     let files = cluster.site.host(LOST).written_files();
-    for dir in ["etc/mainstay/quorum", "var/lib/mainstay", "var/lib/mainstay-etcd", "var/lib/mainstay-node"] {
+    for dir in ["etc/mainstay", "var/lib/mainstay", "var/lib/mainstay-etcd", "var/lib/mainstay-node"] {
         fs::remove_dir_all(files.join(dir))?;
     }
-    for unit in ["agent", "control", "etcd"] {
-        fs::remove_file(files.join(format!("etc/systemd/system/multi-user.target.wants/mainstay-{unit}.service")))?;
+    fs::create_dir(files.join("etc/mainstay"))?;
+    for unit in fs::read_dir(files.join("etc/systemd/system/multi-user.target.wants"))? {
+        let unit = unit?;
+        if unit.file_name().to_string_lossy().starts_with("mainstay-") {
+            fs::remove_file(unit.path())?;
+        }
     }
     cluster.power_on(LOST);
     poll("the successor boots", SETTLES_WITHIN, || cluster.site.host(SURVIVOR).run(&format!("ssh {LOST} true")))?;
-    let blocks = [
-        section("operator/recovery.md", "Replace a control host").replace("c3 --role control", "main --role control"),
-        section("operator/recovery.md", "Replace a member of etcd"),
-        section("operator/cluster.md", "Nodes").replace("c1 c2 c3", "c3"),
-    ];
-    for block in blocks {
-        // In the manual, the operator replaces c3 from c1.
-        let block = block.replace("10.0.0.1", "10.0.0.2").replace("10.0.0.3", "10.0.0.1").replace("c3", LOST);
-        cluster.site.run_manual_block_on(SURVIVOR, &block);
-    }
+    cluster.site.run_manual_block(&Page::read("operator/recovery.md").find_commands("Replace a control host"));
     Ok(())
 }
 

@@ -10,8 +10,8 @@ use crate::{host_image, package, packages};
 /// Upgrades a cluster from the package of `commit`, whose binary is `previous_binary`, to that of the working tree.
 pub(crate) fn run(previous_binary: &Path, commit: &str) -> anyhow::Result<()> {
     packages::for_hosts()?;
-    host_image::build(host_image::Release::Bookworm)?;
+    host_image::build(host_image::Release::BookwormNode)?;
     package::previous_for_tests(previous_binary, commit)?;
     package::current_for_tests()?;
-    Tests::select(&["installed::upgrade::"])?.with_option("--nocapture").run()
+    Tests::select(&["installed::upgrade::", "installed::adoption::upgrade::"])?.with_option("--nocapture").run()
 }

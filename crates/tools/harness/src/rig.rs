@@ -11,6 +11,7 @@ pub mod booted;
 pub mod command_lines;
 pub mod external;
 mod host;
+pub mod manual;
 mod mount_namespace;
 mod net;
 mod quorum;

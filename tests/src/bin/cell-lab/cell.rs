@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use cell_tests::chaos::any_seed;
 use cell_tests::rig::booted::BootedHost;
-use cell_tests::rig::site::{Package, Release, Site, commands};
+use cell_tests::rig::site::{Package, Release, Site};
 use cell_tests::rig::{FaultSchedule, Net, Rig, Shape, failover, failures, roles, store_migration};
 
 pub(crate) use self::args::Args;
@@ -46,8 +46,10 @@ fn boot(dir: &Path) {
     down(dir);
     let site = Site::new(NUMBER, dir, Release::Bookworm, &["c1", "c2", "c3"]);
     println!("three hosts have booted; setting them up according to docs/operator/cluster.md");
-    site.copy_package(&Package::Current.file());
-    commands("operator/cluster.md").iter().for_each(|block| drop(site.run_manual_block(block)));
+    for name in site.list_names() {
+        site.install(&name, &Package::Current.file());
+    }
+    site.form_cluster();
     // The host's file, with the path of the CA certificate adjusted.
     let (own, here) = ("/var/lib/mainstay", dir.join("c1/upper/var/lib/mainstay"));
     let clouds = std::fs::read_to_string(here.join("clouds.yaml")).expect("control has written it");

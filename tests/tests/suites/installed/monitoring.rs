@@ -2,20 +2,17 @@
 
 use std::time::Duration;
 
-use cell_tests::rig::site::section;
 use cell_tests::until;
 use serde_json::Value;
 
 use super::site::Site;
 
-/// The name in `docs/operator/cluster.md`.
-const CELL: &str = "one.cloud.example";
-const PROCESSES: [&str; 6] = ["agent/c1", "agent/c2", "agent/c3", "control/c2", "control/c3", "control/main"];
+const PROCESSES: [&str; 6] = ["agent/c1", "agent/c2", "agent/c3", "control/c1", "control/c2", "control/c3"];
 const WITHIN: Duration = Duration::from_secs(120);
 
 /// Creates a client in the cluster of three hosts. Each control host must list all processes, and each must answer.
 pub(crate) fn connect_prometheus(site: &Site) {
-    let output = site.run_manual_block(&section("operator/monitoring.md", "Connect Prometheus"));
+    let output = site.follow("operator/monitoring.md", "Connect Prometheus");
     let urls = output.lines().filter_map(|line| line.strip_prefix("service discovery: https://"));
     let servers: Vec<&str> = urls.filter_map(|url| url.strip_suffix("/targets")).collect();
     assert!(servers.len() == 3 && servers.iter().all(|server| server.ends_with(":5003")), "{output}");
@@ -44,8 +41,11 @@ fn label<'a>(target: &'a Value, name: &str) -> &'a str {
 
 /// Requests `path` with the generated key and CA, and verifies the server name of `role`.
 fn get(site: &Site, role: &str, address: &str, path: &str) -> Result<String, String> {
+    let home = site.host("c1").run("cat /var/lib/mainstay/cell.json")?;
+    let home: Value = serde_json::from_str(&home).map_err(|error| error.to_string())?;
+    let cell = home["name"].as_str().expect("the cell has a name");
     site.host("c1").run(&format!(
         "cd ~/prometheus && curl --silent --show-error --fail --max-time 10 --noproxy '*' --cacert mainstay-ca.crt \
-         --cert mainstay-client.crt --key mainstay-client.key --connect-to ::{address} https://{role}.{CELL}{path}"
+         --cert mainstay-client.crt --key mainstay-client.key --connect-to ::{address} https://{role}.{cell}{path}"
     ))
 }

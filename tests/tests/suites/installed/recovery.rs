@@ -1,20 +1,16 @@
 //! Backups and recoveries with the commands of `docs/operator/backup.md` and `docs/operator/recovery.md`, while a guest keeps running.
 
-use std::time::Duration;
-
-use cell_tests::rig::site::{commands, section};
+use cell_tests::rig::manual::Page;
+use cell_tests::rig::site::{Package, Release};
 use cell_tests::{Storage, until};
 use serde_json::json;
 
-use super::site::{NO_WIREGUARD, Server, Site};
+use super::site::{CONTROL, SETTLES_WITHIN, Server, Session, Site};
 
 const BACKUP: &str = "operator/backup.md";
 const RECOVERY: &str = "operator/recovery.md";
-const PREPARE: &str = "1. Prepare the hosts";
-const CHECK: &str = "6. Check the cell";
-const ONE_HOST: &str = "Recover a cell on one host";
-const CONTROL: [&str; 3] = ["c1", "c2", "c3"];
-const WITHIN: Duration = Duration::from_secs(180);
+const NODES: &str = "operator/nodes.md";
+const HOSTS: [&str; 4] = ["c1", "c2", "c3", "n1"];
 
 /// Makes the guest's volumes writable for its users.
 const OPEN_VOLUMES: &str = "#!/bin/sh\n( while sleep 1; do chmod 666 /dev/vd[b-z]; done ) > /dev/null 2>&1 &\n";
@@ -27,46 +23,12 @@ const LOSE_CONTROL_HOST: &str = "systemctl disable --now mainstay-backup.timer m
     rm -rf /var/lib/mainstay /var/lib/mainstay-etcd /etc/credstore.encrypted/mainstay-unlock
     rm -rf /etc/mainstay/{quorum,host.env,etcd.env,control.env,backup.env}";
 
-/// Executes sections of the manual, and remembers their commands.
-struct Operator<'a> {
-    site: &'a Site,
-    executed: Vec<String>,
-}
-
-impl Operator<'_> {
-    #[track_caller]
-    fn follow(&mut self, page: &str, heading: &str) -> String {
-        let block = section(page, heading);
-        let output = self.site.run_manual_block(&block);
-        println!("## {heading}\n{output}");
-        self.executed.push(block);
-        output
-    }
-
-    /// Waits until the checks of the manual pass.
-    fn check_cell(&mut self) {
-        let block = section(RECOVERY, CHECK);
-        let output = until("the cell passes its checks", WITHIN, || self.site.host("c1").run(&block));
-        assert!(!output.contains("absent when the cell was restored"), "{output}");
-        self.executed.push(block);
-    }
-
-    fn set_up_daily_backups(&mut self) {
-        self.follow(BACKUP, "Save the unlock keys");
-        self.follow(BACKUP, "Back up every day");
-        for host in CONTROL {
-            self.site
-                .host(host)
-                .must("systemctl is-active mainstay-backup.timer; ls /mnt/backup/mainstay/snapshots/*.json");
-        }
-    }
-}
-
 /// A running server, and a tenant's data on the control hosts.
 struct Tenant<'a> {
     site: &'a Site,
     server: Server,
     incarnation: (String, String),
+    session: Session,
     image: String,
     volume_backup: String,
     checksum: String,
@@ -89,12 +51,14 @@ impl<'a> Tenant<'a> {
         let volume_backup = storage.back_up(&volume);
         storage.detach(&server.id, &volume);
         storage.delete("volume", &volume);
-        Tenant { site, server, incarnation, image, volume_backup, checksum }
+        let session = server.session(host);
+        Tenant { site, server, incarnation, session, image, volume_backup, checksum }
     }
 
     fn assert_unharmed(&self) {
         let (admin, host) = (self.site.admin(), self.site.host(&self.server.host));
         assert_eq!(self.server.incarnation(host), self.incarnation, "the guest was restarted");
+        self.session.assert_alive(self.site);
         assert_eq!(admin.get(&format!("/image/v2/images/{}/file", self.image)).is(200).body, json!(IMAGE));
         let storage = Storage(admin);
         let volume = storage.restore(&self.volume_backup, None);
@@ -102,85 +66,224 @@ impl<'a> Tenant<'a> {
         assert_eq!(self.server.ssh_output(host, &format!("{FIND_VOLUME}; {CHECKSUM}")), self.checksum);
         storage.detach(&self.server.id, &volume);
         storage.delete("volume", &volume);
-        let log = self.site.host("c1").must("mainstay audit log --resource web-1 --json");
-        assert!(log.contains("web-1"), "the audit log lacks its early entries: {log}");
+        let log = self.site.host("c1").must("mainstay audit log --resource survivor --json");
+        assert!(log.contains("survivor"), "the audit log lacks its early entries: {log}");
     }
 }
 
-/// Otherwise `status --check` cannot pass on a kernel without WireGuard.
-fn allow_unencrypted_networks(site: &Site) {
-    if site.host("c1").must("mainstay status --json").contains(NO_WIREGUARD) {
-        site.host("c1").must("mainstay config set network.encryption off");
+/// Executes sections of the manual, and remembers their commands.
+struct Operator<'a> {
+    site: &'a Site,
+    executed: Vec<String>,
+}
+
+impl<'a> Operator<'a> {
+    fn new(site: &'a Site) -> Operator<'a> {
+        site.allow_unencrypted_networks();
+        Operator { site, executed: Vec::new() }
+    }
+
+    #[track_caller]
+    fn follow(&mut self, page: &Page, heading: &str) -> String {
+        println!("## {heading}");
+        let block = page.find_commands(heading);
+        let output = self.site.run_manual_block(&block);
+        self.executed.push(block);
+        output
+    }
+
+    /// Waits until the checks of the manual pass.
+    fn check_cell(&mut self) {
+        let block = Page::read(RECOVERY).find_commands("Check the cell");
+        let output = until("the cell passes its checks", SETTLES_WITHIN, || self.site.host("c1").run(&block));
+        assert!(!output.contains("absent when the cell was restored"), "{output}");
+        self.executed.push(block);
+    }
+
+    /// Gives a new cluster settings and data that a recovery must bring back, and backs it up.
+    fn fill_and_back_up(&mut self) -> Tenant<'a> {
+        let site = self.site;
+        site.follow("operator/events.md", "Send events to NATS");
+        site.follow("operator/keys.md", "Keep the unlock key elsewhere");
+        site.follow("operator/certificates.md", "Certificates");
+        site.await_nodes(3);
+        let tenant = Tenant::create(site);
+
+        let page = Page::read(BACKUP);
+        site.host("c1").must("! systemctl is-enabled --quiet mainstay-backup.timer");
+        // The hosts have no network file system, so each has a destination of its own.
+        CONTROL.iter().for_each(|host| drop(site.host(host).must("mkdir -p /mnt/backup/mainstay")));
+        let first = self.follow(&page, "Back up");
+        assert!(first.contains("and 1 volume backup"), "{first}");
+        self.set_up_daily_backups();
+        let verified = self.follow(&page, "Verify a backup");
+        assert!(verified.contains("not included: the disks of guests") && verified.contains("key opens"), "{verified}");
+        for heading in ["Delete old snapshots", "Back up only the records", "Verify stored data"] {
+            self.follow(&page, heading);
+        }
+        self.assert_executed(&page, &[]);
+        tenant
+    }
+
+    fn set_up_daily_backups(&mut self) {
+        let page = Page::read(BACKUP);
+        self.follow(&page, "Save the unlock keys");
+        self.follow(&page, "Back up every day");
+        for name in CONTROL {
+            let host = self.site.host(name);
+            host.must("systemctl is-active mainstay-backup.timer; ls /mnt/backup/mainstay/snapshots/*.json");
+        }
+    }
+
+    /// Asserts that all commands of a page have run, except those of the sections that are tested `elsewhere`.
+    fn assert_executed(&self, page: &Page, elsewhere: &[&str]) {
+        let elsewhere: Vec<String> = elsewhere.iter().map(|heading| page.find_commands(heading)).collect();
+        for block in page.list_commands() {
+            assert!(self.executed.contains(&block) || elsewhere.contains(&block), "no test executes:\n{block}");
+        }
     }
 }
 
-/// Executes both pages on the cluster, and adds and removes the node `n1` meanwhile.
-pub(crate) fn back_up_and_recover(site: &Site) {
-    let (c1, tenant) = (site.host("c1"), Tenant::create(site));
-    let mut operator = Operator { site, executed: Vec::new() };
-    allow_unencrypted_networks(site);
-    c1.must("! systemctl is-enabled --quiet mainstay-backup.timer");
-    // The hosts have no network file system, so each has a destination of its own.
-    CONTROL.iter().for_each(|host| drop(site.host(host).must("mkdir -p /mnt/backup/mainstay")));
-    let first = operator.follow(BACKUP, "Back up");
-    assert!(first.contains("and 1 volume backup"), "{first}");
+#[test]
+fn cluster_recovers_from_each_loss() {
+    let site = Site::new(35, Release::BookwormNode, &HOSTS);
+    CONTROL.iter().for_each(|name| site.install(name, &Package::Current.file()));
+    site.form_cluster();
+    let page = Page::read(RECOVERY);
+    let mut operator = Operator::new(&site);
+    let tenant = operator.fill_and_back_up();
+
+    site.follow(NODES, "Add a node");
+    // In a shared destination, the newest snapshot can be that of any host.
+    site.host("c1").must("rm -r /mnt/backup/mainstay; scp -rq c3:/mnt/backup/mainstay /mnt/backup");
+    CONTROL.iter().for_each(|host| drop(site.host(host).must(LOSE_CONTROL_HOST)));
+    operator.follow(&page, "Restore the cell");
+    operator.follow(&page, "Join the other control hosts");
+    // The node that joined after the backup is up too.
+    site.await_nodes(4);
+    operator.follow(&page, "Join a node again");
+    site.follow(NODES, "Remove a host");
+    site.await_cluster();
+    operator.check_cell();
+    CONTROL.iter().for_each(|host| drop(site.host(host).must("grep -e --nats /etc/mainstay/control.env")));
+    tenant.assert_unharmed();
+    site.server("created after the recovery").delete();
+
+    site.host("c3").must("systemctl stop mainstay-etcd; rm -r /var/lib/mainstay-etcd");
+    operator.follow(&page, "Replace a member of etcd");
+    site.await_cluster();
+    operator.check_cell();
+
     operator.set_up_daily_backups();
-    let verified = operator.follow(BACKUP, "Verify a backup");
-    assert!(verified.contains("not included: the disks of guests") && verified.contains("key opens"), "{verified}");
-    for heading in ["Delete old snapshots", "Back up only the records", "Verify stored data"] {
-        operator.follow(BACKUP, heading);
+    for name in ["c1", "c2"] {
+        site.host(name).must("systemctl stop mainstay-etcd; rm -r /var/lib/mainstay-etcd/member");
+    }
+    for heading in ["Recover from the loss of etcd", "Restore the cell", "Join the other control hosts"] {
+        operator.follow(&page, heading);
+    }
+    site.await_cluster();
+    operator.check_cell();
+    tenant.assert_unharmed();
+    operator.assert_executed(&page, &["Replace a control host"]);
+}
+
+#[test]
+fn cluster_is_restored_on_new_machines() {
+    let mut site = Site::with_packages(47, Release::BookwormNode, &CONTROL);
+    site.form_cluster();
+    let lost = CONTROL.map(|name| site.server(&format!("lost-{name}")).id);
+    site.follow(BACKUP, "Back up");
+    site.follow(BACKUP, "Save the unlock keys");
+    let archive = site.host("c1").must("tar -C / -c mnt/backup root/unlock-keys | base64");
+    CONTROL.iter().for_each(|name| site.lose_host(name));
+    for name in CONTROL {
+        site.replace_host(name);
+        site.install(name, &Package::Current.file());
     }
 
-    operator.follow("operator/nodes.md", "Add a node");
+    // The first host's backup is restored on the second.
+    site.host("c2").write(&archive, "~/archive");
+    site.host("c2").must("base64 --decode ~/archive | tar -C / -x");
+    let page = Page::read(RECOVERY);
+    site.run_manual_block_on("c2", &page.find_commands("Restore the cell"));
+    let join = page.find_commands("Join the other control hosts").replace(" --control-only", "");
+    site.run_manual_block(&join.replace("c1", "RESTORED").replace("c2", "c1").replace("RESTORED", "c2"));
+
+    let admin = site.admin();
+    for id in &lost {
+        admin.reaches(id, "ERROR");
+        admin.delete(&format!("/compute/v2.1/servers/{id}")).is(204);
+        admin.vanishes(id);
+    }
+    site.await_cluster();
+    Operator::new(&site).check_cell();
+    site.server("afterwards").delete();
+}
+
+/// The cluster and recovery pages of 0.2.0, with the current package.
+#[test]
+fn released_cluster_commands_still_work() {
+    let site = Site::new(36, Release::BookwormNode, &HOSTS);
+    site.form_released_cluster(&Package::Current.file());
+    let page = Page::read_released("recovery.md");
+    let nodes = Page::read_released("nodes.md");
+    let prepare = "1. Prepare the hosts";
+    let mut operator = Operator::new(&site);
+    let tenant = operator.fill_and_back_up();
+
+    operator.follow(&nodes, "Add a node");
     CONTROL.iter().for_each(|host| drop(site.host(host).must(LOSE_CONTROL_HOST)));
     for heading in [
-        PREPARE,
+        prepare,
         "2. Restore the keys and settings",
         "3. Start an empty etcd",
         "4. Restore the cell",
         "5. Join the other control hosts",
     ] {
-        operator.follow(RECOVERY, heading);
+        operator.follow(&page, heading);
     }
-    until("the node that joined after the backup is up too", WITHIN, || site.nodes_up(4));
-    operator.follow(RECOVERY, "Join a node again");
-    operator.follow("operator/nodes.md", "Remove a host");
+    site.await_nodes(4);
+    operator.follow(&page, "Join a node again");
+    operator.follow(&nodes, "Remove a host");
     operator.check_cell();
     site.host("c3").must("grep -q -e --nats /etc/mainstay/control.env");
     tenant.assert_unharmed();
     site.server("created after the recovery").delete();
 
     site.host("c3").must(LOSE_CONTROL_HOST);
-    site.run_manual_block(&section(RECOVERY, PREPARE).replace("for n in 1 2 3", "for n in 3"));
-    operator.follow(RECOVERY, "Replace a control host");
-    operator.follow(RECOVERY, "Replace a member of etcd");
+    site.run_manual_block(&page.find_commands(prepare).replace("for n in 1 2 3", "for n in 3"));
+    operator.follow(&page, "Replace a control host");
+    operator.follow(&page, "Replace a member of etcd");
     operator.check_cell();
 
     operator.set_up_daily_backups();
-    operator.follow(RECOVERY, "Recover from the loss of etcd");
+    operator.follow(&page, "Recover from the loss of etcd");
     operator.check_cell();
     tenant.assert_unharmed();
-
-    operator.executed.push(section(RECOVERY, ONE_HOST));
-    for block in [BACKUP, RECOVERY].into_iter().flat_map(commands) {
-        assert!(operator.executed.contains(&block), "no test executes:\n{block}");
-    }
-    until("the status has no problem", WITHIN, || c1.run("mainstay status --check"));
+    operator.assert_executed(&page, &["Recover a cell on one host"]);
+    until("the status has no problem", SETTLES_WITHIN, || site.host("c1").run("mainstay status --check"));
 }
 
-/// Backs up a cell on one host, removes its home and settings, and recovers it.
+/// Backs up a cell on one host, removes its home and settings, and recovers it: by this manual, and by that of 0.2.0.
 pub(crate) fn recover_one_host(site: &Site, server: &Server) {
-    let (host, mut operator) = (site.host("c1"), Operator { site, executed: Vec::new() });
+    let host = site.host("c1");
+    let mut operator = Operator::new(site);
     let incarnation = server.incarnation(host);
-    allow_unencrypted_networks(site);
-    operator.follow(BACKUP, "Back up");
-    host.must(
-        "cp /var/lib/mainstay/unlock.key ~/unlock-keys; systemctl stop mainstay-control; rm -r /var/lib/mainstay",
-    );
-    assert!(host.run("systemctl start mainstay-control").is_err());
-    assert_eq!(host.must("systemctl show --value --property=SubState mainstay-control"), "failed", "it does not loop");
-    host.must("rm -r /etc/mainstay");
-    operator.follow(RECOVERY, ONE_HOST);
-    operator.check_cell();
-    assert_eq!(server.incarnation(host), incarnation);
+    host.must("echo KEEP=5 > /etc/mainstay/backup.env; mainstay host save");
+    for block in [
+        Page::read(RECOVERY).find_commands("Restore the cell"),
+        Page::read_released("recovery.md").find_commands("Recover a cell on one host"),
+    ] {
+        site.follow(BACKUP, "Back up");
+        host.must("cp /var/lib/mainstay/unlock.key ~/unlock-keys");
+        host.must("systemctl stop mainstay-control; rm -r /var/lib/mainstay");
+        assert!(host.run("systemctl start mainstay-control").is_err());
+        let state = host.must("systemctl show --value --property=SubState mainstay-control");
+        assert_eq!(state, "failed", "it does not loop");
+        host.must("rm -r /etc/mainstay");
+        site.run_manual_block(&block);
+        operator.check_cell();
+        assert_eq!(server.incarnation(host), incarnation);
+        assert_eq!(host.must("cat /etc/mainstay/backup.env"), "KEEP=5");
+    }
 }

@@ -1,11 +1,12 @@
 //! A site of booted hosts, with an operator's and a tenant's actions on it.
 
-use std::cell::RefCell;
-use std::ops::Deref;
+use std::ops::{Deref, DerefMut};
+use std::sync::Once;
 use std::time::Duration;
 
 use cell_tests::binary::target_dir;
 use cell_tests::rig::booted::BootedHost;
+use cell_tests::rig::manual::Page;
 use cell_tests::rig::site::{self, Package, Release};
 use cell_tests::{Client, base64, pause, until};
 use serde_json::{Value, json};
@@ -15,13 +16,14 @@ use tempfile::TempDir;
 const ANSWERS_WITHIN: Duration = Duration::from_secs(300);
 const BEATS_WITHIN: Duration = Duration::from_secs(30);
 /// The beginning of the problem of a node whose kernel lacks WireGuard.
-pub(crate) const NO_WIREGUARD: &str = "networks end at ";
+const NO_WIREGUARD: &str = "networks end at ";
+pub(crate) const SETTLES_WITHIN: Duration = Duration::from_secs(180);
+pub(crate) const CONTROL: [&str; 3] = ["c1", "c2", "c3"];
 
 pub(crate) struct Site {
     site: site::Site,
     dir: TempDir,
-    /// The administrator, after the first login.
-    admin: RefCell<Option<Client>>,
+    ssh_allowed: Once,
 }
 
 impl Deref for Site {
@@ -31,20 +33,87 @@ impl Deref for Site {
     }
 }
 
+impl DerefMut for Site {
+    fn deref_mut(&mut self) -> &mut site::Site {
+        &mut self.site
+    }
+}
+
+impl Drop for Site {
+    /// Saves the journals of a failed test.
+    fn drop(&mut self) {
+        if !std::thread::panicking() {
+            return;
+        }
+        for name in self.list_names() {
+            let file = target_dir().join(format!("installed-{}-{name}.log", self.net().number()));
+            let host = self.host(&name);
+            if host.is_on() {
+                let journal = host.run("journalctl --merge --output short-precise; timeout 20 mainstay status 2>&1");
+                let _only_for_diagnosis = std::fs::write(&file, journal.unwrap_or_else(|output| output));
+                println!("the journal of {name} is in {}", file.display());
+            }
+        }
+        // After a panic, dropping a host would leave its cgroups behind.
+        for name in self.list_names() {
+            self.host_mut(&name).cut_power();
+        }
+    }
+}
+
 impl Site {
     /// Boots hosts.
     pub(crate) fn new(number: u8, release: Release, names: &[&str]) -> Site {
         let dir = tempfile::Builder::new().prefix("site-").tempdir_in(target_dir()).expect("a directory for hosts");
-        Site { site: site::Site::new(number, dir.path(), release, names), dir, admin: RefCell::new(None) }
+        Site { site: site::Site::new(number, dir.path(), release, names), dir, ssh_allowed: Once::new() }
     }
 
-    pub(crate) fn host_mut(&mut self, name: &str) -> &mut BootedHost {
-        self.site.host_mut(name)
+    /// Boots hosts, and installs the current package on each.
+    pub(crate) fn with_packages(number: u8, release: Release, names: &[&str]) -> Site {
+        let site = Site::new(number, release, names);
+        names.iter().for_each(|name| site.install(name, &Package::Current.file()));
+        site
     }
 
-    /// Puts a package into the operator's directory, in place of any other.
-    pub(crate) fn install_package_file(&self, package: Package) {
-        self.copy_package(&package.file());
+    /// Runs the commands of a section of the manual.
+    #[track_caller]
+    pub(crate) fn follow(&self, page: &str, heading: &str) -> String {
+        self.run_manual_block(&Page::read(page).find_commands(heading))
+    }
+
+    /// Otherwise `status --check` cannot pass on a kernel without WireGuard.
+    pub(crate) fn allow_unencrypted_networks(&self) {
+        if self.host("c1").run("ip link add probe type wireguard && ip link delete probe").is_err() {
+            self.host("c1").must("mainstay config set network.encryption off");
+        }
+    }
+
+    /// Waits until the cell has no problem, and exactly `count` nodes are up.
+    pub(crate) fn await_nodes(&self, count: usize) {
+        until(&format!("{count} nodes are up"), SETTLES_WITHIN, || self.nodes_up(count));
+    }
+
+    /// Waits until etcd itself lists exactly these numbers of members.
+    pub(crate) fn await_members(&self, expected: Members) {
+        until(&format!("etcd has {expected:?}"), SETTLES_WITHIN, || {
+            let list = self.host("c1").run("mainstay quorum etcdctl member list")?;
+            // The last column says whether the member is a learner.
+            let count = |end: &str| list.lines().filter(|line| line.ends_with(end)).count();
+            let found = Members { voters: count("false"), learners: count("true") };
+            if found == expected && !list.contains("unstarted") { Ok(()) } else { Err(list) }
+        });
+    }
+
+    /// Waits until `c1` to `c3` are a healthy cluster of three voters and three nodes.
+    pub(crate) fn await_cluster(&self) {
+        self.await_members(Members { voters: 3, learners: 0 });
+        self.await_nodes(3);
+        for name in CONTROL {
+            self.host(name).must("mainstay status --wait 3m");
+            for unit in ["mainstay-etcd", "mainstay-control", "mainstay-agent"] {
+                self.host(name).must(&format!("systemctl is-enabled {unit}; systemctl is-active {unit}"));
+            }
+        }
     }
 
     /// Checks that `count` nodes are up and that `status` reports no problems.
@@ -58,7 +127,7 @@ impl Site {
         // The previous release lists only texts.
         let problems = status.get("problems").unwrap_or(&status["troubles"]);
         let well = !problems.as_array().into_iter().flatten().any(is_ours);
-        if up == count && well { Ok(()) } else { Err(output) }
+        if up == count && well { Ok(()) } else { Err(format!("{up} are up, with the problems {problems}")) }
     }
 
     /// Whether control processes have published events, and lost none since they started.
@@ -73,16 +142,15 @@ impl Site {
         if count("published") > 0.0 && count("dropped") == 0.0 { Ok(()) } else { Err(output) }
     }
 
-    /// The cloud's administrator. The first call also allows SSH to all servers.
+    /// Logs in each time, because tokens are revoked with the host that issued them. The first call also allows SSH to all servers.
     pub(crate) fn admin(&self) -> Client {
-        let mut admin = self.admin.borrow_mut();
-        admin.get_or_insert_with(|| self.log_in()).clone()
+        let admin = self.log_in_as_admin("c1", self.dir.path());
+        self.ssh_allowed.call_once(|| self.allow_ssh(&admin));
+        admin
     }
 
-    fn log_in(&self) -> Client {
-        let first = self.host("c1");
-        let admin = self.log_in_as_admin("c1", self.dir.path());
-        let public = first.must("cat ~/.ssh/id_ed25519.pub");
+    fn allow_ssh(&self, admin: &Client) {
+        let public = self.host("c1").must("cat ~/.ssh/id_ed25519.pub");
         admin
             .post("/compute/v2.1/os-keypairs", &json!({ "keypair": { "name": "root", "public_key": public } }))
             .is_created();
@@ -92,8 +160,9 @@ impl Site {
             "security_group_id": group, "direction": "ingress", "ethertype": "IPv4", "protocol": "tcp",
             "port_range_min": 22, "port_range_max": 22,
         }});
-        admin.post("/network/v2.0/security-group-rules", &rule).is(201);
-        admin
+        let answer = admin.post("/network/v2.0/security-group-rules", &rule);
+        // `mainstay up` may have created the rule.
+        assert!(matches!(answer.status, 201 | 409), "{answer:?}");
     }
 
     /// Creates a server and waits until it is active.
@@ -117,6 +186,51 @@ impl Site {
         let address = address.expect("it has an address").to_owned();
         let host = shown["OS-EXT-SRV-ATTR:host"].as_str().expect("administrators see the host").to_owned();
         Server { admin, id, address, host }
+    }
+}
+
+/// The numbers of etcd's members.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) struct Members {
+    pub(crate) voters: usize,
+    pub(crate) learners: usize,
+}
+
+/// The guest that `mainstay up` has started on `c1`, with an SSH session through its floating IP.
+pub(crate) struct FirstGuest {
+    /// The SSH command that `up` has printed.
+    login: String,
+    incarnation: String,
+    session: Session,
+}
+
+impl FirstGuest {
+    pub(crate) fn watch(site: &Site, output_of_up: &str) -> FirstGuest {
+        let login = output_of_up.lines().map(str::trim).find(|line| line.starts_with("ssh -i "));
+        let login = login.unwrap_or_else(|| panic!("no SSH command in: {output_of_up}")).to_owned();
+        let incarnation = FirstGuest::read_incarnation(site, &login);
+        let session = Session::open(site.host("c1"), &login);
+        session.assert_alive(site);
+        FirstGuest { login, incarnation, session }
+    }
+
+    fn read_incarnation(site: &Site, login: &str) -> String {
+        site.host("c1").must(&format!("pgrep --oldest qemu-system; {login} cat /proc/sys/kernel/random/boot_id"))
+    }
+
+    /// Runs a command in the guest, once it answers.
+    pub(crate) fn run(&self, site: &Site, command: &str) -> String {
+        let line = format!("{} -o ConnectTimeout=5 {command}", self.login);
+        until("the first guest answers", ANSWERS_WITHIN, || site.host("c1").run(&line))
+    }
+
+    /// Asserts that the same QEMU, kernel and connection still run, and that the cell has the server.
+    #[track_caller]
+    pub(crate) fn assert_undisturbed(&self, site: &Site) {
+        self.session.assert_alive(site);
+        assert_eq!(FirstGuest::read_incarnation(site, &self.login), self.incarnation);
+        let listed = site.admin().get("/compute/v2.1/servers/detail?name=first").is(200);
+        assert_eq!(listed.text("/servers/0/status"), "ACTIVE");
     }
 }
 
@@ -152,13 +266,7 @@ impl Server {
     /// Opens a long-lived SSH session.
     pub(crate) fn session(&self, host: &BootedHost) -> Session {
         self.ssh_output(host, "true");
-        let script = "n=0; while sleep 1; do n=$((n+1)); echo $n; done";
-        host.must(&format!(
-            "systemd-run --quiet --unit=session --property=StandardOutput=truncate:/run/session.log ssh -o BatchMode=yes \
-             -o ServerAliveInterval=5 -o ServerAliveCountMax=3 tiny@{} '{script}'",
-            self.address
-        ));
-        Session { host: self.host.clone() }
+        Session::open(host, &format!("ssh tiny@{}", self.address))
     }
 }
 
@@ -168,6 +276,15 @@ pub(crate) struct Session {
 }
 
 impl Session {
+    fn open(host: &BootedHost, login: &str) -> Session {
+        let script = "n=0; while sleep 1; do n=$((n+1)); echo $n; done";
+        host.must(&format!(
+            "systemd-run --quiet --unit=session --property=StandardOutput=truncate:/run/session.log {login} \
+             -o BatchMode=yes -o ServerAliveInterval=5 -o ServerAliveCountMax=3 '{script}'"
+        ));
+        Session { host: host.name().to_owned() }
+    }
+
     /// Checks that the same session is still counting.
     #[track_caller]
     pub(crate) fn assert_alive(&self, site: &Site) {

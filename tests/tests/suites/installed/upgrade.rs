@@ -4,7 +4,8 @@
 
 use std::time::Duration;
 
-use cell_tests::rig::site::{Package, Release, commands, section};
+use cell_tests::rig::manual::Page;
+use cell_tests::rig::site::{Package, Release};
 use cell_tests::until;
 use serde_json::Value;
 
@@ -19,11 +20,11 @@ fn guests_survive_upgrade_rollback_and_finish() {
     let cluster = Cluster::install();
     let (site, c1) = (&cluster.site, cluster.site.host("c1"));
     cluster.check("installed", &[]);
-    health_check_detects_stopped_services(&cluster);
 
     cluster.follow("Back up");
     cluster.follow("Upgrade the control hosts");
     cluster.check("control hosts upgraded", &HOSTS[..3]);
+    health_check_detects_stopped_services(&cluster);
     finish_is_refused_for_old_node(&cluster);
     cluster.follow("Upgrade the nodes");
     cluster.check("nodes upgraded", &HOSTS);
@@ -32,6 +33,8 @@ fn guests_survive_upgrade_rollback_and_finish() {
     let created_by_new = site.server("created by the new release");
 
     cluster.follow("Roll back");
+    // No installed binary has `--wait` now.
+    c1.must("cd; dpkg-deb --extract new/*.deb unpacked; unpacked/usr/bin/mainstay status --wait");
     cluster.check("rolled back", &[]);
     created_by_new.ssh_output(site.host(&created_by_new.host), "true");
     created_by_new.delete();
@@ -53,6 +56,8 @@ fn guests_survive_upgrade_rollback_and_finish() {
     assert!(verified.is_err(), "the old release accepts a backup of the new format: {verified:?}");
     old_package_refuses_to_start(&cluster);
     cluster.check("recovered from a late downgrade", &HOSTS);
+    cluster.follow("Register the hosts");
+    cluster.check("registered", &HOSTS);
     site.server("created after the upgrade").delete();
     c1.must("mainstay audit");
 }
@@ -61,10 +66,10 @@ fn guests_survive_upgrade_rollback_and_finish() {
 fn health_check_detects_stopped_services(cluster: &Cluster) {
     for (host, unit) in [("c3", "mainstay-control"), ("n1", "mainstay-agent")] {
         cluster.site.host(host).must(&format!("systemctl stop {unit}"));
-        let waited = cluster.shell("wait_healthy 3");
-        assert!(waited.as_ref().is_err_and(|error| error.contains("not healthy")), "without {unit}: {waited:?}");
+        let waited = cluster.site.host("c1").must("mainstay status --wait 3 2>&1 || echo \"exit $?\"");
+        assert!(waited.ends_with("exit 1"), "without {unit}: {waited}");
         cluster.site.host(host).must(&format!("systemctl start {unit}"));
-        cluster.shell("wait_healthy").expect("the cell recovers");
+        cluster.site.host("c1").must("mainstay status --wait");
     }
 }
 
@@ -100,7 +105,7 @@ fn old_package_refuses_to_start(cluster: &Cluster) {
     }
     cluster.guests_are_undisturbed();
     install("new");
-    cluster.shell("wait_healthy").expect("the new package recovers the host");
+    c1.must("mainstay status --wait");
 }
 
 /// A guest as it was before the upgrade.
@@ -116,16 +121,14 @@ struct Cluster {
 }
 
 impl Cluster {
-    /// Installs the previous release as the manual says, and starts a guest on each host.
+    /// Installs the previous release as its manual says, and starts a guest on each host.
     fn install() -> Cluster {
-        let site = Site::new(33, Release::Bookworm, &HOSTS);
-        site.install_package_file(Package::Previous);
-        for page in ["operator/cluster.md", "operator/events.md"] {
-            commands(page).iter().for_each(|block| drop(site.run_manual_block(block)));
-        }
-        site.run_manual_block(&section("operator/nodes.md", "Add a node"));
+        let site = Site::new(33, Release::BookwormNode, &HOSTS);
+        site.form_released_cluster(&Package::Previous.file());
+        site.follow("operator/events.md", "Send events to NATS");
+        site.run_manual_block(&Page::read_released("nodes.md").find_commands("Add a node"));
         site.run_manual_block("mkdir old new; mv mainstay_*.deb old");
-        site.install_package_file(Package::Current);
+        site.copy_package(&Package::Current.file());
         site.run_manual_block("mv mainstay_*.deb new");
         until("every node is up", WITHIN, || site.nodes_up(HOSTS.len()));
         let servers: Vec<Server> = (1..=HOSTS.len()).map(|number| site.server(&format!("web-{number}"))).collect();
@@ -140,17 +143,10 @@ impl Cluster {
         Cluster { site, guests }
     }
 
-    /// Runs a script in the operator's shell, in which the manual's functions are defined.
-    fn shell(&self, script: &str) -> Result<String, String> {
-        self.site.host("c1").run(&format!("cd\n{}\n{script}", section(PAGE, "Wait for health between hosts")))
-    }
-
     /// Runs the commands of a section of the manual.
     #[track_caller]
     fn follow(&self, heading: &str) -> String {
-        self.shell(&section(PAGE, heading)).unwrap_or_else(|output| {
-            panic!("{heading}: {output}\n{:?}", self.site.host("c1").run("mainstay status; mainstay audit"))
-        })
+        self.site.follow(PAGE, heading)
     }
 
     fn upgrade_status(&self) -> Value {

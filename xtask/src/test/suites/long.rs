@@ -146,7 +146,7 @@ pub(super) const SUITES: &[Suite] = &[
         name: "installed",
         description: "the Debian package on hosts with systemd, as the manual says",
         files: &["tests/tests/suites/installed", "docs/"],
-        prepare: build_host_images,
+        prepare: prepare_installed,
         run: test_installed,
     },
     Suite {
@@ -329,9 +329,12 @@ fn build_cloud_images() -> anyhow::Result<()> {
     Ok(())
 }
 
-fn build_host_images() -> anyhow::Result<()> {
+fn prepare_installed() -> anyhow::Result<()> {
+    install_terraform()?;
+    install_python(&["ansible"])?;
     packages::for_hosts()?;
     host_image::build(host_image::Release::Bookworm)?;
+    host_image::build(host_image::Release::BookwormNode)?;
     host_image::build(host_image::Release::Trixie)
 }
 
@@ -357,7 +360,11 @@ fn test_guests() -> anyhow::Result<()> {
 fn test_installed() -> anyhow::Result<()> {
     package::current_for_tests()?;
     // The upgrade test needs the previous release, and is part of the suite `upgrade`.
-    Tests::select(&["installed::"])?.except("installed::upgrade::").run()
+    Tests::select(&["installed::"])?
+        .except("installed::upgrade::")
+        .except("installed::adoption::upgrade::")
+        .with_option("--show-output")
+        .run()
 }
 
 pub(super) fn test_networks() -> anyhow::Result<()> {

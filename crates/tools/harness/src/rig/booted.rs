@@ -38,14 +38,27 @@ impl BootedHost {
     /// # Panics
     /// Without root, or without the root file system.
     pub fn new(net: &Net, name: &str, octet: u8, dir: &Path, release: Release) -> BootedHost {
-        for part in ["upper/etc", "work", "root"] {
-            std::fs::create_dir_all(dir.join(part)).expect("the host's directory can be written");
-        }
-        std::fs::write(dir.join("upper/etc/hostname"), format!("{name}\n")).expect("its name can be written");
         let (net, name, dir) = (net.clone(), name.to_owned(), dir.to_owned());
         let mut host = BootedHost { net, name, octet, dir, release, pid: None, owned: true };
+        host.create_disk();
         host.boot();
         host
+    }
+
+    fn create_disk(&self) {
+        for part in ["upper/etc", "work", "root"] {
+            std::fs::create_dir_all(self.dir.join(part)).expect("the host's directory can be written");
+        }
+        let file = self.dir.join("upper/etc/hostname");
+        std::fs::write(file, format!("{}\n", self.name)).expect("its name can be written");
+    }
+
+    /// Discards all its writes, and boots it as a freshly installed machine.
+    pub(super) fn reinstall(&mut self) {
+        self.cut_power();
+        std::fs::remove_dir_all(&self.dir).expect("the host's directory can be removed");
+        self.create_disk();
+        self.boot();
     }
 
     /// The host in `dir` that an earlier process has left running.

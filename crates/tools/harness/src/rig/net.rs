@@ -86,6 +86,11 @@ impl Net {
         ip(&["-n", &self.switch(), "link", "set", host, if plugged { "up" } else { "down" }]);
     }
 
+    /// Makes the switch silently drop a host's packets that are larger than `mtu`.
+    pub fn limit_mtu(&self, host: &str, mtu: u32) {
+        ip(&["-n", &self.switch(), "link", "set", host, "mtu", &mtu.to_string()]);
+    }
+
     /// Silently drops packets between `host` and `others`, replacing any earlier partition of `host`.
     pub fn partition(&self, host: &str, cut: Partition, others: &[Ipv4Addr]) {
         self.heal(host);

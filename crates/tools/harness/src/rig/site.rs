@@ -1,18 +1,21 @@
-//! A site of booted hosts: the operator works on the first, and logs in to the others from there.
+//! A site of booted hosts, on which the commands of the manual run.
 
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 
 use super::Net;
 use super::booted::BootedHost;
+use super::manual::{HostCommand, Page};
 use crate::{Client, binary};
+
+const CLUSTER_PAGE: &str = "operator/cluster.md";
 
 /// The Debian release of the hosts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Release {
     /// Debian 12.
     Bookworm,
-    /// Debian 12 with QEMU, etcd, HAProxy and the Ceph client installed.
+    /// Debian 12 with the programs that a cell uses already installed.
     BookwormNode,
     /// Debian 13.
     Trixie,
@@ -59,6 +62,8 @@ impl Package {
 pub struct Site {
     hosts: Vec<BootedHost>,
     net: Net,
+    /// The private SSH key of root on all hosts.
+    ssh_key: String,
     owned: bool,
 }
 
@@ -71,18 +76,38 @@ impl Site {
         let net = Net::create(number);
         let hosts: Vec<BootedHost> =
             names.iter().map(|name| BootedHost::new(&net, name, octet(name), &dir.join(name), release)).collect();
-        let known: String = names.iter().map(|name| format!("{} {name}\n", net.address(octet(name)))).collect();
-        hosts[0].must("mkdir -m 700 -p ~/.ssh; ssh-keygen -q -t ed25519 -N '' -f ~/.ssh/id_ed25519");
-        let (key, public) = (hosts[0].must("cat ~/.ssh/id_ed25519"), hosts[0].must("cat ~/.ssh/id_ed25519.pub"));
-        for host in &hosts {
-            host.must("mkdir -m 700 -p ~/.ssh");
-            host.write(&format!("127.0.0.1 localhost\n{known}"), "/etc/hosts");
-            host.write(&format!("{public}\n"), "~/.ssh/authorized_keys");
-            host.write(&format!("{key}\n"), "~/.ssh/id_ed25519");
-            host.write("StrictHostKeyChecking no\nUserKnownHostsFile /dev/null\nLogLevel ERROR\n", "~/.ssh/config");
-            host.must("chmod 600 ~/.ssh/*; apt-get -qq update");
-        }
-        Site { hosts, net, owned: true }
+        let ssh_key = hosts[0].must("ssh-keygen -q -t ed25519 -N '' -f /run/key; cat /run/key");
+        let site = Site { hosts, net, ssh_key, owned: true };
+        site.hosts.iter().for_each(|host| site.provision(host));
+        site
+    }
+
+    fn provision(&self, host: &BootedHost) {
+        let known: String = self.list_names().iter().map(|name| format!("{} {name}\n", self.address(name))).collect();
+        host.write(&format!("127.0.0.1 localhost\n{known}"), "/etc/hosts");
+        host.must("mkdir -m 700 -p ~/.ssh");
+        host.write(&format!("{}\n", self.ssh_key), "~/.ssh/id_ed25519");
+        host.write("StrictHostKeyChecking no\nUserKnownHostsFile /dev/null\nLogLevel ERROR\n", "~/.ssh/config");
+        host.must("cd ~/.ssh; chmod 600 *; ssh-keygen -y -f id_ed25519 | tee id_ed25519.pub > authorized_keys");
+        host.must("apt-get -qq update");
+    }
+
+    /// The names of the hosts.
+    pub fn list_names(&self) -> Vec<String> {
+        self.hosts.iter().map(|host| host.name().to_owned()).collect()
+    }
+
+    /// Cuts a host's power, without any notice to its peers.
+    pub fn lose_host(&mut self, name: &str) {
+        // The link goes first, because the kernel would close the connections of the killed processes.
+        self.net.cable(name, false);
+        self.host_mut(name).cut_power();
+    }
+
+    /// Boots a new machine with the name and the address of a host, and none of its files.
+    pub fn replace_host(&mut self, name: &str) {
+        self.host_mut(name).reinstall();
+        self.provision(self.host(name));
     }
 
     /// Kills the hosts that an earlier process left running below `dir`.
@@ -145,23 +170,52 @@ impl Site {
 
     /// Copies this package to the operator's home directory, replacing any other.
     pub fn copy_package(&self, package: &Path) {
-        let name = package.file_name().unwrap_or_default().to_string_lossy();
-        self.hosts[0].must("rm -f ~/mainstay_*.deb");
-        self.hosts[0].put(package, &format!("~/{name}"));
+        put_package(&self.hosts[0], package);
     }
 
-    /// Runs a command block from the manual on the first host, with this site's addresses.
+    /// Installs `package` and the other programs of a cluster's host, as the manual says.
+    pub fn install(&self, name: &str, package: &Path) {
+        put_package(self.host(name), package);
+        self.run_manual_block_on(name, &Page::read(CLUSTER_PAGE).find_commands("Install"));
+    }
+
+    /// Makes a cluster of `c1` to `c3`, as the manual says. Their packages are installed.
+    pub fn form_cluster(&self) {
+        self.run_manual_block(&Page::read(CLUSTER_PAGE).find_commands("Form the cluster"));
+    }
+
+    /// Installs `package` on `c1` to `c3`, and makes them a cluster, as the manual of 0.2.0 says.
+    pub fn form_released_cluster(&self, package: &Path) {
+        self.copy_package(package);
+        for block in Page::read_released("cluster.md").list_commands() {
+            self.run_manual_block(&block);
+        }
+    }
+
+    /// Replaces the manual's addresses with this site's: 10.0.0.1 is 10.214.N.11 here.
+    pub fn translate_addresses(&self, text: &str) -> String {
+        text.replace("10.0.0.", &self.net.address(1).to_string())
+    }
+
+    /// Runs a block of the manual on the hosts that its prompts name, or else on the first. Returns its output.
     #[track_caller]
     pub fn run_manual_block(&self, block: &str) -> String {
-        self.run_manual_block_on(self.hosts[0].name(), block)
+        let Some(commands) = HostCommand::parse_all(block) else {
+            return self.run_manual_block_on(self.hosts[0].name(), block);
+        };
+        let mut printed = String::new();
+        for command in commands {
+            let output = self.run_manual_block_on(command.host, &command.resolve(&printed));
+            printed.push_str(&output);
+            printed.push('\n');
+        }
+        printed
     }
 
-    /// The same on another host.
+    /// Runs a script on a host, with this site's addresses.
     #[track_caller]
     pub fn run_manual_block_on(&self, name: &str, block: &str) -> String {
-        // 10.0.0.1 is 10.214.N.11 here.
-        let own = self.net.address(1).to_string();
-        self.host(name).must(&format!("cd\n{}", block.replace("10.0.0.", &own)))
+        self.host(name).must(&format!("cd\n{}", self.translate_addresses(block)))
     }
 }
 
@@ -179,32 +233,8 @@ fn octet(name: &str) -> u8 {
     name.strip_prefix('c').and_then(|number| number.parse::<u8>().ok()).map_or(111, |number| 10 + number)
 }
 
-/// The blocks of shell commands on a page of the manual, in order.
-///
-/// # Panics
-/// If there is no such page, or it has no commands.
-pub fn commands(page: &str) -> Vec<String> {
-    let blocks = blocks(&read(page));
-    assert!(!blocks.is_empty(), "{page} has no commands");
-    blocks
-}
-
-/// The first block of shell commands in the section `## HEADING` of a page of the manual.
-///
-/// # Panics
-/// If there is no such section, or it has no commands.
-pub fn section(page: &str, heading: &str) -> String {
-    let text = read(page);
-    let section = text.split("\n## ").find(|section| section.lines().next() == Some(heading));
-    let block = section.and_then(|section| blocks(section).into_iter().next());
-    block.unwrap_or_else(|| panic!("{page} has no commands under `{heading}`"))
-}
-
-fn read(page: &str) -> String {
-    let file: PathBuf = binary::workspace_root().join("docs").join(page);
-    std::fs::read_to_string(file).expect("the page can be read")
-}
-
-fn blocks(text: &str) -> Vec<String> {
-    text.split("\n```sh\n").skip(1).map(|rest| rest.split("\n```").next().unwrap_or_default().to_owned()).collect()
+fn put_package(host: &BootedHost, package: &Path) {
+    let name = package.file_name().unwrap_or_default().to_string_lossy();
+    host.must("rm -f ~/mainstay_*.deb");
+    host.put(package, &format!("~/{name}"));
 }
