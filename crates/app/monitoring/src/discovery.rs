@@ -32,7 +32,8 @@ pub fn document(
         expected.iter().map(|process| (process.clone(), None)).collect();
     for listing in listings {
         let process = (listing.identity.role, listing.identity.name.clone());
-        if !listing.status.is_final() || expected.contains(&process) {
+        // A dead host stays listed as unreachable after its removal.
+        if listing.status == names::Status::Alive || expected.contains(&process) {
             processes.insert(process, Some(listing.as_ref()));
         }
     }

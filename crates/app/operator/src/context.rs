@@ -19,6 +19,7 @@ use tonic::Status;
 
 use crate::fencing::FencePrograms;
 use crate::forecast_cache::ForecastCache;
+use crate::membership::omit_removed;
 use crate::peer_clocks::PeerClocks;
 use crate::reports::RetainedAnswers;
 
@@ -122,7 +123,7 @@ impl Operator {
 impl Context {
     /// All other processes of the cell that may respond.
     pub(crate) fn others(&self) -> Vec<Target> {
-        let listed = self.directory.all();
+        let listed = omit_removed(&self.view, self.directory.all());
         let others = listed.iter().filter(|listing| listing.identity != self.own && !listing.status.is_final());
         others.filter_map(|listing| listing.target()).collect()
     }

@@ -24,6 +24,7 @@ mod load;
 mod load_balancers;
 mod lookup;
 pub mod maintenance;
+mod membership;
 mod nodes;
 mod operations;
 mod overload;

@@ -152,7 +152,8 @@ async fn schedulers<T: Send + 'static>(
     context: &Context,
     ask: impl Fn(Client) -> BoxFuture<'static, Result<T, Status>>,
 ) -> (BTreeMap<String, T>, Vec<String>) {
-    let listed = context.directory.of(Role::Scheduler).into_iter().filter(|listing| !listing.status.is_final());
+    let schedulers = crate::membership::omit_removed(&context.view, context.directory.of(Role::Scheduler));
+    let listed = schedulers.into_iter().filter(|listing| !listing.status.is_final());
     let asked = listed.filter_map(|listing| {
         let is_own = listing.identity == context.own;
         let target = if is_own { Target::any(Role::Scheduler) } else { listing.target()? };

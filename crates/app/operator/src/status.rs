@@ -69,7 +69,7 @@ impl Operator {
 
     /// The processes that belong to the cell, running or not, until they are removed.
     pub fn expected_processes(&self) -> BTreeSet<(Role, String)> {
-        self.0.view.peek(absent::expected)
+        self.0.view.peek(crate::membership::list_expected)
     }
 
     /// Logs each process that becomes unreachable, for as long as this one runs.
@@ -96,7 +96,7 @@ pub(crate) async fn of(context: &Context) -> wire::GetStatusResponse {
         ..process.to_wire(&context.own)
     };
     // The listing of a removed process lingers.
-    let expected = context.view.peek(absent::expected);
+    let expected = context.view.peek(crate::membership::list_expected);
     let belongs = |listing: &names::Listing| {
         listing.status == names::Status::Alive
             || expected.contains(&(listing.identity.role, listing.identity.name.clone()))

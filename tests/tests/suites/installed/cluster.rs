@@ -177,3 +177,17 @@ fn hosts_join_concurrently_and_one_leaves() {
     let status = first.must("mainstay status --wait 3m");
     assert!(status.contains("nodes 2 of 2 up") && status.contains("[etcd-two-voters]"), "{status}");
 }
+
+/// The host stays silent, so liveness never gets the proof that its processes are dead.
+#[test]
+fn removed_first_host_is_no_longer_expected() {
+    let mut site = Site::with_packages(48, Release::BookwormNode, &CONTROL);
+    site.follow("operator/cluster.md", "Form the cluster");
+    site.lose_host("c1");
+    let survivor = site.host("c2");
+    survivor.must("mainstay host remove c1 --powered-off");
+    survivor.must("mainstay status --wait 2m");
+    let plan = survivor.must("mainstay shutdown --plan");
+    assert!(plan.contains("control/c3") && !plan.contains("/c1"), "{plan}");
+    survivor.must("mainstay keys rotate secrets; mainstay keys rotate ca; mainstay audit log verify");
+}

@@ -19,7 +19,7 @@ use world::os::OsHost;
 
 use super::args::shutdown::ShutdownArgs;
 use super::client::{self, Operator, call_error};
-use super::{names, stdout};
+use super::{ask, names, stdout};
 use crate::home::{self, Home};
 
 const ANSWER_WAIT_MAX: Duration = Duration::from_secs(60);
@@ -138,6 +138,13 @@ impl Shutdown {
     async fn list_stages(&self) -> anyhow::Result<[Vec<Listing>; 2]> {
         let mut processes = names::list(&self.world, &self.home, None).await?;
         processes.retain(|process| !process.status.is_final());
+        if !processes.iter().all(Listing::takes_calls) {
+            // A dead host stays listed as unreachable after its removal. The status omits it.
+            let status =
+                Box::pin(ask::status::fetch(&self.world, &self.home, &self.operator, &self.coordinator)).await?;
+            let members: BTreeSet<String> = status.processes.into_iter().map(|process| process.identity).collect();
+            processes.retain(|process| process.takes_calls() || members.contains(&process.identity.to_string()));
+        }
         let control: BTreeSet<String> =
             processes.iter().filter(|it| it.identity.role != Role::Agent).map(|it| it.machine.clone()).collect();
         Ok(processes.into_iter().partition::<Vec<_>, _>(|process| !control.contains(&process.machine)).into())

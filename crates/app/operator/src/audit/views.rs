@@ -13,6 +13,7 @@ use store_remote::views::{compare_local, compare_remote};
 use telemetry::Cx;
 
 use crate::context::Context;
+use crate::membership::omit_removed;
 
 /// The roles whose processes have a view.
 const ROLES: [Role; 4] = [Role::Store, Role::Api, Role::Coordinator, Role::Scheduler];
@@ -32,7 +33,7 @@ pub(super) enum ViewOutcome {
 pub(super) async fn compare_all(context: &Context, cx: &Cx) -> BTreeMap<String, ViewOutcome> {
     // The rest of the audit needs time too, also if a process hangs.
     let cx = cx.with_timeout(cx.left() / 2);
-    let mut others = context.directory.all();
+    let mut others = omit_removed(&context.view, context.directory.all());
     let mut unlisted = Vec::from_iter(context.view.peek(upgrade::control_processes));
     unlisted.retain(|process| {
         may_have_view(process) && others.iter().all(|listing| listing.identity.to_string() != *process)

@@ -3,7 +3,7 @@
 //! The store knows them: members, enrolled nodes, and every control process that has run. So a process stays missing across
 //! restarts and restores, and after a clean stop, until an operator removes it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use members::Member;
 use names::Status;
@@ -17,19 +17,7 @@ use volumes::volume::BY_HOST;
 
 use super::processes::Process;
 use crate::context::Detail;
-
-/// The processes that belong to the cell.
-pub(super) fn expected(reader: &Reader<'_>) -> BTreeSet<(Role, String)> {
-    let parse = |identity: String| {
-        let (role, name) = identity.split_once('/')?;
-        Some((role.parse::<Role>().ok()?, name.to_owned()))
-    };
-    let control = upgrade::control_processes(reader).into_iter().filter_map(parse);
-    let members = reader.all::<Member>().flatten().map(|(member, _)| (member.role, member.name));
-    let nodes = reader.all::<Node>().flatten().filter(|(node, _)| !node.is_retired());
-    let all = control.chain(members).chain(nodes.map(|(node, _)| (Role::Agent, node.name)));
-    all.filter(|(role, _)| *role != Role::Operator).collect()
-}
+use crate::membership::list_expected;
 
 /// One problem for each of them that does not serve.
 pub(super) fn problems(reader: &Reader<'_>, processes: &[Process], detail: Detail) -> Vec<Problem> {
@@ -46,7 +34,7 @@ pub(super) fn problems(reader: &Reader<'_>, processes: &[Process], detail: Detai
         );
         Some(Problem::new(ProblemKind::ControlProcessDown, identity, message))
     };
-    expected(reader).into_iter().filter_map(problem).collect()
+    list_expected(reader).into_iter().filter_map(problem).collect()
 }
 
 /// The state of a process that does not serve, with the evidence.
