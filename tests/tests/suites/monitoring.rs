@@ -57,15 +57,22 @@ impl MonitoredCell {
     }
 }
 
-/// One node is repaired, and the other is removed.
+/// One node is repaired, and the other is removed with its server.
 fn dead_nodes(cell: &mut MonitoredCell) {
+    let admin = cell.site.hosts.admin("first");
+    let mut body = admin.server("lost");
+    body["server"]["availability_zone"] = json!("nova:n3");
+    let server = admin.post("/compute/v2.1/servers", &body).is(202).text("/server/id");
+    admin.reaches(&server, "ACTIVE");
     ["n2", "n3"].into_iter().for_each(|node| cell.site.hosts.kill(node));
     for node in ["n2", "n3"] {
         cell.fires("MainstayNodeDown", &[("node", node)], "node-down");
         cell.fires("MainstayScrapeFailing", &[("process", &format!("agent/{node}"))], "metrics-are-missing");
     }
     cell.site.run("n2");
-    cell.operator(&["node", "remove", "n3"]);
+    cell.operator(&["node", "remove", "n3", "--force"]);
+    cell.fires("MainstayTenantsAffected", &[("kind", "server-lost")], "server-lost");
+    admin.delete(&format!("/compute/v2.1/servers/{server}")).is(204);
     cell.prometheus.has_targets(&PROCESSES, &[]);
 }
 
