@@ -6,7 +6,7 @@ groups:
       - alert: MainstayTenantsAffected
         expr: |
           max by (cell, kind, subject) (
-            mainstay_problem_subjects{kind=~"server-lost|server-down|server-crash-loop|volume-down|router-down|balancer-down"}
+            mainstay_problem_subjects{kind=~"server-lost|server-down|server-crash-loop|volume-down|router-down|balancer-down|port-down"}
           )
         for: 1m
         labels:
@@ -81,7 +81,7 @@ groups:
       - alert: MainstayCriticalProblem
         expr: |
           max by (cell, kind, subject) (
-            mainstay_problem_subjects{severity="critical", kind!~"server-lost|server-down|server-crash-loop|volume-down|router-down|balancer-down|node-down|node-cannot-start-guests|etcd-member-down"}
+            mainstay_problem_subjects{severity="critical", kind!~"server-lost|server-down|server-crash-loop|volume-down|router-down|balancer-down|port-down|node-down|node-cannot-start-guests|etcd-member-down"}
           )
         for: 1m
         labels:

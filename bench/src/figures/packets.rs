@@ -47,6 +47,8 @@ pub async fn measure() -> anyhow::Result<Vec<Row>> {
     rows.extend(pair("two hosts, MTU 1,500", plain, ours::across(1500), bare::across(MTU)).measure().await?);
     let routed = "VXLAN and routes";
     rows.extend(pair("two networks of two hosts", routed, ours::routed(MTU), bare::routed(MTU)).measure().await?);
+    let bridged = "a guest on the host's bridge";
+    rows.extend(pair("provider network", bridged, ours::provider(), bare::provider()).measure().await?);
     let outside = "a host that forwards";
     rows.extend(pair("floating IP, from outside", outside, ours::floating(), bare::from_outside()).measure().await?);
     rows.extend(pair("SNAT, to outside", outside, ours::snat(), bare::to_outside()).measure().await?);

@@ -5,6 +5,7 @@
 
 mod gateways;
 mod tenants;
+mod uplinks;
 
 use std::sync::Arc;
 use std::time::Duration;

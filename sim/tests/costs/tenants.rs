@@ -138,7 +138,7 @@ where
     }
 }
 
-async fn decide<T: Send + 'static>(
+pub(crate) async fn decide<T: Send + 'static>(
     cell: &Cell,
     project: &str,
     change: impl Fn(&mut Plan<'_>) -> Result<T, NetError> + Send + Sync + 'static,

@@ -6,6 +6,7 @@ mod balancer;
 mod failures;
 mod kubernetes;
 mod migration;
+mod provider;
 mod traffic;
 
 use std::time::Duration;

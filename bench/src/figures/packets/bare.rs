@@ -6,6 +6,7 @@ use std::process::{Command, Stdio};
 
 use node_net::lab::hosts::{Hosts, at};
 use node_net::lab::physical::{BRIDGE, Physical, WORLD};
+use node_net::lab::provider::Site;
 use node_net::lab::{Guest, create_wireguard};
 
 use super::traffic::TrafficPath;
@@ -25,7 +26,10 @@ struct Bare {
 
 impl Bare {
     fn new() -> Bare {
-        let hosts = Hosts::new(TAG, &["node-2"]);
+        Bare::on(Hosts::new(TAG, &["node-2"]))
+    }
+
+    fn on(hosts: Hosts) -> Bare {
         let within = [0, 1].map(|host| Guest::within(hosts.host(host), &[]));
         Bare { hosts, within }
     }
@@ -185,4 +189,14 @@ pub fn from_outside() -> TrafficPath {
 pub fn to_outside() -> TrafficPath {
     let (hosts, from, to) = outside();
     TrafficPath { at: IpAddr::V4(WORLD), from, to, _hosts: hosts }
+}
+
+/// From a guest on the host's bridge for the physical network to the site's router.
+pub fn provider() -> TrafficPath {
+    let Site { hosts, router, .. } = Site::new(TAG, 6, &[]);
+    let bare = Bare::on(hosts);
+    bare.bridge(0, super::MTU);
+    bare.ip(0, "link set eth1 master br0");
+    let from = bare.guest(0, super::MTU, "198.19.6", 5);
+    TrafficPath { at: router.v4(), from, to: router, _hosts: bare.hosts }
 }

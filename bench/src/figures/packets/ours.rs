@@ -4,6 +4,7 @@ use std::net::IpAddr;
 
 use node_net::lab::hosts::{Hosts, parts};
 use node_net::lab::physical::{Physical, WORLD, assign_floating_ip, external_address, gateway};
+use node_net::lab::provider::Site;
 use node_net::lab::samples;
 use node_net::lab::topology::Topology;
 
@@ -87,4 +88,11 @@ pub fn snat() -> TrafficPath {
     let (hosts, Physical(to), topology) = with_external_gateway(false);
     let from = topology.guest(&hosts, 0, 0);
     TrafficPath { from, to, at: IpAddr::V4(WORLD), _hosts: hosts }
+}
+
+/// From a guest on a flat provider network to the site's router.
+pub fn provider() -> TrafficPath {
+    let site = Site::new(TAG, 6, &[0]);
+    let [from] = site.start();
+    TrafficPath { at: site.router.v4(), from, to: site.router, _hosts: site.hosts }
 }

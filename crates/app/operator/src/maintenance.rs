@@ -90,16 +90,20 @@ fn planned_balancers(
     directory: &Directory,
     node: &str,
 ) -> Result<Vec<wire::PlannedBalancer>, DecodeError> {
-    let (plan, why) = if balancer_plan::has_destination(reader, node, |other| is_alive(directory, other)) {
-        ("failover", "its open connections end")
-    } else {
-        ("stays", "no other enabled, connected node can run load balancers")
-    };
-    let planned = balancer_plan::on_node(reader, node)?.into_iter().map(|balancer| wire::PlannedBalancer {
-        id: balancer.id.to_string(),
-        name: balancer.common.name,
-        plan: plan.to_owned(),
-        why: why.to_owned(),
+    let planned = balancer_plan::on_node(reader, node)?.into_iter().map(|balancer| {
+        let (plan, why) = if balancer_plan::has_destination(reader, &balancer, |other| is_alive(directory, other)) {
+            ("failover", "its open connections end")
+        } else if balancer_plan::find_required_uplinks(reader, &balancer).is_empty() {
+            ("stays", "no other enabled, connected node can run load balancers")
+        } else {
+            ("stays", "no other enabled, connected node can run it on its provider networks")
+        };
+        wire::PlannedBalancer {
+            id: balancer.id.to_string(),
+            name: balancer.common.name,
+            plan: plan.to_owned(),
+            why: why.to_owned(),
+        }
     });
     Ok(planned.collect())
 }

@@ -3,6 +3,7 @@
 
 mod endpoint;
 mod hosts;
+mod site;
 #[cfg(test)]
 mod tests;
 
@@ -70,15 +71,23 @@ fn tries(
     apart: &impl Fn(&str, &str) -> Option<String>,
     pairs: &mut BTreeSet<(PortLocation, PortLocation)>,
 ) -> Result<Vec<wire::Reach>, NetError> {
+    if let Some(peer) = from.site_address {
+        return site::try_ports(reader, to, End::To, peer, traffic, pairs);
+    }
+    if let Some(peer) = to.site_address {
+        return site::try_ports(reader, from, End::From, peer, traffic, pairs);
+    }
     let mut tries = Vec::new();
-    for (port, target) in to.targets() {
+    for (port, target) in to.targets(reader)? {
         let traffic = traffic.unwrap_or(Traffic::ping(target.is_ipv6()));
         let mut best: Option<(IpAddr, &Port, Reach)> = None;
         for sender in from.senders(reader, target)? {
             let Some(source) = reach::source(reader, sender, target)? else { continue };
-            let found = reach::ask(reader, (sender, source), (port, target), traffic, apart)?;
+            let route = reach::find_route(reader, sender, source, port, target)?.ok();
+            let gap = route.map(|route| site::find_gap(reader, sender, port, route.path, apart)).transpose()?.flatten();
+            let found = reach::ask(reader, (sender, source), (port, target), traffic, |_, _| gap.clone())?;
             if best.as_ref().is_none_or(|(.., known)| progress(&found) > progress(known)) {
-                best = Some((source, sender, found));
+                best = Some((route.map_or(source, |route| route.source), sender, found));
             }
         }
         let Some((source, sender, found)) = best else {
@@ -90,24 +99,12 @@ fn tries(
             });
             continue;
         };
-        let mut result = wire::Reach {
-            source: source.to_string(),
-            target: target.to_string(),
-            reached: matches!(found, Reach::Yes { .. }),
-            because: explain(reader, (sender, source), (port, target), &found)?,
-            stopped_by_tenants: !matches!(found, Reach::Yes { .. } | Reach::No(Obstacle::OtherHost(_))),
-        };
-        if result.reached
-            && let Some(tree) = &to.balancer
-            && let Some(verdict) = balancers::reach::verdict(reader, tree, source, traffic)?
-        {
-            (result.reached, result.stopped_by_tenants) = (verdict.is_served, !verdict.is_served);
-            result.because.push(verdict.reason);
-        }
-        result.because.extend([sender, port].into_iter().filter_map(|port| {
-            let Subport { parent, vlan, .. } = port.subport()?;
-            Some(format!("port {} is a subport: its guest must use VLAN {vlan} on the NIC of port {parent}", port.id))
-        }));
+        let because = explain(reader, (sender, source), (port, target), &found)?;
+        let result = Attempt { source, target, traffic, found, because }.conclude(
+            reader,
+            to.balancer.as_ref(),
+            &[sender, port],
+        )?;
         if result.reached {
             pairs.extend(PortLocation::of(reader, sender)?.zip(PortLocation::of(reader, port)?));
         }
@@ -115,6 +112,51 @@ fn tries(
         tries.extend(forwarded(reader, from, (port, target), traffic)?);
     }
     Ok(tries)
+}
+
+/// The oracle's verdict for one pair of addresses.
+struct Attempt {
+    source: IpAddr,
+    target: IpAddr,
+    traffic: Traffic,
+    found: Reach,
+    because: Vec<String>,
+}
+
+impl Attempt {
+    /// Adds the verdict of the destination's `balancer`, and the conditions that the guests of `ports` must meet.
+    fn conclude(
+        self,
+        reader: &Reader<'_>,
+        balancer: Option<&balancers::BalancerTree>,
+        ports: &[&Port],
+    ) -> Result<wire::Reach, NetError> {
+        let Attempt { source, target, traffic, found, because } = self;
+        let mut result = wire::Reach {
+            source: source.to_string(),
+            target: target.to_string(),
+            reached: matches!(found, Reach::Yes { .. }),
+            because,
+            stopped_by_tenants: !matches!(found, Reach::Yes { .. } | Reach::No(Obstacle::OtherHost(_))),
+        };
+        if result.reached
+            && let Some(tree) = balancer
+            && let Some(verdict) = balancers::reach::verdict(reader, tree, source, traffic)?
+        {
+            (result.reached, result.stopped_by_tenants) = (verdict.is_served, !verdict.is_served);
+            result.because.push(verdict.reason);
+        }
+        result.because.extend(ports.iter().filter_map(|port| {
+            let Subport { parent, vlan, .. } = port.subport()?;
+            Some(format!("port {} is a subport: its guest must use VLAN {vlan} on the NIC of port {parent}", port.id))
+        }));
+        if let Some(unknown) = [source, target].into_iter().find(IpAddr::is_unspecified) {
+            result.because.push(format!(
+                "{unknown} stands for an address from the site, so rules for its range were not counted"
+            ));
+        }
+        Ok(result)
+    }
 }
 
 /// The result for each floating IP that forwards `traffic` to the address `fixed` of the port `to`.
@@ -176,6 +218,10 @@ fn explain(
             let router = |id| Ok::<_, NetError>(named(reader.get::<Router>(&id)?.map(|(it, _)| it.standard.name), &id));
             let path = match path {
                 TrafficPath::Direct => "they share a network".to_owned(),
+                TrafficPath::Site => site::SITE_PATH.to_owned(),
+                TrafficPath::Gateway(id) => {
+                    format!("the router {} sends it to the site's network, from {source}", router(*id)?)
+                }
                 TrafficPath::Routed { there, back } if there == back => {
                     format!("the router {} joins their networks", router(*there)?)
                 }

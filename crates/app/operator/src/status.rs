@@ -13,6 +13,7 @@ mod log;
 mod node_problems;
 mod pools;
 mod processes;
+mod provider_networks;
 mod settings;
 mod tenants;
 mod virtual_ip;
@@ -116,6 +117,7 @@ pub(crate) async fn of(context: &Context) -> wire::GetStatusResponse {
         ProblemKind::GuestQemuOutdated,
         ProblemKind::GuestPanicked,
         ProblemKind::AutoRestartOff,
+        ProblemKind::ProviderNetworkPending,
     ];
     let listed = problems.iter().filter(|problem| !unlisted.contains(&problem.kind));
     wire::GetStatusResponse {
@@ -190,6 +192,7 @@ async fn collect(context: &Context, detail: Detail) -> Findings {
     let nodes: Vec<placement::Node> =
         context.view.peek(|reader| reader.all().flatten().map(|(node, _)| node).collect());
     problems.extend(context.view.peek(|reader| settings::all(reader, &context.settings, &nodes)));
+    problems.extend(context.view.peek(provider_networks::find_pending));
     problems.extend(tenants::all(context, &nodes, &problems));
     problems.sort_by(|one, other| rank(one).cmp(&rank(other)));
 

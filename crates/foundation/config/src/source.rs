@@ -8,7 +8,7 @@ use store::{DecodeError, Reader, Record, Revision, Txn, View};
 use crate::document::{Document, Slot, StoredValue, understand};
 use crate::key::{FromValue, Key, Spec};
 use crate::keys;
-use crate::scope::Scope;
+use crate::scope::{ConfigLocation, Scope};
 use crate::stored::{Change, Head, ValueRecord};
 
 /// All values and revoked keys in the state that `reader` shows. A record that this release cannot read is left out, and stays
@@ -33,6 +33,23 @@ pub fn values_anywhere<T: FromValue>(reader: &Reader<'_>, key: &Key<T>) -> Vec<T
     let of_key = values.iter().filter(|(slot, _)| slot.key == key.spec().name);
     let understood = of_key.filter_map(|(slot, configured)| understand(slot, configured).ok());
     understood.filter_map(|(_, value)| T::from_value(&value)).collect()
+}
+
+/// The value of `key` at `location`, in the state that `reader` shows. Reads only the scopes that cover the location.
+pub fn value_at<T: FromValue>(reader: &Reader<'_>, key: &Key<T>, location: &ConfigLocation) -> T {
+    let spec = key.spec();
+    let configured = location.scopes().find_map(|scope| {
+        let (set, _) = reader.get::<ValueRecord>(&Slot { key: spec.name.to_owned(), scope }).ok()??;
+        understand(&set.slot, &set.configured).ok().map(|(_, value)| value)
+    });
+    T::from_value(&configured.unwrap_or_else(|| spec.default()))
+        .expect("a key's shape produces only values of its type")
+}
+
+/// Whether the store's key `stored` holds a value of `spec`, at any scope.
+pub fn is_value_of(stored: &store::Key, spec: &Spec) -> bool {
+    let slot = stored.as_bytes().strip_prefix(VALUES_TABLE.as_bytes());
+    slot.and_then(|slot| slot.strip_prefix(spec.name.as_bytes())).is_some_and(|scope| scope.starts_with(b"@"))
 }
 
 /// The value of an integer key that can only be set for the whole cell, in the state that `reader` shows. For limits that

@@ -156,6 +156,11 @@ impl FakeMachine {
         self.inner.lock().guests.on_node(node)
     }
 
+    /// The bridge to which `node` has connected a provider network.
+    pub fn uplink_bridge(&self, node: &str, network: NetworkId) -> Option<String> {
+        self.networks.lock().bridge(node, network)
+    }
+
     /// The networks on `node`, with the ports that each has there.
     pub fn networks(&self, node: &str) -> BTreeMap<NetworkId, Arc<[PortId]>> {
         self.networks.lock().ports(node)

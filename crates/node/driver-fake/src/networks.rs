@@ -11,6 +11,8 @@ struct FakeNetwork {
     ports: Option<SharedVec<Arc<PortState>>>,
     groups: Vec<Arc<GroupState>>,
     locations: Option<PortTable>,
+    /// The bridge of its uplink.
+    bridge: Option<String>,
 }
 
 #[derive(Default)]
@@ -39,6 +41,7 @@ impl Networks {
         }
         let network = host.networks.entry(state.spec.id).or_default();
         network.ports = Some(state.ports.clone());
+        network.bridge = state.spec.uplink.as_ref().map(|uplink| uplink.bridge.clone());
         network.groups = state.groups.values().cloned().collect();
         // The previous locations stay until new ones are received.
         network.locations = state.remote.locations.clone().or(network.locations.take());
@@ -85,6 +88,10 @@ impl Networks {
             Some((*id, ports.into()))
         });
         ports.collect()
+    }
+
+    pub(crate) fn bridge(&self, node: &str, network: NetworkId) -> Option<String> {
+        self.get(node, network)?.bridge.clone()
     }
 
     pub(crate) fn locations(&self, node: &str, network: NetworkId) -> Option<PortTable> {

@@ -63,8 +63,8 @@ pub(crate) fn adverts(plan: &Plan<'_>) -> Vec<Advert> {
         let (from, router) = match plan.gateway(subnet) {
             Some(Gateway::Interface(_, interface)) => (interface.mac, true),
             Some(Gateway::Bridge(_)) => (plan.bridge_mac, true),
-            // A guest that is the gateway advertises itself.
-            Some(Gateway::Guest(_)) | None => (plan.bridge_mac, false),
+            // A guest or the site's router advertises itself.
+            Some(Gateway::Guest | Gateway::Site) | None => (plan.bridge_mac, false),
         };
         let dns = subnet.dns.iter().filter_map(|server| match server {
             IpAddr::V6(server) => Some(*server),
@@ -162,6 +162,14 @@ pub(crate) fn host_announcement(mac: Mac, address: IpAddr) -> Vec<u8> {
     announcement_with(OVERRIDE_FLAG, mac, address)
 }
 
+/// The frame from which switches learn the location of a MAC address. As in QEMU it is a RARP request, which needs no
+/// IP address.
+pub(crate) fn location_announcement(mac: Mac) -> Vec<u8> {
+    let mac = &mac.0[..];
+    let kind = [0x80, 0x35, 0, 1, 8, 0, 6, 4, 0, 3];
+    [&[0xff; 6], mac, &kind, mac, &[0; 4], mac, &[0; 22]].concat()
+}
+
 fn announcement_with(flags: u8, mac: Mac, address: IpAddr) -> Vec<u8> {
     match address {
         IpAddr::V4(address) => GratuitousArp { mac, address }.frame(),
@@ -186,7 +194,7 @@ pub(crate) fn gateways(plan: &Plan<'_>) -> Vec<GratuitousArp> {
     let of_subnet = |gateway| match gateway {
         Gateway::Bridge(IpAddr::V4(address)) => Some(GratuitousArp { mac: plan.bridge_mac, address }),
         Gateway::Interface(IpAddr::V4(address), interface) => Some(GratuitousArp { mac: interface.mac, address }),
-        Gateway::Bridge(IpAddr::V6(_)) | Gateway::Interface(IpAddr::V6(_), _) | Gateway::Guest(_) => None,
+        Gateway::Bridge(IpAddr::V6(_)) | Gateway::Interface(IpAddr::V6(_), _) | Gateway::Guest | Gateway::Site => None,
     };
     plan.spec.subnets.iter().filter_map(|subnet| plan.gateway(subnet)).filter_map(of_subnet).collect()
 }

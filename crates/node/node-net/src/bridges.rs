@@ -20,7 +20,9 @@ const RTMGRP_LINK: u32 = 1;
 pub(crate) struct HostDevices {
     /// The bridges that are up, each with its ifindex, which reveals a replacement.
     pub(crate) bridges: BTreeMap<String, u32>,
-    /// The uplinks of routers that have lost their bridge.
+    /// Their MTUs, which limit those of provider networks.
+    bridge_mtus: Vec<u32>,
+    /// The uplinks of routers and networks that have lost their bridge.
     detached_uplinks: BTreeSet<String>,
     pub(crate) is_tunnel_up: bool,
 }
@@ -33,6 +35,7 @@ impl HostDevices {
         let detached =
             links.iter().filter(|(name, link)| tag.owns_link(name) && link.alias.is_some() && link.master.is_none());
         Ok(HostDevices {
+            bridge_mtus: bridges.clone().map(|(_, link)| link.mtu).collect(),
             bridges: bridges.map(|(name, link)| (name.clone(), link.index)).collect(),
             detached_uplinks: detached.map(|(name, _)| name.clone()).collect(),
             is_tunnel_up: links.get(&tag.tunnel()).is_some_and(|link| link.up),

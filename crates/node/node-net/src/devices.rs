@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use driver::PortId;
-use ipnet::IpNet;
+use ipnet::{IpNet, Ipv4Net};
 
 use crate::names::BRIDGE;
 use crate::plan::{Interface, Plan};
@@ -94,6 +94,10 @@ pub(crate) fn addresses<'a>(
 pub(crate) fn routes(plan: &Plan<'_>, v6: bool, found: &[Route]) -> Vec<Change<'static>> {
     if v6 && !has_ipv6() {
         return Vec::new();
+    }
+    if plan.spec.has_site_addresses() && !v6 {
+        // A guest may have any address. Over IPv6 it reaches the node from a link-local one.
+        return direct_routes(BRIDGE, Verb::Replace, found, &BTreeSet::from([IpNet::V4(Ipv4Net::default())]));
     }
     let cidrs = plan.spec.subnets.iter().map(|subnet| subnet.cidr).filter(|cidr| (cidr.max_prefix_len() == 128) == v6);
     direct_routes(BRIDGE, Verb::Replace, found, &cidrs.map(|cidr| cidr.trunc()).collect())

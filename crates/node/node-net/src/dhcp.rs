@@ -31,6 +31,8 @@ pub(crate) struct Lease {
     pub(crate) mac: Mac,
     pub(crate) address: Ipv4Net,
     pub(crate) gateway: Option<Ipv4Addr>,
+    /// Whether the gateway is the site's router, on which metadata and DNS must not depend.
+    pub(crate) has_site_gateway: bool,
     pub(crate) dns: Vec<Ipv4Addr>,
     pub(crate) routes: Vec<(Ipv4Net, Ipv4Addr)>,
     pub(crate) mtu: u16,
@@ -48,11 +50,8 @@ impl Lease {
             let IpNet::V4(address) = address else { return None };
             let mut subnets = plan.spec.subnets.iter().filter(|subnet| subnet.dhcp);
             let subnet = subnets.find(|subnet| subnet.cidr.contains(&IpAddr::V4(address.addr())))?;
-            let gateway = plan.gateway(subnet).map(|gateway| match gateway {
-                Gateway::Bridge(address) | Gateway::Interface(address, _) | Gateway::Guest(address) => address,
-            });
             // The gateway itself has no gateway in its own subnet.
-            let gateway = gateway.and_then(v4).filter(|gateway| *gateway != address.addr());
+            let gateway = subnet.gateway.and_then(v4).filter(|gateway| *gateway != address.addr());
             let routes = subnet.routes.iter().filter_map(|(range, hop)| match range {
                 IpNet::V4(range) => v4(*hop).map(|hop| (*range, hop)),
                 IpNet::V6(_) => None,
@@ -74,6 +73,7 @@ impl Lease {
                 mac: port.mac,
                 address: *address,
                 gateway,
+                has_site_gateway: matches!(plan.gateway(subnet), Some(Gateway::Site)),
                 dns,
                 routes: on_link.chain(routes).collect(),
                 mtu: plan.spec.mtu,
@@ -165,7 +165,8 @@ fn complete(lease: &Lease, reply: packet::Reply) -> Vec<u8> {
 
 /// The classless routes. A guest that reads them ignores option 3, so the default route is among them.
 fn routes(lease: &Lease) -> Vec<u8> {
-    let metadata = (Ipv4Net::from(METADATA), lease.gateway.unwrap_or(Ipv4Addr::UNSPECIFIED));
+    let metadata_hop = lease.gateway.filter(|_| !lease.has_site_gateway);
+    let metadata = (Ipv4Net::from(METADATA), metadata_hop.unwrap_or(Ipv4Addr::UNSPECIFIED));
     let set = lease.options.iter().find(|option| option.code == ROUTER).and_then(|router| router.value.first_chunk());
     let default = set.map(|address: &[u8; 4]| Ipv4Addr::from(*address)).or(lease.gateway);
     let default = default.map(|gateway| (Ipv4Net::default(), gateway));

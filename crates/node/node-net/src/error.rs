@@ -42,6 +42,14 @@ pub enum NetError {
         /// The cause and the fix.
         reason: String,
     },
+    /// A provider network cannot be connected to its physical network.
+    #[error("provider network {network} is disconnected: {cause}")]
+    NoUplink {
+        /// The network.
+        network: NetworkId,
+        /// The cause and the fix.
+        cause: String,
+    },
     /// The host already has another route to this range.
     #[error(
         "the host cannot reach network {network}: its range {range} overlaps the host's own route to {route}; give the network another range"
@@ -86,6 +94,7 @@ impl From<NetError> for DriverError {
             NetError::Description { .. }
             | NetError::Config(_)
             | NetError::NoTrunks { .. }
+            | NetError::NoUplink { .. }
             | NetError::HostRange { .. } => DriverError::refused(text),
             NetError::UnknownPort { .. } | NetError::Busy { .. } | NetError::Tool { .. } | NetError::Io { .. } => {
                 DriverError::failed(text)

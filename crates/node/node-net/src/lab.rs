@@ -8,6 +8,7 @@
 //! - [`hosts`]: several hosts on one L2 segment, each with an agent
 //! - [`topology`]: networks on several hosts, joined by a router
 //! - [`physical`]: the external network and the internet behind it
+//! - [`provider`]: a provider network on that physical network
 //! - [`samples`]: sample network descriptions
 //! - [`services`]: DHCP, DNS and metadata for one port, without sockets and without root
 //!
@@ -20,6 +21,7 @@ pub mod clients;
 pub mod guest;
 pub mod hosts;
 pub mod physical;
+pub mod provider;
 pub mod samples;
 pub mod services;
 pub mod topology;

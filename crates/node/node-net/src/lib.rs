@@ -19,6 +19,8 @@
 //! those nodes may send (`guard.rs`). Routers are distributed too (`router.rs`). A port's tracked connections migrate
 //! with it (`node/connections.rs`). A port's bandwidth limits are queues on its tap (`shaping.rs`).
 //!
+//! A provider network has an uplink to a bridge of the host instead of the VXLAN device (`node/uplink.rs`).
+//!
 //! A subport of a trunk is a VLAN device on its parent's tap, which serves as a tap in its own network (`subports.rs`).
 //!
 //! A load balancer is a namespace too, with a veth pair for each of its ports (`node/balancers.rs`).
@@ -53,6 +55,7 @@ mod nft;
 mod node;
 mod overlay;
 mod paths;
+mod physical_link;
 mod plan;
 mod programs;
 mod router;

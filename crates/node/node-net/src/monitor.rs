@@ -8,6 +8,7 @@ use std::sync::{Arc, Weak};
 use std::task::Poll;
 use std::time::Duration;
 
+use driver::network::Uplink;
 use driver::{DriverError, NetworkId};
 use parking_lot::Mutex;
 use socket2::Socket;
@@ -42,6 +43,7 @@ struct MonitoredNetwork {
     failures: u32,
     /// Why its description cannot be applied.
     error: Option<String>,
+    uplink: Option<Uplink>,
 }
 
 impl Monitor {
@@ -67,6 +69,16 @@ impl Monitor {
             network.failures = 0;
             network.error = None;
             // Inspections have skipped it meanwhile.
+            network.wake.send_replace(());
+        }
+    }
+
+    /// Inspects a network whose uplink has changed. If the bridge is missing, no device announces that.
+    pub(crate) fn set_uplink(&self, id: NetworkId, uplink: Option<&Uplink>) {
+        if let Some(network) = self.networks.lock().get_mut(&id)
+            && network.uplink.as_ref() != uplink
+        {
+            network.uplink = uplink.cloned();
             network.wake.send_replace(());
         }
     }
@@ -101,7 +113,7 @@ impl Monitor {
         };
         let problems = Arc::clone(&task.problems);
         self.world.spawn("network monitor", task.run(wake.subscribe()));
-        MonitoredNetwork { wake, problems, failures: 0, error: None }
+        MonitoredNetwork { wake, problems, failures: 0, error: None, uplink: None }
     }
 }
 

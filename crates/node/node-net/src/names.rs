@@ -15,6 +15,8 @@ pub(crate) const BRIDGE: &str = "br0";
 pub(crate) const HOST_LINK: &str = "host0";
 /// The VXLAN device in a network's namespace.
 pub(crate) const OVERLAY: &str = "vx0";
+/// The device in a provider network's namespace that connects it to the physical network.
+pub(crate) const UPLINK: &str = "up0";
 /// The VXLAN device in a router's namespace.
 pub(crate) const ROUTER_OVERLAY: &str = "vxr";
 /// The external gateway device in a router's namespace.
@@ -167,11 +169,11 @@ impl Tag {
         }
     }
 
-    /// The host-bridge end of a router's external gateway link.
-    pub(crate) fn uplink(&self, router: &str) -> String {
+    /// The host's end of the link between a physical network and the router or provider network with this id.
+    pub(crate) fn uplink(&self, owner: &str) -> String {
         match &self.node {
-            None => format!("mso{}{:08x}", self.cell, hash(router.as_bytes()) & 0xffff_ffff),
-            Some(_) => format!("msp{}{}", short(&[router.as_bytes()]), self.shared_suffix()),
+            None => format!("mso{}{:08x}", self.cell, hash(owner.as_bytes()) & 0xffff_ffff),
+            Some(_) => format!("msp{}{}", short(&[owner.as_bytes()]), self.shared_suffix()),
         }
     }
 
@@ -262,6 +264,19 @@ pub(crate) fn router_node_mac(router: &str, device: &str, node_index: u16) -> Ma
     let sum = hash(&[router.as_bytes(), b".", device.as_bytes(), b".", &node_index.to_be_bytes()].concat());
     let [.., a, b, c, d, e] = (sum ^ sum >> 32).to_be_bytes();
     Mac([0x02, a, b, c, d, e])
+}
+
+/// The MAC address from which a node itself sends into a provider network.
+pub(crate) fn uplink_mac(network: NetworkId, node: &str) -> Mac {
+    router_node_mac(&network.to_string(), node, 0)
+}
+
+/// The number that represents a port in conntrack marks. Unlike its index, it is the same in every process.
+pub(crate) fn conntrack_key(port: PortId) -> u16 {
+    let sum = hash(port.as_uuid().as_bytes());
+    let [.., high, low] = (sum ^ sum >> 32).to_be_bytes();
+    // 0 is no port, and 1 is `MIGRATED_INBOUND`.
+    u16::from_be_bytes([high, low]).max(2)
 }
 
 /// A 16-digit hash of a text.

@@ -180,7 +180,13 @@ impl Network for NodeNetwork {
         let result = self.on("create a network", move |node| node.ensure(&wanted)).await;
         self.monitor.register(network.spec.id, &result);
         result?;
-        self.paths.register(self.world.now(), network);
+        self.monitor.set_uplink(network.spec.id, network.spec.uplink.as_ref());
+        if network.spec.uplink.is_some() {
+            // Its frames do not cross the underlay.
+            self.paths.unregister(network.spec.id);
+        } else {
+            self.paths.register(self.world.now(), network);
+        }
         Ok(())
     }
 

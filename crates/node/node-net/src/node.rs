@@ -2,11 +2,13 @@
 
 mod balancers;
 mod connections;
+mod port_fencing;
 mod remote;
 mod repair;
 mod taps;
 mod traffic;
 mod trunks;
+mod uplink;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -56,6 +58,8 @@ struct Network {
     is_synced: bool,
     /// Whether a repair has begun and not succeeded.
     is_repairing: bool,
+    /// Whether its uplink was connected since the last inspection.
+    has_new_uplink: bool,
     /// The ports whose tap a guest had open when it was last seen.
     open_taps: BTreeSet<PortId>,
     numbers: BTreeMap<PortId, Index>,
@@ -230,7 +234,10 @@ impl NodeNet {
             changes.extend(devices::routes(plan, ipv6, &routes));
         }
         rtnetlink::apply(Some(&namespace), &changes)?;
+        // In this order, the bridge never has both an uplink and an overlay.
+        self.remove_former_uplink(plan, &found)?;
         self.ensure_overlay(&mut network.fdb, plan, &namespace, &found)?;
+        self.ensure_uplink(network, plan, &found)?;
         self.routers.ensure(&self.agent(), &namespace, plan, &found)?;
         host::ensure(&self.tag, &namespace, plan)?;
         self.serve(network, plan, &namespace)?;

@@ -101,9 +101,9 @@ impl Fdb {
 pub(crate) fn ensure_device(namespace: &str, plan: &Plan<'_>, found: &Links) -> Result<bool, NetError> {
     let remote = plan.remote;
     let existing = found.get(OVERLAY);
-    let wanted = plan.spec.segment.zip(remote.underlay.own).map(|(id, local)| Vxlan { id, local });
+    let wanted = plan.spec.overlay_segment().zip(remote.underlay.own).map(|(id, local)| Vxlan { id, local });
     let Some(wanted) = wanted else {
-        let is_described = remote.underlay.revision > 0 || plan.spec.segment.is_none();
+        let is_described = remote.underlay.revision > 0 || plan.spec.overlay_segment().is_none();
         if existing.is_some() && is_described {
             rtnetlink::apply(Some(namespace), &[Change::DeleteLink(OVERLAY)])?;
         }

@@ -26,7 +26,7 @@ pub(crate) type Index = u16;
 
 /// The number that represents router interfaces in marks.
 pub(crate) const INTERFACES: Index = 1;
-/// The number that represents other nodes in marks.
+/// The number that represents other nodes and the physical network in marks.
 pub(crate) const REMOTE: Index = 2;
 /// The lowest number of a port.
 pub(crate) const PORTS: Index = 3;
@@ -68,7 +68,9 @@ pub(crate) enum Gateway<'p> {
     /// A router interface.
     Interface(IpAddr, &'p Interface),
     /// A guest on this node, whose port has the address.
-    Guest(IpAddr),
+    Guest,
+    /// A router that the uplink reaches.
+    Site,
 }
 
 impl<'a> Plan<'a> {
@@ -119,6 +121,11 @@ impl<'a> Plan<'a> {
         self.spec.mtu.max(SMALLEST_DEVICE_MTU)
     }
 
+    /// The only device through which frames of the network enter and leave this node, if there is one.
+    pub(crate) fn remote_device(&self) -> Option<&'static str> {
+        if self.spec.uplink.is_some() { Some(names::UPLINK) } else { self.spec.segment.map(|_| names::OVERLAY) }
+    }
+
     /// The owner of `subnet`'s gateway, if it has one.
     pub(crate) fn gateway(&self, subnet: &Subnet) -> Option<Gateway<'_>> {
         let address = subnet.gateway?;
@@ -127,7 +134,8 @@ impl<'a> Plan<'a> {
         let has_guest = || self.ports.iter().any(|port| port.state.addresses.iter().any(is_it));
         Some(match interface {
             Some(interface) => Gateway::Interface(address, interface),
-            None if has_guest() => Gateway::Guest(address),
+            None if has_guest() => Gateway::Guest,
+            None if self.spec.uplink.is_some() => Gateway::Site,
             None => Gateway::Bridge(address),
         })
     }
@@ -136,7 +144,7 @@ impl<'a> Plan<'a> {
     pub(crate) fn host_source_address(&self, subnet: &Subnet) -> IpAddr {
         let own = match self.gateway(subnet) {
             Some(Gateway::Bridge(address)) => Some(address),
-            Some(Gateway::Interface(..) | Gateway::Guest(_)) | None => None,
+            Some(Gateway::Interface(..) | Gateway::Guest | Gateway::Site) | None => None,
         };
         let on_interface = |address: IpAddr| {
             self.interfaces.iter().flat_map(|interface| &interface.addresses).any(|own| own.addr() == address)
@@ -164,7 +172,7 @@ impl<'a> Plan<'a> {
         for subnet in &self.spec.subnets {
             match self.gateway(subnet) {
                 Some(Gateway::Bridge(address)) => addresses.push(address),
-                Some(Gateway::Interface(..) | Gateway::Guest(_)) | None => {}
+                Some(Gateway::Interface(..) | Gateway::Guest | Gateway::Site) | None => {}
             }
             if self.spec.host_access {
                 addresses.push(self.host_source_address(subnet));

@@ -13,7 +13,7 @@ mod announcer;
 mod blocks;
 mod claims;
 pub(crate) mod connections;
-mod fencing;
+pub(crate) mod fencing;
 mod floating;
 mod forwarding;
 mod interfaces;
@@ -23,7 +23,7 @@ mod redirects;
 mod routes;
 mod shared;
 mod sync;
-mod tables;
+pub(crate) mod tables;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;

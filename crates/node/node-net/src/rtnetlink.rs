@@ -38,6 +38,7 @@ pub(crate) struct Link {
     pub(crate) master: Option<String>,
     pub(crate) alias: Option<String>,
     pub(crate) is_bridge: bool,
+    pub(crate) is_tap: bool,
     /// Whether it is a tap that a process has open.
     pub(crate) is_open_tap: bool,
     /// Its VLAN id, if it is a VLAN device.

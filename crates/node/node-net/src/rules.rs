@@ -26,8 +26,10 @@ mod bridge;
 mod discovery;
 mod filter;
 pub(crate) mod members;
+mod owners;
 mod remote;
 mod stateless;
+mod uplink;
 
 use std::fmt::Write;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};

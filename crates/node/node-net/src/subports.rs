@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::io;
 
+use driver::PortState;
 use driver::trunk::TrunkPeer;
 
 use crate::error::NetError;
@@ -45,7 +46,8 @@ pub(crate) fn remove_stale(namespace: &str, plan: &Plan<'_>, found: &mut Links) 
     let is_wanted = |name: &str, link: &Link| {
         wanted.get(name).is_some_and(|(vlan, alias)| link.vlan == *vlan && link.alias == *alias)
     };
-    let stale = found.iter().filter(|(name, link)| link.vlan.is_some() && !is_wanted(name, link));
+    let stale =
+        found.iter().filter(|(name, link)| link.vlan.is_some() && *name != names::UPLINK && !is_wanted(name, link));
     for name in stale.map(|(name, _)| name.clone()).collect::<Vec<_>>() {
         rtnetlink::apply(Some(namespace), &[Change::DeleteLink(&name)])?;
         found.remove(&name);
@@ -53,10 +55,12 @@ pub(crate) fn remove_stale(namespace: &str, plan: &Plan<'_>, found: &mut Links) 
     Ok(())
 }
 
-/// Puts the subports on the bridge whose parent's tap is up. The network's rules must be in place.
-pub(crate) fn connect(tag: &Tag, plan: &Plan<'_>) -> Result<(), NetError> {
+/// Puts the subports on the bridge whose parent's tap is up. The network's rules must be in place. Returns those
+/// that were not connected before.
+pub(crate) fn connect<'a>(tag: &Tag, plan: &Plan<'a>) -> Result<Vec<&'a PortState>, NetError> {
+    let mut connected = Vec::new();
     if planned(plan).next().is_none() {
-        return Ok(());
+        return Ok(connected);
     }
     let namespace = tag.network(plan.id());
     let mut found = rtnetlink::links(Some(&namespace))?;
@@ -89,9 +93,10 @@ pub(crate) fn connect(tag: &Tag, plan: &Plan<'_>) -> Result<(), NetError> {
             rtnetlink::apply(Some(&namespace), &[enslave])?;
             // The query makes the kernel process the carrier change, without which the bridge drops frames.
             rtnetlink::link(Some(&namespace), &port.tap)?;
+            connected.push(port.state);
         }
     }
-    Ok(())
+    Ok(connected)
 }
 
 /// A parent's tap, unless its guest has not started or is still on another node.

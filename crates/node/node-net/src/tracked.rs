@@ -6,9 +6,9 @@
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use driver::connection::{Connection, Flow};
-use driver::{Gateway, PortState};
+use driver::{Gateway, PortId, PortState};
 
-use crate::names::METADATA;
+use crate::names::{METADATA, conntrack_key};
 use crate::plan::v4;
 
 pub(crate) const ICMP: u8 = 1;
@@ -82,13 +82,43 @@ pub(crate) fn has_address(port: &PortState, address: IpAddr) -> bool {
 /// The mark for an entry of the port's network. `None` if it does not migrate with the port.
 pub(crate) fn network_mark(port: &PortState, connection: &Connection) -> Option<u32> {
     let Flow { source, destination } = connection.original;
-    if Translation::of(connection)? != Translation::None || destination.ip() == IpAddr::V4(METADATA) {
+    if !is_bridged(connection) {
         return None;
     }
     if has_address(port, source.ip()) {
         Some(0)
     } else {
         has_address(port, destination.ip()).then_some(MIGRATED_INBOUND)
+    }
+}
+
+/// Whether an entry of a network is an open connection through its bridge, and not one with the node or the host.
+pub(crate) fn is_bridged(connection: &Connection) -> bool {
+    Translation::of(connection) == Some(Translation::None)
+        && connection.original.destination.ip() != IpAddr::V4(METADATA)
+}
+
+/// The half of a conntrack mark that names the port which has opened the connection.
+pub(crate) const OPENER_MASK: u32 = 0xffff_0000;
+
+/// The bits that name a port in conntrack marks, if the site assigns its addresses (`rules/owners.rs`).
+pub(crate) struct OwnerMarks {
+    pub(crate) opener: u32,
+    pub(crate) responder: u32,
+}
+
+impl OwnerMarks {
+    pub(crate) fn of(port: PortId) -> OwnerMarks {
+        let key = u32::from(conntrack_key(port));
+        OwnerMarks { opener: key << 16, responder: key }
+    }
+
+    pub(crate) fn has_opened(&self, mark: u32) -> bool {
+        mark & OPENER_MASK == self.opener
+    }
+
+    pub(crate) fn has_answered(&self, mark: u32) -> bool {
+        mark & !OPENER_MASK == self.responder
     }
 }
 

@@ -49,10 +49,12 @@ pub struct PortConnection {
     pub router: Option<String>,
     /// The entry.
     pub connection: Connection,
+    /// Whether the other side has opened it. Set only for ports whose addresses the site assigns.
+    pub is_inbound: bool,
 }
 
 impl From<&PortConnection> for message::TrackedConnection {
-    fn from(PortConnection { port, router, connection }: &PortConnection) -> message::TrackedConnection {
+    fn from(PortConnection { port, router, connection, is_inbound }: &PortConnection) -> message::TrackedConnection {
         message::TrackedConnection {
             port: bytes(port.as_uuid()),
             router: router.clone().unwrap_or_default(),
@@ -65,6 +67,7 @@ impl From<&PortConnection> for message::TrackedConnection {
             tcp_state: connection.tcp_state.into(),
             has_reply: connection.has_reply,
             is_assured: connection.is_assured,
+            is_inbound: *is_inbound,
         }
     }
 }
@@ -82,7 +85,7 @@ impl TryFrom<message::TrackedConnection> for PortConnection {
             is_assured: sent.is_assured,
         };
         let router = Some(sent.router).filter(|router| !router.is_empty());
-        Ok(PortConnection { port: PortId::from_uuid(id(&sent.port)?), router, connection })
+        Ok(PortConnection { port: PortId::from_uuid(id(&sent.port)?), router, connection, is_inbound: sent.is_inbound })
     }
 }
 
@@ -102,7 +105,8 @@ mod tests {
         let connection =
             Connection { protocol: 6, original, reply, timeout: 9, tcp_state: 3, has_reply: true, is_assured: false };
         for router in [None, Some("r".to_owned())] {
-            let sent = PortConnection { port: PortId::from_uuid(Uuid::from_u128(1)), router, connection };
+            let sent =
+                PortConnection { port: PortId::from_uuid(Uuid::from_u128(1)), router, connection, is_inbound: true };
             assert_eq!(PortConnection::try_from(message::TrackedConnection::from(&sent)).unwrap(), sent);
         }
     }

@@ -37,6 +37,8 @@ pub struct NetworkSpec {
     pub host_address: Option<Ipv4Addr>,
     /// Its VXLAN VNI; `None`: the network is node-local.
     pub segment: Option<u32>,
+    /// This node's connection to its physical network, if it is a provider network. It replaces the overlay.
+    pub uplink: Option<Uplink>,
     /// The DNS domain of its ports, without a trailing dot; empty: none.
     pub domain: String,
 }
@@ -53,9 +55,31 @@ impl NetworkSpec {
             host_access: false,
             host_address: None,
             segment: None,
+            uplink: None,
             domain: String::new(),
         }
     }
+
+    /// The VNI that this node uses for it. An overlay beside an uplink would close a loop through any two such nodes.
+    pub fn overlay_segment(&self) -> Option<u32> {
+        self.segment.filter(|_| self.uplink.is_none())
+    }
+
+    /// Whether the site assigns the addresses of its guests, so that the cell does not know them.
+    pub fn has_site_addresses(&self) -> bool {
+        self.uplink.is_some() && self.subnets.is_empty()
+    }
+}
+
+/// The connection of a provider network to its physical network on one node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Uplink {
+    /// The host's bridge, which may not exist.
+    pub bridge: String,
+    /// The VLAN id; `None`: the network is flat.
+    pub vlan: Option<u16>,
+    /// The node's name, from which it derives its own MAC addresses on the physical network.
+    pub node: String,
 }
 
 /// A subnet of a network.
@@ -63,7 +87,7 @@ impl NetworkSpec {
 pub struct Subnet {
     /// Its CIDR.
     pub cidr: IpNet,
-    /// The gateway address, for which the node answers; `None`: no gateway is announced.
+    /// The gateway address, for which a node without an uplink answers; `None`: no gateway is announced.
     pub gateway: Option<IpAddr>,
     /// Whether the node assigns addresses (IPv4: DHCP; IPv6: router advertisements with an autonomous prefix).
     pub dhcp: bool,
@@ -169,6 +193,7 @@ impl From<&VersionedState<NetworkSpec>> for message::NetworkState {
             host_access: value.host_access,
             host_address: text(value.host_address),
             segment: value.segment.unwrap_or_default(),
+            uplink: value.uplink.as_ref().map(Into::into),
             domain: value.domain.clone(),
         }
     }
@@ -186,9 +211,28 @@ impl TryFrom<message::NetworkState> for VersionedState<NetworkSpec> {
             host_access: network.host_access,
             host_address: optional(&network.host_address)?,
             segment: (network.segment > 0).then_some(network.segment),
+            uplink: network.uplink.map(Uplink::try_from).transpose()?,
             domain: network.domain,
         };
         Ok(VersionedState::new(network.revision, value))
+    }
+}
+
+impl From<&Uplink> for message::Uplink {
+    fn from(uplink: &Uplink) -> message::Uplink {
+        message::Uplink {
+            bridge: uplink.bridge.clone(),
+            vlan: uplink.vlan.unwrap_or_default().into(),
+            node: uplink.node.clone(),
+        }
+    }
+}
+
+impl TryFrom<message::Uplink> for Uplink {
+    type Error = DecodeError;
+    fn try_from(uplink: message::Uplink) -> Result<Uplink> {
+        let vlan = to_u16(uplink.vlan)?;
+        Ok(Uplink { bridge: uplink.bridge, vlan: (vlan > 0).then_some(vlan), node: uplink.node })
     }
 }
 

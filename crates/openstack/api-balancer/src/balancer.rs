@@ -2,7 +2,7 @@
 
 use api::body::{LenientBool, List, Nullable, OrBlank, OrEmpty, OrNull, UnsupportedMember};
 use api::{Body, Fault, Json, One, Param, Parameters, QueryParams, Repeat, Routes};
-use balancer_workflows::{NO_NODE, NODE_UNREACHABLE};
+use balancer_workflows::{NO_NODE, NO_UPLINK, NODE_UNREACHABLE};
 use balancers::{Attributes, Balancer, NewBalancer, NewVip, ObjectKind, Request};
 use http::StatusCode;
 use networks::{FixedIp, NetworkId, PortId, SubnetId};
@@ -69,11 +69,12 @@ fn entry(context: &Context<'_>) -> Entry {
 
 /// A stored reason can quote hosts, which tenants must not see.
 fn explain(reason: &str, is_admin: bool) -> &str {
-    if is_admin || [NO_NODE, NODE_UNREACHABLE].contains(&reason) {
+    if is_admin || [NO_NODE, NO_UPLINK, NODE_UNREACHABLE].contains(&reason) {
         return reason;
     }
     "The last change could not be applied. Check that the subnets of its members have a free address, and update it to \
-     try again. An administrator sees the cause in this attribute."
+     try again. Members on provider networks need a host with all of them. An administrator sees the cause in this \
+     attribute."
 }
 
 fn select(context: &Context<'_>, selector: Selector) -> Vec<Entry> {

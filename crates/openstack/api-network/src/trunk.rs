@@ -190,7 +190,7 @@ impl Editable for Trunk {
 /// Returns `trunk`, unless its parent's node cannot connect the `added` subports.
 fn require_support(plan: &Plan<'_>, trunk: Trunk, added: &[NewSubport]) -> Result<Trunk, NetError> {
     if !added.is_empty() {
-        servers::trunks::require_support(plan.reader(), trunk.parent)?;
+        servers::trunks::require_support(plan.reader(), trunk.parent, added)?;
     }
     Ok(trunk)
 }

@@ -1,6 +1,6 @@
-//! One end of a reachability query: a server or a load balancer.
+//! One end of a reachability query: a server, a load balancer, or a host of the site.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 
 use balancers::BalancerTree;
 use networks::{NetError, Port, Subnet};
@@ -13,8 +13,10 @@ use crate::lookup::{self, damaged};
 pub(super) struct Endpoint {
     pub(super) summary: wire::ReachEnd,
     /// A load balancer's VIP port is the first. A server's subports follow its NICs.
-    ports: Vec<Port>,
+    pub(super) ports: Vec<Port>,
     pub(super) balancer: Option<BalancerTree>,
+    /// The address of a host of the site, which has no ports.
+    pub(super) site_address: Option<IpAddr>,
 }
 
 pub(super) fn failed(error: NetError) -> Status {
@@ -22,7 +24,7 @@ pub(super) fn failed(error: NetError) -> Status {
 }
 
 impl Endpoint {
-    /// The server with this id or name, or else the load balancer.
+    /// The server with this id or name, or else the load balancer, or else the site's host with this address.
     pub(super) fn find(reader: &Reader<'_>, name_or_id: &str) -> Result<Endpoint, Status> {
         let (summary, ports, balancer) = match lookup::server(reader, name_or_id) {
             Ok(server) => {
@@ -31,7 +33,11 @@ impl Endpoint {
                 (wire::ReachEnd { id, name: server.name, node }, ports, None)
             }
             Err(error) if error.code() == Code::NotFound => {
-                let balancer = lookup::balancer(reader, name_or_id)?.ok_or(error)?;
+                let Some(balancer) = lookup::balancer(reader, name_or_id)? else {
+                    let site_address = Some(name_or_id.parse().map_err(|_| error)?);
+                    let summary = wire::ReachEnd { name: name_or_id.to_owned(), ..wire::ReachEnd::default() };
+                    return Ok(Endpoint { summary, ports: Vec::new(), balancer: None, site_address });
+                };
                 let (id, node) = (balancer.id.to_string(), balancer.node.clone().unwrap_or_default());
                 let name = if balancer.common.name.is_empty() { id.clone() } else { balancer.common.name.clone() };
                 let ports = networks::balancer::ports_of(reader, balancer.id);
@@ -42,16 +48,22 @@ impl Endpoint {
         let mut ports: Vec<Port> = ports.map_err(failed)?.into_iter().map(|(port, _)| port).collect();
         let subports = networks::trunk::subports_of_all(reader, &ports).map_err(damaged)?;
         ports.extend(subports.iter().map(|port| Port::clone(port)));
-        Ok(Endpoint { summary, ports, balancer })
+        Ok(Endpoint { summary, ports, balancer, site_address: None })
     }
 
-    /// The addresses at which it accepts traffic, each with its port.
-    pub(super) fn targets(&self) -> Vec<(&Port, IpAddr)> {
+    /// The addresses at which it accepts traffic, each with its port. One from the site is the unspecified address.
+    pub(super) fn targets(&self, reader: &Reader<'_>) -> Result<Vec<(&Port, IpAddr)>, NetError> {
         let is_served = |address: IpAddr| {
             self.balancer.as_ref().is_none_or(|tree| tree.balancer.vips().any(|vip| vip.address == address))
         };
         let all = self.ports.iter().flat_map(|port| port.shown_ips().into_iter().map(move |ip| (port, ip.address)));
-        all.filter(|(_, address)| is_served(*address)).collect()
+        let mut targets: Vec<_> = all.filter(|(_, address)| is_served(*address)).collect();
+        for port in &self.ports {
+            if !port.is_direct && networks::reach::assigns_addresses(reader, port)? {
+                targets.push((port, Ipv4Addr::UNSPECIFIED.into()));
+            }
+        }
+        Ok(targets)
     }
 
     /// The ports from which it may send to `target`. A load balancer uses the one on that subnet, or else its VIP port.

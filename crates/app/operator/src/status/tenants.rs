@@ -27,6 +27,8 @@ pub(super) fn all(context: &Context, nodes: &[Node], causes: &[Problem]) -> Vec<
     let mut impacts = view.peek(|reader| impact::of_servers(reader, &down));
     impacts.extend(view.peek(|reader| impact::of_volumes(reader, nodes, &down)));
     impacts.extend(view.peek(|reader| of_balancers(reader, &down)));
+    // An unreadable record is a problem of its own.
+    impacts.extend(view.peek(super::provider_networks::find_disconnected_ports).unwrap_or_default());
     // Routers have no index by node, so a healthy cell does not read them.
     let affects_routers = [ProblemKind::NodeDown, ProblemKind::PhysicalNetworkMissing, ProblemKind::SettingInvalid];
     if causes.iter().any(|cause| affects_routers.contains(&cause.kind)) {

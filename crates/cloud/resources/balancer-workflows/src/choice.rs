@@ -14,6 +14,7 @@ use networks::keys::PortTerm;
 use networks::{Holder, Network, NetworkId, Picks, Router, plan};
 use node_spec::balancer_instance::can_run_balancers;
 use node_spec::underlay::SIMULATED_ADDRESS;
+use nodes::uplinks::Uplinks;
 use nodes::{NodeSessions, underlay};
 use parking_lot::Mutex;
 use pki::Role;
@@ -89,18 +90,20 @@ impl Context {
         nodes.filter(move |node| is_eligible(node) && matches!(is_off(reader, &node.name), Ok(false)))
     }
 
-    /// The best candidate that is not excluded: one that reaches the other nodes and the external network, and has the
-    /// fewest load balancers.
+    /// The best candidate that has `uplinks` and is not excluded: one that reaches the other nodes and the external
+    /// network, and has the fewest load balancers.
     pub(crate) fn choose(
         &self,
         reader: &Reader<'_>,
         balancer: &Balancer,
+        uplinks: &Uplinks,
         is_excluded: impl Fn(&String) -> bool,
     ) -> Option<(String, PendingPlacement)> {
         let chosen = inputs::read("node of the load balancer", || {
             let physical = physical_network(reader, balancer.vip_network);
             let (key, pending) = (OperationId::from_uuid(*balancer.id.as_uuid()), self.placements.lock().clone());
-            let best = self.candidates(reader).filter(|node| !is_excluded(&node.name)).min_by_key(|node| {
+            let is_suitable = |node: &Arc<Node>| !is_excluded(&node.name) && uplinks.check(reader, node).is_ok();
+            let best = self.candidates(reader).filter(is_suitable).min_by_key(|node| {
                 let name = node.name.as_str();
                 let lacks_bridge =
                     |physical: &String| underlay::bridge(reader, &self.settings, name, physical).is_none();

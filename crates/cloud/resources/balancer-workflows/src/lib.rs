@@ -26,7 +26,7 @@ mod workflow;
 
 pub use choice::Context;
 pub use index::indexes;
-pub use operation::{APPLY, CLEANUP, DELETE, FAILOVER, NO_NODE, NODE_UNREACHABLE};
+pub use operation::{APPLY, CLEANUP, DELETE, FAILOVER, NO_NODE, NO_UPLINK, NODE_UNREACHABLE};
 pub use reconciler::start;
 pub use reports::report_service;
 pub use service::Balancers;

@@ -29,12 +29,14 @@ pub const NO_NODE: &str = "no enabled, connected node can run load balancers";
 /// The failure of a load balancer that cannot fail over. It ends when its node or another is available.
 pub const NODE_UNREACHABLE: &str = "its node is unreachable, and no other enabled node can run load balancers";
 
+/// Either failure, of a load balancer that needs physical networks.
+pub const NO_UPLINK: &str = "no enabled, connected node can run it on its provider networks";
 /// The longest stored reason.
 const REASON_BYTES_MAX: usize = 512;
 
 /// Whether a load balancer is in error only for lack of a node.
 pub(crate) fn waits_for_node(balancer: &Balancer) -> bool {
-    balancer.failure.as_deref().is_some_and(|failure| [NO_NODE, NODE_UNREACHABLE].contains(&failure))
+    balancer.failure.as_deref().is_some_and(|failure| [NO_NODE, NO_UPLINK, NODE_UNREACHABLE].contains(&failure))
 }
 
 /// The purpose of a new operation.

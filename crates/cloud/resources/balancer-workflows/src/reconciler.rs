@@ -50,7 +50,8 @@ const COMMIT_TIMEOUT: Duration = Duration::from_secs(10);
 const WRITES_AT_ONCE: usize = 64;
 /// The tables that matter in a cell without load balancers, and in one with them.
 const OWN_TABLES: &[&str] = &[Balancer::TABLE, StaleInstance::TABLE];
-const ALL_TABLES: &[&str] = &[Balancer::TABLE, StaleInstance::TABLE, Node::TABLE, Fence::TABLE];
+const ALL_TABLES: &[&str] =
+    &[Balancer::TABLE, StaleInstance::TABLE, Node::TABLE, Fence::TABLE, config::source::VALUES_TABLE];
 
 /// Runs for the lifetime of the process, which is the coordinator `own` among `owners`. `view` is complete.
 pub fn start(ring: &Arc<Ring>, view: &Arc<View>, context: &Context, own: &str, owners: &Owners) {

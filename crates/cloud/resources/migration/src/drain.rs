@@ -234,8 +234,8 @@ impl MigrateAll {
     /// Whether `node` has a load balancer that can fail over.
     fn has_leaving_balancer(&self, reader: &Reader<'_>, node: &str) -> bool {
         let is_connected = |other: &str| self.context.sessions.target(other).is_some();
-        !balancers::query::on_node(reader, node).is_empty()
-            && balancer_plan::has_destination(reader, node, is_connected)
+        let placed = balancer_plan::on_node(reader, node).unwrap_or_default();
+        placed.iter().any(|balancer| balancer_plan::has_destination(reader, balancer, is_connected))
     }
 }
 

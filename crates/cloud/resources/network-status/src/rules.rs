@@ -54,7 +54,7 @@ impl Statuses {
 
     /// Whether a port is active. A router's port is so while no node has to implement it.
     pub fn is_port_active(&self, reader: &Reader<'_>, port: &Port) -> Result<bool, NetError> {
-        if !port.admin_state_up {
+        if !port.admin_state_up || nodes::uplinks::is_disconnected(reader, port)? {
             return Ok(false);
         }
         match &port.holder {

@@ -170,6 +170,15 @@ impl Tracker {
         Ok(tracker)
     }
 
+    /// Adds to `out` those of `networks` that `node` has, with their ports.
+    pub fn resend_networks(&self, node: &NodeName, networks: &BTreeSet<NetworkId>, out: &mut ChangeSet) {
+        for (id, port) in self.ports_on(node).filter(|(_, port)| networks.contains(&port.profile.network)) {
+            let parts = out.on(node, Urgency::Prompt);
+            parts.networks.insert(port.profile.network);
+            parts.ports.insert(id);
+        }
+    }
+
     /// A node's complete state, to be pushed when it reconnects.
     pub fn all_on(&self, node: &str) -> NodeChanges {
         let mut parts = NodeChanges::default();

@@ -50,6 +50,7 @@ pub mod plan;
 pub mod policy;
 pub mod pool;
 pub mod port;
+pub mod provider_ports;
 pub mod qos;
 pub mod quota;
 pub mod reach;

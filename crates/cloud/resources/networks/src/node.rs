@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use ipnet::IpNet;
-use node_spec::network::RouterInterface;
+use node_spec::network::{RouterInterface, Uplink};
 use node_spec::trunk::{TrunkPeer, TrunkRole};
 use node_spec::{Documents, FloatingAddress, Gateway, GuestId, NetworkSpec, PortState, Protocol, RouterState, Rule};
 use store::{Reader, Revision};
@@ -24,6 +24,7 @@ use crate::network::Network;
 use crate::plan;
 use crate::port::with_prefix;
 use crate::port::{FixedIp, Holder, Port};
+use crate::provider_ports;
 use crate::qos::QosPolicy;
 use crate::router::{Router, gateway_port};
 use crate::router_nodes::{KnownIndex, RouterNodes, StoredNodes};
@@ -60,10 +61,19 @@ impl<'a> Describer<'a> {
         Describer { reader, networks: BTreeMap::new(), rules: BTreeMap::new() }
     }
 
-    /// The description of a network, without its ports. `None` if it was deleted.
-    pub fn network(&mut self, id: NetworkId) -> Result<Option<NetworkSpec>, NetError> {
+    /// The description of a network for `node`, without its ports. `None` if it was deleted. `bridge` returns the node's
+    /// bridge to a physical network.
+    pub fn network(
+        &mut self,
+        id: NetworkId,
+        node: &str,
+        bridge: impl FnOnce(&str) -> Option<String>,
+    ) -> Result<Option<NetworkSpec>, NetError> {
         let reader = self.reader;
         let Some(CachedNetwork { network, subnets }) = self.cached(id)? else { return Ok(None) };
+        let uplink = network.provider.as_ref().and_then(|provider| {
+            Some(Uplink { bridge: bridge(&provider.physical)?, vlan: provider.vlan, node: node.to_owned() })
+        });
         Ok(Some(NetworkSpec {
             id: network.id,
             name: network.standard.name.clone(),
@@ -74,6 +84,7 @@ impl<'a> Describer<'a> {
             host_address: network.host_address,
             segment: segment::of(reader, network.id.as_uuid())?,
             domain: domain::of_network(network),
+            uplink,
         }))
     }
 
@@ -209,6 +220,17 @@ impl<'a> Describer<'a> {
             return Ok((crate::network::MTU_DEFAULT, Vec::new()));
         };
         Ok((network.mtu, subnets.iter().map(|(subnet, _)| Arc::clone(subnet)).collect()))
+    }
+
+    /// Whether a network is a provider network.
+    pub fn is_provider(&mut self, id: NetworkId) -> Result<bool, NetError> {
+        Ok(self.cached(id)?.is_some_and(|cached| cached.network.provider.is_some()))
+    }
+
+    /// Whether the guests of a network get their addresses from the site.
+    pub fn has_site_addresses(&mut self, id: NetworkId) -> Result<bool, NetError> {
+        let reader = self.reader;
+        self.cached(id)?.map_or(Ok(false), |cached| provider_ports::has_site_addresses(reader, &cached.network))
     }
 
     fn cached(&mut self, id: NetworkId) -> Result<Option<&CachedNetwork>, NetError> {

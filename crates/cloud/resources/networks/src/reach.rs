@@ -9,10 +9,11 @@
 //! A subport of a trunk is on its parent's node. Neither the parent's rules nor its `admin_state_up` apply to it.
 
 mod forwarded;
+mod site;
 
 use std::collections::BTreeSet;
 use std::fmt;
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::ops::RangeInclusive;
 
 use ipnet::IpNet;
@@ -31,6 +32,7 @@ use crate::subnet::Subnet;
 use crate::trunk;
 
 pub use forwarded::{ask_forwarded, ask_inbound};
+pub use site::{ask_site, assigns_addresses};
 
 /// The source ports of clients, which replies are sent to: the default range of Linux.
 pub const CLIENT_PORTS: RangeInclusive<u16> = 32_768..=60_999;
@@ -103,6 +105,19 @@ pub enum TrafficPath {
         /// The return router.
         back: RouterId,
     },
+    /// Through the site's own switches and routers, which are assumed to pass it.
+    Site,
+    /// Through the external gateway of this router, to a provider network.
+    Gateway(RouterId),
+}
+
+/// The path between two ports, and its address translation.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Route {
+    /// The path.
+    pub path: TrafficPath,
+    /// The source address that the destination sees.
+    pub source: IpAddr,
 }
 
 /// One end of the connection.
@@ -127,7 +142,7 @@ pub enum Obstacle {
     NoReplyRule(End),
     /// Its subnet has no router to the other end's network.
     NoRoute(End),
-    /// The servers are on different hosts, and one has no overlay connectivity, for this reason.
+    /// A host lacks the overlay or the physical network that the path needs, for this reason.
     OtherHost(String),
 }
 
@@ -148,7 +163,7 @@ pub enum Reach {
 }
 
 /// Whether `from`, sending from `source`, reaches `target`: an address of `to`, either its own or a virtual IP that it
-/// currently has. `apart` returns the reason if two nodes have no overlay connectivity.
+/// currently has. `apart` returns the reason if their nodes are not connected.
 pub fn ask(
     reader: &Reader<'_>,
     (from, source): (&Port, IpAddr),
@@ -173,16 +188,9 @@ pub fn ask(
     let Some(out) = permit(reader, from, RuleDirection::Egress, target, traffic)? else {
         return Ok(Reach::No(Obstacle::NoRule(End::From)));
     };
-    let path = if from.network == to.network {
-        TrafficPath::Direct
-    } else {
-        let Some(there) = router(reader, (from, source), (to, target))? else {
-            return Ok(Reach::No(Obstacle::NoRoute(End::From)));
-        };
-        let Some(back) = router(reader, (to, target), (from, source))? else {
-            return Ok(Reach::No(Obstacle::NoRoute(End::To)));
-        };
-        TrafficPath::Routed { there, back }
+    let Route { path, source } = match find_route(reader, from, source, to, target)? {
+        Ok(route) => route,
+        Err(end) => return Ok(Reach::No(Obstacle::NoRoute(end))),
     };
     if let Some(why) = apart(&here, &there) {
         return Ok(Reach::No(Obstacle::OtherHost(why)));
@@ -197,6 +205,24 @@ pub fn ask(
         }
     }
     Ok(Reach::Yes { out, path, into })
+}
+
+/// The route from the address `source` of `from` to the address `target` of `to`, or the end that lacks one.
+pub fn find_route(
+    reader: &Reader<'_>,
+    from: &Port,
+    source: IpAddr,
+    to: &Port,
+    target: IpAddr,
+) -> Result<Result<Route, End>, NetError> {
+    if from.network == to.network {
+        return Ok(Ok(Route { path: TrafficPath::Direct, source }));
+    }
+    let Some(there) = router(reader, (from, source), (to, target))? else {
+        return site::find_route(reader, from, source, to, target);
+    };
+    let back = router(reader, (to, target), (from, source))?;
+    Ok(back.map(|back| Route { path: TrafficPath::Routed { there, back }, source }).ok_or(End::To))
 }
 
 /// Whether `port` passes the replies to `traffic`, to or from `peer`, for all of [`CLIENT_PORTS`].
@@ -335,7 +361,11 @@ fn routes_to(reader: &Reader<'_>, id: RouterId, to: &Port, target: IpAddr) -> Re
 }
 
 /// The source address of `from` for `target`: one in the same subnet if possible, else its first of that IP version.
+/// An address from the site is unknown, and given as the unspecified one, which only rules for any peer match.
 pub fn source(reader: &Reader<'_>, from: &Port, target: IpAddr) -> Result<Option<IpAddr>, NetError> {
+    if site::assigns_addresses(reader, from)? {
+        return Ok(Some(if target.is_ipv6() { Ipv6Addr::UNSPECIFIED.into() } else { Ipv4Addr::UNSPECIFIED.into() }));
+    }
     let mut best = None;
     for fixed in from.fixed_ips.iter().filter(|fixed| fixed.address.is_ipv6() == target.is_ipv6()) {
         let subnet = reader.get::<Subnet>(&fixed.subnet)?;

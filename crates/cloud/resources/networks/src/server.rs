@@ -21,6 +21,7 @@ use crate::network::Network;
 use crate::plan::{self, Plan, Requester};
 use crate::port::{self, COMPUTE, DhcpChange, IpRequest, NewPort};
 use crate::port::{Holder, Port};
+use crate::provider_ports;
 use crate::quota::{self, Resource};
 
 /// One requested NIC of a server: on a network, or using an existing port.
@@ -175,6 +176,10 @@ pub fn check_requests(
             PortRequest::Network { network, fixed_ip } => {
                 let (network, _) = plan::usable(reader, requester, *network)?;
                 permit_address(requester, &network, *fixed_ip)?;
+                provider_ports::require_uplinks(reader, network.id)?;
+                if fixed_ip.is_none() && provider_ports::has_site_addresses(reader, &network)? {
+                    continue;
+                }
                 let subnets = plan::cached_subnets(reader, network.id)?;
                 if subnets.is_empty() {
                     return Err(NetError::Invalid(format!("the network {} has no subnet", network.id)));
@@ -193,7 +198,10 @@ pub fn check_requests(
                 }
             }
             PortRequest::Port(id) => {
-                free_port(reader, requester, *id)?;
+                let (port, _) = free_port(reader, requester, *id)?;
+                if !port.is_direct {
+                    provider_ports::require_uplinks(reader, port.network)?;
+                }
             }
         }
     }

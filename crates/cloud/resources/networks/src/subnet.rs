@@ -17,6 +17,7 @@ use crate::network::Network;
 use crate::plan::{self, Plan};
 use crate::pool::{self, AllocationRequest};
 use crate::port::COMPUTE;
+use crate::provider_ports;
 use crate::quota::{self, Resource};
 use crate::standard::Standard;
 
@@ -261,6 +262,7 @@ pub fn create_many(plan: &mut Plan<'_>, all: &[NewSubnet]) -> Result<Vec<Subnet>
     let created = RefCell::new(Vec::new());
     let subnets = plan.each(all, |plan, new| {
         let (network, _) = plan::owned::<Network>(plan.reader, plan.requester, &new.network)?;
+        provider_ports::check_new_subnet(plan, &network)?;
         let subnet = build(plan, &network, new.clone(), &created.borrow())?;
         created.borrow_mut().push(subnet.clone());
         Ok(subnet)

@@ -135,7 +135,7 @@ impl Cell {
             let (port, _) = reader.get::<Port>(&port)?.unwrap();
             let mut describer = node::Describer::new(reader);
             Ok((
-                describer.network(port.network)?.unwrap(),
+                describer.network(port.network, NODE, |_| None)?.unwrap(),
                 describer.port(&port, node_spec::Documents::default())?.unwrap(),
             ))
         });

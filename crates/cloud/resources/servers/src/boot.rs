@@ -411,7 +411,7 @@ impl UndoableStep<ServerOperationState> for Build {
             return Err(StepError::refused(Failure::new(FailureCode::CloudRestoredDuringBuild, RESTORED)));
         }
         let password = step::input(cx)?.admin_password;
-        let built = cx.view.read(|reader| guest::build(reader, id, &password)).await?;
+        let built = cx.view.read(|reader| guest::build(reader, id, &state.node, &password)).await?;
         let mut command: BuildCommand = built.map_err(StepError::fatal)?;
         if command.spec.as_ref().is_some_and(|spec| !spec.volumes.is_empty()) {
             if Box::pin(disks::export_next(&self.0, cx, id, &mut state.exported)).await? {

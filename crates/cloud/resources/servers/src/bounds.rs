@@ -5,6 +5,8 @@
 //! Hints constrain their own server each time it is placed. They do not constrain the named servers, which may migrate
 //! later.
 
+use std::collections::BTreeMap;
+
 use auth::Caller;
 use ipnet::IpNet;
 use placement::Node;
@@ -67,11 +69,11 @@ impl Hints {
         let apart = hosts(&self.apart_from, |reader, server| location::nodes_of(reader, &server))?;
         let beside = hosts(&self.beside, |_, server| server.node.into_iter().collect())?;
         let beside = (!self.beside.is_empty()).then_some(beside);
-        Ok(Bounds { apart, beside, near: self.near })
+        Ok(Bounds { apart, beside, near: self.near, ..Bounds::default() })
     }
 }
 
-/// The hosts that a server's hints allow.
+/// The hosts that a server's hints and networks allow.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Bounds {
     /// On none of these hosts.
@@ -80,6 +82,8 @@ pub struct Bounds {
     pub beside: Option<Vec<String>>,
     /// On a host whose address is in this range.
     pub near: Option<IpNet>,
+    /// On none of these hosts, which lack a physical network for the given reason.
+    pub disconnected: BTreeMap<String, String>,
 }
 
 impl Bounds {
@@ -87,6 +91,7 @@ impl Bounds {
     pub(crate) fn bind(self, request: SelectRequest) -> SelectRequest {
         SelectRequest {
             apart_hosts: self.apart,
+            disconnected_hosts: self.disconnected,
             beside_hosts: self.beside.map(|names| HostList { names }),
             near: self.near.map(|range| range.to_string()).unwrap_or_default(),
             ..request

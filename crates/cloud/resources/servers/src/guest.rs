@@ -42,28 +42,30 @@ impl From<GuestError> for Failure {
     }
 }
 
-/// The command to build the server, including the descriptions of its networks and ports.
+/// The command to build the server on `node`, including the descriptions of its networks and ports.
 ///
 /// `admin_password`, if set, goes only on the config drive: the metadata service would expose it to every process in
 /// the guest for the guest's lifetime.
-pub fn build(reader: &Reader<'_>, id: ServerId, admin_password: &str) -> Result<wire::Build, GuestError> {
+pub fn build(reader: &Reader<'_>, id: ServerId, node: &str, admin_password: &str) -> Result<wire::Build, GuestError> {
     let (server, _) = reader.shared::<Server>(&id)?.ok_or(GuestError::Gone(id))?;
-    describe(reader, &server, id.consumer(), admin_password)
+    describe(reader, &server, node, id.consumer(), admin_password)
 }
 
 /// The same on the parts that `consumer` has claimed: a migration holds the claim on its destination.
 pub fn build_on(
     reader: &Reader<'_>,
     server: &Server,
+    node: &str,
     consumer: ConsumerId,
     admin_password: &str,
 ) -> Result<wire::Build, GuestError> {
-    describe(reader, server, consumer, admin_password)
+    describe(reader, server, node, consumer, admin_password)
 }
 
 fn describe(
     reader: &Reader<'_>,
     server: &Server,
+    node: &str,
     consumer: ConsumerId,
     admin_password: &str,
 ) -> Result<wire::Build, GuestError> {
@@ -91,7 +93,7 @@ fn describe(
     spec.assignment.direct_nics = crate::pci::direct_nics(reader, &ports)?;
     crate::request_groups::assign(reader, server, consumer, &mut spec.assignment)?;
     let networks = surroundings.networks.keys().filter(|network| with_taps().any(|port| port.network == **network));
-    let networks = networks.map(|network| description::network(reader, &mut describer, *network));
+    let networks = networks.map(|network| description::network(reader, &mut describer, node, *network));
     let mut networks = networks.filter_map(Result::transpose).collect::<Result<Vec<_>, _>>()?;
     let mut described = Vec::with_capacity(ports.len());
     for (port, (documents, packed_metadata)) in ports.iter().zip(std::iter::repeat_n((documents, packed), ports.len()))
@@ -99,7 +101,7 @@ fn describe(
         let port = description::port(reader, &mut describer, port, documents)?;
         described.extend(port.map(|port| wire::PortState { packed_metadata, ..port }));
     }
-    description::add_subports(reader, &mut describer, &ports, (&mut networks, &mut described))?;
+    description::add_subports(reader, &mut describer, node, &ports, (&mut networks, &mut described))?;
     Ok(wire::Build { spec: Some((&spec).into()), networks, ports: described })
 }
 
@@ -194,11 +196,11 @@ fn nic(port: &Port, mtu: u16) -> Nic {
 }
 
 /// The command to hot-plug the NIC of `port`, including the descriptions of the port, its subports and their networks.
-pub(crate) fn plug(reader: &Reader<'_>, port: &Port) -> Result<wire::Plug, GuestError> {
+pub(crate) fn plug(reader: &Reader<'_>, port: &Port, node: &str) -> Result<wire::Plug, GuestError> {
     let mut describer = Describer::new(reader);
-    let mut networks = Vec::from_iter(description::network(reader, &mut describer, port.network)?);
+    let mut networks = Vec::from_iter(description::network(reader, &mut describer, node, port.network)?);
     let mut ports = Vec::from_iter(description::port(reader, &mut describer, port, documents_of(reader, port))?);
-    description::add_subports(reader, &mut describer, std::slice::from_ref(port), (&mut networks, &mut ports))?;
+    description::add_subports(reader, &mut describer, node, std::slice::from_ref(port), (&mut networks, &mut ports))?;
     let (mtu, _) = describer.mtu_and_subnets(port.network)?;
     Ok(wire::Plug { nic: Some((&nic(port, mtu)).into()), networks, ports })
 }

@@ -73,6 +73,7 @@ pub mod step;
 pub mod summary;
 mod ticket;
 pub mod trunks;
+pub mod uplinks;
 mod user_data;
 mod volume;
 pub mod workflow;

@@ -187,7 +187,7 @@ pub async fn reconfigure_on(
     (server, admin_password): (&Server, &str),
     options: wire::Reconfigure,
 ) -> Result<CommandOutcome, StepError> {
-    let described = cx.view.read(|reader| guest::build_on(reader, server, consumer, admin_password)).await?;
+    let described = cx.view.read(|reader| guest::build_on(reader, server, node, consumer, admin_password)).await?;
     let mut described = described.map_err(StepError::refused)?;
     disks::add_exports(context, cx, (server.id, node), &mut described).await?;
     let action = Action::Reconfigure(wire::Reconfigure { spec: described.spec.take(), ..options });

@@ -1,5 +1,6 @@
 //! The rules for trunks that depend on servers and their nodes. A node without 802.1Q devices cannot connect subports.
 
+use networks::trunk::NewSubport;
 use networks::{NetError, Port, PortId, PortRequest, TrunkError, trunk};
 use node_spec::GuestId;
 use node_spec::trunk::MISSING_FACT;
@@ -20,10 +21,21 @@ pub fn missing_support(reader: &Reader<'_>, parent: &Port) -> Result<Option<Stri
     Ok(node.and_then(|(node, _)| node.facts.get(MISSING_FACT).cloned()))
 }
 
-/// Rejects new subports if `parent` is on a node that cannot connect them.
-pub fn require_support(reader: &Reader<'_>, parent: PortId) -> Result<(), NetError> {
+/// Rejects the `added` subports if `parent` is on a node that cannot connect them.
+pub fn require_support(reader: &Reader<'_>, parent: PortId, added: &[NewSubport]) -> Result<(), NetError> {
     let Some((port, _)) = reader.shared::<Port>(&parent)? else { return Ok(()) };
-    missing_support(reader, &port)?.map_or(Ok(()), |_| Err(TrunkError::UnsupportedHost(parent).into()))
+    if missing_support(reader, &port)?.is_some() {
+        return Err(TrunkError::UnsupportedHost(parent).into());
+    }
+    // A server that migrates needs them on both hosts.
+    let server = port.server().map(|server| reader.shared::<Server>(&server.into())).transpose()?.flatten();
+    let hosts = server.map(|(server, _)| crate::location::nodes_of(reader, &server)).unwrap_or_default();
+    for new in added {
+        if let Some((subport, _)) = reader.shared::<Port>(&new.port)? {
+            crate::uplinks::require_on_hosts(reader, &subport, &hosts)?;
+        }
+    }
+    Ok(())
 }
 
 /// Why `node` cannot run `server` with the subports that it has, if so.

@@ -10,7 +10,7 @@ use prost::Message;
 use proto::agent::v1 as wire;
 use store::Reader;
 
-use crate::underlay;
+use crate::{underlay, uplinks};
 
 /// A message gets no further port once its ports have this size. One port may have hundreds of KiB of user data, files and
 /// rules, and an agent refuses a call of more than 4 MiB that it has to queue.
@@ -19,13 +19,14 @@ const PORT_BYTES_AT_ONCE: usize = 1024 * 1024;
 /// Returns the metadata documents for the guest of a port. Implemented by the `servers` crate.
 pub type MetadataOf = fn(&Reader<'_>, &Port) -> Documents;
 
-/// A network. `None` if it was deleted.
+/// A network, for the `node` that receives the description. `None` if it was deleted.
 pub fn network(
     reader: &Reader<'_>,
     describer: &mut Describer<'_>,
+    node: &str,
     network: NetworkId,
 ) -> Result<Option<wire::NetworkState>, NetError> {
-    let network = describer.network(network)?;
+    let network = describer.network(network, node, |physical| uplinks::find_desired_bridge(reader, node, physical))?;
     Ok(network.map(|network| (&VersionedState::new(reader.revision().as_u64(), network)).into()))
 }
 
@@ -44,6 +45,7 @@ pub fn port(
 pub fn add_subports(
     reader: &Reader<'_>,
     describer: &mut Describer<'_>,
+    node: &str,
     nics: &[Port],
     (networks, ports): (&mut Vec<wire::NetworkState>, &mut Vec<wire::PortState>),
 ) -> Result<(), NetError> {
@@ -52,7 +54,7 @@ pub fn add_subports(
         ports.extend(port(reader, describer, &subport, Documents::default())?);
         let is_described = nics.iter().any(|nic| !nic.is_direct && nic.network == subport.network);
         if !is_described && further.insert(subport.network) {
-            networks.extend(network(reader, describer, subport.network)?);
+            networks.extend(network(reader, describer, node, subport.network)?);
         }
     }
     Ok(())
@@ -101,14 +103,17 @@ pub(crate) fn on_node(
         if trunk::node_of(reader, &found)?.as_deref() != Some(node) {
             continue;
         }
-        // No command may have described the network of a subport.
-        networks.extend(found.subport().map(|_| found.network));
+        // No command may have described the network of a subport. One that was in flight while the node's mapping changed
+        // has an outdated uplink, and only ports are resent until the node knows their guest.
+        if found.subport().is_some() || describer.is_provider(found.network)? {
+            networks.insert(found.network);
+        }
         if let Some(state) = port(reader, &mut describer, &found, metadata(reader, &found))? {
             bytes += state.encoded_len();
             described.push(state);
         }
     }
-    let networks = networks.iter().map(|id| network(reader, &mut describer, *id));
+    let networks = networks.iter().map(|id| network(reader, &mut describer, node, *id));
     let networks = networks.filter_map(Result::transpose).collect::<Result<Vec<_>, _>>()?;
     Ok(NodeDescriptions { networks, ports: described, ports_handled })
 }

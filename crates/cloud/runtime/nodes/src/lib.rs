@@ -30,6 +30,7 @@ mod service;
 mod sessions;
 pub mod share;
 pub mod underlay;
+pub mod uplinks;
 
 pub use aggregate::{Aggregate, AggregateChange};
 pub use enrol::{DEFAULT_ZONE, retire};

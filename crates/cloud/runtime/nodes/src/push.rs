@@ -249,7 +249,13 @@ impl<'a> Pusher<'a> {
         for batch in self.feed.take()? {
             self.state.apply(&batch, &mut new);
         }
-        let NewChanges { mut changes, endpoints, has_new_bridges } = new;
+        let NewChanges { mut changes, endpoints, has_new_bridges, remapped } = new;
+        if !remapped.is_empty() {
+            let provider_networks = self.caller.view.peek(networks::provider_ports::list_networks);
+            for node in &remapped {
+                self.state.tracker.resend_networks(node, &provider_networks, &mut changes);
+            }
+        }
         if has_new_bridges || endpoints.is_some() {
             self.retry_routers_without_gateway();
         }

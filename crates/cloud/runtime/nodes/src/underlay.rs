@@ -109,13 +109,13 @@ pub fn bridge(reader: &Reader<'_>, settings: &Settings, node: &str, physical: &s
     physnets.bridge(physical).filter(|bridge| has_bridge(&node, bridge)).map(str::to_owned)
 }
 
-fn config_scope(node: &Node) -> ConfigLocation {
+pub(crate) fn config_scope(node: &Node) -> ConfigLocation {
     ConfigLocation { zone: Some(node.zone.clone()), roles: [Role::Agent].into(), node: Some(node.name.clone()) }
 }
 
 /// Whether the host of `node` has this bridge. Assumed for agents of earlier releases and simulated nodes, which do not
 /// report bridges.
-fn has_bridge(node: &Node, bridge: &str) -> bool {
+pub(crate) fn has_bridge(node: &Node, bridge: &str) -> bool {
     node.facts.get(BRIDGES).is_none_or(|all| all.split(',').any(|one| one == bridge))
 }
 

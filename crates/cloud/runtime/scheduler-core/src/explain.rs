@@ -28,6 +28,8 @@ pub enum Reason<'a> {
     OtherZone,
     /// It was excluded.
     Tried,
+    /// It lacks a physical network of the server, for this reason.
+    Disconnected(&'a str),
     /// It is disabled.
     Disabled(&'a str),
     /// It cannot start guests, for this reason.
@@ -68,7 +70,7 @@ impl fmt::Display for Reason<'_> {
             Reason::Tried => f.write_str("it was tried already"),
             Reason::Disabled(reason) | Reason::Broken(reason) => write!(f, "disabled: {reason}"),
             Reason::Spare => f.write_str("it is held as a spare for host failures"),
-            Reason::Absent(reason) => f.write_str(reason),
+            Reason::Absent(reason) | Reason::Disconnected(reason) => f.write_str(reason),
             Reason::AntiAffinity => f.write_str("its server group allows no other member there"),
             Reason::Affinity => f.write_str("its server group is elsewhere"),
             Reason::DifferentHost => f.write_str("a server is there that the hint different_host names"),
@@ -116,6 +118,7 @@ pub enum ReasonKind {
     OutOfRange,
     MetadataMismatch,
     Tried,
+    Disconnected,
     OtherHost,
     OtherZone,
     AntiAffinity,
@@ -137,6 +140,7 @@ impl Reason<'_> {
             Reason::OutOfRange(_) => ReasonKind::OutOfRange,
             Reason::MetadataMismatch(_) => ReasonKind::MetadataMismatch,
             Reason::Tried => ReasonKind::Tried,
+            Reason::Disconnected(_) => ReasonKind::Disconnected,
             Reason::OtherHost => ReasonKind::OtherHost,
             Reason::OtherZone => ReasonKind::OtherZone,
             Reason::AntiAffinity => ReasonKind::AntiAffinity,
@@ -365,6 +369,13 @@ fn conditions<'a>(hosts: &'a Hosts, policy: &Policy, request: &'a Request) -> Ve
     }
     if !request.excluded.is_empty() {
         conditions.push(Condition::Positions(Reason::Tried, Positions::NoneOf(positions(&request.excluded))));
+    }
+    let mut disconnected: BTreeMap<&str, Vec<usize>> = BTreeMap::new();
+    for (host, reason) in &request.disconnected {
+        disconnected.entry(reason).or_default().extend(position(host));
+    }
+    for (reason, refused) in disconnected {
+        conditions.push(Condition::Positions(Reason::Disconnected(reason), Positions::NoneOf(refused)));
     }
     conditions.push(Condition::Disabled);
     // Before the agent's state, so that no request waits for a spare that is unreachable.

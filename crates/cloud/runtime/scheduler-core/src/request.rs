@@ -20,6 +20,8 @@ pub struct Request {
     pub host: Option<String>,
     /// Hosts that must not be chosen.
     pub excluded: Vec<String>,
+    /// The hosts that lack a physical network of the server, each with the reason.
+    pub disconnected: BTreeMap<String, String>,
     /// Whether spare hosts are eligible.
     pub may_use_spare: bool,
     /// The server group, if it is in one.

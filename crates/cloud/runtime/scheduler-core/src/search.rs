@@ -88,6 +88,7 @@ impl<'a> Search<'a> {
         }
         let numbers = |names: &[String]| names.iter().filter_map(|name| hosts.number(name)).collect::<Vec<_>>();
         let mut refused = [numbers(&request.excluded), numbers(&request.different_host)].concat();
+        refused.extend(request.disconnected.keys().filter_map(|name| hosts.number(name)));
         let mut only: Option<Vec<u32>> = None;
         let mut restrict = |these: Vec<u32>| {
             only = Some(match only.take() {

@@ -42,6 +42,8 @@ pub struct Status {
     pub format: Format,
     /// All processes, by `ROLE/NAME`.
     pub processes: BTreeMap<String, Process>,
+    /// The agents whose ports on a provider network would lose the other nodes, each with the reason.
+    disconnected: BTreeMap<String, String>,
 }
 
 impl Status {
@@ -72,10 +74,14 @@ impl Status {
         for identity in removed(reader)? {
             processes.remove(&identity);
         }
-        Ok(Status { format, processes })
+        let mut disconnected = if format < Format::V4 { find_disconnected_agents(reader)? } else { BTreeMap::new() };
+        // A removed node has no traffic to lose, and cannot be named to ignore it.
+        disconnected.retain(|identity, _| processes.contains_key(identity));
+        Ok(Status { format, processes, disconnected })
     }
 
-    /// The reasons why the upgrade cannot be finished, one for each process. Offline processes in `ignore` are no reason.
+    /// The reasons why the upgrade cannot be finished, by process. Those in `ignore` are no reason, unless they run an old
+    /// release now.
     pub fn blockers(&self, ignore: &[String]) -> Vec<String> {
         if self.format >= Format::CURRENT {
             return Vec::new();
@@ -87,7 +93,9 @@ impl Status {
             (false, "") => Some(format!("{identity} is offline, and its release is not recorded")),
             (false, release) => Some(format!("{identity} is offline, and last ran release {release}")),
         });
-        blockers.collect()
+        let disconnected =
+            self.disconnected.iter().filter(|(identity, _)| !ignore.iter().any(|name| matches(identity, name)));
+        blockers.chain(disconnected.map(|(identity, reason)| format!("{identity} {reason}"))).collect()
     }
 
     /// The first of `names` that matches no process.
@@ -100,6 +108,12 @@ impl Status {
         let old = self.processes.iter().filter(|(_, process)| process.is_old());
         let next = old.min_by_key(|(identity, process)| (!process.is_connected(), identity.starts_with("agent/")));
         let version = proto::release::VERSION;
+        if let Some(identity) = self.disconnected.keys().next().filter(|_| next.is_none()) {
+            return format!(
+                "connect {identity} to the physical networks of its ports, or drain it. To disconnect those ports instead, \
+                 run `mainstay upgrade finish --ignore {identity}`"
+            );
+        }
         match next {
             None if self.format >= Format::CURRENT => "none: the upgrade is finished".to_owned(),
             None => "run `mainstay upgrade finish`. Rollback is possible only until then".to_owned(),
@@ -117,6 +131,18 @@ impl Status {
             ),
         }
     }
+}
+
+/// At format 4, provider networks leave the overlay, which is the only connection of these agents.
+fn find_disconnected_agents(reader: &Reader<'_>) -> Result<BTreeMap<String, String>, DecodeError> {
+    let mut agents = BTreeMap::new();
+    for found in nodes::uplinks::find_disconnected_networks(reader)? {
+        for (node, error) in found.nodes {
+            let reason = format!("has ports on the provider network {}, and {error}", found.network.id);
+            agents.insert(Member::id_of(Role::Agent, &node), reason);
+        }
+    }
+    Ok(agents)
 }
 
 /// Whether `name`, as an operator wrote it, is `identity` or its name without the role.

@@ -323,6 +323,9 @@ pub(crate) fn template(code: Code) -> Template {
             "The host has no access to the storage backend of the volume type",
             "For a volume, choose another volume type. For a root disk, contact your operator.",
         ),
+        Code::PhysicalNetworkMissing => {
+            (Capacity, "The host is not connected to the server's provider networks", LATER)
+        }
         Code::TraitMissing => (Capacity, "The host lacks a trait that the flavor or image requires", PROPERTY),
         Code::TransferFailed => (Infrastructure, "The transfer of the server to another host failed", OPERATOR),
         Code::NetworkSetupFailed => (Infrastructure, "The host could not set up the server's network", OPERATOR),
@@ -346,6 +349,7 @@ pub(crate) fn rejection_template(rejection: Rejection) -> &'static str {
         Rejection::OutOfRange => "its address is not in the range of the hint build_near_host_ip",
         Rejection::OtherAggregate => "it is in none of the requested aggregates",
         Rejection::MetadataMismatch => "it is in no aggregate that the flavor requires",
+        Rejection::Disconnected => "it is not connected to the server's provider networks",
         Rejection::Reserved => "it is reserved for other projects",
         Rejection::Insufficient => "too little {}",
         Rejection::MissingTrait => "it lacks the trait {}",

@@ -40,6 +40,7 @@ fn full_network() -> VersionedState<NetworkSpec> {
         host_access: true,
         host_address: Some("10.0.0.2".parse().unwrap()),
         segment: Some(0x00ab_cdef),
+        uplink: Some(driver::network::Uplink { bridge: "br-ex".into(), vlan: Some(42), node: "n1".into() }),
         domain: "example.org".into(),
         ..(*network_at(1, 7).value).clone()
     };

@@ -51,6 +51,8 @@ impl Net for UserNet {
 
     fn facts(&self, facts: &mut BTreeMap<String, String>) {
         facts.insert(trunk::MISSING_FACT.to_owned(), NO_TRUNKS.to_owned());
+        // Without this fact, the cell would assume that guests reach every configured bridge.
+        facts.insert("bridges".to_owned(), String::new());
     }
 
     fn serves_metadata(&self) -> bool {

@@ -7,6 +7,7 @@ fn lease() -> Lease {
         mac: Mac([0xfa, 0x16, 0x3e, 0, 0, 5]),
         address: "10.1.0.5/24".parse().unwrap(),
         gateway: Some("10.1.0.1".parse().unwrap()),
+        has_site_gateway: false,
         dns: vec!["192.0.2.53".parse().unwrap()],
         routes: vec![("10.9.0.0/20".parse().unwrap(), "10.1.0.9".parse().unwrap())],
         mtu: 1450,

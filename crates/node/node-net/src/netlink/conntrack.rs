@@ -45,6 +45,12 @@ const CONFIRMED: u32 = 8;
 /// The TCP flags `SACK_PERM` and `BE_LIBERAL`. The kernel does not export windows, so it must not check them.
 const WITHOUT_WINDOWS: u8 = 0x02 | 0x08;
 
+/// An entry with its conntrack mark.
+pub(crate) struct MarkedConnection {
+    pub(crate) connection: Connection,
+    pub(crate) mark: u32,
+}
+
 /// The connection tracking table of the namespace in which it was opened. Each request has one response, so an error
 /// leaves it usable.
 pub(crate) struct Conntrack(NetlinkSocket);
@@ -56,12 +62,16 @@ impl Conntrack {
 
     /// All entries.
     pub(crate) fn dump(&self) -> io::Result<Vec<Connection>> {
+        Ok(self.dump_with_marks()?.into_iter().map(|entry| entry.connection).collect())
+    }
+
+    pub(crate) fn dump_with_marks(&self) -> io::Result<Vec<MarkedConnection>> {
         let replies = self.0.transfer(vec![Message::new(GET, NLM_F_DUMP, vec![0; FIXED_BYTES])], None)?;
         Ok(replies.iter().filter_map(|reply| decode(reply)).collect())
     }
 
     /// The entry that has `flow` in either direction.
-    pub(crate) fn get(&self, protocol: u8, flow: Flow) -> io::Result<Option<Connection>> {
+    pub(crate) fn get(&self, protocol: u8, flow: Flow) -> io::Result<Option<MarkedConnection>> {
         match self.0.transfer(vec![about(GET, 0, protocol, flow)], None) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
             replies => Ok(replies?.first().and_then(|reply| decode(reply))),
@@ -161,13 +171,13 @@ fn decode_tuple(tuple: &[u8]) -> Option<(u8, Flow)> {
     Some((protocol, Flow { source: SocketAddr::new(address(1)?, from), destination: SocketAddr::new(address(2)?, to) }))
 }
 
-fn decode(reply: &[u8]) -> Option<Connection> {
+fn decode(reply: &[u8]) -> Option<MarkedConnection> {
     let entry = reply.get(FIXED_BYTES..)?;
     let (protocol, original) = decode_tuple(find(entry, ORIGINAL)?)?;
     let (_, reply) = decode_tuple(find(entry, REPLY)?)?;
     let status = u32::from_be_bytes(array(entry, STATUS)?);
     let tcp_state = find(entry, PROTOCOL_INFO).and_then(|info| array::<1>(find(info, TCP_INFO)?, TCP_STATE));
-    Some(Connection {
+    let connection = Connection {
         protocol,
         original,
         reply,
@@ -175,5 +185,6 @@ fn decode(reply: &[u8]) -> Option<Connection> {
         tcp_state: tcp_state.map_or(0, |[state]| state),
         has_reply: status & SEEN_REPLY != 0,
         is_assured: status & ASSURED != 0,
-    })
+    };
+    Some(MarkedConnection { connection, mark: array(entry, MARK).map_or(0, u32::from_be_bytes) })
 }

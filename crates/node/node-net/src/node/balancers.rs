@@ -136,6 +136,7 @@ impl NodeNet {
             rtnetlink::link(Some(&bridged), &tap)?;
             announce(namespace, &attached, mac);
         }
+        self.claim_provider_port(&state.spec, instance, port)?;
         self.routers.claim_floating_ips(&self.agent(), instance, port)?;
         Ok(attached)
     }

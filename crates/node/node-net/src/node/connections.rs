@@ -15,9 +15,11 @@ use parking_lot::Mutex;
 
 use super::NodeNet;
 use crate::error::NetError;
-use crate::netlink::conntrack::Conntrack;
+use crate::netlink::conntrack::{Conntrack, MarkedConnection};
 use crate::router::connections::{mark_from, mark_to};
-use crate::tracked::{MIGRATED_INBOUND, NatUse, TIMEOUT_MAX, Translation, has_address, network_mark, snat_address};
+use crate::tracked::{
+    MIGRATED_INBOUND, NatUse, OwnerMarks, TIMEOUT_MAX, Translation, has_address, is_bridged, network_mark, snat_address,
+};
 use crate::{netns, sys};
 
 /// The connections of incoming ports.
@@ -48,17 +50,9 @@ impl NodeNet {
             let ports: Vec<_> = state.ports.iter().filter(|port| ids.contains(&port.id)).collect();
             for router in routers_of(&state).into_iter().map(Some).chain([None]) {
                 let namespace = router.map_or_else(|| self.tag.network(network), |router| self.tag.router(router));
-                let entries = sys::in_namespace(&netns::path(&namespace), || Conntrack::open()?.dump());
-                for connection in entries.map_err(NetError::io(format!("list the connections of {namespace}")))? {
-                    let owners = ports.iter().filter(|port| match router {
-                        Some(router) => NatUse::of(port, router, &connection).is_some(),
-                        None => network_mark(port, &connection).is_some(),
-                    });
-                    found.extend(owners.map(|port| PortConnection {
-                        port: port.id,
-                        router: router.cloned(),
-                        connection,
-                    }));
+                let entries = sys::in_namespace(&netns::path(&namespace), || Conntrack::open()?.dump_with_marks());
+                for entry in entries.map_err(NetError::io(format!("list the connections of {namespace}")))? {
+                    found.extend(ports.iter().filter_map(|port| select(&state, port, router, &entry)));
                 }
             }
         }
@@ -123,7 +117,7 @@ impl NodeNet {
             for (router, entries) in entries {
                 let namespace =
                     router.map_or_else(|| self.tag.network(state.spec.id), |router| self.tag.router(router));
-                match sys::in_namespace(&netns::path(&namespace), || restore(port, &entries)) {
+                match sys::in_namespace(&netns::path(&namespace), || restore(state, port, &entries)) {
                     Ok(restored) => {
                         tracing::info!(port = %port.id, namespace, restored, "restored migrated connections")
                     }
@@ -137,6 +131,27 @@ impl NodeNet {
             }
         }
     }
+}
+
+/// An entry of the network or of `router`, if it migrates with the port.
+fn select(
+    state: &NetworkState,
+    port: &PortState,
+    router: Option<&String>,
+    entry: &MarkedConnection,
+) -> Option<PortConnection> {
+    let connection = entry.connection;
+    let mut is_inbound = false;
+    let is_own = match router {
+        Some(router) => NatUse::of(port, router, &connection).is_some(),
+        None if state.spec.has_site_addresses() => {
+            let marks = OwnerMarks::of(port.id);
+            is_inbound = !marks.has_opened(entry.mark);
+            is_bridged(&connection) && (!is_inbound || marks.has_answered(entry.mark))
+        }
+        None => network_mark(port, &connection).is_some(),
+    };
+    is_own.then(|| PortConnection { port: port.id, router: router.cloned(), connection, is_inbound })
 }
 
 fn routers_of(state: &NetworkState) -> BTreeSet<&String> {
@@ -159,7 +174,14 @@ fn accepted<'a>(
         let Some(router) = &sent.router else {
             // This node has seen the connections that its own ports have opened.
             let is_known = |mark: u32| mark == MIGRATED_INBOUND && local.contains(&connection.original.source.ip());
-            if let Some(mark) = network_mark(port, &connection).filter(|mark| !is_known(*mark)) {
+            let mark = if state.spec.has_site_addresses() {
+                // The addresses cannot be checked, but with these marks the entry admits no packet to another port.
+                let marks = OwnerMarks::of(port.id);
+                is_bridged(&connection).then_some(if sent.is_inbound { marks.responder } else { marks.opener })
+            } else {
+                network_mark(port, &connection).filter(|mark| !is_known(*mark))
+            };
+            if let Some(mark) = mark {
                 entries.entry(None).or_default().push((connection, mark));
             }
             continue;
@@ -184,8 +206,8 @@ fn accepted<'a>(
 }
 
 /// Creates the entries in this thread's namespace, and returns their number. They replace those from an earlier stay
-/// of the port, but never the SNAT entry of another port.
-fn restore(port: &PortState, entries: &[(Connection, u32)]) -> io::Result<usize> {
+/// of the port, but never the SNAT entry of another port, or one with its mark.
+fn restore(state: &NetworkState, port: &PortState, entries: &[(Connection, u32)]) -> io::Result<usize> {
     let table = Conntrack::open()?;
     let is_foreign = |other: &Connection| {
         other.reply.destination.ip() != other.original.source.ip() && !has_address(port, other.original.source.ip())
@@ -195,7 +217,18 @@ fn restore(port: &PortState, entries: &[(Connection, u32)]) -> io::Result<usize>
         let mut created = table.create(connection, *mark);
         if created.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::AlreadyExists) {
             let is_snat = matches!(Translation::of(connection), Some(Translation::Source(..)));
-            if is_snat && table.get(connection.protocol, connection.reply)?.as_ref().is_some_and(is_foreign) {
+            if is_snat
+                && table.get(connection.protocol, connection.reply)?.is_some_and(|other| is_foreign(&other.connection))
+            {
+                continue;
+            }
+            if state.spec.has_site_addresses()
+                && let Some(existing) = table.get(connection.protocol, connection.original)?
+                && state
+                    .ports
+                    .iter()
+                    .any(|other| other.id != port.id && OwnerMarks::of(other.id).has_opened(existing.mark))
+            {
                 continue;
             }
             table.delete(connection.protocol, connection.original)?;

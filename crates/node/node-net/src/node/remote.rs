@@ -55,6 +55,12 @@ impl NodeNet {
         found: &rtnetlink::Links,
     ) -> Result<(), NetError> {
         self.tunnel.ensure(&self.tag, &plan.remote.underlay)?;
+        if plan.spec.uplink.is_some()
+            && let Some(vxlan) = found.get(OVERLAY).and_then(|link| link.vxlan)
+        {
+            // Before the device is deleted, since it is the only record of these rules.
+            self.guard.close(&self.tag, vxlan.local.is_ipv6(), vxlan.id)?;
+        }
         if overlay::ensure_device(namespace, plan, found)? {
             *applied = None;
         }
@@ -68,7 +74,8 @@ impl NodeNet {
         // The FDB counts as unknown until the update completes.
         let known = applied.take().filter(|known| known.has_transport_of(underlay));
         let at = guard::vxlan_endpoint(&self.tag, underlay);
-        let Some(((segment, locations), at)) = plan.spec.segment.zip(plan.remote.locations.as_ref()).zip(at) else {
+        let Some(((segment, locations), at)) = plan.spec.overlay_segment().zip(plan.remote.locations.as_ref()).zip(at)
+        else {
             // No overlay, or no locations received yet: keep the existing entries.
             return Ok(());
         };

@@ -65,7 +65,8 @@ impl NodeNet {
         let Some(state) = network.restorable_state().cloned() else { return Ok(Vec::new()) };
         let plan = Plan::of(&state, &network.numbers)?;
         let found = rtnetlink::links(Some(&self.tag.network(id)))?;
-        let problems = network.find_lost_taps(&plan, &found);
+        let mut problems = network.find_lost_taps(&plan, &found);
+        problems.extend(self.describe_uplink_problem(&plan)?);
         // Both are called in any case, because they also discard the cached state of a damaged part.
         let has_damaged_router = self.routers.invalidate_damaged(&self.tag, &plan)?;
         let has_damaged_tunnel = self.tunnel.invalidate_if_down(&self.tag, &plan.remote.underlay)?;
@@ -79,10 +80,11 @@ impl NodeNet {
             self.ensure_locked(&mut network, &state)?;
             network.is_repairing = false;
         }
+        let has_new_uplink = std::mem::take(&mut network.has_new_uplink);
         // A load balancer is locked before its networks.
         drop(network);
         for port in &plan.ports {
-            self.repair_balancer(BalancerId::from_uuid(*port.state.guest.as_uuid()))?;
+            self.repair_balancer(BalancerId::from_uuid(*port.state.guest.as_uuid()), has_new_uplink)?;
         }
         Ok(problems)
     }
@@ -95,24 +97,30 @@ impl NodeNet {
                 return Ok(false);
             }
         }
+        if !self.is_uplink_intact(plan, found)? {
+            return Ok(false);
+        }
         // A stopped guest needs no tap, and the device of a subport follows the state of its parent's.
         let ports = plan.ports.iter().filter(|port| port.state.parent().is_none() && found.contains_key(&port.tap));
         let interfaces = plan.interfaces.iter().map(|interface| interface.outside.as_str());
-        let overlay = plan.spec.segment.and(plan.remote.underlay.own).map(|_| OVERLAY);
+        let overlay = plan.spec.overlay_segment().and(plan.remote.underlay.own).map(|_| OVERLAY);
         let mut bridged = ports.map(|port| port.tap.as_str()).chain(interfaces).chain(overlay);
         Ok(is_up(BRIDGE) && bridged.all(|name| found.get(name).is_some_and(|link| link.is_up_on(BRIDGE))))
     }
 
     /// Restores the ports of the load balancer with this id, if there is one.
-    fn repair_balancer(&self, id: BalancerId) -> Result<(), NetError> {
+    /// With a new uplink, it must also claim them on the physical network.
+    fn repair_balancer(&self, id: BalancerId, has_new_uplink: bool) -> Result<(), NetError> {
         let Some(plugged) = self.balancers.get(&id) else { return Ok(()) };
         let mut plugged = plugged.lock();
         let Some(instance) = plugged.instance.clone() else { return Ok(()) };
         let found = rtnetlink::links(Some(&self.tag.balancer(id)))?;
         let is_intact =
             instance.nics.iter().all(|nic| found.get(&names::balancer_nic(nic.port)).is_some_and(|link| link.up));
-        if plugged.is_repairing || !is_intact {
+        if !is_intact {
             tracing::warn!(balancer = %id, "ports of a load balancer were removed or disabled; restoring them");
+        }
+        if plugged.is_repairing || !is_intact || has_new_uplink {
             plugged.is_repairing = true;
             self.plug_balancer_locked(&instance)?;
             plugged.is_repairing = false;

@@ -33,7 +33,11 @@ impl NodeNet {
     /// with the port.
     pub fn stand_by(&self, id: NetworkId, port: PortId, queues: u8) -> Result<Vec<OwnedFd>, NetError> {
         let network = self.networks.of(&id);
-        let _one_at_a_time = network.lock();
+        let network = network.lock();
+        if let Some(state) = &network.state {
+            // The guest is still connected on its source.
+            self.check_uplink(&state.spec)?;
+        }
         let (namespace, name) = (self.tag.network(id), names::tap(port));
         let tap = open_tap(&namespace, &name, port, queues)?;
         rtnetlink::apply(Some(&namespace), &[Change::SetLink(&name, vec![Setting::Alias(port.to_string())])])?;
@@ -69,7 +73,9 @@ impl NodeNet {
             let planned = plan.ports.iter().find(|planned| planned.state.id == port).ok_or_else(unknown)?;
             self.check_trunk(planned.state)?;
             let waiting: BTreeSet<_> = planned.state.subports().iter().map(|subport| subport.network).collect();
-            (action(&self.tag.network(id), planned, plan.device_mtu())?, waiting)
+            let plugged = action(&self.tag.network(id), planned, plan.device_mtu())?;
+            self.announce_ports(plan.spec, &[planned.state])?;
+            (plugged, waiting)
         };
         self.connect_subports_in(&waiting)?;
         Ok(plugged)

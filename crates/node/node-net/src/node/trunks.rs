@@ -41,7 +41,10 @@ impl NodeNet {
 
     /// Connects the subports of a network whose lock the caller holds.
     pub(super) fn connect_subports(&self, plan: &Plan<'_>) -> Result<(), NetError> {
-        let Err(reason) = &self.trunk_support else { return subports::connect(&self.tag, plan) };
+        let Err(reason) = &self.trunk_support else {
+            let connected = subports::connect(&self.tag, plan)?;
+            return self.announce_ports(plan.spec, &connected);
+        };
         // An error would stop every change to the network. The cell knows the reason from the node's facts.
         if let Some(port) = plan.ports.iter().find(|port| port.state.parent().is_some()) {
             tracing::error!(port = %port.state.id, reason, "a subport stays down");

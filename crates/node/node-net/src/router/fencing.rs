@@ -23,18 +23,31 @@ use crate::{advert, netns, rtnetlink};
 const PREFIX: &str = "arp fencing_";
 /// The set that has the address once a higher token has arrived.
 const FENCED: &str = "fenced";
-const HARDWARE_TYPE: u8 = 36;
+pub(crate) const HARDWARE_TYPE: u8 = 36;
 const OPERATION: u8 = 24;
 
-/// The claim of one placement to a floating IP.
-struct Token {
+/// The claim of one placement to a floating IP, or to its ports on a provider network.
+pub(crate) struct Token {
     address: Ipv4Addr,
     balancer: BalancerId,
     value: u128,
 }
 
 impl Token {
-    fn frame(&self, mac: Mac) -> Vec<u8> {
+    pub(crate) fn new(instance: &BalancerInstance, address: Ipv4Addr) -> Token {
+        Token { address, balancer: instance.id(), value: instance.placement.fencing_token() }
+    }
+
+    /// The conditions of a rule for the tokens of later placements, for any address.
+    pub(crate) fn match_higher(&self) -> String {
+        let balancer = self.balancer.as_uuid().as_u128();
+        let value = self.value;
+        format!(
+            "arp htype {HARDWARE_TYPE} arp operation {OPERATION} @nh,224,128 {balancer:#x} @nh,352,128 > {value:#x}"
+        )
+    }
+
+    pub(crate) fn frame(&self, mac: Mac) -> Vec<u8> {
         let (mac, address) = (&mac.0[..], &self.address.octets()[..]);
         let kind = [8, 6, 0, HARDWARE_TYPE, 8, 0, 6, 4, 0, OPERATION];
         let (balancer, value) = (self.balancer.as_uuid().as_bytes(), self.value.to_be_bytes());
@@ -84,7 +97,7 @@ impl Routers {
     ) -> Result<(), NetError> {
         for floating in &port.floating {
             let Some(address) = v4(floating.address) else { continue };
-            let token = Token { address, balancer: instance.id(), value: instance.placement.fencing_token() };
+            let token = Token::new(instance, address);
             let table = Table::new(&table_name(port.network, port.id, address), token.rules());
             self.with(&floating.router, |_| claim(agent, &agent.tag.router(&floating.router), &table, &token))?;
         }

@@ -17,13 +17,11 @@ use super::tables::{Table, Tables};
 use super::{Agent, Router, RouterRecord, fencing};
 use crate::error::NetError;
 use crate::names::{Mac, ROUTER_UPLINK as DEVICE, router_node_mac};
-use crate::rtnetlink::Setting::{Alias, MacAddress, Master, Mtu, Namespace, NoLinkLocal, Parent, Up};
-use crate::rtnetlink::{self, Change, Link, LinkType};
-use crate::sys::{frame_socket, has_ipv6, in_namespace};
+use crate::physical_link::{self, PhysicalLink};
+use crate::rtnetlink::Setting::MacAddress;
+use crate::rtnetlink::{self, Change};
+use crate::sys::{frame_socket, in_namespace};
 use crate::{advert, devices, host, netns};
-
-/// The veth end that carries the VLAN device, if there is one.
-const TRUNK: &str = "trunk";
 
 /// A router's uplink on this node.
 pub(super) struct Uplink<'a> {
@@ -53,7 +51,7 @@ impl Uplink<'_> {
 pub(super) fn ensure(agent: &Agent<'_>, router: &Router<'_>) -> Result<bool, NetError> {
     let gateway = router.state.gateway.as_ref();
     let is_direct = gateway.map(|gateway| ensure_device(agent, router, gateway)).transpose()?.unwrap_or(false);
-    if !is_direct && [DEVICE, TRUNK].iter().any(|device| router.links.contains_key(*device)) {
+    if !is_direct && physical_link::exists(DEVICE, router.links) {
         host::remove(&agent.tag.uplink(&router.state.id))?;
     }
     Ok(is_direct)
@@ -69,9 +67,9 @@ pub(super) fn local_uplink<'a>(router: &Router<'a>, peers: &[Peer], is_direct: b
 
 /// Returns true if this node has the physical network and the device exists.
 fn ensure_device(agent: &Agent<'_>, router: &Router<'_>, gateway: &Gateway) -> Result<bool, NetError> {
-    let (namespace, id) = (router.namespace, &router.state.id);
+    let id = &router.state.id;
     let Some(name) = &gateway.bridge else { return Ok(false) };
-    let Some(bridge) = rtnetlink::link(None, name)?.filter(|link| link.is_bridge) else {
+    let Some(bridge) = physical_link::find_bridge(name)? else {
         tracing::warn!(
             router = id,
             bridge = name,
@@ -79,36 +77,17 @@ fn ensure_device(agent: &Agent<'_>, router: &Router<'_>, gateway: &Gateway) -> R
         );
         return Ok(false);
     };
-    let end = agent.tag.uplink(id);
-    let inner = router.links.get(DEVICE).filter(|link| link.vlan == gateway.vlan);
-    let mut outer = rtnetlink::link(None, &end)?;
-    let mtu = u32::from(gateway.mtu).min(bridge.mtu);
-    // The host's end has the bridge's own MAC address and MTU so that neither changes: a bridge adopts the lowest of
-    // its ports.
-    // A bridge that has lost its last port has the address zero, which no device can be given.
-    let mac = bridge.mac.filter(|mac| mac.0 != [0; 6]);
-    let like_bridge = || mac.map(MacAddress).into_iter().chain([Mtu(bridge.mtu)]);
-    if outer.is_none() || inner.is_none() {
-        // Deleting one end also deletes its peer and any VLAN device on it.
-        rtnetlink::apply(None, outer.take().map(|_| Change::DeleteLink(&end)).as_slice())?;
-        let peer = if gateway.vlan.is_some() { TRUNK } else { DEVICE };
-        let peer = LinkType::Veth(peer, vec![MacAddress(own_mac(router)), Mtu(mtu), Namespace(namespace)]);
-        rtnetlink::apply(None, &[Change::AddLink(&end, like_bridge().collect(), peer)])?;
-        if let Some(vlan) = gateway.vlan {
-            // The VLAN device is last: after a crash, its presence means that the trunk is up.
-            let create = Change::AddLink(DEVICE, vec![Parent(TRUNK)], LinkType::Vlan(vlan));
-            rtnetlink::apply(Some(namespace), &[Change::SetLink(TRUNK, vec![Up]), create])?;
-        }
-    }
-    let is_on = |link: &Link| link.up && link.mtu == bridge.mtu && link.master.as_ref() == Some(name);
-    if !outer.as_ref().is_some_and(is_on) {
-        rtnetlink::apply(None, has_ipv6().then(|| Change::SetLink(&end, vec![NoLinkLocal])).as_slice())?;
-        let settings = like_bridge().chain([Alias(id.clone()), Master(name), Up]).collect();
-        rtnetlink::apply(None, &[Change::SetLink(&end, settings)])?;
-    }
-    if !inner.is_some_and(|link| link.up && link.mtu == mtu) || outer.is_none() {
-        rtnetlink::apply(Some(namespace), &[Change::SetLink(DEVICE, vec![Mtu(mtu), Up])])?;
-    }
+    let link = PhysicalLink {
+        owner: id.clone(),
+        namespace: router.namespace,
+        device: DEVICE,
+        mac: own_mac(router),
+        mtu: u32::from(gateway.mtu).min(bridge.mtu),
+        vlan: gateway.vlan,
+        bridge_name: name,
+        bridge,
+    };
+    link.ensure(agent.tag, router.links)?;
     Ok(true)
 }
 

@@ -21,7 +21,7 @@ const ENDING: &str = "ending_";
 pub(super) const RETAINING: &str = "any";
 
 /// A table's desired state.
-pub(super) struct Table {
+pub(crate) struct Table {
     /// Family and name.
     pub(super) name: String,
     /// Its chains. If empty, the table is removed.
@@ -35,7 +35,7 @@ pub(super) struct Table {
 
 impl Table {
     /// A table without external addresses.
-    pub(super) fn new(name: &str, text: String) -> Table {
+    pub(crate) fn new(name: &str, text: String) -> Table {
         Table { name: name.to_owned(), text, answers: BTreeSet::new(), translates: BTreeSet::new() }
     }
 
@@ -51,13 +51,13 @@ impl Table {
 }
 
 /// The active tables, by family and name, with their chains.
-pub(super) struct Tables<'a> {
+pub(crate) struct Tables<'a> {
     namespace: &'a str,
     chains: BTreeMap<String, BTreeSet<String>>,
 }
 
 impl<'a> Tables<'a> {
-    pub(super) fn read(namespace: &'a str) -> Result<Tables<'a>, NetError> {
+    pub(crate) fn read(namespace: &'a str) -> Result<Tables<'a>, NetError> {
         let mut chains: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
         for (table, chain) in nft::chains(namespace)? {
             chains.entry(table).or_default().insert(chain);
@@ -72,13 +72,13 @@ impl<'a> Tables<'a> {
     }
 
     /// The families and names of the active tables that begin with `prefix`.
-    pub(super) fn names(&self, prefix: &str) -> BTreeSet<String> {
+    pub(crate) fn names(&self, prefix: &str) -> BTreeSet<String> {
         let active = self.chains.iter().filter(|(name, chains)| name.starts_with(prefix) && !chains.is_empty());
         active.map(|(name, _)| name.clone()).collect()
     }
 
     /// Whether a table is in its desired state.
-    pub(super) fn has(&self, table: &Table) -> bool {
+    pub(crate) fn has(&self, table: &Table) -> bool {
         let (found, records) = (self.chains.get(&table.name), table.records());
         let is_record =
             |chain: &&String| [TEXT, ANSWERS, TRANSLATES, ENDING].iter().any(|kind| chain.starts_with(kind));
@@ -87,7 +87,7 @@ impl<'a> Tables<'a> {
     }
 
     /// Installs or removes a table, and deletes the conntrack entries that it no longer translates.
-    pub(super) fn ensure(&mut self, table: &Table) -> Result<(), NetError> {
+    pub(crate) fn ensure(&mut self, table: &Table) -> Result<(), NetError> {
         if self.has(table) {
             return Ok(());
         }

@@ -11,8 +11,9 @@ use netlink_packet_core::{NLM_F_APPEND, NLM_F_CREATE, NLM_F_EXCL, NLM_F_REPLACE}
 use netlink_packet_route::AddressFamily;
 use netlink_packet_route::address::{AddressAttribute, AddressHeaderFlags, AddressMessage, AddressScope};
 use netlink_packet_route::link::{
-    AfSpecInet6, AfSpecUnspec, BridgeBooleanOptionFlags, BridgeBooleanOptions, BridgeStpState, In6AddrGenMode,
-    InfoBridge, InfoData, InfoKind, InfoVeth, InfoVlan, InfoVxlan, LinkAttribute, LinkFlags, LinkInfo, LinkMessage,
+    AfSpecBridge, AfSpecInet6, AfSpecUnspec, BridgeBooleanOptionFlags, BridgeBooleanOptions, BridgeStpState,
+    BridgeVlanInfo, BridgeVlanInfoFlags, In6AddrGenMode, InfoBridge, InfoData, InfoKind, InfoVeth, InfoVlan, InfoVxlan,
+    LinkAttribute, LinkFlags, LinkInfo, LinkMessage,
 };
 use netlink_packet_route::neighbour::{NeighbourAttribute, NeighbourFlags, NeighbourMessage};
 use netlink_packet_route::route::{RouteAttribute, RouteFlags, RouteMessage, RouteProtocol, RouteScope, RouteType};
@@ -54,6 +55,8 @@ pub(crate) enum Change<'a> {
     VxlanFdb(Verb, &'a str, Mac, SocketAddr),
     /// A static entry of the device's bridge: sends frames for the MAC address through the device.
     BridgeFdb(Verb, &'a str, Mac),
+    /// Makes a bridge port a tagged member of a VLAN. Idempotent.
+    AddBridgeVlan(&'a str, u16),
 }
 
 /// The operation on an entry.
@@ -120,6 +123,7 @@ impl fmt::Display for Change<'_> {
             Change::AddRule { priority, table, .. } | Change::AddSourceRule { priority, table, .. } => {
                 write!(f, "adding the routing rule {priority} for table {table}")
             }
+            Change::AddBridgeVlan(name, vlan) => write!(f, "adding the bridge port {name} to VLAN {vlan}"),
             Change::Neighbour(verb, name, address, _) => write!(f, "{verb} the neighbour {address} on {name}"),
             Change::VxlanFdb(verb, name, mac, _) | Change::BridgeFdb(verb, name, mac) => {
                 write!(f, "{verb} the FDB entry {mac} on {name}")
@@ -244,6 +248,14 @@ impl Encoder<'_> {
                     RuleAttribute::Source(*source),
                 ];
                 Verb::Add.message((libc::RTM_NEWRULE, libc::RTM_DELRULE), emit(&rule))
+            }
+            Change::AddBridgeVlan(name, vlan) => {
+                let membership = BridgeVlanInfo { flags: BridgeVlanInfoFlags::empty(), vid: *vlan };
+                let mut link = LinkMessage::default();
+                link.header.interface_family = AddressFamily::Bridge;
+                link.header.index = self.socket.ifindex(name)?;
+                link.attributes.push(LinkAttribute::AfSpecBridge(vec![AfSpecBridge::VlanInfo(membership)]));
+                Message::new(libc::RTM_SETLINK, 0, emit(&link))
             }
             Change::Neighbour(verb, name, address, mac) => {
                 let header = (family(address.is_ipv6()), libc::NUD_PERMANENT, NeighbourFlags::empty());

@@ -111,6 +111,7 @@ fn read_links(socket: &NetlinkSocket, index: u32) -> io::Result<Links> {
             master: attributes.get(libc::IFLA_MASTER, parse_u32).and_then(|master| socket.ifname(master)),
             alias: attributes.text(libc::IFLA_IFALIAS).filter(|alias| !alias.is_empty()),
             is_bridge: kind == "bridge",
+            is_tap: kind == "tun",
             is_open_tap: kind == "tun" && find(&attributes.0, libc::IFLA_CARRIER).is_some_and(|carrier| carrier == [1]),
             vlan: data.get(IFLA_VLAN_ID, parse_u16).filter(|_| kind == "vlan"),
             vxlan: vxlan(&data).filter(|_| kind == "vxlan"),

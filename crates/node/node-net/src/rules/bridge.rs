@@ -5,8 +5,8 @@ use std::net::Ipv6Addr;
 
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 
-use super::{base_chain, braces, discovery, end_chain, mark_of, remote};
-use crate::names::{METADATA, METADATA_V6, Mac, OVERLAY};
+use super::{base_chain, braces, discovery, end_chain, mark_of, remote, uplink};
+use crate::names::{METADATA, METADATA_V6, Mac};
 use crate::plan::{INTERFACES, Plan, PlannedPort, REMOTE};
 
 /// Matches frames with an 802.1Q or 802.1ad tag.
@@ -18,9 +18,10 @@ pub(super) fn table(text: &mut String, plan: &Plan<'_>) {
     for port in &plan.ports {
         from_port(text, plan, port);
     }
+    uplink::write_frame_chains(text, plan);
     remote::from_remote(text, plan);
     remote::to_remote(text, plan);
-    if plan.spec.segment.is_some() && !plan.interfaces.is_empty() {
+    if plan.remote_device().is_some() && !plan.interfaces.is_empty() {
         discovery::interface_to_remote(text, plan);
         discovery::remote_to_interface(text, plan);
     }
@@ -43,7 +44,8 @@ fn from_devices(text: &mut String, plan: &Plan<'_>) {
 fn dispatch(text: &mut String, plan: &Plan<'_>, selector: &str, direction: &str) {
     let ports = plan.ports.iter().map(|port| (&*port.tap, &*port.tap));
     let interfaces = plan.interfaces.iter().map(|interface| (&*interface.outside, "leg")); // compatibility
-    let all = ports.chain(interfaces).chain(plan.spec.segment.map(|_| (OVERLAY, "afar"))); // compatibility
+    let remote = plan.remote_device().map(|device| (device, "afar")); // compatibility
+    let all = ports.chain(interfaces).chain(remote);
     let all: Vec<String> = all.map(|(device, chain)| format!("{device} : goto {direction}_{chain}")).collect();
     if !all.is_empty() {
         push_line!(text, "    {selector} vmap {}", braces(all));
@@ -67,7 +69,11 @@ fn from_port(text: &mut String, plan: &Plan<'_>, port: &PlannedPort<'_>) {
         push_line!(text, "    ether type ip ip dscp set {dscp}");
         push_line!(text, "    ether type ip6 ip6 dscp set {dscp}");
     }
-    let identities = if port.state.secured { identities(port) } else { Vec::new() };
+    if port.state.secured && plan.spec.has_site_addresses() {
+        // Like a host of the site, it may use any address but the node's.
+        uplink::check_frame(text, plan);
+    }
+    let identities = if port.state.secured { identities(plan, port) } else { Vec::new() };
     if let [own, others @ ..] = &*identities {
         if !others.is_empty() {
             let others = others.iter().map(|identity| format!("{} : goto from_{}", identity.mac, identity.name));
@@ -137,8 +143,11 @@ impl SourceIdentity {
 }
 
 /// The port's own identity, then those of allowed address pairs with other MAC addresses.
-fn identities(port: &PlannedPort<'_>) -> Vec<SourceIdentity> {
+fn identities(plan: &Plan<'_>, port: &PlannedPort<'_>) -> Vec<SourceIdentity> {
     let mut own: Vec<IpNet> = port.state.addresses.iter().map(|address| IpNet::from(address.addr())).collect();
+    if plan.spec.has_site_addresses() {
+        own = vec![Ipv4Net::default().into(), Ipv6Net::default().into()];
+    }
     let mut others: BTreeMap<Mac, Vec<IpNet>> = BTreeMap::new();
     for pair in &port.state.allowed_pairs {
         match pair.mac.as_deref().map(Mac::parse) {
@@ -225,7 +234,7 @@ fn to_devices(text: &mut String, plan: &Plan<'_>) {
     let interfaces = (!plan.interfaces.is_empty()).then_some(("leg", INTERFACES)); // compatibility
     for (name, index) in plan.ports.iter().map(|port| (port.tap.as_str(), port.index)).chain(interfaces) {
         push_line!(text, "  chain to_{name} {{");
-        if index == INTERFACES && plan.spec.segment.is_some() {
+        if index == INTERFACES && plan.remote_device().is_some() {
             push_line!(text, "    meta mark & 0xffff0000 == {remote:#010x} jump afar_to_leg"); // compatibility
         }
         push_line!(text, "    meta mark set meta mark & 0xffff0000 | {index:#010x}");

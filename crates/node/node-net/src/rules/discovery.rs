@@ -11,7 +11,7 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use super::{braces, end_chain, mark_of};
+use super::{braces, end_chain, mark_of, uplink};
 use crate::names::{Mac, router_node_mac};
 use crate::plan::{INTERFACES, Interface, Plan, REMOTE};
 
@@ -24,9 +24,12 @@ const TO_GROUP: &str = "ether daddr & 01:00:00:00:00:00 != 00:00:00:00:00:00";
 
 /// The MAC address that an interface uses towards other nodes. Its 16-bit sum equals that of the interface's own
 /// address, so swapping them keeps checksums valid.
-fn overlay_mac(interface: &Interface) -> Mac {
+fn overlay_mac(plan: &Plan<'_>, interface: &Interface) -> Mac {
+    // Unlike the overlay, switches learn each address on one port, so there each node needs its own.
+    let node = plan.spec.uplink.as_ref().map_or("", |uplink| uplink.node.as_str());
+    let device = format!("{}{node}", interface.inside);
     let words = |Mac([a, b, c, d, e, f]): Mac| [[a, b], [c, d], [e, f]].map(|word| u32::from(u16::from_be_bytes(word)));
-    let [first, second, _] = words(router_node_mac(&interface.router, &interface.inside, 0));
+    let [first, second, _] = words(router_node_mac(&interface.router, &device, 0));
     let sum: u32 = words(interface.mac).iter().sum();
     let third = (sum + 2 * 0xffff - first - second) % 0xffff;
     let ([_, _, a, b], [_, _, c, d], [_, _, e, f]) = (first.to_be_bytes(), second.to_be_bytes(), third.to_be_bytes());
@@ -36,7 +39,7 @@ fn overlay_mac(interface: &Interface) -> Mac {
 /// Rules that redirect frames from other nodes to the interface that they are for.
 pub(super) fn readdress(text: &mut String, plan: &Plan<'_>) {
     for interface in &plan.interfaces {
-        let overlay = overlay_mac(interface);
+        let overlay = overlay_mac(plan, interface);
         let (from, to) = (overlay.link_local(), interface.mac.link_local());
         push_line!(text, "    ether daddr {overlay} ip6 daddr {from} ip6 daddr set {to}");
         push_line!(text, "    ether daddr {overlay} ether daddr set {}", interface.mac);
@@ -54,7 +57,7 @@ pub(super) fn interface_to_remote(text: &mut String, plan: &Plan<'_>) {
     let burst = format!("{REQUESTS_PER_SECOND}/second burst {REQUESTS_PER_SECOND} packets");
     push_line!(text, "    {TO_GROUP} limit rate over {burst} drop");
     for interface in &plan.interfaces {
-        let (mac, overlay) = (interface.mac, overlay_mac(interface));
+        let (mac, overlay) = (interface.mac, overlay_mac(plan, interface));
         let (from, digits) = (overlay.link_local(), overlay.to_string().replace(':', ""));
         for request in [
             format!("arp operation request arp saddr ip set 0.0.0.0 arp saddr ether set {overlay}"),
@@ -66,11 +69,12 @@ pub(super) fn interface_to_remote(text: &mut String, plan: &Plan<'_>) {
     }
     push_line!(text, "    {TO_GROUP} drop");
     for interface in &plan.interfaces {
-        let (mac, overlay) = (interface.mac, overlay_mac(interface));
+        let (mac, overlay) = (interface.mac, overlay_mac(plan, interface));
         push_line!(text, "    ether saddr {mac} ether type {{ ip, ip6 }} ether saddr set {overlay} goto {LEAVING}");
     }
     end_chain(text, "drop");
     push_line!(text, "  chain {LEAVING} {{");
+    uplink::check_frame(text, plan);
     push_line!(text, "    meta mark set {:#010x}", mark_of(INTERFACES) | u32::from(REMOTE));
     end_chain(text, "accept");
 }

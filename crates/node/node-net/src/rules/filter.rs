@@ -7,7 +7,7 @@ use driver::{Direction, Protocol, Remote, Rule};
 use ipnet::IpNet;
 
 use super::stateless::{self, is_stateless};
-use super::{base_chain, braces, end_chain, mark_of, marker_address, marker_address_v6, members};
+use super::{base_chain, braces, end_chain, mark_of, marker_address, marker_address_v6, members, owners, uplink};
 use crate::names::{BRIDGE, HOST_LINK, HOST_V4, HOST_V6, METADATA, METADATA_V6};
 use crate::plan::{INTERFACES, Index, PORTS, Plan, PlannedPort, REMOTE};
 use crate::tracked::MIGRATED_INBOUND;
@@ -21,6 +21,10 @@ pub(super) fn table(text: &mut String, plan: &Plan<'_>) {
     members::sets(text, plan);
     for port in plan.ports.iter().filter(|port| port.state.secured) {
         group_rules(text, port);
+    }
+    uplink::write_service_chain(text, plan);
+    if plan.spec.has_site_addresses() {
+        owners::write_chains(text, plan);
     }
     arriving(text, plan);
     forward(text, plan);
@@ -100,11 +104,13 @@ fn arriving(text: &mut String, plan: &Plan<'_>) {
 
 fn forward(text: &mut String, plan: &Plan<'_>) {
     base_chain(text, "forwarding", "filter hook forward priority filter; policy drop");
+    uplink::check_services(text, plan);
     stateless::check_packets(text, plan, DISCOVERY);
-    push_line!(text, "    ct direction reply ct state established ct mark != {MIGRATED_INBOUND} accept");
-    // Only another node vouches for these connections, so their replies to local ports need a rule.
-    let to_others = braces([INTERFACES, REMOTE]);
-    push_line!(text, "    ct mark {MIGRATED_INBOUND} ct direction reply meta mark & 0x0000ffff {to_others} accept");
+    if plan.spec.has_site_addresses() {
+        owners::accept_replies(text, plan);
+    } else {
+        accept_replies(text);
+    }
     push_line!(text, "    {DISCOVERY} accept");
     push_line!(text, "    ct state related accept");
     if plan.spec.host_access {
@@ -114,7 +120,7 @@ fn forward(text: &mut String, plan: &Plan<'_>) {
         if is_stateful(port) { secured } else { open.to_string() }
     };
     // Egress rules were applied on the sending node, and ingress rules will be applied on the receiving node.
-    let others = [(INTERFACES, !plan.interfaces.is_empty()), (REMOTE, plan.spec.segment.is_some())];
+    let others = [(INTERFACES, !plan.interfaces.is_empty()), (REMOTE, plan.remote_device().is_some())];
     let others: Vec<Index> = others.into_iter().filter(|(_, exists)| *exists).map(|(index, _)| index).collect();
     let senders = plan.ports.iter().map(|port| {
         format!("{:#010x} : {}", mark_of(port.index), verdict(port, format!("jump egress_{}", port.tap), "continue"))
@@ -134,6 +140,13 @@ fn forward(text: &mut String, plan: &Plan<'_>) {
     if plan.spec.host_access {
         from_host(text, plan);
     }
+}
+
+fn accept_replies(text: &mut String) {
+    push_line!(text, "    ct direction reply ct state established ct mark != {MIGRATED_INBOUND} accept");
+    // Only another node vouches for these connections, so their replies to local ports need a rule.
+    let to_others = braces([INTERFACES, REMOTE]);
+    push_line!(text, "    ct mark {MIGRATED_INBOUND} ct direction reply meta mark & 0x0000ffff {to_others} accept");
 }
 
 /// Whether the port's rules apply only to packets that conntrack state does not admit.

@@ -1,4 +1,4 @@
-//! Rules for traffic between the network's bridge and other nodes.
+//! Rules for traffic between the network's bridge and other nodes, over the overlay or the uplink.
 //!
 //! Each node serves its own guests: DHCP, DNS, router advertisements and the gateway's MAC address. Requests for these
 //! do not cross the overlay, and neither do frames that spoof a local MAC address.
@@ -8,38 +8,51 @@ use std::net::IpAddr;
 
 use ipnet::IpNet;
 
-use super::{braces, discovery, end_chain, mark_of};
+use super::{braces, discovery, end_chain, mark_of, uplink};
 use crate::names::Mac;
 use crate::plan::{INTERFACES, Plan, REMOTE};
 
 pub(super) fn from_remote(text: &mut String, plan: &Plan<'_>) {
-    if plan.spec.segment.is_none() {
+    if plan.remote_device().is_none() {
         return;
     }
     let pairs = plan.ports.iter().flat_map(|port| &port.state.allowed_pairs);
     let virtual_macs: BTreeSet<Mac> = pairs.filter_map(|pair| Mac::parse(pair.mac.as_deref()?)).collect();
-    let ports = plan.ports.iter().map(|port| port.mac);
+    // Over an uplink the bridge follows a port like a switch: the source of a resize retains it until the end.
+    let ports = plan.ports.iter().map(|port| port.mac).filter(|_| plan.spec.uplink.is_none());
     let interfaces = plan.interfaces.iter().map(|interface| interface.mac);
     let local: BTreeSet<Mac> =
         ports.chain(interfaces).chain([plan.bridge_mac]).filter(|mac| !virtual_macs.contains(mac)).collect();
     push_line!(text, "  chain from_afar {{"); // compatibility
     push_line!(text, "    meta mark set {:#010x}", mark_of(REMOTE));
     push_line!(text, "    ether saddr {} drop", braces(local));
+    uplink::check_frame(text, plan);
     discovery::readdress(text, plan);
     end_chain(text, "accept");
 }
 
 pub(super) fn to_remote(text: &mut String, plan: &Plan<'_>) {
-    if plan.spec.segment.is_none() {
+    if plan.remote_device().is_none() {
         return;
     }
-    let answered = plan.local_addresses();
-    let v4: Vec<&IpAddr> = answered.iter().filter(|address| address.is_ipv4()).collect();
     push_line!(text, "  chain to_afar {{"); // compatibility
     if !plan.interfaces.is_empty() {
         let mark = mark_of(INTERFACES);
         push_line!(text, "    meta mark & 0xffff0000 == {mark:#010x} goto leg_to_afar"); // compatibility
     }
+    if plan.spec.uplink.is_some() {
+        uplink::check_outgoing_frame(text, plan);
+    } else {
+        drop_local_requests(text, plan);
+    }
+    push_line!(text, "    meta mark set meta mark & 0xffff0000 | {REMOTE:#010x}");
+    end_chain(text, "accept");
+}
+
+/// Drops the requests that this node answers itself.
+fn drop_local_requests(text: &mut String, plan: &Plan<'_>) {
+    let answered = plan.local_addresses();
+    let v4 = answered.iter().filter(|address| address.is_ipv4());
     push_line!(text, "    arp operation request arp daddr ip {} drop", braces(v4));
     for address in &answered {
         if let IpAddr::V6(address) = address {
@@ -56,6 +69,4 @@ pub(super) fn to_remote(text: &mut String, plan: &Plan<'_>) {
         push_line!(text, "    udp dport 547 drop");
         push_line!(text, "    icmpv6 type nd-router-solicit drop");
     }
-    push_line!(text, "    meta mark set meta mark & 0xffff0000 | {REMOTE:#010x}");
-    end_chain(text, "accept");
 }

@@ -30,7 +30,7 @@ fn topology(number: u16, at: &[usize], hosts: &Hosts, gateway_node: usize) -> To
     topology
 }
 
-fn first_nic(network: &NetworkState) -> [Nic; 1] {
+pub(super) fn first_nic(network: &NetworkState) -> [Nic; 1] {
     let port = &network.ports[0];
     [Nic { port: port.id, network: port.network, mac: port.mac.clone(), mtu: network.spec.mtu }]
 }
@@ -60,13 +60,13 @@ pub(super) fn migrate(hosts: &Hosts, topology: &mut Topology, to: usize) {
 }
 
 /// Both ends of a TCP connection, and of a UDP exchange, that a guest has opened.
-struct OpenSockets {
+pub(super) struct OpenSockets {
     tcp: [TcpStream; 2],
     udp: [UdpSocket; 2],
 }
 
 impl OpenSockets {
-    fn new(guest: &Guest, peer: &Guest, address: IpAddr) -> OpenSockets {
+    pub(super) fn new(guest: &Guest, peer: &Guest, address: IpAddr) -> OpenSockets {
         let listener = peer.run(|| TcpListener::bind((address, 0))).unwrap();
         let near = guest.connect(address, listener.local_addr().unwrap().port()).unwrap();
         let tcp = [near, listener.accept().unwrap().0];
@@ -82,7 +82,7 @@ impl OpenSockets {
     }
 
     /// The peer sends first. Its sockets are connected, so they accept only the guest's earlier address and port.
-    fn assert_open(&self, when: &str) {
+    pub(super) fn assert_open(&self, when: &str) {
         let [near, far] = &self.udp;
         await_that(&format!("a datagram arrives {when}"), || {
             let mut buffer = [0; 64];
@@ -166,6 +166,7 @@ fn destination_accepts_only_the_ports_own_connections() {
         port: nics[0].port,
         router: router.map(str::to_owned),
         connection: connection(UDP, endpoints),
+        is_inbound: false,
     });
     hosts.first.net.expect_connections(&nics, sent.to_vec());
     topology.networks[0].1[0] = 0;
@@ -187,7 +188,8 @@ fn migrated_entry_does_not_open_a_later_port() {
     network.ports.pop();
     hosts.ensure(0, &network).unwrap();
     let connection = connection(UDP, "198.19.136.6:3 198.19.136.5:4 198.19.136.5:4 198.19.136.6:3");
-    hosts.first.net.expect_connections(&nics, vec![PortConnection { port: nics[0].port, router: None, connection }]);
+    let sent = PortConnection { port: nics[0].port, router: None, connection, is_inbound: false };
+    hosts.first.net.expect_connections(&nics, vec![sent]);
     for state in [&network, &whole] {
         hosts.ensure(0, state).unwrap();
     }

@@ -34,7 +34,7 @@ fn is_limited(from: &Guest, to: &Guest, expected: bool) -> bool {
 
 /// Checks whether the traffic to and from `shaped` is limited.
 #[track_caller]
-fn assert_limited(shaped: &Guest, peer: &Guest, (ingress, egress): (bool, bool)) {
+pub(super) fn assert_limited(shaped: &Guest, peer: &Guest, (ingress, egress): (bool, bool)) {
     assert_eq!((is_limited(peer, shaped, ingress), is_limited(shaped, peer, egress)), (ingress, egress));
 }
 

@@ -3,6 +3,7 @@
 
 mod cell;
 mod forwarded;
+mod site;
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -21,9 +22,14 @@ fn packets_match_the_reachability_oracle() {
     let world = world::os::OsHost::world(runtime.handle().clone(), Path::new("/nonexistent"));
     let (mut passed, mut stopped, mut stateless) = (0, 0, [0, 0]);
     let mut dedicated_gateways = 0;
+    let mut from_site = [0, 0];
     for seed in SEEDS {
         let cell = runtime.block_on(Cell::draw(&world, seed));
         let hosts = Hosts::new("re", &FURTHER[..cell.hosts - 1]);
+        let site = seed.is_multiple_of(3).then(|| {
+            runtime.block_on(site::add_segment(&cell));
+            site::connect(&cell, &hosts)
+        });
         let mut guests = BTreeMap::new();
         for host in 0..cell.hosts {
             for state in runtime.block_on(cell.on(host)) {
@@ -45,8 +51,15 @@ fn packets_match_the_reachability_oracle() {
                 let guest = &guests[&probe.from];
                 all.spawn(move || probe.check(guest, seed));
             }
+            if let Some(site) = &site {
+                for probe in runtime.block_on(site::list_probes(&cell)) {
+                    from_site[usize::from(probe.expected)] += 1;
+                    all.spawn(move || probe.check(&site.0, seed));
+                }
+            }
         });
     }
+    assert!(from_site.iter().all(|count| *count > 0), "too little variety from the site: {from_site:?}");
     assert!(dedicated_gateways > 0, "no host has run a router without a guest");
     assert!(passed > 50 && stopped > 50, "too little variety: {passed} passed, {stopped} did not");
     assert!(stateless.iter().all(|count| *count > 2), "too few replies of stateless ports: {stateless:?}");

@@ -4,6 +4,7 @@
 #![expect(clippy::unwrap_used, reason = "a panic is how a test fails")]
 
 mod oracle;
+mod provider;
 mod trunks;
 
 use std::io::Read as _;

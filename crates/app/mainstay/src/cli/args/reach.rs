@@ -9,9 +9,9 @@ use crate::cli::request::Request;
 pub struct Explain {
     #[command(flatten)]
     pub ask: ClientArgs,
-    /// The name or id of the source server or load balancer.
+    /// The name or id of the source server or load balancer, or the address of a host on a provider network.
     pub from: String,
-    /// The name or id of the destination server or load balancer.
+    /// The name or id of the destination server or load balancer, or the address of a host on a provider network.
     pub to: String,
     /// The destination port [default: none, a ping].
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..))]

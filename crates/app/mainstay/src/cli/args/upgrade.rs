@@ -16,7 +16,8 @@ pub enum UpgradeCommand {
     Status,
     /// Raise the cell's format level, which enables new features. Older releases cannot run afterwards.
     Finish {
-        /// An offline process that will not return with its old release, as ROLE/NAME. May be repeated.
+        /// An offline process that will not return with its old release, or an agent that lacks a physical network,
+        /// as ROLE/NAME. May be repeated.
         #[arg(long, value_name = "PROCESS", value_delimiter = ',')]
         ignore: Vec<String>,
     },

@@ -4,6 +4,7 @@ use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use balancers::{Balancer, BalancerId};
+use migration::balancer_plan::find_required_uplinks;
 use store::{DecodeError, Reader};
 
 use crate::choice::{self, Context};
@@ -75,14 +76,14 @@ impl<'a> Inspector<'a> {
         let apply = |reason| Repair { intent: Intent::Apply, reason, is_patient: false };
         let intent = Intent::Failover { epoch: balancer.epoch, recreates: false };
         let Some(node) = balancer.node.as_deref() else {
-            return Ok((waits && self.has_candidate()).then(|| apply("a node is available")));
+            return Ok((waits && self.has_candidate(balancer)).then(|| apply("a node is available")));
         };
         if self.is_lost(node)? {
             // Without a candidate, the operation records the error.
-            let is_due = balancer.failure.is_none() || self.has_candidate();
+            let is_due = balancer.failure.is_none() || self.has_candidate(balancer);
             return Ok(is_due.then_some(Repair { intent, reason: "its node has failed", is_patient: waits }));
         }
-        if choice::is_drained(self.reader, node)? && self.has_candidate() {
+        if choice::is_drained(self.reader, node)? && self.has_candidate(balancer) {
             return Ok(Some(Repair { intent, reason: "its node is drained", is_patient: false }));
         }
         let is_unconfirmed = waits || self.evidence.unconfirmed.get(&balancer.id) == Some(&balancer.generation);
@@ -97,7 +98,11 @@ impl<'a> Inspector<'a> {
         self.context.is_connected(node) || choice::is_off(self.reader, node).unwrap_or(false)
     }
 
-    fn has_candidate(&self) -> bool {
+    fn has_candidate(&self, balancer: &Balancer) -> bool {
+        let uplinks = find_required_uplinks(self.reader, balancer);
+        if !uplinks.is_empty() {
+            return self.context.candidates(self.reader).any(|node| uplinks.check(self.reader, &node).is_ok());
+        }
         *self.has_candidate.get_or_init(|| self.context.candidates(self.reader).next().is_some())
     }
 }

@@ -56,7 +56,7 @@ fn command(reader: &Reader<'_>, id: BalancerId, state: &State) -> Result<Command
         return Err(StepError::refused("superseded by a change that needs a further port"));
     }
     let bound: Vec<_> = ports.needed.into_iter().chain(ports.unused).map(|(port, _)| port).filter(is_bound).collect();
-    let (nics, described) = describe(reader, &bound).map_err(StepError::refused)?;
+    let (nics, described) = describe(reader, &state.node, &bound).map_err(StepError::refused)?;
     let instance = BalancerInstance {
         spec: Arc::new(tree.spec().map_err(|error| StepError::refused(error.to_string()))?),
         placement: BalancerPlacement { epoch: tree.balancer.epoch, revision: reader.revision().as_u64() },
@@ -67,10 +67,10 @@ fn command(reader: &Reader<'_>, id: BalancerId, state: &State) -> Result<Command
 }
 
 /// The interfaces for `ports`, and the descriptions of those and of their networks.
-fn describe(reader: &Reader<'_>, ports: &[networks::Port]) -> Result<(Vec<Nic>, wire::Build), NetError> {
+fn describe(reader: &Reader<'_>, node: &str, ports: &[networks::Port]) -> Result<(Vec<Nic>, wire::Build), NetError> {
     let (mut describer, mut nics, mut described) = (Describer::new(reader), Vec::new(), wire::Build::default());
     for network in ports.iter().map(|port| port.network).collect::<BTreeSet<_>>() {
-        described.networks.extend(description::network(reader, &mut describer, network)?);
+        described.networks.extend(description::network(reader, &mut describer, node, network)?);
     }
     for port in ports {
         let (mtu, _) = describer.mtu_and_subnets(port.network)?;

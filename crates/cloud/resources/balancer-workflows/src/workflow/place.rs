@@ -5,9 +5,11 @@ use std::time::Duration;
 use async_trait::async_trait;
 use balancers::{Balancer, BalancerId, BalancerTree};
 use coordinator::{Advance, Effect, StepCx, StepError, UndoableStep};
+use migration::balancer_plan::find_required_uplinks;
 use networks::balancer::{bind, claim_member_port};
-use networks::{Plan, Requester, SubnetId};
+use networks::{Plan, Requester, Subnet, SubnetId};
 use node_spec::balancer_instance::NICS_MAX;
+use nodes::uplinks::Uplinks;
 use placement::Node;
 use prost::Message;
 use proto::balancer::state::v1::{BalancerOperation, BalancerOperationState as State};
@@ -15,7 +17,7 @@ use store::{Reader, Record, Txn};
 
 use super::ports::{self, Ports};
 use crate::choice::{self, Context};
-use crate::operation::{self, NO_NODE, NODE_UNREACHABLE};
+use crate::operation::{self, NO_NODE, NO_UPLINK, NODE_UNREACHABLE};
 use crate::stale::{StaleInstance, bytes};
 
 /// The most nodes that one operation tries.
@@ -41,7 +43,7 @@ impl ChooseNode {
         let ports = Ports::of(reader, &tree)?;
         state.generation = tree.balancer.generation;
         if state.node.is_empty() {
-            let Some((node, is_new)) = self.choose(cx, reader, &tree.balancer, &state)? else { return Ok(None) };
+            let Some((node, is_new)) = self.choose(cx, reader, &tree, &state)? else { return Ok(None) };
             if is_new {
                 state.generation = begin_placement(reader, &mut txn, id, &node)?;
                 state.unconfirmed_ports = ports.needed.iter().map(|(port, _)| bytes(port.id.as_uuid())).collect();
@@ -83,27 +85,41 @@ impl ChooseNode {
         &self,
         cx: &StepCx,
         reader: &Reader<'_>,
-        balancer: &Balancer,
+        tree: &BalancerTree,
         state: &State,
     ) -> Result<Option<(String, bool)>, StepError> {
+        let balancer = &tree.balancer;
         let input = BalancerOperation::decode(cx.input.clone()).map_err(StepError::refused)?;
         let (present, has_failed) = (balancer.node.as_ref(), |node: &String| state.failed_nodes.contains(node));
-        if let Some(node) = present.filter(|node| !has_failed(node) && input.ending_epoch != Some(balancer.epoch)) {
+        let retained = present.filter(|node| !has_failed(node) && input.ending_epoch != Some(balancer.epoch));
+        let wanted = Uplinks::of_networks(reader, tree.required_subnets().into_keys().chain([balancer.vip_network]))?;
+        if let Some(node) = retained.filter(|node| wanted.check_named(reader, node).is_ok()) {
             return Ok(Some((node.clone(), false)));
         }
         let is_excluded = |node: &String| Some(node) == present || has_failed(node);
+        let required = find_required_uplinks(reader, balancer);
+        // If no node reaches the networks of new members too, the other members are still served.
+        let fallback = Some(&required).filter(|required| retained.is_none() && **required != wanted);
+        let mut choices = [&wanted].into_iter().chain(fallback);
         if state.failed_nodes.len() < NODES_MAX
-            && let Some((node, pending)) = self.0.choose(reader, balancer, is_excluded)
+            && let Some((node, pending)) =
+                choices.find_map(|uplinks| self.0.choose(reader, balancer, uplinks, is_excluded))
         {
             cx.hold(pending);
             return Ok(Some((node, true)));
         }
+        if let Some(node) = retained {
+            return Ok(Some((node.clone(), false)));
+        }
+        let refuse = |reason: &'static str| StepError::refused(if required.is_empty() { reason } else { NO_UPLINK });
         let Some(node) = present else {
-            let is_expected = reader.all::<Node>().filter_map(Result::ok).any(|(node, _)| choice::is_eligible(&node));
-            return if is_expected { Ok(None) } else { Err(StepError::refused(NO_NODE)) };
+            let mut nodes = reader.all::<Node>().filter_map(Result::ok);
+            let is_expected =
+                nodes.any(|(node, _)| choice::is_eligible(&node) && required.check(reader, &node).is_ok());
+            return if is_expected { Ok(None) } else { Err(refuse(NO_NODE)) };
         };
         if !self.0.is_connected(node) || choice::is_off(reader, node)? {
-            Err(StepError::refused(NODE_UNREACHABLE))
+            Err(refuse(NODE_UNREACHABLE))
         } else if has_failed(node) {
             Err(StepError::refused(state.node_error.as_str()))
         } else {
@@ -124,6 +140,9 @@ impl ChooseNode {
         if count >= NICS_MAX {
             return Err(format!("a load balancer has at most {NICS_MAX} ports"));
         }
+        let network = reader.shared::<Subnet>(&subnet).map_err(|error| error.to_string())?.map(|(it, _)| it.network);
+        let uplinks = Uplinks::of_networks(reader, network).map_err(|error| error.to_string())?;
+        uplinks.check_named(reader, &state.node).map_err(|error| format!("its node {} {error}", state.node))?;
         let balancer = &tree.balancer;
         // The network may no longer be shared with the project.
         let requester = Requester { project: balancer.project.clone(), admin: false };

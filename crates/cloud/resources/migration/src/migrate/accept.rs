@@ -220,6 +220,11 @@ fn check_destination(reader: &Reader<'_>, server: &Server, host: Option<&str>) -
     if !is_in_zone(&node) {
         return Err(AcceptError::Conflict(format!("{host} is not in the availability zone that the server requires.")));
     }
+    if let Err(error) = servers::uplinks::of_server(reader, server)?.check(reader, &node) {
+        return Err(AcceptError::Invalid(format!(
+            "No valid host was found: {host} {error}. Connect it, or choose another host."
+        )));
+    }
     Ok(())
 }
 

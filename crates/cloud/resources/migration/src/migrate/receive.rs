@@ -51,8 +51,10 @@ impl Receive {
         // A disk is extended after the transfer; a revert transfers it with its previous size.
         let server = if records.is_revert() { records.next(state) } else { records.with_disk(state) };
         let password = super::input(cx)?.admin_password;
-        let built =
-            cx.view.read(|reader| guest::build_on(reader, &server, records.migration.consumer(), &password)).await?;
+        let built = cx
+            .view
+            .read(|reader| guest::build_on(reader, &server, &state.to, records.migration.consumer(), &password))
+            .await?;
         let mut command = built.map_err(StepError::fatal)?;
         disks::add_exports(&self.0, cx, (server.id, &state.to), &mut command).await?;
         let mut spec = GuestSpec::try_from(command.spec.take().unwrap_or_default()).map_err(StepError::fatal)?;

@@ -268,7 +268,8 @@ async fn adopt(
         step::send_command(context, cx, &state.to, decline).await?
     } else {
         let next = records.next(state);
-        let described = cx.view.read(|reader| guest::build_on(reader, &next, records.migration.consumer(), "")).await?;
+        let described =
+            cx.view.read(|reader| guest::build_on(reader, &next, &state.to, records.migration.consumer(), "")).await?;
         let adopt = action(&MigrationStep::Activate {
             placement_epoch: records.migration.placement_epoch,
             power: transfer_power(records, state),

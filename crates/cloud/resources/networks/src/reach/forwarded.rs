@@ -10,6 +10,7 @@ use crate::floating::forwarding::Transport;
 use crate::floating::{self, FloatingIp, Target};
 use crate::group::RuleDirection;
 use crate::keys::PortTerm;
+use crate::name::RouterId;
 use crate::network::Network;
 use crate::plan;
 use crate::port::{Holder, Port};
@@ -27,7 +28,7 @@ fn translate(ip: &FloatingIp, traffic: Traffic) -> Option<(&Target, Traffic)> {
 }
 
 /// Why a port passes no traffic at all.
-fn inactive(reader: &Reader<'_>, port: &Port, end: End) -> Result<Option<Obstacle>, NetError> {
+pub(super) fn inactive(reader: &Reader<'_>, port: &Port, end: End) -> Result<Option<Obstacle>, NetError> {
     let is_up = port.admin_state_up && reader.get::<Network>(&port.network)?.is_some_and(|(it, _)| it.admin_state_up);
     let is_bound = crate::trunk::node_of(reader, port)?.is_some();
     Ok(if is_bound { (!is_up).then_some(Obstacle::AdminDown(end)) } else { Some(Obstacle::NoServer(end)) })
@@ -80,8 +81,10 @@ pub fn ask_forwarded<'ip>(
     let Some(out) = permit(reader, from, RuleDirection::Egress, ip.address.into(), traffic)? else {
         return stopped(Obstacle::NoRule(End::From));
     };
-    let Some(router) = router_to(reader, (from, source), ip)? else { return stopped(Obstacle::NoRoute(End::From)) };
-    let seen = external_source(reader, (from, source), &router, target)?;
+    let router = next_router(reader, from, source, ip.address.into())?;
+    let is_connected = |it: &Router| it.admin_state_up && it.gateway.is_some_and(|it| it.network == ip.network);
+    let Some(router) = router.filter(is_connected) else { return stopped(Obstacle::NoRoute(End::From)) };
+    let seen = external_source(reader, (from, source), &router, Some(target.router))?;
     let into = match arrive(reader, seen, target, arriving)? {
         Ok(into) => into,
         Err(obstacle) => return Ok(Some((target, seen, Reach::No(obstacle)))),
@@ -93,33 +96,33 @@ pub fn ask_forwarded<'ip>(
     Ok(Some((target, seen, Reach::Yes { out, path, into })))
 }
 
-/// The router that `from` uses for `ip`, if it is enabled and has its gateway on that external network.
-fn router_to(
+/// The router to which `from` sends its packets from `source` to `target`.
+pub(super) fn next_router(
     reader: &Reader<'_>,
-    (from, source): (&Port, IpAddr),
-    ip: &FloatingIp,
+    from: &Port,
+    source: IpAddr,
+    target: IpAddr,
 ) -> Result<Option<Router>, NetError> {
     let subnets = plan::subnets(reader, from.network)?;
     let own = subnets.iter().find(|(subnet, _)| subnet.cidr.contains(&source));
-    let Some(hop) = own.and_then(|(subnet, _)| next_hop(subnet, ip.address.into())) else { return Ok(None) };
+    let Some(hop) = own.and_then(|(subnet, _)| next_hop(subnet, target)) else { return Ok(None) };
     for (interface, _) in plan::ports(reader, PortTerm::Interfaces(from.network))? {
         let Holder::Router(id) = interface.holder else { continue };
         if interface.admin_state_up && interface.fixed_ips.iter().any(|fixed| fixed.address == hop) {
-            let router = reader.get::<Router>(&id)?.map(|(router, _)| router);
-            return Ok(router.filter(|it| it.admin_state_up && it.gateway.is_some_and(|it| it.network == ip.network)));
+            return Ok(reader.get::<Router>(&id)?.map(|(router, _)| router));
         }
     }
     Ok(None)
 }
 
 /// The source address that the target sees. Behind the target's own router, that is always the router's.
-fn external_source(
+pub(super) fn external_source(
     reader: &Reader<'_>,
     (from, source): (&Port, IpAddr),
     router: &Router,
-    target: &Target,
+    target_router: Option<RouterId>,
 ) -> Result<IpAddr, NetError> {
-    if router.id != target.router {
+    if Some(router.id) != target_router {
         let mappings = floating::of_port(reader, from.id)?;
         if let Some((address, ..)) = mappings.into_iter().find(|(_, fixed, by)| source == *fixed && *by == router.id) {
             return Ok(address.into());

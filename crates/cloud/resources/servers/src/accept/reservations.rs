@@ -373,7 +373,8 @@ pub(crate) fn consume_slot(
     }
     let slot = at.map(|at| reservation.slots.remove(at)).ok_or_else(|| {
         AcceptError::Conflict(format!(
-            "The reservation {id} has no capacity in the requested availability zone or on the requested host."
+            "The reservation {id} has no capacity in the requested availability zone or on the requested host, or \
+             its hosts lack the server's provider networks."
         ))
     })?;
     let (project, user) = (server.project.to_string(), server.user.to_string());
@@ -393,9 +394,10 @@ pub(crate) fn consume_slot(
     Ok(())
 }
 
-/// Whether the slot is in the requested zone and on the requested host.
+/// Whether the slot is in the requested zone, on the requested host, and connected to the server's networks.
 fn slot_matches(reader: &Reader<'_>, slot: ConsumerId, server: &Server) -> Result<bool, DecodeError> {
-    if server.zone.is_none() && server.requested_host.is_none() {
+    let uplinks = crate::uplinks::of_server(reader, server)?;
+    if server.zone.is_none() && server.requested_host.is_none() && uplinks.is_empty() {
         return Ok(true);
     }
     let claim = reader.get::<Claim>(&slot)?;
@@ -403,5 +405,6 @@ fn slot_matches(reader: &Reader<'_>, slot: ConsumerId, server: &Server) -> Resul
     Ok(node.is_some_and(|node| {
         server.zone.as_ref().is_none_or(|zone| node.zone == *zone)
             && server.requested_host.as_ref().is_none_or(|host| node.name == *host)
+            && uplinks.check(reader, &node).is_ok()
     }))
 }

@@ -142,11 +142,12 @@ impl Servers {
         let found = self.view().read(|reader| {
             let quota = quota::effective_limits(reader, project.as_str())?;
             let new = &*image_mappings::expand(reader, caller, &project, new)?;
-            let ServerParts { content, hints, .. } = resolve(reader, caller, &project, &quota, new)?;
+            let ServerParts { content, hints, nics, .. } = resolve(reader, caller, &project, &quota, new)?;
             let group = new.group.as_ref().map(|group| GroupPlacement::of(reader, group, None));
             // If the hints cannot be resolved yet, each server is placed individually once they can.
             let is_settled = hints.pending_server(reader)?.is_none();
-            let bounds = if is_settled { hints.bounds(reader)? } else { Bounds::default() };
+            let mut bounds = if is_settled { hints.bounds(reader)? } else { Bounds::default() };
+            bounds.disconnected = crate::uplinks::of_nics(reader, &nics)?.find_disconnected_nodes(reader);
             let has_local_root = Some(content.sha256 != node_spec::NO_HASH && !content.is_in_pool);
             Ok::<_, AcceptError>((group, bounds, content.traits, content.hardware, has_local_root))
         });

@@ -1,11 +1,12 @@
 //! The document `network_data.json`: the NIC configuration for a guest.
 //!
-//! It matches Nova's for the same ports (`cases.json` has Nova's output), with one exception. If a guest learns its
+//! It matches Nova's for the same ports (`cases.json` has Nova's output), with two exceptions. If a guest learns its
 //! IPv6 default route from router advertisements, no static one is listed: guests persist it, and would still use it
-//! after the gateway has changed.
+//! after the gateway has changed. And Nova omits a NIC that gets its address from the site's DHCP server, so that
+//! cloud-init leaves it down.
 
-use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::sync::Arc;
 
@@ -18,17 +19,23 @@ use serde::Serialize;
 pub struct GuestNetworks {
     /// MTU and subnets of each network.
     pub networks: BTreeMap<NetworkId, (u16, Vec<Arc<Subnet>>)>,
+    /// Those whose addresses come from the site.
+    site_addressed: BTreeSet<NetworkId>,
 }
 
 impl GuestNetworks {
     /// The networks of `ports`.
     pub fn of(describer: &mut Describer<'_>, ports: &[Port]) -> Result<GuestNetworks, NetError> {
         let mut networks = BTreeMap::new();
+        let mut site_addressed = BTreeSet::new();
         for port in ports {
             let Entry::Vacant(entry) = networks.entry(port.network) else { continue };
             entry.insert(describer.mtu_and_subnets(port.network)?);
+            if describer.has_site_addresses(port.network)? {
+                site_addressed.insert(port.network);
+            }
         }
-        Ok(GuestNetworks { networks })
+        Ok(GuestNetworks { networks, site_addressed })
     }
 
     /// The subnets in which `port` has addresses, with the first address in each.
@@ -42,7 +49,7 @@ impl GuestNetworks {
 
     /// Whether a guest with these ports reaches the metadata service without prior configuration: it has an IPv4
     /// address from DHCP. Other guests get a config drive. Few clients try the service's IPv6 address, so that does not
-    /// count.
+    /// count. Nor does the site's DHCP server, which may be absent or supply no route to the service.
     pub fn reaches_metadata_service(&self, ports: &[Port]) -> bool {
         let has_dhcp = |port| self.used_by(port).any(|(subnet, _)| subnet.dhcp && subnet.cidr.addr().is_ipv4());
         // The address of a direct port always needs configuration.
@@ -68,7 +75,7 @@ struct Link {
 }
 
 /// One subnet of a link. The optional members are for static configuration.
-#[derive(Serialize)]
+#[derive(Default, Serialize)]
 struct LinkNetwork {
     id: String,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -104,11 +111,21 @@ pub fn network_data(ports: &[Port], guest_networks: &GuestNetworks) -> String {
     let mut data = NetworkData::default();
     for port in ports {
         let used: Vec<_> = guest_networks.used_by(port).collect();
-        if used.is_empty() {
+        let uses_site_dhcp = !port.is_direct && guest_networks.site_addressed.contains(&port.network);
+        if used.is_empty() && !uses_site_dhcp {
             continue;
         }
         let vif_id = port.id.to_string();
         let link = ["tap", &vif_id[..11]].concat();
+        if uses_site_dhcp {
+            data.networks.push(LinkNetwork {
+                id: format!("network{}", data.networks.len()),
+                link: link.clone(),
+                network_id: port.network.to_string(),
+                network_type: "ipv4_dhcp",
+                ..LinkNetwork::default()
+            });
+        }
         // Only the first address of each IP version: some clients cannot handle two default routes on a NIC.
         for v4 in [true, false] {
             let Some((subnet, address)) = used.iter().find(|(_, address)| address.is_ipv4() == v4) else { continue };
@@ -241,11 +258,25 @@ mod tests {
             (subnet.cidr, subnet.dhcp) = (cidr.parse().unwrap(), dhcp);
             port.fixed_ips = vec![FixedIp { subnet: subnet.id, address: address.parse().unwrap() }];
             let networks = [(port.network, (1450, vec![Arc::new(subnet.clone())]))].into_iter().collect();
-            GuestNetworks { networks }.reaches_metadata_service(std::slice::from_ref(&port))
+            GuestNetworks { networks, ..GuestNetworks::default() }.reaches_metadata_service(std::slice::from_ref(&port))
         };
         assert!(finds("10.0.0.0/24", "10.0.0.5", true));
         assert!(!finds("10.0.0.0/24", "10.0.0.5", false));
         assert!(!finds("fd00::/64", "fd00::5", true));
+    }
+
+    #[test]
+    fn nic_with_addresses_from_the_site_uses_dhcp() {
+        let cases: Value = serde_json::from_str(include_str!("cases.json")).unwrap();
+        let ports = [Port { fixed_ips: Vec::new(), ..port(&cases[0]["ports"][0]) }];
+        let network = ports[0].network;
+        let networks =
+            GuestNetworks { networks: [(network, (9000, Vec::new()))].into(), site_addressed: [network].into() };
+        let data: Value = serde_json::from_str(&network_data(&ports, &networks)).unwrap();
+        assert_eq!(data["networks"][0]["type"], "ipv4_dhcp");
+        assert_eq!(data["networks"][0]["link"], data["links"][0]["id"]);
+        assert_eq!(data["links"][0]["mtu"], 9000);
+        assert!(!networks.reaches_metadata_service(&ports), "it needs a config drive");
     }
 
     /// `record.py` regenerates the cases from Nova.
@@ -262,7 +293,12 @@ mod tests {
                     network["routes"].as_array_mut().unwrap().retain(|route| route["network"] != "::");
                 }
             }
-            assert_eq!(network_data(&ports, &GuestNetworks { networks }), nova.to_string(), "{}", case["case"]);
+            assert_eq!(
+                network_data(&ports, &GuestNetworks { networks, ..GuestNetworks::default() }),
+                nova.to_string(),
+                "{}",
+                case["case"]
+            );
         }
     }
 }

@@ -35,7 +35,7 @@ impl UndoableStep<()> for Plug {
         let (port, node) = bound_port(cx)
             .await?
             .ok_or_else(|| StepError::refused(failure!(PortDetached, "the port no longer belongs to the server")))?;
-        let command = cx.view.read(|reader| guest::plug(reader, &port)).await?.map_err(StepError::fatal)?;
+        let command = cx.view.read(|reader| guest::plug(reader, &port, &node)).await?.map_err(StepError::fatal)?;
         step::send_command_for(&self.0, cx, &node, server, Action::Plug(command)).await?.done_or_fail(cx)?;
         Ok(Advance::nothing())
     }

@@ -89,6 +89,10 @@ pub fn bind_allowing_spare(
     if let Some(reason) = crate::trunks::obstacle(reader, server, node) {
         return Err(PlacementError::Unsuitable(reason.into()));
     }
+    let uplinks = crate::uplinks::of_server(reader, server).map_err(damaged)?;
+    if let Some(reason) = crate::uplinks::find_obstacle(reader, &uplinks, node) {
+        return Err(PlacementError::Unsuitable(reason));
+    }
     check_traits(reader, server, node, txn)
 }
 

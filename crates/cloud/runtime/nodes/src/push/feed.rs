@@ -101,8 +101,11 @@ impl Inbox {
     }
 
     fn add(&self, batches: Vec<Arc<Batch>>, revision: Revision) {
-        let is_relevant =
-            |event: &&Event| Tracker::follows(&event.key) || event.key.as_bytes().starts_with(Node::TABLE.as_bytes());
+        let is_relevant = |event: &&Event| {
+            Tracker::follows(&event.key)
+                || event.key.as_bytes().starts_with(Node::TABLE.as_bytes())
+                || changes_physnets(event)
+        };
         let mut collected = self.collected.lock();
         for batch in batches {
             let events: Vec<Event> = batch.events.iter().filter(is_relevant).cloned().collect();
@@ -115,4 +118,9 @@ impl Inbox {
             self.filled.notify_one();
         }
     }
+}
+
+/// Whether `event` changes the mapping of physical networks, at any scope.
+pub(super) fn changes_physnets(event: &Event) -> bool {
+    config::source::is_value_of(&event.key, config::keys::PHYSNETS.spec())
 }

@@ -15,6 +15,7 @@ use store::{Batch, Revision};
 use world::Mono;
 
 use super::call::{Answer, PreparedPush};
+use super::feed::changes_physnets;
 use super::progress::Progress;
 use super::updates::Updates;
 use crate::confirmation::Confirmations;
@@ -46,6 +47,8 @@ pub(super) struct NewChanges {
     pub(super) endpoints: Option<u64>,
     /// Whether the bridges of a node have changed.
     pub(super) has_new_bridges: bool,
+    /// The nodes whose mapping of physical networks may have changed.
+    pub(super) remapped: BTreeSet<NodeName>,
 }
 
 pub(super) struct PushState {
@@ -89,6 +92,10 @@ impl PushState {
         self.progress.activated(batch.revision.as_u64(), self.tracker.take_activated());
         let nodes = self.endpoints.apply(batch);
         new.has_new_bridges |= !nodes.bridges.is_empty();
+        new.remapped.extend(nodes.bridges.iter().map(|node| NodeName::from(node.as_str())));
+        if batch.events.iter().any(changes_physnets) {
+            new.remapped.extend(self.connected.keys().cloned());
+        }
         for node in &nodes.endpoints {
             new.endpoints = Some(batch.revision.as_u64());
             self.tracker.endpoint_changed(node, &mut new.changes);

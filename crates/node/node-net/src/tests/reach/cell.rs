@@ -30,7 +30,7 @@ use super::{Guest, SILENCE, TIMEOUT, connect, echoes, name, underlay};
 
 /// The agents other than the first.
 pub(super) const FURTHER: [&str; 3] = ["node-2", "node-3", "node-4"];
-const PROBES: [Traffic; 3] = [Traffic::Tcp(80), Traffic::Udp(80), Traffic::Udp(81)];
+pub(super) const PROBES: [Traffic; 3] = [Traffic::Tcp(80), Traffic::Udp(80), Traffic::Udp(81)];
 
 /// Makes a guest answer on all probed ports, over both IP versions.
 pub(super) fn answering(guest: Guest, state: &NetworkState, port: &driver::PortState) -> Guest {
@@ -190,7 +190,7 @@ impl Cell {
         Cell { cloud, ports, stateless_groups, hosts }
     }
 
-    /// The network descriptions for a host.
+    /// The network descriptions for a host. The bridge of a physical network has its name.
     pub(super) async fn on(&self, host: usize) -> Vec<NetworkState> {
         let (node, hosts) = (&*name(host), self.hosts);
         let described = self.cloud.read(move |reader| {
@@ -224,7 +224,7 @@ impl Cell {
                 .collect();
             let mut states: BTreeMap<_, NetworkState> = BTreeMap::new();
             for network in tracker.all_on(node).networks {
-                let spec = Arc::new(describer.network(network)?.unwrap());
+                let spec = Arc::new(describer.network(network, node, |physical| Some(physical.to_owned()))?.unwrap());
                 let joins = |id: &String| spec.routers.iter().any(|interface| interface.router == *id);
                 let remote = RemoteState {
                     underlay: underlay(host, hosts),

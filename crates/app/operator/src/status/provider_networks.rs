@@ -1,0 +1,65 @@
+//! Ports on provider networks that do not reach the site.
+
+use networks::keys::PortTerm;
+use networks::{NetError, Network, Port, plan, provider_ports, trunk, usage};
+use nodes::uplinks::{DisconnectedNetwork, find_disconnected_networks};
+use servers::Server;
+use servers::recovery::impact::DESCRIBED_MAX;
+use store::Reader;
+use telemetry::problems::{Impact, Problem, ProblemKind};
+
+/// The networks whose ports wait for the end of an upgrade.
+pub(super) fn find_pending(reader: &Reader<'_>) -> Vec<Problem> {
+    if provider_ports::has_uplinks(reader) {
+        return Vec::new();
+    }
+    let used = provider_ports::list_networks(reader).into_iter().filter(|id| usage::any_node(reader, *id, |_| true));
+    let problems = used.filter_map(|id| reader.shared::<Network>(&id).ok().flatten()).map(|(network, _)| {
+        let message = format!(
+            "the ports of the provider network {:?} ({}) reach only each other. `mainstay upgrade finish` connects them \
+             to the physical network",
+            network.standard.name, network.id
+        );
+        Problem::new(ProblemKind::ProviderNetworkPending, network.id.to_string(), message)
+    });
+    problems.collect()
+}
+
+/// The enabled ports whose node lacks their physical network.
+pub(super) fn find_disconnected_ports(reader: &Reader<'_>) -> Result<Vec<Impact>, NetError> {
+    let mut impacts = Vec::new();
+    for DisconnectedNetwork { network, nodes } in find_disconnected_networks(reader)? {
+        for (port, _) in plan::ports(reader, PortTerm::Network(network.id))? {
+            let is_expected = port.admin_state_up && network.admin_state_up && !port.is_direct;
+            let node = trunk::node_of(reader, &port)?.filter(|_| is_expected);
+            let Some((node, error)) = node.and_then(|node| nodes.get_key_value(&node)) else { continue };
+            if impacts.len() == DESCRIBED_MAX {
+                return Ok(impacts);
+            }
+            let device = describe_device(reader, &port)?;
+            let relocation =
+                if port.balancer().is_some() { "fail the load balancer over" } else { "migrate the server" };
+            impacts.push(Impact {
+                kind: ProblemKind::PortDown,
+                resource: "port",
+                id: port.id.to_string(),
+                name: if port.standard.name.is_empty() { port.mac.to_string() } else { port.standard.name },
+                project: port.standard.project.to_string(),
+                since: None,
+                cause: format!("{device} is disconnected from the network {:?}: {node} {error}", network.standard.name),
+                fix: format!("Connect {node}, or {relocation}"),
+            });
+        }
+    }
+    Ok(impacts)
+}
+
+fn describe_device(reader: &Reader<'_>, port: &Port) -> Result<String, NetError> {
+    if let Some((balancer, _)) = port.balancer() {
+        return Ok(format!("its load balancer {balancer}"));
+    }
+    let parent = trunk::parent_of(reader, port)?;
+    let id = parent.as_deref().unwrap_or(port).server();
+    let server = id.map(|id| reader.shared::<Server>(&id.into())).transpose()?.flatten();
+    Ok(server.map_or_else(|| "it".to_owned(), |(server, _)| format!("its server {:?} ({})", server.name, server.id)))
+}
