@@ -43,6 +43,7 @@ mod pages;
 mod passthrough;
 mod placements;
 mod port_deletion;
+mod properties;
 mod provider_networks;
 mod quota;
 mod released;

@@ -243,6 +243,7 @@ impl Core {
                 run,
                 cause: Failure::default(),
                 stalled: Failure::default(),
+                watchdog_reset: None,
                 known: false,
                 name: String::new(),
             }
@@ -265,6 +266,7 @@ impl Core {
             run,
             cause,
             stalled,
+            watchdog_reset: None,
             known: true,
             name: guest.spec.name.clone(),
         }

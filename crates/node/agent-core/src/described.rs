@@ -295,9 +295,21 @@ impl NetworkStore {
         self.ports.remove_network(network);
     }
 
+    /// Applies the NIC limits of a new or changed guest.
+    pub(crate) fn limit_nics(&mut self, spec: &GuestSpec) {
+        self.ports.set_limits(spec);
+    }
+
+    /// The networks in which `spec` changes the limits of a NIC.
+    pub(crate) fn networks_limited_by(&self, spec: &GuestSpec) -> impl Iterator<Item = NetworkId> {
+        let is_changed = self.ports.has_other_limits(spec);
+        spec.nics.iter().filter(move |_| is_changed).map(|nic| nic.network)
+    }
+
     /// Forgets the ports of a removed guest.
     pub(crate) fn guest_gone(&mut self, spec: &GuestSpec) {
         spec.nics.iter().for_each(|nic| self.nic_gone(nic));
+        self.ports.remove_limits(spec.id);
     }
 
     /// Forgets the port of a removed NIC.

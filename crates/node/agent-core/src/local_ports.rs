@@ -7,7 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 
-use driver::{GroupId, GuestId, NetworkId, PortId, PortState, Remote, SharedVec, VersionedState};
+use driver::hardware::FlavorLimits;
+use driver::qos::PortQos;
+use driver::{GroupId, GuestId, GuestSpec, NetworkId, PortId, PortState, Remote, SharedVec, VersionedState};
 use world::ids::uuid::Uuid;
 
 use crate::relation::Relation;
@@ -33,6 +35,8 @@ pub(crate) struct LocalPorts {
     references: BTreeMap<(NetworkId, GroupId), u32>,
     /// The networks with such rules.
     naming: Relation<GroupId, NetworkId>,
+    /// The NIC limits of the guests whose flavors have any.
+    limits: BTreeMap<GuestId, PortQos>,
 }
 
 impl LocalPorts {
@@ -131,6 +135,35 @@ impl LocalPorts {
         }
     }
 
+    /// Whether `spec` changes the limits of its guest's NICs.
+    pub(crate) fn has_other_limits(&self, spec: &GuestSpec) -> bool {
+        self.limits.get(&spec.id).copied() != FlavorLimits::of(&spec.hardware).nics()
+    }
+
+    /// Applies the limits of a guest's flavor to its present and later ports.
+    pub(crate) fn set_limits(&mut self, spec: &GuestSpec) {
+        if !self.has_other_limits(spec) {
+            return;
+        }
+        self.remove_limits(spec.id);
+        self.limits.extend(FlavorLimits::of(&spec.hardware).nics().map(|limits| (spec.id, limits)));
+        for nic in &spec.nics {
+            if let Some(port) = self.get(nic.network, nic.port).cloned() {
+                self.replace(&port);
+            }
+        }
+    }
+
+    pub(crate) fn remove_limits(&mut self, guest: GuestId) {
+        self.limits.remove(&guest);
+    }
+
+    fn apply_limits(&self, port: &Arc<PortState>) -> Arc<PortState> {
+        let Some(limits) = self.limits.get(&port.guest) else { return Arc::clone(port) };
+        let qos = port.qos.as_deref().copied().unwrap_or_default().limit_to(*limits);
+        Arc::new(PortState { qos: Some(Box::new(qos)), ..(**port).clone() })
+    }
+
     /// Stores a port, unless it is a subport that its parent does not list.
     fn replace(&mut self, update: &VersionedState<PortState>) {
         let (port, network) = (&update.value, update.value.network);
@@ -139,7 +172,9 @@ impl LocalPorts {
             Some(parent) if port.metadata.iter().next().is_none() => {
                 Arc::new(PortState { metadata: parent.metadata.clone(), ..(**port).clone() })
             }
-            Some(_) | None => Arc::clone(port),
+            // A subport's traffic passes its parent's tap, where the flavor's limits apply.
+            Some(_) => Arc::clone(port),
+            None => self.apply_limits(port),
         };
         self.remove_one(network, port.id);
         let list = self.lists.entry(network).or_default();

@@ -1,6 +1,7 @@
 //! Guest events that no command caused, and their reporting until the cell acknowledges them.
 
 use driver::{Failure, GuestId, ObservedState, Run, StopCause, failure};
+use world::ids::uuid::Uuid;
 
 use crate::core::Core;
 use crate::effect::{Continuation, Effect};
@@ -42,6 +43,7 @@ impl Core {
                 run,
                 cause,
                 stalled,
+                watchdog_reset: None,
                 known: true,
                 name,
             }));
@@ -57,6 +59,12 @@ impl Core {
         if let Some(known) = self.state.guests.get(&guest).filter(|known| known.power_state == PowerState::Running) {
             out.push(Effect::Report(self.report_of(guest, known)));
         }
+    }
+
+    /// The report of a reset by a guest's watchdog, unless `run` has ended since. A reset changes no state.
+    pub fn describe_watchdog_reset(&self, guest: GuestId, run: Run, id: Uuid) -> Option<StatusReport> {
+        let known = self.state.guests.get(&guest).filter(|known| known.run == run && known.power_state.is_up())?;
+        Some(StatusReport { watchdog_reset: Some(id), ..self.report_of(guest, known) })
     }
 
     /// The cell has acknowledged the end of `run`.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use driver::{Failure, GuestId, GuestSpec, NetworkId, Nic, PortState, Run, VersionedState};
 use world::ids::uuid::Uuid;
 
-use crate::action::{Action, BalancerAction};
+use crate::action::{Action, BalancerAction, GuestAction};
 use crate::balancer_table::BalancerTable;
 use crate::described::{NetworkStore, parents_first};
 use crate::entry::{ActionBegun, Entry};
@@ -167,6 +167,9 @@ impl State {
         let after = self.guests.get(&id).map(|guest| &guest.spec);
         if before.as_ref().map(Arc::as_ptr) == after.map(Arc::as_ptr) {
             return;
+        }
+        if let Some(spec) = after {
+            self.described.limit_nics(spec);
         }
         for resource in before.iter().flat_map(|spec| resources(spec)) {
             self.users.remove(&(resource, id));
@@ -338,7 +341,12 @@ impl State {
             }
             Entry::Begun(begun) => {
                 let ports = begun.ports.iter().flat_map(|port| self.described.networks_changed_by(&port.value));
-                begun.networks.iter().map(|network| network.value.id).chain(ports).collect()
+                let mut networks: BTreeSet<_> =
+                    begun.networks.iter().map(|network| network.value.id).chain(ports).collect();
+                if let Action::Guest(GuestAction::Reconfigure(to)) = &begun.action {
+                    networks.extend(self.described.networks_limited_by(&to.spec));
+                }
+                networks
             }
             Entry::Ended { subject, outcome, networks_gone, .. } => {
                 let (left, done) = match outcome {

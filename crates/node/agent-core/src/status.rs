@@ -1,6 +1,7 @@
 //! The node's answers to commands, and its reports on guests and load balancers.
 
 use driver::{BalancerId, BalancerPlacement, Failure, GuestId, ObservedState, Run};
+use world::ids::uuid::Uuid;
 
 /// A guest's power state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -109,6 +110,8 @@ pub struct StatusReport {
     pub cause: Failure,
     /// Why it is stalled although it should run; empty: it is not.
     pub stalled: Failure,
+    /// The id of a reset by its watchdog, in the one report that announces it.
+    pub watchdog_reset: Option<Uuid>,
     /// Whether it is in the log. An unknown guest is reported and left alone.
     pub known: bool,
     /// Its display name, if it is in the log.

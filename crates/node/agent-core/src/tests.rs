@@ -5,6 +5,7 @@ mod codec;
 mod groups;
 mod model;
 mod network_removal;
+mod nic_limits;
 mod recording;
 mod routers;
 mod script;

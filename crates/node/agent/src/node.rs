@@ -437,6 +437,17 @@ impl Watcher for DriverEvents {
         }
     }
 
+    fn reset_by_watchdog(&self, guest: GuestId, run: Run) {
+        let Some(node) = self.0.upgrade() else { return };
+        let id = world::ids::random_uuid(&node.world);
+        // Under the core's lock, so that it cannot replace a later report.
+        node.read_core(|core| {
+            if let Some(report) = core.describe_watchdog_reset(guest, run, id) {
+                node.outbox.put(report);
+            }
+        });
+    }
+
     fn changed(&self) {
         if let Some(node) = self.0.upgrade() {
             node.offer.raise();

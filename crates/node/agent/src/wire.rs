@@ -40,6 +40,7 @@ pub(crate) fn report(status: &StatusReport) -> sent::GuestReport {
         end_cause: status.cause.cause(),
         stalled: status.stalled.to_string(),
         stall_cause: status.stalled.cause(),
+        watchdog_reset: status.watchdog_reset.as_ref().map(bytes).unwrap_or_default(),
         known: status.known,
         name: status.name.clone(),
     }

@@ -49,6 +49,7 @@ impl FakeDriver {
             hypervisor_version: 1_000_000,
             facts: BTreeMap::from([
                 ("acceleration".into(), "none: guests are not run".into()),
+                (driver::cpu_model::VENDOR_FACT.into(), driver::cpu_model::Vendor::Intel.id().into()),
                 (driver::balancer_instance::FACT.into(), "simulated".into()),
                 (driver::trunk::FACT.into(), "simulated".into()),
                 (CEPH.into(), "none: pools are simulated".into()),

@@ -27,4 +27,6 @@ mod smbios;
 mod start;
 pub(crate) mod stats;
 mod suspend;
+mod throttle;
 pub(crate) mod versions;
+mod watchdog;

@@ -140,6 +140,8 @@ pub trait Watcher: Send + Sync {
     fn ended(&self, guest: GuestId, run: Run, cause: StopCause);
     /// A guest has stalled without a command, for this reason; `None`: it has resumed.
     fn stalled(&self, guest: GuestId, run: Run, why: Option<Failure>);
+    /// The watchdog of `guest` has reset it. The run continues.
+    fn reset_by_watchdog(&self, _guest: GuestId, _run: Run) {}
     /// The result of [`Hypervisor::capacity`] has changed.
     fn changed(&self);
     /// The [`FirmwareState`] of `guest` may have changed.

@@ -43,7 +43,15 @@ fn tbf(limit: BandwidthLimit) -> String {
     // The timer cannot sustain the rate with a smaller bucket, and the kernel cannot represent a much larger one.
     let burst = requested.clamp(bytes_in(1), bytes_in(60_000)).clamp(BURST_BYTES_MIN, BURST_BYTES_MAX);
     let queue = bytes_in(50).clamp(QUEUE_BYTES_MIN, QUEUE_BYTES_MAX);
-    format!("tbf rate {}kbit burst {burst} limit {queue}", limit.kbps)
+    let rate = limit.kbps;
+    // A second bucket, of 20 ms at the peak rate, paces the bursts.
+    let peak_bucket =
+        limit.peak_kbps.map_or(burst, |peak| (u64::from(peak.max(rate).get()) * 20 / 8).max(BURST_BYTES_MIN));
+    match limit.peak_kbps.filter(|peak| *peak > rate && peak_bucket < burst) {
+        Some(peak) => format!("tbf rate {rate}kbit burst {burst} limit {queue} peakrate {peak}kbit mtu {peak_bucket}"),
+        // The kernel refuses a peak at or below the rate. Such a peak allows no burst.
+        None => format!("tbf rate {rate}kbit burst {} limit {queue}", burst.min(peak_bucket)),
+    }
 }
 
 /// The `tc` commands that lead from any state to these limits. A qdisc is replaced before it is deleted, since deleting
@@ -133,5 +141,15 @@ mod tests {
         ] {
             assert_eq!(tbf(BandwidthLimit::new(kbps, burst_kbits).unwrap()), expected);
         }
+    }
+
+    #[test]
+    fn peak_rate_paces_a_burst() {
+        let with_peak = |kbps: u32| {
+            tbf(BandwidthLimit { peak_kbps: kbps.try_into().ok(), ..BandwidthLimit::new(8000, 8000).unwrap() })
+        };
+        assert_eq!(with_peak(16_000), "tbf rate 8000kbit burst 1000000 limit 131072 peakrate 16000kbit mtu 40000");
+        assert_eq!(with_peak(1), "tbf rate 8000kbit burst 20000 limit 131072");
+        assert_eq!(with_peak(u32::MAX), with_peak(0));
     }
 }

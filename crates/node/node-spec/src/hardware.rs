@@ -3,11 +3,15 @@
 //! It is sent and stored as Nova image properties. Only non-default values are included, and a node rejects unknown
 //! properties, so a guest never runs without a requested feature.
 
+pub mod devices;
 mod io;
+pub mod limits;
 
 use std::collections::BTreeMap;
 
+pub use devices::{DeviceRequest, WatchdogAction};
 pub use io::{IoRequest, Pointer};
+pub use limits::FlavorLimits;
 
 use crate::security::{self, Security};
 
@@ -184,6 +188,10 @@ pub struct Hardware {
     pub security: Security,
     /// Its NIC queues and pointing device.
     pub io: IoRequest,
+    /// Its watchdog, boot menu, video memory and RNG.
+    pub devices: DeviceRequest,
+    /// The limits of its vCPUs, disks, NICs and RNG.
+    pub limits: FlavorLimits,
 }
 
 const FIRMWARE: &str = "hw_firmware_type";
@@ -269,6 +277,12 @@ impl Hardware {
                     found.security.set(key, value)?
                 }
                 io::MULTIQUEUE | io::POINTER_MODEL | io::INPUT_BUS => found.io.set(key, value)?,
+                name if DeviceRequest::PROPERTIES.contains(&name) => {
+                    found.devices.set(name, value).map_err(|why| format!("{key} cannot be '{value}': {why}"))?
+                }
+                name if FlavorLimits::PROPERTIES.contains(&name) => {
+                    found.limits.set(name, value).map_err(|why| format!("{key} cannot be '{value}': {why}"))?
+                }
                 name if CpuRequest::has_property(name) => found.cpu.set(name, value)?,
                 _ if crate::numa::is_image_property(key) => {}
                 _ => return Err(format!("{key} is not supported")),
@@ -312,6 +326,8 @@ impl Hardware {
             .chain(self.cpu.properties())
             .chain(self.security.properties())
             .chain(self.io.properties())
+            .chain(self.devices.properties())
+            .chain(self.limits.properties())
             .collect()
     }
 

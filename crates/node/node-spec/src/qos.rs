@@ -27,12 +27,33 @@ pub struct BandwidthLimit {
     pub kbps: NonZeroU32,
     /// The burst size in kilobits; 0: the default.
     pub burst_kbits: u32,
+    /// The highest rate of a burst. It is not in messages: a node derives it from the guest's flavor.
+    pub peak_kbps: Option<NonZeroU32>,
 }
 
 impl BandwidthLimit {
     /// `None` if the rate is 0, which means unlimited.
     pub fn new(kbps: u32, burst_kbits: u32) -> Option<BandwidthLimit> {
-        Some(BandwidthLimit { kbps: NonZeroU32::new(kbps)?, burst_kbits })
+        Some(BandwidthLimit { kbps: NonZeroU32::new(kbps)?, burst_kbits, peak_kbps: None })
+    }
+
+    /// A limit that keeps both: the slower one, with bursts at no more than the other's rate.
+    fn combine(self, other: BandwidthLimit) -> BandwidthLimit {
+        let slower = if self.kbps <= other.kbps { self } else { other };
+        let peaks = [self.peak_kbps, other.peak_kbps, Some(self.kbps.max(other.kbps))];
+        BandwidthLimit { peak_kbps: peaks.into_iter().flatten().min(), ..slower }
+    }
+}
+
+impl PortQos {
+    /// These rules within the bandwidth limits of `bounds`.
+    #[must_use]
+    pub fn limit_to(self, bounds: PortQos) -> PortQos {
+        PortQos {
+            ingress: self.ingress.into_iter().chain(bounds.ingress).reduce(BandwidthLimit::combine),
+            egress: self.egress.into_iter().chain(bounds.egress).reduce(BandwidthLimit::combine),
+            dscp: self.dscp,
+        }
     }
 }
 

@@ -211,7 +211,13 @@ impl Running {
                     match events.recv().await {
                         Ok(Event::Unplugged(name)) if device.ends_with(&name) => return,
                         Ok(Event::Shutdown(_)) | Err(RecvError::Lagged(_) | RecvError::Closed) => return,
-                        Ok(Event::Unplugged(_) | Event::JobEnded(..) | Event::Changed | Event::Other(_)) => {}
+                        Ok(
+                            Event::Unplugged(_)
+                            | Event::JobEnded(..)
+                            | Event::Changed
+                            | Event::WatchdogReset
+                            | Event::Other(_),
+                        ) => {}
                     }
                 }
             };

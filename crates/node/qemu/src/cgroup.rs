@@ -8,12 +8,18 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use driver::GuestId;
+use driver::hardware::limits::CpuQuota;
 use world::World;
 
 use crate::accel::{Accel, TCG_CACHE_MIB};
+use crate::commands::CpuInfoFast;
 use crate::error::{Result, io_error};
 
 const PARENT: &str = "mainstay";
+/// The CPU weight of one vCPU, and the kernel's bounds, on the scale of cgroup v1.
+const VCPU_SHARES: u64 = 1024;
+const SHARES_MIN: u64 = 2;
+const SHARES_MAX: u64 = 262_144;
 const REMOVE_TIMEOUT: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -41,7 +47,7 @@ impl Controller {
 pub struct Limits {
     memory_bytes: u64,
     threads: u64,
-    vcpus: u64,
+    cpu_shares: u64,
 }
 
 impl Limits {
@@ -55,12 +61,16 @@ impl Limits {
         };
         let overhead_mib = 256 + 16 * vcpus + memory_mib / 64 + code;
         // 64 threads of the I/O pool, plus QEMU's other threads.
-        Limits { memory_bytes: (memory_mib + overhead_mib) << 20, threads: 128 + vcpus, vcpus }
+        Limits {
+            memory_bytes: (memory_mib + overhead_mib) << 20,
+            threads: 128 + vcpus,
+            cpu_shares: VCPU_SHARES * vcpus,
+        }
     }
 
     /// The limits of a program other than QEMU, with the CPU weight of one vCPU.
     pub fn of_program(memory_mib: u64, threads: u64) -> Limits {
-        Limits { memory_bytes: memory_mib << 20, threads, vcpus: 1 }
+        Limits { memory_bytes: memory_mib << 20, threads, cpu_shares: VCPU_SHARES }
     }
 
     /// The same with an allowance for devices.
@@ -69,6 +79,12 @@ impl Limits {
         self.threads += threads;
         self.memory_bytes += memory_mib << 20;
         self
+    }
+
+    /// The same with another CPU weight.
+    #[must_use]
+    pub fn with_cpu_shares(self, shares: u64) -> Limits {
+        Limits { cpu_shares: shares.clamp(SHARES_MIN, SHARES_MAX), ..self }
     }
 
     /// The most threads.
@@ -162,7 +178,8 @@ impl Cgroups {
                     Controller::Memory => std::fs::write(group.join("memory.max"), limits.memory_bytes.to_string())?,
                     Controller::Pids => std::fs::write(group.join("pids.max"), limits.threads.to_string())?,
                     Controller::Cpu => {
-                        std::fs::write(group.join("cpu.weight"), (100 * limits.vcpus).min(10_000).to_string())?
+                        let weight = (100 * limits.cpu_shares / VCPU_SHARES).clamp(1, 10_000);
+                        std::fs::write(group.join("cpu.weight"), weight.to_string())?
                     }
                 }
             }
@@ -176,7 +193,7 @@ impl Cgroups {
                 }
                 Controller::Pids => std::fs::write(group.join("pids.max"), limits.threads.to_string())?,
                 Controller::Cpu => {
-                    std::fs::write(group.join("cpu.shares"), (1024 * limits.vcpus).min(262_144).to_string())?
+                    std::fs::write(group.join("cpu.shares"), limits.cpu_shares.min(SHARES_MAX).to_string())?
                 }
             }
             entries.push(group.join("cgroup.procs"));
@@ -202,6 +219,28 @@ impl Cgroups {
         Ok(())
     }
 
+    /// Moves the thread of a vCPU into a child of the guest's group that has this quota. QEMU's other threads have none,
+    /// so a busy guest does not delay its monitor or its migration.
+    pub fn limit_vcpu(&self, guest: GuestId, vcpu: &CpuInfoFast, quota: CpuQuota) -> std::io::Result<()> {
+        let CpuQuota { quota_us, period_us } = quota;
+        let name = format!("vcpu{}", vcpu.cpu_index);
+        if let Some((root, _)) = self.unified.as_ref().filter(|(_, have)| have.contains(&Controller::Cpu)) {
+            let parent = self.group(root, guest);
+            let group = create_group(&parent.join(name))?;
+            std::fs::write(group.join("cgroup.type"), "threaded")?;
+            std::fs::write(parent.join("cgroup.subtree_control"), "+cpu")?;
+            std::fs::write(group.join("cpu.max"), format!("{quota_us} {period_us}"))?;
+            return std::fs::write(group.join("cgroup.threads"), vcpu.thread_id.to_string());
+        }
+        let Some((root, _)) = self.single.iter().find(|(_, controller)| *controller == Controller::Cpu) else {
+            return Err(std::io::Error::other("the agent is not root, or the node has no cgroup controller for CPUs"));
+        };
+        let group = create_group(&self.group(root, guest).join(name))?;
+        std::fs::write(group.join("cpu.cfs_period_us"), period_us.to_string())?;
+        std::fs::write(group.join("cpu.cfs_quota_us"), quota_us.to_string())?;
+        std::fs::write(group.join("tasks"), vcpu.thread_id.to_string())
+    }
+
     /// Removes the guest's groups, as soon as the kernel has taken its last process out of them.
     pub async fn remove(&self, world: &World, guest: GuestId) -> Result<()> {
         let deadline = world.now() + REMOVE_TIMEOUT;
@@ -216,7 +255,7 @@ impl Cgroups {
 
     fn try_remove(&self, guest: GuestId) -> std::io::Result<()> {
         for root in self.roots() {
-            match std::fs::remove_dir(self.group(root, guest)) {
+            match remove_group(&self.group(root, guest)) {
                 Ok(()) => {}
                 Err(error) if error.kind() == std::io::ErrorKind::NotFound => continue,
                 Err(error) => return Err(error),
@@ -258,6 +297,17 @@ fn create_group(group: &Path) -> std::io::Result<PathBuf> {
     result.map(|()| group.to_path_buf())
 }
 
+/// Removes a group with those of its vCPUs.
+fn remove_group(group: &Path) -> std::io::Result<()> {
+    for entry in std::fs::read_dir(group)? {
+        let entry = entry?;
+        if entry.file_type()?.is_dir() {
+            std::fs::remove_dir(entry.path())?;
+        }
+    }
+    std::fs::remove_dir(group)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -288,5 +338,23 @@ mod tests {
         let named = |own| Cgroups::detect(own).group(Path::new("/x"), guest);
         assert_eq!(named(None), Path::new("/x/mainstay").join(guest.to_string()));
         assert_eq!(named(Some("n-2")), Path::new("/x/mainstay").join(format!("n-2.{guest}")));
+    }
+
+    #[test]
+    fn cpu_limits_reach_either_hierarchy() {
+        let root = tempfile::tempdir().unwrap();
+        let guest = "6d1f3c58-5a1c-4c9b-8f0e-0a5d1c2b3e4f".parse().unwrap();
+        let v1 = Cgroups { single: vec![(root.path().into(), Controller::Cpu)], ..Cgroups::default() };
+        let v2 = Cgroups { unified: Some((root.path().into(), vec![Controller::Cpu])), ..Cgroups::default() };
+        let vcpu = CpuInfoFast { cpu_index: 1, qom_path: String::new(), thread_id: 77 };
+        let quota = CpuQuota { quota_us: 2000, period_us: 5000 };
+        for cgroups in [&v1, &v2] {
+            cgroups.ensure(guest, Limits::of(2, 128, Accel::Kvm).with_cpu_shares(512)).unwrap();
+            cgroups.limit_vcpu(guest, &vcpu, quota).unwrap();
+        }
+        let read = |name: &str| std::fs::read_to_string(v1.group(root.path(), guest).join(name)).unwrap();
+        assert_eq!(["cpu.shares", "vcpu1/cpu.cfs_quota_us", "vcpu1/tasks"].map(read), ["512", "2000", "77"]);
+        assert_eq!(["cpu.weight", "vcpu1/cpu.max", "vcpu1/cgroup.threads"].map(read), ["50", "2000 5000", "77"]);
+        assert!(Cgroups::default().limit_vcpu(guest, &vcpu, quota).is_err());
     }
 }

@@ -98,6 +98,7 @@ commands! {
     "blockdev-reopen" BlockdevReopen { options: [Value; 1] } -> Empty;
     "blockdev-snapshot" BlockdevSnapshot<'a> { node: &'a str, overlay: &'a str } -> Empty;
     "block_resize" BlockResize<'a> { node_name: &'a str, size: u64 } -> Empty;
+    "block_set_io_throttle" BlockSetIoThrottle<'a> { id: &'a str, #[serde(flatten)] limits: IoThrottle } -> Empty;
     "yank" Yank<'a> { instances: [YankInstance<'a>; 1] } -> Empty;
     "blockdev-backup" BlockdevBackup<'a> {
         job_id: &'a str, device: &'a str, target: &'a str, sync: &'a str, x_perf: BackupPerf
@@ -155,7 +156,7 @@ replies! {
     AddfdInfo { fdset_id: u64, fd: i64 }
     FdsetInfo { fdset_id: u64, fds: Vec<FdsetFdInfo> }
     FdsetFdInfo { opaque: Option<String> }
-    BlockInfo { io_status: Option<String>, inserted: Option<BlockDeviceInfo> }
+    BlockInfo { qdev: Option<String>, io_status: Option<String>, inserted: Option<BlockDeviceInfo> }
     BlockDeviceInfo { #[serde(default)] node_name: String, #[serde(rename = "backing_file")] backing_file: Option<String>, image: ImageInfo }
     ImageInfo { virtual_size: u64, format_specific: Option<ImageInfoSpecific> }
     ImageInfoSpecific { data: ImageInfoSpecificData }
@@ -195,6 +196,23 @@ fn counter<'de, D: serde::Deserializer<'de>>(from: D) -> Result<u64, D::Error> {
     Ok(u64::try_from(i64::deserialize(from)?).unwrap_or(0))
 }
 
+/// The limits of a disk, per second; 0: none.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct IoThrottle {
+    /// Bytes in both directions.
+    pub bps: u64,
+    /// Bytes of reads.
+    pub bps_rd: u64,
+    /// Bytes of writes.
+    pub bps_wr: u64,
+    /// Requests in both directions.
+    pub iops: u64,
+    /// Requests of reads.
+    pub iops_rd: u64,
+    /// Requests of writes.
+    pub iops_wr: u64,
+}
+
 /// The state of a guest's vCPUs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "kebab-case")]
@@ -205,6 +223,8 @@ pub enum RunState {
     Paused,
     /// Paused after a failed write.
     IoError,
+    /// Paused by its watchdog.
+    Watchdog,
     /// Its memory has not fully arrived.
     Inmigrate,
     /// Its memory was sent.
@@ -216,6 +236,13 @@ pub enum RunState {
     /// Running, or a state that needs no reaction.
     #[serde(other)]
     Other,
+}
+
+impl RunState {
+    /// Whether QEMU has paused the guest by itself. `stop` does not change such a state.
+    pub(crate) fn is_stalled(self) -> bool {
+        matches!(self, RunState::IoError | RunState::Watchdog)
+    }
 }
 
 /// The host side of a character device.

@@ -33,6 +33,8 @@ pub enum Event {
     Changed,
     /// The device with this id was removed.
     Unplugged(String),
+    /// The guest's watchdog has reset it.
+    WatchdogReset,
     /// An event that needs no reaction.
     Other(String),
 }
@@ -96,6 +98,7 @@ fn event(name: String, data: &Value) -> Event {
         }
         "BLOCK_JOB_CANCELLED" => Event::JobEnded(text("device"), Err("it was cancelled".into())),
         "STOP" | "RESUME" => Event::Changed,
+        "WATCHDOG" if data["action"] == "reset" => Event::WatchdogReset,
         // The children of a device are deleted before it, without an id.
         "DEVICE_DELETED" if data["device"].is_string() => Event::Unplugged(text("device")),
         _ => Event::Other(name),

@@ -3,7 +3,7 @@
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use driver::known_bugs::Version;
@@ -32,7 +32,7 @@ const KILL_TIMEOUT: Duration = Duration::from_secs(20);
 /// A guest that is still booting ignores the power button, so it is pressed again.
 const PRESS_AGAIN: Duration = Duration::from_secs(5);
 
-/// The id of an unused character device, which marks a guest that is out of disk space and was also paused by command.
+/// The id of an unused character device, which marks a stalled guest that was also paused by command.
 const PAUSED_MARKER: &str = "held"; // Named for compatibility.
 
 /// Where the end of the guest is reported.
@@ -58,8 +58,8 @@ pub struct Running {
     pub console: Console,
     /// The clock and tasks.
     pub world: World,
-    /// The guest OS has powered off; its QEMU is about to exit.
-    pub powered_off: AtomicBool,
+    /// Why the guest has ended, if its QEMU was told to exit because of that.
+    end_cause: std::sync::OnceLock<StopCause>,
     /// A cancelled migration has not ended, so the process cannot begin another.
     pub has_hung_migration: AtomicBool,
     version: std::sync::OnceLock<Version>,
@@ -100,7 +100,7 @@ impl Running {
             monitor,
             console: Console::new(console),
             world: world.clone(),
-            powered_off: AtomicBool::new(false),
+            end_cause: <_>::default(),
             has_hung_migration: AtomicBool::new(false),
             version: <_>::default(),
             plugging: tokio::sync::Mutex::default(),
@@ -122,9 +122,9 @@ impl Running {
             }
             log_follower.finish().await;
             let Some(running) = weak.upgrade() else { return };
-            let cause = match running.powered_off.load(Ordering::Relaxed) {
-                true => StopCause::PoweredOff,
-                false => cause(ending, out_of_memory(), log.last_line()),
+            let cause = match running.end_cause.get() {
+                Some(known) => known.clone(),
+                None => cause(ending, out_of_memory(), log.last_line()),
             };
             let before = std::mem::replace(&mut *running.phase.lock(), Phase::Over);
             ended(&running, before, cause.clone());
@@ -167,21 +167,19 @@ impl Running {
         let cannot =
             |command| move |error| crate::qmp_error(&format!("cannot {command} the guest"), error).into_retryable();
         if !paused {
-            // It exists only if the guest was paused while out of disk space.
+            // It exists only if the guest was paused while it was stalled.
             let _may_not_be_there = self.execute(ChardevRemove { id: PAUSED_MARKER }).await;
             return self.resume().await.map_err(cannot(Cont::NAME));
         }
         self.execute(Stop).await.map_err(cannot(Stop::NAME))?;
-        if self.state().await.map_err(cannot(QueryStatus::NAME))? == RunState::IoError
-            && !self.has_pause_marker().await?
-        {
+        if self.state().await.map_err(cannot(QueryStatus::NAME))?.is_stalled() && !self.has_pause_marker().await? {
             let marker = ChardevAdd { id: PAUSED_MARKER, backend: ChardevBackend::Null {} };
             self.execute(marker).await.map_err(cannot(ChardevAdd::NAME))?;
         }
         Ok(())
     }
 
-    /// Whether a guest that is out of disk space was also paused by command.
+    /// Whether a stalled guest was also paused by command.
     pub async fn has_pause_marker(&self) -> Result<bool> {
         let all = self.execute(QueryChardev).await;
         let all = all.map_err(|error| crate::qmp_error("cannot query the guest", error).into_retryable())?;
@@ -229,12 +227,12 @@ impl Running {
     /// The guest's power state.
     pub async fn observe(&self) -> ObservedState {
         match self.monitor.execute(QueryStatus, Duration::from_secs(3)).await {
-            // A guest that has powered off exits in a moment, one out of disk space resumes by itself, and one started
+            // A guest that has powered off exits in a moment, a stalled one was not paused by command, and one started
             // paused resumes soon. Each case is reported separately.
             Ok(status) if matches!(status.status, RunState::Shutdown | RunState::Prelaunch) => {
                 ObservedState::Running(self.run)
             }
-            Ok(status) if status.status == RunState::IoError && self.has_pause_marker().await != Ok(true) => {
+            Ok(status) if status.status.is_stalled() && self.has_pause_marker().await != Ok(true) => {
                 ObservedState::Running(self.run)
             }
             Ok(status) if !status.running => ObservedState::Paused(self.run),
@@ -282,6 +280,13 @@ impl Running {
             }
         }
         killed
+    }
+
+    /// Ends the process of a guest whose vCPUs have stopped for good, and reports `cause` as its end.
+    pub async fn quit(&self, cause: StopCause) {
+        let _best_effort = self.console.pull(&self.monitor).await;
+        self.end_cause.get_or_init(|| cause);
+        let _it_may_have_ended = self.execute(Quit).await;
     }
 
     async fn kill(&self) -> Result<()> {

@@ -155,6 +155,9 @@ impl Machine {
         }
         self.links().iter().for_each(|link| drop(ip(&["link", "delete", link])));
         for group in self.groups(&self.directories()) {
+            for vcpu in names_in(&group).into_iter().filter(|name| name.starts_with("vcpu")) {
+                let _busy_or_gone = std::fs::remove_dir(group.join(vcpu));
+            }
             let _busy_or_gone = std::fs::remove_dir(group);
         }
     }

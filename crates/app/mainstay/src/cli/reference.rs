@@ -1,8 +1,9 @@
 //! The manual's reference pages, generated from their sources: the command line, the routes, the package's systemd
-//! units, and the tables of configuration keys, events and metrics.
+//! units, and the tables of configuration keys, events, metrics and image properties.
 
 mod api;
 mod ports;
+mod properties;
 
 use std::fmt::Write as _;
 use std::path::Path;
@@ -27,7 +28,7 @@ pub fn write(to: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn pages() -> [(&'static str, String); 6] {
+fn pages() -> [(&'static str, String); 7] {
     [
         ("api.md", api::page()),
         ("commands.md", commands()),
@@ -35,6 +36,7 @@ fn pages() -> [(&'static str, String); 6] {
         ("events.md", events()),
         ("metrics.md", metrics()),
         ("ports.md", ports::page()),
+        ("properties.md", properties::page()),
     ]
 }
 

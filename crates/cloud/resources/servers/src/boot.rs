@@ -197,7 +197,9 @@ struct HostRequest {
 
 impl HostRequest {
     fn of(reader: &Reader<'_>, server: &Server) -> Result<Box<HostRequest>, StepError> {
-        Ok(Box::new(HostRequest { request: server.request(reader), near: disks::preferred_host(reader, server.id)? }))
+        let excluded = crate::host_capabilities::list_excluded_nodes(reader, &server.flavor);
+        let request = SelectRequest { excluded, ..server.request(reader) };
+        Ok(Box::new(HostRequest { request, near: disks::preferred_host(reader, server.id)? }))
     }
 }
 
@@ -236,7 +238,7 @@ impl Claim {
         unsuitable: &[String],
     ) -> Result<SelectResponse, StepError> {
         let HostRequest { request, near } = *wanted;
-        let excluded = [&state.excluded, unsuitable].concat();
+        let excluded = [&state.excluded, unsuitable, &request.excluded].concat();
         let request = SelectRequest { excluded, limit: CANDIDATES, ..request };
         let near = near.filter(|near| request.host.is_empty() && !request.excluded.contains(near));
         let near = near.map(|host| SelectRequest { host, ..request.clone() });

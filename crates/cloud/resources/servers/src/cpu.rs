@@ -18,20 +18,38 @@ use crate::server::Server;
 
 const MACHINE: &str = "hw_machine_type";
 const CPU_TRAIT: &str = "HW_CPU_";
+const SOCKETS: &str = "hw_cpu_sockets";
+const CORES: &str = "hw_cpu_cores";
+const THREADS: &str = "hw_cpu_threads";
+/// The parts of a preferred topology to omit, in the order in which they are tried. Cores come first, because editions
+/// of Windows and many licences limit sockets.
+const RELAXATIONS: [&[&str]; 6] =
+    [&[CORES], &[SOCKETS], &[CORES, THREADS], &[SOCKETS, CORES], &[SOCKETS, THREADS], &[SOCKETS, CORES, THREADS]];
 
-/// The combined request of an image's `hardware` and a flavor.
+/// The combined request of an image's `hardware` and a flavor, with as much of the preferred topology as fits.
 fn request(hardware: &Properties, flavor: &Flavor) -> Result<CpuRequest, String> {
-    let (mut of_image, mut of_flavor) = (CpuRequest::default(), CpuRequest::default());
-    for (name, value) in hardware.iter().filter(|(name, _)| CpuRequest::has_property(name)) {
+    let exact = combine(hardware, flavor, &[]);
+    RELAXATIONS.into_iter().fold(exact, |found, omitted| found.or_else(|_| combine(hardware, flavor, omitted)))
+}
+
+/// The combined request without the `omitted` properties, if the flavor's vCPUs have such a topology.
+fn combine(hardware: &Properties, flavor: &Flavor, omitted: &[&str]) -> Result<CpuRequest, String> {
+    let is_used = |name: &str| CpuRequest::has_property(name) && !omitted.contains(&name);
+    let mut of_image = CpuRequest::default();
+    for (name, value) in hardware.iter().filter(|(name, _)| is_used(name)) {
         of_image.set(name, value)?;
     }
-    for (key, value) in &flavor.extra_specs {
+    let mut of_flavor = CpuRequest::default();
+    // For Nova, 0 is the same as no value.
+    for (key, value) in flavor.extra_specs.iter().filter(|(_, value)| !matches!(value.trim(), "" | "0")) {
         let name = key.strip_prefix("hw:").map(|name| format!("hw_{name}"));
-        if let Some(name) = name.filter(|name| CpuRequest::has_property(name)) {
+        if let Some(name) = name.filter(|name| is_used(name)) {
             of_flavor.set(&name, value)?;
         }
     }
-    of_image.within(&of_flavor)
+    let combined = of_image.within(&of_flavor)?;
+    combined.topology(flavor.vcpus, 1)?;
+    Ok(combined)
 }
 
 /// The demands of a server on its machine type and its node.
@@ -59,10 +77,12 @@ impl CpuNeeds {
 /// # Errors
 /// A message that names the cause.
 pub(crate) fn complete(reader: &Reader<'_>, hardware: Properties, flavor: &Flavor) -> Result<Properties, String> {
-    with_machine(hardware, flavor, || has_format(reader, Format::V3))
+    let hardware = with_machine(hardware, flavor, || has_format(reader, Format::V3))?;
+    require_format_4(&hardware, flavor, || has_format(reader, Format::V4))?;
+    Ok(hardware)
 }
 
-fn with_machine(
+pub(crate) fn with_machine(
     mut hardware: Properties,
     flavor: &Flavor,
     is_enabled: impl Fn() -> bool,
@@ -78,7 +98,18 @@ fn with_machine(
 /// # Errors
 /// A message that names the cause.
 pub fn check_resize(reader: &Reader<'_>, server: &Server, flavor: &Flavor) -> Result<(), String> {
-    validate(&server.content.hardware, flavor, || has_format(reader, Format::V3))
+    validate(&server.content.hardware, flavor, || has_format(reader, Format::V3))?;
+    require_format_4(&server.content.hardware, flavor, || has_format(reader, Format::V4))
+}
+
+/// Refuses a server that a coordinator of format 3 would place or describe wrongly, while one may still run.
+fn require_format_4(hardware: &Properties, flavor: &Flavor, is_enabled: impl Fn() -> bool) -> Result<(), String> {
+    let relaxed = combine(hardware, flavor, &[]).err().map(|_| "a topology other than the preferred one".to_owned());
+    let setting = relaxed.or_else(|| crate::hardware::find_format_4_setting(hardware, &flavor.extra_specs));
+    match setting.filter(|_| !is_enabled()) {
+        Some(setting) => Err(format!("A server with {setting} is possible after `mainstay upgrade finish`.")),
+        None => Ok(()),
+    }
 }
 
 fn validate(hardware: &Properties, flavor: &Flavor, is_enabled: impl Fn() -> bool) -> Result<(), String> {
@@ -106,6 +137,9 @@ fn validate(hardware: &Properties, flavor: &Flavor, is_enabled: impl Fn() -> boo
 
 /// Why `node` cannot start a server with this `hardware` and `flavor`. A node that reports no limits has none.
 pub fn obstacle(hardware: &Properties, flavor: &Flavor, node: &Node) -> Option<String> {
+    if let Some(reason) = crate::host_capabilities::find_obstacle(flavor, node) {
+        return Some(reason);
+    }
     let needs = CpuNeeds::of(hardware, flavor).ok()?;
     let fact = |name: &str| node.facts.get(name)?.parse::<u32>().ok();
     let apic_ids = if needs.x2apic { flavor.vcpus.max(XAPIC_IDS + 1) } else { flavor.vcpus };
@@ -120,6 +154,8 @@ pub fn obstacle(hardware: &Properties, flavor: &Flavor, node: &Node) -> Option<S
 pub(crate) fn describe(reader: &Reader<'_>, server: &Server, spec: &mut GuestSpec) {
     // It was validated when the flavor was accepted for this server.
     if let Ok(request) = request(&server.content.hardware, &server.flavor) {
+        // A node refuses a topology that does not fit, so it must not see the omitted preferences.
+        spec.hardware.retain(|name, _| !CpuRequest::has_property(name));
         spec.hardware.extend(request.properties());
     }
     let models = placement::cpu_model::shared(reader);
@@ -157,7 +193,6 @@ mod tests {
             ((MACHINE, "pc-q35-7.2"), 512, "at most 288 vCPUs"),
             ((MACHINE, "q35"), 2048, "at most 1024 vCPUs"),
             (("hw_disk_bus", "ide"), 256, "use 'sata'"),
-            (("hw_cpu_sockets", "2"), 3, "hw_cpu_sockets=2"),
         ] {
             let error = create(&[image], vcpus).unwrap_err();
             assert!(error.contains(cause), "{error}");
@@ -185,5 +220,40 @@ mod tests {
         assert_eq!(reason(255, 512), None);
         assert!(reason(256, 512).unwrap().contains("at most 255 vCPUs"));
         assert!(reason(2, 2 << 20).unwrap().contains("needs 42 physical address bits"));
+    }
+
+    #[test]
+    fn preferred_topology_yields_to_vcpus_and_limits() {
+        for (preferred, vcpus, specs, expected) in [
+            (["1", "2", "1"], 2, &[][..], [1, 2, 1]),
+            (["1", "2", "1"], 4, &[][..], [1, 4, 1]),
+            (["2", "2", "2"], 16, &[][..], [2, 4, 2]),
+            (["2", "2", "2"], 2, &[][..], [2, 1, 1]),
+            (["2", "2", "1"], 3, &[][..], [1, 3, 1]),
+            (["4", "1", "1"], 4, &[("hw:cpu_max_sockets", "2")][..], [1, 4, 1]),
+        ] {
+            let image = texts(&[(SOCKETS, preferred[0]), (CORES, preferred[1]), (THREADS, preferred[2])]);
+            let chosen = request(&image, &flavor(vcpus, 512, specs)).unwrap().topology(vcpus, 1).unwrap().unwrap();
+            assert_eq!([chosen.sockets, chosen.cores, chosen.threads], expected, "{preferred:?}, {vcpus}");
+        }
+        assert!(request(&texts(&[]), &flavor(3, 512, &[("hw:cpu_sockets", "2")])).is_ok());
+        let limits = [("hw:cpu_max_sockets", "1"), ("hw:cpu_max_cores", "2"), ("hw:cpu_max_threads", "1")];
+        assert!(request(&texts(&[]), &flavor(3, 512, &limits)).unwrap_err().contains("hw_cpu_max_cores=2"));
+    }
+
+    #[test]
+    fn new_placement_rules_wait_for_format_4() {
+        for spec in [
+            ("hw:cpu_sockets", "3"),
+            ("hw:cpu_policy", "mixed"),
+            ("capabilities:host", "n1"),
+            ("trait1:CUSTOM_A", "required"),
+        ] {
+            let check = |is_enabled: bool| require_format_4(&texts(&[]), &flavor(4, 512, &[spec]), || is_enabled);
+            assert_eq!(check(true), Ok(()));
+            assert!(check(false).unwrap_err().contains("upgrade finish"), "{spec:?}");
+        }
+        let released = flavor(4, 512, &[("hw:cpu_sockets", "2"), ("trait:CUSTOM_A", "required")]);
+        assert_eq!(require_format_4(&texts(&[]), &released, || false), Ok(()));
     }
 }

@@ -4,8 +4,6 @@
 //! which catches typos early. Whether a spec can be satisfied is checked when a server is created ([`crate::hardware`],
 //! [`crate::needs`]). Keys in other namespaces are unrestricted.
 
-use node_spec::Hardware;
-use node_spec::hardware::Properties;
 use placement::catalog::CatalogKind;
 use placement::provider::CUSTOM;
 
@@ -116,9 +114,8 @@ pub fn validation_error(key: &str, value: &str) -> Option<String> {
     if let Some(form) = form(namespace, name) {
         return form.mismatch(value).map(|expected| format!("{key} takes {expected}, not '{value}'"));
     }
-    let own = format!("hw_{name}");
-    if namespace == "hw" && Hardware::PROPERTIES.contains(&&*own) {
-        return Hardware::from_properties(&Properties::from([(own, value.to_owned())])).err();
+    if let Some(checked) = crate::hardware::check_extra_spec(key, value) {
+        return checked.err();
     }
     Some(format!(
         "{key} is not a valid extra spec: names that begin with '{namespace}:' must be ones that Nova documents"
@@ -169,7 +166,7 @@ fn hardware(name: &str) -> Option<ValueFormat> {
         "cpu_thread_policy" => ValueFormat::OneOf(&["prefer", "isolate", "require"]),
         "emulator_threads_policy" => ValueFormat::OneOf(&["isolate", "share"]),
         "ephemeral_encryption_format" => ValueFormat::OneOf(&["plain", "luks", "luksv2"]),
-        "mem_encryption_model" => ValueFormat::OneOf(&["amd-sev", "amd-sev-es", "amd-sev-snp"]),
+        "mem_encryption_model" => ValueFormat::OneOf(&["amd-sev", "amd-sev-es", "amd-sev-snp", "intel-tdx"]),
         "mem_page_size" => ValueFormat::PageSize,
         "pci_numa_affinity_policy" => ValueFormat::OneOf(&["required", "preferred", "legacy", "socket"]),
         "pmem" => ValueFormat::Names,

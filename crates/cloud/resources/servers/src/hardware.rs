@@ -1,74 +1,20 @@
-//! Hardware-related image properties and flavor extra specs, under Nova's names: each is applied, or rejected by name.
+//! A server's virtual hardware, from the image properties and flavor extra specs that Nova defines.
 //!
-//! Nova acts on a fixed list of image properties and extra specs. Each is passed to the node ([`node_spec::Hardware`]),
-//! matches the hardware of every server, or is rejected when a server is created: a server never runs without a
-//! requested feature. Keys that are not on that list are only stored and shown.
+//! The [`table`] answers each of them: it is applied, translated, ignored, or refused when a server is requested. Other
+//! keys are only stored and shown.
 
+pub mod property;
+mod resolve;
 pub mod security;
+pub mod table;
 
 use std::collections::BTreeMap;
 
 use node_spec::Hardware;
-use node_spec::cpu_layout::CpuRequest;
-use node_spec::hardware::{Bus, Firmware, NicModel, Properties, Screen, is_true};
+use node_spec::hardware::{Bus, Firmware, NicModel, Properties, Screen};
 
-/// Older names of properties, and the names of those that only flavors have.
-const ALIASES: &[(&str, &str)] = &[
-    ("architecture", "hw_architecture"),
-    ("hide_hypervisor_id", "img_hide_hypervisor_id"),
-    ("hw_hide_hypervisor_id", "img_hide_hypervisor_id"),
-    ("hypervisor_type", "img_hv_type"),
-    ("hypervisor_version_requires", "img_hv_requested_version"),
-    ("ipxe_boot", "hw_ipxe_boot"),
-    ("vm_mode", "hw_vm_mode"),
-];
-
-/// Properties that are accepted only with values that describe every server.
-const FIXED_VALUES: &[(&str, &[&str])] = &[
-    ("hw_architecture", &["x86_64", "amd64", "i686", "i386"]),
-    ("hw_emulation_architecture", &["x86_64", "amd64"]),
-    ("hw_emulator_threads_policy", &["share"]),
-    ("hw_rng_model", &["virtio"]),
-    ("hw_serial_port_count", &["1"]),
-    ("hw_vm_mode", &["hvm", "hv"]),
-    ("hw_watchdog_action", &["disabled"]),
-    ("img_hv_type", &["kvm", "qemu"]),
-];
-
-/// Unsupported features: they may be disabled, but not enabled.
-const UNSUPPORTED_FEATURES: &[&str] = &[
-    "hw_boot_menu",
-    "hw_cpu_realtime",
-    "hw_ephemeral_encryption",
-    "hw_firmware_stateless",
-    "hw_ipxe_boot",
-    "hw_locked_memory",
-    "hw_mem_encryption",
-    "hw_pmu",
-    "hw_virtio_packed_ring",
-];
-
-/// Properties that are rejected with any value.
-const REFUSED: &[&str] = &[
-    "accel:device_profile",
-    "hw_cpu_dedicated_mask",
-    "hw_cpu_realtime_mask",
-    "hw_mem_encryption_model",
-    "hw_pmem",
-    "hw_redirected_usb_ports",
-    "hw_rng:rate_bytes",
-    "hw_rng:rate_period",
-    "hw_sound_model",
-    "hw_usb_model",
-    "hw_video_ram",
-    "hw_viommu_model",
-    "img_hv_requested_version",
-];
-const REFUSED_PREFIXES: &[&str] = &["capabilities:", "quota:"];
-
-/// Prefixes of the extra specs that Nova acts on. On an image, such keys have no effect.
-const FLAVOR_PREFIXES: &[&str] =
-    &["accel:", "capabilities:", "hide_hypervisor_id", "hw:", "hw_rng:", "os:", "pci_passthrough:", "quota:"];
+pub use resolve::rename_legacy;
+pub(crate) use resolve::{check_extra_spec, find_format_4_setting};
 
 /// The extra specs that a resize replaces. The others, such as a disk bus, may be needed to boot the server's disk.
 const RESIZABLE: &[&str] =
@@ -79,18 +25,13 @@ const RESIZABLE: &[&str] =
 /// # Errors
 /// A message that names the unsupported property.
 pub fn of(properties: &BTreeMap<String, String>, extra_specs: &BTreeMap<String, String>) -> Result<Properties, String> {
-    let mut words = Properties::new();
-    let images = properties.iter().filter(|(key, _)| !key.contains(':'));
-    let flavors = extra_specs.iter().filter(|(key, _)| FLAVOR_PREFIXES.iter().any(|scope| key.starts_with(scope)));
-    for (of, (key, value)) in images.map(|one| ("image property", one)).chain(flavors.map(|one| ("extra spec", one))) {
-        one(key, value, &mut words).map_err(|why| format!("The {of} {key}={value} cannot be met: {why}."))?;
-    }
-    security::add((properties, extra_specs), &mut words)?;
-    if words.is_empty() {
-        return Ok(crate::numa::retained(properties).collect());
-    }
-    let hardware = Hardware::from_properties(&words).map_err(|why| format!("The image cannot be started: {why}."))?;
-    Ok(hardware.properties().into_iter().chain(crate::numa::retained(properties)).collect())
+    let mut selected = resolve::select_hardware(properties, extra_specs).map_err(|error| error.to_string())?;
+    security::add((properties, extra_specs), &mut selected)?;
+    let parsed = Hardware::from_properties(&selected).map_err(|why| format!("The image cannot be started: {why}."))?;
+    let mut hardware = parsed.properties();
+    hardware.extend(crate::numa::retained(properties));
+    crate::devices::add(properties, extra_specs, &mut hardware)?;
+    Ok(hardware)
 }
 
 /// Like [`of`], for a server's record: without the extra specs that a resize replaces, which [`effective`] adds. At
@@ -127,44 +68,6 @@ pub(crate) fn effective(record: &Properties, extra_specs: &Properties) -> Proper
     of(record, &own).unwrap_or_else(|_| record.clone())
 }
 
-fn one(key: &str, value: &str, words: &mut Properties) -> Result<(), String> {
-    // Validated together with the size of the flavor.
-    if crate::numa::is_key(key) {
-        return Ok(());
-    }
-    let known = key.strip_prefix("hw:").map_or_else(|| key.to_owned(), |name| format!("hw_{name}"));
-    let alias = ALIASES.iter().find(|(other, _)| *other == known).map(|(_, name)| (*name).to_owned());
-    let known = &*alias.unwrap_or(known);
-    let plain = value.trim().to_ascii_lowercase();
-    if CpuRequest::has_property(known) {
-        CpuRequest::default().set(known, value)?;
-        // A flavor's values stay in its extra specs: see [`crate::cpu`].
-        words.extend((key == known).then(|| (known.to_owned(), plain)));
-        return Ok(());
-    }
-    if Hardware::PROPERTIES.contains(&known) {
-        let own = Properties::from([(known.to_owned(), plain)]);
-        Hardware::from_properties(&own)?;
-        words.extend(own);
-        return Ok(());
-    }
-    if let Some((_, same)) = FIXED_VALUES.iter().find(|(name, _)| *name == known) {
-        let fits = same.contains(&&*plain);
-        return if fits { Ok(()) } else { Err(format!("servers of this cloud have {}", same.join(" or "))) };
-    }
-    if known == crate::pci_alias::ALIAS_KEY {
-        return crate::pci_alias::parse(value).map(drop);
-    }
-    if known == "hw_rng:allowed" && !is_true(value) {
-        return Err("every server has a random number generator".to_owned());
-    }
-    let absent = UNSUPPORTED_FEATURES.contains(&known) && is_true(value);
-    if absent || REFUSED.contains(&known) || REFUSED_PREFIXES.iter().any(|prefix| known.starts_with(prefix)) {
-        return Err("this cloud does not support it".to_owned());
-    }
-    Ok(())
-}
-
 /// The os-traits that a host needs for a server with this hardware. Hosts of earlier releases do not report them, and
 /// would ignore the properties.
 pub fn traits(words: &Properties) -> Vec<String> {
@@ -190,6 +93,7 @@ mod tests {
     use images::PartKind;
     use images::metadefs::built_in;
 
+    use super::property::{Answer, Source};
     use super::*;
     use crate::flavor::Flavor;
     use crate::needs::Needs;
@@ -216,6 +120,7 @@ mod tests {
         let flavor = texts(&[("hw:cpu_policy", "shared"), ("hw:hide_hypervisor_id", "true"), ("my:own", "text")]);
         let words = of(&image, &flavor).unwrap();
         let wanted = [
+            ("hw_boot_menu", "false"),
             ("hw_disk_bus", "scsi"),
             ("hw_firmware_type", "uefi"),
             ("hw_qemu_guest_agent", "true"),
@@ -267,6 +172,9 @@ mod tests {
         let none = BTreeMap::new();
         for (key, value) in [
             ("hw_disk_bus", "nvme"),
+            ("hw_machine_type", "virt"),
+            ("hypervisor_version_requires", ">=6, <8"),
+            ("img_hv_requested_version", ">7.2"),
             ("hw_architecture", "aarch64"),
             ("hypervisor_type", "xen"),
             ("os_secure_boot", "yes"),
@@ -278,11 +186,63 @@ mod tests {
         for (key, value) in [
             ("hw:mem_encryption", "True"),
             ("pci_passthrough:alias", "a1"),
-            ("capabilities:cpu_info:features", "aes"),
-            ("quota:disk_read_iops_sec", "100"),
+            ("capabilities:boot_mode", "uefi"),
+            ("hw:cpu_realtime", "yes"),
+            ("hw:cpu_cores", "many"),
         ] {
             let error = of(&none, &texts(&[(key, value)])).unwrap_err();
             assert!(error.starts_with(&format!("The extra spec {key}={value} cannot be met")), "{error}");
+        }
+    }
+
+    fn parse(text: &str) -> Properties {
+        texts(&text.split(';').filter_map(|pair| pair.split_once('=')).collect::<Vec<_>>())
+    }
+
+    #[test]
+    fn foreign_hardware_is_translated_or_skipped() {
+        for (image, flavor, expected) in [
+            ("hw_machine_type=pc-q35-rhel9.4.0;hw_video_model=QXL", "", "hw_machine_type=q35"),
+            ("hw_machine_type=pc-i440fx-8.1+pve0", "", "hw_machine_type=pc"),
+            ("hw_machine_type=pc-i440fx-7.2", "", "hw_machine_type=pc-i440fx-7.2"),
+            ("hw_machine_type=pc-q35-noble;hw_cdrom_bus=ide", "", "hw_machine_type=q35;hw_cdrom_bus=sata"),
+            ("vmware_adaptertype=ide", "", "hw_disk_bus=ide"),
+            ("vmware_adaptertype=paraVirtual", "", "hw_disk_bus=scsi;hw_scsi_model=vmpvscsi"),
+            ("vmware_adaptertype=lsiLogic;hw_firmware_type=efi", "", "hw_disk_bus=scsi;hw_firmware_type=uefi"),
+            ("vmware_adaptertype=ide;hw_disk_bus=virtio", "", ""),
+            ("architecture=arm;hw_architecture=i586;hypervisor_version_requires=>= 6.0, !=6.1", "", ""),
+            ("hw_vif_model=VirtualVmxnet3", "hw:vif_multiqueue_enabled=true", "hw_vif_model=vmxnet3"),
+            ("hw_input_bus=virtio", "hw:pointer_model=ps2mouse", "hw_input_bus=virtio"),
+            ("hw_disk_bus= ;hw_cpu_cores=0;hw_tpm_model=tpm-crb;ipxe_boot=true", "quota:cpu_limit=9;hw:pmu=true", ""),
+        ] {
+            let flavor = parse(flavor);
+            assert_eq!(of(&parse(image), &flavor), Ok(parse(expected)), "{image}");
+            let record = stored(&parse(image), &flavor, true).unwrap();
+            assert_eq!(effective(&record, &flavor), parse(expected), "{image}");
+        }
+    }
+
+    #[test]
+    fn several_resource_groups_cannot_be_isolated() {
+        let request = |policy: &str| {
+            of(&Properties::new(), &parse(&format!("resources1:VGPU=1;resources2:VGPU=1;group_policy={policy}")))
+        };
+        assert!(request("none").is_ok());
+        assert!(request("isolate").unwrap_err().contains("group_policy=isolate"));
+    }
+
+    #[test]
+    fn table_has_each_key_once_and_all_hardware_of_nodes() {
+        let mut seen = std::collections::BTreeSet::new();
+        for property in table::SECTIONS.iter().flat_map(|section| section.properties) {
+            for source in [Source::Image, Source::Flavor] {
+                property.keys(source).for_each(|key| assert!(seen.insert((source, key)), "{key}"));
+            }
+        }
+        for key in Hardware::PROPERTIES {
+            for value in Hardware::choices(key) {
+                assert_eq!(table::find_answer(Source::Image, key, value), Some(Answer::Applied), "{key}={value}");
+            }
         }
     }
 }

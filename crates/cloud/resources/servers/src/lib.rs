@@ -34,6 +34,7 @@ pub mod cpu;
 mod delete;
 pub mod deleted;
 mod device_names;
+pub mod devices;
 pub mod extra_specs;
 pub mod failing_nodes;
 pub mod fence;
@@ -43,6 +44,7 @@ pub mod flavor;
 pub mod group;
 pub mod guest;
 pub mod hardware;
+pub mod host_capabilities;
 mod ledger;
 pub mod list;
 pub mod local_disks;
@@ -64,9 +66,11 @@ mod power;
 pub mod reconcile;
 pub mod recovery;
 mod refusal;
+pub mod refused_properties;
 pub mod reports;
 pub mod request_groups;
 pub mod reservation;
+mod resource_specs;
 pub mod restart_policy;
 pub mod server;
 pub mod step;
@@ -123,7 +127,10 @@ pub fn indexes() -> Vec<Index> {
         Index::of::<Server>(images::needed::NEEDED, |server, terms| terms.extend(server.shelved_image)),
         Index::new(migration::BY_STALE_COPY, Migration::TABLE, migration::stale_copy_terms),
         Index::new(migration::BY_SOURCE, Migration::TABLE, migration::sources),
-        Index::of::<Server>(reports::BY_STALL, |server, terms| terms.extend(server.stall())),
+        Index::of::<Server>(reports::BY_STALL, |server, terms| {
+            // A pause by the watchdog is the tenant's choice, and no problem for the operator.
+            terms.extend(server.stall().filter(|_| server.stalled.as_ref().is_some_and(|stall| !stall.is_by_watchdog)));
+        }),
         Index::of::<Server>(outage::BY_OUTAGE, |server, terms| {
             terms.extend(server.outage.is_some().then(|| server.node.as_deref().unwrap_or_default()))
         }),
@@ -133,6 +140,8 @@ pub fn indexes() -> Vec<Index> {
             }
         }),
         Index::of(needs::BY_TRAIT, needs::trait_terms),
+        refused_properties::build_image_index(),
+        refused_properties::build_flavor_index(),
         Index::of(list::BY_AGE, list::terms),
         Index::of(list::BY_STATUS, list::status_terms),
         Index::of::<Server>(summary::INDEX, |server, terms| terms.add(summary::term(server))),

@@ -8,6 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use node_spec::hardware::Properties;
+use node_spec::numa::{HAS_NO_SMT, PCPU};
 use placement::provider::{DISK_GB, MEMORY_MB, VCPU};
 use placement::{Node, Provider, RequestGroup};
 use proto::scheduler::v1::SelectRequest;
@@ -20,9 +21,9 @@ use crate::hardware;
 use crate::location::GroupPlacement;
 use crate::numa::NumaLayout;
 use crate::request_groups;
+use crate::resource_specs::{parse_class, parse_trait, sum_amounts};
 use crate::server::Server;
 
-const RESOURCES: &str = "resources:";
 const TRAIT: &str = "trait:";
 const AGGREGATES: &str = "aggregate_instance_extra_specs:";
 
@@ -52,14 +53,17 @@ impl Needs {
         let mut needs = Needs::default();
         needs.resources.extend(amounts(flavor).map(|(class, amount)| (class.to_owned(), amount)));
         if let Ok(Some(layout)) = NumaLayout::of(flavor, hardware) {
-            let is_replaced =
-                |class: &str| (class == VCPU && layout.is_dedicated) || (class == MEMORY_MB && layout.has_huge_pages());
+            let is_replaced = |class: &str| {
+                ([VCPU, PCPU].contains(&class) && layout.is_dedicated)
+                    || (class == MEMORY_MB && layout.has_huge_pages())
+            };
             needs.resources.retain(|class, _| !is_replaced(class));
             needs.groups = layout.groups();
+            needs.forbidden.extend(layout.requires_smt.then(|| HAS_NO_SMT.to_owned()));
         }
         needs.required.extend(image.iter().cloned());
         for (key, value) in &flavor.extra_specs {
-            if let Some(name) = key.strip_prefix(TRAIT) {
+            if let Some(name) = parse_trait(key) {
                 let traits = if value == "forbidden" { &mut needs.forbidden } else { &mut needs.required };
                 traits.insert(name.to_owned());
             } else if let Some(spec) = key.strip_prefix(AGGREGATES) {
@@ -84,39 +88,25 @@ impl Needs {
 
 /// The amount of each resource class that `flavor` requires, none of them 0.
 pub(crate) fn amounts(flavor: &Flavor) -> impl Iterator<Item = (&str, u64)> {
-    // A non-numeric value predates validation, and is ignored.
-    let specified = move || {
-        let specs = flavor.extra_specs.iter();
-        specs.filter_map(|(key, value)| Some((key.strip_prefix(RESOURCES)?, value.parse::<u64>().ok()?)))
-    };
+    let specified = sum_amounts(&flavor.extra_specs);
     let disk = flavor.disk_gib + flavor.ephemeral_gib + flavor.swap_mib.div_ceil(1024);
     let own: [(&str, u64); 3] = [(VCPU, u64::from(flavor.vcpus)), (MEMORY_MB, flavor.ram_mib), (DISK_GB, disk)];
-    let own = own.into_iter().filter(move |(class, _)| specified().all(|(other, _)| other != *class));
-    own.chain(specified()).filter(|(_, amount)| *amount > 0)
+    let own = own.map(|(class, amount)| (!specified.contains_key(class)).then_some((class, amount)));
+    own.into_iter().flatten().chain(specified).filter(|(_, amount)| *amount > 0)
 }
 
 /// Why a scheduling extra spec is invalid; `None` if it is valid or irrelevant to the scheduler.
 pub fn validation_error(key: &str, value: &str) -> Option<String> {
-    if key.starts_with(RESOURCES) && value.parse::<u64>().is_err() {
+    if parse_class(key).is_some() && value.parse::<u64>().is_err() {
         return Some(format!("{key} takes a whole number, not {value:?}"));
     }
     if let Some(error) = crate::pci::class_error(key, value) {
         return Some(error);
     }
-    if key.starts_with(TRAIT) && value != "required" && value != "forbidden" {
+    if parse_trait(key).is_some() && value != "required" && value != "forbidden" {
         return Some(format!("{key} takes 'required' or 'forbidden', not {value:?}"));
     }
-    let numbered = |scope: &str| {
-        let rest = key.strip_prefix(scope.trim_end_matches(':'));
-        let group = rest.and_then(|rest| rest.split_once(':')).map(|(group, _)| group);
-        group.is_some_and(|group| !group.is_empty())
-    };
-    (numbered(RESOURCES) || numbered(TRAIT) || key == "group_policy").then(|| {
-        format!(
-            "{key}: this cloud has no groups of resources; use resources:CLASS and trait:NAME, which apply to \
-             the whole host"
-        )
-    })
+    None
 }
 
 /// The host traits that an image with these properties requires.
@@ -140,7 +130,9 @@ impl Server {
 
     /// Whether it requires or forbids any trait.
     pub(crate) fn constrains_traits(&self) -> bool {
-        !self.content.traits.is_empty() || self.flavor.extra_specs.keys().any(|key| key.starts_with(TRAIT))
+        !self.content.traits.is_empty()
+            || self.flavor.extra_specs.keys().any(|key| parse_trait(key).is_some())
+            || self.numa_layout().is_some_and(|layout| layout.requires_smt)
     }
 
     /// The resources that it claims on its node, outside request groups.
@@ -196,7 +188,7 @@ pub const BY_TRAIT: &str = "server by required trait";
 pub(crate) fn trait_terms(server: &Server, terms: &mut store::Terms) {
     terms.extend(&server.content.traits);
     let required = server.flavor.extra_specs.iter().filter(|(_, value)| *value != "forbidden");
-    terms.extend(required.filter_map(|(key, _)| key.strip_prefix(TRAIT)));
+    terms.extend(required.filter_map(|(key, _)| parse_trait(key)));
 }
 
 /// Counts, by node and trait, the servers that require a trait which their node has lost. They keep running; the
@@ -238,8 +230,9 @@ mod tests {
     fn extra_specs_set_resources_traits_and_aggregates() {
         let specs = [
             ("resources:VCPU", "0"),
-            ("resources:CUSTOM_FPGA", "2"),
-            ("trait:CUSTOM_FAST", "required"),
+            ("resources:CUSTOM_FPGA", "1"),
+            ("resources1:CUSTOM_FPGA", "1"),
+            ("trait1:CUSTOM_FAST", "required"),
             ("trait:CUSTOM_OLD", "forbidden"),
             ("aggregate_instance_extra_specs:disk", "<or> ssd <or> nvme"),
             ("hw:cpu_policy", "dedicated"),
@@ -254,7 +247,7 @@ mod tests {
         assert_eq!(needs.aggregate_specs, [("disk".to_owned(), "<or> ssd <or> nvme".to_owned())].into());
         assert!(specs.iter().all(|(key, value)| validation_error(key, value).is_none()));
         let refused =
-            [("resources:VCPU", "many"), ("trait:X", "maybe"), ("resources1:VGPU", "1"), ("trait_GPU:X", "required")];
+            [("resources:VCPU", "many"), ("trait:X", "maybe"), ("resources1:VGPU", "x"), ("trait_GPU:X", "1")];
         assert!(refused.iter().all(|(key, value)| validation_error(key, value).is_some()));
     }
 }

@@ -6,8 +6,12 @@
 use node_spec::hardware::Properties;
 use node_spec::numa::{self, CpuSet, HAS_NO_SMT, HAS_SHARED_CPUS, HUGE_PAGES, NumaNode, PCPU, SMALL_PAGES_MB};
 use placement::RequestGroup;
+use placement::provider::{MEMORY_MB, VCPU};
 
 use crate::flavor::Flavor;
+use crate::hardware::property::{Answer, Source};
+use crate::hardware::table;
+use crate::resource_specs;
 
 /// The maximum number of NUMA nodes of a server: one transaction claims them all.
 const NODES_MAX: u32 = 8;
@@ -31,14 +35,19 @@ pub struct NumaLayout {
     pub nodes: Vec<NumaNode>,
     /// Whether each vCPU has a host CPU of its own.
     pub is_dedicated: bool,
+    /// Whether those CPUs must have sibling threads.
+    pub requires_smt: bool,
     avoids_smt: bool,
     isolates_emulator: bool,
     pages: PageSize,
 }
 
 /// Whether this module interprets an image property or extra spec.
-pub(crate) fn is_key(key: &str) -> bool {
-    numa::is_image_property(key) || key == EMULATOR_THREADS || key.strip_prefix("hw:").is_some_and(numa::is_setting)
+fn is_key(key: &str) -> bool {
+    numa::is_image_property(key)
+        || key == EMULATOR_THREADS
+        || key.strip_prefix("hw:").is_some_and(numa::is_setting)
+        || resource_specs::parse_class(key) == Some(PCPU)
 }
 
 /// Whether a flavor or image has any of these settings. Allocates nothing.
@@ -49,7 +58,7 @@ pub(crate) fn is_mentioned(flavor: &Flavor, image: &Properties) -> bool {
 /// The properties of an image that a server's record retains. Those that describe every server are omitted, because
 /// release 0.1.0 accepts them but its nodes do not.
 pub(crate) fn retained(image: &Properties) -> impl Iterator<Item = (String, String)> {
-    let own = image.iter().filter(|(key, _)| numa::is_image_property(key));
+    let own = image.iter().filter(|(key, value)| numa::is_image_property(key) && !value.trim().is_empty());
     let own = own.map(|(key, value)| (key.clone(), value.trim().to_ascii_lowercase()));
     own.filter(|(key, value)| match &**key {
         "hw_mem_page_size" => !matches!(page_size(value), Ok(PageSize::Small | PageSize::Any)),
@@ -84,12 +93,16 @@ struct Settings<'a> {
 impl Settings<'_> {
     /// The flavor's and the image's value of a setting.
     fn both(&self, name: &str) -> (Option<Setting>, Option<Setting>) {
-        let find = |kind: &str, all: &Properties, key: String| {
-            let value = all.get(&key)?;
-            Some(Setting { source: format!("{kind} {key}={value}"), value: value.trim().to_ascii_lowercase() })
+        let find = |source: Source, all: &Properties, key: String| {
+            let given = all.get(&key).filter(|value| !value.trim().is_empty())?;
+            let value = match table::find_answer(source, &key, given) {
+                Some(Answer::Translated(equivalent)) => equivalent.to_owned(),
+                Some(Answer::Applied | Answer::Ignored | Answer::Refused) | None => given.trim().to_ascii_lowercase(),
+            };
+            Some(Setting { source: format!("{} {key}={given}", source.noun()), value })
         };
-        let flavor = find("extra spec", &self.flavor.extra_specs, format!("hw:{name}"));
-        (flavor, find("image property", self.image, format!("hw_{name}")))
+        let flavor = find(Source::Flavor, &self.flavor.extra_specs, format!("hw:{name}"));
+        (flavor, find(Source::Image, self.image, format!("hw_{name}")))
     }
 
     /// A setting on which flavor and image must agree, unless the image has the `default` value.
@@ -103,6 +116,9 @@ impl Settings<'_> {
     }
 
     fn is_dedicated(&self) -> Result<bool, String> {
+        if resource_specs::sum_amounts(&self.flavor.extra_specs).get(PCPU).is_some_and(|count| *count > 0) {
+            return Ok(true);
+        }
         let Some(policy) = self.agreed("cpu_policy", "shared")? else { return Ok(false) };
         match &*policy.value {
             "dedicated" => Ok(true),
@@ -116,7 +132,8 @@ impl Settings<'_> {
         let Some(policy) = policy else { return Ok(false) };
         match &*policy.value {
             "isolate" if is_dedicated => Ok(true),
-            "isolate" => Err(policy.refusal("it needs hw:cpu_policy=dedicated")),
+            "require" if is_dedicated => Ok(false),
+            "isolate" | "require" => Err(policy.refusal("it needs hw:cpu_policy=dedicated")),
             value if value == default => Ok(false),
             _ => Err(policy.refusal(format!("the supported policies are {default} and isolate"))),
         }
@@ -132,7 +149,8 @@ impl Settings<'_> {
         let (flavor, image) = (flavor.map(parse).transpose()?, image.map(parse).transpose()?);
         match (flavor, image) {
             (flavor, None | Some((PageSize::Any, _))) => Ok(flavor),
-            (None, Some((PageSize::Small, _))) => Ok(None),
+            // A guest cannot tell the size of the host's pages, so huge ones break no promise.
+            (flavor @ (None | Some((PageSize::Large, _))), Some((PageSize::Small, _))) => Ok(flavor),
             (None, Some((_, image))) => Err(image.refusal("it needs a flavor with hw:mem_page_size=large or any")),
             (Some((PageSize::Any, _)), image) | (Some((PageSize::Large, _)), image @ Some((PageSize::Mib(_), _))) => {
                 Ok(image)
@@ -233,6 +251,7 @@ impl NumaLayout {
             (Some(flavor), _) if flavor.value == "prefer" => Some(flavor),
             _ => settings.agreed("cpu_thread_policy", "prefer")?,
         };
+        let requires_smt = threads.as_ref().is_some_and(|policy| policy.value == "require");
         let avoids_smt = Settings::isolates(threads, "prefer", is_dedicated)?;
         let isolates_emulator = Settings::isolates(settings.both("emulator_threads_policy").0, "share", is_dedicated)?;
         let huge = settings.pages()?.filter(|(size, _)| matches!(size, PageSize::Large | PageSize::Mib(_)));
@@ -242,7 +261,7 @@ impl NumaLayout {
             None => vec![NumaNode { vcpus: (0..flavor.vcpus).collect(), memory_mib: flavor.ram_mib }],
         };
         let pages = huge.as_ref().map_or(PageSize::Small, |(size, _)| *size);
-        let layout = NumaLayout { nodes, is_dedicated, avoids_smt, isolates_emulator, pages };
+        let layout = NumaLayout { nodes, is_dedicated, requires_smt, avoids_smt, isolates_emulator, pages };
         let unaligned = layout.nodes.iter().find(|node| layout.huge_pages(node).is_empty()).map(|node| node.memory_mib);
         match huge.zip(unaligned) {
             Some(((_, setting), mib)) => {
@@ -293,14 +312,17 @@ impl NumaLayout {
 pub fn check(flavor: &Flavor, image: &Properties) -> Result<(), String> {
     let layout = NumaLayout::of(flavor, image)?;
     let (is_dedicated, is_huge) = layout.map_or((false, false), |it| (it.is_dedicated, it.has_huge_pages()));
+    let amounts = resource_specs::sum_amounts(&flavor.extra_specs);
+    let amount = |class: &str| amounts.get(class).copied().unwrap_or(0);
+    let is_miscounted = amount(PCPU).saturating_add(amount(VCPU)) != u64::from(flavor.vcpus);
     let overrides = [
-        ("resources:PCPU", true, "use hw:cpu_policy=dedicated"),
-        ("resources:VCPU", is_dedicated, "a server with dedicated CPUs takes no VCPU"),
-        ("resources:MEMORY_MB", is_huge, "a server with huge pages takes no MEMORY_MB"),
+        (PCPU, is_miscounted, "with resources:VCPU, it must add up to the flavor's vCPUs"),
+        (VCPU, is_dedicated && amount(PCPU) == 0, "a server with dedicated CPUs takes no VCPU"),
+        (MEMORY_MB, is_huge, "a server with huge pages takes no MEMORY_MB"),
     ];
-    for (key, applies, why) in overrides {
-        if let Some(value) = flavor.extra_specs.get(key).filter(|value| applies && *value != "0") {
-            return Err(format!("The extra spec {key}={value} cannot be met: {why}."));
+    for (class, applies, why) in overrides {
+        if applies && amount(class) > 0 {
+            return Err(format!("The extra spec resources:{class}={} cannot be met: {why}.", amount(class)));
         }
     }
     Ok(())
@@ -337,6 +359,8 @@ mod tests {
     fn settings_become_request_groups() {
         for (settings, expected) in [
             ("hw:cpu_policy=shared;hw:mem_page_size=any;hw_mem_page_size=4KB", "MEMORY_MB VCPU"),
+            ("hw:cpu_policy=mixed;hw:cpu_dedicated_mask=0-1", "MEMORY_MB|NUMA_MEMORY_MB=2048 PCPU=4"),
+            ("resources:PCPU=3;resources:VCPU=1", "MEMORY_MB|NUMA_MEMORY_MB=2048 PCPU=4"),
             ("hw_cpu_policy= Dedicated", "MEMORY_MB|NUMA_MEMORY_MB=2048 PCPU=4"),
             ("hw:cpu_policy=dedicated;hw_cpu_policy=shared;hw:mem_page_size=1GiB", "|PCPU=4 HUGE_PAGES_1G_MB=2048"),
             ("hw:mem_page_size=large", "VCPU|HUGE_PAGES_1G_MB=2048 HUGE_PAGES_2M_MB=2048 NUMA_SHARED_CPUS"),
@@ -358,9 +382,9 @@ mod tests {
     #[test]
     fn invalid_settings_are_refused_by_name() {
         for (settings, expected) in [
-            ("hw:cpu_policy=mixed", "hw:cpu_policy=mixed"),
+            ("hw:cpu_policy=pinned", "hw:cpu_policy=pinned"),
             ("hw:cpu_policy=shared;hw_cpu_policy=dedicated", "conflicts with the extra spec hw:cpu_policy"),
-            ("hw:cpu_policy=dedicated;hw:cpu_thread_policy=require", "prefer and isolate"),
+            ("hw:cpu_thread_policy=require", "needs hw:cpu_policy=dedicated"),
             ("hw:emulator_threads_policy=isolate", "needs hw:cpu_policy=dedicated"),
             ("hw_mem_page_size=large", "needs a flavor"),
             ("hw:mem_page_size=2MB;hw_mem_page_size=1GB", "conflicts"),
@@ -374,7 +398,7 @@ mod tests {
             ("hw:numa_nodes=1;hw:numa_cpus.0=0-4;hw:numa_mem.0=2048", "unassigned vCPUs (0-3)"),
             ("hw:numa_nodes=1;hw:numa_cpus.0=0-2;hw:numa_mem.0=2048", "the vCPUs 3"),
             ("hw:numa_nodes=1;hw:numa_cpus.0=0-3;hw:numa_mem.0=1024", "add up to 1024"),
-            ("resources:PCPU=4", "use hw:cpu_policy=dedicated"),
+            ("resources:PCPU=3", "must add up"),
         ] {
             let (flavor, image) = parse(settings);
             let error = check(&flavor, &image).unwrap_err();

@@ -10,10 +10,10 @@ use crate::server::{DesiredPower, Fault, Outage, OutageStage, Server, VmState};
 /// The index of all servers with an outage, by node.
 pub(crate) const BY_OUTAGE: &str = "server with outage by node";
 
-/// The outage of a server whose guest has ended without a command. `None`: the guest has shut itself down.
+/// The outage of a server whose guest has ended without a command. `None`: the guest or its watchdog has powered it off.
 pub fn begin(before: &Server, cause: Failure, now: Wall) -> Option<Box<Outage>> {
     let code = user_error::code_of(&cause);
-    if code == FailureCode::GuestPoweredOff {
+    if matches!(code, FailureCode::GuestPoweredOff | FailureCode::WatchdogPoweredOff) {
         return None;
     }
     // The record may still say that it is off, if the run has ended before its start was recorded.

@@ -65,7 +65,7 @@ pub(crate) fn direct_nics(reader: &Reader<'_>, ports: &[Port]) -> Result<Vec<Dir
 
 /// Why an extra spec is invalid, if it requests devices by their resource class.
 pub(crate) fn class_error(key: &str, value: &str) -> Option<String> {
-    let class = key.strip_prefix("resources:").filter(|_| value.parse::<u64>() != Ok(0))?;
+    let class = crate::resource_specs::parse_class(key).filter(|_| value.parse::<u64>() != Ok(0))?;
     let fix = match class.strip_prefix(Alias::CLASS_PREFIX) {
         Some(alias) => format!("use {ALIAS_KEY}={}:{value}", alias.to_ascii_lowercase()),
         None if class.starts_with(FUNCTION_CLASS_PREFIX) => "use a port of binding:vnic_type 'direct'".to_owned(),

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use coordinator::record::busy_key;
-use node_spec::{Failure, GuestId};
+use node_spec::{Failure, FailureCode, GuestId, failure};
 use nodes::{Guests, PasswordOutcome, UnknownGuest};
 use proto::agent::v1::{GuestReport, GuestState};
 use store::{Reader, Record, Revision, View};
@@ -90,7 +90,9 @@ async fn record(world: &World, view: &View, node: &str, reports: &[GuestReport])
         let settled = view.read(|reader| {
             let settle = |(id, report): (&ServerId, &GuestReport)| match plan(reader, world, node, *id, report) {
                 Ok(Plan::Unchanged { is_known }) => Some(is_known),
-                Ok(Plan::Unreadable | Plan::Migration { .. } | Plan::Server { .. }) | Err(_) => None,
+                Ok(Plan::Unreadable | Plan::Migration { .. } | Plan::Reset { .. } | Plan::Server { .. }) | Err(_) => {
+                    None
+                }
             };
             ids.iter().zip(reports).map(settle).collect::<Vec<_>>()
         });
@@ -136,6 +138,12 @@ async fn record_one(
                 txn.replace(ended.key(), revision, ended.encode());
                 return Ok(is_known);
             }
+            Plan::Reset { server, revision, request_id } => {
+                let cause = failure!(WatchdogReset, "its watchdog expired, and reset it");
+                let action = Action { request_id, ..unrequested_action(world, &server, "reboot", Some(cause)) };
+                txn.unchanged(server.key(), revision).create(action.key(), action.encode());
+                return Ok(true);
+            }
             Plan::Server { server, changed, revision } => (server, changed, revision),
         };
         txn.replace(changed.key(), revision, changed.encode());
@@ -167,6 +175,7 @@ enum Plan {
     Unreadable,
     Unchanged { is_known: bool },
     Migration { ended: Box<Migration>, revision: Revision, is_known: bool },
+    Reset { server: Box<Server>, revision: Revision, request_id: String },
     Server { server: Box<Server>, changed: Box<Server>, revision: Revision },
 }
 
@@ -176,7 +185,10 @@ fn plan(reader: &Reader<'_>, world: &World, node: &str, id: ServerId, report: &G
     if placed.as_deref() == Some(node) {
         return Ok(match changed(&server, report, world.wall()) {
             Some(changed) => Plan::Server { server: Box::new(server), changed: Box::new(changed), revision },
-            None => Plan::Unchanged { is_known: true },
+            None => match find_new_reset(reader, id, report) {
+                Some(request_id) => Plan::Reset { server: Box::new(server), revision, request_id },
+                None => Plan::Unchanged { is_known: true },
+            },
         });
     }
     // Ignore reports from a node that the server is not placed on. An unexpected guest is shown to the operator: after a
@@ -194,6 +206,12 @@ fn plan(reader: &Reader<'_>, world: &World, node: &str, id: ServerId, report: &G
         return Ok(Plan::Migration { ended, revision, is_known });
     }
     Ok(Plan::Unchanged { is_known })
+}
+
+/// The request id for the watchdog reset that `report` announces, unless an earlier copy of the report has recorded it.
+fn find_new_reset(reader: &Reader<'_>, id: ServerId, report: &GuestReport) -> Option<String> {
+    let request_id = format!("req-{}", world::ids::uuid::Uuid::from_slice(&report.watchdog_reset).ok()?);
+    reader.entry(&Action::key_for(id, &request_id)).is_none().then_some(request_id)
 }
 
 type ServerAndClaim = (Option<(Server, Revision, Option<String>)>, bool);
@@ -257,7 +275,14 @@ fn changed(server: &Server, report: &GuestReport, now: Wall) -> Option<Server> {
         return None;
     }
     if state == VmState::Active && report.run == server.run && server.state == VmState::Active {
-        let stalled = (!report.stalled.is_empty()).then(|| Stall { run: report.run, reason: report.stalled.clone() });
+        let stalled = (!report.stalled.is_empty()).then(|| {
+            let code = Failure::from_fields(report.stalled.clone(), report.stall_cause.clone()).code();
+            Stall {
+                run: report.run,
+                reason: report.stalled.clone(),
+                is_by_watchdog: code == FailureCode::WatchdogPaused,
+            }
+        });
         let same = server.stall() == stalled.as_ref().map(|stalled| &*stalled.reason);
         return (!same).then(|| Server { stalled, updated: now, ..server.clone() });
     }
@@ -470,7 +495,7 @@ mod tests {
             txn.create(claim.key(), claim.encode());
             view.store().commit(txn).await.unwrap();
 
-            let killed = node_spec::failure!(GuestProcessEnded, "killed");
+            let killed = failure!(GuestProcessEnded, "killed");
             let died = GuestReport {
                 guest: id.as_uuid().as_bytes().to_vec().into(),
                 state: GuestState::Stopped.into(),
@@ -499,6 +524,43 @@ mod tests {
                 all.map(|(action, _)| (action.action, action.message)).collect::<Vec<_>>()
             });
             assert_eq!(reported.await, Ok(vec![("stop".to_owned(), Some(killed))]));
+        });
+    }
+
+    #[test]
+    fn watchdog_expiry_is_one_action_and_no_problem() {
+        world_sim::run(async {
+            let world = world_sim::world();
+            let server = example(stored::VmState::Active);
+            let running =
+                GuestReport { guest: vec![1; 16].into(), state: GuestState::Running.into(), run: 2, ..<_>::default() };
+            let reset = GuestReport { watchdog_reset: vec![7; 16].into(), ..running.clone() };
+            let paused = GuestReport {
+                stalled: "expired".into(),
+                stall_cause: failure!(WatchdogPaused, "expired").cause(),
+                ..running.clone()
+            };
+            let off = GuestReport {
+                state: GuestState::Stopped.into(),
+                cause: "expired".into(),
+                end_cause: failure!(WatchdogPoweredOff, "expired").cause(),
+                ..running
+            };
+            for (report, action, power_state) in [(reset, "reboot", 1), (paused, "pause", 3), (off, "stop", 4)] {
+                let view = View::open(&world, Arc::new(store::memory::open(&world)), crate::indexes()).await.unwrap();
+                let mut txn = Txn::new();
+                txn.create(server.key(), server.encode());
+                view.store().commit(txn).await.unwrap();
+                record(&world, &view, "n1", &[report.clone(), report]).await.unwrap();
+                let checked = view.read(|reader| {
+                    let actions: Vec<_> = reader.all::<Action>().map(|found| found.unwrap().0.action).collect();
+                    assert_eq!(actions, [action]);
+                    let shown = reader.get::<Server>(&server.id).unwrap().unwrap().0;
+                    assert_eq!(shown.power_state(), power_state);
+                    assert!(shown.outage.is_none() && stalled(reader).is_empty());
+                });
+                checked.await.unwrap();
+            }
         });
     }
 }

@@ -201,13 +201,15 @@ pub struct Fault {
     pub at: Wall,
 }
 
-/// An unrequested pause of a server, because its node's disk is full.
+/// An unrequested pause of a server, as when its node's disk is full.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Stall {
     /// The run that stalled; a stall of an earlier run is ignored.
     pub run: u64,
     /// A human-readable reason.
     pub reason: String,
+    /// Whether the guest's watchdog has paused it.
+    pub is_by_watchdog: bool,
 }
 
 /// A NIC as requested.

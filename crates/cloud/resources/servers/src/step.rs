@@ -285,6 +285,8 @@ pub fn apply_guest_state(server: &mut Server, reported: i32, run: u64) {
     let has_ended = server.run == run && (server.state == VmState::Stopped || server.is_off);
     server.state = if has_ended { VmState::Stopped } else { reported };
     (server.run, server.is_off, server.fault) = (server.run.max(run), false, None);
+    // The unpause will resume the guest, and its node reports no end of a stall while it is paused.
+    server.stalled.take_if(|stall| stall.is_by_watchdog && reported == VmState::Paused);
     crate::outage::settle(server);
 }
 

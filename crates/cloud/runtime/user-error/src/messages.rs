@@ -116,6 +116,19 @@ pub(crate) fn template(code: Code) -> Template {
         Code::StartAfterMigrationFailed => {
             (Infrastructure, "The server has migrated, but did not start on its new host", RESTART)
         }
+        Code::WatchdogReset => {
+            (Tenant, "The guest's watchdog expired, and reset the server", "Read the server's console log.")
+        }
+        Code::WatchdogPaused => (
+            Tenant,
+            "The guest's watchdog expired, and paused the server",
+            "Hard-reboot the server, or pause and unpause it to let it continue.",
+        ),
+        Code::WatchdogPoweredOff => (
+            Tenant,
+            "The guest's watchdog expired, and powered the server off",
+            "Read the server's console log, and start it again.",
+        ),
         Code::GuestPoweredOff => (Tenant, "The guest powered itself off", "Start the server to run it again."),
         Code::GuestProcessEnded => (Infrastructure, "The server's process on its host ended unexpectedly", RESTART),
         Code::RootDiskLost => (

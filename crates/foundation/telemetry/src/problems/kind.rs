@@ -71,6 +71,7 @@ kinds! {
     FencingSuspended "fencing-suspended" Critical "So many nodes are unreachable that none is fenced automatically."
     FenceWithheld "fence-withheld" Warning "An unreachable node is not fenced, because it may be healthy."
     SettingInvalid "setting-invalid" Warning "A setting or a network names a pool or a physical network that no node has."
+    PropertyRefused "property-refused" Warning "A public image or a flavor has a property with which no server can start."
     WebhookFailing "webhook-failing" Warning "Problems cannot be delivered to the webhook."
     VirtualIpDown "virtual-ip-down" Critical "No responding control host holds the API's virtual IP."
     VirtualIpDuplicated "virtual-ip-duplicated" Critical "Several control hosts hold the API's virtual IP."

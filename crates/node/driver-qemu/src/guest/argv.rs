@@ -5,6 +5,7 @@
 //! a guest's process ([`qemu::process`]).
 
 mod cpu;
+mod devices;
 mod disks;
 mod firmware;
 mod io;
@@ -17,7 +18,7 @@ mod volumes;
 
 use std::collections::BTreeMap;
 
-use driver::hardware::{Hardware, Screen};
+use driver::hardware::Hardware;
 use driver::{Exporter, GuestSpec, Run};
 use qemu::accel::{Accel, TCG_CACHE_MIB};
 use qemu::process::marker;
@@ -121,7 +122,11 @@ pub(crate) fn argv(plan: &Plan<'_>, recorded: &mut HardwareRecord) -> Vec<String
     io::io(recorded, &mut line);
     disks::disks(plan, recorded, &mut line);
     nics::nics(plan, false, recorded, &mut line);
-    screen(plan, recorded, &mut line);
+    devices::add_screen(&plan.wanted, recorded, &mut line);
+    devices::add_watchdog(&plan.wanted, recorded, &mut line);
+    if plan.wanted.devices.boot_menu == Some(true) {
+        line.pair("-boot", "menu=on");
+    }
     firmware::tpm(plan, &mut line);
     if plan.wanted.agent {
         line.pair("-device", format!("virtio-serial-pci,id=channels,{}", recorded.address("channels")));
@@ -165,19 +170,7 @@ fn machine(plan: &Plan<'_>, recorded: &mut HardwareRecord, line: &mut CommandLin
     cpu::cpu_and_memory(plan, recorded, line);
     memory::numa_nodes(plan, line);
     line.pair("-rtc", if wanted.windows { "base=localtime,driftfix=slew" } else { "base=utc" });
-    line.pair("-device", format!("virtio-rng-pci,{}", recorded.address("rng")));
-}
-
-fn screen(plan: &Plan<'_>, recorded: &mut HardwareRecord, line: &mut CommandLine) {
-    let device = match plan.wanted.screen {
-        Screen::Vga => "VGA",
-        Screen::Cirrus => "cirrus-vga",
-        Screen::Virtio => "virtio-vga",
-        Screen::Vmvga => "vmware-svga",
-        Screen::Bochs => "bochs-display",
-        Screen::None => return,
-    };
-    line.pair("-device", format!("{device},id=screen,{}", recorded.address("screen")));
+    devices::add_rng(wanted, recorded, line);
 }
 
 struct CommandLine(Vec<String>);

@@ -1,8 +1,9 @@
 //! Supervises a running guest: reads its console, and handles vCPUs that stop without a command.
 //!
 //! QEMU reports that the vCPUs stopped, and the reason can be queried. So a stop while no agent was running is handled
-//! like any other. There are two reasons:
+//! like any other. There are three reasons:
 //!
+//! - Its [watchdog](super::watchdog) has expired.
 //! - The guest powered itself off. QEMU waits so that its last output can be read, and is then terminated here.
 //! - The disk of this node, or of a node that exports one of its volumes, is full. QEMU pauses the guest before the
 //!   write is lost. The cell is informed, unused images are removed, and the guest continues when there is space.
@@ -18,7 +19,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use driver::{DriverError, Failure, FailureCode, GuestId, VolumeId, failure};
+use driver::{DriverError, Failure, FailureCode, GuestId, StopCause, VolumeId, failure};
 use qemu::commands::{QueryBlock, QueryMigrate, Quit, RunState};
 use qemu::{Drive, Event, Running};
 use tokio::sync::broadcast;
@@ -29,6 +30,8 @@ use crate::guest::argv::NIC_ID_PREFIX;
 use crate::guest::guests::Guests;
 use crate::guest::hardware::HardwareRecord;
 use crate::guest::reports::Stall;
+use crate::guest::throttle;
+use crate::guest::watchdog::WatchdogState;
 
 /// The console polling interval for a guest with output, and for a silent one.
 const CONSOLE_POLL_MIN: Duration = Duration::from_millis(50);
@@ -54,6 +57,7 @@ pub(crate) async fn care(
     let (mut unplugged, mut plugged_at) = (true, None);
     // It may have been started paused by an agent that has since exited.
     let mut is_paused = true;
+    let mut watchdog = WatchdogState::default();
     loop {
         let world = {
             let Some(running) = running.upgrade().filter(|running| !running.is_over()) else { return };
@@ -65,6 +69,8 @@ pub(crate) async fn care(
             if changed || stalled.is_some() {
                 stalled = guests.check_status(guest, &running, stalled).await;
             }
+            watchdog.is_outdated |= changed;
+            watchdog.check(guest, &running, &guests.reports).await;
             let now = running.world.now();
             if unplugged && plugged_at.is_none_or(|at| now.since(at) >= REPLUG_INTERVAL) {
                 // During a detach, a missing device is expected.
@@ -77,6 +83,8 @@ pub(crate) async fn care(
                             unplugged = true;
                         }
                     }
+                    // A root disk in a pool is plugged in again as a new device, without its limits.
+                    unplugged |= throttle::limit_disks(&guests.layout.guest(guest), &running).await.is_err();
                 }
             }
             let has_output = running.console.pull(&running.monitor).await == Ok(true);
@@ -87,6 +95,10 @@ pub(crate) async fn care(
             Ok(Ok(Event::Changed | Event::Shutdown(_))) => true,
             Ok(Ok(Event::Unplugged(device))) => {
                 unplugged |= Drive::is_device(&device) || device.starts_with(NIC_ID_PREFIX);
+                false
+            }
+            Ok(Ok(Event::WatchdogReset)) => {
+                watchdog.has_reset = true;
                 false
             }
             Ok(Err(RecvError::Lagged(_))) => {
@@ -135,9 +147,7 @@ impl Guests {
         let is_stalled = state == RunState::IoError && running.has_pause_marker().await != Ok(true);
         let now = running.world.now();
         if state == RunState::Shutdown {
-            let _best_effort = running.console.pull(&running.monitor).await;
-            running.powered_off.store(true, Ordering::Relaxed);
-            let _it_may_have_ended = running.execute(Quit).await;
+            running.quit(StopCause::PoweredOff).await;
         }
         if stalled.is_some_and(|since| now.since(since) < RECOVERED_AFTER) {
             return stalled;
@@ -198,7 +208,7 @@ mod tests {
     use std::process::Command;
 
     use async_trait::async_trait;
-    use driver::{GuestSpec, ImageFormat, ImageRef, ImageSource, ObservedState, Run, StopCause, Watcher};
+    use driver::{GuestSpec, ImageFormat, ImageRef, ImageSource, ObservedState, Run, Watcher};
     use tokio::sync::watch;
 
     use super::*;

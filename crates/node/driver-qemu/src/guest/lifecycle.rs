@@ -13,7 +13,7 @@ use crate::guest::firmware::tpm;
 use crate::guest::guests::Guests;
 use crate::guest::hardware::{HOST_CPU_MODEL, HardwareRecord};
 use crate::guest::start::Start;
-use crate::guest::{argv, disk_header, hardware, io, suspend};
+use crate::guest::{argv, disk_header, hardware, io, suspend, throttle};
 use crate::migration::{incoming, read_back};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -59,6 +59,7 @@ impl Guests {
         let record = self.record(&dir, spec).await?;
         self.reserve_cpus(spec, Path::new(crate::dedicated::cells::SYSTEM)).await?;
         self.record_affinity(spec)?;
+        throttle::record_disk_limits(&dir, spec)?;
         let wanted = hardware::wanted(spec)?;
         let mut recorded = match HardwareRecord::read(&dir)? {
             Some(recorded) => recorded,
@@ -148,6 +149,8 @@ impl Guests {
     /// Completes the start of a guest's process: receives, restores or resumes the guest.
     async fn finish_start(&self, spec: &GuestSpec, running: &Running) -> Result<()> {
         self.pin_vcpus(spec.id, running).await?;
+        throttle::limit_vcpus(&self.cgroups, spec, running).await?;
+        throttle::limit_disks(&self.layout.guest(spec.id), running).await?;
         if let Some(incoming) = spec.incoming_migration() {
             return self.receive(running, spec, incoming).await;
         }

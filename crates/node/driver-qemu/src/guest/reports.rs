@@ -23,6 +23,8 @@ pub(crate) enum Stall {
     Pool,
     /// In its QEMU.
     Process,
+    /// In the guest, whose watchdog has expired.
+    Watchdog,
 }
 
 impl Reports {

@@ -268,6 +268,7 @@ async fn pause(running: &Running) -> Result<()> {
     running.execute(Stop).await.context(CANNOT)?;
     match running.execute(QueryStatus).await.context(CANNOT)?.status {
         RunState::Paused => Ok(()),
+        RunState::Watchdog => Err(refused!("{CANNOT}: its server was paused by its watchdog")),
         RunState::IoError => Err(refused!("{CANNOT}: its server is waiting for free space")),
         RunState::Prelaunch
         | RunState::Inmigrate

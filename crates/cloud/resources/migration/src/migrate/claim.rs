@@ -372,6 +372,7 @@ fn requests(
         compatibility::add_local_volumes(&mut request, server, &volumes_of(reader, server)?);
     }
     request.excluded.extend(own);
+    request.excluded.extend(servers::host_capabilities::list_excluded_nodes(reader, &next.flavor));
     Ok((same_host, SelectRequest { host: migration.requested_host.clone().unwrap_or_default(), ..request }))
 }
 

@@ -129,6 +129,7 @@ impl Servers {
             )));
         }
         let (flavor, _) = self.view().read(|reader| flavors::required(reader, &new.flavor)).await??;
+        let excluded = self.view().peek(|reader| crate::host_capabilities::list_mismatched_nodes(reader, &flavor));
         crate::numa::check(&flavor, &new.hardware).map_err(AcceptError::Invalid)?;
         crate::pci::check_classes(&flavor).map_err(AcceptError::Invalid)?;
         let needs = self.view().read(|reader| {
@@ -168,6 +169,7 @@ impl Servers {
             limit: CANDIDATES,
             subject: bytes(reservation.id.as_uuid()),
             project: new.project.to_string(),
+            excluded,
             ..needs.request()
         });
         let mut candidates = Candidates::new(&group, &each, new.count);
@@ -239,7 +241,7 @@ impl Servers {
         wanted: usize,
     ) -> Result<Vec<proto::scheduler::v1::Refusal>, AcceptError> {
         while candidates.needs_hosts(wanted) {
-            let excluded = candidates.proposed().to_vec();
+            let excluded = [candidates.proposed(), &request.excluded].concat();
             let SelectResponse { hosts: mut names, refusals, .. } =
                 self.proposals(cx, SelectRequest { excluded, ..request.clone() }).await?;
             names.retain(|name| !candidates.proposed().contains(name));

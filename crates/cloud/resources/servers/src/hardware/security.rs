@@ -34,7 +34,7 @@ impl Setting {
     /// Its value. As in Nova, image and flavor must not differ, except that `required` satisfies `optional`.
     fn value(&self, (properties, extra_specs): Sources<'_>) -> Result<Option<&'static str>, String> {
         let parse = |source: &str, key: &str, all: &BTreeMap<String, String>| {
-            let Some(value) = all.get(key) else { return Ok(None) };
+            let Some(value) = all.get(key).filter(|value| !value.trim().is_empty()) else { return Ok(None) };
             let known = self.supported.iter().copied().find(|known| known.eq_ignore_ascii_case(value.trim()));
             let refusal = || format!("The {source} {key}={value} cannot be met: use {}.", self.supported.join(" or "));
             known.map(Some).ok_or_else(refusal)
@@ -53,11 +53,10 @@ impl Setting {
 
 /// Adds the TPM and a required Secure Boot to `hardware`, which has the server's other properties.
 pub(super) fn add(sources: Sources<'_>, hardware: &mut Properties) -> Result<(), String> {
-    let (version, model) = (VERSION.value(sources)?, MODEL.value(sources)?);
+    let version = VERSION.value(sources)?;
+    // As in Nova, only a version requests a TPM.
+    let model = MODEL.value(sources)?.filter(|_| version.is_some());
     SECRET_SECURITY.value(sources)?;
-    if let (None, Some(model)) = (version, model) {
-        return Err(format!("The TPM model {model} needs a TPM: set hw:tpm_version or hw_tpm_version to 2.0."));
-    }
     for (key, value) in [(TPM_VERSION, version), (TPM_MODEL, model)] {
         hardware.extend(value.map(|value| (key.to_owned(), value.to_owned())));
     }
@@ -141,7 +140,6 @@ mod tests {
         for (image, flavor, expected) in [
             ("hw_tpm_version=1.2", "", "hw_tpm_version=1.2 cannot be met: use 2.0"),
             ("hw_tpm_model=tpm-tis", "hw:tpm_version=2.0,hw:tpm_model=tpm-crb", "conflicts with"),
-            ("hw_tpm_model=tpm-crb", "", "needs a TPM"),
             ("", "hw:tpm_version=2.0,hw:tpm_secret_security=user", "use deployment or host"),
             ("os_secure_boot=required", "os:secure_boot=disabled", "conflicts with"),
             ("", "os:secure_boot=required", "hw_firmware_type=uefi"),

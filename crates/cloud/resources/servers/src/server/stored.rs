@@ -65,10 +65,11 @@ impl Record for Server {
             nics: self.nics.iter().map(nic_to_stored).collect(),
             node: self.node.clone().unwrap_or_default(),
             run: self.run,
-            stalled: self
-                .stalled
-                .as_ref()
-                .map(|stalled| stored::Stall { run: stalled.run, reason: stalled.reason.clone() }),
+            stalled: self.stalled.as_ref().map(|stalled| stored::Stall {
+                run: stalled.run,
+                reason: stalled.reason.clone(),
+                is_by_watchdog: stalled.is_by_watchdog,
+            }),
             outage: self.outage.as_deref().map(Outage::to_stored),
             has_user_data: self.has_user_data,
             has_files: self.has_files,
@@ -138,7 +139,11 @@ impl Record for Server {
             nics: stored.nics.into_iter().map(nic_from_stored).collect::<Result<_, _>>()?,
             node: non_empty(stored.node),
             run: stored.run,
-            stalled: stored.stalled.map(|stalled| Stall { run: stalled.run, reason: stalled.reason }),
+            stalled: stored.stalled.map(|stalled| Stall {
+                run: stalled.run,
+                reason: stalled.reason,
+                is_by_watchdog: stalled.is_by_watchdog,
+            }),
             outage: stored.outage.map(Outage::from_stored).transpose()?.map(Box::new),
             has_user_data: stored.has_user_data,
             has_files: stored.has_files,

@@ -192,6 +192,28 @@ fn qemu_accepts_every_hardware_option() {
 }
 
 #[test]
+fn requested_devices_reach_qemu() {
+    let video = |model, mib| [("hw_video_model", model), ("hw_video_ram", mib)];
+    for (words, part, count) in [
+        (&[("hw_watchdog_action", "reset"), ("hw_machine_type", "q35")][..], "-action watchdog=reset", 1),
+        (&[("hw_watchdog_action", "poweroff")], "-action watchdog=pause", 1),
+        (&[("hw_boot_menu", "true")], "-boot menu=on", 1),
+        (&[("hw_rng:rate_bytes", "24")], ",max-bytes=64,period=2666", 1),
+        (&[("hw_rng:allowed", "false")], "virtio-rng", 0),
+        (&video("vga", "48"), ",vgamem_mb=64", 1),
+        (&video("vmvga", "9999"), ",vgamem_mb=256", 1),
+        (&video("cirrus", "64"), ",vgamem_mb=16", 1),
+        (&video("bochs", "1"), ",vgamem=4M", 1),
+        (&video("virtio", "64"), "vgamem", 0),
+    ] {
+        let properties = words.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
+        let line = text(&Plan { wanted: Hardware::from_properties(&properties).unwrap(), ..plan(&spec()) });
+        assert_eq!(line.matches(part).count(), count, "{part} in {line}");
+        assert_eq!(qemu_error_for(words), "", "{words:?}");
+    }
+}
+
+#[test]
 fn marker_round_trips_and_other_names_are_rejected() {
     let spec = spec();
     assert_eq!(parse_marker(&marker(spec.id, Run(41))), Some((spec.id, Run(41))));

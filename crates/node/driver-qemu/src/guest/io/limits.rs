@@ -1,6 +1,6 @@
 //! The cgroup limits of a guest, from its devices. They only stop a runaway process, so each allowance is generous.
 
-use driver::{GuestSpec, Volume};
+use driver::{GuestSpec, Hardware, Volume};
 use qemu::accel::Accel;
 use qemu::backing::{LAYER_CACHE_BYTES, LOWER_LAYERS_MAX};
 use qemu::{Limits, l2_cache_bytes};
@@ -33,6 +33,12 @@ pub(crate) fn of(spec: &GuestSpec, volume: Option<&Volume>, accel: Accel) -> Lim
     let queues = spec.nics.len() as u64 * u64::from(spec.vcpus.min(NIC_QUEUES_MAX.into()));
     let mut limits = Limits::of(spec.vcpus, spec.memory_mib, accel)
         .plus(BASE_THREADS + queues, BASE_MIB + cache_mib(disk_bytes) + queues * QUEUE_MIB);
+    // A guest with invalid properties does not start.
+    let wanted = Hardware::from_properties(&spec.hardware).unwrap_or_default();
+    limits = limits.plus(0, wanted.devices.video_mib);
+    if let Some(shares) = wanted.limits.cpu_shares() {
+        limits = limits.with_cpu_shares(shares);
+    }
     for disk in &spec.local_disks {
         limits = limits.plus(VOLUME_THREADS, VOLUME_MIB + cache_mib(disk.bytes()));
     }

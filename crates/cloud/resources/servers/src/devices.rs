@@ -1,0 +1,163 @@
+//! A server's watchdog, boot menu, video memory and RNG, and the limits of its flavor: their validation, and the values
+//! sent to its node.
+//!
+//! The server's hardware properties hold only its image's request. The flavor's is read from the extra specs at each use, so
+//! a resize replaces it, and a revert restores it.
+
+use node_spec::hardware::devices::{BOOT_MENU, PropertyError, RNG_ALLOWED, VIDEO_RAM, WATCHDOG_ACTION, parse_amount};
+use node_spec::hardware::{DeviceRequest, FlavorLimits, Properties};
+use proto::release::Format;
+use store::Reader;
+use store_format::mark::has_format;
+
+/// The most video memory without `hw_video:ram_max_mb`. No quota counts it.
+const DEFAULT_VIDEO_MIB_MAX: u64 = 64;
+
+/// Validates the properties and extra specs, and adds the image's request to `hardware`.
+pub(crate) fn add(image: &Properties, extra_specs: &Properties, hardware: &mut Properties) -> Result<(), String> {
+    let request = parse_image(image)?;
+    combine(request, extra_specs)?;
+    hardware.extend(request.properties());
+    Ok(())
+}
+
+/// The hardware to store for a new disk. Before format 4, a node may reject any property of this module.
+pub(crate) fn admit(
+    reader: &Reader<'_>,
+    mut hardware: Properties,
+    extra_specs: &Properties,
+) -> Result<Properties, String> {
+    // Alone, because the image's request is stored even if the flavor overrides it.
+    check_format(reader, &hardware, &Properties::new())?;
+    // Only a disabled menu passes that check. It matters only against a flavor that enables the menu.
+    if hardware.contains_key(BOOT_MENU) && !has_format(reader, Format::V4) {
+        hardware.remove(BOOT_MENU);
+    }
+    check_format(reader, &hardware, extra_specs)?;
+    Ok(hardware)
+}
+
+/// Refuses a device or a limit before format 4.
+pub fn check_format(reader: &Reader<'_>, hardware: &Properties, extra_specs: &Properties) -> Result<(), String> {
+    match combine(parse_image(hardware)?, extra_specs)?.keys().next() {
+        Some(key) if !has_format(reader, Format::V4) => Err(format!(
+            "{key} of the image or flavor cannot be met until the operator runs `mainstay upgrade finish`."
+        )),
+        Some(_) | None => Ok(()),
+    }
+}
+
+/// Replaces the image's request in `hardware` with the one that the server's node receives.
+pub(crate) fn describe(extra_specs: &Properties, hardware: &mut Properties) {
+    // They were validated when the flavor was accepted for this server.
+    if let Ok(combined) = parse_image(hardware).and_then(|request| combine(request, extra_specs)) {
+        hardware.retain(|key, _| !DeviceRequest::PROPERTIES.contains(&key.as_str()));
+        hardware.extend(combined);
+    }
+}
+
+fn parse_image(image: &Properties) -> Result<DeviceRequest, String> {
+    let mut request = DeviceRequest::default();
+    apply_each(image, "image property", |key, value| match key {
+        WATCHDOG_ACTION | BOOT_MENU | VIDEO_RAM => request.set(key, value),
+        _ => Ok(()),
+    })?;
+    Ok(request)
+}
+
+/// The properties for a node, without defaults. As in Nova, the flavor decides on the watchdog, and the image on the menu.
+fn combine(mut request: DeviceRequest, extra_specs: &Properties) -> Result<Properties, String> {
+    let mut limits = FlavorLimits::default();
+    let mut video_mib_max = DEFAULT_VIDEO_MIB_MAX;
+    apply_each(extra_specs, "extra spec", |key, value| match key {
+        "hw:watchdog_action" => request.set(WATCHDOG_ACTION, value),
+        "hw:boot_menu" if request.boot_menu.is_none() => request.set(BOOT_MENU, value),
+        "hw_video:ram_max_mb" if request.video_mib > 0 => parse_amount(value).map(|mib| video_mib_max = mib),
+        RNG_ALLOWED => request.set(key, value),
+        _ if FlavorLimits::PROPERTIES.contains(&key) => limits.set(key, value),
+        _ => Ok(()),
+    })?;
+    // The bound is rounded down to a power of two, because a node rounds up.
+    request.video_mib = request.video_mib.min(video_mib_max.checked_ilog2().map_or(0, |bits| 1 << bits));
+    request.boot_menu = request.boot_menu.filter(|is_on| *is_on);
+    Ok(request.properties().chain(limits.properties()).collect())
+}
+
+/// Calls `apply` with each key that has a value: templates leave unused ones empty.
+fn apply_each(
+    all: &Properties,
+    source: &str,
+    mut apply: impl FnMut(&str, &str) -> Result<(), PropertyError>,
+) -> Result<(), String> {
+    for (key, value) in all.iter().filter(|(_, value)| !value.trim().is_empty()) {
+        apply(key, value.trim()).map_err(|why| format!("The {source} {key}={value} cannot be met: {why}."))?;
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use node_spec::Hardware;
+    use store::View;
+
+    use super::*;
+
+    fn parse(text: &str) -> Properties {
+        text.split(',').filter_map(|pair| pair.split_once('=')).map(|(key, value)| (key.into(), value.into())).collect()
+    }
+
+    #[test]
+    fn image_and_flavor_combine_as_in_nova() {
+        for (image, flavor, expected) in [
+            ("hw_watchdog_action= Reset ", "", "hw_watchdog_action=reset"),
+            ("hw_watchdog_action=reset", "hw:watchdog_action=pause", "hw_watchdog_action=pause"),
+            ("hw_watchdog_action=reset", "hw:watchdog_action=disabled", ""),
+            ("hw_boot_menu=False", "hw:boot_menu=True", ""),
+            ("hw_boot_menu=", "hw:boot_menu=yes", "hw_boot_menu=true"),
+            ("hw_video_ram=200", "", "hw_video_ram=64"),
+            ("hw_video_ram=200", "hw_video:ram_max_mb=200", "hw_video_ram=128"),
+            ("hw_video_ram=200", "hw_video:ram_max_mb=0", ""),
+            ("quota:cpu_shares=9000", "hw_rng:allowed=True,quota:cpu_quota=-1,quota:cpu_limit=5", ""),
+            ("", "hw_rng:allowed=False,quota:cpu_shares= 512", "hw_rng:allowed=false,quota:cpu_shares=512"),
+        ] {
+            let mut hardware = Properties::new();
+            add(&parse(image), &parse(flavor), &mut hardware).unwrap();
+            assert!(hardware.keys().all(|key| image.contains(key.as_str())), "the flavor's share is not stored");
+            describe(&parse(flavor), &mut hardware);
+            assert_eq!(hardware, parse(expected), "{image} with {flavor}");
+            assert_eq!(Hardware::from_properties(&hardware).unwrap().properties(), hardware);
+        }
+    }
+
+    #[test]
+    fn malformed_value_is_refused_by_name() {
+        for text in ["hw_watchdog_action=boom", "hw_video_ram=1G", "quota:vif_inbound_peak=-1", "quota:cpu_quota=-"] {
+            assert!(add(&parse(text), &parse(text), &mut Properties::new()).unwrap_err().contains(text));
+        }
+    }
+
+    #[test]
+    fn only_defaults_are_admitted_before_format_4() {
+        world_sim::run(async {
+            let world = world_sim::world();
+            let view = View::open(&world, Arc::new(store::memory::open(&world)), Vec::new()).await.unwrap();
+            let checked = view.read(|reader| {
+                let admitted = |image: &str, flavor: &str| admit(reader, parse(image), &parse(flavor));
+                assert_eq!(
+                    admitted("hw_boot_menu=false", "hw_rng:allowed=true,hw_video:ram_max_mb=64"),
+                    Ok(Properties::new())
+                );
+                for (image, flavor) in [
+                    ("hw_watchdog_action=reset", ""),
+                    ("hw_watchdog_action=reset", "hw:watchdog_action=disabled"),
+                    ("", "quota:cpu_shares=512"),
+                ] {
+                    assert!(admitted(image, flavor).unwrap_err().contains("upgrade finish"));
+                }
+            });
+            checked.await.unwrap();
+        });
+    }
+}
