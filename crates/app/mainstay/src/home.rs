@@ -98,7 +98,7 @@ impl Home {
         };
         let dir = fs::canonicalize(dir).map_err(none)?;
         let file = dir.join("cell.json");
-        let text = fs::read_to_string(&file).map_err(none)?;
+        let text = config::text_file::read(&file).map_err(none)?;
         let cell = serde_json::from_str(&text).with_context(|| format!("{} is damaged", file.display()))?;
         Ok(Home { dir, cell })
     }
@@ -192,7 +192,7 @@ impl Home {
     /// The password of the user `admin` at the cell's first start.
     pub fn admin_password(&self) -> anyhow::Result<String> {
         let file = self.dir.join("admin-password");
-        Ok(fs::read_to_string(&file).with_context(|| format!("cannot read {}", file.display()))?.trim().to_owned())
+        Ok(config::text_file::read(&file).with_context(|| format!("cannot read {}", file.display()))?.trim().to_owned())
     }
 
     /// The highest generation of the cell recorded in this home, or the first if none is recorded.
@@ -279,6 +279,8 @@ impl Home {
              {private}    cacert: {cacert}\n"
         );
         write_private(&self.dir.join("clouds.yaml"), yaml.as_bytes())?;
+        let password = crate::openrc::quote(&password);
+        let cacert = crate::openrc::quote(&cacert.to_string());
         let openrc = format!(
             "export OS_AUTH_URL={public_url}/identity/v3\nexport OS_USERNAME=admin\nexport OS_PASSWORD={password}\n\
              export OS_PROJECT_NAME=admin\nexport OS_USER_DOMAIN_NAME=Default\nexport OS_PROJECT_DOMAIN_NAME=Default\n\

@@ -12,7 +12,9 @@
 
 mod allocator;
 mod cli;
+mod flag_values;
 mod home;
+mod openrc;
 mod process;
 
 use std::process::ExitCode;

@@ -223,10 +223,10 @@ fn target(
 /// Whether `text` can be set in `slot`; the value in its canonical form.
 pub fn check(slot: &Slot, text: &str) -> Result<StoredValue, Refusal> {
     let spec = check_slot(slot)?;
-    let value = spec.kind.parse(text).ok_or_else(|| Refusal::BadValue {
+    let value = spec.kind.parse_typed(text).map_err(|error| Refusal::BadValue {
         key: keys::display_name(spec.name),
         text: text.to_owned(),
-        allowed: spec.kind.allowed(),
+        allowed: error.explain(&spec.kind),
     })?;
     Ok(StoredValue { schema: spec.schema, text: spec.kind.write(&value) })
 }

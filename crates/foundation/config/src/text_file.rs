@@ -1,7 +1,10 @@
 //! Decodes text files as editors and spreadsheets save them: UTF-8 or UTF-16, with or without a byte order mark, and with
 //! any line ending. The result has `\n` line endings and no byte order mark.
 //!
-//! Out of scope: reading files, and their syntax.
+//! Out of scope: the syntax within a line.
+
+use std::io;
+use std::path::Path;
 
 /// Why bytes are not text.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -55,6 +58,24 @@ pub fn decode_or_latin1(bytes: &[u8]) -> Result<String, EncodingError> {
     }
 }
 
+/// Reads a file with [`decode_or_latin1`], so that a comment in a legacy encoding does no harm. Blocks.
+///
+/// # Errors
+/// If the file is unreadable or binary.
+pub fn read(path: &Path) -> io::Result<String> {
+    decode_or_latin1(&std::fs::read(path)?).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))
+}
+
+/// Lists the trimmed lines that have content, each with its number. A word that starts with `#` begins a comment.
+pub fn list_lines(text: &str) -> impl Iterator<Item = (usize, &str)> {
+    let is_blank = |letter: char| letter.is_whitespace() || matches!(letter, '\u{200b}' | '\u{feff}');
+    let lines = text.lines().map(move |line| {
+        let mut candidates = line.match_indices('#').map(|(at, _)| &line[..at]);
+        candidates.find(|before| before.is_empty() || before.ends_with(is_blank)).unwrap_or(line).trim_matches(is_blank)
+    });
+    (1..).zip(lines).filter(|(_, line)| !line.is_empty())
+}
+
 fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, EncodingError> {
     let (pairs, []) = bytes.as_chunks::<2>() else { return Err(EncodingError::NotUtf16) };
     char::decode_utf16(pairs.iter().copied().map(unit)).collect::<Result<_, _>>().map_err(|_| EncodingError::NotUtf16)
@@ -62,7 +83,11 @@ fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, EncodingError
 
 fn normalize(mut text: String) -> String {
     text.drain(..text.len() - text.trim_start_matches('\u{feff}').len());
-    if text.contains('\r') { text.replace("\r\n", "\n").replace('\r', "\n") } else { text }
+    if text.contains('\r') {
+        text = text.replace("\r\n", "\n").replace('\r', "\n");
+    }
+    // Each part of a concatenated file can have a byte order mark.
+    if text.contains('\u{feff}') { text.replace("\n\u{feff}", "\n") } else { text }
 }
 
 #[cfg(test)]
@@ -71,7 +96,7 @@ mod tests {
 
     #[test]
     fn encodings_and_line_endings_give_the_same_text() {
-        for saved in ["ab\nMüller\n", "\u{feff}ab\r\nMüller\r\n", "ab\rMüller\r"] {
+        for saved in ["ab\nMüller\n", "\u{feff}ab\r\nMüller\r\n", "ab\rMüller\r", "ab\n\u{feff}Müller\n"] {
             let little: Vec<u8> = saved.encode_utf16().flat_map(u16::to_le_bytes).collect();
             let big: Vec<u8> = saved.encode_utf16().flat_map(u16::to_be_bytes).collect();
             for bytes in [saved.as_bytes(), &little, &big] {
@@ -90,5 +115,11 @@ mod tests {
     fn binary_and_truncated_files_are_refused() {
         assert_eq!(decode_or_latin1(b"PK\x03\x04\x14\0\0\0"), Err(EncodingError::Binary));
         assert_eq!(decode(b"\xff\xfea\0b"), Err(EncodingError::NotUtf16));
+    }
+
+    #[test]
+    fn comments_and_blank_lines_are_not_listed() {
+        let lines: Vec<_> = list_lines("# chat\n\n https://a/#b\t# May\n  # end").collect();
+        assert_eq!(lines, [(3, "https://a/#b")]);
     }
 }

@@ -8,6 +8,7 @@ mod physnets;
 mod pools;
 mod role_names;
 mod syslog;
+mod typed;
 mod unicast;
 
 use std::fmt;
@@ -300,7 +301,7 @@ impl From<Value<&'static str>> for Value {
 }
 
 impl ValueKind {
-    /// Parses `text`, if this kind allows it.
+    /// Parses the stored form of a value, if this kind allows it.
     pub fn parse(&self, text: &str) -> Option<Value> {
         match *self {
             ValueKind::Integer { least, most, .. } => {
@@ -313,11 +314,7 @@ impl ValueKind {
                 let count = digits(text).filter(|count| (least..=most).contains(count))?;
                 Some(Value::Duration(unit.span(count)))
             }
-            ValueKind::Boolean => match text.trim().to_ascii_lowercase().as_str() {
-                "true" | "yes" | "on" => Some(Value::Boolean(true)),
-                "false" | "no" | "off" => Some(Value::Boolean(false)),
-                _ => None,
-            },
+            ValueKind::Boolean => world::boolean::parse_switch(text).map(Value::Boolean),
             ValueKind::Choice { of } => of.iter().find(|word| **word == text).map(|word| Value::Choice(word)),
             ValueKind::Text { bytes_max } => {
                 let fine = text.len() <= bytes_max && !text.chars().any(char::is_control);

@@ -7,17 +7,22 @@
 //!
 //! Peers, the fifth part of this boundary, are provided by the `rpc` crate, which owns the connection type.
 //!
+//! [`duration`], [`size`], [`number`] and [`boolean`] parse typed values for all layers.
+//!
 //! Out of scope: sockets, the file system at large, and environment variables.
 
+pub mod boolean;
 pub mod clock_guard;
 mod disk;
 pub mod duration;
 pub mod frames;
 pub mod ids;
 pub mod inputs;
+pub mod number;
 pub mod origin;
 pub mod os;
 pub mod permits;
+pub mod size;
 mod time;
 mod time_bounds;
 

@@ -33,5 +33,5 @@ pub(crate) fn is_on(pairs: &[(String, String)], name: &str) -> bool {
 
 /// Whether a value means false. Any other value means true.
 pub(crate) fn is_no(value: &str) -> bool {
-    matches!(value.to_ascii_lowercase().as_str(), "0" | "false" | "no" | "off")
+    world::boolean::parse(value) == Some(false)
 }

@@ -31,6 +31,7 @@ use pki::Role;
 use proto::join::v1 as join;
 
 use super::request::{MembersRequest, Request};
+use crate::flag_values::{parse_mib_per_second, parse_seconds, parse_switch, parse_timeout};
 use crate::home::{DriverKind, INSTALLED, StoredAt};
 use crate::process::options::{CpuOptions, EventOptions, MachineShare, PublicOptions, TelemetryOptions};
 
@@ -212,7 +213,7 @@ pub struct Dev {
     pub store: Option<StoredAt>,
     /// Restart guests after a reboot of the machine if they were running before. `=false` leaves them off (the
     /// default). The setting is stored.
-    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = parse_switch)]
     pub resume_guests_after_boot: Option<bool>,
     /// An address for DNS queries about the cell's processes, over UDP and TCP. May be repeated.
     #[arg(long)]
@@ -343,7 +344,7 @@ pub struct Down {
     pub purge: bool,
     /// Only shut down the guests, in parallel, and kill those still running after this time. For the shutdown of a
     /// host, after its agent has stopped.
-    #[arg(long, alias = "guests-within", value_name = "SECONDS", conflicts_with = "purge")]
+    #[arg(long, alias = "guests-within", value_name = "SECONDS", conflicts_with = "purge", value_parser = parse_seconds)]
     pub guest_shutdown_timeout: Option<u64>,
     #[command(flatten)]
     pub format: OutputArgs,
@@ -363,14 +364,6 @@ pub struct StatusArgs {
     /// Exits with 1 if it is not ready in time, and with 3 if it does not answer.
     #[arg(long, value_name = "DURATION", num_args = 0..=1, default_missing_value = "5m", value_parser = parse_timeout)]
     pub wait: Option<Duration>,
-}
-
-/// Parses a duration of at most a week. A bare number counts seconds.
-fn parse_timeout(text: &str) -> Result<Duration, String> {
-    const TIMEOUT_SECONDS_MAX: u64 = 7 * 86_400;
-    let timeout = text.trim().parse().ok().map(Duration::from_secs).or_else(|| world::duration::parse(text));
-    let valid = timeout.filter(|timeout| (1..=TIMEOUT_SECONDS_MAX).contains(&timeout.as_secs()));
-    valid.ok_or_else(|| "give a duration from 1s to 7d, such as 90, 90s, 10m or 1h30m".to_owned())
 }
 
 #[derive(Debug, clap::Args)]
@@ -579,7 +572,7 @@ pub struct Audit {
     #[arg(long)]
     pub verify_data: bool,
     /// The read rate of `--verify-data`, in MiB per second.
-    #[arg(long, default_value_t = 50, requires = "verify_data", value_parser = clap::value_parser!(u32).range(1..))]
+    #[arg(long, default_value_t = 50, requires = "verify_data", value_parser = parse_mib_per_second)]
     pub rate: u32,
 }
 

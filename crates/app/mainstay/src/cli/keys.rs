@@ -69,7 +69,7 @@ fn confirm_default_key() -> anyhow::Result<()> {
     eprint!("No key was named ({}).\nRotate the token keys? [y/N] ", names.join(", "));
     let mut answer = String::new();
     io::stdin().read_line(&mut answer)?;
-    let is_confirmed = matches!(answer.trim().to_lowercase().as_str(), "y" | "yes");
+    let is_confirmed = world::boolean::is_true(&answer);
     ensure!(is_confirmed, "no key was rotated: name one, as in `mainstay keys rotate token`");
     Ok(())
 }

@@ -6,6 +6,7 @@
 //!
 //! During a [`rotation`] that file has several keys, the newest first. Readers try each, and take no lock.
 
+pub mod key_file;
 pub mod rotation;
 
 use std::fs;
@@ -19,6 +20,7 @@ use pki::{DecryptError, UnlockKey};
 use rustix::fs::{FlockOperation, flock};
 use world::World;
 
+use self::key_file::parse_keys;
 use super::{Home, write_private};
 
 /// The credential's name.
@@ -64,9 +66,8 @@ fn unlock_file(dir: &Path) -> PathBuf {
 pub fn stored_keys(dir: &Path) -> anyhow::Result<Vec<UnlockKey>> {
     let file = unlock_file(dir);
     let text = match fs::read(&file) {
-        Ok(bytes) => {
-            config::text_file::decode(&bytes).with_context(|| format!("{} is not an unlock key", file.display()))?
-        }
+        Ok(bytes) => config::text_file::decode_or_latin1(&bytes)
+            .with_context(|| format!("{} is not an unlock key", file.display()))?,
         Err(_) if file == dir.join(OWN) && Path::new(ENCRYPTED_CREDENTIAL).exists() => {
             decrypt_credential(Path::new(ENCRYPTED_CREDENTIAL))?
         }
@@ -76,7 +77,7 @@ pub fn stored_keys(dir: &Path) -> anyhow::Result<Vec<UnlockKey>> {
             });
         }
     };
-    parse_keys(&text).with_context(|| format!("{} is not an unlock key", file.display()))
+    parse_keys(&text).with_context(|| format!("cannot use the unlock key {}", file.display()))
 }
 
 /// Lets this process use `key` once a rotation has encrypted the home with it.
@@ -239,19 +240,14 @@ impl Home {
     }
 }
 
-/// The keys in `text`, one per line; at least one.
-fn parse_keys(text: &str) -> Result<Vec<UnlockKey>, DecryptError> {
-    let keys = text.split_whitespace().map(UnlockKey::read).collect::<Result<Vec<_>, _>>()?;
-    if keys.is_empty() { Err(DecryptError::NoKey) } else { Ok(keys) }
-}
-
 /// Decrypts the credential for a command run by root; systemd passes it only to services.
 fn decrypt_credential(file: &Path) -> anyhow::Result<String> {
     let opened = Command::new("systemd-creds").args(["decrypt", "--name", CREDENTIAL]).arg(file).arg("-").output();
     let opened = opened.context("cannot run systemd-creds")?;
     let stderr = String::from_utf8_lossy(&opened.stderr);
     ensure!(opened.status.success(), "cannot open the unlock key {}: {}", file.display(), stderr.trim());
-    String::from_utf8(opened.stdout).with_context(|| format!("{} is not an unlock key", file.display()))
+    config::text_file::decode_or_latin1(&opened.stdout)
+        .with_context(|| format!("{} is not an unlock key", file.display()))
 }
 
 #[cfg(test)]

@@ -8,6 +8,8 @@ use std::path::PathBuf;
 use clap::ValueEnum;
 use clap::builder::PossibleValuesParser;
 
+use crate::flag_values::{parse_gib, parse_mib};
+
 /// The URL and certificate of the public API.
 #[derive(Clone, Debug, Default, PartialEq, Eq, clap::Args)]
 pub struct PublicOptions {
@@ -133,15 +135,15 @@ pub struct MachineShare {
     #[arg(long)]
     pub vcpus: Option<u32>,
     /// Memory for guests in MiB, instead of an equal share.
-    #[arg(long)]
+    #[arg(long, value_parser = parse_mib)]
     pub memory_mib: Option<u64>,
     /// Disk for guests in GiB, instead of an equal share.
-    #[arg(long)]
+    #[arg(long, value_parser = parse_gib)]
     pub disk_gib: Option<u64>,
     /// The machine's CPUs for servers with `hw:cpu_policy=dedicated`, such as 2-7,10. Other guests do not use them.
     #[arg(long, env = "MAINSTAY_DEDICATED_CPUS", value_name = "CPUS")]
     pub dedicated_cpus: Option<driver::numa::CpuSet>,
     /// Memory in MiB for the machine itself and the overhead of QEMU. Default: a tenth, and at least 512.
-    #[arg(long, env = "MAINSTAY_RESERVED_MEMORY_MIB", conflicts_with = "memory_mib")]
+    #[arg(long, env = "MAINSTAY_RESERVED_MEMORY_MIB", conflicts_with = "memory_mib", value_parser = parse_mib)]
     pub reserved_memory_mib: Option<u64>,
 }

@@ -42,7 +42,7 @@ impl HttpCollector {
         let uri: Uri = url.parse().context("it is not a URL")?;
         let mut endpoint = HttpEndpoint::new(world, &uri, 4318, || {
             let file = ca.context("specify the CA that verifies its certificate: --otlp-ca FILE")?;
-            std::fs::read_to_string(file).with_context(|| format!("cannot read {}", file.display()))
+            config::text_file::read(file).with_context(|| format!("cannot read {}", file.display()))
         })?;
         let host = uri.host().unwrap_or_default().trim_matches(['[', ']']);
         let is_local = host == "localhost" || host.parse().is_ok_and(|address: std::net::IpAddr| address.is_loopback());

@@ -145,7 +145,7 @@ impl StepContext<'_> {
         let seed = schedule.subject.seed();
         let latest = policy.timetable.latest(now, seed);
         // All backups that an outage has missed become one.
-        if !latest.is_before(due + policy.timetable.period()) {
+        if !latest.is_before(due + policy.timetable.shortest_interval()) {
             schedule.due = Some(latest);
             self.record_miss(reader, &source, &Miss::new(miss::LATE), schedule, txn);
             return Ok(());

@@ -115,8 +115,7 @@ fn drained(reader: &Reader<'_>, node: &str, since: u64) -> Result<Vec<(Server, R
 }
 
 pub(crate) fn is_ha_enabled(server: &Server) -> bool {
-    let is_yes = |value: &str| ["true", "yes", "1"].iter().any(|yes| value.trim().eq_ignore_ascii_case(yes));
-    server.metadata.iter().any(|(name, value)| name.eq_ignore_ascii_case(HA_KEY) && is_yes(value))
+    server.metadata.iter().any(|(name, value)| name.eq_ignore_ascii_case(HA_KEY) && world::boolean::is_true(value))
 }
 
 pub(crate) fn server_plan(

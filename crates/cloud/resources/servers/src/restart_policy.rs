@@ -9,6 +9,7 @@ pub const RESTART_KEY: &str = "mainstay:restart";
 pub const ORDER_KEY: &str = "mainstay:start-order";
 /// The wait after the earlier servers have started.
 pub const DELAY_KEY: &str = "mainstay:start-delay";
+pub(crate) const KEYS: [&str; 3] = [RESTART_KEY, ORDER_KEY, DELAY_KEY];
 const DELAY_MAX: Duration = Duration::from_secs(3600);
 
 /// The index of the servers with a start order, by project.
@@ -47,7 +48,7 @@ impl RestartPolicy {
     /// The policy in `metadata`. Invalid items, which an earlier release has accepted, are ignored.
     pub fn of(metadata: &Metadata) -> RestartPolicy {
         let mut policy = RestartPolicy::default();
-        for key in [RESTART_KEY, ORDER_KEY, DELAY_KEY] {
+        for key in KEYS {
             if let Some(value) = metadata.get(key) {
                 let _invalid = policy.set(key, value);
             }
@@ -65,23 +66,24 @@ impl RestartPolicy {
         match (key, value.trim().to_ascii_lowercase().as_str()) {
             // Templates always set their keys.
             (_, "" | "default") => {}
-            (RESTART_KEY, "true" | "yes" | "on" | "1" | "always") => self.restarts = Some(true),
-            (RESTART_KEY, "false" | "no" | "off" | "0" | "never") => self.restarts = Some(false),
-            (RESTART_KEY, _) => return Err(invalid("true, false or default")),
+            (RESTART_KEY, word) => {
+                self.restarts = Some(world::boolean::parse_switch(word).ok_or(invalid("true, false or default"))?);
+            }
             (ORDER_KEY, number) => {
                 self.order = Some(number.parse().map_err(|_| invalid("a whole number from 0 to 65535"))?)
             }
-            (_, span) => self.delay = parse_delay(span).ok_or(invalid("at most an hour, such as 30s or 2min"))?,
+            (_, span) => {
+                self.delay = parse_delay(span).ok_or(invalid("whole seconds up to an hour, such as 30s or 2min"))?
+            }
         }
         Ok(())
     }
 }
 
 fn parse_delay(text: &str) -> Option<Duration> {
-    text.parse()
+    world::duration::parse_in(text, world::duration::SECOND)
         .ok()
         .map(Duration::from_secs)
-        .or_else(|| world::duration::parse(text))
         .filter(|delay| *delay <= DELAY_MAX)
 }
 

@@ -6,14 +6,19 @@
 //!
 //! Out of scope: running a policy (`backup-schedule`).
 
+mod format3;
 mod metadata;
 mod parse;
+mod parse_retention;
+mod parse_timetable;
 mod retention;
 #[cfg(test)]
 mod tests;
 mod timetable;
+mod words;
 
-pub use metadata::{KEY, check_change, interval_min, text_in};
-pub use parse::{Policy, PolicyError};
+pub use metadata::{KEY, check_change, interval_min, is_misspelled, text_in};
+pub use parse::Policy;
 pub use retention::Retention;
 pub use timetable::{PERIOD_MAX, Timetable};
+pub use words::PolicyError;

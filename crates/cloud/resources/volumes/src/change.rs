@@ -88,7 +88,8 @@ pub(crate) fn check_policy(
     before: &BTreeMap<String, String>,
     after: &BTreeMap<String, String>,
 ) -> Result<(), VolumeError> {
-    crate::backup_policy::check_change(reader, before, after).map_err(|error| VolumeError::Invalid(error.to_string()))
+    crate::backup_policy::check_change(reader, before, after, &[])
+        .map_err(|error| VolumeError::Invalid(error.to_string()))
 }
 
 pub(crate) fn check_metadata(metadata: &BTreeMap<String, String>) -> Result<(), VolumeError> {

@@ -1,5 +1,8 @@
 //! Backup policies, scheduler hints, reimaging, attachments and filters.
 
+use store::Generation;
+use store_format::Mark;
+
 use super::*;
 
 const POLICY: &str = "mainstay:backup";
@@ -25,6 +28,21 @@ impl Cloud {
 }
 
 #[tokio::test]
+async fn newer_policy_forms_need_format_4() {
+    let create = |policy: &str| json!({ "volume": { "size": 1, "metadata": { POLICY: policy } } });
+    let cloud = Cloud::new().await;
+    let mut mark = Mark::of_new_cell(Generation::FIRST, cloud.world.wall());
+    mark.format = proto::release::Format::V3;
+    let mut txn = Txn::new();
+    txn.create(Mark::KEY, mark.encode());
+    cloud.view.store().commit(txn).await.unwrap();
+    cloud.call(BLUE, "POST volumes", create("Daily at 2am, keep 7")).await.is(202);
+    let refused = cloud.call(BLUE, "POST volumes", create("monthly")).await.is(400);
+    assert!(refused.to_string().contains("upgrade finish"), "{refused}");
+    Cloud::at_current_format().await.call(BLUE, "POST volumes", create("monthly")).await.is(202);
+}
+
+#[tokio::test]
 async fn invalid_backup_policy_is_refused_with_its_cause() {
     let create = |key: &str, policy: &str| json!({ "volume": { "size": 1, "metadata": { key: policy } } });
     let refused = Cloud::new().await.call(BLUE, "POST volumes", create(POLICY, "daily")).await.is(400);
@@ -38,6 +56,9 @@ async fn invalid_backup_policy_is_refused_with_its_cause() {
         (POLICY, "nightly", "`nightly`"),
         (POLICY, "every 5 minutes", "volume.backup_interval_min_seconds"),
         ("Mainstay_Backup", "daily", POLICY),
+        ("mainstay:bakup", "daily", POLICY),
+        ("mainstay:restart", "true", "no effect"),
+        (POLICY, "daily at 02:00 and 02:05", "volume.backup_interval_min_seconds"),
     ] {
         for (line, body) in [("POST volumes", create(key, policy)), (&merge, json!({ "metadata": { key: policy } }))] {
             let refused = cloud.call(BLUE, line, body).await.is(400);
@@ -87,7 +108,7 @@ async fn scheduler_hints_exclude_hosts_in_both_directions() {
         (json!({ "same_host": "first" }), 400),
         (json!({ "same_host": id(&apart), "different_host": id(&apart) }), 400),
         (json!({ "local_to_instance": id(&first) }), 400),
-        (json!({ "colour": "red" }), 400),
+        (json!({ "colour": "red" }), 202),
         (json!({ "query": "x" }), 501),
     ] {
         cloud.hinted(hints).await.is(status);

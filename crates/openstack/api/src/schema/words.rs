@@ -34,11 +34,8 @@ pub fn parse_bool(value: &Value) -> Option<bool> {
             Some(1) => Some(true),
             Some(_) | None => None,
         },
-        Value::String(text) => match text.to_ascii_lowercase().as_str() {
-            "true" | "1" | "on" | "yes" | "t" | "y" => Some(true),
-            "false" | "0" | "off" | "no" | "f" | "n" => Some(false),
-            _ => None,
-        },
+        // OpenStack's schemas list the words without white space.
+        Value::String(text) => world::boolean::parse(text).filter(|_| text.trim() == text),
         Value::Null | Value::Array(_) | Value::Object(_) => None,
     }
 }

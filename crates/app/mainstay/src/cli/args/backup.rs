@@ -7,6 +7,7 @@ use std::time::Duration;
 use clap::Subcommand;
 
 use super::OutputArgs;
+use crate::flag_values::parse_backup_age;
 use crate::home::{INSTALLED, StoredAt};
 
 #[derive(Debug, clap::Args)]
@@ -29,15 +30,10 @@ pub struct Backup {
     pub include: Vec<PathBuf>,
     /// For scheduled backups: make `mainstay status` report a failure of this one, and this much time without a success, such
     /// as 26h.
-    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+    #[arg(long, value_name = "DURATION", value_parser = parse_backup_age)]
     pub overdue_after: Option<Duration>,
     #[command(flatten)]
     pub output: OutputArgs,
-}
-
-fn parse_duration(text: &str) -> Result<Duration, String> {
-    let duration = world::duration::parse(text).filter(|duration| !duration.is_zero());
-    duration.ok_or_else(|| format!("{text:?} is not a duration, such as 90m, 26h or 8d"))
 }
 
 #[derive(Debug, Subcommand)]

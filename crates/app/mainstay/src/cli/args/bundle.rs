@@ -4,8 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use super::output::ClientArgs;
-
-const TIMEOUT_SECONDS_MAX: u64 = 600;
+use crate::flag_values::parse_bundle_timeout;
 
 #[derive(Debug, clap::Args)]
 pub struct BundleArgs {
@@ -21,12 +20,6 @@ pub struct BundleArgs {
     #[arg(long, value_name = "ID_OR_NAME", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     pub server: Option<String>,
     /// How long each process has to answer.
-    #[arg(long, value_name = "SECONDS", default_value = "10", value_parser = seconds)]
+    #[arg(long, value_name = "SECONDS", default_value = "10", value_parser = parse_bundle_timeout)]
     pub timeout: Duration,
-}
-
-fn seconds(text: &str) -> Result<Duration, String> {
-    let number = text.trim().trim_end_matches(['s', 'S']).parse().ok();
-    let valid = number.filter(|seconds| (1..=TIMEOUT_SECONDS_MAX).contains(seconds));
-    valid.map(Duration::from_secs).ok_or_else(|| format!("use a number of seconds from 1 to {TIMEOUT_SECONDS_MAX}"))
 }

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use super::output::OutputArgs;
+use crate::flag_values::parse_ttl;
 
 #[derive(Debug, clap::Args)]
 pub struct HostArgs {
@@ -150,13 +151,6 @@ pub enum InvalidInput {
     Address(String),
     #[error("other hosts cannot connect to {0}: give an address in their network")]
     Unreachable(IpAddr),
-    #[error("{0:?} is not a duration between 1s and 30d, such as 10m or 2h")]
-    Ttl(String),
-}
-
-fn parse_ttl(text: &str) -> Result<Duration, InvalidInput> {
-    let ttl = world::duration::parse(text).filter(|ttl| (1..=30 * 86_400).contains(&ttl.as_secs()));
-    ttl.ok_or_else(|| InvalidInput::Ttl(text.to_owned()))
 }
 
 /// Parses a hostname in any letter case, with or without its domain.

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use clap::builder::NonEmptyStringValueParser;
 
-use super::{ClientArgs, parse_timeout};
+use super::ClientArgs;
+use crate::flag_values::parse_timeout;
 
 #[derive(Debug, clap::Args)]
 pub struct ImageArgs {

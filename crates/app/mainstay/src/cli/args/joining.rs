@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use clap::Subcommand;
 use pki::Role;
@@ -9,6 +10,7 @@ use proto::join::v1 as wire;
 
 use super::{ClientArgs, OutputArgs};
 use crate::cli::request::{MembersRequest, Request};
+use crate::flag_values::parse_ttl;
 use crate::home::{DriverKind, INSTALLED, StoredAt};
 
 #[derive(Debug, clap::Args)]
@@ -71,9 +73,9 @@ pub enum TokenCommand {
         /// Restrict the token to this name [default: any unused name].
         #[arg(long)]
         name: Option<String>,
-        /// How long the token is valid: a number with s, m, h or d, at most 30d.
-        #[arg(long, default_value = "1h", value_parser = parse_duration)]
-        ttl: u64,
+        /// How long the token is valid, such as 10m or 1h30m; at most 30d.
+        #[arg(long, default_value = "1h", value_parser = parse_ttl)]
+        ttl: Duration,
     },
     /// List tokens that are valid or expired within the last day.
     List,
@@ -84,28 +86,13 @@ pub enum TokenCommand {
     },
 }
 
-/// Parses a duration such as `90s`, `10m`, `1h` or `2d` into seconds.
-fn parse_duration(text: &str) -> Result<u64, String> {
-    let bad = || format!("{text:?} is not a duration, such as 10m, 1h or 2d");
-    let unit = text.chars().last().ok_or_else(bad)?;
-    let secs = match unit {
-        's' => 1,
-        'm' => 60,
-        'h' => 3600,
-        'd' => 86_400,
-        _ => return Err(bad()),
-    };
-    let number: u64 = text[..text.len() - 1].parse().map_err(|_| bad())?;
-    number.checked_mul(secs).filter(|secs| *secs > 0).ok_or_else(bad)
-}
-
 impl From<TokenCommand> for Request {
     fn from(request: TokenCommand) -> Request {
         Request::Members(match request {
             TokenCommand::Create { role, name, ttl } => MembersRequest::CreateToken(wire::CreateTokenRequest {
                 role: role.to_string(),
                 name: name.unwrap_or_default(),
-                ttl_secs: ttl,
+                ttl_secs: ttl.as_secs(),
             }),
             TokenCommand::List => MembersRequest::Tokens,
             TokenCommand::Revoke { id } => MembersRequest::RevokeToken(id),

@@ -7,6 +7,7 @@ use proto::operator::v1 as wire;
 
 use super::ClientArgs;
 use crate::cli::request::{PlacementsRequest, Request};
+use crate::flag_values::parse_days;
 
 #[derive(Debug, clap::Args)]
 pub struct Why {
@@ -107,7 +108,7 @@ pub struct Replay {
     #[arg(long, default_value = "1000000")]
     pub arrivals: u64,
     /// The length of a generated trace in days.
-    #[arg(long, default_value = "30")]
+    #[arg(long, default_value = "30", value_parser = parse_days)]
     pub days: u64,
     /// The load of a generated trace, in per cent of the cell's vCPUs.
     #[arg(long, default_value = "90")]

@@ -7,6 +7,7 @@ use cell_backup::files::{ArchiveBuilder, ArchiveKind, EncryptedFiles};
 use cell_backup::manifest::checksum;
 use world::World;
 
+use crate::cli::host::env_file::EnvFile;
 use crate::home::{Home, INSTALLED};
 
 /// The files of the home, apart from those that its processes create again.
@@ -29,7 +30,7 @@ pub(super) fn collect(world: &World, home: &Home, included: &[PathBuf]) -> anyho
     let (root, settings) = (home.path(""), Path::new(SETTINGS));
     let mut outside = included.iter().map(std::path::absolute).collect::<Result<Vec<_>, _>>()?;
     if fs::canonicalize(INSTALLED).is_ok_and(|installed| installed == root) && settings.exists() {
-        let environment = fs::read_to_string(settings.join("control.env")).unwrap_or_default();
+        let environment = fs::read(settings.join("control.env")).unwrap_or_default();
         outside.extend(certificate_files(&environment).into_iter().filter(|file| !file.starts_with(settings)));
         outside.push(settings.to_owned());
     }
@@ -52,10 +53,9 @@ pub(super) fn collect(world: &World, home: &Home, included: &[PathBuf]) -> anyho
 }
 
 /// The files of the API's certificate in the options that `environment`, a file of systemd, gives to the service.
-pub(in crate::cli) fn certificate_files(environment: &str) -> Vec<PathBuf> {
-    let joined = environment.replace("\\\n", "");
-    let options =
-        joined.lines().filter_map(|line| line.trim().strip_prefix("OPTIONS=")).next_back().unwrap_or_default();
+pub(in crate::cli) fn certificate_files(environment: &[u8]) -> Vec<PathBuf> {
+    let file = EnvFile::parse(Path::new("control.env"), environment);
+    let options = file.ok().and_then(|file| file.get("OPTIONS")).unwrap_or_default();
     let is_separator = |char: char| char.is_whitespace() || ['=', '"', '\''].contains(&char);
     let words: Vec<&str> = options.split(is_separator).filter(|word| !word.is_empty()).collect();
     words.windows(2).filter(|pair| CERTIFICATE_OPTIONS.contains(&pair[0])).map(|pair| PathBuf::from(pair[1])).collect()
@@ -69,6 +69,7 @@ mod tests {
     fn certificate_files_come_from_the_effective_options() {
         let environment =
             "OPTIONS=--tls-cert /old\n# OPTIONS=--tls-ca /x\nOPTIONS=\"--tls-cert=/a.pem \\\n --tls-key /b.pem\"\r\n";
-        assert_eq!(certificate_files(environment), [Path::new("/a.pem"), Path::new("/b.pem")]);
+        assert_eq!(certificate_files(b"# M\xfcller\n OPTIONS = --tls-ca /c.pem"), [Path::new("/c.pem")]);
+        assert_eq!(certificate_files(environment.as_bytes()), [Path::new("/a.pem"), Path::new("/b.pem")]);
     }
 }

@@ -73,7 +73,7 @@ fn is_env_file(path: &Path) -> bool {
 /// The files of the API's certificate, which may be in any directory.
 fn list_certificates(settings: &HostSettings) -> Vec<PathBuf> {
     let control = settings.files.iter().find(|file| file.path == CONTROL_FILE);
-    control.map(|file| certificate_files(&String::from_utf8_lossy(&file.content))).unwrap_or_default()
+    control.map(|file| certificate_files(&file.content)).unwrap_or_default()
 }
 
 /// Reads the settings of the host at `address`, whose file system begins at `root`.
@@ -125,9 +125,7 @@ fn add_path(root: &Path, path: &Path, settings: &mut HostSettings) -> anyhow::Re
         content = file.render().into_bytes();
     }
     // An unlock key must stay apart from everything that the cell stores.
-    let is_unlock_key =
-        String::from_utf8_lossy(&content).lines().next().is_some_and(|line| pki::UnlockKey::read(line).is_ok());
-    if is_unlock_key {
+    if crate::home::unlock::key_file::starts_with_key(&content) {
         settings.omitted.push(path.display().to_string());
     } else if !content.is_empty() {
         // By name, since system users have other ids on another machine.

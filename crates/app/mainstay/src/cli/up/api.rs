@@ -7,12 +7,13 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, bail};
-use serde_json::{Value, json};
+use serde_json::Value;
 use ureq::http;
 use ureq::unversioned::resolver::DefaultResolver;
 use ureq::unversioned::transport::{Connector as _, TcpConnector};
 
 pub use super::tls::TlsConnector;
+use crate::openrc::Credentials;
 
 /// The timeout of every request but an upload.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
@@ -105,31 +106,16 @@ impl Api {
 
     /// Logs in with the variables of an `openrc`.
     pub fn login(openrc: &Path) -> anyhow::Result<Api> {
-        let text = fs::read_to_string(openrc).with_context(|| format!("cannot read {}", openrc.display()))?;
-        let variables = variables(&text);
-        let get = |name: &str| {
-            variables.get(name).with_context(|| format!("{} does not set {name}", openrc.display())).map(String::as_str)
-        };
-        // An openrc that was copied to another host has its certificate beside it.
-        let named = Path::new(get("OS_CACERT")?);
-        let beside =
-            named.file_name().map(|name| openrc.with_file_name(name)).filter(|file| !named.exists() && file.exists());
-        let agent = agent(beside.as_deref().unwrap_or(named))?;
-        let domain = |of: &str| match variables.get(&format!("{of}_ID")) {
-            Some(id) => Ok(json!({ "id": id })),
-            None => get(&format!("{of}_NAME")).map(|name| json!({ "name": name })),
-        };
-        let (name, password, project) = (get("OS_USERNAME")?, get("OS_PASSWORD")?, get("OS_PROJECT_NAME")?);
-        let user = json!({ "name": name, "password": password, "domain": domain("OS_USER_DOMAIN")? });
-        let scope = json!({ "name": project, "domain": domain("OS_PROJECT_DOMAIN")? });
-        let body = json!({ "auth": {
-            "identity": { "methods": ["password"], "password": { "user": user } },
-            "scope": { "project": scope },
-        }});
-        let url = get("OS_AUTH_URL")?.trim_end_matches('/');
+        let unusable = || format!("cannot use {}", openrc.display());
+        let text = config::text_file::read(openrc).with_context(|| format!("cannot read {}", openrc.display()))?;
+        let credentials = Credentials::parse(&text, &|name| std::env::var(name).ok()).with_context(unusable)?;
+        let Credentials { url, name, body, cacert } = credentials;
+        let agent = agent(load_trust(openrc, cacert.as_deref())?);
+        let url = url.trim_end_matches('/');
         let url = if url.ends_with("/v3") { url.to_owned() } else { format!("{url}/v3") };
         let response = agent.post(format!("{url}/auth/tokens")).send_json(&body);
-        let mut response = response.with_context(|| format!("cannot log in at {url}"))?;
+        let trust = if cacert.is_some() { "" } else { " with the system's CAs, since OS_CACERT is not set" };
+        let mut response = response.with_context(|| format!("cannot log in at {url}{trust}"))?;
         let status = response.status();
         let token = response.headers().get("x-subject-token").and_then(|token| token.to_str().ok()).map(str::to_owned);
         let answer: Value = response.body_mut().read_json().unwrap_or_default();
@@ -230,21 +216,23 @@ pub fn text_at(answer: &Value, pointer: &str) -> anyhow::Result<String> {
     text.map(str::to_owned).with_context(|| format!("the answer has nothing at {pointer}: {answer}"))
 }
 
-fn agent(authority: &Path) -> anyhow::Result<ureq::Agent> {
-    let pem = fs::read(authority).with_context(|| format!("cannot read {}", authority.display()))?;
-    let tls =
-        TlsConnector::trusting(&pem).with_context(|| format!("{} has no usable certificate", authority.display()))?;
+fn load_trust(openrc: &Path, cacert: Option<&Path>) -> anyhow::Result<TlsConnector> {
+    let Some(named) = cacert else {
+        return TlsConnector::trusting(&blobstore::authorities::system_bundle().context("OS_CACERT is not set")?);
+    };
+    // An openrc that was copied to another host has its certificate beside it.
+    let beside =
+        named.file_name().map(|name| openrc.with_file_name(name)).filter(|file| !named.exists() && file.exists());
+    let file = beside.as_deref().unwrap_or(named);
+    let pem = fs::read(file).with_context(|| format!("cannot read {}", file.display()))?;
+    TlsConnector::trusting(&pem).with_context(|| format!("{} has no usable certificate", file.display()))
+}
+
+fn agent(tls: TlsConnector) -> ureq::Agent {
     // Do not treat error statuses as transport errors: their bodies should be shown to the user.
     let config = ureq::Agent::config_builder().http_status_as_error(false).https_only(true).proxy(None);
     let config = config.timeout_global(Some(REQUEST_TIMEOUT)).build();
-    Ok(ureq::Agent::with_parts(config, ().chain(TcpConnector::default()).chain(tls), DefaultResolver::default()))
-}
-
-/// `export NAME=value`, with or without quotes.
-fn variables(openrc: &str) -> BTreeMap<String, String> {
-    let assignments = openrc.lines().filter_map(|line| line.trim().strip_prefix("export ")?.split_once('='));
-    let bare = |value: &str| value.trim().trim_matches(['\'', '"']).to_owned();
-    assignments.map(|(name, value)| (name.trim().to_owned(), bare(value))).collect()
+    ureq::Agent::with_parts(config, ().chain(TcpConnector::default()).chain(tls), DefaultResolver::default())
 }
 
 /// Each service's public address.
@@ -264,15 +252,9 @@ fn endpoints(token: &Value) -> BTreeMap<String, String> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use serde_json::json;
 
-    #[test]
-    fn shell_variables_are_read_with_and_without_quotes() {
-        let read = variables("# cell\nexport OS_USERNAME=admin\nexport OS_PASSWORD='a=b'\nOTHER=1\n");
-        assert_eq!(read.get("OS_USERNAME").map(String::as_str), Some("admin"));
-        assert_eq!(read.get("OS_PASSWORD").map(String::as_str), Some("a=b"));
-        assert_eq!(read.len(), 2);
-    }
+    use super::*;
 
     #[test]
     fn only_public_addresses_are_taken_from_the_catalog() {

@@ -22,7 +22,8 @@ pub struct TlsConnector(Arc<ClientConfig>);
 impl TlsConnector {
     /// Trusts the certificates in `pem`, and no others.
     pub fn trusting(pem: &[u8]) -> anyhow::Result<TlsConnector> {
-        let trusted: Vec<_> = CertificateDer::pem_slice_iter(pem).filter_map(Result::ok).collect();
+        let pem = config::text_file::decode_or_latin1(pem)?;
+        let trusted: Vec<_> = CertificateDer::pem_slice_iter(pem.as_bytes()).filter_map(Result::ok).collect();
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(trusted.iter().cloned());
         let provider = Arc::new(rustls::crypto::ring::default_provider());

@@ -107,7 +107,7 @@ impl Home {
         let mut locations = Vec::new();
         for file in NAMED.get().cloned().into_iter().chain([self.path(OWN)]) {
             let Ok(file) = fs::canonicalize(file) else { continue };
-            let is_current = file.is_file() && fs::read_to_string(&file).is_ok_and(|text| has_key(&text));
+            let is_current = file.is_file() && config::text_file::read(&file).is_ok_and(|text| has_key(&text));
             let location = KeyLocation::File(file);
             if is_current && !locations.contains(&location) {
                 locations.push(location);

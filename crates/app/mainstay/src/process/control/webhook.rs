@@ -104,7 +104,10 @@ impl Notifier {
     async fn post(&self, target: &str, body: &Value) -> anyhow::Result<()> {
         let url = match target.strip_prefix("file:") {
             Some(file) => {
-                config::text_file::decode(&std::fs::read(file).with_context(|| format!("cannot read {file}"))?)?
+                let text = config::text_file::read(file.as_ref()).with_context(|| format!("cannot read {file}"))?;
+                let lines: Vec<&str> = config::text_file::list_lines(&text).map(|(_, line)| line).collect();
+                ensure!(lines.len() == 1, "{file} must have one URL; start other lines with #");
+                lines[0].trim_matches(['"', '\'']).to_owned()
             }
             None => target.to_owned(),
         };

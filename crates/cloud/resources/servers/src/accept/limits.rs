@@ -30,7 +30,8 @@ pub(crate) fn check_policies(
     after: &BTreeMap<String, String>,
 ) -> Result<(), AcceptError> {
     crate::restart_policy::check_change(before, after).map_err(|error| AcceptError::Invalid(error.to_string()))?;
-    volumes::backup_policy::check_change(reader, before, after).map_err(|error| AcceptError::Invalid(error.to_string()))
+    volumes::backup_policy::check_change(reader, before, after, &crate::restart_policy::KEYS)
+        .map_err(|error| AcceptError::Invalid(error.to_string()))
 }
 
 impl Servers {

@@ -1,14 +1,18 @@
 //! The backups that a policy retains.
 //!
-//! Rules count backups and periods that have a backup, never age. So an outage does not shorten the history.
+//! Rules count backups and periods that have a backup, and an age only adds to them. So an outage does not shorten the
+//! history.
 
 use time::OffsetDateTime;
 use world::Wall;
 
 use crate::backup_policy::timetable::{DAY, FIRST_MONDAY, HOUR, WEEK};
 
+/// The largest sum of a policy's counts. One record lists all of its backups.
+pub(crate) const KEEP_MAX: usize = 500;
+
 /// The period of which a rule retains the newest backup. Periods are in UTC, and weeks begin on Monday.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Period {
     /// Each backup is a period of its own.
     Backup,
@@ -39,14 +43,22 @@ impl Period {
 }
 
 /// Rules, each of which retains the newest backup of some of the latest periods. One backup can satisfy several rules.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Retention(pub(crate) Vec<(Period, usize)>);
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Retention {
+    pub(crate) rules: Vec<(Period, usize)>,
+    /// Backups within this many seconds of the newest are retained too: an earlier timetable may have taken more of them.
+    pub(crate) age: u64,
+}
 
 impl Retention {
     /// For each backup in `started`, the oldest first, whether it is retained. The newest always is.
     pub fn retained(&self, started: &[Wall]) -> Vec<bool> {
         let mut retained = vec![false; started.len()];
-        for &(period, count) in &self.0 {
+        let newest = started.last().map_or(0, |time| time.as_secs());
+        for (is_retained, time) in retained.iter_mut().zip(started).rev().take(KEEP_MAX) {
+            *is_retained = newest.abs_diff(time.as_secs()) < self.age;
+        }
+        for &(period, count) in &self.rules {
             let mut previous = None;
             let newest_of_each = started.iter().enumerate().rev().filter(|&(position, &time)| {
                 let number = period.number(position, time);

@@ -321,8 +321,8 @@ def schedules(cloud: Cloud, me: Person) -> None:
     me.presses("logs")
     me.opens("Edit schedule")
     assert (me.value("Frequency"), me.value("Time (UTC)")) == ("Daily", "02:00")
-    me.sends({"Frequency": "Custom", "Policy": "fortnightly"})
-    me.sees_error("but found fortnightly")
+    me.sends({"Frequency": "Custom", "Policy": "sometimes"})
+    me.sees_error("but found sometimes")
     me.presses("Cancel")
 
     # With no quota each backup is skipped, and then it succeeds.

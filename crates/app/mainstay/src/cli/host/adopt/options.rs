@@ -116,7 +116,8 @@ fn is_loopback(url: &str) -> bool {
 
 fn covers_address(pem: &[u8], address: IpAddr) -> bool {
     let name = ServerName::from(address);
-    CertificateDer::pem_slice_iter(pem).filter_map(Result::ok).any(|certificate| {
+    let pem = config::text_file::decode_or_latin1(pem).unwrap_or_default();
+    CertificateDer::pem_slice_iter(pem.as_bytes()).filter_map(Result::ok).any(|certificate| {
         ParsedCertificate::try_from(&certificate)
             .is_ok_and(|parsed| rustls::client::verify_server_name(&parsed, &name).is_ok())
     })
