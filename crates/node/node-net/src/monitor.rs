@@ -8,8 +8,7 @@ use std::sync::{Arc, Weak};
 use std::task::Poll;
 use std::time::Duration;
 
-use driver::network::Uplink;
-use driver::{DriverError, NetworkId};
+use driver::{DriverError, NetworkId, NetworkState};
 use parking_lot::Mutex;
 use socket2::Socket;
 use tokio::io::unix::AsyncFd;
@@ -43,7 +42,8 @@ struct MonitoredNetwork {
     failures: u32,
     /// Why its description cannot be applied.
     error: Option<String>,
-    uplink: Option<Uplink>,
+    /// Its description, if it has an uplink.
+    provider: Option<NetworkState>,
 }
 
 impl Monitor {
@@ -73,14 +73,20 @@ impl Monitor {
         }
     }
 
-    /// Inspects a network whose uplink has changed. If the bridge is missing, no device announces that.
-    pub(crate) fn set_uplink(&self, id: NetworkId, uplink: Option<&Uplink>) {
-        if let Some(network) = self.networks.lock().get_mut(&id)
-            && network.uplink.as_ref() != uplink
-        {
-            network.uplink = uplink.cloned();
+    /// Notes an applied description, and inspects the network if its uplink has changed. If the bridge is missing, no
+    /// device announces that.
+    pub(crate) fn note_uplink(&self, state: &NetworkState) {
+        let mut networks = self.networks.lock();
+        let Some(network) = networks.get_mut(&state.spec.id) else { return };
+        let uplink = state.spec.uplink.as_ref();
+        if network.provider.as_ref().and_then(|known| known.spec.uplink.as_ref()) != uplink {
             network.wake.send_replace(());
         }
+        network.provider = uplink.map(|_| state.clone());
+    }
+
+    pub(crate) fn list_provider_networks(&self) -> Vec<NetworkState> {
+        self.networks.lock().values().filter_map(|network| network.provider.clone()).collect()
     }
 
     pub(crate) fn unregister(&self, id: NetworkId) {
@@ -99,6 +105,9 @@ impl Monitor {
             problems.extend(network.error.clone());
             problems.extend_from_slice(&network.problems.lock());
         }
+        // Each network of a router reports that router's problem.
+        problems.sort_unstable();
+        problems.dedup();
         problems
     }
 
@@ -113,7 +122,7 @@ impl Monitor {
         };
         let problems = Arc::clone(&task.problems);
         self.world.spawn("network monitor", task.run(wake.subscribe()));
-        MonitoredNetwork { wake, problems, failures: 0, error: None, uplink: None }
+        MonitoredNetwork { wake, problems, failures: 0, error: None, provider: None }
     }
 }
 

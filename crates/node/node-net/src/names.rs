@@ -271,6 +271,11 @@ pub(crate) fn uplink_mac(network: NetworkId, node: &str) -> Mac {
     router_node_mac(&network.to_string(), node, 0)
 }
 
+/// Whether a device of the host is an uplink of any agent.
+pub(crate) fn is_uplink(device: &str) -> bool {
+    device.starts_with("mso") || device.starts_with("msp")
+}
+
 /// The number that represents a port in conntrack marks. Unlike its index, it is the same in every process.
 pub(crate) fn conntrack_key(port: PortId) -> u16 {
     let sum = hash(port.as_uuid().as_bytes());

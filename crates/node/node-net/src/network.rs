@@ -80,7 +80,7 @@ impl NodeNetwork {
                 let current = node.public_key().map_err(|error| error.to_string());
                 *key.lock() = current;
             }
-            if has_lost_tunnel || before.bridges != found.bridges {
+            if has_lost_tunnel || before.bridges != found.bridges || before.disconnected != found.disconnected {
                 watcher.changed();
             }
             if before != found {
@@ -95,7 +95,9 @@ impl NodeNetwork {
 
     /// Describes the networks that cannot be set up or repaired.
     pub fn describe_problems(&self) -> Vec<String> {
-        self.monitor.describe_problems()
+        let networks = self.monitor.list_provider_networks();
+        let shared_macs = self.host_devices.lock().describe_shared_macs(&networks);
+        [self.monitor.describe_problems(), shared_macs].concat()
     }
 
     async fn on<T: Send + 'static>(
@@ -123,6 +125,10 @@ impl NodeNetwork {
         }]);
         let bridges: Vec<String> = self.host_devices.lock().bridges.keys().cloned().collect();
         facts.insert("bridges".into(), bridges.join(","));
+        let disconnected: Vec<String> = self.host_devices.lock().disconnected.keys().cloned().collect();
+        if !disconnected.is_empty() {
+            facts.insert("disconnected_bridges".into(), disconnected.join(","));
+        }
         facts.extend(self.paths.describe().map(|problems| ("paths".to_owned(), problems)));
     }
 
@@ -180,7 +186,7 @@ impl Network for NodeNetwork {
         let result = self.on("create a network", move |node| node.ensure(&wanted)).await;
         self.monitor.register(network.spec.id, &result);
         result?;
-        self.monitor.set_uplink(network.spec.id, network.spec.uplink.as_ref());
+        self.monitor.note_uplink(network);
         if network.spec.uplink.is_some() {
             // Its frames do not cross the underlay.
             self.paths.unregister(network.spec.id);

@@ -2,6 +2,7 @@
 
 mod balancers;
 mod connections;
+mod flow_cache;
 mod port_fencing;
 mod remote;
 mod repair;
@@ -68,6 +69,8 @@ struct Network {
     rules: Option<String>,
     /// The contents of their security group sets.
     members: Members,
+    /// The table of its flow cache, as it was last installed.
+    flow_cache: String,
     /// The FDB of its overlay, if known.
     fdb: Option<Fdb>,
     /// The data that its services answer from, while they run.
@@ -201,6 +204,7 @@ impl NodeNet {
         if created || !is_known {
             network.rules = None;
             network.fdb = None;
+            network.flow_cache.clear();
         }
         if let Some(current) = &network.current {
             let zones = Arc::clone(&current.get().zones);
@@ -214,6 +218,7 @@ impl NodeNet {
             nft::apply(Some(&namespace), &rules)?;
             network.rules = Some(rules);
             network.members = Members::of(plan);
+            self.clear_flow_cache(network, plan)?;
         }
         // After the rules, which load the kernel module.
         netns::settings(&namespace, &[netns::SHORT_TIME_WAIT])?;

@@ -8,12 +8,13 @@ mod query;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::{IpAddr, SocketAddr};
+use std::ops::RangeInclusive;
 
 use ipnet::IpNet;
 use netlink_packet_route::AddressFamily;
 
 pub(crate) use change::{Change, LinkType, Setting, Verb, apply, apply_batch};
-pub(crate) use query::{RouteFilter, fdb, link, links, neighbours, routes, rule_priorities};
+pub(crate) use query::{RouteFilter, bridge_vlans, fdb, link, links, neighbours, routes, rule_priorities};
 
 use crate::error::NetError;
 use crate::names::Mac;
@@ -27,6 +28,9 @@ pub(crate) const MAIN_TABLE: u32 = 254;
 /// The devices of a namespace by name.
 pub(crate) type Links = BTreeMap<String, Link>;
 
+/// The VLAN ids of bridge ports, by device name.
+pub(crate) type PortVlans = BTreeMap<String, Vec<RangeInclusive<u16>>>;
+
 /// A device.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Link {
@@ -35,9 +39,13 @@ pub(crate) struct Link {
     pub(crate) mac: Option<Mac>,
     pub(crate) mtu: u32,
     pub(crate) up: bool,
+    /// Whether it is up, and its link is too.
+    pub(crate) has_carrier: bool,
     pub(crate) master: Option<String>,
     pub(crate) alias: Option<String>,
     pub(crate) is_bridge: bool,
+    /// Whether it is a bridge that filters and learns by VLAN.
+    pub(crate) is_vlan_aware: bool,
     pub(crate) is_tap: bool,
     /// Whether it is a tap that a process has open.
     pub(crate) is_open_tap: bool,

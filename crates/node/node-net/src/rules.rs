@@ -25,6 +25,7 @@ macro_rules! push_line {
 mod bridge;
 mod discovery;
 mod filter;
+pub(crate) mod flow_cache;
 pub(crate) mod members;
 mod owners;
 mod remote;

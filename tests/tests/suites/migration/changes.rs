@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use cell_tests::{Cell, Storage};
+use cell_tests::{Cell, Machine, Storage, until};
 use serde_json::{Value, json};
 
 use super::witness::Witness;
@@ -45,6 +45,11 @@ fn server_keeps_its_state_through_every_action() {
 
     it.run_action(&json!({ "migrate": null }), "VERIFY_RESIZE");
     assert_ne!(it.host(), first);
+    // While the source has the guest's ports, its other guests cannot reach the server.
+    until("the source deletes its copy without a confirmation", Duration::from_secs(60), || {
+        let guests = Machine::of(&cell.home()).directories_of(&first);
+        if guests.is_empty() { Ok(()) } else { Err(format!("{guests:?}")) }
+    });
     it.assert_disk_intact(&back);
     it.run_action(&json!({ "revertResize": null }), "ACTIVE");
     assert_eq!(it.host(), first);

@@ -1,12 +1,21 @@
 //! A provider network on two hosts, and the site's router.
 
+use std::net::TcpStream;
+
 use driver::NetworkState;
 use driver::network::Uplink;
 use ipnet::IpNet;
 
+use super::clients::await_that;
+use super::guest::echoes;
 use super::hosts::{Hosts, name, parts};
 use super::physical::{BRIDGE, Physical};
 use super::{Guest, ip, samples};
+use crate::bridges::HostDevices;
+use crate::programs;
+
+/// Enough frames of one flow that the flow cache samples one of them.
+pub const VOLLEY: usize = 400;
 
 /// The lab. Its fields may be changed before [`Site::ensure`].
 pub struct Site {
@@ -76,12 +85,68 @@ impl Site {
     /// Applies the network, and starts a guest with both addresses at each of its first ports.
     pub fn start<const N: usize>(&self) -> [Guest; N] {
         self.ensure();
-        std::array::from_fn(|port| {
+        let guests = std::array::from_fn(|port| {
             let addressed = samples::port(self.number, u8::try_from(5 + port).unwrap());
             let guest = self.hosts.lab(self.placement[port]).guest(&samples::network(self.number), &addressed);
             configure(&guest, "eth0");
             guest
+        });
+        self.inspect();
+        self.await_forwarding();
+        guests
+    }
+
+    /// The kernel may take a second to notify a bridge that a port has a carrier. Raw frames are not sent again.
+    fn await_forwarding(&self) {
+        let mut namespaces = vec![self.switch.namespace.clone()];
+        for host in 0..self.hosts.count() {
+            namespaces.extend([self.hosts.host(host), self.namespace(host)]);
+        }
+        for namespace in namespaces {
+            await_that("all bridge ports forward", || {
+                let ports = programs::run(Some(&namespace), "bridge", &["link", "show"], "").unwrap();
+                !ports.contains("state disabled")
+            });
+        }
+    }
+
+    /// The network's namespace on a host.
+    pub(crate) fn namespace(&self, host: usize) -> String {
+        self.hosts.lab(host).net.tag().network(self.network.spec.id)
+    }
+
+    /// Inspects the network on both hosts, as their monitors do after a device has changed.
+    pub fn inspect(&self) {
+        for host in 0..self.hosts.count() {
+            self.hosts.on(host, |lab| lab.net.repair(self.network.spec.id)).unwrap();
+        }
+    }
+
+    /// Inspects these networks on a host, and returns the problems that its agent would report.
+    pub fn find_problems(&self, host: usize, networks: &[NetworkState]) -> Vec<String> {
+        self.hosts.on(host, |lab| {
+            let mut problems = HostDevices::read(lab.net.tag()).unwrap().describe_shared_macs(networks);
+            problems.extend(networks.iter().flat_map(|network| lab.net.repair(network.spec.id).unwrap()));
+            problems
         })
+    }
+
+    /// Runs `action`, and returns the number of frames that have entered the network's bridge on a host meanwhile.
+    pub fn count_bridged(&self, host: usize, action: impl FnOnce()) -> usize {
+        let namespace = self.namespace(host);
+        let nft = |command| programs::run(Some(&namespace), "nft", &[command], "").unwrap();
+        nft("table bridge lab { chain counting { type filter hook prerouting priority -400; counter; }; }");
+        action();
+        let listed = nft("list table bridge lab");
+        nft("delete table bridge lab");
+        listed.split_whitespace().skip_while(|word| *word != "packets").nth(1).unwrap().parse().unwrap()
+    }
+
+    /// Checks that both directions of a connection to an echo server use the flow cache of a host.
+    #[track_caller]
+    pub fn assert_cached(&self, host: usize, stream: &mut TcpStream) {
+        let bridged = self.count_bridged(host, || assert!((0..VOLLEY).all(|_| echoes(stream))));
+        assert!(bridged < VOLLEY, "{bridged} frames of {VOLLEY} round trips have entered the bridge");
     }
 }
 

@@ -17,6 +17,7 @@ const ADD: u16 = (TABLES as u16) << 8 | 12;
 const DELETE: u16 = (TABLES as u16) << 8 | 14;
 /// The `inet` table family (IPv4 and IPv6).
 const INET: u8 = 1;
+const NETDEV: u8 = 5;
 /// Attributes of element lists, elements and keys.
 const TABLE: u16 = 1;
 const SET: u16 = 2;
@@ -66,13 +67,19 @@ impl Element {
 
 /// Changes to the sets of one table.
 pub(crate) struct Change<'a> {
+    family: u8,
     table: &'a str,
     messages: Vec<Message>,
 }
 
 impl<'a> Change<'a> {
     pub(crate) fn of(table: &'a str) -> Change<'a> {
-        Change { table, messages: Vec::new() }
+        Change { family: INET, table, messages: Vec::new() }
+    }
+
+    /// The same for a table of the `netdev` family.
+    pub(crate) fn of_netdev(table: &'a str) -> Change<'a> {
+        Change { family: NETDEV, ..Change::of(table) }
     }
 
     /// Removes all elements.
@@ -92,7 +99,7 @@ impl<'a> Change<'a> {
 
     fn message(&self, kind: u16, flags: u16, set: &str) -> Message {
         let name = |text: &str| [text.as_bytes(), &[0]].concat();
-        Message::new(kind, flags, vec![INET, 0, 0, 0]).with(TABLE, &name(self.table)).with(SET, &name(set))
+        Message::new(kind, flags, vec![self.family, 0, 0, 0]).with(TABLE, &name(self.table)).with(SET, &name(set))
     }
 
     fn list(&mut self, kind: u16, flags: u16, set: &str, elements: impl IntoIterator<Item = Element>) {

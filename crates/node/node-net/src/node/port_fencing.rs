@@ -14,6 +14,7 @@ use crate::error::NetError;
 use crate::names::{self, UPLINK};
 use crate::router::fencing::Token;
 use crate::router::tables::{Table, Tables};
+use crate::rules::flow_cache::MARK_PRIORITY;
 
 const PREFIX: &str = "bridge fencing_";
 
@@ -25,12 +26,18 @@ fn build_table(port: &PortState, token: &Token) -> Table {
     let is_higher = token.match_higher();
     let mac = &port.mac;
     let tap = names::tap(port.id);
+    // The flow cache would forward the frames of a fenced port for another second.
+    let after_marking = MARK_PRIORITY + 1;
     let text = format!(
         "  set fenced {{ type ether_addr; flags dynamic; size 1; }}
   chain arriving {{
     type filter hook prerouting priority -310;
     iifname {UPLINK} {is_higher} add @fenced {{ {mac} }}
     iifname {tap} ether saddr @fenced drop
+  }}
+  chain uncached {{
+    type filter hook forward priority {after_marking};
+    iifname {tap} meta mark set 0
   }}
 "
     );

@@ -33,6 +33,7 @@ impl NodeNet {
             // The rules also list the members, so the cached text no longer matches the active rules.
             network.rules = None;
             change.apply(&namespace)?;
+            self.clear_flow_cache(network, &plan)?;
         }
         if overlay::same_transport(&before.remote.underlay, &plan.remote.underlay) {
             self.tunnel.ensure(&self.tag, &plan.remote.underlay)?;

@@ -67,6 +67,7 @@ impl NodeNet {
         let found = rtnetlink::links(Some(&self.tag.network(id)))?;
         let mut problems = network.find_lost_taps(&plan, &found);
         problems.extend(self.describe_uplink_problem(&plan)?);
+        problems.extend(describe_disconnected_routers(&plan)?);
         // Both are called in any case, because they also discard the cached state of a damaged part.
         let has_damaged_router = self.routers.invalidate_damaged(&self.tag, &plan)?;
         let has_damaged_tunnel = self.tunnel.invalidate_if_down(&self.tag, &plan.remote.underlay)?;
@@ -80,6 +81,7 @@ impl NodeNet {
             self.ensure_locked(&mut network, &state)?;
             network.is_repairing = false;
         }
+        self.ensure_flow_cache(&mut network, &plan)?;
         let has_new_uplink = std::mem::take(&mut network.has_new_uplink);
         // A load balancer is locked before its networks.
         drop(network);
@@ -127,4 +129,18 @@ impl NodeNet {
         }
         Ok(())
     }
+}
+
+/// Describes the network's routers whose external bridge leads nowhere. The control plane reports a missing one.
+fn describe_disconnected_routers(plan: &Plan<'_>) -> Result<Vec<String>, NetError> {
+    let mut problems = Vec::new();
+    for (id, router) in &plan.remote.routers {
+        if let Some(gateway) = &router.state.value.gateway
+            && let Some(bridge) = &gateway.bridge
+            && let Some(fault) = bridges::check_nics(bridge, gateway.vlan)?
+        {
+            problems.push(format!("router {id} is disconnected from its external network: {fault}"));
+        }
+    }
+    Ok(problems)
 }

@@ -19,7 +19,7 @@ use crate::physical_link::{self, PhysicalLink, find_bridge};
 use crate::plan::Plan;
 use crate::rtnetlink::{self, Change, Links, Setting, Verb};
 use crate::sys::{frame_socket, in_namespace};
-use crate::{advert, host, netns};
+use crate::{advert, bridges, host, netns};
 
 impl NodeNet {
     /// Removes the uplink of a network that no longer has one.
@@ -111,7 +111,10 @@ impl NodeNet {
             (None, _) => format!("the host has no bridge {bridge}. Create it, or correct network.physnets"),
             (Some(link), _) if !link.up => format!("the host's bridge {bridge} is down. Set it up"),
             (Some(_), Err(reason)) if vlan.is_some() => reason.clone(),
-            (Some(_), _) => return Ok(()),
+            (Some(_), _) => match bridges::check_nics(bridge, *vlan)? {
+                Some(fault) => fault.to_string(),
+                None => return Ok(()),
+            },
         };
         Err(NetError::NoUplink { network: spec.id, cause })
     }

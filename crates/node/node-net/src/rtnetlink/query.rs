@@ -5,7 +5,9 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use ipnet::IpNet;
-use netlink_packet_core::{DecodeError, Emitable, NLM_F_DUMP, parse_ip, parse_u16, parse_u16_be, parse_u32};
+use netlink_packet_core::{
+    DecodeError, Emitable, NLM_F_DUMP, NlasIterator, parse_ip, parse_u16, parse_u16_be, parse_u32,
+};
 use netlink_packet_route::AddressFamily;
 use netlink_packet_route::address::AddressHeader;
 use netlink_packet_route::link::{LinkAttribute, LinkExtentMask, LinkFlags, LinkHeader, LinkMessage};
@@ -13,12 +15,15 @@ use netlink_packet_route::neighbour::{NeighbourHeader, NeighbourState};
 use netlink_packet_route::route::{RouteAttribute, RouteHeader, RouteMessage, RouteProtocol, RouteType};
 use netlink_packet_route::rule::RuleHeader;
 
-use super::{Link, Links, MAIN_TABLE, Route, Vxlan, family, with_socket};
+use super::{Link, Links, MAIN_TABLE, PortVlans, Route, Vxlan, family, with_socket};
 use crate::error::NetError;
 use crate::names::{METADATA_V6, Mac};
 use crate::netlink::{Message, NetlinkSocket, emit, find, text};
 use crate::sys::has_ipv6;
 
+const IFLA_BR_VLAN_FILTERING: u16 = 7;
+const IFLA_BRIDGE_VLAN_INFO: u16 = 2;
+const BRIDGE_VLAN_INFO_RANGE_END: u16 = 1 << 4;
 const IFLA_VLAN_ID: u16 = 1;
 const IFLA_VXLAN_ID: u16 = 1;
 const IFLA_VXLAN_LOCAL: u16 = 4;
@@ -108,9 +113,11 @@ fn read_links(socket: &NetlinkSocket, index: u32) -> io::Result<Links> {
             mac: attributes.mac(libc::IFLA_ADDRESS),
             mtu: attributes.get(libc::IFLA_MTU, parse_u32).unwrap_or_default(),
             up: header.flags.contains(LinkFlags::Up),
+            has_carrier: header.flags.contains(LinkFlags::LowerUp),
             master: attributes.get(libc::IFLA_MASTER, parse_u32).and_then(|master| socket.ifname(master)),
             alias: attributes.text(libc::IFLA_IFALIAS).filter(|alias| !alias.is_empty()),
             is_bridge: kind == "bridge",
+            is_vlan_aware: kind == "bridge" && find(&data.0, IFLA_BR_VLAN_FILTERING).is_some_and(|flag| flag == [1]),
             is_tap: kind == "tun",
             is_open_tap: kind == "tun" && find(&attributes.0, libc::IFLA_CARRIER).is_some_and(|carrier| carrier == [1]),
             vlan: data.get(IFLA_VLAN_ID, parse_u16).filter(|_| kind == "vlan"),
@@ -120,6 +127,27 @@ fn read_links(socket: &NetlinkSocket, index: u32) -> io::Result<Links> {
         Some((attributes.text(libc::IFLA_IFNAME)?, link))
     };
     Ok(found.into_iter().filter_map(decode).collect())
+}
+
+/// The VLANs of the ports of the host's bridges.
+pub(crate) fn bridge_vlans() -> Result<PortVlans, NetError> {
+    let mut filter = LinkMessage::default();
+    filter.header.interface_family = AddressFamily::Bridge;
+    filter.attributes.push(LinkAttribute::ExtMask(vec![LinkExtentMask::BrvlanCompressed]));
+    let message = dump(libc::RTM_GETLINK, &filter);
+    let mut ports = PortVlans::new();
+    for (_, attributes) in with_socket(None, "list the VLANs", |socket| request(socket, message, LinkHeader::parse))? {
+        // The driver of a NIC may add a second message for it.
+        let ranges = ports.entry(attributes.text(libc::IFLA_IFNAME).unwrap_or_default()).or_default();
+        let Attributes(entries) = attributes.nested(libc::IFLA_AF_SPEC);
+        for entry in NlasIterator::new(&entries[..]).flatten().filter(|entry| entry.kind() == IFLA_BRIDGE_VLAN_INFO) {
+            let (&[flags, id], _) = entry.value().as_chunks() else { continue };
+            let id = u16::from_ne_bytes(id);
+            let begun = ranges.pop_if(|_| u16::from_ne_bytes(flags) & BRIDGE_VLAN_INFO_RANGE_END != 0);
+            ranges.push(begun.map_or(id, |range| *range.start())..=id);
+        }
+    }
+    Ok(ports)
 }
 
 fn vxlan(data: &Attributes) -> Option<Vxlan> {

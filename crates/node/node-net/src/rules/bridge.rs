@@ -5,7 +5,7 @@ use std::net::Ipv6Addr;
 
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 
-use super::{base_chain, braces, discovery, end_chain, mark_of, remote, uplink};
+use super::{base_chain, braces, discovery, end_chain, flow_cache, mark_of, remote, uplink};
 use crate::names::{METADATA, METADATA_V6, Mac};
 use crate::plan::{INTERFACES, Plan, PlannedPort, REMOTE};
 
@@ -26,6 +26,7 @@ pub(super) fn table(text: &mut String, plan: &Plan<'_>) {
         discovery::remote_to_interface(text, plan);
     }
     to_devices(text, plan);
+    flow_cache::write_mark_chain(text, plan);
     push_line!(text, "}}");
 }
 

@@ -18,7 +18,8 @@ pub(super) fn from_remote(text: &mut String, plan: &Plan<'_>) {
     }
     let pairs = plan.ports.iter().flat_map(|port| &port.state.allowed_pairs);
     let virtual_macs: BTreeSet<Mac> = pairs.filter_map(|pair| Mac::parse(pair.mac.as_deref()?)).collect();
-    // Over an uplink the bridge follows a port like a switch: the source of a resize retains it until the end.
+    // Over an uplink the bridge follows a port like a switch: the source of a migration describes it until its
+    // stale copy is deleted.
     let ports = plan.ports.iter().map(|port| port.mac).filter(|_| plan.spec.uplink.is_none());
     let interfaces = plan.interfaces.iter().map(|interface| interface.mac);
     let local: BTreeSet<Mac> =

@@ -1,5 +1,6 @@
 //! Provider networks: connectivity, migration, routers, load balancers and repair. The suite `kernel` tests VLANs.
 
+mod flow_cache;
 mod frames;
 
 use std::sync::Arc;
@@ -15,15 +16,12 @@ use super::physical::{BRIDGE, assign_floating_ip, gateway};
 use super::qos::assert_limited;
 use super::samples;
 use super::topology::Topology;
-use crate::lab::provider::Site;
+use crate::bridges::HostDevices;
+use crate::lab::provider::{Site, VOLLEY};
 use crate::names::{self, UPLINK};
 use crate::{NetError, nft, programs, rtnetlink};
 
 impl Site {
-    fn namespace(&self, host: usize) -> String {
-        self.hosts.lab(host).net.tag().network(self.network.spec.id)
-    }
-
     fn retain_rules(&mut self, port: usize, direction: Direction) {
         samples::edit(&mut self.network, port).rules.retain(|rule| rule.direction == direction);
     }
@@ -103,6 +101,9 @@ fn agents_of_one_machine_share_a_bridge_without_a_nic() {
     guests[1].echo(7);
     assert!(reaches(&guests[0], guests[1].v4()));
     assert!(guests.iter().all(|guest| reaches(guest, host.v4())));
+    assert_eq!(site.repair(), Vec::<String>::new(), "the host is the site");
+    host.ip(&["address", "flush", "dev", BRIDGE]);
+    assert!(site.repair().concat().contains("has no NIC"), "the other agent's uplink is none");
 }
 
 #[test]
@@ -130,12 +131,12 @@ fn neighbour_reaches_a_guest_that_its_node_still_describes() {
     let mut site = Site::new("pvo", 239, &[0, 0]);
     let [neighbour] = site.start();
     let port = Arc::clone(&site.network.ports[1]);
-    // The source of a resize retains the port and its tap until the confirmation.
+    // The source of a migration retains the port and its tap until its stale copy is deleted.
     drop(site.hosts.first.net.plug(port.network, port.id, 1).unwrap());
     site.placement[1] = 1;
-    let [resized] = site.hosts.on(1, |lab| lab.start(&site.describe(1)));
-    resized.echo(7);
-    assert!(reaches(&neighbour, resized.v4()));
+    let [migrated] = site.hosts.on(1, |lab| lab.start(&site.describe(1)));
+    migrated.echo(7);
+    assert!(reaches(&neighbour, migrated.v4()));
 }
 
 #[test]
@@ -172,6 +173,14 @@ fn router_gateway_and_floating_ip_are_neighbours() {
         assert!(reaches(&guest, floating_ip));
         assert!(routed.iter().all(|client| reaches(client, guest.v4())));
     }
+
+    site.switch.ip(&["link", "set", "o0", "down"]);
+    for network in [&site.network, &topology.networks[0].0] {
+        let problems = site.hosts.on(0, |lab| lab.net.repair(network.spec.id)).unwrap();
+        assert!(matches!(&problems[..], [only] if only.contains("no carrier on eth1")), "{problems:?}");
+    }
+    let devices = site.hosts.on(0, |lab| HostDevices::read(lab.net.tag())).unwrap();
+    assert!(devices.disconnected.keys().eq([BRIDGE]));
 }
 
 #[test]
@@ -194,7 +203,10 @@ fn later_placement_fences_the_port_of_a_balancer() {
     };
     site.router.echo(7);
     let stale = place(&mut site, 0, 1);
-    assert!(reaches(&stale, site.router.v4()));
+    site.inspect();
+    let mut stream = stale.connect(site.router.v4(), 7).unwrap();
+    let bridged = site.count_bridged(0, || assert!((0..VOLLEY).all(|_| echoes(&mut stream))));
+    assert!(bridged >= VOLLEY, "none of its frames bypasses the fence");
     site.hosts.first.restart();
 
     let current = place(&mut site, 1, 2);
@@ -237,6 +249,8 @@ fn damaged_uplink_is_restored_or_reported() {
     for (damage, problem, fix) in [
         ("link delete br-ex", "has no bridge br-ex", recreate),
         ("link set br-ex down", "br-ex is down", "link set br-ex up"),
+        ("link set eth1 nomaster", "br-ex has no NIC", "link set eth1 master br-ex"),
+        ("link set eth1 down", "no carrier on eth1", "link set eth1 up"),
         ("link set br-ex mtu 1400", "br-ex is 1400", "link set br-ex mtu 1500"),
     ] {
         ip(Some(&host), damage);

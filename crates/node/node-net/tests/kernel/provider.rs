@@ -31,6 +31,15 @@ fn provider_vlan_is_isolated_on_plain_and_vlan_aware_bridges() {
         assert!(reaches(guest, site.router.v4()) && reaches(guest, site.router.v6()));
         assert_eq!(guest.metadata("/").unwrap().0, 200);
     }
+    // A new bridge knows nothing of the uplink's VLAN.
+    run_on(&site.hosts, 1, &["ip", "link", "delete", BRIDGE]);
+    run_on(&site.hosts, 1, &["ip", "link", "add", BRIDGE, "up", "type", "bridge", "vlan_filtering", "1"]);
+    run_on(&site.hosts, 1, &["ip", "link", "set", "eth1", "master", BRIDGE]);
+    run_on(&site.hosts, 1, &["bridge", "vlan", "add", "dev", "eth1", "vid", "42-43"]);
+    site.inspect();
+    for address in [site.router.v4(), site.router.v6()] {
+        site.assert_cached(1, &mut guests[1].connect(address, 7).unwrap());
+    }
 
     // A switch that removes the outer tag would deliver the first frame to another VLAN.
     let sender = guests[0].nic();
@@ -86,4 +95,45 @@ fn provider_subport_changes_its_tag_and_migrates() {
     // The router sends first, which only a tracked connection permits.
     far.write_all(b"x").unwrap();
     near.read_exact(&mut [0]).unwrap();
+
+    site.router.echo(8);
+    site.inspect();
+    site.assert_cached(1, &mut guest.connect(site.router.v4(), 8).unwrap());
+}
+
+#[test]
+fn provider_trunk_with_one_mac_needs_a_vlan_aware_bridge() {
+    let mut site = Site::new("pwc", 193, &[0]);
+    let mut flat = samples::network(194);
+    samples::spec(&mut flat).uplink.clone_from(&site.describe(0).spec.uplink);
+    site.vlan = Some(VLAN);
+    site.tag_router(VLAN);
+    site.router.ip(&["address", "add", "198.19.194.1/24", "dev", "eth0"]);
+    site.router.echo(7);
+    let subport = samples::edit(&mut site.network, 0);
+    subport.mac.clone_from(&flat.ports[0].mac);
+    samples::add_subport(samples::edit(&mut flat, 0), subport, 100);
+    site.hosts.ensure(0, &flat).unwrap();
+    site.hosts.ensure(0, &site.describe(0)).unwrap();
+    let parent = site.hosts.first.guest(&flat, &flat.ports[0]);
+    let tagged = site.hosts.first.subport_guest(&parent, &site.network, &site.network.ports[0]);
+
+    let networks = [flat, site.describe(0)];
+    for (problem, fix) in [
+        ("br-ex is not VLAN-aware", "ip link set br-ex type bridge vlan_filtering 1"),
+        ("bridge vlan add dev eth1 vid 42", "bridge vlan add dev eth1 vid 40-44"),
+    ] {
+        let problems = site.find_problems(0, &networks);
+        assert!(matches!(&problems[..], [only] if only.contains(problem)), "{problems:?}");
+        run_on(&site.hosts, 0, &fix.split(' ').collect::<Vec<_>>());
+    }
+    assert_eq!(site.find_problems(0, &networks), Vec::<String>::new());
+
+    // The parent sends last, so a plain bridge would send the router's datagram to the parent's network.
+    let receiver = tagged.run(|| UdpSocket::bind("0.0.0.0:9")).unwrap();
+    receiver.set_read_timeout(Some(TIMEOUT)).unwrap();
+    site.assert_cached(0, &mut tagged.connect(site.router.v4(), 7).unwrap());
+    assert!(reaches(&parent, [198, 19, 194, 1].into()));
+    site.router.run(|| UdpSocket::bind("0.0.0.0:0")?.send_to(b"x", (tagged.v4(), 9))).unwrap();
+    assert_eq!(receiver.recv(&mut [0]).unwrap(), 1);
 }

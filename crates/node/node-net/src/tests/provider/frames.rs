@@ -17,11 +17,11 @@ use crate::tests::topology::Topology;
 
 const BROADCAST: [u8; 6] = [0xff; 6];
 const ALL_NODES: Ipv6Addr = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 1);
-const IPV4: u16 = 0x0800;
+pub(super) const IPV4: u16 = 0x0800;
 const ARP: u16 = 0x0806;
 const IPV6: u16 = 0x86dd;
 /// The end of the frames that a test counts.
-const COUNTED: &[u8] = b"counted!";
+pub(super) const COUNTED: &[u8] = b"counted!";
 
 fn broadcast(from: &Guest, kind: u16, payload: &[u8]) -> Vec<u8> {
     ethernet(BROADCAST, mac(&from.mac), kind, payload)
@@ -33,11 +33,11 @@ fn claim(from: &Guest, claimed: IpAddr, trailer: &[u8]) -> Vec<u8> {
     broadcast(from, ARP, &[&request[..], trailer].concat())
 }
 
-fn datagram(from: &Guest, source_port: u16, port: u16) -> Vec<u8> {
+pub(super) fn datagram(from: &Guest, source_port: u16, port: u16) -> Vec<u8> {
     broadcast(from, IPV4, &udp4((from.v4(), source_port), (Ipv4Addr::BROADCAST.into(), port), COUNTED))
 }
 
-fn datagram_v6(from: &Guest, source_port: u16, port: u16) -> Vec<u8> {
+pub(super) fn datagram_v6(from: &Guest, source_port: u16, port: u16) -> Vec<u8> {
     let addresses = [Mac(mac(&from.mac)).link_local().octets(), ALL_NODES.octets()].concat();
     let header = [source_port, port, 16].map(u16::to_be_bytes).concat();
     let checksum = sum(&[&addresses, &[0, 16, 0, 17], &header, COUNTED]);
@@ -61,7 +61,7 @@ fn drain(from: &Guest, sender: &Nic, receiver: &Nic) -> Vec<Vec<u8>> {
 }
 
 /// Sends each frame, and returns how often it has arrived.
-fn count<const N: usize>(from: &Guest, to: &Guest, frames: [Vec<u8>; N]) -> [usize; N] {
+pub(super) fn count<const N: usize>(from: &Guest, to: &Guest, frames: [Vec<u8>; N]) -> [usize; N] {
     let sender = from.nic();
     let receiver = to.nic();
     frames.map(|frame| {
