@@ -24,7 +24,9 @@ pub use rules::{
     RULES_MAX, TIMEOUT_MAX_MS, VIPS_MAX, WEIGHT_MAX, check_member_address,
 };
 pub use status::{BalancerHealth, BalancerStats, ListenerStats};
-pub use text::{DomainName, ExpectedCodes, Pattern, RedirectCode, RedirectUrl, SpecError, Token, UrlPath};
+pub use text::{
+    CookieName, DomainName, ExpectedCodes, Pattern, RedirectCode, RedirectUrl, SpecError, Token, UrlPath, is_strict_uri,
+};
 
 pub use crate::ids::{BalancerId, ListenerId, MemberId, PolicyId, PoolId, RuleId};
 
@@ -169,7 +171,7 @@ pub enum Persistence {
     /// By a cookie that the balancer inserts.
     HttpCookie,
     /// By the application's cookie of this name.
-    AppCookie(Token),
+    AppCookie(CookieName),
 }
 
 /// A backend.

@@ -63,6 +63,7 @@ pub fn decide(plan: &mut Plan<'_>, world: &World, request: &Request) -> Result<D
     // A removal cannot break a rule, and must succeed even if a later release has stricter ones.
     if !is_removal {
         validate::check(&tree)?;
+        validate::check_format(plan.reader(), &tree)?;
         validate::check_subnets(plan.reader(), &tree, before.as_ref())?;
     }
     Ok(Draft { tree, object, before, is_removal })

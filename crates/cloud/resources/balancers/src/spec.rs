@@ -1,8 +1,8 @@
 //! The desired state of a balancer's node, derived from the records.
 
 use node_spec::balancer::{
-    self as node, BalancerSpec, DomainName, ExpectedCodes, Pattern, RedirectCode, RedirectUrl, SpecError, Token,
-    UrlPath,
+    self as node, BalancerSpec, CookieName, DomainName, ExpectedCodes, Pattern, RedirectCode, RedirectUrl, SpecError,
+    Token, UrlPath,
 };
 
 use crate::choice::{HttpVersion, PersistenceType, RuleType};
@@ -117,7 +117,7 @@ fn persistence_spec(persistence: &Persistence) -> Result<node::Persistence, Spec
         PersistenceType::SourceIp => node::Persistence::SourceIp { timeout_seconds: persistence.timeout },
         PersistenceType::HttpCookie => node::Persistence::HttpCookie,
         PersistenceType::AppCookie => {
-            node::Persistence::AppCookie(Token::new(persistence.cookie_name.as_deref().unwrap_or_default())?)
+            node::Persistence::AppCookie(CookieName::new(persistence.cookie_name.as_deref().unwrap_or_default())?)
         }
     })
 }

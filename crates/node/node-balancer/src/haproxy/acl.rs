@@ -39,7 +39,7 @@ pub(super) fn render(rule: &L7Rule, action: &PolicyAction) -> Vec<String> {
 
 /// The condition under which a request has too many values for the regular expression of `rule`.
 pub(super) fn render_value_limit(rule: &L7Rule) -> Option<String> {
-    let key = argument(rule.key.as_ref()?);
+    let key = argument(rule.key.as_ref()?.as_str());
     let count = if rule.kind == RuleType::Cookie { "req.cook_cnt" } else { "req.hdr_cnt" };
     Some(format!("{{ {count}({key}) gt {REGEX_VALUES_MAX} }}"))
 }
@@ -100,7 +100,7 @@ fn render_regex(rule: &L7Rule, value: &str, effect: MatchEffect) -> Vec<String> 
 
 /// The sample fetches for the parts of a request that `rule` examines.
 fn list_samples(rule: &L7Rule) -> Vec<String> {
-    let key = rule.key.as_ref().map(argument).unwrap_or_default();
+    let key = rule.key.as_ref().map(|key| argument(key.as_str())).unwrap_or_default();
     match rule.kind {
         // Without and with a port.
         RuleType::HostName => vec!["req.hdr(host),field(1,:)".to_owned(), "req.hdr(host)".to_owned()],

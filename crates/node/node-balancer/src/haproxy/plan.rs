@@ -372,7 +372,7 @@ impl Plan {
             Some(Persistence::AppCookie(name)) if is_http => {
                 // Digests have a fixed length, and are safe in admin commands.
                 let table = self.table(format!("cookies-{}", pool.id), "string len 41", None);
-                let digest = format!("cook({}),sha1,hex table {table}", argument(name));
+                let digest = format!("cook({}),sha1,hex table {table}", argument(name.as_str()));
                 return vec![format!("  stick store-response res.{digest}"), format!("  stick match req.{digest}")];
             }
             Some(Persistence::HttpCookie | Persistence::AppCookie(_)) => None,

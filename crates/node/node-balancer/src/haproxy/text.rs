@@ -3,7 +3,7 @@
 //! HAProxy first splits a line into words, which expands variables and removes quotes and comments. A keyword may then
 //! parse its word again: as the argument of a sample fetch, or as a log format.
 
-use node_spec::balancer::{RedirectUrl, Token};
+use node_spec::balancer::RedirectUrl;
 
 /// One word with exactly these bytes. `text` must not be empty.
 pub(super) fn word(text: &str) -> String {
@@ -14,9 +14,15 @@ pub(super) fn word(text: &str) -> String {
     text.bytes().map(escape).collect()
 }
 
-/// The argument of a sample fetch. Of the characters that are special there, a token can contain only `'`.
-pub(super) fn argument(token: &Token) -> String {
-    word(&token.as_str().replace('\'', "\\'"))
+/// The argument of a sample fetch with exactly this text.
+pub(super) fn argument(text: &str) -> String {
+    let escape = |character: char| match character {
+        '\'' | '"' | '\\' => format!("\\{character}"),
+        // A backslash does not escape the characters that end an argument.
+        ')' | ',' => format!("\"{character}\""),
+        _ => character.to_string(),
+    };
+    word(&text.chars().map(escape).collect::<String>())
 }
 
 /// A log format that produces `url`. Of the characters that are special there, a URL can contain only `%`.

@@ -1,7 +1,7 @@
 //! L7 policies, headers, algorithms and session persistence, also with hostile text.
 
 use node_spec::balancer::{
-    Algorithm, Comparison, InsertHeaders, L7Rule, ListenerProtocol, MemberId, Pattern, Persistence, Policy,
+    Algorithm, Comparison, CookieName, InsertHeaders, L7Rule, ListenerProtocol, MemberId, Pattern, Persistence, Policy,
     PolicyAction, PolicyId, PoolProtocol, RedirectCode, RedirectUrl, RuleId, RuleType, Token,
 };
 
@@ -9,6 +9,9 @@ use super::lab::{Lab, PEER6, PEERS};
 
 /// Every punctuation character of a token.
 const HOSTILE_TOKEN: &str = "-f'$PATH#%!&*+.^_`|~";
+
+/// The same for a cookie's name, except `=`, which ends it in a header.
+const HOSTILE_COOKIE: &str = "express:sess)\"'(${PATH}#%[src]!&*+-./<>?@^_`|~é";
 
 pub(super) fn rule(lab: &Lab, kind: RuleType, key: Option<&str>, comparison: Comparison, value: &str) -> L7Rule {
     let (key, value) = (key.map(|key| Token::new(key).unwrap()), Pattern::new(value).unwrap());
@@ -83,9 +86,10 @@ fn hostile_text_is_only_data() {
         "} or { always_true",
         "\\x41\\",
         "a,b)",
+        "a\tb",
         "é\u{2028}",
     ];
-    let location = |index: usize| format!("http://example.com/{index}/%[src]%ci%%20$PATH'#,(x)%");
+    let location = |index: usize| format!("http://example.com/{index}/%[src]%ci%%20$PATH'#,(x)%{{a}}|\"\\n^é%");
     for (index, value) in values.iter().enumerate() {
         let action = PolicyAction::RedirectToUrl(url(&location(index)), RedirectCode::default());
         let rules = vec![rule(&lab, RuleType::Header, Some(HOSTILE_TOKEN), Comparison::EqualTo, value)];
@@ -162,7 +166,7 @@ fn persistence_survives_a_reload() {
     let lab = Lab::new();
     let servers = [8001, 8002, 8003].map(|port| lab.server(PEERS[0], port));
     let mut spec = lab.spec(ListenerProtocol::Http, lab.pool(PoolProtocol::Http, &[]));
-    let cookie = Persistence::AppCookie(Token::new(HOSTILE_TOKEN).unwrap());
+    let cookie = Persistence::AppCookie(CookieName::new(HOSTILE_COOKIE).unwrap());
     let source = Persistence::SourceIp { timeout_seconds: Some(600) };
     for (port, persistence) in [(81, source), (82, cookie), (83, Persistence::HttpCookie)] {
         let mut pool = lab.pool(PoolProtocol::Http, &servers.each_ref());
@@ -174,7 +178,7 @@ fn persistence_survives_a_reload() {
     lab.ensure(&spec);
     let mut sessions = Vec::new();
     for (port, client) in [81, 82, 83].into_iter().flat_map(|port| [0, 1, 2].map(|client| (port, client))) {
-        let login = if port == 82 { format!("x-set: {HOSTILE_TOKEN}=user{client}\r\n") } else { String::new() };
+        let login = if port == 82 { format!("x-set: {HOSTILE_COOKIE}=user{client}\r\n") } else { String::new() };
         let response = lab.connect(PEERS[client], port).get("/", &login).unwrap();
         let cookie = response.header("set-cookie").and_then(|cookie| cookie.split(';').next());
         let cookie = cookie.map(|cookie| format!("Cookie: {cookie}\r\n")).unwrap_or_default();

@@ -18,7 +18,7 @@ fn failed_member_stays_failed_across_a_reload() {
     let (a, b) = (lab.server(PEERS[0], 8001), lab.server(PEER6, 8002));
     let mut spec = lab.spec(ListenerProtocol::Tcp, lab.pool(PoolProtocol::Tcp, &[&a, &b]));
     let mut check = monitor(MonitorType::Http);
-    check.http.path = UrlPath::new("/health?%[src]$PATH'#").unwrap();
+    check.http.path = UrlPath::new("/health?%[src]$PATH'#{\"é\"}|\\r\\n").unwrap();
     check.http.expected_codes = ExpectedCodes::new("200, 203-204").unwrap();
     (check.http.is_http11, check.http.domain_name) = (true, Some(DomainName::new("a-b.example.com").unwrap()));
     spec.pools[0].monitor = Some(check);

@@ -10,7 +10,7 @@ fn spec() -> BalancerSpec {
     let mut member = Member::new(MemberId::from_uuid(uuid(1)), "10.0.0.5".parse().unwrap(), 8080);
     (member.monitor_address, member.monitor_port) = (Some("fd00::5".parse().unwrap()), Some(81));
     let mut pool = Pool::new(PoolId::from_uuid(uuid(2)), PoolProtocol::ProxyV2, vec![member]);
-    pool.persistence = Some(Persistence::AppCookie(Token::new("session").unwrap()));
+    pool.persistence = Some(Persistence::AppCookie(CookieName::new("express:sess").unwrap()));
     let http = HttpCheck { domain_name: Some(DomainName::new("example.com").unwrap()), ..HttpCheck::default() };
     let kind = MonitorType::Https;
     pool.monitor =
@@ -49,8 +49,11 @@ fn text_outside_its_grammar_is_refused() {
     for text in ["", "a b", "a\n", "a)", "a,b", "é"] {
         assert!(Token::new(text).is_err(), "{text:?}");
     }
-    for text in ["", "a", "/a b", "/a\r\nHost: b", "/\"", "/\\"] {
+    for text in ["", "a", "/a b", "/a\r\nHost: b", "/\t", "/\0", "/\u{85}"] {
         assert!(UrlPath::new(text).is_err(), "{text:?}");
+    }
+    for text in ["", "a b", "a\n", "a,b", "a;b", "a\\", "a\0"] {
+        assert!(CookieName::new(text).is_err(), "{text:?}");
     }
     for text in ["example.com", "ftp://example.com", "http://", "http:///a", "http://a/\r\n"] {
         assert!(RedirectUrl::new(text).is_err(), "{text:?}");

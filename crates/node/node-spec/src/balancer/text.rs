@@ -1,4 +1,4 @@
-//! Tenants' text in a balancer. Each type accepts only what its place in HTTP allows.
+//! Tenants' text in a balancer. Each type accepts what Octavia does, but no line breaks or other control codes.
 //!
 //! Errors do not repeat the text, since they appear in logs. Valid text may still contain quotes, `$`, `%` and `#`: a
 //! configuration file must escape it.
@@ -6,9 +6,9 @@
 use std::fmt;
 use std::ops::RangeInclusive;
 
-/// The longest text, in bytes, as in Octavia.
+/// The longest text, as in Octavia.
 const TEXT_MAX: usize = 255;
-/// The longest path of a health check, in bytes, as in Octavia.
+/// The longest path of a health check, as in Octavia.
 const PATH_MAX: usize = 2048;
 /// The longest list of status codes, in bytes, as in Octavia.
 const CODES_MAX: usize = 64;
@@ -45,13 +45,18 @@ macro_rules! text {
 }
 
 text! {
-    /// The name of a header or a cookie.
+    /// The name of a header or a cookie in an L7 rule.
     Token, is_token, "The name of a header or cookie must have 1 to 255 letters, digits or characters of !#$%&'*+-.^_`|~"
 }
 
 text! {
+    /// The name of an application's session cookie.
+    CookieName, is_cookie_name, "The name of a cookie must have 1 to 255 characters, without white space, commas, semicolons and backslashes"
+}
+
+text! {
     /// The path of a health check, with an optional query.
-    UrlPath, is_path, "A URL path must start with / and have at most 2048 characters. Percent-encode spaces and special characters"
+    UrlPath, is_path, "A URL path must start with / and have at most 2048 characters. Percent-encode spaces and control characters"
 }
 
 text! {
@@ -61,12 +66,12 @@ text! {
 
 text! {
     /// The target of a redirect.
-    RedirectUrl, is_url, "A redirect must be an http or https URL of at most 255 characters. Percent-encode spaces and special characters"
+    RedirectUrl, is_url, "A redirect must be an http or https URL of at most 255 characters. Percent-encode spaces and control characters"
 }
 
 text! {
     /// The value of an L7 rule. The syntax of a regular expression is checked with its rule.
-    Pattern, is_pattern, "The value of an L7 rule must have 1 to 255 bytes, and no control characters"
+    Pattern, is_pattern, "The value of an L7 rule must have 1 to 255 bytes, and no control characters but tabs"
 }
 
 text! {
@@ -85,8 +90,22 @@ fn is_token(text: &str) -> bool {
     consists_of(text, TEXT_MAX, "!#$%&'*+-.^_`|~")
 }
 
+/// Whether `text` cannot end a field or a line of HTTP.
+fn is_word(text: &str, limit: usize) -> bool {
+    (1..=limit).contains(&text.chars().count()) && !text.chars().any(|c| c.is_whitespace() || c.is_control())
+}
+
+fn is_cookie_name(text: &str) -> bool {
+    is_word(text, TEXT_MAX) && !text.contains([',', ';', '\\'])
+}
+
+/// Whether `text` has only the characters that RFC 3986 allows in a URI.
+pub fn is_strict_uri(text: &str) -> bool {
+    consists_of(text, usize::MAX, URI)
+}
+
 fn is_path(text: &str) -> bool {
-    text.starts_with('/') && consists_of(text, PATH_MAX, URI)
+    text.starts_with('/') && is_word(text, PATH_MAX)
 }
 
 fn is_domain(text: &str) -> bool {
@@ -97,12 +116,11 @@ fn is_domain(text: &str) -> bool {
 fn is_url(text: &str) -> bool {
     let has_host = |rest: &str| !rest.is_empty() && !rest.starts_with(['/', '?', '#', ':']);
     let is_web = |scheme: &str| scheme.eq_ignore_ascii_case("http") || scheme.eq_ignore_ascii_case("https");
-    consists_of(text, TEXT_MAX, URI)
-        && text.split_once("://").is_some_and(|(scheme, rest)| is_web(scheme) && has_host(rest))
+    is_word(text, TEXT_MAX) && text.split_once("://").is_some_and(|(scheme, rest)| is_web(scheme) && has_host(rest))
 }
 
 fn is_pattern(text: &str) -> bool {
-    (1..=TEXT_MAX).contains(&text.len()) && !text.chars().any(char::is_control)
+    (1..=TEXT_MAX).contains(&text.len()) && !text.chars().any(|c| c.is_control() && c != '\t')
 }
 
 fn is_codes(text: &str) -> bool {

@@ -5,10 +5,10 @@ use proto::agent::v1::balancer_persistence::By;
 use proto::agent::v1::balancer_policy::Action;
 
 use super::{
-    Algorithm, BalancerId, BalancerSpec, Comparison, DomainName, ExpectedCodes, HttpCheck, HttpMethod, InsertHeaders,
-    L7Rule, Listener, ListenerId, ListenerProtocol, Member, MemberId, Monitor, MonitorType, Pattern, Persistence,
-    Policy, PolicyAction, PolicyId, Pool, PoolId, PoolProtocol, RedirectCode, RedirectUrl, RuleId, RuleType, SpecError,
-    Timeouts, Token, UrlPath,
+    Algorithm, BalancerId, BalancerSpec, Comparison, CookieName, DomainName, ExpectedCodes, HttpCheck, HttpMethod,
+    InsertHeaders, L7Rule, Listener, ListenerId, ListenerProtocol, Member, MemberId, Monitor, MonitorType, Pattern,
+    Persistence, Policy, PolicyAction, PolicyId, Pool, PoolId, PoolProtocol, RedirectCode, RedirectUrl, RuleId,
+    RuleType, SpecError, Timeouts, Token, UrlPath,
 };
 use crate::message::{
     DecodeError, Result, all, bytes, decode_error, id, optional, parse, parse_all, text, texts, to_u8, to_u16,
@@ -146,7 +146,7 @@ impl TryFrom<message::BalancerPersistence> for Persistence {
                 Persistence::SourceIp { timeout_seconds: (seconds != 0).then_some(seconds) }
             }
             By::HttpCookie(_) => Persistence::HttpCookie,
-            By::AppCookie(name) => Persistence::AppCookie(Token::new(&name)?),
+            By::AppCookie(name) => Persistence::AppCookie(CookieName::new(&name)?),
         })
     }
 }

@@ -112,6 +112,14 @@ fn persistence_has_only_the_attributes_of_its_type() {
         assert_invalid(&cell.refusal(update(PersistenceType::AppCookie, Some("a b"), None)).await, "cookie");
         let tree = cell.send(update(PersistenceType::AppCookie, Some("id"), None)).await.tree;
         assert!(tree.spec().unwrap().pools[0].persistence.is_some());
+
+        let express = || update(PersistenceType::AppCookie, Some("express:sess"), None);
+        assert_invalid(&cell.refusal(express()).await, "upgrade finish");
+        let now = cell.world.wall();
+        let raised =
+            cell.view.decide(|reader, txn| store_format::mark::raise(reader, txn, now).map_err(|it| it.to_string()));
+        raised.await.unwrap();
+        cell.send(express()).await;
     });
 }
 
