@@ -90,7 +90,13 @@ async fn ask(
         }
         (ResourceKind::Volumes, _, 12..24) => Ok(control
             .volumes
-            .back_up(&cx, &caller, (ResourceKind::Volumes, &id), &forced, draw < 18)
+            .back_up(
+                &cx,
+                &caller,
+                (ResourceKind::Volumes, &id),
+                &forced,
+                volumes::BackupOptions { is_incremental: draw < 18, ..<_>::default() },
+            )
             .await
             .map(|_| "backup")?),
         (ResourceKind::Volumes, Some((it, _)), _) => {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use api::body::{BodyType, IgnoredMembers, LenientBool, Text};
+use api::body::{BodyType, ByName, IgnoredMembers, LenientBool, OrNull, Text};
 use api::schema::Schema;
 use api::{Fault, IdempotentId, Json, Path, RequestCx};
 use axum::extract::State;
@@ -14,7 +14,7 @@ use volumes::{Change, FaultChange, ResourceKind, VolumeRecord, VolumeStatus};
 
 use crate::collection::{Collection, VolumeCollection};
 use crate::common::{Cloud, Id, ScopedCaller, admin};
-use crate::fields::{Metadata, Size};
+use crate::fields::Size;
 use crate::image::Upload;
 use crate::info::VolumeInfo;
 use crate::{BlockStorage, fault, image};
@@ -98,7 +98,7 @@ api::body! {
 api::body! {
     /// Image metadata to set.
     struct SetImageMetadata {
-        "metadata" => items: Metadata,
+        "metadata" => items: ByName<Text<0, 65_535>, 255>,
     }
 }
 
@@ -113,6 +113,8 @@ api::body! {
     /// The snapshot to revert to.
     struct Revert {
         "snapshot_id" => snapshot: Text<1, 255>,
+        /// Ignored, as in Cinder.
+        "*" => _others: IgnoredMembers,
     }
 }
 
@@ -131,14 +133,14 @@ api::body! {
         /// Its id or name.
         "new_type" => volume_type: Text<0, 255>,
         /// `on-demand` migrates the data to the new type's backend. Otherwise a change of backend is rejected.
-        "migration_policy" => policy: Option<Text<0, 255>>,
+        "migration_policy" => policy: OrNull<Text<0, 255>>,
     }
 }
 
 api::body! {
     /// The status to set.
     struct Reset {
-        "status" => status: Option<Text<0, 255>>,
+        "status" => status: OrNull<Text<0, 255>>,
         /// Ignored: it is derived from the attachment.
         "attach_status" => _attach_status: IgnoredMembers,
         /// Ignored: it is derived from the running operation and the last retype.
@@ -213,7 +215,7 @@ pub(crate) async fn action(
                 span.note(cloud.servers.force_detach(&call, &caller, &server, &id).await).map_err(fault::server)?;
             }
         }
-        Action { revert: Some(Revert { snapshot }), .. } => {
+        Action { revert: Some(Revert { snapshot, .. }), .. } => {
             span.note(cloud.volumes.revert(&call, &caller, &id, &snapshot).await).map_err(fault::volume)?;
         }
         Action { reimage: Some(Reimage { image, .. }), .. } => {

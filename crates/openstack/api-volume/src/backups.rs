@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
-use api::body::{IgnoredMembers, LenientBool, Nullable, OrBlank, OrNull, Text};
+use api::body::{LenientBool, Nullable, OrBlank, OrNull, Text};
 use api::{Body, Dialect, Fault, IdempotentId, Json, One, Path, Repeat, RequestCx, Routes};
 use axum::extract::State;
 use http::StatusCode;
 use serde_json::{Value, json};
 use store::Record;
-use volumes::{Change, NewCopy, NewSnapshot, ResourceKind, VolumeId, VolumeRecord};
+use volumes::{BackupLocation, BackupOptions, Change, NewCopy, NewSnapshot, ResourceKind, VolumeId, VolumeRecord};
 
 use crate::collection::BackupCollection;
 use crate::common::{Cloud, Id, ScopedCaller, since};
@@ -44,15 +44,15 @@ api::body! {
         "snapshot_id" => snapshot: OrBlank<Text<0, 255>>,
         "name" => name: OrNull<Label>,
         "description" => description: OrNull<Label>,
-        /// Ignored: there is one backup store.
-        "container" => _container: IgnoredMembers,
+        /// Only stored and shown: there is one backup store.
+        "container" => container: OrBlank<Label>,
         /// Whether to store only the changes since the volume's latest backup. Any backup can be deleted at any time.
         "incremental" => incremental: OrNull<LenientBool>,
         /// Whether the volume may be attached. The backup is a point-in-time copy.
         "force" => force: OrNull<LenientBool>,
         "metadata" => metadata: OrNull<Metadata> = since(3, 43),
-        /// Ignored: backups can be restored in any zone.
-        "availability_zone" => _zone: IgnoredMembers = since(3, 51),
+        /// Only stored and shown: backups can be restored in any zone.
+        "availability_zone" => zone: OrBlank<Label> = since(3, 51),
     }
 }
 
@@ -80,13 +80,14 @@ async fn create(
         metadata: request.metadata.unwrap_or_default(),
         force: request.force.unwrap_or(false),
     };
+    let location = BackupLocation { container: request.container, zone: request.zone };
+    let options = BackupOptions { is_incremental: request.incremental.unwrap_or(false), location };
     let (resource_kind, of) = match &request.snapshot {
         Some(snapshot) => (ResourceKind::Snapshots, snapshot),
         None => (ResourceKind::Volumes, &request.volume),
     };
     let (call, mut span) = cloud.open(&cx, "POST /backups", of);
-    let created =
-        cloud.volumes.back_up(&call, &caller, (resource_kind, of), &new, request.incremental.unwrap_or(false)).await;
+    let created = cloud.volumes.back_up(&call, &caller, (resource_kind, of), &new, options).await;
     let created = span.note(created).map_err(fault::volume)?;
     Ok((StatusCode::ACCEPTED, brief_response(&cloud, &cx, &caller, &created.id.to_string()).await?))
 }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use api::body::{OrNull, Text};
+use api::body::{IgnoredMembers, OrNull, Text};
 use api::{Body, Dialect, Fault, Json, One, Path, Repeat, Routes};
 use axum::extract::State;
 use http::StatusCode;
@@ -94,6 +94,8 @@ api::body! {
         "key_size" => bits: OrNull<Size>,
         /// `front-end`: the hosts of servers encrypt.
         "control_location" => location: OrNull<Text<0, 255>>,
+        /// Ignored, as in Cinder.
+        "*" => _others: IgnoredMembers,
     }
 }
 

@@ -1,7 +1,7 @@
 //! The scheduler hints of a new volume.
 
 use api::Fault;
-use api::body::{OneOrList, OrBlank, OrNull, Text, UnsupportedMember};
+use api::body::{IgnoredMembers, OneOrList, OrBlank, OrNull, Text, UnsupportedMember};
 use servers::AcceptError;
 use volumes::{Hints, VolumeId};
 
@@ -18,6 +18,8 @@ api::body! {
         /// The server whose host must have it.
         "local_to_instance" => server: OrBlank<Text<0, 255>>,
         "query" => _query: UnsupportedMember,
+        /// Ignored, as in Cinder.
+        "*" => _others: IgnoredMembers,
     }
 }
 

@@ -3,7 +3,7 @@
 use std::convert::Infallible;
 use std::sync::Arc;
 
-use api::body::{LenientBool, Name, OrNull, Text};
+use api::body::{LenientBool, OrNull, Text};
 use api::time::iso_micro;
 use api::{Fault, RequestCx};
 use images::{
@@ -20,10 +20,13 @@ use crate::{BlockStorage, fault};
 const IMAGE_ATTRIBUTES: [&str; 8] =
     ["image_id", "image_name", "checksum", "container_format", "disk_format", "min_disk", "min_ram", "size"];
 
+/// The prefixes of properties that a new image does not inherit, as in Cinder. A signature covers the source image's data.
+const RESERVED_PREFIXES: [&str; 3] = ["os_glance", "img_signature", "signature_verified"];
+
 api::body! {
     /// An image to create from a volume.
     pub(crate) struct Upload {
-        "image_name" => name: Name,
+        "image_name" => name: Text<1, 255>,
         /// The image's disk format: `raw` (default), `qcow2`, `vmdk`, `vdi`, `vhd` or `vhdx`.
         "disk_format" => format: OrNull<Text<0, 255>>,
         /// Only `bare`.
@@ -86,6 +89,7 @@ pub(crate) async fn upload(
     // Copy the properties: the guest OS needs the same hardware.
     let properties =
         info.volume.image_metadata().into_iter().filter(|(name, _)| !IMAGE_ATTRIBUTES.contains(&name.as_str()));
+    let properties = properties.filter(|(name, _)| !RESERVED_PREFIXES.iter().any(|prefix| name.starts_with(prefix)));
     changes.extend(properties.map(|(name, value)| Change::SetProperty(name, value)));
     let owner = images::Project::new(caller.project()?.as_str());
     let viewer = Viewer { project: Some(owner.clone()), admin: caller.is_admin(), writes: true };

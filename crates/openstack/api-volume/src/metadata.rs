@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use api::body::IgnoredMembers;
 use api::{Body, Fault, Json, Path, RequestCx};
 use axum::extract::State;
 use http::header::{ETAG, IF_MATCH};
@@ -21,6 +22,8 @@ api::body! {
     /// Items of metadata by their names.
     pub(crate) struct MetadataBody {
         "metadata" => items: Metadata,
+        /// Ignored, as in Cinder for snapshots.
+        "*" => _others: IgnoredMembers,
     }
 }
 
@@ -28,6 +31,8 @@ api::body! {
     /// One metadata item, whose key matches the path.
     pub(crate) struct MetadataItemBody {
         "meta" => item: Metadata,
+        /// Ignored, as in Cinder for snapshots.
+        "*" => _others: IgnoredMembers,
     }
 }
 
@@ -103,7 +108,7 @@ pub(crate) async fn merge<S: Collection>(
     State(cloud): Cloud,
     caller: ScopedCaller,
     Path(Id { id }): Path<Id>,
-    Body(MetadataBody { items }): Body<MetadataBody>,
+    Body(MetadataBody { items, .. }): Body<MetadataBody>,
 ) -> Result<Json<Value>, Fault> {
     let merged =
         change::<S>(&cloud, &caller, &id, |before| Ok(before.clone().into_iter().chain(items.clone()).collect()));
@@ -117,7 +122,7 @@ pub(crate) async fn replace<S: Collection>(
     caller: ScopedCaller,
     headers: HeaderMap,
     Path(Id { id }): Path<Id>,
-    Body(MetadataBody { items }): Body<MetadataBody>,
+    Body(MetadataBody { items, .. }): Body<MetadataBody>,
 ) -> Result<Json<Value>, Fault> {
     let read = IfMatch::of(&cx, &headers);
     let replaced = change::<S>(&cloud, &caller, &id, |before| read.check(before).map(|()| items.clone()));
@@ -141,7 +146,7 @@ pub(crate) async fn set<S: Collection>(
     caller: ScopedCaller,
     headers: HeaderMap,
     Path(Item { id, key }): Path<Item>,
-    Body(MetadataItemBody { item }): Body<MetadataItemBody>,
+    Body(MetadataItemBody { item, .. }): Body<MetadataItemBody>,
 ) -> Result<Json<Value>, Fault> {
     if item.len() != 1 || !item.contains_key(&key) {
         return Err(Fault::bad_request("The body must have exactly the item that the path names."));

@@ -38,19 +38,13 @@ api::body! {
         "source_volid" => source: OrBlank<Text<0, 255>>,
         "source_replica" => _replica: UnsupportedMember,
         /// The id of the source backup.
-        "backup_id" => backup: OrBlank<Text<0, 255>> = since(3, 47),
+        "backup_id" => backup: OrBlank<Text<0, 255>>,
         "consistencygroup_id" => _consistency_group: UnsupportedMember,
         "group_id" => _group: UnsupportedMember,
         /// Must be false.
         "multiattach" => multiattach: OrBlank<LenientBool>,
-        /// Ignored: older clients send it.
-        "user_id" => _user: IgnoredMembers = until(3, 53),
-        /// Ignored: older clients send it.
-        "project_id" => _project: IgnoredMembers = until(3, 53),
-        /// Ignored: older clients send it.
-        "status" => _status: IgnoredMembers = until(3, 53),
-        /// Ignored: older clients send it.
-        "attach_status" => _attach_status: IgnoredMembers = until(3, 53),
+        /// Ignored, as in Cinder.
+        "*" => _others: IgnoredMembers = until(3, 53),
     }
 }
 

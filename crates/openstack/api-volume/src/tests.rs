@@ -1,6 +1,7 @@
 //! Tests the volume API through HTTP, together with the image API, on the in-memory store.
 
 mod backups;
+mod cinder_inputs;
 mod dashboards;
 mod encryption;
 mod long_lists;

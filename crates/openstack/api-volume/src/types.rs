@@ -17,7 +17,7 @@ use volumes::volume_type::{self, VolumeType};
 use volumes::{VolumeError, VolumeTypeId};
 
 use crate::common::{Cloud, Id, ScopedCaller, admin, last};
-use crate::fields::{Label, Metadata};
+use crate::fields::{ExtraSpecs, Label};
 use crate::{BlockStorage, fault};
 
 pub(crate) fn routes(at: &str) -> Routes<Arc<BlockStorage>> {
@@ -151,7 +151,7 @@ api::body! {
         /// Whether all projects may use it.
         "os-volume-type-access:is_public" => public: OrNull<LenientBool>,
         /// Extra specs, which select the backend. A volume is rejected if no backend satisfies them.
-        "extra_specs" => specs: OrNull<Metadata>,
+        "extra_specs" => specs: OrNull<ExtraSpecs>,
     }
 }
 
@@ -296,7 +296,7 @@ async fn specs(State(cloud): Cloud, caller: ScopedCaller, Path(Id { id }): Path<
 api::body! {
     /// Extra specs by their names.
     struct Specs {
-        "extra_specs" => specs: Metadata,
+        "extra_specs" => specs: ExtraSpecs,
         /// Ignored: older clients send it.
         "*" => _others: IgnoredMembers,
     }
@@ -344,7 +344,7 @@ async fn set_spec(
     State(cloud): Cloud,
     caller: ScopedCaller,
     Path(Spec { id, key }): Path<Spec>,
-    Body(raw): Body<Metadata>,
+    Body(raw): Body<ExtraSpecs>,
 ) -> Result<Json<Value>, Fault> {
     let value = raw.get(&key).filter(|_| raw.len() == 1);
     let value =

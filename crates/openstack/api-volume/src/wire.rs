@@ -76,8 +76,8 @@ fn backup(cx: &RequestCx, caller: &Caller, info: &VolumeInfo, backup: &Backup) -
         "snapshot_id": backup.snapshot.map(|id| id.to_string()),
         "status": info.status.as_str(),
         "size": record.gib,
-        "availability_zone": info.zone,
-        "container": null,
+        "availability_zone": backup.location.zone.as_ref().unwrap_or(&info.zone),
+        "container": backup.location.container,
         "object_count": 1,
         "is_incremental": info.is_incremental,
         // Any backup can be deleted at any time.
@@ -85,7 +85,7 @@ fn backup(cx: &RequestCx, caller: &Caller, info: &VolumeInfo, backup: &Backup) -
         "fail_reason": record.fault.as_ref().map(fail_reason).or(loss),
         "created_at": iso_micro(record.created),
         "updated_at": iso_micro(record.updated),
-        "data_timestamp": iso_micro(record.created),
+        "data_timestamp": iso_micro(backup.snapshot_created.unwrap_or(record.created)),
         "links": links(cx, "backups", &record.id.to_string()),
     });
     if version.at_least(3, 18) && caller.is_admin() {

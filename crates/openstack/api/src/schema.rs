@@ -105,6 +105,11 @@ impl Member {
 }
 
 impl Object {
+    /// Whether `version` accepts unknown members. The member `*` can be limited to versions like any other.
+    fn is_open_in(&self, version: Microversion) -> bool {
+        self.open && self.known.iter().all(|member| member.name != "*" || member.is_in(version))
+    }
+
     /// One with these members and no others.
     pub const fn of(known: &'static [Member], required: &'static [&'static str]) -> Object {
         Object { known, required, named: None, least: 0, open: false }

@@ -257,7 +257,13 @@ pub(super) async fn ask_of(cell: &Cell, oracle: &Mutex<Oracle>, name: &str, ask:
                         let new = NewSnapshot { force: true, ..NewSnapshot::default() };
                         Ok(control
                             .volumes
-                            .back_up(&cx, &caller(), (ResourceKind::Volumes, VOLUME), &new, true)
+                            .back_up(
+                                &cx,
+                                &caller(),
+                                (ResourceKind::Volumes, VOLUME),
+                                &new,
+                                volumes::BackupOptions { is_incremental: true, ..<_>::default() },
+                            )
                             .await
                             .map(drop)?)
                     }

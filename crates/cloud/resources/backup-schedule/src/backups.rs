@@ -105,6 +105,7 @@ impl Source {
             }
             Source::Volume(volume, revision) => {
                 let new = volumes::NewBackup {
+                    location: volumes::BackupLocation::default(),
                     id: VolumeId::from_uuid(id),
                     user: volume.user.clone(),
                     name: backup_name(&volume.name, started),

@@ -9,5 +9,5 @@ mod retype;
 mod revert;
 mod transfers;
 
-pub use backups::{NewBackup, add_backup};
+pub use backups::{BackupOptions, NewBackup, add_backup};
 pub use copies::{NewCopy, NewSnapshot, add_quiesced_snapshot, clone_snapshot};

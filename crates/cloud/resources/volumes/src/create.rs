@@ -19,6 +19,8 @@ use crate::volume::{GIB_MAX, Origin, VolumeRecord};
 use crate::volume_type::{self, VolumeTypeId};
 
 const GIB: u64 = 1 << 30;
+/// The image property with the name or id of the type for its volumes.
+const IMAGE_VOLUME_TYPE: &str = "cinder_img_volume_type";
 
 /// A request for a volume.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -33,7 +35,7 @@ pub struct NewVolume {
     pub image: Option<String>,
     /// The availability zone; `None` for the default one.
     pub zone: Option<String>,
-    /// The id or name of its type; `None` for the built-in type.
+    /// The id or name of its type; `None` for the one that its image names, or else the built-in type.
     pub volume_type: Option<String>,
     /// Metadata.
     pub metadata: BTreeMap<String, String>,
@@ -67,7 +69,7 @@ pub fn new_volume(
         }
         None => None,
     };
-    let Storage { volume_type, pool } = storage(reader, txn, Some(caller), new.volume_type.as_deref(), None)?;
+    let Storage { volume_type, pool } = choose_storage(reader, txn, caller, new, image.as_ref())?;
     crate::pool::require_space(reader, pool.as_deref())?;
     let mut volume = VolumeRecord {
         id,
@@ -104,6 +106,24 @@ pub(crate) struct Storage {
     pub(crate) volume_type: Option<VolumeTypeId>,
     /// The pool; `None` for the hosts' local disks.
     pub(crate) pool: Option<String>,
+}
+
+/// The storage of the type that the request names, or else its image.
+fn choose_storage(
+    reader: &Reader<'_>,
+    txn: &mut Txn,
+    caller: &Caller,
+    new: &NewVolume,
+    image: Option<&Origin>,
+) -> Result<Storage, VolumeError> {
+    let of_image = image.and_then(|image| image.image_metadata.get(IMAGE_VOLUME_TYPE)).filter(|name| !name.is_empty());
+    let named = new.volume_type.as_ref().or(of_image).map(String::as_str);
+    let mut chosen = storage(reader, txn, Some(caller), named, None);
+    if let (None, Err(VolumeError::Missing { id, .. })) = (&new.volume_type, &mut chosen) {
+        // The caller may not know of the property.
+        *id = format!("{id}, which the image's property {IMAGE_VOLUME_TYPE} names,");
+    }
+    chosen
 }
 
 /// Resolves the type that the caller named for a new volume, or else the built-in type, to a backend. `current`

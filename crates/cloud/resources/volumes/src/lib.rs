@@ -55,7 +55,7 @@ pub mod volume_type;
 pub mod workflow;
 pub mod zone;
 
-pub use accept::{NewBackup, NewCopy, NewSnapshot, add_backup, add_quiesced_snapshot, clone_snapshot};
+pub use accept::{BackupOptions, NewBackup, NewCopy, NewSnapshot, add_backup, add_quiesced_snapshot, clone_snapshot};
 pub use access::{changeable, missing, visible, visible_in};
 pub use admin::find_qos;
 pub use attachment::{Attachment, AttachmentId, Phase, VolumeExport};
@@ -68,7 +68,7 @@ pub use error::VolumeError;
 pub use message::{FailedAction, MessageId, UserMessage};
 pub use node_spec::VolumeId;
 pub use qos::{Qos, QosId};
-pub use resource::{Backup, CopyOf, Hints, Resource, ResourceKind, Snapshot, Volume};
+pub use resource::{Backup, BackupLocation, CopyOf, Hints, Resource, ResourceKind, Snapshot, Volume};
 pub use server::{AttachedServer, FreezableGuest, ServerLookup};
 pub use server_disk::{NewServerDisk, new_server_disk};
 pub use service::Volumes;

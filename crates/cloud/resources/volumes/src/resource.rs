@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use images::DiskFormat;
 use node_spec::VolumeId;
 use proto::volume::state::v1 as stored;
+use world::Wall;
 
 use crate::fields::{bytes, optional_uuid, uuid};
 
@@ -42,7 +43,7 @@ pub struct Backup {
     pub snapshot: Option<VolumeId>,
     /// The capture that a streamed backup is read from, once it is taken.
     pub capture: Option<node_spec::CaptureId>,
-    /// The metadata of its source, which restored volumes get.
+    /// The metadata of its volume, which restored volumes get.
     pub volume_metadata: BTreeMap<String, String>,
     /// The name of its volume, which a new volume gets in a restore. Empty before format 3.
     pub volume_name: String,
@@ -50,6 +51,19 @@ pub struct Backup {
     pub volume_description: Option<String>,
     /// The image of the server backup that it belongs to.
     pub server_backup: Option<images::ImageId>,
+    /// When its snapshot was created, which is the age of its data.
+    pub snapshot_created: Option<Wall>,
+    /// The location that its request named.
+    pub location: BackupLocation,
+}
+
+/// The location of a backup in Cinder's terms. It is only shown: a cell has one backup store, for all zones.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct BackupLocation {
+    /// The container.
+    pub container: Option<String>,
+    /// The availability zone.
+    pub zone: Option<String>,
 }
 
 impl Backup {

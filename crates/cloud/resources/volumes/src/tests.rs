@@ -79,6 +79,8 @@ fn records_are_read_as_they_were_written() {
                 volume_name: "data".into(),
                 volume_description: Some("d".into()),
                 volume_metadata: volume.metadata.clone(),
+                snapshot_created: Some(volume.created),
+                location: crate::BackupLocation { container: Some("c".into()), zone: Some("z".into()) },
             }),
         ] {
             same(&VolumeRecord { resource, ..volume.clone() });

@@ -14,7 +14,7 @@ use world::Wall;
 use crate::attachment::Attachment;
 use crate::encryption::VolumeEncryption;
 use crate::fields::{bytes, non_empty, optional_uuid, uuid};
-use crate::resource::{Backup, CopyOf, Hints, Resource, ResourceKind, Snapshot, Volume};
+use crate::resource::{Backup, BackupLocation, CopyOf, Hints, Resource, ResourceKind, Snapshot, Volume};
 use crate::volume_type::VolumeTypeId;
 
 /// The maximum size of a volume in GiB: the largest that clients can express.
@@ -277,7 +277,11 @@ impl VolumeRecord {
 
     /// This volume without allocated storage, to be populated from a backup or from a snapshot without data.
     pub(crate) fn restored_from(&self, source: &VolumeRecord, now: Wall) -> VolumeRecord {
+        // As in Cinder, only a volume without a name gets the original's.
+        let named = source.as_backup().filter(|backup| self.name.is_empty() && !backup.volume_name.is_empty());
         VolumeRecord {
+            name: named.map_or(&self.name, |backup| &backup.volume_name).clone(),
+            description: self.description.clone().or_else(|| named?.volume_description.clone()),
             image: source.image.clone(),
             encryption: source.encryption.clone(),
             bootable: source.bootable,
@@ -291,8 +295,11 @@ impl VolumeRecord {
         }
     }
 
-    /// The metadata of `backup`'s volume. The backup policy stays this volume's own.
+    /// The metadata of `backup`'s volume, unless that had none. The backup policy stays this volume's own.
     fn restored_metadata(&self, backup: &Backup) -> BTreeMap<String, String> {
+        if backup.volume_metadata.is_empty() {
+            return self.metadata.clone();
+        }
         let restored = backup.volume_metadata.iter().filter(|(key, _)| *key != crate::backup_policy::KEY);
         let items = restored.chain(self.metadata.get_key_value(crate::backup_policy::KEY));
         items.map(|(key, value)| (key.clone(), value.clone())).collect()
@@ -353,13 +360,16 @@ impl Backup {
     pub fn of(reader: &store::Reader<'_>, from: &VolumeRecord) -> Backup {
         let original = from.snapshot_of().and_then(|id| Some(reader.get::<VolumeRecord>(&id).ok()??.0));
         let is_stored = store_format::mark::has_format(reader, proto::release::Format::V3);
-        let named = Some(original.as_ref().unwrap_or(from)).filter(|_| is_stored);
+        let volume = original.as_ref().unwrap_or(from);
+        let named = Some(volume).filter(|_| is_stored);
         Backup {
             server_backup: None,
             volume: from.snapshot_of().unwrap_or(from.id),
             snapshot: from.snapshot_of().map(|_| from.id),
             capture: None,
-            volume_metadata: from.metadata.clone(),
+            snapshot_created: from.snapshot_of().filter(|_| is_stored).map(|_| from.created),
+            location: BackupLocation::default(),
+            volume_metadata: volume.metadata.clone(),
             volume_name: named.map(|volume| volume.name.clone()).unwrap_or_default(),
             volume_description: named.and_then(|volume| volume.description.clone()),
         }
@@ -442,6 +452,9 @@ impl Record for VolumeRecord {
             source_metadata: self.as_backup().map(|backup| backup.volume_metadata.clone()).unwrap_or_default(),
             source_name: self.as_backup().map(|backup| backup.volume_name.clone()).unwrap_or_default(),
             source_description: self.as_backup().and_then(|it| it.volume_description.clone()).unwrap_or_default(),
+            backup_container: self.as_backup().and_then(|it| it.location.container.clone()).unwrap_or_default(),
+            backup_zone: self.as_backup().and_then(|it| it.location.zone.clone()).unwrap_or_default(),
+            snapshot_created_us: self.as_backup().and_then(|it| it.snapshot_created).map(Wall::as_micros),
             hints: self.as_volume().and_then(|volume| volume.hints.to_stored()),
             copy_of_volume: id(self.copy_of().and_then(CopyOf::volume)),
             copy_of_snapshot: id(self.copy_of().and_then(CopyOf::snapshot)),
@@ -474,6 +487,11 @@ impl Record for VolumeRecord {
                     volume_name: stored.source_name,
                     volume_description: non_empty(stored.source_description),
                     volume_metadata: stored.source_metadata,
+                    snapshot_created: stored.snapshot_created_us.map(Wall::from_micros),
+                    location: BackupLocation {
+                        container: non_empty(stored.backup_container),
+                        zone: non_empty(stored.backup_zone),
+                    },
                 })
             }
             (None, None) => Resource::Volume(Volume {

@@ -239,7 +239,7 @@ impl Validator {
                 (None, Some((form, schema))) => {
                     self.validate(member, schema, Some(&within(location, Step::Named(name, form))));
                 }
-                (None, None) if object.open => {}
+                (None, None) if object.is_open_in(version) => {}
                 (None, None) => {
                     let pattern = object.named.map(|(form, _)| form.pattern);
                     self.report(value, location, Problem::Unknown(name.clone(), pattern));

@@ -49,6 +49,7 @@ pub(super) fn add_backup(
     let found = reader.get::<VolumeRecord>(&it.volume)?;
     let (volume, revision) = found.ok_or_else(|| VolumeError::NotFound(it.volume.to_string()))?;
     let new = volumes::NewBackup {
+        location: volumes::BackupLocation::default(),
         id: it.copy,
         user: user.clone(),
         name: copy_name(image, "backup"),

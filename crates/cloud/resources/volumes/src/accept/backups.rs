@@ -23,7 +23,7 @@ use crate::charge::insert;
 use crate::check::{require_available, require_complete, require_detached_or_forced};
 use crate::fields::bytes;
 use crate::operation::{self, VOLUME_BACKUP, VOLUME_DELETE, VOLUME_RESTORE};
-use crate::resource::{Backup, Resource, ResourceKind};
+use crate::resource::{Backup, BackupLocation, Resource, ResourceKind};
 use crate::volume::{Origin, VolumeRecord};
 use crate::{VolumeError, Volumes, zone};
 
@@ -49,6 +49,17 @@ pub struct NewBackup {
     pub captured_by: Option<OperationId>,
     /// The image of the server backup that it belongs to.
     pub server_backup: Option<images::ImageId>,
+    /// The location that its request names.
+    pub location: BackupLocation,
+}
+
+/// The attributes of a request for a backup that one for a snapshot lacks.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct BackupOptions {
+    /// See [`NewBackup::is_incremental`].
+    pub is_incremental: bool,
+    /// See [`NewBackup::location`].
+    pub location: BackupLocation,
 }
 
 impl Volumes {
@@ -60,7 +71,7 @@ impl Volumes {
         caller: &Caller,
         named: (ResourceKind, &str),
         new: &NewSnapshot,
-        is_incremental: bool,
+        options: BackupOptions,
     ) -> Result<VolumeRecord, VolumeError> {
         let backup = NewBackup {
             id: VolumeId::random(cx.world()),
@@ -68,7 +79,8 @@ impl Volumes {
             name: new.name.clone(),
             description: new.description.clone(),
             metadata: new.metadata.clone(),
-            is_incremental,
+            is_incremental: options.is_incremental,
+            location: options.location,
             captured_by: None,
             server_backup: None,
         };
@@ -161,7 +173,9 @@ pub fn add_backup(
     } else {
         txn.unchanged(from.key(), revision);
     }
-    let resource = Resource::Backup(Backup { server_backup: new.server_backup, ..Backup::of(reader, from) });
+    // Format 2 cannot store it.
+    let location = if is_streamed { new.location.clone() } else { BackupLocation::default() };
+    let resource = Resource::Backup(Backup { server_backup: new.server_backup, location, ..Backup::of(reader, from) });
     let mut backup = VolumeRecord {
         name: new.name.clone(),
         description: new.description.clone(),
