@@ -7,8 +7,9 @@ use std::sync::Arc;
 
 use networks::network::NewNetwork;
 use networks::port::NewPort;
-use networks::trunk::{self, NewSubport, NewTrunk};
+use networks::trunk::{NewSubport, NewTrunk};
 use networks::{Mac, Network, NetworkId, Networks, Port, PortId, PortRequest, Requester, Trunk, TrunkId};
+use servers::trunk_changes::{TrunkChange, TrunkRequest};
 use servers::{AcceptError, NewNic};
 
 use super::{Storm, client, rng_for};
@@ -39,6 +40,10 @@ pub(crate) enum Request {
     Add(TrunkId, NewSubport),
     Remove(TrunkId, PortId),
     Delete(TrunkId),
+    /// Changes any number of subports.
+    Change(TrunkChange),
+    /// Creates a trunk while its last subport is deleted. Both requests are validated before either is committed.
+    CreateDuringDeletion(NewTrunk),
     /// Attaches a port to the server with this id.
     Attach(String, PortId),
     Detach(String, PortId),
@@ -113,7 +118,8 @@ async fn perform(control: &Control, request: Request) -> Result<(), AcceptError>
     let cloud = Networks::new(control.ring.world(), Arc::clone(control.servers.view()));
     let tenant = Requester { project: PROJECT.parse().expect("a plain word is an id"), admin: false };
     let cx = client::cx(control, "req-trunk");
-    let parent = match request {
+    let mut deleted = None;
+    let change = match request {
         Request::CreateNetwork => {
             // The shared network's MTU may be below the default.
             let new = NewNetwork { mtu: Some(1280), ..NewNetwork::default() };
@@ -126,18 +132,18 @@ async fn perform(control: &Control, request: Request) -> Result<(), AcceptError>
             return Ok(());
         }
         Request::CreateWithParent(network) => {
-            cloud.decide(&tenant, |plan| networks::port::create(plan, NewPort::on(network))).await?.id
+            let parent = cloud.decide(&tenant, |plan| networks::port::create(plan, NewPort::on(network))).await?;
+            TrunkChange::Create(NewTrunk::on(parent.id, Vec::new()))
         }
-        Request::Create(parent) => parent,
-        Request::Add(id, new) => {
-            cloud.decide(&tenant, |plan| trunk::add_subports(plan, id, &[new])).await?;
-            return Ok(());
+        Request::Create(parent) => TrunkChange::Create(NewTrunk::on(parent, Vec::new())),
+        Request::Add(id, new) => TrunkChange::Add(id, vec![new]),
+        Request::Remove(id, port) => TrunkChange::Remove(id, vec![port]),
+        Request::Delete(id) => TrunkChange::Delete(id),
+        Request::Change(change) => change,
+        Request::CreateDuringDeletion(new) => {
+            deleted = new.subports.last().map(|subport| subport.port);
+            TrunkChange::Create(new)
         }
-        Request::Remove(id, port) => {
-            cloud.decide(&tenant, |plan| trunk::remove_subports(plan, id, &[port])).await?;
-            return Ok(());
-        }
-        Request::Delete(id) => return Ok(cloud.decide(&tenant, |plan| trunk::delete(plan, id)).await?),
         Request::Attach(server, port) => {
             let nic = NewNic { port: Some(PortRequest::Port(port)), tag: None };
             return control.servers.attach_port(&cx, &caller(), &server, &nic).await.map(drop);
@@ -146,7 +152,11 @@ async fn perform(control: &Control, request: Request) -> Result<(), AcceptError>
             return control.servers.detach_port(&cx, &caller(), &server, &port.to_string()).await;
         }
     };
-    let new = NewTrunk::on(parent, Vec::new());
-    cloud.decide(&tenant, |plan| trunk::create(plan, new.clone(), servers::trunks::is_building)).await?;
-    Ok(())
+    let request = TrunkRequest { requester: &tenant, change, expected_revision: None, before_waiting: &|| () };
+    let deletion = async {
+        let Some(port) = deleted else { return Ok(()) };
+        cloud.decide(&tenant, |plan| networks::port::delete(plan, port)).await
+    };
+    let results = futures_util::future::join(control.servers.change_trunk(&cx, &cloud, &request), deletion).await;
+    Ok(results.0.and(results.1)?)
 }

@@ -2,6 +2,7 @@
 //! unreachable, and a leftover one gives a guest access to a network that it has lost.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use driver_fake::FakeMachine;
 use networks::{Port, PortId};
@@ -11,9 +12,18 @@ use super::{Scene, all};
 /// The name of all ports that are created to become subports. They are never a NIC.
 pub(crate) const SUBPORT_NAME: &str = "subport";
 
+/// The subports of a request that exceeds a transaction. Each such request names all VLAN ids of this range, and no other
+/// request names any.
+pub(crate) const LARGE_REQUEST_VLANS: Range<u16> = 100..150;
+
 pub(super) fn check(scene: &Scene<'_>) -> Vec<String> {
     let Ok(ports) = all::<Port>(scene.reader) else { return vec!["ports cannot be read".to_owned()] };
-    wrong(&ports, scene.machine, scene.guests.keys())
+    let mut complaints = wrong(&ports, scene.machine, scene.guests.keys());
+    let applied = ports.iter().filter_map(Port::subport).filter(|it| LARGE_REQUEST_VLANS.contains(&it.vlan)).count();
+    if !applied.is_multiple_of(LARGE_REQUEST_VLANS.len()) {
+        complaints.push(format!("a request was applied in part: {applied} of its subports are in a trunk"));
+    }
+    complaints
 }
 
 /// Each port that is on a node, with that node. A subport is on its parent's.

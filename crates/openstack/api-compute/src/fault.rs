@@ -64,13 +64,20 @@ pub(crate) fn network(error: NetError) -> Fault {
         | NetError::Overlap(_)
         | NetError::GatewayInPool { .. }
         | NetError::PortSecurity(_)
+        | NetError::BulkTooLarge { .. }
         | NetError::Pool(_)
         | NetError::Routing(_)
         | NetError::DefaultGroup(_) => Fault::bad_request(message),
         NetError::Forbidden(_) | NetError::OverQuota(_) | NetError::RecordLimit(_) => Fault::forbidden(message),
+        // Clients match Nova's phrase.
+        NetError::InUse { kind: networks::NetResourceKind::Port, id, by } => {
+            Fault::conflict(format!("Port {id} is still in use. Reason: {by}."))
+        }
         NetError::InUse { .. }
         | NetError::Group(_)
         | NetError::Trunk(_)
+        | NetError::Port(_)
+        | NetError::SharingNeeded(_)
         | NetError::Changed { .. }
         | NetError::MacInUse(_)
         | NetError::NoAddress(_)

@@ -310,7 +310,8 @@ async fn replay_create_rule(
 ) -> Result<Json<Value>, Fault> {
     let (requester, new) = (requester(&caller)?, rule.to_new_rule()?);
     let found = cloud.networks.read(|reader| group::rule_like(reader, &requester, new.clone())).await;
-    answer_rule(&cloud, found.map_err(to_fault)?).await
+    let (group, rule) = found.map_err(to_fault)?;
+    answer_rule(&cloud, (Arc::unwrap_or_clone(group), rule)).await
 }
 
 /// `DELETE /os-security-group-rules/{id}`

@@ -9,7 +9,7 @@ use serde_json::Value;
 
 use crate::Networking;
 use crate::common::{self, ChangeRequest, answer_one, editor, id_of};
-use crate::edit::{self, Editable};
+use crate::edit::{self, Batch, Editable};
 use crate::fault::fault;
 use crate::kinds::{AnyRange, Label, Net, Project, Range, StrictCidr, owner};
 use crate::list::{Query, Source};
@@ -96,6 +96,8 @@ impl Editable for AddressGroup {
     type New = NewAddressGroup;
     type UpdateBody = AddressGroupUpdate;
     type Change = (Option<String>, Option<String>);
+
+    const BEFORE_DELETE: &'static [Batch<AddressGroupId>] = &[decide::delete_policy_batch];
 
     fn parse_new(new: AddressGroupCreate, _: &Requester, _: &Networks) -> Result<NewAddressGroup, Fault> {
         Ok(NewAddressGroup {

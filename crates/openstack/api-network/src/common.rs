@@ -5,19 +5,18 @@ use std::str::FromStr;
 use api::body::BodyItems;
 use api::describe::{Description, Input};
 use api::list::SEARCH;
-use api::{Caller, Fault, Json, Path, ReplayInfo, RequestCx};
+use api::{Caller, Fault, Json, Path, RequestCx};
 use axum::extract::{FromRequestParts, RawQuery, State};
-use http::StatusCode;
 use http::request::Parts;
 use network_status::Statuses;
-use networks::{NetError, Networks, Requester, keys};
+use networks::{Networks, Requester, keys};
 use serde_json::{Value, json};
 
 use crate::Networking;
 use crate::fault::{fault, missing};
 use crate::if_match::IfMatch;
 use crate::list::{Listable, Query, Source};
-use crate::resource::{ApiObject, RenderContext, Resource};
+use crate::resource::{ApiObject, RenderContext};
 
 /// The parts of a request that changes the resource in its path.
 pub(crate) struct ChangeRequest<P = String> {
@@ -170,25 +169,4 @@ pub(crate) async fn answer_one<R: ApiObject>(
     record: R,
 ) -> Result<Json<Value>, Fault> {
     answer(cloud, statuses, requester, BodyItems { all: vec![record], listed: false }).await
-}
-
-/// A replayed `POST /{collection}`: the current state of the resources that it created.
-pub(crate) async fn replay_create<R: Resource>(
-    State(Networking { networks: cloud, statuses, .. }): State<Networking>,
-    caller: Caller,
-    created: ReplayInfo,
-    Json(body): Json<Value>,
-) -> Result<(StatusCode, Json<Value>), Fault> {
-    let requester = viewer(&caller)?;
-    let many = body.get(R::MANY).and_then(Value::as_array).map(Vec::len);
-    // Side effects, such as a default group, were created first.
-    let mut ids: Vec<&str> = created.ids().rev().take(many.unwrap_or(1)).collect();
-    ids.reverse();
-    let found = cloud.read(|reader| {
-        let context = RenderContext::new(reader, &requester, &statuses);
-        let missing = |id: &str| NetError::NotFound { kind: <R as Listable>::KIND, id: id.to_owned() };
-        ids.iter().map(|id| R::find(&context, id)?.ok_or_else(|| missing(id))).collect::<Result<Vec<_>, _>>()
-    });
-    let shown = BodyItems { all: found.await.map_err(fault)?, listed: many.is_some() };
-    Ok((StatusCode::CREATED, answer(&cloud, &statuses, &requester, shown).await?))
 }

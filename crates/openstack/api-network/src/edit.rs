@@ -1,23 +1,25 @@
 //! The create, update and delete handlers of all stored resources. A resource supplies its own parts through
 //! [`Editable`].
 
+pub(crate) mod bulk;
+
 use std::str::FromStr;
 
 use api::body::{BodyItems, BodyType, BulkBody, NamedBody};
-use api::{Body, Caller, Dialect, Fault, Json, One, OneOrMany, Repeat, Routes};
+use api::{Body, Caller, Dialect, Fault, Json, One, OneOrMany, Repeat, ReplayInfo, Routes};
 use axum::extract::State;
 use http::StatusCode;
-use networks::{NetError, Networks, Plan, Requester};
+use networks::{NetError, Networks, Plan, Requester, plan};
 use serde_json::Value;
 use store::{Hookable, Record};
 
 use crate::Networking;
-use crate::common::{self, ChangeRequest, answer, editor, id_of};
+use crate::common::{self, ChangeRequest, answer, editor, id_of, viewer};
 use crate::fault::fault;
 use crate::if_match::IfMatch;
 use crate::resource::Resource;
 
-/// Plans one transaction of a change to many ports, separate from the request's own. Returns whether it is the last.
+/// Plans one transaction of a change to many records, separate from the request's own. Returns whether it is the last.
 pub(crate) type Batch<I> = fn(&mut Plan<'_>, I) -> Result<bool, NetError>;
 
 /// A planning function. It is a trait object so that the commit loop is compiled once per result type.
@@ -44,6 +46,10 @@ pub(crate) trait Editable: Resource + Record<Id: Copy + FromStr + Send + Sync> +
     /// The first check of an update or deletion.
     fn authorize(caller: &Caller, _if_match: IfMatch) -> Result<Requester, Fault> {
         editor(caller)
+    }
+    /// Whether a `POST` creates it in addition to its items.
+    fn is_side_effect(&self) -> bool {
+        false
     }
     /// Validates one item of a `POST`.
     fn parse_new(new: <Self::CreateBody as Items>::Item, _: &Requester, _: &Networks) -> Result<Self::New, Fault>;
@@ -90,7 +96,7 @@ pub(crate) fn routes_without_delete<R: Editable>() -> Routes<Networking> {
     let one = format!("{all}/{{id}}");
     Routes::new(Dialect::Neutron)
         .post(&all, create::<R>, Repeat::creates_custom(R::TABLE))
-        .replay(&all, common::replay_create::<R>)
+        .replay(&all, replay_create::<R>)
         .get(&one, common::show::<R>)
         .put(&one, update::<R>)
 }
@@ -115,12 +121,42 @@ async fn create<R: Editable>(
     let requester = editor(&caller)?;
     let BodyItems { all, listed } = R::CreateBody::items(body);
     let all = common::each(all, |new| R::parse_new(new, &requester, &cloud))?;
-    let created = commit(&cloud, &requester, &|plan| R::create(plan, &all)).await?;
-    for record in &created {
+    let created = bulk::create::<R>(&cloud, &requester, &all).await?;
+    complete_creation(&cloud, &requester, &created).await?;
+    Ok((StatusCode::CREATED, answer(&cloud, &statuses, &requester, BodyItems { all: created, listed }).await?))
+}
+
+async fn complete_creation<R: Editable>(cloud: &Networks, requester: &Requester, created: &[R]) -> Result<(), Fault> {
+    for record in created {
         for batch in R::AFTER_CREATE {
             let id: R::Id = id_of(&Record::id(record), R::KIND)?;
-            in_batches(&cloud, &requester, &|plan| batch(plan, id)).await?;
+            in_batches(cloud, requester, &|plan| batch(plan, id)).await?;
         }
+    }
+    Ok(())
+}
+
+/// A replayed `POST /{collection}`: creates the items that an interrupted request has not, and shows the current state.
+async fn replay_create<R: Editable>(
+    State(Networking { networks: cloud, statuses, .. }): State<Networking>,
+    caller: Caller,
+    replay: ReplayInfo,
+    Body(body): Body<R::CreateBody>,
+) -> Result<(StatusCode, Json<Value>), Fault> {
+    let requester = viewer(&caller)?;
+    let BodyItems { mut all, listed } = R::CreateBody::items(body);
+    let ids: Vec<R::Id> = replay.ids().map(|id| id_of(id, R::KIND)).collect::<Result<_, _>>()?;
+    let found = cloud.read(|reader| {
+        let records = ids.iter().map(|id| Ok(plan::visible::<R>(reader, &requester, id)?.0));
+        records.collect::<Result<Vec<R>, NetError>>()
+    });
+    let mut created = found.await.map_err(fault)?;
+    created.retain(|record| !record.is_side_effect());
+    if created.len() < all.len() {
+        let requester = editor(&caller)?;
+        let missing = common::each(all.split_off(created.len()), |new| R::parse_new(new, &requester, &cloud))?;
+        created.extend(bulk::create::<R>(&cloud, &requester, &missing).await?);
+        complete_creation(&cloud, &requester, &created).await?;
     }
     Ok((StatusCode::CREATED, answer(&cloud, &statuses, &requester, BodyItems { all: created, listed }).await?))
 }

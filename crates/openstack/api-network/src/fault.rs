@@ -2,14 +2,19 @@
 
 use api::Fault;
 use http::StatusCode;
-use networks::{GroupError, NetError, NetResourceKind, PoolError, Provider, RoutingError, TrunkError};
+use networks::{
+    DefaultGroupError, GroupError, NetError, NetResourceKind, PoolError, PortError, PortSecurityError, Provider,
+    RoutingError, TrunkError,
+};
+
+use crate::phrases;
 
 /// The Neutron fault for an error.
 pub(crate) fn fault(error: NetError) -> Fault {
-    let text = error.to_string();
+    let text = phrases::describe(&error);
     match error {
         NetError::NotFound { kind, .. } => Fault::not_found(text).kind(not_found(kind)),
-        NetError::Invalid(_) => Fault::bad_request(text).kind("InvalidInput"),
+        NetError::Invalid(_) | NetError::BulkTooLarge { .. } => Fault::bad_request(text).kind("InvalidInput"),
         NetError::Forbidden(_) => Fault::forbidden(text),
         NetError::Unsupported(_) => Fault::not_implemented(text),
         NetError::Changed { .. } => {
@@ -32,8 +37,19 @@ pub(crate) fn fault(error: NetError) -> Fault {
         }
         NetError::QosRuleNotSupported { .. } => Fault::conflict(text).kind("QosRuleNotSupported"),
         NetError::DefaultQosPolicyExists(_) => Fault::conflict(text).kind("QoSPolicyDefaultAlreadyExists"),
-        NetError::DefaultGroup(_) => Fault::conflict(text).kind("SecurityGroupConflict"),
-        NetError::PortSecurity(_) => Fault::conflict(text).kind("PortSecurityPortHasSecurityGroup"),
+        NetError::DefaultGroup(error) => Fault::conflict(text).kind(match error {
+            DefaultGroupError::Exists => "SecurityGroupDefaultAlreadyExists",
+            DefaultGroupError::Rename => "SecurityGroupCannotUpdateDefault",
+            DefaultGroupError::Removal => "SecurityGroupCannotRemoveDefault",
+        }),
+        NetError::PortSecurity(error) => Fault::conflict(text).kind(match error {
+            PortSecurityError::Groups => "PortSecurityPortHasSecurityGroup",
+            PortSecurityError::AllowedPairs => "AddressPairAndPortSecurityRequired",
+        }),
+        NetError::Port(PortError::OfService { .. }) => Fault::conflict(text).kind("ServicePortInUse"),
+        NetError::Port(PortError::Bound(..)) => Fault::conflict(text).kind("PortBound"),
+        NetError::Port(PortError::Attached { .. }) => Fault::conflict(text).kind("PortInUse"),
+        NetError::SharingNeeded(_) => Fault::conflict(text).kind("InvalidSharedSetting"),
         NetError::Group(GroupError::MixedStatefulness { .. }) => Fault::conflict(text).kind("SecurityGroupConflict"),
         NetError::Group(GroupError::AddressesExist { .. }) => Fault::bad_request(text).kind("AddressesAlreadyExist"),
         NetError::Group(GroupError::AddressesMissing { .. }) => Fault::not_found(text).kind("AddressesNotFound"),
@@ -84,7 +100,7 @@ fn trunk(error: &TrunkError, text: String) -> Fault {
         TrunkError::Disabled(_) => (Fault::conflict, "TrunkDisabled"),
         TrunkError::ParentInUse(..) => (Fault::conflict, "ParentPortInUse"),
         TrunkError::SubportInUse(..) => (Fault::conflict, "TrunkPortInUse"),
-        TrunkError::DuplicateVlan(_) => (Fault::conflict, "DuplicateSubPort"),
+        TrunkError::DuplicateVlan(..) => (Fault::conflict, "DuplicateSubPort"),
         TrunkError::Mtu { .. } => (Fault::conflict, "SubPortMtuGreaterThanTrunkPortMtu"),
         TrunkError::UnsupportedHost(_) => (Fault::conflict, "SubPortBindingError"),
         TrunkError::NoSubport(..) => (Fault::not_found, "SubPortNotFound"),
@@ -166,5 +182,5 @@ fn in_use(kind: NetResourceKind) -> &'static str {
 /// The fault for an unknown id in a path.
 pub(crate) fn missing(kind: NetResourceKind, id: &str) -> Fault {
     let id: String = id.chars().take(64).collect();
-    Fault::new(StatusCode::NOT_FOUND, format!("the {kind} {id} could not be found")).kind(not_found(kind))
+    fault(NetError::NotFound { kind, id })
 }

@@ -104,7 +104,7 @@ impl Resource for FloatingIp {
 
 api::body! {
     /// A floating IP to create.
-    pub(crate) struct FloatingIpCreate in "floatingip" / "floatingips" up to 50 {
+    pub(crate) struct FloatingIpCreate in "floatingip" / "floatingips" up to 500 {
         /// The external network to allocate from.
         "floating_network_id" => network: Id<NetworkId>,
         /// The port to associate it with.

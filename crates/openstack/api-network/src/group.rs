@@ -11,7 +11,7 @@ use serde_json::Value;
 
 use crate::Networking;
 use crate::common::{self, ListQuery, viewer};
-use crate::edit::Editable;
+use crate::edit::{Batch, Editable};
 use crate::fault::fault;
 use crate::kinds::{Label, Project, owner};
 use crate::list::{Listable, Query, Source};
@@ -84,7 +84,7 @@ pub(crate) async fn list<T: Listable>(
 
 api::body! {
     /// A security group to create.
-    pub(crate) struct SecurityGroupCreate in "security_group" / "security_groups" up to 50 {
+    pub(crate) struct SecurityGroupCreate in "security_group" / "security_groups" up to 500 {
         "name" => name: Option<Label>,
         "description" => description: Option<Label>,
         "project_id" => project: Option<Project>,
@@ -110,6 +110,12 @@ impl Editable for SecurityGroup {
     type New = NewGroup;
     type UpdateBody = SecurityGroupUpdate;
     type Change = (Option<String>, Option<String>, Option<bool>);
+
+    const BEFORE_DELETE: &'static [Batch<GroupId>] = &[decide::delete_reference_batch];
+
+    fn is_side_effect(&self) -> bool {
+        self.is_default
+    }
 
     fn parse_new(new: SecurityGroupCreate, _: &Requester, _: &Networks) -> Result<Self::New, Fault> {
         Ok(NewGroup {

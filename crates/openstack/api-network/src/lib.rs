@@ -24,6 +24,7 @@ mod kinds;
 mod list;
 mod nested;
 mod network;
+mod phrases;
 mod policy;
 mod pool;
 mod port;

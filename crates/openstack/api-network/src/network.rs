@@ -9,7 +9,7 @@ use networks::{NetError, Network, NetworkId, Networks, QosPolicyId, Requester, k
 use serde_json::Value;
 
 use crate::common;
-use crate::edit::Editable;
+use crate::edit::{Batch, Editable};
 use crate::kinds::{Id, Label, Project, owner};
 use crate::list::{Query, Source};
 use crate::provider::{self, Segment};
@@ -75,7 +75,7 @@ impl Resource for Network {
 
 api::body! {
     /// A network to create.
-    pub(crate) struct NetworkCreate in "network" / "networks" up to 50 {
+    pub(crate) struct NetworkCreate in "network" / "networks" up to 500 {
         "name" => name: Option<Label>,
         "description" => description: Option<Label>,
         "project_id" => project: Option<Project>,
@@ -152,6 +152,8 @@ impl Editable for Network {
     type New = NewNetwork;
     type UpdateBody = NetworkUpdate;
     type Change = Change;
+
+    const BEFORE_DELETE: &'static [Batch<NetworkId>] = &[decide::delete_part_batch];
 
     fn parse_new(new: NetworkCreate, requester: &Requester, cloud: &Networks) -> Result<NewNetwork, Fault> {
         let defaults = NewNetwork::default();

@@ -202,7 +202,7 @@ api::body! {
 
 api::body! {
     /// A port to create.
-    pub(crate) struct PortCreate in "port" / "ports" up to 50 {
+    pub(crate) struct PortCreate in "port" / "ports" up to 500 {
         "network_id" => network: Id<NetworkId>,
         "name" => name: Option<Label>,
         "description" => description: Option<Label>,

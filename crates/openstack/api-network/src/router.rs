@@ -69,7 +69,7 @@ impl Resource for Router {
 
 api::body! {
     /// A router to create.
-    pub(crate) struct RouterCreate in "router" / "routers" up to 50 {
+    pub(crate) struct RouterCreate in "router" / "routers" up to 500 {
         "name" => name: Option<Label>,
         "description" => description: Option<Label>,
         "project_id" => project: Option<Project>,

@@ -175,7 +175,7 @@ fn owns(requester: &Requester, group: &SecurityGroup) -> bool {
 
 api::body! {
     /// A rule to create.
-    pub(crate) struct RuleCreate in "security_group_rule" / "security_group_rules" up to 50 {
+    pub(crate) struct RuleCreate in "security_group_rule" / "security_group_rules" up to 1000 {
         "security_group_id" => group: Id<GroupId>,
         /// `ingress` or `egress`.
         "direction" => direction: Text<0, 255>,

@@ -169,7 +169,7 @@ pub(crate) fn routes(requested: Option<Vec<HostRoute>>) -> Option<Vec<(IpNet, Ip
 
 api::body! {
     /// A subnet to create.
-    pub(crate) struct SubnetCreate in "subnet" / "subnets" up to 50 {
+    pub(crate) struct SubnetCreate in "subnet" / "subnets" up to 500 {
         "network_id" => network: Id<NetworkId>,
         /// Required without a subnet pool. With one, it must be free in the pool.
         "cidr" => cidr: OrNull<Net>,

@@ -9,15 +9,15 @@ use http::StatusCode;
 use networks::plan::{self, Plan};
 use networks::{NetError, Networks, Requester};
 use serde_json::{Value, json};
-use store::Reader;
+use store::{Reader, Record};
 
 use crate::Networking;
 use crate::common::{ChangeRequest, editor, id_of, viewer};
-use crate::edit::Editable;
 use crate::fault::fault;
 use crate::if_match::IfMatch;
 use crate::kinds::Label;
 use crate::list::Listable;
+use crate::resource::Resource;
 
 /// A resource that can have tags.
 pub(crate) trait Taggable: Listable {
@@ -35,7 +35,7 @@ pub(crate) trait Taggable: Listable {
     ) -> Result<BTreeSet<String>, NetError>;
 }
 
-impl<R: Editable> Taggable for R {
+impl<R: Resource + Record<Id: Copy + std::str::FromStr + Send + Sync>> Taggable for R {
     type TaggedId = R::Id;
 
     fn tags(reader: &Reader<'_>, requester: &Requester, id: Self::TaggedId) -> Result<BTreeSet<String>, NetError> {

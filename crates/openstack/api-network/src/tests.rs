@@ -6,6 +6,8 @@ mod cost;
 mod dns;
 mod external;
 mod groups;
+mod large_requests;
+mod phrases;
 mod policies;
 mod pools;
 mod qos;
@@ -231,7 +233,12 @@ async fn errors_match_neutron() {
         (ME, "POST ports", port(json!({ "mac_address": "nonsense" })), "400 HTTPBadRequest"),
         (ME, "POST ports", port(json!({ "binding:host_id": "n1" })), "403 PolicyNotAuthorized"),
         (ME, "POST ports", port(json!({ "fixed_ips": "all" })), "400 HTTPBadRequest"),
-        (ME, "POST security-groups", json!({ "security_group": { "name": "default" } }), "409 SecurityGroupConflict"),
+        (
+            ME,
+            "POST security-groups",
+            json!({ "security_group": { "name": "default" } }),
+            "409 SecurityGroupDefaultAlreadyExists",
+        ),
         (
             ME,
             "POST security-group-rules",

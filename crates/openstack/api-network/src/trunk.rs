@@ -1,15 +1,17 @@
 //! Trunks and their subports. Unlike other responses, those of the three subport routes have no wrapping object.
 
 use api::body::{Any, Count, LenientBool, OrEmpty, OrNull, Text};
-use api::{Body, Caller, Dialect, Fault, Json, One, Path, Routes};
+use api::{Body, Caller, Dialect, Fault, Json, One, Path, Repeat, ReplayInfo, RequestCx, Routes};
 use axum::extract::State;
+use http::StatusCode;
 use networks::trunk::{self as decide, Change, NewSubport, NewTrunk};
-use networks::{NetError, NetResourceKind, Networks, Plan, Port, PortId, Requester, Trunk, TrunkId, keys, plan};
+use networks::{NetError, NetResourceKind, Network, Networks, Port, PortId, Requester, Trunk, TrunkId, keys, plan};
 use serde_json::{Value, json};
-use store::Reader;
+use servers::trunk_changes::{self, TrunkChange, TrunkRequest};
+use store::{Reader, Record};
+use telemetry::Cx;
 
-use crate::common::{self, ChangeRequest, editor, id_of, viewer};
-use crate::edit::{self, Batch, Editable};
+use crate::common::{self, ChangeRequest, answer_one, editor, id_of, viewer};
 use crate::fault::fault;
 use crate::kinds::{Id, Label, Project, owner};
 use crate::list::{Query, Source};
@@ -19,7 +21,11 @@ use crate::{Networking, tags};
 pub(crate) fn routes() -> Routes<Networking> {
     Routes::new(Dialect::Neutron)
         .get("/v2.0/trunks", common::list::<Trunk>)
-        .merge(edit::routes::<Trunk>())
+        .post("/v2.0/trunks", create, Repeat::creates_custom(Trunk::TABLE))
+        .replay("/v2.0/trunks", replay_create)
+        .get("/v2.0/trunks/{id}", common::show::<Trunk>)
+        .put("/v2.0/trunks/{id}", update)
+        .delete("/v2.0/trunks/{id}", delete)
         .put("/v2.0/trunks/{id}/add_subports", add_subports)
         .put("/v2.0/trunks/{id}/remove_subports", remove_subports)
         .get("/v2.0/trunks/{id}/get_subports", get_subports)
@@ -40,7 +46,7 @@ impl ApiObject for Trunk {
             "port_id" => |it| it.parent.to_string(),
             "admin_state_up" => |it| it.admin_state_up,
             "status" => |it, context| status_word(context.statuses.is_trunk_active(context.reader, it)?),
-            "sub_ports" => |it, context| subports(context.reader, it.parent, false)?,
+            "sub_ports" => |it, context| subports(context.reader, it.id, it.parent, false)?,
         ],
         &standard(),
     ];
@@ -57,29 +63,31 @@ impl Resource for Trunk {
 }
 
 /// The subports of a parent port.
-fn subports(reader: &Reader<'_>, parent: PortId, with_mac: bool) -> Result<Vec<Value>, NetError> {
-    let shown = |port: &Port| {
-        let vlan = port.subport().map(|subport| subport.vlan);
-        let mut shown = json!({ "port_id": port.id.to_string(), "segmentation_type": "vlan", "segmentation_id": vlan });
+fn subports(reader: &Reader<'_>, trunk: TrunkId, parent: PortId, with_mac: bool) -> Result<Vec<Value>, NetError> {
+    let mut all = Vec::new();
+    for NewSubport { port, vlan } in trunk_changes::list_subports(reader, trunk, parent)? {
+        let mut shown = json!({ "port_id": port.to_string(), "segmentation_type": "vlan", "segmentation_id": vlan });
         if with_mac {
+            // An unfinished removal has freed the port, and its owner has deleted it.
+            let Some((port, _)) = reader.shared::<Port>(&port)? else { continue };
             shown["mac_address"] = json!(port.mac.to_string());
         }
-        shown
-    };
-    Ok(decide::subports_of(reader, parent)?.iter().map(|(port, _)| shown(port)).collect())
+        all.push(shown);
+    }
+    Ok(all)
 }
 
 /// The attribute `trunk_details`; null unless the port is a parent.
 pub(crate) fn details(port: &Port, context: &RenderContext<'_>) -> Result<Value, NetError> {
     let Some(trunk) = port.trunk else { return Ok(Value::Null) };
-    Ok(json!({ "trunk_id": trunk.to_string(), "sub_ports": subports(context.reader, port.id, true)? }))
+    Ok(json!({ "trunk_id": trunk.to_string(), "sub_ports": subports(context.reader, trunk, port.id, true)? }))
 }
 
 api::body! {
     /// A subport to add.
     pub(crate) struct SubportAdd {
         "port_id" => port: Id<PortId>,
-        /// `vlan`. The type `inherit` is refused.
+        /// `vlan`, or `inherit` for the VLAN id of the port's provider network.
         "segmentation_type" => segmentation_type: OrNull<Text<0, 32>>,
         /// The VLAN id, from 1 to 4094.
         "segmentation_id" => vlan: OrNull<Count<0, 4094>>,
@@ -109,7 +117,7 @@ api::body! {
         "tenant_id" => tenant: Option<Project>,
         /// While false, its subports cannot change and it cannot be deleted. Traffic continues.
         "admin_state_up" => admin_state_up: Option<LenientBool>,
-        /// At most 40.
+        /// A trunk has at most 500.
         "sub_ports" => subports: OrEmpty<SubportAdd>,
     }
 }
@@ -126,7 +134,7 @@ api::body! {
 api::body! {
     /// Subports to add.
     struct SubportsAdd {
-        /// At most 40.
+        /// A trunk has at most 500.
         "sub_ports" => subports: OrEmpty<SubportAdd>,
     }
 }
@@ -134,65 +142,111 @@ api::body! {
 api::body! {
     /// Subports to remove.
     struct SubportsRemove {
-        /// At most 40.
+        /// A trunk has at most 500.
         "sub_ports" => subports: OrEmpty<SubportRemove>,
     }
 }
 
-fn parse_subport(SubportAdd { port, segmentation_type, vlan }: SubportAdd) -> Result<NewSubport, Fault> {
-    let reason = match (segmentation_type.as_deref(), vlan.and_then(|vlan| u16::try_from(vlan).ok())) {
+fn resolve_subport(reader: &Reader<'_>, requester: &Requester, added: &SubportAdd) -> Result<NewSubport, NetError> {
+    let port = added.port;
+    let reason = match (added.segmentation_type.as_deref(), added.vlan.and_then(|vlan| u16::try_from(vlan).ok())) {
         (Some("vlan"), Some(vlan)) => return Ok(NewSubport { port, vlan }),
+        (Some("inherit"), _) => {
+            let (found, _) = plan::owned::<Port>(reader, requester, &port)?;
+            let network = reader.shared::<Network>(&found.network)?;
+            match network.and_then(|(network, _)| network.provider.as_ref()?.vlan) {
+                Some(vlan) => return Ok(NewSubport { port, vlan }),
+                None => "is not on a VLAN network, so it has no id to inherit: use the type 'vlan'".to_owned(),
+            }
+        }
         (Some("vlan") | None, _) => "needs both segmentation_type and segmentation_id".to_owned(),
         (Some(other), _) => format!("has the segmentation_type '{other}', which is not supported: use 'vlan'"),
     };
-    Err(fault(NetError::Invalid(format!("The subport {port} {reason}."))))
+    Err(NetError::Invalid(format!("The subport {port} {reason}.")))
 }
 
-impl Editable for Trunk {
-    type CreateBody = One<TrunkCreate>;
-    type New = NewTrunk;
-    type UpdateBody = TrunkUpdate;
-    type Change = Change;
-
-    const BEFORE_DELETE: &'static [Batch<TrunkId>] = &[decide::remove_subport_batch];
-
-    fn parse_new(new: TrunkCreate, _: &Requester, _: &Networks) -> Result<NewTrunk, Fault> {
-        Ok(NewTrunk {
-            name: new.name.unwrap_or_default(),
-            description: new.description.unwrap_or_default(),
-            project: owner(new.project, new.tenant)?,
-            parent: new.parent,
-            admin_state_up: new.admin_state_up.unwrap_or(true),
-            subports: new.subports.into_iter().flatten().map(parse_subport).collect::<Result<_, _>>()?,
-        })
-    }
-
-    fn parse_change(TrunkUpdate { name, description, admin_state_up }: TrunkUpdate) -> Result<Change, Fault> {
-        Ok(Change { name, description, admin_state_up })
-    }
-
-    fn create(plan: &mut Plan<'_>, all: &[NewTrunk]) -> Result<Vec<Trunk>, NetError> {
-        plan.each(all, |plan, new| {
-            let trunk = decide::create(plan, new.clone(), servers::trunks::is_building)?;
-            require_support(plan, trunk, &new.subports)
-        })
-    }
-
-    fn update(plan: &mut Plan<'_>, id: TrunkId, change: Change) -> Result<Trunk, NetError> {
-        decide::update(plan, id, change)
-    }
-
-    fn delete(plan: &mut Plan<'_>, id: TrunkId) -> Result<(), NetError> {
-        decide::delete(plan, id)
-    }
+/// Neither a port's network nor its segment ever changes, so they can be read before the transaction.
+async fn resolve_subports(
+    state: &Networking,
+    requester: &Requester,
+    added: &[SubportAdd],
+) -> Result<Vec<NewSubport>, Fault> {
+    let resolved =
+        state.networks.read(|reader| added.iter().map(|added| resolve_subport(reader, requester, added)).collect());
+    resolved.await.map_err(fault)
 }
 
-/// Returns `trunk`, unless its parent's node cannot connect the `added` subports.
-fn require_support(plan: &Plan<'_>, trunk: Trunk, added: &[NewSubport]) -> Result<Trunk, NetError> {
-    if !added.is_empty() {
-        servers::trunks::require_support(plan.reader(), trunk.parent, added)?;
-    }
-    Ok(trunk)
+fn open_call(state: &Networking, cx: &RequestCx) -> Cx {
+    Cx::root(&state.ring, Some(cx.request_id.as_str().into()), cx.deadline)
+}
+
+async fn perform(
+    state: &Networking,
+    cx: &RequestCx,
+    requester: &Requester,
+    expected_revision: Option<u64>,
+    change: TrunkChange,
+) -> Result<Trunk, Fault> {
+    let request = TrunkRequest { requester, change, expected_revision, before_waiting: &|| cx.release_slot() };
+    state.servers.change_trunk(&open_call(state, cx), &state.networks, &request).await.map_err(fault)
+}
+
+/// `POST /trunks`
+async fn create(
+    State(state): State<Networking>,
+    cx: RequestCx,
+    caller: Caller,
+    Body(new): Body<One<TrunkCreate>>,
+) -> Result<(StatusCode, Json<Value>), Fault> {
+    let requester = editor(&caller)?;
+    let new = NewTrunk {
+        name: new.name.unwrap_or_default(),
+        description: new.description.unwrap_or_default(),
+        project: owner(new.project, new.tenant)?,
+        parent: new.parent,
+        admin_state_up: new.admin_state_up.unwrap_or(true),
+        subports: resolve_subports(&state, &requester, &new.subports.unwrap_or_default()).await?,
+    };
+    let trunk = perform(&state, &cx, &requester, None, TrunkChange::Create(new)).await?;
+    Ok((StatusCode::CREATED, answer_one(&state.networks, &state.statuses, &requester, trunk).await?))
+}
+
+/// A replayed `POST /trunks`: the trunk, once it has its subports.
+async fn replay_create(
+    State(state): State<Networking>,
+    cx: RequestCx,
+    caller: Caller,
+    replay: ReplayInfo,
+) -> Result<(StatusCode, Json<Value>), Fault> {
+    let requester = viewer(&caller)?;
+    let id: TrunkId = id_of(replay.ids().next().unwrap_or_default(), NetResourceKind::Trunk)?;
+    cx.release_slot();
+    trunk_changes::await_idle(&open_call(&state, &cx), &state.networks, id).await.map_err(fault)?;
+    let found = state.networks.read(|reader| plan::visible::<Trunk>(reader, &requester, &id));
+    let (trunk, _) = found.await.map_err(fault)?;
+    Ok((StatusCode::CREATED, answer_one(&state.networks, &state.statuses, &requester, trunk).await?))
+}
+
+/// `PUT /trunks/{id}`
+async fn update(request: ChangeRequest, Body(changed): Body<One<TrunkUpdate>>) -> Result<Json<Value>, Fault> {
+    let requester = editor(&request.caller)?;
+    let id: TrunkId = id_of(&request.path, NetResourceKind::Trunk)?;
+    let change =
+        Change { name: changed.name, description: changed.description, admin_state_up: changed.admin_state_up };
+    let updated = request.cloud.decide(&requester, |plan| {
+        request.if_match.check::<Trunk>(plan, &id)?;
+        decide::update(plan, id, change.clone())
+    });
+    let trunk = updated.await.map_err(fault)?;
+    answer_one(&request.cloud, &request.statuses, &requester, trunk).await
+}
+
+/// `DELETE /trunks/{id}`
+async fn delete(State(state): State<Networking>, cx: RequestCx, request: ChangeRequest) -> Result<StatusCode, Fault> {
+    let requester = editor(&request.caller)?;
+    let id: TrunkId = id_of(&request.path, NetResourceKind::Trunk)?;
+    perform(&state, &cx, &requester, request.if_match.revision(), TrunkChange::Delete(id)).await?;
+    Ok(StatusCode::NO_CONTENT)
 }
 
 fn required<T>(subports: Option<Vec<T>>) -> Result<Vec<T>, Fault> {
@@ -200,35 +254,39 @@ fn required<T>(subports: Option<Vec<T>>) -> Result<Vec<T>, Fault> {
 }
 
 async fn change_subports(
+    state: &Networking,
+    cx: &RequestCx,
     request: &ChangeRequest,
-    change: impl Fn(&mut Plan<'_>, TrunkId) -> Result<Trunk, NetError>,
+    change: impl FnOnce(TrunkId) -> TrunkChange,
 ) -> Result<Json<Value>, Fault> {
     let requester = editor(&request.caller)?;
     let id: TrunkId = id_of(&request.path, NetResourceKind::Trunk)?;
-    let changed = request.cloud.decide(&requester, |plan| {
-        request.if_match.check::<Trunk>(plan, &id)?;
-        change(plan, id)
-    });
-    let trunk = changed.await.map_err(fault)?;
+    let trunk = perform(state, cx, &requester, request.if_match.revision(), change(id)).await?;
     let object =
         request.cloud.read(|reader| trunk.object(&RenderContext::new(reader, &requester, &request.statuses), &[]));
     Ok(Json(Value::Object(object.await.map_err(fault)?)))
 }
 
 /// `PUT /trunks/{id}/add_subports`
-async fn add_subports(request: ChangeRequest, Body(list): Body<SubportsAdd>) -> Result<Json<Value>, Fault> {
-    let new = required(list.subports)?.into_iter().map(parse_subport).collect::<Result<Vec<_>, _>>()?;
-    change_subports(&request, |plan, id| {
-        let trunk = decide::add_subports(plan, id, &new)?;
-        require_support(plan, trunk, &new)
-    })
-    .await
+async fn add_subports(
+    State(state): State<Networking>,
+    cx: RequestCx,
+    request: ChangeRequest,
+    Body(list): Body<SubportsAdd>,
+) -> Result<Json<Value>, Fault> {
+    let new = resolve_subports(&state, &editor(&request.caller)?, &required(list.subports)?).await?;
+    change_subports(&state, &cx, &request, |id| TrunkChange::Add(id, new)).await
 }
 
 /// `PUT /trunks/{id}/remove_subports`
-async fn remove_subports(request: ChangeRequest, Body(list): Body<SubportsRemove>) -> Result<Json<Value>, Fault> {
+async fn remove_subports(
+    State(state): State<Networking>,
+    cx: RequestCx,
+    request: ChangeRequest,
+    Body(list): Body<SubportsRemove>,
+) -> Result<Json<Value>, Fault> {
     let ports: Vec<PortId> = required(list.subports)?.into_iter().map(|subport| subport.port).collect();
-    change_subports(&request, |plan, id| decide::remove_subports(plan, id, &ports)).await
+    change_subports(&state, &cx, &request, |id| TrunkChange::Remove(id, ports)).await
 }
 
 /// `GET /trunks/{id}/get_subports`
@@ -239,6 +297,7 @@ async fn get_subports(
 ) -> Result<Json<Value>, Fault> {
     let requester = viewer(&caller)?;
     let id: TrunkId = id_of(&id, NetResourceKind::Trunk)?;
-    let found = cloud.read(|reader| subports(reader, plan::visible::<Trunk>(reader, &requester, &id)?.0.parent, false));
+    let found =
+        cloud.read(|reader| subports(reader, id, plan::visible::<Trunk>(reader, &requester, &id)?.0.parent, false));
     Ok(Json(json!({ "sub_ports": found.await.map_err(fault)? })))
 }

@@ -1,11 +1,14 @@
 //! Other cases, with a trunk that has one subport on its parent's network and one on a network of its own.
 
+mod large;
+
 use std::sync::Arc;
 
 use networks::trunk::NewSubport;
 use networks::{Network, Port, Trunk};
 use parking_lot::Mutex;
 
+use self::large::LargeRequest;
 use super::create::create;
 use super::{Change, delete, id_of};
 use crate::cell::Cell;
@@ -32,10 +35,12 @@ pub enum TrunkCase {
     Unshelve,
     /// The server is evacuated from a fenced host, which returns later.
     Fence,
+    /// A request names more subports than one transaction writes.
+    Large(LargeRequest),
 }
 
 impl TrunkCase {
-    pub(super) const ALL: [TrunkCase; 7] = [
+    pub(super) const ALL: [TrunkCase; 11] = [
         TrunkCase::Edit,
         TrunkCase::Attach,
         TrunkCase::Detach,
@@ -43,6 +48,10 @@ impl TrunkCase {
         TrunkCase::Live,
         TrunkCase::Unshelve,
         TrunkCase::Fence,
+        TrunkCase::Large(LargeRequest::Add),
+        TrunkCase::Large(LargeRequest::Remove),
+        TrunkCase::Large(LargeRequest::Delete),
+        TrunkCase::Large(LargeRequest::FailedCreate),
     ];
 
     pub(super) const fn name(self) -> &'static str {
@@ -54,6 +63,7 @@ impl TrunkCase {
             TrunkCase::Live => "trunk-live",
             TrunkCase::Unshelve => "trunk-unshelve",
             TrunkCase::Fence => "trunk-fence",
+            TrunkCase::Large(request) => request.name(),
         }
     }
 
@@ -62,7 +72,7 @@ impl TrunkCase {
             TrunkCase::Live => Some(Change::Live),
             TrunkCase::Unshelve => Some(Change::Unshelve),
             TrunkCase::Fence => Some(Change::Fence),
-            TrunkCase::Edit | TrunkCase::Attach | TrunkCase::Detach | TrunkCase::Delete => None,
+            TrunkCase::Edit | TrunkCase::Attach | TrunkCase::Detach | TrunkCase::Delete | TrunkCase::Large(_) => None,
         }
     }
 
@@ -74,6 +84,9 @@ impl TrunkCase {
         let _checked_at_the_end = trial::wait_idle(cell).await;
         let server = id_of(oracle, "it");
         let Some(nic) = stored::<Port>(cell).into_iter().find(|port| Some(port.device_id()) == server) else { return };
+        if let TrunkCase::Large(request) = self {
+            return request.prepare(cell, nic.id).await;
+        }
         let is_separate = self == TrunkCase::Attach;
         send(cell, if is_separate { Request::CreateWithParent(nic.network) } else { Request::Create(nic.id) }).await;
         send(cell, Request::CreateNetwork).await;
@@ -84,6 +97,9 @@ impl TrunkCase {
     }
 
     pub(super) async fn execute(self, cell: &Arc<Cell>, oracle: &Mutex<Oracle>) {
+        if let TrunkCase::Large(request) = self {
+            return request.execute(cell).await;
+        }
         if let Some(change) = self.change() {
             return change.execute(cell, oracle).await;
         }
@@ -101,12 +117,13 @@ impl TrunkCase {
             TrunkCase::Attach => send(cell, Request::Attach(server, trunk.parent)).await,
             TrunkCase::Detach => send(cell, Request::Detach(server, trunk.parent)).await,
             TrunkCase::Delete => delete(cell, oracle).await,
-            TrunkCase::Live | TrunkCase::Unshelve | TrunkCase::Fence => {}
+            TrunkCase::Live | TrunkCase::Unshelve | TrunkCase::Fence | TrunkCase::Large(_) => {}
         }
     }
 
     pub(super) fn missed(self, cell: &Cell) -> Option<String> {
         let expected = match self {
+            TrunkCase::Large(request) => return request.missed(cell),
             TrunkCase::Edit => (1, 1),
             TrunkCase::Detach | TrunkCase::Delete => (2, 0),
             TrunkCase::Attach | TrunkCase::Live | TrunkCase::Unshelve | TrunkCase::Fence => (2, 2),

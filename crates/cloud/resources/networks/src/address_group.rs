@@ -22,8 +22,6 @@ pub use crate::record::address_group::AddressGroup;
 
 /// Maximum ranges per group. A node loads them with every change of a network's rules.
 pub const ADDRESSES_MAX: usize = 1000;
-/// Maximum RBAC policies of a group that is deleted. They are deleted in the same transaction.
-const POLICIES_MAX: usize = 30;
 /// Maximum ranges that an error message lists.
 const LISTED_MAX: usize = 10;
 
@@ -141,13 +139,23 @@ pub fn delete(plan: &mut Plan<'_>, id: AddressGroupId) -> Result<(), NetError> {
         return Err(NetError::in_use(NetResourceKind::AddressGroup, &id, by));
     }
     let policies = policy::on(plan.reader, Object::AddressGroup(id))?;
-    if policies.len() > POLICIES_MAX {
-        let by = format!("{} RBAC policies share it; delete some of them first", policies.len());
-        return Err(NetError::in_use(NetResourceKind::AddressGroup, &id, by));
-    }
     policy::delete_with_object(plan, &policies);
     plan.txn.remove(group.key(), revision);
     Ok(())
+}
+
+/// Deletes some RBAC policies of a group that [`delete`] accepts, but cannot delete in one transaction. Returns true once
+/// it can. The revision number stays, so a conditional deletion still applies afterwards.
+pub fn delete_policy_batch(plan: &mut Plan<'_>, id: AddressGroupId) -> Result<bool, NetError> {
+    if plan.fits(|plan| delete(plan, id))? {
+        return Ok(true);
+    }
+    let (group, revision) = plan::owned::<AddressGroup>(plan.reader, plan.requester, &id)?;
+    plan.txn.replace(group.key(), revision, group.encode());
+    // A concurrent rule that refers to the group changes this counter.
+    plan.require_unchanged(Resource::SecurityRule.use_key(&group.standard.project));
+    policy::delete_batch(plan, Object::AddressGroup(id))?;
+    Ok(false)
 }
 
 /// Requires that a rule of `project` may refer to the group, until the plan is committed.

@@ -51,6 +51,22 @@ impl Networks {
         self.view.read(read).await?
     }
 
+    /// Validates a plan of any size on the latest state, including its quotas. Commits nothing.
+    pub async fn dry_run<T>(
+        &self,
+        requester: &Requester,
+        decide: impl Fn(&mut Plan<'_>) -> Result<T, NetError>,
+    ) -> Result<(), NetError> {
+        self.read(|reader| {
+            // Its picks are separate, so that they keep no address from a concurrent request.
+            let mut plan = Plan::new(reader, &self.world, &Picks::default(), requester);
+            plan.is_dry_run = true;
+            decide(&mut plan)?;
+            plan.check_quotas()
+        })
+        .await
+    }
+
     /// Runs `decide` on the latest state and commits its plan atomically. `decide` may run several times; only its last
     /// plan is committed.
     pub async fn decide<T>(

@@ -2,6 +2,7 @@
 
 mod group;
 mod pool;
+mod port;
 mod routing;
 mod trunk;
 
@@ -10,8 +11,9 @@ use std::net::IpAddr;
 use node_spec::{Failure, failure};
 use store::{CommitError, DecideError, DecodeError, ReadError};
 
-pub use self::group::GroupError;
+pub use self::group::{DefaultGroupError, GroupError};
 pub use self::pool::PoolError;
+pub use self::port::{PortError, PortSecurityError};
 pub use self::routing::RoutingError;
 pub use self::trunk::TrunkError;
 use crate::kind::{NetResourceKind, Resource};
@@ -124,10 +126,27 @@ pub enum NetError {
     DefaultQosPolicyExists(String),
     /// An operation that is not allowed on a default group.
     #[error("{0}")]
-    DefaultGroup(String),
+    DefaultGroup(DefaultGroupError),
     /// Groups or address pairs on a port without port security.
     #[error("{0}")]
-    PortSecurity(String),
+    PortSecurity(PortSecurityError),
+    /// The port's device forbids the request.
+    #[error(transparent)]
+    Port(#[from] PortError),
+    /// A network that other projects use was to become private.
+    #[error(
+        "Unable to reconfigure sharing settings for network {0}. Multiple projects are using it. Delete their ports \
+         first."
+    )]
+    SharingNeeded(NetworkId),
+    /// A bulk request exceeds one transaction.
+    #[error("{requested} items were requested, but only {fit} fit into one request: split it.")]
+    BulkTooLarge {
+        /// The number of its items.
+        requested: usize,
+        /// The number of first items that fit: at least one.
+        fit: usize,
+    },
     /// A security group or address group error.
     #[error(transparent)]
     Group(#[from] GroupError),
@@ -264,6 +283,9 @@ impl From<NetError> for Failure {
             | NetError::DefaultQosPolicyExists(_)
             | NetError::DefaultGroup(_)
             | NetError::PortSecurity(_)
+            | NetError::Port(_)
+            | NetError::SharingNeeded(_)
+            | NetError::BulkTooLarge { .. }
             | NetError::Group(_)
             | NetError::Pool(_)
             | NetError::Routing(_)

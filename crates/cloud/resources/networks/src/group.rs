@@ -3,6 +3,7 @@
 use std::cell::RefCell;
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use ipnet::IpNet;
@@ -11,7 +12,7 @@ use world::ids::uuid::Uuid;
 use world::{Wall, World};
 
 use crate::address_group;
-use crate::error::NetError;
+use crate::error::{DefaultGroupError, NetError};
 use crate::keys::{self, GroupTerm};
 use crate::kind::NetResourceKind;
 use crate::name::{GroupId, ProjectId, RuleId};
@@ -27,9 +28,6 @@ pub use crate::record::group::{Remote, RuleDirection, SecurityGroup, SecurityRul
 pub const DEFAULT_NAME: &str = "default";
 /// Maximum rules per group, so that its record stays well below the store's size limit and nodes can handle it.
 pub const RULES_MAX: usize = 1000;
-/// Maximum number of referencing groups and RBAC policies when deleting a group. Their rules and the policies are
-/// deleted in the same transaction.
-const REFERRERS_MAX: usize = 30;
 
 /// Protocols that have a name.
 const PROTOCOLS: [(&str, u8); 22] = [
@@ -152,7 +150,7 @@ pub fn create(
 pub fn create_from(plan: &mut Plan<'_>, new: NewGroup) -> Result<SecurityGroup, NetError> {
     let NewGroup { name, description, project, is_stateless } = new;
     if name == DEFAULT_NAME {
-        return Err(NetError::DefaultGroup("Default security group already exists.".into()));
+        return Err(NetError::DefaultGroup(DefaultGroupError::Exists));
     }
     let project = plan.requester.owner_of_new(project)?;
     plan.default_group(&project)?;
@@ -182,12 +180,10 @@ pub fn update(
     let (mut group, revision) = plan::owned::<SecurityGroup>(plan.reader, plan.requester, &id)?;
     if let Some(name) = name.filter(|name| *name != group.standard.name) {
         if group.is_default {
-            return Err(NetError::DefaultGroup(
-                "Updating the name of the default security group is not allowed.".into(),
-            ));
+            return Err(NetError::DefaultGroup(DefaultGroupError::Rename));
         }
         if name == DEFAULT_NAME {
-            return Err(NetError::DefaultGroup("Default security group already exists.".into()));
+            return Err(NetError::DefaultGroup(DefaultGroupError::Exists));
         }
         group.standard.name = name;
     }
@@ -220,29 +216,15 @@ pub(crate) fn touch(plan: &mut Plan<'_>, id: GroupId) -> Result<(), NetError> {
 pub fn delete(plan: &mut Plan<'_>, id: GroupId) -> Result<(), NetError> {
     let (group, revision) = plan::owned::<SecurityGroup>(plan.reader, plan.requester, &id)?;
     if group.is_default && !plan.requester.admin {
-        return Err(NetError::DefaultGroup("Removal of the default security group is not allowed.".into()));
+        return Err(NetError::DefaultGroup(DefaultGroupError::Removal));
     }
     if let Some(port) = port::any_in_group(plan, id) {
         return Err(NetError::in_use(NetResourceKind::SecurityGroup, &id, format!("the port {port} is in it")));
     }
-    let term = GroupTerm::Remote(id).text();
-    let referrers = plan.reader.by::<SecurityGroup>(keys::GROUPS, &term);
-    let referrers = referrers.collect::<Result<Vec<_>, _>>()?;
+    for (referrer, revision) in find_referrers(plan.reader, id)? {
+        remove_references(plan, referrer, revision, id);
+    }
     let policies = policy::on(plan.reader, Object::SecurityGroup(id))?;
-    if referrers.len() + policies.len() > REFERRERS_MAX {
-        let (groups, policies) = (referrers.len(), policies.len());
-        let by =
-            format!("rules of {groups} groups and {policies} RBAC policies reference it; delete some of them first");
-        return Err(NetError::in_use(NetResourceKind::SecurityGroup, &id, by));
-    }
-    for (mut other, revision) in referrers.into_iter().filter(|(other, _)| other.id != id) {
-        let before = other.rules.len();
-        other.rules.retain(|rule| rule.remote != Remote::Group(id));
-        let gone = (before - other.rules.len()) as u64;
-        other.standard.touch(plan.now());
-        quota::release(&mut plan.txn, &other.standard.project, Resource::SecurityRule, gone);
-        plan.txn.replace(other.key(), revision, other.encode());
-    }
     policy::delete_with_object(plan, &policies);
     // A port that joins concurrently changes this counter, so the commit is retried.
     let uses = Resource::Port.use_key(&group.standard.project);
@@ -257,6 +239,47 @@ pub fn delete(plan: &mut Plan<'_>, id: GroupId) -> Result<(), NetError> {
         }
     }
     Ok(())
+}
+
+/// Deletes some referring rules and RBAC policies of a group that [`delete`] accepts, but cannot delete in one transaction.
+/// Returns true once it can. The revision number stays, so a conditional deletion still applies afterwards.
+pub fn delete_reference_batch(plan: &mut Plan<'_>, id: GroupId) -> Result<bool, NetError> {
+    if plan.fits(|plan| delete(plan, id))? {
+        return Ok(true);
+    }
+    let (group, revision) = plan::owned::<SecurityGroup>(plan.reader, plan.requester, &id)?;
+    // A port that joins concurrently changes this counter.
+    plan.require_unchanged(Resource::Port.use_key(&group.standard.project));
+    let referrers = find_referrers(plan.reader, id)?;
+    if referrers.is_empty() {
+        plan.txn.replace(group.key(), revision, group.encode());
+        policy::delete_batch(plan, Object::SecurityGroup(id))?;
+    }
+    for (referrer, revision) in referrers {
+        // The record, its revision, and its project's quota.
+        if !plan.has_capacity(3) || !plan.has_space(referrer.encode().len()) {
+            break;
+        }
+        remove_references(plan, referrer, revision, id);
+    }
+    Ok(false)
+}
+
+/// The other groups with a rule whose remote group is `id`.
+fn find_referrers(reader: &Reader<'_>, id: GroupId) -> Result<Vec<(SecurityGroup, Revision)>, NetError> {
+    let term = GroupTerm::Remote(id).text();
+    let mut referrers = reader.by::<SecurityGroup>(keys::GROUPS, &term).collect::<Result<Vec<_>, _>>()?;
+    referrers.retain(|(referrer, _)| referrer.id != id);
+    Ok(referrers)
+}
+
+fn remove_references(plan: &mut Plan<'_>, mut referrer: SecurityGroup, revision: Revision, remote: GroupId) {
+    let before = referrer.rules.len();
+    referrer.rules.retain(|rule| rule.remote != Remote::Group(remote));
+    let removed = (before - referrer.rules.len()) as u64;
+    referrer.standard.touch(plan.now());
+    quota::release(&mut plan.txn, &referrer.standard.project, Resource::SecurityRule, removed);
+    plan.txn.replace(referrer.key(), revision, referrer.encode());
 }
 
 /// Deletes the default group of the requester's project, unless that would lose a rule, a tag or a reference that a user
@@ -289,9 +312,10 @@ pub fn rule_like(
     reader: &Reader<'_>,
     requester: &Requester,
     new: NewRule,
-) -> Result<(SecurityGroup, SecurityRule), NetError> {
+) -> Result<(Arc<SecurityGroup>, SecurityRule), NetError> {
     let new = checked(new)?;
-    let (group, _) = plan::owned::<SecurityGroup>(reader, requester, &new.group)?;
+    // The replay of a bulk request looks up every rule of a group.
+    let (group, _) = plan::visible_cached::<SecurityGroup>(reader, requester, &new.group)?;
     let found = group.rules.iter().find(|rule| same(rule, &new)).cloned();
     let rule =
         found.ok_or_else(|| NetError::NotFound { kind: NetResourceKind::SecurityRule, id: new.group.to_string() })?;

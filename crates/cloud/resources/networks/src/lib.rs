@@ -72,7 +72,9 @@ pub mod usage;
 pub use address_group::AddressGroup;
 pub use bootstrap::{SHARED_NETWORK, free_ranges};
 pub use cloud::Networks;
-pub use error::{GroupError, NetError, PoolError, RoutingError, TrunkError};
+pub use error::{
+    DefaultGroupError, GroupError, NetError, PoolError, PortError, PortSecurityError, RoutingError, TrunkError,
+};
 pub use floating::FloatingIp;
 pub use group::{Remote, RuleDirection, SecurityGroup, SecurityRule};
 pub use index::indexes;

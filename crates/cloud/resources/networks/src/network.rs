@@ -15,6 +15,7 @@ use crate::pool;
 use crate::qos;
 use crate::quota::{self, Resource};
 use crate::record::port::Port;
+use crate::record::subnet::Subnet;
 use crate::segment;
 use crate::standard::Standard;
 
@@ -26,9 +27,6 @@ pub const MTU_DEFAULT: u16 = 1500;
 pub const MTU_MIN: u16 = 68;
 /// The largest MTU that node devices support.
 pub const MTU_MAX: u16 = 9000;
-
-/// Maximum subnets and policies that are deleted with their network.
-const PARTS_AT_ONCE_MAX: usize = 80;
 
 /// A network to create.
 #[derive(Clone, Debug)]
@@ -164,7 +162,7 @@ pub fn update(plan: &mut Plan<'_>, id: NetworkId, change: Change) -> Result<Netw
             return Err(NetError::Forbidden("only an administrator may share or unshare a network".into()));
         }
         if !shared && policy::needed_by(plan, &Policy::of_all(&network))?.is_some() {
-            return Err(NetError::in_use(NetResourceKind::Network, &id, "other projects have ports on it"));
+            return Err(NetError::SharingNeeded(id));
         }
         network.shared = shared;
     }
@@ -235,21 +233,10 @@ pub fn delete(plan: &mut Plan<'_>, id: NetworkId) -> Result<(), NetError> {
     if plan.reader.entry(&uses).is_some() {
         plan.txn.delete(uses);
     }
-    let subnets = plan.subnets(id)?;
     let policies = policy::on(plan.reader, Object::Network(id))?;
-    if subnets.len() + policies.len() > PARTS_AT_ONCE_MAX {
-        let (subnets, policies) = (subnets.len(), policies.len());
-        let by = format!(
-            "it has {subnets} subnets and {policies} RBAC policies; delete all but {PARTS_AT_ONCE_MAX} of them first"
-        );
-        return Err(NetError::in_use(NetResourceKind::Network, &id, by));
-    }
     policy::delete_with_object(plan, &policies);
-    for (subnet, _) in subnets {
-        // Its existence follows from the network's record, which is written whenever a subnet is created or deleted.
-        plan.txn.delete(subnet.key());
-        pool::release(&mut plan.txn, &subnet);
-        quota::release(&mut plan.txn, &subnet.standard.project, Resource::Subnet, 1);
+    for (subnet, _) in plan.subnets(id)? {
+        remove_subnet(plan, &subnet);
     }
     if let Some(provider) = &network.provider {
         plan.txn.delete(keys::physical(provider));
@@ -261,6 +248,33 @@ pub fn delete(plan: &mut Plan<'_>, id: NetworkId) -> Result<(), NetError> {
     segment::release(plan, id.as_uuid())?;
     plan.txn.remove(network.key(), revision);
     Ok(())
+}
+
+/// Deletes some subnets and policies of a network that [`delete`] accepts, but cannot delete in one transaction. Returns
+/// true once it can. The revision number stays, so a conditional deletion still applies afterwards.
+pub fn delete_part_batch(plan: &mut Plan<'_>, id: NetworkId) -> Result<bool, NetError> {
+    if plan.fits(|plan| delete(plan, id))? {
+        return Ok(true);
+    }
+    let (network, revision) = plan::owned::<Network>(plan.reader, plan.requester, &id)?;
+    plan.txn.replace(network.key(), revision, network.encode());
+    plan.txn.counter_is(keys::network_use(id), 0);
+    policy::delete_batch(plan, Object::Network(id))?;
+    for (subnet, _) in plan.subnets(id)? {
+        // The record, its pool's counter, and its project's quota.
+        if !plan.has_capacity(3) {
+            break;
+        }
+        remove_subnet(plan, &subnet);
+    }
+    Ok(false)
+}
+
+fn remove_subnet(plan: &mut Plan<'_>, subnet: &Subnet) {
+    // Its existence follows from the network's record, which is written whenever a subnet is created or deleted.
+    plan.txn.delete(subnet.key());
+    pool::release(&mut plan.txn, subnet);
+    quota::release(&mut plan.txn, &subnet.standard.project, Resource::Subnet, 1);
 }
 
 /// Writes the network's record when its subnets or policies change, so that two such changes conflict.

@@ -8,7 +8,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use store::port::LIMITS;
-use store::{DecodeError, Key, Reader, Record, Revision, Txn};
+use store::{CommitError, DecodeError, Key, Op, Reader, Record, Revision, Txn};
 use world::{Wall, World};
 
 use crate::error::NetError;
@@ -32,6 +32,8 @@ use crate::standard::{OwnedResource, Standard};
 
 /// Maximum preconditions and operations for one request. An idempotent request adds a few of its own.
 const BULK_OPERATIONS_MAX: usize = LIMITS.operations - 6;
+/// Maximum bytes of the records that one request writes. The rest is for keys and for an idempotency record.
+const BULK_BYTES_MAX: usize = LIMITS.bytes - 48 * 1024;
 /// Maximum tags per resource.
 const TAGS_MAX: usize = 50;
 /// Maximum characters per tag.
@@ -184,6 +186,8 @@ pub struct Plan<'a> {
     pub(crate) defaults: BTreeMap<ProjectId, GroupId>,
     /// The addresses that it does not choose, although no port has them.
     pub(crate) avoided: BTreeSet<IpAddr>,
+    /// Whether it only validates a request, so that its transaction may have any size.
+    pub(crate) is_dry_run: bool,
 }
 
 impl<'a> Plan<'a> {
@@ -197,6 +201,7 @@ impl<'a> Plan<'a> {
             picked: picks.begin(),
             defaults: BTreeMap::new(),
             avoided: BTreeSet::new(),
+            is_dry_run: false,
         }
     }
 
@@ -229,10 +234,8 @@ impl<'a> Plan<'a> {
         let mut created = Vec::with_capacity(all.len());
         for (position, new) in all.iter().enumerate() {
             let one = create(self, new).map_err(|error| error.of_item(position, all.len()))?;
-            if self.txn.operations() > BULK_OPERATIONS_MAX && !created.is_empty() {
-                let (requested, fit) = (all.len(), created.len());
-                let text = format!("{requested} items were requested, but only {fit} fit into one request: split it.");
-                return Err(NetError::Invalid(text));
+            if !self.is_dry_run && !created.is_empty() && self.is_oversized() {
+                return Err(NetError::BulkTooLarge { requested: all.len(), fit: created.len() });
             }
             created.push(one);
         }
@@ -242,6 +245,38 @@ impl<'a> Plan<'a> {
     /// Whether the transaction has capacity for this many more preconditions and operations.
     pub(crate) fn has_capacity(&self, more: usize) -> bool {
         self.txn.operations() + more <= BULK_OPERATIONS_MAX
+    }
+
+    /// Whether the transaction has capacity for a record of this many bytes.
+    pub(crate) fn has_space(&self, more: usize) -> bool {
+        let bytes = |op: &Op| if let Op::Put(_, value) = op { value.len() } else { 0 };
+        self.txn.ops.iter().map(bytes).sum::<usize>() + more <= BULK_BYTES_MAX
+    }
+
+    fn is_oversized(&self) -> bool {
+        !self.has_capacity(0) || !self.has_space(0)
+    }
+
+    /// Validates `change`, which must allocate nothing, and returns whether it fits the transaction. The transaction
+    /// stays as it is.
+    pub fn fits<T>(&mut self, change: impl FnOnce(&mut Plan<'a>) -> Result<T, NetError>) -> Result<bool, NetError> {
+        let before = self.txn.clone();
+        let fits = change(self).map(|_| !self.is_oversized());
+        self.txn = before;
+        fits
+    }
+
+    /// Rejects the transaction if it exceeds a quota, as its commit would.
+    pub(crate) fn check_quotas(&self) -> Result<(), NetError> {
+        for op in &self.txn.ops {
+            let Op::Add { key, delta, limit: Some(limit) } = op else { continue };
+            let current = self.reader.counter(key);
+            if *delta > 0 && current.saturating_add_signed(*delta) > *limit {
+                let error = CommitError::OverLimit { key: key.clone(), current, delta: *delta, limit: *limit };
+                return Err(NetError::of_commit(error));
+            }
+        }
+        Ok(())
     }
 
     /// Merges a transaction that was planned on the same state.

@@ -248,6 +248,18 @@ pub(crate) fn delete_with_object(plan: &mut Plan<'_>, policies: &[Policy]) {
     policies.iter().for_each(|policy| remove(plan, policy));
 }
 
+/// Removes as many policies of `object` as fit the transaction. The caller writes the object's record.
+pub(crate) fn delete_batch(plan: &mut Plan<'_>, object: Object) -> Result<(), NetError> {
+    for policy in on(plan.reader, object)? {
+        // The record, and its project's quota.
+        if !plan.has_capacity(2) {
+            break;
+        }
+        remove(plan, &policy);
+    }
+    Ok(())
+}
+
 fn remove(plan: &mut Plan<'_>, policy: &Policy) {
     plan.txn.delete(policy.key());
     quota::release(&mut plan.txn, &policy.project, Resource::RbacPolicy, 1);

@@ -9,6 +9,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use ipnet::IpNet;
+use proto::release::Format;
 use store::Record;
 
 use crate::address;
@@ -27,7 +28,7 @@ pub(crate) use allocation::{allocate, check_affinity, release};
 
 /// Maximum prefixes per pool.
 const PREFIXES_MAX: usize = 200;
-/// Maximum networks that are checked, and required unchanged, when a pool changes its address scope.
+/// Maximum networks that are required unchanged when a pool changes its address scope before format 4.
 const NETWORKS_MAX: usize = 60;
 
 /// The prefix lengths of allocated subnets, where specified.
@@ -308,10 +309,13 @@ fn enter_scope(plan: &mut Plan<'_>, pool: &SubnetPool, id: AddressScopeId, more:
 fn check_networks(plan: &mut Plan<'_>, pool: &SubnetPool) -> Result<(), NetError> {
     let subnets = allocation::subnets(plan.reader, pool.id)?;
     let networks: BTreeSet<_> = subnets.iter().map(|subnet| subnet.network).collect();
-    if networks.len() > NETWORKS_MAX {
+    // A concurrent subnet that relies on the pool's scope updates its counter, except in earlier releases.
+    let is_counted = store_format::mark::has_format(plan.reader, Format::V4);
+    if !is_counted && networks.len() > NETWORKS_MAX {
         let text = format!("{} networks have subnets from it, and the limit is", networks.len());
         return Err(NetError::Invalid(format!(
-            "The address scope of the subnet pool cannot be changed: {text} {NETWORKS_MAX}."
+            "The address scope of the subnet pool cannot be changed: {text} {NETWORKS_MAX} until `mainstay upgrade \
+             finish`."
         )));
     }
     for id in networks {
@@ -320,8 +324,10 @@ fn check_networks(plan: &mut Plan<'_>, pool: &SubnetPool) -> Result<(), NetError
         if others.iter().any(|(other, _)| other.ip_version() == pool.ip_version() && is_other(other)) {
             return Err(PoolError::ScopeAffinity.into());
         }
-        // The network's record is written whenever a subnet is created or deleted.
-        plan.require_unchanged(Network::key_of(&id));
+        if !is_counted {
+            // The network's record is written whenever a subnet is created or deleted.
+            plan.require_unchanged(Network::key_of(&id));
+        }
     }
     plan.require_unchanged(keys::pool_use(pool.id));
     Ok(())

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use ipnet::IpNet;
 use store::{Key, Record, Revision};
 
-use crate::error::{GroupError, NetError, TrunkError};
+use crate::error::{GroupError, NetError, PortError, PortSecurityError, TrunkError};
 use crate::floating;
 use crate::group::SecurityGroup;
 use crate::keys::{self, PortTerm};
@@ -293,7 +293,7 @@ fn check_groups(
     let mut seen = BTreeSet::new();
     groups.retain(|group| seen.insert(*group));
     if !port_security && !groups.is_empty() {
-        return Err(NetError::PortSecurity("Port security must be enabled for a port with security groups.".into()));
+        return Err(NetError::PortSecurity(PortSecurityError::Groups));
     }
     if groups.len() > GROUPS_MAX {
         return Err(NetError::Invalid(format!("A port has at most {GROUPS_MAX} security groups.")));
@@ -336,9 +336,7 @@ pub(crate) fn check_statefulness(groups: &[Arc<SecurityGroup>]) -> Result<(), Ne
 
 fn check_secured(port_security: bool, pairs: &[AllowedPair]) -> Result<(), NetError> {
     if !port_security && !pairs.is_empty() {
-        return Err(NetError::PortSecurity(
-            "Port security must be enabled in order to have allowed address pairs.".into(),
-        ));
+        return Err(NetError::PortSecurity(PortSecurityError::AllowedPairs));
     }
     Ok(())
 }
@@ -434,7 +432,10 @@ fn permit_change(plan: &Plan<'_>, network: &Network, port: &Port, change: &Chang
         || owner.is_some_and(|owner| *owner != port.device_owner());
     match &port.holder {
         Holder::Free { .. } => Ok(()),
-        Holder::Server { server, .. } if other_device || change.mac.is_some_and(|mac| mac != port.mac) => {
+        Holder::Server { server, .. } if change.mac.is_some_and(|mac| mac != port.mac) => {
+            Err(PortError::Bound(port.id, *server).into())
+        }
+        Holder::Server { server, .. } if other_device => {
             Err(NetError::in_use(NetResourceKind::Port, &port.id, format!("it is attached to the server {server}")))
         }
         Holder::Router(router) if other_device || change.mac.is_some_and(|mac| mac != port.mac) => {
@@ -527,6 +528,7 @@ pub(crate) fn change_addresses(
 pub fn delete(plan: &mut Plan<'_>, id: PortId) -> Result<(), NetError> {
     let (port, revision) = plan::owned::<Port>(plan.reader, plan.requester, &id)?;
     trunk::refuse_parent(&port)?;
+    let refuse = |fix: String| Err(PortError::OfService { port: id, device_owner: port.device_owner(), fix }.into());
     match &port.holder {
         Holder::Free { .. } => {}
         Holder::Subport(subport) => return Err(TrunkError::IsSubport(id, subport.trunk).into()),
@@ -537,18 +539,11 @@ pub fn delete(plan: &mut Plan<'_>, id: PortId) -> Result<(), NetError> {
                 format!("it is attached to the server {server}; detach it first"),
             ));
         }
-        Holder::Router(router) => {
-            let by = format!("it is an interface of the router {router}; remove the interface there");
-            return Err(NetError::in_use(NetResourceKind::Port, &id, by));
-        }
+        Holder::Router(router) => return refuse(format!("Remove the interface from the router {router} instead")),
         Holder::Gateway(router) => {
-            let by = format!("it is the gateway of the router {router}; clear external_gateway_info there");
-            return Err(NetError::in_use(NetResourceKind::Port, &id, by));
+            return refuse(format!("Clear external_gateway_info of the router {router} instead"));
         }
-        Holder::Floating(ip) => {
-            let by = format!("it holds the address of the floating IP {ip}; delete the floating IP instead");
-            return Err(NetError::in_use(NetResourceKind::Port, &id, by));
-        }
+        Holder::Floating(ip) => return refuse(format!("Delete the floating IP {ip} instead")),
         Holder::Balancer { .. } => {
             let by = format!("its device is a load balancer{}", port.release_hint());
             return Err(NetError::in_use(NetResourceKind::Port, &id, by));

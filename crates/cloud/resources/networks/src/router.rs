@@ -11,7 +11,7 @@ use std::net::IpAddr;
 use store::{Record, Revision};
 
 use crate::address;
-use crate::error::{NetError, RoutingError};
+use crate::error::{NetError, PortError, RoutingError};
 use crate::floating::{self, FloatingTerm};
 use crate::keys::{self, PortTerm};
 use crate::kind::NetResourceKind;
@@ -178,11 +178,7 @@ fn add_by_subnet(plan: &mut Plan<'_>, router: &Router, id: SubnetId) -> Result<(
 fn add_by_port(plan: &mut Plan<'_>, router: &Router, id: PortId) -> Result<(Port, SubnetId), NetError> {
     let (mut port, revision) = plan::owned::<Port>(plan.reader, plan.requester, &id)?;
     if !port.device_id().is_empty() {
-        return Err(NetError::in_use(
-            NetResourceKind::Port,
-            &id,
-            format!("it is attached to the device {}", port.device_id()),
-        ));
+        return Err(PortError::Attached { port: id, network: port.network, device: port.device_id() }.into());
     }
     crate::trunk::refuse_parent(&port)?;
     if port.qos_policy.is_some() {

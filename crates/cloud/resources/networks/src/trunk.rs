@@ -5,6 +5,10 @@
 //!
 //! Every change of a trunk's subports writes their records and the parent's. That serialises it with other such changes
 //! and with the deletion of any of these ports, and makes nodes receive the parent's new description.
+//!
+//! The functions here plan a request of any size. One that exceeds a transaction is committed in [`batch`]es.
+
+pub mod batch;
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
@@ -13,7 +17,7 @@ use std::sync::Arc;
 use node_spec::GuestId;
 use store::{DecodeError, Reader, Record, Revision};
 
-use crate::error::{NetError, TrunkError};
+use crate::error::{NetError, PortError, TrunkError};
 use crate::keys::{self, PortTerm};
 use crate::kind::{NetResourceKind, Resource};
 use crate::name::{PortId, ProjectId, TrunkId};
@@ -30,8 +34,6 @@ pub use crate::record::trunk::Trunk;
 pub const VLANS: RangeInclusive<u16> = 1..=node_spec::trunk::VLAN_MAX;
 /// Maximum subports per trunk. The command that creates a guest describes all of them.
 pub const SUBPORTS_MAX: usize = 500;
-/// Maximum subports that one transaction adds or removes. Each takes two operations.
-pub const SUBPORTS_AT_ONCE_MAX: usize = 40;
 
 /// Whether a server's boot may still be undone, which deletes the ports that were created for it.
 pub type IsBuilding = fn(&Reader<'_>, GuestId) -> Result<bool, DecodeError>;
@@ -176,49 +178,32 @@ pub fn remove_subports(plan: &mut Plan<'_>, id: TrunkId, ports: &[PortId]) -> Re
     if ports.is_empty() {
         return Ok(trunk);
     }
-    check_count(ports.len())?;
     let mut seen = BTreeSet::new();
     for port in ports {
         let is_member = |port: &Port| port.subport().is_some_and(|subport| subport.trunk == id);
         let found = plan.reader.get::<Port>(port)?.filter(|(port, _)| is_member(port) && seen.insert(port.id));
         let (port, revision) = found.ok_or(TrunkError::NoSubport(*port, id))?;
-        detach(plan, port, revision);
+        detach(plan, port, revision, "");
     }
     let (parent, parent_revision) = read_parent(plan, &trunk)?;
     write_port(plan, parent, parent_revision);
     Ok(write_trunk(plan, trunk, revision))
 }
 
-/// Removes a batch of subports before the trunk's deletion. Returns true once the rest fit in the deleting transaction;
-/// call again until then. The trunk's revision number stays, so a conditional deletion still applies afterwards.
-pub fn remove_subport_batch(plan: &mut Plan<'_>, id: TrunkId) -> Result<bool, NetError> {
-    let (trunk, revision) = enabled(plan, id)?;
-    let subports = subports_of(plan.reader, trunk.parent)?;
-    if subports.len() <= SUBPORTS_AT_ONCE_MAX {
-        return Ok(true);
-    }
-    plan.txn.unchanged(trunk.key(), revision);
-    for (port, revision) in subports.into_iter().take(SUBPORTS_AT_ONCE_MAX) {
-        detach(plan, Port::clone(&port), revision);
-    }
-    let (parent, revision) = read_parent(plan, &trunk)?;
-    write_port(plan, parent, revision);
-    Ok(false)
-}
-
 /// Deletes a trunk. Its ports remain, and a server keeps the parent as an ordinary NIC.
 pub fn delete(plan: &mut Plan<'_>, id: TrunkId) -> Result<(), NetError> {
     let (trunk, revision) = enabled(plan, id)?;
-    let subports = subports_of(plan.reader, trunk.parent)?;
-    if subports.len() > SUBPORTS_AT_ONCE_MAX {
-        return Err(NetError::Busy(format!("subports were added to the trunk {id} during its deletion; try again")));
-    }
+    remove(plan, &trunk, revision)
+}
+
+/// [`delete`] for an accepted request, which applies even if the trunk was disabled since.
+pub fn remove(plan: &mut Plan<'_>, trunk: &Trunk, revision: Revision) -> Result<(), NetError> {
     plan.txn.remove(trunk.key(), revision);
     quota::release(&mut plan.txn, &trunk.standard.project, Resource::Trunk, 1);
-    for (port, revision) in subports {
-        detach(plan, Port::clone(&port), revision);
+    for (port, revision) in subports_of(plan.reader, trunk.parent)? {
+        detach(plan, Port::clone(&port), revision, "");
     }
-    let (parent, revision) = read_parent(plan, &trunk)?;
+    let (parent, revision) = read_parent(plan, trunk)?;
     write_port(plan, Port { trunk: None, ..parent }, revision);
     Ok(())
 }
@@ -231,13 +216,6 @@ fn enabled(plan: &Plan<'_>, id: TrunkId) -> Result<(Trunk, Revision), NetError> 
 
 fn read_parent(plan: &Plan<'_>, trunk: &Trunk) -> Result<(Port, Revision), NetError> {
     plan.reader.get::<Port>(&trunk.parent)?.ok_or_else(|| NetError::missing(NetResourceKind::Port, &trunk.parent))
-}
-
-fn check_count(count: usize) -> Result<(), NetError> {
-    if count <= SUBPORTS_AT_ONCE_MAX {
-        return Ok(());
-    }
-    Err(NetError::Invalid(format!("A request has at most {SUBPORTS_AT_ONCE_MAX} sub_ports, not {count}: split it.")))
 }
 
 /// Rejects a port that is in a trunk already, or that cannot be in one.
@@ -263,7 +241,6 @@ fn mtu_of(reader: &Reader<'_>, port: &Port) -> Result<u16, NetError> {
 
 /// Makes ports subports. The caller writes the parent's record.
 fn attach(plan: &mut Plan<'_>, trunk: &Trunk, parent: &Port, new: &[NewSubport]) -> Result<(), NetError> {
-    check_count(new.len())?;
     let existing = subports_of(plan.reader, parent.id)?;
     if existing.len() + new.len() > SUBPORTS_MAX {
         return Err(NetError::Invalid(format!("A trunk has at most {SUBPORTS_MAX} subports: use a further trunk.")));
@@ -284,13 +261,13 @@ fn attach(plan: &mut Plan<'_>, trunk: &Trunk, parent: &Port, new: &[NewSubport])
         check_unused(&port)?;
         let (device, mtu) = (port.device_id(), mtu_of(plan.reader, &port)?);
         if !device.is_empty() {
-            return Err(NetError::in_use(NetResourceKind::Port, &id, format!("it is attached to the device {device}")));
+            return Err(PortError::Attached { port: id, network: port.network, device }.into());
         }
         if mtu > parent_mtu {
-            return Err(TrunkError::Mtu { port: id, mtu, parent_mtu }.into());
+            return Err(TrunkError::Mtu { port: id, mtu, parent_mtu, trunk: trunk.id }.into());
         }
         if !vlans.insert(vlan) {
-            return Err(TrunkError::DuplicateVlan(vlan).into());
+            return Err(TrunkError::DuplicateVlan(vlan, trunk.id).into());
         }
         port.holder = Holder::Subport(Subport { trunk: trunk.id, parent: parent.id, vlan });
         write_port(plan, port, revision);
@@ -298,8 +275,8 @@ fn attach(plan: &mut Plan<'_>, trunk: &Trunk, parent: &Port, new: &[NewSubport])
     Ok(())
 }
 
-fn detach(plan: &mut Plan<'_>, port: Port, revision: Revision) {
-    let holder = Holder::Free { device_id: String::new(), device_owner: String::new() };
+fn detach(plan: &mut Plan<'_>, port: Port, revision: Revision, device_owner: &str) {
+    let holder = Holder::Free { device_id: String::new(), device_owner: device_owner.to_owned() };
     write_port(plan, Port { holder, ..port }, revision);
 }
 

@@ -76,6 +76,7 @@ pub mod server;
 pub mod step;
 pub mod summary;
 mod ticket;
+pub mod trunk_changes;
 pub mod trunks;
 pub mod uplinks;
 mod user_data;

@@ -23,5 +23,6 @@ pub fn all(context: &Context) -> Vec<Workflow> {
         .chain(volume::workflows(context))
         .chain(volumes::workflow::all(&context.volumes()))
         .chain(port::workflows(context))
+        .chain(crate::trunk_changes::workflows())
         .collect()
 }

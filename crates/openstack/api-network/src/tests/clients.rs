@@ -212,19 +212,6 @@ async fn documented_filters_are_obeyed_or_refused_by_name() {
 }
 
 #[tokio::test]
-async fn bulk_of_many_ports_says_how_many_fit() {
-    let site = site().await;
-    let network = site.network().await;
-    site.subnet(&network, "10.1.0.0/24").await;
-    let ports = |count: usize| json!({ "ports": vec![json!({ "network_id": network }); count] });
-    let (status, answer) = site.call(ME, "POST ports", ports(50)).await;
-    let text = answer["NeutronError"]["message"].as_str().unwrap();
-    let fit = text.split_whitespace().filter_map(|word| word.parse().ok()).nth(1);
-    assert_eq!(status, 400, "{text}");
-    assert_eq!(site.ok(ME, "POST ports", ports(fit.unwrap())).await["ports"].as_array().unwrap().len(), fit.unwrap());
-}
-
-#[tokio::test]
 async fn subnets_serve_ports_of_their_service_types() {
     let site = site().await;
     let network = site.network().await;

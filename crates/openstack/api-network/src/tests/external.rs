@@ -160,7 +160,7 @@ async fn router_gateway_is_set_changed_and_cleared() {
     let shown = [&port["device_owner"], &port["project_id"], &port["status"], &port["fixed_ips"]];
     assert_eq!(shown, [&json!("network:router_gateway"), &json!(""), &json!("ACTIVE"), &info["external_fixed_ips"]]);
     let port = format!("ports/{}", port["id"].as_str().unwrap());
-    assert_eq!(site.refused(ADMIN, &format!("DELETE {port}"), Value::Null).await, "409 PortInUse");
+    assert_eq!(site.refused(ADMIN, &format!("DELETE {port}"), Value::Null).await, "409 ServicePortInUse");
     assert_eq!(site.refused(ADMIN, &format!("DELETE networks/{one}"), Value::Null).await, "409 NetworkInUse");
     let inside = json!({ "network": { "router:external": false } });
     assert_eq!(site.refused(ADMIN, &format!("PUT networks/{one}"), inside).await, "409 ExternalNetworkInUse");

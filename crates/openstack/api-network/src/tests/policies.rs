@@ -194,8 +194,8 @@ async fn invalid_policies_are_rejected_by_name() {
         (ME, with("object_type", "router"), 400, "router"),
         (ME, with("object_id", "n"), 400, "object_id"),
         (ME, with("target_tenant", ""), 400, "target_tenant"),
-        (ME, with("object_id", &ids_like(&site.world)), 404, "network"),
-        (OTHER, with("target_tenant", "p3"), 404, "network"),
+        (ME, with("object_id", &ids_like(&site.world)), 404, "NetworkNotFound"),
+        (OTHER, with("target_tenant", "p3"), 404, "NetworkNotFound"),
         (READER, with("target_tenant", "p3"), 403, ""),
     ] {
         let (got, answer) = site.call(requester, "POST rbac-policies", body.clone()).await;

@@ -149,14 +149,13 @@ async fn trunk_errors_match_neutron() {
 }
 
 #[tokio::test]
-async fn trunk_that_exceeds_a_transaction_is_deleted() {
+async fn large_trunk_is_deleted_before_format_4() {
     let site = site().await;
     let network = site.network().await;
     let ([parent], ports) = (site.free_ports(&network).await, site.free_ports::<81>(&network).await);
     let all: Vec<Value> = ports.iter().zip(1..).map(|(port, id)| vlan(port, id)).collect();
     let path = site.trunk(&parent, json!(all[..40])).await;
     let add = format!("PUT {path}/add_subports");
-    assert_eq!(site.refused(ME, &add, json!({ "sub_ports": all[40..] })).await, "400 InvalidInput");
     for part in all[40..].chunks(40) {
         site.ok(ME, &add, json!({ "sub_ports": part })).await;
     }

@@ -30,3 +30,17 @@ pub enum GroupError {
         addresses: String,
     },
 }
+
+/// A request that a project's default group does not allow.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum DefaultGroupError {
+    /// Another group was to get its name.
+    #[error("Default security group already exists. Choose another name.")]
+    Exists,
+    /// It was to be renamed.
+    #[error("Updating default security group not allowed. Its name is fixed.")]
+    Rename,
+    /// A member was to delete it.
+    #[error("Insufficient rights for removing default security group. Ask an administrator.")]
+    Removal,
+}

@@ -3,6 +3,7 @@
 //! They are stored in the floating IP's record. Like an association, each one that is created or changed also writes
 //! its port's record and updates the router's counter. They are deleted with their port or its address.
 
+use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr};
 
 use store::{Reader, Record, Revision};
@@ -17,16 +18,15 @@ use crate::plan::{self, Plan};
 pub use crate::record::floating::PortForwarding;
 pub use node_spec::forwarding::{PortMapping, PortRange, Transport};
 
-/// Maximum port forwardings of a floating IP.
-pub const PER_FLOATING_IP_MAX: usize = 100;
-/// Maximum port forwardings of a router. Each is a rule on its gateway node.
+/// Maximum port forwardings of a router, and thus of a floating IP. Each is a rule on its gateway node.
 pub const PER_ROUTER_MAX: usize = 1024;
 /// Maximum ports of a router in ranges that map to different ranges.
 pub const SHIFTED_PORTS_MAX: usize = 4096;
 /// Maximum floating IPs that forward to one port. The commit that deletes the port writes each of them.
 pub const FLOATING_IPS_PER_PORT_MAX: usize = 4;
-/// Maximum bytes of the descriptions of a floating IP's port forwardings, so that such a commit fits the store.
-pub const DESCRIPTIONS_BYTES_MAX: usize = 16 * 1024;
+/// Maximum bytes of the floating IPs that forward to one port, so that such a commit fits the store together with a
+/// server's record. A forwarding has about 125 bytes and its description.
+pub const BYTES_PER_PORT_MAX: usize = 224 * 1024;
 
 /// A port forwarding to create.
 #[derive(Clone, Debug)]
@@ -88,6 +88,7 @@ pub fn create(plan: &mut Plan<'_>, floating_ip: FloatingIpId, new: NewForwarding
     let (id, before) = (ForwardingId::random(plan.world), ip.router());
     let created = admit(plan, &ip, id, new)?;
     ip.forwardings.push(created.clone());
+    check_size(plan.reader, &ip)?;
     write(plan, ip, revision, before);
     Ok(created)
 }
@@ -112,6 +113,7 @@ pub fn update(
     let description = change.description.unwrap_or(old.description);
     let changed = admit(plan, &ip, id, NewForwarding { target: TargetRequest { port, fixed }, ports, description })?;
     ip.forwardings.insert(index, changed.clone());
+    check_size(plan.reader, &ip)?;
     write(plan, ip, revision, before);
     Ok(changed)
 }
@@ -158,12 +160,6 @@ fn admit(
         return Err(bad(format!(
             "The external ports {external} cannot map to {internal}. Specify one internal port, or a range of the \
              same length."
-        )));
-    }
-    if ip.forwardings.iter().map(|it| it.description.len()).sum::<usize>() + description.len() > DESCRIPTIONS_BYTES_MAX
-    {
-        return Err(NetError::RecordLimit(format!(
-            "The descriptions of a floating IP's port forwardings exceed {DESCRIPTIONS_BYTES_MAX} bytes. Shorten them."
         )));
     }
     let (port, subnet, fixed) = find_address(plan, &target)?;
@@ -230,10 +226,8 @@ fn check_limits(plan: &mut Plan<'_>, ip: &FloatingIp, router: RouterId, new: Por
     let others = except(plan.reader, FloatingTerm::Router(router), ip)?;
     let all = others.iter().chain([ip]).flat_map(|ip| &ip.forwardings).map(|it| it.ports).chain([new]);
     let shifted: usize = all.clone().filter(PortMapping::is_shifted).map(|it| usize::from(it.external.count())).sum();
-    let text = if ip.forwardings.len() >= PER_FLOATING_IP_MAX {
-        format!("A floating IP has at most {PER_FLOATING_IP_MAX} port forwardings. Use port ranges.")
-    } else if all.count() > PER_ROUTER_MAX {
-        format!("A router has at most {PER_ROUTER_MAX} port forwardings. Use port ranges.")
+    let text = if all.count() > PER_ROUTER_MAX {
+        format!("A router has at most {PER_ROUTER_MAX} port forwardings. Use port ranges, or another router.")
     } else if shifted > SHIFTED_PORTS_MAX {
         format!(
             "A router maps at most {SHIFTED_PORTS_MAX} ports between different ranges. Use the same range on both sides."
@@ -242,4 +236,25 @@ fn check_limits(plan: &mut Plan<'_>, ip: &FloatingIp, router: RouterId, new: Por
         return Ok(());
     };
     Err(NetError::RecordLimit(text))
+}
+
+/// Checks that each port that `ip` forwards to can still be deleted. Concurrent requests on different routers can exceed
+/// the limit by one forwarding each, for which the store has space.
+fn check_size(reader: &Reader<'_>, ip: &FloatingIp) -> Result<(), NetError> {
+    let own_key = ip.key();
+    let own_bytes = ip.encode().len();
+    let ports: BTreeSet<PortId> = ip.forwardings.iter().map(|forwarding| forwarding.target.port).collect();
+    for port in ports {
+        let term = FloatingTerm::Port(port).text();
+        let others = reader.keys_by(keys::FLOATING, &term).filter(|key| **key != own_key);
+        let other_bytes: usize = others.filter_map(|key| Some(reader.entry(key)?.record()?.len())).sum();
+        if own_bytes + other_bytes > BYTES_PER_PORT_MAX {
+            return Err(NetError::RecordLimit(format!(
+                "The port forwardings of the floating IPs that forward to the port {port} exceed {} KiB. Shorten their \
+                 descriptions, or use port ranges.",
+                BYTES_PER_PORT_MAX / 1024
+            )));
+        }
+    }
+    Ok(())
 }

@@ -157,5 +157,7 @@ fn scope(plan: &mut Plan<'_>, pool: Option<SubnetPoolId>) -> Result<Option<Addre
     let Some(id) = pool else { return Ok(None) };
     let Some((pool, revision)) = plan.reader.get::<SubnetPool>(&id)? else { return Ok(None) };
     plan.txn.unchanged(pool.key(), revision);
+    // A concurrent change of the scope must notice the new subnet.
+    plan.txn.add(keys::pool_use(id), 0, None);
     Ok(pool.scope)
 }

@@ -65,3 +65,61 @@ async fn forwardings_are_described_and_end_with_their_server() {
     assert_eq!(described().await, []);
     assert_eq!(cell.cloud.read(|reader| Ok(reader.counter(&keys::floating_use(router)))).await, Ok(0));
 }
+
+impl Cell {
+    /// A new floating IP that forwards the `ports` of `target`. All but the first are stored directly, which is faster.
+    async fn forward_all(&self, external: NetworkId, target: PortId, ports: std::ops::Range<u32>) -> FloatingIpId {
+        let me = requester("p1");
+        let id = self.cloud.decide(&me, |plan| floating::create(plan, NewFloatingIp::of(external))).await.unwrap().id;
+        let first =
+            self.cloud.decide(&me, |plan| forwarding::create(plan, id, tcp(target, ports.start))).await.unwrap();
+        let copy = |number| forwarding::PortForwarding {
+            id: ForwardingId::random(&self.world),
+            ports: tcp(target, number).ports,
+            description: "d".repeat(100),
+            ..first.clone()
+        };
+        let filled = self.cloud.decide(&me, |plan| {
+            let (mut ip, revision) = plan.reader.get::<FloatingIp>(&id)?.unwrap();
+            ip.forwardings.extend(ports.clone().skip(1).map(copy));
+            plan.txn.replace(ip.key(), revision, ip.encode());
+            Ok(())
+        });
+        filled.await.unwrap();
+        id
+    }
+}
+
+#[tokio::test]
+async fn one_address_has_all_forwardings_of_its_router() {
+    let cell = cell().await;
+    let me = requester("p1");
+    let external = cell.external().await;
+    let (router, network, subnet) = cell.routed_network(&me, external).await;
+    let port = cell.port(&me, network).await.unwrap().id;
+    let ip = cell.forward_all(external, port, 1..1024).await;
+    cell.cloud.decide(&me, |plan| forwarding::create(plan, ip, tcp(port, 1024))).await.unwrap();
+    let refused = cell.cloud.decide(&me, |plan| forwarding::create(plan, ip, tcp(port, 1025))).await;
+    assert!(refused.unwrap_err().to_string().contains("A router has at most 1024"));
+
+    cell.cloud.decide(&me, |plan| port::delete(plan, port)).await.unwrap();
+    cell.cloud.decide(&me, |plan| floating::delete(plan, ip)).await.unwrap();
+    cell.cloud.decide(&me, |plan| router::remove_interface(plan, router, None, Some(subnet))).await.unwrap();
+    cell.cloud.decide(&me, |plan| router::delete(plan, router)).await.unwrap();
+}
+
+#[tokio::test]
+async fn forwardings_to_a_port_fit_its_deletion() {
+    let cell = cell().await;
+    let me = requester("p1");
+    let external = cell.external().await;
+    let (_, network, _) = cell.routed_network(&me, external).await;
+    let shared = cell.port(&me, network).await.unwrap().id;
+    let other = cell.port(&me, network).await.unwrap().id;
+    cell.forward_all(external, shared, 1..500).await;
+    let ip = cell.forward_all(external, shared, 500..1000).await;
+    // The forwarding to another port enlarges a record that the deletion of `shared` writes.
+    let large = NewForwarding { description: "d".repeat(60_000), ..tcp(other, 1000) };
+    let refused = cell.cloud.decide(&me, |plan| forwarding::create(plan, ip, large.clone())).await;
+    assert!(refused.unwrap_err().to_string().contains(&format!("{shared} exceed 224 KiB")));
+}

@@ -107,3 +107,28 @@ fn pools_and_scopes_are_read_back_as_they_were() {
     };
     assert_eq!(SubnetPool::decode(&pool.encode()).unwrap(), pool);
 }
+
+#[tokio::test]
+async fn pool_with_many_networks_changes_its_scope() {
+    let cell = cell().await;
+    let me = requester("p1");
+    let now = cell.world.wall();
+    cell.cloud.decide(&me, |plan| Ok(store_format::mark::raise(plan.reader, &mut plan.txn, now)?)).await.unwrap();
+    let scope = cell.cloud.decide(&me, |plan| scope::create(plan, NewScope::default())).await.unwrap().id;
+    let other = NewPool { scope: Some(scope), ..new_pool(&["10.1.0.0/16"]) };
+    let other = cell.cloud.decide(&me, |plan| pool::create(plan, other.clone())).await.unwrap().id;
+    let pool = cell.cloud.decide(&me, |plan| pool::create(plan, new_pool(&["10.0.0.0/16"]))).await.unwrap().id;
+    let mut networks = Vec::new();
+    for _ in 0..99 {
+        let network = cell.network(&me, "n").await.id;
+        cell.cloud.decide(&me, |plan| subnet::create(plan, from(pool, network))).await.unwrap();
+        networks.push(network);
+    }
+    let change = |scope| pool::Change { scope: Some(scope), ..pool::Change::default() };
+    cell.cloud.decide(&me, |plan| pool::update(plan, pool, change(Some(scope)))).await.unwrap();
+
+    // A subnet of the other pool relies on the common scope.
+    let leaving = cell.planned(&me, |plan| pool::update(plan, pool, change(None))).await;
+    cell.cloud.decide(&me, |plan| subnet::create(plan, from(other, networks[0]))).await.unwrap();
+    assert!(matches!(cell.cloud.view().store().commit(leaving).await, Err(CommitError::Conflict { .. })));
+}

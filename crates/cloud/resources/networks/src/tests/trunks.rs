@@ -8,7 +8,7 @@ use super::*;
 use crate::floating::{NewFloatingIp, TargetRequest};
 use crate::node::{Describer, NodeList};
 use crate::reach::{self, End, Obstacle, Reach, Traffic};
-use crate::trunk::{NewSubport, NewTrunk, SUBPORTS_AT_ONCE_MAX};
+use crate::trunk::{NewSubport, NewTrunk};
 
 fn create(plan: &mut Plan<'_>, parent: PortId, subports: &[NewSubport]) -> Result<Trunk, NetError> {
     trunk::create(plan, NewTrunk::on(parent, subports.to_vec()), |_, _| Ok(false))
@@ -184,7 +184,7 @@ async fn port_that_became_a_parent_survives_its_deletion() {
 async fn migration_of_a_large_trunk_writes_only_the_parent() {
     let it = Fixture::new().await;
     let mut new = Vec::new();
-    for vlan in (1..).take(SUBPORTS_AT_ONCE_MAX) {
+    for vlan in 1..=40 {
         new.push(NewSubport { port: it.cell.port(&it.me, it.subport.network).await.unwrap().id, vlan });
     }
     it.cell.cloud.decide(&it.me, |plan| trunk::add_subports(plan, it.trunk, &new)).await.unwrap();
@@ -192,5 +192,5 @@ async fn migration_of_a_large_trunk_writes_only_the_parent() {
     let txn = it.cell.cloud.read(|reader| bind_ports(reader, it.server, (Some("n2"), "nova"), limits)).await.unwrap();
     assert_eq!(txn.ops.len(), 1);
     // Ports are loaded in the order of their random ids, so some precede their parent.
-    assert_eq!(it.cell.tracker().await.all_on("n1").ports.len(), 1 + SUBPORTS_AT_ONCE_MAX);
+    assert_eq!(it.cell.tracker().await.all_on("n1").ports.len(), 1 + new.len());
 }
