@@ -17,6 +17,7 @@ pub mod requests;
 mod storage;
 pub(crate) mod trunking;
 mod unknown_guests;
+pub(crate) mod uplinks;
 mod views;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -151,6 +152,7 @@ pub async fn run(cell: Arc<Cell>, mut exited: tokio::sync::mpsc::UnboundedReceiv
     world.spawn("balancers", balancing::run(Arc::clone(&storm)));
     world.spawn("address groups", address_groups::run(Arc::clone(&storm)));
     world.spawn("trunks", trunking::run(Arc::clone(&storm)));
+    world.spawn("uplinks", uplinks::run(Arc::clone(&storm)));
     world.spawn("fencer", fencer::run(Arc::clone(&storm)));
     world.spawn("planner", planner::run(Arc::clone(&storm)));
     world.spawn("unknown guests", unknown_guests::run(Arc::clone(&storm)));
@@ -248,7 +250,7 @@ pub(crate) fn has_pending(cell: &Cell) -> bool {
 }
 
 /// The kinds of unfinished work, the cheapest check first.
-const PENDING: [fn(&Cell) -> Vec<String>; 9] = [
+const PENDING: [fn(&Cell) -> Vec<String>; 10] = [
     invariants::restarts::pending,
     pending_operations,
     pending_nodes,
@@ -258,6 +260,7 @@ const PENDING: [fn(&Cell) -> Vec<String>; 9] = [
     pending_port_locations,
     invariants::group_members::pending,
     invariants::balancing::pending,
+    invariants::uplinks::pending,
 ];
 
 fn operation_records() -> KeyRange {

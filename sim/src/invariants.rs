@@ -19,6 +19,7 @@ pub(crate) mod restarts;
 mod runs;
 mod server_images;
 pub(crate) mod trunks;
+pub(crate) mod uplinks;
 mod writers;
 
 use std::collections::BTreeMap;

@@ -108,6 +108,14 @@ fn trunk_and_port_scripts_reach_their_results() {
 }
 
 #[test]
+fn provider_network_scripts_reach_their_results() {
+    for script in Script::all().filter(|script| matches!(script, Script::Provider(_))) {
+        let trial = trial::run(script, 1, &[]);
+        assert_eq!((trial.violations, trial.stuck), (Vec::new(), Vec::new()), "{}", script.name());
+    }
+}
+
+#[test]
 fn erase_neither_trusts_nor_awaits_a_removed_node() {
     use crate::sweep::script::RemovedNodeCase::{Destination, NfsErase};
     for script in [Destination, NfsErase].map(Script::RemovedNode) {

@@ -43,7 +43,7 @@ pub(super) async fn run(storm: Arc<Storm>) {
 }
 
 /// Raises the format level under the commits of all other processes. A process that is down may block it.
-async fn finish_upgrade(storm: &Storm) {
+pub(super) async fn finish_upgrade(storm: &Storm) {
     let answer = storm.cell.ask(|control| {
         Box::pin(
             async move { upgrade::finish(control.ring.world(), control.servers.view(), &control.directory, &[]).await },

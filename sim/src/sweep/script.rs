@@ -14,6 +14,7 @@ mod many_volumes;
 mod nfs;
 mod nics;
 pub(crate) mod outages;
+mod provider_networks;
 mod relocations;
 mod removed_nodes;
 mod root_disks;
@@ -39,6 +40,7 @@ pub use many_volumes::ManyVolumes;
 pub use nfs::NfsCase;
 pub use outages::OutageCase;
 use parking_lot::Mutex;
+pub use provider_networks::ProviderCase;
 pub use relocations::RelocationCase;
 pub use removed_nodes::RemovedNodeCase;
 pub use root_disks::RootDiskCase;
@@ -91,6 +93,7 @@ impl Script {
             Script::Dedicated(case) => case.prepare(cell, oracle).await,
             Script::Device(case) => case.prepare(cell, oracle).await,
             Script::Trunk(case) => case.prepare(cell, oracle).await,
+            Script::Provider(case) => case.prepare(cell, oracle).await,
             Script::RootDisk(case) => case.prepare(cell, oracle).await,
             Script::Outage(case) => case.prepare(cell, oracle).await,
             Script::Relocation(case) => case.prepare(cell, oracle).await,
@@ -267,6 +270,7 @@ impl Script {
             Script::Dedicated(case) => case.missed(cell),
             Script::Device(case) => case.missed(cell),
             Script::Trunk(case) => case.missed(cell),
+            Script::Provider(case) => case.missed(cell),
             Script::RootDisk(case) => case.missed(cell),
             Script::Outage(case) => case.missed(cell),
             Script::Relocation(case) => case.missed(cell),
@@ -417,6 +421,7 @@ impl Script {
             Script::Dedicated(case) => case.execute(cell, oracle).await,
             Script::Device(case) => case.execute(cell, oracle).await,
             Script::Trunk(case) => case.execute(cell, oracle).await,
+            Script::Provider(case) => case.execute(cell, oracle).await,
             Script::RootDisk(case) => case.execute(cell, oracle).await,
             Script::Outage(case) => case.execute(cell, oracle).await,
             Script::Relocation(case) => case.execute(cell, oracle).await,

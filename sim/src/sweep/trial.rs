@@ -316,7 +316,7 @@ async fn play(
     // Some state is only reconciled at the next start.
     cell.restart();
     trial.stuck.extend(wait_idle(&cell).await.err().unwrap_or_default());
-    if matches!(script, Script::Balancer(_)) {
+    if matches!(script, Script::Balancer(_) | Script::Provider(_)) {
         // A load balancer in error is applied again when its node connects.
         world.sleep(SETTLING).await;
     }

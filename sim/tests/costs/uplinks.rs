@@ -49,7 +49,7 @@ async fn run(cell: Arc<Cell>, seed: u32) {
     let checked = decide(&cell, PROJECT, move |plan| {
         Ok(networks::check_requests(plan.reader(), plan.requester(), &requests, &[]))
     });
-    assert!(checked.await.is_err_and(|error| error.to_string().contains("upgrade finish")));
+    assert!(checked.await.is_ok(), "the previous release accepts it too");
 
     let blocked = finish_upgrade(&cell, Vec::new()).await.expect_err("a server would lose its network").to_string();
     assert!(blocked.contains(&format!("{} has ports on the provider network", nodes[1])), "{blocked}");

@@ -134,7 +134,7 @@ fn new_interface_needs_the_physical_network() {
     admin.reaches(&web, "ACTIVE");
     let network = site.create_vlan(7);
     let subport = site.create("port", json!({ "network_id": network }));
-    let subports = json!([{ "port_id": subport, "segmentation_type": "vlan", "segmentation_id": 7 }]);
+    let subports = json!([{ "port_id": subport, "segmentation_type": "inherit" }]);
     let trunk = json!({ "trunk": { "port_id": site.find_port(&web), "sub_ports": subports } });
     let add_subport = || admin.post("/network/v2.0/trunks", &trunk);
     let interface = json!({ "interfaceAttachment": { "net_id": network } });
@@ -143,7 +143,7 @@ fn new_interface_needs_the_physical_network() {
         assert!(refused.body.to_string().contains("not connected to the server's host"), "{}", refused.body);
     }
     site.connect("node-2");
-    add_subport().is(201);
+    assert_eq!(add_subport().is(201).body["trunk"]["sub_ports"][0]["segmentation_id"], 7);
     site.await_port(&subport, "node-2", "ACTIVE");
     site.await_output(&["why-not", "web", "node-3"], UNMAPPED);
     site.await_port(&attach().is(200).text("/interfaceAttachment/port_id"), "node-2", "ACTIVE");
@@ -167,6 +167,13 @@ fn balancer_follows_the_networks_of_vip_and_members() {
     site.connect("node-1");
     site.cell.operator(&["node", "drain", "node-2"]);
     site.await_port(&vip, "node-1", "ACTIVE");
+
+    // It stays while no other node has the physical network, and fails over as soon as one has.
+    site.disconnect("node-1");
+    site.await_port(&vip, "node-1", "DOWN");
+    site.await_output(&["status"], &vip);
+    site.cell.operator(&["node", "undrain", "node-2"]);
+    site.await_port(&vip, "node-2", "ACTIVE");
 
     site.cell.operator(&["config", "set", "--node", "node-3", "network.physnets", "lan:br-lan, dmz:br-dmz"]);
     let dmz = site.create("network", json!({ "provider:network_type": "flat", "provider:physical_network": "dmz" }));
@@ -219,6 +226,13 @@ fn paths_through_the_site_are_explained() {
     check("inner", "web", true, "sends it to the site's network");
     check("192.0.2.1", "leased", true, "by the rule");
     check("web", "inner", false, "no enabled router");
+    let explained = site.cell.operator(&["explain", "inner", "web"]).to_string();
+    assert!(!explained.contains("has not learned"), "the hosts share no network: {explained}");
+    let body = json!({ "floatingip": { "floating_network_id": lan, "port_id": site.find_port(&servers[2]) } });
+    let floating = site.admin.post("/network/v2.0/floatingips", &body).is(201).text("/floatingip/floating_ip_address");
+    check("db", "inner", true, &floating);
+    site.await_output(&["explain", "db", &floating], "an address of this cloud");
     site.disconnect("node-2");
     check("web", "db", false, UNMAPPED);
+    check("db", "inner", false, UNMAPPED);
 }

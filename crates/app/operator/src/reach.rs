@@ -100,12 +100,18 @@ fn tries(
             continue;
         };
         let because = explain(reader, (sender, source), (port, target), &found)?;
+        let crosses_site = matches!(found, Reach::Yes { path: TrafficPath::Site | TrafficPath::Gateway(_), .. });
         let result = Attempt { source, target, traffic, found, because }.conclude(
             reader,
             to.balancer.as_ref(),
             &[sender, port],
         )?;
-        if result.reached {
+        if result.reached && crosses_site {
+            // Neither host knows the other's port, and neither needs to.
+            for end in [sender, port] {
+                pairs.extend(PortLocation::of(reader, end)?.map(|location| (location.clone(), location)));
+            }
+        } else if result.reached {
             pairs.extend(PortLocation::of(reader, sender)?.zip(PortLocation::of(reader, port)?));
         }
         tries.push(result);
@@ -167,7 +173,7 @@ fn forwarded(
     traffic: Traffic,
 ) -> Result<Vec<wire::Reach>, NetError> {
     let mut tries = Vec::new();
-    for ip in networks::floating::forwarding::to_port(reader, to.id)? {
+    for ip in networks::floating::list_to_port(reader, to.id)? {
         let (target, mut found) = (IpAddr::V4(ip.address), Vec::new());
         for sender in from.senders(reader, target)? {
             let Some(source) = reach::source(reader, sender, target)? else { continue };
@@ -179,11 +185,13 @@ fn forwarded(
             );
         }
         if let Some((sender, seen, reach)) = found.into_iter().max_by_key(|(.., reach)| progress(reach)) {
+            let reach = site::check_uplink(reader, sender, reach)?;
             let reached = matches!(reach, Reach::Yes { .. });
+            let stopped_by_tenants = !reached && !matches!(reach, Reach::No(Obstacle::OtherHost(_)));
             let mut because = vec![format!("{target} forwards {traffic} to port {}", to.id)];
             because.extend(explain(reader, (sender, seen), (to, target), &reach)?);
             let (source, target) = (seen.to_string(), target.to_string());
-            tries.push(wire::Reach { source, target, reached, because, stopped_by_tenants: !reached });
+            tries.push(wire::Reach { source, target, reached, because, stopped_by_tenants });
         }
     }
     Ok(tries)

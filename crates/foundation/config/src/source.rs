@@ -46,10 +46,18 @@ pub fn value_at<T: FromValue>(reader: &Reader<'_>, key: &Key<T>, location: &Conf
         .expect("a key's shape produces only values of its type")
 }
 
-/// Whether the store's key `stored` holds a value of `spec`, at any scope.
-pub fn is_value_of(stored: &store::Key, spec: &Spec) -> bool {
-    let slot = stored.as_bytes().strip_prefix(VALUES_TABLE.as_bytes());
-    slot.and_then(|slot| slot.strip_prefix(spec.name.as_bytes())).is_some_and(|scope| scope.starts_with(b"@"))
+/// The scope for which the store's key `stored` holds a value of `spec`. `None` for any other key.
+pub fn parse_scope(stored: &store::Key, spec: &Spec) -> Option<Scope> {
+    let slot = stored.as_bytes().strip_prefix(VALUES_TABLE.as_bytes())?;
+    let scope = slot.strip_prefix(spec.name.as_bytes())?.strip_prefix(b"@")?;
+    Some(Scope::from_text(std::str::from_utf8(scope).ok()?))
+}
+
+/// The value in an entry of [`VALUES_TABLE`]. `None` if this release does not apply it.
+pub fn decode_value<T: FromValue>(entry: &store::Entry) -> Option<T> {
+    let (set, _) = ValueRecord::decode_entry(entry).ok()?;
+    let (_, value) = understand(&set.slot, &set.configured).ok()?;
+    T::from_value(&value)
 }
 
 /// The value of an integer key that can only be set for the whole cell, in the state that `reader` shows. For limits that

@@ -1,8 +1,8 @@
 //! The cases, and their names.
 
 use super::{
-    BalancerCase, Change, Data, DedicatedCase, DeviceCase, ManyVolumes, NfsCase, OutageCase, RelocationCase,
-    RemovedNodeCase, RootDiskCase, ScheduleCase, ServerBackupCase, StreamedCase, TrunkCase, Wide,
+    BalancerCase, Change, Data, DedicatedCase, DeviceCase, ManyVolumes, NfsCase, OutageCase, ProviderCase,
+    RelocationCase, RemovedNodeCase, RootDiskCase, ScheduleCase, ServerBackupCase, StreamedCase, TrunkCase, Wide,
 };
 
 /// A case to sweep.
@@ -160,6 +160,8 @@ pub enum Script {
     Balancer(BalancerCase),
     /// A server's port is the parent of a trunk.
     Trunk(TrunkCase),
+    /// The shared network is a provider network.
+    Provider(ProviderCase),
 }
 
 impl Script {
@@ -178,6 +180,7 @@ impl Script {
         let all = all.chain(StreamedCase::ALL.map(Script::Streamed));
         let all = all.chain(BalancerCase::ALL.map(Script::Balancer));
         let all = all.chain(TrunkCase::ALL.map(Script::Trunk));
+        let all = all.chain(ProviderCase::ALL.map(Script::Provider));
         all.chain(Data::ALL.map(Script::Data)).chain(Wide::ALL.map(Script::Wide))
     }
 
@@ -251,6 +254,7 @@ impl Script {
             Script::ManyVolumes(many) => many.name(),
             Script::Balancer(case) => case.name(),
             Script::Trunk(case) => case.name(),
+            Script::Provider(case) => case.name(),
             Script::Dedicated(case) => case.name(),
             Script::Device(case) => case.name(),
             Script::RootDisk(case) => case.name(),

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use networks::reach::{self, End, Obstacle, Reach, Traffic, TrafficPath};
-use networks::{NetError, Port, provider_ports, trunk};
+use networks::{NetError, Port, keys, plan, provider_ports, trunk};
 use nodes::uplinks::{UplinkError, Uplinks};
 use proto::operator::v1 as wire;
 use store::Reader;
@@ -70,6 +70,25 @@ pub(super) fn find_gap(
     })
 }
 
+/// `found`, unless it leads through the site and the node of `from` is not connected to that.
+pub(super) fn check_uplink(reader: &Reader<'_>, from: &Port, found: Reach) -> Result<Reach, NetError> {
+    if !matches!(found, Reach::Yes { path: TrafficPath::Site, .. }) {
+        return Ok(found);
+    }
+    Ok(Link::of(reader, from)?.into_fault().map_or(found, |reason| Reach::No(Obstacle::OtherHost(reason))))
+}
+
+/// Rejects an address that another port of the network has: a verdict without that port's rules would be wrong.
+fn require_site_host(reader: &Reader<'_>, port: &Port, peer: IpAddr) -> Result<(), NetError> {
+    let subnets = plan::cached_subnets(reader, port.network)?;
+    if subnets.iter().any(|(subnet, _)| reader.entry(&keys::address(subnet.id, peer)).is_some()) {
+        return Err(NetError::Invalid(format!(
+            "{peer} is an address of this cloud, not of the site. Name its server or load balancer instead"
+        )));
+    }
+    Ok(())
+}
+
 /// The result for each port of `endpoint` on a provider network, as the `end` of a connection with the site's host `peer`.
 pub(super) fn try_ports(
     reader: &Reader<'_>,
@@ -79,6 +98,11 @@ pub(super) fn try_ports(
     traffic: Option<Traffic>,
     pairs: &mut BTreeSet<(PortLocation, PortLocation)>,
 ) -> Result<Vec<wire::Reach>, NetError> {
+    if endpoint.site_address.is_some() {
+        return Err(NetError::Invalid(
+            "Both ends are addresses. Name a server or a load balancer as one of them".into(),
+        ));
+    }
     let traffic = traffic.unwrap_or(Traffic::ping(peer.is_ipv6()));
     let balancer = endpoint.balancer.as_ref().filter(|_| end == End::To);
     let mut tries = Vec::new();
@@ -86,6 +110,7 @@ pub(super) fn try_ports(
     for port in endpoint.ports.iter().filter(|port| balancer.is_none_or(|tree| tree.balancer.vip_port == port.id)) {
         let is_provider = !Uplinks::of_port(reader, port)?.is_empty();
         let Some(own) = reach::source(reader, port, peer)?.filter(|_| is_provider) else { continue };
+        require_site_host(reader, port, peer)?;
         let found = match Link::of(reader, port)?.into_fault() {
             Some(reason) => Reach::No(Obstacle::OtherHost(reason)),
             None => reach::ask_site(reader, port, end, own, peer, traffic)?,

@@ -28,6 +28,10 @@ pub(super) fn find_pending(reader: &Reader<'_>) -> Vec<Problem> {
 /// The enabled ports whose node lacks their physical network.
 pub(super) fn find_disconnected_ports(reader: &Reader<'_>) -> Result<Vec<Impact>, NetError> {
     let mut impacts = Vec::new();
+    // They are still on the overlay, and the upgrade names their nodes.
+    if !provider_ports::has_uplinks(reader) {
+        return Ok(impacts);
+    }
     for DisconnectedNetwork { network, nodes } in find_disconnected_networks(reader)? {
         for (port, _) in plan::ports(reader, PortTerm::Network(network.id))? {
             let is_expected = port.admin_state_up && network.admin_state_up && !port.is_direct;
@@ -37,8 +41,8 @@ pub(super) fn find_disconnected_ports(reader: &Reader<'_>) -> Result<Vec<Impact>
                 return Ok(impacts);
             }
             let device = describe_device(reader, &port)?;
-            let relocation =
-                if port.balancer().is_some() { "fail the load balancer over" } else { "migrate the server" };
+            // A load balancer fails over by itself.
+            let alternative = if port.balancer().is_some() { "another node" } else { "migrate the server" };
             impacts.push(Impact {
                 kind: ProblemKind::PortDown,
                 resource: "port",
@@ -47,7 +51,7 @@ pub(super) fn find_disconnected_ports(reader: &Reader<'_>) -> Result<Vec<Impact>
                 project: port.standard.project.to_string(),
                 since: None,
                 cause: format!("{device} is disconnected from the network {:?}: {node} {error}", network.standard.name),
-                fix: format!("Connect {node}, or {relocation}"),
+                fix: format!("Connect {node}, or {alternative}"),
             });
         }
     }

@@ -174,7 +174,7 @@ impl Planner {
         }
         // With its group, the request would read all members again.
         let group = server.group.take();
-        let mut request = server.request_without_uplinks(reader);
+        let mut request = server.request(reader);
         server.group = group;
         // The host that a server was created on does not bind its migrations.
         request.host.clear();

@@ -16,7 +16,6 @@ use crate::kind::NetResourceKind;
 use crate::name::{NetworkId, PortId, ProjectId, SubnetId};
 use crate::plan::{self, Plan, Requester};
 use crate::port::{self, BalancerPortRole, FixedIp, Holder, IpRequest, NewPort, Port};
-use crate::provider_ports;
 use crate::quota::{self, Resource};
 use crate::record::port::{BALANCER, balancer_device};
 use crate::record::subnet::Subnet;
@@ -54,7 +53,6 @@ pub fn claim_vip(
         Some(id) => adopt(plan, balancer, id)?,
         None => create_vip(plan, balancer, project, request, additional)?,
     };
-    provider_ports::require_uplinks(plan.reader, port.network)?;
     if let Some(network) = request.network.filter(|network| *network != port.network) {
         return Err(NetError::Invalid(format!("The VIP's port or subnet is not on the network {network}.")));
     }
@@ -168,7 +166,6 @@ pub fn claim_member_port(
 ) -> Result<Port, NetError> {
     let network = usable_network_of(plan, subnet)?;
     let network = plan.usable_network(network)?;
-    provider_ports::require_uplinks(plan.reader, network.id)?;
     let address = IpRequest { subnet: Some(subnet), address: None };
     let new = new_port(network.id, format!("octavia-lb-member-{balancer}"), address);
     let holder = Holder::Balancer { balancer, node: Some(node.to_owned()), role: BalancerPortRole::Members };

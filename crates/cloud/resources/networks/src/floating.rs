@@ -88,6 +88,11 @@ pub struct Change {
 /// A floating IP mapping: the external address, the fixed IP, and the router between them.
 pub type FloatingMapping = (Ipv4Addr, Ipv4Addr, RouterId);
 
+/// The floating IPs that are associated with a port, or forward to it.
+pub fn list_to_port(reader: &Reader<'_>, port: PortId) -> Result<Vec<FloatingIp>, NetError> {
+    Ok(by_term(reader, FloatingTerm::Port(port))?.into_iter().map(|(ip, _)| ip).collect())
+}
+
 /// The floating IP mappings of a port.
 pub fn of_port(reader: &Reader<'_>, port: PortId) -> Result<Vec<FloatingMapping>, NetError> {
     Ok(by_term(reader, FloatingTerm::Port(port))?.iter().filter_map(|(ip, _)| mapping(ip)).collect())

@@ -31,16 +31,14 @@ pub fn list_networks(reader: &Reader<'_>) -> BTreeSet<NetworkId> {
     segments.filter_map(|(_, entry)| uuid(entry.record()?).ok()).map(NetworkId::from_uuid).collect()
 }
 
-/// Rejects a new interface on `network` if no node could connect it yet.
-pub fn require_uplinks(reader: &Reader<'_>, network: NetworkId) -> Result<(), NetError> {
-    let is_provider = reader.shared::<Network>(&network)?.is_some_and(|(network, _)| network.provider.is_some());
-    if !is_provider || has_uplinks(reader) {
-        return Ok(());
-    }
-    Err(NetError::Invalid(format!(
-        "The provider network {network} cannot connect servers or load balancers during an upgrade. An operator must \
-         run `mainstay upgrade finish` first."
-    )))
+/// The error for a NIC that needs an address on `network`, which has no subnet.
+pub(crate) fn explain_missing_subnet(reader: &Reader<'_>, network: &Network) -> NetError {
+    let fix = match network.provider {
+        None => "",
+        Some(_) if has_uplinks(reader) => ", so the site assigns its addresses. Omit the fixed IP",
+        Some(_) => ". For addresses from the site, an operator must run `mainstay upgrade finish` first",
+    };
+    NetError::Invalid(format!("the network {} has no subnet{fix}", network.id))
 }
 
 /// Whether the guests of `network` get their addresses from the site.
@@ -55,7 +53,7 @@ pub(crate) fn check_new_subnet(plan: &mut Plan<'_>, network: &Network) -> Result
     }
     let has_guest = |port: &Port| !port.is_direct && (port.server().is_some() || port.subport().is_some());
     let ports = plan::ports(plan.reader, PortTerm::Network(network.id))?;
-    if let Some((port, _)) = ports.iter().find(|(port, _)| has_guest(port)) {
+    if let Some((port, _)) = ports.iter().find(|(port, _)| port.port_security && has_guest(port)) {
         let reason = format!(
             "its port {} has addresses from the site, which a subnet would block. Detach the network's ports first",
             port.id

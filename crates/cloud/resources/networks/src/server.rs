@@ -176,13 +176,12 @@ pub fn check_requests(
             PortRequest::Network { network, fixed_ip } => {
                 let (network, _) = plan::usable(reader, requester, *network)?;
                 permit_address(requester, &network, *fixed_ip)?;
-                provider_ports::require_uplinks(reader, network.id)?;
                 if fixed_ip.is_none() && provider_ports::has_site_addresses(reader, &network)? {
                     continue;
                 }
                 let subnets = plan::cached_subnets(reader, network.id)?;
                 if subnets.is_empty() {
-                    return Err(NetError::Invalid(format!("the network {} has no subnet", network.id)));
+                    return Err(provider_ports::explain_missing_subnet(reader, &network));
                 }
                 if !subnets.iter().any(|(subnet, _)| subnet.is_for_servers()) {
                     return Err(NetError::NoSubnetFor { network: network.id, device_owner: COMPUTE.to_owned() });
@@ -198,10 +197,7 @@ pub fn check_requests(
                 }
             }
             PortRequest::Port(id) => {
-                let (port, _) = free_port(reader, requester, *id)?;
-                if !port.is_direct {
-                    provider_ports::require_uplinks(reader, port.network)?;
-                }
+                free_port(reader, requester, *id)?;
             }
         }
     }

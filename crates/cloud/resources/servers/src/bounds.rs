@@ -5,10 +5,9 @@
 //! Hints constrain their own server each time it is placed. They do not constrain the named servers, which may migrate
 //! later.
 
-use std::collections::BTreeMap;
-
 use auth::Caller;
 use ipnet::IpNet;
+use nodes::uplinks::Uplinks;
 use placement::Node;
 use proto::scheduler::v1::{HostList, SelectRequest};
 use store::{DecodeError, Reader};
@@ -82,8 +81,8 @@ pub struct Bounds {
     pub beside: Option<Vec<String>>,
     /// On a host whose address is in this range.
     pub near: Option<IpNet>,
-    /// On none of these hosts, which lack a physical network for the given reason.
-    pub disconnected: BTreeMap<String, String>,
+    /// On a host with these physical networks.
+    pub uplinks: Uplinks,
 }
 
 impl Bounds {
@@ -91,7 +90,8 @@ impl Bounds {
     pub(crate) fn bind(self, request: SelectRequest) -> SelectRequest {
         SelectRequest {
             apart_hosts: self.apart,
-            disconnected_hosts: self.disconnected,
+            physical_networks: self.uplinks.list_names(),
+            needs_vlans: self.uplinks.needs_vlans(),
             beside_hosts: self.beside.map(|names| HostList { names }),
             near: self.near.map(|range| range.to_string()).unwrap_or_default(),
             ..request

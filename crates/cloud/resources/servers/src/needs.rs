@@ -142,19 +142,10 @@ impl Server {
 
     /// Its scheduler request, without the candidate limit and the excluded hosts.
     pub fn request(&self, reader: &Reader<'_>) -> SelectRequest {
-        // An unreadable record is reported by the claim step.
-        let uplinks = crate::uplinks::of_server(reader, self).unwrap_or_default();
-        SelectRequest {
-            disconnected_hosts: uplinks.find_disconnected_nodes(reader),
-            ..self.request_without_uplinks(reader)
-        }
-    }
-
-    /// The same for a caller that checks the hosts' physical networks itself, once for many servers.
-    pub fn request_without_uplinks(&self, reader: &Reader<'_>) -> SelectRequest {
         let neighbours = GroupPlacement::of_server(reader, self);
         // An unreadable record is reported by the claim step.
-        let bounds = self.hints.bounds(reader).unwrap_or_default();
+        let mut bounds = self.hints.bounds(reader).unwrap_or_default();
+        bounds.uplinks = crate::uplinks::of_server(reader, self).unwrap_or_default();
         let mut needs = Needs { groups: self.request_groups(reader), ..self.needs() };
         let gib = volumes_to_place(reader, self);
         if gib > 0 {

@@ -42,7 +42,7 @@ fn add_port(reader: &Reader<'_>, id: PortId, uplinks: &mut Uplinks) -> Result<()
 }
 
 /// Why `node` cannot run a server that needs `uplinks`, if so.
-pub fn find_obstacle(reader: &Reader<'_>, uplinks: &Uplinks, node: &Node) -> Option<Failure> {
+pub(crate) fn find_obstacle(reader: &Reader<'_>, uplinks: &Uplinks, node: &Node) -> Option<Failure> {
     let error = uplinks.check(reader, node).err()?;
     Some(failure!(PhysicalNetworkMissing, "{} {error}", node.name))
 }
@@ -51,7 +51,6 @@ pub fn find_obstacle(reader: &Reader<'_>, uplinks: &Uplinks, node: &Node) -> Opt
 pub(crate) fn require_on_hosts(reader: &Reader<'_>, port: &Port, hosts: &[String]) -> Result<(), NetError> {
     let subports = trunk::subports_of_all(reader, [port])?;
     for port in subports.iter().map(|subport| &**subport).chain([port]) {
-        networks::provider_ports::require_uplinks(reader, port.network)?;
         let uplinks = Uplinks::of_port(reader, port)?;
         // Tenants see neither hosts nor physical networks.
         if hosts.iter().any(|host| uplinks.check_named(reader, host).is_err()) {

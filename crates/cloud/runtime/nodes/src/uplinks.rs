@@ -3,16 +3,19 @@
 //! The mapping is read from the store instead of the process's settings, which may lag behind it. So two coordinators
 //! never describe a network differently at the same revision, and a step can be replayed.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use config::{Physnets, keys};
+use config::{Physnets, Scope, keys};
 use networks::{Network, NetworkId, Port, provider_ports, usage};
 use node_spec::trunk;
 use placement::Node;
-use store::{DecodeError, Reader};
+use store::{DecodeError, Entry, Key, Reader};
 
 use crate::underlay::{config_scope, has_bridge};
+
+/// The fact that lists the bridges which are up, but have no NIC with a carrier.
+const DISCONNECTED_BRIDGES: &str = "disconnected_bridges";
 
 /// Why a node cannot connect a provider network. The message follows the node's name.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -21,7 +24,7 @@ pub enum UplinkError {
     #[error("lacks the physical network {0}, which is not in its network.physnets")]
     Unmapped(String),
     /// The physical network, and its bridge.
-    #[error("lacks the physical network {0}, whose bridge {1} is missing or down")]
+    #[error("lacks the physical network {0}, whose bridge {1} is missing, is down or has no connected NIC")]
     NoBridge(String, String),
     /// The node cannot tag frames.
     #[error("lacks the kernel module 8021q, which VLANs on the physical network {0} need")]
@@ -67,13 +70,13 @@ impl Uplinks {
 
     /// Rejects a node that lacks one of them.
     pub fn check(&self, reader: &Reader<'_>, node: &Node) -> Result<(), UplinkError> {
-        for (physical, has_vlans) in &self.0 {
+        for (physical, needs_vlans) in &self.0 {
             let mapping = read_mapping(reader, node);
             let bridge = mapping.bridge(physical).ok_or_else(|| UplinkError::Unmapped(physical.clone()))?;
-            if !has_bridge(node, bridge) {
+            if !is_connected(node, bridge) {
                 return Err(UplinkError::NoBridge(physical.clone(), bridge.to_owned()));
             }
-            if *has_vlans && node.facts.contains_key(trunk::MISSING_FACT) {
+            if *needs_vlans && !has_vlans(node) {
                 return Err(UplinkError::NoVlans(physical.clone()));
             }
         }
@@ -89,22 +92,52 @@ impl Uplinks {
         }
     }
 
-    /// The nodes that a scheduler must not propose, each with the reason.
-    pub fn find_disconnected_nodes(&self, reader: &Reader<'_>) -> BTreeMap<String, String> {
-        if self.is_empty() {
-            return BTreeMap::new();
-        }
-        // A recording then has the result, instead of the records of all nodes.
-        let pairs: Vec<String> = world::inputs::read("nodes without the physical networks", || {
-            let nodes = reader.all::<Node>().flatten().filter(|(node, _)| !node.is_retired());
-            let refused = nodes.filter_map(|(node, _)| {
-                let error = self.check(reader, &node).err()?;
-                Some([node.name, format!("it {error}")])
-            });
-            refused.flatten().collect()
-        });
-        let mut texts = pairs.into_iter();
-        std::iter::from_fn(|| texts.next().zip(texts.next())).collect()
+    /// The names of the physical networks.
+    pub fn list_names(&self) -> Vec<String> {
+        self.0.keys().cloned().collect()
+    }
+
+    /// Whether one of them must carry VLANs.
+    pub fn needs_vlans(&self) -> bool {
+        self.0.values().any(|needs_vlans| *needs_vlans)
+    }
+}
+
+fn is_connected(node: &Node, bridge: &str) -> bool {
+    let mut disconnected = node.facts.get(DISCONNECTED_BRIDGES).into_iter().flat_map(|all| all.split(','));
+    has_bridge(node, bridge) && disconnected.all(|other| other != bridge)
+}
+
+/// Whether `node` can tag frames.
+pub fn has_vlans(node: &Node) -> bool {
+    !node.facts.contains_key(trunk::MISSING_FACT)
+}
+
+/// The values of `network.physnets`, for a process that follows the store's changes instead of reading a view.
+#[derive(Debug, Default)]
+pub struct PhysnetMappings(BTreeMap<Scope, Physnets>);
+
+impl PhysnetMappings {
+    /// Applies one change of the store. Returns its scope if it is a mapping.
+    pub fn apply(&mut self, key: &Key, entry: Option<&Entry>) -> Option<Scope> {
+        let scope = config::source::parse_scope(key, keys::PHYSNETS.spec())?;
+        match entry.and_then(config::source::decode_value) {
+            Some(mapping) => self.0.insert(scope.clone(), mapping),
+            None => self.0.remove(&scope),
+        };
+        Some(scope)
+    }
+
+    /// The mapping of the most specific scope that covers `node`.
+    pub fn find(&self, node: &Node) -> Option<&Physnets> {
+        let location = config_scope(node);
+        location.scopes().find_map(|scope| self.0.get(&scope))
+    }
+
+    /// The physical networks whose bridge on `node` is connected.
+    pub fn list_connected(&self, node: &Node) -> Vec<String> {
+        let mapped = self.find(node).into_iter().flat_map(Physnets::all);
+        mapped.filter(|(_, bridge)| is_connected(node, bridge)).map(|(name, _)| name.to_owned()).collect()
     }
 }
 
@@ -119,14 +152,15 @@ pub(crate) fn find_desired_bridge(reader: &Reader<'_>, node: &str, physical: &st
     read_mapping(reader, &node).bridge(physical).map(str::to_owned)
 }
 
-/// Whether `port` is on a provider network, and its node does not connect it to the site.
+/// Whether `port` is on a provider network, and its node lacks the physical network. Until an upgrade is finished, the
+/// overlay connects all such ports.
 pub fn is_disconnected(reader: &Reader<'_>, port: &Port) -> Result<bool, DecodeError> {
     let uplinks = Uplinks::of_port(reader, port)?;
-    if uplinks.is_empty() {
+    if uplinks.is_empty() || !provider_ports::has_uplinks(reader) {
         return Ok(false);
     }
     let node = networks::trunk::node_of(reader, port)?;
-    Ok(node.is_some_and(|node| !provider_ports::has_uplinks(reader) || uplinks.check_named(reader, &node).is_err()))
+    Ok(node.is_some_and(|node| uplinks.check_named(reader, &node).is_err()))
 }
 
 /// A provider network that has ports on nodes without its physical network.
@@ -141,14 +175,41 @@ pub struct DisconnectedNetwork {
 /// All such networks. The cost depends on the number of their nodes and trunks, not of their ports.
 pub fn find_disconnected_networks(reader: &Reader<'_>) -> Result<Vec<DisconnectedNetwork>, DecodeError> {
     let mut found = Vec::new();
+    // Many VLANs share a physical network, so each node is checked once for all of them.
+    let mut verdicts: BTreeMap<Uplinks, BTreeMap<String, Option<UplinkError>>> = BTreeMap::new();
     for id in provider_ports::list_networks(reader) {
         let Some((network, _)) = reader.shared::<Network>(&id)? else { continue };
         let uplinks = Uplinks::of_networks(reader, [id])?;
-        let with_error = |node: String| uplinks.check_named(reader, &node).err().map(|error| (node, error));
+        let known = verdicts.entry(uplinks.clone()).or_default();
+        let with_error = |node: String| {
+            let error = known.entry(node.clone()).or_insert_with(|| uplinks.check_named(reader, &node).err());
+            Some((node, error.clone()?))
+        };
         let nodes: BTreeMap<_, _> = usage::nodes(reader, id).into_iter().filter_map(with_error).collect();
         if !nodes.is_empty() {
             found.push(DisconnectedNetwork { network, nodes });
         }
     }
     Ok(found)
+}
+
+/// Those of `nodes` that have a disconnected port. A network's nodes are read only if one of `nodes` lacks its physical
+/// network.
+pub fn select_disconnected_nodes<'n>(reader: &Reader<'_>, nodes: &[&'n str]) -> BTreeSet<&'n str> {
+    let mut found = BTreeSet::new();
+    if nodes.is_empty() {
+        return found;
+    }
+    let mut lacking: BTreeMap<Uplinks, BTreeSet<&'n str>> = BTreeMap::new();
+    for network in provider_ports::list_networks(reader) {
+        // An unreadable record is a problem of its own.
+        let Ok(uplinks) = Uplinks::of_networks(reader, [network]) else { continue };
+        let suspects = lacking.entry(uplinks).or_insert_with_key(|uplinks| {
+            nodes.iter().copied().filter(|node| uplinks.check_named(reader, node).is_err()).collect()
+        });
+        if !suspects.is_empty() {
+            found.extend(usage::nodes(reader, network).iter().filter_map(|node| suspects.get(node.as_str()).copied()));
+        }
+    }
+    found
 }

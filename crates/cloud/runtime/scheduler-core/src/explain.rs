@@ -28,8 +28,10 @@ pub enum Reason<'a> {
     OtherZone,
     /// It was excluded.
     Tried,
-    /// It lacks a physical network of the server, for this reason.
+    /// It lacks this physical network of the server.
     Disconnected(&'a str),
+    /// It cannot tag the frames of a VLAN network.
+    NoVlans,
     /// It is disabled.
     Disabled(&'a str),
     /// It cannot start guests, for this reason.
@@ -70,7 +72,11 @@ impl fmt::Display for Reason<'_> {
             Reason::Tried => f.write_str("it was tried already"),
             Reason::Disabled(reason) | Reason::Broken(reason) => write!(f, "disabled: {reason}"),
             Reason::Spare => f.write_str("it is held as a spare for host failures"),
-            Reason::Absent(reason) | Reason::Disconnected(reason) => f.write_str(reason),
+            Reason::Absent(reason) => f.write_str(reason),
+            Reason::Disconnected(name) => {
+                write!(f, "it lacks the physical network {name}: check its network.physnets and its bridge")
+            }
+            Reason::NoVlans => f.write_str("it lacks the kernel module 8021q, which a VLAN network needs"),
             Reason::AntiAffinity => f.write_str("its server group allows no other member there"),
             Reason::Affinity => f.write_str("its server group is elsewhere"),
             Reason::DifferentHost => f.write_str("a server is there that the hint different_host names"),
@@ -140,7 +146,7 @@ impl Reason<'_> {
             Reason::OutOfRange(_) => ReasonKind::OutOfRange,
             Reason::MetadataMismatch(_) => ReasonKind::MetadataMismatch,
             Reason::Tried => ReasonKind::Tried,
-            Reason::Disconnected(_) => ReasonKind::Disconnected,
+            Reason::Disconnected(_) | Reason::NoVlans => ReasonKind::Disconnected,
             Reason::OtherHost => ReasonKind::OtherHost,
             Reason::OtherZone => ReasonKind::OtherZone,
             Reason::AntiAffinity => ReasonKind::AntiAffinity,
@@ -370,12 +376,12 @@ fn conditions<'a>(hosts: &'a Hosts, policy: &Policy, request: &'a Request) -> Ve
     if !request.excluded.is_empty() {
         conditions.push(Condition::Positions(Reason::Tried, Positions::NoneOf(positions(&request.excluded))));
     }
-    let mut disconnected: BTreeMap<&str, Vec<usize>> = BTreeMap::new();
-    for (host, reason) in &request.disconnected {
-        disconnected.entry(reason).or_default().extend(position(host));
+    for name in &request.physical_networks {
+        let mark = facts.physical_networks.find(name.as_str());
+        conditions.push(Condition::Marks(Reason::Disconnected(name), Marks::One(mark)));
     }
-    for (reason, refused) in disconnected {
-        conditions.push(Condition::Positions(Reason::Disconnected(reason), Positions::NoneOf(refused)));
+    if request.needs_vlans {
+        conditions.push(Condition::Marks(Reason::NoVlans, Marks::One(Some(facts.vlans))));
     }
     conditions.push(Condition::Disabled);
     // Before the agent's state, so that no request waits for a spare that is unreachable.

@@ -72,6 +72,8 @@ pub(crate) struct Host {
     pub(crate) is_broken: bool,
     pub(crate) is_spare: bool,
     pub(crate) address: Option<IpAddr>,
+    /// The marks of its physical networks, and of VLANs on them.
+    uplinks: Box<[Mark]>,
     pub(crate) absence: Option<Arc<Absence>>,
     pub(crate) parts: Box<[u32]>,
     pub(crate) facts: Arc<[Mark]>,
@@ -339,6 +341,7 @@ impl Hosts {
                 is_broken: false,
                 is_spare: false,
                 address: None,
+                uplinks: Box::default(),
                 absence: None,
                 parts: Box::default(),
                 facts: Arc::default(),
@@ -417,6 +420,7 @@ impl Hosts {
         marks.extend(aggregates.of(number).map(|entry| entry.mark));
         marks.extend((!aggregates.is_reserved(number)).then_some(facts.shared));
         marks.extend(host.is_spare.then_some(facts.spare));
+        marks.extend_from_slice(&host.uplinks);
         let list = facts.list(marks);
         let before = std::mem::replace(&mut host.facts, list);
         facts.release(before);
@@ -512,6 +516,10 @@ impl Changes<'_> {
         host.is_spare = node.as_ref().is_some_and(|node| node.is_spare);
         host.disabled = node.as_ref().and_then(|node| node.disabled.as_deref().map(Arc::from));
         host.address = node.as_ref().and_then(|node| node.address);
+        let vlans = node.as_ref().is_some_and(|node| node.has_vlans).then_some(hosts.facts.vlans);
+        let names = node.iter().flat_map(|node| &node.physical_networks);
+        let marks = names.map(|name| hosts.facts.physical_networks.mark(&mut hosts.columns, name.as_str()));
+        host.uplinks = marks.chain(vlans).collect();
         let before = std::mem::replace(&mut host.provider, node.map(|node| node.provider));
         let now = host.provider;
         if before != now {

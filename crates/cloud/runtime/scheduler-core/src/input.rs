@@ -21,6 +21,10 @@ pub struct Node {
     pub is_spare: bool,
     /// Its agent's IP address, if known.
     pub address: Option<IpAddr>,
+    /// The physical networks that it is connected to.
+    pub physical_networks: Vec<String>,
+    /// Whether it can tag frames on them.
+    pub has_vlans: bool,
 }
 
 /// A resource provider.

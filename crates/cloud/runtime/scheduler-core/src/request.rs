@@ -20,8 +20,10 @@ pub struct Request {
     pub host: Option<String>,
     /// Hosts that must not be chosen.
     pub excluded: Vec<String>,
-    /// The hosts that lack a physical network of the server, each with the reason.
-    pub disconnected: BTreeMap<String, String>,
+    /// The physical networks that the host must have.
+    pub physical_networks: Vec<String>,
+    /// Whether the host must tag frames on one of them.
+    pub needs_vlans: bool,
     /// Whether spare hosts are eligible.
     pub may_use_spare: bool,
     /// The server group, if it is in one.

@@ -45,6 +45,11 @@ impl<'a> Search<'a> {
         if let Some(zone) = request.zone.as_deref().filter(|_| policy.has_filter(Filter::Zones)) {
             wanted.all.push(facts.zones.find(zone)?);
         }
+        // No policy turns this off: the server would be connected to nothing.
+        for name in &request.physical_networks {
+            wanted.all.push(facts.physical_networks.find(name.as_str())?);
+        }
+        wanted.all.extend(request.needs_vlans.then_some(facts.vlans));
         if policy.has_filter(Filter::Traits) {
             for name in &request.required {
                 wanted.all.push(facts.traits.find(name.as_str())?);
@@ -88,7 +93,6 @@ impl<'a> Search<'a> {
         }
         let numbers = |names: &[String]| names.iter().filter_map(|name| hosts.number(name)).collect::<Vec<_>>();
         let mut refused = [numbers(&request.excluded), numbers(&request.different_host)].concat();
-        refused.extend(request.disconnected.keys().filter_map(|name| hosts.number(name)));
         let mut only: Option<Vec<u32>> = None;
         let mut restrict = |these: Vec<u32>| {
             only = Some(match only.take() {

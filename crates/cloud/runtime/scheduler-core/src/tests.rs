@@ -21,7 +21,7 @@ fn provider(inventories: &[(&str, u64)]) -> Provider {
 
 fn node(number: u64) -> Node {
     let address = Some([10, 0, 0, u8::try_from(number % 256).unwrap()].into());
-    Node { provider: id(number), zone: "nova".into(), disabled: None, is_broken: false, is_spare: false, address }
+    Node { provider: id(number), zone: "nova".into(), address, ..Node::default() }
 }
 
 /// Three hosts with 4 VCPU each, of which n1 has used 3 and n3 is disabled.
@@ -62,6 +62,27 @@ fn check(change: impl FnOnce(&mut Request), chosen: &[&str], reasons: &[&str]) {
 
 fn want(count: u64) -> impl FnOnce(&mut Request) {
     move |request| request.resources = vcpus(count).resources
+}
+
+#[test]
+fn host_needs_the_physical_networks_and_vlans() {
+    let mut hosts = three();
+    let connect = |number, has_vlans| Some(Node { physical_networks: vec!["lan".into()], has_vlans, ..node(number) });
+    hosts.change(|changes| {
+        changes.node("n1", connect(1, true));
+        changes.node("n2", connect(2, false));
+    });
+    let flat = |request: &mut Request| request.physical_networks.push("lan".into());
+    let tagged = |request: &mut Request| {
+        flat(request);
+        request.needs_vlans = true;
+    };
+    let unmapped = "it lacks the physical network lan: check its network.physnets and its bridge";
+    check(flat, &[], &[unmapped]);
+    check_in(&hosts, flat, &["n2", "n1"], &[unmapped]);
+    check_in(&hosts, tagged, &["n1"], &["it lacks the kernel module 8021q, which a VLAN network needs", unmapped]);
+    hosts.change(|changes| changes.node("n2", Some(node(2))));
+    check_in(&hosts, flat, &["n1"], &[unmapped]);
 }
 
 #[test]
@@ -300,9 +321,8 @@ fn apply_fact(changes: &mut hosts::Changes<'_>, fact: &Fact) {
                 provider: id(u64::from(*host)),
                 zone: format!("z{zone}"),
                 disabled: disabled.then(|| "off".into()),
-                is_broken: false,
-                is_spare: false,
                 address: Some([10, 0, 0, *host].into()),
+                ..Node::default()
             }),
         ),
         Fact::Provider(host, has) => {

@@ -16,7 +16,7 @@ use telemetry::Cx;
 use world::World;
 
 use crate::absence::AbsenceTracker;
-use crate::feed;
+use crate::feed::{self, Feed};
 use crate::policies::{Policies, weighers};
 use crate::program::{Program, ProgramConnector};
 use crate::recent::{DecisionRecord, RecentDecisions};
@@ -64,6 +64,7 @@ pub struct Scheduler {
 pub(crate) struct Table {
     pub(crate) hosts: Hosts,
     pub(crate) revision: Revision,
+    feed: Feed,
 }
 
 /// The results of evaluating a request on the table.
@@ -161,8 +162,9 @@ impl Scheduler {
                     Ok(batches) => {
                         let mut table = self.table.write();
                         let events = batches.iter().flat_map(|batch| &batch.events);
-                        table.hosts.change(|changes| {
-                            events.for_each(|event| feed::apply(changes, &event.key, event.entry.as_ref()));
+                        let Table { hosts, feed, .. } = &mut *table;
+                        hosts.change(|changes| {
+                            events.for_each(|event| feed.apply(changes, &event.key, event.entry.as_ref()));
                         });
                         seen = batches.last().map_or(seen, |last| last.revision);
                         table.revision = seen;
@@ -177,6 +179,7 @@ impl Scheduler {
     /// Reads all relevant records; returns the revision to watch from.
     fn list(&self, view: &View) -> Revision {
         let mut hosts = Hosts::default();
+        let mut feed = Feed::default();
         let mut oldest = None;
         for table in feed::TABLES {
             let mut range = KeyRange::prefix(table.as_bytes());
@@ -189,7 +192,7 @@ impl Scheduler {
                 // Pages may have different revisions: watching from the first replays changes that later pages already
                 // contain.
                 oldest.get_or_insert(revision);
-                hosts.change(|changes| page.iter().for_each(|(key, entry)| feed::apply(changes, key, Some(entry))));
+                hosts.change(|changes| page.iter().for_each(|(key, entry)| feed.apply(changes, key, Some(entry))));
                 match page.last() {
                     Some((key, _)) if page.len() == PAGE_ENTRIES => range = range.after(key),
                     Some(_) | None => break,
@@ -199,7 +202,7 @@ impl Scheduler {
         let revision = oldest.unwrap_or_default();
         let absent = self.absent.lock();
         hosts.change(|changes| changes.absent(&absent));
-        *self.table.write() = Table { hosts, revision };
+        *self.table.write() = Table { hosts, revision, feed };
         revision
     }
 

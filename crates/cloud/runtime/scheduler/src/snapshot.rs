@@ -9,7 +9,7 @@ use scheduler_core::{Filter, Hosts, Policy};
 use servers::Server;
 use store::{Entry, Key, KeyRange, Reader, Record};
 
-use crate::feed;
+use crate::feed::{self, Feed};
 use crate::policies::Policies;
 
 /// The records of all hosts. They are only copied while the view is locked, and decoded afterwards.
@@ -32,7 +32,8 @@ impl HostRecords {
     /// The table, in which every agent counts as alive.
     pub fn build_table(&self) -> Hosts {
         let mut hosts = Hosts::default();
-        hosts.change(|changes| self.entries.iter().for_each(|(key, entry)| feed::apply(changes, key, Some(entry))));
+        let mut feed = Feed::default();
+        hosts.change(|changes| self.entries.iter().for_each(|(key, entry)| feed.apply(changes, key, Some(entry))));
         hosts
     }
 

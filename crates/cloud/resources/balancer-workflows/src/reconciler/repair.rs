@@ -5,6 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use balancers::{Balancer, BalancerId};
 use migration::balancer_plan::find_required_uplinks;
+use networks::provider_ports;
+use nodes::uplinks::select_disconnected_nodes;
 use store::{DecodeError, Reader};
 
 use crate::choice::{self, Context};
@@ -48,8 +50,13 @@ impl<'a> Inspector<'a> {
         let reader = self.reader;
         let mut suspects: BTreeSet<BalancerId> = index::waiting(reader).into_iter().collect();
         suspects.extend(self.evidence.unconfirmed.keys().copied());
-        for node in index::nodes(reader, index::PLACED) {
-            if self.is_lost(node).unwrap_or(false) || choice::is_drained(reader, node).unwrap_or(false) {
+        let placed: Vec<&str> = index::nodes(reader, index::PLACED).collect();
+        let disconnected = select_disconnected_nodes(reader, &placed);
+        for node in placed {
+            if disconnected.contains(node)
+                || self.is_lost(node).unwrap_or(false)
+                || choice::is_drained(reader, node).unwrap_or(false)
+            {
                 suspects.extend(index::on_node(reader, index::PLACED, node));
             }
         }
@@ -86,12 +93,21 @@ impl<'a> Inspector<'a> {
         if choice::is_drained(self.reader, node)? && self.has_candidate(balancer) {
             return Ok(Some(Repair { intent, reason: "its node is drained", is_patient: false }));
         }
+        if self.is_disconnected(balancer, node) && self.has_candidate(balancer) {
+            return Ok(Some(Repair { intent, reason: "its node has lost a physical network", is_patient: false }));
+        }
         let is_unconfirmed = waits || self.evidence.unconfirmed.get(&balancer.id) == Some(&balancer.generation);
         Ok((is_unconfirmed && self.context.is_connected(node)).then(|| apply("its node has connected")))
     }
 
     fn is_lost(&self, node: &str) -> Result<bool, DecodeError> {
         Ok(self.evidence.lost.contains(node) || choice::is_off(self.reader, node)?)
+    }
+
+    /// Until an upgrade is finished, the overlay serves it on any node.
+    fn is_disconnected(&self, balancer: &Balancer, node: &str) -> bool {
+        provider_ports::has_uplinks(self.reader)
+            && find_required_uplinks(self.reader, balancer).check_named(self.reader, node).is_err()
     }
 
     fn can_clean(&self, node: &str) -> bool {

@@ -9,7 +9,6 @@ use node_spec::Failure;
 use node_spec::commands::Level;
 use node_spec::hardware::Properties;
 use node_spec::trunk::MISSING_FACT;
-use nodes::uplinks::Uplinks;
 use placement::Node;
 use scheduler_core::HostNo;
 use scheduler_core::plan::Obstacles;
@@ -36,7 +35,6 @@ enum Requirement {
     Cpu { vcpus: u32, ram_mib: u64, extra_specs: BTreeMap<String, String>, hardware: Properties },
     Volume { pool: Option<String>, volume_type: Option<VolumeTypeId>, is_encrypted: bool, is_read_only: bool },
     Subports,
-    Uplinks(Uplinks),
     LiveFrom(HostNo),
 }
 
@@ -82,11 +80,6 @@ impl ObstacleCache {
                 allocation::check_node(reader, node, volume).err().map(Failure::from)
             }));
         }
-        // An unreadable record is reported by the claim.
-        let uplinks = servers::uplinks::of_server(reader, subject.server).unwrap_or_default();
-        found.push(require(Requirement::Uplinks(uplinks.clone()), &|node| {
-            servers::uplinks::find_obstacle(reader, &uplinks, node)
-        }));
         let without_subports = require(Requirement::Subports, &|node| {
             let reason = node.facts.get(MISSING_FACT)?;
             Some(format!("{} cannot connect the subports of a trunk: {reason}", node.name).into())

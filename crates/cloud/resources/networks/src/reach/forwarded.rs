@@ -4,7 +4,9 @@ use std::net::IpAddr;
 
 use store::Reader;
 
-use super::{End, Obstacle, Permit, Reach, Traffic, TrafficPath, next_hop, passes_replies, permit, routes_to};
+use super::{
+    End, Obstacle, Permit, Reach, Route, Traffic, TrafficPath, next_hop, passes_replies, permit, routes_to, site,
+};
 use crate::error::NetError;
 use crate::floating::forwarding::Transport;
 use crate::floating::{self, FloatingIp, Target};
@@ -67,13 +69,17 @@ pub fn ask_inbound(
 
 /// The same for a server's port that sends from `source`. Also returns the target of the forwarding, and
 /// the source address at the end that decides the verdict.
+///
+/// From a provider network an association counts too, because that is the only route to other networks.
 pub fn ask_forwarded<'ip>(
     reader: &Reader<'_>,
     (from, source): (&Port, IpAddr),
     ip: &'ip FloatingIp,
     traffic: Traffic,
 ) -> Result<Option<(&'ip Target, IpAddr, Reach)>, NetError> {
-    let Some((target, arriving)) = translate(ip, traffic) else { return Ok(None) };
+    let is_from_site = site::carries_to(reader, from, source, ip)?;
+    let associated = ip.target.as_ref().filter(|_| is_from_site).map(|target| (target, traffic));
+    let Some((target, arriving)) = translate(ip, traffic).or(associated) else { return Ok(None) };
     let stopped = |obstacle: Obstacle| Ok(Some((target, source, Reach::No(obstacle))));
     if let Some(obstacle) = inactive(reader, from, End::From)? {
         return stopped(obstacle);
@@ -81,10 +87,17 @@ pub fn ask_forwarded<'ip>(
     let Some(out) = permit(reader, from, RuleDirection::Egress, ip.address.into(), traffic)? else {
         return stopped(Obstacle::NoRule(End::From));
     };
-    let router = next_router(reader, from, source, ip.address.into())?;
-    let is_connected = |it: &Router| it.admin_state_up && it.gateway.is_some_and(|it| it.network == ip.network);
-    let Some(router) = router.filter(is_connected) else { return stopped(Obstacle::NoRoute(End::From)) };
-    let seen = external_source(reader, (from, source), &router, Some(target.router))?;
+    let Route { path, source: seen } = if is_from_site {
+        Route { path: TrafficPath::Site, source }
+    } else {
+        let router = next_router(reader, from, source, ip.address.into())?;
+        let is_connected = |it: &Router| it.admin_state_up && it.gateway.is_some_and(|it| it.network == ip.network);
+        let Some(router) = router.filter(is_connected) else { return stopped(Obstacle::NoRoute(End::From)) };
+        Route {
+            path: TrafficPath::Routed { there: router.id, back: target.router },
+            source: external_source(reader, (from, source), &router, Some(target.router))?,
+        }
+    };
     let into = match arrive(reader, seen, target, arriving)? {
         Ok(into) => into,
         Err(obstacle) => return Ok(Some((target, seen, Reach::No(obstacle)))),
@@ -92,7 +105,6 @@ pub fn ask_forwarded<'ip>(
     if !passes_replies(reader, from, RuleDirection::Ingress, ip.address.into(), traffic)? {
         return stopped(Obstacle::NoReplyRule(End::From));
     }
-    let path = TrafficPath::Routed { there: router.id, back: target.router };
     Ok(Some((target, seen, Reach::Yes { out, path, into })))
 }
 

@@ -8,6 +8,7 @@ use store::Reader;
 use super::forwarded::{external_source, inactive, next_router};
 use super::{End, Obstacle, Permit, Reach, Route, Traffic, TrafficPath, next_hop, passes_replies, permit};
 use crate::error::NetError;
+use crate::floating::FloatingIp;
 use crate::group::RuleDirection;
 use crate::name::NetworkId;
 use crate::network::Network;
@@ -46,6 +47,15 @@ fn find_hop(reader: &Reader<'_>, port: &Port, own: IpAddr, peer: IpAddr) -> Resu
     }
     let has_site_router = next_hop(subnet, peer).is_some() && next_router(reader, port, own, peer)?.is_none();
     Ok(has_site_router.then_some(Hop::SiteRouter))
+}
+
+/// Whether the site carries the packets of `from` to the floating IP `ip`, without a router of the cloud.
+pub(super) fn carries_to(reader: &Reader<'_>, from: &Port, source: IpAddr, ip: &FloatingIp) -> Result<bool, NetError> {
+    match find_hop(reader, from, source, ip.address.into())? {
+        Some(Hop::SiteRouter) => is_provider(reader, ip.network),
+        Some(Hop::OnLink) => Ok(from.network == ip.network),
+        None => Ok(false),
+    }
 }
 
 /// The route between ports of two networks that no router joins, or the end that lacks one.

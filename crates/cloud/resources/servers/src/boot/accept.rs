@@ -147,7 +147,7 @@ impl Servers {
             // If the hints cannot be resolved yet, each server is placed individually once they can.
             let is_settled = hints.pending_server(reader)?.is_none();
             let mut bounds = if is_settled { hints.bounds(reader)? } else { Bounds::default() };
-            bounds.disconnected = crate::uplinks::of_nics(reader, &nics)?.find_disconnected_nodes(reader);
+            bounds.uplinks = crate::uplinks::of_nics(reader, &nics)?;
             let has_local_root = Some(content.sha256 != node_spec::NO_HASH && !content.is_in_pool);
             Ok::<_, AcceptError>((group, bounds, content.traits, content.hardware, has_local_root))
         });

@@ -122,5 +122,5 @@ impl Inbox {
 
 /// Whether `event` changes the mapping of physical networks, at any scope.
 pub(super) fn changes_physnets(event: &Event) -> bool {
-    config::source::is_value_of(&event.key, config::keys::PHYSNETS.spec())
+    config::source::parse_scope(&event.key, config::keys::PHYSNETS.spec()).is_some()
 }

@@ -22,6 +22,9 @@ pub(crate) struct Facts {
     pub(crate) shared: Mark,
     /// It has a minimum unit or step size, so not every amount can be claimed.
     pub(crate) constrained: Mark,
+    /// It can tag frames on its physical networks.
+    pub(crate) vlans: Mark,
+    pub(crate) physical_networks: MarkMap<Arc<str>>,
     pub(crate) zones: MarkMap<Arc<str>>,
     pub(crate) traits: MarkMap<Arc<str>>,
     pub(crate) aggregates: MarkMap<Id>,
@@ -58,6 +61,8 @@ impl Facts {
             in_use: columns.mark(),
             shared: columns.mark(),
             constrained: columns.mark(),
+            vlans: columns.mark(),
+            physical_networks: MarkMap(BTreeMap::new()),
             zones: MarkMap(BTreeMap::new()),
             traits: MarkMap(BTreeMap::new()),
             aggregates: MarkMap(BTreeMap::new()),

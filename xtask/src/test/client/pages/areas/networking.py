@@ -183,6 +183,19 @@ def external_networks(cloud: Cloud, me: Person) -> None:
     me.sees("uplink", "Active")
     me.sees_no("has no physical network")
 
+    shared = {"Type": "Shared", "Physical network": "physnet1"}
+    me.open("/networks")
+    addresses = {"Subnet CIDR": "192.0.2.0/24", "Gateway": "192.0.2.254"}
+    me.does("New network", {"Name": "office", **shared, "VLAN": "20", **addresses})
+    me.does("New network", {"Name": "leased", **shared, "VLAN": "21", "Addresses": "From the site's DHCP server"})
+    [office] = listed(cloud.admin, "subnets?name=office")
+    assert (office["gateway_ip"], office["enable_dhcp"]) == ("192.0.2.254", True)
+    assert not listed(cloud.admin, f"ports?network_id={office['network_id']}"), "no router takes the site's address"
+    [leased] = listed(cloud.admin, "networks?name=leased")
+    assert (leased["provider:segmentation_id"], leased["subnets"]) == (21, [])
+    for created in (office["network_id"], leased["id"]):
+        cloud.admin("DELETE", f"{NET}/networks/{created}")
+
     # The other parts expect a single external network.
     api("PUT", f"{NET}/routers/{router}", {"router": {"external_gateway_info": None}})
     cloud.admin("DELETE", f"{NET}/networks/{uplink['id']}")

@@ -41,8 +41,8 @@ function parsePool(text: string) {
   return start && end && excess === undefined && { start, end };
 }
 
-/** An external subnet shares its addresses with other equipment. */
-const externalFields = (when: (values: Values) => boolean): Field[] => [
+/** A subnet of an external or provider network shares its addresses with other equipment. */
+const siteFields = (when: (values: Values) => boolean): Field[] => [
   {
     name: "gatewayIp",
     label: "Gateway",
@@ -111,6 +111,11 @@ const suggestCidr = (project_id: string | undefined) => async () => {
 };
 
 const isExternal = ({ type }: Values) => type === "external";
+/** Whether the site's own router is the gateway. */
+const isOnSite = (values: Values) => isExternal(values) || Boolean(values.physnet?.trim());
+const hasSiteRouter = (it: Network) => it["router:external"] || Boolean(it["provider:physical_network"]);
+const offersSiteDhcp = (values: Values) => isOnSite(values) && !isExternal(values);
+const hasSubnet = (values: Values) => !(offersSiteDhcp(values) && values.addresses === "site");
 const providerType = ({ physnet, vlan }: Values) => (physnet ? (vlan ? "vlan" : "flat") : undefined);
 
 export const newNetwork = (): Job => ({
@@ -123,12 +128,11 @@ export const newNetwork = (): Job => ({
       label: "Type",
       choices: { private: "Private", shared: "Shared", external: "External" },
     },
-    {
+    isOperator() && {
       name: "physnet",
       label: "Physical network",
       optional: true,
-      hint: "A name in network.physnets. Without one, the network carries no external traffic. It cannot be changed.",
-      when: isExternal,
+      hint: "A name in network.physnets. Without one, the network is not connected to your site. It cannot be changed.",
     },
     {
       name: "vlan",
@@ -136,14 +140,20 @@ export const newNetwork = (): Job => ({
       kind: "number",
       max: 4094,
       optional: true,
-      when: (it) => isExternal(it) && it.physnet,
+      when: (it) => it.physnet,
     },
-    CIDR,
-    ...externalFields(isExternal),
-    DNS,
+    {
+      name: "addresses",
+      label: "Addresses",
+      choices: { subnet: "From a subnet", site: "From the site's DHCP server" },
+      when: offersSiteDhcp,
+    },
+    { ...CIDR, when: hasSubnet },
+    ...siteFields((it) => isOnSite(it) && hasSubnet(it)),
+    { ...DNS, when: hasSubnet },
     ...routerFields(ownProject(), { optional: "None", preselect: true }).map((field) => ({
       ...field,
-      when: (values: Values) => !isExternal(values) && (field.when?.(values) ?? true),
+      when: (values: Values) => !isOnSite(values) && (field.when?.(values) ?? true),
     })),
   ],
   command: (values) => {
@@ -156,7 +166,7 @@ export const newNetwork = (): Job => ({
     };
     return [
       cli("network create", options, values.name),
-      ...subnetCommands(values.name, values, isExternal(values)),
+      ...(hasSubnet(values) ? subnetCommands(values.name, values, isExternal(values)) : []),
     ].join(" && ");
   },
   run: async (values) => {
@@ -168,6 +178,7 @@ export const newNetwork = (): Job => ({
       "provider:physical_network": values.physnet || undefined,
       "provider:segmentation_id": Number(values.vlan) || undefined,
     });
+    if (!hasSubnet(values)) return;
     await createSubnet(created, values).catch(async (error) => {
       await remove(apiPath("network", created.id));
       throw error;
@@ -184,9 +195,9 @@ export const newSubnet = (network: Network): Job => {
     fields: [
       NAME,
       CIDR,
-      ...externalFields(() => external),
+      ...siteFields(() => hasSiteRouter(network)),
       DNS,
-      ...(external ? [] : routerFields(network.project_id, { optional: "None" })),
+      ...(hasSiteRouter(network) ? [] : routerFields(network.project_id, { optional: "None" })),
     ],
     command: (values) => subnetCommands(network.id, values, external).join(" && "),
     run: (values) => createSubnet(network, values),
@@ -218,7 +229,7 @@ function portAwareDeletion(kind: "network" | "subnet", row: Network | Subnet, ne
 export const networkJobs = (network: Network, unrouted: Subnet[]): Offers =>
   isOwn(network)
     ? [
-        unrouted.length > 0 && !network["router:external"] && connectSubnet(unrouted),
+        unrouted.length > 0 && !hasSiteRouter(network) && connectSubnet(unrouted),
         renaming("network", network),
         portAwareDeletion("network", network, network.id, "Its subnets are deleted too."),
       ]
