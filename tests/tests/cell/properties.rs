@@ -34,6 +34,21 @@ fn create_server(admin: &Client, image: &str, flavor: &str) -> String {
     admin.post(SERVERS, &build_request(admin, image, flavor)).is(202).text("/server/id")
 }
 
+fn offer_parts(cell: &Cell, node: &str, parts: &Value) {
+    let offers = cell.home().join("offers");
+    std::fs::create_dir_all(&offers).expect("a directory");
+    std::fs::write(offers.join(format!("{node}.json")), parts.to_string()).expect("a file");
+    signal(cell.agent_pid().expect("an agent"), Signal::HUP);
+}
+
+fn wait_for_providers(admin: &Client, count: usize) {
+    until("each part has a provider", WITHIN, || {
+        let shown = admin.get("/placement/resource_providers").body;
+        let found = shown["resource_providers"].as_array().map_or(0, Vec::len);
+        if found == count { Ok(()) } else { Err(shown.to_string()) }
+    });
+}
+
 fn wait_for_refusals(cell: &Cell, count: usize) -> String {
     until(&format!("status reports {count} refused properties"), WITHIN, || {
         let mut problems = cell.try_operator(&["status"])?["problems"].as_array().cloned().unwrap_or_default();
@@ -75,18 +90,12 @@ fn imported_server_boots_and_is_resized() {
 fn host_requirements_are_never_dropped() {
     let cell = Cell::start(2);
     let admin = cell.admin();
-    let offers = cell.home().join("offers");
-    std::fs::create_dir_all(&offers).expect("a directory");
     for (node, traits) in [("node-1", json!(["CUSTOM_NUMA_NO_SMT"])), ("node-2", json!([]))] {
         let part =
             json!({ "name": "numa0", "resources": { "PCPU": 2, "CUSTOM_NUMA_MEMORY_MB": 64 }, "traits": traits });
-        std::fs::write(offers.join(format!("{node}.json")), json!({ "parts": [part] }).to_string()).expect("a file");
+        offer_parts(&cell, node, &json!({ "parts": [part] }));
     }
-    signal(cell.agent_pid().expect("an agent"), Signal::HUP);
-    until("each cell has a provider", WITHIN, || {
-        let shown = admin.get("/placement/resource_providers").body;
-        if shown["resource_providers"].as_array().map_or(0, Vec::len) == 4 { Ok(()) } else { Err(shown.to_string()) }
-    });
+    wait_for_providers(&admin, 4);
     let image = create_image(&admin, json!({}));
     create_flavor(&admin, "smt", 2, json!({ "resources:PCPU": "2", "hw:cpu_thread_policy": "require" }));
     create_flavor(&admin, "amd", 1, json!({ "capabilities:cpu_info:vendor": "AMD" }));
@@ -96,6 +105,34 @@ fn host_requirements_are_never_dropped() {
         let fault = admin.reaches(&create_server(&admin, &image, flavor), "ERROR")["fault"].to_string();
         assert!(fault.contains("No valid host"), "{flavor}: {fault}");
     }
+}
+
+#[test]
+fn required_affinity_takes_the_cell_of_the_device() {
+    let cell = Cell::start(1);
+    let admin = cell.admin();
+    let resources = json!({ "PCPU": 1, "CUSTOM_NUMA_MEMORY_MB": 64 });
+    let parts = json!({ "parts": [
+        { "name": "numa0", "resources": resources, "traits": ["CUSTOM_NUMA_CELL_0"] },
+        { "name": "numa1", "resources": resources, "traits": ["CUSTOM_NUMA_CELL_1"] },
+        { "name": "pci_0000:10:00.0", "resources": { "CUSTOM_PCI_GPU": 1 }, "traits": ["CUSTOM_NUMA_CELL_1"] },
+        { "name": "pci_0000:11:00.0", "resources": { "CUSTOM_PCI_GPU": 1 }, "traits": ["CUSTOM_NUMA_CELL_1"] },
+    ] });
+    offer_parts(&cell, "node-1", &parts);
+    wait_for_providers(&admin, 5);
+    for policy in ["required", "preferred"] {
+        let specs = json!({
+            "hw:cpu_policy": "dedicated", "pci_passthrough:alias": "gpu:1", "hw:pci_numa_affinity_policy": policy,
+        });
+        create_flavor(&admin, policy, 1, specs);
+    }
+    let plain = create_image(&admin, json!({}));
+    let strict = create_image(&admin, json!({ "hw_pci_numa_affinity_policy": "Socket" }));
+    admin.reaches(&create_server(&admin, &plain, "required"), "ACTIVE");
+    // Only the cell without devices is left.
+    admin.reaches(&create_server(&admin, &plain, "required"), "ERROR");
+    admin.reaches(&create_server(&admin, &strict, "preferred"), "ERROR");
+    admin.reaches(&create_server(&admin, &plain, "preferred"), "ACTIVE");
 }
 
 #[test]

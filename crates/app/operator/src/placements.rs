@@ -253,7 +253,7 @@ fn wanted(reader: &Reader<'_>, asked: &wire::SimulatePlacementRequest) -> Result
     let properties = image.as_ref().map(|image| image.properties.clone()).unwrap_or_default();
     servers::numa::check(&flavor, &properties).map_err(Status::invalid_argument)?;
     let mut needs = Needs::with_image(&flavor, &traits, &properties);
-    needs.groups.extend(servers::request_groups::of_flavor(reader, &flavor));
+    needs.groups.extend(servers::request_groups::of_flavor(&flavor, &properties));
     let content = image.as_ref().and_then(Image::content).map(|content| content.sha256.to_string());
     Ok(scheduler::SelectRequest {
         availability_zone: asked.availability_zone.clone(),

@@ -98,10 +98,11 @@ impl Devices {
         let state = self.state.lock();
         let offered = state.offer.iter().flat_map(|offer| &offer.groups);
         let available = offered.filter(|(address, group)| state.obstacle(**address, group).is_none());
+        let find_cell = |address: &PciAddress| state.offer.as_ref()?.cells.get(address).copied();
         let part = |(address, group): (&PciAddress, &OfferedGroup)| Part {
             name: address.part(),
             resources: BTreeMap::from([(group.class.clone(), 1)]),
-            ..Part::default()
+            traits: find_cell(address).map(driver::numa::format_cell_trait).into_iter().collect(),
         };
         available.map(part).collect()
     }

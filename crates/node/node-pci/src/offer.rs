@@ -25,6 +25,8 @@ pub(crate) struct OfferedGroup {
 pub(crate) struct Offer {
     /// By their lowest address.
     pub(crate) groups: BTreeMap<PciAddress, OfferedGroup>,
+    /// The NUMA cell of each group for which the firmware reports one.
+    pub(crate) cells: BTreeMap<PciAddress, u32>,
     pub(crate) problems: Vec<String>,
 }
 
@@ -69,6 +71,7 @@ impl Offer {
                     };
                     let offered = OfferedGroup { class: rule.class(), members: group.identity(), interface };
                     offer.groups.insert(group.members[0].address, offered);
+                    offer.cells.extend(function.numa_cell.map(|cell| (group.members[0].address, cell)));
                 }
                 Err(why) => offer.problems.push(format!("the PCI device {} is not offered: {why}", function.address)),
             }

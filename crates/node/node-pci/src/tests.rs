@@ -214,3 +214,14 @@ fn virtual_function_gets_and_loses_its_port() {
     let cleared = ["eth1 vf 1 vlan 0", "eth1 vf 1 mac 00:00:00:00:00:00", "eth1 vf 1 spoofchk on"];
     assert_eq!(fake.take_calls()[2..], cleared);
 }
+
+#[test]
+fn offered_device_names_its_numa_cell() {
+    let fake = FakeHost::new();
+    let device = fake.add(GPU, "10de:1eb8", "0x030200", 1);
+    for (reported, expected) in [("1", "CUSTOM_NUMA_CELL_1"), ("-1", "")] {
+        fake.put(&format!("{device}/numa_node"), reported);
+        let part = open(&fake, &[rule("gpu", GPU)]).parts().remove(0);
+        assert_eq!(part.traits.into_iter().collect::<String>(), expected);
+    }
+}

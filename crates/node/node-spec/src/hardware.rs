@@ -12,6 +12,7 @@ use std::collections::BTreeMap;
 pub use devices::{DeviceRequest, WatchdogAction};
 pub use io::{IoRequest, Pointer};
 pub use limits::FlavorLimits;
+pub use world::boolean::is_true;
 
 use crate::security::{self, Security};
 
@@ -80,7 +81,33 @@ choice! {
     }
 }
 
+/// The drives of a machine's only IDE controller.
+pub const IDE_DRIVES: u8 = 4;
+/// The ports of one AHCI controller.
+pub const SATA_PORTS: u8 = 6;
+/// The most ports of one xHCI controller.
+pub const USB_PORTS: u8 = 15;
+
+/// The device of a rescue image. It is not among the properties that a server stores.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct RescueDevice {
+    /// `None`: the bus of the guest's disk or CDs.
+    pub bus: Option<Bus>,
+    /// Whether it is a CD-ROM even if the image is not an ISO.
+    pub is_cdrom: bool,
+}
+
+/// The property of [`RescueDevice::bus`].
+pub const RESCUE_BUS: &str = "hw_rescue_bus";
+/// The property of [`RescueDevice::is_cdrom`].
+pub const RESCUE_DEVICE: &str = "hw_rescue_device";
+
 impl Bus {
+    /// Whether QEMU can add and remove its disks while the guest runs.
+    pub const fn is_hotpluggable(self) -> bool {
+        matches!(self, Bus::Virtio | Bus::Scsi | Bus::Usb)
+    }
+
     /// Parses the value of the field `key`, ignoring case and surrounding whitespace.
     ///
     /// # Errors
@@ -153,6 +180,48 @@ choice! {
     }
 }
 
+choice! {
+    /// The sound device.
+    SoundModel {
+        /// Only the PC speaker, which every machine has.
+        Speaker = "pcspk",
+        /// Sound Blaster 16.
+        Sb16 = "sb16",
+        /// Ensoniq ES1370.
+        Es1370 = "es1370",
+        /// Intel 82801AA.
+        Ac97 = "ac97",
+        /// Intel HD Audio of ICH6.
+        Ich6 = "ich6",
+        /// Intel HD Audio of ICH9.
+        Ich9 = "ich9",
+    }
+}
+
+choice! {
+    /// A USB controller in addition to those of disks and tablets.
+    UsbModel {
+        /// None.
+        None = "none",
+        /// QEMU's USB 3 controller.
+        QemuXhci = "qemu-xhci",
+        /// NEC's USB 3 controller.
+        NecXhci = "nec-xhci",
+    }
+}
+
+choice! {
+    /// The virtual IOMMU.
+    IommuModel {
+        /// None.
+        None = "none",
+        /// Intel VT-d on q35. Other machines get the paravirtual one.
+        Intel = "intel",
+        /// Paravirtual.
+        Virtio = "virtio",
+    }
+}
+
 /// A guest's virtual hardware.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Hardware {
@@ -164,6 +233,8 @@ pub struct Hardware {
     pub disk_bus: Bus,
     /// The bus of its CDs; `None`: chosen to match the disk bus.
     pub cd_bus: Option<Bus>,
+    /// The device of its rescue image.
+    pub rescue: RescueDevice,
     /// The controller model, if either bus is SCSI.
     pub scsi: ScsiModel,
     /// The model of its NICs.
@@ -188,7 +259,7 @@ pub struct Hardware {
     pub security: Security,
     /// Its NIC queues and pointing device.
     pub io: IoRequest,
-    /// Its watchdog, boot menu, video memory and RNG.
+    /// Its optional devices, such as a watchdog.
     pub devices: DeviceRequest,
     /// The limits of its vCPUs, disks, NICs and RNG.
     pub limits: FlavorLimits,
@@ -262,6 +333,8 @@ impl Hardware {
                 MACHINE => found.machine = machine(value)?,
                 DISK_BUS => found.disk_bus = parse_choice(key, value)?,
                 CD_BUS => found.cd_bus = Some(parse_choice(key, value)?),
+                RESCUE_BUS => found.rescue.bus = Some(parse_choice(key, value)?),
+                RESCUE_DEVICE => found.rescue.is_cdrom = value == "cdrom",
                 SCSI => found.scsi = parse_choice(key, value)?,
                 NIC => found.nic = parse_choice(key, value)?,
                 SCREEN => found.screen = parse_choice(key, value)?,
@@ -360,11 +433,6 @@ fn machine(value: &str) -> Result<String, String> {
         return Ok(value.to_owned());
     }
     Err(format!("{MACHINE} cannot be '{value}': it is pc, q35, or a version of one of them such as pc-q35-7.2"))
-}
-
-/// Parses a boolean as OpenStack does: unrecognized values are false.
-pub fn is_true(value: &str) -> bool {
-    ["1", "t", "true", "on", "y", "yes"].contains(&&*value.trim().to_ascii_lowercase())
 }
 
 #[cfg(test)]

@@ -23,19 +23,24 @@ pub const HAS_SHARED_CPUS: &str = "CUSTOM_NUMA_SHARED_CPUS";
 /// The trait of a cell whose dedicated CPUs have no sibling threads.
 pub const HAS_NO_SMT: &str = "CUSTOM_NUMA_NO_SMT";
 
+/// The number of a host's cells to which a device can have an affinity.
+pub const AFFINITY_CELLS: u32 = 32;
+/// The image property that ties a guest's devices to its cells.
+pub const PCI_AFFINITY: &str = "hw_pci_numa_affinity_policy";
+
 /// The greatest CPU number in a set.
 const CPU_MAX: u32 = 8191;
 
 /// Whether a property's name, after `hw_` or `hw:`, is one that decides a guest's NUMA nodes and their backing.
 pub fn is_setting(name: &str) -> bool {
-    ["cpu_policy", "cpu_thread_policy", "mem_page_size", "numa_nodes"].contains(&name)
+    ["cpu_policy", "cpu_thread_policy", "locked_memory", "mem_page_size", "numa_nodes"].contains(&name)
         || name.starts_with("numa_cpus.")
         || name.starts_with("numa_mem.")
 }
 
 /// Whether `key` is such a property of an image. The control plane resolves these into the guest's assignment.
 pub fn is_image_property(key: &str) -> bool {
-    key.strip_prefix("hw_").is_some_and(is_setting)
+    key == PCI_AFFINITY || key.strip_prefix("hw_").is_some_and(is_setting)
 }
 
 /// The name of the request group of a guest's NUMA node.
@@ -46,6 +51,11 @@ pub fn group_name(index: usize) -> String {
 /// The name of the part that represents a host cell.
 pub fn part_name(cell: u32) -> String {
     format!("numa{cell}")
+}
+
+/// The trait of a host cell, and of the PCI devices that are attached to it.
+pub fn format_cell_trait(cell: u32) -> String {
+    format!("CUSTOM_NUMA_CELL_{cell}")
 }
 
 /// One NUMA node of a guest.

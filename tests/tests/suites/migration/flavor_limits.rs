@@ -1,7 +1,9 @@
 //! A guest measures the limits of its flavor through its lifecycle.
 //!
-//! A slow machine only lowers a rate. So an upper bound must hold every time, and a lower bound once.
+//! A slow machine only lowers a rate. So an upper bound must hold every time, and a lower bound once. A busy machine may
+//! never grant a vCPU its quota, so its cgroup replaces that lower bound.
 
+use std::path::PathBuf;
 use std::time::Duration;
 
 use cell_tests::{Cell, Client, Guests, base64, until};
@@ -19,8 +21,13 @@ case $resource in
   random-bytes) amount=2048; dd if=/dev/hwrng of=/dev/null bs=2048 count=1 iflag=fullblock ;;
   sent-kilobytes) amount=1000; nc $peer 5001 -e sh -c 'dd if=/dev/zero bs=50000 count=20; read -r _' ;;
   received-kilobytes) amount=1000; nc $peer 5002 -e dd of=/dev/null bs=50000 count=20 iflag=fullblock ;;
-  # The hundredths of a second in which the vCPU has run.
-  cpu-percent) amount=0; while [ $((now - begun)) -lt 400 ]; do last=$now; clock; amount=$((amount + (now != last))); done ;;
+  # The hundredths of a second in which the vCPU has run. The host has interrupted a round that takes twice the least time.
+  cpu-percent) at=${EPOCHREALTIME/./}; end=$((at + 3000000)); ran=0; least=1000
+    while [ $at -lt $end ]; do
+      last=$at; at=${EPOCHREALTIME/./}
+      : $((took = at - last, least = took < least ? took : least, ran += took < 2 * least ? took : least))
+    done
+    amount=$((ran / 10000)) ;;
 esac
 clock; echo $((amount * 100 / (now - begun + 1)))
 "#;
@@ -31,14 +38,14 @@ nc -ll -p 5002 -e dd if=/dev/zero bs=50000 count=20 > /dev/null 2>&1 &
 ";
 
 /// The rates that the flavor of the test allows.
-const LIMITS: [(&str, u64); 6] = [
+const LIMITS: [(&str, u64); 5] = [
     ("root-reads", 100),
     ("ephemeral-kilobytes", 2000),
     ("random-bytes", 1000),
     ("sent-kilobytes", 300),
     ("received-kilobytes", 500),
-    ("cpu-percent", 40),
 ];
+const CPU_PERCENT: u64 = 25;
 
 pub(super) fn create_flavor(admin: &Client, id: &str, extra_specs: &Value) {
     let flavor = json!({ "id": id, "name": id, "vcpus": 1, "ram": 192, "disk": 1, "OS-FLV-EXT-DATA:ephemeral": 1 });
@@ -70,7 +77,7 @@ impl TestServer {
 
     pub(super) fn run_action(&self, guests: &Guests, action: &Value, status: &str) -> Value {
         println!("{action}");
-        let answer = guests.admin.server_action(&self.id, action);
+        let answer = guests.admin.post(&format!("/compute/v2.1/servers/{}/action", self.id), action);
         assert!((200..300).contains(&answer.status), "{}", answer.body);
         until(status, WITHIN, || {
             let shown = guests.admin.show(&self.id).body["server"].clone();
@@ -79,10 +86,14 @@ impl TestServer {
         })
     }
 
-    pub(super) fn migrate_live(&self, guests: &Guests) {
-        let source = guests.admin.show(&self.id).text("/server/OS-EXT-SRV-ATTR:host");
+    fn find_host(&self, guests: &Guests) -> String {
+        guests.admin.show(&self.id).text("/server/OS-EXT-SRV-ATTR:host")
+    }
+
+    pub(super) fn migrate_live(&self, guests: &Guests, status: &str) {
+        let source = self.find_host(guests);
         let live = json!({ "os-migrateLive": { "host": null, "block_migration": true, "disk_over_commit": false } });
-        assert_ne!(self.run_action(guests, &live, "ACTIVE")["OS-EXT-SRV-ATTR:host"], source);
+        assert_ne!(self.run_action(guests, &live, status)["OS-EXT-SRV-ATTR:host"], source);
     }
 }
 
@@ -95,9 +106,20 @@ struct Scenario {
 
 impl Scenario {
     fn measure(&self, resource: &str) -> u64 {
+        // Nodes that share a machine have no overlay between them.
+        if self.peer.find_host(&self.guests) != self.server.find_host(&self.guests) {
+            self.peer.migrate_live(&self.guests, "ACTIVE");
+        }
         let rate = self.server.run(&self.guests, &format!("resource={resource} peer={}\n{MEASURE}", self.peer.address));
         println!("{resource}: {rate}");
         rate.parse().expect("a number")
+    }
+
+    fn count_limited_vcpus(&self) -> usize {
+        let list = |dir: PathBuf| std::fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path());
+        let threads = list("/proc".into()).flat_map(|process| list(process.join("task")));
+        let groups = threads.filter_map(|thread| std::fs::read_to_string(thread.join("cgroup")).ok());
+        groups.filter(|groups| groups.contains(&format!("{}/vcpu", self.server.id))).count()
     }
 
     fn assert_limits(&self, limits: &[(&str, u64)]) {
@@ -109,9 +131,12 @@ impl Scenario {
                 if rate >= limit / 2 { Ok(()) } else { Err(rate.to_string()) }
             });
         }
+        assert!(self.measure("cpu-percent") <= CPU_PERCENT * 13 / 10);
+        assert_eq!(self.count_limited_vcpus(), 1);
     }
 
     fn assert_unlimited(&self) {
+        assert_eq!(self.count_limited_vcpus(), 0);
         for (resource, limit) in LIMITS {
             until(resource, WITHIN, || {
                 let rate = self.measure(resource);
@@ -153,7 +178,7 @@ fn limits_follow_the_flavor_through_every_change() {
         "hw_rng:rate_bytes": "100", "hw_rng:rate_period": "100",
         "quota:vif_outbound_average": "300",
         "quota:vif_inbound_average": "500", "quota:vif_inbound_peak": "1000", "quota:vif_inbound_burst": "64",
-        "quota:cpu_quota": "80000", "quota:cpu_period": "200000", "quota:cpu_shares": "2048",
+        "quota:cpu_quota": "12500", "quota:cpu_period": "50000", "quota:cpu_shares": "2048",
     });
     create_flavor(&guests.admin, "limited", &limits);
     create_flavor(&guests.admin, "unlimited", &json!({ "quota:cpu_quota": "-1" }));
@@ -166,7 +191,7 @@ fn limits_follow_the_flavor_through_every_change() {
     it.guests.cell.run();
     it.guests.cell.all_nodes_up();
     it.assert_limits(&LIMITS);
-    it.server.migrate_live(&it.guests);
+    it.server.migrate_live(&it.guests, "ACTIVE");
     it.assert_limits(&LIMITS);
 
     it.server.run_action(&it.guests, &json!({ "resize": { "flavorRef": "unlimited" } }), "VERIFY_RESIZE");

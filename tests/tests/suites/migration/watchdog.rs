@@ -47,13 +47,18 @@ fn each_watchdog_action_has_its_status_and_event() {
     let headers = [("content-type", "application/openstack-images-v2.1-json-patch")];
     let path = format!("/image/v2/images/{image}");
     guests.admin.send("PATCH", &path, &headers, Some(json!(patch).to_string().as_bytes())).unwrap().is(200);
-    create_flavor(&guests.admin, "plain", &json!({ "hw:boot_menu": "true" }));
+    let devices = json!({
+        "hw:boot_menu": "true", "hw:sound_model": "ich9", "hw:usb_model": "nec-xhci", "hw:viommu_model": "virtio",
+    });
+    create_flavor(&guests.admin, "plain", &devices);
     let server = TestServer::create(&mut guests, "plain", "");
+    let classes = server.run(&guests, "echo $(cat /sys/bus/pci/devices/*:1d.?/class)");
+    assert_eq!(classes, "0x00ff00 0x088000 0x0c0330 0x040300", "IOMMU, watchdog, USB and sound");
     let video_bytes = "stat -c %s $(dirname $(grep -l 0x030000 /sys/bus/pci/devices/*/class))/resource0";
     assert_eq!(server.run(&guests, video_bytes), (32 << 20).to_string());
 
     let boot = server.run(&guests, BOOT_ID);
-    server.migrate_live(&guests);
+    server.migrate_live(&guests, "ACTIVE");
     server.run(&guests, ARM);
     await_actions(&guests, &server, &["reboot"]);
     assert_ne!(server.run(&guests, BOOT_ID), boot);
@@ -71,13 +76,19 @@ fn each_watchdog_action_has_its_status_and_event() {
     assert_eq!(server.run_action(&guests, &json!({ "unpause": null }), "ACTIVE")["OS-EXT-STS:power_state"], 1);
     assert_eq!(server.run(&guests, BOOT_ID), boot);
 
+    server.run(&guests, ARM);
+    await_actions(&guests, &server, &["pause", "pause", "reboot"]);
+    server.migrate_live(&guests, "PAUSED");
+    server.run_action(&guests, &json!({ "unpause": null }), "ACTIVE");
+    assert_eq!(server.run(&guests, BOOT_ID), boot);
+
     resize(&guests, &server, "poweroff");
     server.run(&guests, ARM);
     // It expires while no agent runs. Only an agent could observe that moment.
     guests.cell.kill_all();
     pause(Duration::from_secs(6));
     guests.cell.run();
-    await_actions(&guests, &server, &["stop", "pause", "reboot"]);
+    await_actions(&guests, &server, &["stop", "pause", "pause", "reboot"]);
     guests.admin.reaches(&server.id, "SHUTOFF");
     guests.end_empty();
 }

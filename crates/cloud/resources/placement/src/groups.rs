@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use proto::placement::state::v1 as stored;
 pub use scheduler_core::RequestGroup;
-use scheduler_core::groups::matching;
+use scheduler_core::groups::assign_providers;
 use store::{DecodeError, Reader, Record, Txn};
 
 use crate::claim::{Allocations, Claim, ClaimError, ConsumerId, Manifest, delta};
@@ -212,7 +212,8 @@ fn choose<'a>(
     };
     let fitting = |group: &RequestGroup| (0..parts.len()).filter(|at| supply(group, &parts[*at]).is_some()).collect();
     let candidates: Vec<Vec<usize>> = groups.iter().map(fitting).collect();
-    let chosen = matching(&candidates).map_err(|group| &groups[group])?;
+    let chosen = assign_providers(groups, &candidates, |at, name| parts[at].traits.iter().any(|own| own == name))
+        .map_err(|group| &groups[group])?;
     groups.iter().zip(chosen).map(|(group, at)| supply(group, &parts[at]).ok_or(group)).collect()
 }
 

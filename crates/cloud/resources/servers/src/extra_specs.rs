@@ -50,7 +50,6 @@ enum ValueFormat {
 const ANY_NUMBER: ValueFormat = ValueFormat::Number(i64::MIN, i64::MAX);
 const FROM_0: ValueFormat = ValueFormat::Number(0, i64::MAX);
 const FROM_1: ValueFormat = ValueFormat::Number(1, i64::MAX);
-const BOOLEANS: [&str; 12] = ["1", "t", "true", "on", "y", "yes", "0", "f", "false", "off", "n", "no"];
 
 /// Host capabilities with a scalar value; the nested ones follow.
 const CAPABILITIES: &[&str] = &[
@@ -263,7 +262,7 @@ impl ValueFormat {
         let is_word = |words: &[&str]| words.iter().any(|word| word.eq_ignore_ascii_case(value));
         let (fits, expected) = match self {
             ValueFormat::Text => return None,
-            ValueFormat::Boolean => (is_word(&BOOLEANS), "true or false".to_owned()),
+            ValueFormat::Boolean => (world::boolean::parse(value).is_some(), "true or false".to_owned()),
             ValueFormat::Number(least, most) => {
                 let bounds = match (least, most) {
                     (i64::MIN, _) => String::new(),

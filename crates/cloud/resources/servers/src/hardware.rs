@@ -3,6 +3,7 @@
 //! The [`table`] answers each of them: it is applied, translated, ignored, or refused when a server is requested. Other
 //! keys are only stored and shown.
 
+pub mod devices;
 pub mod property;
 mod resolve;
 pub mod security;
@@ -30,7 +31,7 @@ pub fn of(properties: &BTreeMap<String, String>, extra_specs: &BTreeMap<String, 
     let parsed = Hardware::from_properties(&selected).map_err(|why| format!("The image cannot be started: {why}."))?;
     let mut hardware = parsed.properties();
     hardware.extend(crate::numa::retained(properties));
-    crate::devices::add(properties, extra_specs, &mut hardware)?;
+    devices::add(properties, extra_specs, &mut hardware)?;
     Ok(hardware)
 }
 
@@ -209,11 +210,12 @@ mod tests {
             ("vmware_adaptertype=ide", "", "hw_disk_bus=ide"),
             ("vmware_adaptertype=paraVirtual", "", "hw_disk_bus=scsi;hw_scsi_model=vmpvscsi"),
             ("vmware_adaptertype=lsiLogic;hw_firmware_type=efi", "", "hw_disk_bus=scsi;hw_firmware_type=uefi"),
+            ("hw_firmware_stateless=true;hw_locked_memory=no;hw_pci_numa_affinity_policy=preferred", "", ""),
             ("vmware_adaptertype=ide;hw_disk_bus=virtio", "", ""),
             ("architecture=arm;hw_architecture=i586;hypervisor_version_requires=>= 6.0, !=6.1", "", ""),
             ("hw_vif_model=VirtualVmxnet3", "hw:vif_multiqueue_enabled=true", "hw_vif_model=vmxnet3"),
             ("hw_input_bus=virtio", "hw:pointer_model=ps2mouse", "hw_input_bus=virtio"),
-            ("hw_disk_bus= ;hw_cpu_cores=0;hw_tpm_model=tpm-crb;ipxe_boot=true", "quota:cpu_limit=9;hw:pmu=true", ""),
+            ("hw_disk_bus= ;hw_cpu_cores=0;hw_tpm_model=tpm-crb;ipxe_boot=true", "quota:cpu_limit=9;hw:pmu=no", ""),
         ] {
             let flavor = parse(flavor);
             assert_eq!(of(&parse(image), &flavor), Ok(parse(expected)), "{image}");

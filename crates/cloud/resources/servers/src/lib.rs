@@ -34,7 +34,6 @@ pub mod cpu;
 mod delete;
 pub mod deleted;
 mod device_names;
-pub mod devices;
 pub mod extra_specs;
 pub mod failing_nodes;
 pub mod fence;

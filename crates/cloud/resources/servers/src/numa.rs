@@ -3,14 +3,12 @@
 //! Any of them gives a server NUMA nodes, and each node is a request group. A server's record retains the properties of
 //! its image apart from its flavor, so a resize replaces exactly the flavor's share.
 
-use node_spec::hardware::Properties;
+use node_spec::hardware::{Properties, is_true};
 use node_spec::numa::{self, CpuSet, HAS_NO_SMT, HAS_SHARED_CPUS, HUGE_PAGES, NumaNode, PCPU, SMALL_PAGES_MB};
 use placement::RequestGroup;
 use placement::provider::{MEMORY_MB, VCPU};
 
 use crate::flavor::Flavor;
-use crate::hardware::property::{Answer, Source};
-use crate::hardware::table;
 use crate::resource_specs;
 
 /// The maximum number of NUMA nodes of a server: one transaction claims them all.
@@ -62,6 +60,8 @@ pub(crate) fn retained(image: &Properties) -> impl Iterator<Item = (String, Stri
     let own = own.map(|(key, value)| (key.clone(), value.trim().to_ascii_lowercase()));
     own.filter(|(key, value)| match &**key {
         "hw_mem_page_size" => !matches!(page_size(value), Ok(PageSize::Small | PageSize::Any)),
+        "hw_locked_memory" => is_true(value),
+        numa::PCI_AFFINITY => value != "preferred",
         _ => value != "shared" && value != "prefer",
     })
 }
@@ -93,16 +93,15 @@ struct Settings<'a> {
 impl Settings<'_> {
     /// The flavor's and the image's value of a setting.
     fn both(&self, name: &str) -> (Option<Setting>, Option<Setting>) {
-        let find = |source: Source, all: &Properties, key: String| {
+        let find = |source: &str, all: &Properties, key: String| {
             let given = all.get(&key).filter(|value| !value.trim().is_empty())?;
-            let value = match table::find_answer(source, &key, given) {
-                Some(Answer::Translated(equivalent)) => equivalent.to_owned(),
-                Some(Answer::Applied | Answer::Ignored | Answer::Refused) | None => given.trim().to_ascii_lowercase(),
-            };
-            Some(Setting { source: format!("{} {key}={given}", source.noun()), value })
+            let value = given.trim().to_ascii_lowercase();
+            // A node pins either all vCPUs of a guest or none.
+            let value = if value == "mixed" { "dedicated".to_owned() } else { value };
+            Some(Setting { source: format!("{source} {key}={given}"), value })
         };
-        let flavor = find(Source::Flavor, &self.flavor.extra_specs, format!("hw:{name}"));
-        (flavor, find(Source::Image, self.image, format!("hw_{name}")))
+        let flavor = find("extra spec", &self.flavor.extra_specs, format!("hw:{name}"));
+        (flavor, find("image property", self.image, format!("hw_{name}")))
     }
 
     /// A setting on which flavor and image must agree, unless the image has the `default` value.
@@ -223,15 +222,12 @@ impl Settings<'_> {
 
 /// Parses a page size in lower case. A bare number is in KiB, and all units are binary, as in Nova.
 fn page_size(value: &str) -> Result<PageSize, &'static str> {
-    let (number, unit) = value.split_at(value.find(|char: char| !char.is_ascii_digit()).unwrap_or(value.len()));
-    match (number, unit.trim()) {
-        ("", "small") | ("4", "" | "k" | "kb" | "kib") => Ok(PageSize::Small),
-        ("", "any") => Ok(PageSize::Any),
-        ("", "large") => Ok(PageSize::Large),
-        ("2048", "" | "k" | "kb" | "kib") | ("2", "m" | "mb" | "mib") => Ok(PageSize::Mib(2)),
-        ("1048576", "" | "k" | "kb" | "kib") | ("1024", "m" | "mb" | "mib") | ("1", "g" | "gb" | "gib") => {
-            Ok(PageSize::Mib(1024))
-        }
+    match (value, world::size::parse_binary(value, world::size::KIB)) {
+        ("small", _) | (_, Ok(4)) => Ok(PageSize::Small),
+        ("any", _) => Ok(PageSize::Any),
+        ("large", _) => Ok(PageSize::Large),
+        (_, Ok(2048)) => Ok(PageSize::Mib(2)),
+        (_, Ok(1_048_576)) => Ok(PageSize::Mib(1024)),
         _ => Err("the page sizes are small, large, any, 4KB, 2MB and 1GB; a bare number is in KiB"),
     }
 }
@@ -312,6 +308,12 @@ impl NumaLayout {
 pub fn check(flavor: &Flavor, image: &Properties) -> Result<(), String> {
     let layout = NumaLayout::of(flavor, image)?;
     let (is_dedicated, is_huge) = layout.map_or((false, false), |it| (it.is_dedicated, it.has_huge_pages()));
+    let (of_flavor, of_image) = Settings { flavor, image }.both("locked_memory");
+    if let Some(locked) = of_flavor.into_iter().chain(of_image).find(|setting| is_true(&setting.value))
+        && !is_huge
+    {
+        return Err(locked.refusal("the host could swap small pages; use a flavor with hw:mem_page_size=large"));
+    }
     let amounts = resource_specs::sum_amounts(&flavor.extra_specs);
     let amount = |class: &str| amounts.get(class).copied().unwrap_or(0);
     let is_miscounted = amount(PCPU).saturating_add(amount(VCPU)) != u64::from(flavor.vcpus);
@@ -364,6 +366,7 @@ mod tests {
             ("hw_cpu_policy= Dedicated", "MEMORY_MB|NUMA_MEMORY_MB=2048 PCPU=4"),
             ("hw:cpu_policy=dedicated;hw_cpu_policy=shared;hw:mem_page_size=1GiB", "|PCPU=4 HUGE_PAGES_1G_MB=2048"),
             ("hw:mem_page_size=large", "VCPU|HUGE_PAGES_1G_MB=2048 HUGE_PAGES_2M_MB=2048 NUMA_SHARED_CPUS"),
+            ("hw:mem_page_size=2MB;hw:locked_memory=True", "VCPU|HUGE_PAGES_2M_MB=2048 NUMA_SHARED_CPUS"),
             ("hw:mem_page_size=any;hw_mem_page_size=2 MB", "VCPU|HUGE_PAGES_2M_MB=2048 NUMA_SHARED_CPUS"),
             (
                 "hw:cpu_policy=dedicated;hw:numa_nodes=2;hw:emulator_threads_policy=isolate;hw:mem_page_size=2048",
@@ -399,6 +402,7 @@ mod tests {
             ("hw:numa_nodes=1;hw:numa_cpus.0=0-2;hw:numa_mem.0=2048", "the vCPUs 3"),
             ("hw:numa_nodes=1;hw:numa_cpus.0=0-3;hw:numa_mem.0=1024", "add up to 1024"),
             ("resources:PCPU=3", "must add up"),
+            ("hw_locked_memory=yes;hw:mem_page_size=small", "could swap"),
         ] {
             let (flavor, image) = parse(settings);
             let error = check(&flavor, &image).unwrap_err();

@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use networks::{Network, Port, PortRequest, Provider};
+use node_spec::hardware::Properties;
+use node_spec::numa::{AFFINITY_CELLS, PCI_AFFINITY, format_cell_trait};
 use node_spec::pci::{Alias, DEVICES_MAX, DirectNic, FUNCTION_CLASS_PREFIX, function_class, port_group};
 use placement::RequestGroup;
 use placement::catalog::CatalogKind;
@@ -25,6 +27,17 @@ fn aliases(flavor: &Flavor) -> BTreeMap<Alias, usize> {
 pub(crate) fn flavor_groups(flavor: &Flavor) -> Vec<RequestGroup> {
     let of = |(alias, count): (Alias, usize)| (0..count).map(move |index| unit(alias.group(index), alias.class()));
     aliases(flavor).into_iter().flat_map(of).collect()
+}
+
+/// Ties `devices` to the NUMA cells of their server, if its flavor or its image demands that.
+pub(crate) fn add_affinity(flavor: &Flavor, image: &Properties, devices: &mut [RequestGroup]) {
+    let policies = [flavor.extra_specs.get("hw:pci_numa_affinity_policy"), image.get(PCI_AFFINITY)];
+    let is_strict = |policy: &String| matches!(&*policy.trim().to_ascii_lowercase(), "required" | "legacy" | "socket");
+    if policies.into_iter().flatten().any(is_strict) {
+        for device in devices {
+            device.affinity = (0..AFFINITY_CELLS).map(format_cell_trait).collect();
+        }
+    }
 }
 
 fn unit(name: String, class: String) -> RequestGroup {

@@ -3,6 +3,7 @@
 //! The claim records the part of each group, so every command to the node names the same parts. A migration has a claim
 //! of its own on the other node, and so another assignment.
 
+use node_spec::hardware::Properties;
 use node_spec::{Assignment, PartClaim};
 use placement::{Claim, ConsumerId, Provider, RequestGroup};
 use proto::release::Format;
@@ -20,8 +21,10 @@ impl Server {
     /// All its request groups.
     pub fn request_groups(&self, reader: &Reader<'_>) -> Vec<RequestGroup> {
         let mut groups = self.numa_layout().map(|layout| layout.groups()).unwrap_or_default();
-        groups.extend(of_flavor(reader, &self.flavor));
-        groups.extend(crate::pci::port_groups(reader, &self.nics));
+        let mut devices = crate::pci::flavor_groups(&self.flavor);
+        devices.extend(crate::pci::port_groups(reader, &self.nics));
+        crate::pci::add_affinity(&self.flavor, &self.content.hardware, &mut devices);
+        groups.extend(devices);
         groups
     }
 
@@ -38,8 +41,10 @@ impl Server {
 }
 
 /// The groups of a flavor that follow those of its NUMA nodes.
-pub fn of_flavor(_reader: &Reader<'_>, flavor: &Flavor) -> Vec<RequestGroup> {
-    crate::pci::flavor_groups(flavor)
+pub fn of_flavor(flavor: &Flavor, image: &Properties) -> Vec<RequestGroup> {
+    let mut devices = crate::pci::flavor_groups(flavor);
+    crate::pci::add_affinity(flavor, image, &mut devices);
+    devices
 }
 
 /// Rejects groups that cannot be claimed.
@@ -73,6 +78,7 @@ pub fn to_wire(groups: Vec<RequestGroup>) -> Vec<wire::RequestGroup> {
         resources: group.resources,
         one_of: group.one_of.into_iter().collect(),
         required_traits: group.required,
+        affinity_traits: group.affinity,
     };
     groups.into_iter().map(convert).collect()
 }

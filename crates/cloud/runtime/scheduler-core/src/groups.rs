@@ -1,9 +1,12 @@
 //! Request groups: requirements that one child provider of a host must meet, such as a NUMA cell or a device.
 //!
 //! Each group of a request gets a different provider, as with Nova's `group_policy=isolate`. That makes the choice a
-//! bipartite matching, which needs no search.
+//! bipartite matching. Only an affinity between groups needs a search.
 
 use std::collections::BTreeMap;
+
+/// The most choices of NUMA cells that are tried for one host. That is all of them for up to 14 cells.
+const CELL_CHOICES_MAX: usize = 4096;
 
 /// Requirements that one child provider must meet.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -16,6 +19,9 @@ pub struct RequestGroup {
     pub one_of: Vec<(String, u64)>,
     /// Traits that the provider must have.
     pub required: Vec<String>,
+    /// Traits that each name a NUMA cell. If the provider has one, the provider of a group without affinity must have it
+    /// too, unless the request has no such group. All groups with an affinity have the same list.
+    pub affinity: Vec<String>,
 }
 
 impl RequestGroup {
@@ -50,8 +56,57 @@ impl RequestGroup {
 /// Assigns each group a different provider. `candidates` lists the providers that fit each group, best first.
 ///
 /// # Errors
-/// The index of the first group that cannot be added to the earlier ones.
-pub fn matching(candidates: &[Vec<usize>]) -> Result<Vec<usize>, usize> {
+/// The index of a group that cannot be added to the others.
+pub fn assign_providers(
+    groups: &[RequestGroup],
+    candidates: &[Vec<usize>],
+    has_trait: impl Fn(usize, &str) -> bool,
+) -> Result<Vec<usize>, usize> {
+    let unconstrained = matching(candidates)?;
+    let Some(first_device) = groups.iter().position(|group| !group.affinity.is_empty()) else {
+        return Ok(unconstrained);
+    };
+    let (nodes, devices): (Vec<usize>, Vec<usize>) = (0..groups.len()).partition(|at| groups[*at].affinity.is_empty());
+    if nodes.is_empty() {
+        return Ok(unconstrained);
+    }
+    let find_cell = |provider: usize| groups[first_device].affinity.iter().position(|name| has_trait(provider, name));
+    let cell_of: BTreeMap<usize, Option<usize>> = candidates.iter().flatten().map(|it| (*it, find_cell(*it))).collect();
+    let mut cells: Vec<usize> = nodes.iter().flat_map(|group| &candidates[*group]).copied().collect();
+    // Cells with a free device come first, so that a search which reaches its limit has tried them.
+    let has_device =
+        |cell: &usize| devices.iter().flat_map(|group| &candidates[*group]).any(|it| cell_of[it] == cell_of[cell]);
+    cells.sort_by_cached_key(|cell| (!has_device(cell), *cell));
+    cells.dedup();
+
+    // A choice has as many cells as the guest has nodes, so a matching uses all of them.
+    let match_within = |choice: Vec<usize>| {
+        let is_allowed = |group: &RequestGroup, provider: usize| {
+            let mut chosen = choice.iter().map(|at| cells[*at]);
+            if group.affinity.is_empty() {
+                return chosen.any(|cell| cell == provider);
+            }
+            cell_of[&provider].is_none() || chosen.any(|cell| cell_of[&cell] == cell_of[&provider])
+        };
+        let mut allowed = candidates.to_vec();
+        for (group, providers) in groups.iter().zip(&mut allowed) {
+            providers.retain(|provider| is_allowed(group, *provider));
+        }
+        matching(&allowed).ok()
+    };
+    list_combinations(nodes.len(), cells.len()).take(CELL_CHOICES_MAX).find_map(match_within).ok_or(first_device)
+}
+
+/// The sets of `size` numbers below `count`. All sets of low numbers precede those with a higher one.
+fn list_combinations(size: usize, count: usize) -> impl Iterator<Item = Vec<usize>> {
+    std::iter::successors(Some((0..size).collect()), move |last: &Vec<usize>| {
+        let raised = (0..size).find(|at| last[*at] + 1 < last.get(at + 1).copied().unwrap_or(count))?;
+        Some((0..raised).chain([last[raised] + 1]).chain(last[raised + 1..].iter().copied()).collect())
+    })
+}
+
+/// [`assign_providers`] without affinity. The error is the first group that cannot be added to the earlier ones.
+fn matching(candidates: &[Vec<usize>]) -> Result<Vec<usize>, usize> {
     let mut holders = BTreeMap::new();
     for group in 0..candidates.len() {
         if !augment(candidates, group, &mut holders, &mut Vec::new()) {
@@ -100,6 +155,24 @@ mod tests {
         assert_eq!(matching(&[vec![0, 1], vec![1, 2], vec![0]]), Ok(vec![1, 2, 0]));
         assert_eq!(matching(&[vec![0, 1], vec![0], vec![1]]), Err(2));
         assert_eq!(matching(&[vec![]]), Err(0));
+    }
+
+    #[test]
+    fn devices_with_affinity_share_a_cell_with_the_guest() {
+        // Providers 0 to 2 are cells, and the others are devices.
+        let cells = ["A", "B", "C", "A", "C", "C", "unknown"];
+        let assign = |nodes: &[&[usize]], devices: &[&[usize]]| {
+            let device = RequestGroup { affinity: ["A", "B", "C"].map(String::from).into(), ..RequestGroup::default() };
+            let groups = [vec![RequestGroup::default(); nodes.len()], vec![device; devices.len()]].concat();
+            let candidates: Vec<_> = nodes.iter().chain(devices).map(|providers| providers.to_vec()).collect();
+            assign_providers(&groups, &candidates, |provider, name| cells[provider] == name)
+        };
+        assert_eq!(assign(&[&[0, 1, 2]], &[&[3, 4, 5], &[3, 4, 5]]), Ok(vec![2, 4, 5]));
+        assert_eq!(assign(&[&[0, 1, 2], &[0, 1, 2]], &[&[3], &[4]]), Ok(vec![0, 2, 3, 4]));
+        assert_eq!(assign(&[&[0, 1, 2]], &[&[3], &[4]]), Err(1));
+        assert_eq!(assign(&[&[1]], &[&[3, 6]]), Ok(vec![1, 6]));
+        assert_eq!(assign(&[], &[&[3], &[4]]), Ok(vec![3, 4]));
+        assert_eq!(list_combinations(7, 14).count(), 3432);
     }
 
     /// `n1` has one cell of 4 dedicated CPUs, `n2` two cells of 2 with huge pages, `n3` none.

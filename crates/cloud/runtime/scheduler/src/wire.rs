@@ -24,6 +24,7 @@ pub fn request(message: wire::SelectRequest) -> Request {
         resources: group.resources,
         one_of: group.one_of.into_iter().collect(),
         required: group.required_traits,
+        affinity: group.affinity_traits,
     };
     Request {
         resources: message.resources,

@@ -239,15 +239,17 @@ impl Machine {
             Op::UploadUnallocated(..) | Op::BackUp(_) => self.uploads += 1,
             Op::Capture(guest, VolumeLocation { volume, .. }, _) => self.check_reader(*guest, *volume)?,
             Op::RetainCapture(..) => {}
+            Op::Reconfigure(spec, _) => {
+                assert_eq!(self.guests.get(&spec.id), Some(&ObservedState::Stopped), "its disk is not in use");
+            }
             Op::Suspend(_)
-            | Op::Reconfigure(..)
             | Op::Confirm(_)
             | Op::Relocate(..)
             | Op::EraseCopy(..)
             | Op::Send(..)
             | Op::RollBack(..)
             | Op::Activate(..) => {
-                panic!("reconfiguration and migration are tested in the simulator, which has two nodes")
+                panic!("suspension and migration are tested in the simulator, which has two nodes")
             }
             Op::Export(volume, export) => {
                 assert!(

@@ -81,8 +81,10 @@ pub(crate) fn parts(cells: &[Cell], share: &Share, memory_mib: u64) -> Vec<Part>
         let resources: BTreeMap<String, u64> =
             amounts.filter(|(_, amount)| *amount > 0).map(|(class, amount)| (class.to_owned(), amount)).collect();
         let has_smt = cell.cores.iter().any(|core| core.len() > 1 && !core.intersection(dedicated).is_empty());
+        let cell_trait = numa::format_cell_trait(cell.number);
         let traits = [
             ("HW_NUMA_ROOT", true),
+            (cell_trait.as_str(), true),
             (HAS_SHARED_CPUS, own.len() < cpus.len()),
             (HAS_NO_SMT, !own.is_empty() && !has_smt),
         ];

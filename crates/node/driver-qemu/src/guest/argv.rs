@@ -123,7 +123,6 @@ pub(crate) fn argv(plan: &Plan<'_>, recorded: &mut HardwareRecord) -> Vec<String
     disks::disks(plan, recorded, &mut line);
     nics::nics(plan, false, recorded, &mut line);
     devices::add_screen(&plan.wanted, recorded, &mut line);
-    devices::add_watchdog(&plan.wanted, recorded, &mut line);
     if plan.wanted.devices.boot_menu == Some(true) {
         line.pair("-boot", "menu=on");
     }
@@ -170,6 +169,7 @@ fn machine(plan: &Plan<'_>, recorded: &mut HardwareRecord, line: &mut CommandLin
     cpu::cpu_and_memory(plan, recorded, line);
     memory::numa_nodes(plan, line);
     line.pair("-rtc", if wanted.windows { "base=localtime,driftfix=slew" } else { "base=utc" });
+    devices::add_optional(wanted, recorded, line);
     devices::add_rng(wanted, recorded, line);
 }
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 use driver::hardware::WatchdogAction;
 use driver::{GuestId, StopCause, failure};
 use parking_lot::Mutex;
-use qemu::commands::{QomList, RunState};
+use qemu::commands::{QomList, QueryStatus, RunState};
 use qemu::{CommandError, Running};
 use world::Mono;
 
@@ -55,12 +55,15 @@ impl WatchdogState {
         running: &Running,
         reports: &Mutex<Reports>,
     ) -> Result<(), CommandError> {
-        let is_paused = running.state().await? == RunState::Watchdog;
+        let status = running.execute(QueryStatus).await?;
+        let is_paused = status.status == RunState::Watchdog;
+        // A migration also ends that state, without resuming the guest.
+        let has_resumed = self.is_paused && status.running;
         if is_paused && powers_off(running).await? {
             running
                 .quit(StopCause::Died(failure!(WatchdogPoweredOff, "its watchdog expired, and powered it off")))
                 .await;
-        } else if is_paused || self.is_paused {
+        } else if is_paused || has_resumed {
             // A pause is reported each time, because the guest may have run since the last one.
             let why = is_paused.then(|| failure!(WatchdogPaused, "its watchdog expired, and paused it"));
             reports.lock().report_stall(guest, running.run, Stall::Watchdog, why);

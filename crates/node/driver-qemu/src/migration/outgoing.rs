@@ -14,6 +14,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use driver::hardware::devices::WATCHDOG_ACTION;
 use driver::known_bugs::TCG_MISSES_PAGES;
 use driver::{DriverError, FailureCode, GuestId, GuestSpec, MigrationControl, OutgoingMigration, Power, Progress};
 use qemu::accel::Accel;
@@ -82,6 +83,15 @@ impl OutgoingMigrations {
 /// Nothing is retried during a migration: on failure the guest stays.
 pub(super) fn cannot(error: CommandError) -> DriverError {
     refused!(TransferFailed, "cannot send the guest: {error}")
+}
+
+/// Refuses to send a guest that its watchdog has just paused, because the destination would resume it.
+async fn check_watchdog(running: &Running, spec: &GuestSpec, power: Power) -> Result<()> {
+    let may_expire = power == Power::Running && spec.hardware.contains_key(WATCHDOG_ACTION);
+    if may_expire && running.state().await.map_err(cannot)? == RunState::Watchdog {
+        return Err(refused!("the guest's watchdog expired during the migration: migrate the server again"));
+    }
+    Ok(())
 }
 
 impl Guests {
@@ -154,6 +164,7 @@ impl Guests {
             running.execute(Stop).await.map_err(cannot)?;
             paused_at = Some(self.world.now());
         }
+        check_watchdog(running, spec, to.power).await?;
         let host = if to.host.contains(':') { format!("[{}]", to.host) } else { to.host.clone() };
         running.execute(Migrate { uri: format!("tcp:{host}:{}", to.ports.memory) }).await.map_err(cannot)?;
         let (mut detector, mut is_ending) = (StallDetector::new(self.world.now()), false);
@@ -190,6 +201,7 @@ impl Guests {
                 }
                 _ if is_ending => {}
                 _ => {
+                    check_watchdog(running, spec, to.power).await?;
                     transfer.is_forced |= control?.force;
                     (transfer.elapsed, transfer.passes) = (now.since(started), ram.dirty_sync_count);
                     let next = match self.outgoing.settings().decide(transfer) {

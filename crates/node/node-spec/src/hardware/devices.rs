@@ -1,8 +1,8 @@
-//! The watchdog, boot menu, video memory and RNG that a guest's image or flavor requests.
+//! The optional devices, the boot menu and the video memory that a guest's image or flavor requests.
 
 use std::num::IntErrorKind;
 
-use super::is_true;
+use super::{Choice, IommuModel, SoundModel, UsbModel, is_true};
 
 /// The property of [`DeviceRequest::watchdog`].
 pub const WATCHDOG_ACTION: &str = "hw_watchdog_action";
@@ -12,6 +12,14 @@ pub const BOOT_MENU: &str = "hw_boot_menu";
 pub const VIDEO_RAM: &str = "hw_video_ram";
 /// The property of [`DeviceRequest::omits_rng`].
 pub const RNG_ALLOWED: &str = "hw_rng:allowed";
+/// The property of [`DeviceRequest::sound`].
+pub const SOUND_MODEL: &str = "hw_sound_model";
+/// The property of [`DeviceRequest::usb`].
+pub const USB_MODEL: &str = "hw_usb_model";
+/// The property of [`DeviceRequest::iommu`].
+pub const VIOMMU_MODEL: &str = "hw_viommu_model";
+/// The property of [`DeviceRequest::has_pmu`].
+pub const PMU: &str = "hw_pmu";
 /// The most video memory that QEMU's VGA, VMware and Bochs models all support.
 pub const VIDEO_MIB_MAX: u64 = 256;
 
@@ -21,6 +29,9 @@ pub enum PropertyError {
     /// It is not a watchdog action.
     #[error("it is one of none, pause, poweroff, reset, disabled")]
     Action,
+    /// It is not a model of the device.
+    #[error("the model is unknown")]
+    Model,
     /// It is not a number, or is negative.
     #[error("it is a whole number from 0 on, without a unit")]
     Number,
@@ -70,11 +81,20 @@ pub struct DeviceRequest {
     pub video_mib: u64,
     /// Whether the guest has no RNG.
     pub omits_rng: bool,
+    /// The sound device.
+    pub sound: SoundModel,
+    /// The additional USB controller.
+    pub usb: UsbModel,
+    /// The virtual IOMMU.
+    pub iommu: IommuModel,
+    /// Whether the vCPUs have performance counters regardless of their model.
+    pub has_pmu: bool,
 }
 
 impl DeviceRequest {
     /// Its properties' names.
-    pub const PROPERTIES: [&str; 4] = [WATCHDOG_ACTION, BOOT_MENU, VIDEO_RAM, RNG_ALLOWED];
+    pub const PROPERTIES: [&str; 8] =
+        [WATCHDOG_ACTION, BOOT_MENU, VIDEO_RAM, RNG_ALLOWED, SOUND_MODEL, USB_MODEL, VIOMMU_MODEL, PMU];
 
     /// Applies one of its properties.
     pub fn set(&mut self, key: &str, value: &str) -> Result<(), PropertyError> {
@@ -88,6 +108,10 @@ impl DeviceRequest {
                 self.video_mib = if mib == 0 { 0 } else { mib.next_power_of_two() };
             }
             RNG_ALLOWED => self.omits_rng = !is_true(value),
+            SOUND_MODEL => self.sound = parse_model(value)?,
+            USB_MODEL => self.usb = parse_model(value)?,
+            VIOMMU_MODEL => self.iommu = parse_model(value)?,
+            PMU => self.has_pmu = is_true(value),
             _ => return Err(PropertyError::Unknown),
         }
         Ok(())
@@ -100,9 +124,17 @@ impl DeviceRequest {
             (BOOT_MENU, self.boot_menu.map(|is_on| is_on.to_string())),
             (VIDEO_RAM, (self.video_mib > 0).then(|| self.video_mib.to_string())),
             (RNG_ALLOWED, self.omits_rng.then(|| "false".to_owned())),
+            (SOUND_MODEL, (self.sound != SoundModel::Speaker).then(|| self.sound.word().to_owned())),
+            (USB_MODEL, (self.usb != UsbModel::None).then(|| self.usb.word().to_owned())),
+            (VIOMMU_MODEL, (self.iommu != IommuModel::None).then(|| self.iommu.word().to_owned())),
+            (PMU, self.has_pmu.then(|| "true".to_owned())),
         ];
         all.into_iter().filter_map(|(key, value)| value.map(|value| (key.to_owned(), value)))
     }
+}
+
+fn parse_model<T: Choice>(value: &str) -> Result<T, PropertyError> {
+    T::all().find(|(_, word)| word.eq_ignore_ascii_case(value)).map(|(model, _)| model).ok_or(PropertyError::Model)
 }
 
 /// Parses a size or a rate. It saturates, because Nova's numbers have no upper bound.

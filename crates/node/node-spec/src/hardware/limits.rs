@@ -151,13 +151,15 @@ impl FlavorLimits {
         let Some(total) = rate("total") else {
             return DiskRates { total: 0, read: rate("read").unwrap_or(0), write: rate("write").unwrap_or(0) };
         };
-        // QEMU refuses a total beside the limit of a direction, so the total then caps each direction.
+        // QEMU refuses a total beside the limit of a direction. Each replacement exceeds none of the three limits, and
+        // allows at least half of each.
         let read = rate("read").unwrap_or(total).min(total);
         let write = rate("write").unwrap_or(total).min(total);
-        match read.min(write) < total {
-            true => DiskRates { total: 0, read, write },
-            false => DiskRates { total, read: 0, write: 0 },
+        let lower = read.min(write);
+        if lower > total / 2 {
+            return DiskRates { total: lower, read: 0, write: 0 };
         }
+        DiskRates { total: 0, read: read.min(total - lower), write: write.min(total - lower) }
     }
 
     /// libvirt passes the values to `tc`, where a rate counts 1,000 bytes per second and a size 1,024 bytes.
@@ -207,11 +209,14 @@ mod tests {
     }
 
     #[test]
-    fn disk_total_is_never_set_beside_a_direction() {
+    fn disk_total_beside_a_direction_exceeds_neither() {
         for (text, [total, read, write]) in [
             ("read_iops_sec=5 total_bytes_sec=9", [0, 5, 0]),
             ("total_iops_sec=9 read_iops_sec=20", [9, 0, 0]),
-            ("total_iops_sec=9 write_iops_sec=5", [0, 9, 5]),
+            ("total_iops_sec=9 write_iops_sec=3", [0, 6, 3]),
+            ("total_iops_sec=9 read_iops_sec=4 write_iops_sec=5", [0, 4, 5]),
+            ("total_iops_sec=9 read_iops_sec=8 write_iops_sec=7", [7, 0, 0]),
+            ("total_iops_sec=1 write_iops_sec=1", [1, 0, 0]),
             ("total_iops_sec=9223372036854775807", [DISK_RATE_MAX, 0, 0]),
         ] {
             assert_eq!(parse("quota:disk_", text).disk_requests(), DiskRates { total, read, write }, "{text}");

@@ -46,13 +46,25 @@ EXAMPLES = {
 PREREQUISITES = {
     "hw?*thread*_policy": {"hw:cpu_policy": "dedicated"},
     "hw?numa_*.0": {"hw:numa_nodes": "1", "hw:numa_cpus.0": "0", "hw:numa_mem.0": "64"},
+    "hw?locked_memory": {"hw:mem_page_size": "large"},
+    "hw_firmware_stateless": {"hw:firmware_type": "uefi"},
     "hw_maxphysaddr_bits": {"hw:maxphysaddr_mode": "emulate"},
     "hw_maxphysaddr_mode": {"hw:maxphysaddr_bits": "42"},
     "hw_mem_page_size": {"hw:mem_page_size": "any"},
     "os?secure_boot": {"hw:firmware_type": "uefi"},
 }
 # The keys that can require a host which the cell lacks.
-HOST_REQUIREMENTS = ["aggregate_*", "capabilities:*", "resources*", "trait*", "hw?*_policy", "hw?numa_*", "*page_size"]
+HOST_REQUIREMENTS = [
+    "aggregate_*",
+    "capabilities:*",
+    "resources*",
+    "trait*",
+    "hw?cpu*_policy",
+    "hw:emulator_threads_policy",
+    "hw?numa_*",
+    "hw?mem_page_size",
+    "hw?locked_memory",
+]
 
 
 class Source(enum.Enum):

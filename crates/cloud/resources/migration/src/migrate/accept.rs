@@ -249,7 +249,7 @@ fn resize_flavor(reader: &Reader<'_>, caller: &Caller, server: &Server, id: &str
     }
     hardware::of(&server.content.hardware, &flavor.extra_specs).map_err(AcceptError::Invalid)?;
     hardware::security::check_resize(&server.content.hardware, &flavor.extra_specs).map_err(AcceptError::Invalid)?;
-    servers::devices::check_format(reader, &server.content.hardware, &flavor.extra_specs)
+    hardware::devices::check_format(reader, &server.content.hardware, &flavor.extra_specs)
         .map_err(AcceptError::Invalid)?;
     servers::cpu::check_resize(reader, server, &flavor).map_err(AcceptError::Invalid)?;
     servers::numa::check(&flavor, &server.content.hardware).map_err(AcceptError::Invalid)?;

@@ -214,7 +214,10 @@ impl Claim {
         let is_off = is_off || matches!(records.server.state, VmState::Stopped | VmState::Suspended);
         // The state of a lost server is `ERROR`, whether or not it ran.
         let is_off = is_off || (records.server.is_lost() && records.server.desired_power() == DesiredPower::Off);
-        let is_paused = records.server.state == VmState::Paused && migration_type == MigrationType::Live;
+        // The destination knows only a pause by command, so a watchdog's pause becomes one.
+        let stall = records.server.stall().and(records.server.stalled.as_ref());
+        let is_paused = records.server.state == VmState::Paused || stall.is_some_and(|stall| stall.is_by_watchdog);
+        let is_paused = is_paused && migration_type == MigrationType::Live;
         let power = match (is_off, is_paused) {
             (true, _) => Power::Off,
             (false, true) => Power::Paused,

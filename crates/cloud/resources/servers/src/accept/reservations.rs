@@ -137,7 +137,7 @@ impl Servers {
                 new.has_local_root.unwrap_or_else(|| crate::local_disks::root_disk_pool(reader).is_none());
             let sized = Flavor { disk_gib: if has_local_root { flavor.disk_gib } else { 0 }, ..flavor.clone() };
             let mut needs = Needs::with_image(&sized, &new.traits, &new.hardware);
-            needs.groups.extend(crate::request_groups::of_flavor(reader, &flavor));
+            needs.groups.extend(crate::request_groups::of_flavor(&flavor, &new.hardware));
             crate::request_groups::check(reader, &needs.groups).map(|()| needs)
         });
         let needs = needs.await?.map_err(AcceptError::Invalid)?;

@@ -116,7 +116,7 @@ fn content(
             traits: needs::traits_by(&properties),
             hardware: hardware::stored(&properties, &flavor.extra_specs, has_format(reader, Format::V3))
                 .and_then(|hardware| crate::cpu::complete(reader, hardware, flavor))
-                .and_then(|hardware| crate::devices::admit(reader, hardware, &flavor.extra_specs))
+                .and_then(|hardware| hardware::devices::admit(reader, hardware, &flavor.extra_specs))
                 .map_err(AcceptError::Invalid)?,
             ..Content::of_volume()
         };
@@ -172,7 +172,7 @@ pub(crate) fn image(
     let hardware =
         hardware::stored(&image.properties, &flavor.extra_specs, has_format(reader, Format::V3)).map_err(invalid)?;
     let hardware = crate::cpu::complete(reader, hardware, flavor).map_err(invalid)?;
-    let hardware = crate::devices::admit(reader, hardware, &flavor.extra_specs).map_err(invalid)?;
+    let hardware = hardware::devices::admit(reader, hardware, &flavor.extra_specs).map_err(invalid)?;
     crate::numa::check(flavor, &image.properties).map_err(invalid)?;
     let traits = needs::traits_by(&image.properties);
     if needs::amounts(flavor).next().is_none() {

@@ -39,8 +39,7 @@ pub fn rename_legacy(image: &Properties) -> Cow<'_, Properties> {
     {
         set_default(DISK_BUS, bus);
         // OVMF is usually built without drivers for VMware's controllers.
-        let is_bios = image.get("hw_firmware_type").is_none_or(|name| name.to_ascii_lowercase().contains("bios"));
-        if bus == "scsi" && is_bios {
+        if bus == "scsi" && is_bios(image.get("hw_firmware_type")) {
             set_default("hw_scsi_model", adapter);
         }
     }
@@ -50,7 +49,12 @@ pub fn rename_legacy(image: &Properties) -> Cow<'_, Properties> {
 /// The properties of [`node_spec::Hardware`] that an image and a flavor select. The flavor's replace the image's.
 pub(super) fn select_hardware(image: &Properties, extra_specs: &Properties) -> Result<Properties, PropertyError> {
     let mut hardware = Properties::new();
+    let has_variables = !is_bios(extra_specs.get("hw:firmware_type").or(image.get("hw_firmware_type")));
     for (key, value) in rename_legacy(image).iter() {
+        // A BIOS has no state anyway.
+        if key == "hw_firmware_stateless" && !has_variables {
+            continue;
+        }
         add(Source::Image, key, value, &mut hardware).map_err(|reason| PropertyError {
             set_on: Source::Image,
             key: find_original_key(image, key).to_owned(),
@@ -73,6 +77,10 @@ pub(super) fn select_hardware(image: &Properties, extra_specs: &Properties) -> R
     }
     skip_conflicting_tuning(&mut hardware);
     Ok(hardware)
+}
+
+fn is_bios(firmware: Option<&String>) -> bool {
+    firmware.is_none_or(|name| name.trim().is_empty() || name.to_ascii_lowercase().contains("bios"))
 }
 
 /// The name under which `image` has the property `key`.

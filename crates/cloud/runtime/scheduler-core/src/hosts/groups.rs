@@ -2,7 +2,7 @@
 
 use super::parts::ProviderEntry;
 use super::{HostAllocation, HostNo, Hosts};
-use crate::groups::{RequestGroup, matching};
+use crate::groups::{RequestGroup, assign_providers};
 use crate::input::Id;
 
 /// Why the groups of a request do not fit on a host.
@@ -68,8 +68,14 @@ impl Hosts {
             }
             candidates.push(fitting);
         }
-        let chosen = matching(&candidates).map_err(|group| Shortage::Class(groups[group].main_amount().0))?;
+        let has_trait = |at: usize, name: &str| self.part_has_trait(self.parts.get(children[at]), name);
+        let chosen = assign_providers(groups, &candidates, has_trait)
+            .map_err(|group| Shortage::Class(groups[group].main_amount().0))?;
         Ok(chosen.into_iter().map(|at| children[at]).collect())
+    }
+
+    fn part_has_trait(&self, part: &ProviderEntry, name: &str) -> bool {
+        self.facts.traits.find(name).is_some_and(|mark| part.facts.contains(&mark))
     }
 
     /// The amounts that `part` supplies to `group`.
@@ -78,8 +84,7 @@ impl Hosts {
             self.class(class).and_then(|class| part.inventory(class)).is_some_and(|it| it.can_allocate(amount))
         };
         let amounts = group.amounts(has).map_err(|(class, _)| Shortage::Class(class))?;
-        let lacks =
-            |name: &&String| self.facts.traits.find(name.as_str()).is_none_or(|mark| !part.facts.contains(&mark));
+        let lacks = |name: &&String| !self.part_has_trait(part, name);
         group.required.iter().find(lacks).map_or(Ok(amounts), |name| Err(Shortage::Trait(name)))
     }
 }

@@ -26,6 +26,7 @@ pub(super) fn cpu_and_memory(plan: &Plan<'_>, recorded: &HardwareRecord, line: &
 fn cpu_argument(plan: &Plan<'_>, recorded: &HardwareRecord) -> String {
     let mut name = model(plan.accel, &recorded.processor).to_owned();
     name.extend(recorded.cpu_layout.address_bits.map(|bits| format!(",host-phys-bits=off,phys-bits={bits}")));
+    name.extend(plan.wanted.devices.has_pmu.then_some(",pmu=on"));
     if plan.accel == Accel::Kvm {
         name.extend(recorded.cpu_flags.iter().map(|flag| format!(",{flag}=on")));
     }

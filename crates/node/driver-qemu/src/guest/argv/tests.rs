@@ -200,6 +200,11 @@ fn requested_devices_reach_qemu() {
         (&[("hw_boot_menu", "true")], "-boot menu=on", 1),
         (&[("hw_rng:rate_bytes", "24")], ",max-bytes=64,period=2666", 1),
         (&[("hw_rng:allowed", "false")], "virtio-rng", 0),
+        (&[("hw_viommu_model", "intel"), ("hw_machine_type", "q35")], "intel-iommu", 1),
+        (&[("hw_viommu_model", "intel"), ("hw_sound_model", "ich6")], "virtio-iommu", 1),
+        (&[("hw_usb_model", "nec-xhci"), ("hw_sound_model", "ac97"), ("hw_disk_bus", "usb")], "addr=0x1d.", 2),
+        (&[("hw_usb_model", "qemu-xhci"), ("hw_sound_model", "es1370")], "addr=0x1d.", 2),
+        (&[("hw_pmu", "true"), ("hw_sound_model", "sb16")], ",pmu=on", 1),
         (&video("vga", "48"), ",vgamem_mb=64", 1),
         (&video("vmvga", "9999"), ",vgamem_mb=256", 1),
         (&video("cirrus", "64"), ",vgamem_mb=16", 1),
@@ -207,7 +212,12 @@ fn requested_devices_reach_qemu() {
         (&video("virtio", "64"), "vgamem", 0),
     ] {
         let properties = words.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
-        let line = text(&Plan { wanted: Hardware::from_properties(&properties).unwrap(), ..plan(&spec()) });
+        let wanted = Hardware::from_properties(&properties).unwrap();
+        let mut recorded = hardware_record();
+        if wanted.is_q35() {
+            recorded.machine = "pc-q35-7.2".into();
+        }
+        let line = argv(&Plan { wanted, ..plan(&spec()) }, &mut recorded).join(" ");
         assert_eq!(line.matches(part).count(), count, "{part} in {line}");
         assert_eq!(qemu_error_for(words), "", "{words:?}");
     }

@@ -67,8 +67,8 @@ fn cells_report_their_share_of_cpus_and_pages() {
         let parts = cells::parts(&cells, &share, 1500).into_iter();
         parts.map(|part| (part.resources.into_values().collect::<Vec<_>>(), part.traits.len())).collect::<Vec<_>>()
     };
-    assert_eq!(amounts(1), [(vec![1024, 500, 2], 2), (vec![1000, 4], 1)]);
-    assert_eq!(amounts(3), [(vec![340, 500], 2), (vec![1000, 1], 1)]);
+    assert_eq!(amounts(1), [(vec![1024, 500, 2], 3), (vec![1000, 4], 2)]);
+    assert_eq!(amounts(3), [(vec![340, 500], 3), (vec![1000, 1], 2)]);
     assert!(cells::check(&cpus("7-9"), &cpus("0-7")).unwrap_err().contains("names 8-9"));
     assert!(cells::check(&cpus("0-7"), &cpus("0-7")).unwrap_err().contains("every CPU"));
 }

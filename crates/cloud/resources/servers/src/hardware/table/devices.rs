@@ -28,7 +28,7 @@ pub(super) const MACHINE: &[Property] = &[
     ),
     Property::of_image(
         "hw_firmware_stateless",
-        &[refuse(True, "a guest's changes to its UEFI variables would persist"), apply(Any, "the default")],
+        &[refuse(True, "with UEFI, a guest's changes to its variables would persist"), apply(Any, "the default")],
     ),
     Property::new("hw_boot_menu", "hw:boot_menu", &[apply(Any, "the firmware's boot menu")]),
     Property::new(
@@ -58,7 +58,13 @@ pub(super) const MACHINE: &[Property] = &[
     Property::new(
         "hw_viommu_model",
         "hw:viommu_model",
-        &[refuse(Any, "the guest would have no IOMMU to isolate its devices")],
+        &[
+            apply(
+                OneOf("intel virtio"),
+                "a virtual IOMMU. On `pc` it is always `virtio`, and beyond 255 vCPUs `intel`",
+            ),
+            translate(OneOf("auto smmuv3"), "intel", "the IOMMU for which most x86 guests have a driver"),
+        ],
     ),
 ];
 
@@ -107,10 +113,20 @@ pub(super) const DISKS: &[Property] = &[
             ignore(Any, "not a known controller"),
         ],
     ),
-    Property::of_image("hw_floppy_bus", &[ignore(Any, "servers have no floppy drive")]),
+    Property::of_image("hw_floppy_bus", &[ignore(Any, "only for floppy drives, which servers do not have")]),
     Property::of_image(
-        "hw_rescue_bus hw_rescue_device",
-        &[ignore(Any, "the node chooses the device of a rescue image")],
+        "hw_rescue_bus",
+        &[
+            apply(OneOf("virtio scsi ide sata usb"), "the bus of a rescue image"),
+            ignore(Any, "KVM has no such disk bus"),
+        ],
+    ),
+    Property::of_image(
+        "hw_rescue_device",
+        &[
+            apply(OneOf("disk cdrom"), "the device of a rescue image. An ISO is always a CD-ROM"),
+            ignore(Any, "servers have no such device"),
+        ],
     ),
     Property::of_image("block_device_mapping root_device_name", &[apply(Any, "the volumes of a new server")]),
     Property::of_image("bdm_v2", &[ignore(Any, "the format of a mapping is detected")]),
@@ -156,7 +172,7 @@ pub(super) const OTHERS: &[Property] = &[
     Property::new(
         "hw_virtio_packed_ring",
         "hw:virtio_packed_ring",
-        &[ignore(Any, "a tuning that guests negotiate; NICs have split rings")],
+        &[ignore(Any, "a preference, which the kernel's vhost-net does not support under Nova either")],
     ),
     Property::for_node(
         "hw_video_model",
@@ -195,18 +211,32 @@ pub(super) const OTHERS: &[Property] = &[
         &[apply(OneOf("1"), "the default"), translate(Any, "1", "a server has one serial console")],
     ),
     Property::new(
-        "hw_sound_model hw_usb_model hw_redirected_usb_ports",
-        "hw:sound_model hw:usb_model hw:redirected_usb_ports",
-        &[ignore(Any, "only a SPICE console carries sound and USB devices")],
+        "hw_sound_model",
+        "hw:sound_model",
+        &[
+            apply(OneOf("sb16 es1370 pcspk ac97 ich6 ich9"), "a sound device. The console plays no sound"),
+            translate(OneOf("usb virtio"), "ich9", "`usb` prevents live migration, and older QEMUs lack `virtio`"),
+        ],
+    ),
+    Property::new(
+        "hw_usb_model",
+        "hw:usb_model",
+        &[apply(OneOf("none qemu-xhci nec-xhci"), "a USB controller. USB disks and tablets have their own")],
+    ),
+    Property::new(
+        "hw_redirected_usb_ports",
+        "hw:redirected_usb_ports",
+        &[ignore(Any, "only for SPICE consoles, also in Nova")],
     ),
     Property::of_flavor("pci_passthrough:alias", &[apply(Any, "PCI devices of the host")]),
     Property::new(
         "hw_pci_numa_affinity_policy",
         "hw:pci_numa_affinity_policy",
-        &[ignore(
-            OneOf("preferred legacy socket required"),
-            "unlike in Nova, a device may be on any NUMA cell of the host",
-        )],
+        &[
+            apply(OneOf("required legacy"), "a server with NUMA nodes gets devices of its cells, or of no cell"),
+            translate(OneOf("socket"), "required", "a device of the same cell is on the same socket"),
+            ignore(OneOf("preferred"), "a preference"),
+        ],
     ),
     Property::of_flavor(
         "accel:device_profile",

@@ -31,7 +31,10 @@ pub(super) const CPUS_AND_MEMORY: &[Property] = &[
             translate(OneOf("mixed"), "dedicated", "all vCPUs are dedicated").since_format_4(),
         ],
     ),
-    Property::of_flavor("hw:cpu_dedicated_mask", &[ignore(Any, "with `mixed`, all vCPUs are dedicated")]),
+    Property::of_flavor(
+        "hw:cpu_dedicated_mask",
+        &[translate(Any, "hw:cpu_policy=dedicated", "only with `mixed`: all vCPUs are dedicated")],
+    ),
     Property::new(
         "hw_cpu_thread_policy",
         "hw:cpu_thread_policy",
@@ -52,7 +55,14 @@ pub(super) const CPUS_AND_MEMORY: &[Property] = &[
         ],
     ),
     Property::new("hw_cpu_realtime_mask", "hw:cpu_realtime_mask", &[ignore(Any, "only for real-time vCPUs")]),
-    Property::new("hw_pmu", "hw:pmu", &[ignore(Any, "the node's CPU model decides on performance counters")]),
+    Property::new(
+        "hw_pmu",
+        "hw:pmu",
+        &[
+            apply(True, "performance counters, if the host has them"),
+            apply(Any, "the default: only the CPU model `host` has them"),
+        ],
+    ),
     Property::for_node(
         "img_hide_hypervisor_id",
         "hw:hide_hypervisor_id hide_hypervisor_id",
@@ -68,7 +78,7 @@ pub(super) const CPUS_AND_MEMORY: &[Property] = &[
         "hw_locked_memory",
         "hw:locked_memory",
         &[
-            refuse(True, "the host could swap the memory; use only hw:mem_page_size=large, which is never swapped"),
+            apply(True, "with huge pages, which are never swapped. It is refused with small pages").since_format_4(),
             apply(Any, "the default"),
         ],
     ),

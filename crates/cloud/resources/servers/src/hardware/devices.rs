@@ -1,14 +1,21 @@
-//! A server's watchdog, boot menu, video memory and RNG, and the limits of its flavor: their validation, and the values
+//! A server's optional devices, boot menu and video memory, and the limits of its flavor: their validation, and the values
 //! sent to its node.
 //!
 //! The server's hardware properties hold only its image's request. The flavor's is read from the extra specs at each use, so
 //! a resize replaces it, and a revert restores it.
 
-use node_spec::hardware::devices::{BOOT_MENU, PropertyError, RNG_ALLOWED, VIDEO_RAM, WATCHDOG_ACTION, parse_amount};
+use node_spec::hardware::devices::{
+    BOOT_MENU, PMU, PropertyError, RNG_ALLOWED, SOUND_MODEL, USB_MODEL, VIDEO_RAM, VIOMMU_MODEL, WATCHDOG_ACTION,
+    parse_amount,
+};
 use node_spec::hardware::{DeviceRequest, FlavorLimits, Properties};
+use node_spec::numa::PCI_AFFINITY;
 use proto::release::Format;
 use store::Reader;
 use store_format::mark::has_format;
+
+use super::property::{Answer, Source};
+use super::table;
 
 /// The most video memory without `hw_video:ram_max_mb`. No quota counts it.
 const DEFAULT_VIDEO_MIB_MAX: u64 = 64;
@@ -29,9 +36,11 @@ pub(crate) fn admit(
 ) -> Result<Properties, String> {
     // Alone, because the image's request is stored even if the flavor overrides it.
     check_format(reader, &hardware, &Properties::new())?;
-    // Only a disabled menu passes that check. It matters only against a flavor that enables the menu.
-    if hardware.contains_key(BOOT_MENU) && !has_format(reader, Format::V4) {
-        hardware.remove(BOOT_MENU);
+    // Format 3 accepts a disabled menu and a PCI affinity without storing them, and its nodes would reject both.
+    for key in [BOOT_MENU, PCI_AFFINITY] {
+        if hardware.contains_key(key) && !has_format(reader, Format::V4) {
+            hardware.remove(key);
+        }
     }
     check_format(reader, &hardware, extra_specs)?;
     Ok(hardware)
@@ -58,19 +67,25 @@ pub(crate) fn describe(extra_specs: &Properties, hardware: &mut Properties) {
 
 fn parse_image(image: &Properties) -> Result<DeviceRequest, String> {
     let mut request = DeviceRequest::default();
-    apply_each(image, "image property", |key, value| match key {
-        WATCHDOG_ACTION | BOOT_MENU | VIDEO_RAM => request.set(key, value),
+    apply_each(image, Source::Image, |key, value| match key {
+        WATCHDOG_ACTION | BOOT_MENU | VIDEO_RAM | SOUND_MODEL | USB_MODEL | VIOMMU_MODEL | PMU => {
+            request.set(key, value)
+        }
         _ => Ok(()),
     })?;
     Ok(request)
 }
 
-/// The properties for a node, without defaults. As in Nova, the flavor decides on the watchdog, and the image on the menu.
+/// The properties for a node, without defaults. As in Nova, the flavor decides on devices, and the image on the menu.
 fn combine(mut request: DeviceRequest, extra_specs: &Properties) -> Result<Properties, String> {
     let mut limits = FlavorLimits::default();
     let mut video_mib_max = DEFAULT_VIDEO_MIB_MAX;
-    apply_each(extra_specs, "extra spec", |key, value| match key {
+    apply_each(extra_specs, Source::Flavor, |key, value| match key {
         "hw:watchdog_action" => request.set(WATCHDOG_ACTION, value),
+        "hw:sound_model" => request.set(SOUND_MODEL, value),
+        "hw:usb_model" => request.set(USB_MODEL, value),
+        "hw:viommu_model" => request.set(VIOMMU_MODEL, value),
+        "hw:pmu" => request.set(PMU, value),
         "hw:boot_menu" if request.boot_menu.is_none() => request.set(BOOT_MENU, value),
         "hw_video:ram_max_mb" if request.video_mib > 0 => parse_amount(value).map(|mib| video_mib_max = mib),
         RNG_ALLOWED => request.set(key, value),
@@ -83,14 +98,18 @@ fn combine(mut request: DeviceRequest, extra_specs: &Properties) -> Result<Prope
     Ok(request.properties().chain(limits.properties()).collect())
 }
 
-/// Calls `apply` with each key that has a value: templates leave unused ones empty.
+/// Calls `apply` with each key and its translated value. It skips empty values, which templates leave in unused keys.
 fn apply_each(
     all: &Properties,
-    source: &str,
+    source: Source,
     mut apply: impl FnMut(&str, &str) -> Result<(), PropertyError>,
 ) -> Result<(), String> {
     for (key, value) in all.iter().filter(|(_, value)| !value.trim().is_empty()) {
-        apply(key, value.trim()).map_err(|why| format!("The {source} {key}={value} cannot be met: {why}."))?;
+        let translated = match table::find_answer(source, key, value) {
+            Some(Answer::Translated(equivalent)) => equivalent,
+            Some(Answer::Applied | Answer::Ignored | Answer::Refused) | None => value.trim(),
+        };
+        apply(key, translated).map_err(|why| format!("The {} {key}={value} cannot be met: {why}.", source.noun()))?;
     }
     Ok(())
 }
@@ -116,6 +135,8 @@ mod tests {
             ("hw_watchdog_action=reset", "hw:watchdog_action=disabled", ""),
             ("hw_boot_menu=False", "hw:boot_menu=True", ""),
             ("hw_boot_menu=", "hw:boot_menu=yes", "hw_boot_menu=true"),
+            ("hw_sound_model=USB", "hw:viommu_model=auto", "hw_sound_model=ich9,hw_viommu_model=intel"),
+            ("hw_pmu=yes,hw_usb_model=nec-xhci", "hw:usb_model=none", "hw_pmu=true"),
             ("hw_video_ram=200", "", "hw_video_ram=64"),
             ("hw_video_ram=200", "hw_video:ram_max_mb=200", "hw_video_ram=128"),
             ("hw_video_ram=200", "hw_video:ram_max_mb=0", ""),
@@ -149,6 +170,7 @@ mod tests {
                     admitted("hw_boot_menu=false", "hw_rng:allowed=true,hw_video:ram_max_mb=64"),
                     Ok(Properties::new())
                 );
+                assert_eq!(admitted("hw_pci_numa_affinity_policy=required", "hw:pmu=false"), Ok(Properties::new()));
                 for (image, flavor) in [
                     ("hw_watchdog_action=reset", ""),
                     ("hw_watchdog_action=reset", "hw:watchdog_action=disabled"),
