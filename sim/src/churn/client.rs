@@ -103,6 +103,7 @@ impl<'a> PendingRequest<'a> {
                     }
                     AcceptError::Invalid(_)
                     | AcceptError::Conflict(_)
+                    | AcceptError::NotAttached { .. }
                     | AcceptError::Locked(_)
                     | AcceptError::Forbidden(_)
                     | AcceptError::Network(_)

@@ -4,6 +4,7 @@
 mod changes;
 mod check;
 mod convergence;
+mod disk_buses;
 mod drain;
 mod flavor_limits;
 mod hosts;

@@ -46,7 +46,10 @@ struct Variant {
 }
 
 const CLOUD: Variant = Variant { kernel: packages::KERNEL, modules: "" };
-const GENERIC: Variant = Variant { kernel: "linux-image-amd64", modules: "root: crc32c_generic ext4\nbase: igbvf\n" };
+const GENERIC: Variant = Variant {
+    kernel: "linux-image-amd64",
+    modules: "root: crc32c_generic ext4\nroot-other: ahci xhci-pci usb-storage sym53c8xx vmw_pvscsi sr_mod\nbase: igbvf\n",
+};
 
 /// Builds the image at `out`, with `*.sha256` beside it in the format of sha256sum, unless it exists and its inputs are
 /// unchanged. `progress` receives one line per step.
@@ -59,7 +62,7 @@ pub fn build(out: &Path, progress: &mut dyn FnMut(&str)) -> anyhow::Result<()> {
     build_with(&CLOUD, out, progress)
 }
 
-/// The same with Debian's generic kernel, and its driver for the virtual functions of `igb` cards.
+/// The same with Debian's generic kernel, and its drivers for all disk buses and for the virtual functions of `igb` cards.
 ///
 /// # Errors
 /// As [`build`].

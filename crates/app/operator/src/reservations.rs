@@ -30,6 +30,7 @@ pub(crate) fn refused(error: AcceptError) -> Status {
         | AcceptError::Damaged(_)
         | AcceptError::OverQuota { .. }
         | AcceptError::RecordLimit(_)
+        | AcceptError::NotAttached { .. }
         | AcceptError::Locked(_) => Status::failed_precondition(error.to_string()),
         AcceptError::Invalid(_)
         | AcceptError::WrongState { .. }

@@ -2,6 +2,7 @@
 
 pub(crate) mod argv;
 mod care;
+pub(crate) mod controllers;
 pub(crate) mod cpu_flags;
 pub(crate) mod cpu_layout;
 pub(crate) mod cpu_models;

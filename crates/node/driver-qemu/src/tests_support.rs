@@ -77,6 +77,8 @@ pub(crate) fn hardware_record() -> HardwareRecord {
         cpu_layout: <_>::default(),
         slots: BTreeMap::new(),
         units: BTreeMap::new(),
+        ports: BTreeMap::new(),
+        has_expansion_bridges: false,
     }
 }
 

@@ -40,7 +40,7 @@ pub struct Volume {
     pub encryption: Option<Encryption>,
     /// Whether it is read-only for the guest.
     pub is_read_only: bool,
-    /// The bus of its disk. Only a boot volume or a CD-ROM can be on another bus than virtio or SCSI.
+    /// The bus of its disk. Before format 4, a data volume is on virtio or SCSI.
     pub bus: Bus,
     /// Whether the guest has it as a CD-ROM.
     pub is_cdrom: bool,

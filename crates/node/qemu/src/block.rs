@@ -30,6 +30,11 @@ use crate::qmp::Event;
 use crate::running::Running;
 use crate::{failed, qmp, refused, tls};
 
+/// The slots of one PCI bus.
+pub const BUS_SLOTS: u8 = 32;
+/// The root slots of the bridges that give a guest further slots. They follow all other bridges, whose bus numbers are
+/// part of the names of NICs.
+pub const EXPANSION_BRIDGE_SLOTS: [u8; 2] = [0x1b, 0x1c];
 /// A guest that is still booting misses the unplug request, so it is repeated.
 const UNPLUG_RETRY: Duration = Duration::from_secs(3);
 
@@ -99,21 +104,23 @@ impl Running {
     pub async fn ensure_controller(&self, device: &str) -> Result<()> {
         match self.execute(DeviceAdd(qmp::device(device))).await {
             Err(CommandError::Refused(text)) if text.contains("Duplicate device ID") => Ok(()),
-            added => added.map(drop).context("cannot plug in the SCSI controller"),
+            added => added.map(drop).context("cannot plug in the disk controller"),
         }
     }
 
-    /// The PCI slots that are in use.
+    /// The PCI slots that are in use. Those behind the nth expansion bridge are numbered from n times [`BUS_SLOTS`].
     pub async fn busy_slots(&self) -> Result<BTreeSet<u8>> {
-        fn collect(devices: &[PciDeviceInfo], busy: &mut BTreeSet<u8>) {
+        fn collect(devices: &[PciDeviceInfo], first: u8, busy: &mut BTreeSet<u8>) {
             for device in devices {
-                busy.insert(device.slot);
-                device.bridge.iter().flat_map(|bridge| &bridge.devices).for_each(|behind| collect(behind, busy));
+                busy.insert(first.saturating_add(device.slot));
+                let expansion = EXPANSION_BRIDGE_SLOTS.into_iter().zip(1..).find(|(slot, _)| *slot == device.slot);
+                let first = expansion.map_or(first, |(_, number)| number * BUS_SLOTS);
+                device.bridge.iter().flat_map(|bridge| &bridge.devices).for_each(|behind| collect(behind, first, busy));
             }
         }
         let found = self.execute(QueryPci).await.context("cannot query the guest's PCI slots")?;
         let mut busy = BTreeSet::new();
-        found.iter().for_each(|bus| collect(&bus.devices, &mut busy));
+        found.iter().for_each(|bus| collect(&bus.devices, 0, &mut busy));
         Ok(busy)
     }
 

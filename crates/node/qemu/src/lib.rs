@@ -41,7 +41,7 @@ pub mod tls;
 pub mod tools;
 pub mod unmanaged;
 
-pub use block::{AttachOptions, AttachState, VolumeData};
+pub use block::{AttachOptions, AttachState, BUS_SLOTS, EXPANSION_BRIDGE_SLOTS, VolumeData};
 pub use cgroup::{Cgroups, Limits};
 pub use console::{CONSOLE_BYTES, SerialSession, to_memory};
 pub use cpu::Cpu;

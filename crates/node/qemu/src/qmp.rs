@@ -114,7 +114,7 @@ pub fn device(option: &str) -> Value {
 /// The value of a device property. QEMU 10 rejects a string for a boolean or a number.
 fn typed(name: &str, value: &str) -> Value {
     match (name, value) {
-        ("id" | "serial" | "addr" | "device_id" | "port", _) => value.into(),
+        ("id" | "serial" | "addr" | "device_id" | "port" | "disable-legacy", _) => value.into(),
         (_, "on" | "off") => (value == "on").into(),
         _ => value.parse::<u64>().map_or_else(|_| value.into(), Value::from),
     }

@@ -10,7 +10,7 @@ use servers::AcceptError;
 pub(crate) fn accept(error: AcceptError) -> Fault {
     let message = error.to_string();
     match error {
-        AcceptError::NotFound { .. } => Fault::not_found(message),
+        AcceptError::NotFound { .. } | AcceptError::NotAttached { .. } => Fault::not_found(message),
         AcceptError::Invalid(_) => Fault::bad_request(message),
         AcceptError::WrongState { .. } | AcceptError::Locked(_) | AcceptError::Conflict(_) => Fault::conflict(message),
         AcceptError::OverQuota { ref resources, limit, .. } => Fault::over_quota(match resources.as_str() {

@@ -78,6 +78,7 @@ fn refusal(port: PortId, error: AcceptError) -> Fault {
         AcceptError::NotFound { .. }
         | AcceptError::Invalid(_)
         | AcceptError::WrongState { .. }
+        | AcceptError::NotAttached { .. }
         | AcceptError::Locked(_)
         | AcceptError::Forbidden(_)
         | AcceptError::Conflict(_) => in_use(format!("The port {port} cannot be detached from its server: {text}")),

@@ -30,7 +30,7 @@ pub(crate) fn volume(error: VolumeError) -> Fault {
 pub(crate) fn server(error: AcceptError) -> Fault {
     let message = error.to_string();
     match error {
-        AcceptError::NotFound { .. } => Fault::not_found(message),
+        AcceptError::NotFound { .. } | AcceptError::NotAttached { .. } => Fault::not_found(message),
         AcceptError::Invalid(_) => Fault::bad_request(message),
         AcceptError::WrongState { .. } | AcceptError::Locked(_) | AcceptError::Conflict(_) => Fault::conflict(message),
         AcceptError::OverQuota { .. } | AcceptError::RecordLimit(_) => over_quota(message),

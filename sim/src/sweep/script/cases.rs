@@ -168,7 +168,8 @@ impl Script {
     /// All scripts that are swept.
     pub fn all() -> impl Iterator<Item = Script> {
         let all = Script::PLAIN.into_iter().chain(Change::ALL.map(Script::Change));
-        let all = all.chain([Script::ManyVolumes(ManyVolumes::Live)]);
+        let all =
+            all.chain([ManyVolumes::Boot, ManyVolumes::DeleteDuringBoot, ManyVolumes::Live].map(Script::ManyVolumes));
         let all = all.chain(DedicatedCase::ALL.map(Script::Dedicated));
         let all = all.chain(DeviceCase::ALL.map(Script::Device));
         let all = all.chain(ServerBackupCase::ALL.map(Script::ServerBackup));

@@ -1,7 +1,7 @@
 //! Create requests for each kind of server.
 
 use parking_lot::Mutex;
-use servers::{NewServer, Server, ServerId};
+use servers::{NewServer, Server, ServerId, VolumeRequest, VolumeSource};
 
 use super::{cx, disks, id_of, outcome_of};
 use crate::cell::{Answer, Cell, caller};
@@ -27,6 +27,10 @@ pub(super) enum ServerVariant {
     WithTpm,
     /// It has an empty SCSI volume.
     WithScsiVolume,
+    /// It has this many volumes, of which the first is new and the others exist, and the NICs of a wide server.
+    WideWithVolumes(usize),
+    /// It has this many volumes, of which every second one is new.
+    WithMixedVolumes(usize),
 }
 
 pub(super) async fn create(cell: &Cell, oracle: &Mutex<Oracle>, name: &str) {
@@ -59,6 +63,14 @@ pub(super) async fn create_with(cell: &Cell, oracle: &Mutex<Oracle>, name: &str,
                     ServerVariant::AntiAffinity(other) => constrained(&control, &cx, new, other).await?,
                     ServerVariant::OnVolumes => NewServer { volumes: disks::of_new_server(), ..new },
                     ServerVariant::WithScsiVolume => NewServer { volumes: disks::on_scsi(), ..new },
+                    ServerVariant::WideWithVolumes(count) => NewServer {
+                        nics: wide(&control, OWN_PORTS, AUTO_PORTS).await?,
+                        volumes: map_volumes(count, |number| number == 0),
+                        ..new
+                    },
+                    ServerVariant::WithMixedVolumes(count) => {
+                        NewServer { volumes: map_volumes(count, |number| number.is_multiple_of(2)), ..new }
+                    }
                     ServerVariant::OnSnapshot => NewServer { volumes: disks::of_snapshot(&control).await?, ..new },
                 };
                 control.servers.create(&cx, &caller(), &new).await
@@ -91,4 +103,15 @@ pub(super) async fn create_together(cell: &Cell, oracle: &Mutex<Oracle>) {
         };
         oracle.lock().created(name, outcome_of(&answer), id);
     }
+}
+
+/// The id of an existing volume of a server with many.
+pub(super) fn volume(number: usize) -> String {
+    format!("00000000-0000-4000-8000-1{number:011}")
+}
+
+fn map_volumes(count: usize, is_new: fn(usize) -> bool) -> Vec<VolumeRequest> {
+    let new = VolumeRequest { delete_on_termination: true, ..disks::on_scsi().remove(0) };
+    let existing = |number| VolumeRequest { source: VolumeSource::Existing(volume(number)), ..new.clone() };
+    (0..count).map(|number| if is_new(number) { new.clone() } else { existing(number) }).collect()
 }

@@ -9,7 +9,7 @@ use servers::{AcceptError, NewAttachment, Server};
 use store::Record;
 use volumes::{Attachment, Phase, VolumeRecord};
 
-use super::create::{ServerVariant, create_with};
+use super::create::{ServerVariant, create_with, volume};
 use super::{Change, cx, disks, id_of, outcome_of};
 use crate::cell::{Cell, PROJECT, caller};
 use crate::churn::Oracle;
@@ -17,6 +17,8 @@ use crate::sweep::trial;
 
 /// The volumes of the sweep case: three batches to claim, and two to release.
 const SOME: usize = 34;
+/// The volumes of a create request: one batch to accept, and two to add.
+const MAPPED: usize = 20;
 /// The limit of a server. The first volume is created with the server, and makes the SCSI bus available.
 const ALL: usize = 250;
 /// The volumes on a host's disk; the others are in a pool.
@@ -25,16 +27,22 @@ const LOCAL: Range<usize> = 1..80;
 /// A case with many volumes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ManyVolumes {
+    /// A create request with several batches of new and existing volumes.
+    Boot,
+    /// The server is deleted meanwhile.
+    DeleteDuringBoot,
     /// Live migration with several batches of local volumes.
     Live,
-    /// A server with 250 volumes is migrated live and cold, evacuated and deleted. Too long to sweep, so it runs only
-    /// without faults.
+    /// A server with 250 volumes and 16 NICs is created, migrated live and cold, evacuated and deleted. Too long to
+    /// sweep, so it runs only without faults.
     Lifetime,
 }
 
 impl ManyVolumes {
     pub(super) const fn name(self) -> &'static str {
         match self {
+            ManyVolumes::Boot => "boot-many-volumes",
+            ManyVolumes::DeleteDuringBoot => "delete-during-boot-many-volumes",
             ManyVolumes::Live => "migrate-many-volumes",
             ManyVolumes::Lifetime => "lifetime-250-volumes",
         }
@@ -43,19 +51,36 @@ impl ManyVolumes {
     pub(super) async fn prepare(self, cell: &Cell, oracle: &Mutex<Oracle>) {
         disks::configure_pool(cell).await;
         lift_quota(cell).await;
-        create_with(cell, oracle, "it", ServerVariant::WithScsiVolume).await;
-        idle(cell).await;
+        if matches!(self, ManyVolumes::Boot | ManyVolumes::DeleteDuringBoot) {
+            for number in (1..MAPPED).step_by(2) {
+                disks::record(cell, (&volume(number), 1), (number % 4 == 1).then_some(disks::POOL)).await;
+            }
+            return;
+        }
         let count = if self == ManyVolumes::Live { SOME } else { ALL };
         for number in 1..count {
             disks::record(cell, (&volume(number), 1), (!LOCAL.contains(&number)).then_some(disks::POOL)).await;
         }
-        send(cell, oracle, 1..count, Request::Attach).await;
+        if self == ManyVolumes::Live {
+            create_with(cell, oracle, "it", ServerVariant::WithScsiVolume).await;
+            idle(cell).await;
+            send(cell, oracle, 1..count, Request::Attach).await;
+        } else {
+            create_with(cell, oracle, "it", ServerVariant::WideWithVolumes(count)).await;
+            idle(cell).await;
+        }
         assert_attached(cell, count);
     }
 
     pub(super) async fn execute(self, cell: &Arc<Cell>, oracle: &Mutex<Oracle>) {
-        if self == ManyVolumes::Live {
-            return Change::Live.execute(cell, oracle).await;
+        match self {
+            ManyVolumes::Live => return Change::Live.execute(cell, oracle).await,
+            ManyVolumes::Boot => return create_with(cell, oracle, "it", ServerVariant::WithMixedVolumes(MAPPED)).await,
+            ManyVolumes::DeleteDuringBoot => {
+                create_with(cell, oracle, "it", ServerVariant::WithMixedVolumes(MAPPED)).await;
+                return super::delete(cell, oracle).await;
+            }
+            ManyVolumes::Lifetime => {}
         }
         let change = async |change: Change| {
             change.execute(cell, oracle).await;
@@ -85,7 +110,13 @@ impl ManyVolumes {
         }
         let (servers, attachments) = (disks::all::<Server>(cell).len(), disks::all::<Attachment>(cell).len());
         let left = (servers, attachments, disks::all::<VolumeRecord>(cell).len());
-        (left != (0, 0, 0)).then(|| format!("servers, attachments and volumes are left: {left:?}"))
+        let expected = match self {
+            ManyVolumes::Boot => (1, MAPPED, MAPPED),
+            // An aborted boot deletes only the volumes that it has created.
+            ManyVolumes::DeleteDuringBoot => (0, 0, MAPPED / 2),
+            ManyVolumes::Live | ManyVolumes::Lifetime => (0, 0, 0),
+        };
+        (left != expected).then(|| format!("servers, attachments and volumes are left: {left:?}"))
     }
 }
 
@@ -94,10 +125,6 @@ enum Request {
     /// With delete-on-termination.
     Attach,
     Detach,
-}
-
-fn volume(number: usize) -> String {
-    format!("00000000-0000-4000-8000-1{number:011}")
 }
 
 async fn lift_quota(cell: &Cell) {

@@ -34,10 +34,15 @@ pub fn record_in_log(world: &World, settings: &Arc<Settings>, journal: &Arc<Jour
     settings.follow(world, move |settings| journal.raise_format(settings.format()));
 }
 
-/// For a node with real guests: they get CPU flags from format 3 on. The log has the level before the configuration arrives.
+/// For a node with real guests: their hardware depends on the level. The log has the level before the configuration arrives.
 pub fn follow_in_driver(settings: &Arc<Settings>, journal: &Journal, driver: &QemuDriver) {
-    let (settings, logged) = (Arc::clone(settings), journal.format());
-    driver.enable_format_3_when(move || settings.format().max(*logged.borrow()) >= Format::new(3));
+    let has_format = |format: Format| {
+        let settings = Arc::clone(settings);
+        let logged = journal.format();
+        move || settings.format().max(*logged.borrow()) >= format
+    };
+    driver.enable_format_3_when(has_format(Format::V3));
+    driver.enable_format_4_when(has_format(Format::V4));
 }
 
 /// For each node of an agent process: enforces the level that the log has.

@@ -83,13 +83,18 @@ impl Caller {
     /// # Panics
     /// If `user` or `project` is not a valid id.
     pub fn for_test(user: &str, project: &str, roles: &[&str]) -> Caller {
+        let project = project.parse().expect("the project's name is a valid id");
+        Caller::without_token(user.parse().expect("the user's name is a valid id"), project, roles)
+    }
+
+    /// The caller for an operation that continues an accepted request. Only the ids and the roles are meaningful.
+    pub fn without_token(user_id: UserId, project: ProjectId, roles: &[&str]) -> Caller {
         let domain: (DomainId, String) = ("default".parse().expect("a plain word is an id"), "Default".to_owned());
-        let id = project.parse().expect("the project's name is a valid id");
         Caller {
-            user_id: user.parse().expect("the user's name is a valid id"),
-            user_name: user.to_owned(),
+            user_name: user_id.to_string(),
+            user_id,
             user_domain: domain.clone(),
-            project: Some(ProjectScope { id, name: project.to_owned(), domain }),
+            project: Some(ProjectScope { name: project.to_string(), id: project, domain }),
             domain: None,
             roles: roles.iter().map(|role| (*role).to_owned()).collect(),
             issued: Wall::from_micros(0),

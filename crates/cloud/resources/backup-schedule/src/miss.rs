@@ -51,6 +51,7 @@ impl Miss {
             AcceptError::WrongState { .. } | AcceptError::Conflict(_) | AcceptError::Locked(_) => BUSY,
             AcceptError::Busy(_) | AcceptError::Backlog(_) | AcceptError::Damaged(_) => LATE,
             AcceptError::NotFound { .. }
+            | AcceptError::NotAttached { .. }
             | AcceptError::Invalid(_)
             | AcceptError::Forbidden(_)
             | AcceptError::Network(_) => REFUSED,

@@ -13,8 +13,7 @@ use crate::image::{Content, Image, ImageId, Project, Visibility};
 use crate::rules::{self, Change, Viewer};
 use crate::{DiskFormat, needed, quota, tombstone};
 
-/// The property that lists the volumes of a server that is created from an image, as in Nova.
-pub const BLOCK_DEVICE_MAPPING: &str = "block_device_mapping";
+pub use crate::rules::BLOCK_DEVICE_MAPPING;
 
 impl Content {
     /// The content of an active image without data. It has no blob, and no upload can have it.

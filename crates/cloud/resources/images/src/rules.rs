@@ -12,6 +12,10 @@ use crate::image::{ContainerFormat, Image, Member, MemberStatus, Project, Status
 pub const NAME_CHARS_MAX: usize = 255;
 /// Characters in the value of a property.
 pub const VALUE_CHARS_MAX: usize = 8192;
+/// The image property that lists a server's volumes.
+pub const BLOCK_DEVICE_MAPPING: &str = "block_device_mapping";
+/// Bytes of that property, which has no other limit: enough for 250 volumes with types and tags.
+const MAPPING_BYTES_MAX: usize = 150 * 1024;
 /// Tags of one image.
 pub const TAGS_MAX: usize = 128;
 /// Custom properties of one image.
@@ -310,7 +314,9 @@ pub fn check_limits(image: &Image) -> Result<(), ChangeError> {
     if names.clone().any(|name| name.chars().count() > NAME_CHARS_MAX) {
         return Err(ChangeError::Invalid { what: "names, tags and names of properties have at most 255 characters" });
     }
-    if image.properties.values().any(|value| value.chars().count() > VALUE_CHARS_MAX) {
+    let values = image.properties.iter().filter(|(name, _)| *name != BLOCK_DEVICE_MAPPING).map(|(_, value)| value);
+    let mapping_bytes = image.properties.get(BLOCK_DEVICE_MAPPING).map_or(0, String::len);
+    if values.clone().any(|value| value.chars().count() > VALUE_CHARS_MAX) {
         return Err(ChangeError::Invalid { what: "values of properties have at most 8192 characters" });
     }
     if image.properties.keys().any(String::is_empty) || image.tags.iter().any(String::is_empty) {
@@ -320,7 +326,8 @@ pub fn check_limits(image: &Image) -> Result<(), ChangeError> {
         ("tags", image.tags.len(), TAGS_MAX),
         ("properties", image.properties.len(), PROPERTIES_MAX),
         ("members", image.members.len(), MEMBERS_MAX),
-        ("bytes of text", names.chain(image.properties.values()).map(String::len).sum(), TEXT_BYTES_MAX),
+        ("bytes of block_device_mapping", mapping_bytes, MAPPING_BYTES_MAX),
+        ("bytes of text", names.chain(values).map(String::len).sum(), TEXT_BYTES_MAX),
     ] {
         if count > max {
             return Err(ChangeError::TooMany { what, max });

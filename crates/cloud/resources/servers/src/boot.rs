@@ -47,7 +47,7 @@ use crate::accept::charge::{refund, refund_ports};
 use crate::backup_manifest::BackupNic;
 use crate::deleted::record_deletion;
 use crate::guest;
-use crate::operation::{BOOT, BOOT_FROM_BACKUP, BOOT_IN_PARTS, BOOT_WITH_HINTS, BOOT_WITH_VOLUMES};
+use crate::operation::{BOOT, BOOT_ADDING_VOLUMES, BOOT_IN_PARTS, BOOT_WITH_HINTS, BOOT_WITH_VOLUMES};
 use crate::server::{Fault, Server, ServerId, Task, VmState};
 use crate::step::scheduling::{
     CANDIDATES, NODES_TRIED_MAX, PlacementError, UNSUITABLE_MAX, bind, no_valid_host, select,
@@ -56,6 +56,9 @@ use crate::step::{self, Context, disks};
 
 /// How long a server waits in a cell that has no host at all.
 const FIRST_HOST_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The position of [`Claim`] in the version [`BOOT_ADDING_VOLUMES`].
+const CLAIM_AFTER_VOLUMES: usize = 1;
 
 /// The workflow in each of its versions.
 pub(crate) fn workflows(context: &Context) -> Vec<Workflow> {
@@ -66,24 +69,25 @@ pub(crate) fn workflows(context: &Context) -> Vec<Workflow> {
         (BOOT_WITH_VOLUMES, STEP_OPS_MAX),
     ];
     let plain = versions.map(|(version, ops_max)| {
-        let claim = Claim { context: context.clone(), ops_max, is_from_backup: false };
+        let claim = Claim { context: context.clone(), ops_max, adds_volumes: false };
         Workflow::builder(BOOT, version)
             .undoable(claim)
-            .undoable(Build(context.clone()))
+            .undoable(Build { context: context.clone(), claim_step: 0 })
             .step(Activate)
             .build(BootConclusion)
     });
-    let from_backup = Workflow::builder(BOOT, BOOT_FROM_BACKUP)
+    let adding_volumes = Workflow::builder(BOOT, BOOT_ADDING_VOLUMES)
         .undoable(further_volumes::AddVolumes)
-        .undoable(Claim { context: context.clone(), ops_max: STEP_OPS_MAX, is_from_backup: true })
-        .undoable(Build(context.clone()))
+        .undoable(Claim { context: context.clone(), ops_max: STEP_OPS_MAX, adds_volumes: true })
+        .undoable(Build { context: context.clone(), claim_step: CLAIM_AFTER_VOLUMES })
         // Many volumes are activated in several commits.
         .no_return()
         .step(Activate)
         .build(BootConclusion);
-    plain.into_iter().chain([from_backup]).collect()
+    plain.into_iter().chain([adding_volumes]).collect()
 }
 
+const GROUP_CONFLICT: &str = "another member of its server group was placed first";
 /// Why a boot that was restored from a backup fails.
 const RESTORED: &str = "the cell was restored from a backup that was taken while this server was being built: delete it, and create \
  it again";
@@ -92,8 +96,8 @@ struct Claim {
     context: Context,
     /// Maximum operations per transaction; the rest is claimed in further transactions.
     ops_max: usize,
-    /// Whether the operation's input may have the security of each NIC.
-    is_from_backup: bool,
+    /// Whether the version is [`BOOT_ADDING_VOLUMES`], whose input may also have the security of each NIC.
+    adds_volumes: bool,
 }
 
 #[async_trait]
@@ -110,10 +114,22 @@ impl UndoableStep<ServerOperationState> for Claim {
             return Err(StepError::refused(step::last_error(state).unwrap_or_default()));
         }
         let (server, start) = cx.view.read(|reader| self.start(cx, reader, id, state)).await??;
+        // Several batches of volumes are released only by an undo. Here, each run would allocate the last one again.
+        let has_batches = self.adds_volumes && !state.node.is_empty();
+        let leave_node = |reason| StepError::Failed { reason, clean: false, resume: Some(CLAIM_AFTER_VOLUMES) };
         let mut wanted = match start {
             ClaimStart::Unclaimed(wanted) => wanted,
             ClaimStart::Claimed(Ok(manifest)) => return Ok(manifest.apply(cx, state)),
             ClaimStart::Claimed(Err(PlacementError::Final(error))) => return Err(error),
+            ClaimStart::Claimed(Err(PlacementError::Capacity(error))) if has_batches => {
+                return Err(leave_node(error.into()));
+            }
+            ClaimStart::Claimed(Err(PlacementError::Unsuitable(reason))) if has_batches => {
+                return Err(leave_node(reason));
+            }
+            ClaimStart::Claimed(Err(PlacementError::Group)) if has_batches => {
+                return Err(leave_node(GROUP_CONFLICT.into()));
+            }
             // Release the existing claim, then schedule it like any other server.
             ClaimStart::Claimed(Err(
                 PlacementError::Capacity(_) | PlacementError::Group | PlacementError::Unsuitable(_),
@@ -137,9 +153,7 @@ impl UndoableStep<ServerOperationState> for Claim {
                 match planned {
                     Ok(manifest) => return Ok(manifest.apply(cx, state)),
                     Err(PlacementError::Capacity(error)) => short = Some(Failure::from(error)),
-                    Err(PlacementError::Group) => {
-                        short = Some("another member of its server group was placed first".into())
-                    }
+                    Err(PlacementError::Group) => short = Some(GROUP_CONFLICT.into()),
                     Err(PlacementError::Unsuitable(reason)) => {
                         unsuitable.push(host.clone());
                         (state.last_error, state.last_cause) = reason.into_fields();
@@ -360,7 +374,7 @@ impl Claim {
         let groups: Vec<networks::GroupId> =
             server.security_groups.iter().filter_map(|(id, _)| id.parse().ok()).collect();
         let mut security = Vec::new();
-        if self.is_from_backup {
+        if self.adds_volumes {
             for nic in step::input(cx).map_err(PlacementError::Final)?.nics {
                 security.push(BackupNic::from_stored(nic).map_err(|error| fatal(error.into()))?.security);
             }
@@ -400,7 +414,11 @@ fn release(reader: &Reader<'_>, id: ServerId) -> Result<Advance, StepError> {
     Ok(Advance::Done(txn))
 }
 
-struct Build(Context);
+struct Build {
+    context: Context,
+    /// The step from which another node is tried.
+    claim_step: usize,
+}
 
 #[async_trait]
 impl UndoableStep<ServerOperationState> for Build {
@@ -409,19 +427,19 @@ impl UndoableStep<ServerOperationState> for Build {
 
     async fn run(&self, cx: &StepCx, state: &mut ServerOperationState) -> Result<Advance, StepError> {
         let id = step::subject(cx)?;
-        if cx.restored && !Box::pin(step::has_guest(&self.0, cx, &state.node)).await? {
+        if cx.restored && !Box::pin(step::has_guest(&self.context, cx, &state.node)).await? {
             return Err(StepError::refused(Failure::new(FailureCode::CloudRestoredDuringBuild, RESTORED)));
         }
         let password = step::input(cx)?.admin_password;
         let built = cx.view.read(|reader| guest::build(reader, id, &state.node, &password)).await?;
         let mut command: BuildCommand = built.map_err(StepError::fatal)?;
         if command.spec.as_ref().is_some_and(|spec| !spec.volumes.is_empty()) {
-            if Box::pin(disks::export_next(&self.0, cx, id, &mut state.exported)).await? {
+            if Box::pin(disks::export_next(&self.context, cx, id, &mut state.exported)).await? {
                 return Ok(Advance::Again(Txn::new()));
             }
-            Box::pin(disks::add_exports(&self.0, cx, (id, &state.node), &mut command)).await?;
+            Box::pin(disks::add_exports(&self.context, cx, (id, &state.node), &mut command)).await?;
         }
-        let outcome = match step::send_command(&self.0, cx, &state.node, Action::Build(command)).await {
+        let outcome = match step::send_command(&self.context, cx, &state.node, Action::Build(command)).await {
             Err(StepError::Retry { reason, unknown: true }) if planted::is(Bug::TriesAnotherNode) => {
                 CommandOutcome::Refused(reason)
             }
@@ -432,15 +450,19 @@ impl UndoableStep<ServerOperationState> for Build {
                 step::record_response(state, &response);
                 Ok(Advance::Done(Txn::new()))
             }
-            CommandOutcome::Refused(reason) => Err(StepError::Failed { reason, clean: true, resume: Some(0) }),
+            CommandOutcome::Refused(reason) => {
+                Err(StepError::Failed { reason, clean: true, resume: Some(self.claim_step) })
+            }
             CommandOutcome::Unreachable(reason) if cx.maybe_sent => Err(StepError::Retry { reason, unknown: true }),
-            CommandOutcome::Unreachable(reason) => Err(StepError::Failed { reason, clean: true, resume: Some(0) }),
+            CommandOutcome::Unreachable(reason) => {
+                Err(StepError::Failed { reason, clean: true, resume: Some(self.claim_step) })
+            }
         }
     }
 
     async fn undo(&self, cx: &StepCx, state: &mut ServerOperationState) -> Result<Advance, StepError> {
         let destroy = Action::Destroy(step::destroy(cx).await?);
-        step::send_command(&self.0, cx, &state.node, destroy).await?.done_or_retry()?;
+        step::send_command(&self.context, cx, &state.node, destroy).await?.done_or_retry()?;
         Ok(Advance::nothing())
     }
 }

@@ -91,6 +91,7 @@ fn describe(
     let mut spec = GuestSpec { config_drive, ..spec(reader, server, nics, data, user_data)? };
     crate::cpu::describe(reader, server, &mut spec);
     crate::hardware::devices::describe(&server.flavor.extra_specs, &mut spec.hardware);
+    crate::rescue_device::describe(server.rescue.as_ref(), &mut spec.hardware);
     spec.assignment.direct_nics = crate::pci::direct_nics(reader, &ports)?;
     crate::request_groups::assign(reader, server, consumer, &mut spec.assignment)?;
     let networks = surroundings.networks.keys().filter(|network| with_taps().any(|port| port.network == **network));

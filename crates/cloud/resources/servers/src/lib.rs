@@ -68,6 +68,7 @@ mod refusal;
 pub mod refused_properties;
 pub mod reports;
 pub mod request_groups;
+mod rescue_device;
 pub mod reservation;
 mod resource_specs;
 pub mod restart_policy;

@@ -3,6 +3,7 @@
 //! The disks are stored in the server's copy of its flavor, so a resize and its revert exchange them with it. A server
 //! that was created before format 3 has none until it is resized.
 
+use node_spec::Hardware;
 use node_spec::hardware::{Bus, Properties};
 use node_spec::local_disk::FileSystem;
 use proto::release::Format;
@@ -97,7 +98,10 @@ pub(crate) fn plan(
                  volume_size, choose another flavor, or use a volume"
             ));
         }
-        for request in requests {
+        for mut request in requests {
+            if request.bus == Some(Bus::Ide) && Hardware::from_properties(hardware).is_ok_and(|it| it.is_q35()) {
+                request.bus = Some(Bus::Sata);
+            }
             let mib = size(&request).saturating_mul(unit_mib);
             append(&mut disks, of_root(hardware), &[], mib, request);
         }

@@ -50,12 +50,12 @@ pub(crate) const BOOT_IN_PARTS: u32 = 2;
 pub(crate) const BOOT_WITH_HINTS: u32 = 3;
 /// The version of boots of servers with volumes.
 pub(crate) const BOOT_WITH_VOLUMES: u32 = 4;
-/// The version of boots from a backup with a manifest.
-pub(crate) const BOOT_FROM_BACKUP: u32 = 5;
+/// The version of boots with more volumes than one commit adds, or from a backup with a manifest.
+pub(crate) const BOOT_ADDING_VOLUMES: u32 = 5;
 
-/// The number of the step that claims a server's capacity and ports. A boot from a backup adds volumes before it.
+/// The number of the step that claims a server's capacity and ports. Further volumes are added before it.
 pub fn claim_step(operation: &coordinator::record::Operation) -> usize {
-    usize::from(operation.kind == BOOT && operation.version == BOOT_FROM_BACKUP)
+    usize::from(operation.kind == BOOT && operation.version == BOOT_ADDING_VOLUMES)
 }
 
 /// The number of NICs that always fit in one transaction, regardless of their subnets and security groups.

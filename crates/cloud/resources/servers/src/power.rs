@@ -20,6 +20,7 @@ use crate::outage;
 use crate::server::outage::REASON_BYTES_MAX;
 use crate::server::{OutageStage, Server, VmState};
 use crate::step::{self, Context};
+use crate::volume::bus::needs_stopped_guest;
 
 pub(crate) fn workflow(context: &Context) -> Workflow {
     Workflow::builder(POWER, VERSION).step(OnNode(context.clone())).step(RecordState).build(ActionConclusion)
@@ -80,6 +81,12 @@ impl Step<ServerOperationState> for OnNode {
         // A failed evacuation has given its volumes attachment epochs that its node does not know.
         let has_new_epochs = volumes.iter().any(|(attachment, _)| attachment.attachment_epoch > 0);
         let action = PowerAction::from_stored(&step::input(cx)?)?;
+        let is_pending = |it: &volumes::Attachment| it.phase != volumes::Phase::Attached && needs_stopped_guest(it);
+        // Scripts start a server as soon as such a request is accepted. The volume's operation would then fail.
+        if server.state == VmState::Stopped && volumes.iter().any(|(attachment, _)| is_pending(attachment)) {
+            let reason = "a volume without hot-plug is being attached or detached".into();
+            return Err(StepError::Retry { reason, unknown: cx.maybe_sent });
+        }
         let outcome = if has_new_epochs && action == PowerAction::Start {
             let options = Reconfigure { starts: true, ..Reconfigure::default() };
             step::reconfigure(&self.0, cx, &node, (&server, ""), options).await?

@@ -316,6 +316,14 @@ pub(crate) fn template(code: Code) -> Template {
             "The data of a volume, or another resource of the server, is missing or damaged on its host",
             "Contact your operator.",
         ),
+        Code::MappedVolumeUnavailable => (
+            Tenant,
+            "A volume of the request, or its source, became unavailable while the server was created",
+            "Repeat the request with available resources.",
+        ),
+        Code::BusNotHotPluggable => {
+            (Tenant, "SATA and IDE disks cannot be attached to a running server", "Stop the server, and try again.")
+        }
         Code::VolumeInUse => (Tenant, "The volume is in use by another server", "Detach it there, and try again."),
         Code::NoSpace => (
             Capacity,

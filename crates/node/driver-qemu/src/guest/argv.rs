@@ -4,6 +4,8 @@
 //! confined process needs no file permissions, and every block node states its format. The marker in `-name` identifies
 //! a guest's process ([`qemu::process`]).
 
+#[cfg(test)]
+mod bus_tests;
 mod cpu;
 mod devices;
 mod disks;
@@ -120,7 +122,10 @@ pub(crate) fn argv(plan: &Plan<'_>, recorded: &mut HardwareRecord) -> Vec<String
         line.pair("-object", key_at(key));
     }
     io::io(recorded, &mut line);
-    disks::disks(plan, recorded, &mut line);
+    for bridge in recorded.list_expansion_bridges() {
+        line.pair("-device", bridge);
+    }
+    let own_ide_drives = disks::disks(plan, recorded, &mut line);
     nics::nics(plan, false, recorded, &mut line);
     devices::add_screen(&plan.wanted, recorded, &mut line);
     if plan.wanted.devices.boot_menu == Some(true) {
@@ -132,7 +137,7 @@ pub(crate) fn argv(plan: &Plan<'_>, recorded: &mut HardwareRecord) -> Vec<String
         line.pair("-chardev", "null,id=agent");
         line.pair("-device", "virtserialport,bus=channels.0,chardev=agent,name=org.qemu.guest_agent.0");
     }
-    volumes::volumes(plan, recorded, &mut line);
+    volumes::volumes(plan, own_ide_drives, recorded, &mut line);
     nics::nics(plan, true, recorded, &mut line);
     passthrough::passthrough(plan, recorded, &mut line);
     line.pair("-chardev", format!("ringbuf,id=console,size={CONSOLE_BYTES}"));

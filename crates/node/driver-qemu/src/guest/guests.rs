@@ -43,6 +43,8 @@ pub(crate) struct Guests {
     /// The operator's CPU model, or the one that every node has.
     pub(crate) processor: String,
     pub(crate) cpu_flags: CpuFlags,
+    /// Whether the cell is at format 4.
+    pub(crate) format_4_condition: std::sync::OnceLock<Box<dyn Fn() -> bool + Send + Sync>>,
     pub(crate) firmware: firmware::NodeFirmware,
     pub(crate) cpu_models: CpuModels,
     pub(crate) io: NodeIo,
@@ -99,6 +101,7 @@ impl Guests {
             cpu_models: CpuModels::new(config.processor.clone()),
             processor: config.processor.unwrap_or_else(|| DEFAULT_CPU_MODEL.to_owned()),
             cpu_flags: CpuFlags::new(config.withheld_cpu_flags),
+            format_4_condition: std::sync::OnceLock::new(),
             io: NodeIo::default(),
             net,
 
@@ -137,6 +140,11 @@ impl Guests {
     pub(crate) fn boot_node(&self) -> BootNode {
         let support = self.io.support().unwrap_or_default();
         BootNode { is_format_3: self.cpu_flags.is_enabled(), has_taps: self.net.has_taps(), support }
+    }
+
+    /// Whether guests may get hardware that the previous release cannot receive.
+    pub(crate) fn is_format_4(&self) -> bool {
+        self.format_4_condition.get().is_some_and(|condition| condition())
     }
 
     /// Chooses the accelerator, and determines the guest features.

@@ -8,6 +8,7 @@
 //! A guest started by an earlier release has no such record. It gets one at its next start, with its previous CPU model
 //! and PCI slots.
 
+pub(crate) mod disk_port;
 pub(crate) mod io_profile;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,9 +19,10 @@ use qemu::accel::Accel;
 use qemu::files::write_atomic;
 use qemu::firmware::{UefiFirmware, UefiVariant};
 use qemu::tools::Tools;
-use qemu::{Context, Result, files, refused};
+use qemu::{BUS_SLOTS, Context, EXPANSION_BRIDGE_SLOTS, Result, files, refused};
 use serde::{Deserialize, Serialize};
 
+use self::disk_port::DiskPort;
 use self::io_profile::IoProfile;
 use crate::guest::cpu_layout::CpuLayout;
 use crate::guest::firmware::require_uefi;
@@ -33,6 +35,10 @@ pub(crate) const HOST_CPU_MODEL: &str = "host";
 
 /// PCI slots for devices; those below and above belong to the machine.
 const SLOTS: std::ops::Range<u8> = 2..0x1b;
+/// Hot-pluggable devices take the slots from here on last, because a resize may add devices that need the root bus.
+const FIRST_SPARE_SLOT: u8 = 0x17;
+/// The prefix of a passthrough group's name, followed by its request.
+pub(crate) const PASSTHROUGH: &str = "passthrough ";
 
 /// The bridge for volumes and hot-plugged NICs on PCI Express machines, whose root slots do not support hot-plug.
 pub(crate) const BRIDGE: &str = "volumes";
@@ -81,26 +87,57 @@ pub(crate) struct HardwareRecord {
     /// The [logical units](super::scsi) of its volumes without a PCI slot, by volume id. Format 3.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) units: BTreeMap<String, u8>,
+    /// The [ports](super::controllers) of its data volumes on emulated controllers, by volume id. Format 4.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) ports: BTreeMap<String, DiskPort>,
+    /// Whether it has bridges with further PCI slots. A guest gets them when it boots at format 4.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) has_expansion_bridges: bool,
 }
 
 impl HardwareRecord {
     /// The PCI address of the named device, as `-device` options. A new device gets the next free slot.
     pub(crate) fn address(&mut self, device: &str) -> String {
-        let slot = self.slot(device, &BTreeSet::new());
-        let bus = if self.is_q35() { "pcie.0" } else { "pci.0" };
-        format!("bus={bus},addr={slot:#x}")
+        let slot = self.assign_slot(device, SLOTS.chain(self.list_expansion_slots()));
+        format_address(self.root_bus(), slot)
+    }
+
+    fn root_bus(&self) -> &'static str {
+        if self.is_q35() { "pcie.0" } else { "pci.0" }
+    }
+
+    /// The slots behind its expansion bridges, numbered as by [`qemu::Running::busy_slots`].
+    fn list_expansion_slots(&self) -> Vec<u8> {
+        let bridges = EXPANSION_BRIDGE_SLOTS.iter().zip(1..).filter(|_| self.has_expansion_bridges);
+        // The first slot of each is that of its hot-plug controller.
+        bridges.flat_map(|(_, number)| number * BUS_SLOTS + 1..(number + 1) * BUS_SLOTS).collect()
+    }
+
+    /// The `-device` values of those bridges. With `shpc`, the firmware reserves address space behind an empty one.
+    pub(crate) fn list_expansion_bridges(&self) -> Vec<String> {
+        let bridges = EXPANSION_BRIDGE_SLOTS.into_iter().zip(1_u8..).filter(|_| self.has_expansion_bridges);
+        let devices = bridges.map(|(slot, number)| {
+            let address = format_address(self.root_bus(), slot);
+            format!("pci-bridge,id=expansion-{number},chassis_nr={number},shpc=on,{address}")
+        });
+        devices.collect()
     }
 
     /// The same for a volume. `busy`: slots of a running guest, which may be in use without being recorded here.
     pub(crate) fn volume_address(&mut self, volume: VolumeId, busy: &BTreeSet<u8>) -> String {
-        self.hotplug_address(&format!("{VOLUME}{volume}"), busy)
+        let device = format!("{VOLUME}{volume}");
+        let address = self.hotplug_address(&device, busy);
+        // Legacy virtio needs I/O ports, and behind a bridge Linux finds them for only 8 hot-plugged disks.
+        let is_behind_bridge = self.slots.get(&device).is_some_and(|slot| *slot >= BUS_SLOTS);
+        if is_behind_bridge { address + ",disable-legacy=on" } else { address }
     }
 
     /// The same for any device that can be hot-plugged.
     pub(crate) fn hotplug_address(&mut self, device: &str, busy: &BTreeSet<u8>) -> String {
-        let slot = self.slot(device, busy);
-        let bus = if self.is_q35() { BRIDGE } else { "pci.0" };
-        format!("bus={bus},addr={slot:#x}")
+        let slots =
+            (SLOTS.start..FIRST_SPARE_SLOT).chain(self.list_expansion_slots()).chain(FIRST_SPARE_SLOT..SLOTS.end);
+        let slot = self.assign_slot(device, slots.filter(|slot| !busy.contains(slot)));
+        format_address(if self.is_q35() { BRIDGE } else { "pci.0" }, slot)
     }
 
     /// The same for the boot volume, which stays attached for the guest's lifetime.
@@ -120,9 +157,7 @@ impl HardwareRecord {
     /// The same for a NIC hot-plugged into a running guest, whose `busy` slots may be in use without being recorded
     /// here.
     pub(crate) fn hotplugged_nic_address(&mut self, port: PortId, busy: &BTreeSet<u8>) -> String {
-        let slot = self.slot(&format!("{HOTPLUGGED_NIC}{port}"), busy);
-        let bus = if self.is_q35() { BRIDGE } else { "pci.0" };
-        format!("bus={bus},addr={slot:#x}")
+        self.hotplug_address(&format!("{HOTPLUGGED_NIC}{port}"), busy)
     }
 
     /// Whether this port's NIC was hot-plugged.
@@ -136,28 +171,38 @@ impl HardwareRecord {
         self.slots.retain(|device, _| port(device).is_none_or(&keep));
     }
 
-    /// The slot of a device. Slot numbers are unique across both buses.
-    fn slot(&mut self, device: &str, busy: &BTreeSet<u8>) -> u8 {
-        let taken = |slot: &u8| busy.contains(slot) || self.slots.values().any(|other| other == slot);
-        let free = SLOTS.clone().find(|slot| !taken(slot)).unwrap_or(SLOTS.end);
+    /// The slot of a device: its recorded one, or the first free candidate. Slot numbers are unique across all buses.
+    fn assign_slot(&mut self, device: &str, mut candidates: impl Iterator<Item = u8>) -> u8 {
+        let free = candidates.find(|slot| self.slots.values().all(|other| other != slot)).unwrap_or(SLOTS.end);
         *self.slots.entry(device.to_owned()).or_insert(free)
     }
 
     /// Refuses more devices than there are slots.
     pub(crate) fn check(&self) -> Result<()> {
         super::scsi::check(self)?;
-        match self.slots.values().any(|slot| *slot >= SLOTS.end) {
-            true => {
-                Err(refused!(TooManyDevices(SLOTS.len()), "the server has more than {} disks and NICs", SLOTS.len()))
+        let expansion = self.list_expansion_slots();
+        for (device, slot) in self.slots.iter().filter(|(_, slot)| **slot >= SLOTS.end) {
+            // PCI Express devices do not work behind a conventional bridge.
+            let needs_root_bus = device == BRIDGE || device.starts_with(PASSTHROUGH);
+            if needs_root_bus || !expansion.contains(slot) {
+                let most = SLOTS.len() + if needs_root_bus { 0 } else { expansion.len() };
+                return Err(refused!(TooManyDevices(most), "the server has more than {most} disks and NICs"));
             }
-            false => Ok(()),
         }
+        Ok(())
+    }
+
+    /// Whether this volume is recorded as a virtio disk.
+    pub(crate) fn has_volume_slot(&self, volume: VolumeId) -> bool {
+        self.slots.contains_key(&format!("{VOLUME}{volume}"))
     }
 
     /// The volumes that should be attached while the guest runs.
     pub(crate) fn volumes(&self) -> Vec<VolumeId> {
         let ids = self.slots.keys().filter_map(|device| device.strip_prefix(VOLUME));
-        ids.chain(self.units.keys().map(String::as_str)).filter_map(|id| id.parse().ok()).collect()
+        ids.chain(self.units.keys().chain(self.ports.keys()).map(String::as_str))
+            .filter_map(|id| id.parse().ok())
+            .collect()
     }
 
     /// Removes all volumes except these.
@@ -165,6 +210,7 @@ impl HardwareRecord {
         for volume in self.volumes().into_iter().filter(|volume| !keep(*volume)) {
             self.slots.remove(&format!("{VOLUME}{volume}"));
             self.units.remove(&volume.to_string());
+            self.ports.remove(&volume.to_string());
         }
     }
 
@@ -204,7 +250,17 @@ impl HardwareRecord {
             cpu_flags,
             slots: BTreeMap::new(),
             units: BTreeMap::new(),
+            ports: BTreeMap::new(),
+            has_expansion_bridges: false,
         })
+    }
+}
+
+/// The `-device` options of a slot, which is on `bus` unless it is behind an expansion bridge.
+fn format_address(bus: &str, slot: u8) -> String {
+    match slot / BUS_SLOTS {
+        0 => format!("bus={bus},addr={slot:#x}"),
+        number => format!("bus=expansion-{number},addr={:#x}", slot % BUS_SLOTS),
     }
 }
 

@@ -163,9 +163,8 @@ impl Start<'_> {
             awaits_memory: spec.incoming_migration().is_some() || suspend::is_suspended(self.dir),
         };
         // A volume that was reattached to another bus meanwhile gets a new address.
-        let units = self.recorded.units.clone();
-        let is_same =
-            |volume: &driver::Volume| units.contains_key(&volume.id.to_string()) == (volume.bus != Bus::Virtio);
+        let before = self.recorded.clone();
+        let is_same = |volume: &driver::Volume| before.has_volume_slot(volume.id) == (volume.bus == Bus::Virtio);
         self.recorded.retain_volumes(|id| spec.volumes.iter().any(|volume| volume.id == id && is_same(volume)));
         self.recorded.retain_nics(|port| spec.nics.iter().any(|nic| nic.port == port));
         let argv = argv::argv(&plan, &mut self.recorded);

@@ -7,34 +7,18 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use driver::hardware::Bus;
+use driver::hardware::{Bus, ScsiModel};
 use driver::{DriverError, GuestId, GuestSpec, ImageSource, Volume, VolumeId, VolumeLocation};
 use node_storage::blocking;
 use qemu::{AttachOptions, AttachState, Drive, PAUSE_ON_WRITE_ERROR, Result, Running, VolumeData, refused};
 
+use crate::guest::controllers::{self, PortRequest};
 use crate::guest::guests::Guests;
 use crate::guest::hardware::HardwareRecord;
 use crate::guest::io::NFS_IO;
 use crate::guest::scsi;
 use crate::hotplug::{FAILED_DEVICE_TIMEOUT, pluggable, raise_limits, unplug_within};
 use crate::layout::GuestDir;
-
-/// Plugs in the controller for SCSI volumes if the guest lacks it. It is recorded first, and stays if its first volume
-/// is refused.
-async fn ensure_scsi_controller(dir: &GuestDir, running: &Running) -> Result<()> {
-    let before = pluggable(dir, "volumes")?;
-    let mut recorded = before.clone();
-    let device = scsi::controller(&mut recorded, &running.busy_slots().await?);
-    recorded.check()?;
-    if recorded != before {
-        recorded.write(dir)?;
-    }
-    let plugged = running.ensure_controller(&device).await;
-    if matches!(plugged, Err(DriverError::Refused(_))) {
-        before.write(dir)?;
-    }
-    plugged
-}
 
 impl Guests {
     pub(crate) async fn attach(
@@ -131,34 +115,78 @@ impl Guests {
         let attached = running.attached_nodes().await?;
         for volume in volumes {
             let drive = Drive(volume);
-            if !attached.contains(&drive.top()) && !scsi::is_boot_volume(&recorded, volume) {
+            let bus = match recorded.ports.get(&volume.to_string()) {
+                Some(port) => port.controller.bus(),
+                None if recorded.has_volume_slot(volume) => Bus::Virtio,
+                None => Bus::Scsi,
+            };
+            if !attached.contains(&drive.top()) && bus.is_hotpluggable() && !scsi::is_boot_volume(&recorded, volume) {
                 super::relocation::require_settled(&self.layout.guest(guest), volume)?;
                 tracing::warn!(%guest, %volume, "a guest has ejected an attached volume: it is plugged in again");
                 running.close(drive).await?;
-                let bus = if recorded.units.contains_key(&volume.to_string()) { Bus::Scsi } else { Bus::Virtio };
                 self.plug_in(guest, running, volume, bus).await?;
             }
         }
         Ok(())
     }
 
+    /// Refuses a device for which the running guest has no slot.
+    fn require_slots(&self, recorded: &HardwareRecord) -> Result<()> {
+        let checked = recorded.check();
+        if checked.is_err() && !recorded.has_expansion_bridges && self.is_format_4() {
+            return Err(refused!(
+                HotPlugUnavailable,
+                "the server has no free PCI slot until its next start: restart it"
+            ));
+        }
+        checked
+    }
+
+    /// Plugs in the controller of a SCSI or USB volume if the guest lacks it. It is recorded first, and stays if its
+    /// first volume is refused.
+    async fn ensure_controller(&self, dir: &GuestDir, running: &Running, request: PortRequest) -> Result<()> {
+        let before = pluggable(dir, "volumes")?;
+        let mut recorded = before.clone();
+        let busy = running.busy_slots().await?;
+        // On a copy, because a recorded volume would be plugged in even if the command is refused.
+        let device = match controllers::assign_port(&mut before.clone(), request) {
+            Some(port) => controllers::format_controller(&mut recorded, port, &busy),
+            None => Some(scsi::controller(&mut recorded, &busy)),
+        };
+        let Some(device) = device else { return Ok(()) };
+        self.require_slots(&recorded)?;
+        if recorded != before {
+            recorded.write(dir)?;
+        }
+        let plugged = running.ensure_controller(&device).await;
+        if matches!(plugged, Err(DriverError::Refused(_))) {
+            before.write(dir)?;
+        }
+        plugged
+    }
+
     async fn plug_in(&self, guest: GuestId, running: &Running, volume: VolumeId, bus: Bus) -> Result<()> {
+        // Only virtio-scsi announces a new SCSI disk to the guest.
+        let request = PortRequest { volume, bus, scsi: ScsiModel::Virtio, own_ide_drives: 0 };
         let dir = self.layout.guest(guest);
         match bus {
             Bus::Virtio => {}
-            Bus::Scsi => ensure_scsi_controller(&dir, running).await?,
-            Bus::Ide | Bus::Sata | Bus::Usb => return Err(refused!("a {} disk cannot be hot-plugged", bus.word())),
+            Bus::Scsi | Bus::Usb => self.ensure_controller(&dir, running, request).await?,
+            Bus::Ide | Bus::Sata => {
+                return Err(refused!(BusNotHotPluggable, "a {} disk cannot be hot-plugged", bus.word()));
+            }
         }
         let before = pluggable(&dir, "volumes")?;
         let mut recorded = before.clone();
-        let mut disk = match bus == Bus::Scsi {
-            true => scsi::disk(&mut recorded, volume),
-            false => {
+        let mut disk = match controllers::assign_port(&mut recorded, request) {
+            Some(port) => controllers::format_disk(Drive(volume), port),
+            None if bus == Bus::Scsi => scsi::disk(&mut recorded, volume),
+            None => {
                 Drive(volume).disk(&recorded.volume_address(volume, &running.busy_slots().await?))
                     + &recorded.volume_thread()
             }
         };
-        recorded.check()?;
+        self.require_slots(&recorded)?;
         let backend = self.storage.recorded(volume)?;
         let ceph_key = backend.ceph_key().await?;
         let data = backend.open(volume, self.user(&dir)?)?;

@@ -253,6 +253,7 @@ impl Guests {
                 Ok(HardwareRecord::read(&dir)?.map(|recorded| HardwareRecord {
                     slots: <_>::default(),
                     units: <_>::default(),
+                    ports: <_>::default(),
                     ..recorded
                 }))
             };

@@ -98,7 +98,9 @@ pub(crate) async fn show(
 async fn find(cloud: &Compute, caller: &Caller, id: &str, volume: &str) -> Result<Attachment, Fault> {
     let all = cloud.servers.attachments(caller, id).await.map_err(fault::accept)?;
     let found = all.into_iter().find(|attachment| attachment.volume.to_string().eq_ignore_ascii_case(volume));
-    found.ok_or_else(|| Fault::not_found(format!("volume_id not found: {volume} is not attached to the server {id}")))
+    found.ok_or_else(|| {
+        Fault::not_found(format!("volume_id not found: Instance {id} is not attached to volume {volume}"))
+    })
 }
 
 /// `POST /servers/{id}/os-volume_attachments`

@@ -126,7 +126,7 @@ async fn volume_attaches_to_one_server_and_is_listed() {
     assert_eq!(cloud.get(BLUE, "2.79", &path(1)).await.is(200)["volumeAttachments"], json!([]));
     let server = cloud.get(BLUE, "2.1", &format!("/servers/{}", servers[0])).await.is(200);
     assert_eq!(server["server"]["os-extended-volumes:volumes_attached"], json!([{ "id": volume }]));
-    cloud.send(BLUE, "2.1", "POST", &path(1), body(&volume, json!({}))).await.is(409);
+    cloud.send(BLUE, "2.1", "POST", &path(1), body(&volume, json!({}))).await.is(400);
 
     // A requested device name has no effect, also one that is in use.
     let further = cloud.volume(1).await;

@@ -18,6 +18,14 @@ pub enum AcceptError {
         /// Its id.
         id: String,
     },
+    /// The volume exists, but the server does not have it. Clients recognize this sentence of Nova.
+    #[error("Instance {server} is not attached to volume {volume}")]
+    NotAttached {
+        /// The server.
+        server: ServerId,
+        /// The volume.
+        volume: volumes::VolumeId,
+    },
     /// The request is invalid.
     #[error("{0}")]
     Invalid(String),

@@ -22,7 +22,7 @@ use crate::accept::error::AcceptError;
 use crate::accept::limits::require_within_quota;
 use crate::action::Action;
 use crate::backup_manifest::{BackupManifest, BackupNic, BackupVolume};
-use crate::boot::disk_requests::VOLUMES_MAX;
+use crate::boot::disk_requests::BATCH_VOLUMES_MAX;
 use crate::fields::bytes;
 use crate::operation::{BACKUP, SNAPSHOT_VOLUMES};
 use crate::server::{Server, Task, VmState};
@@ -136,10 +136,10 @@ fn begin(
     if request.backup.is_some() && has_format(reader, Format::V4) {
         let manifest = describe(reader, &server, &disks, id)?;
         txn.create(manifest.key(), manifest.encode());
-    } else if disks.len() > VOLUMES_MAX {
+    } else if disks.len() > BATCH_VOLUMES_MAX && !has_format(reader, Format::V4) {
         return Err(AcceptError::Invalid(format!(
-            "Server {} has {} volumes, and a server can be created from an image with at most {VOLUMES_MAX}. Create a \
-             server backup, which has no such limit after `mainstay upgrade finish`.",
+            "Server {} has {} volumes, and an image has at most {BATCH_VOLUMES_MAX} until the operator runs `mainstay \
+             upgrade finish`.",
             server.id,
             disks.len()
         )));
@@ -246,8 +246,7 @@ fn attributes(server: &Server, disks: &[Disk], request: &Request<'_>) -> Vec<Cha
     }
     if !disks.is_empty() {
         let source_type = if request.backup.is_some() { "backup" } else { "snapshot" };
-        // Further volumes are only in the manifest.
-        let mappings = disks.iter().take(VOLUMES_MAX).map(|disk| mapping(disk, source_type));
+        let mappings = disks.iter().map(|disk| mapping(disk, source_type));
         set(BLOCK_DEVICE_MAPPING, Value::from_iter(mappings).to_string());
         set("bdm_v2", "True".to_owned());
         set("root_device_name", root_device(server).to_string());

@@ -53,7 +53,7 @@ fn activate(reader: &Reader<'_>, input: &Input, now: Wall) -> Result<Txn, StepEr
     let (mut txn, (image, revision)) = (Txn::new(), input.queued_image(reader)?);
     for (position, it) in input.volumes.iter().enumerate() {
         let (copy, revision) = require_copied(reader, *it)?;
-        // Only a backup has more copies, and those are deleted only with the image.
+        // Backups are deleted only with the image. An owner can delete a snapshot just as well after this commit.
         if position < COPIES_PER_TXN {
             txn.unchanged(copy.key(), revision);
         }

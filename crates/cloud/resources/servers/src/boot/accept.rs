@@ -5,14 +5,14 @@ use std::time::Duration;
 use auth::{Caller, ProjectId};
 use dispatch::OperationRequest;
 use placement::{HolderId, quota};
-use proto::compute::state::v1::ServerOperation;
+use proto::compute::state::v1::{FurtherVolumes, ServerOperation};
 use store::{Hookable, Reader, Record};
 use telemetry::Cx;
 
 use super::from_backup::Restore;
 use super::request::{NewServer, NicRequest};
 use super::resolve::{ServerParts, resolve};
-use super::{disk_requests, image_mappings, nics, root_disk};
+use super::{disk_requests, further_volumes, image_mappings, nics, root_disk};
 use crate::accept::access::project_of;
 use crate::accept::charge::{GROUP_MEMBERS, charge};
 use crate::accept::error::AcceptError;
@@ -23,7 +23,7 @@ use crate::bounds::Bounds;
 use crate::flavor::Flavor;
 use crate::location::GroupPlacement;
 use crate::needs;
-use crate::operation::{BOOT, BOOT_FROM_BACKUP, BOOT_WITH_VOLUMES, boot_budget, boot_version};
+use crate::operation::{BOOT, BOOT_ADDING_VOLUMES, BOOT_WITH_VOLUMES, boot_budget, boot_version};
 use crate::reservation::Reservation;
 use crate::server::{Server, ServerId, Task, VmState};
 use crate::user_data::UserData;
@@ -35,6 +35,8 @@ const RESOURCES_MAX: usize = 32;
 /// How long capacity is reserved while the servers of one request are accepted. If this process exits first, the
 /// capacity is released on expiry.
 const BATCH_RESERVATION_TTL: Duration = Duration::from_secs(120);
+/// The time that each volume beyond the first batch adds to the timeout of a boot.
+const FURTHER_VOLUME_BUDGET: Duration = Duration::from_secs(30);
 /// Maximum length of a DNS label.
 const HOST_NAME_CHARS_MAX: usize = 63;
 
@@ -226,7 +228,8 @@ impl Servers {
             let new = &*image_mappings::expand(reader, caller, &project, new)?;
             let resolved = resolve(reader, caller, &project, &quota, new)?;
             let mut server = record(cx, caller, project, new, resolved, (id, index, reservation));
-            if let Some(host) = disk_requests::assign_volumes(cx, reader, caller, &server, &new.volumes, txn)?.host {
+            let volumes = disk_requests::assign_volumes(cx, reader, caller, &server, &new.volumes, txn)?;
+            if let Some(host) = volumes.host {
                 if server.requested_host.as_ref().is_some_and(|wanted| *wanted != host) {
                     return Err(AcceptError::Conflict(format!(
                         "the server's volumes are created from snapshots on the host {host}"
@@ -235,10 +238,7 @@ impl Servers {
                 server.requested_host = Some(host);
             }
             root_disk::assign(cx, reader, caller, &server, txn)?;
-            let restored = restore
-                .as_ref()
-                .map(|restore| restore.apply(cx, reader, &mut server, &new.volumes, txn))
-                .transpose()?;
+            let restored = restore.as_ref().map(|restore| restore.apply(reader, &mut server, txn)).transpose()?;
             let encoded = server.encode();
             check_bytes(encoded.len(), 0)?;
             let kinds = match server.has_local_root() {
@@ -266,12 +266,16 @@ impl Servers {
             let input = ServerOperation {
                 action: "create".into(),
                 admin_password: new.admin_password.clone(),
+                further_volumes: (!volumes.further.is_empty()).then(|| FurtherVolumes {
+                    mappings: volumes.further.iter().copied().map(further_volumes::encode).collect(),
+                    is_admin: caller.is_admin(),
+                }),
                 ..restored.unwrap_or_default()
             };
-            let budget = boot_budget(reader, &server)?;
+            let budget = boot_budget(reader, &server)? + FURTHER_VOLUME_BUDGET * volumes.further.len() as u32;
             let budget = budget + restore.as_ref().map_or(Duration::ZERO, |restore| restore.budget(reader));
-            let version = if restore.is_some() {
-                BOOT_FROM_BACKUP
+            let version = if restore.is_some() || input.further_volumes.is_some() {
+                BOOT_ADDING_VOLUMES
             } else if new.volumes.is_empty() && groups.is_empty() && !server.content.is_in_pool {
                 boot_version(reader, &server)?
             } else {

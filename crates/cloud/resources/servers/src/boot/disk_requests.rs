@@ -1,37 +1,52 @@
-//! The volumes of a new server: each exists already or is created, and is assigned to the server from the start.
+//! The volumes of a new server: each exists already or is created, and is assigned to the server before it is placed.
+//!
+//! The accepting commit has the first batch. The boot adds [the others](super::further_volumes).
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use auth::Caller;
 use images::Image;
 use node_spec::hardware::Bus;
 use placement::node::has_zone;
 use proto::release::Format;
-use store::{Reader, Record, Txn};
+use store::{Op, Reader, Record, Txn};
+use store_format::mark::has_format;
 use telemetry::Cx;
 use volumes::server_backup::{RestoredVolume, add_restored_volume};
 use volumes::{Attachment, AttachmentId, NewVolume, Phase, ResourceKind, VolumeId, VolumeRecord};
 
 use super::request::{NewServer, VolumeRequest, VolumeSource};
 use crate::accept::error::AcceptError;
+use crate::accept::limits::require_within_quota;
 use crate::flavor::Flavor;
 use crate::server::Server;
 use crate::volume::accept::available_volume;
-use crate::volume::bus::{self, VolumeSlots};
+use crate::volume::bus::{self, BusRequest, VOLUMES_MAX, VolumeSlots};
 use crate::volume::cdrom;
 
-/// A server's initial volumes are placed with it, and one transaction fits this many.
-pub(crate) const VOLUMES_MAX: usize = 8;
+/// The volumes that one transaction adds. Before format 4, a new server has no more.
+pub(crate) const BATCH_VOLUMES_MAX: usize = 8;
+/// Volumes of different types and images fill a transaction sooner. The rest is for one more volume, and the server.
+const BATCH_OPERATIONS: usize = 48;
+/// The same for bytes: each volume has a copy of its image's properties.
+const BATCH_BYTES: usize = 64 * 1024;
+
+/// Whether `txn`, which adds this many volumes, takes no further one.
+pub(super) fn is_batch_full(txn: &Txn, volumes: usize) -> bool {
+    let bytes: usize = txn.ops.iter().map(|op| if let Op::Put(_, value) = op { value.len() } else { 0 }).sum();
+    volumes >= BATCH_VOLUMES_MAX || txn.operations() >= BATCH_OPERATIONS || bytes >= BATCH_BYTES
+}
 
 /// Rejects requests that are invalid regardless of the cell's state.
 pub(super) fn check(new: &NewServer) -> Result<(), AcceptError> {
     if new.volumes.len() > VOLUMES_MAX {
         return Err(AcceptError::Invalid(format!(
-            "A server can be created with at most {VOLUMES_MAX} volumes. Attach the others when it is active."
+            "Block Device Mapping is Invalid: a server has at most {VOLUMES_MAX} volumes."
         )));
     }
     for volume in &new.volumes {
-        bus::parse(volume.bus.as_deref(), volume.is_root || volume.is_cdrom)?;
+        bus::parse(volume.bus.as_deref())?;
     }
     let is_existing = |volume: &VolumeRequest| matches!(volume.source, VolumeSource::Existing(_));
     if new.max_count > 1 && new.volumes.iter().any(is_existing) {
@@ -44,7 +59,7 @@ pub(super) fn check(new: &NewServer) -> Result<(), AcceptError> {
 pub(super) fn check_root_bus(new: &NewServer, flavor: &Flavor) -> Result<(), AcceptError> {
     let root = new.volumes.iter().find(|volume| volume.is_root);
     let local = new.disk.bus.as_deref().filter(|_| !new.disk.is_cdrom);
-    let requested = bus::parse(root.map_or(local, |root| root.bus.as_deref()), true)?;
+    let requested = bus::parse(root.map_or(local, |root| root.bus.as_deref()))?;
     let Some((requested, spec)) = requested.zip(flavor.extra_specs.get("hw:disk_bus")) else { return Ok(()) };
     if Bus::parse("hw:disk_bus", spec) == Ok(requested) {
         return Ok(());
@@ -133,43 +148,134 @@ fn missing_volume(id: &str) -> AcceptError {
 }
 
 /// The volumes of a new server.
-pub(super) struct AssignedVolumes {
-    /// In the order of the requests.
-    pub(super) attachments: Vec<Attachment>,
+pub(super) struct AssignedVolumes<'a> {
+    /// Those that its boot must add, in order.
+    pub(super) further: Vec<&'a VolumeRequest>,
     /// The host that they tie the server to.
     pub(super) host: Option<String>,
 }
 
-/// Adds the requested volumes of `server` to `txn`.
-pub(super) fn assign_volumes(
+/// Validates all requested volumes of `server`, and adds the first batch to `txn`.
+pub(super) fn assign_volumes<'a>(
     cx: &Cx,
     reader: &Reader<'_>,
     caller: &Caller,
     server: &Server,
-    requests: &[VolumeRequest],
+    requests: &'a [VolumeRequest],
     txn: &mut Txn,
-) -> Result<AssignedVolumes, AcceptError> {
-    let mut attachments: Vec<Attachment> = Vec::new();
-    let mut host: Option<String> = None;
-    // Before format 3 only the root volume boots. The store then refuses a request that depends on more.
-    let has_boot_order = || {
-        requests.iter().any(|it| it.is_cdrom || (it.is_root && is_blank(it)))
-            || store_format::mark::has_format(reader, Format::V3)
-    };
-    for request in requests {
-        let mut source = None;
-        let (volume, is_new) = match &request.source {
-            VolumeSource::Existing(id) => (existing_volume(reader, caller, server, id, txn)?, false),
+) -> Result<AssignedVolumes<'a>, AcceptError> {
+    if requests.len() > BATCH_VOLUMES_MAX && !has_format(reader, Format::V4) {
+        return Err(AcceptError::Invalid(format!(
+            "A server can be created with at most {BATCH_VOLUMES_MAX} volumes until the operator runs `mainstay upgrade \
+             finish`. Attach the others when it is active."
+        )));
+    }
+    let mut assigner = VolumeAssigner::new(cx, caller, server, Vec::new());
+    assigner.needs_boot_order = requests.iter().any(|it| it.is_cdrom || (it.is_root && is_blank(it)));
+    let mut further = Vec::new();
+    let mut trial = Txn::new();
+    let root_first = requests.iter().filter(|it| it.is_root).chain(requests.iter().filter(|it| !it.is_root));
+    for (position, request) in root_first.enumerate() {
+        if !request.is_root && is_batch_full(txn, position) && has_format(reader, Format::V4) {
+            assigner.add(reader, request, &mut trial)?;
+            further.push(request);
+        } else {
+            assigner.add(reader, request, txn)?;
+        }
+    }
+    cdrom::check_controllers(reader, server, &assigner.attachments)?;
+    if !further.is_empty() {
+        require_within_quota(reader, trial.merge(txn.clone()))?;
+    }
+    Ok(AssignedVolumes { further, host: assigner.host })
+}
+
+/// Gives a new server one volume after the other.
+pub(super) struct VolumeAssigner<'a> {
+    cx: &'a Cx,
+    caller: &'a Caller,
+    server: &'a Server,
+    attachments: Vec<Attachment>,
+    /// The host of the snapshots so far.
+    host: Option<String>,
+    /// Before format 3 only the root volume boots. The store then refuses a request that depends on more.
+    needs_boot_order: bool,
+}
+
+impl<'a> VolumeAssigner<'a> {
+    /// For a server that has these attachments.
+    pub(super) fn new(cx: &'a Cx, caller: &'a Caller, server: &'a Server, attachments: Vec<Attachment>) -> Self {
+        VolumeAssigner { cx, caller, server, attachments, host: None, needs_boot_order: false }
+    }
+
+    /// Adds the volume and its attachment to `txn`.
+    pub(super) fn add(
+        &mut self,
+        reader: &Reader<'_>,
+        request: &VolumeRequest,
+        txn: &mut Txn,
+    ) -> Result<(), AcceptError> {
+        let VolumeRequest { is_root, is_cdrom, .. } = *request;
+        let volume = self.find_or_create(reader, request, txn)?;
+        if self.attachments.iter().any(|other| other.volume == volume.id) {
+            return Err(AcceptError::Invalid(format!("The volume {} was named twice.", volume.id)));
+        }
+        let slots = VolumeSlots::of(reader, self.server, &self.attachments);
+        let requested = bus::parse(request.bus.as_deref())?;
+        let bus = match is_cdrom {
+            true => slots.choose_cdrom_bus(requested)?,
+            false => slots.choose_bus(BusRequest { requested, is_root, is_read_only: volume.is_read_only() })?,
+        };
+        if matches!(bus, Bus::Ide | Bus::Sata) && !is_cdrom && volume.is_read_only() {
+            return Err(AcceptError::Invalid(format!(
+                "The volume {} is read-only, which the disk_bus {} does not support. Use virtio, scsi or usb.",
+                volume.id,
+                bus.word()
+            )));
+        }
+        let attachment = Attachment {
+            volume: volume.id,
+            id: AttachmentId::random(self.cx.world()),
+            server: self.server.id.guest(),
+            phase: Phase::Attaching,
+            delete_on_termination: request.delete_on_termination,
+            tag: request.tag.clone(),
+            device: if is_cdrom { cdrom::device(&self.attachments) } else { slots.device(bus, is_root)? },
+            bus,
+            is_root,
+            is_cdrom,
+            boot_index: request.boot_index.filter(|_| self.needs_boot_order || has_format(reader, Format::V3)),
+            // It orders the attachments.
+            since: self.server.created + Duration::from_micros(self.attachments.len() as u64),
+            is_new: !matches!(request.source, VolumeSource::Existing(_)),
+            is_fresh: false,
+            export: None,
+            attachment_epoch: 0,
+        };
+        txn.create(attachment.key(), attachment.encode());
+        self.attachments.push(attachment);
+        Ok(())
+    }
+
+    fn find_or_create(
+        &mut self,
+        reader: &Reader<'_>,
+        request: &VolumeRequest,
+        txn: &mut Txn,
+    ) -> Result<VolumeRecord, AcceptError> {
+        let VolumeAssigner { cx, caller, server, .. } = *self;
+        match &request.source {
+            VolumeSource::Existing(id) => existing_volume(reader, caller, server, id, txn),
             VolumeSource::Backup { id, gib, volume_type } => {
-                let ((backup, revision), volume_type) = (backup(reader, caller, id)?, volume_type.as_deref());
+                let (backup, revision) = backup(reader, caller, id)?;
                 let new = RestoredVolume {
                     id: VolumeId::random(cx.world()),
                     gib: *gib,
-                    volume_type,
+                    volume_type: volume_type.as_deref(),
                     is_root: request.is_root,
                     user: &caller.user_id,
                 };
-                (add_restored_volume(reader, txn, Some(caller), (&backup, revision), (new, server.created))?, true)
+                Ok(add_restored_volume(reader, txn, Some(caller), (&backup, revision), (new, server.created))?)
             }
             VolumeSource::Snapshot { id, gib, volume_type } => {
                 let (snapshot, copy) = clone_snapshot(cx, reader, caller, (id, *gib, volume_type.as_deref()), txn)?;
@@ -178,68 +284,30 @@ pub(super) fn assign_volumes(
                         "Block Device Mapping is Invalid: the snapshot {id} belongs to another project than the server."
                     )));
                 }
-                source = snapshot.host().map(str::to_owned);
-                (copy, true)
+                // A snapshot is cloned on its own host. An existing volume can be exported to other hosts.
+                let Some(host) = snapshot.host() else { return Ok(copy) };
+                let first = self.host.get_or_insert_with(|| host.to_owned());
+                if first != host {
+                    return Err(AcceptError::Conflict(format!(
+                        "the volume {} starts from a snapshot on the host {host}, but another volume from a \
+                         snapshot on {first}",
+                        copy.id
+                    )));
+                }
+                Ok(copy)
             }
-            VolumeSource::New { image, gib, volume_type: kind } => {
-                let gib = if *gib == 0 && request.is_cdrom { cdrom::gib_for(reader, image.as_deref())? } else { *gib };
-                let (image, kind) = (image.clone(), kind.clone());
-                let zone = server.zone.clone().filter(|zone| has_zone(reader, zone));
-                let new = NewVolume { gib, image, volume_type: kind, zone, ..NewVolume::default() };
-                let made = (VolumeId::random(cx.world()), server.created);
-                (volumes::new_volume(reader, txn, caller, &new, made)?, true)
+            VolumeSource::New { image, gib, volume_type } => {
+                let new = NewVolume {
+                    gib: if *gib == 0 && request.is_cdrom { cdrom::gib_for(reader, image.as_deref())? } else { *gib },
+                    image: image.clone(),
+                    volume_type: volume_type.clone(),
+                    zone: server.zone.clone().filter(|zone| has_zone(reader, zone)),
+                    ..NewVolume::default()
+                };
+                Ok(volumes::new_volume(reader, txn, caller, &new, (VolumeId::random(cx.world()), server.created))?)
             }
-        };
-        if attachments.iter().any(|other| other.volume == volume.id) {
-            return Err(AcceptError::Invalid(format!("The volume {} was named twice.", volume.id)));
         }
-        // A snapshot is cloned on its own host. An existing volume can be exported to other hosts.
-        match (&host, &source) {
-            (Some(one), Some(other)) if one != other => {
-                return Err(AcceptError::Conflict(format!(
-                    "the volume {} starts from a snapshot on the host {other}, but another volume from a \
-                     snapshot on {one}",
-                    volume.id
-                )));
-            }
-            (Some(_), _) => {}
-            (None, _) => host = source,
-        }
-        let slots = VolumeSlots::of(reader, server, &attachments);
-        let bus = match request.is_cdrom {
-            true => cdrom::bus(request.bus.as_deref(), &server.content.hardware)?,
-            false => slots.bus(bus::parse(request.bus.as_deref(), request.is_root)?, request.is_root)?,
-        };
-        if matches!(bus, Bus::Ide | Bus::Sata) && !request.is_cdrom && volume.is_read_only() {
-            return Err(AcceptError::Invalid(format!(
-                "The volume {} is read-only, which the disk_bus {} does not support. Use virtio or scsi.",
-                volume.id,
-                bus.word()
-            )));
-        }
-        let attachment = Attachment {
-            volume: volume.id,
-            id: AttachmentId::random(cx.world()),
-            server: server.id.guest(),
-            phase: Phase::Attaching,
-            delete_on_termination: request.delete_on_termination,
-            tag: request.tag.clone(),
-            device: if request.is_cdrom { cdrom::device(&attachments) } else { slots.device(bus, request.is_root)? },
-            bus,
-            is_root: request.is_root,
-            is_cdrom: request.is_cdrom,
-            boot_index: request.boot_index.filter(|_| has_boot_order()),
-            since: server.created,
-            is_new,
-            is_fresh: false,
-            export: None,
-            attachment_epoch: 0,
-        };
-        txn.create(attachment.key(), attachment.encode());
-        attachments.push(attachment);
     }
-    cdrom::check_controllers(server, &attachments)?;
-    Ok(AssignedVolumes { attachments, host })
 }
 
 /// Adds to `txn` a volume that is populated from a snapshot on its server's host. Returns the snapshot and the volume.

@@ -8,15 +8,12 @@ use auth::{Caller, ProjectScope};
 use networks::{GroupId, Network, NetworkId, PortRequest, PortSecurity, Requester};
 use proto::compute::state::v1::ServerOperation;
 use store::{Reader, Txn};
-use telemetry::Cx;
 use volumes::VolumeRecord;
 
-use super::disk_requests::{self, VOLUMES_MAX};
 use super::image_mappings;
-use super::request::{NewServer, NicRequest, VolumeRequest, VolumeSource};
+use super::request::{NewServer, NicRequest};
 use crate::accept::error::AcceptError;
-use crate::accept::limits::require_within_quota;
-use crate::backup_manifest::{BackupManifest, BackupNic, BackupVolume};
+use crate::backup_manifest::{BackupManifest, BackupNic};
 use crate::firmware_state;
 use crate::operation::restore_budget;
 use crate::server::{Nic, Server};
@@ -36,6 +33,7 @@ impl Restore {
         caller: &Caller,
         new: &NewServer,
     ) -> Result<Option<Box<Restore>>, AcceptError> {
+        let new = &*image_mappings::prefer_mapped_root(reader, new)?;
         let Some(manifest) = BackupManifest::of(reader, &new.image)? else { return Ok(None) };
         let Some(caller) = scope_to_owner(caller, new, &manifest) else { return Ok(None) };
         let image = reader.get::<images::Image>(&manifest.image)?;
@@ -52,6 +50,9 @@ impl Restore {
         }
         if new.metadata.is_empty() {
             new.metadata.clone_from(&manifest.metadata);
+            // An earlier release may have stored a key that is refused now. It must not prevent the restore.
+            let known = [&[volumes::backup_policy::KEY][..], &crate::restart_policy::KEYS].concat();
+            new.metadata.retain(|key, _| !volumes::backup_policy::is_misspelled(key, &known));
         }
         if new.nics == NicRequest::Auto {
             let nic = |nic: &BackupNic| Nic {
@@ -64,14 +65,11 @@ impl Restore {
         Ok(Some(Box::new(Restore { caller, new, manifest })))
     }
 
-    /// Gives the new server its key and its firmware state, and returns the input of its boot. `mapped` are the volumes that
-    /// the accepting commit adds.
+    /// Gives the new server its key and its firmware state, and returns the input of its boot.
     pub(super) fn apply(
         &self,
-        cx: &Cx,
         reader: &Reader<'_>,
         server: &mut Server,
-        mapped: &[VolumeRequest],
         txn: &mut Txn,
     ) -> Result<ServerOperation, AcceptError> {
         // The key pair may have been deleted, or belong to another user.
@@ -80,15 +78,7 @@ impl Restore {
             firmware_state::copy(reader, firmware_state::id_in_backup(self.manifest.image), server.id, txn)?;
         }
         let nics = if self.new.security_groups.is_empty() { self.plan_nics(reader, server)? } else { Vec::new() };
-        Ok(ServerOperation {
-            nics: nics.iter().map(BackupNic::to_stored).collect(),
-            volumes: self
-                .plan_further_volumes(cx, reader, server, mapped)?
-                .iter()
-                .map(BackupVolume::to_stored)
-                .collect(),
-            ..ServerOperation::default()
-        })
+        Ok(ServerOperation { nics: nics.iter().map(BackupNic::to_stored).collect(), ..ServerOperation::default() })
     }
 
     /// The time for writing the volumes.
@@ -122,32 +112,6 @@ impl Restore {
         }
         Ok(nics)
     }
-
-    /// The volumes beyond those of the image's mapping, which exceed one transaction.
-    fn plan_further_volumes(
-        &self,
-        cx: &Cx,
-        reader: &Reader<'_>,
-        server: &Server,
-        mapped: &[VolumeRequest],
-    ) -> Result<Vec<BackupVolume>, AcceptError> {
-        let is_replaced = |volume: &BackupVolume| {
-            self.new.volumes.iter().any(|own| image_mappings::replaces(own, &request_for(volume)))
-        };
-        let further: Vec<&BackupVolume> =
-            self.manifest.volumes.iter().skip(VOLUMES_MAX).filter(|volume| !is_replaced(volume)).collect();
-        if further.is_empty() {
-            return Ok(Vec::new());
-        }
-        // A trial assigns their devices, and shows whether they would be refused.
-        let requests: Vec<VolumeRequest> =
-            mapped.iter().cloned().chain(further.iter().copied().map(request_for)).collect();
-        let mut trial = Txn::new();
-        let assigned = disk_requests::assign_volumes(cx, reader, &self.caller, server, &requests, &mut trial)?;
-        require_within_quota(reader, &trial)?;
-        let attachments = assigned.attachments.into_iter().skip(mapped.len());
-        Ok(attachments.zip(further).map(|(attachment, volume)| BackupVolume { attachment, ..volume.clone() }).collect())
-    }
 }
 
 /// An administrator restores into the owner's project. One who names networks or groups wants a server of their own.
@@ -174,17 +138,4 @@ fn common_groups(nics: &[BackupNic]) -> Vec<GroupId> {
         groups.retain(|group| security.groups.contains(group));
     }
     groups
-}
-
-fn request_for(BackupVolume { attachment, backup, volume_type }: &BackupVolume) -> VolumeRequest {
-    VolumeRequest {
-        source: VolumeSource::Backup { id: backup.to_string(), gib: None, volume_type: volume_type.clone() },
-        is_root: attachment.is_root,
-        is_cdrom: attachment.is_cdrom,
-        boot_index: attachment.boot_index,
-        delete_on_termination: attachment.delete_on_termination,
-        tag: attachment.tag.clone(),
-        device: Some(attachment.device.clone()),
-        bus: Some(attachment.bus.word().to_owned()),
-    }
 }

@@ -17,6 +17,24 @@ use store_format::mark::has_format;
 use super::request::{NewServer, VolumeRequest, VolumeSource};
 use crate::accept::error::AcceptError;
 
+/// If `new` maps its boot volume from the image of a volume-backed server, as dashboards do, returns it with that image
+/// in place of the mapping. The image has no data, so Nova too uses the image's own mapping.
+pub(super) fn prefer_mapped_root<'a>(
+    reader: &Reader<'_>,
+    new: &'a NewServer,
+) -> Result<Cow<'a, NewServer>, AcceptError> {
+    let source = new.volumes.iter().find(|volume| volume.is_root).map(|root| &root.source);
+    let Some(VolumeSource::New { image: Some(id), .. }) = source else { return Ok(Cow::Borrowed(new)) };
+    // An invisible image is rejected later, with the same message as a missing one.
+    let found = id.parse::<ImageId>().ok().map(|id| reader.shared::<Image>(&id)).transpose()?.flatten();
+    if !found.is_some_and(|(image, _)| image.content().is_some_and(images::Content::is_empty)) {
+        return Ok(Cow::Borrowed(new));
+    }
+    let mut changed = NewServer { image: id.clone(), ..new.clone() };
+    changed.volumes.retain(|volume| !volume.is_root);
+    Ok(Cow::Owned(changed))
+}
+
 /// `new` with the volumes of its image.
 pub(super) fn expand<'a>(
     reader: &Reader<'_>,
@@ -24,21 +42,22 @@ pub(super) fn expand<'a>(
     project: &ProjectId,
     new: &'a NewServer,
 ) -> Result<Cow<'a, NewServer>, AcceptError> {
+    let new = prefer_mapped_root(reader, new)?;
     let id = match new.volumes.iter().find(|volume| volume.is_root).map(|root| &root.source) {
         None => &new.image,
         Some(VolumeSource::New { image: Some(image), .. }) => image,
-        Some(_) => return Ok(Cow::Borrowed(new)),
+        Some(_) => return Ok(new),
     };
     // A missing, invisible or inactive image is rejected later.
     let found = id.parse::<ImageId>().ok().map(|id| reader.shared::<Image>(&id)).transpose()?.flatten();
     let found = found.filter(|(image, _)| image.properties.contains_key(BLOCK_DEVICE_MAPPING));
     let Some((image, _)) = found.filter(|_| has_format(reader, Format::V3)) else {
-        return Ok(Cow::Borrowed(new));
+        return Ok(new);
     };
     let viewer =
         Viewer { project: Some(images::Project::new(project.as_str())), admin: caller.is_admin(), writes: false };
     if !viewer.sees(&image) || !matches!(image.status, Status::Active(_)) {
-        return Ok(Cow::Borrowed(new));
+        return Ok(new);
     }
     let invalid =
         |why| AcceptError::Invalid(format!("The property {BLOCK_DEVICE_MAPPING} of image {id} is invalid: {why}."));
@@ -54,7 +73,7 @@ pub(super) fn expand<'a>(
             )));
         }
     }
-    let mut expanded = new.clone();
+    let mut expanded = new.into_owned();
     expanded.volumes.splice(..0, volumes);
     super::disk_requests::check(&expanded)?;
     Ok(Cow::Owned(expanded))
@@ -81,7 +100,7 @@ fn private_source(source: &VolumeSource, is_seen: impl Fn(ImageId) -> bool) -> O
     }
 }
 
-pub(super) fn replaces(requested: &VolumeRequest, own: &VolumeRequest) -> bool {
+fn replaces(requested: &VolumeRequest, own: &VolumeRequest) -> bool {
     (requested.is_root && own.is_root) || (device(requested).is_some() && device(requested) == device(own))
 }
 

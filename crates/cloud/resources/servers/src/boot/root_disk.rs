@@ -5,7 +5,7 @@
 
 use auth::Caller;
 use images::DiskFormat;
-use node_spec::hardware::Bus;
+use node_spec::Hardware;
 use store::{Reader, Record, Txn};
 use telemetry::Cx;
 use volumes::{Attachment, AttachmentId, NewServerDisk, Phase, VolumeId};
@@ -39,7 +39,8 @@ pub(super) fn resolve(
         return invalid("a local disk with the device_type cdrom needs an image with the disk format iso".to_owned());
     }
     if request.is_cdrom && request.bus.is_some() {
-        let bus: Bus = cdrom::bus(request.bus.as_deref(), &content.hardware)?;
+        let hardware = Hardware::from_properties(&content.hardware).unwrap_or_default();
+        let bus = cdrom::choose_bus(bus::parse(request.bus.as_deref())?, &hardware, true)?;
         content.hardware.insert(cdrom::PROPERTY.to_owned(), bus.word().to_owned());
     }
     // A boot volume cannot have the image as a CD beside it.

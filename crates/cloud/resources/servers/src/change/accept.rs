@@ -144,7 +144,8 @@ kind = RESTORE;
                     input.admin_password.clone_from(&rebuild.admin_password);
                 }
                 ServerChange::Rescue { image, admin_password } => {
-                    input.content = Some(rescue_content(reader, caller, &server, image.as_deref())?.to_stored());
+                    let rescue = rescue_content(reader, caller, &server, image.as_deref())?;
+input.content = Some(crate::rescue_device::select(reader, rescue)?.to_stored());
                     input.admin_password.clone_from(admin_password);
                 }
                 ServerChange::Shelve if server.has_local_root() => {
@@ -211,7 +212,9 @@ fn new_disk(
         return if is_same { Ok(None) } else { Err(AcceptError::Invalid(text.into())) };
     }
     if !server.is_lost() && root.host().is_some_and(|host| Some(host) != server.node.as_deref()) {
-        return Err(AcceptError::Conflict("The server's boot volume is on another host: migrate it there.".into()));
+        let text = "The server's boot volume is on another host. Shelve and unshelve the server, which returns it there if \
+                    that host has capacity, or ask your operator to migrate it.";
+        return Err(AcceptError::Conflict(text.into()));
     }
     let mut content = of(&Flavor { disk_gib: root.gib, ..server.flavor.clone() })?;
     check_host(reader, server, &content)?;
@@ -296,6 +299,20 @@ fn apply_rebuild_attributes(
     check_size(server, before)
 }
 
+/// The id of the image that the server or its boot volume was created from.
+fn find_default_rescue_image(reader: &Reader<'_>, server: &Server) -> Result<String, AcceptError> {
+    let own = match root_volume(reader, server)?.filter(|_| server.boots_from_volume()) {
+        Some(root) => root.image_metadata().remove("image_id"),
+        None => Some(server.content.image.clone()),
+    };
+    let cause = match own {
+        Some(id) if reader.get_by_text::<Image>(&id)?.is_some() => return Ok(id),
+        Some(id) => format!("The server's image {id} no longer exists"),
+        None => "The server has no image of its own".to_owned(),
+    };
+    Err(AcceptError::Invalid(format!("{cause}: specify one to rescue it with.")))
+}
+
 /// The content of the server's rescue disk.
 fn rescue_content(
     reader: &Reader<'_>,
@@ -303,12 +320,10 @@ fn rescue_content(
     server: &Server,
     image: Option<&str>,
 ) -> Result<Content, AcceptError> {
-    let own = match root_volume(reader, server)?.filter(|_| server.boots_from_volume()) {
-        Some(root) => root.image_metadata().remove("image_id"),
-        None => Some(server.content.image.clone()),
+    let image = match image {
+        Some(image) => image.to_owned(),
+        None => find_default_rescue_image(reader, server)?,
     };
-    let unnamed = || AcceptError::Invalid("The server has no image of its own: specify one to rescue it with.".into());
-    let image = image.map(str::to_owned).or(own).ok_or_else(unnamed)?;
     // The rescue disk has the size of the image.
     let flavor = Flavor { disk_gib: 0, ..server.flavor.clone() };
     resolve::image(reader, caller, &server.project, (&image, None), &flavor, server.node.as_deref())

@@ -4,7 +4,7 @@ use coordinator::{STEP_OPS_MAX, StepCx, StepError};
 use placement::Node;
 use placement::claim::Manifest;
 use proto::agent::v1::Build;
-use store::{DecodeError, Reader, Record, Txn};
+use store::{DecodeError, Reader, Record, Revision, Txn};
 use volumes::allocation::{self, AllocationError, KeySource};
 use volumes::workflow::forget;
 use volumes::{Attachment, Phase, VolumeRecord, export, refund};
@@ -16,7 +16,9 @@ use crate::server::ServerId;
 /// Transaction operations that deallocate one volume.
 const DEALLOCATE_OPERATIONS: usize = 7;
 
-/// The volumes that one transaction allocates or marks: as many as a create request can have, with a root disk in a pool.
+/// The same for releasing one, which may start an operation or refund quotas.
+const FREE_OPERATIONS: usize = 12;
+/// The volumes that one transaction allocates or marks: as many as an accepting commit has, with a root disk in a pool.
 const BATCH: usize = 9;
 
 /// Allocates the next batch of the server's volumes on `node`, in `txn` and `manifest`. Returns whether there were any.
@@ -29,9 +31,11 @@ pub(crate) fn allocate(
 ) -> Result<bool, AllocationError> {
     let mut allocated = 0;
     for attachment in attached(reader, id)? {
-        allocated += usize::from(allocation::allocate((keys, reader), attachment, node, manifest, txn)?);
-        if allocated == BATCH {
-            break;
+        if allocated < BATCH {
+            allocated += usize::from(allocation::allocate((keys, reader), attachment, node, manifest, txn)?);
+        } else if let Some((volume, _)) = reader.get::<VolumeRecord>(&attachment.0.volume)? {
+            // A node that only a later batch rejects would cost the boot one of its few attempts.
+            allocation::check_node(reader, node, &volume)?;
         }
     }
     Ok(allocated > 0)
@@ -97,7 +101,7 @@ pub async fn add_exports(
 
 /// The host with the data of the server's boot volume, or else of another volume. Any host works, but this one needs no
 /// export.
-pub(crate) fn preferred_host(reader: &Reader<'_>, id: ServerId) -> Result<Option<String>, DecodeError> {
+pub fn preferred_host(reader: &Reader<'_>, id: ServerId) -> Result<Option<String>, DecodeError> {
     let mut all = attached(reader, id)?;
     all.sort_by_key(|(attachment, _)| !attachment.is_root);
     for (attachment, _) in all {
@@ -125,19 +129,39 @@ pub(crate) fn mark_attached(reader: &Reader<'_>, id: ServerId, txn: &mut Txn) ->
 
 /// Releases the server's volumes in `txn`, and deletes those created only for it.
 pub(crate) fn free(cx: &StepCx, reader: &Reader<'_>, id: ServerId, txn: &mut Txn) -> Result<(), StepError> {
+    attached(reader, id)?.iter().try_for_each(|(attachment, revision)| free_one(cx, reader, attachment, *revision, txn))
+}
+
+/// The same for as many volumes as fit into one transaction, which is empty if none is left.
+pub(crate) fn free_batch(cx: &StepCx, reader: &Reader<'_>, id: ServerId) -> Result<Txn, StepError> {
+    let mut txn = Txn::new();
     for (attachment, revision) in attached(reader, id)? {
-        txn.remove(attachment.key(), revision);
-        txn.merge(forget::ended(cx, reader, &attachment)?);
-        // A volume that was to be populated from a snapshot is useless without that data.
-        let is_own = |volume: &VolumeRecord| {
-            attachment.is_new && (attachment.delete_on_termination || volume.pending_snapshot().is_some())
-        };
-        let found = reader.get::<VolumeRecord>(&attachment.volume)?;
-        let volume = found.filter(|(volume, _)| is_own(volume) && volume.node.is_none());
-        if let Some((volume, revision)) = volume {
-            txn.remove(volume.key(), revision);
-            refund(&volume, txn);
+        if txn.operations() + FREE_OPERATIONS > STEP_OPS_MAX {
+            break;
         }
+        free_one(cx, reader, &attachment, revision, &mut txn)?;
+    }
+    Ok(txn)
+}
+
+fn free_one(
+    cx: &StepCx,
+    reader: &Reader<'_>,
+    attachment: &Attachment,
+    revision: Revision,
+    txn: &mut Txn,
+) -> Result<(), StepError> {
+    txn.remove(attachment.key(), revision);
+    txn.merge(forget::ended(cx, reader, attachment)?);
+    // A volume that was to be populated from a snapshot is useless without that data.
+    let is_own = |volume: &VolumeRecord| {
+        attachment.is_new && (attachment.delete_on_termination || volume.pending_snapshot().is_some())
+    };
+    let found = reader.get::<VolumeRecord>(&attachment.volume)?;
+    let volume = found.filter(|(volume, _)| is_own(volume) && volume.node.is_none());
+    if let Some((volume, revision)) = volume {
+        txn.remove(volume.key(), revision);
+        refund(&volume, txn);
     }
     Ok(())
 }

@@ -13,7 +13,7 @@ use volumes::check::{require_available, require_data, require_no_operation};
 use volumes::operation::{VOLUME_ATTACH, VOLUME_DETACH};
 use volumes::{Attachment, AttachmentId, Phase, ResourceKind, VolumeRecord, attachment};
 
-use super::bus::VolumeSlots;
+use super::bus::{BusRequest, VolumeSlots, require_detachable};
 use crate::accept::access::{changeable, in_state, visible};
 use crate::accept::error::AcceptError;
 use crate::accept::{Servers, note_action, note_done};
@@ -58,7 +58,7 @@ impl Servers {
             require_hints(reader, &server, &volume)?;
             let others = visible_attachments(reader, &server)?;
             let slots = VolumeSlots::of(reader, &server, &others);
-            let bus = slots.bus(None, false)?;
+            let bus = slots.choose_bus(BusRequest { is_read_only: volume.is_read_only(), ..BusRequest::default() })?;
             let attachment = Attachment {
                 volume: volume.id,
                 id: AttachmentId::random(cx.world()),
@@ -124,11 +124,14 @@ impl Servers {
             }
             require_attachable(reader, "detach_volume", &server)?;
             if attachment.is_root {
-                return Err(AcceptError::Forbidden("Cannot detach a root device volume".into()));
+                return Err(AcceptError::Invalid("Cannot detach a root device volume".into()));
             }
-            super::cdrom::require_detachable(&server, &attachment)?;
+            require_detachable(&server, &attachment)?;
             if attachment.phase == Phase::Attaching {
-                return Err(AcceptError::Conflict(format!("the volume {volume} is still being attached")));
+                return Err(AcceptError::Conflict(format!(
+                    "Invalid volume: Unable to detach volume. Volume status must be 'in-use' and attach_status must be \
+                     'attached' to detach. The volume {volume} is still being attached."
+                )));
             }
             let found = reader.get::<VolumeRecord>(&attachment.volume)?;
             let (volume, _) = found.ok_or_else(|| missing(volume))?;
@@ -200,6 +203,14 @@ pub(crate) fn available_volume(
     id: &str,
 ) -> Result<(VolumeRecord, Revision), AcceptError> {
     let (volume, revision) = volumes::changeable(reader, caller, (ResourceKind::Volumes, id))?;
+    if let Some((other, _)) = reader.get::<Attachment>(&volume.id)?.filter(|(it, _)| it.phase != Phase::Detaching) {
+        // Clients recognize Nova's sentence or Cinder's.
+        return Err(AcceptError::Invalid(format!(
+            "Invalid volume: volume {0} is already attached to instances: {1}. Volume {0} status must be available. \
+             Currently in-use",
+            volume.id, other.server
+        )));
+    }
     require_available(reader, &volume)?;
     require_data(&volume)?;
     if volume.project != server.project {
@@ -216,7 +227,13 @@ fn missing(volume: &str) -> AcceptError {
 fn attachment_of(reader: &Reader<'_>, server: &Server, volume: &str) -> Result<(Attachment, Revision), AcceptError> {
     let id: volumes::VolumeId = volume.parse().map_err(|_| missing(volume))?;
     let found = reader.get::<Attachment>(&id)?.filter(|(attachment, _)| !is_hidden(server, attachment));
-    found.filter(|(attachment, _)| attachment.server == server.id.guest()).ok_or_else(|| missing(volume))
+    if let Some(own) = found.filter(|(attachment, _)| attachment.server == server.id.guest()) {
+        return Ok(own);
+    }
+    // Another project's volume gets the same response as an unknown one.
+    let exists =
+        reader.get::<VolumeRecord>(&id)?.is_some_and(|(it, _)| it.project == server.project && !it.is_server_disk());
+    Err(if exists { AcceptError::NotAttached { server: server.id, volume: id } } else { missing(volume) })
 }
 
 /// Rejects a server that has a task, or whose state does not allow attaching devices.

@@ -2,21 +2,23 @@
 
 use images::{DiskFormat, Image};
 use node_spec::Hardware;
-use node_spec::hardware::{Bus, Properties};
+use node_spec::hardware::{Bus, IDE_DRIVES, SATA_PORTS};
+use proto::release::Format;
 use store::Reader;
+use store_format::mark::has_format;
 use volumes::Attachment;
 
 use crate::accept::error::AcceptError;
 use crate::local_disks;
-use crate::server::{Server, VmState};
+use crate::server::Server;
 
 /// The image property that selects the bus of CD-ROMs.
 pub(crate) const PROPERTY: &str = "hw_cdrom_bus";
-/// The number of drives that these controllers take.
-const DRIVES_MAX: [(Bus, usize); 2] = [(Bus::Ide, 4), (Bus::Sata, 6)];
+/// Maximum number of CD-ROM volumes per server.
+const CDROMS_MAX: usize = 8;
 const GIB: u64 = 1 << 30;
 
-fn invalid(why: &str) -> AcceptError {
+pub(super) fn invalid(why: &str) -> AcceptError {
     AcceptError::Invalid(format!("Block Device Mapping is Invalid: {why}."))
 }
 
@@ -25,12 +27,16 @@ fn built_in(hardware: &Hardware) -> Bus {
     if hardware.is_q35() { Bus::Sata } else { Bus::Ide }
 }
 
+/// `bus`, or SATA in place of IDE on a q35 machine.
+pub(super) fn adapt_to_machine(bus: Bus, hardware: &Hardware) -> Bus {
+    if bus == Bus::Ide { built_in(hardware) } else { bus }
+}
+
 /// The bus of a CD-ROM: the requested one, or else the image's, or else that of the machine's own controller.
-pub(crate) fn bus(requested: Option<&str>, hardware: &Properties) -> Result<Bus, AcceptError> {
-    let hardware = Hardware::from_properties(hardware).unwrap_or_default();
-    let is_possible = |bus: &Bus| matches!(bus, Bus::Sata | Bus::Scsi) || *bus == built_in(&hardware);
-    match super::bus::parse(requested, true)? {
-        None => Ok(hardware.cd_bus.filter(is_possible).unwrap_or_else(|| built_in(&hardware))),
+pub(crate) fn choose_bus(requested: Option<Bus>, hardware: &Hardware, allows_usb: bool) -> Result<Bus, AcceptError> {
+    let is_possible = |bus: &Bus| *bus != Bus::Virtio && (allows_usb || *bus != Bus::Usb);
+    match requested.map(|bus| adapt_to_machine(bus, hardware)) {
+        None => Ok(hardware.cd_bus.filter(is_possible).unwrap_or_else(|| built_in(hardware))),
         Some(bus) if is_possible(&bus) => Ok(bus),
         Some(bus) => Err(invalid(&format!("a CD-ROM cannot have the disk_bus {}. Use sata or scsi", bus.word()))),
     }
@@ -51,43 +57,38 @@ pub(crate) fn gib_for(reader: &Reader<'_>, image: Option<&str>) -> Result<u64, A
     size.ok_or_else(|| invalid("a CD-ROM or an installation onto an empty volume needs an active ISO image"))
 }
 
-/// Rejects a new server with more drives than an IDE or SATA controller takes.
-pub(crate) fn check_controllers(server: &Server, attached: &[Attachment]) -> Result<(), AcceptError> {
-    if server.flavor.local_disks.is_empty() && !attached.iter().any(|volume| volume.is_cdrom) {
-        return Ok(());
-    }
-    let hardware = Hardware::from_properties(&server.content.hardware).unwrap_or_default();
+/// The buses of a server's root disk and of its drives that are not volumes.
+pub(super) fn list_own_drives(server: &Server, hardware: &Hardware) -> Vec<Bus> {
     let mut drives = vec![hardware.disk_bus];
     drives.extend(local_disks::describe(server).map(|disk| disk.spec.bus));
-    drives.extend(attached.iter().filter(|volume| volume.is_cdrom).map(|volume| volume.bus));
-    drives.extend((server.content.format == DiskFormat::Iso).then(|| hardware.cd_bus.unwrap_or(built_in(&hardware))));
+    drives.extend((server.content.format == DiskFormat::Iso).then(|| hardware.cd_bus.unwrap_or(built_in(hardware))));
     drives.extend(server.config_drive.then(|| hardware.cd_bus.unwrap_or(hardware.disk_bus)));
-    if hardware.is_q35() && drives.contains(&Bus::Ide) {
-        return Err(invalid("a q35 machine has no disk_bus ide. Use sata"));
-    }
-    let is_full = |(bus, most): &(Bus, usize)| drives.iter().filter(|drive| *drive == bus).count() > *most;
-    match DRIVES_MAX.into_iter().find(is_full) {
-        Some((bus, most)) => Err(invalid(&format!(
-            "the {} bus takes {most} drives, including the root disk and the config drive. Use another disk_bus",
-            bus.word()
-        ))),
-        None => Ok(()),
-    }
+    drives
 }
 
-/// Rejects detaching a CD-ROM from a server that runs.
-pub(crate) fn require_detachable(server: &Server, attachment: &Attachment) -> Result<(), AcceptError> {
-    if attachment.is_cdrom && server.state == VmState::Resized && !server.is_off {
-        return Err(AcceptError::Conflict(format!(
-            "The volume {} is a CD-ROM, which cannot be hot-unplugged. Confirm or revert the resize, and stop the server.",
-            attachment.volume
-        )));
+/// Rejects a new server with more drives than its controllers take.
+pub(crate) fn check_controllers(
+    reader: &Reader<'_>,
+    server: &Server,
+    attached: &[Attachment],
+) -> Result<(), AcceptError> {
+    if server.flavor.local_disks.is_empty() && attached.is_empty() {
+        return Ok(());
     }
-    if attachment.is_cdrom && matches!(server.state, VmState::Active | VmState::Paused) {
-        return Err(AcceptError::Conflict(format!(
-            "The volume {} is a CD-ROM, which cannot be hot-unplugged. Stop the server first.",
-            attachment.volume
-        )));
+    if attached.iter().filter(|volume| volume.is_cdrom).count() > CDROMS_MAX {
+        return Err(invalid(&format!("a server has at most {CDROMS_MAX} CD-ROMs")));
+    }
+    let mut drives = list_own_drives(server, &Hardware::from_properties(&server.content.hardware).unwrap_or_default());
+    drives.extend(attached.iter().filter(|volume| !volume.is_root).map(|volume| volume.bus));
+    // From format 4 on, nodes add SATA controllers on demand.
+    let sata = (!has_format(reader, Format::V4)).then_some((Bus::Sata, SATA_PORTS));
+    for (bus, most) in sata.into_iter().chain([(Bus::Ide, IDE_DRIVES)]) {
+        if drives.iter().filter(|drive| **drive == bus).count() > usize::from(most) {
+            return Err(invalid(&format!(
+                "the {} bus takes {most} drives, including the root disk and the config drive. Use another disk_bus",
+                bus.word()
+            )));
+        }
     }
     Ok(())
 }

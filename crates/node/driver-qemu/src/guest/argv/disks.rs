@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use driver::ImageFormat;
-use driver::hardware::{Bus, ScsiModel};
+use driver::hardware::{Bus, IDE_DRIVES, SATA_PORTS, ScsiModel};
 use qemu::{PAUSE_ON_WRITE_ERROR, format_name};
 use serde_json::json;
 
@@ -14,22 +14,18 @@ use crate::guest::hardware::HardwareRecord;
 /// The fd set of the first ephemeral or swap disk. Those of volumes begin at 16.
 const LOCAL_DISKS_SET: u8 = 8;
 
-pub(super) fn disks(plan: &Plan<'_>, recorded: &mut HardwareRecord, line: &mut CommandLine) {
+/// Returns the number of IDE positions that they occupy.
+pub(super) fn disks(plan: &Plan<'_>, recorded: &mut HardwareRecord, line: &mut CommandLine) -> u8 {
     let wanted = &plan.wanted;
     let mut buses = Buses { scsi: wanted.scsi, used: BTreeMap::new() };
     if let (Some(image), Some((disk, base))) = (&plan.spec.rescue, plan.rescue) {
         overlay(plan, line, ("rescue-disk", disk, 6), Some(("rescue-base", base, 7, image.format)));
-        match image.format == ImageFormat::Iso {
-            true => buses.attach(
-                cd_bus(plan, recorded),
-                Medium::Cd,
-                "drive=rescue-base,id=rescue,bootindex=0",
-                recorded,
-                line,
-            ),
-            false => {
-                buses.attach(wanted.disk_bus, Medium::Disk, "drive=rescue-disk,id=rescue,bootindex=0", recorded, line)
-            }
+        if image.format == ImageFormat::Iso || wanted.rescue.is_cdrom {
+            let bus = wanted.rescue.bus.unwrap_or_else(|| cd_bus(plan, recorded));
+            buses.attach(bus, Medium::Cd, "drive=rescue-base,id=rescue,bootindex=0", recorded, line);
+        } else {
+            let bus = wanted.rescue.bus.unwrap_or(wanted.disk_bus);
+            buses.attach(bus, Medium::Disk, "drive=rescue-disk,id=rescue,bootindex=0", recorded, line);
         }
     }
     if !plan.spec.has_disk() {
@@ -75,8 +71,9 @@ pub(super) fn disks(plan: &Plan<'_>, recorded: &mut HardwareRecord, line: &mut C
         );
         // A guest OS that cannot read its disk over virtio cannot read this over virtio either.
         let bus = wanted.cd_bus.unwrap_or(wanted.disk_bus);
-        buses.attach(bus, Medium::Cd, "drive=config,id=config-drive", recorded, line);
+        buses.attach(bus, Medium::CdOrStick, "drive=config,id=config-drive", recorded, line);
     }
+    buses.count(Bus::Ide)
 }
 
 /// The overlay disk, and the CD if the image is an ISO.
@@ -86,7 +83,7 @@ fn root(plan: &Plan<'_>, recorded: &mut HardwareRecord, buses: &mut Buses, line:
     let options = format!("drive=disk,id=root,bootindex=1{PAUSE_ON_WRITE_ERROR}");
     buses.attach(plan.wanted.disk_bus, Medium::Disk, &options, recorded, line);
     if format == ImageFormat::Iso {
-        buses.attach(cd_bus(plan, recorded), Medium::Cd, "drive=base,id=cd,bootindex=2", recorded, line);
+        buses.attach(cd_bus(plan, recorded), Medium::CdOrStick, "drive=base,id=cd,bootindex=2", recorded, line);
     }
 }
 
@@ -136,6 +133,8 @@ fn overlay(
 enum Medium {
     Disk,
     Cd,
+    /// A CD, but a read-only stick on USB, where existing guests have it as one.
+    CdOrStick,
 }
 
 /// The disk controllers, added on demand.
@@ -146,6 +145,10 @@ struct Buses {
 }
 
 impl Buses {
+    fn count(&self, bus: Bus) -> u8 {
+        self.used.get(bus.word()).copied().unwrap_or(0)
+    }
+
     fn attach(
         &mut self,
         bus: Bus,
@@ -154,14 +157,15 @@ impl Buses {
         recorded: &mut HardwareRecord,
         line: &mut CommandLine,
     ) {
-        // A rebuild may have changed the machine type under a CD-ROM.
-        let bus = if bus == Bus::Ide && recorded.is_q35() { Bus::Sata } else { bus };
+        // A rebuild may have changed the machine type under a CD-ROM, and a rescue or a resize adds drives.
+        let lacks_ide = recorded.is_q35() || self.count(Bus::Ide) == IDE_DRIVES;
+        let bus = if bus == Bus::Ide && lacks_ide { Bus::Sata } else { bus };
         let before = self.used.entry(bus.word()).or_default();
         let number = *before;
         *before += 1;
         let (is_q35, thread) = (recorded.is_q35(), recorded.volume_thread());
         let mut controller = |device: &str, name: &str| {
-            if number == 0 {
+            if number == 0 || (bus == Bus::Sata && number.is_multiple_of(SATA_PORTS)) {
                 line.pair("-device", format!("{device},id={name},{}", recorded.address(name)));
             }
         };
@@ -178,8 +182,13 @@ impl Buses {
                     ScsiModel::Pvscsi => "pvscsi",
                 };
                 controller(model, "scsi");
-                let device = if medium == Medium::Cd { "scsi-cd" } else { "scsi-hd" };
+                let device = if medium == Medium::Disk { "scsi-hd" } else { "scsi-cd" };
                 format!("{device},bus=scsi.0,{options}")
+            }
+            (Bus::Usb, Medium::Cd) => {
+                controller("qemu-xhci", "usb");
+                line.pair("-device", format!("usb-bot,id=usb-cd-{number},bus=usb.0"));
+                format!("scsi-cd,bus=usb-cd-{number}.0,{options}")
             }
             (Bus::Usb, _) => {
                 controller("qemu-xhci", "usb");
@@ -187,6 +196,11 @@ impl Buses {
             }
             (Bus::Ide | Bus::Sata, _) => {
                 let address = match (bus, is_q35) {
+                    (Bus::Sata, _) if number >= SATA_PORTS => {
+                        let name = format!("sata-{}", number / SATA_PORTS);
+                        controller("ich9-ahci", &name);
+                        format!("{name}.{}", number % SATA_PORTS)
+                    }
                     (Bus::Sata, false) => {
                         controller("ich9-ahci", "sata");
                         format!("sata.{number}")
@@ -195,7 +209,7 @@ impl Buses {
                     (_, true) => format!("ide.{number}"),
                     (_, false) => format!("ide.{},unit={}", number / 2, number % 2),
                 };
-                let device = if medium == Medium::Cd { "ide-cd" } else { "ide-hd" };
+                let device = if medium == Medium::Disk { "ide-hd" } else { "ide-cd" };
                 format!("{device},bus={address},{options}")
             }
         };

@@ -4,10 +4,8 @@ use driver::hardware::Firmware;
 use node_pci::AttachedGroup;
 
 use super::{CommandLine, Plan};
-use crate::guest::hardware::HardwareRecord;
+use crate::guest::hardware::{HardwareRecord, PASSTHROUGH};
 
-/// The prefix of a group's name among the recorded slots, followed by its request.
-const SLOT_PREFIX: &str = "passthrough ";
 /// The chassis number of the root ports, which no other port uses.
 const CHASSIS: u8 = 200;
 /// OVMF's default address window for 64-bit BARs.
@@ -22,9 +20,9 @@ pub(crate) fn large_window_bytes(groups: &[AttachedGroup]) -> Option<u64> {
 /// Each IOMMU group becomes one device with a function for each member; on q35 behind its own root port.
 pub(super) fn passthrough(plan: &Plan<'_>, recorded: &mut HardwareRecord, line: &mut CommandLine) {
     let is_attached = |request: &str| plan.passthrough.iter().any(|group| group.request == request);
-    recorded.slots.retain(|name, _| name.strip_prefix(SLOT_PREFIX).is_none_or(is_attached));
+    recorded.slots.retain(|name, _| name.strip_prefix(PASSTHROUGH).is_none_or(is_attached));
     for (index, group) in plan.passthrough.iter().enumerate() {
-        let mut slot = recorded.address(&format!("{SLOT_PREFIX}{}", group.request));
+        let mut slot = recorded.address(&format!("{PASSTHROUGH}{}", group.request));
         if recorded.is_q35() {
             let port = format!("passthrough-{index}");
             line.pair("-device", format!("pcie-root-port,id={port},chassis={CHASSIS},slot={index},hotplug=off,{slot}"));

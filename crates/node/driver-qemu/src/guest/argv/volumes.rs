@@ -4,23 +4,36 @@ use std::collections::BTreeSet;
 
 use driver::Volume;
 use driver::hardware::Bus;
-use qemu::{Drive, Filters, PAUSE_ON_WRITE_ERROR, Source, tls};
+use qemu::{BUS_SLOTS, Drive, Filters, PAUSE_ON_WRITE_ERROR, Source, tls};
 
 use super::{CommandLine, Plan, VolumeBackend};
+use crate::guest::controllers::{self, PortRequest};
 use crate::guest::hardware::{BRIDGE, HardwareRecord};
 use crate::guest::scsi;
 
 /// The fd set of the first volume; lower sets are for the guest's own files.
 const VOLUMES_SET: u64 = 16;
+/// The number of disks that SeaBIOS can offer to a boot loader.
+const BIOS_DISKS_MAX: usize = 16;
 
 /// Its volumes, each configured as if it were hot-plugged.
-pub(super) fn volumes(plan: &Plan<'_>, recorded: &mut HardwareRecord, line: &mut CommandLine) {
+pub(super) fn volumes(plan: &Plan<'_>, own_ide_drives: u8, recorded: &mut HardwareRecord, line: &mut CommandLine) {
     if recorded.is_q35() {
         line.pair("-device", format!("pcie-pci-bridge,id={BRIDGE},{}", recorded.address(BRIDGE)));
     }
-    if scsi::has_controller(recorded) || plan.spec.volumes.iter().any(|it| it.bus == Bus::Scsi && is_pluggable(it)) {
+    let mut has_virtio_scsi = scsi::has_controller(recorded);
+    for volume in plan.spec.volumes.iter().filter(|volume| is_pluggable(volume)) {
+        let request = PortRequest { volume: volume.id, bus: volume.bus, scsi: plan.wanted.scsi, own_ide_drives };
+        has_virtio_scsi |= controllers::assign_port(recorded, request).is_none() && volume.bus == Bus::Scsi;
+    }
+    for controller in controllers::list_controllers(recorded) {
+        line.pair("-device", controller);
+    }
+    if has_virtio_scsi {
         line.pair("-device", scsi::controller(recorded, &BTreeSet::new()));
-        // SeaBIOS has memory for about 16 disks. This makes it skip controllers without a boot device.
+    }
+    if has_virtio_scsi || plan.spec.volumes.len() > BIOS_DISKS_MAX {
+        // This makes SeaBIOS skip virtio controllers without a boot device, which would exhaust its memory.
         line.pair("-boot", "strict=on");
     }
     for at in volumes_of(plan).filter(|at| is_pluggable(at.0)) {
@@ -94,16 +107,21 @@ pub(super) fn volume(
         line.blockdev(layer, file_io);
     }
     if volume.bus != Bus::Virtio {
-        match is_pluggable(volume) {
-            false => scsi::record_boot_volume(recorded, volume.id),
-            true => line
-                .pair("-device", scsi::disk(recorded, volume.id) + &boot_option(volume) + error_option(volume, stored)),
+        if !is_pluggable(volume) {
+            return scsi::record_boot_volume(recorded, volume.id);
         }
-        return;
+        let disk = match recorded.ports.get(&volume.id.to_string()) {
+            Some(port) => controllers::format_disk(drive, *port),
+            None => scsi::disk(recorded, volume.id),
+        };
+        return line.pair("-device", disk + &boot_option(volume) + error_option(volume, stored));
     }
+    // Passthrough devices get their slots after the volumes, and need those of the root bus.
+    let avoids_root_bus = recorded.has_expansion_bridges && !plan.passthrough.is_empty();
+    let reserved = if avoids_root_bus { (0..BUS_SLOTS).collect() } else { BTreeSet::new() };
     let disk = match volume.is_root {
         true => drive.disk(&recorded.root_volume_address(volume.id)),
-        false => drive.disk(&recorded.volume_address(volume.id, &BTreeSet::new())),
+        false => drive.disk(&recorded.volume_address(volume.id, &reserved)),
     };
     line.pair("-device", disk + &boot_option(volume) + &recorded.volume_thread() + error_option(volume, stored));
 }

@@ -29,7 +29,7 @@ api::body! {
         "delete_on_termination" => goes_with_server: OrBlank<LenientBool>,
         /// Reported back, but has no effect: the guest OS chooses the name.
         "device_name" => name: OrBlank<Text<1, 255>>,
-        /// `virtio` or `scsi`; for the boot disk and local disks also `sata`, `ide` or `usb`. Overrides the image property `hw_disk_bus`.
+        /// `virtio`, `scsi`, `sata`, `ide` or `usb`. Overrides the image property `hw_disk_bus`.
         "disk_bus" => bus: OrBlank<Text<1, 255>>,
         /// `disk` or `cdrom`.
         "device_type" => kind: OrBlank<Text<1, 255>>,

@@ -37,7 +37,7 @@ def disks_and_placement(cloud: Cloud, me: Person) -> None:
             ("Boot disk size", "0", "at least 1 GiB"),
             ("Further disks", "10, 1.5", "whole GiB"),
             ("Further disks", "1,024", "whole GiB"),
-            ("Further disks", "1 1 1 1 1 1 1 1", "at most 8"),
+            ("Further disks", "1 " * 250, "at most 250"),
         ):
             me.fills({label: text})
             assert error in me.rejection(label), text

@@ -6,8 +6,8 @@ import type { Flavor } from "../../lib/openstack";
 import { type ImageFacts, imageGib, isServerBackup } from "../../lib/sizing";
 import type { Field, Values } from "../../parts/fields";
 
-/** The compute API's limit for one request. */
-const VOLUMES_MAX = 8;
+/** The compute API's limit for a server. */
+const VOLUMES_MAX = 250;
 
 /** Sizes in GiB from a list such as "10, 1.5 TB" or "10G 20G". */
 const parseSizes = (text = "") =>
@@ -34,10 +34,7 @@ function validateSizes(text: string, values: Values): string | false {
   // A comma separates disks, so "1,024" would silently become two.
   if (/,0/.test(text) || !parseSizes(text).every((size) => size > 0))
     return "Enter a size for each disk in whole GiB, such as 20, 100 or 2 TiB.";
-  return (
-    listVolumeSizes(values).length > VOLUMES_MAX &&
-    `A new server has at most ${VOLUMES_MAX} volumes. Attach more later.`
-  );
+  return listVolumeSizes(values).length > VOLUMES_MAX && `A new server has at most ${VOLUMES_MAX} volumes.`;
 }
 
 export const diskFields = (image: ImageFacts, flavor: Flavor | undefined): Field[] => [
