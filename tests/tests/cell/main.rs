@@ -30,6 +30,7 @@ mod idempotency;
 mod image_add;
 mod image_imports;
 mod images_apart;
+mod imported_servers;
 mod joining;
 mod keys;
 mod limits;

@@ -2,7 +2,7 @@
 //! for each volume.
 //!
 //! A resize stays on its node if that has capacity for the difference. A revert returns to the source, where the
-//! capacity was retained.
+//! capacity was retained. An unshelve prefers the host of its local volumes.
 
 use async_trait::async_trait;
 use coordinator::{Advance, Effect, STEP_OPS_MAX, StepCx, StepError, UndoableStep};
@@ -143,11 +143,11 @@ impl Claim {
                 PlacementError::Final(error) => error,
             });
         }
-        let (same_host, elsewhere) = cx.view.read(|reader| requests(reader, records, state)).await??;
+        let (preferred, elsewhere) = cx.view.read(|reader| requests(reader, records, state)).await??;
         let mut last_error = Failure::from_optional_fields(state.last_error.clone(), state.last_cause.clone());
         // The scheduler confirms a planned destination, since the cell may have changed after the plan.
         let planned = super::input(cx)?.planned.map(|it| SelectRequest { host: it.destination, ..elsewhere.clone() });
-        if let Some(request) = same_host.or(planned) {
+        if let Some(request) = preferred.or(planned) {
             let host = request.host.clone();
             if !select(&self.0, cx, request).await?.hosts.is_empty()
                 && let Ok(taken) = take(&host).await?
@@ -352,7 +352,7 @@ impl Claim {
     }
 }
 
-/// The scheduler requests: one for a resize on the same node, and one for other nodes.
+/// The scheduler requests for the host to try first, if there is one, and for the other hosts.
 fn requests(
     reader: &Reader<'_>,
     records: &MigrationRecords,
@@ -367,16 +367,22 @@ fn requests(
         ..next.request(reader)
     };
     let own = server.node.clone();
-    let stays = migration.migration_type == MigrationType::Resize && migration.requested_host.is_none();
-    let same_host = own.clone().filter(|own| stays && !state.excluded.contains(own));
-    let same_host =
-        same_host.map(|host| SelectRequest { host, resources: extra_resources(server, &next), ..request.clone() });
+    let preferred = if migration.migration_type == MigrationType::Resize {
+        own.clone().map(|host| SelectRequest { host, resources: extra_resources(server, &next), ..request.clone() })
+    } else if migration.migration_type == MigrationType::Unshelve {
+        // Its local volumes do not migrate: on any other host it needs an export, and cannot be rebuilt.
+        let host = disks::preferred_host(reader, server.id)?.filter(|host| Some(host) != own.as_ref());
+        host.map(|host| SelectRequest { host, ..request.clone() })
+    } else {
+        None
+    };
+    let preferred = preferred.filter(|it| migration.requested_host.is_none() && !state.excluded.contains(&it.host));
     if migration.migration_type.has_source() {
         compatibility::add_local_volumes(&mut request, server, &volumes_of(reader, server)?);
     }
     request.excluded.extend(own);
     request.excluded.extend(servers::host_capabilities::list_excluded_nodes(reader, &next.flavor));
-    Ok((same_host, SelectRequest { host: migration.requested_host.clone().unwrap_or_default(), ..request }))
+    Ok((preferred, SelectRequest { host: migration.requested_host.clone().unwrap_or_default(), ..request }))
 }
 
 /// The resources that `next` needs in addition to those of `server`.
