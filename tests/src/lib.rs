@@ -19,6 +19,7 @@ pub mod tpm;
 pub mod upgrade;
 mod volumes;
 mod watcher;
+mod workstation;
 
 pub use certificates::{authority, issue, issue_on, token_key};
 pub use guests::{Guests, base64};
@@ -26,3 +27,4 @@ pub use harness::*;
 pub use node_check::node_check;
 pub use volumes::Storage;
 pub use watcher::{Event, Watcher};
+pub use workstation::Workstation;

@@ -7,6 +7,7 @@
 //! No mounts or loop devices are used. It needs root, because the packages expect to be installed by root. The build
 //! takes some minutes and is cached for each [`Network`] until `cargo clean`.
 
+pub(crate) mod conventional;
 mod grub;
 
 use std::fs;
@@ -39,6 +40,17 @@ const MASKED: &[&str] = &[
     "fstrim.timer",
 ];
 
+/// The disk drivers of a cloud image.
+const DRIVERS: &str = "virtio_pci virtio_blk virtio_scsi sd_mod sr_mod ahci ata_piix ext4";
+
+/// The additions to a minimal system that boots and accepts SSH.
+struct Contents<'a> {
+    /// Separated by commas.
+    packages: &'a str,
+    /// The modules of the initramfs, separated by spaces. Unpacking all drivers takes a minute under emulation.
+    drivers: &'a str,
+}
+
 /// The guest's network manager.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Network {
@@ -69,7 +81,7 @@ impl Network {
 /// Builds the image at `out`, unless it was already built by the same code.
 pub(crate) fn build(out: &Path, network: Network) -> anyhow::Result<()> {
     let stamp = out.with_extension("recipe");
-    let recipe = recipe(network);
+    let recipe = format!("{network:?} {}\n", hash_code());
     if out.exists() && fs::read_to_string(&stamp).is_ok_and(|stored_recipe| stored_recipe == recipe) {
         println!("{} is up to date", out.display());
         return Ok(());
@@ -84,14 +96,13 @@ pub(crate) fn build(out: &Path, network: Network) -> anyhow::Result<()> {
     fs::create_dir_all(&operation_dir)?;
     println!("installing Debian {SUITE} into a directory; this takes some minutes");
     let root = operation_dir.join("root");
-    install(&root, network)?;
+    let packages = format!("{},cloud-init,cloud-guest-utils,gdisk,sudo,curl,ca-certificates", network.packages());
+    install(&root, &Contents { packages: &packages, drivers: DRIVERS })?;
     configure(&root, network)?;
-    let core = grub::install(&root)?;
 
     println!("writing the disk");
     let disk = operation_dir.join("disk.raw");
-    partition(&disk, &root)?;
-    grub::make_bootable(&disk, &root, &core, BIOS_BOOT_AT * MIB / SECTOR)?;
+    write_disk(&disk, &root)?;
     let fresh = operation_dir.join("image");
     check("qemu-img", &["convert", "-c", "-O", "qcow2", text(&disk)?, text(&fresh)?])?;
     if stamp.exists() {
@@ -104,28 +115,28 @@ pub(crate) fn build(out: &Path, network: Network) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The cache key: this code and its parameters. New package versions do not justify a rebuild that takes minutes.
-fn recipe(network: Network) -> String {
+/// The cache key: this code. New package versions do not justify a rebuild that takes minutes.
+fn hash_code() -> String {
     let code = concat!(include_str!("cloud_image.rs"), include_str!("cloud_image/grub.rs"));
-    format!("{network:?} {}\n", hex::encode(digest::digest(&digest::SHA256, code.as_bytes())))
+    hex::encode(digest::digest(&digest::SHA256, code.as_bytes()))
 }
 
-fn install(root: &Path, network: Network) -> anyhow::Result<()> {
-    let base = "systemd-sysv,dbus,udev,linux-image-cloud-amd64,initramfs-tools,zstd,cloud-init,cloud-guest-utils,gdisk";
-    let tools = "openssh-server,sudo,iproute2,iputils-ping,curl,ca-certificates,qemu-guest-agent";
+fn install(root: &Path, contents: &Contents<'_>) -> anyhow::Result<()> {
+    let base = "systemd-sysv,dbus,udev,linux-image-cloud-amd64,initramfs-tools,zstd";
+    let tools = "openssh-server,iproute2,iputils-ping,qemu-guest-agent";
     let loader = "grub-pc-bin,grub-efi-amd64-bin,grub2-common";
     let mut command = run::command("mmdebstrap");
     command.args(["--quiet", "--variant=minbase", "--dpkgopt=force-unsafe-io"]);
-    command.arg(format!("--include={},{base},{tools},{loader}", network.packages()));
+    command.arg(format!("--include={},{base},{tools},{loader}", contents.packages));
     for unread in ["doc", "man", "locale"] {
         command.arg(format!("--dpkgopt=path-exclude=/usr/share/{unread}/*"));
     }
-    // The initramfs only gets the virtual disk drivers: unpacking all drivers takes a minute under emulation.
-    command.arg(
+    command.arg(format!(
         "--essential-hook=mkdir -p \"$1\"/etc/initramfs-tools/conf.d; \
          echo MODULES=list > \"$1\"/etc/initramfs-tools/conf.d/cloud; \
-         printf '%s\\n' virtio_pci virtio_blk virtio_scsi sd_mod sr_mod ahci ata_piix ext4 > \"$1\"/etc/initramfs-tools/modules",
-    );
+         printf '%s\\n' {} > \"$1\"/etc/initramfs-tools/modules",
+        contents.drivers
+    ));
     run::check(command.arg(SUITE).arg(root))
 }
 
@@ -149,12 +160,7 @@ fn configure(root: &Path, network: Network) -> anyhow::Result<()> {
     let mounts = "LABEL=root / ext4 rw,discard,errors=remount-ro 0 1\nLABEL=ESP /boot/efi vfat umask=0077,nofail 0 2\n";
     fs::write(root.join("etc/fstab"), mounts)?;
     fs::create_dir_all(root.join("boot/efi"))?;
-    for unit in MASKED {
-        let at = root.join("etc/systemd/system").join(unit);
-        if at.symlink_metadata().is_err() {
-            symlink("/dev/null", at)?;
-        }
-    }
+    mask_units(root)?;
     if network == Network::Netplan {
         let default = "network:\n  version: 2\n  ethernets:\n    all:\n      match: {name: \"en*\"}\n      dhcp4: true\n      dhcp6: true\n";
         let at = root.join("etc/netplan/90-default.yaml");
@@ -163,6 +169,23 @@ fn configure(root: &Path, network: Network) -> anyhow::Result<()> {
         symlink("../run/systemd/resolve/stub-resolv.conf", root.join("etc/resolv.conf"))?;
     }
     Ok(())
+}
+
+fn mask_units(root: &Path) -> anyhow::Result<()> {
+    for unit in MASKED {
+        let at = root.join("etc/systemd/system").join(unit);
+        if at.symlink_metadata().is_err() {
+            symlink("/dev/null", at)?;
+        }
+    }
+    Ok(())
+}
+
+/// Writes a raw disk that boots the system in `root`.
+fn write_disk(disk: &Path, root: &Path) -> anyhow::Result<()> {
+    let core = grub::install(root)?;
+    partition(disk, root)?;
+    grub::make_bootable(disk, root, &core, BIOS_BOOT_AT * MIB / SECTOR)
 }
 
 /// Creates the partitioned disk: the populated root file system and the EFI system partition.

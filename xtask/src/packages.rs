@@ -74,6 +74,15 @@ pub(crate) fn for_cloud_images() -> anyhow::Result<()> {
     install(cloud_image::PACKAGES.iter().copied().collect())
 }
 
+/// Installs virt-v2v with the programs that it runs, and the packages for building the VM that it converts.
+pub(crate) fn for_imports() -> anyhow::Result<()> {
+    // Its appliance boots an installed kernel. A container has none, and on other machines a second could become the default.
+    let mut boot_files = std::fs::read_dir("/boot").into_iter().flatten().flatten();
+    let has_kernel = boot_files.any(|file| file.file_name().to_string_lossy().starts_with("vmlinuz-"));
+    let kernel = (!has_kernel).then_some(LISTED);
+    install(cloud_image::PACKAGES.iter().copied().chain(["libnbd-bin", "nbdkit", "virt-v2v"]).chain(kernel).collect())
+}
+
 /// Installs the packages for running programs on Debian's kernel.
 pub(crate) fn for_debian() -> anyhow::Result<()> {
     install(debian_vm::PACKAGES.iter().copied().collect())

@@ -8,6 +8,7 @@ mod chaos;
 mod clocks;
 mod distributions;
 mod hardware;
+mod import;
 mod installed;
 mod large_backup;
 mod large_migration;

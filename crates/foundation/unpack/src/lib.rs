@@ -90,7 +90,8 @@ pub enum UnpackError {
     },
     /// An archive must hold one disk.
     #[error(
-        "the archive has {disks} disks, and an image is one disk: unpack it with \"tar xf\", and upload each disk as an image"
+        "the archive has {disks} disks, and an image is one disk: upload each disk by itself, as in \
+         \"Move VMs from VMware or Proxmox\" (docs/tenant/import.md)"
     )]
     Disks {
         /// How many it has.
@@ -347,6 +348,7 @@ mod tests {
         for (name, expected) in [("two", 2), ("none", 0)] {
             let refused = unpacked(&dir.path().join(format!("{name}.ova")), 1 << 20);
             assert!(matches!(refused, Err(UnpackError::Disks { disks }) if disks == expected), "{refused:?}");
+            assert!(refused.unwrap_err().to_string().contains("docs/tenant/import.md"));
         }
         let cut = unpacked(&dir.path().join("cut.ova"), 1 << 20);
         assert!(matches!(cut, Err(UnpackError::Truncated { .. })), "{cut:?}");

@@ -9,7 +9,7 @@ use cell_tests::{Client, timed, until};
 use serde_json::json;
 
 use super::site::{CONTROL, FirstGuest, Members, SETTLES_WITHIN, Site};
-use super::workstation::Workstation;
+use super::workstation;
 
 const DISABLE_SSH: &str = "systemctl mask --now ssh.socket ssh.service; ! pgrep -x sshd";
 /// As an operator would, without a command that saves them.
@@ -43,7 +43,7 @@ fn grow_and_replace_first_host(number: u8, release: Release) {
     until("the settings are saved", SETTLES_WITHIN, || site.host("c2").run("mainstay host show c1 | grep backup.env"));
 
     site.net().plug("client", 2);
-    let client = Workstation::new(&site, "client");
+    let client = workstation::set_up(&site, "client");
     let openstack = |command: &str| client.run(&format!("openstack --os-cloud mainstay {command}"));
     openstack("network create before");
     let floating = openstack("floating ip create public -f value -c floating_ip_address");

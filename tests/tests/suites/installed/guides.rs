@@ -4,7 +4,7 @@ use cell_tests::rig::manual::Page;
 use cell_tests::rig::site::Release;
 
 use super::site::Site;
-use super::workstation::Workstation;
+use super::workstation;
 
 #[test]
 fn new_user_logs_in_to_a_server_of_each_client() {
@@ -13,12 +13,12 @@ fn new_user_logs_in_to_a_server_of_each_client() {
     site.host("c1").must("mainstay up; mainstay host setup");
     let projects = Page::read("operator/projects.md").list_commands();
     let (removal, creation) = projects.split_last().expect("the page has commands");
-    let operator = Workstation::new(&site, "c1");
+    let operator = workstation::set_up(&site, "c1");
     let assignments = operator.run(&creation.join("\n"));
     assert!(assignments.contains("ann@Default"), "{assignments}");
 
     let first = Page::read("tenant/first-server.md");
-    let tenant = Workstation::new(&site, "c1");
+    let tenant = workstation::set_up(&site, "c1");
     tenant.write("clouds.yaml", &site.translate_addresses(&first.find_file("Log in", "yaml")));
     tenant.write("password", &operator.run("cat password"));
     let output = tenant.run(&first.list_commands().join("\n"));

@@ -143,6 +143,13 @@ pub(super) const SUITES: &[Suite] = &[
         run: || Tests::select(&["distributions::"])?.run(),
     },
     Suite {
+        name: "import",
+        description: "VMs of VMware and Proxmox that become servers on a provider network, as the manual says",
+        files: &["tests/tests/suites/import", "docs/tenant/import.md"],
+        prepare: prepare_import,
+        run: || Tests::select(&["import::"])?.run(),
+    },
+    Suite {
         name: "installed",
         description: "the Debian package on hosts with systemd, as the manual says",
         files: &["tests/tests/suites/installed", "docs/"],
@@ -307,6 +314,9 @@ pub(super) fn install_python(environments: &[&str]) -> anyhow::Result<()> {
 
 pub(super) fn install_for_migrations() -> anyhow::Result<()> {
     packages::for_migrations()?;
+    // The cloud kernel of `tiny` lacks the drivers of emulated disk controllers.
+    let generic = crate::paths::guest_image().with_file_name("generic.qcow2");
+    guest_image::build_generic(&generic, &mut |line| println!("{line}"))?;
     qemu::later().map(drop)
 }
 
@@ -327,6 +337,12 @@ fn build_cloud_images() -> anyhow::Result<()> {
         cloud_image::build(&network.image(), network)?;
     }
     Ok(())
+}
+
+fn prepare_import() -> anyhow::Result<()> {
+    packages::for_imports()?;
+    install_python(&["openstack"])?;
+    cloud_image::conventional::build()
 }
 
 fn prepare_installed() -> anyhow::Result<()> {
