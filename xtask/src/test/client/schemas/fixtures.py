@@ -35,6 +35,9 @@ def permanent(cloud: Cloud) -> Json:
         )
 
     private, subnet = network("10.50.0.0/20")
+    # Addresses are allocated at random, so those of `free_address` must be outside the pool.
+    pool = {"start": "10.50.0.2", "end": "10.50.14.254"}
+    cloud.ok("network", f"PUT /subnets/{subnet}", {"subnet": {"allocation_pools": [pool]}})
     other_project = cloud.create("identity", "/projects", "project", {"name": name})
     provider = {"provider:network_type": "flat", "provider:physical_network": "schemas", "router:external": True}
     public = network("198.18.0.0/22", **provider)[0]
