@@ -643,6 +643,9 @@ impl Network for FakeDriver {
         let (original, reply) = (Flow { source, destination }, Flow { source: destination, destination: source });
         let connection =
             Connection { protocol: 6, original, reply, timeout: 60, tcp_state: 3, has_reply: true, is_assured: true };
-        Ok(nics.iter().map(|nic| PortConnection { port: nic.port, router: None, connection, is_inbound: false }).collect())
+        Ok(nics
+            .iter()
+            .map(|nic| PortConnection { port: nic.port, router: None, connection, is_inbound: false })
+            .collect())
     }
 }
