@@ -10,7 +10,7 @@ use crate::OpenError;
 /// Held while the store is open; released on drop.
 #[derive(Debug)]
 pub struct Lock {
-    _file: File,
+    file: File,
 }
 
 impl Lock {
@@ -26,7 +26,7 @@ impl Lock {
         file.set_len(0).map_err(failed)?;
         file.rewind().map_err(failed)?;
         writeln!(file, "process {}", std::process::id()).map_err(failed)?;
-        Ok(Lock { _file: file })
+        Ok(Lock { file })
     }
 
     /// Keeps other processes from opening the store at `store`. Writes nothing, so it works on a full disk. Returns
@@ -41,7 +41,14 @@ impl Lock {
             opened => opened.map_err(|source| OpenError::Io { path, source })?,
         };
         try_lock(&mut file, store)?;
-        Ok(Some(Lock { _file: file }))
+        Ok(Some(Lock { file }))
+    }
+}
+
+impl Drop for Lock {
+    fn drop(&mut self) {
+        // Closing is not enough: a child that another thread has just forked shares the lock until its exec.
+        let _released_by_the_last_close = self.file.unlock();
     }
 }
 
@@ -62,4 +69,20 @@ fn path_of(store: &Path) -> PathBuf {
     let mut name = store.as_os_str().to_owned();
     name.push(".lock");
     PathBuf::from(name)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lock_is_released_despite_an_inherited_descriptor() {
+        let dir = tempfile::tempdir().unwrap();
+        let store = dir.path().join("cell.db");
+        let lock = Lock::acquire(&store).unwrap();
+        let _inherited = lock.file.try_clone().unwrap();
+        assert!(matches!(Lock::acquire(&store), Err(OpenError::InUse { .. })));
+        drop(lock);
+        assert!(Lock::acquire(&store).is_ok());
+    }
 }
