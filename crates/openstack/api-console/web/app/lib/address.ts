@@ -6,8 +6,14 @@ import { Shared, useShared } from "./shared";
 export const address = new Shared(new URL(location.href));
 
 export function go(to: string, how: "push" | "replace" = "push"): void {
-  history[`${how}State`](null, "", to);
-  address.value = new URL(location.href);
+  const next = new URL(to, address.value);
+  if (next.origin !== location.origin) throw new Error(`${to} is not a page of the console.`);
+  try {
+    history[`${how}State`](null, "", next);
+  } catch {
+    // Browsers ignore or refuse a burst of changes. The view must still follow, or a form would lose typed text.
+  }
+  address.value = next;
 }
 
 /** The query parameters and their setter, which resets pagination unless it sets `after`. */
@@ -18,7 +24,7 @@ export function useQuery(): [Record<string, string | undefined>, (changed: Recor
 
 /** The current URL with changed parameters. */
 export const here = (changed: Record<string, string>) =>
-  withQuery(location.pathname, { ...Object.fromEntries(address.value.searchParams), ...changed });
+  withQuery(address.value.pathname, { ...Object.fromEntries(address.value.searchParams), ...changed });
 
 addEventListener("popstate", () => {
   address.value = new URL(location.href);
