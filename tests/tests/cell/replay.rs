@@ -6,6 +6,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use cell_tests::{Cell, Signal, command, signal, until};
+use prost::Message;
+use proto::recording::v1::{Outcome, Summary};
 use serde_json::{Value, json};
 
 const WITHIN: Duration = Duration::from_secs(30);
@@ -21,12 +23,16 @@ fn replay(dir: &Path, bug: &str, args: &[&str]) -> (i32, String) {
     (output.status.code().expect("it exits by itself"), text)
 }
 
-/// The number of saved recordings that contain `text`.
-fn saved_with(dir: &Path, text: &str) -> usize {
-    let contains = |bytes: Vec<u8>| bytes.windows(text.len()).any(|window| window == text.as_bytes());
+/// The number of saved recordings in which an operation on `server` has ended as failed.
+fn count_saved_failures(dir: &Path, server: &str) -> usize {
+    let has_failed = |bytes: Vec<u8>| {
+        // A file begins with its summary.
+        Summary::decode_length_delimited(&bytes[..])
+            .is_ok_and(|summary| summary.subject == server && summary.outcome() == Outcome::Failed)
+    };
     let count = |path: &Path| match std::fs::read(path) {
-        Ok(bytes) => usize::from(path.parent().is_some_and(|dir| dir.ends_with("recordings")) && contains(bytes)),
-        Err(_) => saved_with(path, text),
+        Ok(bytes) => usize::from(path.parent().is_some_and(|dir| dir.ends_with("recordings")) && has_failed(bytes)),
+        Err(_) => count_saved_failures(path, server),
     };
     let files = std::fs::read_dir(dir).into_iter().flatten().flatten();
     files.filter(|file| !file.file_name().to_string_lossy().starts_with('.')).map(|file| count(&file.path())).sum()
@@ -59,9 +65,8 @@ fn fail_and_collect(dir: &Path) {
     });
     signal(agent, Signal::KILL);
     admin.reaches(&web, "ERROR");
-    // The last commit of an operation releases the key of its successor.
     until("both recordings are saved to their end", WITHIN, || {
-        let count = |server: &String| saved_with(&cell.path("diagnostics"), &format!("w/next/{server}"));
+        let count = |server: &String| count_saved_failures(&cell.path("diagnostics"), server);
         let counts = [&nowhere, &web].map(count);
         if counts == [1, 1] { Ok(()) } else { Err(format!("{counts:?}")) }
     });
