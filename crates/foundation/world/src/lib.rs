@@ -11,6 +11,7 @@
 //!
 //! Out of scope: sockets, the file system at large, and environment variables.
 
+pub mod blocking;
 pub mod boolean;
 pub mod clock_guard;
 mod disk;

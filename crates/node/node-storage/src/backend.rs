@@ -40,7 +40,7 @@ pub trait Backend: Send + Sync {
     /// Opens the data for a QEMU that runs as `user`.
     fn open(&self, volume: VolumeId, user: Option<u32>) -> Result<VolumeData>;
 
-    /// Whether the opened file is on NFS. Its users then run in [`crate::blocking`], and QEMU bypasses the page cache, which
+    /// Whether the opened file is on NFS. Its users then run in [`world::blocking`], and QEMU bypasses the page cache, which
     /// would be stale after a migration.
     fn is_on_nfs(&self) -> bool {
         false

@@ -15,7 +15,6 @@
 
 mod backend;
 mod backups;
-pub mod blocking;
 mod capture;
 mod ceph;
 mod checksum;

@@ -17,8 +17,8 @@ use qemu::files::{self, off_thread};
 use qemu::{Result, failed, refused};
 use tokio::sync::watch;
 use world::World;
+use world::blocking;
 
-use crate::blocking;
 use crate::ceph::Ceph;
 use crate::layout::Layout;
 use crate::nfs::Share;

@@ -8,11 +8,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use driver::{DriverError, GuestId, ImageSource, ObservedState, Volume, VolumeId, VolumeLocation};
-use node_storage::{Relocation, blocking};
+use node_storage::Relocation;
 use qemu::commands::{QueryStatus, RunState, Stop};
 use qemu::relocation::{Destination, MirrorState, VolumeMirror};
 use qemu::{Context, Drive, Result, Running, failed, files, refused};
 use serde::{Deserialize, Serialize};
+use world::blocking;
 
 use crate::guest::guests::Guests;
 use crate::guest::hardware::HardwareRecord;

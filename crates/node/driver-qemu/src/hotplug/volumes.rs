@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use driver::hardware::{Bus, ScsiModel};
 use driver::{DriverError, GuestId, GuestSpec, ImageSource, Volume, VolumeId, VolumeLocation};
-use node_storage::blocking;
 use qemu::{AttachOptions, AttachState, Drive, PAUSE_ON_WRITE_ERROR, Result, Running, VolumeData, refused};
+use world::blocking;
 
 use crate::guest::controllers::{self, PortRequest};
 use crate::guest::guests::Guests;

@@ -21,10 +21,10 @@ use driver::{
     CaptureId, DriverError, FailureCode, ImageFormat, ImageRef, ImageSource, Volume, VolumeId, VolumeLocation,
 };
 use qemu::{AttachState, Context, Drive, Result, Running, VolumeData, failed, refused};
+use world::blocking;
 
 use crate::backend::local::unless_refused;
 use crate::backend::{Backend, Writer, image_layer};
-use crate::blocking;
 use crate::capture::OpenCapture;
 use crate::content::conversion;
 use crate::layers::{Chain, Layers};

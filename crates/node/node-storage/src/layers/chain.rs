@@ -140,7 +140,7 @@ impl Drop for Chain {
             self.pins.changed.send_replace(());
         }
         if self.is_shared {
-            crate::blocking::call(|| self.layers.clear());
+            world::blocking::call(|| self.layers.clear());
         }
     }
 }

@@ -18,8 +18,7 @@ use std::path::{Path, PathBuf};
 use nix::fcntl::{FcntlArg, fcntl};
 use nix::libc;
 use qemu::files::rename_synced;
-
-use crate::blocking;
+use world::blocking;
 
 const LOCK: &str = "lock";
 const STAGING: &str = "lease-";

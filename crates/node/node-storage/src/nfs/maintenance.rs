@@ -11,9 +11,9 @@ use driver::VolumeId;
 use qemu::files::remove_if_exists;
 use qemu::{Context, Result};
 use tokio::sync::watch;
+use world::blocking;
 
 use super::{Shares, VolumeDir};
-use crate::blocking;
 use crate::layers::{Holders, Layers};
 use crate::remote_volume::RemoteLocation;
 

@@ -9,10 +9,10 @@ use std::path::Path;
 
 use driver::{ImageRef, ImageSource, Volume, VolumeId};
 use qemu::{Result, failed};
+use world::blocking;
 
 use super::Rbd;
 use crate::backend::nfs::Nfs;
-use crate::blocking;
 use crate::ceph::clones::BASE;
 use crate::ceph::image::{CACHED, unfinished};
 use crate::qemu_img::{bytes_of, too_small};

@@ -1,4 +1,4 @@
-//! Runs code that may block indefinitely on a hung NFS server, so that it delays no other task.
+//! Runs code that computes for long, or may block indefinitely on a hung NFS server, so that it delays no other task.
 //!
 //! The runtime's other tasks continue on another thread. The code itself has no timeout: a write that was given up could
 //! still take effect later, when the volume has another writer.
