@@ -47,6 +47,7 @@ mod port_deletion;
 mod properties;
 mod provider_networks;
 mod quota;
+mod region;
 mod released;
 mod replay;
 mod reservations;

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use api::{Authenticator, Platform, Site};
+use api::{Authenticator, Site};
 use async_trait::async_trait;
 use auth::{AuthError, Caller, ProjectScope};
 use axum::Router;
@@ -79,8 +79,7 @@ impl Cloud {
             servers: compute.servers.clone(),
             ring: Arc::clone(&compute.ring),
         };
-        let platform =
-            Platform { region: REGION.to_owned(), ..api::fixture::platform(&world, &view, Arc::new(Callers::new())) };
+        let platform = api::fixture::platform(&world, &view, Arc::new(Callers::new()));
         let (router, _) = Site::new(&platform)
             .nest("/identity/v3", api_identity::routes(), identity)
             .nest("/compute/v2.1", api_compute::routes(), compute)

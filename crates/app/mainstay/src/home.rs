@@ -57,8 +57,6 @@ pub const INSTALLED: &str = "/var/lib/mainstay";
 pub const USER_DIR: &str = ".mainstay";
 /// The default listen address of the public API.
 pub const DEFAULT_LISTEN: &str = "127.0.0.1:8774";
-/// The region's name.
-pub use identity::REGION;
 
 /// A cell's home.
 #[derive(Clone, Debug)]
@@ -264,18 +262,21 @@ impl Home {
         Identity { cell: self.cell.name.clone(), role, name: name.to_owned() }
     }
 
-    /// Writes `clouds.yaml` and `openrc` for clients of the API at `public_url`, which trust the file `cacert`.
+    /// Writes `clouds.yaml` and `openrc` for clients of the API, which trust the file `cacert`.
     ///
     /// In a cell that has no floating IPs, `private` tells openstacksdk to reach servers by their own addresses: otherwise it
     /// looks for an external network at each wait for a server, and fails over routers that have no gateway.
-    pub fn write_client_files(&self, public_url: &str, cacert: &Path, has_floating_ips: bool) -> anyhow::Result<()> {
+    pub fn write_client_files(&self, settings: &ClientSettings, cacert: &Path) -> anyhow::Result<()> {
+        let ClientSettings { public_url, region, has_floating_ips } = settings;
+        // YAML reads `no` as a boolean and `01` as a number. The default retains its released spelling.
+        let yaml_region = if region == identity::REGION { region.clone() } else { format!("\"{region}\"") };
         let password = self.admin_password()?;
         let cacert = cacert.display();
-        let private = if has_floating_ips { "" } else { "    private: true\n" };
+        let private = if *has_floating_ips { "" } else { "    private: true\n" };
         let yaml = format!(
             "clouds:\n  mainstay:\n    auth:\n      auth_url: {public_url}/identity/v3\n      username: admin\n      \
              password: {password}\n      project_name: admin\n      user_domain_name: Default\n      \
-             project_domain_name: Default\n    region_name: {REGION}\n    identity_api_version: 3\n    interface: public\n\
+             project_domain_name: Default\n    region_name: {yaml_region}\n    identity_api_version: 3\n    interface: public\n\
              {private}    cacert: {cacert}\n"
         );
         write_private(&self.dir.join("clouds.yaml"), yaml.as_bytes())?;
@@ -284,7 +285,7 @@ impl Home {
         let openrc = format!(
             "export OS_AUTH_URL={public_url}/identity/v3\nexport OS_USERNAME=admin\nexport OS_PASSWORD={password}\n\
              export OS_PROJECT_NAME=admin\nexport OS_USER_DOMAIN_NAME=Default\nexport OS_PROJECT_DOMAIN_NAME=Default\n\
-             export OS_REGION_NAME={REGION}\nexport OS_IDENTITY_API_VERSION=3\nexport OS_INTERFACE=public\n\
+             export OS_REGION_NAME={region}\nexport OS_IDENTITY_API_VERSION=3\nexport OS_INTERFACE=public\n\
              export OS_CACERT={cacert}\n"
         );
         write_private(&self.dir.join("openrc"), openrc.as_bytes())
@@ -296,6 +297,14 @@ pub fn which(named: Option<&Path>) -> anyhow::Result<PathBuf> {
     let of_user = std::env::var_os("HOME").map(|dir| Path::new(&dir).join(USER_DIR));
     let usual = || [PathBuf::from(INSTALLED)].into_iter().chain(of_user).find(|dir| dir.exists());
     named.map(Path::to_owned).or_else(usual).context("which cell? pass --home DIR or set MAINSTAY_HOME")
+}
+
+/// The parts of `clouds.yaml` and `openrc` that change while a process runs.
+#[derive(PartialEq)]
+pub struct ClientSettings {
+    pub public_url: String,
+    pub region: String,
+    pub has_floating_ips: bool,
 }
 
 /// The TLS server name of a cell's join endpoint.
@@ -528,7 +537,12 @@ mod tests {
         let world = OsHost::world(tokio::runtime::Handle::current(), dir.path());
         let home = Home::open_or_create(&world, &dir.path().join("home"), &HomeOptions::default()).unwrap();
         let clouds = |has_floating_ips| {
-            home.write_client_files("https://cloud:8774", Path::new("ca.crt"), has_floating_ips).unwrap();
+            let settings = ClientSettings {
+                public_url: "https://cloud:8774".to_owned(),
+                region: "north".to_owned(),
+                has_floating_ips,
+            };
+            home.write_client_files(&settings, Path::new("ca.crt")).unwrap();
             fs::read_to_string(home.path("clouds.yaml")).unwrap()
         };
         let (without, with) = (clouds(false), clouds(true));

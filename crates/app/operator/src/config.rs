@@ -84,10 +84,26 @@ pub(crate) async fn set(
     request: wire::SetConfigRequest,
 ) -> Result<wire::SetConfigResponse, Status> {
     let slot = slot(request.key, &request.scope);
+    check_region_name(context, &slot, &request.value).await?;
     let changed = change(context, author, &ChangeRequest::Set(slot.clone(), request.value)).await?;
     let (changes, revision) = describe_changes(context, author, changed, None);
     let note = context.view.peek(|reader| note(reader, &slot.scope)).unwrap_or_default();
     Ok(wire::SetConfigResponse { revision, changes, note })
+}
+
+/// Refuses a name for the cell's region that would rename another region too.
+async fn check_region_name(context: &Context, slot: &Slot, text: &str) -> Result<(), Status> {
+    if keys::find(&slot.key).is_none_or(|spec| spec.name != keys::REGION_NAME.spec().name) {
+        return Ok(());
+    }
+    let new = plan::check(slot, text).map_err(|refusal| refused(&refusal))?;
+    let current = identity::region::RegionName::read(&context.settings);
+    match context.view.read(|reader| current.find_conflict(reader, &new.text)).await.map_err(unavailable)? {
+        Some(other) => Err(Status::failed_precondition(format!(
+            "the cell's region cannot be renamed while the catalog has the region {other}. Delete that region first"
+        ))),
+        None => Ok(()),
+    }
 }
 
 /// Warns of a node or zone that does not exist: it may be a typo, or be configured in advance.

@@ -156,6 +156,11 @@ pub(crate) const fn pools(most: usize) -> Shape<Pools> {
     Shape::new(ValueKind::Pools { most }, Value::Text(""))
 }
 
+/// A name that is safe in URLs, YAML strings and shell words.
+pub(crate) const fn name(default: &'static str) -> Shape<Arc<str>> {
+    Shape::new(ValueKind::Name, Value::Text(default))
+}
+
 /// Names of roles; none by default.
 pub(crate) const fn role_names(most: usize) -> Shape<RoleNames> {
     Shape::new(ValueKind::RoleNames { most }, Value::Text(""))

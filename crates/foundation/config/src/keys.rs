@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use crate::clients::ClientKeys;
 use crate::key::{
-    Key, Spec, boolean, bucket, choice, client_keys, duration, integer, local, networks, nfs_pools, origins, physnets,
-    pools, ratio, role_names, syslog, unicast_address, webhook, weights, words,
+    Key, Spec, boolean, bucket, choice, client_keys, duration, integer, local, name, networks, nfs_pools, origins,
+    physnets, pools, ratio, role_names, syslog, unicast_address, webhook, weights, words,
 };
 use crate::networks::Networks;
 use crate::scope::Level::{self, Cell, Node, Role, Zone};
@@ -97,6 +97,8 @@ table! {
     PASSWORD_HISTORY: u64 = "identity.password_history", integer("passwords", 0, 24, 0), schema 1, CELL;
     /// How long users must keep a password that they chose themselves. 0: they can change it at any time.
     PASSWORD_MIN_DAYS: u64 = "identity.password_min_days", integer("days", 0, 3650, 0), schema 1, CELL;
+    /// The name of the cell's region in the catalog. Clients that state another region find no endpoints.
+    REGION_NAME: Arc<str> = "identity.region", name("RegionOne"), schema 1, CELL;
     /// How long new tokens are valid. A token that was issued in exchange for another expires no later than that one.
     TOKEN_SPAN: Duration = "identity.token_hours",
         duration(Unit::Hours, 1, TOKEN_HOURS_MAX, Duration::from_secs(3600)), schema 1, CELL;

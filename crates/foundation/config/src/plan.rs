@@ -203,6 +203,10 @@ fn target(
         ChangeRequest::Set(slot, _) if slot.key == keys::API_VIRTUAL_IP.spec().name && document.format < Format::V4 => {
             return Ok(Err(Refusal::UpgradeUnfinished { key: keys::API_VIRTUAL_IP.spec().name }));
         }
+        // The catalog would depend on the release of the process that answers.
+        ChangeRequest::Set(slot, _) if slot.key == keys::REGION_NAME.spec().name && document.format < Format::V4 => {
+            return Ok(Err(Refusal::UpgradeUnfinished { key: keys::REGION_NAME.spec().name }));
+        }
         ChangeRequest::Set(slot, text) => match check(slot, text) {
             Ok(configured) => drop(values.insert(slot.clone(), configured)),
             Err(refusal) => return Ok(Err(refusal)),

@@ -167,6 +167,12 @@ fn is_local_address(text: &str) -> bool {
     }
 }
 
+fn is_name(text: &str) -> bool {
+    let has_allowed_characters =
+        text.chars().all(|character| character.is_alphanumeric() || "-_.@".contains(character));
+    has_allowed_characters && text.starts_with(char::is_alphanumeric) && text.chars().count() <= 64
+}
+
 /// The type of a key, with its range.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ValueKind {
@@ -207,6 +213,8 @@ pub enum ValueKind {
         /// The maximum length in bytes.
         bytes_max: usize,
     },
+    /// A name without spaces, quotes or slashes; stored as text.
+    Name,
     /// Comma-separated web origins; stored as text.
     Origins {
         /// The maximum count.
@@ -333,6 +341,7 @@ impl ValueKind {
                 let known = |weights: &Weights| weights.0.iter().all(|(name, _)| of.contains(&name.as_str()));
                 Weights::parse(text).filter(known).map(|weights| Value::Weights(weights.to_string().into()))
             }
+            ValueKind::Name => is_name(text).then(|| Value::Text(text.into())),
             ValueKind::Webhook => is_webhook(text.trim()).then(|| Value::Text(text.trim().into())),
             ValueKind::Local => (text.is_empty() || is_local_address(text)).then(|| Value::Text(text.into())),
             ValueKind::Bucket | ValueKind::Syslog | ValueKind::UnicastAddress if text.trim().is_empty() => {
@@ -386,6 +395,7 @@ impl ValueKind {
                 | ValueKind::Words { .. }
                 | ValueKind::Weights { .. }
                 | ValueKind::Local
+                | ValueKind::Name
                 | ValueKind::Webhook
                 | ValueKind::Bucket
                 | ValueKind::Syslog
@@ -417,6 +427,7 @@ impl ValueKind {
             ValueKind::Weights { .. } => "weights",
             ValueKind::Local | ValueKind::Syslog | ValueKind::UnicastAddress | ValueKind::Webhook => "address",
             ValueKind::Bucket => "bucket",
+            ValueKind::Name => "name",
             ValueKind::Networks { .. } => "networks",
             ValueKind::Physnets { .. } => "physical networks",
             ValueKind::ClientKeys { .. } => "keys",
@@ -433,6 +444,7 @@ impl ValueKind {
             ValueKind::Ratio { .. } | ValueKind::Boolean | ValueKind::Choice { .. } | ValueKind::Text { .. } => "",
             ValueKind::Origins { .. } | ValueKind::Words { .. } | ValueKind::Weights { .. } => "",
             ValueKind::Local
+            | ValueKind::Name
             | ValueKind::Webhook
             | ValueKind::Bucket
             | ValueKind::Syslog
@@ -459,6 +471,7 @@ impl ValueKind {
             ValueKind::Origins { most } => format!("up to {most} origins"),
             ValueKind::Words { of } => format!("any of {}", of.join(", ")),
             ValueKind::Weights { of } => format!("NAME=0 to {} of {}", Weights::MOST, of.join(", ")),
+            ValueKind::Name => "up to 64 letters, digits and -_.@".into(),
             ValueKind::Webhook => "https://HOST/PATH, http://HOST/PATH, file:/PATH, nothing".into(),
             ValueKind::Local => "127.0.0.1:PORT, [::1]:PORT, unix:/PATH, nothing".into(),
             ValueKind::UnicastAddress => "an IPv4 or IPv6 address, nothing".into(),
@@ -507,6 +520,7 @@ impl ValueKind {
                 "one IPv4 or IPv6 address without prefix length or port, and not loopback, link-local or multicast; or nothing"
                     .into()
             }
+            ValueKind::Name => "1 to 64 letters, digits and -_.@, beginning with a letter or a digit".into(),
             ValueKind::Webhook => "a URL that begins with https:// or http://, file:/PATH, or nothing".into(),
 ValueKind::Local => {
                 "the address of a program on the same machine (127.0.0.1:PORT, [::1]:PORT or unix:/PATH), or nothing"

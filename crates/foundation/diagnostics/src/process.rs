@@ -140,6 +140,7 @@ fn public_value(slot: &Slot, stored: &StoredValue) -> String {
         | ValueKind::Ratio { .. }
         | ValueKind::Duration { .. }
         | ValueKind::Boolean
+        | ValueKind::Name
         | ValueKind::Choice { .. }
         | ValueKind::Origins { .. }
         | ValueKind::Words { .. }

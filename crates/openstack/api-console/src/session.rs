@@ -37,7 +37,7 @@ fn session_response(console: &Console, Visitor { caller, operator, .. }: &Visito
         "operator": operator,
         "is_credential": caller.application_credential.is_some(),
         "public_url": console.public_url.as_str(),
-        "region": identity::REGION,
+        "region": console.identity.region().as_str(),
     });
     ([(header::CACHE_CONTROL, "no-store")], Json(session))
 }

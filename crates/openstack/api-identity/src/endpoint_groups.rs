@@ -14,10 +14,10 @@ use store::Record;
 
 use crate::endpoints::interface;
 use crate::field_types::{AnyText, ClearableText, Envelope};
-use crate::list::{self, Listable};
+
 use crate::params::{LIMIT, MARKER, NAME, SORT_DIR, SORT_KEY};
 use crate::resource::{Field, Resource, created, fields, non_empty, one};
-use crate::{Call, fresh_id, policy};
+use crate::{Call, fresh_id, list, policy};
 
 pub(crate) fn routes() -> Routes<Arc<Identity>> {
     Routes::new(Dialect::Keystone)
@@ -39,8 +39,6 @@ impl Resource for EndpointGroup {
         "filters" => |it| filter_json(&it.filter),
     ]];
 }
-
-impl Listable for EndpointGroup {}
 
 fn filter_json(filter: &EndpointFilter) -> Map<String, Value> {
     let service = filter.service.as_ref().map(|id| json!(id));
@@ -95,12 +93,17 @@ fn filter(criteria: Criteria) -> Result<EndpointFilter, Fault> {
 
 async fn list(Call { caller, cx, cloud }: Call, params: QueryParams<Filters>) -> Result<Json<Value>, Fault> {
     policy::reader(&caller, "list_endpoint_groups")?;
-    list::table::<EndpointGroup, _>(&cloud, &cx, &params).await
+    list::from_items(
+        &cx,
+        "/OS-EP-FILTER/endpoint_groups",
+        &params,
+        cloud.region().translate(cloud.all::<EndpointGroup>().await?),
+    )
 }
 
 async fn show(Call { caller, cx, cloud }: Call, Path(id): Path<String>) -> Result<Json<Value>, Fault> {
     policy::reader(&caller, "get_endpoint_group")?;
-    Ok(one(&cx, &cloud.get::<EndpointGroup>("endpoint group", &id).await?))
+    Ok(one(&cx, &cloud.region().translate(cloud.get::<EndpointGroup>("endpoint group", &id).await)?))
 }
 
 async fn create(
@@ -112,9 +115,9 @@ async fn create(
         id: fresh_id(&cloud),
         name: new.name,
         description: new.description.unwrap_or_default(),
-        filter: filter(new.filter)?,
+        filter: cloud.region().translate(filter(new.filter)?),
     };
-    Ok(created(&cx, &cloud.create_endpoint_group(group).await?))
+    Ok(created(&cx, &cloud.region().translate(cloud.create_endpoint_group(group).await)?))
 }
 
 async fn update(
@@ -124,8 +127,8 @@ async fn update(
 ) -> Result<Json<Value>, Fault> {
     policy::admin(&caller, "update_endpoint_group")?;
     let UpdateRequest { name, description, filter: criteria } = changed;
-    let patch = GroupPatch { name, description, filter: criteria.map(filter).transpose()? };
-    Ok(one(&cx, &cloud.update_endpoint_group(&id, &patch).await?))
+    let patch = GroupPatch { name, description, filter: cloud.region().translate(criteria.map(filter).transpose()?) };
+    Ok(one(&cx, &cloud.region().translate(cloud.update_endpoint_group(&id, &patch).await)?))
 }
 
 async fn delete(Call { caller, cloud, .. }: Call, Path(id): Path<String>) -> Result<StatusCode, Fault> {

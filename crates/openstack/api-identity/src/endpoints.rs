@@ -12,10 +12,10 @@ use serde_json::{Value, json};
 use store::Record;
 
 use crate::field_types::{AnyText, Envelope};
-use crate::list::{self, Listable};
+
 use crate::params::{LIMIT, MARKER, SORT_DIR, SORT_KEY};
 use crate::resource::{Field, Object, Resource, check_unchanged, created, extra_members, fields, one};
-use crate::{Call, fresh_id, policy};
+use crate::{Call, fresh_id, list, policy};
 
 pub(crate) fn routes() -> Routes<Arc<Identity>> {
     Routes::new(Dialect::Keystone)
@@ -48,8 +48,6 @@ impl Resource for Endpoint {
         object.insert("url".to_owned(), json!(self.url_at(&cx.platform.public_url)));
     }
 }
-
-impl Listable for Endpoint {}
 
 /// Parameters of the list of endpoints.
 struct Filters;
@@ -110,12 +108,12 @@ pub(crate) fn interface(text: &str) -> Result<Interface, Fault> {
 
 async fn list(Call { caller, cx, cloud }: Call, params: QueryParams<Filters>) -> Result<Json<Value>, Fault> {
     policy::reader(&caller, "list_endpoints")?;
-    list::table::<Endpoint, _>(&cloud, &cx, &params).await
+    list::from_items(&cx, "/endpoints", &params, cloud.region().translate(cloud.all::<Endpoint>().await?))
 }
 
 async fn show(Call { caller, cx, cloud }: Call, Path(id): Path<String>) -> Result<Json<Value>, Fault> {
     policy::reader(&caller, "get_endpoint")?;
-    Ok(one(&cx, &cloud.get::<Endpoint>("endpoint", &id).await?))
+    Ok(one(&cx, &cloud.region().translate(cloud.get::<Endpoint>("endpoint", &id).await)?))
 }
 
 async fn create(
@@ -129,13 +127,13 @@ async fn create(
     let endpoint = Endpoint {
         id: fresh_id(&cloud),
         service: new.service,
-        region: new.region.or(new.old_region),
+        region: cloud.region().translate(new.region.or(new.old_region)),
         interface: interface(&new.interface)?,
         url: new.url,
         enabled: new.enabled.unwrap_or(true),
         extra: Extra::new(extra_members::<Endpoint>(new.extra)),
     };
-    Ok(created(&cx, &cloud.create_endpoint(endpoint).await?))
+    Ok(created(&cx, &cloud.region().translate(cloud.create_endpoint(endpoint).await)?))
 }
 
 async fn update(
@@ -149,13 +147,13 @@ async fn update(
     let shown = cloud.get::<Endpoint>("endpoint", &id).await?.url_at(&cx.platform.public_url);
     let patch = EndpointPatch {
         service: changed.service,
-        region: changed.region.or(changed.old_region),
+        region: cloud.region().translate(changed.region.or(changed.old_region)),
         interface: changed.interface.as_deref().map(interface).transpose()?,
         url: changed.url.filter(|url| *url != shown),
         enabled: changed.enabled,
         extra: extra_members::<Endpoint>(changed.extra),
     };
-    Ok(one(&cx, &cloud.update_endpoint(&id, &patch).await?))
+    Ok(one(&cx, &cloud.region().translate(cloud.update_endpoint(&id, &patch).await)?))
 }
 
 async fn delete(Call { caller, cloud, .. }: Call, Path(id): Path<String>) -> Result<StatusCode, Fault> {

@@ -155,14 +155,14 @@ async fn list(Call { caller, cx, cloud }: Call, params: QueryParams<Filters>) ->
         (filter, _, _) => filter,
     };
     let found = match filter {
-        Some(filter) => cloud.limits(&filter).await?,
+        Some(filter) => cloud.region().translate(cloud.limits(&filter).await)?,
         None => Vec::new(),
     };
     list::from_items(&cx, "/limits", &params, found)
 }
 
 async fn show(Call { caller, cx, cloud }: Call, Path(id): Path<String>) -> Result<Json<Value>, Fault> {
-    let limit = cloud.limit(&id).await?;
+    let limit = cloud.region().translate(cloud.limit(&id).await)?;
     let is_visible = match visible(&caller) {
         None => false,
         Some(LimitFilter::All) => true,
@@ -189,7 +189,8 @@ async fn create(
     Body(bulk): Body<BulkCreateRequest>,
 ) -> Result<(StatusCode, Json<Value>), Fault> {
     policy::admin(&caller, "create_limits")?;
-    Ok(created_response(&cx, &cloud.create_limits(&read(bulk)?).await?))
+    let limits = cloud.create_limits(&cloud.region().translate(read(bulk)?)).await?;
+    Ok(created_response(&cx, &cloud.region().translate(limits)))
 }
 
 /// Replays a completed `POST /limits`: returns the current limits.
@@ -197,7 +198,8 @@ async fn replay_create(
     Call { cx, cloud, .. }: Call,
     Body(bulk): Body<BulkCreateRequest>,
 ) -> Result<(StatusCode, Json<Value>), Fault> {
-    Ok(created_response(&cx, &cloud.created_limits(&read(bulk)?).await?))
+    let limits = cloud.created_limits(&cloud.region().translate(read(bulk)?)).await?;
+    Ok(created_response(&cx, &cloud.region().translate(limits)))
 }
 
 async fn update(
@@ -206,7 +208,7 @@ async fn update(
     Body(changed): Body<Envelope<UpdateRequest>>,
 ) -> Result<Json<Value>, Fault> {
     policy::admin(&caller, "update_limit")?;
-    Ok(one(&cx, &cloud.update_limit(&id, changed.limit, changed.description).await?))
+    Ok(one(&cx, &cloud.region().translate(cloud.update_limit(&id, changed.limit, changed.description).await)?))
 }
 
 async fn delete(Call { caller, cloud, .. }: Call, Path(id): Path<String>) -> Result<StatusCode, Fault> {

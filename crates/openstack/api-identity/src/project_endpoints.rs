@@ -35,7 +35,7 @@ async fn projects_of_endpoint(Call { caller, cx, cloud }: Call, Path(id): Path<S
 async fn endpoints(Call { caller, cx, cloud }: Call, Path(project): Path<String>) -> Result<Json<Value>, Fault> {
     policy::reader(&caller, "list_endpoints_for_project")?;
     let path = format!("/OS-EP-FILTER/projects/{project}/endpoints");
-    list::page(&cx, &path, &[], cloud.endpoints_of(&project).await?)
+    list::page(&cx, &path, &[], cloud.region().translate(cloud.endpoints_of(&project).await)?)
 }
 
 async fn add_endpoint(
@@ -68,13 +68,13 @@ async fn remove_endpoint(
 async fn groups(Call { caller, cx, cloud }: Call, Path(project): Path<String>) -> Result<Json<Value>, Fault> {
     policy::reader(&caller, "list_endpoint_groups_for_project")?;
     let path = format!("/OS-EP-FILTER/projects/{project}/endpoint_groups");
-    list::page(&cx, &path, &[], cloud.endpoint_groups_of(&project).await?)
+    list::page(&cx, &path, &[], cloud.region().translate(cloud.endpoint_groups_of(&project).await)?)
 }
 
 async fn endpoints_of_group(Call { caller, cx, cloud }: Call, Path(id): Path<String>) -> Result<Json<Value>, Fault> {
     policy::reader(&caller, "list_endpoints_associated_with_endpoint_group")?;
     let path = format!("/OS-EP-FILTER/endpoint_groups/{id}/endpoints");
-    list::page(&cx, &path, &[], cloud.endpoints_of_group(&id).await?)
+    list::page(&cx, &path, &[], cloud.region().translate(cloud.endpoints_of_group(&id).await)?)
 }
 
 async fn projects_of_group(Call { caller, cx, cloud }: Call, Path(id): Path<String>) -> Result<Json<Value>, Fault> {

@@ -10,10 +10,10 @@ use identity::record::{Extra, Region};
 use serde_json::Value;
 
 use crate::field_types::{AnyText, ClearableText, Envelope};
-use crate::list::{self, Listable};
+
 use crate::params::{LIMIT, MARKER, SORT_DIR, SORT_KEY};
 use crate::resource::{Field, Object, Resource, check_unchanged, created, extra_members, fields, one};
-use crate::{Call, fresh_id, policy};
+use crate::{Call, fresh_id, list, policy};
 
 pub(crate) fn routes() -> Routes<Arc<Identity>> {
     Routes::new(Dialect::Keystone)
@@ -40,8 +40,6 @@ impl Resource for Region {
     }
 }
 
-impl Listable for Region {}
-
 /// Parameters of the list of regions.
 struct Filters;
 
@@ -63,11 +61,16 @@ api::body! {
 }
 
 async fn list(Call { cx, cloud, .. }: Call, params: QueryParams<Filters>) -> Result<Json<Value>, Fault> {
-    list::table::<Region, _>(&cloud, &cx, &params).await
+    list::from_items(&cx, "/regions", &params, cloud.region().translate(cloud.all::<Region>().await?))
+}
+
+async fn find(cloud: &Identity, id: String) -> Result<Region, identity::Error> {
+    let name = cloud.region();
+    name.translate(cloud.get::<Region>("region", &name.translate(id)).await)
 }
 
 async fn show(Call { cx, cloud, .. }: Call, Path(id): Path<String>) -> Result<Json<Value>, Fault> {
-    Ok(one(&cx, &cloud.get::<Region>("region", &id).await?))
+    Ok(one(&cx, &find(&cloud, id).await?))
 }
 
 /// The id of a new region. A generated id is derived from the idempotency key, if any, so that [`replay_create`] finds
@@ -89,7 +92,9 @@ async fn create_with_id(
         parent: fields.parent.flatten(),
         extra: Extra::new(extra_members::<Region>(fields.extra)),
     };
-    Ok(created(cx, &cloud.create_region(region).await?))
+    let name = cloud.region();
+    let stored = cloud.create_region(name.translate(region)).await;
+    Ok(created(cx, &name.translate(stored)?))
 }
 
 async fn create(
@@ -107,7 +112,7 @@ async fn replay_create(
     key: IdempotentId,
     Body(region): Body<Envelope<Fields>>,
 ) -> Result<(StatusCode, Json<Value>), Fault> {
-    Ok(created(&cx, &cloud.get::<Region>("region", &id_for(&cloud, &region, key)).await?))
+    Ok(created(&cx, &find(&cloud, id_for(&cloud, &region, key)).await?))
 }
 
 async fn put(
@@ -130,11 +135,15 @@ async fn update(
     policy::admin(&caller, "update_region")?;
     check_unchanged("Region ID", region.id.as_deref(), Some(&id))?;
     let extra = extra_members::<Region>(region.extra);
-    Ok(one(&cx, &cloud.update_region(&id, region.description, region.parent, &extra).await?))
+    let name = cloud.region();
+    let stored =
+        cloud.update_region(&name.translate(id), region.description, name.translate(region.parent), &extra).await;
+    Ok(one(&cx, &name.translate(stored)?))
 }
 
 async fn delete(Call { caller, cloud, .. }: Call, Path(id): Path<String>) -> Result<StatusCode, Fault> {
     policy::admin(&caller, "delete_region")?;
-    cloud.delete_region(&id).await?;
+    let region = find(&cloud, id).await?;
+    cloud.delete_region(&cloud.region().translate(region.id)).await?;
     Ok(StatusCode::NO_CONTENT)
 }

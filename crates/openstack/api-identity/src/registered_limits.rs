@@ -93,11 +93,11 @@ api::body! {
 }
 
 async fn list(Call { cx, cloud, .. }: Call, params: QueryParams<Filters>) -> Result<Json<Value>, Fault> {
-    list::from_items(&cx, "/registered_limits", &params, cloud.registered_limits().await?)
+    list::from_items(&cx, "/registered_limits", &params, cloud.region().translate(cloud.registered_limits().await)?)
 }
 
 async fn show(Call { cx, cloud, .. }: Call, Path(id): Path<String>) -> Result<Json<Value>, Fault> {
-    Ok(one(&cx, &cloud.registered_limit(&id).await?))
+    Ok(one(&cx, &cloud.region().translate(cloud.registered_limit(&id).await)?))
 }
 
 fn created_response(cx: &RequestCx, limits: &[RegisteredLimit]) -> (StatusCode, Json<Value>) {
@@ -117,7 +117,7 @@ async fn create(
         description: new.description.unwrap_or_default(),
     };
     let limits: Vec<_> = limits.into_iter().map(limit).collect();
-    cloud.create_registered_limits(&limits).await?;
+    cloud.create_registered_limits(&cloud.region().translate(limits.clone())).await?;
     Ok(created_response(&cx, &limits))
 }
 
@@ -125,7 +125,7 @@ async fn create(
 async fn replay_create(Call { cx, cloud, .. }: Call, before: ReplayInfo) -> Result<(StatusCode, Json<Value>), Fault> {
     let mut limits = Vec::new();
     for id in before.ids() {
-        limits.push(cloud.registered_limit(id).await?);
+        limits.push(cloud.region().translate(cloud.registered_limit(id).await)?);
     }
     Ok(created_response(&cx, &limits))
 }
@@ -137,8 +137,9 @@ async fn update(
 ) -> Result<Json<Value>, Fault> {
     policy::admin(&caller, "update_registered_limit")?;
     let UpdateRequest { service, region, resource, default_limit, description } = changed;
+    let region = cloud.region().translate(region);
     let patch = LimitPatch { service, region, resource, default_limit, description };
-    Ok(one(&cx, &cloud.update_registered_limit(&id, &patch).await?))
+    Ok(one(&cx, &cloud.region().translate(cloud.update_registered_limit(&id, &patch).await)?))
 }
 
 async fn delete(Call { caller, cloud, .. }: Call, Path(id): Path<String>) -> Result<StatusCode, Fault> {

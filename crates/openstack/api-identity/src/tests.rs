@@ -46,10 +46,10 @@ async fn cloud() -> Cloud {
     let identity = identity.with_ledgers(&[&networks::NetworkQuotas]);
     let region = "RegionOne".to_owned();
     let public_url = "https://here:1".into();
-    let params = BootstrapParams { admin_password: "Secret-0".to_owned(), region: region.clone() };
+    let params = BootstrapParams { admin_password: "Secret-0".to_owned(), region };
     identity.bootstrap(&params).await.unwrap();
     let auth = Arc::clone(&identity) as Arc<_>;
-    let platform = Platform { region, public_url, ..api::fixture::platform(&world, &shared_view, auth) };
+    let platform = Platform { public_url, ..api::fixture::platform(&world, &shared_view, auth) };
     // Another service that accepts the same tokens.
     let compute = Routes::new(Dialect::Nova).get("/servers", async |_: api::Caller| "{}");
     let site = Site::new(&platform)

@@ -9,13 +9,12 @@ use world::World;
 
 use crate::{Authenticator, NoopObserver, Platform, Replays};
 
-/// A platform at `https://cloud` in `RegionOne`, without an observer.
+/// A platform at `https://cloud`, without an observer.
 pub fn platform(world: &World, view: &Arc<View>, auth: Arc<dyn Authenticator>) -> Platform {
     Platform {
         world: world.clone(),
         auth,
         observer: Arc::new(NoopObserver),
-        region: "RegionOne".to_owned(),
         public_url: "https://cloud".into(),
         replays: Replays::new(world, view),
     }

@@ -52,8 +52,6 @@ pub struct Platform {
     pub auth: Arc<dyn Authenticator>,
     /// The request observer.
     pub observer: Arc<dyn RequestObserver>,
-    /// The region's name, as in the catalog.
-    pub region: String,
     /// The address at which clients reach the API.
     pub public_url: PublicUrl,
     /// The idempotency state.

@@ -38,6 +38,7 @@ pub mod password;
 pub mod privilege;
 pub mod record;
 pub mod reference;
+pub mod region;
 pub mod relevance;
 mod remove;
 pub mod rights;

@@ -18,6 +18,7 @@ use crate::key_clock::ClockHistory;
 use crate::passcode_limiter::PasscodeLimiter;
 use crate::password::Passwords;
 use crate::record::Epoch;
+use crate::region::RegionName;
 use crate::signing::Signer;
 use crate::verify::VerifiedToken;
 
@@ -106,6 +107,11 @@ impl Identity {
     /// The names of the roles that a domain manager may assign and revoke in the domain.
     pub fn managed_roles(&self) -> std::collections::BTreeSet<String> {
         crate::privilege::managed_roles(&self.settings)
+    }
+
+    /// The name of the cell's region.
+    pub fn region(&self) -> RegionName {
+        RegionName::read(&self.settings)
     }
 
     /// The world that this runs in.

@@ -82,6 +82,7 @@ impl ValueKind {
             ValueKind::Boolean
             | ValueKind::Text { .. }
             | ValueKind::Local
+            | ValueKind::Name
             | ValueKind::Webhook
             | ValueKind::Bucket
             | ValueKind::Syslog

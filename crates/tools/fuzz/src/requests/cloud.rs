@@ -127,7 +127,6 @@ impl Cloud {
         };
         let auth = Arc::new(Administrator { identity: Arc::clone(&identity), caller: Default::default() });
         let platform = Platform {
-            region: REGION.into(),
             public_url: "https://cloud.example".into(),
             ..api::fixture::platform(&world, &view, Arc::clone(&auth) as Arc<dyn Authenticator>)
         };

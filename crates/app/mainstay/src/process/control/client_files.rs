@@ -1,4 +1,4 @@
-//! The client configuration files in the home. They depend on the virtual IP, and on whether the cell has floating IPs.
+//! The client configuration files in the home. They depend on the virtual IP, the region and the external networks.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -9,18 +9,13 @@ use store::{Record, View};
 
 use super::Process;
 use super::virtual_ip::ClientUrl;
+use crate::home::ClientSettings;
 
-/// The parts of the files that change while a process runs.
-#[derive(PartialEq)]
-struct Content {
-    url: String,
-    has_floating_ips: bool,
-}
-
-impl Content {
-    fn read(view: &View, settings: &Settings, url: &ClientUrl) -> Content {
-        let has_floating_ips = view.peek(|reader| reader.keys_by(NETWORKS, EXTERNAL).next().is_some());
-        Content { url: url.resolve(settings), has_floating_ips }
+fn read_settings(view: &View, settings: &Settings, url: &ClientUrl) -> ClientSettings {
+    ClientSettings {
+        public_url: url.resolve(settings),
+        region: settings.get(&config::keys::REGION_NAME).to_string(),
+        has_floating_ips: view.peek(|reader| reader.keys_by(NETWORKS, EXTERNAL).next().is_some()),
     }
 }
 
@@ -31,19 +26,19 @@ pub(super) fn maintain(process: &Process, url: ClientUrl, cacert: PathBuf) -> an
     let home = process.base.plan.home.clone();
     let mut seen_networks = view.revision();
     let mut seen_settings = settings.revision();
-    let mut written = Content::read(&view, &settings, &url);
-    home.write_client_files(&written.url, &cacert, written.has_floating_ips)?;
+    let mut written = read_settings(&view, &settings, &url);
+    home.write_client_files(&written, &cacert)?;
     process.base.world.spawn("client files", async move {
         loop {
             tokio::select! {
                 revision = view.changed(&[networks::Network::TABLE], seen_networks) => seen_networks = revision,
                 revision = settings.changed(seen_settings) => seen_settings = revision,
             }
-            let current = Content::read(&view, &settings, &url);
+            let current = read_settings(&view, &settings, &url);
             if current == written {
                 continue;
             }
-            match home.write_client_files(&current.url, &cacert, current.has_floating_ips) {
+            match home.write_client_files(&current, &cacert) {
                 Ok(()) => written = current,
                 Err(error) => tracing::warn!(%error, "clients' files are out of date until they can be written"),
             }

@@ -20,7 +20,6 @@ use world::World;
 use super::base::Base;
 use super::virtual_ip::{Candidate, ClientUrl, Endpoint};
 use super::{Process, admission, certificate, client_files, console_bundles, seed};
-use crate::home::REGION;
 use crate::process::request_metrics::Observer;
 
 /// Threads that hash passwords.
@@ -97,7 +96,6 @@ async fn serve(process: &Process, images: Arc<Images>, stop: Arc<tokio::sync::No
         world: world.clone(),
         auth: Arc::clone(&identity) as Arc<dyn api::Authenticator>,
         observer: Observer::new(metrics),
-        region: REGION.into(),
         public_url: published_url.clone(),
         replays: api::Replays::new(world, view),
     };

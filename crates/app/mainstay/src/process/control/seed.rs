@@ -5,7 +5,7 @@ use anyhow::Context;
 use auth::ProjectId;
 use bytes::Bytes;
 use futures_util::stream;
-use identity::{BootstrapParams, Identity};
+use identity::{BootstrapParams, Identity, REGION};
 use images::{
     Change, ContainerFormat, DiskFormat, Image, ImageError, ImageId, Images, IngestError, Project, Status, Viewer,
     Visibility,
@@ -19,7 +19,7 @@ use store::{Record, View};
 use store_format::mark::{Mark, has_format};
 
 use super::Process;
-use crate::home::{DriverKind, REGION};
+use crate::home::DriverKind;
 use crate::process::tiny_image;
 
 /// The image that every cell has.

@@ -13,6 +13,7 @@ use crate::commit::{Decision, require};
 use crate::error::Error;
 use crate::record::extra::Members;
 use crate::record::{Endpoint, EndpointSelector, Interface, PUBLIC_ENDPOINT, Region, Service};
+use crate::region::RegionName;
 use crate::service::Identity;
 
 /// Maximum characters in a region id or a service type.
@@ -55,9 +56,9 @@ pub type Catalog = Vec<(Service, Vec<Endpoint>)>;
 
 /// The catalog for `caller`. As in Keystone, it includes services without endpoints, unless the project has endpoint
 /// associations.
-fn catalog(reader: &Reader<'_>, caller: &Caller) -> Result<Catalog, Error> {
+fn catalog(reader: &Reader<'_>, caller: &Caller, region: &RegionName) -> Result<Catalog, Error> {
     let services = all::<Service>(reader)?;
-    let endpoints = all::<Endpoint>(reader)?;
+    let endpoints = region.translate(all::<Endpoint>(reader)?);
     let chosen = match &caller.project {
         Some(project) => endpoints_for(reader, &project.id)?,
         None => BTreeSet::new(),
@@ -99,7 +100,7 @@ impl Identity {
     /// project. If the store is unavailable, it uses the cached view and reports its staleness.
     pub async fn catalog(&self, caller: &Caller) -> Result<(Catalog, Option<Staleness>), Error> {
         let loaded = self.view.is_complete();
-        let (catalog, stale) = self.view.read_or_peek(|reader| catalog(reader, caller)).await;
+        let (catalog, stale) = self.view.read_or_peek(|reader| catalog(reader, caller, &self.region())).await;
         match stale {
             // There is no cached state either.
             Some(Staleness { reason, .. }) if !loaded => Err(ReadError { reason }.into()),
@@ -152,19 +153,22 @@ impl Identity {
 
     /// Removes a region that has no regions and no endpoints in it.
     pub async fn delete_region(&self, id: &str) -> Result<(), Error> {
+        let name = self.region().translate(id.to_owned());
         self.change(|reader| {
             let (region, revision) = require::<Region>(reader, "region", id)?;
             for found in reader.all::<Region>() {
                 if found?.0.parent.as_deref() == Some(id) {
-                    return Err(Error::Refused(format!("Unable to delete region {id} because it has child regions.")));
+                    return Err(Error::Refused(format!(
+                        "Unable to delete region {name} because it has child regions."
+                    )));
                 }
             }
             for found in reader.all::<Endpoint>() {
                 if found?.0.region.as_deref() == Some(id) {
-                    return Err(Error::Refused(format!("Unable to delete region {id} because it has endpoints.")));
+                    return Err(Error::Refused(format!("Unable to delete region {name} because it has endpoints.")));
                 }
             }
-            refuse_while_limited(reader, &format!("region {id}"), |limit| limit.region.as_deref() == Some(id))?;
+            refuse_while_limited(reader, &format!("region {name}"), |limit| limit.region.as_deref() == Some(id))?;
             let mut txn = Txn::new();
             require_no_link(reader, &mut txn);
             txn.remove(region.key(), revision);

@@ -18,6 +18,7 @@ use crate::index::{LIMITS_BY_OWNER, PROJECTS, Term};
 use crate::ledger_limits::{self, LedgerBatch, LedgerResource};
 use crate::record::catalog::service_id;
 use crate::record::{Domain, Limit, LimitOwner, LimitScope, Project};
+use crate::region::RegionIds;
 use crate::service::Identity;
 use crate::{check, image_limits};
 
@@ -49,6 +50,12 @@ pub struct NewLimit {
     pub limit: i64,
     /// The description.
     pub description: String,
+}
+
+impl RegionIds for NewLimit {
+    fn visit_ids(&mut self, visit: &dyn Fn(&mut String)) {
+        self.of.region.visit_ids(visit);
+    }
 }
 
 impl Identity {

@@ -5,7 +5,7 @@ use store::{About, AuditRank, AuditSummary, Record, RecordLimit, Redaction, Writ
 
 use super::{Extra, long};
 
-/// The region of a cell.
+/// The stored id of the cell's region. Clients see a [`RegionName`](crate::region::RegionName) instead.
 pub const REGION: &str = "RegionOne";
 /// Maximum length of a region id that appears verbatim in its key.
 const ID_KEY_BYTES_MAX: usize = 255;
