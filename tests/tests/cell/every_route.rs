@@ -19,6 +19,14 @@ const OPEN: &[&str] = &[
     "POST /identity/v3/auth/tokens",
     // The old password authorises setting a new one.
     "POST /identity/v3/users/{user_id}/password",
+    // Browser logins.
+    "GET /identity/v3/auth/OS-FEDERATION/callback/{idp_id}",
+    "GET /identity/v3/auth/OS-FEDERATION/websso/{protocol_id}",
+    "GET /identity/v3/auth/OS-FEDERATION/identity_providers/{idp_id}/protocols/{protocol_id}/websso",
+    // They refuse every request.
+    "GET /identity/v3/OS-FEDERATION/saml2/metadata",
+    "POST /identity/v3/auth/OS-FEDERATION/saml2",
+    "POST /identity/v3/auth/OS-FEDERATION/saml2/ecp",
     "GET /compute",
     "GET /compute/v2.1",
     "GET /image",

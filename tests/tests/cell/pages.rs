@@ -2,6 +2,7 @@
 
 mod history;
 mod load;
+mod named_operators;
 mod operator_routes;
 mod tenant_routes;
 

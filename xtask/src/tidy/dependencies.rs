@@ -42,6 +42,7 @@ const TWICE: &[Exception] = &[
     ("sha1", "the WebSockets of axum are one version behind"),
     ("syn", "authors of derive macros are moving from one to the next; only while building"),
     ("synstructure", "comes with syn"),
+    ("unicode-width", "protox uses miette, which is behind; only while building"),
 ];
 
 const ARGON2: &str = "argon2's last release uses the previous generation of these crates, unlike md-5 and rand";

@@ -92,14 +92,7 @@ pub(super) fn with_number(number: usize) -> Vec<(Key, Bytes)> {
         claim(NameOf::User, domain.as_str(), number),
         entry(tenancy(number)),
         claim(NameOf::Project, domain.as_str(), number),
-        entry(record::Group {
-            id: text(number),
-            domain: domain.clone(),
-            name: name(number),
-            description: String::new(),
-            deleting: false,
-            extra: record::Extra::default(),
-        }),
+        entry(record::Group::minimal(text(number), domain.clone(), name(number))),
         claim(NameOf::Group, domain.as_str(), number),
         entry(Role {
             id: text(number),
@@ -344,23 +337,11 @@ fn image(number: usize) -> Image {
 
 fn person(number: usize) -> record::User {
     record::User {
-        id: text(number),
-        domain: domain(),
-        name: name(number),
-        description: String::new(),
-        email: String::new(),
-        enabled: true,
-        deleting: false,
         default_project: Some(text(number)),
-        password_hash: None,
         password_set: time(number),
-        chose_password: false,
-        password_expires: None,
-        earlier_hashes: Vec::new(),
         tokens_valid_from: time(number),
         token_generation: time(number).as_micros(),
-        extra: record::Extra::default(),
-        options: record::UserOptions::default(),
+        ..record::User::minimal(text(number), domain(), name(number))
     }
 }
 

@@ -13,6 +13,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use pki::UnlockKey;
 use world::World;
+use world::os::users::find_name;
 
 use crate::manifest::Omission;
 
@@ -138,16 +139,9 @@ fn header(metadata: &Metadata, size_bytes: usize) -> io::Result<tar::Header> {
     let mut header = tar::Header::new_gnu();
     header.set_metadata(metadata);
     header.set_size(size_bytes as u64);
-    header.set_username(&name_of("/etc/passwd", metadata.uid()))?;
-    header.set_groupname(&name_of("/etc/group", metadata.gid()))?;
+    header.set_username(&find_name("/etc/passwd", metadata.uid()).unwrap_or_default())?;
+    header.set_groupname(&find_name("/etc/group", metadata.gid()).unwrap_or_default())?;
     Ok(header)
-}
-
-/// The name of a user or a group in its `database`; empty if it has none.
-fn name_of(database: &str, id: u32) -> String {
-    let (lines, id) = (fs::read_to_string(database).unwrap_or_default(), id.to_string());
-    let line = lines.lines().find(|line| line.split(':').nth(2) == Some(id.as_str()));
-    line.and_then(|line| line.split(':').next()).unwrap_or_default().to_owned()
 }
 
 /// A file from an archive.

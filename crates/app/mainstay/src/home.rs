@@ -296,7 +296,7 @@ impl Home {
 pub fn which(named: Option<&Path>) -> anyhow::Result<PathBuf> {
     let of_user = std::env::var_os("HOME").map(|dir| Path::new(&dir).join(USER_DIR));
     let usual = || [PathBuf::from(INSTALLED)].into_iter().chain(of_user).find(|dir| dir.exists());
-    named.map(Path::to_owned).or_else(usual).context("which cell? pass --home DIR or set MAINSTAY_HOME")
+    named.map(Path::to_owned).or_else(usual).context("which cell? pass --home DIR or set MAINSTAY_HOME. For a remote one, run `mainstay login URL` or pass --os-cloud NAME")
 }
 
 /// The parts of `clouds.yaml` and `openrc` that change while a process runs.

@@ -4,11 +4,13 @@ use config::change::Error;
 use config::document::understand;
 use config::explain::Explanation;
 use config::stored::{Change, Line};
-use config::{ChangeOutcome, ChangeRequest, ConfigLocation, Document, Scope, Slot, Spec, keys, plan, source};
-use pki::Identity;
+use config::{
+    ChangeOutcome, ChangeRequest, ConfigLocation, Document, Scope, Slot, Spec, ValueKind, keys, plan, source,
+};
 use proto::operator::v1 as wire;
 use store::{DecideError, Reader};
 use tonic::Status;
+use world::origin::OperatorAccess;
 
 use crate::context::{Context, unavailable};
 
@@ -30,6 +32,19 @@ fn failed(error: Error) -> Status {
 
 fn slot(key: String, scope: &str) -> Slot {
     Slot { key, scope: Scope::from_text(scope) }
+}
+
+/// `text`, unless it is a secret: the URL of a webhook is also its credential.
+fn hide_secret(key: &str, text: &str) -> String {
+    // A key of another release may be of any kind.
+    let may_be_secret = keys::find(key).is_none_or(|spec| matches!(spec.kind, ValueKind::Webhook));
+    if may_be_secret && text.contains("://") { "(hidden)".to_owned() } else { text.to_owned() }
+}
+
+/// The value of `key` as the caller may see it.
+fn show_value(key: &str, text: &str) -> String {
+    let access = world::origin::current().and_then(|origin| *origin.operator_access.get()?);
+    if access == Some(OperatorAccess::ReadOnly) { hide_secret(key, text) } else { text.to_owned() }
 }
 
 /// The values that are set, and with `all` also the defaults.
@@ -60,7 +75,7 @@ fn value(slot: &Slot, stored: &config::StoredValue) -> wire::ConfigValue {
     wire::ConfigValue {
         key: slot.key.clone(),
         scope: slot.scope.to_string(),
-        value: stored.text.clone(),
+        value: show_value(&slot.key, &stored.text),
         unit: keys::find(&slot.key).map(|spec| spec.kind.unit().to_owned()).unwrap_or_default(),
         schema: stored.schema,
         unapplied: understand(slot, stored).err().map(|why| why.to_string()).unwrap_or_default(),
@@ -80,7 +95,7 @@ fn default(spec: &Spec) -> wire::ConfigValue {
 
 pub(crate) async fn set(
     context: &Context,
-    author: &Identity,
+    author: &str,
     request: wire::SetConfigRequest,
 ) -> Result<wire::SetConfigResponse, Status> {
     let slot = slot(request.key, &request.scope);
@@ -118,7 +133,7 @@ fn note(reader: &Reader<'_>, scope: &Scope) -> Option<String> {
 
 pub(crate) async fn unset(
     context: &Context,
-    author: &Identity,
+    author: &str,
     request: wire::UnsetConfigRequest,
 ) -> Result<wire::UnsetConfigResponse, Status> {
     let changed = change(context, author, &ChangeRequest::Unset(slot(request.key, &request.scope))).await?;
@@ -128,7 +143,7 @@ pub(crate) async fn unset(
 
 pub(crate) async fn roll_back(
     context: &Context,
-    author: &Identity,
+    author: &str,
     to: u64,
 ) -> Result<wire::RollbackConfigResponse, Status> {
     let changed = change(context, author, &ChangeRequest::RollBack(to)).await?;
@@ -136,12 +151,12 @@ pub(crate) async fn roll_back(
     Ok(wire::RollbackConfigResponse { revision, changes })
 }
 
-async fn change(context: &Context, author: &Identity, edit: &ChangeRequest) -> Result<ChangeOutcome, Status> {
-    let changed =
-        config::change(context.ring.world(), &context.view, &author.to_string(), edit).await.map_err(failed)?;
+async fn change(context: &Context, author: &str, edit: &ChangeRequest) -> Result<ChangeOutcome, Status> {
+    let changed = config::change(context.ring.world(), &context.view, author, edit).await.map_err(failed)?;
     for line in &changed.lines {
-        let text =
-            |stored: &Option<config::StoredValue>| stored.as_ref().map_or("-".to_owned(), |stored| stored.text.clone());
+        let text = |stored: &Option<config::StoredValue>| {
+            stored.as_ref().map_or("-".to_owned(), |stored| hide_secret(&line.slot.key, &stored.text))
+        };
         let (slot, old, new) = (&line.slot, text(&line.old), text(&line.new));
         tracing::info!(%slot, old, new, %author, revision = changed.revision, "the configuration was changed");
     }
@@ -150,13 +165,13 @@ async fn change(context: &Context, author: &Identity, edit: &ChangeRequest) -> R
 
 fn describe_changes(
     context: &Context,
-    author: &Identity,
+    author: &str,
     changed: ChangeOutcome,
     back_to: Option<u64>,
 ) -> (Vec<wire::ConfigChange>, u64) {
     let at = context.ring.world().wall().as_micros();
-    let (author, revision) = (author.to_string(), changed.revision);
-    let lines = changed.lines.into_iter().map(|line| describe_change(line, revision, at, &author, back_to));
+    let revision = changed.revision;
+    let lines = changed.lines.into_iter().map(|line| describe_change(line, revision, at, author, back_to));
     (lines.collect(), revision)
 }
 
@@ -171,10 +186,10 @@ fn describe_change(
         revision,
         at_us,
         who: author.to_owned(),
-        key: line.slot.key,
+        key: line.slot.key.clone(),
         scope: line.slot.scope.to_string(),
-        old: line.old.map(|stored| stored.text),
-        new: line.new.map(|stored| stored.text),
+        old: line.old.map(|stored| show_value(&line.slot.key, &stored.text)),
+        new: line.new.map(|stored| show_value(&line.slot.key, &stored.text)),
         rolled_back_to,
     }
 }
@@ -216,7 +231,7 @@ fn explained(document: &Document, spec: &Spec, scopes: ConfigLocation) -> wire::
     let Explanation { value, winner, layers } = config::explain::explain(document, spec, &scopes);
     let layer = |layer: config::explain::Layer| wire::ConfigLayer {
         scope: layer.scope.to_string(),
-        value: layer.configured.text,
+        value: show_value(spec.name, &layer.configured.text),
         reaches: layer.reaches,
         unapplied: layer.unapplied.unwrap_or_default(),
     };
@@ -230,7 +245,7 @@ fn explained(document: &Document, spec: &Spec, scopes: ConfigLocation) -> wire::
         scopes: spec.levels.iter().map(|level| level.name().to_owned()).collect(),
         schema: spec.schema,
         layers: layers.into_iter().map(layer).collect(),
-        value,
+        value: show_value(spec.name, &value),
         winner: winner.map(|scope| scope.to_string()).unwrap_or_default(),
         zone: scopes.zone.unwrap_or_default(),
     }

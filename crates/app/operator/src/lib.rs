@@ -33,6 +33,7 @@ mod placements;
 mod reach;
 mod reports;
 pub mod reservations;
+pub mod roles;
 mod service;
 pub mod shutdown;
 mod status;

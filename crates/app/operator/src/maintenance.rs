@@ -207,7 +207,12 @@ impl MaintenanceService for Service {
 
     async fn fence(&self, request: Request<wire::FenceRequest>) -> Result<Response<wire::FenceResponse>, Status> {
         let (cx, params) = (rpc::cx_of(&request)?, request.into_inner());
-        let (node, by) = (&params.node, Some(params.by.as_str()).filter(|by| !by.is_empty()));
+        let node = &params.node;
+        // The request's text is the client's choice, whereas a user's name is verified.
+        let user = world::origin::current_operator().filter(|operator| !operator.user_id.is_empty());
+        let witness =
+            user.map_or_else(|| params.by.clone(), |user| format!("the operator {}@{}", user.name, user.domain));
+        let by = (!params.by.is_empty()).then_some(witness.as_str());
         if by.is_some() && is_alive(&self.directory, node) {
             return Err(Status::failed_precondition(format!("{node} is not off: its agent answers")));
         }

@@ -123,7 +123,7 @@ impl OperatorService for Operator {
         &self,
         request: Request<wire::SetConfigRequest>,
     ) -> Result<Response<wire::SetConfigResponse>, Status> {
-        let author = rpc::peer_of(&request)?;
+        let author = rpc::author_of(&request)?;
         config::set(&self.0, &author, request.into_inner()).await.map(Response::new)
     }
 
@@ -131,7 +131,7 @@ impl OperatorService for Operator {
         &self,
         request: Request<wire::UnsetConfigRequest>,
     ) -> Result<Response<wire::UnsetConfigResponse>, Status> {
-        let author = rpc::peer_of(&request)?;
+        let author = rpc::author_of(&request)?;
         config::unset(&self.0, &author, request.into_inner()).await.map(Response::new)
     }
 
@@ -146,7 +146,7 @@ impl OperatorService for Operator {
         &self,
         request: Request<wire::RollbackConfigRequest>,
     ) -> Result<Response<wire::RollbackConfigResponse>, Status> {
-        let author = rpc::peer_of(&request)?;
+        let author = rpc::author_of(&request)?;
         config::roll_back(&self.0, &author, request.into_inner().revision).await.map(Response::new)
     }
 

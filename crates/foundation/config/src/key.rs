@@ -112,6 +112,11 @@ pub(crate) const fn origins(most: usize) -> Shape<Arc<str>> {
     Shape::new(ValueKind::Origins { most }, Value::Text(""))
 }
 
+/// URLs of web pages: none by default.
+pub(crate) const fn urls() -> Shape<Arc<str>> {
+    Shape::new(ValueKind::Urls, Value::Text(""))
+}
+
 /// A subset of a few words.
 pub(crate) const fn words(of: &'static [&'static str], default: &'static str) -> Shape<Words> {
     Shape::new(ValueKind::Words { of }, Value::Words(default))

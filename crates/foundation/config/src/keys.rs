@@ -9,7 +9,7 @@ use std::time::Duration;
 use crate::clients::ClientKeys;
 use crate::key::{
     Key, Spec, boolean, bucket, choice, client_keys, duration, integer, local, name, networks, nfs_pools, origins,
-    physnets, pools, ratio, role_names, syslog, unicast_address, webhook, weights, words,
+    physnets, pools, ratio, role_names, syslog, unicast_address, urls, webhook, weights, words,
 };
 use crate::networks::Networks;
 use crate::scope::Level::{self, Cell, Node, Role, Zone};
@@ -81,9 +81,16 @@ table! {
     OPERATIONS_MAX: u64 = "coordinator.works_max", integer("operations", 1, 65_536, 1024), schema 1, ZONES;
     /// How long DNS clients may cache an answer.
     DNS_TTL: Duration = "dns.ttl_seconds", duration(Unit::Seconds, 0, 3600, Duration::from_secs(1)), schema 1, CELL;
+    /// How long a login through an identity provider authorizes a user, unless the provider has its own
+    /// `authorization_ttl`. The user's tokens, credentials and trusts then stop working until the next login.
+    AUTHORIZATION_MINUTES: u64 = "identity.authorization_minutes",
+        integer("minutes", 1, 5_256_000, 1440), schema 1, CELL;
     /// The roles that the managers and administrators of a domain may grant in it, in addition to manager, member and
     /// reader. A role that implies admin or service is never granted.
     DOMAIN_ROLES: RoleNames = "identity.domain_grantable_roles", role_names(64), schema 1, CELL;
+    /// The number of users of an identity provider, and of projects in a domain, at which logins create no more.
+    FEDERATED_USERS_MAX: u64 = "identity.federated_users_max",
+        integer("users", 1, 1_000_000_000, 100_000), schema 1, CELL;
     /// How many wrong passwords or passcodes in a row lock a user. 0: any number may be tried.
     LOCKOUT_FAILURES: u64 = "identity.lockout_failures", integer("failures", 0, 1000, 0), schema 1, CELL;
     /// How long a user stays locked. 0: until an administrator enables the user again.
@@ -102,6 +109,9 @@ table! {
     /// How long new tokens are valid. A token that was issued in exchange for another expires no later than that one.
     TOKEN_SPAN: Duration = "identity.token_hours",
         duration(Unit::Hours, 1, TOKEN_HOURS_MAX, Duration::from_secs(3600)), schema 1, CELL;
+    /// The dashboards that may receive a token after a login through an identity provider, each as the exact URL in its
+    /// `origin` parameter: `https://HOST/auth/websso/` for Horizon. The console needs no entry.
+    TRUSTED_DASHBOARDS: Arc<str> = "identity.trusted_dashboards", urls(), schema 1, CELL;
     /// An S3 bucket that stores a replica of each image and backup. Empty: none. The API processes read the credentials
     /// from their environment.
     IMAGE_BUCKET: Option<Bucket> = "image.bucket", bucket(), schema 1, CELL;

@@ -220,6 +220,8 @@ pub enum ValueKind {
         /// The maximum count.
         most: usize,
     },
+    /// Comma-separated URLs with paths; stored as text.
+    Urls,
     /// A subset of a few words.
     Words {
         /// The words.
@@ -342,6 +344,7 @@ impl ValueKind {
                 Weights::parse(text).filter(known).map(|weights| Value::Weights(weights.to_string().into()))
             }
             ValueKind::Name => is_name(text).then(|| Value::Text(text.into())),
+            ValueKind::Urls => is_url_list(text).then(|| Value::Text(text.into())),
             ValueKind::Webhook => is_webhook(text.trim()).then(|| Value::Text(text.trim().into())),
             ValueKind::Local => (text.is_empty() || is_local_address(text)).then(|| Value::Text(text.into())),
             ValueKind::Bucket | ValueKind::Syslog | ValueKind::UnicastAddress if text.trim().is_empty() => {
@@ -392,6 +395,7 @@ impl ValueKind {
                 | ValueKind::Choice { .. }
                 | ValueKind::Text { .. }
                 | ValueKind::Origins { .. }
+                | ValueKind::Urls
                 | ValueKind::Words { .. }
                 | ValueKind::Weights { .. }
                 | ValueKind::Local
@@ -423,6 +427,7 @@ impl ValueKind {
             ValueKind::Choice { .. } => "choice",
             ValueKind::Text { .. } => "text",
             ValueKind::Origins { .. } => "origins",
+            ValueKind::Urls => "URLs",
             ValueKind::Words { .. } => "words",
             ValueKind::Weights { .. } => "weights",
             ValueKind::Local | ValueKind::Syslog | ValueKind::UnicastAddress | ValueKind::Webhook => "address",
@@ -442,7 +447,7 @@ impl ValueKind {
             ValueKind::Integer { unit, .. } => unit,
             ValueKind::Duration { unit, .. } => unit.name(),
             ValueKind::Ratio { .. } | ValueKind::Boolean | ValueKind::Choice { .. } | ValueKind::Text { .. } => "",
-            ValueKind::Origins { .. } | ValueKind::Words { .. } | ValueKind::Weights { .. } => "",
+            ValueKind::Urls | ValueKind::Origins { .. } | ValueKind::Words { .. } | ValueKind::Weights { .. } => "",
             ValueKind::Local
             | ValueKind::Name
             | ValueKind::Webhook
@@ -469,6 +474,7 @@ impl ValueKind {
             ValueKind::Choice { of } => of.join(", "),
             ValueKind::Text { bytes_max } => format!("up to {bytes_max} bytes"),
             ValueKind::Origins { most } => format!("up to {most} origins"),
+            ValueKind::Urls => "URLs with paths, nothing".into(),
             ValueKind::Words { of } => format!("any of {}", of.join(", ")),
             ValueKind::Weights { of } => format!("NAME=0 to {} of {}", Weights::MOST, of.join(", ")),
             ValueKind::Name => "up to 64 letters, digits and -_.@".into(),
@@ -521,6 +527,7 @@ impl ValueKind {
                     .into()
             }
             ValueKind::Name => "1 to 64 letters, digits and -_.@, beginning with a letter or a digit".into(),
+            ValueKind::Urls => "URLs such as https://horizon.example.com/auth/websso/, with commas between, or nothing".into(),
             ValueKind::Webhook => "a URL that begins with https:// or http://, file:/PATH, or nothing".into(),
 ValueKind::Local => {
                 "the address of a program on the same machine (127.0.0.1:PORT, [::1]:PORT or unix:/PATH), or nothing"
@@ -567,6 +574,11 @@ fn is_origin(text: &str) -> bool {
     };
     let letter = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || b"-.[]:".contains(&byte);
     !host.is_empty() && host.len() <= 255 && host.bytes().all(letter) && digits(port).is_some_and(|port| port <= 65_535)
+}
+
+fn is_url_list(text: &str) -> bool {
+    let is_url = |url: &str| url.match_indices('/').nth(2).is_some_and(|(path, _)| is_origin(&url[..path]));
+    text.len() <= 4096 && text.bytes().all(|byte| byte.is_ascii_graphic()) && text.split_terminator(',').all(is_url)
 }
 
 fn is_webhook(text: &str) -> bool {

@@ -153,6 +153,7 @@ fn public_value(slot: &Slot, stored: &StoredValue) -> String {
         | ValueKind::UnicastAddress
         | ValueKind::NfsPools { .. }
         | ValueKind::RoleNames { .. }
+        | ValueKind::Urls
         | ValueKind::Pools { .. } => true,
         ValueKind::Text { .. } | ValueKind::ClientKeys { .. } | ValueKind::Webhook => false,
     });

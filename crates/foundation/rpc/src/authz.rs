@@ -1,9 +1,13 @@
 //! Which roles may call which methods: one table for all services. A method that is not in it cannot be called.
+//!
+//! The table also classifies the methods for the [gateway](crate::gateway). A method without a class is local: it needs a
+//! certificate. So must be every method that handles keys, or yields a key, a join token, a certificate or the store.
 
 use std::collections::HashMap;
 use std::sync::LazyLock;
 
 use pki::Role;
+use world::origin::OperatorAccess;
 
 /// A method and the roles that may call it. [`Role::Control`] includes every control role and need not be named.
 pub struct Rule {
@@ -15,19 +19,21 @@ pub struct Rule {
     pub endless: bool,
     /// Whether unauthenticated peers may call it, on their separate port.
     pub unauthenticated: bool,
+    /// The operator role with which a user may call it through the gateway; `None`: it is local.
+    pub remote: Option<OperatorAccess>,
 }
 
 const fn rule(method: &'static str, callers: &'static [Role]) -> Rule {
-    Rule { method, callers, endless: false, unauthenticated: false }
+    Rule { method, callers, endless: false, unauthenticated: false, remote: None }
 }
 
 const fn endless(method: &'static str, callers: &'static [Role]) -> Rule {
-    Rule { method, callers, endless: true, unauthenticated: false }
+    Rule { method, callers, endless: true, unauthenticated: false, remote: None }
 }
 
 /// A method only for peers without a valid certificate.
 const fn for_unauthenticated(method: &'static str) -> Rule {
-    Rule { method, callers: &[], endless: false, unauthenticated: true }
+    Rule { method, callers: &[], endless: false, unauthenticated: true, remote: None }
 }
 
 /// Every process that has a session: all roles except human ones.
@@ -74,27 +80,27 @@ pub const TABLE: &[Rule] = &[
     endless("/mainstay.coordinator.v1.ServersService/Converse", &[Role::Api]), // compatibility
     rule("/mainstay.coordinator.v1.ServersService/ListAttendance", &[Role::Api, Role::Operator]), // compatibility
     endless("/mainstay.coordinator.v1.NetworkStatusService/WatchConfirmations", &[Role::Api]),
-    rule("/mainstay.audit.v1.LogService/Query", &[Role::Operator]),
+    rule("/mainstay.audit.v1.LogService/Query", &[Role::Operator]).remote_read(),
     rule("/mainstay.audit.v1.LogService/ListEntries", &[Role::Api]),
-    rule("/mainstay.audit.v1.LogService/Verify", &[Role::Operator]),
+    rule("/mainstay.audit.v1.LogService/Verify", &[Role::Operator]).remote_read(),
     rule("/mainstay.audit.v1.LogService/VerifyReplica", &[Role::Coordinator]),
     rule("/mainstay.audit.v1.LogService/Replicate", &[Role::Coordinator]),
     rule("/mainstay.audit.v1.LogService/Fetch", &[Role::Coordinator, Role::Operator]),
     rule("/mainstay.operator.v1.ShutdownService/StopServers", &[Role::Operator]),
     rule("/mainstay.operator.v1.ShutdownService/ReleaseServers", &[Role::Operator]),
     rule("/mainstay.operator.v1.HostPowerService/PowerOff", &[Role::Operator]),
-    rule("/mainstay.maintenance.v1.MaintenanceService/Plan", OPERATOR_OR_CONSOLE),
-    rule("/mainstay.maintenance.v1.MaintenanceService/Drain", OPERATOR_OR_CONSOLE),
-    rule("/mainstay.maintenance.v1.MaintenanceService/Undrain", OPERATOR_OR_CONSOLE),
-    rule("/mainstay.maintenance.v1.MaintenanceService/Fence", OPERATOR_OR_CONSOLE),
-    rule("/mainstay.maintenance.v1.MaintenanceService/SetSpare", &[Role::Operator]),
-    rule("/mainstay.maintenance.v1.MaintenanceService/Rebalance", &[Role::Operator]),
-    rule("/mainstay.maintenance.v1.MaintenanceService/GetRebalance", &[Role::Operator]),
-    rule("/mainstay.operator.v1.ForecastService/ListForecasts", OPERATOR_OR_CONSOLE),
-    rule("/mainstay.operator.v1.ForecastService/ForecastLoss", OPERATOR_OR_CONSOLE),
-    rule("/mainstay.upgrade.v1.UpgradeService/GetStatus", OPERATOR_OR_CONSOLE),
+    rule("/mainstay.maintenance.v1.MaintenanceService/Plan", OPERATOR_OR_CONSOLE).remote_read(),
+    rule("/mainstay.maintenance.v1.MaintenanceService/Drain", OPERATOR_OR_CONSOLE).remote_write(),
+    rule("/mainstay.maintenance.v1.MaintenanceService/Undrain", OPERATOR_OR_CONSOLE).remote_write(),
+    rule("/mainstay.maintenance.v1.MaintenanceService/Fence", OPERATOR_OR_CONSOLE).remote_write(),
+    rule("/mainstay.maintenance.v1.MaintenanceService/SetSpare", &[Role::Operator]).remote_write(),
+    rule("/mainstay.maintenance.v1.MaintenanceService/Rebalance", &[Role::Operator]).remote_write(),
+    rule("/mainstay.maintenance.v1.MaintenanceService/GetRebalance", &[Role::Operator]).remote_read(),
+    rule("/mainstay.operator.v1.ForecastService/ListForecasts", OPERATOR_OR_CONSOLE).remote_read(),
+    rule("/mainstay.operator.v1.ForecastService/ForecastLoss", OPERATOR_OR_CONSOLE).remote_read(),
+    rule("/mainstay.upgrade.v1.UpgradeService/GetStatus", OPERATOR_OR_CONSOLE).remote_read(),
     rule("/mainstay.upgrade.v1.UpgradeService/Finish", &[Role::Operator]),
-    rule("/mainstay.usage.v1.UsageService/ReportUsage", OPERATOR_OR_CONSOLE),
+    rule("/mainstay.usage.v1.UsageService/ReportUsage", OPERATOR_OR_CONSOLE).remote_read(),
     rule("/mainstay.keys.v1.KeysService/ListKeys", &[Role::Operator]),
     rule("/mainstay.keys.v1.KeysService/ActivateSecretsKey", &[Role::Operator]),
     rule("/mainstay.keys.v1.KeysService/ReencryptSecrets", &[Role::Operator]),
@@ -107,10 +113,10 @@ pub const TABLE: &[Rule] = &[
     rule("/mainstay.keys.v1.ProcessKeysService/AddUnlockKey", &[Role::Operator]),
     rule("/mainstay.keys.v1.KeysService/RotateSigningKeys", &[Role::Operator]),
     rule("/mainstay.keys.v1.NodeKeysService/ReplaceTunnelKey", &[Role::Coordinator]),
-    rule("/mainstay.reservation.v1.ReservationsService/Create", &[Role::Operator]),
-    rule("/mainstay.reservation.v1.ReservationsService/List", &[Role::Operator]),
-    rule("/mainstay.reservation.v1.ReservationsService/Extend", &[Role::Operator]),
-    rule("/mainstay.reservation.v1.ReservationsService/Release", &[Role::Operator]),
+    rule("/mainstay.reservation.v1.ReservationsService/Create", &[Role::Operator]).remote_write(),
+    rule("/mainstay.reservation.v1.ReservationsService/List", &[Role::Operator]).remote_read(),
+    rule("/mainstay.reservation.v1.ReservationsService/Extend", &[Role::Operator]).remote_write(),
+    rule("/mainstay.reservation.v1.ReservationsService/Release", &[Role::Operator]).remote_write(),
     rule("/mainstay.scheduler.v1.SchedulerService/Select", &[Role::Coordinator, Role::Api]),
     rule("/mainstay.scheduler.v1.ReasonsService/Judge", &[Role::Coordinator]),
     rule("/mainstay.scheduler.v1.ReasonsService/Simulate", &[Role::Coordinator]),
@@ -143,7 +149,8 @@ pub const TABLE: &[Rule] = &[
     endless(
         "/mainstay.liveness.v1.LivenessService/Watch",
         &[Role::Operator, Role::Names, Role::Api, Role::Coordinator],
-    ),
+    )
+    .remote_read(),
     endless("/mainstay.liveness.v1.LivenessService/Exchange", &[Role::Liveness]),
     rule("/mainstay.liveness.v1.LivenessService/Reach", &[Role::Liveness, Role::Coordinator]),
     rule("/mainstay.liveness.v1.LivenessService/Publish", &[Role::Store, Role::Coordinator]),
@@ -156,13 +163,13 @@ pub const TABLE: &[Rule] = &[
     rule("/mainstay.join.v1.MembersService/Renew", ALL_PROCESSES),
     rule("/mainstay.join.v1.MembersService/FetchKeys", &[Role::Control]),
     rule("/mainstay.join.v1.MembersService/CreateToken", &[Role::Operator]),
-    rule("/mainstay.join.v1.MembersService/ListTokens", &[Role::Operator]),
-    rule("/mainstay.join.v1.MembersService/RevokeToken", &[Role::Operator]),
-    rule("/mainstay.join.v1.MembersService/ListMembers", &[Role::Operator]),
-    rule("/mainstay.join.v1.MembersService/RemoveMember", &[Role::Operator]),
+    rule("/mainstay.join.v1.MembersService/ListTokens", &[Role::Operator]).remote_read(),
+    rule("/mainstay.join.v1.MembersService/RevokeToken", &[Role::Operator]).remote_write(),
+    rule("/mainstay.join.v1.MembersService/ListMembers", &[Role::Operator]).remote_read(),
+    rule("/mainstay.join.v1.MembersService/RemoveMember", &[Role::Operator]).remote_write(),
     rule("/mainstay.join.v1.MembersService/GetRotation", &[Role::Operator]),
     rule("/mainstay.join.v1.MembersService/AdvanceRotation", &[Role::Operator]),
-    rule("/mainstay.join.v1.HostService/ListHosts", &[Role::Operator]),
+    rule("/mainstay.join.v1.HostService/ListHosts", &[Role::Operator]).remote_read(),
     rule("/mainstay.join.v1.HostService/GetHost", &[Role::Operator, Role::Agent]),
     rule("/mainstay.join.v1.HostService/PutHost", &[Role::Operator]),
     rule("/mainstay.join.v1.HostService/ReportHost", &[Role::Operator, Role::Agent]),
@@ -170,40 +177,55 @@ pub const TABLE: &[Rule] = &[
     rule("/mainstay.join.v1.TrustService/ApplyRotation", &[Role::Operator]),
     rule("/mainstay.identity.v1.TokenKeysService/Rotate", &[Role::Coordinator]),
     rule("/mainstay.identity.v1.TokenKeysService/RemoveOwner", &[Role::Coordinator]),
-    rule("/mainstay.health.v1.HealthService/Check", &[Role::Operator, Role::Coordinator, Role::Api]),
+    rule("/mainstay.health.v1.HealthService/Check", &[Role::Operator, Role::Coordinator, Role::Api]).remote_read(),
     rule("/mainstay.telemetry.v1.TelemetryService/FindSpans", &[Role::Operator, Role::Coordinator]),
-    rule("/mainstay.diagnostics.v1.DiagnosticsService/FindSubjects", OPERATOR_OR_CONSOLE),
-    rule("/mainstay.diagnostics.v1.DiagnosticsService/Collect", OPERATOR_OR_CONSOLE),
+    rule("/mainstay.diagnostics.v1.DiagnosticsService/FindSubjects", OPERATOR_OR_CONSOLE).remote_read(),
+    rule("/mainstay.diagnostics.v1.DiagnosticsService/Collect", OPERATOR_OR_CONSOLE).remote_read(),
     rule("/mainstay.operator.v1.ConsoleService/CreateLogin", &[Role::Operator]),
+    rule("/mainstay.operator.v1.RoleService/ListOperators", OPERATOR_OR_CONSOLE).remote_read(),
+    rule("/mainstay.operator.v1.RoleService/AddOperator", OPERATOR_OR_CONSOLE).remote_write(),
+    rule("/mainstay.operator.v1.RoleService/RemoveOperator", OPERATOR_OR_CONSOLE).remote_write(),
     rule("/mainstay.operator.v1.InventoryService/ShowNode", &[Role::Api]),
     rule("/mainstay.operator.v1.InventoryService/ListPools", &[Role::Api]),
     rule("/mainstay.operator.v1.InventoryService/ListStoredVolumes", &[Role::Api]),
-    rule("/mainstay.operator.v1.OperatorService/GetStatus", OPERATOR_OR_CONSOLE),
-    rule("/mainstay.operator.v1.OperatorService/ListWork", &[Role::Operator, Role::Api, Role::Coordinator]),
-    rule("/mainstay.operator.v1.OperatorService/ShowWork", OPERATOR_OR_CONSOLE),
-    rule("/mainstay.operator.v1.OperatorService/RetryWork", &[Role::Operator, Role::Api, Role::Coordinator]),
+    rule("/mainstay.operator.v1.OperatorService/GetStatus", OPERATOR_OR_CONSOLE).remote_read(),
+    rule("/mainstay.operator.v1.OperatorService/ListWork", &[Role::Operator, Role::Api, Role::Coordinator])
+        .remote_read(),
+    rule("/mainstay.operator.v1.OperatorService/ShowWork", OPERATOR_OR_CONSOLE).remote_read(),
+    rule("/mainstay.operator.v1.OperatorService/RetryWork", &[Role::Operator, Role::Api, Role::Coordinator])
+        .remote_write(),
     rule("/mainstay.operator.v1.OperatorService/RotateTokenKeys", &[Role::Operator]),
-    rule("/mainstay.operator.v1.OperatorService/ListNodes", OPERATOR_OR_CONSOLE),
-    rule("/mainstay.operator.v1.OperatorService/GetTrace", OPERATOR_OR_CONSOLE),
-    rule("/mainstay.operator.v1.OperatorService/Audit", OPERATOR_OR_CONSOLE),
-    rule("/mainstay.operator.v1.OperatorService/VerifyData", &[Role::Operator]),
-    rule("/mainstay.operator.v1.OperatorService/GetConfig", &[Role::Operator]),
-    rule("/mainstay.operator.v1.OperatorService/SetConfig", &[Role::Operator]),
-    rule("/mainstay.operator.v1.OperatorService/UnsetConfig", &[Role::Operator]),
-    rule("/mainstay.operator.v1.OperatorService/ConfigHistory", &[Role::Operator]),
-    rule("/mainstay.operator.v1.OperatorService/RollbackConfig", &[Role::Operator]),
-    rule("/mainstay.operator.v1.OperatorService/ExplainConfig", &[Role::Operator]),
-    rule("/mainstay.operator.v1.OperatorService/WatchEvents", &[Role::Operator]),
+    rule("/mainstay.operator.v1.OperatorService/ListNodes", OPERATOR_OR_CONSOLE).remote_read(),
+    rule("/mainstay.operator.v1.OperatorService/GetTrace", OPERATOR_OR_CONSOLE).remote_read(),
+    rule("/mainstay.operator.v1.OperatorService/Audit", OPERATOR_OR_CONSOLE).remote_read(),
+    rule("/mainstay.operator.v1.OperatorService/VerifyData", &[Role::Operator]).remote_write(),
+    rule("/mainstay.operator.v1.OperatorService/GetConfig", &[Role::Operator]).remote_read(),
+    rule("/mainstay.operator.v1.OperatorService/SetConfig", &[Role::Operator]).remote_write(),
+    rule("/mainstay.operator.v1.OperatorService/UnsetConfig", &[Role::Operator]).remote_write(),
+    rule("/mainstay.operator.v1.OperatorService/ConfigHistory", &[Role::Operator]).remote_read(),
+    rule("/mainstay.operator.v1.OperatorService/RollbackConfig", &[Role::Operator]).remote_write(),
+    rule("/mainstay.operator.v1.OperatorService/ExplainConfig", &[Role::Operator]).remote_read(),
+    rule("/mainstay.operator.v1.OperatorService/WatchEvents", &[Role::Operator]).remote_read(),
     rule("/mainstay.operator.v1.OperatorService/Backup", &[Role::Operator]),
-    rule("/mainstay.operator.v1.PlacementsService/ExplainPlacement", OPERATOR_OR_CONSOLE),
-    rule("/mainstay.operator.v1.PlacementsService/ExplainVolume", &[Role::Operator]),
-    rule("/mainstay.operator.v1.PlacementsService/ExplainBalancer", &[Role::Operator]),
-    rule("/mainstay.operator.v1.PlacementsService/JudgePlacement", OPERATOR_OR_CONSOLE),
-    rule("/mainstay.operator.v1.PlacementsService/SimulatePlacement", OPERATOR_OR_CONSOLE),
-    rule("/mainstay.operator.v1.PlacementsService/ListPolicies", &[Role::Operator]),
-    endless("/mainstay.operator.v1.PlacementsService/WatchPlacements", &[Role::Operator]),
-    rule("/mainstay.operator.v1.ReachService/ExplainReach", OPERATOR_OR_CONSOLE),
-    rule("/mainstay.operator.v1.TopService/GetTop", &[Role::Operator]),
+    rule("/mainstay.operator.v1.PlacementsService/ExplainPlacement", OPERATOR_OR_CONSOLE).remote_read(),
+    rule("/mainstay.operator.v1.PlacementsService/ExplainVolume", &[Role::Operator]).remote_read(),
+    rule("/mainstay.operator.v1.PlacementsService/ExplainBalancer", &[Role::Operator]).remote_read(),
+    rule("/mainstay.operator.v1.PlacementsService/JudgePlacement", OPERATOR_OR_CONSOLE).remote_read(),
+    rule("/mainstay.operator.v1.PlacementsService/SimulatePlacement", OPERATOR_OR_CONSOLE).remote_read(),
+    rule("/mainstay.operator.v1.PlacementsService/ListPolicies", &[Role::Operator]).remote_read(),
+    endless("/mainstay.operator.v1.PlacementsService/WatchPlacements", &[Role::Operator]).remote_read(),
+    rule("/mainstay.operator.v1.ReachService/ExplainReach", OPERATOR_OR_CONSOLE).remote_read(),
+    rule("/mainstay.operator.v1.SsoService/PutProvider", &[Role::Operator]).remote_write(),
+    rule("/mainstay.operator.v1.SsoService/ListProviders", &[Role::Operator]).remote_read(),
+    rule("/mainstay.operator.v1.SsoService/RemoveProvider", &[Role::Operator]).remote_write(),
+    rule("/mainstay.operator.v1.SsoService/TestProvider", &[Role::Operator]).remote_read(),
+    rule("/mainstay.operator.v1.LdapService/PutDirectory", &[Role::Operator]).remote_write(),
+    rule("/mainstay.operator.v1.LdapService/ListDirectories", &[Role::Operator]).remote_read(),
+    rule("/mainstay.operator.v1.LdapService/RemoveDirectory", &[Role::Operator]).remote_write(),
+    // It can try passwords, without the cell's lockout.
+    rule("/mainstay.operator.v1.LdapService/TestDirectory", &[Role::Operator]).remote_write(),
+    rule("/mainstay.operator.v1.LdapService/SyncDirectory", &[Role::Operator]).remote_write(),
+    rule("/mainstay.operator.v1.TopService/GetTop", &[Role::Operator]).remote_read(),
 ];
 
 /// The rule for `method`, if it is in the table.
@@ -214,6 +236,16 @@ pub(crate) fn rule_of(method: &str) -> Option<&'static Rule> {
 }
 
 impl Rule {
+    /// Opens it to all operators. It must change nothing, and return no secret.
+    const fn remote_read(self) -> Rule {
+        Rule { remote: Some(OperatorAccess::ReadOnly), ..self }
+    }
+
+    /// Opens it to full operators. It must have a single response, because the gateway never interrupts a change.
+    const fn remote_write(self) -> Rule {
+        Rule { remote: Some(OperatorAccess::Full), ..self }
+    }
+
     /// Whether `role` may call its method.
     pub(crate) fn allows(&self, role: Role) -> bool {
         self.callers.contains(&role)
@@ -224,6 +256,11 @@ impl Rule {
 /// Whether `role` may call `method`.
 pub fn may(role: Role, method: &str) -> bool {
     rule_of(method).is_some_and(|rule| rule.allows(role))
+}
+
+/// The operator role that a user needs to call `method` through the gateway; `None`: it is local, or unknown.
+pub fn remote_access(method: &str) -> Option<OperatorAccess> {
+    rule_of(method)?.remote
 }
 
 /// Whether callers without a certificate may call `method`.
@@ -282,5 +319,15 @@ mod tests {
         // Only control hosts receive the CA key.
         let keys = "/mainstay.join.v1.MembersService/FetchKeys";
         assert!(Role::ALL.iter().all(|role| may(*role, keys) == (*role == Role::Control)));
+    }
+
+    #[test]
+    fn keys_certificates_and_the_store_stay_local() {
+        let local = ["Key", "Rotat", "CreateToken", "Approve", "Backup", "CreateLogin", "GetHost", "StoreService"];
+        for rule in TABLE.iter().filter(|rule| rule.remote.is_some()) {
+            assert!(rule.allows(Role::Operator), "{}", rule.method);
+            assert!(!local.iter().any(|part| rule.method.contains(part)), "{}", rule.method);
+        }
+        assert_eq!(remote_access("/mainstay.agent.v1.AgentService/Shell"), None);
     }
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use http::{HeaderMap, Request, Response};
+use http::{HeaderMap, HeaderValue, Request, Response};
 use pki::Role;
 use telemetry::Cx;
 use tonic::Status;
@@ -99,12 +99,18 @@ pub struct Channel {
     cx: Cx,
     observer: Option<HeaderObserver>,
     is_wrapper: bool,
+    /// The header with the Unix user of an operator certificate.
+    person: Option<Arc<HeaderValue>>,
 }
 
 impl Channel {
     /// A channel over `wire` for calls within `cx`.
     pub fn new(wire: Arc<dyn Wire>, cx: &Cx) -> Channel {
-        Channel { wire, cx: cx.clone(), observer: None, is_wrapper: false }
+        Channel { wire, cx: cx.clone(), observer: None, is_wrapper: false, person: None }
+    }
+
+    pub(crate) fn with_person(self, person: Option<Arc<HeaderValue>>) -> Channel {
+        Channel { person, ..self }
     }
 
     /// A channel whose `wire` passes its requests to another channel, which adds the headers and enforces the deadline.
@@ -135,6 +141,9 @@ impl Service<Request<Body>> for Channel {
         headers::write(request.headers_mut(), &cx);
         format::write(request.headers_mut());
         origins::forward(&mut request);
+        if let Some(person) = &self.person {
+            request.headers_mut().entry(origins::PERSON).or_insert_with(|| HeaderValue::clone(person));
+        }
         let (wire, observer) = (Arc::clone(&self.wire), self.observer.clone());
         Box::pin(async move {
             if cx.left().is_zero() {

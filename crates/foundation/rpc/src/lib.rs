@@ -11,6 +11,7 @@
 //!   process (the same stack without a socket), and the simulator's.
 //! - [`Link`] reports when the peer's host was last heard on a call's connection, and a [`Prober`] tries to connect to
 //!   a silent host.
+//! - [`gateway`] carries operators' calls through the public API.
 //! - [`Plain`] connects to a program on this machine that is not part of the cell.
 //! - [`outgoing`] connects to other servers outside the cell, and notices when they fall silent.
 //! - Every call states its sender's format level ([`format_of`]), and a [`Server`] refuses peers that are too old.
@@ -25,6 +26,7 @@ mod body;
 mod channel;
 mod error;
 mod format;
+pub mod gateway;
 mod headers;
 mod health;
 mod link;
@@ -32,6 +34,7 @@ mod origins;
 pub mod outgoing;
 mod plain;
 mod probe;
+pub mod proxy;
 mod revoked;
 mod server;
 mod shutdown;
@@ -48,5 +51,5 @@ pub use link::{Link, link_of};
 pub use plain::Plain;
 pub use probe::{Probe, Prober};
 pub use revoked::RevokedKeys;
-pub use server::{AuditedCall, Limits, Peer, Server, UnauthenticatedPeer, cx_of, peer_of};
+pub use server::{AuditedCall, Limits, Peer, Server, UnauthenticatedPeer, author_of, cx_of, peer_of};
 pub use unary::EncodedRequest;

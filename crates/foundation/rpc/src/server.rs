@@ -30,7 +30,7 @@ use crate::{authz, format, headers};
 /// How long connections may take to close after everything on them has been answered.
 const CLOSE_WAIT_MAX: Duration = Duration::from_secs(2);
 /// The deadline of a call that has none.
-const DEFAULT_DEADLINE: Duration = Duration::from_secs(30);
+pub(crate) const DEFAULT_DEADLINE: Duration = Duration::from_secs(30);
 
 /// The verified identity of the peer that sent a request; in the extensions of a request from another crate's transport.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -247,7 +247,7 @@ impl Server {
         if let Some(status) = &failed {
             span.failed(&status.message());
             if [Code::PermissionDenied, Code::Unauthenticated].contains(&status.code()) {
-                self.audit(&caller.origin(name, &cx), AuditedCall::Denied);
+                self.audit(&origin.unwrap_or_else(|| Arc::new(caller.origin(name, &cx))), AuditedCall::Denied);
             }
         } else if let Some(origin) = origin.filter(|origin| origin.subject.get().is_some()) {
             self.audit(&origin, AuditedCall::Succeeded);
@@ -372,4 +372,15 @@ pub fn peer_of<T>(request: &tonic::Request<T>) -> Result<Identity, Status> {
         None => extensions.get::<Peer>().map(|peer| peer.0.clone()),
     };
     peer.ok_or_else(|| Status::internal("a service was mounted without its guard"))
+}
+
+/// The author of the change that a call asks for: the operator for whom it is made, or else the caller.
+///
+/// # Errors
+/// As [`cx_of`].
+pub fn author_of<T>(request: &tonic::Request<T>) -> Result<String, Status> {
+    match world::origin::current_operator() {
+        Some(operator) => Ok(operator.id),
+        None => Ok(peer_of(request)?.to_string()),
+    }
 }

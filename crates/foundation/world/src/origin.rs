@@ -9,6 +9,7 @@
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::net::IpAddr;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
@@ -30,7 +31,7 @@ pub enum ActorType {
     Anonymous,
     /// A user of the identity API.
     User,
-    /// The holder of an operator certificate.
+    /// The holder of an operator certificate, or a user that acts with the operator role.
     Operator,
     /// A process of the cell, acting without a request.
     Process,
@@ -41,7 +42,7 @@ pub enum ActorType {
 pub struct Actor {
     /// Its class.
     pub actor_type: ActorType,
-    /// The user's id, or the identity in the certificate.
+    /// The user's id, the identity in the certificate, or `operator/NAME@DOMAIN`.
     pub id: String,
     /// The user's name.
     pub name: String,
@@ -53,6 +54,29 @@ pub struct Actor {
     pub project_name: String,
     /// A reference to the credential, never the secret: `token AUDIT_ID`, `application credential ID`, `trust ID`.
     pub credential: String,
+    /// The id of the user that acts with the operator role.
+    pub user_id: String,
+    /// The Unix user that has used an operator certificate, as its host states it.
+    pub unix_user: String,
+}
+
+/// The extent of the operator role. The greater one includes the lesser.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum OperatorAccess {
+    /// It changes nothing, and reads no secret.
+    ReadOnly,
+    /// Everything that does not need a shell on a control host.
+    Full,
+}
+
+impl OperatorAccess {
+    /// Its name in responses.
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            OperatorAccess::ReadOnly => "read-only",
+            OperatorAccess::Full => "full",
+        }
+    }
 }
 
 /// One request, or one piece of background work.
@@ -70,6 +94,8 @@ pub struct Origin {
     pub actor: OnceLock<Actor>,
     /// Set when a client of an HTTP API has authenticated, and only in the process that serves it.
     pub api_caller: OnceLock<ApiCaller>,
+    /// Set when the client has presented a token: that token's operator role, if it has one.
+    pub operator_access: OnceLock<Option<OperatorAccess>>,
     /// SHA-256 of the request's method, URI and body. Set when the body has been read.
     pub digest: OnceLock<[u8; 32]>,
     /// The action that the body selects, on routes that have several: `os-stop`.
@@ -80,6 +106,8 @@ pub struct Origin {
     pub subject: OnceLock<String>,
     /// Set if the request is a login, or opens a session.
     pub login: Mutex<Option<Login>>,
+    /// Whether the request has given up its admission slot: see [`release_slot`].
+    pub is_slot_released: AtomicBool,
     /// The audit log's state for this request.
     pub logged: Mutex<LoggedEntries>,
     /// The result of the operation that this work drives, if its current transition ends it.
@@ -167,6 +195,13 @@ pub fn acts_on(id: &str) {
     }
 }
 
+/// Lets other requests use the current one's admission slot, while it waits for a service outside the cell.
+pub fn release_slot() {
+    if let Some(origin) = current() {
+        origin.is_slot_released.store(true, Ordering::Relaxed);
+    }
+}
+
 /// Announces a transition of the operation `id`. If it ends the operation, that is a success unless a failure is announced.
 pub fn announce_transition(id: [u8; 16]) {
     if let Some(origin) = current() {
@@ -187,4 +222,9 @@ pub fn announce_operation_failure(reason: &str) {
 /// The origin of the running task, if it has one.
 pub fn current() -> Option<Arc<Origin>> {
     CURRENT.try_with(Arc::clone).ok()
+}
+
+/// The operator for whom the running task works, if any.
+pub fn current_operator() -> Option<Actor> {
+    current()?.actor.get().filter(|actor| actor.actor_type == ActorType::Operator).cloned()
 }

@@ -4,6 +4,7 @@
 
 mod folder;
 mod log;
+pub mod users;
 
 use std::cell::RefCell;
 use std::path::{Path, PathBuf};

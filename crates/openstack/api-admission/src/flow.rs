@@ -73,7 +73,7 @@ pub enum Class {
     Create,
     /// Any other change.
     Change,
-    /// It checks or hashes a password.
+    /// It logs in, or hashes a password.
     Login,
     /// An upload, a download or another request whose duration does not depend on the cell's load.
     Transfer,

@@ -71,7 +71,10 @@ struct Gate {
 impl Gate {
     fn is_open(&self, key: &LaneKey, lane: &Lane) -> bool {
         let detached_max = if self.detached > self.capacity / 2 { CROWDED_DETACHED_MAX } else { BURST_MAX };
-        lane.detached < detached_max && !self.is_backlog_full(key, lane.running + lane.detached)
+        // A detached login waits for a provider or a directory, which has its own limit. Local logins from the same address,
+        // such as a dashboard's, must not wait for it.
+        let is_within_limit = key.class == Class::Login || lane.detached < detached_max;
+        is_within_limit && !self.is_backlog_full(key, lane.running + lane.detached)
     }
 
     /// Whether the project may start no more operations than `in_progress` requests are about to.

@@ -6,7 +6,7 @@ use std::sync::atomic::AtomicBool;
 
 use api::admit::{Slot, flow_for};
 use api::serve::ClientAddress;
-use api_admission::{Class, Refusal, RetryState};
+use api_admission::{Class, Flow, Refusal, RetryState};
 use axum::extract::{MatchedPath, Request, State};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
@@ -21,9 +21,10 @@ pub(crate) async fn layer(State(console): State<Arc<Console>>, request: Request,
     if route.starts_with("/console/api/") {
         return next.run(request).await;
     }
+    let is_gateway = route.starts_with(rpc::gateway::PREFIX);
     // Files are served from memory. The other routes wait for a body, a coordinator or an API, and hold no slot meanwhile.
     let is_file = route == "/console/{asset}" || !route.starts_with("/console");
-    let class = if is_file { Class::Read } else { Class::Transfer };
+    let class = if is_file && !is_gateway { Class::Read } else { Class::Transfer };
     let client = request.extensions().get::<ClientAddress>().map(|client| client.0);
     let retry = request.extensions().get::<RetryState>().cloned();
     let token = console.token_in(request.headers());
@@ -31,7 +32,11 @@ pub(crate) async fn layer(State(console): State<Arc<Console>>, request: Request,
         Some(token) => Some(console.identity.authenticate(&token).await),
         None => None,
     };
-    let flow = flow_for(client, verified.as_ref().map(|result| result.as_deref()));
+    let flow = match &verified {
+        // An operator must not queue behind the project that causes an overload.
+        Some(Ok(caller)) if caller.operator.is_some() => Flow::SystemAdministrator(caller.user_id.to_string()),
+        Some(_) | None => flow_for(client, verified.as_ref().map(|result| result.as_deref())),
+    };
     match Slot::acquire(&console.admission, &flow, class, retry.as_ref()).await {
         Ok(mut slot) => {
             let response = slot.run(&console.world, &AtomicBool::new(false), pin!(next.run(request))).await;

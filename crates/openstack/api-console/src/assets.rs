@@ -14,10 +14,12 @@ use http::{HeaderMap, HeaderName, Method, StatusCode, header};
 use crate::{Console, gate};
 
 /// The first segments of the pages' paths, as in `web/app/lib/sections.ts`. None may be the prefix of an API.
-const SECTIONS: [&str; 33] = [
+const SECTIONS: [&str; 36] = [
+    "account",
     "audit",
     "backups",
     "capacity",
+    "cli-login",
     "control",
     "events",
     "failover",
@@ -26,6 +28,7 @@ const SECTIONS: [&str; 33] = [
     "history",
     "images",
     "load-balancers",
+    "logins",
     "manual",
     "networks",
     "nodes",

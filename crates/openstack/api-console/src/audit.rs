@@ -12,6 +12,7 @@ use servers::{ConsoleTicket, ConsoleType};
 use world::origin::ActorType;
 
 use crate::Console;
+use crate::visitor::{OperatorLogin, Visitor};
 
 /// The header by which a response of an API is recognized.
 const REQUEST_ID: &str = "x-openstack-request-id";
@@ -38,16 +39,27 @@ pub(crate) async fn layer(State(console): State<Arc<Console>>, request: Request,
     response
 }
 
-/// The actor of a logged-in user. An operator is named instead of the user `admin`, as which it acts.
-pub(crate) fn actor_of(caller: &Caller, operator: Option<&str>) -> Actor {
-    let user = audit::actor_of(caller);
-    let Some(operator) = operator else { return user };
-    Actor {
-        actor_type: ActorType::Operator,
-        id: format!("operator/{operator}"),
-        name: operator.to_owned(),
-        domain: String::new(),
-        ..user
+/// The actor of a logged-in user.
+pub(crate) fn actor_of(visitor: &Visitor) -> Actor {
+    let user = audit::actor_of(&visitor.caller);
+    match &visitor.operator {
+        None => user,
+        Some(OperatorLogin::Named(_)) => Actor {
+            actor_type: ActorType::Operator,
+            // Always with the domain, so that a user `admin` differs from the certificate `operator/admin`.
+            id: format!("operator/{}@{}", user.name, user.domain),
+            user_id: user.id,
+            ..user
+        },
+        // It acts as the user `admin`, who has not asked for anything.
+        Some(OperatorLogin::Emergency(pass)) => Actor {
+            actor_type: ActorType::Operator,
+            id: format!("operator/{}", pass.operator),
+            name: pass.operator.clone(),
+            domain: String::new(),
+            unix_user: pass.unix_user.clone(),
+            ..user
+        },
     }
 }
 

@@ -7,7 +7,9 @@ mod audit_entries;
 pub(crate) mod bundle;
 mod download;
 mod limit;
+mod logins;
 mod nodes;
+mod operators;
 mod schedules;
 mod scope;
 mod server_counts;
@@ -33,15 +35,15 @@ use serde_json::{Value, json};
 use telemetry::Cx;
 use world::Mono;
 
+use crate::elevation::SERVERS;
 use crate::error::ConsoleError;
-use crate::visitor::{Operator, Visitor};
+use crate::visitor::{FullOperator, Operator, Visitor};
 use crate::{Console, gate};
 
 const RPC_TIMEOUT: Duration = Duration::from_secs(30);
 const RESPONSE_BYTES_MAX: usize = 64 << 20;
 /// The most servers that a tenant may simulate, so that it cannot probe the cell's size.
 const TENANTS_COUNT_MAX: u32 = 20;
-const SERVERS: &str = "/compute/v2.1/servers";
 
 type Cell = State<Arc<Console>>;
 type JsonResult<T> = Result<Json<T>, ConsoleError>;
@@ -76,6 +78,8 @@ pub(crate) fn routes() -> Router<Arc<Console>> {
         .route("/reach", get(reach))
         .route("/server-counts", get(server_counts::count))
         .merge(nodes::routes())
+        .merge(logins::routes())
+        .merge(operators::routes())
         .merge(audit_entries::routes())
         .merge(usage_report::routes())
         .merge(schedules::routes())
@@ -123,12 +127,8 @@ async fn response_for<T>(
     })
 }
 
-async fn retry(
-    State(console): Cell,
-    Operator(operator): Operator,
-    Query(request): Query<wire::RetryWorkRequest>,
-) -> JsonResult<()> {
-    tracing::info!(operator, operation = request.id, "an operation is retried from the console");
+async fn retry(State(console): Cell, _: FullOperator, Query(request): Query<wire::RetryWorkRequest>) -> JsonResult<()> {
+    tracing::info!(operation = request.id, "an operation is retried from the console");
     world::origin::acts_on(&request.id);
     response_of(&console, OperatorServiceClient::new(channel(&console)).retry_work(request)).await?;
     Ok(Json(()))

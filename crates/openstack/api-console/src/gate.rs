@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 
+use api::ElevatedCaller;
 use api_admission::RetryState;
+use auth::OperatorAccess;
 use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::response::Response;
@@ -10,9 +12,9 @@ use http::{HeaderValue, StatusCode, header};
 use serde_json::Value;
 use tower::ServiceExt;
 
-use crate::Console;
 use crate::error::ConsoleError;
 use crate::visitor::{FromPage, Visitor};
+use crate::{Console, elevation};
 
 const PREFIX: &str = "/console/api";
 const TOKEN: &str = "x-auth-token";
@@ -23,12 +25,28 @@ pub(crate) const NEW_TOKEN: &str = "x-subject-token";
 
 /// Forwards `request` to the APIs.
 pub(crate) async fn call(console: &Console, request: Request) -> Response {
+    forward(console, request, None).await
+}
+
+/// Forwards a request of `visitor`, with its rights as an operator if it is one.
+async fn call_for(console: &Console, visitor: &Visitor, request: Request) -> Result<Response, ConsoleError> {
+    let elevated = elevation::elevate(console, visitor, &request);
+    let is_read_only = elevated.is_some() && visitor.access() == Some(OperatorAccess::ReadOnly);
+    let hides_user_data = is_read_only && request.uri().path().starts_with(elevation::SERVERS);
+    let response = forward(console, request, elevated).await;
+    if hides_user_data { elevation::remove_user_data(response).await } else { Ok(response) }
+}
+
+async fn forward(console: &Console, request: Request, elevated: Option<ElevatedCaller>) -> Response {
     // Drop the extensions of our own routes, whose path parameters would be mistaken for the API's.
     let (mut parts, body) = request.into_parts();
     let retry = parts.extensions.remove::<RetryState>();
     parts.extensions.clear();
     if let Some(retry) = retry {
         parts.extensions.insert(retry);
+    }
+    if let Some(elevated) = elevated {
+        parts.extensions.insert(elevated);
     }
     let Ok(response) = console.site.clone().oneshot(Request::from_parts(parts, body)).await;
     response
@@ -40,16 +58,17 @@ pub(crate) async fn proxy(
     FromPage(token): FromPage,
     mut request: Request,
 ) -> Result<Response, ConsoleError> {
-    if !request.method().is_safe() {
-        // This sets the actor, so that a change names the operator. The API reports an invalid token.
-        let _valid_or_not = Visitor::with(&console, token.clone()).await;
-    }
+    let visitor = Visitor::with(&console, token.clone()).await;
     let token = token.and_then(|token| HeaderValue::try_from(token).ok()).ok_or_else(ConsoleError::logged_out)?;
     let api_uri = request.uri().path_and_query().and_then(|whole| whole.as_str().strip_prefix(PREFIX)?.parse().ok());
     *request.uri_mut() =
         api_uri.ok_or_else(|| ConsoleError(StatusCode::NOT_FOUND, "No API has this path.".to_owned()))?;
     request.headers_mut().insert(TOKEN, token);
-    let mut response = call(&console, request).await;
+    let mut response = match visitor {
+        Ok(visitor) => call_for(&console, &visitor, request).await?,
+        // The API reports and logs an invalid token.
+        Err(_) => call(&console, request).await,
+    };
     response.headers_mut().remove(NEW_TOKEN);
     response.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
     Ok(response)
@@ -65,7 +84,7 @@ pub(crate) async fn require_visible(
     let unknown =
         || ConsoleError(StatusCode::NOT_FOUND, format!("You have no resource with the id {id:.64}. Choose another."));
     let request = Request::get(format!("{collection}/{id}")).header(TOKEN, &visitor.token).body(Body::empty());
-    let response = call(console, request.map_err(|_| unknown())?).await;
+    let response = call_for(console, visitor, request.map_err(|_| unknown())?).await?;
     if response.status().is_server_error() {
         return Err(ConsoleError::unavailable(response.status()));
     }

@@ -3,19 +3,24 @@
 //! The pages are an ordinary API client. They call the OpenStack APIs through `gate`, which adds the token from a
 //! cookie (`session`, `visitor`). They fetch cell-internal information from a coordinator, as the operator CLI does
 //! (`cell`). One stream (`live`) reports changes (`notification`), and a page then refetches the affected data. `guest`
-//! and `relay` connect to server consoles.
+//! and `relay` connect to server consoles. `elevation` gives operators their rights in the APIs, and `gateway` serves
+//! their commands from other machines.
 //!
 //! The static files are in `assets`, built by `npm run build` in `web`. Nothing is loaded from other origins.
 //!
 //! Deliberately absent: authorization of resources, which their APIs do, and any state that other processes would need.
 
+mod account;
 mod admission;
 mod assets;
 mod audience;
 mod audit;
 mod cell;
+mod cli_login;
+mod elevation;
 mod error;
 mod gate;
+mod gateway;
 mod guest;
 mod live;
 mod load;
@@ -23,6 +28,8 @@ mod manual;
 mod notification;
 mod relay;
 mod session;
+mod sso;
+mod streams;
 mod visitor;
 
 use std::sync::Arc;
@@ -40,6 +47,8 @@ use world::World;
 
 pub use api::PublicUrl;
 pub use cell::bundle::{BundleCollector, BundleDownload, BundleError, BundleOptions, BundleResult};
+pub use gateway::OperatorPeers;
+pub use visitor::session_cookie;
 
 /// The maximum size of a body that the console itself reads, rather than an API.
 const BODY_BYTES_MAX: usize = 16 << 10;
@@ -58,10 +67,14 @@ pub struct Console {
     pub authority: std::path::PathBuf,
     /// Verifies tokens and identifies operators.
     pub identity: Arc<Identity>,
+    /// Sets up identity providers and directories.
+    pub setup: identity_backends::setup::Setup,
     /// Resolves console tickets of servers.
     pub servers: Servers,
     /// How coordinators are reached.
     pub peers: Arc<dyn Peers>,
+    /// How the gateway reaches the cell's processes.
+    pub operator_peers: OperatorPeers,
     /// The available coordinators.
     pub coordinator: Target,
     /// The liveness directory.
@@ -88,10 +101,14 @@ pub fn router(console: Console) -> Router {
         .route("/console/authority.crt", get(assets::authority))
         .route("/console/manual/{*path}", get(manual::serve))
         .route("/console/session", get(session::show).post(session::begin).delete(session::end))
+        .route("/console/sso", get(sso::list_providers))
         .route("/console/api/{*path}", any(gate::proxy))
         .nest("/console/cell", cell::routes())
+        .merge(account::routes())
         .merge(live::routes(&console))
         .merge(load::routes())
+        .merge(cli_login::routes())
+        .merge(gateway::routes())
         .route_layer(DefaultBodyLimit::max(BODY_BYTES_MAX))
         .route_layer(axum::middleware::from_fn_with_state(Arc::clone(&console), audit::layer))
         .route_layer(axum::middleware::from_fn_with_state(Arc::clone(&console), admission::layer))

@@ -3,7 +3,6 @@
 //! It watches the store, so it reports the commits of all processes. It has no history: after a disconnect a page
 //! refetches everything.
 
-use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::pin::pin;
 use std::sync::Arc;
@@ -16,13 +15,13 @@ use axum::routing::get;
 use futures_util::future::{Either, pending, select};
 use futures_util::{StreamExt, stream};
 use http::{StatusCode, header};
-use parking_lot::Mutex;
 use store::{KeyRange, Watch};
 
 use crate::Console;
 use crate::audience::Audience;
 use crate::error::ConsoleError;
 use crate::notification::{Notification, may_have_events};
+use crate::streams::{StreamCounts, StreamSlot};
 use crate::visitor::Visitor;
 
 /// Changes within this window are batched into one message.
@@ -31,30 +30,6 @@ const BATCH_WINDOW: Duration = Duration::from_millis(20);
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(15);
 /// The maximum streams per user and process.
 const STREAMS_MAX: usize = 64;
-
-/// The number of open streams per user.
-type StreamCounts = Arc<Mutex<BTreeMap<String, usize>>>;
-
-/// A guard for one open stream.
-struct StreamSlot(StreamCounts, String);
-
-impl StreamSlot {
-    fn acquire(open: &StreamCounts, user: &str) -> Option<StreamSlot> {
-        let mut counts = open.lock();
-        let count = Some(counts.entry(user.to_owned()).or_default()).filter(|count| **count < STREAMS_MAX)?;
-        *count += 1;
-        Some(StreamSlot(Arc::clone(open), user.to_owned()))
-    }
-}
-
-impl Drop for StreamSlot {
-    fn drop(&mut self) {
-        let mut counts = self.0.lock();
-        if let Some(count) = counts.remove(&self.1).filter(|count| *count > 1) {
-            counts.insert(self.1.clone(), count - 1);
-        }
-    }
-}
 
 struct Subscription {
     console: Arc<Console>,
@@ -106,7 +81,7 @@ pub(crate) fn routes(console: &Arc<Console>) -> Router<Arc<Console>> {
 async fn follow(console: Arc<Console>, open: StreamCounts, visitor: Visitor) -> Result<Response, ConsoleError> {
     let too_many =
         || ConsoleError(StatusCode::TOO_MANY_REQUESTS, format!("You have {STREAMS_MAX} tabs open. Close some."));
-    let slot = StreamSlot::acquire(&open, visitor.caller.user_id.as_str()).ok_or_else(too_many)?;
+    let slot = StreamSlot::acquire(&open, visitor.caller.user_id.as_str(), STREAMS_MAX).ok_or_else(too_many)?;
     let view = console.servers.view();
     if !view.is_complete() {
         return Err(ConsoleError::unavailable("this process is starting"));

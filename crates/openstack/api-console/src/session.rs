@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use auth::AuthError;
+use auth::{AuthError, OperatorAccess};
 use axum::Json;
 use axum::body::Body;
 use axum::extract::{Request, State};
@@ -13,8 +13,8 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::error::ConsoleError;
-use crate::visitor::{FromPage, Visitor};
-use crate::{Console, audit, gate};
+use crate::visitor::{FromPage, OperatorLogin, Visitor};
+use crate::{Console, audit, elevation, gate};
 
 /// The credentials of a login.
 #[derive(Deserialize)]
@@ -28,13 +28,18 @@ pub(crate) enum Login {
     Ticket(String),
 }
 
-fn session_response(console: &Console, Visitor { caller, operator, .. }: &Visitor) -> impl IntoResponse + use<> {
-    let project = caller.project.as_ref().map(|it| json!({ "id": it.id.as_str(), "name": it.name }));
+fn session_response(console: &Console, visitor: &Visitor) -> impl IntoResponse + use<> {
+    let Visitor { caller, operator, .. } = visitor;
+    let actor = audit::actor_of(visitor);
+    let project = elevation::find_project(console, visitor).map(|it| json!({ "id": it.id.as_str(), "name": it.name }));
     let session = json!({
         "user": { "id": caller.user_id.as_str(), "name": caller.user_name, "domain": caller.user_domain.1 },
         "project": project,
         "roles": caller.roles,
-        "operator": operator,
+        "operator": operator.is_some().then_some(actor.name),
+        "operator_role": visitor.access().map(OperatorAccess::as_str),
+        "is_emergency": matches!(operator, Some(OperatorLogin::Emergency(_))),
+        "unix_user": Some(actor.unix_user).filter(|name| !name.is_empty()),
         "is_credential": caller.application_credential.is_some(),
         "public_url": console.public_url.as_str(),
         "region": console.identity.region().as_str(),
@@ -70,7 +75,7 @@ pub(crate) async fn begin(
         Login::Ticket(ticket) => console.identity.login_operator(&ticket).await.map_err(ticket_error)?,
     };
     let visitor = Visitor::with(&console, Some(token)).await.map_err(IntoResponse::into_response)?;
-    api::audit::accept_login(audit::actor_of(&visitor.caller, visitor.operator.as_deref()));
+    api::audit::accept_login(audit::actor_of(&visitor));
     // The revocation lets other tabs notice that the login has changed.
     if let Err(ConsoleError(_, reason)) = revoke(&console, before).await {
         tracing::warn!(reason, "the token of an earlier login in the console stays valid until it expires");

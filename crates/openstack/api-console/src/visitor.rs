@@ -3,10 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use auth::{AuthError, Caller};
+use auth::{AuthError, Caller, OperatorAccess};
 use axum::extract::FromRequestParts;
 use http::request::Parts;
-use http::{HeaderMap, HeaderValue, header};
+use http::{HeaderMap, HeaderValue};
+use identity::record::OperatorPass;
 
 use crate::Console;
 use crate::error::ConsoleError;
@@ -16,23 +17,28 @@ const CSRF_HEADER: &str = "x-mainstay-console";
 /// The minimum interval between revalidations of a login while the store changes.
 const RECHECK_INTERVAL: Duration = Duration::from_millis(250);
 
+/// Cookies belong to a host regardless of port, and a host may have several cells.
+fn cookie_name(cell: &str) -> String {
+    format!("__Host-mainstay-{}", cell.replace(|it: char| !it.is_ascii_alphanumeric(), "-"))
+}
+
+/// The `Set-Cookie` value that stores `token`, or clears the cookie.
+pub fn session_cookie(cell: &str, token: Option<&str>) -> String {
+    let end = if token.is_some() { "" } else { "; Max-Age=0" };
+    format!("{}={}; Path=/; Secure; HttpOnly; SameSite=Strict{end}", cookie_name(cell), token.unwrap_or_default())
+}
+
 impl Console {
-    /// Cookies belong to a host regardless of port, and a host may have several cells.
-    fn cookie_name(&self) -> String {
-        format!("__Host-mainstay-{}", self.cell.replace(|it: char| !it.is_ascii_alphanumeric(), "-"))
-    }
-
-    /// The `Set-Cookie` value that stores `token`, or clears the cookie.
     pub(crate) fn cookie(&self, token: Option<&str>) -> String {
-        let (value, end) = token.map_or(("", "; Max-Age=0"), |token| (token, ""));
-        format!("{}={value}; Path=/; Secure; HttpOnly; SameSite=Strict{end}", self.cookie_name())
+        session_cookie(&self.cell, token)
     }
 
+    /// The token of a page is in the cookie, and that of a `mainstay` command in the usual header.
     pub(crate) fn token_in(&self, headers: &HeaderMap) -> Option<String> {
-        let name = self.cookie_name();
-        let lines = headers.get_all(header::COOKIE).into_iter().filter_map(|line| line.to_str().ok());
-        let mut pairs = lines.flat_map(|line| line.split(';')).filter_map(|pair| pair.trim().split_once('='));
-        pairs.find(|(found, _)| *found == name).map(|(_, token)| token.to_owned())
+        let name = cookie_name(&self.cell);
+        let mut pairs = api::browser::list_cookies(headers);
+        let in_cookie = pairs.find(|(found, _)| *found == name).map(|(_, token)| token);
+        in_cookie.or_else(|| api::extract::token_in(headers)).map(str::to_owned)
     }
 
     /// Rejects cross-origin requests. Browsers also send the cookie for other ports and subdomains.
@@ -72,8 +78,16 @@ impl FromRequestParts<Arc<Console>> for FromPage {
 pub(crate) struct Visitor {
     pub(crate) token: String,
     pub(crate) caller: Arc<Caller>,
-    /// The name in the certificate, for a login by `mainstay console login`.
-    pub(crate) operator: Option<String>,
+    pub(crate) operator: Option<OperatorLogin>,
+}
+
+/// The source of a visitor's rights as an operator.
+#[derive(Clone)]
+pub(crate) enum OperatorLogin {
+    /// The user's operator role.
+    Named(OperatorAccess),
+    /// `mainstay console login`.
+    Emergency(OperatorPass),
 }
 
 impl Visitor {
@@ -81,11 +95,39 @@ impl Visitor {
         let token = token.ok_or_else(ConsoleError::logged_out)?;
         let caller = console.identity.authenticate(&token).await?;
         api::serve::identify(&caller);
-        let operator = console.identity.operator_of(&caller).await.map_err(ConsoleError::unavailable)?;
+        let pass = console.identity.find_operator_pass(&caller).await.map_err(ConsoleError::unavailable)?;
+        let operator = pass.map(OperatorLogin::Emergency).or(caller.operator.map(OperatorLogin::Named));
+        let visitor = Visitor { token, caller, operator };
         if let Some(origin) = world::origin::current() {
-            origin.actor.get_or_init(|| crate::audit::actor_of(&caller, operator.as_deref()));
+            origin.actor.get_or_init(|| crate::audit::actor_of(&visitor));
+            origin.operator_access.get_or_init(|| visitor.access());
         }
-        Ok(Visitor { token, caller, operator })
+        Ok(visitor)
+    }
+
+    /// The extent of its rights as an operator in the console.
+    pub(crate) fn access(&self) -> Option<OperatorAccess> {
+        self.operator.as_ref().map(|login| match login {
+            OperatorLogin::Named(access) => *access,
+            OperatorLogin::Emergency(_) => OperatorAccess::Full,
+        })
+    }
+
+    /// Fails unless it is an operator with at least the `required` access.
+    pub(crate) fn require(&self, required: OperatorAccess) -> Result<(), ConsoleError> {
+        let problem = match self.access() {
+            Some(access) if access >= required => return Ok(()),
+            Some(_) => "is a read-only operator, and this needs a full one. Ask a full operator.",
+            None if self.caller.is_delegated() => {
+                "uses an application credential or a trust, which never has the operator role. Log in as the user."
+            }
+            None => {
+                "does not have the operator role in this login; the role admin is not sufficient. An operator assigns it \
+                 with `mainstay operator add`."
+            }
+        };
+        let Caller { user_name, user_domain, .. } = &*self.caller;
+        Err(ConsoleError::forbidden(&format!("The user {user_name}@{} {problem}", user_domain.1)))
     }
 
     /// Authenticates a WebSocket request, to which pages cannot add headers.
@@ -100,7 +142,7 @@ impl Visitor {
         loop {
             let seen = view.revision();
             let is_verified = match console.identity.authenticate(&self.token).await {
-                Ok(caller) if caller.roles == self.caller.roles => true,
+                Ok(caller) if caller.roles == self.caller.roles && caller.operator == self.caller.operator => true,
                 Err(AuthError::Unavailable(_)) => false,
                 Ok(_) | Err(AuthError::Invalid(_)) => return,
             };
@@ -127,15 +169,24 @@ impl FromRequestParts<Arc<Console>> for Visitor {
     }
 }
 
-/// An operator. The role `admin` is not sufficient.
-pub(crate) struct Operator(pub(crate) String);
+/// Any operator, also a read-only one. The role `admin` is not sufficient.
+pub(crate) struct Operator;
 
 impl FromRequestParts<Arc<Console>> for Operator {
     type Rejection = ConsoleError;
 
     async fn from_request_parts(parts: &mut Parts, console: &Arc<Console>) -> Result<Operator, ConsoleError> {
-        let operator = Visitor::from_request_parts(parts, console).await?.operator.map(Operator);
-        operator
-            .ok_or_else(|| ConsoleError::forbidden("This is for operators. They log in with `mainstay console login`."))
+        Visitor::from_request_parts(parts, console).await?.require(OperatorAccess::ReadOnly).map(|()| Operator)
+    }
+}
+
+/// An operator that may change the cell.
+pub(crate) struct FullOperator;
+
+impl FromRequestParts<Arc<Console>> for FullOperator {
+    type Rejection = ConsoleError;
+
+    async fn from_request_parts(parts: &mut Parts, console: &Arc<Console>) -> Result<FullOperator, ConsoleError> {
+        Visitor::from_request_parts(parts, console).await?.require(OperatorAccess::Full).map(|()| FullOperator)
     }
 }

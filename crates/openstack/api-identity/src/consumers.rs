@@ -17,7 +17,7 @@ use store::Record;
 use crate::field_types::{ClearableText, Envelope};
 use crate::list::{self, Listable};
 use crate::params::{LIMIT, MARKER};
-use crate::resource::{Field, Object, Resource, base, extra_members, fields, non_empty, object, one};
+use crate::resource::{Field, Object, Resource, extra_members, fields, non_empty, object, one};
 use crate::{Call, policy};
 
 pub(crate) fn routes() -> Routes<Arc<Identity>> {
@@ -110,6 +110,5 @@ async fn delete(Call { caller, cloud, .. }: Call, Path(id): Path<String>) -> Res
 /// Always empty, since consumers cannot be authorized.
 async fn access_tokens(caller: Caller, cx: RequestCx, Path(user): Path<String>) -> Result<Json<Value>, Fault> {
     policy::owner_or_reader(&caller, &user, "list_access_tokens")?;
-    let itself = format!("{}/users/{user}/OS-OAUTH1/access_tokens", base(&cx));
-    Ok(Json(json!({ "access_tokens": [], "links": { "self": itself, "next": null, "previous": null } })))
+    Ok(list::empty(&cx, &format!("/users/{user}/OS-OAUTH1/access_tokens"), "access_tokens"))
 }

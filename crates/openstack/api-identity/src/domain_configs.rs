@@ -1,13 +1,12 @@
-//! `/domains/{id}/config`: domain-specific configuration for Keystone drivers that this cloud lacks, such as LDAP.
+//! `/domains/{id}/config`: domain-specific configuration, which names a domain's LDAP directory.
 //!
-//! It is stored and returned for clients that expect it. It has no effect, in particular none on authentication.
-//! Secrets are accepted but not stored.
+//! The bind password is accepted, and never returned.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use api::body::{Any, ByName};
-use api::{Body, Caller, Dialect, Fault, Json, Path, Routes, Support};
+use api::{Body, Caller, Dialect, Fault, Json, Path, Routes};
 use http::StatusCode;
 use identity::Identity;
 use identity::ops::configs::{ConfigSelector, KNOWN};
@@ -31,7 +30,6 @@ pub(crate) fn routes() -> Routes<Arc<Identity>> {
         .get("/domains/{domain_id}/config/{group}/{option}", show_option)
         .patch("/domains/{domain_id}/config/{group}/{option}", update_option)
         .delete("/domains/{domain_id}/config/{group}/{option}", delete_option)
-        .all_are(Support::StoredOnly)
 }
 
 /// The password rules, which every user may read for the default domain.

@@ -16,10 +16,10 @@ use store::{DecodeError, Reader, Record};
 use crate::domains::domain_for;
 use crate::field_types::{AnyText, ClearableText, Envelope};
 use crate::list::{self, Listable, Query, Source, named_in_domain};
-use crate::params::{DOMAIN, LIMIT, MARKER, NAME, SORT_DIR, SORT_KEY};
+use crate::params::{DOMAIN, LIMIT, MARKER, NAME, SORT_DIR, SORT_KEY, get};
 use crate::policy::PolicyScope;
-use crate::resource::{Field, Object, Resource, check_unchanged, created, extra_members, fields, one};
-use crate::{Call, policy, users};
+use crate::resource::{Field, Object, Resource, check_unchanged, created, extra_members, fields, one, with_source};
+use crate::{Call, federated_ids, policy, users};
 
 pub(crate) fn routes() -> Routes<Arc<Identity>> {
     Routes::new(Dialect::Keystone)
@@ -45,7 +45,7 @@ impl Resource for Group {
     ]];
 
     fn extra_attributes(&self) -> Object {
-        self.extra.members()
+        with_source(self.extra.members(), self.source)
     }
 }
 
@@ -106,12 +106,9 @@ async fn create(
     let domain = domain_for(&caller, new.domain.as_deref())?;
     allowed.check_new(&domain, "create_group")?;
     let group = Group {
-        id: GroupId::random(cloud.world()),
-        domain,
-        name: new.name.trim().to_owned(),
         description: new.description.unwrap_or_default(),
-        deleting: false,
         extra: Extra::new(extra_members::<Group>(new.extra)),
+        ..Group::minimal(GroupId::random(cloud.world()), domain, new.name.trim().to_owned())
     };
     Ok(created(&cx, &cloud.create_group(group).await?))
 }
@@ -153,7 +150,9 @@ async fn members(
     let expiry_filter = users::TimeFilter::from_query(&params.pairs)?;
     let mut members = cloud.members(&id).await?;
     members.retain(|user| {
-        allowed.has(&user.domain) && expiry_filter.as_ref().is_none_or(|expiry_filter| expiry_filter.matches(user))
+        allowed.has(&user.domain)
+            && federated_ids::matches(user, |name| get(&params.pairs, name))
+            && expiry_filter.as_ref().is_none_or(|expiry_filter| expiry_filter.matches(user))
     });
     list::from_items(&cx, &format!("/groups/{id}/users"), &params, members)
 }

@@ -4,7 +4,7 @@
 //! its response attributes ([`resource`]) and request bodies ([`api::body!`], [`field_types`]). Common list handling is
 //! in [`list`]. [`discovery`] is mounted at `/identity`, [`routes`] at `/identity/v3`.
 //!
-//! Deliberately unsupported: federation. Its paths return 404, and its body members are rejected by name.
+//! Deliberately unsupported: SAML ([`saml`]).
 
 mod access_rules;
 mod assignments;
@@ -17,23 +17,29 @@ mod domains;
 mod ec2_credentials;
 mod endpoint_groups;
 mod endpoints;
+mod federated_ids;
 mod field_types;
 mod grants;
 mod groups;
+mod identity_providers;
 mod implications;
 mod limits;
 mod list;
 mod login_audit;
+mod mappings;
 mod params;
 mod policy;
 mod project_endpoints;
 mod projects;
+mod protocols;
 mod regions;
 mod registered_limits;
 mod resource;
 mod roles;
+mod saml;
 mod services;
 mod signed_requests;
+mod sso;
 mod tags;
 mod tokens;
 mod trusts;
@@ -52,6 +58,7 @@ use axum::extract::State;
 use identity::Identity;
 
 use self::call::Call;
+pub use self::sso::{SingleSignOn, sso_routes};
 
 /// The state of all handlers.
 pub(crate) type Cloud = State<Arc<Identity>>;
@@ -90,6 +97,10 @@ pub fn routes() -> Routes<Arc<Identity>> {
         .merge(project_endpoints::routes())
         .merge(registered_limits::routes())
         .merge(limits::routes())
+        .merge(identity_providers::routes())
+        .merge(protocols::routes())
+        .merge(mappings::routes())
+        .merge(saml::routes())
         .merge(consumers::routes())
 }
 

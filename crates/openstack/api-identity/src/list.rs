@@ -233,6 +233,11 @@ pub(crate) fn page<T: Resource>(
     paginate(cx, (path, T::MANY), pairs, &page_request(pairs, None)?, erase_all(items))
 }
 
+/// A list that never has entries.
+pub(crate) fn empty(cx: &RequestCx, path: &str, plural: &str) -> Json<Value> {
+    Json(json!({ plural: [], "links": { "self": format!("{}{path}", base(cx)), "next": null, "previous": null } }))
+}
+
 fn paginate(
     cx: &RequestCx,
     list: (&str, &str),

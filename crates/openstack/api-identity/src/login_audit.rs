@@ -4,7 +4,7 @@
 use api::audit::{self, Actor};
 use identity::login::{DomainRef, LoginError, Proof, Ref};
 
-const ACTION: &str = "login";
+pub(crate) const ACTION: &str = "login";
 
 /// Marks the current request as a login with `proofs`.
 pub(crate) fn begin(proofs: &[Proof]) {
@@ -42,6 +42,7 @@ pub(crate) fn failed(error: &LoginError) {
         LoginError::Incomplete(_) => "the user's MFA rules require more methods",
         LoginError::NoAccessKey => "no such access key",
         LoginError::Busy(_)
+        | LoginError::DirectoryUnavailable
         | LoginError::NoKey(_)
         | LoginError::TrustUse(_)
         | LoginError::Unavailable(_)

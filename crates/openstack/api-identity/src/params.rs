@@ -7,6 +7,7 @@ pub(crate) const NAME: Param = Param::new(
     "The name. `name__contains`, `name__startswith` and `name__endswith` match a substring; `name__icontains` \
      and the like ignore case.",
 );
+pub(crate) const ID: Param = Param::new("id", "The id.");
 pub(crate) const DOMAIN: Param = Param::new("domain_id", "The domain.");
 pub(crate) const ENABLED: Param = Param::new("enabled", "Whether it is enabled: `false`, `no`, `off` and `0` mean no.");
 pub(crate) const LIMIT: Param = Param::new("limit", "Page size. If omitted or 0: all entries.");
@@ -19,6 +20,13 @@ pub(crate) struct ByName;
 
 impl Parameters for ByName {
     const ALL: &'static [Param] = &[NAME, LIMIT, MARKER, SORT_KEY, SORT_DIR];
+}
+
+/// Parameters of lists that are filtered by id only.
+pub(crate) struct ById;
+
+impl Parameters for ById {
+    const ALL: &'static [Param] = &[ID, LIMIT, MARKER, SORT_KEY, SORT_DIR];
 }
 
 /// The first value of a parameter.

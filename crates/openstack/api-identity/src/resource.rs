@@ -3,6 +3,7 @@
 
 use api::{Fault, Json, RequestCx};
 use http::StatusCode;
+use identity::record::Source;
 use serde_json::{Map, Value, json};
 
 /// The JSON attributes of one resource.
@@ -64,6 +65,11 @@ pub(crate) trait Resource: Sized + Send + 'static {
         format!("{}/{}/{}", Self::EXTENSION, Self::MANY, self.id_text())
     }
 
+    /// The name and the path of a link besides `self`.
+    fn related_path(&self) -> Option<(&'static str, String)> {
+        None
+    }
+
     /// Its extra attributes.
     fn extra_attributes(&self) -> Object {
         Object::new()
@@ -104,7 +110,11 @@ pub(crate) fn object<T: Resource>(cx: &RequestCx, resource: &T) -> Object {
         }
     }
     resource.complete(cx, &mut object);
-    object.insert("links".to_owned(), json!({ "self": format!("{}{}", base(cx), resource.path()) }));
+    let mut links = json!({ "self": format!("{}{}", base(cx), resource.path()) });
+    if let Some((name, path)) = resource.related_path() {
+        links[name] = json!(format!("{}{path}", base(cx)));
+    }
+    object.insert("links".to_owned(), links);
     object
 }
 
@@ -121,4 +131,12 @@ pub(crate) fn created<T: Resource>(cx: &RequestCx, resource: &T) -> (StatusCode,
 /// The text, unless it is empty.
 pub(crate) fn non_empty(text: &str) -> Option<&str> {
     (!text.is_empty()).then_some(text)
+}
+
+/// Marks an external user or group. The mark is no [`Field`], because local ones may have an extra attribute of that name.
+pub(crate) fn with_source(mut extra: Object, source: Source) -> Object {
+    if source != Source::Local {
+        extra.insert("source".to_owned(), json!(source.as_str()));
+    }
+    extra
 }

@@ -5,8 +5,11 @@ mod catalog;
 mod credentials;
 mod inheritance;
 mod limits;
+mod operators;
 mod personas;
 mod projects;
+mod providers;
+mod sso;
 mod stored_data;
 mod trusts;
 
@@ -382,7 +385,7 @@ async fn every_route_needs_a_token_and_is_robust() {
     let cloud = cloud().await;
     let admin = cloud.admin().await;
     assert!(cloud.routes.len() > 80, "{}", cloud.routes.len());
-    for route in &cloud.routes {
+    for route in cloud.routes.iter().filter(|route| !providers::is_saml(route)) {
         let call = format!("{} {}", route.method, route.path);
         let path = route.path.replace(['{', '}'], "");
         let request = |token: &str, body: &'static str| {
@@ -485,6 +488,8 @@ async fn every_post_is_idempotent_with_a_key() {
         case("/projects", json!({ "project": { "name": "top", "is_domain": true } }), "/project/id"),
         case("/roles", json!({ "role": { "name": "r" } }), "/role/id"),
         case("/domains", json!({ "domain": { "name": "d" } }), "/domain/id"),
+        case("/auth/OS-FEDERATION/saml2", json!({}), ""),
+        case("/auth/OS-FEDERATION/saml2/ecp", json!({}), ""),
         // Tokens are not stored, so each request issues a new one.
         case("/auth/tokens", login("admin", "Secret-0", "admin"), ""),
     ];

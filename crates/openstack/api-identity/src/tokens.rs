@@ -141,6 +141,9 @@ pub(crate) fn login_fault(cx: &RequestCx, error: LoginError) -> Fault {
         LoginError::NoAccessKey => Fault::not_found(error.to_string()),
         LoginError::Forbidden(why) => Fault::forbidden(why),
         LoginError::Busy(_) => Fault::unavailable("Too many logins at the moment. Try again soon."),
+        LoginError::DirectoryUnavailable => {
+            Fault::unavailable("The directory of this domain cannot check passwords at the moment. Try again soon.")
+        }
         // The cause is logged for the operator.
         LoginError::NoKey(_) | LoginError::Unavailable(_) => {
             Fault::unavailable("No token can be issued at the moment. Try again soon.")

@@ -110,7 +110,11 @@ async fn with_secrets(cloud: &Identity, objects: Vec<Value>) -> Result<Value, Fa
     let mut entries = Vec::new();
     for (mut object, found) in objects.iter().cloned().zip(found.await?) {
         if let Some((credential, _)) = found {
-            object["blob"] = json!(cloud.decrypt_user_credential(&credential)?);
+            object["blob"] = match cloud.decrypt_user_credential(&credential) {
+                // An operator's second factor must not make the whole list fail.
+                Err(identity::Error::Refused(_)) => json!(""),
+                blob => json!(blob?),
+            };
             entries.push(object);
         }
     }
@@ -207,7 +211,12 @@ async fn update(
 
 async fn delete(Call { caller, cloud, .. }: Call, Path(id): Path<String>) -> Result<StatusCode, Fault> {
     caller.require_member_if_delegated()?;
-    own(&caller, &cloud, &id, "delete_credential").await?;
+    let credential = own(&caller, &cloud, &id, "delete_credential").await?;
+    // The console asks for the password, which the thief of a token lacks.
+    if credential.is_enrolled && !caller.is_admin() {
+        let text = format!("Credential {id} is your second factor. Remove it on the console's account page.");
+        return Err(Fault::forbidden(text));
+    }
     cloud.delete_user_credential(&id).await?;
     Ok(StatusCode::NO_CONTENT)
 }

@@ -2,25 +2,29 @@
 
 use std::sync::Arc;
 
-use api::body::{Flag, IgnoredMembers, Nullable, OrNull, Rest};
+use api::body::{Flag, IgnoredMembers, List, Nullable, OrNull, Rest};
 use api::list::SEARCH;
 use api::{Body, Dialect, Fault, Json, Param, Parameters, Path, QueryParams, Repeat, Routes};
 use auth::ProjectId;
 use axum::extract::State;
 use http::StatusCode;
 use identity::Identity;
-use identity::index::USERS;
+use identity::index::{Term, USERS};
+use identity::ops::groups::UserGroup;
 use identity::ops::users::{NewUser, UserPatch};
-use identity::record::{Actor, NameOf, User};
+use identity::record::{self, Actor, NameOf, User};
 use serde_json::{Value, json};
 use store::{DecodeError, Reader, Record};
 use world::Wall;
 
 use crate::domains::domain_for;
+use crate::federated_ids::{self, ProviderIds};
 use crate::field_types::{AnyText, ClearableText, Envelope};
 use crate::list::{self, Listable, Query, Source, named_in_domain};
 use crate::params::{ByName, DOMAIN, ENABLED, LIMIT, MARKER, NAME, SORT_DIR, SORT_KEY, get};
-use crate::resource::{Field, Object, Resource, check_unchanged, created, extra_members, fields, non_empty, one};
+use crate::resource::{
+    Field, Object, Resource, check_unchanged, created, extra_members, fields, non_empty, one, with_source,
+};
 use crate::user_options::{self, Options};
 use crate::{Call, Cloud, policy, projects};
 
@@ -52,26 +56,30 @@ impl Resource for User {
             Field::optional("description", |it| json!(non_empty(&it.description))),
             Field::optional("email", |it| json!(non_empty(&it.email))),
             Field::optional("default_project_id", |it| json!(it.default_project.as_ref().map(ProjectId::as_str))),
+            Field::optional("federated", federated_ids::to_json),
         ],
     ];
 
     const CUSTOM_FILTERS: &'static [&'static str] = &["password_expires_at"];
 
     fn extra_attributes(&self) -> Object {
-        self.extra.members()
+        let source = if self.is_federated() { record::Source::Provider } else { self.source };
+        with_source(self.extra.members(), source)
     }
 }
 
 impl Listable for User {
     fn source(reader: &Reader<'_>, query: &Query<'_, User>) -> Result<Source, DecodeError> {
-        named_in_domain(reader, query, (NameOf::User, USERS))
+        match (query.get("idp_id"), query.get("unique_id")) {
+            (Some(provider), Some(id)) => Ok(Source::One(NameOf::FederatedUser.find(reader, provider, id)?)),
+            (Some(provider), None) => Ok(Source::Term(USERS, Term::Provider(provider).text())),
+            (None, _) => named_in_domain(reader, query, (NameOf::User, USERS)),
+        }
     }
 
     fn is_listed(&self, query: &Query<'_, User>) -> bool {
-        // There are no federated users.
-        let federated = ["idp_id", "protocol_id", "unique_id"].iter().any(|name| query.get(name).is_some());
         let wanted = query.get("password_expires_at").and_then(TimeFilter::read);
-        !federated && wanted.is_none_or(|filter| filter.matches(self))
+        federated_ids::matches(self, |name| query.get(name)) && wanted.is_none_or(|filter| filter.matches(self))
     }
 }
 
@@ -88,9 +96,9 @@ impl Parameters for Filters {
             "password_expires_at",
             "When passwords expire: `lt`, `lte`, `gt`, `gte`, `eq` or `neq`, a colon, and a time in UTC.",
         ),
-        Param::new("idp_id", "A federated identity provider. Matches no user, as federation is not supported."),
-        Param::new("protocol_id", "A federation protocol. Matches no user."),
-        Param::new("unique_id", "A federated user id. Matches no user."),
+        Param::new("idp_id", "An identity provider of the user."),
+        Param::new("protocol_id", "A federation protocol of the user."),
+        Param::new("unique_id", "The user's id at an identity provider."),
         LIMIT,
         MARKER,
         SORT_KEY,
@@ -150,6 +158,8 @@ api::body! {
         /// If omitted, password login is impossible.
         "password" => password: OrNull<AnyText>,
         "options" => options: OrNull<Options>,
+        /// The ids under which identity providers know it. It then has no password. Only for administrators.
+        "federated" => federated: OrNull<List<ProviderIds>>,
         "*" => extra: Rest,
     }
 }
@@ -171,6 +181,8 @@ api::body! {
         "password" => password: OrNull<AnyText>,
         /// Omitted options are unchanged.
         "options" => options: OrNull<Options>,
+        /// The ids under which identity providers know it. It then has no password. Only for administrators.
+        "federated" => federated: OrNull<List<ProviderIds>>,
         "*" => extra: Rest,
     }
 }
@@ -210,6 +222,9 @@ async fn create(
     let domain = domain_for(&caller, new.domain.as_deref())?;
     allowed.check_new(&domain, "create_user")?;
     allowed.check_name(&domain, &new.name, "create_user")?;
+    let federated = federated_ids::parse(new.federated.unwrap_or_default())?;
+    // A domain manager could otherwise receive the logins of any provider.
+    policy::admin_or(federated.is_empty(), &caller, "create_user")?;
     let user = NewUser {
         name: new.name,
         description: new.description.unwrap_or_default(),
@@ -219,6 +234,7 @@ async fn create(
         password: new.password,
         extra: extra_members::<User>(new.extra),
         options: user_options::patch(new.options),
+        federated,
     };
     Ok(created(&cx, &cloud.create_user(&domain, user).await?))
 }
@@ -234,6 +250,9 @@ async fn update(
     allowed.check_name(&current.domain, changed.name.as_deref().unwrap_or_default(), "update_user")?;
     check_unchanged("User ID", changed.id.as_deref(), Some(&id))?;
     check_unchanged("Domain ID", changed.domain.as_deref(), Some(current.domain.as_str()))?;
+    // Clients that send back a whole user include its unchanged ids.
+    let federated = changed.federated.map(federated_ids::parse).transpose()?.filter(|ids| *ids != current.federated);
+    policy::admin_or(federated.is_none(), &caller, "update_user")?;
     let patch = UserPatch {
         name: changed.name,
         description: changed.description,
@@ -243,6 +262,7 @@ async fn update(
         password: changed.password,
         extra: extra_members::<User>(changed.extra),
         options: user_options::patch(changed.options),
+        federated,
     };
     Ok(one(&cx, &cloud.update_user(&id, &patch).await?))
 }
@@ -278,7 +298,14 @@ async fn groups(
 ) -> Result<Json<Value>, Fault> {
     let allowed = policy::reads_or(caller.user_id.as_str() == id, &caller, "list_groups_for_user")?;
     allowed.check::<User>(&cloud, &id).await?;
-    let mut groups = cloud.groups_of(&id).await?;
+    let mut groups = Vec::new();
+    for UserGroup { mut group, expires } in cloud.groups_of(&id).await? {
+        if let Some(expires) = expires {
+            let attribute = ("membership_expires_at".to_owned(), json!(api::time::iso_micro(expires)));
+            group.extra.apply(&Object::from_iter([attribute]));
+        }
+        groups.push(group);
+    }
     groups.retain(|group| allowed.has(&group.domain));
     list::from_items(&cx, &format!("/users/{id}/groups"), &params, groups)
 }

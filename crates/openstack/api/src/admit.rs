@@ -47,6 +47,11 @@ fn is_transfer(dialect: Dialect, route: &str) -> bool {
     dialect == Dialect::Glance && (route.ends_with("/file") || route.ends_with("/stage"))
 }
 
+/// Whether a route logs in through an identity provider. As reads, its waiting requests would delay the address's other reads.
+fn is_federated_login(route: &str) -> bool {
+    route.starts_with("/identity/v3/auth/OS-FEDERATION/") || route.ends_with("/{protocol_id}/auth")
+}
+
 /// The class of a request that is not a login. `route` is the matched pattern.
 fn class_of(dialect: Dialect, method: &Method, route: &str, flow: &Flow) -> Class {
     let is_administrator = match flow {
@@ -97,6 +102,7 @@ pub(crate) async fn enter(
     route: &str,
     is_login: bool,
 ) -> Result<(Request, Slot), Fault> {
+    let is_login = is_login || is_federated_login(route);
     let (parts, mut body) = request.into_parts();
     let verified = match token_in(&parts.headers).filter(|_| !is_login) {
         Some(token) => Some(cx.authenticate(token).await),

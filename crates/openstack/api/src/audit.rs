@@ -59,6 +59,7 @@ pub fn actor_of(caller: &auth::Caller) -> Actor {
         project_id: caller.project.as_ref().map(|project| project.id.as_str().to_owned()).unwrap_or_default(),
         project_name: caller.project.as_ref().map(|project| project.name.clone()).unwrap_or_default(),
         credential,
+        ..Actor::default()
     }
 }
 

@@ -97,6 +97,7 @@ pub(crate) fn caller_of<'a>(
         serve::identify(&caller);
         cx.origin.actor.get_or_init(|| crate::audit::actor_of(&caller));
         cx.origin.api_caller.get_or_init(|| world::origin::ApiCaller { is_admin: caller.is_admin() });
+        cx.origin.operator_access.get_or_init(|| caller.operator);
         let (services, method, path) = (cx.dialect.services(), parts.method.as_str(), parts.uri.path());
         let path = path.strip_prefix(&*cx.root).unwrap_or(path);
         // The internal request that rebuilds a replayed response is exempt, since the client did not send it.

@@ -126,7 +126,7 @@ impl Family {
             negotiated?;
             let handler = pin!(self.route(&cx, route, request, &mut inner));
             let Some(mut slot) = slot else { return Ok(handler.await) };
-            let response = slot.run(&cx.platform.world, &cx.is_slot_released, handler).await;
+            let response = slot.run(&cx.platform.world, &cx.origin.is_slot_released, handler).await;
             Ok::<_, Fault>(slot.respond(&cx, response))
         });
         let response =

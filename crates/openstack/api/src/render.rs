@@ -99,7 +99,7 @@ impl Fault {
 
     fn html(&self, status: StatusCode) -> String {
         let line = format!("{} {}", status.as_u16(), title(status));
-        let message = self.message.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;");
+        let message = crate::browser::escape_element(&self.message);
         format!(
             "<html>\n <head>\n  <title>{line}</title>\n </head>\n <body>\n  <h1>{line}</h1>\n  {message}<br /><br />\n </body>\n</html>\n"
         )

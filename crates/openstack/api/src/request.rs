@@ -50,6 +50,11 @@ pub(crate) fn check_head(uri: &http::Uri, headers: &HeaderMap) -> Result<(), Fau
     Ok(())
 }
 
+/// The rights with which the console forwards an operator's request, in place of its token's. It is an extension of the
+/// request, so no client can supply it.
+#[derive(Clone)]
+pub struct ElevatedCaller(pub Arc<Caller>);
+
 /// The context of one request. Cloning is cheap.
 #[derive(Clone)]
 pub struct RequestCx(Arc<RequestInfo>);
@@ -82,10 +87,9 @@ pub struct RequestInfo {
     pub(crate) head: (Method, Uri),
     /// Whether the whole body was read.
     pub(crate) body_read: AtomicBool,
-    /// Whether the handler has given up its slot.
-    pub(crate) is_slot_released: AtomicBool,
     /// When the request's token was first verified, and the result.
     verified: OnceLock<(Mono, Result<Arc<Caller>, AuthError>)>,
+    elevated: Option<ElevatedCaller>,
     /// The remaining memory budget for the family's large bodies.
     pub(crate) large_bodies: Arc<Semaphore>,
 }
@@ -129,15 +133,15 @@ impl RequestCx {
             error_format: ErrorFormat::of(scope.dialect, headers),
             platform: Arc::clone(platform),
             body_read: AtomicBool::new(false),
-            is_slot_released: AtomicBool::new(false),
             verified: OnceLock::new(),
+            elevated: request.extensions().get::<ElevatedCaller>().cloned(),
             large_bodies: Arc::clone(&scope.large_bodies),
         }))
     }
 
     /// Lets other requests use this one's slot. Call it before waiting for a node, which may be slow for any reason.
     pub fn release_slot(&self) {
-        self.is_slot_released.store(true, Ordering::Relaxed);
+        self.origin.is_slot_released.store(true, Ordering::Relaxed);
     }
 
     /// Verifies `token`, which is this request's. Admission and the handler share the result.
@@ -147,6 +151,7 @@ impl RequestCx {
             return result.clone();
         }
         let result = auth.authenticate(token).await;
+        let result = result.map(|own| self.elevated.clone().map_or(own, |elevated| elevated.0));
         self.verified.get_or_init(|| (world.now(), result.clone()));
         result
     }

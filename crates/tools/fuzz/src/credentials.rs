@@ -40,6 +40,7 @@ fn token_seeds() -> Vec<Vec<u8>> {
             trust: Some("trust".into()),
             ec2_credential: None,
             devices: vec!["device".into()],
+            federation: None,
         };
         let bytes = URL_SAFE_NO_PAD.decode(token::sign(&claims, &KEY)).expect("a token is base64");
         bytes[..bytes.len() - SIGNATURE_BYTES].to_vec()

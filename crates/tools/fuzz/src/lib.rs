@@ -12,6 +12,7 @@ mod dns;
 mod guest;
 mod headers;
 mod images;
+mod mapping;
 mod requests;
 mod signatures;
 
@@ -66,6 +67,7 @@ pub const TARGETS: &[Target] = &[
     credentials::JOIN_TOKEN,
     credentials::PUBLIC_KEY,
     credentials::CERTIFICATE,
+    mapping::RULES,
     signatures::EC2,
     signatures::EVENT,
     signatures::COMMAND,

@@ -47,6 +47,10 @@ fn check_format(route: &Route, answer: &RawResponse) -> Result<(), &'static str>
     if answer.status < 400 || route.method == "HEAD" {
         return Ok(());
     }
+    let is_for_browsers = route.path.contains("/websso") || route.path.contains("/callback/");
+    if is_for_browsers && String::from_utf8_lossy(&answer.body).contains("<title>The login has failed</title>") {
+        return Ok(());
+    }
     let body = answer.json();
     let dialect = if answer.status == 401 { "Keystone" } else { route.dialect.as_str() };
     let is_valid = match dialect {

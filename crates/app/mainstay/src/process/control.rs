@@ -14,6 +14,7 @@ mod key_services;
 mod public;
 mod publish;
 mod seed;
+mod sso;
 mod storage;
 mod unreadable;
 mod usage_log;
@@ -321,6 +322,8 @@ async fn start_with_store(base: Base) -> anyhow::Result<RunningControl> {
         routes = routes.add_service(servers::blobs::pack_service(&public.images));
         routes = routes.add_service(images::exchange::service(&public.images));
         routes = routes.add_service(images::verify::rpc::service(&public.images));
+        routes = routes.add_service(operator::roles::service(&public.identity));
+        routes = public.setup.add_services(routes);
         routes = routes.add_service(operator::console::service(&public.identity, &public.published_url));
     }
     let join_server = JoinServer::new(

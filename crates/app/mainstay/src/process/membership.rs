@@ -193,6 +193,18 @@ impl Membership {
         self.session.ready(FIND_WAIT_MAX).await.context(hint)
     }
 
+    /// Peers that may call the operator's methods. Do not store them: they follow no renewal of certificates.
+    pub fn connect_as_operator(&self, world: &World, home: &Home) -> anyhow::Result<Arc<dyn Peers>> {
+        if self.own.role == Role::Control {
+            return Ok(Arc::clone(&self.peers));
+        }
+        // A certificate for a single role does not show that its home is a control host's. The operator's does.
+        let identity = home.identity(Role::Operator, "admin");
+        let tls = TlsPeers::new(world, identity.clone(), &home.credentials(world, Role::Operator, "admin")?)?;
+        let local = LocalProcess { identity, roles: BTreeSet::new(), zone: String::new() };
+        Ok(BalancedPeers::new(tls, &self.directory, local))
+    }
+
     /// Advertises that this process accepts calls, along with `endpoints`.
     pub fn serving(&self, endpoints: impl IntoIterator<Item = (&'static str, String)>) {
         self.session.report(|listing| {

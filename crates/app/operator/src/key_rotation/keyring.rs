@@ -1,13 +1,13 @@
 //! The rotation of the secrets key, after the new key has reached the control hosts.
 //!
 //! Each step is one commit, and every state between them is valid: secrets name their keys, and a key is dropped only in a
-//! state in which no secret names it. Encrypted secrets exist in four tables: credentials, volumes (with snapshots and
-//! backups), firmware states and hosts. Operations refer to them by id, and contain no copies.
+//! state in which no secret names it. Encrypted secrets exist only in the tables of [`INDEXES`].
+//! Operations refer to them by id, and contain no copies.
 
 use std::collections::BTreeSet;
 
-use identity::index::SECRETS_BY_KEY;
-use identity::record::UserCredential;
+use identity::index::{DIRECTORIES_BY_KEY, PROVIDERS_BY_KEY, SECRETS_BY_KEY};
+use identity::record::{DomainConfig, IdentityProvider, UserCredential};
 use members::host::{self, Host};
 use secrets::{SecretsKey, SecretsKeys, Subject, Vault};
 use servers::firmware_state::{self, FirmwareStateRecord};
@@ -18,7 +18,14 @@ use world::World;
 use crate::key_rotation::error::{RotationError, require_format};
 
 /// The indexes of all stored secrets by key id.
-const INDEXES: [&str; 4] = [SECRETS_BY_KEY, host::BY_SECRETS_KEY, BY_SECRETS_KEY, firmware_state::BY_SECRETS_KEY];
+const INDEXES: [&str; 6] = [
+    DIRECTORIES_BY_KEY,
+    PROVIDERS_BY_KEY,
+    SECRETS_BY_KEY,
+    host::BY_SECRETS_KEY,
+    BY_SECRETS_KEY,
+    firmware_state::BY_SECRETS_KEY,
+];
 /// A record takes two of a transaction's 100 operations.
 pub(crate) const BATCH_RECORDS_MAX: usize = 32;
 /// A batch ends when it has this many bytes. With one more record of the largest size it fits into a transaction.
@@ -117,6 +124,21 @@ fn reencrypt_record(
         let fresh = vault.reencrypt(world, (reader, txn), Subject::FirmwareState(&server), &state.key);
         state.key = fresh.map_err(|error| format!("server {server}: {}", error.0))?;
         state.encode()
+    } else if key.as_bytes().starts_with(IdentityProvider::TABLE.as_bytes()) {
+        let mut provider = IdentityProvider::decode_entry(entry).map_err(|error| error.to_string())?.0;
+        if let Some(oidc) = &mut provider.oidc {
+            let subject = Subject::ClientSecret(&provider.id);
+            let fresh = vault.reencrypt(world, (reader, txn), subject, &oidc.encrypted_secret);
+            oidc.encrypted_secret = fresh.map_err(|error| format!("identity provider {}: {}", provider.id, error.0))?;
+        }
+        provider.encode()
+    } else if key.as_bytes().starts_with(DomainConfig::TABLE.as_bytes()) {
+        let mut config = DomainConfig::decode_entry(entry).map_err(|error| error.to_string())?.0;
+        if let Some(password) = &mut config.encrypted_password {
+            let fresh = vault.reencrypt(world, (reader, txn), Subject::BindPassword(config.domain.as_str()), password);
+            *password = fresh.map_err(|error| format!("directory of domain {}: {}", config.domain, error.0))?;
+        }
+        config.encode()
     } else if key.as_bytes().starts_with(Host::TABLE.as_bytes()) {
         let mut host = Host::decode_entry(entry).map_err(|error| error.to_string())?.0;
         if let Some(saved) = &mut host.settings {

@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use identity::record::{Extra, UserCredential};
+use identity::ops::providers::{OidcPatch, ProviderPatch, Providers};
+use identity::record::{Extra, IdentityProvider, UserCredential};
 use parking_lot::Mutex;
 use pki::UnlockKey;
 use secrets::{INITIAL_KEY, Keyring, SecretsKeys, Subject, Vault};
@@ -69,6 +70,7 @@ impl Cell {
             unused_steps: Vec::new(),
             used_step: 0,
             last_use: Default::default(),
+            is_enrolled: false,
         };
         txn.create(credential.key(), credential.encode());
     }
@@ -294,5 +296,33 @@ fn host_settings_are_reencrypted() {
         assert_eq!(cell.drop_unused().await, [secrets::INITIAL_KEY]);
         let host = open().get(Caller::Operator, "n2").await.unwrap();
         assert_eq!(open().decrypt_settings(&host).unwrap(), settings);
+    });
+}
+
+#[test]
+fn client_secret_of_a_provider_is_rotated() {
+    world_sim::run(async {
+        let cell = Cell::open().await;
+        let start_identity = || {
+            let keys = (identity::Signer::in_memory(&cell.world), cell.vault());
+            let passwords = identity::Passwords::start(1).unwrap();
+            let settings = config::Settings::defaults();
+            identity::Identity::with(&cell.world, Arc::clone(&cell.view), passwords, keys, &[], &settings)
+        };
+        let oidc = OidcPatch {
+            issuer: Some("https://sso.test".to_owned()),
+            client_id: Some("cloud".to_owned()),
+            client_secret: Some("secret".to_owned()),
+            ..OidcPatch::default()
+        };
+        let patch = ProviderPatch { oidc: Some(Some(oidc)), ..ProviderPatch::default() };
+        Providers::new(&start_identity()).create("corp", None, &patch).await.unwrap();
+        cell.activate(&cell.distribute()).await.unwrap();
+        assert!(cell.drop_unused().await.is_empty());
+        assert_eq!(cell.reencrypt(2).await.0, [1]);
+        assert_eq!(cell.drop_unused().await, [INITIAL_KEY]);
+        let identity = start_identity();
+        let provider: IdentityProvider = identity.get(IdentityProvider::KIND, "corp").await.unwrap();
+        assert_eq!(Providers::new(&identity).decrypt_secret(&provider).unwrap(), "secret");
     });
 }

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use world::Wall;
+use world::origin::OperatorAccess;
 
 use crate::access::{self, AccessRule};
 use crate::ids::{DomainId, ProjectId, UserId};
@@ -51,6 +52,8 @@ pub struct Caller {
     pub access_rules: Arc<[AccessRule]>,
     /// The trust that was used, if any. With impersonation the user is the trustor, not the token's holder.
     pub trust: Option<String>,
+    /// The token's operator role. It is independent of the scope and of `roles`.
+    pub operator: Option<OperatorAccess>,
 }
 
 /// A token without project scope was used for a project-scoped resource.
@@ -104,6 +107,7 @@ impl Caller {
             application_credential: None,
             access_rules: Arc::default(),
             trust: None,
+            operator: None,
         }
     }
 

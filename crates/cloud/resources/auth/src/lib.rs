@@ -11,3 +11,4 @@ pub use access::AccessRule;
 pub use caller::{AuthError, Caller, NoProject, NotPermitted, ProjectScope};
 pub use ids::{BadName, DomainId, GroupId, ID_BYTES_MAX, ProjectId, RoleId, UserId};
 pub use ledger::Ledger;
+pub use world::origin::OperatorAccess;

@@ -16,7 +16,7 @@ use crate::ops::catalog::EndpointPatch;
 use crate::record::catalog::derived_id;
 use crate::record::{
     Actor, Domain, Endpoint, Extra, Grant, Implication, Interface, NameClaim, NameOf, PUBLIC_ENDPOINT, Project, Region,
-    Role, Service, Target, User, UserOptions,
+    Role, Service, Target, User,
 };
 use crate::service::Identity;
 
@@ -209,23 +209,10 @@ impl<F: Fn() -> String> BootstrapTxn<'_, F> {
             return parse(&id);
         }
         let user = User {
-            id: parse(&(self.fresh)())?,
-            domain: domain.clone(),
-            name: "admin".to_owned(),
-            description: String::new(),
-            email: String::new(),
-            enabled: true,
-            deleting: false,
             default_project: Some(project.clone()),
             password_hash: hash.map(str::to_owned),
             password_set: now,
-            chose_password: false,
-            password_expires: None,
-            earlier_hashes: Vec::new(),
-            tokens_valid_from: Wall::default(),
-            token_generation: 0,
-            extra: Extra::default(),
-            options: UserOptions::default(),
+            ..User::minimal(parse(&(self.fresh)())?, domain.clone(), "admin".to_owned())
         };
         self.name(NameOf::User, domain.as_str(), "admin", user.id.as_str());
         self.txn.create(user.key(), user.encode());

@@ -2,6 +2,7 @@
 
 use crate::error::Error;
 use crate::password::PASSWORD_BYTES_MAX;
+use crate::record::Source;
 
 /// Maximum characters in a domain, project or group name.
 pub(crate) const NAME_CHARS_MAX: usize = 64;
@@ -60,6 +61,15 @@ pub(crate) fn tags(tags: &[String]) -> Result<(), Error> {
         }
         None => Ok(()),
     }
+}
+
+/// Rejects a change of something that a directory maintains.
+pub(crate) fn writable(source: Source, kind: &str) -> Result<(), Error> {
+    if source == Source::Directory {
+        let text = format!("The {kind} belongs to an LDAP directory, which is read-only. Change it in the directory.");
+        return Err(Error::Refused(text));
+    }
+    Ok(())
 }
 
 /// Rejects an update or deletion of an immutable resource.

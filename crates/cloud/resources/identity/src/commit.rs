@@ -10,6 +10,7 @@ use world::{BoxFuture, Wall, World};
 use crate::error::Error;
 use crate::index::{TRUST_ENDS, TRUSTS, TrustTerm};
 use crate::key_clock::{self, SWEEP_DELAY};
+use crate::operator_guard::Requester;
 use crate::record::{Epoch, RevokedToken, TokenKeySet};
 
 /// Maximum records of expired tokens and trusts that each commit also deletes.
@@ -55,17 +56,30 @@ pub(crate) struct Committer {
     epoch: Key,
     /// Whether each change also deletes records of expired tokens.
     sweeps: bool,
+    /// Whether a change of rights advances the epoch.
+    advances_epoch: bool,
 }
 
 impl Committer {
     pub(crate) fn new(world: &World, view: &Arc<View>) -> Committer {
-        Committer { world: world.clone(), view: Writer::new(view), epoch: Epoch::key_of_rights(), sweeps: true }
+        Committer {
+            world: world.clone(),
+            view: Writer::new(view),
+            epoch: Epoch::key_of_rights(),
+            sweeps: true,
+            advances_epoch: true,
+        }
     }
 
     /// For processes that may not be API processes. It does not sweep, because a store with per-role permissions lets
     /// only API processes write revoked tokens.
     pub(crate) fn without_sweep(world: &World, view: &Arc<View>) -> Committer {
         Committer { sweeps: false, ..Committer::new(world, view) }
+    }
+
+    /// For changes that affect no valid token, although they remove rights.
+    pub(crate) fn without_epoch(self) -> Committer {
+        Committer { advances_epoch: false, ..self }
     }
 
     /// Decides on the newest state and commits, retrying on conflict. On return, this process's view shows the change.
@@ -90,9 +104,14 @@ impl Committer {
 
     async fn commit(&self, decide: &Plan<'_>) -> Result<(), Error> {
         let expired = if self.sweeps { self.find_expired() } else { ExpiredRecords::default() };
+        let requester = Requester::find_restricted();
         let decided = self.view.decide(|reader, txn| {
             let Decision { txn: planned, outcome: (), reason } = decide(reader)?;
+            if let Some(requester) = &requester {
+                requester.check_change(reader, &planned)?;
+            }
             *txn = planned;
+            let reason = reason.filter(|_| self.advances_epoch);
             if !txn.ops.is_empty() {
                 let has_ended_tokens = expired.delete(reader, txn)?;
                 if let Some(reason) = reason.or(has_ended_tokens.then_some("tokens have expired")) {

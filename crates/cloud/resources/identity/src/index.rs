@@ -8,24 +8,32 @@ use store::{Index, Record};
 use world::Wall;
 
 use crate::record::{
-    ApplicationCredential, Domain, Grant, Group, Limit, Membership, Project, ProjectEndpoint, Role, Trust, User,
-    UserCredential,
+    ApplicationCredential, Authorization, Domain, DomainConfig, Grant, Group, IdentityProvider, Limit, Membership,
+    Project, ProjectEndpoint, Role, Trust, User, UserCredential,
 };
 
 /// Domains by their names in lower case.
 pub(crate) const DOMAINS: &str = "identity.domain";
 /// Projects by name, domain and parent: see [`Term`].
 pub const PROJECTS: &str = "identity.project";
-/// Users by name and domain.
+/// Users by name, domain and identity provider.
 pub const USERS: &str = "identity.user";
 /// Groups by name and domain.
 pub const GROUPS: &str = "identity.group";
 /// Roles by owning domain. Global roles are under the domain "".
 pub const ROLES: &str = "identity.role";
+/// Identity providers by domain, and by their remote ids as names.
+pub(crate) const PROVIDERS: &str = "identity.provider";
+/// Identity providers by the id of the key that encrypts their client's secret.
+pub const PROVIDERS_BY_KEY: &str = "identity.provider.secrets-key";
+/// Domain configurations by the id of the key that encrypts their bind password.
+pub const DIRECTORIES_BY_KEY: &str = "identity.directory.secrets-key";
 /// Grants by target: the term is [`crate::record::Target`]'s part of the key.
 pub(crate) const GRANTS_BY_TARGET: &str = "grant.target";
 /// Grants by role.
 pub(crate) const GRANTS_BY_ROLE: &str = "grant.role";
+/// Authorizations by provider, protocol and subject.
+pub(crate) const AUTHORIZATIONS: &str = "authorization.subject";
 /// Memberships by group.
 pub(crate) const MEMBERS_BY_GROUP: &str = "membership.group";
 /// Application credentials by user.
@@ -104,6 +112,8 @@ pub enum Term<'a> {
     Domain(&'a str),
     /// The id of a project's parent: another project, or its domain.
     Parent(&'a str),
+    /// The id of a user's identity provider.
+    Provider(&'a str),
 }
 
 impl Term<'_> {
@@ -113,6 +123,7 @@ impl Term<'_> {
             Term::Name(name) => format!("n:{name}"),
             Term::Domain(domain) => format!("d:{domain}"),
             Term::Parent(parent) => format!("p:{parent}"),
+            Term::Provider(provider) => format!("i:{provider}"),
         }
     }
 }
@@ -128,13 +139,36 @@ pub fn indexes() -> Vec<Index> {
             })
         }),
         Index::new(USERS, User::TABLE, |_, bytes| {
-            terms(bytes, |it: &User| vec![Term::Name(&it.name).text(), Term::Domain(it.domain.as_str()).text()])
+            terms(bytes, |it: &User| {
+                let providers: BTreeSet<&str> = it.federated.iter().map(|id| id.provider.as_str()).collect();
+                let own = [Term::Name(&it.name), Term::Domain(it.domain.as_str())];
+                own.into_iter().chain(providers.into_iter().map(Term::Provider)).map(|term| term.text()).collect()
+            })
+        }),
+        Index::new(AUTHORIZATIONS, Authorization::TABLE, |_, bytes| {
+            terms(bytes, |it: &Authorization| vec![it.login.subject_term(&it.subject)])
         }),
         Index::new(GROUPS, Group::TABLE, |_, bytes| {
             terms(bytes, |it: &Group| vec![Term::Name(&it.name).text(), Term::Domain(it.domain.as_str()).text()])
         }),
         Index::new(ROLES, Role::TABLE, |_, bytes| {
             terms(bytes, |it: &Role| vec![Term::Domain(Role::name_scope(it.domain.as_ref())).text()])
+        }),
+        Index::new(PROVIDERS, IdentityProvider::TABLE, |_, bytes| {
+            terms(bytes, |it: &IdentityProvider| {
+                let remote_ids = it.remote_ids.iter().map(|id| Term::Name(id).text());
+                remote_ids.chain([Term::Domain(it.domain.as_str()).text()]).collect()
+            })
+        }),
+        Index::new(PROVIDERS_BY_KEY, IdentityProvider::TABLE, |_, bytes| {
+            terms(bytes, |it: &IdentityProvider| {
+                it.encrypted_secret().map(|secret| secrets::key_id(secret).to_owned()).into_iter().collect()
+            })
+        }),
+        Index::new(DIRECTORIES_BY_KEY, DomainConfig::TABLE, |_, bytes| {
+            terms(bytes, |it: &DomainConfig| {
+                it.encrypted_password.iter().map(|password| secrets::key_id(password).to_owned()).collect()
+            })
         }),
         Index::new(GRANTS_BY_TARGET, Grant::TABLE, |_, bytes| terms(bytes, |it: &Grant| vec![it.target.part()])),
         Index::new(GRANTS_BY_ROLE, Grant::TABLE, |_, bytes| terms(bytes, |it: &Grant| vec![it.role.to_string()])),

@@ -34,6 +34,11 @@ pub(crate) fn is_in_future(time: Wall, now: Wall) -> bool {
     (now + RESOLUTION).is_before(time)
 }
 
+/// Whether the owner of `key` read `time` from a clock that was ahead, and has retired the key at the correction.
+pub(crate) fn is_after_retirement(key: &TokenKey, time: Wall) -> bool {
+    key.retired.is_some_and(|retired| (retired + AHEAD_MAX).is_before(time))
+}
+
 /// The recorded times of a key; zero if there are none.
 pub(crate) fn read(reader: &Reader<'_>, key: [u8; 4]) -> Result<KeyClock, DecodeError> {
     let set = reader.shared::<TokenKeySet>(TokenKeySet::ID)?;
@@ -51,7 +56,7 @@ impl KeyClock {
         if !self.reached.before(grace).is_before(claims.expires) {
             return Err("it has expired");
         }
-        if key.retired.zip(claims.stamp).is_some_and(|(retired, stamp)| (retired + AHEAD_MAX).is_before(stamp.signed)) {
+        if claims.stamp.is_some_and(|stamp| is_after_retirement(key, stamp.signed)) {
             return Err("it was issued while a clock was ahead");
         }
         Ok(())

@@ -211,6 +211,11 @@ pub(crate) fn signs(reader: &Reader<'_>, key: &SigningKey) -> Result<bool, Decod
     Ok(published.is_some_and(|(published, _)| published.public == key.public() && published.retired.is_none()))
 }
 
+/// As [`signs`], for a process whose time is `now`.
+pub(crate) fn signs_at(reader: &Reader<'_>, key: &SigningKey, now: Wall) -> Result<bool, DecodeError> {
+    Ok(signs(reader, key)? && !key_clock::read(reader, key.id)?.is_ahead_of(now))
+}
+
 /// Whether all tokens that `key` can have signed have expired.
 pub(crate) fn is_expired(key: &TokenKey, now: Wall) -> bool {
     key.retired.is_some_and(|retired| (retired + RETENTION).is_before(now))

@@ -7,8 +7,13 @@
 //! - [`Identity`]: the handle; `commit`: its transactions; [`ops`]: its operations; [`bootstrap`]: a cloud's initial records.
 //! - [`record`]: stored records. [`index`]: their indexes. [`rights`]: effective roles, pure.
 //! - [`privilege`]: escalation checks for domain managers, pure. [`relevance`]: which users a change affects, pure.
+//! - [`operators`]: the operator role, and its protection from administrators.
 //! - [`image_limits`]: image quotas, which identity stores.
+//! - [`mapping`]: the rules that turn a provider's claims into a user, groups and projects, pure.
 //! - [`login`]: authentication and token issuance.
+//! - [`federation`]: logins through identity providers. [`external`]: the ids of external users. `authorization`: the end
+//!   of their access.
+//! - [`directory`]: the settings of LDAP directories, and the records that mirror them.
 //! - [`verify`]: from a token to a [`auth::Caller`], all that the rest of the product sees.
 //! - [`mod@reference`]: ties a record to the rights of the token that created it.
 //! - [`signing`]: this process's signing key. [`keys`]: all public keys, and their rotation.
@@ -18,12 +23,16 @@
 //!
 //! Deliberately absent: HTTP, JSON, and policy: callers ask [`auth::Caller`] for roles and scope, and decide.
 
+mod authorization;
 pub mod bootstrap;
 mod cache;
 mod check;
 mod clock_watch;
 mod commit;
+pub mod directory;
 mod error;
+pub mod external;
+pub mod federation;
 mod gather;
 mod generation;
 pub mod image_limits;
@@ -32,6 +41,11 @@ mod key_clock;
 pub mod keys;
 mod ledger_limits;
 pub mod login;
+mod login_error;
+pub mod mapping;
+mod operator_access;
+mod operator_guard;
+pub mod operators;
 pub mod ops;
 mod passcode_limiter;
 pub mod password;
@@ -66,11 +80,12 @@ pub use verify::VerifiedToken;
 store::tables! {
     /// All tables of this crate.
     pub TABLES:
-        record::NameClaim, record::Epoch, record::Region, record::OperatorPass,
-        record::RegisteredLimit, record::Limit, record::DomainConfig, record::Consumer,
+        record::NameClaim, record::Epoch, record::Region, record::OperatorPass, record::OperatorRole,
+        record::RegisteredLimit, record::Limit, record::DomainConfig, record::DirectoryState, record::Consumer,
         record::Service, record::Endpoint, record::EndpointGroup, record::ProjectEndpoint,
+        record::IdentityProvider, record::Mapping,
         record::Role, record::Implication,
         record::Grant, record::Membership, record::Domain, record::Project, record::User, record::Group,
         record::ApplicationCredential, record::UserCredential, record::FailedLogins, record::AccessRules, record::Trust,
-        record::TokenKey, record::TokenKeySet, record::RevokedToken
+        record::Authorization, record::TokenKey, record::TokenKeySet, record::RevokedToken
 }

@@ -4,6 +4,9 @@
 //! token is issued for the requested scope ([`issue`]). Otherwise an auth receipt is returned, which serves as a proof
 //! in the next attempt.
 
+pub mod account;
+pub mod code;
+pub(crate) mod external;
 mod find;
 mod issue;
 pub(crate) mod lockout;
@@ -17,19 +20,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use auth::UserId;
-use store::{DecideError, DecodeError, ReadError, Record};
+use store::{DecideError, Record};
 use world::Wall;
 
 use crate::commit::Decision;
 use crate::error::Error;
-use crate::password::Busy;
 use crate::record::{ApplicationCredential, RevokedToken, User, UserCredential};
 use crate::service::Identity;
-use crate::token::{Claims, Method, TokenScope};
+use crate::token::{Claims, FederatedLogin, Method, TokenScope};
 use crate::verify::VerifiedToken;
 
+pub use crate::login_error::{LoginError, Receipt};
+pub use crate::service::{DirectoryLogin, DirectoryPassword};
 pub use operator::TICKET_SPAN;
-pub use rules::Receipt;
 pub use signed::SignedPayload;
 
 /// A domain reference in a login request.
@@ -82,61 +85,6 @@ pub enum ScopeRequest {
     Trust(String),
 }
 
-/// A login failed.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum LoginError {
-    /// The proof is rejected, or the user has no role in the requested scope. The client is not told which.
-    #[error("the login is refused: {0}")]
-    Refused(&'static str),
-    /// The password is correct, but expired.
-    #[error("The password is expired and needs to be changed for user: {0}.")]
-    PasswordExpired(UserId),
-    /// The user's MFA rules require more methods.
-    #[error("the user has to log in with more methods")]
-    Incomplete(Box<Receipt>),
-    /// No EC2 credential has the access key.
-    #[error("EC2 access key not found.")]
-    NoAccessKey,
-    /// This kind of token may not be used for the request.
-    #[error("{0}")]
-    Forbidden(&'static str),
-    /// Too many logins at once.
-    #[error(transparent)]
-    Busy(#[from] Busy),
-    /// This process has no valid signing key and could not create one.
-    #[error(transparent)]
-    NoKey(Error),
-    /// The use of the trust could not be recorded.
-    #[error(transparent)]
-    TrustUse(Error),
-    /// A write or decryption that this login needs is temporarily unavailable.
-    #[error(transparent)]
-    Unavailable(Error),
-    /// The store is unavailable.
-    #[error(transparent)]
-    Read(#[from] ReadError),
-    /// A record cannot be decoded.
-    #[error(transparent)]
-    Damaged(#[from] DecodeError),
-}
-
-impl From<Error> for LoginError {
-    fn from(error: Error) -> LoginError {
-        match error {
-            Error::Busy => LoginError::Busy(Busy),
-            Error::Read(error) => LoginError::Read(error),
-            Error::Damaged(error) => LoginError::Damaged(error),
-            Error::NotFound { .. }
-            | Error::Duplicate { .. }
-            | Error::Invalid(_)
-            | Error::Refused(_)
-            | Error::Signing(_)
-            | Error::Encryption(_)
-            | Error::Undecided(_) => LoginError::Unavailable(error),
-        }
-    }
-}
-
 /// The result of authentication, before the scope is resolved.
 struct Authentication {
     user: UserId,
@@ -154,6 +102,8 @@ struct Authentication {
     since: Option<Wall>,
     /// The tokens and receipts that were presented. The authentication is void once their generation has ended.
     presented: Vec<Claims>,
+    /// The identity provider that was used.
+    federation: Option<FederatedLogin>,
 }
 
 impl Identity {
@@ -171,7 +121,12 @@ impl Identity {
         for proof in proofs {
             let next = match proof {
                 Proof::Password(user, password) => self.by_password(user, password).await?,
-                Proof::Passcode(user, passcode) => self.by_passcode(user, passcode).await?,
+                Proof::Passcode(user, passcode) => {
+                    // Only a directory knows the user of a name such as `CORP\Alice`, which the password has resolved.
+                    let is_resolved = proofs.iter().any(|it| matches!(it, Proof::Password(same, _) if same == user));
+                    let resolved = proven.as_ref().filter(|_| is_resolved).map(|it| Ref::Id(it.user.to_string()));
+                    self.by_passcode(resolved.as_ref().unwrap_or(user), passcode).await?
+                }
                 Proof::Token(token) => self.by_token(token, requested).await?,
                 Proof::ApplicationCredential(credential, secret) => self.by_credential(credential, secret).await?,
                 Proof::Receipt(receipt) => self.by_receipt(receipt).await?,
@@ -237,6 +192,7 @@ impl Authentication {
             default_scope: None,
             since: Some(since),
             presented: Vec::new(),
+            federation: None,
         }
     }
 
@@ -254,7 +210,8 @@ impl Authentication {
         let mut devices = [self.devices, other.devices].concat();
         devices.sort_by_key(|(id, since)| (id.clone(), since.sort_key()));
         devices.dedup_by(|next, first| next.0 == first.0);
-        Ok(Authentication { methods, expires, chain, devices, since, presented, ..other })
+        let federation = self.federation.or(other.federation);
+        Ok(Authentication { methods, expires, chain, devices, since, presented, federation, ..other })
     }
 }
 

@@ -10,14 +10,17 @@ pub mod configs;
 pub mod consumers;
 pub mod credentials;
 pub mod domains;
+pub(crate) mod federated_ids;
 pub mod filters;
 pub mod grants;
 pub mod groups;
 pub mod hierarchy;
 pub mod limits;
+pub mod mappings;
 pub(crate) mod passwords;
 pub mod project_limits;
 pub mod projects;
+pub mod providers;
 pub mod roles;
 pub mod tags;
 pub mod trusts;
@@ -31,7 +34,7 @@ use crate::record::{Epoch, NameClaim, NameOf};
 use crate::remove::CascadeDelete;
 
 /// Claims an unused name.
-fn claim(
+pub(crate) fn claim(
     reader: &Reader<'_>,
     txn: &mut Txn,
     (kind, label): (NameOf, &'static str),
@@ -47,7 +50,7 @@ fn claim(
 }
 
 /// Releases the old name and claims the new one.
-fn rename(
+pub(crate) fn rename(
     reader: &Reader<'_>,
     txn: &mut Txn,
     kind: (NameOf, &'static str),
@@ -69,7 +72,7 @@ fn require_live<R: CascadeDelete>(reader: &Reader<'_>, id: &R::Id) -> Result<(R,
 }
 
 /// Requires in `txn` that the record is unchanged, so that a concurrent deletion causes a conflict.
-fn depend_on<R: CascadeDelete>(reader: &Reader<'_>, txn: &mut Txn, id: &R::Id) -> Result<R, Error> {
+pub(crate) fn depend_on<R: CascadeDelete>(reader: &Reader<'_>, txn: &mut Txn, id: &R::Id) -> Result<R, Error> {
     let (record, revision) = require_live::<R>(reader, id)?;
     txn.unchanged(record.key(), revision);
     Ok(record)

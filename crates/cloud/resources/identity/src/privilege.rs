@@ -37,7 +37,7 @@ pub fn is_bootstrap_name(domain: &DomainId, name: &str) -> bool {
 }
 
 /// The bootstrap project, which owns the shared network and the first image.
-fn bootstrap_project(reader: &Reader<'_>) -> Result<Option<ProjectId>, DecodeError> {
+pub(crate) fn bootstrap_project(reader: &Reader<'_>) -> Result<Option<ProjectId>, DecodeError> {
     Ok(NameOf::Project.find(reader, DEFAULT_DOMAIN, ADMIN)?.and_then(|id| id.parse().ok()))
 }
 

@@ -9,12 +9,16 @@ pub mod catalog;
 pub mod config;
 pub mod consumer;
 pub mod credential;
+pub mod directory;
+pub mod external;
 pub mod extra;
 pub mod filter;
 pub mod limit;
 mod long;
+pub mod operator_role;
 pub mod options;
 pub mod pass;
+pub mod provider;
 pub mod secret;
 pub mod trust;
 
@@ -25,11 +29,15 @@ pub use catalog::{Endpoint, Interface, PUBLIC_ENDPOINT, Region, Service};
 pub use config::DomainConfig;
 pub use consumer::Consumer;
 pub use credential::{FailedLogins, UserCredential};
+pub use directory::DirectoryState;
+pub use external::{Authorization, FederatedId, FederatedLogin, MappedRight, Source};
 pub use extra::Extra;
 pub use filter::{EndpointFilter, EndpointGroup, EndpointSelector, ProjectEndpoint};
 pub use limit::{Limit, LimitOwner, LimitScope, RegisteredLimit};
+pub use operator_role::OperatorRole;
 pub use options::UserOptions;
 pub use pass::OperatorPass;
+pub use provider::{IdentityProvider, Mapping, OidcSettings, Protocol};
 pub use secret::{ApplicationCredential, KeyClock, RevokedToken, TokenKey, TokenKeySet};
 pub use trust::{Trust, TrustLink};
 
@@ -56,6 +64,8 @@ pub enum NameOf {
     ApplicationCredential,
     /// The resource name, within a service and a region.
     RegisteredLimit,
+    /// A user's id at an identity provider, within that provider.
+    FederatedUser,
 }
 
 /// The id of the default domain.
@@ -78,6 +88,7 @@ pub const NAMES: &[Table] = &[
     NameOf::Role.about(),
     NameOf::ApplicationCredential.about(),
     NameOf::RegisteredLimit.about(),
+    NameOf::FederatedUser.about(),
 ];
 
 impl NameOf {
@@ -95,6 +106,7 @@ impl NameOf {
             NameOf::Role => "role-name/",
             NameOf::ApplicationCredential => "application-credential-name/",
             NameOf::RegisteredLimit => "registered-limit-name/",
+            NameOf::FederatedUser => "federated-user/",
         }
     }
 
@@ -168,7 +180,8 @@ impl Epoch {
         Epoch::key_of("rights")
     }
 
-    /// The key of the epoch that is rewritten whenever a new reference blocks deletion of a service, region or project.
+    /// The key of the epoch that is rewritten whenever a new reference blocks deletion of a service, region or project,
+    /// or an identity provider claims remote ids.
     pub(crate) fn key_of_links() -> Key {
         Epoch::key_of("links")
     }

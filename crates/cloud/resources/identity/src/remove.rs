@@ -11,7 +11,7 @@ use store::{Key, Reader, Record, Txn};
 use crate::commit::{CHANGE_OPERATIONS_MAX, Decision, require_by_text};
 use crate::error::Error;
 use crate::ops::require_no_link;
-use crate::record::{Domain, Group, Project, Role, Trust, User};
+use crate::record::{Domain, Group, IdentityProvider, Project, Role, Trust, User};
 use crate::service::Identity;
 
 /// Maximum dependents per step, leaving space in the transaction for the precondition, the record and its name.
@@ -46,6 +46,7 @@ cascade_delete!(User, "user");
 cascade_delete!(Group, "group");
 cascade_delete!(Role, "role");
 cascade_delete!(Trust, "trust");
+cascade_delete!(IdentityProvider, "identity provider");
 
 impl Identity {
     /// Deletes the record `id`. `check` may reject before any change; `dependents` lists the keys that depend on it;
@@ -103,7 +104,9 @@ fn remove_step<R: CascadeDelete>(
     dependents: impl Fn(&Reader<'_>, &R) -> Result<Vec<Key>, Error>,
     names: impl Fn(&R) -> Vec<Key>,
 ) -> Result<Decision<bool>, Error> {
-    let Some((record, revision)) = reader.get_by_text::<R>(&id)? else { return Decision::nothing(true) };
+    // A derived id can be created again after a concurrent request has finished the deletion.
+    let found = reader.get_by_text::<R>(&id)?.filter(|(record, _)| record.deleting());
+    let Some((record, revision)) = found else { return Decision::nothing(true) };
     let mut txn = Txn::new();
     let mut keys: Vec<Key> = dependents(reader, &record)?.into_iter().collect::<BTreeSet<_>>().into_iter().collect();
     let last = keys.len() <= STEP_KEYS_MAX;

@@ -1,20 +1,22 @@
 //! A process's handle on identity: the view, the store behind it, the password threads and the token cache.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use auth::UserId;
 use auth::ledger::Ledger;
+use auth::{DomainId, UserId};
 use config::{Settings, keys};
 use parking_lot::Mutex;
 use secrets::Vault;
 use store::{CommitHook, Hookable, Key, Reader, Record, Txn, View};
-use world::{Mono, World};
+use world::{BoxFuture, Mono, World};
 
+use crate::authorization::ExpiryCheck;
 use crate::cache::Cache;
 use crate::commit::{Committer, Decision, require_by_text};
 use crate::error::Error;
 use crate::key_clock::ClockHistory;
+use crate::login_error::LoginError;
 use crate::passcode_limiter::PasscodeLimiter;
 use crate::password::Passwords;
 use crate::record::Epoch;
@@ -38,6 +40,7 @@ pub struct Identity {
     pub(crate) signer: Arc<Signer>,
     pub(crate) vault: Vault,
     pub(crate) passcode_limiter: Arc<PasscodeLimiter>,
+    pub(crate) directory_login: Arc<OnceLock<Arc<dyn DirectoryLogin>>>,
     pub(crate) user_cleanups: &'static [UserCleanup],
     pub(crate) ledgers: &'static [&'static dyn Ledger],
     pub(crate) project_tables: &'static [&'static str],
@@ -46,6 +49,27 @@ pub struct Identity {
 /// Builds a transaction, of at most the given number of operations, that deletes some of another service's records for
 /// a user; `None`: nothing is left. That service knows which counters to adjust.
 pub type UserCleanup = fn(&Reader<'_>, &UserId, usize) -> Option<Txn>;
+
+/// Checks the passwords of a domain that has a directory. It runs outside the password threads, and bounds its own waits.
+pub trait DirectoryLogin: Send + Sync {
+    /// Binds as the user, stores it if it is new, and returns its id.
+    fn authenticate<'a>(
+        &'a self,
+        identity: &'a Identity,
+        request: DirectoryPassword<'a>,
+    ) -> BoxFuture<'a, Result<UserId, LoginError>>;
+}
+
+/// A password for a directory to check.
+#[derive(Clone, Copy)]
+pub struct DirectoryPassword<'a> {
+    /// The directory's domain.
+    pub domain: &'a DomainId,
+    /// The name as typed, or the stored one for a login by id.
+    pub name: &'a str,
+    /// It is never empty.
+    pub password: &'a str,
+}
 
 impl Identity {
     /// Creates identity over `view`, whose indexes must include [`crate::indexes`]. Its keys are in memory only.
@@ -80,6 +104,7 @@ impl Identity {
             signer,
             vault,
             passcode_limiter,
+            directory_login: Arc::default(),
             user_cleanups,
             ledgers,
             project_tables: &[],
@@ -97,6 +122,16 @@ impl Identity {
     #[must_use]
     pub fn with_project_tables(&self, project_tables: &'static [&'static str]) -> Arc<Identity> {
         Arc::new(Identity { project_tables, ..self.clone() })
+    }
+
+    /// Sends the password logins of directories to `login`, in all copies. Only the first call has an effect.
+    pub fn set_directory_login(&self, login: Arc<dyn DirectoryLogin>) {
+        let _first_stays = self.directory_login.set(login);
+    }
+
+    /// Checks authorizations at the present time.
+    pub(crate) fn expiry_check(&self) -> ExpiryCheck<'_> {
+        ExpiryCheck { settings: &self.settings, now: self.world.time().latest() }
     }
 
     /// The lifetime of a new token, unless it is derived from one that expires sooner.

@@ -187,7 +187,8 @@ fn query(params: &BTreeMap<String, String>) -> String {
     signed.map(|(name, value)| format!("{}={}", escaped(name), escaped(value))).collect::<Vec<_>>().join("&")
 }
 
-fn escaped(text: &str) -> String {
+/// Percent-encodes all but the unreserved characters.
+pub(crate) fn escaped(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     for byte in text.bytes() {
         match byte {

@@ -1,10 +1,12 @@
 //! End-to-end identity tests over a memory store: logins, changing rights, deletion and bootstrap.
 
 mod access_rules;
+mod account;
 mod assignments;
 mod child_credentials;
 mod clocks;
 mod credentials;
+mod directory_users;
 mod domain_managers;
 mod exchange;
 mod inheritance;
@@ -96,14 +98,7 @@ impl Cloud {
 
     /// A group with these users.
     async fn group(&self, name: &str, users: &[&User]) -> Group {
-        let group = Group {
-            id: GroupId::random(self.identity.world()),
-            domain: "default".parse().unwrap(),
-            name: name.to_owned(),
-            description: String::new(),
-            deleting: false,
-            extra: Extra::default(),
-        };
+        let group = Group::minimal(GroupId::random(self.identity.world()), "default".parse().unwrap(), name.to_owned());
         self.identity.create_group(group.clone()).await.unwrap();
         for user in users {
             self.identity.add_member(group.id.as_str(), user.id.as_str()).await.unwrap();

@@ -16,6 +16,7 @@ use prost::Message;
 use ring::signature::{ED25519, UnparsedPublicKey};
 use world::Wall;
 
+pub use crate::record::FederatedLogin;
 use crate::signing::SigningKey;
 use proto::identity::state::v1 as stored;
 
@@ -49,6 +50,8 @@ pub enum Method {
     Totp,
     /// With a request signed with an EC2 credential. Not available as a login method.
     Ec2Credential,
+    /// With the assertion of an identity provider.
+    Federated,
 }
 
 impl Method {
@@ -60,6 +63,7 @@ impl Method {
             Method::ApplicationCredential => "application_credential",
             Method::Totp => "totp",
             Method::Ec2Credential => "ec2credential",
+            Method::Federated => "mapped",
         }
     }
 }
@@ -113,12 +117,23 @@ pub struct Claims {
     pub ec2_credential: Option<String>,
     /// The ids of the TOTP credentials that were used.
     pub devices: Vec<String>,
+    /// The identity provider that was used, for this token or the first of its chain.
+    pub federation: Option<FederatedLogin>,
 }
 
 impl Claims {
     /// When it was issued, by the issuer's clock.
     pub(crate) fn signed(&self) -> Wall {
         self.stamp.map_or(self.issued, |stamp| stamp.signed)
+    }
+
+    /// The names of its methods. As in Keystone, that of a federated login is its protocol.
+    pub(crate) fn method_names(&self) -> Vec<String> {
+        let name = |method: &Method| match &self.federation {
+            Some(login) if *method == Method::Federated => login.protocol.clone(),
+            Some(_) | None => method.as_str().to_owned(),
+        };
+        self.methods.iter().map(name).collect()
     }
 
     /// The audit id as text.
@@ -216,6 +231,7 @@ fn to_message(claims: &Claims) -> stored::Token {
         Method::ApplicationCredential => stored::Method::ApplicationCredential,
         Method::Totp => stored::Method::Totp,
         Method::Ec2Credential => stored::Method::Ec2Credential,
+        Method::Federated => stored::Method::Federated,
     });
     let (project_id, domain_id) = match &claims.scope {
         TokenScope::Unscoped | TokenScope::System => (String::new(), String::new()),
@@ -238,6 +254,7 @@ fn to_message(claims: &Claims) -> stored::Token {
         trust_id: claims.trust.clone().unwrap_or_default(),
         ec2_credential_id: claims.ec2_credential.clone().unwrap_or_default(),
         device_ids: claims.devices.clone(),
+        federation: claims.federation.as_ref().map(FederatedLogin::to_stored),
     }
 }
 
@@ -255,6 +272,7 @@ fn from_message(message: stored::Token) -> Option<Claims> {
         stored::Method::ApplicationCredential => Some(Method::ApplicationCredential),
         stored::Method::Totp => Some(Method::Totp),
         stored::Method::Ec2Credential => Some(Method::Ec2Credential),
+        stored::Method::Federated => Some(Method::Federated),
         stored::Method::Unspecified => None,
     });
     let methods = methods.collect::<Option<Vec<_>>>()?;
@@ -273,6 +291,7 @@ fn from_message(message: stored::Token) -> Option<Claims> {
         trust: Some(message.trust_id).filter(|id| !id.is_empty()),
         ec2_credential: Some(message.ec2_credential_id).filter(|id| !id.is_empty()),
         devices: message.device_ids,
+        federation: message.federation.map(FederatedLogin::from_stored),
     })
 }
 
@@ -298,6 +317,7 @@ mod tests {
             trust: Some("t1".to_owned()),
             ec2_credential: Some("e1".into()),
             devices: vec!["d1".into()],
+            federation: Some(FederatedLogin { provider: "i1".into(), protocol: "openid".into(), generation: 9 }),
         }
     }
 

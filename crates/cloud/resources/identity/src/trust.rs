@@ -7,10 +7,11 @@ use auth::DomainId;
 use store::{DecodeError, Reader};
 use world::Wall;
 
+use crate::authorization::{ExpiryCheck, Lease};
 use crate::record::{Target, Trust, User};
 use crate::rights::{self, Roles};
 use crate::token::{Claims, TokenScope};
-use crate::verify::{ClaimsError, usable_user};
+use crate::verify::{ClaimsError, require_lease, usable_user};
 
 const TRUST_MISSING: ClaimsError = ClaimsError::Refused("its trust was deleted or has expired");
 
@@ -41,10 +42,18 @@ pub(crate) struct Delegation {
     /// The domain of that user: id and name.
     pub(crate) domain: (DomainId, String),
     pub(crate) roles: Roles,
+    /// Those of all federated users in the chain.
+    pub(crate) leases: Vec<Lease>,
 }
 
 /// Resolves the trust that `claims` refer to.
-pub(crate) fn delegation(reader: &Reader<'_>, id: &str, claims: &Claims, now: Wall) -> Result<Delegation, ClaimsError> {
+pub(crate) fn delegation(
+    reader: &Reader<'_>,
+    id: &str,
+    claims: &Claims,
+    now: Wall,
+    check: ExpiryCheck<'_>,
+) -> Result<Delegation, ClaimsError> {
     let trust = find(reader, id, now)?.ok_or(TRUST_MISSING)?;
     if trust.trustee != claims.user {
         return Err(ClaimsError::Forbidden("User is not a trustee."));
@@ -52,9 +61,14 @@ pub(crate) fn delegation(reader: &Reader<'_>, id: &str, claims: &Claims, now: Wa
     for link in &trust.chain {
         find(reader, &link.trust, now)?.ok_or(TRUST_MISSING)?;
     }
+    let mut leases = Vec::new();
     for user in trust.users() {
-        usable_user(reader, user, claims.issued)
+        let (user, _) = usable_user(reader, user, claims.issued)
             .map_err(|unsupported| unsupported.forbidden("A user of the trust is deleted or disabled."))?;
+        let lease = require_lease(reader, &user, check).map_err(|ended| {
+            ended.forbidden("A user of the trust has to log in through the identity provider again.")
+        })?;
+        leases.extend(lease);
     }
     let mut roles = rights::all_roles_at(reader, trust.root_trustor(), &Target::Project(trust.project.clone()))?;
     if !trust.roles.iter().all(|role| roles.contains_key(role)) {
@@ -64,5 +78,5 @@ pub(crate) fn delegation(reader: &Reader<'_>, id: &str, claims: &Claims, now: Wa
     roles.retain(|id, role| role.domain.is_none() && delegated.contains(id));
     let acts_as = if trust.impersonation { &trust.trustor } else { &trust.trustee };
     let (user, domain) = usable_user(reader, acts_as, claims.issued)?;
-    Ok(Delegation { trust, user, domain, roles })
+    Ok(Delegation { trust, user, domain, roles, leases })
 }

@@ -3,26 +3,30 @@
 //! The signed claims give user and scope; the user's status, project and roles are read from the view. The result is
 //! cached until the identity epoch changes, which every commit that may revoke a right causes. So a cached token costs
 //! a hash and two lookups, and a revocation applies as soon as the view sees it. If the watch lags, the view is
-//! synchronized with the store.
+//! synchronized with the store. The token of a federated user also depends on its [authorization](crate::authorization).
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use auth::{AuthError, Caller, DomainId, ProjectScope, RoleId, UserId};
+use auth::{AuthError, Caller, DomainId, GroupId, ProjectScope, RoleId, UserId};
 use store::{DecodeError, Reader, Record, Revision};
 use world::Wall;
 
+use crate::authorization::{ExpiryCheck, Lease, find_provider};
 use crate::cache::digest;
+use crate::external::has_directory;
 use crate::key_clock::{self, exceeds_lifetime};
+use crate::operator_access::find_access;
 use crate::privilege::{ADMIN, MANAGER, administers_cloud};
 use crate::record::credential::{EC2, TOTP};
 use crate::record::{
-    ApplicationCredential, Domain, Epoch, Project, RevokedToken, Target, TokenKey, Trust, User, UserCredential,
+    ApplicationCredential, Authorization, Domain, Epoch, Project, RevokedToken, Source, Target, TokenKey, Trust, User,
+    UserCredential,
 };
 use crate::rights::{self, Roles};
 use crate::service::Identity;
 use crate::token::{self, ALLOW_EXPIRED_SPAN, Claims, TOKEN_SPAN_MAX, TokenScope};
-use crate::trust::{self, Delegation};
+use crate::trust;
 use crate::{generation, keys};
 
 /// How long tokens are verified against the view before it is checked against the store's newest state.
@@ -46,12 +50,21 @@ pub struct VerifiedToken {
     pub trust: Option<Trust>,
     /// When the owner's password expires, if it does.
     pub password_expires: Option<Wall>,
+    /// The authorization of its owner, if that is a federated user that has logged in through its provider.
+    authorization: Option<Arc<Authorization>>,
+    /// One for each federated user on which it depends.
+    pub(crate) leases: Vec<Lease>,
     epoch: Option<Revision>,
     /// The view's incarnation: a reload can remove a right without a new epoch.
     incarnation: u64,
 }
 
 impl VerifiedToken {
+    /// The groups that the identity provider's mapping gives to its owner; `None`: it is no federated user's login.
+    pub fn mapped_groups(&self) -> Option<impl Iterator<Item = &GroupId>> {
+        self.authorization.as_deref().map(Authorization::groups)
+    }
+
     /// Whether it may be cached: users control the size of a credential.
     fn is_small(&self) -> bool {
         let bytes = |it: &ApplicationCredential| {
@@ -103,9 +116,12 @@ impl Identity {
             self.sync_view().await;
         }
         if let Some(cached) = self.cache.get(&digest).filter(|_| loaded) {
-            let is_current = self
-                .view
-                .peek(|reader| cached.epoch == self.epoch_in(reader) && cached.incarnation == reader.incarnation());
+            let check = ExpiryCheck { settings: &self.settings, now };
+            let is_current = self.view.peek(|reader| {
+                cached.epoch == self.epoch_in(reader)
+                    && cached.incarnation == reader.incarnation()
+                    && cached.leases.iter().all(|lease| lease.is_current(reader, check))
+            });
             let expires = cached.caller.expires;
             if is_current && now.is_before(expires) && !exceeds_lifetime(expires, TOKEN_SPAN_MAX, now) {
                 return Ok(cached);
@@ -132,7 +148,7 @@ impl Identity {
 
     /// Completes when a commit after revision `seen` may have changed rights.
     pub async fn rights_changed(&self, seen: Revision) {
-        self.view.changed(&[Epoch::TABLE], seen).await;
+        self.view.changed(&[Epoch::TABLE, Authorization::TABLE], seen).await;
     }
 
     /// Catches up with revocations made elsewhere, even if the process was stalled or its watch is slow. If the store
@@ -190,7 +206,9 @@ impl Identity {
         if reader.entry(&RevokedToken::key_for(&claims.audit_id(), claims.expires)).is_some() {
             return Err(ClaimsError::Refused("it was revoked"));
         }
-        self.resolve_claims(reader, claims, then)
+        // An authorization has no grace. A logout passes a time in the future, at which a shortened one has ended.
+        let check = ExpiryCheck { settings: &self.settings, now: now.earlier(self.world.time().latest()) };
+        self.resolve_with(reader, claims, then, check)
     }
 
     fn epoch_in(&self, reader: &Reader<'_>) -> Option<Revision> {
@@ -204,7 +222,19 @@ impl Identity {
         claims: Claims,
         now: Wall,
     ) -> Result<VerifiedToken, ClaimsError> {
+        self.resolve_with(reader, claims, now, ExpiryCheck { settings: &self.settings, now })
+    }
+
+    fn resolve_with(
+        &self,
+        reader: &Reader<'_>,
+        claims: Claims,
+        now: Wall,
+        check: ExpiryCheck<'_>,
+    ) -> Result<VerifiedToken, ClaimsError> {
         let (user, user_domain) = usable_user(reader, &claims.user, claims.issued)?;
+        let mut leases = Vec::from_iter(require_lease(reader, &user, check)?);
+        let authorization = check_federation(reader, &claims)?;
         let credential = match &claims.credential {
             Some(id) => Some(live_credential(reader, id, &claims, now)?),
             None => None,
@@ -219,8 +249,9 @@ impl Identity {
         let (user, user_domain, trust, mut roles) = match &claims.trust {
             None => (user, user_domain, None, own_roles(reader, &claims)?),
             Some(id) => {
-                let Delegation { trust, user, domain, roles } = trust::delegation(reader, id, &claims, now)?;
-                (user, domain, Some(trust), roles)
+                let delegation = trust::delegation(reader, id, &claims, now, check)?;
+                leases = delegation.leases;
+                (delegation.user, delegation.domain, Some(delegation.trust), delegation.roles)
             }
         };
         if !generation::is_current(reader, &claims)? {
@@ -241,6 +272,7 @@ impl Identity {
         }
         names.sort();
         let caller = Caller {
+            operator: find_access(reader, &claims, &user)?,
             user_id: user.id,
             user_name: user.name,
             user_domain,
@@ -250,7 +282,7 @@ impl Identity {
             issued: claims.signed(),
             expires: claims.expires,
             audit_ids: claims.audit_ids(),
-            methods: claims.methods.iter().map(|method| method.as_str().to_owned()).collect(),
+            methods: claims.method_names(),
             application_credential: claims.credential.clone(),
             access_rules: credential
                 .as_ref()
@@ -266,6 +298,8 @@ impl Identity {
             credential,
             trust,
             password_expires,
+            authorization,
+            leases,
             epoch,
             incarnation: reader.incarnation(),
         })
@@ -307,8 +341,34 @@ pub(crate) fn usable_user(
     if issued.is_before(user.tokens_valid_from) {
         return Err(ClaimsError::Refused("its user's password was changed or its user's tokens were revoked since"));
     }
+    // Without a synchronization, nothing would notice that the user has left.
+    if user.source == Source::Directory && !has_directory(reader, &user.domain)? {
+        return Err(ClaimsError::Refused("its user's directory was removed"));
+    }
     let domain = enabled_domain(reader, &user.domain)?;
     Ok((user, domain))
+}
+
+/// Refuses a federated user whose authorization has ended. Other users need no lease.
+pub(crate) fn require_lease(
+    reader: &Reader<'_>,
+    user: &User,
+    check: ExpiryCheck<'_>,
+) -> Result<Option<Lease>, ClaimsError> {
+    if !user.is_federated() {
+        return Ok(None);
+    }
+    let ended = ClaimsError::Refused("its user has to log in through the identity provider again");
+    check.find_lease(reader, user)?.map(Some).ok_or(ended)
+}
+
+/// Checks the identity provider that the token was obtained with, and returns the authorization that it has given.
+fn check_federation(reader: &Reader<'_>, claims: &Claims) -> Result<Option<Arc<Authorization>>, ClaimsError> {
+    let Some(login) = &claims.federation else { return Ok(None) };
+    find_provider(reader, login)?.ok_or(ClaimsError::Refused("its identity provider was deleted or disabled"))?;
+    // A trust's token has the trustor's roles, and none from the trustee's groups.
+    let found = reader.shared::<Authorization>(&claims.user)?.filter(|_| claims.trust.is_none());
+    Ok(found.map(|(authorization, _)| authorization))
 }
 
 type ResolvedScope = (Option<ProjectScope>, Option<(DomainId, String)>);

@@ -156,7 +156,9 @@ fn read_outline(mut entry: &[u8], mut visit: impl FnMut(Field, &[u8])) -> Option
                 while !inner.is_empty() {
                     let (inner_tag, _, text) = next_field(&mut inner)?;
                     match (tag, inner_tag) {
-                        (4, 2) => visit(Field::User, text),
+                        (4, 2 | 8) => visit(Field::User, text),
+                        // The Unix user that has logged in comes first: `alice as root`.
+                        (4, 9) => visit(Field::User, text.split(|byte| *byte == b' ').next().unwrap_or(text)),
                         (4, 3) => {
                             outline.user = text;
                             visit(Field::User, text);

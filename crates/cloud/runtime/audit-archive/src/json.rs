@@ -48,8 +48,14 @@ fn usage(usage: &Usage) -> Value {
 
 fn actor(entry: &Entry) -> Value {
     let actor = entry.actor.clone().unwrap_or_default();
-    json!({ "type": actor_type(actor.r#type()), "id": actor.id, "name": actor.name, "domain": actor.domain,
-        "project_id": actor.project_id, "project_name": actor.project_name, "credential": actor.credential })
+    let mut object = json!({ "type": actor_type(actor.r#type()), "id": actor.id, "name": actor.name, "domain": actor.domain,
+        "project_id": actor.project_id, "project_name": actor.project_name, "credential": actor.credential });
+    for (name, value) in [("user_id", actor.user_id), ("unix_user", actor.unix_user)] {
+        if !value.is_empty() {
+            object[name] = value.into();
+        }
+    }
+    object
 }
 
 /// The time from the acceptance of an ended operation to its end. Two hosts' clocks measure it, so it is only displayed.

@@ -7,6 +7,7 @@ pub(crate) const VOLUMES: &str = "vol/volume/";
 pub(crate) const PORTS: &str = "port/";
 pub(crate) const NODES: &str = "p/node/";
 pub(crate) const GRANTS: &str = "grant/";
+pub(crate) const OPERATOR_ROLES: &str = "operator-role/";
 pub(crate) const SECURITY_GROUPS: &str = "sg/";
 pub(crate) const ADDRESS_GROUPS: &str = "address-group/";
 pub(crate) const FLOATING_IPS: &str = "floatingip/";
@@ -17,6 +18,7 @@ pub(crate) const IMAGES: &str = "image/";
 pub(crate) const DELETED_SERVERS: &str = "srv/deleted/";
 pub(crate) const MIGRATIONS: &str = "srv/migration/";
 pub(crate) const DOMAINS: &str = "domain/";
+pub(crate) const IDENTITY_PROVIDERS: &str = "identity-provider/";
 pub(crate) const OPERATIONS: &str = "w/work/";
 
 /// All tables of the cell.
@@ -47,7 +49,9 @@ mod tests {
 
     #[test]
     fn prefixes_name_existing_tables() {
-        for prefix in [PROJECTS, SERVERS, USERS, VOLUMES, PORTS, NODES, GRANTS, SECURITY_GROUPS, OPERATIONS] {
+        for prefix in
+            [PROJECTS, SERVERS, USERS, VOLUMES, PORTS, NODES, GRANTS, OPERATOR_ROLES, SECURITY_GROUPS, OPERATIONS]
+        {
             assert!(records::tables().any(|table| table.prefix == prefix), "{prefix}");
         }
     }

@@ -9,6 +9,7 @@ use std::net::{IpAddr, SocketAddr};
 use prost::Message;
 use proto::audit::state::v1::Resource;
 use proto::balancer::state::v1 as balancer;
+use proto::identity::state::v1 as identity;
 use proto::image::state::v1 as image;
 use proto::network::state::v1 as network;
 use proto::network::state::v1::qos_rule::Action;
@@ -105,6 +106,16 @@ fn read_family(describer: &Describer<'_>, table: &str, value: &[u8]) -> Option<F
         catalog::POOL_MEMBERS => {
             let pool: balancer::PoolMembers = decode(value)?;
             Family { project: pool.project, children: pool.members.into_iter().map(describe_member).collect() }
+        }
+        catalog::IDENTITY_PROVIDERS => {
+            let provider: identity::IdentityProvider = decode(value)?;
+            let describe = |protocol: &identity::FederationProtocol| Child {
+                kind: "federation protocol",
+                id: protocol.id.clone(),
+                name: format!("{} with mapping {}", protocol.id, protocol.mapping),
+                settings: protocol.encode_to_vec(),
+            };
+            Family { children: provider.protocols.iter().map(describe).collect(), project: String::new() }
         }
         catalog::IMAGES => {
             let stored: image::Image = decode(value)?;

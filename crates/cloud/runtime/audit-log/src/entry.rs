@@ -129,6 +129,8 @@ pub(crate) fn stored_actor(actor: &world::origin::Actor) -> Actor {
         project_id: truncated(&actor.project_id),
         project_name: truncated(&actor.project_name),
         credential: truncated(&actor.credential),
+        user_id: truncated(&actor.user_id),
+        unix_user: truncated(&actor.unix_user),
     }
 }
 

@@ -111,23 +111,32 @@ fn find_variant(txn: &Txn, operation: &Operation) -> Option<String> {
 
 fn find_actor(describer: &Describer<'_>, claims: &OperationClaims) -> Actor {
     let id = truncated(&claims.actor);
-    if !claims.is_user {
+    if !claims.is_user && claims.operator_user_id.is_empty() {
         return match claims.actor.strip_prefix("operator/") {
-            Some(name) => Actor { r#type: ActorType::Operator.into(), id, name: truncated(name), ..Actor::default() },
+            Some(name) => Actor {
+                r#type: ActorType::Operator.into(),
+                id,
+                name: truncated(name),
+                unix_user: truncated(&claims.unix_user),
+                ..Actor::default()
+            },
             None => Actor { r#type: ActorType::Process.into(), id, ..Actor::default() },
         };
     }
+    let actor_type = if claims.is_user { ActorType::User } else { ActorType::Operator };
+    let user_id = truncated(&claims.operator_user_id);
     // A user that was deleted meanwhile has only its id.
-    let key = Key::from(format!("{}{id}", audit::USERS));
+    let key = Key::from(format!("{}{}", audit::USERS, if claims.is_user { &id } else { &user_id }));
     let user = describer.value(&key).and_then(decode::<User>).unwrap_or_default();
     Actor {
-        r#type: ActorType::User.into(),
+        r#type: actor_type.into(),
         id,
         name: truncated(&user.name),
         domain: describer.find_or_id(catalog::DOMAINS, &user.domain_id).name,
         project_id: truncated(&claims.project),
         project_name: describer.find_or_id(audit::PROJECTS, &claims.project).name,
-        credential: String::new(),
+        user_id,
+        ..Actor::default()
     }
 }
 

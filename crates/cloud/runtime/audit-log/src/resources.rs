@@ -139,6 +139,10 @@ impl Describer<'_> {
         };
         if table.prefix == catalog::GRANTS {
             resource.name = assignment_name(value, &related);
+        } else if table.prefix == catalog::OPERATOR_ROLES
+            && let [holder] = &related[..]
+        {
+            resource.name = truncated(&format!("{} for {} {}", resource.name, holder.r#type, holder.name));
         }
         // The creation or deletion of a record implies that of its children.
         if before.is_some() && after.is_some() {

@@ -26,6 +26,8 @@ pub(crate) fn of(operation: &NewOperation, related: Vec<Bytes>, origin: Option<&
         actor: actor.map(|actor| actor.id.clone()).unwrap_or_default(),
         is_user: actor.is_some_and(|actor| actor.actor_type == ActorType::User),
         project: actor.map(|actor| actor.project_id.clone()).unwrap_or_default(),
+        unix_user: actor.map(|actor| actor.unix_user.clone()).unwrap_or_default(),
+        operator_user_id: actor.map(|actor| actor.user_id.clone()).unwrap_or_default(),
         action: origin.full_action(),
         request_digest: origin.digest.get().map(|digest| Bytes::copy_from_slice(digest)).unwrap_or_default(),
         reason: origin.reason.clone(),

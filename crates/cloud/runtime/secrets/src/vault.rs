@@ -30,6 +30,12 @@ pub enum Subject<'a> {
     FirmwareState(&'a str),
     /// The settings files of the host with this name.
     HostSettings(&'a str),
+    /// The code of `mainstay login` for this PKCE challenge. It is never stored.
+    LoginCode(&'a str),
+    /// The OpenID Connect client of the identity provider with this id.
+    ClientSecret(&'a str),
+    /// The LDAP bind account of the domain with this id.
+    BindPassword(&'a str),
 }
 
 impl Subject<'_> {
@@ -37,6 +43,9 @@ impl Subject<'_> {
         match self {
             Subject::Credential(id) => format!("credential {id}"),
             Subject::HostSettings(name) => format!("settings of host {name}"),
+            Subject::ClientSecret(id) => format!("client secret of identity provider {id}"),
+            Subject::LoginCode(challenge) => format!("login code for {challenge}"),
+            Subject::BindPassword(id) => format!("LDAP bind password of domain {id}"),
             Subject::VolumeKey => "volume key".to_owned(),
             Subject::FirmwareState(id) => format!("firmware state key of server {id}"),
         }

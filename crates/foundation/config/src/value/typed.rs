@@ -71,6 +71,7 @@ impl ValueKind {
             ValueKind::NfsPools { .. }
             | ValueKind::Networks { .. }
             | ValueKind::Pools { .. }
+            | ValueKind::Urls
             | ValueKind::ClientKeys { .. } => join_list(text),
             // The name of a role may contain spaces.
             ValueKind::RoleNames { .. } => split_items(text).collect::<Vec<_>>().join(","),

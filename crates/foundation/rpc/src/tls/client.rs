@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use http::uri::Authority;
-use http::{Request, Response};
+use http::{HeaderValue, Request, Response};
 use parking_lot::Mutex;
 use pki::{Identity, Role};
 use rustls::ClientConfig;
@@ -13,6 +13,7 @@ use telemetry::Cx;
 use tokio_rustls::TlsConnector;
 use tonic::Status;
 use tonic::body::Body;
+use world::os::users;
 use world::{BoxFuture, World};
 
 use super::connection::{Connection, Endpoint};
@@ -20,6 +21,7 @@ use super::trust::TrustedCas;
 use super::{Credentials, TlsError, clock};
 use crate::channel::{Channel, Peers, Target, Wire};
 use crate::error::elsewhere;
+use crate::origins::encode_unix_user;
 use crate::revoked::RevokedKeys;
 use crate::server::Server;
 
@@ -28,6 +30,8 @@ use crate::server::Server;
 pub struct TlsPeers {
     world: World,
     own: Identity,
+    /// All operators of a host share its certificate, so their calls state the Unix user.
+    person: Option<Arc<HeaderValue>>,
     config: Arc<ClientConfig>,
     revoked: Arc<RevokedKeys>,
     trusted: Arc<TrustedCas>,
@@ -60,6 +64,7 @@ impl TlsPeers {
         config.time_provider = clock::of(world);
         Ok(Arc::new(TlsPeers {
             world: world.clone(),
+            person: (own.role == Role::Operator).then(|| Arc::new(encode_unix_user(&users::describe_current()))),
             own,
             config: Arc::new(config),
             revoked: Arc::clone(credentials.revoked()),
@@ -122,7 +127,7 @@ impl TlsPeers {
 
 impl Peers for TlsPeers {
     fn channel(&self, target: &Target, cx: &Cx) -> Channel {
-        Channel::new(self.wire(target), cx)
+        Channel::new(self.wire(target), cx).with_person(self.person.clone())
     }
 }
 

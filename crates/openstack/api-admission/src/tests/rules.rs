@@ -119,6 +119,22 @@ fn quiet_flow_does_not_wait_for_a_slot() {
 }
 
 #[test]
+fn logins_that_wait_for_a_provider_delay_no_others() {
+    world_sim::run(async {
+        let admission = admission(None);
+        let flow = project("a");
+        let slots = take_slots(&admission, &flow, Class::Login, false).len();
+        let mut waiting = Vec::new();
+        for _ in 0..300 {
+            let ticket = admission.admit(&flow, Class::Login, None).now_or_never().unwrap().unwrap();
+            ticket.release_slot();
+            waiting.push(ticket);
+        }
+        assert_eq!(take_slots(&admission, &flow, Class::Login, false).len(), slots);
+    });
+}
+
+#[test]
 fn released_requests_are_bounded_per_flow() {
     world_sim::run(async {
         let admission = admission(None);

@@ -109,7 +109,7 @@ impl BundleQuery {
         let seconds = self.timeout.unwrap_or(TIMEOUT_SECONDS_DEFAULT);
         if !(1..=TIMEOUT_SECONDS_MAX).contains(&seconds) {
             return Err(ConsoleError::bad_request(format!(
-                "The timeout must be 1 to {TIMEOUT_SECONDS_MAX} seconds. `mainstay bundle` accepts a longer one."
+                "The timeout must be 1 to {TIMEOUT_SECONDS_MAX} seconds. On a control host, `mainstay bundle` accepts more."
             )));
         }
         let server = Some(self.server.trim().to_owned()).filter(|server| !server.is_empty());

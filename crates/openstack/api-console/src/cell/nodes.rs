@@ -21,7 +21,7 @@ use serde_json::{Value, json};
 use super::{Cell, JsonResult, RESPONSE_BYTES_MAX, channel, response_of};
 use crate::Console;
 use crate::error::ConsoleError;
-use crate::visitor::Operator;
+use crate::visitor::{FullOperator, Operator};
 
 /// The number of concurrent migrations, as for the command.
 const CONCURRENCY_DEFAULT: u32 = 2;
@@ -158,7 +158,7 @@ struct DrainQuery {
     concurrency: Option<u32>,
 }
 
-async fn drain(State(console): Cell, _: Operator, Query(query): Query<DrainQuery>) -> JsonResult<()> {
+async fn drain(State(console): Cell, _: FullOperator, Query(query): Query<DrainQuery>) -> JsonResult<()> {
     let request = wire::DrainRequest { node: query.node, at_once: query.concurrency.unwrap_or(CONCURRENCY_DEFAULT) };
     let mut client = maintenance(&console);
     response_of(&console, client.drain(request)).await?;
@@ -174,7 +174,7 @@ struct UndrainQuery {
     migrate_back: bool,
 }
 
-async fn undrain(State(console): Cell, _: Operator, Query(query): Query<UndrainQuery>) -> JsonResult<()> {
+async fn undrain(State(console): Cell, _: FullOperator, Query(query): Query<UndrainQuery>) -> JsonResult<()> {
     let concurrency = query.concurrency.unwrap_or(CONCURRENCY_DEFAULT);
     // On the wire, 0 means that no server migrates back.
     if concurrency == 0 {
@@ -197,7 +197,8 @@ struct FenceQuery {
     rebuild: bool,
 }
 
-async fn fence(State(console): Cell, Operator(operator): Operator, Query(query): Query<FenceQuery>) -> JsonResult<()> {
+async fn fence(State(console): Cell, _: FullOperator, Query(query): Query<FenceQuery>) -> JsonResult<()> {
+    let operator = world::origin::current_operator().unwrap_or_default().name;
     let request = wire::FenceRequest {
         node: query.node,
         by: if query.powered_off { format!("the operator {operator}") } else { String::new() },

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use auth::{AuthError, Caller};
+use auth::{AuthError, Caller, OperatorAccess};
 use servers::{ConsoleTicket, Server};
 use store::Reader;
 
@@ -47,8 +47,9 @@ fn check(console: &Console, reader: &Reader<'_>, ticket: &ConsoleTicket) -> Resu
     }
     let caller = identity::reference::resolve(&console.identity, reader, &ticket.requester)?;
     let server = reader.get::<Server>(&ticket.server).map_err(|error| AuthError::Unavailable(error.to_string()))?;
+    let is_operator = caller.operator == Some(OperatorAccess::Full);
     // For a deleted server, the relay reports the reason.
-    if server.is_some_and(|(server, _)| !caller.may_change(&server.project)) {
+    if !is_operator && server.is_some_and(|(server, _)| !caller.may_change(&server.project)) {
         return Err(AuthError::Invalid("its user may no longer change the server"));
     }
     Ok(Some(caller))

@@ -92,8 +92,12 @@ async fn domain_config_is_stored_without_secrets() {
     let config = json!({ "identity": { "driver": "ldap" }, "ldap": { "url": "ldap://x", "user_tree_dn": "ou=U" } });
     let mut secret = config.clone();
     secret["ldap"]["password"] = json!("hush");
+    // The password would cross the network in the clear.
+    cloud.check(&admin, &format!("PUT {url}"), json!({ "config": secret }), 403).await;
+    secret["ldap"]["use_tls"] = json!(true);
     let created = cloud.check(&admin, &format!("PUT {url}"), json!({ "config": secret }), 201).await;
-    assert_eq!(created["config"], config);
+    secret["ldap"].as_object_mut().unwrap().remove("password");
+    assert_eq!(created["config"], secret);
     cloud.check(&admin, &format!("PUT {url}"), json!({ "config": config }), 200).await;
     let part = cloud.check(&admin, &format!("GET {url}/ldap"), Value::Null, 200).await;
     assert_eq!(part["config"], json!({ "ldap": config["ldap"] }));

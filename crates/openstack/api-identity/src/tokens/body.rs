@@ -35,12 +35,21 @@ pub(crate) fn token(verified: &VerifiedToken, services: Option<(&Catalog, &str)>
             "id": caller.user_id.as_str(),
             "name": caller.user_name,
             "domain": domain(&caller.user_domain),
-            "password_expires_at": verified.password_expires.map(iso_micro),
         },
         "audit_ids": caller.audit_ids,
         "issued_at": rfc3339_micro(caller.issued),
         "expires_at": rfc3339_micro(caller.expires),
     });
+    match verified.claims.federation.as_ref().zip(verified.mapped_groups()) {
+        Some((login, groups)) => {
+            token["user"]["OS-FEDERATION"] = json!({
+                "identity_provider": { "id": login.provider },
+                "protocol": { "id": login.protocol },
+                "groups": groups.map(|group| json!({ "id": group.as_str() })).collect::<Value>(),
+            });
+        }
+        None => token["user"]["password_expires_at"] = json!(verified.password_expires.map(iso_micro)),
+    }
     if let Some(project) = &caller.project {
         token["project"] =
             json!({ "id": project.id.as_str(), "name": project.name, "domain": domain(&project.domain) });

@@ -26,6 +26,10 @@ api::body! {
         "password" => password: OrNull<PasswordMethod>,
         "totp" => passcode: OrNull<PasscodeMethod>,
         "token" => token: OrNull<TokenMethod>,
+        /// The same as `token`: older clients rescope a federated token under the name of its protocol.
+        "openid" => openid: OrNull<TokenMethod>,
+        /// The same as `token`.
+        "mapped" => mapped: OrNull<TokenMethod>,
         "application_credential" => credential: OrNull<CredentialMethod>,
         "*" => _others: IgnoredMembers,
     }
@@ -156,6 +160,8 @@ impl Request {
                     Proof::Passcode(reference((id, name, domain), "user")?, passcode)
                 }
                 "token" => Proof::Token(ways.token.take().ok_or_else(|| missing("'token'"))?.id),
+                "openid" => Proof::Token(ways.openid.take().ok_or_else(|| missing("'openid'"))?.id),
+                "mapped" => Proof::Token(ways.mapped.take().ok_or_else(|| missing("'mapped'"))?.id),
                 "application_credential" => {
                     credential(ways.credential.take().ok_or_else(|| missing("'application_credential'"))?)?
                 }

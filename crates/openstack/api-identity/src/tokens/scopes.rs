@@ -1,4 +1,5 @@
-//! `/auth/projects`, `/auth/domains` and `/auth/system`: the scopes available to the caller.
+//! `/auth/projects`, `/auth/domains` and `/auth/system`: the scopes available to the caller. The first two also have
+//! older paths below `/OS-FEDERATION`.
 
 use std::sync::Arc;
 
@@ -14,6 +15,8 @@ pub(super) fn routes() -> Routes<Arc<Identity>> {
         .get("/auth/projects", projects)
         .get("/auth/domains", domains)
         .get("/auth/system", system)
+        .get("/OS-FEDERATION/projects", projects)
+        .get("/OS-FEDERATION/domains", domains)
 }
 
 async fn projects(

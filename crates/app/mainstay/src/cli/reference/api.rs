@@ -15,7 +15,11 @@ const BELOW_PROJECT: &str = "/{project_id}/";
 
 pub(super) fn page() -> String {
     let mut families = [
-        ("Identity", "/identity/v3", api_identity::routes().described()),
+        (
+            "Identity",
+            "/identity/v3",
+            [api_identity::routes().described(), api_identity::sso_routes().described()].concat(),
+        ),
         ("Compute", "/compute/v2.1", api_compute::routes().described()),
         ("Image", "/image", api_image::routes().described()),
         ("Network", "/network", api_network::routes().described()),

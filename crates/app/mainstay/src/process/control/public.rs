@@ -9,11 +9,14 @@ use api::serve::{Listeners, ProxyHeader, TrustedProxies};
 use api::{Platform, PublicUrl, Site};
 use config::{Settings, keys};
 use identity::{Identity, Passwords, Signer};
+use identity_backends::ldap::Directories;
+use identity_backends::setup::Setup;
 use images::Images;
 use nodes::Hosts;
 use pki::Role;
 use rpc::Target;
 use store::Record;
+use telemetry::problems::ProblemKind;
 use volumes::Volumes;
 use world::World;
 
@@ -41,6 +44,8 @@ pub(super) struct Public {
     pub(super) ended: tokio::sync::oneshot::Receiver<()>,
     /// The identity service, for authentication and authorization.
     pub(super) identity: Arc<Identity>,
+    /// The set-up of company logins.
+    pub(super) setup: Setup,
 }
 
 impl Public {
@@ -92,6 +97,10 @@ async fn serve(process: &Process, images: Arc<Images>, stop: Arc<tokio::sync::No
     let identity = identity.with_ledgers(&[&servers::ComputeQuotas, &networks::NetworkQuotas]);
     let identity = identity.with_project_tables(&[volumes::UserMessage::TABLE, balancers::Quota::TABLE]);
     world.spawn("token clock", Arc::clone(&identity).watch_clock());
+    let directories = Directories::new(&identity);
+    directories.start();
+    let monitored = Arc::clone(&directories);
+    base.health.add_problem_source(ProblemKind::DirectoryFailing, move || monitored.list_problems());
     let platform = Platform {
         world: world.clone(),
         auth: Arc::clone(&identity) as Arc<dyn api::Authenticator>,
@@ -144,6 +153,7 @@ async fn serve(process: &Process, images: Arc<Images>, stop: Arc<tokio::sync::No
         .open_to(&origins)
         .nest("/identity", api_identity::discovery(), Arc::clone(&identity))
         .nest("/identity/v3", api_identity::routes(), Arc::clone(&identity))
+        .nest("/identity/v3", api_identity::sso_routes(), super::sso::start(base, view, &identity))
         .nest("/compute", api_compute::discovery(), Arc::clone(&compute))
         .nest("/compute/v2.1", api_compute::routes(), compute)
         .nest("/image", api_image::routes(), Arc::clone(&images))
@@ -154,17 +164,21 @@ async fn serve(process: &Process, images: Arc<Images>, stop: Arc<tokio::sync::No
     let balancing = api_balancer::LoadBalancing { balancers: process.balancers(), ring: Arc::clone(ring) };
     let (site, table) = api_balancer::mount(site, balancing).build_for_server();
     plan.home.note_routes(&table)?;
+    let current_url = published_url.clone();
+    let setup = Setup::new(&identity, &directories, Arc::new(move || current_url.as_str().to_owned()));
     let pages = api_console::router(api_console::Console {
         site: site.to_router(),
         admission,
         cell: plan.home.cell.name.clone(),
         public_url: published_url.clone(),
         authority: certificate.client_trust.clone(),
+        setup: setup.clone(),
         identity: Arc::clone(&identity),
         servers: process.servers(),
         peers: Arc::clone(&membership.peers),
         coordinator: Target::any(Role::Coordinator),
         directory: Arc::clone(&membership.directory),
+        operator_peers: provide_operator_peers(base),
         bundles: console_bundles::collector(base),
         stopping,
         audit: process.audit.clone(),
@@ -192,7 +206,17 @@ async fn serve(process: &Process, images: Arc<Images>, stop: Arc<tokio::sync::No
         client_trust: certificate.client_trust,
         images,
         ended: api_ended,
+        setup,
         identity,
+    })
+}
+
+fn provide_operator_peers(base: &Base) -> api_console::OperatorPeers {
+    let world = base.world.clone();
+    let home = base.plan.home.clone();
+    let membership = base.membership.clone();
+    Box::new(move || {
+        membership.connect_as_operator(&world, &home).map_err(|error| rpc::Error::not_now(format!("{error:#}")))
     })
 }
 

@@ -413,7 +413,7 @@ impl MembersService for JoinServer {
         &self,
         request: Request<wire::CreateTokenRequest>,
     ) -> Result<Response<wire::CreateTokenResponse>, Status> {
-        let by = by(&peer_of(&request)?);
+        let by = rpc::author_of(&request)?;
         let params = request.into_inner();
         let role: Role = params.role.parse().map_err(Status::invalid_argument)?;
         let name = Some(params.name).filter(|name| !name.is_empty());
@@ -478,7 +478,7 @@ impl MembersService for JoinServer {
         &self,
         request: Request<wire::RemoveMemberRequest>,
     ) -> Result<Response<wire::RemoveMemberResponse>, Status> {
-        let by = by(&peer_of(&request)?);
+        let by = rpc::author_of(&request)?;
         let params = request.into_inner();
         let role: Role = params.role.parse().map_err(Status::invalid_argument)?;
         let removal = Removal { role, name: params.name, by, force: params.force };
@@ -531,8 +531,4 @@ impl MembersService for JoinServer {
         tracing::warn!(ca = next.kind.as_str(), phase = next.phase.as_str(), "a CA rotation has entered a phase");
         Ok(Response::new(wire::AdvanceRotationResponse { revoked_tokens }))
     }
-}
-
-fn by(peer: &Identity) -> String {
-    peer.to_string()
 }

@@ -10,8 +10,7 @@ use anyhow::{Context, ensure};
 use pki::Role;
 use proto::keys::v1::FetchSecretsKeysRequest;
 use proto::keys::v1::process_keys_service_client::ProcessKeysServiceClient;
-use rpc::tls::TlsPeers;
-use rpc::{Health, Peers, Target};
+use rpc::{Health, Target};
 use secrets::{INITIAL_KEY, Keyring, SecretsKeys};
 use store::{Record, View};
 use telemetry::{Cx, Ring};
@@ -131,13 +130,7 @@ impl KeyringFollower {
 
     async fn fetch(&self, source: &Target) -> anyhow::Result<Keyring> {
         let world = self.ring.world();
-        // A certificate for a single role does not show that its home is a control host's. The operator's does.
-        let peers: Arc<dyn Peers> = if self.membership.own.role == Role::Control {
-            Arc::clone(&self.membership.peers)
-        } else {
-            let credentials = self.home.credentials(world, Role::Operator, "admin")?;
-            TlsPeers::new(world, self.home.identity(Role::Operator, "admin"), &credentials)?
-        };
+        let peers = self.membership.connect_as_operator(world, &self.home)?;
         let channel = peers.channel(source, &Cx::root(&self.ring, None, world.now() + ANSWER_WAIT_MAX));
         let answer = ProcessKeysServiceClient::new(channel).fetch_secrets_keys(FetchSecretsKeysRequest {}).await;
         Keyring::parse(&answer.map_err(rpc::Error::from)?.into_inner().keyring).context("its keyring is invalid")

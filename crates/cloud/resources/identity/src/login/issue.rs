@@ -5,9 +5,9 @@ use std::sync::Arc;
 use store::Reader;
 use world::Wall;
 
-use super::{Authentication, LoginError, ScopeRequest, find, rules};
+use super::{Authentication, LoginError, ScopeRequest, account, external, find, rules};
 use crate::error::Error;
-use crate::key_clock::{self, KeyUse};
+use crate::key_clock::KeyUse;
 use crate::record::{User, UserCredential};
 use crate::service::Identity;
 use crate::signing::SigningKey;
@@ -110,11 +110,17 @@ impl Identity {
             trust: None,
             ec2_credential: proven.signed_with.as_ref().map(|credential| credential.id.clone()),
             devices: proven.devices.iter().map(|(id, _)| id.clone()).collect(),
+            federation: proven.federation.clone(),
         };
         let required = match &proven.signed_with {
             // MFA rules do not apply to signed requests.
             Some(_) => None,
-            None => user.and_then(|user| rules::unmet(user.options.rules(), &proven.methods)),
+            None => user.as_ref().and_then(|user| rules::unmet(user.options.rules(), &proven.methods)),
+        };
+        let required = required.or(account::find_unmet_rule(reader, proven)?);
+        let required = match &user {
+            Some(user) => external::check_methods(user, proven, required)?,
+            None => required,
         };
         if required.is_some() && proven.credential.is_some() {
             // A receipt represents the user, which may have more rights than the credential.
@@ -154,8 +160,12 @@ impl Identity {
         // Only now are all of its users known: a trust adds some.
         verified.claims.stamp = Some(Stamp { signed: now, generation: generation::read(reader, &verified.claims)? });
         Arc::make_mut(&mut verified.caller).issued = now;
+        // Clients and services that cache a token then learn in advance when it stops working.
+        let ends = verified.leases.iter().map(|lease| lease.expires);
+        verified.claims.expires = ends.fold(verified.claims.expires, Wall::earlier);
+        Arc::make_mut(&mut verified.caller).expires = verified.claims.expires;
         let Some(key) = self.signer.current() else { return Ok(None) };
-        if !keys::signs(reader, &key)? || key_clock::read(reader, key.id)?.is_ahead_of(now) {
+        if !keys::signs_at(reader, &key, now)? {
             return Ok(None);
         }
         match required {

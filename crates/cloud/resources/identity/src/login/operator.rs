@@ -1,7 +1,8 @@
-//! Operator login: a single-use ticket is exchanged for a token of the user `admin`, and a pass that records the
+//! Emergency login: a single-use ticket is exchanged for a token of the user `admin`, and a pass that records the
 //! operator.
 //!
-//! No role confers operator status. The pass also covers tokens derived from that token, and expires with them.
+//! It needs no operator role, provider or directory. The pass also covers tokens derived from that token, and expires
+//! with them.
 
 use std::time::Duration;
 
@@ -39,7 +40,9 @@ impl Identity {
         let time = self.world.time();
         let expires = time.latest() + TICKET_SPAN;
         let ticket = format!("{}-{}", expires.as_secs(), hex::encode(self.world.random::<24>()));
-        let pass = OperatorPass { name: hex::encode(digest(&ticket)), operator: operator.to_owned(), expires };
+        let unix_user = world::origin::current_operator().unwrap_or_default().unix_user;
+        let pass =
+            OperatorPass { name: hex::encode(digest(&ticket)), operator: operator.to_owned(), unix_user, expires };
         let created = self.change(|reader| {
             let mut txn = Txn::new();
             let first = reader.all::<OperatorPass>().filter_map(Result::ok).take(SWEPT);
@@ -74,13 +77,17 @@ impl Identity {
         exchanged.await?.then_some(token).ok_or(USED_UP)
     }
 
-    /// The operator that this token belongs to, if any.
-    pub async fn operator_of(&self, caller: &Caller) -> Result<Option<String>, Error> {
+    /// The pass of this token, if it is from an emergency login.
+    pub async fn find_operator_pass(&self, caller: &Caller) -> Result<Option<OperatorPass>, Error> {
+        // Every other login has a further method, and is spared the read.
+        if caller.methods != [Method::Token.as_str()] {
+            return Ok(None);
+        }
         let Some(first) = caller.audit_ids.last() else { return Ok(None) };
         let key = OperatorPass::key_for(first, caller.expires.as_secs());
         let now = self.world.time().latest();
         // Fall back to the cached view: operators need access most when the store is unavailable.
         let (found, _) = self.view.read_or_peek(|reader| pass_at(reader, &key, now)).await;
-        Ok(found?.map(|(pass, _)| pass.operator))
+        Ok(found?.map(|(pass, _)| pass))
     }
 }

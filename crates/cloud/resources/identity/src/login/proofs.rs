@@ -7,6 +7,7 @@ use bytes::Bytes;
 use store::{Hookable, ReadError, Reader, Record, Txn};
 use world::Wall;
 
+use super::external::{self, Account};
 use super::rules::RECEIPT_SPAN;
 use super::{Authentication, DomainRef, LoginError, Ref, ScopeRequest, find};
 use crate::commit::Decision;
@@ -28,7 +29,11 @@ impl Identity {
         reference: &Ref<DomainRef>,
         password: &str,
     ) -> Result<Authentication, LoginError> {
-        let user = self.view.read(|reader| find::user(reader, reference)).await??;
+        let user = match self.view.read(|reader| external::find_account(reader, reference)).await?? {
+            Account::Local(user) => user.map(|user| *user),
+            // Boxed, so that it does not enlarge the future of every login.
+            Account::Directory(account) => return Box::pin(account.authenticate(self, password)).await,
+        };
         if !self.is_password_of(user.as_ref(), password).await? {
             return Err(LoginError::Refused(WRONG_PASSWORD));
         }
@@ -137,6 +142,7 @@ impl Identity {
             default_scope: verified.credential.is_some().then(|| claims.scope.clone()),
             devices: devices_of(claims),
             presented: vec![claims.clone()],
+            federation: claims.federation.clone(),
             ..Authentication::with_method(claims.user.clone(), Method::Token, (expires, claims.issued))
         })
     }
@@ -163,6 +169,7 @@ impl Identity {
             devices: Vec::new(),
             since: None,
             presented: Vec::new(),
+            federation: None,
         })
     }
 

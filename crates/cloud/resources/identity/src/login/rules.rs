@@ -8,9 +8,7 @@
 
 use std::time::Duration;
 
-use auth::{DomainId, UserId};
-use world::Wall;
-
+use crate::login_error::Receipt;
 use crate::signing::SigningKey;
 use crate::token::{self, Claims, Method, TokenScope};
 use crate::verify::VerifiedToken;
@@ -19,31 +17,6 @@ use crate::verify::VerifiedToken;
 pub(super) const RECEIPT_SPAN: Duration = Duration::from_secs(300);
 /// The methods that a login can have.
 const METHODS: [Method; 4] = [Method::Password, Method::Token, Method::ApplicationCredential, Method::Totp];
-
-/// An auth receipt, for a login that has completed only some of the required methods.
-#[derive(Clone, PartialEq, Eq)]
-pub struct Receipt {
-    /// The receipt itself. It is a [`super::Proof`].
-    pub text: String,
-    /// The user: id and name.
-    pub user: (UserId, String),
-    /// The user's domain: id and name.
-    pub domain: (DomainId, String),
-    /// The completed methods.
-    pub methods: Vec<&'static str>,
-    /// The rules that those methods partly satisfy.
-    pub required: Vec<Vec<String>>,
-    /// When it was issued.
-    pub issued: Wall,
-    /// When it expires.
-    pub expires: Wall,
-}
-
-impl std::fmt::Debug for Receipt {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "Receipt({:?} of {})", self.methods, self.user.0)
-    }
-}
 
 /// The rules that `methods` partly satisfy, if they fully satisfy none; `None`: the login may proceed.
 pub(super) fn unmet(rules: &[Vec<String>], methods: &[Method]) -> Option<Vec<Vec<String>>> {
@@ -55,12 +28,17 @@ pub(super) fn unmet(rules: &[Vec<String>], methods: &[Method]) -> Option<Vec<Vec
         if !methods.contains(&Method::Totp) {
             return None;
         }
-        known.push([Method::Password, Method::Totp].map(|method| method.as_str().to_owned()).into());
+        known.push(password_and_passcode());
     }
     if known.iter().any(|rule| rule.iter().all(is_proven)) {
         return None;
     }
     Some(known.into_iter().filter(|rule| rule.iter().any(is_proven)).collect())
+}
+
+/// The rule of a second factor.
+pub(super) fn password_and_passcode() -> Vec<String> {
+    [Method::Password, Method::Totp].map(|method| method.as_str().to_owned()).into()
 }
 
 /// Issues a receipt for the methods that `verified` has completed.

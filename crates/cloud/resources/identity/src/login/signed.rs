@@ -75,6 +75,7 @@ impl Identity {
             default_scope: Some(TokenScope::Project(project)),
             since: None,
             presented: Vec::new(),
+            federation: None,
         };
         self.issue(proven, &ScopeRequest::Default).await
     }

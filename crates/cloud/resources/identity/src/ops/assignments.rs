@@ -8,7 +8,7 @@ mod rules;
 use std::collections::{BTreeMap, BTreeSet};
 
 use auth::{GroupId, ProjectId, RoleId, UserId};
-use store::Record;
+use store::{DecodeError, Record};
 
 use self::rules::RoleGraph;
 use crate::error::Error;
@@ -112,11 +112,28 @@ impl Identity {
             Some(Actor::User(user)) => Members::Only(user.clone()),
             Some(Actor::Group(_)) | None => self.members_through(&grants).await?,
         };
-        combine(&grants, &effects, &members, |role| {
+        let assignments = combine(&grants, &effects, &members, |role| {
             let mut follow = rules.implied_by(role);
             follow.retain(|role| filter.role.as_ref().is_none_or(|wanted| wanted == role));
             follow
-        })
+        })?;
+        Ok(self.without_lapsed(assignments)?)
+    }
+
+    /// Omits the users whose authorization has ended: none of their roles has an effect.
+    fn without_lapsed(&self, mut assignments: Vec<Assignment>) -> Result<Vec<Assignment>, DecodeError> {
+        let check = self.expiry_check();
+        let mut lapsed = BTreeSet::new();
+        for of_user in assignments.chunk_by(|one, next| one.grant.actor == next.grant.actor) {
+            // The view is current, since the assignments were just read. It is released after each user.
+            if let Actor::User(user) = &of_user[0].grant.actor
+                && self.view.peek(|reader| check.has_lapsed(reader, user))?
+            {
+                lapsed.insert(Actor::User(user.clone()));
+            }
+        }
+        assignments.retain(|assignment| !lapsed.contains(&assignment.grant.actor));
+        Ok(assignments)
     }
 
     /// The projects below a target, each with its parent, parents first. Empty unless `subtree` is set.

@@ -1,20 +1,26 @@
-//! Domain-specific configuration. It is stored and returned, but has no effect: all users are stored in this cloud's
-//! own records and authenticate against them.
+//! Domain-specific configuration. With the driver `ldap`, it names the [directory](crate::directory) of the domain's users.
+//!
+//! Keystone's clients build it one option at a time, so incomplete settings are stored. `mainstay status` names them.
 
+use auth::DomainId;
+use secrets::Subject;
 use store::{Reader, Record, Txn};
 
 use super::depend_on_by_text;
 use crate::commit::{Decision, require_by_text};
+use crate::directory::options::PASSWORD;
+use crate::directory::{LdapOptions, LdapSettings, SettingsError};
 use crate::error::Error;
-use crate::record::config::Options;
+use crate::record::config::{LDAP, Options};
 use crate::record::{Domain, DomainConfig};
 use crate::service::Identity;
 
 /// Maximum total size of a domain's options.
 const BYTES_MAX: usize = 64 * 1024;
 
-/// Settings that are secrets.
-const SECRET: (&str, &str) = ("ldap", "password");
+/// Further options of the group `ldap`: three of Keystone's files that its API lacks, and two of Mainstay's.
+const EXTENSIONS: [&str; 5] =
+    ["connection_timeout", "group_ad_nesting", "randomize_urls", "sync_interval", "tls_cacert"];
 
 /// The supported options by group, as in Keystone.
 pub const KNOWN: &[(&str, &[&str])] = &[
@@ -95,8 +101,9 @@ impl ConfigSelector<'_> {
         let Some((_, names)) = KNOWN.iter().find(|(known, _)| *known == group) else {
             return Err(invalid(format!("Group {group:.64} is not supported for domain specific configurations")));
         };
+        let is_unlisted = |name: &str| group == LDAP && (name == PASSWORD || EXTENSIONS.contains(&name));
         match self.name {
-            Some(name) if !names.contains(&name) && (group, name) != SECRET => Err(invalid(format!(
+            Some(name) if !names.contains(&name) && !is_unlisted(name) => Err(invalid(format!(
                 "Option {name:.64} in group {group} is not supported for domain specific configurations"
             ))),
             Some(_) | None => Ok(()),
@@ -128,17 +135,12 @@ impl Identity {
 
     /// Replaces a domain's options. Returns whether it had none.
     pub async fn set_domain_config(&self, domain: &str, options: &Options) -> Result<bool, Error> {
-        let options = checked(options)?;
+        check_options(options)?;
         self.change(|reader| {
-            let mut txn = Txn::new();
-            let domain = depend_on_by_text::<Domain>(reader, &mut txn, domain)?.id;
-            let found = of(reader, domain.as_str())?;
-            let config = DomainConfig { domain, options: options.clone() };
-            match &found {
-                Some((_, revision)) => txn.replace(config.key(), *revision, config.encode()),
-                None => txn.create(config.key(), config.encode()),
-            };
-            Decision::plain(txn, found.is_none())
+            let mut edit = ConfigEdit::begin(self, reader, domain)?;
+            let is_new = edit.revision.is_none();
+            edit.config = empty_config(edit.config.domain);
+            edit.finish(options, is_new)
         })
         .await
     }
@@ -156,23 +158,13 @@ impl Identity {
                 "the request changes {group:.64}/{name:.64} as well, which its path does not name"
             )));
         }
-        let options = checked(options)?;
+        check_options(options)?;
         self.change(|reader| {
-            let mut txn = Txn::new();
-            let record = depend_on_by_text::<Domain>(reader, &mut txn, domain)?;
-            let found = of(reader, domain)?;
-            let before = found.as_ref().map(|(config, _)| config.options.clone()).unwrap_or_default();
-            if part.group.is_some() && !before.keys().any(|key| part.has(key)) {
+            let edit = ConfigEdit::begin(self, reader, domain)?;
+            if part.group.is_some() && !edit.config.options.keys().any(|key| part.has(key)) {
                 return Err(part.missing(domain));
             }
-            let mut after = before;
-            after.extend(options.clone());
-            let config = DomainConfig { domain: record.id, options: checked(&after)? };
-            match found {
-                Some((_, revision)) => txn.replace(config.key(), revision, config.encode()),
-                None => txn.create(config.key(), config.encode()),
-            };
-            Decision::plain(txn, ())
+            edit.finish(options, ())
         })
         .await
     }
@@ -181,23 +173,89 @@ impl Identity {
     pub async fn delete_domain_config(&self, domain: &str, part: ConfigSelector<'_>) -> Result<(), Error> {
         part.check()?;
         self.change(|reader| {
-            require_by_text::<Domain>(reader, "domain", domain)?;
-            let found = of(reader, domain)?;
-            let Some((mut config, revision)) =
-                found.filter(|(config, _)| config.options.keys().any(|key| part.has(key)))
-            else {
+            let mut edit = ConfigEdit::begin(self, reader, domain)?;
+            if !edit.config.options.keys().any(|key| part.has(key)) {
                 return if part.group.is_some() { Err(part.missing(domain)) } else { Decision::nothing(()) };
-            };
-            config.options.retain(|key, _| !part.has(key));
-            let mut txn = Txn::new();
-            if config.options.is_empty() {
-                txn.remove(config.key(), revision);
-            } else {
-                txn.replace(config.key(), revision, config.encode());
             }
-            Decision::plain(txn, ())
+            edit.config.options.retain(|key, _| !part.has(key));
+            edit.finish(&Options::new(), ())
         })
         .await
+    }
+}
+
+fn empty_config(domain: DomainId) -> DomainConfig {
+    DomainConfig { domain, options: Options::new(), is_effective: false, encrypted_password: None }
+}
+
+/// A change of a domain's options, on one state.
+struct ConfigEdit<'a> {
+    identity: &'a Identity,
+    reader: &'a Reader<'a>,
+    txn: Txn,
+    /// The LDAP options for which the stored password was given.
+    before: LdapOptions,
+    /// The part of the stored record that remains.
+    config: DomainConfig,
+    revision: Option<store::Revision>,
+}
+
+impl<'a> ConfigEdit<'a> {
+    fn begin(identity: &'a Identity, reader: &'a Reader<'a>, domain: &str) -> Result<ConfigEdit<'a>, Error> {
+        let mut txn = Txn::new();
+        let id = depend_on_by_text::<Domain>(reader, &mut txn, domain)?.id;
+        let (config, revision) = of(reader, domain)?.unzip();
+        let config = config.unwrap_or_else(|| empty_config(id));
+        Ok(ConfigEdit { identity, reader, txn, before: LdapOptions::from_options(&config.options), config, revision })
+    }
+
+    fn finish<T>(mut self, added: &Options, outcome: T) -> Result<Decision<T>, Error> {
+        // An update must not activate the options that it does not name.
+        let is_dormant = self.config.is_dormant();
+        self.config.options.extend(added.clone());
+        self.config.is_effective = !is_dormant && self.config.mentions_ldap();
+        self.store_password()?;
+        if self.config.is_active() {
+            check_settings(&self.config)?;
+        }
+        let ConfigEdit { mut txn, config, revision, .. } = self;
+        check_size(&config.options)?;
+        match revision {
+            Some(revision) if config.options.is_empty() => txn.remove(config.key(), revision),
+            Some(revision) => txn.replace(config.key(), revision, config.encode()),
+            None => txn.create(config.key(), config.encode()),
+        };
+        // The tokens of a directory's users are valid only while it is active.
+        Decision::rights("a domain's configuration was changed", txn, outcome)
+    }
+
+    /// Moves a new password from the options into the vault.
+    fn store_password(&mut self) -> Result<(), Error> {
+        let config = &mut self.config;
+        let ldap = LdapOptions::from_options(&config.options);
+        let given = config.options.get_mut(&(LDAP.to_owned(), PASSWORD.to_owned())).map(std::mem::take);
+        let is_unchanged = given.is_some_and(|json| json.is_empty());
+        if is_unchanged && config.encrypted_password.is_some() {
+            ldap.check_same_recipients(&self.before)?;
+        } else if config.is_effective && !ldap.password().is_empty() {
+            let Identity { vault, world, .. } = self.identity;
+            let subject = Subject::BindPassword(config.domain.as_str());
+            config.encrypted_password =
+                Some(vault.encrypt(world, (self.reader, &mut self.txn), subject, ldap.password())?);
+        } else {
+            config.encrypted_password = None;
+        }
+        Ok(())
+    }
+}
+
+/// Refuses the values that cannot be obeyed.
+fn check_settings(config: &DomainConfig) -> Result<(), SettingsError> {
+    match LdapSettings::parse(&LdapOptions::from_options(&config.options)) {
+        Ok(_) | Err(SettingsError::Missing(_)) => Ok(()),
+        // Keystone stores any URL, and Tempest relies on that. Such a server is never contacted.
+        Err(SettingsError::Url | SettingsError::Unencrypted(_)) if config.encrypted_password.is_none() => Ok(()),
+        Err(error) => Err(error),
     }
 }
 
@@ -209,20 +267,20 @@ fn invalid(reason: String) -> Error {
     Error::Refused(format!("Invalid domain specific configuration: {reason}."))
 }
 
-/// Validates options for storage and blanks the secrets.
-fn checked(options: &Options) -> Result<Options, Error> {
+/// Validates the options of a request.
+fn check_options(options: &Options) -> Result<(), Error> {
     if options.is_empty() {
         return Err(invalid("No options specified".to_owned()));
     }
     for (group, name) in options.keys() {
         ConfigSelector { group: Some(group), name: Some(name) }.check()?;
     }
+    check_size(options)
+}
+
+fn check_size(options: &Options) -> Result<(), Error> {
     if options.values().map(String::len).sum::<usize>() > BYTES_MAX {
         return Err(invalid(format!("all options of a domain have at most {BYTES_MAX} bytes")));
     }
-    let mut options = options.clone();
-    if let Some(secret) = options.get_mut(&(SECRET.0.to_owned(), SECRET.1.to_owned())) {
-        secret.clear();
-    }
-    Ok(options)
+    Ok(())
 }

@@ -2,14 +2,18 @@
 
 use store::{Key, Reader, Record, Txn};
 
+use super::providers::Providers;
 use super::{claim, rename, set};
 use crate::check;
 use crate::commit::{Decision, require_by_text};
 use crate::error::Error;
 use crate::gather::Source;
-use crate::index::{DOMAINS, GRANTS_BY_TARGET, GROUPS, LIMITS_BY_OWNER, PROJECTS, ROLES, Term, USERS};
+use crate::index::{DOMAINS, GRANTS_BY_TARGET, GROUPS, LIMITS_BY_OWNER, PROJECTS, PROVIDERS, ROLES, Term, USERS};
 use crate::record::extra::Members;
-use crate::record::{Domain, DomainConfig, Epoch, Group, LimitOwner, NameOf, Project, Role, Target, User};
+use crate::record::{
+    DirectoryState, Domain, DomainConfig, Epoch, Group, IdentityProvider, LimitOwner, NameOf, Project, Role, Target,
+    User,
+};
 use crate::service::Identity;
 
 const KIND: (NameOf, &str) = (NameOf::Domain, "domain");
@@ -37,12 +41,7 @@ impl Identity {
         check_domain(&domain)?;
         self.change(|reader| {
             let mut txn = Txn::new();
-            if reader.entry(&domain.key()).is_some() {
-                return Err(Error::duplicate("domain", domain.id.as_str()));
-            }
-            check_name_unique(reader, &mut txn, &domain)?;
-            claim(reader, &mut txn, KIND, ("", &domain.name), domain.id.as_str())?;
-            txn.create(domain.key(), domain.encode());
+            insert_domain(reader, &mut txn, &domain)?;
             Decision::plain(txn, domain.clone())
         })
         .await
@@ -98,7 +97,13 @@ impl Identity {
             let owner = LimitOwner::Domain(domain.id.clone()).part();
             Ok(grants.chain(reader.keys_by(LIMITS_BY_OWNER, &owner)).cloned().collect::<Vec<Key>>())
         };
-        let names = |domain: &Domain| vec![NameOf::Domain.key("", &domain.name), DomainConfig::key_of(&domain.id)];
+        let names = |domain: &Domain| {
+            vec![
+                NameOf::Domain.key("", &domain.name),
+                DomainConfig::key_of(&domain.id),
+                DirectoryState::key_of(&domain.id),
+            ]
+        };
         self.finish_deletion::<Domain>(id, dependents, names).await
     }
 
@@ -117,14 +122,17 @@ impl Identity {
     /// Deletes a domain's contents one by one, including resources made immutable since the deletion began: a
     /// half-deleted domain is useless.
     async fn empty_domain(&self, id: &str) -> Result<(), Error> {
+        for provider in self.within::<IdentityProvider>(PROVIDERS, id).await? {
+            ignore_not_found(Providers::new(self).delete(&provider.id).await)?;
+        }
         for project in self.within::<Project>(PROJECTS, id).await? {
             ignore_not_found(self.remove_project(project.id.as_str(), false).await)?;
         }
         for user in self.within::<User>(USERS, id).await? {
-            ignore_not_found(self.delete_user(user.id.as_str()).await)?;
+            ignore_not_found(self.remove_user(user.id.as_str()).await)?;
         }
         for group in self.within::<Group>(GROUPS, id).await? {
-            ignore_not_found(self.delete_group(group.id.as_str()).await)?;
+            ignore_not_found(self.remove_group(group.id.as_str()).await)?;
         }
         for role in self.within::<Role>(ROLES, id).await? {
             ignore_not_found(self.remove_role(role.id.as_str(), |_| Ok(())).await)?;
@@ -141,6 +149,17 @@ impl Identity {
         })
         .await
     }
+}
+
+/// Adds a new domain and its name to `txn`.
+pub(super) fn insert_domain(reader: &Reader<'_>, txn: &mut Txn, domain: &Domain) -> Result<(), Error> {
+    if reader.entry(&domain.key()).is_some() {
+        return Err(Error::duplicate("domain", domain.id.as_str()));
+    }
+    check_name_unique(reader, txn, domain)?;
+    claim(reader, txn, KIND, ("", &domain.name), domain.id.as_str())?;
+    txn.create(domain.key(), domain.encode());
+    Ok(())
 }
 
 /// Rejects a name that another domain has, ignoring case, as Keystone's database does. Keys are case-sensitive, so an
@@ -160,7 +179,7 @@ fn check_name_unique(reader: &Reader<'_>, txn: &mut Txn, domain: &Domain) -> Res
 }
 
 /// Ignores `NotFound`: a concurrent request may have deleted the resource.
-fn ignore_not_found(outcome: Result<(), Error>) -> Result<(), Error> {
+pub(super) fn ignore_not_found(outcome: Result<(), Error>) -> Result<(), Error> {
     match outcome {
         Err(Error::NotFound { .. }) => Ok(()),
         other => other,

@@ -9,9 +9,9 @@ use super::depend_on;
 use crate::commit::{Decision, require, require_by_text};
 use crate::error::Error;
 use crate::gather::Source;
-use crate::record::{Actor, Domain, Grant, Group, Project, Role, Target, User};
-use crate::rights;
+use crate::record::{Actor, Domain, Grant, Group, MappedRight, Project, Role, Target, User};
 use crate::service::Identity;
+use crate::{authorization, rights};
 
 impl Identity {
     /// Assigns a role. Idempotent.
@@ -31,10 +31,19 @@ impl Identity {
                 Target::System => {}
             }
             depend_on::<Role>(reader, &mut txn, &grant.role)?;
-            if reader.entry(&grant.key()).is_some() {
+            let mut was_mapped = false;
+            if let (Actor::User(user), Target::Project(project)) = (&grant.actor, &grant.target) {
+                let right = MappedRight::Role(project.clone(), grant.role.clone());
+                was_mapped = authorization::make_permanent(reader, &mut txn, user, &right)?;
+            }
+            if reader.entry(&grant.key()).is_none() {
+                txn.create(grant.key(), grant.encode());
+            } else if was_mapped {
+                // Rewritten, so that the audit log has the change.
+                txn.put(grant.key(), grant.encode());
+            } else {
                 return Decision::nothing(());
             }
-            txn.create(grant.key(), grant.encode());
             Decision::rights("a role was given", txn, ())
         })
         .await

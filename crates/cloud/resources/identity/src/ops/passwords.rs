@@ -150,28 +150,9 @@ impl Identity {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::record::{Extra, UserOptions};
 
     fn user() -> User {
-        User {
-            id: "u1".parse().unwrap(),
-            domain: "default".parse().unwrap(),
-            name: "anna".to_owned(),
-            description: String::new(),
-            email: String::new(),
-            enabled: true,
-            deleting: false,
-            default_project: None,
-            password_hash: None,
-            password_set: Wall::default(),
-            chose_password: false,
-            password_expires: None,
-            earlier_hashes: Vec::new(),
-            tokens_valid_from: Wall::default(),
-            token_generation: 0,
-            extra: Extra::default(),
-            options: UserOptions::default(),
-        }
+        User::minimal("u1".parse().unwrap(), "default".parse().unwrap(), "anna".to_owned())
     }
 
     #[test]

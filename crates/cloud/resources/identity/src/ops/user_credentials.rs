@@ -15,6 +15,7 @@ use super::{depend_on, set};
 use crate::commit::{Decision, require};
 use crate::error::Error;
 use crate::index::SECRETS_BY_USER;
+use crate::operator_guard::Requester;
 use crate::record::credential::{EC2, TOTP, ec2_id, ec2_text};
 use crate::record::extra::Members;
 use crate::record::{ApplicationCredential, Extra, Project, User, UserCredential};
@@ -77,6 +78,7 @@ impl Identity {
             used_step: 0,
             unused_steps: Vec::new(),
             last_use: Bytes::new(),
+            is_enrolled: false,
         };
         check(&credential, &new.blob)?;
         self.change(|reader| {
@@ -114,6 +116,11 @@ impl Identity {
         let now = self.world.time().latest();
         self.change(|reader| {
             let (mut credential, revision) = require::<UserCredential>(reader, KIND, id)?;
+            if credential.is_enrolled {
+                let text =
+                    format!("Credential {id} is an enrolled second factor. Its user replaces it in the console.");
+                return Err(Error::Refused(text));
+            }
             let mut txn = Txn::new();
             if let Some(user) = patch.user.as_ref().filter(|user| **user != credential.user) {
                 depend_on::<User>(reader, &mut txn, user)?;
@@ -162,8 +169,14 @@ impl Identity {
         .await
     }
 
-    /// Decrypts a credential's blob.
+    /// Decrypts a credential's blob for the sender of the current request. An operator's second factor may be refused. That of an enrolled second factor is withheld: a stolen token could clone the device.
     pub fn decrypt_user_credential(&self, credential: &UserCredential) -> Result<String, Error> {
+        if let Some(requester) = Requester::find_restricted() {
+            self.view.peek(|reader| requester.check_read(reader, credential))?;
+        }
+        if credential.is_enrolled {
+            return Ok(String::new());
+        }
         Ok(self.vault.decrypt(&credential.id, &credential.encrypted)?)
     }
 }

@@ -1,19 +1,21 @@
 //! Users.
 
 use auth::{DomainId, ProjectId, UserId};
-use store::{KeyRange, Reader, Record, Txn};
-use world::Wall;
+use store::{Key, KeyRange, Reader, Record, Txn};
 
 use super::passwords::SetBy;
-use super::{claim, depend_on, rename, set};
+use super::{claim, depend_on, federated_ids, rename, set};
 use crate::check;
 use crate::commit::{CHANGE_OPERATIONS_MAX, Decision, require_by_text};
 use crate::error::Error;
+use crate::external::has_directory;
 use crate::index::{CREDENTIALS_BY_USER, SECRETS_BY_USER, TRUSTS, TrustTerm};
+use crate::operator_access::find_role_key;
 use crate::record::extra::Members;
 use crate::record::options::OptionsPatch;
 use crate::record::{
-    AccessRules, Actor, ApplicationCredential, Domain, Extra, FailedLogins, Membership, NameOf, User, UserOptions,
+    AccessRules, Actor, ApplicationCredential, Authorization, Domain, Extra, FailedLogins, FederatedId, Membership,
+    NameOf, User,
 };
 use crate::service::{Identity, UserCleanup};
 
@@ -38,6 +40,8 @@ pub struct NewUser {
     pub extra: Members,
     /// Its options.
     pub options: OptionsPatch,
+    /// Its ids at identity providers.
+    pub federated: Vec<FederatedId>,
 }
 
 /// Changes to a user; `None` leaves a field unchanged.
@@ -59,6 +63,8 @@ pub struct UserPatch {
     pub extra: Members,
     /// Changes to its options.
     pub options: OptionsPatch,
+    /// Its ids at identity providers.
+    pub federated: Option<Vec<FederatedId>>,
 }
 
 impl Identity {
@@ -67,23 +73,14 @@ impl Identity {
         let hash = self.hash(new.password.as_deref()).await?;
         let now = self.world.time().latest();
         let mut user = User {
-            id: UserId::random(&self.world),
-            domain: domain.clone(),
-            password_hash: None,
-            name: new.name,
             description: new.description,
             email: new.email,
             enabled: new.enabled,
-            deleting: false,
             default_project: new.default_project,
             password_set: now,
-            chose_password: false,
-            password_expires: None,
-            earlier_hashes: Vec::new(),
-            tokens_valid_from: Wall::default(),
-            token_generation: 0,
             extra: Extra::new(new.extra),
-            options: UserOptions::default(),
+            federated: new.federated,
+            ..User::minimal(UserId::random(&self.world), domain.clone(), new.name)
         };
         user.options.apply(&new.options);
         if let Some(hash) = hash {
@@ -93,9 +90,16 @@ impl Identity {
         self.change(|reader| {
             let mut txn = Txn::new();
             depend_on::<Domain>(reader, &mut txn, domain)?;
+            // A local user would receive the logins of the directory's user with that name.
+            if has_directory(reader, domain)? {
+                let text = "The users of this domain come from an LDAP directory. Create the user there, or in another domain.";
+                return Err(Error::Refused(text.to_owned()));
+            }
+            let mut user = user.clone();
+            federated_ids::update(reader, &mut txn, &mut user, &[])?;
             claim(reader, &mut txn, KIND, (user.domain.as_str(), &user.name), user.id.as_str())?;
             txn.create(user.key(), user.encode());
-            Decision::plain(txn, user.clone())
+            Decision::plain(txn, user)
         })
         .await
     }
@@ -112,6 +116,11 @@ impl Identity {
             set(&mut user.description, &patch.description);
             set(&mut user.email, &patch.email);
             set(&mut user.enabled, &patch.enabled);
+            set(&mut user.federated, &patch.federated);
+            // The remaining attributes are the cell's own, also for the user of a directory.
+            if user != old || hash.is_some() {
+                check::writable(old.source, "user")?;
+            }
             set(&mut user.default_project, &patch.default_project);
             user.extra.apply(&patch.extra);
             user.options.apply(&patch.options);
@@ -124,6 +133,7 @@ impl Identity {
             check_user(&user)?;
             let mut txn = Txn::new();
             rename(reader, &mut txn, KIND, user.domain.as_str(), (&old.name, &user.name), id)?;
+            federated_ids::update(reader, &mut txn, &mut user, &old.federated)?;
             let failed = FailedLogins::key_of(&user.id);
             if patch.enabled == Some(true) && reader.entry(&failed).is_some() {
                 txn.delete(failed);
@@ -136,26 +146,30 @@ impl Identity {
 
     /// Deletes a user with its assignments, memberships, credentials and trusts, and other services' records for it.
     pub async fn delete_user(&self, id: &str) -> Result<(), Error> {
-        let dependents = |reader: &Reader<'_>, user: &User| {
-            let grants = reader.range(Actor::User(user.id.clone()).grants());
-            let mut keys: Vec<_> = grants.map(|(key, _)| key.clone()).collect();
-            keys.extend(reader.range(Membership::of(&user.id)).map(|(key, _)| key.clone()));
-            for found in reader.by::<ApplicationCredential>(CREDENTIALS_BY_USER, user.id.as_str()) {
-                keys.extend(super::credentials::keys_of(&found?.0));
-            }
-            keys.extend(reader.range(KeyRange::one(&AccessRules::key_of(&user.id))).map(|(key, _)| key.clone()));
-            keys.extend(reader.keys_by(TRUSTS, &TrustTerm::User(&user.id).text()).cloned());
-            keys.extend(reader.keys_by(SECRETS_BY_USER, user.id.as_str()).cloned());
-            Ok(keys)
+        let check_source = |reader: &Reader<'_>, user: &User| {
+            // A person who has left the directory remains as a disabled user, which an administrator may delete.
+            let is_maintained = user.enabled && has_directory(reader, &user.domain)?;
+            if is_maintained { check::writable(user.source, "user") } else { Ok(()) }
         };
+        self.begin_deletion::<User>(id, check_source).await?;
+        self.finish_user_deletion(id).await
+    }
+
+    /// As [`Identity::delete_user`], whatever its source.
+    pub(crate) async fn remove_user(&self, id: &str) -> Result<(), Error> {
+        self.begin_deletion::<User>(id, |_, _| Ok(())).await?;
+        self.finish_user_deletion(id).await
+    }
+
+    /// Completes the deletion of a user that is marked as deleting.
+    pub(crate) async fn finish_user_deletion(&self, id: &str) -> Result<(), Error> {
         let names =
             |user: &User| vec![NameOf::User.key(user.domain.as_str(), &user.name), FailedLogins::key_of(&user.id)];
-        self.begin_deletion::<User>(id, |_, _| Ok(())).await?;
         for remove in self.user_cleanups {
             let user = id.parse().map_err(|_| Error::not_found("user", id))?;
             self.run_user_cleanup(&user, *remove).await?;
         }
-        self.finish_deletion::<User>(id, dependents, names).await
+        self.finish_deletion::<User>(id, list_dependents, names).await
     }
 
     /// Deletes another service's records for a user. This precedes deletion of the user, which can be found by name
@@ -170,7 +184,34 @@ impl Identity {
     }
 }
 
+/// The keys of the records that are deleted with `user`.
+pub(crate) fn list_dependents(reader: &Reader<'_>, user: &User) -> Result<Vec<Key>, Error> {
+    let grants = reader.range(Actor::User(user.id.clone()).grants());
+    let mut keys: Vec<_> = grants.map(|(key, _)| key.clone()).collect();
+    keys.extend(reader.range(Membership::of(&user.id)).map(|(key, _)| key.clone()));
+    for found in reader.by::<ApplicationCredential>(CREDENTIALS_BY_USER, user.id.as_str()) {
+        keys.extend(super::credentials::keys_of(&found?.0));
+    }
+    keys.extend(reader.range(KeyRange::one(&AccessRules::key_of(&user.id))).map(|(key, _)| key.clone()));
+    keys.extend(reader.keys_by(TRUSTS, &TrustTerm::User(&user.id).text()).cloned());
+    keys.extend(reader.keys_by(SECRETS_BY_USER, user.id.as_str()).cloned());
+    keys.extend(find_role_key(reader, &Actor::User(user.id.clone())));
+    for id in &user.federated {
+        // After an earlier step has released the claim, another user may hold it.
+        if NameOf::FederatedUser.find(reader, &id.provider, &id.unique_id)?.as_deref() == Some(user.id.as_str()) {
+            keys.push(id.claim_key());
+        }
+    }
+    keys.extend(reader.range(KeyRange::one(&Authorization::key_of(&user.id))).map(|(key, _)| key.clone()));
+    Ok(keys)
+}
+
 fn check_user(user: &User) -> Result<(), Error> {
+    if user.is_federated() && user.password_hash.is_some() {
+        let text = "A federated user cannot have a password. Use an application credential, or map the login to a local \
+                    user with \"type\": \"local\".";
+        return Err(Error::Refused(text.to_owned()));
+    }
     check::name(&user.name, check::LONG_NAME_CHARS_MAX)?;
     check::text("description", &user.description)?;
     user.extra.check()?;

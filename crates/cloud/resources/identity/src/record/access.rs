@@ -122,11 +122,32 @@ pub enum Target {
 }
 
 impl Actor {
-    fn part(&self) -> String {
-        match self {
-            Actor::User(id) => format!("user/{id}"),
-            Actor::Group(id) => format!("group/{id}"),
+    pub(super) fn from_stored(user_id: &str, group_id: &str) -> Result<Actor, String> {
+        match (optional(user_id)?, optional(group_id)?) {
+            (Some(user), None) => Ok(Actor::User(user)),
+            (None, Some(group)) => Ok(Actor::Group(group)),
+            (None, None) | (Some(_), Some(_)) => Err("it needs exactly one of user and group".to_owned()),
         }
+    }
+
+    /// `user` or `group`.
+    pub fn kind(&self) -> &'static str {
+        match self {
+            Actor::User(_) => "user",
+            Actor::Group(_) => "group",
+        }
+    }
+
+    /// The id of the user or group.
+    pub fn id(&self) -> &str {
+        match self {
+            Actor::User(id) => id.as_str(),
+            Actor::Group(id) => id.as_str(),
+        }
+    }
+
+    pub(crate) fn part(&self) -> String {
+        format!("{}/{}", self.kind(), self.id())
     }
 
     /// All grants to this actor.
@@ -222,11 +243,7 @@ impl Record for Grant {
         grant
     }
     fn from_stored(stored: stored::Grant) -> Result<Grant, String> {
-        let actor = match (optional(&stored.user_id)?, optional(&stored.group_id)?) {
-            (Some(user), None) => Actor::User(user),
-            (None, Some(group)) => Actor::Group(group),
-            (None, None) | (Some(_), Some(_)) => return Err("it needs exactly one of user and group".to_owned()),
-        };
+        let actor = Actor::from_stored(&stored.user_id, &stored.group_id)?;
         let target = match (optional(&stored.project_id)?, optional(&stored.domain_id)?) {
             (Some(project), None) => Target::Project(project),
             (None, Some(domain)) => Target::Domain(domain),

@@ -9,7 +9,7 @@ use super::keystone_events;
 use world::Wall;
 
 use super::options::IGNORE_EXPIRY;
-use super::{Extra, UserOptions, id, optional, text_of};
+use super::{Extra, FederatedId, Source, UserOptions, id, optional, text_of};
 use auth::{DomainId, GroupId, ProjectId, UserId};
 
 /// A namespace of users, groups and projects.
@@ -175,9 +175,48 @@ pub struct User {
     pub extra: Extra,
     /// Password policy exemptions and MFA rules.
     pub options: UserOptions,
+    /// The system that created and maintains it.
+    pub source: Source,
+    /// Its ids at identity providers, sorted.
+    pub federated: Vec<FederatedId>,
 }
 
 impl User {
+    /// An enabled local user without a password.
+    pub fn minimal(id: UserId, domain: DomainId, name: String) -> User {
+        User {
+            id,
+            domain,
+            name,
+            description: String::new(),
+            email: String::new(),
+            enabled: true,
+            deleting: false,
+            default_project: None,
+            password_hash: None,
+            password_set: Wall::default(),
+            chose_password: false,
+            password_expires: None,
+            earlier_hashes: Vec::new(),
+            tokens_valid_from: Wall::default(),
+            token_generation: 0,
+            extra: Extra::default(),
+            options: UserOptions::default(),
+            source: Source::Local,
+            federated: Vec::new(),
+        }
+    }
+
+    /// Whether it logs in through an identity provider. An administrator may have created it in advance.
+    pub fn is_federated(&self) -> bool {
+        self.source == Source::Provider || !self.federated.is_empty()
+    }
+
+    /// Whether a directory or an identity provider authenticates it. It then has no local password.
+    pub fn is_external(&self) -> bool {
+        self.source == Source::Directory || self.is_federated()
+    }
+
     /// Whether the password must be changed before the user can log in.
     pub fn password_has_expired(&self, now: Wall) -> bool {
         // A password for the first use only expires when it is set, even if that clock was ahead.
@@ -239,6 +278,8 @@ impl Record for User {
             password_expires_micros: self.password_expires.map_or(0, Wall::as_micros),
             earlier_password_hashes: self.earlier_hashes.clone(),
             options: self.options.to_stored(),
+            source: self.source.to_stored(),
+            federated: self.federated.iter().map(FederatedId::to_stored).collect(),
         }
     }
     fn from_stored(stored: stored::User) -> Result<User, String> {
@@ -261,6 +302,8 @@ impl Record for User {
             earlier_hashes: stored.earlier_password_hashes,
             extra: Extra::from_stored(stored.extra_json),
             options: UserOptions::from_stored(stored.options),
+            source: Source::from_stored(stored.source).map_err(|error| error.to_string())?,
+            federated: stored.federated.into_iter().map(FederatedId::from_stored).collect(),
         })
     }
 
@@ -287,6 +330,23 @@ pub struct Group {
     pub deleting: bool,
     /// Extra attributes.
     pub extra: Extra,
+    /// The system that created and maintains it.
+    pub source: Source,
+}
+
+impl Group {
+    /// A local group without a description.
+    pub fn minimal(id: GroupId, domain: DomainId, name: String) -> Group {
+        Group {
+            id,
+            domain,
+            name,
+            description: String::new(),
+            deleting: false,
+            extra: Extra::default(),
+            source: Source::Local,
+        }
+    }
 }
 
 impl Record for Group {
@@ -309,14 +369,26 @@ impl Record for Group {
         self.id.to_string()
     }
     fn to_stored(&self) -> stored::Group {
-        let Group { id, domain, name, description, deleting, extra } = self.clone();
-        let (id, domain_id, extra_json) = (id.to_string(), domain.to_string(), extra.to_stored());
-        stored::Group { id, domain_id, name, description, deleting, extra_json }
+        stored::Group {
+            id: self.id.to_string(),
+            domain_id: self.domain.to_string(),
+            name: self.name.clone(),
+            description: self.description.clone(),
+            deleting: self.deleting,
+            extra_json: self.extra.to_stored(),
+            source: self.source.to_stored(),
+        }
     }
     fn from_stored(stored: stored::Group) -> Result<Group, String> {
-        let stored::Group { id: text, domain_id, name, description, deleting, extra_json } = stored;
-        let (id, domain, extra) = (id(&text)?, id(&domain_id)?, Extra::from_stored(extra_json));
-        Ok(Group { id, domain, name, description, deleting, extra })
+        Ok(Group {
+            id: id(&stored.id)?,
+            domain: id(&stored.domain_id)?,
+            name: stored.name,
+            description: stored.description,
+            deleting: stored.deleting,
+            extra: Extra::from_stored(stored.extra_json),
+            source: Source::from_stored(stored.source).map_err(|error| error.to_string())?,
+        })
     }
 }
 

@@ -1,4 +1,4 @@
-//! Domain-specific configuration stored for clients.
+//! Domain-specific configuration, which can name an LDAP directory.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,10 @@ use store::{About, Record, RecordLimit, Redaction, WrittenBy};
 use super::id;
 use auth::DomainId;
 
-/// Options by group and name, as JSON. Secrets are unused here, so they are stored as an empty string.
+/// The group of a directory's options, and the driver that activates them.
+pub(crate) const LDAP: &str = "ldap";
+
+/// Options by group and name, as JSON. A stored secret has an empty string.
 pub type Options = BTreeMap<(String, String), String>;
 
 /// Settings of a domain for Keystone's drivers.
@@ -18,6 +21,31 @@ pub struct DomainConfig {
     pub domain: DomainId,
     /// The settings.
     pub options: Options,
+    /// Whether it has LDAP settings that were stored in order to be used. Earlier releases stored them without effect.
+    pub is_effective: bool,
+    /// The bind password, from the vault.
+    pub encrypted_password: Option<String>,
+}
+
+impl DomainConfig {
+    /// Whether the domain's users come from a directory.
+    pub fn is_active(&self) -> bool {
+        self.is_effective && self.has_ldap_driver()
+    }
+
+    /// Whether it has the LDAP settings of an earlier release, which have no effect until they are replaced.
+    pub fn is_dormant(&self) -> bool {
+        !self.is_effective && self.mentions_ldap()
+    }
+
+    pub(crate) fn mentions_ldap(&self) -> bool {
+        self.has_ldap_driver() || self.options.keys().any(|(group, _)| group == LDAP)
+    }
+
+    fn has_ldap_driver(&self) -> bool {
+        let driver = self.options.get(&("identity".to_owned(), "driver".to_owned()));
+        driver.is_some_and(|json| json.trim_matches(['"', ' ']).eq_ignore_ascii_case(LDAP))
+    }
 }
 
 impl Record for DomainConfig {
@@ -36,10 +64,20 @@ impl Record for DomainConfig {
             name: name.clone(),
             value_json: value.clone(),
         };
-        stored::DomainConfig { domain_id: self.domain.to_string(), options: self.options.iter().map(option).collect() }
+        stored::DomainConfig {
+            domain_id: self.domain.to_string(),
+            options: self.options.iter().map(option).collect(),
+            effective: self.is_effective,
+            encrypted_password: self.encrypted_password.clone().unwrap_or_default(),
+        }
     }
     fn from_stored(stored: stored::DomainConfig) -> Result<DomainConfig, String> {
         let options = stored.options.into_iter().map(|option| ((option.group, option.name), option.value_json));
-        Ok(DomainConfig { domain: id(&stored.domain_id)?, options: options.collect() })
+        Ok(DomainConfig {
+            domain: id(&stored.domain_id)?,
+            options: options.collect(),
+            is_effective: stored.effective,
+            encrypted_password: Some(stored.encrypted_password).filter(|encrypted| !encrypted.is_empty()),
+        })
     }
 }

@@ -54,6 +54,8 @@ pub struct UserCredential {
     /// A nonce of the login that used the passcode. Without it, two logins with one passcode would write identical
     /// values, and each could mistake the other's commit for its own.
     pub last_use: Bytes,
+    /// Whether the user has enrolled it as a second factor ([`crate::login::account`]).
+    pub is_enrolled: bool,
 }
 
 impl UserCredential {
@@ -103,6 +105,7 @@ impl Record for UserCredential {
                 .map(|steps| stored::StepRange { start: steps.start, end: steps.end })
                 .collect(),
             last_use: self.last_use.clone(),
+            is_enrolled: self.is_enrolled,
         }
     }
     fn from_stored(stored: stored::UserCredential) -> Result<UserCredential, String> {
@@ -118,6 +121,7 @@ impl Record for UserCredential {
             used_step: stored.used_step,
             unused_steps: stored.unused_steps.iter().map(|steps| steps.start..steps.end).collect(),
             last_use: stored.last_use,
+            is_enrolled: stored.is_enrolled,
         })
     }
 }

@@ -11,6 +11,8 @@ pub struct OperatorPass {
     pub name: String,
     /// The operator whose certificate requested the ticket.
     pub operator: String,
+    /// The Unix user that has used that certificate.
+    pub unix_user: String,
     /// When it expires.
     pub expires: Wall,
 }
@@ -44,12 +46,16 @@ impl Record for OperatorPass {
     }
 
     fn to_stored(&self) -> stored::OperatorPass {
-        let (name, operator) = (self.name.clone(), self.operator.clone());
-        stored::OperatorPass { name, operator, expires_micros: self.expires.as_micros() }
+        stored::OperatorPass {
+            name: self.name.clone(),
+            operator: self.operator.clone(),
+            unix_user: self.unix_user.clone(),
+            expires_micros: self.expires.as_micros(),
+        }
     }
 
     fn from_stored(stored: stored::OperatorPass) -> Result<OperatorPass, String> {
         let expires = Wall::from_micros(stored.expires_micros);
-        Ok(OperatorPass { name: stored.name, operator: stored.operator, expires })
+        Ok(OperatorPass { name: stored.name, operator: stored.operator, unix_user: stored.unix_user, expires })
     }
 }

@@ -1,5 +1,6 @@
 //! Credentials while the clocks of several API hosts are wrong, and after their correction.
 
+mod federation;
 mod random;
 
 use std::sync::Arc;
@@ -12,6 +13,7 @@ use world::{BoxFuture, Mono, TimeBounds, Wall, World};
 
 use super::{Cloud, named, params, settings_with};
 use crate::clock_watch::FirstSeen;
+use crate::login::code::{LoginCodes, derive_challenge};
 use crate::login::{LoginError, Proof, ScopeRequest, TICKET_SPAN};
 use crate::ops::trusts::NewTrust;
 use crate::ops::user_credentials::UserCredentialPatch;
@@ -407,5 +409,32 @@ fn password_policy_survives_a_clock_that_was_ahead() {
             assert_eq!(host.identity.change_password(user.id.as_str(), "Secret-1", "Secret-1").await, Ok(true));
         }
         assert!(host.identity.change_password(user.id.as_str(), "Secret-1", "Secret-2").await.is_err());
+    });
+}
+
+#[test]
+fn login_code_works_once_and_briefly_on_any_host() {
+    world_sim::run(async {
+        let [first, second] = start(&[]).await;
+        first.user("anna").await;
+        let token = first.log_in().await.unwrap();
+        let codes = LoginCodes(&first.identity);
+        let create = async || codes.create(&token, &derive_challenge("verifier")).await.unwrap();
+        let redeem = async |host: &Host, code: &str| LoginCodes(&host.identity).redeem(code, "verifier").await.err();
+
+        let code = create().await;
+        assert!(codes.redeem(&code, &derive_challenge("verifier")).await.is_err());
+        let errors: [_; 2] = tokio::join!(Box::pin(redeem(&first, &code)), Box::pin(redeem(&second, &code))).into();
+        assert_eq!(Vec::from_iter(errors.into_iter().flatten()), [LoginError::Refused("the code was used already")]);
+        wait(1).await;
+        let code = create().await;
+        wait(121).await;
+        assert_eq!(redeem(&second, &code).await, Some(LoginError::Refused("the code has expired")));
+        first.jump_confirmed(DAY);
+        assert_eq!(redeem(&second, &create().await).await, Some(LoginError::Refused("the code has expired")));
+        first.jump_confirmed(0);
+        let code = create().await;
+        second.log_out(&token).await;
+        assert_eq!(redeem(&second, &code).await, Some(LoginError::Refused("it was revoked")));
     });
 }

@@ -20,7 +20,7 @@ use crate::record::{Domain, Extra, FailedLogins, NameOf, User, UserCredential};
 use crate::token::{self, Claims, TokenScope};
 use crate::{Error, Identity, totp};
 
-const SECRET: &str = "GEZDGNBVGY3TQOJQGEZDGNBVGY3TQOJQ";
+pub(super) const SECRET: &str = "GEZDGNBVGY3TQOJQGEZDGNBVGY3TQOJQ";
 
 impl Cloud {
     /// Creates a TOTP credential for a user.

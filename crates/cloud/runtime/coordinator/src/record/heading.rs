@@ -79,6 +79,8 @@ mod tests {
         for (is_user, project, is_internal) in cases {
             // Every field is named, so that a new one fails to compile here.
             let claims = is_user.map(|is_user| OperationClaims {
+                operator_user_id: String::new(),
+                unix_user: String::new(),
                 id: vec![1; 16].into(),
                 kind: "boot".into(),
                 version: 300,

@@ -1,0 +1,39 @@
+//! LDAP and Active Directory: logins by bind, and a periodic copy of users and groups into identity's records.
+//!
+//! - [`Directories`]: the handle, with this process's memory of each directory. `schedule`: its background tasks.
+//! - `sync`: one pass. `absence`: the users and groups that a list lacks. `login`: one person.
+//! - `detect`, `diagnose`: answers for operators.
+//! - `session`: searches and failover. `lookup`: the searches for one person.
+//! - `entry`, `dn`, `person`, `groups`: from entries to users and groups, pure.
+//! - `protocol`: the interface to a server; `client` and `transport` implement it.
+//!
+//! Out of scope: writes to the directory, referrals, Kerberos, and the plan and its commits ([`identity::directory`]).
+
+mod absence;
+mod client;
+mod detect;
+mod diagnose;
+mod directories;
+mod dn;
+mod entry;
+mod error;
+mod groups;
+mod login;
+mod lookup;
+mod person;
+mod protocol;
+mod report;
+mod schedule;
+mod session;
+mod sync;
+mod transport;
+
+#[cfg(test)]
+mod tests;
+
+pub use detect::Detection;
+pub use diagnose::Diagnosis;
+pub use directories::Directories;
+pub use error::{LdapError, Refusal, ServerError, ServerFailure};
+pub use identity::directory::Counts;
+pub use report::{SyncMode, SyncReport};

@@ -1,0 +1,10 @@
+//! Clients of external identity services: OpenID Connect providers and LDAP directories.
+
+pub mod ldap;
+pub mod oidc;
+pub mod setup;
+mod tls;
+mod wait_limit;
+
+pub use tls::TlsError;
+pub use wait_limit::TooManyWaiting;
