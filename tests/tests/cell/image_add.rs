@@ -9,6 +9,8 @@ use cell_tests::{Cell, Client};
 use ring::digest::{SHA512, digest};
 use serde_json::{Value, json};
 
+use crate::laptop::Laptop;
+
 const FILE: &str = "debian-13-generic-amd64.qcow2";
 
 /// The way in which a mirror sends its image.
@@ -171,4 +173,15 @@ fn failed_addition_names_its_cause_and_leaves_no_image() {
     let conflict = run(&mut Mirror::start(&disk, Delivery::Complete).build_command(&cell)).unwrap_err();
     assert!(conflict.contains("already named debian-13"), "{conflict}");
     assert_eq!(count_images(&admin), [1, 0]);
+}
+
+#[test]
+fn remote_operator_adds_to_the_same_series() {
+    let cell = Cell::start(1);
+    let mirror = Mirror::start(&create_disk(&cell, "1G"), Delivery::Complete);
+    let line = format!("image add debian-13 --json --os-cloud prod --mirror {}", mirror.url);
+    run(&mut Laptop::set_up(&cell).build_command(&line)).unwrap();
+    run(&mut mirror.build_command(&cell)).unwrap();
+    assert_eq!(mirror.count_requests("GET /data"), 1);
+    assert_eq!(count_images(&cell.admin()), [1, 0]);
 }

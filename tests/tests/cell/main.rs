@@ -33,6 +33,7 @@ mod images_apart;
 mod imported_servers;
 mod joining;
 mod keys;
+mod laptop;
 mod limits;
 mod malformed;
 mod migrations;

@@ -20,10 +20,14 @@ mod down;
 mod events;
 mod help;
 mod host;
+mod host_only;
+mod https;
 mod image;
 mod init;
 mod join;
 mod keys;
+mod login;
+mod login_setup;
 mod maintenance;
 mod manual;
 mod monitoring;
@@ -31,9 +35,13 @@ mod names;
 mod node_check;
 mod node_devices;
 mod node_scheduling;
+mod oidc;
+mod operator;
 mod overload;
+mod prompt;
 mod quorum;
 mod reference;
+mod remote;
 mod replay;
 mod request;
 mod restore;
@@ -80,7 +88,12 @@ pub fn run() -> anyhow::Result<bool> {
         Command::Down(down) => down::run(&down),
         Command::Shutdown(options) => return shutdown::run(&options),
         Command::Status(options) => return status::run(&options),
+        Command::Login(args) => login::log_in(&args),
+        Command::Logout(args) => login::log_out(&args),
         Command::Console(options) => console::run(&options),
+        Command::Sso(args) => return login_setup::sso::run(args),
+        Command::Ldap(args) => return login_setup::ldap::run(args),
+        Command::Operator(args) => operator::run(&args),
         Command::Operation(operation) => match operation.command {
             args::OperationCommand::Query(request) => ask::run(&operation.ask, request.into()),
             args::OperationCommand::History(options) => audit_log::print_history(&operation.ask, &options),

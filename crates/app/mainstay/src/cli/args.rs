@@ -10,11 +10,15 @@ pub mod image;
 mod infrastructure;
 mod joining;
 mod keys;
+pub mod login;
+pub mod login_setup;
 mod maintenance;
 mod monitoring;
+mod operator;
 mod output;
 mod placements;
 mod reach;
+mod remote;
 mod replay;
 mod reservations;
 pub mod shutdown;
@@ -44,9 +48,11 @@ pub use infrastructure::{Bus, BusCommand, Quorum, QuorumCommand, StoreArgs, Stor
 pub use joining::{Init, JoinArgs, Token};
 pub use keys::{KeyType, Keys, KeysCommand, RetainedKeyType, RotateKey};
 pub use maintenance::{DisableArgs, DrainArgs, EnableArgs, Maintenance, RebalanceArgs, SpareArgs};
+pub use operator::{HolderArgs, OperatorArgs, OperatorCommand};
 pub use output::{ClientArgs, Output, OutputArgs};
 pub use placements::{Replay, SchedArgs, SchedCommand, WhatIf, Why, WhyNot};
 pub use reach::Explain;
+pub use remote::{CellUrl, RemoteArgs};
 pub use replay::ReplayArgs;
 pub use reservations::Reservations;
 pub use top::{TopArgs, TopSort};
@@ -99,6 +105,16 @@ pub enum Command {
     Top(TopArgs),
     /// Log in to the console in a browser, as an operator.
     Console(Console),
+    /// Log in to a cell through a browser, to operate it from this machine.
+    Login(login::LoginArgs),
+    /// Revoke and delete a stored login.
+    Logout(login::LogoutArgs),
+    /// Assign the operator role to users and groups.
+    Operator(OperatorArgs),
+    /// Set up logins through an OpenID Connect provider, for people or CI jobs.
+    Sso(login_setup::SsoArgs),
+    /// Set up logins through LDAP or Active Directory.
+    Ldap(login_setup::LdapArgs),
     /// Show operations that are running or stuck, and retry them.
     #[command(alias = "work")]
     Operation(Operation),

@@ -1,4 +1,4 @@
-//! Operator commands: sent over RPC with the operator's certificate, printed as tables or JSON.
+//! Operator commands: sent over RPC, printed as tables or JSON.
 
 mod config;
 mod maintenance;
@@ -16,15 +16,14 @@ use anyhow::bail;
 use proto::operator::v1 as wire;
 use proto::operator::v1::operator_service_client::OperatorServiceClient;
 use serde_json::{Value, json};
-use world::os::OsHost;
 
 use super::args::{Audit, ClientArgs, Output};
-use super::client::{Operator, call_error, coordinator};
+use super::client::{Cell, Connection};
 use super::colours::Colours;
-use super::request::Request;
+use super::request::{MembersRequest, Request};
 use super::stdout;
-use super::table;
-use crate::home::{self, Home};
+use super::{host_only, table};
+use crate::home::Home;
 
 /// Timeout for a response.
 const ANSWER_WAIT_MAX: Duration = Duration::from_secs(10);
@@ -33,15 +32,22 @@ const AUDIT_WAIT_MAX: Duration = Duration::from_secs(600);
 
 /// Sends the request and prints the response.
 pub fn run(ask: &ClientArgs, request: Request) -> anyhow::Result<()> {
-    send_and_print(ask, ask.output, request).map(drop)
+    let cell = if matches!(request, Request::Members(MembersRequest::CreateToken(_))) {
+        host_only::open_cell(ask, "token create")?
+    } else if matches!(request, Request::Members(MembersRequest::Approve(_))) {
+        host_only::open_cell(ask, "node approve")?
+    } else {
+        Cell::select(ask)?
+    };
+    send_and_print(&cell, ask.output, request)
 }
 
 /// Runs an audit and prints its findings. Returns `true` if there are none and every node and view was compared.
 pub fn audit(args: &Audit) -> anyhow::Result<bool> {
     let output = args.ask.output;
-    let home = Home::open(&home::which(args.ask.home.as_deref())?)?;
-    let verified = args.verify_data.then(|| verify::run(&home, args.rate, output)).transpose()?;
-    let (text, mut value) = exchange(&home, Request::Audit)?;
+    let cell = Cell::select(&args.ask)?;
+    let verified = args.verify_data.then(|| verify::run(&cell, args.rate, output)).transpose()?;
+    let (text, mut value) = exchange(&cell, Request::Audit)?;
     let is_intact = verified.as_ref().is_none_or(verify::VerifyReport::is_intact);
     if let Some(verified) = verified {
         value["verified"] = verified.to_json();
@@ -57,34 +63,32 @@ pub fn audit(args: &Audit) -> anyhow::Result<bool> {
 
 /// Sends the request to this home's cell and returns the response as JSON, without printing.
 pub fn value(home: &Home, request: Request) -> anyhow::Result<Value> {
-    exchange(home, request).map(|(_, value)| value)
+    exchange(&home.into(), request).map(|(_, value)| value)
 }
 
-/// Sends the request, prints the response and returns it as JSON.
-fn send_and_print(ask: &ClientArgs, output: Output, request: Request) -> anyhow::Result<Value> {
-    let home = Home::open(&home::which(ask.home.as_deref())?)?;
-    let (text, value) = exchange(&home, request)?;
-    stdout::print(output, &text, &value)?;
-    Ok(value)
+pub(super) fn send_and_print(cell: &Cell, output: Output, request: Request) -> anyhow::Result<()> {
+    let (text, value) = exchange(cell, request)?;
+    stdout::print(output, &text, &value)
 }
 
 /// Sends the request and returns the response as text and as JSON.
-pub(super) fn exchange(home: &Home, request: Request) -> anyhow::Result<(String, Value)> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    runtime.block_on(answer(home, request, Colours::of_stdout()))
+pub(super) fn exchange(cell: &Cell, request: Request) -> anyhow::Result<(String, Value)> {
+    cell.run(async |connection| Box::pin(answer(connection, request, Colours::of_stdout())).await)
 }
 
-pub(super) async fn answer(home: &Home, request: Request, colours: Colours) -> anyhow::Result<(String, Value)> {
-    let world = OsHost::world(tokio::runtime::Handle::current(), &home.path("run"));
-    let operator = Operator::of(&world, home)?;
-    let target = coordinator(&world, home).await?;
+pub(super) async fn answer(
+    connection: &Connection,
+    request: Request,
+    colours: Colours,
+) -> anyhow::Result<(String, Value)> {
+    let world = connection.world();
+    let coordinator = connection.coordinator().await?;
     let wait_max = if matches!(request, Request::Audit) { AUDIT_WAIT_MAX } else { ANSWER_WAIT_MAX };
-    let mut client =
-        OperatorServiceClient::new(operator.channel(&target, wait_max)).max_decoding_message_size(64 << 20);
-    let failed = |status: tonic::Status| call_error(&target, status);
+    let mut client = OperatorServiceClient::new(coordinator.channel(wait_max)).max_decoding_message_size(64 << 20);
+    let failed = |status: tonic::Status| coordinator.error(status);
     Ok(match request {
         Request::Status => {
-            let status = Box::pin(status::fetch(&world, home, &operator, &target)).await?;
+            let status = Box::pin(status::fetch(connection, &coordinator)).await?;
             (status::to_text(&status, world.wall(), colours), status::to_json(&status))
         }
         Request::Operations => {
@@ -131,23 +135,21 @@ pub(super) async fn answer(home: &Home, request: Request, colours: Colours) -> a
             (table::rotated(&rotated), rotated_json(&rotated))
         }
         Request::Members(request) => {
-            let channel = operator.channel(&target, ANSWER_WAIT_MAX);
+            let channel = coordinator.channel(ANSWER_WAIT_MAX);
             members::ask(channel, request, world.wall(), colours).await.map_err(failed)?
         }
         Request::Maintenance(request) => {
-            maintenance::ask(operator.channel(&target, ANSWER_WAIT_MAX), request).await.map_err(failed)?
+            maintenance::ask(coordinator.channel(ANSWER_WAIT_MAX), request).await.map_err(failed)?
         }
         Request::Reservations(request) => {
-            let channel = operator.channel(&target, reservations::ANSWER_WAIT_MAX);
+            let channel = coordinator.channel(reservations::ANSWER_WAIT_MAX);
             reservations::ask(channel, request, world.wall()).await.map_err(failed)?
         }
         Request::Placements(request) => {
-            let channel = operator.channel(&target, ANSWER_WAIT_MAX);
+            let channel = coordinator.channel(ANSWER_WAIT_MAX);
             placements::ask(channel, request, world.wall()).await.map_err(failed)?
         }
-        Request::Reach(request) => {
-            reach::ask(operator.channel(&target, ANSWER_WAIT_MAX), request).await.map_err(failed)?
-        }
+        Request::Reach(request) => reach::ask(coordinator.channel(ANSWER_WAIT_MAX), request).await.map_err(failed)?,
         Request::Config(request) => config::ask(&mut client, request).await.map_err(failed)?,
         Request::Trace(subject) => {
             let request = wire::GetTraceRequest { subject: subject.clone() };

@@ -9,15 +9,13 @@ use audit_log::{ActorType, Entry, Outcome};
 use prost::Message;
 use proto::audit::v1 as wire;
 use proto::audit::v1::log_service_client::LogServiceClient;
-use rpc::{Channel, Target};
+use rpc::Channel;
 use serde_json::json;
-use world::os::OsHost;
 use world::{Wall, World};
 
 use super::args::{Audit, AuditCommand, AuditLogCommand, ClientArgs, HistoryArgs, LogFilters, Output};
-use super::client::{Operator, call_error, coordinator};
+use super::client::{self, Process};
 use super::{stdout, table};
-use crate::home::{self, Home};
 
 /// The deadline of a verification, or of the output of a whole log.
 const CALL_WAIT_MAX: Duration = Duration::from_secs(6 * 3600);
@@ -34,18 +32,17 @@ pub fn run(audit: &Audit, AuditCommand::Log(args): &AuditCommand) -> anyhow::Res
         bail!("--verify-data checks images and backups, not the audit log. Use `mainstay audit log verify`");
     }
     let output = audit.ask.output;
-    let home = Home::open(&home::which(audit.ask.home.as_deref())?)?;
-    tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
-        let world = OsHost::world(tokio::runtime::Handle::current(), &home.path("run"));
+    client::run(&audit.ask, async |connection| {
+        let world = connection.world();
         let request = request(&args.filters, args.action.as_deref(), world.wall())?;
-        let (operator, target) = (Operator::of(&world, &home)?, coordinator(&world, &home).await?);
-        let client = LogServiceClient::new(operator.channel(&target, CALL_WAIT_MAX));
+        let coordinator = connection.coordinator().await?;
+        let client = LogServiceClient::new(coordinator.channel(CALL_WAIT_MAX));
         match args.command {
-            None => query(&world, client, &target, request, output).await.map(|()| true),
+            None => query(world, client, &coordinator, request, output).await.map(|()| true),
             Some(AuditLogCommand::Verify)
                 if request == (wire::QueryRequest { limit: args.filters.limit, ..Default::default() }) =>
             {
-                verify(client, &target, output).await
+                verify(client, &coordinator, output).await
             }
             Some(AuditLogCommand::Verify) => bail!("verify always checks the whole log. Leave out the filters"),
         }
@@ -54,18 +51,16 @@ pub fn run(audit: &Audit, AuditCommand::Log(args): &AuditCommand) -> anyhow::Res
 
 /// `mainstay operation history`
 pub fn print_history(ask: &ClientArgs, args: &HistoryArgs) -> anyhow::Result<()> {
-    let home = Home::open(&home::which(ask.home.as_deref())?)?;
-    tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
-        let world = OsHost::world(tokio::runtime::Handle::current(), &home.path("run"));
+    client::run(ask, async |connection| {
+        let world = connection.world();
         let mut request = request(&args.filters, args.kind.as_deref(), world.wall())?;
         request.of_operations = true;
         if args.failed {
             request.outcome = json::outcome(Outcome::Failure).to_owned();
         }
-        let operator = Operator::of(&world, &home)?;
-        let target = coordinator(&world, &home).await?;
-        let client = LogServiceClient::new(operator.channel(&target, CALL_WAIT_MAX));
-        query(&world, client, &target, request, ask.output).await
+        let coordinator = connection.coordinator().await?;
+        let client = LogServiceClient::new(coordinator.channel(CALL_WAIT_MAX));
+        query(world, client, &coordinator, request, ask.output).await
     })
 }
 
@@ -93,14 +88,15 @@ fn request(args: &LogFilters, action: Option<&str>, now: Wall) -> anyhow::Result
 async fn query(
     world: &World,
     mut client: LogServiceClient<Channel>,
-    target: &Target,
+    coordinator: &Process,
     request: wire::QueryRequest,
     output: Output,
 ) -> anyhow::Result<()> {
     let filter = ActionFilter::parse(&request).context("--outcome")?;
     let is_history = request.of_operations;
     let headings = if is_history { HISTORY_HEADINGS } else { HEADINGS };
-    let (failed, silent) = (|status| call_error(target, status), || format!("{target} does not answer"));
+    let failed = |status| coordinator.error(status);
+    let silent = || format!("{} does not answer", coordinator.target);
     let response = world.timeout(SILENCE_MAX, Box::pin(client.query(request))).await.with_context(silent)?;
     let mut responses = response.map_err(failed)?.into_inner();
     let (mut rows, mut notes, mut count) = (Vec::new(), Vec::new(), 0);
@@ -169,6 +165,7 @@ fn name_actor(entry: &Entry) -> String {
         ActorType::User if actor.domain.is_empty() || actor.domain.eq_ignore_ascii_case("default") => name.to_owned(),
         ActorType::User => format!("{name}@{}", actor.domain),
         ActorType::Process => entry.process.clone(),
+        ActorType::Operator if !actor.unix_user.is_empty() => format!("{} ({})", actor.id, actor.unix_user),
         ActorType::Operator if !actor.id.is_empty() => actor.id.clone(),
         other @ (ActorType::Operator | ActorType::Unspecified) => join_words(&[json::actor_type(other), name]),
     }
@@ -216,9 +213,8 @@ fn printable(text: &str) -> String {
     text.chars().map(escape).collect()
 }
 
-async fn verify(mut client: LogServiceClient<Channel>, target: &Target, output: Output) -> anyhow::Result<bool> {
-    let response = client.verify(wire::VerifyRequest {}).await.map_err(|status| call_error(target, status))?;
-    let replicas = response.into_inner().replicas;
+async fn verify(mut client: LogServiceClient<Channel>, coordinator: &Process, output: Output) -> anyhow::Result<bool> {
+    let replicas = coordinator.reply(client.verify(wire::VerifyRequest {}).await)?.replicas;
     let is_intact = replicas.iter().all(|replica| replica.error.is_empty() && replica.findings.is_empty());
     let object = |it: &wire::ReplicaReport| {
         json!({ "replica": it.replica, "error": it.error, "segments": it.segments, "entries": it.entries,

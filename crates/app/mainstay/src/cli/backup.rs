@@ -19,9 +19,10 @@ use cell_backup::inventory::Inventory;
 use world::World;
 use world::os::OsHost;
 
-use super::args::{Backup, BackupCommand};
+use super::args::{Backup, BackupCommand, ClientArgs, RemoteArgs};
+use super::host_only;
 use super::stdout;
-use crate::home::{self, Home};
+use crate::home::Home;
 
 /// `mainstay backup …`. `false`: a snapshot is damaged.
 pub fn run(args: &Backup) -> anyhow::Result<bool> {
@@ -70,9 +71,8 @@ fn location(destination: &Path) -> anyhow::Result<Location> {
 }
 
 async fn back_up(world: &World, args: &Backup) -> anyhow::Result<()> {
-    let dir = home::which(args.home.as_deref())?;
+    let home = host_only::open_home(&ClientArgs::new(args.home.clone(), RemoteArgs::default()), "backup")?;
     let to = args.to.as_deref().context("name a directory, a bucket or a file: --to DESTINATION")?;
-    let home = Home::open(&dir)?;
     let needs_snapshots = args.keep.is_some() || args.overdue_after.is_some() || !args.include.is_empty();
     if needs_snapshots || Location::of(to)?.is_some() {
         return Box::pin(snapshots::create(world, &home, location(to), args)).await;

@@ -11,13 +11,11 @@ use proto::operator::v1::forecast_service_client::ForecastServiceClient;
 use rpc::Channel;
 use serde_json::{Value, json};
 use tonic::{Response, Status};
-use world::os::OsHost;
 
 use super::args::{ClientArgs, RebalanceArgs, SpareArgs};
-use super::client::{Operator, call_error, coordinator};
+use super::client::Cell;
 use super::stdout;
 use super::table::{columns, span};
-use crate::home::{self, Home};
 
 /// A plan for a large cell takes seconds.
 const ANSWER_WAIT_MAX: Duration = Duration::from_secs(60);
@@ -26,15 +24,10 @@ const RESPONSE_BYTES_MAX: usize = 256 << 20;
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
 
 /// Makes one call. It finds a coordinator each time, so a wait outlasts the loss of one between two calls.
-fn call<T>(ask: &ClientArgs, send: impl AsyncFnOnce(Channel) -> Result<Response<T>, Status>) -> anyhow::Result<T> {
-    let home = Home::open(&home::which(ask.home.as_deref())?)?;
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    runtime.block_on(async {
-        let world = OsHost::world(tokio::runtime::Handle::current(), &home.path("run"));
-        let operator = Operator::of(&world, &home)?;
-        let target = coordinator(&world, &home).await?;
-        let response = Box::pin(send(operator.channel(&target, ANSWER_WAIT_MAX))).await;
-        response.map(Response::into_inner).map_err(|status| call_error(&target, status))
+fn call<T>(cell: &Cell, send: impl AsyncFnOnce(Channel) -> Result<Response<T>, Status>) -> anyhow::Result<T> {
+    cell.run(async move |connection| {
+        let coordinator = connection.coordinator().await?;
+        coordinator.reply(Box::pin(send(coordinator.channel(ANSWER_WAIT_MAX))).await)
     })
 }
 
@@ -45,7 +38,7 @@ fn connect_forecasts(channel: Channel) -> ForecastServiceClient<Channel> {
 /// Prints the outcome for each server if the nodes and zones in `lose` fail together.
 pub fn forecast_loss(ask: &ClientArgs, lose: Vec<String>) -> anyhow::Result<()> {
     let request = wire::ForecastLossRequest { lose };
-    let loss = call(ask, async |channel| connect_forecasts(channel).forecast_loss(request).await)?;
+    let loss = call(&Cell::select(ask)?, async |channel| connect_forecasts(channel).forecast_loss(request).await)?;
     let row = |it: &wire::ServerForecast| {
         [&it.id, &it.name, &it.node, &it.outcome, &it.destination, &it.why].map(String::clone).to_vec()
     };
@@ -57,8 +50,9 @@ pub fn forecast_loss(ask: &ClientArgs, lose: Vec<String>) -> anyhow::Result<()> 
 
 /// Prints the counts for the loss of each single node.
 pub fn forecast_each(ask: &ClientArgs) -> anyhow::Result<()> {
-    let all =
-        call(ask, async |channel| connect_forecasts(channel).list_forecasts(wire::ListForecastsRequest {}).await)?;
+    let all = call(&Cell::select(ask)?, async |channel| {
+        connect_forecasts(channel).list_forecasts(wire::ListForecastsRequest {}).await
+    })?;
     let summary = all.summary.as_ref().context("the first forecast is not ready: try again in a moment")?;
     let row = |it: &wire::NodeForecast| {
         vec![
@@ -112,7 +106,9 @@ fn tabulate(head: &[&str], rows: impl Iterator<Item = Vec<String>>) -> String {
 pub fn set_spare(ask: &ClientArgs, args: &SpareArgs) -> anyhow::Result<()> {
     let SpareArgs { node, release } = args;
     let request = maintenance::SetSpareRequest { node: node.clone(), is_spare: !release };
-    let servers = call(ask, async |channel| MaintenanceServiceClient::new(channel).set_spare(request).await)?.servers;
+    let servers =
+        call(&Cell::select(ask)?, async |channel| MaintenanceServiceClient::new(channel).set_spare(request).await)?
+            .servers;
     let text = match servers {
         _ if *release => format!("{node} is not a spare\n"),
         0 => format!("{node} is a spare: only evacuations and drains use it\n"),
@@ -129,7 +125,8 @@ pub fn rebalance(args: &RebalanceArgs) -> anyhow::Result<bool> {
         concurrency: args.concurrency,
         is_plan_only: args.plan,
     };
-    let mut plan = call(ask, async |channel| MaintenanceServiceClient::new(channel).rebalance(request).await)?;
+    let cell = Cell::select(ask)?;
+    let mut plan = call(&cell, async |channel| MaintenanceServiceClient::new(channel).rebalance(request).await)?;
     stdout::progress(ask.output, &tabulate_servers(plan.servers.iter()))?;
     let waits = !args.plan && !args.no_wait;
     let has_migrations = in_state(&plan.servers, "planned").next().is_some();
@@ -138,7 +135,7 @@ pub fn rebalance(args: &RebalanceArgs) -> anyhow::Result<bool> {
     } else if args.plan || !has_migrations {
         "nothing was changed\n".to_owned()
     } else if waits {
-        plan.servers = wait_for_rebalance(ask, &plan)?;
+        plan.servers = wait_for_rebalance(&cell, ask, &plan)?;
         let migrated = in_state(&plan.servers, "migrated").count();
         format!(
             "{migrated} of {} servers have migrated\n{}",
@@ -157,13 +154,14 @@ pub fn rebalance(args: &RebalanceArgs) -> anyhow::Result<bool> {
 }
 
 fn wait_for_rebalance(
+    cell: &Cell,
     ask: &ClientArgs,
     plan: &maintenance::RebalanceResponse,
 ) -> anyhow::Result<Vec<maintenance::RebalancedServer>> {
     let mut last_printed = 0;
     loop {
         let request = maintenance::GetRebalanceRequest { plan: Some(plan.clone()) };
-        let progress = call(ask, async |channel| MaintenanceServiceClient::new(channel).get_rebalance(request).await)?;
+        let progress = call(cell, async |channel| MaintenanceServiceClient::new(channel).get_rebalance(request).await)?;
         if !progress.is_under_way {
             return Ok(progress.servers);
         }

@@ -5,17 +5,16 @@ use api::time::rfc3339;
 use world::os::OsHost;
 
 use super::args::clock::ClockCommand;
-use super::stdout;
-use crate::home::{self, Home, clock};
+use super::{host_only, stdout};
+use crate::home::clock;
 
 pub fn run(command: &ClockCommand) -> anyhow::Result<()> {
     let (ClockCommand::Show(args) | ClockCommand::Confirm(args)) = command;
-    let dir = home::which(args.home.as_deref())?;
-    let home = Home::open(&dir)?;
+    let home = host_only::open_home(args, "clock")?;
     let runtime = tokio::runtime::Builder::new_current_thread().build()?;
     let world = OsHost::world(runtime.handle().clone(), &home.path("run"));
     let saved = clock::read_newest(&home).with_context(|| {
-        format!("no control process of this release has run in {}: run this on a control host", dir.display())
+        format!("no control process of this release has run in {}: run this on a control host", home.path("").display())
     })?;
     let mut state = saved.resume(&world).state();
     if let ClockCommand::Confirm(_) = command {

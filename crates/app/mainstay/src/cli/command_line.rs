@@ -8,8 +8,8 @@ use anyhow::Context;
 use clap::error::ErrorKind;
 use clap::{Command, FromArgMatches};
 
-use super::args::{self, Args};
-use super::{help, stdout};
+use super::args::{self, Args, RemoteArgs};
+use super::{help, host_only, stdout};
 
 /// Names of subcommands that stand for each other, unless a command has both.
 const SYNONYMS: &[&[&str]] = &[
@@ -92,6 +92,10 @@ fn parse_words(words: &mut Vec<OsString>) -> Result<Args, clap::Error> {
         *words = [split.path, options, split.rest].concat();
         matches = build_command().try_get_matches_from(words.clone());
     }
+    let is_help = matches.as_ref().is_err_and(|error| !error.use_stderr());
+    if !is_help && let Some(refusal) = refuse_remote_cell(&given) {
+        return Err(refusal);
+    }
     match matches {
         Ok(matches) => Args::from_arg_matches(&matches),
         Err(error) if error.use_stderr() => Err(refer_to_openstack(&given).unwrap_or(error)),
@@ -106,6 +110,8 @@ struct SplitLine {
     /// The common options before and between those.
     options: Vec<OsString>,
     rest: Vec<OsString>,
+    /// The documented names of the command and the subcommands.
+    names: Vec<String>,
 }
 
 impl SplitLine {
@@ -115,9 +121,11 @@ impl SplitLine {
         let mut words = words.iter().cloned().peekable();
         let mut path = Vec::from_iter(words.next());
         let mut options = Vec::new();
+        let mut names = Vec::new();
         while let Some(word) = words.peek() {
             if let Some(child) = command.find_subcommand(word) {
                 command = child;
+                names.push(child.get_name().to_owned());
                 path.extend(words.next());
             } else if let Some(length) = measure_common_option(&word.to_string_lossy()) {
                 options.extend(words.by_ref().take(length));
@@ -125,17 +133,30 @@ impl SplitLine {
                 break;
             }
         }
-        SplitLine { path, options, rest: words.collect() }
+        SplitLine { path, options, rest: words.collect(), names }
     }
 }
 
 /// The number of words of the common option that begins with `word`, if it is one.
 pub fn measure_common_option(word: &str) -> Option<usize> {
-    if ["--home", "--output", "--unlock-key", "-o"].contains(&word) {
+    if ["--home", "--output", "--unlock-key", "-o"].contains(&word) || RemoteArgs::FLAGS.contains(&word) {
         return Some(2);
     }
     let has_value = ["--home=", "--output=", "--unlock-key=", "-o"].iter().any(|prefix| word.starts_with(prefix));
-    (has_value || word == "--json").then_some(1)
+    (has_value || is_remote_option(word) || word == "--json").then_some(1)
+}
+
+fn is_remote_option(word: &str) -> bool {
+    RemoteArgs::FLAGS.contains(&word.split_once('=').map_or(word, |(flag, _)| flag))
+}
+
+/// An error with the reason, if the words name a remote cell for a command that must run on a host.
+fn refuse_remote_cell(words: &[OsString]) -> Option<clap::Error> {
+    if !words.iter().any(|word| is_remote_option(&word.to_string_lossy())) {
+        return None;
+    }
+    let message = host_only::explain(&SplitLine::of(words).names.join(" "))?;
+    Some(clap::Error::raw(ErrorKind::ArgumentConflict, message + "\n"))
 }
 
 /// An error that names the `openstack` command, if the words are one.
@@ -185,6 +206,7 @@ mod tests {
             ("--home h quorum etcdctl get --json", "quorum etcdctl --home h get --json"),
             ("quorum --home h users", "quorum users --home h"),
             ("--json version", "version --json"),
+            ("--os-cloud=a --os-region-name b host ls", "host list --os-cloud a --os-region-name b"),
             ("nodes ls", "node list"),
             ("node describe n1", "node show n1"),
             ("node cordon n1", "node disable n1"),
@@ -212,5 +234,27 @@ mod tests {
             let error = parse_line(line).unwrap_err();
             assert!(error.contains(hint), "{error}");
         }
+    }
+
+    #[test]
+    fn every_command_is_remote_or_has_a_reason() {
+        let mut root = build_command();
+        root.build();
+        let mut pending = vec![(String::new(), &root)];
+        let mut without_cell = Vec::new();
+        while let Some((path, command)) = pending.pop() {
+            if let Some(reason) = host_only::explain(path.trim()) {
+                assert!(parse_line(&format!("--os-cloud prod{path}")).unwrap_err().contains(&reason), "{path}");
+                continue;
+            }
+            let is_remote = command.get_arguments().any(|argument| argument.get_id() == "cell_url");
+            if !is_remote && !command.is_subcommand_required_set() {
+                without_cell.push(path.trim().to_owned());
+            }
+            let children = command.get_subcommands().filter(|child| child.get_name() != "help" && !child.is_hide_set());
+            pending.extend(children.map(|child| (format!("{path} {}", child.get_name()), child)));
+        }
+        without_cell.sort();
+        assert_eq!(without_cell, ["completion", "replay", "version"]);
     }
 }

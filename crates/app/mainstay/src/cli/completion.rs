@@ -9,15 +9,19 @@ use clap_complete::Shell;
 use proto::join::v1::ListHostsRequest;
 use proto::join::v1::host_service_client::HostServiceClient;
 
-use super::args::Args;
+use super::args::{Args, ClientArgs, RemoteArgs};
+use super::client::choice::Choice;
+use super::client::{Cell, Connection};
 use super::colours::Colours;
 use super::image::catalog::{RELEASES, Release};
+use super::remote::Account;
 use super::request::Request;
-use super::{ask, client, command_line, stdout};
-use crate::home::{self, Home};
+use super::{ask, command_line, stdout};
 
 /// A cell that hangs must not block the shell.
 const ANSWER_WAIT_MAX: Duration = Duration::from_secs(2);
+/// As for the main thread, on which other commands make these calls.
+const STACK_BYTES: usize = 8 << 20;
 
 /// The start of the main function in the scripts for bash and zsh.
 const FUNCTION_START: &str = "_mainstay() {\n";
@@ -135,34 +139,49 @@ fn classify(path: &[&str], argument: &Arg) -> Option<ValueType> {
     }
 }
 
-/// The home that the line selects. The shell has not removed its quotes, or expanded its tilde.
-fn find_home(words: &[&str]) -> anyhow::Result<Home> {
-    let named = words.windows(2).rfind(|pair| pair[0] == "--home").map(|pair| pair[1].trim_matches(['"', '\'']));
+/// The cell that the line selects. The shell has not removed its quotes, or expanded its tilde.
+fn choose_cell(words: &[&str]) -> anyhow::Result<Choice> {
+    let find =
+        |flag: &str| words.windows(2).rfind(|pair| pair[0] == flag).map(|pair| pair[1].trim_matches(['"', '\'']));
     let expand = |dir: &str| match dir.strip_prefix("~/").zip(std::env::var_os("HOME")) {
         Some((below, user_dir)) => PathBuf::from(user_dir).join(below),
         None => PathBuf::from(dir),
     };
-    let dir = named.map(expand).or_else(|| std::env::var_os("MAINSTAY_HOME").map(PathBuf::from));
-    Home::open(&home::which(dir.as_deref())?)
+    let remote = RemoteArgs {
+        os_cloud: find("--os-cloud").map(str::to_owned),
+        os_region_name: None,
+        cell_url: find("--cell-url").map(str::parse).transpose()?,
+    };
+    let mut args = ClientArgs::new(find("--home").map(expand), remote);
+    args.home = args.home.or_else(|| std::env::var_os("MAINSTAY_HOME").map(PathBuf::from));
+    Choice::resolve(&args)
+}
+
+fn fetch_names(
+    words: &[&str],
+    fetch: impl AsyncFnOnce(&Connection) -> anyhow::Result<Vec<String>> + Send + 'static,
+) -> Option<Vec<String>> {
+    // A cloud would log in at each key press, and could prompt.
+    let choice = choose_cell(words).ok().filter(|choice| !matches!(choice, Choice::Remote(Account::Cloud(_))))?;
+    let (sender, names) = std::sync::mpsc::channel();
+    let thread = std::thread::Builder::new().stack_size(STACK_BYTES);
+    thread.spawn(move || drop(sender.send(Cell::open(&choice).and_then(|cell| cell.run(fetch))))).ok()?;
+    names.recv_timeout(ANSWER_WAIT_MAX).ok()?.ok()
 }
 
 fn list_nodes(words: &[&str]) -> Option<Vec<String>> {
-    let home = find_home(words).ok()?;
-    let answer = client::run_within(&home, ANSWER_WAIT_MAX, async |_| {
-        Box::pin(ask::answer(&home, Request::Nodes, Colours::Off)).await
-    });
-    let (_, nodes) = answer.ok()??;
-    Some(nodes.as_array()?.iter().filter_map(|node| node["name"].as_str()).map(str::to_owned).collect())
+    fetch_names(words, async |connection| {
+        let (_, nodes) = Box::pin(ask::answer(connection, Request::Nodes, Colours::Off)).await?;
+        Ok(nodes.as_array().into_iter().flatten().filter_map(|node| node["name"].as_str()).map(str::to_owned).collect())
+    })
 }
 
 fn list_hosts(words: &[&str]) -> Option<Vec<String>> {
-    let home = find_home(words).ok()?;
-    let answer = client::run_within(&home, ANSWER_WAIT_MAX, async |world| {
-        let operator = client::Operator::of(world, &home)?;
-        let channel = operator.channel(&client::coordinator(world, &home).await?, ANSWER_WAIT_MAX);
-        Ok(HostServiceClient::new(channel).list_hosts(ListHostsRequest {}).await?.into_inner().hosts)
-    });
-    Some(answer.ok()??.into_iter().map(|host| host.name).collect())
+    fetch_names(words, async |connection| {
+        let channel = connection.coordinator().await?.channel(ANSWER_WAIT_MAX);
+        let hosts = HostServiceClient::new(channel).list_hosts(ListHostsRequest {}).await?.into_inner().hosts;
+        Ok(hosts.into_iter().map(|host| host.name).collect())
+    })
 }
 
 #[cfg(test)]

@@ -21,7 +21,8 @@ pub struct Group {
 
 /// Every visible command is in one group.
 pub const GROUPS: &[Group] = &[
-    Group { title: "Get started", names: &["up", "down", "host", "image", "console"] },
+    Group { title: "Get started", names: &["up", "down", "host", "image", "console", "login", "logout"] },
+    Group { title: "Manage access", names: &["sso", "ldap", "operator"] },
     Group { title: "Monitor", names: &["status", "top", "operation", "events", "usage", "monitoring"] },
     Group {
         title: "Maintain",
@@ -40,7 +41,7 @@ pub const GROUPS: &[Group] = &[
 ];
 
 /// The notes that end the list of commands.
-pub const NOTES: &str = "--home DIR selects a cell, and --json or -o json prints JSON; both may precede the command.\n\
+pub const NOTES: &str = "--home DIR or --os-cloud NAME selects a cell, and --json prints JSON; they may precede the command.\n\
     `mainstay COMMAND --help` has options and more examples.\n\
     Servers, volumes, networks and projects are managed with `openstack` or the web console.";
 

@@ -21,10 +21,27 @@ pub(super) mod units;
 pub(super) mod virtual_ip;
 
 use super::args::host::{HostArgs, HostCommand};
+use super::args::{ClientArgs, RemoteArgs};
+use super::client::Cell;
+use super::client::choice::Choice;
+use super::host_only;
 
 /// Runs the subcommand.
 pub fn run(args: &HostArgs) -> anyhow::Result<()> {
     let output = args.format.get();
+    let refuse_remote = |command| host_only::refuse_remote(&ClientArgs::new(None, RemoteArgs::default()), command);
+    match &args.command {
+        HostCommand::List(remote) => {
+            if let choice @ Choice::Remote(_) = Choice::resolve(&ClientArgs::new(None, remote.clone()))? {
+                return list::list_remote(&Cell::open(&choice)?, output);
+            }
+        }
+        HostCommand::Add(_) => refuse_remote("host add")?,
+        HostCommand::Show { .. } => refuse_remote("host show")?,
+        HostCommand::Remove(_) => refuse_remote("host remove")?,
+        // These are about this machine, whichever cell the environment names.
+        HostCommand::Setup(_) | HostCommand::Join(_) | HostCommand::Save => {}
+    }
     anyhow::ensure!(
         rustix::process::geteuid().is_root(),
         "`mainstay host` manages this machine's services: run it as root, or with sudo"
@@ -33,7 +50,7 @@ pub fn run(args: &HostArgs) -> anyhow::Result<()> {
         HostCommand::Setup(options) => setup::run(options, output),
         HostCommand::Add(options) => add::run(options, output),
         HostCommand::Join(options) => join::run(options, output),
-        HostCommand::List => list::list(output),
+        HostCommand::List(_) => list::list(output),
         HostCommand::Show { name } => list::show(name, output),
         HostCommand::Remove(options) => remove::run(options, output),
         HostCommand::Save => registration::run_save(output),

@@ -6,7 +6,6 @@
 pub mod catalog;
 mod checksum;
 mod download;
-mod proxy;
 mod series;
 
 use anyhow::Context;
@@ -14,7 +13,7 @@ use serde_json::{Value, json};
 
 use super::args::image::{AddImage, ImageArgs, ImageCommand};
 use super::args::{ClientArgs, Output};
-use super::up::api::{Api, Service};
+use super::up::api::{AdminAccess, Api, Service};
 use super::{stdout, table};
 
 use catalog::{RELEASES, Release};
@@ -50,8 +49,8 @@ fn add(client: &ClientArgs, args: &AddImage) -> anyhow::Result<()> {
     let source = release.source();
     let directories = source.list_directories(args.mirror.as_deref())?;
     let name = args.name.clone().unwrap_or_else(|| release.name());
-    let login = || Api::login_as_admin(client.home.as_deref(), args.openrc.as_deref());
-    let mut series = Series { api: login()?, name: &name, release };
+    let access = AdminAccess::select(client, args.openrc.as_deref())?;
+    let mut series = Series { api: access.log_in()?, name: &name, release };
     series.delete_pending()?;
 
     let downloader = Downloader { timeout: args.timeout };
@@ -62,7 +61,7 @@ fn add(client: &ClientArgs, args: &AddImage) -> anyhow::Result<()> {
         eprintln!("downloading {}", build.url);
         let file = downloader.download(&build).with_context(|| format!("{name} was not added from {}", build.url))?;
         // A slow download outlasts a token.
-        series.api = login()?;
+        series.api = access.log_in()?;
         eprintln!("the checksum matches; uploading to the cell");
         series.add(&build.checksum, file)?;
     }

@@ -17,18 +17,19 @@ use pki::Role;
 use proto::keys::v1 as wire;
 use serde_json::json;
 use world::Wall;
-use world::os::OsHost;
 
 use super::args::{ClientArgs, KeyType, Keys, KeysCommand, Output, RetainedKeyType, RotateKey};
+use super::client::Cell;
 use super::request::Request;
-use super::{ask, rotate_authority, stdout, table};
-use crate::home::{self, Home};
+use super::{ask, host_only, rotate_authority, stdout, table};
+use crate::home::Home;
 
 use session::{Report, Session};
 
 /// `mainstay keys`.
 pub fn run(args: &Keys) -> anyhow::Result<()> {
-    let (ask, home) = (&args.ask, || Home::open(&home::which(args.ask.home.as_deref())?));
+    let ask = &args.ask;
+    let home = || host_only::open_home(ask, "keys");
     let options = match &args.command {
         KeysCommand::List => return run_steps(ask, home()?, list),
         KeysCommand::Drop { key: RetainedKeyType::Secrets } => return run_steps(ask, home()?, secrets::drop_old),
@@ -39,7 +40,11 @@ pub fn run(args: &Keys) -> anyhow::Result<()> {
         confirm_default_key()?;
     }
     match key {
-        KeyType::Token => ask::run(ask, Request::RotateKeys { revoke_tokens: options.revoke_tokens }),
+        KeyType::Token => ask::send_and_print(
+            &Cell::from(&home()?),
+            ask.output,
+            Request::RotateKeys { revoke_tokens: options.revoke_tokens },
+        ),
         KeyType::Signing => run_steps(ask, home()?, rotate_signing),
         KeyType::Secrets => run_steps(ask, home()?, secrets::rotate),
         KeyType::Unlock => run_steps(ask, home()?, unlock::rotate),
@@ -80,9 +85,7 @@ fn run_steps(
     home: Home,
     steps: impl AsyncFnOnce(&Session) -> anyhow::Result<Report>,
 ) -> anyhow::Result<()> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let world = OsHost::world(runtime.handle().clone(), &home.path("run"));
-    let report = runtime.block_on(async { steps(&Session::open(world, home)?).await })?;
+    let report = Cell::from(&home).run(async move |connection| steps(&Session::new(connection, home)).await)?;
     stdout::write(&match ask.output {
         Output::Table => report.text,
         Output::Json => serde_json::to_string_pretty(&report.json)? + "\n",

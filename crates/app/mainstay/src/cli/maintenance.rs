@@ -8,23 +8,23 @@ use serde_json::Value;
 
 use super::args::{ClientArgs, DrainArgs, Maintenance, Output};
 use super::ask::exchange;
+use super::client::Cell;
 use super::request::{MaintenanceRequest, Request};
 use super::stdout;
-use crate::home::{self, Home};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
 
 /// Returns `true` if no server, volume or load balancer is left, or if the command did not wait. A plan fails if
 /// it needs the fence file, and that has a problem.
 pub fn run(ask: &ClientArgs, command: Maintenance) -> anyhow::Result<bool> {
-    let home = Home::open(&home::which(ask.home.as_deref())?)?;
+    let cell = Cell::select(ask)?;
     let is_powered_off = matches!(command, Maintenance::Fence { powered_off: true, .. });
     let (of, reason, request) = split_command(command);
     let is_table = matches!(ask.output, Output::Table);
     let print = |text: &str| stdout::progress(ask.output, text);
     let plan = |since| {
         let request = wire::PlanRequest { node: of.node.clone(), reason: reason.unwrap_or_default().into(), since };
-        exchange(&home, Request::Maintenance(MaintenanceRequest::Plan(request)))
+        exchange(&cell, Request::Maintenance(MaintenanceRequest::Plan(request)))
     };
     let (mut table, mut value) = plan(0)?;
     let since = value["revision"].as_u64().unwrap_or_default();
@@ -33,7 +33,7 @@ pub fn run(ask: &ClientArgs, command: Maintenance) -> anyhow::Result<bool> {
         print(&(devices + &table + &warn_of_stranded(&value)))?;
     }
     if !of.plan {
-        exchange(&home, Request::Maintenance(request))?;
+        exchange(&cell, Request::Maintenance(request))?;
     }
     let waits = !of.plan && !of.no_wait && reason.is_some();
     if waits {

@@ -12,50 +12,45 @@ use names::{Listing, Status};
 use pki::{KeyHash, Role};
 use proto::operator::v1::operator_service_client::OperatorServiceClient;
 use proto::operator::v1::{GetConfigRequest, SetConfigRequest};
-use rpc::{Channel, Target};
+use rpc::Channel;
 use serde_json::{Value, json};
-use world::World;
-use world::os::OsHost;
 
 use super::args::{AddMonitoringClient, MonitoringArgs, MonitoringCommand};
-use super::client::{self, Operator};
-use super::{stdout, table};
-use crate::home::{self, Home, make_dir, write_private};
+use super::client::{self, Cell, Connection, Process};
+use super::{host_only, stdout, table};
+use crate::home::{Home, make_dir, write_private};
 
 const ANSWER_WAIT_MAX: Duration = Duration::from_secs(30);
 
 /// `mainstay monitoring`.
 pub fn run(args: &MonitoringArgs) -> anyhow::Result<()> {
-    let home = Home::open(&home::which(args.ask.home.as_deref())?)?;
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let world = OsHost::world(runtime.handle().clone(), &home.path("run"));
-    let (text, value) = runtime.block_on(async {
-        let target = client::coordinator(&world, &home).await?;
-        let stored = StoredClients { operator: Operator::of(&world, &home)?, target };
-        match &args.command {
-            MonitoringCommand::Add(options) => add(&world, &home, &stored, options).await,
-            MonitoringCommand::List => list(&world, &home, &stored).await,
-            MonitoringCommand::Remove { name } => remove(&stored, name).await,
+    let (text, value) = match &args.command {
+        MonitoringCommand::Add(options) => {
+            let home = host_only::open_home(&args.ask, "monitoring add")?;
+            Cell::from(&home).run(async |connection| add(connection, &home, options).await)?
         }
-    })?;
+        MonitoringCommand::List => client::run(&args.ask, list)?,
+        MonitoringCommand::Remove { name } => {
+            client::run(&args.ask, async |connection| remove(connection, name).await)?
+        }
+    };
     stdout::print(args.ask.output, &text, &value).map(drop)
 }
 
 /// The value of `metrics.clients` in the cell.
 struct StoredClients {
-    operator: Operator,
-    target: Target,
+    coordinator: Process,
 }
 
 impl StoredClients {
     fn client(&self) -> OperatorServiceClient<Channel> {
-        OperatorServiceClient::new(self.operator.channel(&self.target, ANSWER_WAIT_MAX))
+        OperatorServiceClient::new(self.coordinator.channel(ANSWER_WAIT_MAX))
     }
 
     async fn read(&self) -> anyhow::Result<ClientKeys> {
         let request = GetConfigRequest { key: keys::METRICS_CLIENTS.spec().name.to_owned(), all: false };
         let response = self.client().get_config(request).await;
-        let values = response.map_err(|status| client::call_error(&self.target, status))?.into_inner().values;
+        let values = self.coordinator.reply(response)?.values;
         parse(values.first().map_or("", |value| value.value.as_str()))
     }
 
@@ -71,7 +66,7 @@ impl StoredClients {
                 value: base.to_string(),
             };
             let response = self.client().set_config(request).await;
-            let changes = response.map_err(|status| client::call_error(&self.target, status))?.into_inner().changes;
+            let changes = self.coordinator.reply(response)?.changes;
             let Some(change) = changes.first() else { return Ok(()) };
             let replaced = parse(change.old.as_deref().unwrap_or_default())?;
             if replaced == expected {
@@ -89,8 +84,8 @@ fn parse(text: &str) -> anyhow::Result<ClientKeys> {
 }
 
 /// The processes that have not left the cell.
-async fn processes(world: &World, home: &Home) -> anyhow::Result<Vec<Listing>> {
-    let mut listings = super::names::list(world, home, None).await?;
+async fn processes(connection: &Connection) -> anyhow::Result<Vec<Listing>> {
+    let mut listings = super::names::list(connection, None).await?;
     listings.retain(|listing| !matches!(listing.status, Status::Left { .. }));
     Ok(listings)
 }
@@ -133,14 +128,11 @@ fn credential_for(name: &str, dir: &Path, clients: &ClientKeys) -> anyhow::Resul
     Ok(ClientCredential::generate(name)?)
 }
 
-async fn add(
-    world: &World,
-    home: &Home,
-    stored: &StoredClients,
-    options: &AddMonitoringClient,
-) -> anyhow::Result<(String, Value)> {
+async fn add(connection: &Connection, home: &Home, options: &AddMonitoringClient) -> anyhow::Result<(String, Value)> {
     let AddMonitoringClient { name, to, discovery: named, manual_url } = options;
-    let (clients, listings) = (stored.read().await?, processes(world, home).await?);
+    let stored = StoredClients { coordinator: connection.coordinator().await? };
+    let clients = stored.read().await?;
+    let listings = processes(connection).await?;
     let servers = if named.is_empty() { discovery_servers(&listings) } else { named.clone() };
     ensure!(!servers.is_empty(), "no coordinator serves metrics over TLS: upgrade the control hosts first");
     let credential = credential_for(name, to, &clients)?;
@@ -173,9 +165,10 @@ async fn add(
     Ok((text, json!({ "name": name, "key": credential.key.to_string(), "files": written, "discovery_urls": urls })))
 }
 
-async fn list(world: &World, home: &Home, stored: &StoredClients) -> anyhow::Result<(String, Value)> {
+async fn list(connection: &Connection) -> anyhow::Result<(String, Value)> {
+    let stored = StoredClients { coordinator: connection.coordinator().await? };
     let clients = stored.read().await?.0;
-    let urls = urls(&discovery_servers(&processes(world, home).await?));
+    let urls = urls(&discovery_servers(&processes(connection).await?));
     let rows: Vec<Vec<String>> = clients.iter().map(|(name, key)| vec![name.clone(), key.to_string()]).collect();
     let listed = match rows.is_empty() {
         true => "no client may read metrics over TLS; `mainstay monitoring add` adds one\n".to_owned(),
@@ -186,7 +179,8 @@ async fn list(world: &World, home: &Home, stored: &StoredClients) -> anyhow::Res
     Ok((format!("{listed}{}", url_lines(&urls)), json!({ "clients": clients, "discovery_urls": urls })))
 }
 
-async fn remove(stored: &StoredClients, name: &str) -> anyhow::Result<(String, Value)> {
+async fn remove(connection: &Connection, name: &str) -> anyhow::Result<(String, Value)> {
+    let stored = StoredClients { coordinator: connection.coordinator().await? };
     let clients = stored.read().await?;
     ensure!(clients.0.contains_key(name), "there is no client {name:?}: `mainstay monitoring list` shows the names");
     stored.write(clients, name, None).await?;

@@ -12,15 +12,12 @@ use proto::liveness::v1::{Names, WatchRequest};
 use serde_json::{Value, json};
 use tonic::Streaming;
 use world::World;
-use world::os::OsHost;
 
 use super::args::{Names as Asked, NamesCommand, Output};
-use super::client::Operator;
+use super::client::{self, Connection};
 use super::colours::Colours;
 use super::stdout;
 use super::table::{columns_in, evidence};
-use crate::home::{self, Home};
-use crate::process::membership;
 
 /// Timeout for the start of the response.
 const ANSWER_WAIT_MAX: Duration = Duration::from_secs(5);
@@ -31,19 +28,17 @@ type Listings = BTreeMap<(String, String), Listing>;
 
 /// Queries and prints. Fails if no process with the requested role accepts calls.
 pub fn run(args: &Asked) -> anyhow::Result<()> {
-    let home = Home::open(&home::which(args.ask.home.as_deref())?)?;
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    runtime.block_on(async {
-        let world = OsHost::world(tokio::runtime::Handle::current(), &home.path("run"));
+    client::run(&args.ask, async |connection| {
+        let world = connection.world();
         let role = match &args.command {
             NamesCommand::List { role } | NamesCommand::Watch { role } => *role,
             NamesCommand::Resolve { role } => Some(*role),
         };
-        let mut stream = open(&world, &home, role).await?;
+        let mut stream = open(connection, role).await?;
         let mut known = Listings::new();
-        apply_next_update(&mut stream, &home.cell.name, &mut known).await?;
+        apply_next_update(&mut stream, connection.cell.name(), &mut known).await?;
         match &args.command {
-            NamesCommand::List { .. } => print(args.ask.output, known.values().collect(), &world),
+            NamesCommand::List { .. } => print(args.ask.output, known.values().collect(), world),
             NamesCommand::Resolve { role } => {
                 let serving = known.values().filter(|listing| listing.takes_calls()).collect::<Vec<_>>();
                 if serving.is_empty() {
@@ -51,13 +46,13 @@ pub fn run(args: &Asked) -> anyhow::Result<()> {
                     let statuses = statuses.collect::<Vec<_>>().join(", ");
                     anyhow::bail!("no process with the role {role} accepts calls now; known: {statuses}");
                 }
-                print(args.ask.output, serving, &world)
+                print(args.ask.output, serving, world)
             }
             NamesCommand::Watch { .. } => {
-                print(args.ask.output, known.values().collect(), &world)?;
+                print(args.ask.output, known.values().collect(), world)?;
                 loop {
                     let before = known.clone();
-                    apply_next_update(&mut stream, &home.cell.name, &mut known).await?;
+                    apply_next_update(&mut stream, connection.cell.name(), &mut known).await?;
                     if !changes(args.ask.output, &before, &known)? {
                         return Ok(());
                     }
@@ -67,34 +62,27 @@ pub fn run(args: &Asked) -> anyhow::Result<()> {
     })
 }
 
-/// The processes with `role` that accept calls, according to any liveness instance.
-pub async fn resolve(world: &World, home: &Home, role: Role) -> anyhow::Result<Vec<Listing>> {
-    Ok(list(world, home, Some(role)).await?.into_iter().filter(Listing::takes_calls).collect())
-}
-
 /// The processes with `role`, or all, whatever their status.
-pub async fn list(world: &World, home: &Home, role: Option<Role>) -> anyhow::Result<Vec<Listing>> {
-    let mut stream = open(world, home, role).await?;
+pub async fn list(connection: &Connection, role: Option<Role>) -> anyhow::Result<Vec<Listing>> {
+    let mut stream = open(connection, role).await?;
     let mut known = Listings::new();
-    apply_next_update(&mut stream, &home.cell.name, &mut known).await?;
+    apply_next_update(&mut stream, connection.cell.name(), &mut known).await?;
     Ok(known.into_values().collect())
 }
 
 /// Watches the processes with `role` on the first instance that responds.
 async fn open(
-    world: &World,
-    home: &Home,
+    connection: &Connection,
     role: Option<Role>,
 ) -> anyhow::Result<Streaming<proto::liveness::v1::WatchResponse>> {
-    let operator = Operator::of(world, home)?;
     let mut errors = BTreeMap::new();
-    for target in membership::bootstrap(home, &[])? {
-        let client = LivenessServiceClient::new(operator.channel(&target, ANSWER_WAIT_MAX));
+    for instance in connection.list_liveness_instances()? {
+        let client = LivenessServiceClient::new(instance.channel(ANSWER_WAIT_MAX));
         let mut client = client.max_decoding_message_size(NAMES_BYTES_MAX);
         let roles = role.iter().map(Role::to_string).collect();
         match client.watch(WatchRequest { roles, seen: None }).await {
             Ok(answer) => return Ok(answer.into_inner()),
-            Err(status) => drop(errors.insert(target.endpoint, rpc::Error::from(status).reason)),
+            Err(status) => drop(errors.insert(instance.target.endpoint, rpc::Error::from(status).reason)),
         }
     }
     Err(NoInstance(errors).into())

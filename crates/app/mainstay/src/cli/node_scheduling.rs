@@ -7,7 +7,7 @@ use ureq::http::Method;
 
 use super::args::{ClientArgs, DisableArgs, EnableArgs};
 use super::stdout;
-use super::up::api::{Api, Service};
+use super::up::api::{AdminAccess, Service};
 
 /// `mainstay node disable`.
 pub fn disable(client: &ClientArgs, args: &DisableArgs) -> anyhow::Result<()> {
@@ -22,7 +22,7 @@ pub fn enable(client: &ClientArgs, args: &EnableArgs) -> anyhow::Result<()> {
 
 fn update_service(client: &ClientArgs, args: &EnableArgs, action: &str, reason: Option<&str>) -> anyhow::Result<()> {
     let node = &args.node;
-    let api = Api::login_as_admin(client.home.as_deref(), args.openrc.as_deref())?;
+    let api = AdminAccess::select(client, args.openrc.as_deref())?.log_in()?;
     let body = json!({ "host": node, "binary": "nova-compute", "disabled_reason": reason });
     let response = api.call(Method::PUT, Service::Compute, &format!("/os-services/{action}"), Some(&body))?;
     ensure!(response.status != 404, "there is no node {node:?}: `mainstay node list` names them");

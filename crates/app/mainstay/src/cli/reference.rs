@@ -15,7 +15,7 @@ use super::args::Args;
 use super::help::{GROUPS, find_examples};
 
 /// Options common to all operator commands, which the page documents once.
-const COMMON: [&str; 5] = ["help", "home", "json", "output", "unlock_key"];
+const COMMON: [&str; 8] = ["help", "home", "json", "output", "unlock_key", "os_cloud", "os_region_name", "cell_url"];
 const NOTE: &str = "<!-- Made by `cargo xtask docs`. -->\n\n";
 
 /// Writes the pages into a directory.
@@ -43,7 +43,8 @@ fn pages() -> [(&'static str, String); 7] {
 fn commands() -> String {
     let mut page = format!(
         "# Commands\n\n{NOTE}`--home` names the cell's home directory, also as `MAINSTAY_HOME`. Commands that ask a running cell find \
-         it by themselves, and print JSON with `--json` or `-o json`. `--unlock-key` names the file that opens the cell's keys.\n"
+         it by themselves, and print JSON with `--json` or `-o json`. `--unlock-key` names the file that opens the cell's keys. \
+         `--os-cloud`, `--os-region-name` and `--cell-url` [select a remote cell](../operator/operators.md#select-a-cell).\n"
     );
     let mut all = Args::command();
     all.build();

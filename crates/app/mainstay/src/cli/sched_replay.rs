@@ -22,9 +22,8 @@ use world::World;
 use world::os::OsHost;
 
 use super::args::{ClientArgs, Output, Replay};
-use super::client::{self, Operator};
+use super::client::Cell;
 use super::stdout;
-use crate::home::{self, Home};
 
 /// Timeout for one decision of a policy program. It is generous because only the replay waits.
 const DECISION_TIMEOUT: Duration = Duration::from_secs(10);
@@ -158,19 +157,16 @@ impl Choose for Player {
 
 /// Records server arrivals and departures to `file` until interrupted.
 pub fn record(ask: &ClientArgs, file: &Path) -> anyhow::Result<()> {
-    let home = Home::open(&home::which(ask.home.as_deref())?)?;
+    let cell = Cell::select(ask)?;
     // Fail early if the file is not writable, rather than after hours of recording.
     let mut written = File::create(file).with_context(|| format!("cannot write {}", file.display()))?;
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let mut recorder = TraceRecorder::default();
-    let ended = runtime.block_on(async {
-        let world = OsHost::world(tokio::runtime::Handle::current(), &home.path("run"));
-        let operator = Operator::of(&world, &home)?;
-        let target = client::coordinator(&world, &home).await?;
-        let client = PlacementsServiceClient::new(operator.channel(&target, ANSWER_WAIT_MAX));
+    let ended = cell.run(async |connection| {
+        let coordinator = connection.coordinator().await?;
+        let client = PlacementsServiceClient::new(coordinator.channel(ANSWER_WAIT_MAX));
         let mut client = client.max_decoding_message_size(64 << 20);
         let stream = client.watch_placements(WatchPlacementsRequest {}).await;
-        let mut stream = stream.map_err(|status| client::call_error(&target, status))?.into_inner();
+        let mut stream = coordinator.reply(stream)?;
         stdout::progress(ask.output, &format!("recording to {} until interrupted\n", file.display()))?;
         let mut terminated = signal(SignalKind::terminate())?;
         loop {
@@ -179,7 +175,7 @@ pub fn record(ask: &ClientArgs, file: &Path) -> anyhow::Result<()> {
                 _ = terminated.recv() => return Ok(()),
                 change = stream.message() => match change.map_err(rpc::Error::from)? {
                     Some(change) => recorder.note(change.at_us, change.came, &change.went),
-                    None => bail!("{target} has stopped; the trace so far is saved"),
+                    None => bail!("{} has stopped; the trace so far is saved", coordinator.target),
                 },
             }
         }

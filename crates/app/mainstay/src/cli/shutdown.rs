@@ -12,15 +12,12 @@ use pki::Role;
 use proto::operator::v1 as wire;
 use proto::operator::v1::host_power_service_client::HostPowerServiceClient;
 use proto::operator::v1::shutdown_service_client::ShutdownServiceClient;
-use rpc::{Channel, Target};
+use rpc::Channel;
 use serde_json::json;
-use world::World;
-use world::os::OsHost;
 
 use super::args::shutdown::ShutdownArgs;
-use super::client::{self, Operator, call_error};
-use super::{ask, names, stdout};
-use crate::home::{self, Home};
+use super::client::{Connection, Process};
+use super::{ask, host_only, names, stdout};
 
 const ANSWER_WAIT_MAX: Duration = Duration::from_secs(60);
 const POWER_OFF_WAIT_MAX: Duration = Duration::from_secs(5);
@@ -31,33 +28,27 @@ const CONCURRENT_CALLS: usize = 64;
 
 /// Runs the command. `false`: it lacks `--yes`, or a host was not reached.
 pub fn run(args: &ShutdownArgs) -> anyhow::Result<bool> {
-    let home = Home::open(&home::which(args.ask.home.as_deref())?)?;
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let world = OsHost::world(runtime.handle().clone(), &home.path("run"));
-    runtime.block_on(async {
-        let coordinator = client::coordinator(&world, &home).await?;
-        let shutdown = Shutdown { operator: Operator::of(&world, &home)?, coordinator, world, home };
+    host_only::open_cell(&args.ask, "shutdown")?.run(async |connection| {
+        let shutdown = Shutdown { connection: connection.clone(), coordinator: connection.coordinator().await? };
         if args.cancel { shutdown.cancel(args).await } else { Box::pin(shutdown.execute(args)).await }
     })
 }
 
 struct Shutdown {
-    world: World,
-    home: Home,
-    operator: Operator,
-    coordinator: Target,
+    connection: Connection,
+    coordinator: Process,
 }
 
 impl Shutdown {
     fn client(&self) -> ShutdownServiceClient<Channel> {
-        ShutdownServiceClient::new(self.operator.channel(&self.coordinator, ANSWER_WAIT_MAX))
+        ShutdownServiceClient::new(self.coordinator.channel(ANSWER_WAIT_MAX))
     }
 
     async fn cancel(&self, args: &ShutdownArgs) -> anyhow::Result<bool> {
         let mut released = 0;
         loop {
             let response = self.client().release_servers(wire::ReleaseServersRequest {}).await;
-            match response.map_err(|status| call_error(&self.coordinator, status))?.get_ref().released {
+            match self.coordinator.reply(response)?.released {
                 0 => break,
                 batch => released += batch,
             }
@@ -102,18 +93,14 @@ impl Shutdown {
     }
 
     async fn request_stop(&self, request: wire::StopServersRequest) -> anyhow::Result<wire::StopServersResponse> {
-        Ok(self
-            .client()
-            .stop_servers(request)
-            .await
-            .map_err(|status| call_error(&self.coordinator, status))?
-            .into_inner())
+        self.coordinator.reply(self.client().stop_servers(request).await)
     }
 
     /// Returns the nodes whose servers could not be stopped.
     async fn stop_servers(&self) -> anyhow::Result<Vec<String>> {
+        let world = self.connection.world();
         let mut fewest = u32::MAX;
-        let mut progressed = self.world.now();
+        let mut progressed = world.now();
         loop {
             let progress = self.request_stop(wire::StopServersRequest { plan: false }).await?;
             if progress.remaining == 0 {
@@ -121,27 +108,26 @@ impl Shutdown {
             }
             if progress.remaining < fewest {
                 fewest = progress.remaining;
-                progressed = self.world.now();
+                progressed = world.now();
                 eprintln!("stopping servers: {fewest} left");
             }
             ensure!(
-                self.world.now().since(progressed) < PROGRESS_WAIT_MAX,
+                world.now().since(progressed) < PROGRESS_WAIT_MAX,
                 "these servers do not stop, so no host was powered off: {}. See `mainstay operation list`, then repeat this \
                  command or run it with --cancel",
                 progress.examples.join(", ")
             );
-            self.world.sleep(POLL_INTERVAL).await;
+            world.sleep(POLL_INTERVAL).await;
         }
     }
 
     /// The processes of the hosts without a control role, and those of the others.
     async fn list_stages(&self) -> anyhow::Result<[Vec<Listing>; 2]> {
-        let mut processes = names::list(&self.world, &self.home, None).await?;
+        let mut processes = names::list(&self.connection, None).await?;
         processes.retain(|process| !process.status.is_final());
         if !processes.iter().all(Listing::takes_calls) {
             // A dead host stays listed as unreachable after its removal. The status omits it.
-            let status =
-                Box::pin(ask::status::fetch(&self.world, &self.home, &self.operator, &self.coordinator)).await?;
+            let status = Box::pin(ask::status::fetch(&self.connection, &self.coordinator)).await?;
             let members: BTreeSet<String> = status.processes.into_iter().map(|process| process.identity).collect();
             processes.retain(|process| process.takes_calls() || members.contains(&process.identity.to_string()));
         }
@@ -152,10 +138,10 @@ impl Shutdown {
 
     async fn power_off(&self, process: &Listing) -> anyhow::Result<&'static str> {
         let target = process.target().filter(|_| process.takes_calls()).context("it does not answer")?;
-        let mut client = HostPowerServiceClient::new(self.operator.channel(&target, POWER_OFF_WAIT_MAX));
-        let response =
-            client.power_off(wire::PowerOffRequest {}).await.map_err(|status| call_error(&target, status))?;
-        Ok(if response.get_ref().requested {
+        let host = self.connection.address(target);
+        let mut client = HostPowerServiceClient::new(host.channel(POWER_OFF_WAIT_MAX));
+        let response = host.reply(client.power_off(wire::PowerOffRequest {}).await)?;
+        Ok(if response.requested {
             "its host is powering off"
         } else {
             "it does not run as the package's service: stop it yourself"

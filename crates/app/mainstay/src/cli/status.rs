@@ -10,9 +10,10 @@ use telemetry::problems::Severity;
 use world::os::OsHost;
 
 use super::args::StatusArgs;
+use super::client::Cell;
 use super::request::Request;
 use super::{ask, stdout};
-use crate::home::{self, Home, StoredAt};
+use crate::home::StoredAt;
 use crate::process::{clock_comparison, etcd_store, missing_quorum};
 
 /// The context of an error with which `status --check` or `--wait` got no answer.
@@ -35,9 +36,8 @@ pub fn run(args: &StatusArgs) -> anyhow::Result<bool> {
     if let Some(timeout) = args.wait {
         return wait::run(args, timeout);
     }
-    let home = home::which(args.ask.home.as_deref()).and_then(|dir| Home::open(&dir));
-    let answer =
-        home.and_then(|home| ask::exchange(&home, Request::Status).map_err(|error| add_diagnosis(&home, error)));
+    let answer = Cell::select(&args.ask)
+        .and_then(|cell| ask::exchange(&cell, Request::Status).map_err(|error| add_diagnosis(&cell, error)));
     let (text, value) = if args.check { answer.context(NoAnswer)? } else { answer? };
     stdout::print(args.ask.output, &text, &value)?;
     let mut problems = value["problems"].as_array().into_iter().flatten();
@@ -46,7 +46,8 @@ pub fn run(args: &StatusArgs) -> anyhow::Result<bool> {
 
 /// Control processes do not start without a quorum, and a wrong clock prevents the connection to them. So they can
 /// report neither.
-fn add_diagnosis(home: &Home, error: anyhow::Error) -> anyhow::Error {
+fn add_diagnosis(cell: &Cell, error: anyhow::Error) -> anyhow::Error {
+    let Some(home) = cell.home() else { return error };
     let Ok(runtime) = tokio::runtime::Builder::new_current_thread().enable_all().build() else { return error };
     let world = OsHost::world(runtime.handle().clone(), &home.path("run"));
     if let Some(diagnosis) = runtime.block_on(clock_comparison::diagnose(&world, home)) {

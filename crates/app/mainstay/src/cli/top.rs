@@ -7,13 +7,10 @@ use proto::operator::v1::top_service_client::TopServiceClient;
 use proto::operator::v1::{GetTopRequest, GetTopResponse, ResourceUse, TopNode, TopOrder, TopServer};
 use serde_json::{Value, json};
 use telemetry::problems::printable;
-use world::World;
-use world::os::OsHost;
 
 use super::args::{Output, TopArgs, TopSort};
-use super::client::{self, Operator};
+use super::client::{self, Connection};
 use super::{stdout, table};
-use crate::home::{self, Home};
 
 /// The coordinator stops asking nodes well before this.
 const ANSWER_WAIT_MAX: Duration = Duration::from_secs(60);
@@ -28,9 +25,6 @@ const CLEAR_SCREEN: &str = "\x1b[H\x1b[2J";
 
 /// `mainstay top`.
 pub fn run(args: &TopArgs) -> anyhow::Result<()> {
-    let home = Home::open(&home::which(args.ask.home.as_deref())?)?;
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let world = OsHost::world(runtime.handle().clone(), &home.path("run"));
     let is_json = matches!(args.ask.output, Output::Json);
     let refreshes = !args.once && !is_json && std::io::stdout().is_terminal();
     let order = match args.sort {
@@ -45,16 +39,15 @@ pub fn run(args: &TopArgs) -> anyhow::Result<()> {
         limit: args.limit.unwrap_or(if refreshes { ROWS_WHILE_REFRESHING } else { ROWS_ONCE }),
         interval_ms: u32::try_from(args.interval.as_millis())?,
     };
-    runtime.block_on(async {
-        let operator = Operator::of(&world, &home)?;
-        let top = measure(&world, &home, &operator, request.clone()).await?;
+    client::run(&args.ask, async |connection| {
+        let top = measure(connection, request.clone()).await?;
         let mut text = if is_json { serde_json::to_string_pretty(&to_json(&top))? + "\n" } else { to_tables(&top) };
         if !refreshes {
             return stdout::write(&text).map(drop);
         }
         while stdout::write(&format!("{CLEAR_SCREEN}{text}"))? {
-            world.sleep(REFRESH_PAUSE).await;
-            text = match measure(&world, &home, &operator, request.clone()).await {
+            connection.world().sleep(REFRESH_PAUSE).await;
+            text = match measure(connection, request.clone()).await {
                 Ok(top) => to_tables(&top),
                 Err(error) => format!("{error:#}\n"),
             };
@@ -63,16 +56,10 @@ pub fn run(args: &TopArgs) -> anyhow::Result<()> {
     })
 }
 
-async fn measure(
-    world: &World,
-    home: &Home,
-    operator: &Operator,
-    request: GetTopRequest,
-) -> anyhow::Result<GetTopResponse> {
-    let target = client::coordinator(world, home).await?;
-    let mut client =
-        TopServiceClient::new(operator.channel(&target, ANSWER_WAIT_MAX)).max_decoding_message_size(64 << 20);
-    client.get_top(request).await.map(tonic::Response::into_inner).map_err(|status| client::call_error(&target, status))
+async fn measure(connection: &Connection, request: GetTopRequest) -> anyhow::Result<GetTopResponse> {
+    let coordinator = connection.coordinator().await?;
+    let mut client = TopServiceClient::new(coordinator.channel(ANSWER_WAIT_MAX)).max_decoding_message_size(64 << 20);
+    coordinator.reply(client.get_top(request).await)
 }
 
 fn to_json(top: &GetTopResponse) -> Value {

@@ -11,7 +11,6 @@ mod first;
 mod floating;
 mod outside;
 mod programs;
-mod tls;
 
 use std::ffi::{OsStr, OsString};
 use std::path::PathBuf;

@@ -10,15 +10,14 @@ use pki::Role;
 use proto::release::Format;
 use proto::upgrade::v1 as wire;
 use proto::upgrade::v1::upgrade_service_client::UpgradeServiceClient;
-use rpc::{Channel, Target, Verdict};
+use rpc::{Channel, Verdict};
 use serde_json::{Value, json};
 use world::World;
-use world::os::OsHost;
 
 use super::args::{Output, Upgrade, UpgradeCommand};
-use super::client::{self, Operator};
-use super::{names, stdout, table};
-use crate::home::{self, Home};
+use super::client::{self, Cell, Connection, Process};
+use super::{host_only, stdout, table};
+use crate::home::Home;
 use crate::process::etcd_users::{self, Fencing};
 
 const ANSWER_WAIT_MAX: Duration = Duration::from_secs(15);
@@ -28,16 +27,18 @@ const POLL_PAUSE: Duration = Duration::from_millis(100);
 
 /// `mainstay upgrade`.
 pub fn run(args: &Upgrade) -> anyhow::Result<()> {
-    let home = Home::open(&home::which(args.ask.home.as_deref())?)?;
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let world = OsHost::world(runtime.handle().clone(), &home.path("run"));
-    let status = runtime.block_on(async {
-        let (coordinator, status) = Coordinator::find(&world, &home).await?;
-        match &args.command {
-            UpgradeCommand::Status => Ok(status),
-            UpgradeCommand::Finish { ignore } => finish(&world, &home, &coordinator, ignore).await,
+    let status = match &args.command {
+        UpgradeCommand::Status => {
+            client::run(&args.ask, async |connection| Ok(Coordinator::find(connection).await?.1))?
         }
-    })?;
+        UpgradeCommand::Finish { ignore } => {
+            let home = host_only::open_home(&args.ask, "upgrade finish")?;
+            Cell::from(&home).run(async |connection| {
+                let (coordinator, _) = Coordinator::find(connection).await?;
+                Box::pin(finish(connection.world(), &home, &coordinator, ignore)).await
+            })?
+        }
+    };
     let text = match args.ask.output {
         Output::Table => to_table(&status),
         Output::Json => serde_json::to_string_pretty(&to_json(&status))? + "\n",
@@ -47,22 +48,19 @@ pub fn run(args: &Upgrade) -> anyhow::Result<()> {
 
 /// A coordinator that has the upgrade service.
 struct Coordinator {
-    operator: Operator,
-    target: Target,
+    process: Process,
 }
 
 impl Coordinator {
     /// Prefers the coordinator on this machine, which may still run the previous release.
-    async fn find(world: &World, home: &Home) -> anyhow::Result<(Coordinator, wire::GetStatusResponse)> {
-        let target = client::coordinator(world, home).await?;
-        let mut coordinator = Coordinator { operator: Operator::of(world, home)?, target };
+    async fn find(connection: &Connection) -> anyhow::Result<(Coordinator, wire::GetStatusResponse)> {
+        let mut coordinator = Coordinator { process: connection.coordinator().await? };
         let first_error = match coordinator.status(&[]).await {
             Ok(status) => return Ok((coordinator, status)),
             Err(error) => error,
         };
-        let others = names::resolve(world, home, Role::Coordinator).await.unwrap_or_default();
-        for target in others.iter().filter_map(::names::Listing::target) {
-            coordinator.target = target;
+        for other in connection.list_processes(Role::Coordinator).await.unwrap_or_default() {
+            coordinator.process = other;
             if let Ok(status) = coordinator.status(&[]).await {
                 return Ok((coordinator, status));
             }
@@ -71,13 +69,14 @@ impl Coordinator {
     }
 
     fn client(&self) -> UpgradeServiceClient<Channel> {
-        UpgradeServiceClient::new(self.operator.channel(&self.target, ANSWER_WAIT_MAX))
-            .max_decoding_message_size(64 << 20)
+        UpgradeServiceClient::new(self.process.channel(ANSWER_WAIT_MAX)).max_decoding_message_size(64 << 20)
     }
 
     async fn status(&self, ignore: &[String]) -> anyhow::Result<wire::GetStatusResponse> {
         let answer = self.client().get_status(wire::GetStatusRequest { ignore: ignore.to_vec() }).await;
-        Ok(answer.map_err(|status| anyhow!("{}: {}", self.target, rpc::Error::from(status).reason))?.into_inner())
+        Ok(answer
+            .map_err(|status| anyhow!("{}: {}", self.process.target, rpc::Error::from(status).reason))?
+            .into_inner())
     }
 }
 
@@ -91,7 +90,7 @@ async fn finish(
     if status.newest_format != Format::CURRENT.number() {
         bail!(
             "{} runs another release than this command: run it on a host with the newest release",
-            coordinator.target
+            coordinator.process.target
         );
     }
     if !status.blockers.is_empty() {

@@ -6,31 +6,27 @@ use anyhow::anyhow;
 use proto::usage::v1::usage_service_client::UsageServiceClient;
 use proto::usage::v1::{ProjectUsage, ReportUsageRequest, ReportUsageResponse, Total};
 use usage::{Month, export};
-use world::os::OsHost;
 
 use super::args::{Output, UsageArgs};
-use super::client::{self, Operator};
+use super::client::{self, Connection};
 use super::{stdout, table};
-use crate::home::{self, Home};
 
 /// A coordinator reads the whole month's log.
 const ANSWER_WAIT_MAX: Duration = Duration::from_secs(300);
 
 /// `mainstay usage`.
 pub fn run(args: &UsageArgs) -> anyhow::Result<()> {
-    let home = Home::open(&home::which(args.ask.home.as_deref())?)?;
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let world = OsHost::world(runtime.handle().clone(), &home.path("run"));
-    let month = Month::parse(&args.month.join(" "), world.wall()).map_err(|error| anyhow!("--month: {error}"))?;
+    client::run(&args.ask, async |connection| print_report(connection, args).await)
+}
+
+async fn print_report(connection: &Connection, args: &UsageArgs) -> anyhow::Result<()> {
+    let month =
+        Month::parse(&args.month.join(" "), connection.world().wall()).map_err(|error| anyhow!("--month: {error}"))?;
     let project = args.project.clone().unwrap_or_default();
-    let report = runtime.block_on(async {
-        let target = client::coordinator(&world, &home).await?;
-        let channel = Operator::of(&world, &home)?.channel(&target, ANSWER_WAIT_MAX);
-        let mut client = UsageServiceClient::new(channel).max_decoding_message_size(64 << 20);
-        let answer =
-            client.report_usage(ReportUsageRequest { year: month.year(), month: month.number(), project }).await;
-        answer.map(tonic::Response::into_inner).map_err(|status| client::call_error(&target, status))
-    })?;
+    let coordinator = connection.coordinator().await?;
+    let mut client = UsageServiceClient::new(coordinator.channel(ANSWER_WAIT_MAX)).max_decoding_message_size(64 << 20);
+    let request = ReportUsageRequest { year: month.year(), month: month.number(), project };
+    let report = coordinator.reply(client.report_usage(request).await)?;
     let text = if args.csv {
         report.gaps.iter().for_each(|gap| eprintln!("mainstay: warning: {month} is incomplete: {gap}"));
         export::to_csv(month, &report)?

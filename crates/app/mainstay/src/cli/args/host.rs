@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use super::output::OutputArgs;
+use super::remote::RemoteArgs;
 use crate::flag_values::parse_ttl;
 
 #[derive(Debug, clap::Args)]
@@ -25,7 +26,7 @@ pub enum HostCommand {
     /// Join this host to a cell, with a line that `mainstay host add` has printed.
     Join(HostJoinArgs),
     /// List the hosts of the cell.
-    List,
+    List(RemoteArgs),
     /// Show a host, and the files that its replacement would receive.
     Show {
         /// The name of the host.

@@ -1,8 +1,11 @@
-//! The options that select a command's output format, and the home of its cell.
+//! The options that select a command's output format, and its cell.
 
 use std::path::PathBuf;
 
+use clap::parser::ValueSource;
 use clap::{ArgMatches, Args, Command, FromArgMatches, ValueEnum};
+
+use super::remote::RemoteArgs;
 
 /// The output format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -34,7 +37,17 @@ impl OutputArgs {
 #[derive(Clone, Debug)]
 pub struct ClientArgs {
     pub home: Option<PathBuf>,
+    /// Whether `home` is from the command line, and not from its variable.
+    pub has_home_option: bool,
+    pub remote: RemoteArgs,
     pub output: Output,
+}
+
+impl ClientArgs {
+    /// For a command that declares its options itself.
+    pub fn new(home: Option<PathBuf>, remote: RemoteArgs) -> ClientArgs {
+        ClientArgs { has_home_option: home.is_some(), home, remote, output: Output::Table }
+    }
 }
 
 #[derive(Args)]
@@ -43,13 +56,16 @@ struct ClientFlags {
     #[arg(long, env = "MAINSTAY_HOME", global = true)]
     home: Option<PathBuf>,
     #[command(flatten)]
+    remote: RemoteArgs,
+    #[command(flatten)]
     format: OutputArgs,
 }
 
 impl FromArgMatches for ClientArgs {
     fn from_arg_matches(matches: &ArgMatches) -> Result<ClientArgs, clap::Error> {
-        let ClientFlags { home, format } = ClientFlags::from_arg_matches(matches)?;
-        Ok(ClientArgs { home, output: format.get() })
+        let ClientFlags { home, remote, format } = ClientFlags::from_arg_matches(matches)?;
+        let has_home_option = matches.value_source("home") == Some(ValueSource::CommandLine);
+        Ok(ClientArgs { home, has_home_option, remote, output: format.get() })
     }
 
     fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {

@@ -6,16 +6,14 @@ use std::time::Duration;
 use pki::Role;
 use proto::operator::v1 as wire;
 use proto::operator::v1::operator_service_client::OperatorServiceClient;
-use rpc::Target;
 use serde_json::{Value, json};
 use telemetry::problems::{ProblemKind, Severity, printable};
-use world::{Wall, World};
+use world::Wall;
 
-use crate::cli::client::{Operator, call_error};
+use crate::cli::client::{Connection, Process};
 use crate::cli::colours::Colours;
 use crate::cli::table::{as_of, columns_in, evidence, span};
-use crate::cli::{capacity, names, overload};
-use crate::home::Home;
+use crate::cli::{capacity, overload};
 
 /// A coordinator answers within 6 s, however many processes hang.
 const ANSWER_WAIT_MAX: Duration = Duration::from_secs(10);
@@ -25,18 +23,13 @@ const FAILOVERS_MAX: usize = 2;
 const AGENTS_SHOWN_MAX: usize = 16;
 
 /// Asks `first`, or else another coordinator, which can then report that `first` hangs.
-pub async fn fetch(
-    world: &World,
-    home: &Home,
-    operator: &Operator,
-    first: &Target,
-) -> anyhow::Result<wire::GetStatusResponse> {
-    let mut answer = request(operator, first).await;
+pub async fn fetch(connection: &Connection, first: &Process) -> anyhow::Result<wire::GetStatusResponse> {
+    let mut answer = request(first).await;
     if answer.is_err() {
-        let listed = names::resolve(world, home, Role::Coordinator).await.unwrap_or_default();
-        let others = listed.iter().filter_map(::names::Listing::target).filter(|other| other != first);
+        let listed = connection.list_processes(Role::Coordinator).await.unwrap_or_default();
+        let others = listed.into_iter().filter(|other| other.target != first.target);
         for other in others.take(FAILOVERS_MAX) {
-            if let Ok(status) = request(operator, &other).await {
+            if let Ok(status) = request(&other).await {
                 answer = Ok(status);
                 break;
             }
@@ -45,10 +38,10 @@ pub async fn fetch(
     answer.map(classify)
 }
 
-async fn request(operator: &Operator, target: &Target) -> anyhow::Result<wire::GetStatusResponse> {
-    let client = OperatorServiceClient::new(operator.channel(target, ANSWER_WAIT_MAX));
+async fn request(coordinator: &Process) -> anyhow::Result<wire::GetStatusResponse> {
+    let client = OperatorServiceClient::new(coordinator.channel(ANSWER_WAIT_MAX));
     let response = client.max_decoding_message_size(64 << 20).get_status(wire::GetStatusRequest {}).await;
-    Ok(response.map_err(|status| call_error(target, status))?.into_inner())
+    coordinator.reply(response)
 }
 
 /// Derives the problems from the texts of a coordinator of the previous release, which sends no kinds.

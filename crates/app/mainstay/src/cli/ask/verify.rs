@@ -5,12 +5,10 @@ use std::time::Duration;
 use proto::operator::v1 as wire;
 use proto::operator::v1::operator_service_client::OperatorServiceClient;
 use serde_json::{Value, json};
-use world::os::OsHost;
 
 use crate::cli::args::Output;
-use crate::cli::client::{Operator, call_error, coordinator};
+use crate::cli::client::Cell;
 use crate::cli::stdout;
-use crate::home::Home;
 
 /// The coordinator sets a shorter deadline, which follows from the size of the blob.
 const BLOB_WAIT_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
@@ -36,16 +34,15 @@ impl VerifyReport {
 }
 
 /// Verifies all blobs. With the table output, it prints each problem as soon as it is found.
-pub(super) fn run(home: &Home, mib_per_second: u32, output: Output) -> anyhow::Result<VerifyReport> {
+pub(super) fn run(cell: &Cell, mib_per_second: u32, output: Output) -> anyhow::Result<VerifyReport> {
     let print = |line: &str| stdout::progress(output, &format!("{line}\n"));
-    tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
-        let world = OsHost::world(tokio::runtime::Handle::current(), &home.path("run"));
-        let (operator, target) = (Operator::of(&world, home)?, coordinator(&world, home).await?);
+    cell.run(async |connection| {
+        let coordinator = connection.coordinator().await?;
         let (mut all, mut after) = (VerifyReport::default(), String::new());
         loop {
             let request = wire::VerifyDataRequest { after, bytes_per_second: u64::from(mib_per_second) << 20 };
-            let mut client = OperatorServiceClient::new(operator.channel(&target, BLOB_WAIT_MAX));
-            let blob = client.verify_data(request).await.map_err(|status| call_error(&target, status))?.into_inner();
+            let mut client = OperatorServiceClient::new(coordinator.channel(BLOB_WAIT_MAX));
+            let blob = coordinator.reply(client.verify_data(request).await)?;
             if blob.sha256.is_empty() {
                 break;
             }

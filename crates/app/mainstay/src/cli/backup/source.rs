@@ -27,8 +27,7 @@ use tonic::{Code, Status, Streaming};
 use world::World;
 
 use super::host_files;
-use crate::cli::client::{self, Operator};
-use crate::cli::names;
+use crate::cli::client::{self, Connection};
 use crate::home::Home;
 
 /// Timeout for the start of a response.
@@ -46,12 +45,11 @@ pub(super) struct RecordStream {
 
 impl RecordStream {
     pub(super) async fn open(world: &World, home: &Home) -> anyhow::Result<RecordStream> {
-        let operator = Operator::of(world, home)?;
-        let target = client::coordinator(world, home).await?;
-        let client = OperatorServiceClient::new(operator.channel(&target, ANSWER_WAIT_MAX));
+        let coordinator = Connection::open(world, home.into())?.coordinator().await?;
+        let client = OperatorServiceClient::new(coordinator.channel(ANSWER_WAIT_MAX));
         let response = client.max_decoding_message_size(MESSAGE_BYTES_MAX).backup(BackupRequest {}).await;
-        let chunks = response.map_err(|status| client::call_error(&target, status))?.into_inner();
-        Ok(RecordStream { world: world.clone(), target, chunks })
+        let chunks = coordinator.reply(response)?;
+        Ok(RecordStream { world: world.clone(), target: coordinator.target, chunks })
     }
 
     /// Writes all of it to `file`, which is at `path`.
@@ -71,7 +69,7 @@ pub(super) struct RunningCell<'a> {
     world: &'a World,
     home: &'a Home,
     included: &'a [PathBuf],
-    operator: Operator,
+    connection: Connection,
     audit_folder: PathBuf,
     /// The image services that were listed last.
     services: Mutex<BTreeMap<String, Target>>,
@@ -79,16 +77,23 @@ pub(super) struct RunningCell<'a> {
 
 impl<'a> RunningCell<'a> {
     pub(super) fn new(world: &'a World, home: &'a Home, included: &'a [PathBuf]) -> anyhow::Result<RunningCell<'a>> {
-        let (operator, audit_folder) = (Operator::of(world, home)?, home.path("audit"));
-        Ok(RunningCell { world, home, included, operator, audit_folder, services: Mutex::default() })
+        let connection = Connection::open(world, home.into())?;
+        Ok(RunningCell {
+            world,
+            home,
+            included,
+            connection,
+            audit_folder: home.path("audit"),
+            services: Mutex::default(),
+        })
     }
 
     /// The processes with `role` that accept calls, those of this home first.
     async fn targets(&self, role: Role) -> anyhow::Result<Vec<Target>> {
-        let listings = self.world.timeout(SILENCE_MAX, Box::pin(names::resolve(self.world, self.home, role))).await;
-        let listings = listings.context("the cell does not list its processes: see `mainstay status`")??;
+        let processes = self.world.timeout(SILENCE_MAX, Box::pin(self.connection.list_processes(role))).await;
+        let processes = processes.context("the cell does not list its processes: see `mainstay status`")??;
         let local = self.home.processes().unwrap_or_default();
-        let mut targets: Vec<Target> = listings.iter().filter_map(::names::Listing::target).collect();
+        let mut targets: Vec<Target> = processes.into_iter().map(|process| process.target).collect();
         targets.sort_by_key(|target| !local.contains(target));
         Ok(targets)
     }
@@ -126,7 +131,7 @@ impl Source for RunningCell<'_> {
         let target = self.services.lock().get(service).cloned();
         let target =
             target.ok_or_else(|| BlobUnavailable { reason: "it is not running".into(), is_host_down: true })?;
-        let mut client = CopiesServiceClient::new(self.operator.channel(&target, ANSWER_WAIT_MAX));
+        let mut client = CopiesServiceClient::new(self.connection.address(target).channel(ANSWER_WAIT_MAX));
         let request = ReadRequest { sha256: blob.hash.to_string(), start: 0, end: blob.size_bytes };
         let stream = client.read(request).await.map_err(unavailable)?.into_inner();
         Ok(stream.map(|message| message.map(|message| message.data).map_err(unavailable)).boxed())
@@ -139,7 +144,7 @@ impl Source for RunningCell<'_> {
     async fn fetch_audit_blocks(&self, blocks: RangeInclusive<u64>) -> Vec<Bytes> {
         let ((first, last), mut found) = (blocks.into_inner(), Vec::new());
         for target in self.targets(Role::Coordinator).await.unwrap_or_default() {
-            let client = LogServiceClient::new(self.operator.channel(&target, ANSWER_WAIT_MAX));
+            let client = LogServiceClient::new(self.connection.address(target).channel(ANSWER_WAIT_MAX));
             let mut client = client.max_decoding_message_size(MESSAGE_BYTES_MAX);
             let response = self.world.timeout(SILENCE_MAX, Box::pin(client.fetch(FetchRequest { first, last }))).await;
             found.extend(response.ok().and_then(Result::ok).map(|response| response.into_inner().blocks));

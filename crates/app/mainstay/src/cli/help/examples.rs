@@ -17,6 +17,8 @@ const fn example(line: &'static str, purpose: &'static str) -> Example {
 pub(super) const EXAMPLES: &[Example] = &[
     example("up", "Start a cell on this machine, and log in to a first server"),
     example("down", "Stop the cell of `up`, and retain its data"),
+    example("login https://cloud.example.com:8774 --cacert cell-ca.crt", "Log in to a cell that has its own CA"),
+    example("logout", "End the login on this machine"),
     example("host setup", "Set up the first host of a permanent cell"),
     example("host add c2 c3", "Print the line that joins each further host"),
     example("host add n1 --role node", "Add a host that only runs servers"),
@@ -27,6 +29,21 @@ pub(super) const EXAMPLES: &[Example] = &[
     example("image add debian-13", "Add Debian's cloud image, or fetch its newest build"),
     example("image add ubuntu-24.04 --mirror https://mirror.example.org/ubuntu-cloud", "Download from a mirror"),
     example("console login", "Print a login URL for the web console"),
+    example(
+        "sso add corp --issuer https://login.example.com/realms/corp --client-id mainstay --grant devs=member@shop",
+        "Let a group of a provider use a project",
+    ),
+    example(
+        "sso add gitlab --issuer https://gitlab.com --audience cloud --require project_id=4711 --grant member@ci",
+        "Let the CI jobs of one repository log in",
+    ),
+    example("sso set corp --operator cloud-ops --revoke devs=member@shop", "Change the rights of groups"),
+    example("sso test corp --login", "Show your claims, and the roles that they give"),
+    example(
+        "ldap add corp --url ldaps://dc1.example.com --bind-dn cloud@example.com --grant devs=member@shop",
+        "Let a group of a directory use a project",
+    ),
+    example("ldap test corp alice", "Show a user's entry, groups and roles"),
     example("status", "Show the cell's problems and their fixes"),
     example("status --check --json", "Fail if there is a problem"),
     example("status --wait 10m", "Wait until the cell is ready after a restart"),
@@ -70,6 +87,8 @@ pub(super) const EXAMPLES: &[Example] = &[
     example("audit log --resource web-1", "Show the changes to a server, with their authors"),
     example("bundle --server web-1 --to web-1.tar.gz", "Collect the diagnostics of one server"),
     example("completion bash", "Enable completion in bash, with `source <(...)`"),
+    example("operator add alice", "Let a user operate the cell from the console and from other machines"),
+    example("operator add --group support@corp --read-only", "Let the members of a group inspect the cell"),
 ];
 
 /// The examples of a command, such as `mainstay node`, and of its subcommands.

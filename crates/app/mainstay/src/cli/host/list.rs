@@ -2,16 +2,21 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
+use std::time::Duration;
 
 use members::host::HostState;
-use proto::join::v1::Host;
+use proto::join::v1::host_service_client::HostServiceClient;
+use proto::join::v1::{Host, ListHostsRequest};
 use serde_json::{Value, json};
 
 use super::client::HostClient;
 use super::{etcd, local, settings};
 use crate::cli::args::Output;
-use crate::cli::{stdout, table};
+use crate::cli::client::Cell;
+use crate::cli::{ask, stdout, table};
+use crate::process::etcd_voters;
 
+const ANSWER_WAIT_MAX: Duration = Duration::from_secs(10);
 const HEADINGS: [&str; 6] = ["HOST", "ADDRESS", "STATE", "CONTROL", "NODE", "ETCD"];
 
 /// The kind of etcd member at each address.
@@ -20,12 +25,29 @@ type EtcdMembers = BTreeMap<IpAddr, &'static str>;
 pub fn list(output: Output) -> anyhow::Result<()> {
     let home = local::open_control_home()?;
     let hosts = HostClient::new(&home).list()?;
-    let members = etcd::describe_members(&home)?;
-    let rows: Vec<_> = hosts.iter().map(|host| render_row(host, &members)).collect();
+    print_hosts(&hosts, &etcd::describe_members(&home)?, output)
+}
+
+/// Takes etcd's members from the status, because only a control host can ask etcd.
+pub fn list_remote(cell: &Cell, output: Output) -> anyhow::Result<()> {
+    cell.run(async |connection| {
+        let coordinator = connection.coordinator().await?;
+        let mut client = HostServiceClient::new(coordinator.channel(ANSWER_WAIT_MAX));
+        let hosts = coordinator.reply(client.list_hosts(ListHostsRequest {}).await)?.hosts;
+        let status = Box::pin(ask::status::fetch(connection, &coordinator)).await?;
+        let members = status.etcd_members.iter().filter_map(|member| {
+            Some((etcd_voters::parse_url(&member.address)?.ip(), if member.learner { "learner" } else { "voter" }))
+        });
+        print_hosts(&hosts, &members.collect(), output)
+    })
+}
+
+fn print_hosts(hosts: &[Host], members: &EtcdMembers, output: Output) -> anyhow::Result<()> {
+    let rows: Vec<_> = hosts.iter().map(|host| render_row(host, members)).collect();
     stdout::print(
         output,
         &table::columns(&HEADINGS, &rows),
-        &hosts.iter().map(|host| render_json(host, &members)).collect(),
+        &hosts.iter().map(|host| render_json(host, members)).collect(),
     )
 }
 

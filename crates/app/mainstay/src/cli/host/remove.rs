@@ -16,6 +16,7 @@ use super::etcd;
 use super::local::{self, LocalHost, report};
 use crate::cli::args::Output;
 use crate::cli::args::host::RemoveArgs;
+use crate::cli::client::Cell;
 use crate::cli::request::Request;
 use crate::cli::{ask, stdout};
 use crate::home::Home;
@@ -78,9 +79,8 @@ fn infer_host(home: &Home, name: &str) -> anyhow::Result<Host> {
     let address =
         endpoint.with_context(|| format!("there is no host {name}: `mainstay host list` shows the hosts. A control host that was set up by hand is listed after `mainstay host setup --no-node` there"))?.ip();
     // Its processes may have other names, as `main` has, so the address identifies the control process.
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let world = world::os::OsHost::world(runtime.handle().clone(), &home.path("run"));
-    let listings = runtime.block_on(crate::cli::names::list(&world, home, Some(Role::Coordinator)))?;
+    let listings =
+        Cell::from(home).run(async |connection| crate::cli::names::list(connection, Some(Role::Coordinator)).await)?;
     let is_there = |target: &rpc::Target| target.endpoint.parse::<SocketAddr>().is_ok_and(|at| at.ip() == address);
     let listed = listings.iter().filter_map(names::Listing::target).find(is_there).map(|target| target.name);
     let joined = client.is_member(Role::Control, name)?.then(|| name.to_owned());

@@ -6,7 +6,6 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail, ensure};
-use rustls::CertificateError;
 use ureq::http::{Response, StatusCode};
 use ureq::unversioned::resolver::DefaultResolver;
 use ureq::unversioned::transport::{ConnectProxyConnector, Connector as _, TcpConnector};
@@ -15,8 +14,7 @@ use url::Url;
 
 use super::catalog::Source;
 use super::checksum::{self, Checksum};
-use super::proxy;
-use crate::cli::up::api::TlsConnector;
+use crate::cli::https::{Trust, is_untrusted, proxy};
 
 const REDIRECTS_MAX: usize = 10;
 const CHECKSUM_FILE_BYTES_MAX: u64 = 4 << 20;
@@ -152,12 +150,7 @@ impl Downloader {
         if url.scheme() == "http" && !has_tls_proxy {
             return Ok(Agent::with_parts(config, tcp, DefaultResolver::default()));
         }
-        let trusted = match std::env::var_os("SSL_CERT_FILE").filter(|file| !file.is_empty()) {
-            Some(file) => std::fs::read(file).context("cannot read SSL_CERT_FILE")?,
-            None => blobstore::authorities::system_bundle()?,
-        };
-        let tls = TlsConnector::trusting(&trusted).context("SSL_CERT_FILE or the system's list has no usable CA")?;
-        Ok(Agent::with_parts(config, tcp.chain(tls), DefaultResolver::default()))
+        Ok(Agent::with_parts(config, tcp.chain(Trust::system_and(&[])?), DefaultResolver::default()))
     }
 
     fn explain(&self, error: ureq::Error) -> anyhow::Error {
@@ -165,10 +158,7 @@ impl Downloader {
             return anyhow!("no data arrived for {} s", self.timeout.as_secs());
         }
         let error = error.into_io();
-        // rustls prints only the names of these variants.
-        if let Some(rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::Other(_))) =
-            error.get_ref().and_then(|cause| cause.downcast_ref())
-        {
+        if is_untrusted(&error) {
             return anyhow!("its certificate is not trusted. For a private CA, set SSL_CERT_FILE");
         }
         error.into()

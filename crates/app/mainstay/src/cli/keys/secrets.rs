@@ -29,7 +29,7 @@ struct Holders {
 
 impl Holders {
     async fn find(session: &Session) -> anyhow::Result<Holders> {
-        let mut listed = crate::cli::names::list(&session.world, &session.home, None).await?;
+        let mut listed = crate::cli::names::list(&session.connection, None).await?;
         listed.retain(|listing| listing.roles.contains(&Role::Api) || listing.roles.contains(&Role::Coordinator));
         let (connected, offline): (Vec<_>, Vec<_>) = listed.into_iter().partition(Listing::takes_calls);
         Ok(Holders {
@@ -103,7 +103,7 @@ pub(super) async fn drop_old(session: &Session) -> anyhow::Result<Report> {
 }
 
 /// Re-encrypts all secrets that have an old key. Returns their number, and a description of those that were skipped.
-async fn reencrypt(api: &KeysService<'_>) -> anyhow::Result<(u32, Vec<String>)> {
+async fn reencrypt(api: &KeysService) -> anyhow::Result<(u32, Vec<String>)> {
     let mut total = 0;
     loop {
         // A copy of a volume may appear behind the cursor, so a pass that has changed something is followed by another.

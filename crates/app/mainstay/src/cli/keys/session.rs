@@ -10,7 +10,7 @@ use proto::release::Format;
 use rpc::{Channel, Target};
 use world::World;
 
-use crate::cli::client::{self, Operator};
+use crate::cli::client::{Connection, Process};
 use crate::home::Home;
 
 /// Longer than a commit with its retries, and than a node's wait for its new underlay with its report.
@@ -28,40 +28,39 @@ pub(super) struct Report {
 pub(super) struct Session {
     pub(super) world: World,
     pub(super) home: Home,
-    operator: Operator,
+    pub(super) connection: Connection,
 }
 
 impl Session {
-    pub(super) fn open(world: World, home: Home) -> anyhow::Result<Session> {
-        Ok(Session { operator: Operator::of(&world, &home)?, world, home })
+    pub(super) fn new(connection: &Connection, home: Home) -> Session {
+        Session { world: connection.world().clone(), home, connection: connection.clone() }
     }
 
     /// The service of a process with `role`.
-    pub(super) async fn keys_service(&self, role: Role) -> anyhow::Result<KeysService<'_>> {
-        Ok(KeysService { operator: &self.operator, target: client::process(&self.world, &self.home, role).await? })
+    pub(super) async fn keys_service(&self, role: Role) -> anyhow::Result<KeysService> {
+        Ok(KeysService { process: self.connection.process(role).await? })
     }
 
     /// A client for one call to a control process.
     pub(super) fn process(&self, target: &Target) -> ProcessKeysServiceClient<Channel> {
-        ProcessKeysServiceClient::new(self.operator.channel(target, ANSWER_WAIT_MAX))
+        ProcessKeysServiceClient::new(self.connection.address(target.clone()).channel(ANSWER_WAIT_MAX))
     }
 }
 
 /// The keys service of one process.
-pub(super) struct KeysService<'a> {
-    operator: &'a Operator,
-    target: Target,
+pub(super) struct KeysService {
+    process: Process,
 }
 
-impl KeysService<'_> {
+impl KeysService {
     /// A client for one call.
     pub(super) fn client(&self) -> KeysServiceClient<Channel> {
-        KeysServiceClient::new(self.operator.channel(&self.target, ANSWER_WAIT_MAX))
+        KeysServiceClient::new(self.process.channel(ANSWER_WAIT_MAX))
     }
 
     /// The message of a response, or an error that suggests a fix.
     pub(super) fn response<T>(&self, result: Result<tonic::Response<T>, tonic::Status>) -> anyhow::Result<T> {
-        result.map(tonic::Response::into_inner).map_err(|status| client::call_error(&self.target, status))
+        self.process.reply(result)
     }
 
     pub(super) async fn list(&self) -> anyhow::Result<wire::ListKeysResponse> {

@@ -17,7 +17,7 @@ use world::World;
 
 use super::etcd_members::{self, MemberRequest};
 use super::phases::{Cell, Participant, Status};
-use crate::cli::client;
+use crate::cli::client::Connection;
 use crate::home::Home;
 
 const ANSWER_WAIT_MAX: Duration = Duration::from_secs(15);
@@ -52,8 +52,8 @@ impl RemoteCell {
     }
 
     async fn coordinator(&self) -> Result<MembersServiceClient<Channel>, rpc::Error> {
-        let target = client::coordinator(&self.world, &self.home).await.map_err(unavailable)?;
-        let channel = self.channel(&target, None).map_err(unavailable)?;
+        let connection = Connection::open(&self.world, (&self.home).into()).map_err(unavailable)?;
+        let channel = connection.coordinator().await.map_err(unavailable)?.channel(ANSWER_WAIT_MAX);
         Ok(MembersServiceClient::new(channel).max_decoding_message_size(64 << 20))
     }
 

@@ -5,19 +5,19 @@
 
 use std::time::Duration;
 
-use anyhow::anyhow;
+use anyhow::{Context, anyhow};
 use proto::operator::v1 as wire;
 use serde_json::{Value, json};
 use telemetry::problems::printable;
-use world::World;
 
 use super::{NoAnswer, add_diagnosis, readiness};
 use crate::cli::args::StatusArgs;
-use crate::cli::client::{self, Operator};
+use crate::cli::client::choice::Choice;
+use crate::cli::client::{Cell, Connection};
 use crate::cli::colours::Colours;
+use crate::cli::remote::Unreachable;
 use crate::cli::request::Request;
 use crate::cli::{ask, stdout};
-use crate::home::{self, Home};
 
 /// The pause between two statuses.
 const POLL_PAUSE: Duration = Duration::from_millis(500);
@@ -47,8 +47,8 @@ struct Progress {
 pub fn run(args: &StatusArgs, timeout: Duration) -> anyhow::Result<bool> {
     let start = steps::now();
     let remaining = || timeout.saturating_sub(start.elapsed());
-    // The home is opened for each check: a starting process may still create it, or change its addresses.
-    let open_home = || Home::open(&home::which(args.ask.home.as_deref())?);
+    let choice = Choice::resolve(&args.ask).context(NoAnswer)?;
+    let mut latest: Option<Cell> = None;
     let mut progress = Progress {
         is_strict: args.check,
         status: Err(anyhow!("no coordinator has answered")),
@@ -57,9 +57,20 @@ pub fn run(args: &StatusArgs, timeout: Duration) -> anyhow::Result<bool> {
         printed: Vec::new(),
     };
     while !remaining().is_zero() {
-        let check =
-            |home: Home| client::run_within(&home, remaining(), async |world| progress.check(world, &home).await);
-        match open_home().and_then(check) {
+        // A login is reused. A home is opened for each check: a starting process may still create it, or change its addresses.
+        let opened =
+            latest.take().filter(|cell| matches!(cell, Cell::Remote(_))).map_or_else(|| Cell::open(&choice), Ok);
+        let checked = match opened {
+            Ok(cell) => {
+                latest.insert(cell).run_within(remaining(), async |connection| progress.check(connection).await)
+            }
+            // Repeating a wrong password would lock the account.
+            Err(error) if matches!(choice, Choice::Remote(_)) && !error.is::<Unreachable>() => {
+                return Err(error.context(NoAnswer));
+            }
+            Err(error) => Err(error),
+        };
+        match checked {
             Ok(Some(true) | None) => break,
             Ok(Some(false)) => {}
             Err(error) => {
@@ -70,9 +81,9 @@ pub fn run(args: &StatusArgs, timeout: Duration) -> anyhow::Result<bool> {
         #[expect(clippy::disallowed_methods, reason = "a command waits in real time")]
         std::thread::sleep(POLL_PAUSE.min(remaining()));
     }
-    let mut status = progress.status.map_err(|error| match open_home() {
-        Ok(home) => add_diagnosis(&home, error).context(NoAnswer),
-        Err(_) => error.context(NoAnswer),
+    let mut status = progress.status.map_err(|error| match &latest {
+        Some(cell) => add_diagnosis(cell, error).context(NoAnswer),
+        None => error.context(NoAnswer),
     })?;
     let blockers = if progress.status_blockers.is_empty() { progress.audit_blockers } else { progress.status_blockers };
     status.json["waiting_for"] = json!(blockers);
@@ -89,10 +100,11 @@ pub fn run(args: &StatusArgs, timeout: Duration) -> anyhow::Result<bool> {
 
 impl Progress {
     /// Returns whether the cell is ready. An error means that it has sent no status.
-    async fn check(&mut self, world: &World, home: &Home) -> anyhow::Result<bool> {
-        let Some(before) = self.fetch_ready_status(world, home).await? else { return Ok(false) };
+    async fn check(&mut self, connection: &Connection) -> anyhow::Result<bool> {
+        let Some(before) = self.fetch_ready_status(connection).await? else { return Ok(false) };
+        let world = connection.world();
         let start = world.now();
-        let findings = match Box::pin(ask::answer(home, Request::Audit, Colours::Off)).await {
+        let findings = match Box::pin(ask::answer(connection, Request::Audit, Colours::Off)).await {
             Ok((_, audit)) => readiness::find_audit_blockers(&audit),
             Err(error) => vec![format!("the audit has failed: {error:#}")],
         };
@@ -104,7 +116,7 @@ impl Progress {
         }
         world.sleep_until(start + POLL_PAUSE).await;
         let gap = world.now().since(start);
-        let Some(after) = self.fetch_ready_status(world, home).await? else { return Ok(false) };
+        let Some(after) = self.fetch_ready_status(connection).await? else { return Ok(false) };
         // Only a complete check may empty this list, because the exit code follows from it.
         self.audit_blockers = readiness::find_restarts(&before, &after, gap);
         self.print(self.audit_blockers.clone());
@@ -112,15 +124,10 @@ impl Progress {
     }
 
     /// Records the current status, and returns it unless it has blockers.
-    async fn fetch_ready_status(
-        &mut self,
-        world: &World,
-        home: &Home,
-    ) -> anyhow::Result<Option<wire::GetStatusResponse>> {
-        let operator = Operator::of(world, home)?;
-        let target = client::coordinator(world, home).await?;
-        let status = Box::pin(ask::status::fetch(world, home, &operator, &target)).await?;
-        let text = ask::status::to_text(&status, world.wall(), Colours::of_stdout());
+    async fn fetch_ready_status(&mut self, connection: &Connection) -> anyhow::Result<Option<wire::GetStatusResponse>> {
+        let coordinator = connection.coordinator().await?;
+        let status = Box::pin(ask::status::fetch(connection, &coordinator)).await?;
+        let text = ask::status::to_text(&status, connection.world().wall(), Colours::of_stdout());
         self.status = Ok(RenderedStatus { text, json: ask::status::to_json(&status) });
         self.status_blockers = readiness::find_blockers(&status, self.is_strict);
         if self.status_blockers.is_empty() {

@@ -3,20 +3,19 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use anyhow::{Context, bail};
+use anyhow::{Context, bail, ensure};
 use serde_json::Value;
 use ureq::http;
-use ureq::unversioned::resolver::DefaultResolver;
-use ureq::unversioned::transport::{Connector as _, TcpConnector};
 
-pub use super::tls::TlsConnector;
+use crate::cli::args::{ClientArgs, RemoteArgs};
+use crate::cli::client::choice::Choice;
+use crate::cli::https::{ApiResponse, REQUEST_TIMEOUT, Trust};
+use crate::cli::remote::{CONSOLE_HEADER, Session};
 use crate::openrc::Credentials;
 
-/// The timeout of every request but an upload.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// The longest silence during an upload. The cell syncs and replicates the data before it responds.
 const UPLOAD_SILENCE_MAX: Duration = Duration::from_secs(600);
 /// The media type of a `PATCH`, which only the image API has.
@@ -49,40 +48,34 @@ impl Service {
     }
 }
 
-/// An HTTP response with any status; the caller decides whether it is an error.
-pub struct ApiResponse {
-    pub status: u16,
-    pub request_id: Option<String>,
-    pub body: Value,
+/// The source of a command's administrative rights in the OpenStack APIs.
+pub enum AdminAccess {
+    Openrc(PathBuf),
+    /// The `openrc` in this home, or else in the usual one.
+    Home(Option<PathBuf>),
+    Operator(Session),
 }
 
-impl ApiResponse {
-    fn read(mut response: http::Response<ureq::Body>) -> anyhow::Result<ApiResponse> {
-        let id = response.headers().get("x-openstack-request-id").and_then(|id| id.to_str().ok()).map(str::to_owned);
-        let text = response.body_mut().read_to_string()?;
-        let body = serde_json::from_str(&text).unwrap_or(Value::String(text));
-        Ok(ApiResponse { status: response.status().as_u16(), request_id: id, body })
-    }
-
-    /// The body of a success, or else the API's message as an error.
-    pub fn into_result(self) -> anyhow::Result<Value> {
-        if (200..300).contains(&self.status) {
-            return Ok(self.body);
+impl AdminAccess {
+    pub fn select(args: &ClientArgs, openrc: Option<&Path>) -> anyhow::Result<AdminAccess> {
+        if let Some(file) = openrc {
+            ensure!(args.remote == RemoteArgs::default(), "--openrc selects a cell too: pass only one such option");
+            return Ok(AdminAccess::Openrc(file.to_owned()));
         }
-        // Most services wrap the message in an object whose name varies.
-        let wrapped = self.body.as_object().into_iter().flat_map(|body| body.values());
-        let message = wrapped.chain([&self.body]).find_map(|error| error["message"].as_str()).or(self.body.as_str());
-        let message = message.map_or_else(|| self.body.to_string(), strip_html);
-        bail!("{} (HTTP {})", message.trim(), self.status)
+        Ok(match Choice::resolve(args)? {
+            Choice::Home(named) => AdminAccess::Home(named),
+            Choice::Remote(account) => AdminAccess::Operator(account.log_in()?),
+        })
     }
-}
 
-/// The message of an error page. The image API sends HTML, as Glance does.
-fn strip_html(page: &str) -> String {
-    let Some((_, rest)) = page.split_once("</h1>") else { return page.to_owned() };
-    let text = rest.split('<').next().unwrap_or_default().to_owned();
-    let entities = [("&lt;", "<"), ("&gt;", ">"), ("&amp;", "&")];
-    entities.into_iter().fold(text, |text, (entity, character)| text.replace(entity, character))
+    pub fn log_in(&self) -> anyhow::Result<Api> {
+        match self {
+            AdminAccess::Openrc(file) => Api::login(file),
+            AdminAccess::Home(named) => Api::login(&crate::home::which(named.as_deref())?.join("openrc"))
+                .context("this command needs a running cell, and the openrc of a control host's home or --openrc FILE"),
+            AdminAccess::Operator(session) => Api::for_operator(session),
+        }
+    }
 }
 
 /// A logged-in client.
@@ -95,13 +88,18 @@ pub struct Api {
 }
 
 impl Api {
-    /// Logs in with `openrc`, or else with the administrator's credentials in the cell's home.
-    pub fn login_as_admin(home: Option<&Path>, openrc: Option<&Path>) -> anyhow::Result<Api> {
-        match openrc {
-            Some(file) => Api::login(file),
-            None => Api::login(&crate::home::which(home)?.join("openrc"))
-                .context("this command needs a running cell, and the openrc of a control host's home or --openrc FILE"),
-        }
+    /// Uses the console's proxy, in which an operator needs no role in a project.
+    fn for_operator(session: &Session) -> anyhow::Result<Api> {
+        let paths = [(Service::Compute, "compute/v2.1"), (Service::Image, "image"), (Service::Network, "network")];
+        let endpoints =
+            paths.map(|(service, path)| (service.kind().to_owned(), format!("{}/console/api/{path}", session.url)));
+        Ok(Api {
+            agent: session.agent.clone(),
+            token: session.token.clone(),
+            project: text_at(&session.fetch_scope()?, "/project/id")?,
+            endpoints: endpoints.into(),
+            compute_version: None,
+        })
     }
 
     /// Logs in with the variables of an `openrc`.
@@ -110,7 +108,8 @@ impl Api {
         let text = config::text_file::read(openrc).with_context(|| format!("cannot read {}", openrc.display()))?;
         let credentials = Credentials::parse(&text, &|name| std::env::var(name).ok()).with_context(unusable)?;
         let Credentials { url, name, body, cacert } = credentials;
-        let agent = agent(load_trust(openrc, cacert.as_deref())?);
+        require_https(&url)?;
+        let agent = load_trust(openrc, cacert.as_deref())?.create_agent_with_proxy(None);
         let url = url.trim_end_matches('/');
         let url = if url.ends_with("/v3") { url.to_owned() } else { format!("{url}/v3") };
         let response = agent.post(format!("{url}/auth/tokens")).send_json(&body);
@@ -158,6 +157,7 @@ impl Api {
             .timeout_per_write(Some(UPLOAD_SILENCE_MAX))
             .build()
             .header("x-auth-token", &self.token)
+            .header(CONSOLE_HEADER, "1")
             .header("accept", "application/json")
             .header("content-type", "application/octet-stream")
             .header("content-length", file.metadata()?.len())
@@ -183,6 +183,7 @@ impl Api {
     fn locate(&self, service: Service, path: &str) -> anyhow::Result<String> {
         let kind = service.kind();
         let endpoint = self.endpoints.get(kind).with_context(|| format!("the catalog has no {kind} service"))?;
+        require_https(endpoint)?;
         Ok(format!("{}{}{path}", endpoint.trim_end_matches('/'), service.prefix()))
     }
 
@@ -195,7 +196,7 @@ impl Api {
     ) -> anyhow::Result<ApiResponse> {
         let url = self.locate(service, path)?;
         let request = http::Request::builder().method(&method).uri(&url).header("x-auth-token", &self.token);
-        let mut request = request.header("accept", "application/json");
+        let mut request = request.header(CONSOLE_HEADER, "1").header("accept", "application/json");
         if let (Service::Compute, Some(version)) = (service, self.compute_version) {
             request = request.header("openstack-api-version", format!("compute {version}"));
         }
@@ -216,23 +217,19 @@ pub fn text_at(answer: &Value, pointer: &str) -> anyhow::Result<String> {
     text.map(str::to_owned).with_context(|| format!("the answer has nothing at {pointer}: {answer}"))
 }
 
-fn load_trust(openrc: &Path, cacert: Option<&Path>) -> anyhow::Result<TlsConnector> {
+fn load_trust(openrc: &Path, cacert: Option<&Path>) -> anyhow::Result<Trust> {
     let Some(named) = cacert else {
-        return TlsConnector::trusting(&blobstore::authorities::system_bundle().context("OS_CACERT is not set")?);
+        return Trust::system_and(&[]).context("OS_CACERT is not set");
     };
     // An openrc that was copied to another host has its certificate beside it.
     let beside =
         named.file_name().map(|name| openrc.with_file_name(name)).filter(|file| !named.exists() && file.exists());
-    let file = beside.as_deref().unwrap_or(named);
-    let pem = fs::read(file).with_context(|| format!("cannot read {}", file.display()))?;
-    TlsConnector::trusting(&pem).with_context(|| format!("{} has no usable certificate", file.display()))
+    Trust::load(beside.as_deref().unwrap_or(named))
 }
 
-fn agent(tls: TlsConnector) -> ureq::Agent {
-    // Do not treat error statuses as transport errors: their bodies should be shown to the user.
-    let config = ureq::Agent::config_builder().http_status_as_error(false).https_only(true).proxy(None);
-    let config = config.timeout_global(Some(REQUEST_TIMEOUT)).build();
-    ureq::Agent::with_parts(config, ().chain(TcpConnector::default()).chain(tls), DefaultResolver::default())
+fn require_https(url: &str) -> anyhow::Result<()> {
+    ensure!(url.to_lowercase().starts_with("https://"), "{url} would receive credentials unencrypted: use https");
+    Ok(())
 }
 
 /// Each service's public address.

@@ -105,7 +105,7 @@ fn create(api: &Api, cell: &CellDir) -> anyhow::Result<String> {
     }
     let id = text_at(&answer.body, "/server/id")?;
     println!("{NAME} ({id}) is accepted");
-    if let Some(request) = answer.request_id {
+    if let Some(request) = answer.header("x-openstack-request-id") {
         fs::write(request_file(cell), request)?;
     }
     Ok(id)

@@ -15,13 +15,13 @@ use ureq::unversioned::transport::{
     Buffers, ConnectionDetails, Connector, Either, LazyBuffers, NextTimeout, Transport, TransportAdapter,
 };
 
-/// Adds TLS to ureq's TCP connections.
-#[derive(Debug)]
-pub struct TlsConnector(Arc<ClientConfig>);
+/// The certificates that a client trusts. As a connector, it adds TLS to ureq's TCP connections.
+#[derive(Clone, Debug)]
+pub struct Trust(Arc<ClientConfig>);
 
-impl TlsConnector {
+impl Trust {
     /// Trusts the certificates in `pem`, and no others.
-    pub fn trusting(pem: &[u8]) -> anyhow::Result<TlsConnector> {
+    pub(super) fn from_pem(pem: &[u8]) -> anyhow::Result<Trust> {
         let pem = config::text_file::decode_or_latin1(pem)?;
         let trusted: Vec<_> = CertificateDer::pem_slice_iter(pem.as_bytes()).filter_map(Result::ok).collect();
         let mut roots = RootCertStore::empty();
@@ -30,11 +30,11 @@ impl TlsConnector {
         let chains = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), Arc::clone(&provider)).build()?;
         let config = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions()?;
         let config = config.dangerous().with_custom_certificate_verifier(Arc::new(Verifier { trusted, chains }));
-        Ok(TlsConnector(Arc::new(config.with_no_client_auth())))
+        Ok(Trust(Arc::new(config.with_no_client_auth())))
     }
 }
 
-impl<Tcp: Transport> Connector<Tcp> for TlsConnector {
+impl<Tcp: Transport> Connector<Tcp> for Trust {
     type Out = Either<Tcp, TlsTransport>;
 
     fn connect(&self, details: &ConnectionDetails<'_>, tcp: Option<Tcp>) -> Result<Option<Self::Out>, ureq::Error> {
