@@ -3,6 +3,7 @@
 import type { ComponentChildren } from "preact";
 import { useEffect, useRef, useState } from "preact/hooks";
 import { address, go } from "./lib/address";
+import { cli, operatorCli } from "./lib/format";
 import { withQuery } from "./lib/http";
 import { isLive } from "./lib/live";
 import { useFetch } from "./lib/load";
@@ -13,7 +14,7 @@ import { JobDialogs } from "./parts/dialog";
 import { notifyError } from "./parts/jobs";
 import { Notices } from "./parts/notices";
 import { Page, Redirect } from "./parts/page";
-import { State } from "./parts/values";
+import { Badge, State } from "./parts/values";
 import "./routes";
 
 const SEARCH_ID = "global-search";
@@ -36,17 +37,19 @@ function pageAt(path: string): ComponentChildren {
       </MessagePage>
     );
   }
-  if (!me().project && section !== "manual") {
+  if (!me().project && !["manual", "account"].includes(section)) {
     return (
-      <MessagePage title="No project" command="openstack role add --user USER --project PROJECT member">
-        You have no role in any project. Ask an administrator for one, and log in again.
+      <MessagePage title="No project" command={cli("role add", { user: me().user.id, project: "PROJECT" }, "member")}>
+        You are logged in as <bdi>{me().user.name}</bdi>, but have no role in any project. Ask an administrator for one,
+        and log in again.
       </MessagePage>
     );
   }
   if (!mayOpen(section)) {
     return (
-      <MessagePage title="Operator access required" command="mainstay console login">
-        Get a login URL on a control host with the command below.
+      <MessagePage title="Operator access required" command={operatorCli("operator add", {}, me().user.id)}>
+        This page needs the operator role, which an operator assigns with the command below. On a control host,{" "}
+        <code>mainstay console login</code> prints an emergency login.
       </MessagePage>
     );
   }
@@ -55,7 +58,7 @@ function pageAt(path: string): ComponentChildren {
 }
 
 function Account() {
-  const { user, project, operator, is_credential } = me();
+  const { user, project, operator_role, is_emergency, is_credential } = me();
   const projects =
     useFetch(is_credential ? undefined : user.id, ["project", "role assignment", "membership"], myProjects).value ?? [];
   const live = useShared(isLive);
@@ -85,9 +88,10 @@ function Account() {
           <bdi>{project?.name}</bdi>
         </strong>
       )}
-      <span class="badge" title="User">
-        <bdi>{operator ? "Operator" : user.name}</bdi>
-      </span>
+      <a class="badge" href="/account" title="Account">
+        <bdi>{is_emergency ? "Operator" : user.name}</bdi>
+      </a>
+      {operator_role === "read-only" && <Badge>Read-only</Badge>}
       <a href="/manual">Manual</a>
       <button type="button" class="quiet" onClick={() => logOut().catch(notifyError)}>
         Log out
@@ -134,9 +138,15 @@ addEventListener("keydown", (event) => {
   box.select();
 });
 
+function isInMenu(section: string): boolean {
+  // An operator's menu fills the window, and the name in the top bar opens the same page.
+  if (section === "account") return !me().operator;
+  return Boolean(pagePath(section) && (me().project || !section));
+}
+
 function Menu({ current, onChoice }: { current: string | undefined; onChoice: () => void }) {
   const group = ([title, labels]: [string, Record<string, string>]) => {
-    const entries = Object.entries(labels).filter(([section]) => pagePath(section));
+    const entries = Object.entries(labels).filter(([section]) => isInMenu(section));
     return (
       entries.length > 0 && (
         <div key={title}>
@@ -185,7 +195,7 @@ export function Frame() {
         <a class="brand" href="/">
           <img src="/console/icon.svg" alt="" /> <span>Mainstay</span>
         </a>
-        {routes.has("search") && <GlobalSearch url={url} />}
+        {me().project && routes.has("search") && <GlobalSearch url={url} />}
         <button
           type="button"
           class="menu-button"

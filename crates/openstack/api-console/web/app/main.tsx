@@ -2,11 +2,12 @@
 
 import { render } from "preact";
 import { Frame } from "./frame";
-import { go } from "./lib/address";
+import { address, go } from "./lib/address";
 import { asApiError } from "./lib/http";
 import { routes } from "./lib/sections";
 import { logIn, logoutReason, refresh, session } from "./lib/session";
 import { useShared } from "./lib/shared";
+import { CliLogin } from "./pages/cli-login";
 import { Login } from "./pages/login";
 import "./parts/failures";
 import "./style/base.css";
@@ -17,7 +18,9 @@ import "./style/data.css";
 
 function App() {
   const current = useShared(session);
+  const url = useShared(address);
   if (current === undefined) return null;
+  if (current && url.pathname === "/cli-login") return <CliLogin />;
   // The key discards all loaded data when the user, project or roles change.
   return current ? <Frame key={JSON.stringify(current)} /> : <Login />;
 }

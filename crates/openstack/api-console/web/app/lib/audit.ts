@@ -12,6 +12,8 @@ export interface AuditEntry {
     project_id: string;
     project_name: string;
     credential: string;
+    /** Of an operator on a control host. */
+    unix_user?: string;
   };
   client: string;
   process: string;

@@ -67,6 +67,9 @@ export function cli(words: string, options: Record<string, unknown> = {}, ...nam
   return `openstack ${words}${flags.join("")}${names.some((name) => name?.startsWith("-")) ? " --" : ""}${rest}`;
 }
 
+/** The same for a `mainstay` command. */
+export const operatorCli: typeof cli = (...parts) => cli(...parts).replace("openstack", "mainstay");
+
 /** Escapes text for a regular expression. */
 export const escapeRegExp = (text: string) => text.replace(/[\\^$.*+?()[\]{}|]/g, "\\$&");
 

@@ -16,7 +16,7 @@ export const MENU: Record<string, Record<string, string>> = {
     "security-groups": "Security groups",
     "load-balancers": "Load balancers",
   },
-  Project: { project: "Quota and access", audit: "Audit log", events: "Events" },
+  Project: { project: "Quota and access", audit: "Audit log", events: "Events", account: "Your account" },
   Cell: {
     nodes: "Nodes",
     control: "Control plane",
@@ -29,7 +29,7 @@ export const MENU: Record<string, Record<string, string>> = {
     throttling: "Throttling",
     support: "Support",
   },
-  Identity: { projects: "Projects", users: "Users", roles: "Roles" },
+  Identity: { projects: "Projects", users: "Users", roles: "Roles", logins: "Logins" },
 };
 
 const FOR_OPERATORS = Object.keys({ ...MENU.Cell, ...MENU.Identity }).concat("flavors", "pools", "requests");

@@ -7,8 +7,13 @@ import { Shared } from "./shared";
 export interface Session {
   user: NamedResource & { domain: string };
   project: NamedResource | null;
+  /** Empty if the token has no project. An operator is then shown the project `admin`. */
   roles: string[];
   operator: string | null;
+  operator_role: "full" | "read-only" | null;
+  /** Whether it began with `mainstay console login`. */
+  is_emergency: boolean;
+  unix_user: string | null;
   is_credential: boolean;
   public_url: string;
   region: string;
@@ -27,11 +32,20 @@ export const logoutReason = new Shared("");
 /** For components that render only during a session. */
 export const me = () => session.value as Session;
 export const isOperator = () => Boolean(session.value?.operator);
-export const mayChange = () => isOperator() || Boolean(session.value?.roles.includes("member"));
+export const mayChange = () =>
+  isOperator() ? me().operator_role !== "read-only" : Boolean(session.value?.roles.includes("member"));
+
+/**
+ * Sends a request that revokes the token and sets another. Until its response arrives, no tab may check the session: it
+ * would seem to have ended.
+ */
+export const replaceToken = async <T>(request: () => Promise<T>): Promise<T> => navigator.locks.request(PATH, request);
 
 export async function refresh(): Promise<void> {
   try {
-    const now = await get<Session>(PATH);
+    const found = await navigator.locks.request(PATH, { mode: "shared" }, () => get<Session>(PATH));
+    // A provider's login returns to the page without a project.
+    const now = session.value ? found : await enterProject(found);
     if (JSON.stringify(now) !== JSON.stringify(session.value)) session.value = now;
   } catch (error) {
     const apiError = asApiError(error);
@@ -43,14 +57,28 @@ export async function refresh(): Promise<void> {
 
 export const myProjects = async () => (await get<{ projects: NamedResource[] }>(identity("auth/projects"))).projects;
 
-export async function logIn(login: Login): Promise<void> {
-  const begun = await post<Session>(PATH, login);
-  if (!begun.project) {
+async function begin(login: Login): Promise<Session> {
+  const begun = await replaceToken(() => post<Session>(PATH, login));
+  if ("project" in login) localStorage.setItem(LAST_PROJECT, login.project);
+  return begun;
+}
+
+/** Scopes a session without a project to the last one, or else the first. */
+async function enterProject(current: Session): Promise<Session> {
+  if (current.roles.length) return current;
+  try {
     const all = await myProjects();
     const chosen = all.find(({ id }) => id === localStorage.getItem(LAST_PROJECT)) ?? all[0];
-    if (chosen) return logIn({ project: chosen.id });
+    return chosen ? await begin({ project: chosen.id }) : current;
+  } catch (error) {
+    // An operator needs no project, and needs the console most while the store is unavailable.
+    if (current.operator) return current;
+    throw error;
   }
-  if ("project" in login) localStorage.setItem(LAST_PROJECT, login.project);
+}
+
+export async function logIn(login: Login): Promise<void> {
+  const begun = await enterProject(await begin(login));
   logoutReason.value = "";
   session.value = begun;
 }
@@ -60,4 +88,4 @@ export async function logOut(): Promise<void> {
   logoutReason.value = "";
 }
 
-unauthorized.listen(refresh);
+unauthorized.listen(() => session.value && refresh());

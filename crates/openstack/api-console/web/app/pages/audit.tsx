@@ -2,7 +2,7 @@
 
 import { AUDIT_TOPICS, type AuditEntry } from "../lib/audit";
 import { download, fetchFile } from "../lib/download";
-import { capital, cli, micros, number } from "../lib/format";
+import { capital, micros, number, operatorCli } from "../lib/format";
 import { cell } from "../lib/http";
 import { pagePath } from "../lib/sections";
 import { isOperator } from "../lib/session";
@@ -27,6 +27,14 @@ const PHRASES: Record<string, string> = {
   "console session serial": "Open serial console",
   "console session vnc": "Open VNC console",
   "/remote-consoles": "Request console",
+  "/password": "Change password",
+  "PUT /console/account/second-factor": "Enrol second factor",
+  "DELETE /console/account/second-factor": "Remove second factor",
+  "POST /console/cell/sso": "Configure provider",
+  "POST /console/cell/ldap": "Configure directory",
+  "/sso/test": "Test provider",
+  "/ldap/test": "Test directory",
+  "/ldap/sync": "Synchronise directory",
 };
 
 /** The children with a collection of their own. An entry that names only their parent must not read as a change of that. */
@@ -90,9 +98,15 @@ function MainResource({
 }) {
   const parentType = PARENTS[main?.type ?? ""];
   const parent = others.find((it) => it.type === parentType);
+  const holder = main?.type === "operator role" && others.find((it) => ["user", "group"].includes(it.type));
   return (
     <>
       {main && <LoggedResource of={main} />}
+      {holder && (
+        <small class="line">
+          of {holder.type} <bdi>{holder.name || holder.id}</bdi>
+        </small>
+      )}
       {parent && (
         <small class="line">
           in {parent.type} <bdi>{parent.name || parent.id}</bdi>
@@ -103,13 +117,14 @@ function MainResource({
 }
 
 function showDetails(it: AuditEntry): void {
-  const { domain, project_name, credential } = it.actor;
+  const { type, domain, project_name, credential, unix_user } = it.actor;
   const trace = it.request_id && pagePath("requests", it.request_id);
   const result = (
     <Facts
       facts={{
         "Time (UTC)": formatUtc(it.time),
-        User: <bdi>{nameActor(it.actor) + (domain && `@${domain}`)}</bdi>,
+        User: <bdi>{nameActor(it.actor) + (domain && type !== "operator" ? `@${domain}` : "")}</bdi>,
+        "Unix user": unix_user,
         Project: project_name,
         Client: it.client,
         Credential: credential,
@@ -133,7 +148,7 @@ function showDetails(it: AuditEntry): void {
 
 export function AuditLog() {
   const conditions = useConditions();
-  const command = isOperator() ? cli("audit log", conditions).replace("openstack", "mainstay") : "";
+  const command = isOperator() ? operatorCli("audit log", conditions) : "";
   const exporting: Job = {
     label: "Export",
     anyRole: true,

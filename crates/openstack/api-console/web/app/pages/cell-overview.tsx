@@ -70,6 +70,7 @@ export function CellOverview() {
   usePolling(status, it ? it.troubles.join() + it.limited.map(({ refused }) => refused || "").join("") : "");
   const auditJob = {
     label: "Check consistency",
+    anyRole: true,
     command: () => "mainstay audit",
     run: () => post(cell("audit")),
     done: "The check is complete.",

@@ -1,33 +1,43 @@
-// The login form.
+// The login page. It appears at the URL of the requested page, so that page opens afterwards.
 
-import { useEffect, useState } from "preact/hooks";
-import { ApiError, asApiError } from "../lib/http";
+import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
+import { ACCOUNT } from "../lib/account";
+import { ApiError, asApiError, post } from "../lib/http";
+import { useGet } from "../lib/load";
 import { logIn, logoutReason } from "../lib/session";
 import { useShared } from "../lib/shared";
-import { type Field, Fields, initially, type Values } from "../parts/fields";
+import { type Field, Fields, type Values } from "../parts/fields";
 import { useSubmit } from "../parts/jobs";
 import { Message } from "../parts/message";
 import { Problem } from "../parts/page";
+import { CURRENT_PASSWORD, NEW_PASSWORD, PASSCODE } from "../parts/password-fields";
 
-const BY_PASSWORD: Field[] = [
-  { name: "user", label: "User", autocomplete: "username" },
-  { name: "password", label: "Password", kind: "password", autocomplete: "current-password" },
-  { name: "domain", label: "Domain", initial: "Default" },
-];
-const PASSCODE: Field = { name: "passcode", label: "Passcode", autocomplete: "one-time-code" };
-const BY_CREDENTIAL: Field[] = [
-  { name: "id", label: "Credential ID" },
-  { name: "secret", label: "Secret", kind: "password" },
-];
+type Step = "password" | "expired" | "passcode" | "credential";
 
-function authMethods(
-  { user = "", password, domain = "", passcode, id = "", secret = "" }: Values,
-  isCredential: boolean,
-): object {
-  if (isCredential)
+const LAST_DOMAIN = "domain";
+/** The longest path to which the cell returns after a provider's login. */
+const RETURN_PATH_MAX = 1024;
+/** Keystone's message, from which Horizon also reads the user's id. */
+const EXPIRED = /password is expired.* user: (\S+)\.$/;
+
+const REFUSALS: Record<Step, string> = {
+  password:
+    "Login failed. Check the name, the password and the domain. If they are right, your account is disabled or locked.",
+  expired: "The password was not changed: the old one is no longer valid. Go back, and log in again.",
+  passcode:
+    "The passcode is wrong or was used already. Wait for the next one. If you have lost the device, ask an administrator.",
+  credential: "Login failed. Check the ID and the secret.",
+};
+const PROMPTS: Partial<Record<Step, string>> = {
+  expired: "Your password has expired. Choose a new one.",
+  passcode: "A passcode is required. Enter the one that your device shows.",
+};
+
+function authMethods(step: Step, { user = "", password, domain = "", passcode, id = "", secret = "" }: Values): object {
+  if (step === "credential")
     return { methods: ["application_credential"], application_credential: { id: id.trim(), secret: secret.trim() } };
   const account = { name: user.trim(), domain: { name: domain.trim() } };
-  const second = passcode && { totp: { user: { ...account, passcode: passcode.replace(/\s/g, "") } } };
+  const second = step === "passcode" && { totp: { user: { ...account, passcode } } };
   return {
     methods: second ? ["password", "totp"] : ["password"],
     password: { user: { ...account, password } },
@@ -35,57 +45,127 @@ function authMethods(
   };
 }
 
+function Providers() {
+  const loaded = useGet<{ providers: { id: string; description: string; url: string }[] }>("/console/sso", []);
+  if (!loaded.value?.providers.length) return null;
+  const start = (url: string) => {
+    const paths = [location.pathname + location.search + location.hash, location.pathname];
+    location.assign(url + encodeURIComponent(paths.find((it) => it.length <= RETURN_PATH_MAX) ?? "/"));
+  };
+  return (
+    <div class="providers">
+      {loaded.value.providers.map(({ id, description, url }) => (
+        <button key={id} type="button" onClick={() => start(url)}>
+          <span>
+            Log in with <bdi>{description || id}</bdi>
+          </span>
+        </button>
+      ))}
+    </div>
+  );
+}
+
+/** Any domain can be typed, and those of directories are offered. */
+function useDomainField(choose: (domain: string) => void): Field {
+  const domains = useGet<{ domains: string[] }>("/console/domains", []).value?.domains ?? [];
+  const hint = domains.length > 0 && (
+    <span class="actions start">
+      {[...new Set([...domains, "Default"])].map((name) => (
+        <button key={name} type="button" class="quiet" onClick={() => choose(name)}>
+          <bdi>{name}</bdi>
+        </button>
+      ))}
+    </span>
+  );
+  return { name: "domain", label: "Domain", hint };
+}
+
 export function Login() {
-  const [values, setValues] = useState(() => initially(BY_PASSWORD));
-  const [isCredential, setCredential] = useState(false);
-  const [needsPasscode, setPasscode] = useState(false);
+  const [values, setValues] = useState<Values>({ domain: localStorage.getItem(LAST_DOMAIN) ?? "Default" });
+  const [step, setStep] = useState<Step>("password");
+  const form = useRef<HTMLFormElement>(null);
   const why = useShared(logoutReason);
+  const change = (changed: Values) => setValues((before) => ({ ...before, ...changed }));
+  const domainField = useDomainField((domain) => change({ domain }));
   useEffect(() => {
     document.title = "Log in · Mainstay";
   }, []);
-  const { submit, isBusy, error } = useSubmit(() =>
-    logIn({ identity: authMethods(values, isCredential) }).catch((failure) => {
-      const apiError = asApiError(failure);
-      if (apiError.status !== 401) throw apiError;
-      if (apiError.headers.has("openstack-auth-receipt")) {
-        setPasscode(true);
-        throw new ApiError(401, "A passcode is required. Enter the one that your device shows.");
-      }
-      if (apiError.message.includes("expired"))
-        throw new ApiError(401, "Your password has expired. Set a new one: `openstack user password set`");
-      throw new ApiError(
-        401,
-        `Login failed. Check the ${isCredential ? "ID and the secret" : "name, the password and the domain"}.`,
-      );
-    }),
+  useLayoutEffect(() => form.current?.querySelector("input")?.focus(), [step]);
+
+  /** Proceeds to the step that a refusal asks for, or throws its explanation. */
+  function handleRefusal(failure: unknown, at: Step): void {
+    const error = asApiError(failure);
+    if (error.status !== 401) throw error;
+    const user_id = error.message.match(EXPIRED)?.[1];
+    if (!user_id && !error.headers.has("openstack-auth-receipt")) throw new ApiError(401, REFUSALS[at]);
+    if (!user_id && at === "passcode")
+      throw new ApiError(401, "Your account's rules allow no login with a password. Ask an administrator.");
+    change({ user_id, passcode: "" });
+    setStep(user_id ? "expired" : "passcode");
+  }
+
+  const attempt = (at: Step, given: Values) =>
+    logIn({ identity: authMethods(at, given) }).then(
+      () => localStorage.setItem(LAST_DOMAIN, given.domain ?? ""),
+      (failure) => handleRefusal(failure, at),
+    );
+
+  async function replacePassword(): Promise<void> {
+    const { user_id, password, new_password } = values;
+    await post(`${ACCOUNT}/expired-password`, { user_id, password, new_password }).catch((it) =>
+      handleRefusal(it, step),
+    );
+    // If the login fails now, a retry must not send the old password.
+    change({ password: new_password, new_password: "", repeated: "" });
+    setStep("password");
+    logoutReason.value = "Your password is changed.";
+    await attempt("password", { ...values, password: new_password });
+  }
+
+  const { submit, isBusy, error, reset } = useSubmit(() =>
+    step === "expired" ? replacePassword() : attempt(step, values),
   );
-  const fields = isCredential ? BY_CREDENTIAL : [...BY_PASSWORD, ...(needsPasscode ? [PASSCODE] : [])];
+  const switchStep = () => {
+    reset();
+    setStep(step === "password" ? "credential" : "password");
+  };
+  const fields: Record<Step, Field[]> = {
+    password: [
+      { name: "user", label: "User", autocomplete: "username" },
+      { ...CURRENT_PASSWORD, label: "Password" },
+      domainField,
+    ],
+    expired: NEW_PASSWORD,
+    passcode: [PASSCODE],
+    credential: [
+      { name: "id", label: "Credential ID" },
+      { name: "secret", label: "Secret", kind: "password" },
+    ],
+  };
+  const note = PROMPTS[step] ?? why;
   return (
     <main class="login">
-      <form class="card" onSubmit={submit}>
+      <form ref={form} class="card" onSubmit={submit}>
         <h1>
           <img src="/console/icon.svg" alt="" /> Mainstay
         </h1>
-        {why && !error && (
+        {note && !error && (
           <p class="note" role="alert">
-            <Message text={why} />
+            <Message text={note} />
           </p>
         )}
-        <Fields
-          fields={fields}
-          values={values}
-          onChange={(changed) => setValues((before) => ({ ...before, ...changed }))}
-        />
+        {step === "password" && <Providers />}
+        <Fields fields={fields[step]} values={values} onChange={change} />
         <Problem error={error} />
         <button type="submit" class="primary" aria-disabled={isBusy}>
-          Log in
+          {step === "expired" ? "Change password" : "Log in"}
         </button>
-        <button type="button" class="quiet" onClick={() => setCredential(!isCredential)}>
-          Use {isCredential ? "a password" : "an application credential"}
+        <button type="button" class="quiet" onClick={switchStep}>
+          {step === "password" ? "Use an application credential" : step === "credential" ? "Use a password" : "Back"}
         </button>
       </form>
       <p>
-        Operators get a login URL from <code>mainstay console login</code>
+        Emergency login for operators: <code>mainstay console login</code>
       </p>
     </main>
   );

@@ -1,11 +1,11 @@
 // The current project: its quota and members, and the tabs for access and usage.
 
 import { cli, nameList } from "../lib/format";
-import { identity } from "../lib/http";
-import { useGet } from "../lib/load";
+import { get, identity } from "../lib/http";
+import { useFetch } from "../lib/load";
 import type { NamedResource } from "../lib/openstack";
 import type { RouteProps } from "../lib/sections";
-import { me } from "../lib/session";
+import { isOperator, me } from "../lib/session";
 import { nameColumn } from "../parts/columns";
 import { currentTab, type Tab, Tabbed } from "../parts/detail";
 import { LocalList } from "../parts/list";
@@ -17,19 +17,35 @@ import { Usage } from "./usage";
 
 type Member = NamedResource & { roles: Set<string> };
 
+interface Assignment {
+  user?: NamedResource;
+  group?: NamedResource;
+  role: NamedResource;
+}
+
+/** The groups of directories and providers have SHA-256 ids. */
+const EXTERNAL_ID_LENGTH = 64;
+
+/** Groups are resolved to their users, unless one is external: that may have the whole company. */
+async function listAssignments(project: string | undefined): Promise<Assignment[]> {
+  const list = async (effective: boolean) => {
+    const path = identity("role_assignments", { "scope.project.id": project, include_names: true, effective });
+    return (await get<{ role_assignments: Assignment[] }>(path)).role_assignments;
+  };
+  const direct = await list(false);
+  return direct.some((it) => it.group?.id.length === EXTERNAL_ID_LENGTH) ? direct : list(true);
+}
+
 function Members() {
   const { project, user, roles } = me();
-  const path = identity("role_assignments", { "scope.project.id": project?.id, include_names: true, effective: true });
   const topics = ["role assignment", "membership", "user"];
   // A refused request would appear in the project's audit log.
-  const mayList = roles.includes("admin");
-  const loaded = useGet<{ role_assignments: { user: NamedResource; role: NamedResource }[] }>(
-    mayList ? path : undefined,
-    topics,
-  );
+  const mayList = isOperator() || roles.includes("admin");
+  const loaded = useFetch(mayList ? project?.id : undefined, topics, () => listAssignments(project?.id));
   const isHidden = !mayList || loaded.error?.status === 403;
   const members = new Map<string, Member>(isHidden ? [[user.id, { ...user, roles: new Set(roles) }]] : []);
-  for (const { user: member, role } of loaded.value?.role_assignments ?? []) {
+  for (const { user: person, group, role } of loaded.value ?? []) {
+    const member = person ?? { id: `${group?.id}`, name: `${group?.name} (group)` };
     members.set(member.id, { ...member, roles: new Set(members.get(member.id)?.roles).add(role.name) });
   }
   return (

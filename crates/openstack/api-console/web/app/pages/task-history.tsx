@@ -1,7 +1,7 @@
 // The operations that have ended, in the whole cell.
 
 import type { EndedOperation, LogPage } from "../lib/audit";
-import { ANY_ID, capital, cli, formatReason, micros, span } from "../lib/format";
+import { ANY_ID, capital, formatReason, micros, operatorCli, span } from "../lib/format";
 import { cell } from "../lib/http";
 import { useGet } from "../lib/load";
 import type { Field } from "../parts/fields";
@@ -63,8 +63,7 @@ const COLUMNS: Column<EndedOperation>[] = [
   { name: "Outcome", cell: (it) => <Outcome of={it} /> },
 ];
 
-const formatCommand = (options: Record<string, unknown>) =>
-  cli("operation history", options).replace("openstack", "mainstay");
+const formatCommand = (options: Record<string, unknown>) => operatorCli("operation history", options);
 
 export function TaskHistory() {
   const { action, ...others } = useConditions();

@@ -2,7 +2,7 @@
 
 import { useQuery } from "../lib/address";
 import { download, fetchFile } from "../lib/download";
-import { capital, cli, number } from "../lib/format";
+import { capital, number, operatorCli } from "../lib/format";
 import { cell, get } from "../lib/http";
 import { PAGE_ROWS } from "../lib/lists";
 import { useGet } from "../lib/load";
@@ -115,7 +115,7 @@ const figureColumn = (
 export function CellUsage() {
   const [{ month }] = useQuery();
   return (
-    <Page title="Usage" command={cli("usage", { month }).replace("openstack", "mainstay")}>
+    <Page title="Usage" command={operatorCli("usage", { month })}>
       <Usage />
       <List<ProjectUsage>
         title="Projects"

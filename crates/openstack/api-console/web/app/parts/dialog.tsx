@@ -53,11 +53,13 @@ function JobForm({ open, close }: { open: OpenDialog; close: () => void }) {
       notifyError(thrown);
     }),
   );
+  const command = job.command(given);
   const isReady = !loading.isPending && !loading.error;
   return (
     <form ref={form} onSubmit={submit}>
       {job.warning && <p>{job.warning}</p>}
       {loading.isPending && <Loading />}
+      {isReady && job.introduction?.(given)}
       {isReady && <Fields fields={fields} values={values} onChange={change} />}
       {isReady && (typeof job.note === "function" ? job.note(given) : job.note && <div>{job.note}</div>)}
       <Problem error={error ?? loading.error} onFixed={() => isReady && form.current?.requestSubmit()} />
@@ -74,14 +76,18 @@ function JobForm({ open, close }: { open: OpenDialog; close: () => void }) {
           {isBusy ? "Working…" : (job.submit ?? job.label.replace(/^New/, "Create"))}
         </button>
       </div>
-      <Command text={job.command(given)} />
+      {command && <Command text={command} />}
     </form>
   );
 }
 
 function Dialog({ open }: { open: OpenDialog }) {
   const [{ job, result }, dialog, id] = [open, useRef<HTMLDialogElement>(null), useId()];
-  useLayoutEffect(() => dialog.current?.showModal(), []);
+  useLayoutEffect(() => {
+    dialog.current?.showModal();
+    // The focus on "Done" would scroll past the start of a long result.
+    if (result) dialog.current?.scrollTo(0, 0);
+  }, []);
   const close = () => dialog.current?.close();
   const closed = () => {
     dialogs.value = dialogs.value.filter((it) => it !== open);

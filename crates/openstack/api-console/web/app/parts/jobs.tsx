@@ -32,6 +32,8 @@ export interface Job extends Control {
   defaults?: () => Promise<Values>;
   /** The consequence of a disruptive action. */
   warning?: string | undefined;
+  /** Content of the dialog above the fields. */
+  introduction?: (values: Values) => ComponentChildren;
   /** Other content of the dialog, below the fields. */
   note?: ComponentChildren | ((values: Values) => ComponentChildren);
   /** The user must type the subject. */
@@ -42,6 +44,7 @@ export interface Job extends Control {
   bulk?: boolean;
   /** The label of the dialog's button [default: the label, with "Create" for "New"]. */
   submit?: string;
+  /** Empty: no command does the same. */
   command: (values: Values) => string;
   /** If it resolves to an element, such as a secret, a dialog shows that once. */
   run: (values: Values, file?: File) => Promise<unknown>;
@@ -234,5 +237,5 @@ export function useSubmit(run: () => Promise<unknown>) {
       (error) => setState({ isBusy: false, error: asApiError(error) }),
     );
   };
-  return { ...state, submit };
+  return { ...state, submit, reset: () => setState({ isBusy: false }) };
 }

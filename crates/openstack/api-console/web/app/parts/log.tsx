@@ -15,9 +15,9 @@ const UNNAMED: Record<string, string> = { process: "The cloud", user: "Outside u
 
 export const formatUtc = (time: string) => time.slice(0, 19).replace("T", " ");
 
-export function nameActor({ type, id, name }: AuditEntry["actor"]): string {
+export function nameActor({ type, id, name, unix_user }: AuditEntry["actor"]): string {
   // The operator `admin` is not the user `admin`.
-  if (type === "operator" && id) return id;
+  if (type === "operator" && id) return unix_user ? `${id} (${unix_user})` : id;
   return name || (type === "user" && id) || UNNAMED[type] || capital(type);
 }
 

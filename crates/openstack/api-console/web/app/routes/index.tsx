@@ -13,11 +13,13 @@ const balancers = lazily(() => import("./balancers"));
 const project = lazily(() => import("./project"));
 const cell = lazily(() => import("./cell"));
 const identity = lazily(() => import("./identity"));
+const account = lazily(() => import("../pages/account"));
 const manual = lazily(() => import("../pages/manual"));
 
 const TABLE: Routes = {
   "": [Overview],
   search: [SearchPage],
+  account: [account("AccountPage")],
   manual: [manual("Manual")],
   servers: [compute("Servers"), compute("ServerPage")],
   "servers/new": [compute("NewServer")],
@@ -54,6 +56,7 @@ const TABLE: Routes = {
   projects: [identity("Projects"), identity("ProjectPage")],
   users: [identity("Users"), identity("UserPage")],
   roles: [identity("Roles"), identity("RolePage")],
+  logins: [identity("Logins")],
   flavors: [identity("Flavors"), identity("FlavorPage")],
 };
 

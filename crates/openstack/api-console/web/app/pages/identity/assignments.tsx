@@ -6,7 +6,7 @@ import { linkTo } from "../../lib/kinds";
 import { listResources } from "../../lib/lists";
 import { useGet } from "../../lib/load";
 import type { NamedResource } from "../../lib/openstack";
-import { me } from "../../lib/session";
+
 import type { Field, Values } from "../../parts/fields";
 import type { Job } from "../../parts/jobs";
 import { LocalList } from "../../parts/list";
@@ -58,7 +58,8 @@ const isInherited = (it: Assignment) => "OS-INHERIT:inherited_to" in it.scope;
 
 function revocation(it: Assignment): Job | false {
   const { user, group, role, scope } = it;
-  const isNeededByOperators = user?.id === me().user.id && role.name === "admin" && scope.project?.name === "admin";
+  const isNeededByOperators =
+    user?.name === "admin" && user.domain?.id === "default" && role.name === "admin" && scope.project?.name === "admin";
   const target = { project: scope.project?.id, domain: scope.domain?.id, system: "system" in scope && "all" };
   return (
     !isNeededByOperators && {

@@ -1,5 +1,6 @@
 // The columns, fields and jobs that projects, users and roles share.
 
+import type { Source } from "../../lib/account";
 import { CHOICES_MAX, type Choices, of } from "../../lib/choices";
 import { listResources, pageOf } from "../../lib/lists";
 import type { NamedResource } from "../../lib/openstack";
@@ -16,15 +17,17 @@ export interface Account extends NamedResource {
   enabled: boolean;
   description?: string | null;
   email?: string | null;
+  /** Of an external user. */
+  source?: Source;
 }
 type AccountKind = "project" | "user";
 
-/** Operators log in as the user `admin` of the project `admin`, which are found by their names. */
+/** The emergency login acts as the user `admin` of the project `admin`, which are found by their names. */
 export const isOperatorAccount = (it: Account) => it.name === "admin" && it.domain_id === "default";
 
 export const operatorNote = (kind: AccountKind, it: Account) =>
   isOperatorAccount(it) && (
-    <p class="note">Operators log in with this {kind}, so the console does not rename, disable or delete it.</p>
+    <p class="note">The emergency login uses this {kind}, so the console does not rename, disable or delete it.</p>
   );
 
 export const enabledState = ({ enabled }: Account) => (
@@ -46,7 +49,13 @@ export const DESCRIPTION: Field = { name: "description", label: "Description", o
 /** Names are unique only within a domain, so an option names any domain but the default. */
 export const accountField = (kind: AccountKind | "group", label: string): Field => {
   const choices: Choices = async (q) => {
-    const { rows } = await pageOf<Account>(kind, { q });
+    const name = q.trim();
+    // In a large directory, a short name is a part of more names than the list shows.
+    const [exact, page] = await Promise.all([
+      name ? listResources<Account>(kind, { name, limit: CHOICES_MAX }) : [],
+      pageOf<Account>(kind, { q }),
+    ]);
+    const rows = [...exact, ...page.rows.filter((it) => !exact.some(({ id }) => id === it.id))];
     const isForeign = (it: Account) => it.domain_id !== "default";
     const domains = rows.some(isForeign)
       ? await listResources<NamedResource>("domain", { limit: 20 * CHOICES_MAX })

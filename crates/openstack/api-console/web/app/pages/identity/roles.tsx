@@ -59,7 +59,7 @@ export function RolePage({ id }: RouteProps) {
             <Section title="Assignments" actions={<JobButton job={granting("role", id)} />}>
               <Empty>
                 <span>Most users have this role, so the list can be long.</span>
-                <JobButton job={{ label: "Show assignments", to: here({ all: "1" }) }} />
+                <JobButton job={{ label: "Show assignments", anyRole: true, to: here({ all: "1" }) }} />
               </Empty>
             </Section>
           )}

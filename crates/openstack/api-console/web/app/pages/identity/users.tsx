@@ -1,17 +1,19 @@
 // All users, and the page of one.
 
+import { SOURCES } from "../../lib/account";
 import { cli, nameList } from "../../lib/format";
 import { identity } from "../../lib/http";
 import { createResource, linkTo } from "../../lib/kinds";
 import { useGet } from "../../lib/load";
 import type { NamedResource } from "../../lib/openstack";
 import type { RouteProps } from "../../lib/sections";
+import { mayChange } from "../../lib/session";
 import { nameColumn } from "../../parts/columns";
 import { Detail } from "../../parts/detail";
-import type { Field } from "../../parts/fields";
 import { type Job, notifyError, type Offers } from "../../parts/jobs";
 import { ListPage } from "../../parts/list";
 import { Facts, Section } from "../../parts/page";
+import { withConfirmation } from "../../parts/password-fields";
 import { NAME, update } from "../../parts/standard-jobs";
 import { Name } from "../../parts/values";
 import { Assignments, grant, grantCommand, ROLE } from "./assignments";
@@ -30,19 +32,11 @@ import {
   textColumn,
   toggling,
 } from "./common";
+import { type MfaOptions, SecondFactor } from "./second-factor";
 
-type User = Account & { default_project_id?: string | null; password_expires_at: string | null };
+type User = Account & { default_project_id?: string | null; password_expires_at: string | null; options: MfaOptions };
 
-const SECRET = { kind: "password", autocomplete: "new-password" } as const;
-const PASSWORD: Field[] = [
-  { ...SECRET, name: "password", label: "Password" },
-  {
-    ...SECRET,
-    name: "repeated",
-    label: "Confirm password",
-    validate: (text, { password }) => text !== password && "The passwords differ.",
-  },
-];
+const PASSWORD = withConfirmation({ name: "password", label: "Password" });
 
 const newUser: Job = {
   label: "New user",
@@ -74,8 +68,8 @@ const newUser: Job = {
 };
 
 const jobs = (it: Account): Offers => [
-  editing("user", it),
-  {
+  !it.source && editing("user", it),
+  !it.source && {
     ...update(
       "user",
       it,
@@ -85,11 +79,13 @@ const jobs = (it: Account): Offers => [
       () => ({ "password-prompt": true }),
     ),
     warning: isOperatorAccount(it)
-      ? "This logs out all operators, including you, and the password in the cell's clouds.yaml stops working."
+      ? "This ends all emergency logins, and the password in the cell's clouds.yaml stops working."
       : "The user's sessions and tokens end at once.",
   },
-  toggling("user", it, "The user's sessions end at once, and its application credentials stop working."),
+  it.source !== "ldap" &&
+    toggling("user", it, "The user's sessions end at once, and its application credentials stop working."),
   !isOperatorAccount(it) &&
+    !(it.source === "ldap" && it.enabled) &&
     erasure("user", it, "Its roles and application credentials are deleted. Its servers remain in their projects."),
 ];
 
@@ -98,9 +94,15 @@ export const Users = () => (
     kind="user"
     create={newUser}
     jobs={jobs}
-    filters={[ENABLED_FILTER]}
+    filters={[ENABLED_FILTER, { name: "domain_id", label: "Domain", kind: "domain" }]}
     empty="Create a user, and give it a role in a project."
-    columns={[nameColumn("user"), ENABLED, textColumn("Email", "email"), DOMAIN_COLUMN]}
+    columns={[
+      nameColumn("user"),
+      ENABLED,
+      { name: "Source", cell: (it) => SOURCES[it.source ?? "local"] },
+      textColumn("Email", "email"),
+      DOMAIN_COLUMN,
+    ]}
   />
 );
 
@@ -113,6 +115,12 @@ function Overview({ user }: { user: User }) {
   return (
     <>
       {operatorNote("user", user)}
+      {user.source && (
+        <p class="note">
+          {user.source === "ldap" ? "An LDAP directory" : "An identity provider"} manages this user's name, password and
+          groups.
+        </p>
+      )}
       <Section title="Details">
         <Facts
           facts={{
@@ -127,6 +135,7 @@ function Overview({ user }: { user: User }) {
         />
       </Section>
       <Assignments side="user" id={id} />
+      {!user.source && mayChange() && <SecondFactor user={user} mayRequire={!isOperatorAccount(user)} />}
     </>
   );
 }

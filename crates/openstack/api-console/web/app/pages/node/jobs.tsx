@@ -1,7 +1,7 @@
 // The jobs of a node: disable, drain and fence, and their reversal.
 
 import type { CellNode } from "../../lib/cell";
-import { cli, quoted } from "../../lib/format";
+import { cli, operatorCli, quoted } from "../../lib/format";
 import { asApiError, cell, compute, get, post, put } from "../../lib/http";
 import type { MaintenanceAction } from "../../lib/nodes";
 import type { Field, Values } from "../../parts/fields";
@@ -39,10 +39,10 @@ function maintenance(
       );
     },
     command: (values) =>
-      cli(
+      operatorCli(
         `node ${verb} ${quoted(node)}`,
         Object.fromEntries(options(values).map(([name, value]) => [name.replace("_", "-"), value])),
-      ).replace("openstack", "mainstay"),
+      ),
     run: (values) => {
       action = actionOf(values);
       return post(cell(verb, { node, ...Object.fromEntries(options(values)) })).catch((thrown) => {

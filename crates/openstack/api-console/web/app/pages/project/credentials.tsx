@@ -1,6 +1,5 @@
 // API access: application credentials, and the configuration of clients.
 
-import { download } from "../../lib/download";
 import { cli, micros, nameList } from "../../lib/format";
 import { identity, post, remove } from "../../lib/http";
 import { useGet } from "../../lib/load";
@@ -10,11 +9,10 @@ import { nameColumn } from "../../parts/columns";
 import { valuesOf } from "../../parts/fields";
 import type { Job } from "../../parts/jobs";
 import { LocalList } from "../../parts/list";
-import { Copyable, Section } from "../../parts/page";
+import { Copyable } from "../../parts/page";
 import { NAME } from "../../parts/standard-jobs";
 import { State } from "../../parts/values";
-
-const AUTHORITY = "mainstay.crt";
+import { ClientConfiguration, Downloads } from "./clients";
 
 interface Credential extends NamedResource {
   project_id: string;
@@ -24,28 +22,6 @@ interface Credential extends NamedResource {
 }
 
 const path = (rest = "") => identity(`users/${me().user.id}/application_credentials${rest}`);
-
-/** Values are written as JSON, which is valid YAML. */
-function saveClouds(auth_type: string, auth: object): void {
-  const lines = (values: object, indent: string) =>
-    Object.entries(values)
-      .map(([name, value]) => `${indent}${name}: ${JSON.stringify(value)}\n`)
-      .join("");
-  const cloud = lines({ auth_type, region_name: me().region, interface: "public", cacert: AUTHORITY }, "    ");
-  const login = lines({ auth_url: `${me().public_url}/identity/v3`, ...auth }, "      ");
-  download("clouds.yaml", `clouds:\n  mainstay:\n${cloud}    auth:\n${login}`, "application/yaml");
-}
-
-const Downloads = ({ type, auth }: { type: string; auth: object }) => (
-  <div class="actions start">
-    <button type="button" onClick={() => saveClouds(type, auth)}>
-      Download clouds.yaml
-    </button>
-    <a class="button" href="/console/authority.crt" download={AUTHORITY}>
-      Download certificate
-    </a>
-  </div>
-);
 
 const endOf = (day: string | undefined) => (day ? `${day}T23:59:59` : null);
 
@@ -114,7 +90,7 @@ function expiry({ expires_at: at }: Credential) {
 }
 
 export function Credentials() {
-  const { user, project, is_credential } = me();
+  const { project, roles, is_credential } = me();
   const loaded = useGet<{ application_credentials: Credential[] }>(path(), ["application credential"]);
   return (
     <>
@@ -123,7 +99,7 @@ export function Credentials() {
         noun="credential"
         loaded={loaded}
         rows={loaded.value?.application_credentials.filter((it) => it.project_id === project?.id)}
-        create={!is_credential && newCredential()}
+        create={!is_credential && roles.length > 0 && newCredential()}
         jobs={(it) => [!is_credential && deleteCredential(it)]}
         empty="There are no credentials yet. A credential lets a program use this project without your password."
         columns={[
@@ -133,16 +109,7 @@ export function Credentials() {
           { name: "Expires", sort: (it) => it.expires_at ?? "never", cell: expiry },
         ]}
       />
-      <Section title="Client configuration">
-        <p>
-          Put both files into one directory, and run <code>openstack --os-cloud mainstay server list</code> there. The
-          client asks for your password. Terraform and Ansible read the same file.
-        </p>
-        <Downloads
-          type="password"
-          auth={{ username: user.name, user_domain_name: user.domain, project_id: project?.id }}
-        />
-      </Section>
+      <ClientConfiguration />
     </>
   );
 }

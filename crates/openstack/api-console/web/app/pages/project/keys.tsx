@@ -4,6 +4,7 @@ import { cli } from "../../lib/format";
 import { compute, post, remove } from "../../lib/http";
 import { useGet } from "../../lib/load";
 import type { KeyPair } from "../../lib/openstack";
+import { mayChange, me } from "../../lib/session";
 import { nameColumn } from "../../parts/columns";
 import type { Job } from "../../parts/jobs";
 import { LocalList } from "../../parts/list";
@@ -45,7 +46,7 @@ export function Keys() {
       noun="key"
       loaded={loaded}
       rows={loaded.value?.keypairs.map((it) => it.keypair)}
-      create={addKey}
+      create={(mayChange() || me().roles.length > 0) && addKey}
       jobs={(it) => [deleteKey(it)]}
       empty="There are no keys yet. Add one to log in to new servers."
       columns={[nameColumn(), { name: "Fingerprint", kind: "text wide", cell: (it) => <code>{it.fingerprint}</code> }]}
