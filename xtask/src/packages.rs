@@ -118,6 +118,27 @@ pub(crate) fn for_heat() -> anyhow::Result<()> {
     install(["curl", "mariadb-server-core"].into())
 }
 
+/// Installs OpenLDAP and Samba's domain controller. The services of missing packages are masked first, because they
+/// would listen on all addresses.
+pub(crate) fn for_directories() -> anyhow::Result<()> {
+    for (package, services) in
+        [("samba", &["nmbd", "samba-ad-dc", "smbd"][..]), ("slapd", &["slapd"]), ("winbind", &["winbind"])]
+    {
+        if !installed(package) && std::path::Path::new("/run/systemd/system").exists() {
+            run::check(as_root("systemctl")?.arg("mask").args(services))?;
+        }
+    }
+    install(["ldap-utils", "openssl", "samba-ad-dc", "samba-ad-provision", "slapd"].into())
+}
+
+/// Installs Maven, and with it Java, unless they are installed by other means.
+pub(crate) fn for_maven() -> anyhow::Result<()> {
+    if run::succeeds(run::command("mvn").arg("--version")) {
+        return Ok(());
+    }
+    install(["maven"].into())
+}
+
 /// Installs an ACME server and an ACME client. Neither package starts a service.
 pub(crate) fn for_acme() -> anyhow::Result<()> {
     install(["lego", "openssl", "pebble"].into())

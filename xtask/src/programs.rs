@@ -1,6 +1,7 @@
 //! The pinned releases of the outside programs that suites need and Debian lacks.
 //!
-//! A program comes from conda-forge if that has a current release, and is otherwise built from its Go module. The pins
+//! A program comes from conda-forge if that has a current release, and is otherwise built from its Go module or
+//! fetched with Maven. The pins
 //! of Python programs are in `xtask/pins`.
 
 use std::path::PathBuf;
@@ -8,7 +9,7 @@ use std::process::Command;
 
 use crate::conda::{self, Package};
 use crate::go::{self, Program};
-use crate::packages;
+use crate::{cache, packages, run};
 
 const TERRAFORM: Package = Package { name: "terraform", version: "1.15.5" };
 const TERRAFORM_PROVIDER: Program = Program {
@@ -38,6 +39,8 @@ const ETCD_3_7: &[Program] = &[
     Program { name: "etcdctl", module: "go.etcd.io/etcd/etcdctl/v3@v3.7.4", package: "go.etcd.io/etcd/etcdctl/v3" },
 ];
 
+const KEYCLOAK: &str = "org.keycloak:keycloak-quarkus-dist:26.7.3:tar.gz";
+
 const KUBERNETES: Package = Package { name: "kubernetes-server", version: "1.34.3" };
 const GRPCURL: Package = Package { name: "grpcurl", version: "1.9.3" };
 const CSI_SPEC: &str = "github.com/container-storage-interface/spec@v1.11.0";
@@ -63,6 +66,25 @@ pub(crate) fn terraform() -> anyhow::Result<PathBuf> {
 /// Installs Terraform's OpenStack provider, and returns its directory.
 pub(crate) fn terraform_provider() -> anyhow::Result<PathBuf> {
     go::build("terraform-provider", &[TERRAFORM_PROVIDER])
+}
+
+/// Installs Keycloak, and returns its directory.
+pub(crate) fn keycloak() -> anyhow::Result<PathBuf> {
+    packages::for_maven()?;
+    cache::install("keycloak", KEYCLOAK, &|dir| {
+        let download = tempfile::tempdir()?;
+        let mut maven = run::command("mvn");
+        maven.current_dir(&download).args(["--batch-mode", "--quiet"]);
+        maven.args([
+            "org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy",
+            "-Dmdep.stripVersion",
+            "-DoutputDirectory=.",
+        ]);
+        run::check(maven.arg(format!("-Dartifact={KEYCLOAK}")))?;
+        std::fs::create_dir(dir)?;
+        let archive = download.path().join("keycloak-quarkus-dist.tar.gz");
+        run::check(run::command("tar").current_dir(dir).args(["--strip-components=1", "-xf"]).arg(archive))
+    })
 }
 
 /// Installs an S3 server, and returns its directory for `PATH`.

@@ -7,7 +7,7 @@
 //! compared with OpenStack's own placement service ([`original`]).
 //!
 //! Other third-party tools have their own suites: [`terraform`], [`ansible`], [`prometheus`], [`horizon`],
-//! [`consoles`], [`schemas`], [`heat`], [`octavia`]. In [`flood`], Terraform and the client work on an overloaded
+//! [`consoles`], [`schemas`], [`heat`], [`octavia`], [`sso`]. In [`flood`], Terraform and the client work on an overloaded
 //! cell.
 
 pub(super) mod ansible;
@@ -31,6 +31,7 @@ mod placement;
 pub(super) mod prometheus;
 mod scheduler;
 pub(super) mod schemas;
+pub(super) mod sso;
 pub(super) mod terraform;
 mod walk;
 

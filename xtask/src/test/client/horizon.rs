@@ -20,7 +20,7 @@ const THREADS: &str = "8";
 pub(in crate::test) fn suite() -> anyhow::Result<()> {
     packages::for_browsers()?;
     let programs = python::environment("horizon")?;
-    let files = files(&programs)?;
+    let files = collect_static_files(&programs)?;
     // This directory outlives the cell: screenshots of failures, and Horizon's log.
     let findings = paths::target().join("horizon");
     if findings.exists() {
@@ -46,7 +46,7 @@ pub(in crate::test) fn suite() -> anyhow::Result<()> {
 }
 
 /// Horizon's static files, collected and compressed once into each environment.
-fn files(programs: &Path) -> anyhow::Result<PathBuf> {
+pub(super) fn collect_static_files(programs: &Path) -> anyhow::Result<PathBuf> {
     let dir = programs.with_file_name("files");
     let stamp = dir.join("complete");
     if !stamp.exists() {

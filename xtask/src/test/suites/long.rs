@@ -101,6 +101,13 @@ pub(super) const SUITES: &[Suite] = &[
         run: client::pages::suite,
     },
     Suite {
+        name: "sso",
+        description: "company logins of tenants and operators, with Keycloak, OpenLDAP and Samba",
+        files: &["xtask/src/test/client", "docs/operator", "docs/tenant/login.md"],
+        prepare: client::sso::prepare,
+        run: client::sso::suite,
+    },
+    Suite {
         name: "acme",
         description: "the API with a certificate that an ACME client gets and renews",
         files: &["xtask/src/test/acme"],

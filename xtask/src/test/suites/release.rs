@@ -119,6 +119,13 @@ pub(super) const CHECKS: &[Suite] = &[
         run: client::pages::run_sample,
     },
     Suite {
+        name: "sso",
+        description: "logins through Keycloak in two cells",
+        files: &["xtask/src/test/client", "docs/operator/regions.md"],
+        prepare: client::sso::prepare,
+        run: client::sso::run_sample,
+    },
+    Suite {
         name: "simulation",
         description: "whole cells under random faults, and the replay of failed boots",
         files: &["sim/"],

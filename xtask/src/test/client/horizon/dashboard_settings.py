@@ -17,6 +17,10 @@ if clouds := os.environ.get("HORIZON_CLOUDS"):
     cloud = yaml.safe_load(Path(clouds).read_text())["clouds"]["mainstay"]
     OPENSTACK_KEYSTONE_URL = cloud["auth"]["auth_url"]
     OPENSTACK_SSL_CACERT = cloud["cacert"]
+if provider := os.environ.get("HORIZON_IDENTITY_PROVIDER"):
+    WEBSSO_ENABLED = True
+    WEBSSO_CHOICES = [("credentials", "Password"), ("openid", "Any provider"), ("company", "Company login")]
+    WEBSSO_IDP_MAPPING = {"company": (provider, "openid")}
 # One process with threads shares its memory; more of them would need a memcached.
 CACHES = {"default": {"BACKEND": "django.core.cache.backends.locmem.LocMemCache", "OPTIONS": {"MAX_ENTRIES": 10000}}}
 TIME_ZONE = "UTC"

@@ -126,7 +126,7 @@ def identity(cloud: Cloud, me: Person) -> None:
     # The operator cannot remove its own access.
     for path in (f"/projects/{cloud.admin.project}", f"/users/{cloud.admin.user}"):
         me.open(path)
-        me.sees("Operators log in with this")
+        me.sees("The emergency login uses this")
         buttons = me.script("return document.querySelector('.heading .actions').textContent")
         assert not any(word in buttons for word in ("Disable", "Delete", "More")), buttons
     menus = "return [...document.querySelectorAll('tbody tr')].filter((it) => !it.querySelector('.more')).length"

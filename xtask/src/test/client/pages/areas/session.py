@@ -1,15 +1,14 @@
 """Logins, and the isolation of projects."""
 
 import base64
-import hmac
 import os
-import time
 
 from selenium.webdriver.common.by import By
 
 from chromium import until
 from cloud import PASSWORD, Cloud
 from person import Person
+from totp import Authenticator
 
 
 def login(cloud: Cloud, me: Person) -> None:
@@ -53,8 +52,7 @@ def second_factor(cloud: Cloud, me: Person) -> None:
     me.open("/")
     me.fills({"User": "max", "Password": PASSWORD + "\n"})
     me.sees("A passcode is required")
-    digest = hmac.digest(secret, (int(time.time()) // 30).to_bytes(8), "sha1")
-    passcode = f"{(int.from_bytes(digest[digest[-1] & 15 :][:4]) & 0x7FFFFFFF) % 1_000_000:06}"
+    passcode = Authenticator(device["blob"]).next_passcode()
     me.fills({"Passcode": f"{passcode[:3]} {passcode[3:]}\n"})
     me.sees("Get started", "vault")
 

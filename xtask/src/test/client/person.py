@@ -8,7 +8,7 @@ from pathlib import Path
 from types import TracebackType
 from typing import Any, Self
 
-from selenium.webdriver import ActionChains, Keys
+from selenium.webdriver import ActionChains, Chrome, Keys
 from selenium.webdriver.common.by import By
 from selenium.webdriver.remote.webelement import WebElement
 
@@ -51,12 +51,12 @@ Values = Mapping[str, str | bool | list[str]]
 
 
 class Person:
-    def __init__(self, cloud: Cloud, pictures: Path) -> None:
+    def __init__(self, cloud: Cloud, pictures: Path, driver: Chrome | None = None) -> None:
         self.cloud, self.pictures, self.url = cloud, pictures, cloud.url
         # Faults of appearance, which fail the part at its end.
         self.findings: list[str] = []
         # Browsers do not trust the cell's CA.
-        self.driver = chromium.start(pictures, ["ignore-certificate-errors"])
+        self.driver = driver or chromium.start(pictures, ["ignore-certificate-errors"])
         self.driver.execute_cdp_cmd("Page.addScriptToEvaluateOnNewDocument", {"source": WATCH})
         self.screen(1440)
 
@@ -184,6 +184,9 @@ class Person:
             else:
                 field.send_keys(Keys.CONTROL, "a")
                 field.send_keys(value or Keys.DELETE)
+
+    def pastes(self, label: str, text: str) -> None:
+        self.script(SET_VALUE, self.field(label), text)
 
     def ticks(self, field: WebElement, values: list[str]) -> None:
         until(f"the choices {values}", lambda: all(it in str(field.get_property("textContent")) for it in values))
