@@ -95,7 +95,7 @@ impl<'a> Account<'a> {
             let is_required = is_required_by_rules(&user);
             Ok(AccountStatus {
                 is_changeable: is_password_login && !user.is_external(),
-                has_second_factor: is_required || is_enrolled(reader, &user.id)?,
+                has_second_factor: needs_passcode(reader, &user)?,
                 is_second_factor_required: is_required,
                 user,
             })
@@ -232,6 +232,11 @@ pub(super) fn find_unmet_rule(reader: &Reader<'_>, proven: &Authentication) -> R
     let lacks_passcode = proven.methods.contains(&Method::Password) && !proven.methods.contains(&Method::Totp);
     let is_unmet = lacks_passcode && is_enrolled(reader, &proven.user)?;
     Ok(is_unmet.then(|| vec![rules::password_and_passcode()]))
+}
+
+/// Whether the password logins of `user` need a passcode.
+pub(super) fn needs_passcode(reader: &Reader<'_>, user: &User) -> Result<bool, DecodeError> {
+    Ok(is_required_by_rules(user) || is_enrolled(reader, &user.id)?)
 }
 
 fn is_required_by_rules(user: &User) -> bool {

@@ -9,12 +9,14 @@ use config::keys;
 use store::{Hookable, Record, Txn};
 use world::Wall;
 
+use super::account::needs_passcode;
 use crate::commit::Decision;
 use crate::error::Error;
 use crate::key_clock::is_in_future;
 use crate::record::options::IGNORE_LOCKOUT;
 use crate::record::{FailedLogins, User};
 use crate::service::Identity;
+use crate::token::Method;
 
 /// The lockout policy.
 struct Lockout {
@@ -35,13 +37,13 @@ impl Identity {
         let hash = user.and_then(|user| user.password_hash.clone());
         let good = self.passwords.verify(password, hash).await.map_err(|_| Error::Busy)?;
         match user {
-            Some(user) => self.apply_lockout(user, good).await,
+            Some(user) => self.apply_lockout(user, Method::Password, good).await,
             None => Ok(false),
         }
     }
 
     /// Whether the user may log in, given whether the proof was `good`. Failures are counted.
-    pub(super) async fn apply_lockout(&self, user: &User, good: bool) -> Result<bool, Error> {
+    pub(super) async fn apply_lockout(&self, user: &User, method: Method, good: bool) -> Result<bool, Error> {
         let (failures, span) = (self.settings.get(&keys::LOCKOUT_FAILURES), self.settings.get(&keys::LOCKOUT_SPAN));
         if failures == 0 || user.options.is_on(IGNORE_LOCKOUT) {
             return Ok(good);
@@ -62,6 +64,8 @@ impl Identity {
                     return Decision::plain(txn, false);
                 }
                 match found {
+                    // A reset would let the holder of a stolen password guess passcodes without limit.
+                    Some(_) if good && method == Method::Password && needs_passcode(reader, user)? => {}
                     Some((failed, revision)) if good => drop(txn.remove(failed.key(), revision)),
                     None if good => {}
                     // The record is deleted with its user, so none is created for a deleted user.

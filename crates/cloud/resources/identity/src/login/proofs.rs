@@ -67,7 +67,7 @@ impl Identity {
         if device.is_some() {
             self.passcode_limiter.refund(&user.id, now);
         }
-        if !self.apply_lockout(&user, device.is_some()).await? {
+        if !self.apply_lockout(&user, Method::Totp, device.is_some()).await? {
             return Err(LoginError::Refused(WRONG_PASSCODE));
         }
         let proven =

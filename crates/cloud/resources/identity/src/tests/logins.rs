@@ -235,6 +235,27 @@ async fn receipt_completes_a_multi_factor_login() {
 }
 
 #[tokio::test]
+async fn correct_password_does_not_forgive_wrong_passcodes() {
+    let cloud = configured(&os_world(), &[("identity.lockout_failures", "2")]).await;
+    let user = cloud.user("anna").await;
+    cloud.device(&user).await;
+    cloud.rules(&user, &[&["password", "totp"]]).await;
+    let login = async |passcode: &str| {
+        let proofs = [
+            Proof::Password(named("anna"), "Secret-1".to_owned()),
+            Proof::Passcode(named("anna"), passcode.to_owned()),
+        ];
+        cloud.identity.login(&proofs, &ScopeRequest::Unscoped).await
+    };
+    assert!(is_refused(&login("wrong").await));
+    login(&cloud.passcode()).await.unwrap();
+    assert_eq!(cloud.identity.all::<FailedLogins>().await.unwrap(), [], "a complete login resets the count");
+    assert!(is_refused(&login("wrong").await));
+    assert!(is_refused(&login("wrong").await));
+    assert!(is_refused(&cloud.login("anna", "Secret-1", ScopeRequest::Unscoped).await), "it gets no receipt");
+}
+
+#[tokio::test]
 async fn wrong_passwords_lock_a_user_until_it_is_enabled() {
     let values = [("identity.lockout_failures", "3"), ("identity.lockout_seconds", "0")];
     let cloud = configured(&os_world(), &values).await;
