@@ -226,8 +226,10 @@ impl User {
 
     /// Revokes all of its tokens.
     pub(crate) fn revoke_tokens(&mut self, now: Wall) {
+        // A directory's user begins with a generation and no time, and that must rise on any clock too.
+        let previous = self.tokens_valid_from.later(Wall::from_micros(self.token_generation));
         // The previous release and its tokens know only this time, so the counter skips ahead to the present.
-        self.tokens_valid_from = now.later(self.tokens_valid_from + Duration::from_micros(1));
+        self.tokens_valid_from = now.later(previous + Duration::from_micros(1));
         self.token_generation = self.tokens_valid_from.as_micros();
     }
 }
