@@ -36,6 +36,7 @@ pub(crate) fn routes() -> Router<Arc<Console>> {
     let open = StreamCounts::default();
     let handler = move |State(console): State<Arc<Console>>, request: Request| relay(console, open, request);
     Router::new()
+        .route(&format!("{PREFIX}/availability"), get(check_availability))
         .route(&format!("{PREFIX}/session"), get(show_session))
         .route(&format!("{PREFIX}/{{service}}/{{method}}"), post(handler))
 }
@@ -49,9 +50,24 @@ async fn authenticate(console: &Console, headers: &HeaderMap) -> Result<Visitor,
     Ok(visitor)
 }
 
+/// `GET /operator/v1/availability`. It needs no token: `mainstay login` asks before it opens a browser.
+async fn check_availability(State(console): State<Arc<Console>>) -> Result<StatusCode, ConsoleError> {
+    if console.setup.awaits_upgrade().await {
+        return Err(ConsoleError::forbidden(
+            "Remote commands need the new data format. Run `mainstay upgrade finish` on a control host first.",
+        ));
+    }
+    Ok(StatusCode::NO_CONTENT)
+}
+
 /// `GET /operator/v1/session`
 async fn show_session(State(console): State<Arc<Console>>, headers: HeaderMap) -> Result<Response, ConsoleError> {
-    let visitor = authenticate(&console, &headers).await?;
+    let visitor = authenticate(&console, &headers).await;
+    // Only after a refusal, because this reads the store.
+    if visitor.is_err() {
+        check_availability(State(Arc::clone(&console))).await?;
+    }
+    let visitor = visitor?;
     let session = json!({
         "cell": console.cell,
         "user": visitor.caller.user_name,

@@ -56,6 +56,11 @@ pub fn certificates(file: &[u8]) -> Result<Vec<CertificateDer<'static>>, Encodin
     if found.is_empty() { Err(absence) } else { Ok(found) }
 }
 
+/// The certificates in a file as plain PEM, without its keys and comments.
+pub fn extract_certificates(file: &[u8]) -> Result<String, EncodingError> {
+    Ok(certificates(file)?.iter().map(|der| pem("CERTIFICATE", der.as_ref())).collect())
+}
+
 /// The private keys in a file; at least one.
 pub fn private_keys(file: &[u8]) -> Result<Vec<PrivateKeyDer<'static>>, EncodingError> {
     let (mut found, mut absence) = (Vec::new(), EncodingError::NoKey);

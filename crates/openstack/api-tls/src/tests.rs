@@ -359,3 +359,13 @@ fn certificate_is_chosen_again_after_a_clock_correction() {
     assert_eq!(checks(&mut reloader, RETRY_CHECKS, day(30)), 1);
     serves(&reloader, &[&new]);
 }
+
+#[test]
+fn extracted_certificates_are_plain_pem_without_keys() {
+    let root = ca("root", None);
+    let indented = format!("  {}", root.pem.replace('\n', "\r\n  "));
+    let with_key = format!("{}{}", root.key, root.pem);
+    for file in [root.der.as_slice(), indented.as_bytes(), with_key.as_bytes()] {
+        assert_eq!(crate::encoding::extract_certificates(file).unwrap(), root.pem);
+    }
+}

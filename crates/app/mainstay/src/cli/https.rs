@@ -6,7 +6,7 @@ mod tls;
 use std::path::Path;
 use std::time::Duration;
 
-use anyhow::{Context, bail, ensure};
+use anyhow::{Context, anyhow, bail, ensure};
 use http::{HeaderMap, Response};
 use rustls::CertificateError;
 use serde_json::Value;
@@ -30,7 +30,11 @@ impl Trust {
     /// Trusts the CAs of `SSL_CERT_FILE` or else of the system, and the certificates in `pem`.
     pub fn system_and(pem: &[u8]) -> anyhow::Result<Trust> {
         let system = match std::env::var_os("SSL_CERT_FILE").filter(|file| !file.is_empty()) {
-            Some(file) => read_pem(Path::new(&file)).context("cannot read SSL_CERT_FILE")?,
+            Some(file) => {
+                // Not `read_pem`: one damaged certificate must not void a system's list.
+                let bytes = std::fs::read(file).context("cannot read SSL_CERT_FILE")?;
+                config::text_file::decode_or_latin1(&bytes).context("cannot read SSL_CERT_FILE")?.into_bytes()
+            }
             None if pem.is_empty() => blobstore::authorities::system_bundle()?,
             None => blobstore::authorities::system_bundle().unwrap_or_default(),
         };
@@ -65,11 +69,11 @@ impl Trust {
     }
 }
 
-/// Reads a file of certificates in any text encoding, and returns it as UTF-8.
+/// Reads a file of certificates in PEM or DER, and returns them as plain PEM.
 pub fn read_pem(file: &Path) -> anyhow::Result<Vec<u8>> {
     let bytes = std::fs::read(file).with_context(|| format!("cannot read {}", file.display()))?;
-    let text = config::text_file::decode_or_latin1(&bytes);
-    Ok(text.with_context(|| format!("{} has no usable certificate", file.display()))?.into_bytes())
+    let pem = api_tls::encoding::extract_certificates(&bytes);
+    Ok(pem.map_err(|error| anyhow!("{} {error}", file.display()))?.into_bytes())
 }
 
 /// Whether the server's certificate has no trusted issuer. rustls prints only the names of these variants.

@@ -28,14 +28,14 @@ const COMPARED_CHARS: usize = 8;
 pub fn log_in(args: &LoginArgs) -> anyhow::Result<()> {
     let url = select_cell(&args.cell)?.context("which cell? run `mainstay login https://HOST:PORT`")?;
     let agent = match &args.cacert {
-        Some(file) => {
-            let agent = remote::connect(&url, &Trust::load(file)?, logins::TRUST_FIX)?;
-            // Only now, so that a wrong file does not replace a working one.
-            logins::store_ca(&url, &read_pem(file)?)?;
-            agent
-        }
+        Some(file) => remote::connect(&url, &Trust::load(file)?, logins::TRUST_FIX)?,
         None => logins::connect(&url)?,
     };
+    Session::check_availability(&url, &agent)?;
+    if let Some(file) = &args.cacert {
+        // Only now, so that a wrong file does not replace a working one.
+        logins::store_ca(&url, &read_pem(file)?)?;
+    }
     let verifier = oidc::generate_verifier()?;
     let code = request_code(args, &url, &derive_challenge(&verifier))?;
     let response =

@@ -3,10 +3,12 @@
 //! - `options`, `settings`: Keystone's options, and their meaning.
 //! - `content`: the directory's side ([`Snapshot`]) and the store's side ([`Baseline`]). [`plan`]: their difference, pure.
 //! - [`Mirror`]: commits a plan in bounded, fenced transactions. `steps`: the operations of each change.
+//! - `former_users`: the users of a removed directory.
 //!
 //! Out of scope: LDAP itself, and the schedule, which are in `identity-backends`.
 
 mod content;
+pub(crate) mod former_users;
 mod mirror;
 pub(crate) mod options;
 pub mod plan;

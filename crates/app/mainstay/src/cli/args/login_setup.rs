@@ -64,7 +64,7 @@ pub struct ProviderFlags {
     /// A scope besides openid, profile and email. Repeatable; replaces the stored list.
     #[arg(long)]
     pub scope: Vec<String>,
-    /// The provider's CA certificates (PEM), instead of the host's.
+    /// The provider's CA certificates (PEM or DER), instead of the host's.
     #[arg(long, value_name = "FILE")]
     pub ca_file: Option<PathBuf>,
     #[command(flatten)]
@@ -199,7 +199,7 @@ pub struct DirectoryFlags {
     /// The file with its password; `-` is standard input or a prompt.
     #[arg(long, value_name = "FILE")]
     pub bind_password_file: Option<PathBuf>,
-    /// The servers' CA certificates (PEM), instead of the host's.
+    /// The servers' CA certificates (PEM or DER), instead of the host's.
     #[arg(long, value_name = "FILE")]
     pub ca_file: Option<PathBuf>,
     /// The entry below which users and groups are. Default: detected.

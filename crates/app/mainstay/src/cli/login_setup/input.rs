@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io::{self, IsTerminal, Read};
 use std::path::Path;
 
-use anyhow::{Context, ensure};
+use anyhow::{Context, anyhow, ensure};
 
 use crate::cli::prompt;
 
@@ -33,8 +33,12 @@ impl Secret {
         // Not the path in the message, which may be the secret itself by mistake.
         let text = read_text(file).with_context(|| format!("cannot read the file of {flag}"))?;
         // Spaces can be part of a password.
-        let secret = text.trim_end_matches(['\r', '\n']);
-        ensure!(!secret.contains('\n'), "the file of {flag} has several lines; store only the {label} in it");
+        let mut lines = text.split(['\r', '\n']).filter(|line| !line.trim().is_empty());
+        let secret = lines.next().unwrap_or_default();
+        ensure!(lines.next().is_none(), "the file of {flag} has several lines; store only the {label} in it");
+        if secret != secret.trim() {
+            eprintln!("mainstay: warning: the {label} in the file of {flag} begins or ends with a space");
+        }
         Ok(Some(secret.to_owned()))
     }
 }
@@ -46,19 +50,25 @@ pub(super) fn read_file(file: Option<&Path>, flag: &str) -> anyhow::Result<Optio
 
 /// The content of `--ca-file`. `/dev/null` selects the host's certificates again.
 pub(super) fn read_certificates(file: Option<&Path>) -> anyhow::Result<Option<String>> {
-    if file == Some(Path::new("/dev/null")) {
+    let Some(file) = file else { return Ok(None) };
+    if file == Path::new("/dev/null") {
         return Ok(Some(String::new()));
     }
-    read_file(file, "--ca-file, which must be PEM (`openssl x509 -inform der` converts)")
+    let bytes = read_bytes(file).context("cannot read the file of --ca-file")?;
+    api_tls::encoding::extract_certificates(&bytes).map(Some).map_err(|error| anyhow!("the file of --ca-file {error}"))
 }
 
-fn read_text(file: &Path) -> anyhow::Result<String> {
+fn read_bytes(file: &Path) -> anyhow::Result<Vec<u8>> {
     let source: Box<dyn Read> =
         if file == Path::new(STDIN) { Box::new(io::stdin()) } else { Box::new(File::open(file)?) };
     let mut bytes = Vec::new();
     source.take(FILE_BYTES_MAX as u64 + 1).read_to_end(&mut bytes)?;
     ensure!(bytes.len() <= FILE_BYTES_MAX, "it exceeds {} KiB", FILE_BYTES_MAX >> 10);
-    let text = config::text_file::decode(&bytes)?;
+    Ok(bytes)
+}
+
+fn read_text(file: &Path) -> anyhow::Result<String> {
+    let text = config::text_file::decode(&read_bytes(file)?)?;
     // In a request, an empty text removes a secret or skips a test.
     ensure!(!text.trim().is_empty(), "it is empty");
     Ok(text)

@@ -7,7 +7,7 @@ use anyhow::{Context, bail, ensure};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use telemetry::problems::printable;
-use ureq::typestate::WithBody;
+use ureq::typestate::{WithBody, WithoutBody};
 use ureq::{Agent, RequestBuilder};
 
 use crate::cli::args::CellUrl;
@@ -66,19 +66,29 @@ pub struct Session {
 }
 
 impl Session {
+    /// Fails if the cell would refuse every user.
+    pub fn check_availability(url: &CellUrl, agent: &Agent) -> anyhow::Result<()> {
+        Session::query(url, agent.get(format!("{url}/operator/v1/availability")))?.into_result().map(drop)
+    }
+
+    fn query(url: &CellUrl, request: RequestBuilder<WithoutBody>) -> anyhow::Result<ApiResponse> {
+        let response = request.call().map_err(|error| Unreachable { url: url.clone(), reason: error.to_string() })?;
+        let response = require_available(url, ApiResponse::read(response)?)?;
+        let is_unknown = matches!(response.status, 404 | 405);
+        ensure!(!is_unknown, "{url} accepts no operator commands: it is another cloud, or runs an older release");
+        Ok(response)
+    }
+
     /// Fails unless `token` is an operator's.
     pub fn open(url: &CellUrl, agent: Agent, token: String) -> anyhow::Result<Session> {
-        let response = agent.get(format!("{url}/operator/v1/session")).header("x-auth-token", &token).call();
-        let response = response.map_err(|error| Unreachable { url: url.clone(), reason: error.to_string() })?;
-        let response = require_available(url, ApiResponse::read(response)?)?;
-        let operator = match response.status {
-            401 => {
-                bail!("your login to {url} has expired or was revoked: use a new token, or run `mainstay login {url}`")
-            }
-            404 | 405 => bail!("{url} accepts no operator commands: it is another cloud, or runs an older release"),
-            _ => serde_json::from_value(response.into_result()?)
-                .context("the cell's description of the login is invalid")?,
-        };
+        let request = agent.get(format!("{url}/operator/v1/session")).header("x-auth-token", &token);
+        let response = Session::query(url, request)?;
+        ensure!(
+            response.status != 401,
+            "your login to {url} has expired or was revoked: use a new token, or run `mainstay login {url}`"
+        );
+        let operator = serde_json::from_value(response.into_result()?)
+            .context("the cell's description of the login is invalid")?;
         Ok(Session { url: url.clone(), agent, token, operator })
     }
 

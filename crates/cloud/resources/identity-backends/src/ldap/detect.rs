@@ -126,11 +126,9 @@ impl Directories {
         }
         if !survey.has_users {
             let users = settings.users.clone();
-            return Err(LdapError::NoUsers {
-                base: users.tree,
-                filter: users.filter,
-                attributes: vec![users.name, users.id],
-            });
+            let mut attributes = vec![users.name, users.id];
+            attributes.dedup();
+            return Err(LdapError::NoUsers { base: users.tree, filter: users.filter, attributes });
         }
         let mut warnings: Vec<_> = failover.failures.iter().map(ToString::to_string).collect();
         if !survey.has_groups {

@@ -1,6 +1,6 @@
 //! The causes for which a set-up fails.
 
-use store::DecideError;
+use store::{CommitError, DecideError};
 
 use crate::ldap::LdapError;
 use crate::oidc::OidcError;
@@ -13,6 +13,8 @@ pub enum SetupError {
     UnknownProvider(String),
     #[error("there is no directory {0:?}. `mainstay ldap list` names them, and `mainstay ldap add` adds one")]
     UnknownDirectory(String),
+    #[error("the LDAP settings of {0:?} are from an earlier release, and inactive. `mainstay ldap add` replaces them")]
+    DormantDirectory(String),
     #[error("the cell has no directory. Add one with `mainstay ldap add`")]
     NoDirectory,
     #[error("the cell has {0} directories. Name one of `mainstay ldap list`")]
@@ -99,6 +101,9 @@ impl From<identity::Error> for SetupError {
         // A step creates only records that were absent when it looked.
         if matches!(error, identity::Error::Duplicate { .. }) {
             SetupError::Conflict
+        } else if let identity::Error::Undecided(DecideError::Refused(CommitError::Invalid(invalid))) = &error {
+            // Only this text has the cause, such as an unfinished upgrade.
+            SetupError::Identity(identity::Error::Invalid(invalid.refusal()))
         } else {
             SetupError::Identity(error)
         }
@@ -128,5 +133,19 @@ impl From<SetupError> for rpc::Error {
         } else {
             rpc::Error::no(reason)
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use store::{Key, TxnError};
+
+    use super::*;
+
+    #[test]
+    fn refused_format_names_the_command() {
+        let refused = CommitError::Invalid(TxnError::NeedsFormat { key: Key::MARK, format: 4 });
+        let error = SetupError::from(identity::Error::Undecided(DecideError::Refused(refused)));
+        assert!(error.to_string().contains("`mainstay upgrade finish`"), "{error}");
     }
 }

@@ -119,6 +119,9 @@ impl LdapSetup {
             if changes.get("url").is_empty() {
                 return Err(SetupError::Missing("the server (--url)"));
             }
+            if changes.get("user").is_empty() && !changes.get("password").is_empty() {
+                return Err(SetupError::Missing("the account of the bind password (--bind-dn)"));
+            }
             let detection = self.directories.detect(&changes).await?;
             log.changes.push(format!("detected {}", detection.product));
             detection.options
@@ -137,7 +140,7 @@ impl LdapSetup {
         let mut groups = BTreeMap::new();
         for name in &list_groups(request.add.as_ref())? | &revoked {
             if name == EVERYONE {
-                return Err(SetupError::GroupName(name));
+                return Err(SetupError::Missing("the group of a grant (GROUP=ROLE@PROJECT)"));
             }
             let stored = query(&self.identity, |reader| {
                 Ok(find_named::<Group>(reader, NameOf::Group, domain.id.as_str(), &name)?)
@@ -191,7 +194,7 @@ impl LdapSetup {
         }
         ignore_missing(identity.delete_domain_config(domain.id.as_str(), ConfigSelector::default()).await)?;
         changes.push(format!(
-            "removed the directory {}; its users cannot log in, and the domain with its projects and grants remains",
+            "removed the directory {}; its users' tokens and credentials have ended; projects and grants remain",
             domain.name
         ));
         Ok(wire::RemoveDirectoryResponse { changes })
@@ -268,6 +271,9 @@ impl Directory {
         for found in reader.all::<DomainConfig>() {
             let config = found?.0;
             let Some((domain, _)) = reader.get::<Domain>(&config.domain)? else { continue };
+            if config.is_dormant() && named.as_ref() == Some(&domain) {
+                return Err(SetupError::DormantDirectory(domain.name));
+            }
             if config.is_active() && (name.is_empty() || named.as_ref() == Some(&domain)) {
                 selected.push(Directory { domain, config });
             }
@@ -364,8 +370,7 @@ fn collect_options(request: &wire::PutDirectoryRequest) -> Result<LdapOptions, S
     for name in options.0.keys() {
         ConfigSelector { group: Some("ldap"), name: Some(name) }.check()?;
     }
-    let add_scheme = |url: &str| if url.contains("://") { url.to_owned() } else { format!("ldaps://{url}") };
-    let urls: Vec<String> = request.urls.iter().flat_map(|text| split_urls(text)).map(add_scheme).collect();
+    let urls: Vec<String> = request.urls.iter().flat_map(|text| split_urls(text)).collect();
     let urls = (!urls.is_empty()).then(|| urls.join(","));
     let fields = [
         ("url", &urls),
@@ -392,9 +397,13 @@ fn add_dependent_options(before: &LdapOptions, changes: &mut LdapOptions) {
 }
 
 fn list_urls(options: &LdapOptions) -> Vec<String> {
-    split_urls(options.get("url")).map(str::to_owned).collect()
+    split_urls(options.get("url")).collect()
 }
 
-fn split_urls(text: &str) -> impl Iterator<Item = &str> {
-    text.split(',').flat_map(str::split_whitespace)
+/// The URLs of a list in one spelling, so that they can be compared.
+fn split_urls(text: &str) -> impl Iterator<Item = String> {
+    text.split(',').flat_map(str::split_whitespace).map(|url| {
+        let scheme = if url.contains("://") { "" } else { "ldaps://" };
+        format!("{scheme}{}", url.trim_end_matches('/').to_ascii_lowercase())
+    })
 }

@@ -58,6 +58,9 @@ pub enum SettingsError {
         "the LDAP option url is invalid: write ldaps://HOST[:PORT] or ldap://HOST[:PORT], with commas between servers"
     )]
     Url,
+    /// The CAs include a secret.
+    #[error("the CA (tls_cacert) contains a private key: include only certificates")]
+    PrivateKey,
     /// Passwords would cross the network in the clear.
     #[error("{0} is not encrypted: use ldaps://, or set the LDAP option use_tls for StartTLS")]
     Unencrypted(String),

@@ -217,6 +217,10 @@ impl Parser<'_> {
                 return Err(self.reject(option, fix));
             }
         }
+        // Responses show this option.
+        if self.0.get("tls_cacert").contains("PRIVATE KEY-----") {
+            return Err(SettingsError::PrivateKey);
+        }
         let fix = "certificates are always verified. Use demand, and give the CA in tls_cacert or tls_cacertfile";
         self.choose("tls_req_cert", &[("demand", ()), ("hard", ())], fix)
     }

@@ -88,13 +88,16 @@ impl HolderName {
             return Err(Error::Invalid(format!("{name:?} is ambiguous: {choices}. Add --domain, or use the id")));
         }
         let location = if self.domain.is_empty() { String::new() } else { format!(" in the domain {:?}", self.domain) };
-        found.pop_first().map(|holder| holder.actor).ok_or_else(|| Error::Invalid(match self.is_group {
-            true => format!("there is no group {name:?}{location}. `openstack group list` shows the groups"),
-            false => format!(
-                "there is no user {name:?}{location}. A provider's user exists after its first login, and a group needs \
+        found.pop_first().map(|holder| holder.actor).ok_or_else(|| {
+            Error::Invalid(match self.is_group {
+                true => format!("there is no group {name:?}{location}. `openstack group list` shows the groups"),
+                false => format!(
+                    "there is no user {name:?}{location}. Write NAME or NAME@DOMAIN in the exact letter case. \
+                 A provider's user exists after its first login, and a group needs \
                  --group"
-            ),
-        }))
+                ),
+            })
+        })
     }
 
     fn find_by_id(&self, reader: &Reader<'_>, id: &str) -> Result<Option<Actor>, DecodeError> {

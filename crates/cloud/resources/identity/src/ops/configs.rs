@@ -9,7 +9,7 @@ use store::{Reader, Record, Txn};
 use super::depend_on_by_text;
 use crate::commit::{Decision, require_by_text};
 use crate::directory::options::PASSWORD;
-use crate::directory::{LdapOptions, LdapSettings, SettingsError};
+use crate::directory::{LdapOptions, LdapSettings, SettingsError, former_users};
 use crate::error::Error;
 use crate::record::config::{LDAP, Options};
 use crate::record::{Domain, DomainConfig};
@@ -136,6 +136,7 @@ impl Identity {
     /// Replaces a domain's options. Returns whether it had none.
     pub async fn set_domain_config(&self, domain: &str, options: &Options) -> Result<bool, Error> {
         check_options(options)?;
+        former_users::disable(self, domain).await?;
         self.change(|reader| {
             let mut edit = ConfigEdit::begin(self, reader, domain)?;
             let is_new = edit.revision.is_none();
@@ -159,6 +160,7 @@ impl Identity {
             )));
         }
         check_options(options)?;
+        former_users::disable(self, domain).await?;
         self.change(|reader| {
             let edit = ConfigEdit::begin(self, reader, domain)?;
             if part.group.is_some() && !edit.config.options.keys().any(|key| part.has(key)) {

@@ -61,3 +61,4 @@ def check(lab: Lab) -> None:
     directory.start()
     cell.mainstay("ldap", *add)
     assert cell.log_in("alice", PASSWORD, "corp").json()["token"]["user"]["id"] == report["user_id"]
+    assert cell.call("GET", "/identity/v3/auth/projects", token).status == 401

@@ -1,11 +1,12 @@
 //! The synchronization with a healthy directory.
 
 use identity::login::{Proof, Ref, ScopeRequest};
+use identity::ops::configs::ConfigSelector;
 use identity::ops::credentials::NewCredential;
 use identity::record::{Actor, ApplicationCredential, DirectoryState, Grant, Project, Role, Target};
 
 use super::fake::{group_dn, user_dn};
-use super::{Cell, FIVE_MINUTES, PEOPLE, domain};
+use super::{Cell, FIVE_MINUTES, PEOPLE, domain, options};
 use crate::ldap::{Counts, Refusal};
 
 #[test]
@@ -112,6 +113,48 @@ fn leavers_lose_access_within_five_minutes() {
             assert!(cell.identity.authenticate(&token).await.is_err());
         }
     });
+}
+
+#[test]
+fn directory_that_is_added_again_revives_no_access() {
+    for is_patch in [false, true] {
+        world_sim::run(async move {
+            let cell = Cell::start(&[]).await;
+            // More than one commit disables, and so many that a pass would not believe their deletion.
+            let leavers: Vec<String> = (0..50).map(|number| format!("leaver{number}")).collect();
+            for name in &leavers {
+                cell.first().add_user(name);
+            }
+            cell.sync().await;
+            let proofs = [create_credentials(&cell, "alice").await];
+            let tokens = [cell.log_in("alice").await.unwrap(), cell.log_in("leaver0").await.unwrap()];
+            let local = cell.log_in_with("admin", "Local-0").await.unwrap();
+            cell.configure(&[("page_size", "9")]).await;
+            cell.identity.authenticate(&tokens[0]).await.unwrap();
+
+            cell.identity.delete_domain_config("default", ConfigSelector::default()).await.unwrap();
+            for name in &leavers {
+                cell.first().delete(&user_dn(name));
+            }
+            if is_patch {
+                let all = options(&[]).to_options();
+                cell.identity.update_domain_config("default", ConfigSelector::default(), &all).await.unwrap();
+            } else {
+                cell.configure(&[]).await;
+            }
+            // Before and after the first pass.
+            for enabled in [0, PEOPLE.len()] {
+                assert_eq!(cell.list_enabled().await.len(), enabled);
+                assert!(cell.identity.login(&proofs, &ScopeRequest::Default).await.is_err());
+                for token in &tokens {
+                    assert!(cell.identity.authenticate(token).await.is_err());
+                }
+                cell.sync().await;
+            }
+            cell.log_in("alice").await.unwrap();
+            cell.identity.authenticate(&local).await.unwrap();
+        });
+    }
 }
 
 #[test]

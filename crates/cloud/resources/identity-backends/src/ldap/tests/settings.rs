@@ -73,6 +73,7 @@ fn values_that_cannot_be_obeyed_are_refused() {
             ("url", "ldap://first", "use_tls"),
             ("url", "ldaps://user:secret@first", "ldaps://HOST"),
             ("tls_req_cert", "never", "always verified"),
+            ("tls_cacert", "-----END PRIVATE KEY-----", "only certificates"),
             ("chase_referrals", "True", "not followed"),
             ("user_enabled_emulation", "yes", "memberOf"),
             ("user_name_attribute", "uid=*)(cn", "one attribute"),

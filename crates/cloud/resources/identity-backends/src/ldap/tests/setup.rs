@@ -36,6 +36,9 @@ fn setup_resumes_and_revokes_during_an_outage() {
         });
         let before = cell.store.commit(upgrade.await.unwrap()).await.unwrap();
         assert!(matches!(put(build_add("devlopers")).await, Err(SetupError::UnknownDirectoryGroup(_))));
+        let mut without_account = add.clone();
+        without_account["bind_dn"] = json!("");
+        assert!(matches!(put(without_account).await, Err(SetupError::Missing(_))));
         assert_eq!(cell.head().await, before);
 
         cell.first().fault = Some(Fault::SizeLimit);
@@ -43,6 +46,9 @@ fn setup_resumes_and_revokes_during_an_outage() {
         cell.first().fault = None;
         assert_eq!(put(add.clone()).await.unwrap().directory.unwrap().users, 6);
         let before = cell.head().await;
+        let mut respelled = add.clone();
+        respelled["urls"] = json!(["LDAPS://First/"]);
+        assert_eq!(put(respelled).await.unwrap().changes.len(), 0);
         assert_eq!(put(add).await.unwrap().changes.len(), 0);
         let report = test("alice").await;
         assert_eq!((report.passed, report.roles.len(), report.operator_role.as_str()), (true, 1, "read-only"));
