@@ -1,6 +1,8 @@
 //! Self-tests of the simulator: runs are deterministic, its store conforms, and the core workflows survive crashes
 //! at a sample of the boundaries between effects. The suites that take minutes are under `tests/`.
 
+mod logins;
+
 use std::sync::Arc;
 
 use async_trait::async_trait;
