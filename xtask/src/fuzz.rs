@@ -15,8 +15,8 @@ use serde_json::Value;
 use crate::{packages, paths, run};
 
 /// The crates that contain parsers, as a shell pattern. Counters in others would cost time and guide nothing.
-const CRATES: &str = "api|api_*|audit_archive|auth|balancers|bus|candidates|disk_format|dns|fuzz|identity|images|keypairs|members|\
-                      networks|node_net|pki|placement|rpc|servers|signing|unpack|volumes";
+const CRATES: &str = "api|api_*|audit_archive|auth|balancers|bus|candidates|disk_format|dns|fuzz|identity|identity_backends|\
+                      images|keypairs|members|networks|node_net|pki|placement|rpc|servers|signing|unpack|volumes";
 /// The flags for the counters and comparison hooks that libFuzzer reads.
 const COVERAGE: &str = "-Cpasses=sancov-module -Cllvm-args=-sanitizer-coverage-level=3 \
                         -Cllvm-args=-sanitizer-coverage-inline-8bit-counters -Cllvm-args=-sanitizer-coverage-pc-table \

@@ -58,7 +58,7 @@ use axum::extract::State;
 use identity::Identity;
 
 use self::call::Call;
-pub use self::sso::{SingleSignOn, sso_routes};
+pub use self::sso::{SingleSignOn, pending as login_cookie, sso_routes};
 
 /// The state of all handlers.
 pub(crate) type Cloud = State<Arc<Identity>>;

@@ -6,7 +6,7 @@
 mod browser;
 mod failure;
 mod page;
-mod pending;
+pub mod pending;
 
 use std::sync::Arc;
 

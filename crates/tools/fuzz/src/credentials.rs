@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use identity::SigningKey;
-use identity::token::{self, Claims, Method, TokenScope};
+use identity::token::{self, Claims, FederatedLogin, Method, TokenScope};
 use keypairs::{KeyPair, KeyType};
 use members::Invite;
 use pki::{CertificateRequest, Identity, Role};
@@ -26,7 +26,9 @@ const SIGNATURE_BYTES: usize = 64;
 
 /// Decoded tokens without their signatures.
 fn token_seeds() -> Vec<Vec<u8>> {
-    let seed = |scope| {
+    let seed = |scope: TokenScope| {
+        let login = FederatedLogin { provider: "corp".into(), protocol: "openid".into(), generation: 9 };
+        let federation = (scope == TokenScope::Unscoped).then_some(login);
         let claims = Claims {
             user: "alice".parse().expect("an id"),
             scope,
@@ -35,12 +37,12 @@ fn token_seeds() -> Vec<Vec<u8>> {
             expires: Wall::from_micros(2000),
             audit: [3; 16],
             chain: Some([4; 16]),
-            methods: vec![Method::Password, Method::Totp],
+            methods: if federation.is_some() { vec![Method::Federated] } else { vec![Method::Password, Method::Totp] },
             credential: Some("credential".into()),
             trust: Some("trust".into()),
             ec2_credential: None,
             devices: vec!["device".into()],
-            federation: None,
+            federation,
         };
         let bytes = URL_SAFE_NO_PAD.decode(token::sign(&claims, &KEY)).expect("a token is base64");
         bytes[..bytes.len() - SIGNATURE_BYTES].to_vec()

@@ -12,7 +12,9 @@ mod dns;
 mod guest;
 mod headers;
 mod images;
+mod ldap;
 mod mapping;
+mod oidc;
 mod requests;
 mod signatures;
 
@@ -68,12 +70,18 @@ pub const TARGETS: &[Target] = &[
     credentials::PUBLIC_KEY,
     credentials::CERTIFICATE,
     mapping::RULES,
+    oidc::JWT,
+    oidc::KEY_SET,
+    oidc::LOGIN_COOKIE,
+    ldap::NAME,
+    ldap::MESSAGE,
     signatures::EC2,
     signatures::EVENT,
     signatures::COMMAND,
     audit::SEGMENT,
     headers::FORWARDED,
     headers::RPC,
+    headers::GATEWAY,
     requests::REQUEST,
 ];
 

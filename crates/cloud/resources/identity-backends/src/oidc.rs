@@ -22,7 +22,7 @@ pub(crate) use code_flow::join_scopes;
 pub use code_flow::{CodeFlow, CodeResponse, redirect_uri, start_url};
 pub use discovery::{Discovery, Metadata};
 pub use error::{OidcError, Outage, Refusal};
-pub use jwt::unverified_claims;
+pub use jwt::{Jwt, PublicKey, unverified_claims};
 pub use provider::{Provider, ProviderConfig};
 pub(crate) use registry::PROTOCOL;
 pub use registry::{Registry, find_browser_protocol};

@@ -48,7 +48,7 @@ fn is_local_path(path: &str) -> bool {
 
 /// The content of the cookie.
 #[derive(Serialize, Deserialize)]
-pub(super) struct PendingLogin {
+pub struct PendingLogin {
     pub(super) random: [u8; 32],
     pub(super) provider: String,
     pub(super) protocol: String,
@@ -56,11 +56,13 @@ pub(super) struct PendingLogin {
 }
 
 impl PendingLogin {
-    pub(super) fn encode(&self) -> String {
+    /// The cookie's value.
+    pub fn encode(&self) -> String {
         URL_SAFE_NO_PAD.encode(serde_json::to_vec(self).expect("it consists of texts and numbers"))
     }
 
-    pub(super) fn decode(secret: &str) -> Option<PendingLogin> {
+    /// Reads a cookie's value.
+    pub fn decode(secret: &str) -> Option<PendingLogin> {
         serde_json::from_slice(&URL_SAFE_NO_PAD.decode(secret).ok()?).ok()
     }
 }
@@ -73,12 +75,12 @@ fn list_secrets(headers: &HeaderMap) -> Vec<&str> {
 }
 
 /// The secret of the browser's login with this state.
-pub(super) fn find_secret<'a>(headers: &'a HeaderMap, state: &str) -> Option<&'a str> {
+pub fn find_secret<'a>(headers: &'a HeaderMap, state: &str) -> Option<&'a str> {
     list_secrets(headers).into_iter().find(|secret| CodeFlow::derive_state(secret) == state)
 }
 
 /// The `Set-Cookie` values that add a login, and drop the excess. Browsers send their oldest cookie first.
-pub(super) fn store_cookie(headers: &HeaderMap, secret: &str) -> Vec<String> {
+pub fn store_cookie(headers: &HeaderMap, secret: &str) -> Vec<String> {
     let excess = list_secrets(headers).into_iter().rev().skip(PENDING_MAX - 1).take(PENDING_MAX);
     excess.map(clear_cookie).chain([format_cookie(secret, secret, LOGIN_SECONDS)]).collect()
 }

@@ -3,7 +3,7 @@
 //! Letter case, the form of escapes, insignificant spaces and the order within a multi-valued RDN do not matter.
 
 /// The canonical form of `dn`. Its only commas are those between RDNs.
-pub(super) fn normalize(dn: &str) -> String {
+pub fn normalize(dn: &str) -> String {
     if dn.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b',' | b'=' | b'.' | b'-' | b'_'))
     {
         return dn.to_ascii_lowercase();
@@ -27,13 +27,13 @@ pub(super) fn fold(name: &str) -> String {
 }
 
 /// The first value of `dn`.
-pub(super) fn first_value(dn: &str) -> Option<String> {
+pub fn first_value(dn: &str) -> Option<String> {
     let pair = split(split(dn, ',').next()?, '+').next()?;
     Some(unescape(pair.split_once('=')?.1.trim_start()))
 }
 
 /// The number of levels from `base` down to `dn`, if it is within `base`.
-pub(super) fn depth_below(dn: &str, base: &str) -> Option<usize> {
+pub fn depth_below(dn: &str, base: &str) -> Option<usize> {
     let dn = format!(",{}", normalize(dn));
     Some(dn.strip_suffix(&format!(",{}", normalize(base)))?.matches(',').count())
 }

@@ -97,7 +97,8 @@ pub(super) async fn relay(server: TlsStream<TcpStream>, client: UnixStream) {
     futures_util::future::select(Box::pin(requests), Box::pin(responses)).await;
 }
 
-async fn read_message(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<Vec<u8>> {
+/// Reads exactly one message, and refuses one that is too large or too deep.
+pub async fn read_message(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<Vec<u8>> {
     let mut message = vec![0; 2];
     stream.read_exact(&mut message).await?;
     message.resize(2 + usize::from(message[1].saturating_sub(LONG_FORM)), 0);

@@ -22,7 +22,7 @@ pub fn unverified_claims(token: &str) -> Option<Claims> {
 }
 
 /// A token with an acceptable header, whose signature is not verified yet.
-pub(super) struct Jwt<'a> {
+pub struct Jwt<'a> {
     algorithm: Algorithm,
     key_id: Option<String>,
     message: &'a str,
@@ -31,7 +31,8 @@ pub(super) struct Jwt<'a> {
 }
 
 impl<'a> Jwt<'a> {
-    pub(super) fn parse(token: &'a str) -> Result<Jwt<'a>, Refusal> {
+    /// Decodes `token`, and checks its header.
+    pub fn parse(token: &'a str) -> Result<Jwt<'a>, Refusal> {
         let claims = unverified_claims(token).ok_or(Refusal::Malformed)?;
         let (message, signature) = token.rsplit_once('.').ok_or(Refusal::Malformed)?;
         // The library's header type cannot represent `none`, which a refusal must name.
@@ -52,7 +53,7 @@ impl<'a> Jwt<'a> {
     }
 
     /// Checks the signature.
-    pub(super) fn verify(&self, keys: &[PublicKey]) -> Result<(), Refusal> {
+    pub fn verify(&self, keys: &[PublicKey]) -> Result<(), Refusal> {
         let is_named = |key: &&PublicKey| self.key_id.is_none() || key.id.is_none() || key.id == self.key_id;
         let mut candidates: Vec<&PublicKey> = keys.iter().filter(is_named).collect();
         if candidates.is_empty() {
@@ -74,7 +75,7 @@ fn parse_algorithm(name: &str) -> Option<Algorithm> {
 
 /// A signing key of a provider.
 #[derive(Debug)]
-pub(super) struct PublicKey {
+pub struct PublicKey {
     id: Option<String>,
     /// The only algorithm that it may be used with, if the provider names one.
     algorithm: Option<Algorithm>,
@@ -83,7 +84,7 @@ pub(super) struct PublicKey {
 
 impl PublicKey {
     /// The signing keys of a key set. Encryption keys and unknown types are skipped, since the others do not depend on them.
-    pub(super) fn parse_set(members: &[Value]) -> Vec<PublicKey> {
+    pub fn parse_set(members: &[Value]) -> Vec<PublicKey> {
         members.iter().filter_map(PublicKey::parse).take(KEYS_MAX).collect()
     }
 
