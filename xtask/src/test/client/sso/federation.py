@@ -17,8 +17,8 @@ from web import Response, request
 class Company:
     """alice is a member of the project `web`, and bob has no group."""
 
-    def __init__(self, lab: Lab) -> None:
-        self.cell = lab.start_cell()
+    def __init__(self, lab: Lab, cell: Cell | None = None) -> None:
+        self.cell = cell or lab.start_cell()
         self.realm = lab.create_realm({"alice": ["developers"], "bob": []}, self.cell)
         options = ["--issuer", self.realm.issuer, "--client-id", CLIENT, "--client-secret-file", "-"]
         options += ["--ca-file", str(lab.certificates.ca), "--grant", "developers=member@web"]

@@ -22,13 +22,13 @@ REPOSITORY = Path(__file__).resolve().parents[5]
 class Cell:
     """A running cell with fake nodes."""
 
-    def __init__(self, binary: Path, home: Path, url: str) -> None:
+    def __init__(self, binary: Path, home: Path, url: str, ca: Path | None = None) -> None:
         self.binary = binary
         self.home = home
         self.url = url
         self.auth_url = f"{url}/identity/v3"
         self.log = home.with_suffix(".log")
-        self.ca = Path(self.read_openrc()["OS_CACERT"])
+        self.ca = ca or Path(self.read_openrc()["OS_CACERT"])
         # For clients that call both the cell and the provider.
         self.ca_bundle = home.with_suffix(".crt")
 
