@@ -58,18 +58,28 @@ pub(crate) fn update(reader: &Reader<'_>, txn: &mut Txn, user: &mut User, old: &
 }
 
 /// Deletes the users of `provider`. Those that have another provider only lose their id at this one.
-pub(super) async fn remove_users(identity: &Identity, provider: &str) -> Result<(), Error> {
+pub(crate) async fn remove_users(identity: &Identity, provider: &str) -> Result<(), Error> {
     let source = Source::Term(USERS, Term::Provider(provider).text());
-    for mut user in identity.gather::<User>(&[source]).await? {
-        user.federated.retain(|id| id.provider != provider);
-        ignore_not_found(if user.federated.is_empty() {
-            identity.remove_user(user.id.as_str()).await
-        } else {
-            let patch = UserPatch { federated: Some(user.federated), ..UserPatch::default() };
-            identity.update_user(user.id.as_str(), &patch).await.map(drop)
-        })?;
+    for user in identity.gather::<User>(&[source]).await? {
+        ignore_not_found(unlink_user(identity, provider, user).await)?;
     }
     Ok(())
+}
+
+async fn unlink_user(identity: &Identity, provider: &str, mut user: User) -> Result<(), Error> {
+    // While this request was stalled, another may have finished the deletion, and a new provider may have the id.
+    let require_deleting = |reader: &Reader<'_>| match reader.get::<IdentityProvider>(provider)? {
+        Some((found, _)) if found.deleting => Ok(()),
+        Some(_) | None => Err(Error::not_found("identity provider", provider)),
+    };
+    user.federated.retain(|id| id.provider != provider);
+    if user.federated.is_empty() {
+        identity.begin_deletion::<User>(user.id.as_str(), |reader, _| require_deleting(reader)).await?;
+        return identity.finish_user_deletion(user.id.as_str()).await;
+    }
+    identity.query(require_deleting).await?;
+    let patch = UserPatch { federated: Some(user.federated), ..UserPatch::default() };
+    identity.update_user(user.id.as_str(), &patch).await.map(drop)
 }
 
 fn index_by_claim(ids: &[FederatedId]) -> BTreeMap<Key, &FederatedId> {

@@ -282,6 +282,15 @@ fn disabled_or_deleted_provider_ends_access_for_good() {
 }
 
 #[test]
+fn late_removal_spares_the_users_of_a_new_provider() {
+    world_sim::run(async {
+        let Scene { host, other, tokens, .. } = set_scene().await;
+        crate::ops::federated_ids::remove_users(&host.identity, "corp").await.unwrap();
+        assert_eq!(other.count_valid(&tokens).await, tokens.len());
+    });
+}
+
+#[test]
 fn clock_that_is_set_back_revives_no_credential() {
     for has_lost_key in [false, true] {
         world_sim::run(async move {
