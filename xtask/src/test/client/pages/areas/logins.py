@@ -55,7 +55,7 @@ def dialogs(cloud: Cloud, me: Person) -> None:
 
 def read_only_operator(cloud: Cloud, me: Person) -> None:
     """Every page loads without a project, and offers no change."""
-    sample = areas.populated(cloud, "read-only", "ida", "atelier", ["loom"])
+    sample = areas.populated(cloud, "read-only", "ida", "weavery", ["loom"])
     cloud.admin.create("/identity/v3/users", name="rita", password=PASSWORD)
     cloud.operator("operator", "add", "rita", "--read-only")
     me.logs_in("rita")
