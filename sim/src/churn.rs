@@ -13,7 +13,9 @@ mod migrator;
 mod operator;
 mod oracle;
 mod planner;
+mod qos;
 pub mod requests;
+mod sharing;
 mod storage;
 pub(crate) mod trunking;
 mod unknown_guests;
@@ -151,6 +153,8 @@ pub async fn run(cell: Arc<Cell>, mut exited: tokio::sync::mpsc::UnboundedReceiv
     world.spawn("storage", storage::run(Arc::clone(&storm)));
     world.spawn("balancers", balancing::run(Arc::clone(&storm)));
     world.spawn("address groups", address_groups::run(Arc::clone(&storm)));
+    world.spawn("sharing", sharing::run(Arc::clone(&storm)));
+    world.spawn("qos", qos::run(Arc::clone(&storm)));
     world.spawn("trunks", trunking::run(Arc::clone(&storm)));
     world.spawn("uplinks", uplinks::run(Arc::clone(&storm)));
     world.spawn("fencer", fencer::run(Arc::clone(&storm)));
@@ -250,7 +254,7 @@ pub(crate) fn has_pending(cell: &Cell) -> bool {
 }
 
 /// The kinds of unfinished work, the cheapest check first.
-const PENDING: [fn(&Cell) -> Vec<String>; 10] = [
+const PENDING: [fn(&Cell) -> Vec<String>; 11] = [
     invariants::restarts::pending,
     pending_operations,
     pending_nodes,
@@ -261,6 +265,7 @@ const PENDING: [fn(&Cell) -> Vec<String>; 10] = [
     invariants::group_members::pending,
     invariants::balancing::pending,
     invariants::uplinks::pending,
+    invariants::qos::pending,
 ];
 
 fn operation_records() -> KeyRange {

@@ -14,10 +14,12 @@ mod leftovers;
 mod messages;
 mod offers;
 mod parts;
+pub(crate) mod qos;
 pub(crate) mod remote_ports;
 pub(crate) mod restarts;
 mod runs;
 mod server_images;
+pub(crate) mod sharing;
 pub(crate) mod trunks;
 pub(crate) mod uplinks;
 mod writers;
@@ -111,6 +113,7 @@ pub fn check(scene: &Scene<'_>) -> Vec<String> {
         runs::check,
         server_images::check,
         trunks::check,
+        sharing::check,
         writers::check,
     ];
     checks.into_iter().flat_map(|check| check(scene)).collect()

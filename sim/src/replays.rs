@@ -61,6 +61,13 @@ mod tests {
     }
 
     #[test]
+    fn balancer_with_certificates_replays() {
+        let script = Script::Balancer(crate::sweep::script::BalancerCase::Certificates);
+        let text = assert_replays(&record(script, &[]), script.name());
+        assert!(text.contains("apply on node") && !text.contains("key 75"), "{text}");
+    }
+
+    #[test]
     fn live_migration_replays() {
         let text = assert_replays(&record(Script::Change(Change::Live), &[]), "live migration");
         assert!(text.contains("Perform (build)") && text.contains("Perform (migration)"), "{text}");

@@ -92,6 +92,7 @@ pub fn build_command() -> PerformRequest {
     };
     PerformRequest {
         keys: Vec::new(),
+        tls_files: Vec::new(),
         signature: None,
         networks: Vec::new(),
         ports: Vec::new(),

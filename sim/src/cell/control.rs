@@ -250,7 +250,8 @@ impl ControlProcess {
             cell.table.lock().recorders.push(Arc::clone(&recorder));
             let options = Options { owner: name, concurrent, signatures, recorder: Some(recorder) };
             let settings = config::Settings::defaults();
-            let balancing = balancer_workflows::Context::new(&sessions, directory, &settings, &context.picks);
+            let balancing =
+                balancer_workflows::Context::new(&sessions, directory, &settings, &context.picks, &context.vault);
             let coordinator =
                 Coordinator::start(&view, ring, peers, directory, workflows(&context, &balancing), options);
             *self.coordinator.lock() = Some(coordinator);
@@ -292,7 +293,7 @@ impl ControlProcess {
                     admission,
                     servers,
                     migrations: migration::Migrations::new(&view, &owners),
-                    balancers: Balancers::new(&view, networks.picks(), &owners).connected(peers, directory),
+                    balancers: Balancers::new(&view, networks.picks(), &owners, vault()).connected(peers, directory),
                     volumes: volumes::Volumes::new(world, &view, &owners, Arc::new(servers::ServerRecords)),
                     images,
                     directory: Arc::clone(directory),

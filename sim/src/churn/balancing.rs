@@ -3,11 +3,14 @@
 //! The invariants judge the result. The sweep sends the same requests.
 
 use std::net::IpAddr;
+use std::ops::Range;
 use std::sync::Arc;
 
+use balancers::tls::{Content, ListenerTlsUpdate, PoolTlsUpdate};
 use balancers::{
-    Algorithm, Attributes, Balancer, BalancerId, ListenerProtocol, ListenerUpdate, MemberUpdate, MonitorType,
-    MonitorUpdate, NewBalancer, NewListener, NewMember, NewMonitor, NewPool, PoolProtocol, PoolRef, Request,
+    Algorithm, Attributes, Balancer, BalancerError, BalancerId, ListenerProtocol, ListenerUpdate, MemberUpdate,
+    MonitorType, MonitorUpdate, NewBalancer, NewListener, NewMember, NewMonitor, NewPool, PoolProtocol, PoolRef,
+    Request,
 };
 use networks::{Requester, Subnet};
 
@@ -40,7 +43,8 @@ pub(super) async fn run(storm: Arc<Storm>) {
         } else {
             let balancer = rng.pick(&known);
             match draw {
-                0..70 => member_change(cell, balancer, is_dual),
+                0..50 => member_change(cell, balancer, is_dual),
+                50..70 => Some(replace_certificates(balancer, draw % 3..4)),
                 70..85 => Some(Request::Failover(balancer.id)),
                 _ => Some(deletion(balancer.id)),
             }
@@ -62,18 +66,23 @@ fn members(cell: &Cell, is_dual: bool) -> Vec<NewMember> {
         };
         (is_dual || address.is_ipv4()).then_some(member)
     };
-    stored::<Subnet>(cell).into_iter().filter_map(member).collect()
+    list_usable_subnets(cell).filter_map(member).collect()
+}
+
+fn list_usable_subnets(cell: &Cell) -> impl Iterator<Item = Subnet> {
+    stored::<Subnet>(cell).into_iter().filter(|subnet| subnet.cidr.to_string() != super::qos::EXTERNAL_RANGE)
 }
 
 /// Creates a load balancer with a listener, a pool and monitored members. `None` until the cell has its network.
 pub(crate) fn creation(cell: &Cell, is_dual: bool) -> Option<Request> {
-    let subnet = stored::<Subnet>(cell).into_iter().find(|subnet| subnet.ip_version() == 4)?;
+    let subnet = list_usable_subnets(cell).find(|subnet| subnet.ip_version() == 4)?;
     let checks = MonitorUpdate { delay: Some(5), timeout: Some(3), max_retries: Some(1), ..<_>::default() };
     let pool = NewPool {
         attributes: Attributes::default(),
         protocol: PoolProtocol::Tcp,
         algorithm: Algorithm::RoundRobin,
         persistence: None,
+        tls: PoolTlsUpdate::default(),
         monitor: Some(NewMonitor { kind: MonitorType::Tcp, settings: checks }),
         members: members(cell, is_dual),
     };
@@ -92,6 +101,28 @@ pub(crate) fn member_change(cell: &Cell, balancer: &Balancer, is_dual: bool) -> 
     })
 }
 
+/// Sets the certificates of its HTTPS listener, which it creates if needed.
+pub(crate) fn replace_certificates(balancer: &Balancer, numbers: Range<u64>) -> Request {
+    let sni = Some(numbers.map(|number| number.to_string()).collect());
+    let settings = ListenerUpdate { tls: ListenerTlsUpdate { sni, ..<_>::default() }, ..<_>::default() };
+    let protocol = ListenerProtocol::TerminatedHttps;
+    match balancer.listeners.iter().find(|listener| listener.protocol == protocol) {
+        Some(listener) => Request::UpdateListener(listener.id, settings),
+        None => {
+            Request::CreateListener(balancer.id, NewListener { protocol, port: 443, settings, policies: Vec::new() })
+        }
+    }
+}
+
+/// The content of a reference. Only real nodes and the API parse it.
+fn read_reference(reference: &str) -> Arc<Content> {
+    Arc::new(Content {
+        public_pem: format!("certificate {reference} "),
+        key_pem: Some(format!("key {reference}")),
+        ..Content::default()
+    })
+}
+
 /// Deletes a load balancer with all its objects.
 pub(crate) fn deletion(id: BalancerId) -> Request {
     Request::DeleteBalancer { id, cascade: true }
@@ -103,9 +134,13 @@ pub(crate) async fn send(cell: &Cell, request: Option<Request>) {
     let admin = matches!(request, Request::Failover(_));
     let requester = Requester { project: PROJECT.parse().expect("a plain word is an id"), admin };
     let answer = cell.ask(move |control| {
-        Box::pin(
-            async move { control.balancers.change(&client::cx(&control, "req-balancer"), &requester, &request).await },
-        )
+        Box::pin(async move {
+            let cx = client::cx(&control, "req-balancer");
+            let result = Box::pin(control.balancers.change(&cx, &requester, &request)).await;
+            let Err(BalancerError::Unresolved(unresolved)) = result else { return result };
+            let contents = unresolved.lookups.iter().map(|it| (it.clone(), read_reference(&it.reference))).collect();
+            Box::pin(control.balancers.change_resolved(&cx, &requester, &request, &contents)).await
+        })
     });
     let outcome = match answer.await {
         Answer::Received(Ok(accepted)) => {

@@ -22,9 +22,10 @@ pub(super) fn check(scene: &Scene<'_>) -> Vec<String> {
     };
     let mut complaints = unsettled(&balancers, &stale, &nodes, scene.machine);
     for node in scene.guests.keys() {
-        for id in scene.machine.balancers(node).into_keys() {
+        let with_keys = scene.machine.list_tls_files(node).into_keys();
+        for id in scene.machine.balancers(node).into_keys().chain(with_keys) {
             if !balancers.iter().any(|balancer| balancer.id == id && balancer.node.as_ref() == Some(node)) {
-                complaints.push(format!("{node} runs the load balancer {id}, which is not placed there"));
+                complaints.push(format!("{node} has the load balancer {id} or its keys, and it is not placed there"));
             }
         }
     }
@@ -43,8 +44,13 @@ fn runs_as_recorded(scene: &Scene<'_>, balancer: Balancer) -> Option<bool> {
     let instance = scene.machine.balancers(&node).remove(&id)?;
     let ports = networks::balancer::ports_of(scene.reader, id).ok()?;
     let subnets: BTreeSet<_> = tree.required_subnets().into_values().flatten().collect();
+    let files = scene.machine.list_tls_files(&node).remove(&id).unwrap_or_default();
+    let mut certificates = tree.balancer.listeners.iter().flat_map(|listener| &listener.tls.sni);
+    let has_keys = certificates.all(|it| files.get(&it.file) == Some(&format!("certificate {0} key {0}", it.text)));
     Some(
-        *instance.spec == tree.spec().ok()?
+        has_keys
+            && files.len() == tree.balancer.list_tls_files().len()
+            && *instance.spec == tree.spec().ok()?
             && ports.len() == 1 + subnets.len()
             && ports.iter().all(|(port, _)| port.node() == Some(node.as_str()))
             && instance.nics.iter().map(|nic| nic.port).eq(ports.iter().map(|(port, _)| port.id)),

@@ -183,7 +183,7 @@ pub(crate) async fn routed_network(cell: &Cell, project: &str, external: Network
 
     let network = decide(cell, project, |plan| network::create(plan, NewNetwork::default())).await.id;
     let subnet = new_subnet(cell, project, network, "10.1.0.0/16").await;
-    let gateway = Some(GatewayRequest { network: external, snat: None, addresses: None });
+    let gateway = Some(GatewayRequest::on(external));
     let new = NewRouter { gateway, ..NewRouter::default() };
     let router = decide(cell, project, move |plan| router::create(plan, new.clone())).await.id;
     decide(cell, project, move |plan| router::add_interface(plan, router, Interface::Subnet(subnet)).map(drop)).await;

@@ -35,6 +35,8 @@ const GROWING: &[&str] = &[
     "/placement/traits",
     "/placement/resource_classes",
     "/image/v2/info/import",
+    // It shows more of the flags that share objects with every project.
+    "/network/v2.0/rbac-policies",
 ];
 
 /// Attributes that earlier releases reported incorrectly: path prefix and attribute name.

@@ -32,6 +32,8 @@ const OPEN: &[&str] = &[
     "GET /image",
     "GET /image/v2",
     "GET /image/versions",
+    "GET /key-manager",
+    "GET /key-manager/v1",
     "GET /load-balancer",
     "GET /network",
     "GET /network/v2.0",
@@ -67,7 +69,10 @@ fn malformed_bodies() -> Vec<(&'static str, Vec<u8>)> {
 }
 
 fn has_body(route: &Route) -> bool {
-    matches!(route.method.as_str(), "POST" | "PUT" | "PATCH")
+    // The key manager takes the consumer or entry to delete from the body.
+    let is_named_in_body =
+        route.dialect == "Barbican" && ["/consumers", "/secrets"].iter().any(|end| route.path.ends_with(end));
+    matches!(route.method.as_str(), "POST" | "PUT" | "PATCH") || (route.method == "DELETE" && is_named_in_body)
 }
 
 fn is_open(route: &Route) -> bool {
@@ -116,7 +121,9 @@ fn malformed_bodies_are_rejected_by_every_route() {
             }
         }
         // A route may ignore its body. A route that reads it must accept none of these.
-        let all_or_none = accepted.is_empty() || accepted.len() == bodies.len();
+        let all_or_none = accepted.is_empty() || accepted.len() == bodies.len()
+// A secret has no required member, and Barbican ignores unknown ones.
+|| (route.path == "/key-manager/v1/secrets" && accepted == [r#"{"no_such_key":1}"#]);
         findings.check(all_or_none, || format!("{} {path} accepts malformed bodies: {accepted:?}", route.method));
     }
     findings.assert_none();
@@ -235,6 +242,7 @@ fn bad_headers_methods_and_versions_are_rejected() {
         }
         let service = match route.dialect.as_str() {
             "Nova" if route.path != "/compute" => "compute",
+            "Barbican" => "key-manager",
             "Placement" => "placement",
             _ => continue,
         };

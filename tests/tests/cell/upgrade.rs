@@ -31,7 +31,12 @@ fn format_3_stays_until_finish() {
     cell.all_nodes_up();
     let admin = cell.admin();
     // The features of format 3 do not wait for this upgrade.
-    admin.post("/network/v2.0/qos/policies", &json!({ "policy": {} })).is(201);
+    let policy = admin.post("/network/v2.0/qos/policies", &json!({ "policy": {} })).is(201).text("/policy/id");
+    // Its agents would ignore the policy of a floating IP.
+    let ip = admin.get("/network/v2.0/floatingips").is(200).text("/floatingips/0/id");
+    let change = json!({ "floatingip": { "qos_policy_id": policy } });
+    let refused = admin.ask("PUT", &format!("/network/v2.0/floatingips/{ip}"), Some(&change)).unwrap().is(400);
+    assert!(refused.text("/NeutronError/message").contains("mainstay upgrade finish"), "{refused:?}");
     assert_eq!(cell.operator(&["upgrade", "status"])["format"], 3);
     assert_eq!(cell.operator(&["upgrade", "finish", "--ignore", "agent/shed"])["format"], 4);
     admin.reaches(&admin.create("after the upgrade"), "ACTIVE");
@@ -55,6 +60,11 @@ fn format_2_stays_until_finish() {
     let refused = admin.post("/load-balancer/v2/lbaas/loadbalancers", &balancer).is(501);
     assert!(refused.text("/faultstring").contains("mainstay upgrade finish"), "{refused:?}");
 
+    let list_key_managers = || admin.get("/identity/v3/services?type=key-manager").is(200).body["services"].clone();
+    assert_eq!(list_key_managers(), json!([]));
+    let refused = admin.post("/key-manager/v1/secrets", &json!({})).is(400);
+    assert!(refused.text("/description").contains("mainstay upgrade finish"), "{refused:?}");
+
     // That home has a member that joined and never ran.
     assert!(cell.try_operator(&["upgrade", "finish"]).unwrap_err().contains("agent/shed is offline"));
     let status = cell.operator(&["upgrade", "finish", "--ignore", "agent/shed"]);
@@ -63,6 +73,10 @@ fn format_2_stays_until_finish() {
     until("the catalog has load balancers", Duration::from_secs(60), || {
         if announced()[0]["name"] == "octavia" { Ok(()) } else { Err(announced().to_string()) }
     });
+    until("the catalog has the key manager", Duration::from_secs(60), || {
+        if list_key_managers()[0].is_object() { Ok(()) } else { Err(list_key_managers().to_string()) }
+    });
+    admin.post("/key-manager/v1/secrets", &json!({})).is(201);
     cell.kill_all();
     assert_eq!(mark_version(&cell), Some(2));
     let log = std::fs::read(cell.path("agents/node-1/agent.wal")).unwrap();

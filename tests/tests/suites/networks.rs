@@ -4,11 +4,14 @@
 
 mod balancer;
 mod failures;
+mod https;
 mod kubernetes;
 mod migration;
 mod provider;
+mod qos;
 mod traffic;
 
+use std::path::Path;
 use std::time::Duration;
 
 use cell_tests::rig::external::{BRIDGE, ExternalNetwork};
@@ -21,20 +24,10 @@ use balancer::Balancer;
 #[test]
 fn servers_on_three_hosts_stay_reachable() {
     let dir = tempfile::tempdir().expect("a directory");
-    let number = 2 + u8::try_from(std::process::id() % 250).expect("a small number");
-    let shape = Shape { control: 1, nodes: 3, real: true, small_disks: false };
-    let mut rig = Rig::build(number, dir.path(), shape, &mut |line| println!("{line}"));
-    let outside = ExternalNetwork::create(&rig);
+    let (mut rig, outside) = build_cell(dir.path(), 3);
     let [control, n1, n2, n3] = &rig.hosts()[..] else { panic!("four hosts") };
     let nodes = [n1.clone(), n2.clone(), n3.clone()];
     let control = control.clone();
-    for node in &nodes {
-        rig.kill(node, Daemon::Agent);
-        rig.start_wireguard(node);
-        rig.start(node, Daemon::Agent);
-    }
-    rig.all_nodes_up(&control);
-    rig.command(&control, &["config", "set", "network.physnets", &format!("physnet1:{BRIDGE}")]).unwrap();
 
     let tenant = Tenant::start(&rig, &control, dir.path());
     let (network, subnet) = tenant.network("shop", "10.77.1.0/24");
@@ -56,6 +49,11 @@ fn servers_on_three_hosts_stay_reachable() {
 
     traffic::port_is_forwarded(&tenant, &public, db_1, "db-1");
     traffic::bandwidth_is_limited(&tenant, web_1, web_2);
+    let meter = qos::Meter::start(&tenant, &outside, web_2, &public);
+    meter.floating_ip_is_limited(&mut rig, &control, &nodes);
+    meter.vip_is_limited(&other_subnet, &subnet);
+    meter.gateway_is_limited([n3, n2]);
+    meter.stop();
     migration::snat_connection_survives(&outside, &tenant, web_2, &[n1, n3, n2]);
     failures::agents_are_killed(&mut rig, &nodes, &tenant, &created);
     failures::control_is_down(&mut rig, &control, &tenant, &created);
@@ -68,6 +66,24 @@ fn servers_on_three_hosts_stay_reachable() {
     balancer.member_is_killed();
     balancer.host_fails(&mut rig, &outside, &control, &nodes);
     balancer.delete();
+}
+
+/// A control host, and nodes for real guests with the external network `physnet1`.
+fn build_cell(dir: &Path, nodes: u8) -> (Rig, ExternalNetwork) {
+    let number = 2 + u8::try_from(std::process::id() % 250).expect("a small number");
+    let shape = Shape { control: 1, nodes, real: true, small_disks: false };
+    let mut rig = Rig::build(number, dir, shape, &mut |line| println!("{line}"));
+    let outside = ExternalNetwork::create(&rig);
+    let hosts = rig.hosts();
+    let (control, nodes) = hosts.split_first().expect("a control host");
+    for node in nodes {
+        rig.kill(node, Daemon::Agent);
+        rig.start_wireguard(node);
+        rig.start(node, Daemon::Agent);
+    }
+    rig.all_nodes_up(control);
+    rig.command(control, &["config", "set", "network.physnets", &format!("physnet1:{BRIDGE}")]).expect("it is valid");
+    (rig, outside)
 }
 
 /// The problems in `status` that concern connectivity between nodes.

@@ -166,12 +166,16 @@ impl Inventory {
             self.add_volume(&volume);
         } else if let Some(credential) = decode::<UserCredential>(key, entry) {
             self.secrets_keys.insert(secrets::key_id(&credential.encrypted).to_owned());
+        } else if let Some(payload) = decode::<key_manager::EncryptedPayload>(key, entry) {
+            self.secrets_keys.insert(secrets::key_id(&payload.encrypted).to_owned());
         } else if let Some(config) = decode::<identity::record::DomainConfig>(key, entry) {
             self.secrets_keys.extend(config.encrypted_password.as_deref().map(|it| secrets::key_id(it).to_owned()));
         } else if let Some(provider) = decode::<identity::record::IdentityProvider>(key, entry) {
             self.secrets_keys.extend(provider.encrypted_secret().map(|it| secrets::key_id(it).to_owned()));
         } else if let Some(state) = decode::<servers::firmware_state::FirmwareStateRecord>(key, entry) {
             self.secrets_keys.insert(secrets::key_id(&state.key).to_owned());
+        } else if let Some(file) = decode::<balancers::tls_file::TlsFile>(key, entry) {
+            self.secrets_keys.extend(file.encrypted_key.as_deref().map(|it| secrets::key_id(it).to_owned()));
         } else if let Some(member) = decode::<Member>(key, entry).filter(|member| member.role != Role::Agent) {
             self.control_members.push((member.role, member.name));
         } else if let Some(blocks) = BlockSelection::of_head(key, entry) {

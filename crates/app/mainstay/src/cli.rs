@@ -93,6 +93,7 @@ pub fn run() -> anyhow::Result<bool> {
         Command::Console(options) => console::run(&options),
         Command::Sso(args) => return login_setup::sso::run(args),
         Command::Ldap(args) => return login_setup::ldap::run(args),
+        Command::Service(args) => login_setup::service::run(args),
         Command::Operator(args) => operator::run(&args),
         Command::Operation(operation) => match operation.command {
             args::OperationCommand::Query(request) => ask::run(&operation.ask, request.into()),

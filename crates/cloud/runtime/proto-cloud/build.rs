@@ -16,6 +16,7 @@ fn main() -> Result<(), proto_build::BuildError> {
             "recording.v1",
             "scheduler.policy.v1",
             "scheduler.v1",
+            "secret.state.v1",
             "upgrade.state.v1",
             "upgrade.v1",
             "usage.state.v1",

@@ -183,6 +183,8 @@ table! {
     /// revoking a token also revokes the user's older tokens.
     LIMIT_REVOKED_TOKENS: u64 = "limits.revoked_tokens",
         integer("tokens", 1, 1_000_000_000, 50_000), schema 1, CELL;
+    /// The maximum number of secrets of a project, and of containers, unless its key manager quota is set.
+    LIMIT_SECRETS: u64 = "limits.secrets", integer("secrets", 0, 1_000_000_000, 2000), schema 1, CELL;
     /// How many actions are retained per server. A new action replaces the oldest.
     LIMIT_SERVER_ACTIONS: u64 = "limits.server_actions",
         integer("actions", 16, 1_000_000_000, 500), schema 1, CELL;

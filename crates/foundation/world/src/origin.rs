@@ -106,6 +106,8 @@ pub struct Origin {
     pub subject: OnceLock<String>,
     /// Set if the request is a login, or opens a session.
     pub login: Mutex<Option<Login>>,
+    /// Set if a refusal of the request is routine: the action under which the audit log counts it.
+    pub routine_refusal: OnceLock<&'static str>,
     /// Whether the request has given up its admission slot: see [`release_slot`].
     pub is_slot_released: AtomicBool,
     /// The audit log's state for this request.

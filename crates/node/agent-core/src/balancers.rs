@@ -11,6 +11,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use driver::balancer::TlsFileId;
 use driver::{BalancerId, BalancerPlacement, NetworkId};
 use world::ids::uuid::Uuid;
 
@@ -37,6 +38,25 @@ impl Core {
             error: self.restorations.failures.get(&balancer.id).map(|(_, reason)| reason.clone()),
         };
         self.state.balancers.placed.values().map(status).collect()
+    }
+
+    /// The TLS files of a balancer's applied instance, and of one that it is applying.
+    pub fn list_needed_tls_files(&self, id: BalancerId) -> BTreeSet<TlsFileId> {
+        let subject = SubjectId::from(id);
+        let running = self.actions.get(&subject).map(|running| &running.action);
+        // After a start of the agent, it is not running yet.
+        let unfinished = self.state.unfinished.get(&subject).map(|begun| &begun.action);
+        let applying = running.into_iter().chain(unfinished).filter_map(|action| {
+            let Action::Balancer(BalancerAction::Apply(instance)) = action else { return None };
+            Some(instance)
+        });
+        let applied = self.state.balancers.get(subject).and_then(|balancer| balancer.applied.as_ref());
+        applying.chain(applied).flat_map(|instance| instance.spec.list_tls_files()).collect()
+    }
+
+    /// The logged state of a balancer.
+    pub fn find_balancer(&self, id: BalancerId) -> Option<&LoggedBalancer> {
+        self.state.balancers.placed.get(&id)
     }
 
     /// The command that removes a balancer whose `reported` placement had ended at `revision`, according to a

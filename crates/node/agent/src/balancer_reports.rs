@@ -80,6 +80,7 @@ impl Node {
             generation: status.generation,
             health: self.config.driver.network.balancer_health(status.balancer).as_ref().map(Into::into),
             error: status.error.unwrap_or_default(),
+            lacks_tls_files: self.lacks_tls_files(status.balancer),
         });
         reports.collect()
     }

@@ -44,6 +44,7 @@ mod signatures;
 mod stats;
 #[cfg(test)]
 mod tests;
+mod tls_files;
 mod wire;
 
 pub use blobs::Blobs;

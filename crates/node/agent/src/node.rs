@@ -9,6 +9,7 @@ use agent_core::{
     Answer, CallId, Command, Core, Descriptions, Effect, Entry, Input, NetworksApplied, OperationId, Refusal,
     RemoteSnapshot, State, StatusReport, Subject, SubjectId, Ticket,
 };
+use driver::balancer::TlsFile;
 use driver::{
     BalancerId, Failure, GuestId, GuestSpec, NetworkId, Op, PortId, PostFuture, PostOutcome, Run, StopCause, Watcher,
 };
@@ -30,6 +31,7 @@ use crate::outbox::{BalancerChanges, Outbox};
 use crate::recordings::Source;
 use crate::self_check::{SelfCheck, StartAttempt};
 use crate::signatures::CommandVerifier;
+use crate::tls_files::TlsFileTable;
 
 /// A node of the cell. It lives until the process ends.
 pub struct Node {
@@ -60,6 +62,7 @@ struct Inner {
     networks: BTreeMap<Ticket, oneshot::Sender<Result<NetworksApplied, Refusal>>>,
     /// The request context of each subject's action, for tracing.
     contexts: BTreeMap<SubjectId, (Ticket, Cx)>,
+    tls_files: TlsFileTable,
 }
 
 /// The fields of a command that identify it in a warning.
@@ -92,8 +95,15 @@ impl Node {
         let snapshot = if is_new_boot { journal.neighbours.load(&config.name) } else { RemoteSnapshot::default() };
         let mut effects = Vec::new();
         let core = Core::open(world.now(), state, &snapshot, (&config.boot_id, config.resume_after_boot), &mut effects);
-        let inner =
-            Inner { core, ticket: 0, commands: BTreeMap::new(), networks: BTreeMap::new(), contexts: BTreeMap::new() };
+        let tls_files = TlsFileTable::open(&config.driver.network, &core);
+        let inner = Inner {
+            core,
+            tls_files,
+            ticket: 0,
+            commands: BTreeMap::new(),
+            networks: BTreeMap::new(),
+            contexts: BTreeMap::new(),
+        };
         let blobs = Blobs::new(&config.ring, &config.peers, &config.images, &config.directory, &config.files);
         let node = Arc::new(Node {
             world: world.clone(),
@@ -161,13 +171,27 @@ impl Node {
     }
 
     /// Executes `command`, and answers on completion. A caller that disconnects does not cancel it.
-    pub async fn perform(self: &Arc<Self>, cx: &Cx, command: Command) -> Answer {
+    pub fn perform(self: &Arc<Self>, cx: &Cx, command: Command) -> impl Future<Output = Answer> {
+        self.perform_with_files(cx, command, &[])
+    }
+
+    /// The same, with the TLS files of the command's load balancer.
+    pub(crate) async fn perform_with_files(self: &Arc<Self>, cx: &Cx, command: Command, files: &[TlsFile]) -> Answer {
         let summary = CommandSummary::of(&command);
         // A late or repeated command says nothing about the node's health.
         let attempt = StartAttempt::of(&command.action).filter(|_| !self.inner.lock().core.is_stale(&command));
         let (sender, answer) = oneshot::channel();
         {
             let inner = &mut *self.inner.lock();
+            // Under the same lock, or the end of another command could prune them.
+            if let Subject::Balancer(balancer) = command.subject
+                && let Err(error) = inner.tls_files.store(balancer, files)
+            {
+                inner.prune_tls_files();
+                tracing::warn!(node = self.name(), %balancer, %error, "a command must wait");
+                // Not a final refusal: the core may have executed an earlier copy of the command.
+                return Err(Refusal::NotNow(error.failure().clone()));
+            }
             inner.ticket += 1;
             let ticket = Ticket(inner.ticket);
             inner.contexts.insert(command.subject.id(), (ticket, cx.clone()));
@@ -276,6 +300,11 @@ impl Node {
         read(&self.inner.lock().core)
     }
 
+    pub(crate) fn lacks_tls_files(&self, balancer: BalancerId) -> bool {
+        let inner = self.inner.lock();
+        inner.tls_files.is_incomplete(&inner.core, balancer)
+    }
+
     pub(crate) fn open_recordings(&self) -> Vec<RawRecording> {
         self.inner.lock().core.open_recordings().cloned().collect()
     }
@@ -352,11 +381,15 @@ impl Node {
                     }
                 }
                 Effect::Report(report) => self.outbox.put(report),
-                Effect::BalancersChanged => self.balancer_changes.raise(),
+                Effect::BalancersChanged => {
+                    inner.prune_tls_files();
+                    self.balancer_changes.raise();
+                }
                 Effect::HandOver(guest, outgoing) => {
                     self.world.spawn("agent hand over", Arc::clone(self).notify_destination(guest, outgoing));
                 }
                 Effect::Ready => {
+                    inner.prune_tls_files();
                     self.ready.close();
                     self.connect();
                     // Their state may have changed while no agent was running.
@@ -401,7 +434,17 @@ impl Inner {
         if self.contexts.get(&subject).is_some_and(|(latest, _)| *latest == ticket) {
             self.contexts.remove(&subject);
         }
+        // A stale command delivers files too, and changes no balancer.
+        if self.tls_files.list_balancers().any(|balancer| SubjectId::from(balancer) == subject) {
+            self.prune_tls_files();
+        }
         let _caller_left = sender.send(answer);
+    }
+
+    fn prune_tls_files(&mut self) {
+        let has_command =
+            |balancer: BalancerId| self.commands.values().any(|(subject, _)| *subject == SubjectId::from(balancer));
+        self.tls_files.prune(&self.core, has_command);
     }
 }
 

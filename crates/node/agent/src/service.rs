@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use agent_core::{Action, BackupAction, Command, Generation, Input, Refusal, VolumeAction};
+use driver::balancer::TlsFile;
 use driver::{BalancerId, ConsoleSession, DriverError, MigrationControl, NetworkId, PortId, VolumeId};
 use driver::{Freeze, MigrationState, Quiesce, QuiesceId};
 use futures_util::Stream;
@@ -70,7 +71,8 @@ impl Agent {
 impl AgentService for Agent {
     async fn perform(&self, request: Request<PerformRequest>) -> Result<Response<PerformResponse>, Status> {
         let cx = rpc::cx_of(&request)?;
-        let request = self.verified(request)?;
+        let mut request = self.verified(request)?;
+        let tls_files: Vec<TlsFile> = all(std::mem::take(&mut request.tls_files)).map_err(bad)?;
         for known in &request.keys {
             let volume = VolumeId::from_uuid(id(&known.volume).map_err(bad)?);
             self.0.config.driver.storage.set_volume_key(volume, &known.key).map_err(driver_status)?;
@@ -91,7 +93,7 @@ impl AgentService for Agent {
         let answer = match is_backup {
             // Boxed, so that the future of every other command is small.
             true => Box::pin(self.0.world.timeout(BACKUP_WAIT, self.0.perform(&cx, command))).await.ok(),
-            false => Some(self.0.perform(&cx, command).await),
+            false => Some(self.0.perform_with_files(&cx, command, &tls_files).await),
         };
         let Some(answer) = answer else {
             return Ok(Response::new(PerformResponse { is_running: true, ..PerformResponse::default() }));

@@ -2,8 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use driver::balancer::{ListenerStats, MemberId};
+use driver::balancer::{ListenerStats, MemberId, TlsFileId};
 use driver::{BalancerHealth, BalancerId, BalancerInstance, BalancerStats, DriverError};
+
+/// The content of a node's TLS files.
+type TlsFiles = BTreeMap<(BalancerId, TlsFileId), String>;
 
 struct FakeBalancer {
     instance: BalancerInstance,
@@ -17,12 +20,18 @@ pub(crate) struct BalancerTable {
     by_node: BTreeMap<String, BTreeMap<BalancerId, FakeBalancer>>,
     /// The members that fail their checks, on any node.
     failing: BTreeSet<MemberId>,
+    /// By node.
+    tls_files: BTreeMap<String, TlsFiles>,
 }
 
 impl BalancerTable {
     pub(crate) fn ensure(&mut self, node: &str, instance: &BalancerInstance) {
         let balancer = FakeBalancer { instance: instance.clone(), is_adopted: true };
         self.by_node.entry(node.to_owned()).or_default().insert(instance.id(), balancer);
+    }
+
+    pub(crate) fn tls_files(&mut self, node: &str) -> &mut TlsFiles {
+        self.tls_files.entry(node.to_owned()).or_default()
     }
 
     pub(crate) fn on_node(&self, node: &str) -> BTreeMap<BalancerId, BalancerInstance> {
@@ -47,6 +56,7 @@ impl BalancerTable {
 
     pub(crate) fn boot(&mut self, node: &str) {
         self.by_node.remove(node);
+        self.tls_files.remove(node);
     }
 
     pub(crate) fn restart_agent(&mut self, node: &str) {

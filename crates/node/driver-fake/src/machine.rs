@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use driver::{
-    DriverError, FoundGuest, GroupId, GroupState, GuestId, Inventory, NetworkId, ObservedState, PortId, PostFuture,
-    Run, StopCause, Underlay, Watcher, failure,
+    DriverError, FoundGuest, GroupId, GroupState, GuestId, Inventory, NetworkId, ObservedState, PortId, PortState,
+    PostFuture, RouterState, Run, StopCause, Underlay, Watcher, failure,
 };
 use parking_lot::Mutex;
 use world::World;
@@ -371,6 +371,16 @@ impl FakeMachine {
     /// The members of `group` that the rules of `network` use on `node`; `None`: none were sent.
     pub fn group(&self, node: &str, network: NetworkId, group: GroupId) -> Option<Arc<GroupState>> {
         self.networks.lock().group(node, network, group)
+    }
+
+    /// The description of a port that `node` has applied.
+    pub fn port(&self, node: &str, network: NetworkId, port: PortId) -> Option<Arc<PortState>> {
+        self.networks.lock().port(node, network, port).cloned()
+    }
+
+    /// The descriptions of the routers of `network` that `node` has applied.
+    pub fn routers(&self, node: &str, network: NetworkId) -> Vec<Arc<RouterState>> {
+        self.networks.lock().routers(node, network)
     }
 
     /// The newest underlay that the agent of `node` has applied.

@@ -3,13 +3,16 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use driver::{GroupId, GroupState, NetworkId, NetworkState, PortId, PortState, PortTable, SharedVec, Underlay};
+use driver::{
+    GroupId, GroupState, NetworkId, NetworkState, PortId, PortState, PortTable, RouterState, SharedVec, Underlay,
+};
 
 #[derive(Default)]
 struct FakeNetwork {
     /// `None`: a boot has removed its devices.
     ports: Option<SharedVec<Arc<PortState>>>,
     groups: Vec<Arc<GroupState>>,
+    routers: Vec<Arc<RouterState>>,
     locations: Option<PortTable>,
     /// The bridge of its uplink.
     bridge: Option<String>,
@@ -43,6 +46,7 @@ impl Networks {
         network.ports = Some(state.ports.clone());
         network.bridge = state.spec.uplink.as_ref().map(|uplink| uplink.bridge.clone());
         network.groups = state.groups.values().cloned().collect();
+        network.routers = state.remote.routers.values().map(|router| Arc::clone(&router.state.value)).collect();
         // The previous locations stay until new ones are received.
         network.locations = state.remote.locations.clone().or(network.locations.take());
     }
@@ -76,8 +80,15 @@ impl Networks {
     }
 
     pub(crate) fn has_port(&self, node: &str, network: NetworkId, port: PortId) -> bool {
-        let ports = self.get(node, network).and_then(|network| network.ports.as_ref());
-        ports.is_some_and(|ports| ports.iter().any(|known| known.id == port))
+        self.port(node, network, port).is_some()
+    }
+
+    pub(crate) fn port(&self, node: &str, network: NetworkId, port: PortId) -> Option<&Arc<PortState>> {
+        self.get(node, network)?.ports.as_ref()?.iter().find(|known| known.id == port)
+    }
+
+    pub(crate) fn routers(&self, node: &str, network: NetworkId) -> Vec<Arc<RouterState>> {
+        self.get(node, network).map(|network| network.routers.clone()).unwrap_or_default()
     }
 
     pub(crate) fn ports(&self, node: &str) -> BTreeMap<NetworkId, Arc<[PortId]>> {

@@ -1,12 +1,13 @@
 //! One node's handle on the machine: the driver.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use driver::balancer::{TlsFile, TlsFileId};
 use driver::connection::{Connection, Flow, PortConnection};
 use driver::stats::{GuestStats, NodeStats};
 use driver::{BackupJob, CaptureId, FirmwareState, PackStore, Quiesce, QuiesceId, failure};
@@ -627,6 +628,20 @@ impl Network for FakeDriver {
             Ok(())
         })
         .await
+    }
+
+    fn store_tls_file(&self, balancer: BalancerId, file: &TlsFile) -> Result<(), DriverError> {
+        self.machine.balancers.lock().tls_files(&self.node).insert((balancer, file.id), file.pem.clone());
+        Ok(())
+    }
+
+    fn list_tls_files(&self) -> Result<BTreeSet<(BalancerId, TlsFileId)>, DriverError> {
+        Ok(self.machine.balancers.lock().tls_files(&self.node).keys().copied().collect())
+    }
+
+    fn remove_tls_file(&self, balancer: BalancerId, file: TlsFileId) -> Result<(), DriverError> {
+        self.machine.balancers.lock().tls_files(&self.node).remove(&(balancer, file));
+        Ok(())
     }
 
     fn balancer_health(&self, balancer: BalancerId) -> Option<BalancerHealth> {

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use driver::stats::NicStats;
 use driver::{Network, NetworkId, Nic, PortId, Watcher};
-use node_balancer::Balancers;
+use node_balancer::{Balancers, TlsFiles};
 use node_net::NodeNetwork;
 use qemu::{Cgroups, Result};
 use world::World;
@@ -22,8 +22,11 @@ pub(crate) fn open(world: &World, config: &Config) -> Result<Arc<dyn Net>> {
         Networking::User => Arc::new(user::UserNet::default()),
         Networking::Node(networks) => {
             let cgroups = Cgroups::detect(config.share.name.as_deref());
-            let balancers =
-                Balancers::new(world, node_balancer::Config::new(config.state_dir.join("balancers"), cgroups));
+            let settings = node_balancer::Config {
+                tls_files: TlsFiles::in_memory(&config.state_dir)?,
+                ..node_balancer::Config::new(config.state_dir.join("balancers"), cgroups)
+            };
+            let balancers = Balancers::new(world, settings);
             Arc::new(NodeNetwork::open(world, networks, balancers)?)
         }
     })

@@ -1,5 +1,6 @@
 //! The calls that an agent makes to its driver: as the methods of three traits, and as values.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,6 +13,7 @@ use node_spec::{
     VolumeLocation,
 };
 
+use crate::balancer::{TlsFile, TlsFileId};
 use crate::stats::{GuestStats, NodeStats};
 use crate::{BackupJob, CaptureId, FirmwareState, PackStore, Quiesce, QuiesceId};
 use crate::{BalancerHealth, BalancerId, BalancerInstance, BalancerStats};
@@ -344,6 +346,22 @@ pub trait Network: Send + Sync {
 
     /// Removes a load balancer's processes and devices.
     async fn ensure_no_balancer(&self, _balancer: BalancerId) -> Result<(), DriverError> {
+        Ok(())
+    }
+
+    /// Stores a TLS file for a balancer of this node. It outlasts the agent and [`Network::ensure_no_balancer`], but not
+    /// a boot: it is in memory, so this does not block.
+    fn store_tls_file(&self, _balancer: BalancerId, _file: &TlsFile) -> Result<(), DriverError> {
+        Err(DriverError::Refused(NO_BALANCERS.into()))
+    }
+
+    /// The stored TLS files, each with its balancer.
+    fn list_tls_files(&self) -> Result<BTreeSet<(BalancerId, TlsFileId)>, DriverError> {
+        Ok(BTreeSet::new())
+    }
+
+    /// Removes a TLS file, if it is stored.
+    fn remove_tls_file(&self, _balancer: BalancerId, _file: TlsFileId) -> Result<(), DriverError> {
         Ok(())
     }
 

@@ -7,6 +7,8 @@ use node_spec::balancer::BalancerId;
 use qemu::{Cgroups, Result, refused};
 use rustix::process::{Resource, getrlimit};
 
+use crate::tls_files::TlsFiles;
+
 /// The most sockets of the agent's health checks, unless that is over a quarter of its descriptors.
 const CHECK_SOCKETS_MAX: u16 = 16_384;
 
@@ -15,6 +17,8 @@ const CHECK_SOCKETS_MAX: u16 = 16_384;
 pub struct Config {
     /// The directory of their state, which is created when needed.
     pub dir: PathBuf,
+    /// Their certificates and private keys.
+    pub tls_files: TlsFiles,
     /// HAProxy, version 2.6 or later.
     pub haproxy: PathBuf,
     /// The node's control groups. They limit a balancer's processes, and list them after an agent restart.
@@ -30,7 +34,8 @@ impl Config {
     pub fn new(dir: PathBuf, cgroups: Cgroups) -> Config {
         let share = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX) / 4;
         let check_sockets_max = u16::try_from(share).unwrap_or(u16::MAX).min(CHECK_SOCKETS_MAX);
-        Config { dir, haproxy: "/usr/sbin/haproxy".into(), cgroups, draining_max: 32, check_sockets_max }
+        let tls_files = TlsFiles::new(dir.join("tls"));
+        Config { dir, tls_files, haproxy: "/usr/sbin/haproxy".into(), cgroups, draining_max: 32, check_sockets_max }
     }
 
     pub(crate) fn probe(&self) -> Result<()> {

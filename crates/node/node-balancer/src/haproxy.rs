@@ -4,24 +4,30 @@
 //! is stopped only when the new one answers. So no connection is refused, and a rejected configuration changes nothing.
 //! The cgroup lists the processes; the record names the serving one. A process that the record lacks, after a crash of
 //! the agent, is drained.
+//!
+//! Draining ends HTTP/2 and keep-alive connections after their current requests. So the serving process itself replaces
+//! the certificates of listeners, if nothing else has changed.
 
 mod acl;
 mod cli;
+mod headers;
 mod launch;
 mod plan;
 mod text;
+mod tls;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use node_spec::balancer::{BalancerId, BalancerSpec, ListenerId, ListenerStats};
-use qemu::{Context, Process, Result, failed, files};
+use qemu::{Context, Process, Result, failed, files, refused};
 use rustix::process::Signal;
 use serde::{Deserialize, Serialize};
 
 use self::cli::Cli;
 use self::launch::{Launcher, StartOutcome};
+use self::plan::Part;
 pub(crate) use self::plan::Plan;
 use crate::config::{Config, cgroup};
 use crate::health::{CheckStates, enabled_members, haproxy_monitor, is_failed};
@@ -53,10 +59,21 @@ struct Serving {
     pid: u32,
     /// The digest of its configuration.
     digest: u64,
+    /// The digest of its listeners' certificates; `None`: they are unknown.
+    certificates: Option<u64>,
     /// The number of its listening sockets.
     sockets: usize,
     /// Which of the two admin sockets it has: 0 or 1.
     admin: u8,
+}
+
+/// The reaction to TLS settings that HAProxy rejects.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum InvalidTlsPolicy {
+    /// The previous configuration continues to serve.
+    Refuse,
+    /// There is no previous configuration, as after a failover: the other listeners and pools are served.
+    Omit,
 }
 
 struct Worker {
@@ -136,12 +153,21 @@ impl Workers {
 
     /// Ensures that exactly one process accepts connections, with this configuration; none if it is empty. Rules that
     /// HAProxy rejects are removed from `plan`: a new node has no earlier configuration to serve instead.
-    pub(crate) fn serve(&mut self, spec: &BalancerSpec, plan: &mut Plan, states: &mut CheckStates) -> Result<()> {
+    pub(crate) fn serve(
+        &mut self,
+        spec: &BalancerSpec,
+        plan: &mut Plan,
+        states: &mut CheckStates,
+        policy: InvalidTlsPolicy,
+    ) -> Result<()> {
         self.refresh()?;
-        while self.serving.map(|serving| serving.digest) != plan.digest() {
+        if let Err(error) = self.replace_certificates(plan) {
+            tracing::info!(balancer = %spec.id, %error, "a new HAProxy must load the certificates");
+        }
+        while !self.is_serving(plan) {
             // A process that does not respond is replaced all the same.
             let _unresponsive = self.read_health(spec, states);
-            self.replace(spec, plan, states)?;
+            self.replace(spec, plan, states, policy)?;
         }
         self.retired.retain(|id, _| spec.listeners.iter().any(|listener| listener.id == *id));
         self.drain()
@@ -211,8 +237,36 @@ impl Workers {
         })
     }
 
-    /// Starts a process for `plan`, and records it as the serving one; or removes an invalid rule from `plan`.
-    fn replace(&mut self, spec: &BalancerSpec, plan: &mut Plan, states: &CheckStates) -> Result<()> {
+    fn is_serving(&self, plan: &Plan) -> bool {
+        let certificates = Some(plan.tls_inputs.digest_certificates());
+        self.serving.map(|serving| serving.digest) == plan.digest()
+            && self.serving.is_none_or(|serving| serving.certificates == certificates)
+    }
+
+    /// Gives the serving process the certificates of `plan`, if it differs in nothing else.
+    fn replace_certificates(&mut self, plan: &Plan) -> Result<()> {
+        let outdated = self.serving.filter(|serving| Some(serving.digest) == plan.digest() && !self.is_serving(plan));
+        let Some(serving) = outdated else { return Ok(()) };
+        // After a failure or a crash it has a mixture, which matches no plan.
+        self.serving = Some(Serving { certificates: None, ..serving });
+        self.save()?;
+        // All of them, in their order: among those for one name, HAProxy prefers the one that it has loaded first.
+        for (fd, file) in plan.tls_inputs.list_certificates() {
+            let pem = self.launcher.config.tls_files.read(self.launcher.id, file)?;
+            self.with_cli(|cli| cli.replace_certificate(&tls::render_path(fd), &pem))?;
+        }
+        self.serving = Some(Serving { certificates: Some(plan.tls_inputs.digest_certificates()), ..serving });
+        Ok(())
+    }
+
+    /// Starts a process for `plan`, and records it as the serving one; or removes an invalid part from `plan`.
+    fn replace(
+        &mut self,
+        spec: &BalancerSpec,
+        plan: &mut Plan,
+        states: &CheckStates,
+        policy: InvalidTlsPolicy,
+    ) -> Result<()> {
         let Some(digest) = plan.digest() else {
             self.serving = None;
             return Ok(());
@@ -222,9 +276,12 @@ impl Workers {
         let started = self.launcher.start(plan, &plan.server_states(spec, states), admin, previous)?;
         let (process, mut cli) = match started {
             StartOutcome::Serving(process, cli) => (process, cli),
-            StartOutcome::InvalidRule(rule) => {
-                tracing::warn!(balancer = %spec.id, %rule, "HAProxy has rejected an L7 rule; continuing without it");
-                *plan = plan.without(spec, rule);
+            StartOutcome::Invalid(part) => {
+                if policy == InvalidTlsPolicy::Refuse && !matches!(part, Part::Rule(_)) {
+                    return Err(refused!("{}", part.describe_rejection()));
+                }
+                tracing::warn!(balancer = %spec.id, ?part, "HAProxy has rejected a part; continuing without it");
+                *plan = plan.without(spec, part);
                 return Ok(());
             }
         };
@@ -233,7 +290,8 @@ impl Workers {
         {
             tracing::warn!(balancer = %spec.id, %error, "session persistence was lost in a reload");
         }
-        self.serving = Some(Serving { pid: process.id(), digest, sockets: plan.sockets.len(), admin });
+        let certificates = Some(plan.tls_inputs.digest_certificates());
+        self.serving = Some(Serving { pid: process.id(), digest, certificates, sockets: plan.sockets.len(), admin });
         self.workers.push(Worker { cli: Some(cli), ..Worker::new(process, Counters::new()) });
         Ok(())
     }

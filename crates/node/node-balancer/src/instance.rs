@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::checks::PoolChecks;
 use crate::config::Config;
-use crate::haproxy::{Plan, Workers};
+use crate::haproxy::{InvalidTlsPolicy, Plan, Workers};
 use crate::health::{CheckState, CheckStates, active_monitor, agent_monitor, enabled_members, is_failed};
 use crate::namespace::Namespace;
 use crate::udp;
@@ -83,7 +83,11 @@ impl Instance {
     pub(crate) fn apply(&mut self, spec: Arc<BalancerSpec>) -> Result<()> {
         if spec != self.spec {
             let mut plan = Plan::of(&spec);
-            self.workers.serve(&spec, &mut plan, &mut self.states)?;
+            if let Err(error) = self.workers.serve(&spec, &mut plan, &mut self.states, InvalidTlsPolicy::Refuse) {
+                // It may have replaced some of the certificates.
+                let _retried_by_the_supervisor = self.reconcile();
+                return Err(error);
+            }
             (self.spec, self.plan) = (spec, plan);
         }
         self.reconcile()?;
@@ -151,7 +155,7 @@ impl Instance {
         let monitored = self.spec.pools.iter().filter(|pool| active_monitor(pool).is_some());
         let monitored: BTreeSet<MemberId> = monitored.flat_map(enabled_members).map(|member| member.id).collect();
         self.states.retain(|member, _| monitored.contains(member));
-        let served = self.workers.serve(&self.spec, &mut self.plan, &mut self.states);
+        let served = self.workers.serve(&self.spec, &mut self.plan, &mut self.states, InvalidTlsPolicy::Omit);
         // UDP continues without a working HAProxy, but a spec that it has never accepted must change nothing.
         if self.rules.is_none() {
             served.clone()?;

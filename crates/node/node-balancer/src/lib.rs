@@ -1,6 +1,7 @@
 //! The data plane of load balancers: HAProxy and nftables in each balancer's network namespace.
 //!
-//! - `haproxy`: TCP, HTTP and PROXY, with their health checks. The processes outlive the agent.
+//! - `haproxy`: TCP, HTTP, TLS and PROXY, with their health checks. The processes outlive the agent.
+//! - `tls_files`: certificates and private keys.
 //! - `udp`: UDP and `allowed_cidrs`, in nftables.
 //! - `checks`: the health checks that HAProxy cannot run: PING, and those of UDP pools. `health`: their results.
 //! - `instance`: reconciles one balancer; it blocks. `supervisor`: calls it when a process ends or a member fails.
@@ -17,6 +18,7 @@ mod socket_limit;
 mod supervisor;
 #[cfg(test)]
 mod tests;
+mod tls_files;
 mod udp;
 
 use std::collections::BTreeMap;
@@ -34,6 +36,7 @@ use crate::instance::Instance;
 use crate::namespace::Namespace;
 use crate::socket_limit::SocketLimit;
 use crate::supervisor::{Callback, Slot, Supervisor};
+pub use crate::tls_files::TlsFiles;
 
 /// The load balancers of a node. Calls that change one balancer must not overlap.
 ///
@@ -58,6 +61,11 @@ impl Balancers {
     /// Calls `on_change`, from any thread, when the result of [`Balancers::health`] has changed.
     pub fn watch(&self, on_change: Arc<dyn Fn(BalancerId) + Send + Sync>) {
         *self.on_change.lock() = Some(on_change);
+    }
+
+    /// The files that specs name. The caller stores them before [`Balancers::ensure`], and removes them.
+    pub fn tls_files(&self) -> &TlsFiles {
+        &self.config.tls_files
     }
 
     /// Checks that this node can run balancers.

@@ -167,8 +167,11 @@ fn complete(lease: &Lease, reply: packet::Reply) -> Vec<u8> {
 fn routes(lease: &Lease) -> Vec<u8> {
     let metadata_hop = lease.gateway.filter(|_| !lease.has_site_gateway);
     let metadata = (Ipv4Net::from(METADATA), metadata_hop.unwrap_or(Ipv4Addr::UNSPECIFIED));
-    let set = lease.options.iter().find(|option| option.code == ROUTER).and_then(|router| router.value.first_chunk());
-    let default = set.map(|address: &[u8; 4]| Ipv4Addr::from(*address)).or(lease.gateway);
+    let default = match lease.options.iter().find(|option| option.code == ROUTER) {
+        // An empty option means no default route.
+        Some(router) => router.value.first_chunk::<4>().copied().map(Ipv4Addr::from),
+        None => lease.gateway,
+    };
     let default = default.map(|gateway| (Ipv4Net::default(), gateway));
     let mut bytes = Vec::new();
     for (net, hop) in std::iter::once(metadata).chain(lease.routes.iter().copied()).chain(default) {

@@ -5,6 +5,7 @@
 //!
 //! - [`Lab`]: an agent on this machine, and its guests
 //! - [`clients`]: a guest's requests to its node, and its raw frames
+//! - [`flow`]: datagrams that reveal bandwidth limits
 //! - [`hosts`]: several hosts on one L2 segment, each with an agent
 //! - [`topology`]: networks on several hosts, joined by a router
 //! - [`physical`]: the external network and the internet behind it
@@ -18,6 +19,7 @@
 #![expect(clippy::unwrap_used, reason = "test and benchmark code fails by panicking")]
 
 pub mod clients;
+pub mod flow;
 pub mod guest;
 pub mod hosts;
 pub mod physical;

@@ -1,10 +1,11 @@
 //! The agent's asynchronous interface to [`NodeNet`], whose calls block.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use driver::balancer::{TlsFile, TlsFileId};
 use driver::connection::PortConnection;
 use driver::stats::NicStats;
 use driver::{BalancerHealth, BalancerId, BalancerInstance, BalancerStats, balancer_instance, trunk};
@@ -170,7 +171,8 @@ impl NodeNetwork {
         for balancer in self.balancers.list()? {
             self.ensure_no_balancer(balancer).await?;
         }
-        Ok(())
+        // The cell sends them again.
+        self.list_tls_files()?.into_iter().try_for_each(|(balancer, file)| self.remove_tls_file(balancer, file))
     }
 
     /// The existing networks and their taps.
@@ -214,6 +216,18 @@ impl Network for NodeNetwork {
     async fn ensure_no_balancer(&self, balancer: BalancerId) -> Result<(), DriverError> {
         self.balancers.remove(balancer).await?;
         self.on("unplug a load balancer", move |node| node.unplug_balancer(balancer)).await
+    }
+
+    fn store_tls_file(&self, balancer: BalancerId, file: &TlsFile) -> Result<(), DriverError> {
+        self.balancers.tls_files().store(balancer, file)
+    }
+
+    fn list_tls_files(&self) -> Result<BTreeSet<(BalancerId, TlsFileId)>, DriverError> {
+        self.balancers.tls_files().list()
+    }
+
+    fn remove_tls_file(&self, balancer: BalancerId, file: TlsFileId) -> Result<(), DriverError> {
+        self.balancers.tls_files().remove(balancer, file)
     }
 
     fn balancer_health(&self, balancer: BalancerId) -> Option<BalancerHealth> {

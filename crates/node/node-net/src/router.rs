@@ -19,7 +19,9 @@ mod forwarding;
 mod interfaces;
 pub(crate) mod neighbours;
 mod outside;
+mod qos;
 mod redirects;
+mod relay;
 mod routes;
 mod shared;
 mod sync;
@@ -65,6 +67,8 @@ struct RouterRecord {
     /// The external addresses announced to neighbours, with the MAC address used.
     announced: BTreeSet<(IpAddr, Mac)>,
     announcer: Announcer,
+    /// Whether its uplink has QoS rules.
+    has_qos: bool,
 }
 
 impl RouterRecord {
@@ -145,6 +149,8 @@ impl Routers {
                 }
                 tables.ensure(&floating::table(plan.id(), &floating::of(plan, id)))?;
                 fencing::remove_former(&mut tables, plan.id(), plan.ports.iter().map(|port| port.state))?;
+                // First, so that a new address stays unreachable if its limits fail.
+                known.has_qos = qos::ensure(&router, &mut tables)?;
                 outside::set_addresses(agent, &router, known, &tables, fresh)
             })?;
         }
@@ -170,6 +176,7 @@ impl Routers {
                 let links = rtnetlink::links(Some(&tag.router(id)))?;
                 let mut interfaces = plan.interfaces.iter().filter(|interface| interface.router == *id);
                 let is_intact = interfaces.all(|interface| links.get(&interface.inside).is_some_and(|link| link.up))
+                    && (!known.has_qos || links.get(qos::IFB).is_some_and(|link| link.up))
                     && known.applied.as_ref().map_or(Ok(true), |applied| applied.is_intact(tag, &links))?;
                 if !is_intact {
                     known.applied = None;

@@ -19,7 +19,7 @@ use crate::rtnetlink::{self, Change, Link, LinkType, Links};
 /// The first letter of an IFB device's name. The rest is that of its tap.
 const PREFIX: char = 'q';
 /// The alias of an IFB device while the limits change.
-const CHANGING: &str = "changing";
+pub(crate) const CHANGING: &str = "changing";
 /// The smallest bucket: it holds the largest frame.
 const BURST_BYTES_MIN: u64 = 16 * 1024;
 const BURST_BYTES_MAX: u64 = 256 * 1024 * 1024;
@@ -36,13 +36,26 @@ fn limits(port: &PortState) -> Option<[Option<BandwidthLimit>; 2]> {
     port.qos.as_ref().map(|qos| [qos.ingress, qos.egress]).filter(|limits| *limits != [None, None])
 }
 
-/// The parameters of a TBF. Its bucket holds 20 ms of traffic by default, and its queue 50 ms.
-fn tbf(limit: BandwidthLimit) -> String {
-    let bytes_in = |milliseconds: u64| u64::from(limit.kbps.get()) * milliseconds / 8;
-    let requested = if limit.burst_kbits == 0 { bytes_in(20) } else { u64::from(limit.burst_kbits) * 125 };
+fn bytes_in(limit: BandwidthLimit, milliseconds: u64) -> u64 {
+    u64::from(limit.kbps.get()) * milliseconds / 8
+}
+
+/// The size of a limit's token bucket. It holds 20 ms of traffic by default.
+pub(crate) fn burst_bytes(limit: BandwidthLimit) -> u64 {
+    let requested = if limit.burst_kbits == 0 { bytes_in(limit, 20) } else { u64::from(limit.burst_kbits) * 125 };
     // The timer cannot sustain the rate with a smaller bucket, and the kernel cannot represent a much larger one.
-    let burst = requested.clamp(bytes_in(1), bytes_in(60_000)).clamp(BURST_BYTES_MIN, BURST_BYTES_MAX);
-    let queue = bytes_in(50).clamp(QUEUE_BYTES_MIN, QUEUE_BYTES_MAX);
+    requested.clamp(bytes_in(limit, 1), bytes_in(limit, 60_000)).clamp(BURST_BYTES_MIN, BURST_BYTES_MAX)
+}
+
+/// The size of a limit's queue. It holds 50 ms of traffic.
+pub(crate) fn queue_bytes(limit: BandwidthLimit) -> u64 {
+    bytes_in(limit, 50).clamp(QUEUE_BYTES_MIN, QUEUE_BYTES_MAX)
+}
+
+/// The parameters of a TBF.
+fn tbf(limit: BandwidthLimit) -> String {
+    let burst = burst_bytes(limit);
+    let queue = queue_bytes(limit);
     let rate = limit.kbps;
     // A second bucket, of 20 ms at the peak rate, paces the bursts.
     let peak_bucket =

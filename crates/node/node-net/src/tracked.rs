@@ -179,7 +179,7 @@ pub(crate) mod tests {
 
     fn port() -> PortState {
         let (address, fixed) = ([203, 0, 113, 50].into(), [10, 0, 0, 5].into());
-        let floating = vec![FloatingAddress { address, fixed, router: "r".to_owned() }];
+        let floating = vec![FloatingAddress { address, fixed, router: "r".to_owned(), qos: None }];
         PortState { addresses: vec!["10.0.0.5/24".parse().unwrap()], floating, ..samples::port(1, 5) }
     }
 

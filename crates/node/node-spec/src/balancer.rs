@@ -4,6 +4,7 @@
 //! limits and the references (`rules`); the control plane calls it before a commit, and the node before it applies a
 //! spec. Disabled monitors, policies and rules are omitted from a spec. A disabled balancer has only disabled listeners.
 
+mod ciphers;
 mod names;
 mod regex;
 mod rules;
@@ -11,24 +12,35 @@ mod status;
 #[cfg(test)]
 mod tests;
 mod text;
+mod tls;
+mod tls_wire;
 mod wire;
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use ipnet::IpNet;
 
-pub use names::{Algorithm, Comparison, HttpMethod, ListenerProtocol, MonitorType, PoolProtocol, RuleType};
+pub use ciphers::Ciphers;
+pub use names::{
+    Algorithm, AlpnProtocol, ClientAuthentication, ClientHeader, Comparison, HttpMethod, ListenerProtocol, MonitorType,
+    PoolProtocol, RuleType, TlsVersion,
+};
 pub use regex::RegexShape;
 pub use rules::{
-    ALLOWED_CIDRS_MAX, CONNECTIONS_MAX, LISTENERS_MAX, MEMBERS_MAX, POLICIES_MAX, POLICY_RULES_MAX, POOLS_MAX,
-    RULES_MAX, TIMEOUT_MAX_MS, VIPS_MAX, WEIGHT_MAX, check_member_address,
+    ALLOWED_CIDRS_MAX, CERTIFICATES_MAX, CONNECTIONS_MAX, LISTENERS_MAX, MEMBERS_MAX, POLICIES_MAX, POLICY_RULES_MAX,
+    POOLS_MAX, RULES_MAX, TIMEOUT_MAX_MS, TLS_FILES_MAX, VIPS_MAX, WEIGHT_MAX, check_member_address,
 };
 pub use status::{BalancerHealth, BalancerStats, ListenerStats};
 pub use text::{
     CookieName, DomainName, ExpectedCodes, Pattern, RedirectCode, RedirectUrl, SpecError, Token, UrlPath, is_strict_uri,
 };
+pub use tls::{Hsts, ListenerTls, PoolTls, TlsFile, TlsOptions, Trust};
 
-pub use crate::ids::{BalancerId, ListenerId, MemberId, PolicyId, PoolId, RuleId};
+pub use crate::ids::{BalancerId, ListenerId, MemberId, PolicyId, PoolId, RuleId, TlsFileId};
+
+/// Begins the part of a node's refusal that tenants may see.
+pub const TLS_REJECTION: &str = "HAProxy rejects the TLS settings";
 
 /// The whole configuration of a load balancer.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -47,6 +59,18 @@ impl BalancerSpec {
     /// The pool with this id.
     pub fn pool(&self, id: PoolId) -> Option<&Pool> {
         self.pools.iter().find(|pool| pool.id == id)
+    }
+
+    /// The files that a node needs with it.
+    pub fn list_tls_files(&self) -> BTreeSet<TlsFileId> {
+        self.list_tls_file_uses().collect()
+    }
+
+    /// The same, with a file repeated for each use.
+    fn list_tls_file_uses(&self) -> impl Iterator<Item = TlsFileId> {
+        let listeners = self.listeners.iter().filter_map(|listener| listener.tls.as_ref());
+        let pools = self.pools.iter().filter_map(|pool| pool.tls.as_ref());
+        listeners.flat_map(ListenerTls::list_files).chain(pools.flat_map(PoolTls::list_files))
     }
 }
 
@@ -73,6 +97,8 @@ pub struct Listener {
     pub default_pool: Option<PoolId>,
     /// The L7 policies of an HTTP listener, by position. Rejections precede redirects, which precede pools.
     pub policies: Vec<Policy>,
+    /// Present exactly with [`ListenerProtocol::TerminatedHttps`].
+    pub tls: Option<ListenerTls>,
 }
 
 impl Listener {
@@ -89,6 +115,7 @@ impl Listener {
             insert_headers: InsertHeaders::default(),
             default_pool,
             policies: Vec::new(),
+            tls: None,
         }
     }
 
@@ -149,13 +176,15 @@ pub struct Pool {
     pub members: Vec<Member>,
     /// The health check of its members.
     pub monitor: Option<Monitor>,
+    /// The TLS to its members; `None`: it sends them the traffic as it is.
+    pub tls: Option<PoolTls>,
 }
 
 impl Pool {
     /// An enabled round-robin pool without persistence and monitor.
     pub fn new(id: PoolId, protocol: PoolProtocol, members: Vec<Member>) -> Pool {
         let algorithm = Algorithm::RoundRobin;
-        Pool { id, is_enabled: true, protocol, algorithm, persistence: None, members, monitor: None }
+        Pool { id, is_enabled: true, protocol, algorithm, persistence: None, members, monitor: None, tls: None }
     }
 }
 
@@ -278,7 +307,7 @@ pub struct L7Rule {
     pub id: RuleId,
     /// The part of the request that it examines.
     pub kind: RuleType,
-    /// The name of the header or cookie; `None` for the other types.
+    /// The name of the header, the cookie or the subject's field; `None` for the other types.
     pub key: Option<Token>,
     /// The comparison with `value`.
     pub comparison: Comparison,

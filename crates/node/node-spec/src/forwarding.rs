@@ -6,6 +6,7 @@ use std::net::Ipv4Addr;
 use proto::agent::v1 as message;
 
 use crate::message::{DecodeError, Result, decode_error, parse};
+use crate::qos::PortQos;
 
 /// A forwarded protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -120,6 +121,8 @@ pub struct PortForwarding {
     pub fixed: Ipv4Addr,
     /// The ports.
     pub ports: PortMapping,
+    /// The rules of the floating IP's QoS policy, which all its forwardings share.
+    pub qos: Option<PortQos>,
 }
 
 impl From<&PortForwarding> for message::PortForwarding {
@@ -133,6 +136,7 @@ impl From<&PortForwarding> for message::PortForwarding {
             external_last: external.last.into(),
             internal_first: internal.first.into(),
             internal_last: internal.last.into(),
+            qos: forwarding.qos.as_ref().map(Into::into),
         }
     }
 }
@@ -142,6 +146,7 @@ impl TryFrom<message::PortForwarding> for PortForwarding {
     fn try_from(it: message::PortForwarding) -> Result<PortForwarding> {
         let (external, internal) = ((it.external_first, it.external_last), (it.internal_first, it.internal_last));
         let ports = PortMapping::decode(it.udp, external, internal)?;
-        Ok(PortForwarding { address: parse(&it.address)?, fixed: parse(&it.fixed)?, ports })
+        let qos = it.qos.map(PortQos::try_from).transpose()?;
+        Ok(PortForwarding { address: parse(&it.address)?, fixed: parse(&it.fixed)?, ports, qos })
     }
 }

@@ -65,5 +65,10 @@ world::uuid_id! {
     pub struct RuleId;
 }
 
+world::uuid_id! {
+    /// A TLS file of a load balancer. Other content has another id.
+    pub struct TlsFileId;
+}
+
 /// The position of the cell generation in a store revision, and in the epoch of an operation.
 pub const GENERATION_SHIFT: u32 = 40;

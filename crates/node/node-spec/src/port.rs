@@ -134,9 +134,22 @@ impl DhcpOption {
     /// Pseudo-code for the next boot server, which is a header field of replies.
     pub const NEXT_SERVER: u8 = 255;
 
+    /// The option that an empty value of `name` stands for. It replaces the node's own, and is not sent either.
+    pub fn suppressing(name: &str) -> Option<DhcpOption> {
+        let code = match name {
+            "router" => 3,
+            "classless-static-route" => 121,
+            _ => return None,
+        };
+        Some(DhcpOption { code, value: Vec::new() })
+    }
+
     /// Parses an option from a name or code and a value; `None`: no DHCP server knows the name. Returns the reason if
     /// it cannot be set.
     pub fn parse(name: &str, value: &str) -> Result<Option<DhcpOption>, String> {
+        if let Some(option) = DhcpOption::suppressing(name).filter(|_| value.is_empty()) {
+            return Ok(Some(option));
+        }
         let number = name.parse::<u8>().ok().filter(|code| *code != DhcpOption::NEXT_SERVER);
         let known = DHCP_OPTIONS.iter().find(|(known, code, _)| *known == name || Some(*code) == number);
         let addresses = value.split(',').map(|address| address.trim().parse::<Ipv4Addr>());

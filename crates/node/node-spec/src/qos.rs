@@ -1,4 +1,4 @@
-//! The rules of a port's QoS policy.
+//! The rules of the QoS policy of a port, a floating IP or a router's gateway.
 
 use std::num::NonZeroU32;
 
@@ -9,7 +9,7 @@ use crate::message::{DecodeError, Result, decode_error};
 /// The highest DSCP value: the field has six bits.
 const DSCP_MAX: u8 = 63;
 
-/// The shaping and marking of a port's traffic. Directions are from the guest's point of view.
+/// The shaping and marking of traffic. Directions are from the guest's point of view.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct PortQos {
     /// The limit of the traffic to the guest.

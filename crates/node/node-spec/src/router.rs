@@ -13,6 +13,7 @@ use crate::VersionedState;
 use crate::forwarding::PortForwarding;
 use crate::ids::NetworkId;
 use crate::message::{DecodeError, Result, all, bytes, id, optional, parse, parse_all, text, texts, to_u16};
+use crate::qos::PortQos;
 
 /// A router without its interfaces, which are part of its networks.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -63,6 +64,8 @@ pub struct Gateway {
     pub floating: Vec<FloatingAddress>,
     /// The port forwardings of floating IPs. The gateway node translates them.
     pub forwardings: Vec<PortForwarding>,
+    /// The rules of its QoS policy, for all traffic but that of floating IPs.
+    pub qos: Option<PortQos>,
 }
 
 /// A floating IP associated with one fixed IP of a port.
@@ -74,20 +77,31 @@ pub struct FloatingAddress {
     pub fixed: IpAddr,
     /// The router that translates it.
     pub router: String,
+    /// The rules of its QoS policy.
+    pub qos: Option<PortQos>,
 }
 
 impl From<&FloatingAddress> for message::FloatingAddress {
     fn from(floating: &FloatingAddress) -> message::FloatingAddress {
-        let FloatingAddress { address, fixed, router } = floating;
-        message::FloatingAddress { address: address.to_string(), fixed: fixed.to_string(), router: router.clone() }
+        let FloatingAddress { address, fixed, router, qos } = floating;
+        message::FloatingAddress {
+            address: address.to_string(),
+            fixed: fixed.to_string(),
+            router: router.clone(),
+            qos: qos.as_ref().map(Into::into),
+        }
     }
 }
 
 impl TryFrom<message::FloatingAddress> for FloatingAddress {
     type Error = DecodeError;
     fn try_from(floating: message::FloatingAddress) -> Result<FloatingAddress> {
-        let (address, fixed) = (parse(&floating.address)?, parse(&floating.fixed)?);
-        Ok(FloatingAddress { address, fixed, router: floating.router })
+        Ok(FloatingAddress {
+            address: parse(&floating.address)?,
+            fixed: parse(&floating.fixed)?,
+            router: floating.router,
+            qos: floating.qos.map(PortQos::try_from).transpose()?,
+        })
     }
 }
 
@@ -163,6 +177,7 @@ impl From<&Gateway> for message::Gateway {
             mtu: gateway.mtu.into(),
             floating: gateway.floating.iter().map(Into::into).collect(),
             forwardings: gateway.forwardings.iter().map(Into::into).collect(),
+            qos: gateway.qos.as_ref().map(Into::into),
         }
     }
 }
@@ -181,6 +196,7 @@ impl TryFrom<message::Gateway> for Gateway {
             mtu: to_u16(gateway.mtu)?,
             floating: gateway.floating.into_iter().map(TryInto::try_into).collect::<Result<_>>()?,
             forwardings: all(gateway.forwardings)?,
+            qos: gateway.qos.map(PortQos::try_from).transpose()?,
         })
     }
 }

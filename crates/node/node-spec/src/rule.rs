@@ -28,6 +28,15 @@ pub enum Protocol {
     Icmp(Option<u8>, Option<u8>),
     /// Another IP protocol, by number.
     Number(u8),
+    /// Some destination ports of another protocol whose header begins like that of UDP.
+    Transport {
+        /// The protocol's number.
+        number: u8,
+        /// The first port.
+        from: u16,
+        /// The last port.
+        to: u16,
+    },
 }
 
 /// A rule that allows traffic on a port. Traffic that no rule allows is dropped; replies to allowed traffic pass, unless
@@ -67,6 +76,9 @@ impl From<&Rule> for message::Rule {
                 Some(To::Icmp(message::Icmp { r#type: kind.map(u32::from), code: code.map(u32::from) }))
             }
             Protocol::Number(number) => Some(To::Number(number.into())),
+            Protocol::Transport { number, from, to } => {
+                Some(To::Transport(message::TransportPorts { number: number.into(), from: from.into(), to: to.into() }))
+            }
         };
         message::Rule {
             egress: match rule.direction {
@@ -96,6 +108,9 @@ impl TryFrom<message::Rule> for Rule {
                 Protocol::Icmp(icmp.r#type.map(to_u8).transpose()?, icmp.code.map(to_u8).transpose()?)
             }
             Some(From::Number(number)) => Protocol::Number(to_u8(number)?),
+            Some(From::Transport(ports)) => {
+                Protocol::Transport { number: to_u8(ports.number)?, from: to_u16(ports.from)?, to: to_u16(ports.to)? }
+            }
         };
         Ok(Rule {
             direction: if rule.egress { Direction::Egress } else { Direction::Ingress },

@@ -12,6 +12,7 @@ fn protocols() -> impl Strategy<Value = Protocol> {
         any::<(u16, u16)>().prop_map(|(from, to)| Protocol::Udp(from, to)),
         any::<(Option<u8>, Option<u8>)>().prop_map(|(kind, code)| Protocol::Icmp(kind, code)),
         any::<u8>().prop_map(Protocol::Number),
+        any::<(u8, u16, u16)>().prop_map(|(number, from, to)| Protocol::Transport { number, from, to }),
     ]
 }
 

@@ -3,9 +3,10 @@
 use api::body::{LenientBool, List, Nullable, OrBlank, OrEmpty, OrNull, UnsupportedMember};
 use api::{Body, Fault, Json, One, Param, Parameters, QueryParams, Repeat, Routes};
 use balancer_workflows::{NO_NODE, NO_UPLINK, NODE_UNREACHABLE};
-use balancers::{Attributes, Balancer, NewBalancer, NewVip, ObjectKind, Request};
+use balancers::{Attributes, Balancer, BalancerUpdate, NewBalancer, NewVip, ObjectKind, Request};
 use http::StatusCode;
-use networks::{FixedIp, NetworkId, PortId, SubnetId};
+use networks::{FixedIp, NetworkId, Port, PortId, QosPolicyId, SubnetId};
+use node_spec::balancer::TLS_REJECTION;
 use serde_json::{Value, json};
 use store::Record;
 
@@ -34,7 +35,7 @@ pub(crate) fn routes() -> Routes<LoadBalancing> {
         .put("/lbaas/loadbalancers/{id}/failover", failover)
 }
 
-own_attributes!((it: &Balancer) {
+own_attributes!((context: &Context<'_>, it: &Balancer) {
     "name" => it.common.name,
     "description" => it.common.description,
     "provider" => it.provider.name(),
@@ -45,12 +46,17 @@ own_attributes!((it: &Balancer) {
     "additional_vips" => it.additional_vips.iter().map(|vip| additional_vip(it, vip)).collect::<Value>(),
     "listeners" => references(it.listeners.iter().map(|listener| listener.id)),
     "pools" => references(it.pools.iter().map(|pool| pool.id)),
-    "vip_qos_policy_id" => Value::Null,
+    "vip_qos_policy_id" => find_qos_policy(context).map(|policy| policy.to_string()),
     "vip_sg_ids" => Value::Array(Vec::new()),
     "vip_vnic_type" => "normal",
     "flavor_id" => Value::Null,
     "availability_zone" => Value::Null,
 });
+
+/// The policy is an attribute of the VIP port, which the network API can change too.
+fn find_qos_policy(context: &Context<'_>) -> Option<QosPolicyId> {
+    context.reader.shared::<Port>(&context.balancer.vip_port).ok()??.0.qos_policy
+}
 
 fn additional_vip(balancer: &Balancer, vip: &FixedIp) -> Value {
     let (subnet, address, port) = (vip.subnet.to_string(), vip.address.to_string(), balancer.vip_port.to_string());
@@ -59,7 +65,7 @@ fn additional_vip(balancer: &Balancer, vip: &FixedIp) -> Value {
 
 fn entry(context: &Context<'_>) -> Entry {
     let it = context.balancer;
-    let entry = context.entry(it.id.as_uuid(), &it.common, context.statuses.balancer(), own(it));
+    let entry = context.entry(it.id.as_uuid(), &it.common, context.statuses.balancer(), own(context, it));
     // Octavia has no attribute for the cause of an error; this one is like a server's.
     match &it.failure {
         Some(reason) => entry.with("fault", json!({ "message": explain(reason, context.is_admin) })),
@@ -71,6 +77,10 @@ fn entry(context: &Context<'_>) -> Entry {
 fn explain(reason: &str, is_admin: bool) -> &str {
     if is_admin || [NO_NODE, NO_UPLINK, NODE_UNREACHABLE].contains(&reason) {
         return reason;
+    }
+    // This part of a node's refusal names only the tenant's listener or pool.
+    if let Some(start) = reason.find(TLS_REJECTION) {
+        return &reason[start..];
     }
     "The last change could not be applied. Check that the subnets of its members have a free address, and update it to \
      try again. Members on provider networks need a host with all of them. An administrator sees the cause in this \
@@ -109,7 +119,7 @@ api::body! {
         "listeners" => listeners: OrNull<List<NestedListener>>,
         /// Pools that listeners and L7 policies can refer to by name.
         "pools" => pools: OrNull<List<NestedPool>>,
-        "vip_qos_policy_id" => _qos_policy: UnsupportedMember,
+        "vip_qos_policy_id" => qos_policy: OrBlank<Id<QosPolicyId>>,
         "vip_sg_ids" => _groups: UnsupportedMember,
         "flavor_id" => _flavor: UnsupportedMember,
         "availability_zone" => _zone: UnsupportedMember,
@@ -123,7 +133,7 @@ api::body! {
         "description" => description: Nullable<Label>,
         "admin_state_up" => admin_state_up: OrNull<LenientBool>,
         "tags" => tags: OrEmpty<Label>,
-        "vip_qos_policy_id" => _qos_policy: UnsupportedMember,
+        "vip_qos_policy_id" => qos_policy: Nullable<OrBlank<Id<QosPolicyId>>>,
         "vip_sg_ids" => _groups: UnsupportedMember,
     }
 }
@@ -139,6 +149,7 @@ async fn create(call: Call, Body(body): Body<One<BalancerCreate>>) -> Result<Cre
         vip_subnet: body.vip_subnet,
         vip_network: body.vip_network,
         vip_address: body.vip_address,
+        vip_qos_policy: body.qos_policy,
         additional_vips: each(body.additional_vips.as_deref(), |vip| {
             Ok(NewVip { subnet: vip.subnet, address: vip.address })
         })?,
@@ -156,7 +167,8 @@ async fn create(call: Call, Body(body): Body<One<BalancerCreate>>) -> Result<Cre
 
 async fn update(call: Call, Body(body): Body<One<BalancerChange>>) -> Result<Json<Value>, Fault> {
     let (name, description) = (text(body.name.as_ref()), text(body.description.as_ref()));
-    let changes = Attributes { name, description, ..attributes(body.tags.as_deref(), body.admin_state_up) };
+    let attributes = Attributes { name, description, ..attributes(body.tags.as_deref(), body.admin_state_up) };
+    let changes = BalancerUpdate { attributes, vip_qos_policy: body.qos_policy.map(Option::flatten) };
     BALANCERS.change(&call, Request::UpdateBalancer(call.id(0, BALANCERS.kind)?, changes)).await
 }
 

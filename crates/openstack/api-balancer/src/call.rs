@@ -8,13 +8,14 @@ use api::{Caller, Fault, IdempotentId, Path, RequestCx};
 use axum::extract::FromRequestParts;
 use balancer_workflows::Balancers;
 use balancers::{AcceptedChange, Attributes, BalancerError, BalancerTree, ObjectKind, Request, Statuses, query};
-use http::StatusCode;
 use http::request::Parts;
+use http::{HeaderValue, StatusCode};
 use networks::{ProjectId, Requester};
 use store::{CommitHook, Hookable, Reader};
 use telemetry::{Cx, RequestId, Ring, Span};
 use world::ids::uuid::Uuid;
 
+use crate::certificates::{CertificateSource, Credentials};
 use crate::fault::{fault, missing};
 use crate::object::Context;
 
@@ -23,13 +24,15 @@ use crate::object::Context;
 pub struct LoadBalancing {
     /// The service that accepts changes.
     pub balancers: Balancers,
+    /// The key managers that references are read from.
+    pub certificates: CertificateSource,
     /// The destination of spans.
     pub ring: Arc<Ring>,
 }
 
 impl Hookable for LoadBalancing {
     fn with_commit_hook(&self, commit_hook: Option<&Arc<dyn CommitHook>>) -> LoadBalancing {
-        LoadBalancing { balancers: self.balancers.with_commit_hook(commit_hook), ring: Arc::clone(&self.ring) }
+        LoadBalancing { balancers: self.balancers.with_commit_hook(commit_hook), ..self.clone() }
     }
 }
 
@@ -38,6 +41,8 @@ pub(crate) struct Call {
     state: LoadBalancing,
     cx: RequestCx,
     pub(crate) caller: Caller,
+    /// The caller's token, for Barbican.
+    token: Option<HeaderValue>,
     pub(crate) requester: Requester,
     /// The parameters of its path, in order.
     pub(crate) params: Vec<String>,
@@ -58,7 +63,17 @@ impl FromRequestParts<LoadBalancing> for Call {
         let cx = RequestCx::from_request_parts(parts, state).await?;
         let Path(params) = Path::<Vec<String>>::from_request_parts(parts, state).await?;
         let Ok(IdempotentId(new_id)) = IdempotentId::from_request_parts(parts, state).await;
-        Ok(Call { state: state.clone(), cx, caller, requester, params, new_id, path: parts.uri.path().to_owned() })
+        let token = parts.headers.get("x-auth-token").cloned();
+        Ok(Call {
+            state: state.clone(),
+            cx,
+            caller,
+            token,
+            requester,
+            params,
+            new_id,
+            path: parts.uri.path().to_owned(),
+        })
     }
 }
 
@@ -108,7 +123,7 @@ impl Call {
         render: impl FnOnce(&Context<'_>) -> T,
     ) -> Result<T, BalancerError> {
         let statuses = Statuses::read(reader, tree, self.service().is_reachable(&tree.balancer))?;
-        Ok(render(&Context { tree, balancer: &tree.balancer, statuses, is_admin: self.requester.admin }))
+        Ok(render(&Context { reader, tree, balancer: &tree.balancer, statuses, is_admin: self.requester.admin }))
     }
 
     /// The same for a change that was just committed. It needs no further request to the store, which could fail.
@@ -150,7 +165,11 @@ impl Call {
         }
         let (cx, _span) = self.open("change load balancer");
         // Boxed, so that it is not part of every handler's future.
-        Box::pin(self.service().change(&cx, &self.requester, &request)).await.map_err(fault)
+        let result = Box::pin(self.service().change(&cx, &self.requester, &request)).await;
+        let Err(BalancerError::Unresolved(unresolved)) = result else { return result.map_err(fault) };
+        let credentials = Credentials { caller: &self.caller, token: self.token.as_ref() };
+        let contents = Box::pin(self.state.certificates.resolve(credentials, &unresolved)).await?;
+        Box::pin(self.service().change_resolved(&cx, &self.requester, &request, &contents)).await.map_err(fault)
     }
 
     /// Commits a deletion.

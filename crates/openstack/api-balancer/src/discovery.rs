@@ -7,10 +7,10 @@ use serde_json::{Value, json};
 use crate::call::Call;
 use crate::list::{ShowParams, fields};
 
-/// The newest version whose additions exist here, or are refused by name: 2.26 has added `additional_vips`.
-const NEWEST_MINOR: u16 = 26;
+/// The newest version whose additions exist here, or are refused by name: 2.27 has added HSTS.
+const NEWEST_MINOR: u16 = 27;
 /// The release date of that version.
-const UPDATED: &str = "2022-08-29T00:00:00Z";
+const UPDATED: &str = "2023-05-05T00:00:00Z";
 
 /// `GET /`. Octavia has no microversions: clients detect features by the last version in this list.
 pub(crate) async fn versions(cx: RequestCx) -> Json<Value> {

@@ -16,6 +16,7 @@ pub(crate) fn fault(error: BalancerError) -> Fault {
         BalancerError::Conflict(_) => Fault::conflict(text),
         BalancerError::OverQuota(_) | BalancerError::Limit(_) => Fault::over_quota(text),
         BalancerError::Network(error) => of_network(&error, text),
+        BalancerError::Unresolved(_) => Fault::internal(text),
     }
 }
 

@@ -2,13 +2,14 @@
 //!
 //! Each kind of object has a module with its response attributes, its request bodies and its routes. A handler turns its
 //! body into one [`balancers::Request`], and passes it to the service ([`call`]). Showing and listing are the same for all
-//! kinds ([`collection`], [`list`]).
+//! kinds ([`collection`], [`list`]). References to the key manager are read at the request ([`certificates`]).
 //!
 //! Out of scope: the rules of balancers (crate `balancers`), and their placement (`balancer-workflows`). Amphorae,
-//! flavors, availability zones and TLS termination do not exist here: requests for them are refused by name.
+//! flavors and availability zones do not exist here: requests for them are refused by name.
 
 mod balancer;
 mod call;
+mod certificates;
 mod collection;
 mod discovery;
 mod fault;
@@ -25,11 +26,13 @@ mod rule;
 mod status;
 #[cfg(test)]
 mod tests;
+mod tls;
 mod unsupported;
 
 use api::{Dialect, Routes, Site};
 
 pub use crate::call::LoadBalancing;
+pub use crate::certificates::CertificateSource;
 
 /// The path of the service in the catalog.
 const ROOT: &str = "/load-balancer";

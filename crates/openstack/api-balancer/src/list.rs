@@ -94,7 +94,8 @@ impl Query {
         for (name, value) in &pairs {
             match name.as_str() {
                 "fields" | "sort" | "sort_key" | "sort_dir" | "page_reverse" => {}
-                "limit" => page.limit = Some(value.clone()),
+                // For Octavia, zero means no limit.
+                "limit" => page.limit = Some(value.clone()).filter(|limit| limit.parse() != Ok(0_usize)),
                 "marker" => page.marker = Some(value.clone()),
                 "tags" | "tags-any" | "not-tags" | "not-tags-any" => {}
                 other if other == SEARCH.name => search = Search::parse(value),

@@ -1,7 +1,8 @@
 //! Listeners.
 
-use api::body::{ByName, Count, LenientBool, List, Nullable, OrBlank, OrEmpty, OrNull, UnsupportedMember};
+use api::body::{ByName, Count, LenientBool, List, Nullable, OrBlank, OrEmpty, OrNull};
 use api::{Body, Fault, Json, One, Repeat, Routes};
+use balancers::tls::{ClientAuthentication, ListenerTlsUpdate};
 use balancers::{
     Attributes, Balancer, BalancerId, Listener, ListenerUpdate, NewListener, ObjectKind, PoolId, PoolRef, Request,
 };
@@ -10,10 +11,13 @@ use serde_json::Value;
 
 use crate::call::{Call, LoadBalancing};
 use crate::collection::{Collection, Created, Selector};
-use crate::kinds::{Amount, Cidr, Id, Label, Port, Project, Word, attributes, choice, each, text};
+use crate::kinds::{Amount, Cidr, Id, Integer, Label, Port, Project, Word, attributes, choice, each, text};
 use crate::object::{Context, Entry, objects, own_attributes, references};
 use crate::policy::{self, NestedPolicy};
 use crate::pool::NestedPool;
+use crate::tls::{self, CipherString};
+
+type Seconds = Integer<u64, 0, 2_147_483_647>;
 
 static LISTENERS: Collection = Collection {
     kind: ObjectKind::Listener,
@@ -48,17 +52,17 @@ own_attributes!((balancer: &Balancer, it: &Listener) {
     "timeout_member_data" => it.timeouts.member_data_ms,
     "timeout_tcp_inspect" => it.timeouts.tcp_inspect_ms,
     "allowed_cidrs" => allowed_cidrs(it),
-    "default_tls_container_ref" => Value::Null,
-    "sni_container_refs" => Value::Array(Vec::new()),
-    "client_authentication" => "NONE",
-    "client_ca_tls_container_ref" => Value::Null,
-    "client_crl_container_ref" => Value::Null,
-    "tls_ciphers" => Value::Null,
-    "tls_versions" => Value::Null,
-    "alpn_protocols" => Value::Null,
-    "hsts_max_age" => Value::Null,
-    "hsts_include_subdomains" => false,
-    "hsts_preload" => false,
+    "default_tls_container_ref" => tls::show_reference(it.tls.settings.certificate.as_ref()),
+    "sni_container_refs" => it.tls.sni.iter().map(|reference| &reference.text).collect::<Vec<_>>(),
+    "client_authentication" => it.tls.client_authentication.name(),
+    "client_ca_tls_container_ref" => tls::show_reference(it.tls.settings.authorities.as_ref()),
+    "client_crl_container_ref" => tls::show_reference(it.tls.settings.revocations.as_ref()),
+    "tls_ciphers" => it.tls.settings.ciphers,
+    "tls_versions" => tls::show_names(&it.tls.settings.versions),
+    "alpn_protocols" => tls::show_names(&it.tls.settings.alpn),
+    "hsts_max_age" => it.tls.hsts.map(|hsts| hsts.max_age_seconds),
+    "hsts_include_subdomains" => it.tls.hsts.is_some_and(|hsts| hsts.includes_subdomains),
+    "hsts_preload" => it.tls.hsts.is_some_and(|hsts| hsts.is_preloaded),
 });
 
 /// Null if all sources are allowed.
@@ -68,7 +72,15 @@ fn allowed_cidrs(listener: &Listener) -> Option<Vec<String>> {
 }
 
 fn entry(context: &Context<'_>, it: &Listener) -> Entry {
-    context.entry(it.id.as_uuid(), &it.common, context.statuses.listener(it), own(context.balancer, it))
+    let entry = context.entry(it.id.as_uuid(), &it.common, context.statuses.listener(it), own(context.balancer, it));
+    let settings = &it.tls.settings;
+    let usages = [
+        ("default", settings.certificate.as_slice()),
+        ("sni", it.tls.sni.as_slice()),
+        ("client_ca", settings.authorities.as_slice()),
+        ("client_crl", settings.revocations.as_slice()),
+    ];
+    tls::add_certificates(context, entry, &usages)
 }
 
 /// A listener with its policies and their rules.
@@ -95,7 +107,7 @@ macro_rules! listener_body {
                 /// The most concurrent connections; -1: the default.
                 "connection_limit" => connection_limit: Nullable<Count<-1, 2_147_483_647>>,
                 "default_pool_id" => default_pool_id: Nullable<Id<PoolId>>,
-                /// `X-Forwarded-For`, `X-Forwarded-Port` and `X-Forwarded-Proto`, each with `true` or `false`.
+                /// `X-Forwarded-For`, `X-Forwarded-Port`, `X-Forwarded-Proto` and the `X-SSL-` headers, each with `true` or `false`.
                 "insert_headers" => insert_headers: Nullable<ByName<Label, 255>>,
                 /// In milliseconds, like all timeouts of a listener.
                 "timeout_client_data" => timeout_client_data: Nullable<Amount>,
@@ -104,24 +116,31 @@ macro_rules! listener_body {
                 "timeout_tcp_inspect" => timeout_tcp_inspect: Nullable<Amount>,
                 /// The sources that may connect; empty: all.
                 "allowed_cidrs" => allowed_cidrs: OrEmpty<Cidr>,
-                /// Only `NONE`.
-                "client_authentication" => client_authentication: OrBlank<Word>,
-                "default_tls_container_ref" => _certificate: UnsupportedMember,
-                "sni_container_refs" => _sni_certificates: UnsupportedMember,
-                "client_ca_tls_container_ref" => _client_ca: UnsupportedMember,
-                "client_crl_container_ref" => _client_crl: UnsupportedMember,
-                "tls_ciphers" => _ciphers: UnsupportedMember,
-                "tls_versions" => _versions: UnsupportedMember,
-                "alpn_protocols" => _alpn: UnsupportedMember,
-                "hsts_max_age" => _hsts_age: UnsupportedMember,
-                "hsts_include_subdomains" => _hsts_subdomains: UnsupportedMember,
-                "hsts_preload" => _hsts_preload: UnsupportedMember,
+                /// A secret or container with a certificate and its key. It is read whenever a request names it.
+                "default_tls_container_ref" => certificate: Nullable<Label>,
+                /// Further certificates, which are selected by server name.
+                "sni_container_refs" => sni: OrEmpty<Label>,
+                /// `NONE`, `OPTIONAL` or `MANDATORY`.
+                "client_authentication" => client_authentication: Nullable<Label>,
+                /// A secret with the CAs of clients.
+                "client_ca_tls_container_ref" => authorities: Nullable<Label>,
+                /// A secret with their revocation lists.
+                "client_crl_container_ref" => revocations: Nullable<Label>,
+                /// An OpenSSL cipher string.
+                "tls_ciphers" => ciphers: Nullable<CipherString>,
+                /// By default `TLSv1.2` and `TLSv1.3`.
+                "tls_versions" => versions: Nullable<List<Word>>,
+                /// By default `h2`, `http/1.1` and `http/1.0`.
+                "alpn_protocols" => alpn: Nullable<List<Word>>,
+                /// In seconds. It enables the header `Strict-Transport-Security`.
+                "hsts_max_age" => hsts_max_age: Nullable<Seconds>,
+                "hsts_include_subdomains" => hsts_include_subdomains: Nullable<LenientBool>,
+                "hsts_preload" => hsts_preload: Nullable<LenientBool>,
             }
         }
 
         impl $name {
             fn settings(&self) -> Result<ListenerUpdate, Fault> {
-                refuse_client_authentication(self.client_authentication.as_deref())?;
                 let (name, description) = (text(self.name.as_ref()), text(self.description.as_ref()));
                 Ok(ListenerUpdate {
                     attributes: Attributes { name, description, ..attributes(self.tags.as_deref(), self.admin_state_up) },
@@ -133,6 +152,14 @@ macro_rules! listener_body {
                     timeout_member_data: self.timeout_member_data,
                     timeout_tcp_inspect: self.timeout_tcp_inspect,
                     allowed_cidrs: self.allowed_cidrs.as_ref().map(|all| all.iter().map(|range| range.0).collect()),
+                    tls: ListenerTlsUpdate {
+                        settings: tls::read_update!(self),
+                        sni: self.sni.clone(),
+                        client_authentication: parse_client_authentication(self.client_authentication.as_ref())?,
+                        hsts_max_age: self.hsts_max_age,
+                        hsts_include_subdomains: self.hsts_include_subdomains.map(Option::unwrap_or_default),
+                        hsts_preload: self.hsts_preload.map(Option::unwrap_or_default),
+                    },
                 })
             }
         }
@@ -146,7 +173,7 @@ macro_rules! new_listener_body {
             $(#[doc = $about])*
             $name {
                 $($own)*
-                /// `TCP`, `UDP`, `HTTP`, or `HTTPS` for TLS that the members terminate.
+                /// `TCP`, `UDP`, `HTTP`, `TERMINATED_HTTPS`, or `HTTPS` for TLS that the members terminate.
                 "protocol" => protocol: Word,
                 "protocol_port" => port: Port,
                 /// A pool to create. One with only a name refers to another pool of the same request.
@@ -190,13 +217,12 @@ listener_body! {
     ListenerChange {}
 }
 
-fn refuse_client_authentication(mode: Option<&str>) -> Result<(), Fault> {
-    match mode {
-        None | Some("NONE") => Ok(()),
-        Some("OPTIONAL" | "MANDATORY") => Err(Fault::not_implemented(
-            "client_authentication needs TLS termination, which this cloud does not support. Terminate TLS on the members.",
-        )),
-        Some(other) => Err(Fault::bad_request(format!("'{other}' is not a valid client_authentication. Use NONE."))),
+fn parse_client_authentication(given: Option<&Option<String>>) -> Result<Option<ClientAuthentication>, Fault> {
+    match given.map(Option::as_deref) {
+        // Clients send an empty text for an absent one, which must not end the verification.
+        None | Some(Some("")) => Ok(None),
+        Some(None) => Ok(Some(ClientAuthentication::None)),
+        Some(Some(name)) => choice(name).map(Some),
     }
 }
 

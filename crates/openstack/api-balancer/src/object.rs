@@ -2,6 +2,7 @@
 
 use balancers::{Balancer, BalancerTree, Common, Status, Statuses};
 use serde_json::{Map, Value, json};
+use store::Reader;
 use world::Wall;
 use world::ids::uuid::Uuid;
 
@@ -22,6 +23,8 @@ pub(crate) const COMMON: &[&str] = &[
 
 /// One balancer with its statuses.
 pub(crate) struct Context<'a> {
+    /// For the records beside the tree: TLS files and the VIP port.
+    pub(crate) reader: &'a Reader<'a>,
     pub(crate) tree: &'a BalancerTree,
     pub(crate) balancer: &'a Balancer,
     pub(crate) statuses: Statuses<'a>,

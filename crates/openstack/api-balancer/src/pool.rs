@@ -2,6 +2,7 @@
 
 use api::body::{LenientBool, List, Nullable, OrBlank, OrEmpty, OrNull, UnsupportedMember};
 use api::{Body, Fault, Json, One, Repeat, Routes};
+use balancers::tls::PoolTlsUpdate;
 use balancers::{
     Attributes, BalancerId, ListenerId, NewPool, ObjectKind, Persistence, Pool, PoolRef, PoolUpdate, Request,
 };
@@ -15,6 +16,7 @@ use crate::kinds::{Amount, Id, Label, Project, Word, attributes, choice, each, o
 use crate::member::{self, NestedMember};
 use crate::monitor::{self, NestedMonitor};
 use crate::object::{Context, Entry, objects, own_attributes, references};
+use crate::tls::{self, CipherString};
 
 static POOLS: Collection =
     Collection { kind: ObjectKind::Pool, parent: None, one: "pool", many: "pools", attributes: OWN, select };
@@ -38,13 +40,13 @@ own_attributes!((context: &Context<'_>, it: &Pool) {
     "protocol" => it.protocol.name(),
     "lb_algorithm" => it.algorithm.name(),
     "session_persistence" => it.persistence.as_ref().map(persistence),
-    "tls_enabled" => false,
-    "tls_container_ref" => Value::Null,
-    "ca_tls_container_ref" => Value::Null,
-    "crl_container_ref" => Value::Null,
-    "tls_ciphers" => Value::Null,
-    "tls_versions" => Value::Null,
-    "alpn_protocols" => Value::Null,
+    "tls_enabled" => it.tls.is_enabled,
+    "tls_container_ref" => tls::show_reference(it.tls.settings.certificate.as_ref()),
+    "ca_tls_container_ref" => tls::show_reference(it.tls.settings.authorities.as_ref()),
+    "crl_container_ref" => tls::show_reference(it.tls.settings.revocations.as_ref()),
+    "tls_ciphers" => it.tls.settings.ciphers,
+    "tls_versions" => tls::show_names(&it.tls.settings.versions),
+    "alpn_protocols" => tls::show_names(&it.tls.settings.alpn),
 });
 
 fn persistence(it: &Persistence) -> Value {
@@ -55,7 +57,14 @@ fn persistence(it: &Persistence) -> Value {
 }
 
 fn entry(context: &Context<'_>, it: &Pool) -> Entry {
-    context.entry(it.id.as_uuid(), &it.common, context.statuses.pool(it), own(context, it))
+    let entry = context.entry(it.id.as_uuid(), &it.common, context.statuses.pool(it), own(context, it));
+    let settings = &it.tls.settings;
+    let usages = [
+        ("client", settings.certificate.as_slice()),
+        ("ca", settings.authorities.as_slice()),
+        ("crl", settings.revocations.as_slice()),
+    ];
+    tls::add_certificates(context, entry, &usages)
 }
 
 /// A pool with its members and its monitor.
@@ -103,13 +112,20 @@ macro_rules! pool_body {
                 /// `ROUND_ROBIN`, `LEAST_CONNECTIONS`, `SOURCE_IP` or `SOURCE_IP_PORT`. A new pool needs it.
                 "lb_algorithm" => algorithm: OrNull<Word>,
                 "session_persistence" => persistence: Nullable<PersistenceBody>,
-                "tls_enabled" => _tls: UnsupportedMember,
-                "tls_container_ref" => _certificate: UnsupportedMember,
-                "ca_tls_container_ref" => _ca: UnsupportedMember,
-                "crl_container_ref" => _crl: UnsupportedMember,
-                "tls_ciphers" => _ciphers: UnsupportedMember,
-                "tls_versions" => _versions: UnsupportedMember,
-                "alpn_protocols" => _alpn: UnsupportedMember,
+                /// Whether connections to members use TLS.
+                "tls_enabled" => tls_enabled: Nullable<LenientBool>,
+                /// A secret or container with the certificate and key that the load balancer presents to members.
+                "tls_container_ref" => certificate: Nullable<Label>,
+                /// A secret with the CAs of the members. Without it, their certificates are not verified.
+                "ca_tls_container_ref" => authorities: Nullable<Label>,
+                /// A secret with their revocation lists.
+                "crl_container_ref" => revocations: Nullable<Label>,
+                /// An OpenSSL cipher string.
+                "tls_ciphers" => ciphers: Nullable<CipherString>,
+                /// By default `TLSv1.2` and `TLSv1.3`.
+                "tls_versions" => versions: Nullable<List<Word>>,
+                /// By default `h2`, `http/1.1` and `http/1.0`.
+                "alpn_protocols" => alpn: Nullable<List<Word>>,
             }
         }
 
@@ -122,6 +138,10 @@ macro_rules! pool_body {
                     attributes: Attributes { name, description, ..attributes(self.tags.as_deref(), self.admin_state_up) },
                     algorithm: optional_choice(self.algorithm.as_deref())?,
                     persistence: persistence.transpose()?,
+                    tls: PoolTlsUpdate {
+                        settings: tls::read_update!(self),
+                        is_enabled: self.tls_enabled.map(Option::unwrap_or_default),
+                    },
                 })
             }
         }
@@ -171,6 +191,7 @@ fn new_pool(
         protocol,
         algorithm,
         persistence: settings.persistence.flatten(),
+        tls: settings.tls,
         monitor: monitor.map(NestedMonitor::to_new).transpose()?,
         members: each(members, |member| Ok(member.to_new()))?,
     })
@@ -192,6 +213,8 @@ impl NestedPool {
             self.description.is_some(),
             self.admin_state_up.is_some(),
             self.tags.is_some(),
+            self.tls_enabled == Some(Some(true)),
+            [&self.certificate, &self.authorities, &self.revocations].iter().any(|it| matches!(it, Some(Some(_)))),
         ];
         match self.name.clone().flatten().filter(|_| !defines.contains(&true)) {
             Some(name) => Ok(PoolRef::Named(name)),

@@ -56,11 +56,11 @@ macro_rules! new_rule_body {
                 $($own)*
                 "admin_state_up" => admin_state_up: OrNull<LenientBool>,
                 "tags" => tags: OrEmpty<Label>,
-                /// `HOST_NAME`, `PATH`, `FILE_TYPE`, `HEADER` or `COOKIE`.
+                /// `HOST_NAME`, `PATH`, `FILE_TYPE`, `HEADER`, `COOKIE`, `SSL_CONN_HAS_CERT`, `SSL_VERIFY_RESULT` or `SSL_DN_FIELD`.
                 "type" => kind: Word,
                 /// `EQUAL_TO`, `STARTS_WITH`, `ENDS_WITH`, `CONTAINS` or `REGEX`.
                 "compare_type" => comparison: Word,
-                /// The name of the header or cookie.
+                /// The name of the header, the cookie, or the field of the distinguished name.
                 "key" => key: OrBlank<Label>,
                 "value" => value: Label,
                 "invert" => invert: OrNull<LenientBool>,

@@ -2,6 +2,7 @@
 
 mod lists;
 mod objects;
+mod tls;
 
 use std::sync::Arc;
 
@@ -14,7 +15,9 @@ use balancers::Balancer;
 use dispatch::Owners;
 use http::Request;
 use http_body_util::BodyExt;
+use key_manager::KeyManager;
 use networks::{Networks, Subnet};
+use secrets::Vault;
 use serde_json::{Value, json};
 use store::{Record, Txn, View};
 use store_format::mark::Mark;
@@ -22,7 +25,7 @@ use telemetry::Ring;
 use tower::ServiceExt;
 use world::World;
 
-use crate::LoadBalancing;
+use crate::{CertificateSource, LoadBalancing};
 
 const ADMIN: &str = "admin:admin";
 const BLUE: &str = "blue:member";
@@ -34,6 +37,9 @@ struct Cloud {
     router: Router,
     table: Vec<api::Route>,
     view: Arc<View>,
+    vault: Vault,
+    keys: KeyManager,
+    networks: Networks,
     /// An IPv4 subnet that all projects may use.
     subnet: String,
 }
@@ -52,12 +58,15 @@ impl Cloud {
         let subnet = subnets.unwrap().iter().find(|subnet| subnet.ip_version() == 4).unwrap().id.to_string();
         let platform = api::fixture::platform(&world, &view, Arc::new(api::fixture::RoleTokens));
         let owners = Owners::new(|| vec!["main".to_owned()]);
+        let vault = Vault::in_memory(&world);
+        let keys = KeyManager::new(&world, &view, vault.clone());
         let state = LoadBalancing {
-            balancers: Balancers::new(&view, networks.picks(), &owners),
+            balancers: Balancers::new(&view, networks.picks(), &owners, vault.clone()),
+            certificates: CertificateSource::new(&world, keys.clone()),
             ring: Ring::new(&world, "test"),
         };
         let (router, table) = crate::mount(Site::new(&platform), state).build();
-        Cloud { router, table, view, subnet }
+        Cloud { router, table, view, vault, keys, networks, subnet }
     }
 
     /// Sends `METHOD PATH`, checks the status, and returns the body. A relative path is below [`API`].
@@ -133,7 +142,7 @@ async fn versions_end_with_the_current_one() {
     let cloud = Cloud::new().await;
     let versions = cloud.get("", "/load-balancer/").await["versions"].take();
     let [first, .., last] = versions.as_array().unwrap().as_slice() else { panic!("{versions}") };
-    assert_eq!((id(first), id(last)), ("v2.0", "v2.26"));
+    assert_eq!((id(first), id(last)), ("v2.0", "v2.27"));
     assert_eq!((&first["status"], &last["status"]), (&json!("SUPPORTED"), &json!("CURRENT")));
     assert_eq!(last["links"], json!([{ "rel": "self", "href": "https://cloud/load-balancer/v2" }]));
     assert_eq!(cloud.get(READER, "/load-balancer/v2.0/lbaas/providers").await["providers"][0]["name"], "amphora");

@@ -5,7 +5,7 @@ use std::marker::PhantomData;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::str::FromStr;
 
-use api::body::{Any, BodyType, ByName, Count, IgnoredMembers, OrNull, ParsedText, Text, TextFormat, Value};
+use api::body::{Any, BodyType, ByName, Count, IgnoredMembers, ParsedText, Text, TextFormat, Value};
 use api::schema::{Form, Object, Schema};
 
 /// An ignored value.
@@ -68,17 +68,6 @@ impl<T: Choice> BodyType for OneOf<T> {
     );
     fn read(value: Value) -> Option<T> {
         T::of(value.as_str()?)
-    }
-}
-
-/// A required member; null means none.
-pub(crate) struct RequiredOrNull<K>(PhantomData<K>);
-
-impl<K: BodyType> BodyType for RequiredOrNull<K> {
-    type Out = Option<K::Out>;
-    const SCHEMA: Schema = OrNull::<K>::SCHEMA;
-    fn read(value: Value) -> Option<Option<K::Out>> {
-        OrNull::<K>::read(value)
     }
 }
 
@@ -175,7 +164,7 @@ mod tests {
             Some(Some(Ipv4Addr::new(192, 0, 2, 1)))
         );
         assert!(read::<AccessV4>(json!("::1")).is_none());
-        assert_eq!(read::<RequiredOrNull<Text<0, 3>>>(json!(null)), Some(None));
+        assert_eq!(read::<api::body::RequiredOrNull<Text<0, 3>>>(json!(null)), Some(None));
         assert_eq!(read::<ZoneName>(json!("east")), Some("east".to_owned()));
         assert!(read::<ZoneName>(json!("east:node-1")).is_none());
         assert!(read::<Tag>(json!("a,b")).is_none() && read::<Tag>(json!("red")).is_some());

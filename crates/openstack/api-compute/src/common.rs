@@ -46,10 +46,15 @@ impl Compute {
 
 /// Rejects callers that are not administrators, with Nova's message.
 pub(crate) fn admin(caller: &Caller, rule: &str) -> Result<(), Fault> {
-    if caller.is_admin() {
+    require_role(caller, "admin", rule)
+}
+
+/// Rejects callers with neither `role` nor `admin`. `rule` is Nova's name for the permission.
+pub(crate) fn require_role(caller: &Caller, role: &str, rule: &str) -> Result<(), Fault> {
+    if caller.is_admin() || caller.has_role(role) {
         return Ok(());
     }
-    Err(Fault::forbidden(format!("Policy doesn't allow {rule} to be performed.")))
+    Err(Fault::forbidden(format!("Policy doesn't allow {rule} to be performed. It needs the role {role}.")))
 }
 
 /// Rejects read-only callers.
@@ -133,13 +138,13 @@ pub(crate) fn no_marker(marker: &str) -> Fault {
     Fault::bad_request(format!("marker [{marker}] not found"))
 }
 
-/// `limit` and `offset` of a query.
+/// `limit` and `offset` of a query. In these lists, unlike those with a marker, Nova reads a zero limit as none.
 pub(crate) fn window(pairs: &[(String, String)], most: usize) -> Result<(usize, usize), Fault> {
     let number = |name: &str| -> Result<Option<usize>, Fault> {
         let Some(text) = last(pairs, name) else { return Ok(None) };
         text.parse().map(Some).map_err(|_| Fault::bad_request(format!("Invalid {name}: {text}")))
     };
-    Ok((number("limit")?.unwrap_or(most).min(most), number("offset")?.unwrap_or(0)))
+    Ok((number("limit")?.filter(|limit| *limit > 0).unwrap_or(most).min(most), number("offset")?.unwrap_or(0)))
 }
 
 /// `limit` and `marker` of a query.

@@ -59,6 +59,7 @@ pub(crate) fn network(error: NetError) -> Fault {
     match error {
         NetError::NotFound { .. }
         | NetError::Invalid(_)
+        | NetError::Input(_)
         | NetError::Unsupported(_)
         | NetError::AddressInUse(_)
         | NetError::Overlap(_)

@@ -7,14 +7,14 @@ mod specs;
 use std::sync::Arc;
 
 use ::servers::Flavor;
-use api::body::{Any, LenientBool, Name, OrNull, Text};
+use api::body::{Any, LenientBool, Name, OrNull, RequiredOrNull, Text};
 use api::{Body, Caller, Dialect, Fault, Json, One, Path, Repeat, ReplayPath, RequestCx, Routes};
 use axum::extract::State;
 use http::StatusCode;
 use serde_json::{Value, json};
 use store::{Reader, Record};
 
-use crate::body_types::{Amount, RequiredOrNull, text_of};
+use crate::body_types::{Amount, text_of};
 use crate::common::{self, Cloud, since};
 use crate::{Compute, fault};
 

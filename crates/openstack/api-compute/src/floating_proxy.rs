@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
-use api::body::{OrNull, Text};
+use api::body::{IgnoredMembers, OrNull, Text};
 use api::{Body, Caller, Dialect, Fault, Json, Path, Repeat, RequestCx, Routes};
 use axum::extract::State;
 use http::StatusCode;
 use networks::floating::{self, FloatingTerm, NewFloatingIp};
-use networks::keys::{EXTERNAL, FLOATING, NETWORKS};
-use networks::{FloatingIp, FloatingIpId, NetError, Network, NetworkId, Port, Requester, RoutingError, plan};
+use networks::keys::FLOATING;
+use networks::{FloatingIp, FloatingIpId, NetError, Network, NetworkId, Port, Requester, RoutingError, plan, sharing};
 use serde_json::{Value, json};
 use store::{DecodeError, Reader, Record};
 
@@ -29,6 +29,7 @@ pub(crate) fn routes() -> Routes<Arc<Compute>> {
 
 fn requester(cx: &RequestCx, caller: &Caller) -> Result<Requester, Fault> {
     until(cx.microversion, UNTIL)?;
+    common::require_role(caller, "reader", "os_compute_api:os-floating-ips")?;
     Ok(Requester { project: caller.project()?.clone(), admin: caller.is_admin() })
 }
 
@@ -64,12 +65,10 @@ fn shown(reader: &Reader<'_>, ip: &FloatingIp) -> Result<Value, DecodeError> {
 
 /// `GET /os-floating-ip-pools`: the external networks.
 async fn pools(State(cloud): Cloud, cx: RequestCx, caller: Caller) -> Result<Json<Value>, Fault> {
-    requester(&cx, &caller)?;
-    let pools = cloud.view.read(|reader| {
-        let pool = |found: Result<(Network, _), _>| found.map(|(network, _)| json!({ "name": network.standard.name }));
-        reader.by::<Network>(NETWORKS, EXTERNAL).map(pool).collect::<Result<Vec<_>, DecodeError>>()
-    });
-    Ok(Json(json!({ "floating_ip_pools": pools.await?? })))
+    let requester = requester(&cx, &caller)?;
+    let networks = cloud.view.read(|reader| sharing::list_external(reader, requester.scope())).await??;
+    let pools: Vec<Value> = networks.iter().map(|network| json!({ "name": network.standard.name })).collect();
+    Ok(Json(json!({ "floating_ip_pools": pools })))
 }
 
 /// `GET /os-floating-ips`
@@ -107,17 +106,25 @@ api::body! {
     struct Pool {
         /// The name or id of an external network; without it the only one, or the default one.
         "pool" => pool: OrNull<Text<1, 255>>,
+        "*" => _rest: IgnoredMembers,
     }
 }
 
 /// The external network with this name or id, or else the default.
-fn pool_named(reader: &Reader<'_>, name: Option<&str>) -> Result<Option<NetworkId>, DecodeError> {
-    let mut all: Vec<Network> =
-        reader.by::<Network>(NETWORKS, EXTERNAL).map(|found| found.map(|(it, _)| it)).collect::<Result<_, _>>()?;
-    match name {
-        Some(name) => all.retain(|network| network.standard.name == name || network.id.to_string() == name),
-        None if all.len() > 1 => all.retain(|network| network.is_default),
-        None => {}
+fn pool_named(
+    reader: &Reader<'_>,
+    requester: &Requester,
+    name: Option<&str>,
+) -> Result<Option<NetworkId>, DecodeError> {
+    let mut all = sharing::list_external(reader, requester.scope())?;
+    all.retain(|network| name.is_none_or(|name| network.standard.name == name || network.id.to_string() == name));
+    // Any project can offer a network of any name to the caller. It must not displace an administrator's.
+    let is_official = |network: &Network| !network.is_restricted || network.is_default || network.provider.is_some();
+    if all.iter().any(is_official) {
+        all.retain(is_official);
+    }
+    if name.is_none() && all.len() > 1 {
+        all.retain(|network| network.is_default);
     }
     Ok(all.first().map(|network| network.id))
 }
@@ -127,11 +134,11 @@ async fn allocate(
     State(cloud): Cloud,
     cx: RequestCx,
     caller: Caller,
-    Body(Pool { pool }): Body<Pool>,
+    Body(Pool { pool, .. }): Body<Pool>,
 ) -> Result<Json<Value>, Fault> {
     let requester = requester(&cx, &caller)?;
     common::member(&caller)?;
-    let network = cloud.view.read(|reader| pool_named(reader, pool.as_deref())).await??;
+    let network = cloud.view.read(|reader| pool_named(reader, &requester, pool.as_deref())).await??;
     let network = network.ok_or_else(|| Fault::not_found("Floating IP pool not found."))?;
     let created = cloud.networks.decide(&requester, |plan| floating::create(plan, NewFloatingIp::of(network)));
     respond(&cloud, &created.await.map_err(to_fault)?).await

@@ -70,6 +70,7 @@ async fn list(
     caller: Caller,
     QueryParams { pairs, .. }: QueryParams<ListParameters>,
 ) -> Result<Json<Value>, Fault> {
+    common::require_role(&caller, "reader", "os_compute_api:os-server-groups:index")?;
     common::check_known_params::<ListParameters>(&pairs, cx.microversion, 75)?;
     let (limit, offset) = common::window(&pairs, PAGE_ENTRIES_MAX)?;
     let all = caller.is_admin() && common::last(&pairs, "all_projects").is_some();

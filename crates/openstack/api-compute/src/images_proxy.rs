@@ -41,12 +41,13 @@ pub(crate) fn routes() -> Routes<Arc<Compute>> {
         .delete("/images/{id}/metadata/{key}", remove)
 }
 
-fn viewer(caller: &Caller) -> Viewer {
-    Viewer {
+fn viewer(caller: &Caller) -> Result<Viewer, Fault> {
+    common::require_role(caller, "reader", "get_images")?;
+    Ok(Viewer {
         project: caller.project.as_ref().map(|scope| Project::new(scope.id.as_str())),
         admin: caller.is_admin(),
         writes: caller.is_admin() || caller.has_role("member"),
-    }
+    })
 }
 
 fn missing() -> Fault {
@@ -140,7 +141,7 @@ async fn found(cloud: &Compute, caller: &Caller, pairs: &[(String, String)]) -> 
         }
     }
     let mut parts = vec![Part::All(Visibility::Public)];
-    if let Some(project) = viewer(caller).project {
+    if let Some(project) = viewer(caller)?.project {
         parts.extend(Visibility::ALL.iter().map(|visibility| Part::Owned(project.clone(), *visibility)));
         parts.push(Part::Offered(project, MemberStatus::Accepted));
     }
@@ -192,7 +193,7 @@ async fn detail(
 }
 
 async fn get(cloud: &Compute, caller: &Caller, id: &str) -> Result<Image, Fault> {
-    cloud.images.get(&viewer(caller), id_of(id)?).await.map_err(fault::image)
+    cloud.images.get(&viewer(caller)?, id_of(id)?).await.map_err(fault::image)
 }
 
 /// `GET /images/{id}`
@@ -216,7 +217,7 @@ async fn delete(
     until(cx.microversion, 36)?;
     cloud
         .images
-        .delete_with(&viewer(&caller), id_of(&id)?, servers::backup::delete_parts)
+        .delete_with(&viewer(&caller)?, id_of(&id)?, servers::backup::delete_parts)
         .await
         .map_err(fault::image)?;
     Ok(StatusCode::NO_CONTENT)
@@ -239,7 +240,7 @@ async fn change(
     mutate: impl Fn(&Image) -> Result<Vec<Change>, Fault> + Send,
 ) -> Result<BTreeMap<String, String>, Fault> {
     until(cx.microversion, 39)?;
-    let changed = cloud.images.update(&viewer(caller), id_of(id)?, mutate).await;
+    let changed = cloud.images.update(&viewer(caller)?, id_of(id)?, mutate).await;
     let image = changed.map_err(|error| match error {
         UpdateError::Rejected(fault) => fault,
         UpdateError::Image(error) => fault::image(error),

@@ -119,7 +119,7 @@ pub fn routes() -> Routes<Arc<Compute>> {
     Routes::new(Dialect::Nova)
         .microversions("compute", VERSION_MIN, VERSION_MAX)
         .titled("Compute")
-        .get("/", versions::v2_1)
+        .get("/", versions::show_requested)
         .get("/versions/{id}", versions::show)
         .merge(servers::routes())
         .merge(flavors::routes())

@@ -2,14 +2,14 @@
 
 use std::sync::Arc;
 
-use ::networks::{Network, NetworkId, Requester, keys, plan};
+use ::networks::{Network, NetworkId, Requester, plan, sharing};
 use api::{Caller, Dialect, Fault, Json, Path, RequestCx, Routes};
 use axum::extract::State;
 use serde_json::{Value, json};
 use store::DecodeError;
 
 use crate::Compute;
-use crate::common::{Cloud, until};
+use crate::common::{self, Cloud, until};
 
 /// The first version without these paths.
 const UNTIL: u16 = 36;
@@ -41,6 +41,7 @@ fn short(network: &Network) -> Value {
 
 fn requester(cx: &RequestCx, caller: &Caller) -> Result<Requester, Fault> {
     until(cx.microversion, UNTIL)?;
+    common::require_role(caller, "reader", "os_compute_api:os-networks")?;
     Ok(Requester { project: caller.project()?.clone(), admin: caller.is_admin() })
 }
 
@@ -56,9 +57,7 @@ async fn visible(
             return reader.all::<Network>().map(|found| found.map(|(network, _)| form(&network))).collect();
         }
         let mut networks = plan::usable_networks(reader, &requester.project)?;
-        // As in the network API, every project sees the external networks.
-        for found in reader.by::<Network>(keys::NETWORKS, keys::EXTERNAL) {
-            let (external, _) = found?;
+        for external in sharing::list_external(reader, requester.scope())? {
             if networks.iter().all(|network| network.id != external.id) {
                 networks.push(external);
             }

@@ -84,7 +84,7 @@ fn set_of(version: Microversion, value: impl Fn(&str) -> Value) -> Map<String, V
 
 fn may_see(caller: &Caller, project: &str) -> Result<(), Fault> {
     let own = caller.project.as_ref().is_some_and(|scope| scope.id.as_str() == project);
-    if own { Ok(()) } else { common::admin(caller, "os_compute_api:os-quota-sets:show") }
+    common::require_role(caller, if own { "reader" } else { "admin" }, "os_compute_api:os-quota-sets:show")
 }
 
 fn named(mut set: Map<String, Value>, project: &str) -> Json<Value> {

@@ -5,8 +5,8 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use api::body::{Any, IgnoredMembers, OrNull, Text};
-use api::{Body, Caller, Dialect, Fault, Json, One, Param, Parameters, Path, QueryParams, Repeat, RequestCx, Routes};
+use api::body::{Any, IgnoredMembers, OneAmongOthers, OrNull, Text};
+use api::{Body, Caller, Dialect, Fault, Json, Param, Parameters, Path, QueryParams, Repeat, RequestCx, Routes};
 use axum::extract::State;
 use http::StatusCode;
 use ipnet::IpNet;
@@ -37,6 +37,7 @@ pub(crate) fn routes() -> Routes<Arc<Compute>> {
 }
 
 fn requester(caller: &Caller) -> Result<Requester, Fault> {
+    common::require_role(caller, "reader", "os_compute_api:os-security-groups")?;
     Ok(Requester { project: caller.project()?.clone(), admin: caller.is_admin() })
 }
 
@@ -185,7 +186,7 @@ async fn create(
     State(cloud): Cloud,
     cx: RequestCx,
     caller: Caller,
-    Body(SecurityGroupBody { name, description, .. }): Body<One<SecurityGroupBody>>,
+    Body(SecurityGroupBody { name, description, .. }): Body<OneAmongOthers<SecurityGroupBody>>,
 ) -> Result<Json<Value>, Fault> {
     let requester = editor(&cx, &caller)?;
     let created =
@@ -199,7 +200,7 @@ async fn update(
     cx: RequestCx,
     caller: Caller,
     Path(id): Path<String>,
-    Body(SecurityGroupBody { name, description, .. }): Body<One<SecurityGroupBody>>,
+    Body(SecurityGroupBody { name, description, .. }): Body<OneAmongOthers<SecurityGroupBody>>,
 ) -> Result<Json<Value>, Fault> {
     let (requester, id) = (editor(&cx, &caller)?, id_of::<GroupId>(&id)?);
     let update =
@@ -290,7 +291,7 @@ async fn create_rule(
     State(cloud): Cloud,
     cx: RequestCx,
     caller: Caller,
-    Body(rule): Body<One<Rule>>,
+    Body(rule): Body<OneAmongOthers<Rule>>,
 ) -> Result<Json<Value>, Fault> {
     let (requester, new) = (editor(&cx, &caller)?, rule.to_new_rule()?);
     let created = cloud.networks.decide(&requester, |plan| {
@@ -306,7 +307,7 @@ async fn create_rule(
 async fn replay_create_rule(
     State(cloud): Cloud,
     caller: Caller,
-    Body(rule): Body<One<Rule>>,
+    Body(rule): Body<OneAmongOthers<Rule>>,
 ) -> Result<Json<Value>, Fault> {
     let (requester, new) = (requester(&caller)?, rule.to_new_rule()?);
     let found = cloud.networks.read(|reader| group::rule_like(reader, &requester, new.clone())).await;

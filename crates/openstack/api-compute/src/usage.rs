@@ -189,9 +189,7 @@ async fn show(
     QueryParams { pairs, .. }: QueryParams<ShowParameters>,
 ) -> Result<Json<Value>, Fault> {
     let own = caller.project.as_ref().is_some_and(|scope| scope.id.as_str() == project);
-    if !own {
-        common::admin(&caller, "os_compute_api:os-simple-tenant-usage:show")?;
-    }
+    common::require_role(&caller, if own { "reader" } else { "admin" }, "os_compute_api:os-simple-tenant-usage:show")?;
     common::check_known_params::<ShowParameters>(&pairs, cx.microversion, 75)?;
     let span = UsagePeriod::parse(&pairs, cloud.world.wall())?;
     let page = page_in(&pairs, cx.microversion)?;

@@ -5,7 +5,18 @@ use serde_json::{Value, json};
 
 use crate::{VERSION_MAX, VERSION_MIN};
 
-fn version(cx: &RequestCx) -> Value {
+fn describe_v2_0(cx: &RequestCx) -> Value {
+    json!({
+        "id": "v2.0",
+        "status": "DEPRECATED",
+        "version": "",
+        "min_version": "",
+        "updated": "2025-07-04T12:00:00Z",
+        "links": [{ "rel": "self", "href": format!("{}/compute/v2/", cx.platform.public_url) }],
+    })
+}
+
+fn describe_v2_1(cx: &RequestCx) -> Value {
     json!({
         "id": "v2.1",
         "status": "CURRENT",
@@ -16,23 +27,28 @@ fn version(cx: &RequestCx) -> Value {
     })
 }
 
-/// `GET /compute`
-pub(crate) async fn all(cx: RequestCx) -> Json<Value> {
-    Json(json!({ "versions": [version(&cx)] }))
+fn render_detail(mut version: Value, media_version: &str) -> Json<Value> {
+    let media_type = format!("application/vnd.openstack.compute+json;version={media_version}");
+    version["media-types"] = json!([{ "base": "application/json", "type": media_type }]);
+    Json(json!({ "version": version }))
 }
 
-/// `GET /compute/v2.1`
-pub(crate) async fn v2_1(cx: RequestCx) -> Json<Value> {
-    let mut version = version(&cx);
-    version["media-types"] =
-        json!([{ "base": "application/json", "type": "application/vnd.openstack.compute+json;version=2.1" }]);
-    Json(json!({ "version": version }))
+/// `GET /compute`
+pub(crate) async fn all(cx: RequestCx) -> Json<Value> {
+    // Nova's order, which Tempest requires.
+    Json(json!({ "versions": [describe_v2_0(&cx), describe_v2_1(&cx)] }))
+}
+
+/// `GET /compute/v2.1`, and `GET /compute/v2`
+pub(crate) async fn show_requested(cx: RequestCx) -> Json<Value> {
+    if cx.legacy.is_v2_0 { render_detail(describe_v2_0(&cx), "2") } else { render_detail(describe_v2_1(&cx), "2.1") }
 }
 
 /// `GET /compute/v2.1/versions/{id}`
 pub(crate) async fn show(cx: RequestCx, _caller: Caller, Path(id): Path<String>) -> Result<Json<Value>, Fault> {
-    if id != "v2.1" {
-        return Err(Fault::not_found(format!("Version {id:.64} could not be found. This API has only v2.1.")));
+    match id.as_str() {
+        "v2.0" => Ok(render_detail(describe_v2_0(&cx), "2")),
+        "v2.1" => Ok(render_detail(describe_v2_1(&cx), "2.1")),
+        _ => Err(Fault::not_found(format!("Version {id:.64} could not be found. This API has v2.0 and v2.1."))),
     }
-    Ok(v2_1(cx).await)
 }

@@ -127,6 +127,7 @@ async fn list<S: ProxyResource>(
 ) -> Result<Json<Value>, Fault> {
     until(cx.microversion, UNTIL)?;
     let (limit, offset) = common::window(&pairs, PAGE_ENTRIES_MAX)?;
+    common::require_role(&caller, "reader", "os_compute_api:os-volumes")?;
     let project = caller.project()?;
     let found = cloud.volumes.read(|reader| {
         let all = volumes::list::in_order(reader, S::RESOURCE_KIND, Some(project), None, true);

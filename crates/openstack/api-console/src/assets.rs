@@ -14,7 +14,7 @@ use http::{HeaderMap, HeaderName, Method, StatusCode, header};
 use crate::{Console, gate};
 
 /// The first segments of the pages' paths, as in `web/app/lib/sections.ts`. None may be the prefix of an API.
-const SECTIONS: [&str; 36] = [
+const SECTIONS: [&str; 37] = [
     "account",
     "audit",
     "backups",
@@ -41,6 +41,7 @@ const SECTIONS: [&str; 36] = [
     "room", // compatibility: the released URL of the capacity page.
     "routers",
     "search",
+    "secrets",
     "security-groups",
     "servers",
     "snapshots",

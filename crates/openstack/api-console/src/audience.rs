@@ -31,7 +31,7 @@ enum Ownership {
 const OF_VOLUME: Ownership = Ownership::OfParent(&[VolumeRecord::TABLE]);
 
 /// The tables, by name, that tenants are notified of in addition to those of servers.
-const TABLES: [(&str, Ownership); 27] = [
+const TABLES: [(&str, Ownership); 29] = [
     ("image", Ownership::Shared),
     ("flavor", Ownership::Shared),
     ("network", Ownership::Shared),
@@ -47,6 +47,8 @@ const TABLES: [(&str, Ownership); 27] = [
     ("load balancer", Ownership::InField),
     ("member list of a pool", Ownership::InField),
     ("application credential", Ownership::InField),
+    ("secret", Ownership::InField),
+    ("secret container", Ownership::InField),
     ("key pair", Ownership::InKey),
     ("quota", Ownership::InKey),
     ("network quota", Ownership::InKey),

@@ -126,6 +126,10 @@ async fn show(
     Call { caller, cx, cloud }: Call,
     Path((user, access)): Path<(String, String)>,
 ) -> Result<Json<Value>, Fault> {
+    if caller.has_role("service") {
+        // radosgw asks after every S3 request, and works without the secret.
+        api::audit::expect_refusal(&cx, "read of an EC2 secret by a service");
+    }
     let credential = own(&caller, &cloud, (&user, &access), "ec2_get_credential").await?;
     Ok(Json(json!({ "credential": object(&cx, &cloud, &credential)? })))
 }

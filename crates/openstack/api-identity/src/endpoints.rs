@@ -108,7 +108,10 @@ pub(crate) fn interface(text: &str) -> Result<Interface, Fault> {
 
 async fn list(Call { caller, cx, cloud }: Call, params: QueryParams<Filters>) -> Result<Json<Value>, Fault> {
     policy::reader(&caller, "list_endpoints")?;
-    list::from_items(&cx, "/endpoints", &params, cloud.region().translate(cloud.all::<Endpoint>().await?))
+    let hidden = identity::ops::key_manager::find_hidden(&cloud.all::<Service>().await?);
+    let mut endpoints = cloud.all::<Endpoint>().await?;
+    endpoints.retain(|endpoint| hidden.as_ref() != Some(&endpoint.service));
+    list::from_items(&cx, "/endpoints", &params, cloud.region().translate(endpoints))
 }
 
 async fn show(Call { caller, cx, cloud }: Call, Path(id): Path<String>) -> Result<Json<Value>, Fault> {

@@ -37,6 +37,7 @@ mod registered_limits;
 mod resource;
 mod roles;
 mod saml;
+mod service_checks;
 mod services;
 mod signed_requests;
 mod sso;
@@ -58,6 +59,7 @@ use axum::extract::State;
 use identity::Identity;
 
 use self::call::Call;
+pub use self::service_checks::AttributingAuthenticator;
 pub use self::sso::{SingleSignOn, pending as login_cookie, sso_routes};
 
 /// The state of all handlers.

@@ -113,7 +113,8 @@ impl<'a, T: Resource> Query<'a, T> {
 fn page_request(pairs: &[(String, String)], sort_key: Option<&str>) -> Result<PageRequest, Fault> {
     let descends = sort_key.is_some() && get(pairs, "sort_dir") == Some("desc");
     let text = |name: &str| get(pairs, name).map(str::to_owned);
-    let page = Page { limit: text("limit"), marker: text("marker") };
+    // For Keystone, zero means no limit.
+    let page = Page { limit: text("limit").filter(|limit| limit.parse() != Ok(0_usize)), marker: text("marker") };
     Ok(PageRequest {
         order: Order::new(sort_key.map(|key| (key.to_owned(), descends)).into_iter().collect(), descends),
         limit: page.limit(usize::MAX)?,

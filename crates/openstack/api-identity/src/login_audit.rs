@@ -34,6 +34,11 @@ pub(crate) fn accepted(caller: &auth::Caller) {
     });
 }
 
+/// Notes the signer of an S3 request. No token is returned, and its audit id would make each request a different event.
+pub(crate) fn accept_signature(caller: &auth::Caller) {
+    audit::accept_login(Actor { credential: audit::S3_SIGNATURE.to_owned(), ..audit::actor_of(caller) });
+}
+
 /// Notes the reason if `error` is a refusal, and not a failure of the cell.
 pub(crate) fn failed(error: &LoginError) {
     audit::refuse_login(match error {

@@ -12,7 +12,7 @@ use serde_json::Value;
 use store::Record;
 
 use crate::field_types::{AnyText, ClearableText, Envelope};
-use crate::list::{self, Listable};
+use crate::list;
 use crate::params::{ENABLED, LIMIT, MARKER, NAME, SORT_DIR, SORT_KEY};
 use crate::resource::{Field, Object, Resource, check_unchanged, created, extra_members, fields, one};
 use crate::{Call, fresh_id, policy};
@@ -41,8 +41,6 @@ impl Resource for Service {
         self.extra.members()
     }
 }
-
-impl Listable for Service {}
 
 /// Parameters of the list of services.
 struct Filters;
@@ -88,7 +86,11 @@ api::body! {
 
 async fn list(Call { caller, cx, cloud }: Call, params: QueryParams<Filters>) -> Result<Json<Value>, Fault> {
     policy::reader(&caller, "list_services")?;
-    list::table::<Service, _>(&cloud, &cx, &params).await
+    let mut services = cloud.all::<Service>().await?;
+    // Clients find a service by its type, and fail if two have it.
+    let hidden = identity::ops::key_manager::find_hidden(&services);
+    services.retain(|service| hidden.as_ref() != Some(&service.id));
+    list::from_items(&cx, "/services", &params, services)
 }
 
 async fn show(Call { caller, cx, cloud }: Call, Path(id): Path<String>) -> Result<Json<Value>, Fault> {

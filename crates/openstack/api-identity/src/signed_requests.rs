@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use api::body::{Any, IgnoredMembers, OrNull, Value};
+use api::body::{Any, BodyType, IgnoredMembers, OrNull, Value};
 use api::{Body, Dialect, Fault, Json, Repeat, Routes};
 use http::{HeaderMap, StatusCode};
 use identity::login::SignedPayload;
@@ -105,27 +105,59 @@ fn missing() -> Fault {
     Fault::bad_request("Expecting to find 'credentials' in the request body.")
 }
 
+/// The content of a request to either route.
+pub(crate) struct SignatureCheck {
+    pub(crate) access: String,
+    pub(crate) payload: SignedPayload,
+    signed_at: Option<Wall>,
+}
+
+impl SignatureCheck {
+    /// Reads a body of `/ec2tokens` that has not been validated.
+    pub(crate) fn read_ec2(body: Value) -> Option<SignatureCheck> {
+        SignatureCheck::from_ec2(Ec2Body::read(body)?).ok()
+    }
+
+    /// Reads a body of `/s3tokens` that has not been validated.
+    pub(crate) fn read_s3(body: Value) -> Option<SignatureCheck> {
+        SignatureCheck::from_s3(S3Body::read(body)?).ok()
+    }
+
+    fn from_ec2(input: Ec2Body) -> Result<SignatureCheck, Fault> {
+        let input = input.credentials.or(input.credential).or(input.ec2).ok_or_else(missing)?;
+        let headers = texts(input.headers).into_iter().map(|(name, value)| (name.to_lowercase(), value)).collect();
+        let request = SignedRequest {
+            signature: input.signature.unwrap_or_default(),
+            verb: input.verb.unwrap_or_default(),
+            host: input.host.unwrap_or_default(),
+            path: input.path.unwrap_or_default(),
+            params: texts(input.params),
+            headers,
+            body_hash: input.body_hash.unwrap_or_default(),
+        };
+        let unreadable = || Fault::unauthorized("Credential timestamp is invalid.");
+        let at = request.time().map(|text| parse_timestamp(text).ok_or_else(unreadable)).transpose()?;
+        Ok(SignatureCheck { access: input.access, payload: SignedPayload::Request(request), signed_at: at })
+    }
+
+    fn from_s3(input: S3Body) -> Result<SignatureCheck, Fault> {
+        let input = input.credentials.or(input.credential).ok_or_else(missing)?;
+        let unreadable = || Fault::bad_request("Invalid input for field 'credentials/token': it is not base64");
+        let text = SignedText::decode(&input.text).ok_or_else(unreadable)?;
+        let signed = SignedPayload::Text(SignedText { signature: input.signature.unwrap_or_default(), text });
+        Ok(SignatureCheck { access: input.access, payload: signed, signed_at: None })
+    }
+}
+
 async fn ec2(
     Call { caller, cx, cloud }: Call,
     request_headers: HeaderMap,
     Body(input): Body<Ec2Body>,
 ) -> Result<(StatusCode, HeaderMap, Json<Value>), Fault> {
     policy::service(&caller, "ec2tokens_validate")?;
-    let input = input.credentials.or(input.credential).or(input.ec2).ok_or_else(missing)?;
-    let headers = texts(input.headers).into_iter().map(|(name, value)| (name.to_lowercase(), value)).collect();
-    let request = SignedRequest {
-        signature: input.signature.unwrap_or_default(),
-        verb: input.verb.unwrap_or_default(),
-        host: input.host.unwrap_or_default(),
-        path: input.path.unwrap_or_default(),
-        params: texts(input.params),
-        headers,
-        body_hash: input.body_hash.unwrap_or_default(),
-    };
-    let unreadable = || Fault::unauthorized("Credential timestamp is invalid.");
-    let at = request.time().map(|text| parse_timestamp(text).ok_or_else(unreadable)).transpose()?;
+    let check = SignatureCheck::from_ec2(input)?;
     login_audit::begin_signed();
-    let issued = cloud.login_signed(&input.access, &SignedPayload::Request(request), at).await;
+    let issued = cloud.login_signed(&check.access, &check.payload, check.signed_at).await;
     let (token, verified) = issued.inspect_err(login_audit::failed).map_err(|error| login_fault(&cx, error))?;
     login_audit::accepted(&verified.caller);
     check_rules(&verified, &request_headers)?;
@@ -140,14 +172,11 @@ async fn s3(
     Body(input): Body<S3Body>,
 ) -> Result<(StatusCode, HeaderMap, Json<Value>), Fault> {
     policy::service(&caller, "s3tokens_validate")?;
-    let input = input.credentials.or(input.credential).ok_or_else(missing)?;
-    let unreadable = || Fault::bad_request("Invalid input for field 'credentials/token': it is not base64");
-    let text = SignedText::decode(&input.text).ok_or_else(unreadable)?;
-    let signed = SignedPayload::Text(SignedText { signature: input.signature.unwrap_or_default(), text });
+    let check = SignatureCheck::from_s3(input)?;
     login_audit::begin_signed();
-    let issued = cloud.login_signed(&input.access, &signed, None).await;
+    let issued = cloud.login_signed(&check.access, &check.payload, check.signed_at).await;
     let (_, verified) = issued.inspect_err(login_audit::failed).map_err(|error| login_fault(&cx, error))?;
-    login_audit::accepted(&verified.caller);
+    login_audit::accept_signature(&verified.caller);
     check_rules(&verified, &request_headers)?;
     let (headers, body) = token_response(&cloud, &cx, &verified, &[]).await?;
     Ok((StatusCode::OK, headers, Json(body)))

@@ -9,6 +9,7 @@ mod operators;
 mod personas;
 mod projects;
 mod providers;
+mod service_checks;
 mod sso;
 mod stored_data;
 mod trusts;
@@ -42,10 +43,14 @@ struct TestResponse {
 
 async fn cloud() -> Cloud {
     let world = world::os::OsHost::world(tokio::runtime::Handle::current(), &std::env::temp_dir());
+    start_cloud(world, Passwords::start(1).unwrap()).await
+}
+
+async fn start_cloud(world: world::World, passwords: Passwords) -> Cloud {
     let store = store::memory::open(&world);
     let view = View::open(&world, Arc::new(store.clone()), identity::indexes()).await.unwrap();
     let shared_view = Arc::clone(&view);
-    let identity = Identity::new(&world, view, Passwords::start(1).unwrap());
+    let identity = Identity::new(&world, view, passwords);
     let identity = identity.with_ledgers(&[&networks::NetworkQuotas]);
     let region = "RegionOne".to_owned();
     let public_url = "https://here:1".into();

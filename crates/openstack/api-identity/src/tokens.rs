@@ -25,7 +25,7 @@ use crate::params::{get, is_on};
 use crate::resource::base;
 use crate::{Call, Cloud, login_audit, policy};
 
-const SUBJECT: HeaderName = HeaderName::from_static("x-subject-token");
+pub(crate) const SUBJECT: HeaderName = HeaderName::from_static("x-subject-token");
 const ACCESS_RULES: &str = "OpenStack-Identity-Access-Rules";
 const REFUSED: &str = "The request you have made requires authentication.";
 

@@ -39,7 +39,7 @@ pub(crate) async fn upload(
     body: Body,
 ) -> Result<StatusCode, Fault> {
     let (id, announced) = (fault::image_id(&id)?, announced(&headers)?);
-    let result = images.ingest(&viewer(&caller), id, announced, body.into_data_stream()).await;
+    let result = images.ingest(&viewer(&caller)?, id, announced, body.into_data_stream()).await;
     result.map_err(fault::ingest(id))?;
     Ok(StatusCode::NO_CONTENT)
 }
@@ -54,7 +54,7 @@ pub(crate) async fn stage(
     body: Body,
 ) -> Result<StatusCode, Fault> {
     let (id, announced) = (fault::image_id(&id)?, announced(&headers)?);
-    let result = images.stage(&viewer(&caller), id, announced, body.into_data_stream()).await;
+    let result = images.stage(&viewer(&caller)?, id, announced, body.into_data_stream()).await;
     result.map_err(fault::ingest(id))?;
     Ok(StatusCode::NO_CONTENT)
 }
@@ -95,8 +95,14 @@ pub(crate) async fn download(
     _params: QueryParams<DownloadParameters>,
     headers: HeaderMap,
 ) -> Result<Response, Fault> {
-    let (id, viewer) = (fault::image_id(&id)?, viewer(&caller));
+    let (id, viewer) = (fault::image_id(&id)?, viewer(&caller)?);
     let image = images.get(&viewer, id).await.map_err(fault::image(id))?;
+    // A snapshot contains a server's disk, which a reader cannot open in any other way.
+    if !viewer.writes {
+        return Err(Fault::forbidden(
+            "You are not authorized to complete download_image action. It needs the role member.",
+        ));
+    }
     if !viewer.may_download(&image) {
         return Err(Fault::forbidden("The requested image has been deactivated. Image data download is forbidden."));
     }

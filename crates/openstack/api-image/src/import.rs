@@ -85,7 +85,7 @@ pub(crate) async fn import(
     stores::check(named.iter().map(String::as_str).chain(header.as_deref()))?;
     let source = source(&images, method)?;
     let by = requester(&cx, &caller)?;
-    images.import(&viewer(&caller), id, source, by).await.map_err(fault::import(id))?;
+    images.import(&viewer(&caller)?, id, source, by).await.map_err(fault::import(id))?;
     Ok(StatusCode::ACCEPTED)
 }
 

@@ -84,10 +84,13 @@ pub fn routes() -> Routes<Arc<Images>> {
 }
 
 /// Converts the caller to the principal of the image access rules.
-fn viewer(caller: &api::Caller) -> Viewer {
-    Viewer {
+fn viewer(caller: &api::Caller) -> Result<Viewer, api::Fault> {
+    if !caller.is_admin() {
+        caller.require("reader")?;
+    }
+    Ok(Viewer {
         project: caller.project.as_ref().map(|scope| Project::new(scope.id.as_str())),
         admin: caller.is_admin(),
         writes: caller.is_admin() || caller.has_role("member"),
-    }
+    })
 }

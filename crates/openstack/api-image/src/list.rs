@@ -66,7 +66,7 @@ pub(crate) async fn list(
     params: QueryParams<ListParameters>,
 ) -> Result<Json<Value>, Fault> {
     let query = ListQuery::parse(params.pairs)?;
-    let list = query.list(&viewer(&caller));
+    let list = query.list(&viewer(&caller)?);
     let (marker, mut found) = images.read(|reader| find(reader, &query, &list)).await??;
     if query.index_order().is_none() {
         // Sort after the read, because an open reader blocks updates of the view.
@@ -76,7 +76,7 @@ pub(crate) async fn list(
     let more = found.len() > query.limit;
     found.truncate(query.limit);
     let raw = params.raw.as_deref();
-    let shown = crate::server_backups::show(&images, &viewer(&caller), &found).await;
+    let shown = crate::server_backups::show(&images, &viewer(&caller)?, &found).await;
     let mut body = json!({
         "images": shown,
         "first": first_url(raw),

@@ -59,7 +59,7 @@ pub(crate) async fn list(
     caller: Caller,
     Path(id): Path<String>,
 ) -> Result<Json<Value>, Fault> {
-    let (id, viewer) = (fault::image_id(&id)?, viewer(&caller));
+    let (id, viewer) = (fault::image_id(&id)?, viewer(&caller)?);
     let image = images.get(&viewer, id).await.map_err(fault::image(id))?;
     let visible = image.members.iter().filter(|(project, _)| may_see(&viewer, &image, project));
     let members: Vec<_> = visible.map(|(project, member)| member_json(&image, project, member)).collect();
@@ -72,7 +72,7 @@ pub(crate) async fn show(
     caller: Caller,
     Path((id, member)): Path<(String, String)>,
 ) -> Result<Json<Value>, Fault> {
-    let (id, viewer, member) = (fault::image_id(&id)?, viewer(&caller), Project::new(member));
+    let (id, viewer, member) = (fault::image_id(&id)?, viewer(&caller)?, Project::new(member));
     let image = images.get(&viewer, id).await.map_err(fault::image(id))?;
     if !may_see(&viewer, &image, &member) {
         return Err(Fault::not_found(format!("{member} is not a member of image {id}")));
@@ -88,7 +88,7 @@ pub(crate) async fn add(
     Body(NewMember { member, .. }): Body<NewMember>,
 ) -> Result<Json<Value>, Fault> {
     let id = fault::image_id(&id)?;
-    let shared = images.update(&viewer(&caller), id, |_| Ok(vec![Change::AddMember(member.clone())])).await;
+    let shared = images.update(&viewer(&caller)?, id, |_| Ok(vec![Change::AddMember(member.clone())])).await;
     member_response(&shared.map_err(fault::update(id))?, &member)
 }
 
@@ -109,7 +109,7 @@ pub(crate) async fn update_status(
     Path((id, member)): Path<(String, String)>,
     Body(MemberUpdate { status, .. }): Body<MemberUpdate>,
 ) -> Result<Json<Value>, Fault> {
-    let (id, viewer, member) = (fault::image_id(&id)?, viewer(&caller), Project::new(member));
+    let (id, viewer, member) = (fault::image_id(&id)?, viewer(&caller)?, Project::new(member));
     let updated = images
         .update(&viewer, id, |image| {
             if !may_see(&viewer, image, &member) {
@@ -128,7 +128,7 @@ pub(crate) async fn remove(
     Path((id, member)): Path<(String, String)>,
 ) -> Result<StatusCode, Fault> {
     let (id, member) = (fault::image_id(&id)?, Project::new(member));
-    let removed = images.update(&viewer(&caller), id, |_| Ok(vec![Change::RemoveMember(member.clone())])).await;
+    let removed = images.update(&viewer(&caller)?, id, |_| Ok(vec![Change::RemoveMember(member.clone())])).await;
     removed.map_err(fault::update(id))?;
     Ok(StatusCode::NO_CONTENT)
 }

@@ -60,7 +60,7 @@ async fn change(
     name: &str,
     change: impl Fn(&mut Namespace, Wall) -> Result<(), MetadefError> + Send + Sync,
 ) -> Result<Namespace, Fault> {
-    images.change_namespace(&viewer(caller), name, &change).await.map_err(fault)
+    images.change_namespace(&viewer(caller)?, name, &change).await.map_err(fault)
 }
 
 /// The summary of a namespace, as shown in lists.
@@ -102,7 +102,7 @@ fn path(name: &str) -> String {
 
 /// `GET /v2/metadefs/resource_types`.
 async fn resource_types(State(images): State<Arc<Images>>, caller: Caller) -> Result<Json<Value>, Fault> {
-    let namespaces = images.namespaces(&viewer(&caller)).await.map_err(fault)?;
+    let namespaces = images.namespaces(&viewer(&caller)?).await.map_err(fault)?;
     let named = namespaces.iter().flat_map(|namespace| namespace.of(PartKind::ResourceType).map(|(name, _)| name));
     let others: BTreeSet<&str> = named.filter(|name| !RESOURCE_TYPES.contains(name)).collect();
     let all: Vec<_> = RESOURCE_TYPES.into_iter().chain(others).map(|name| json!({ "name": name })).collect();
@@ -140,7 +140,7 @@ async fn list(
     caller: Caller,
     params: QueryParams<NamespaceParameters>,
 ) -> Result<Json<Value>, Fault> {
-    let mut found = images.namespaces(&viewer(&caller)).await.map_err(fault)?;
+    let mut found = images.namespaces(&viewer(&caller)?).await.map_err(fault)?;
     let (mut limit, mut marker, mut key, mut descending) = (PAGE_ENTRIES_DEFAULT, None, "created_at", true);
     let (mut types, mut target) = (None, None);
     let known = |of: &'static [&'static str]| move |input: &str| of.iter().copied().find(|word| *word == input);
@@ -203,7 +203,7 @@ async fn show(
     Path(name): Path<String>,
     params: QueryParams<ShowParameters>,
 ) -> Result<Json<Value>, Fault> {
-    let mut namespace = images.namespace(&viewer(&caller), &name).await.map_err(fault)?;
+    let mut namespace = images.namespace(&viewer(&caller)?, &name).await.map_err(fault)?;
     if let Some((_, resource)) = params.pairs.iter().find(|(name, _)| name == "resource_type") {
         parts::add_prefix(&mut namespace, resource);
     }
@@ -245,7 +245,7 @@ async fn create(
     for (kind, name, definition) in properties.chain(objects).chain(tags).chain(types) {
         namespace.add(kind, &name, &definition.to_string(), now).map_err(fault)?;
     }
-    images.create_namespace(&viewer(&caller), &namespace).await.map_err(fault)?;
+    images.create_namespace(&viewer(&caller)?, &namespace).await.map_err(fault)?;
     Ok(created(&cx, &namespace))
 }
 
@@ -256,7 +256,7 @@ async fn replay_create(
     caller: Caller,
     Body(new): Body<NewNamespace>,
 ) -> Result<CreateResponse, Fault> {
-    let namespace = images.namespace(&viewer(&caller), &new.name).await.map_err(fault)?;
+    let namespace = images.namespace(&viewer(&caller)?, &new.name).await.map_err(fault)?;
     Ok(created(&cx, &namespace))
 }
 
@@ -287,6 +287,6 @@ async fn delete(
     caller: Caller,
     Path(name): Path<String>,
 ) -> Result<StatusCode, Fault> {
-    images.delete_namespace(&viewer(&caller), &name).await.map_err(fault)?;
+    images.delete_namespace(&viewer(&caller)?, &name).await.map_err(fault)?;
     Ok(StatusCode::NO_CONTENT)
 }

@@ -56,7 +56,7 @@ pub(crate) async fn update(
     let form = Form::of(&headers)?;
     let bytes = read_body(&cx, &headers, body, JSON_BYTES_MAX).await?;
     let operations = parse(form, &bytes)?;
-    let changed = images.update(&viewer(&caller), id, |image| changes(&cx, form, image, &operations)).await;
+    let changed = images.update(&viewer(&caller)?, id, |image| changes(&cx, form, image, &operations)).await;
     Ok(Json(wire::image(&changed.map_err(fault::update(id))?)))
 }
 

@@ -24,7 +24,7 @@ pub(crate) async fn create(
 ) -> Result<(StatusCode, [(HeaderName, String); 3], Json<Value>), Fault> {
     let owner = Project::new(caller.project()?.as_str());
     let id = attributes.id;
-    let result = images.create(&viewer(&caller), owner, id, attributes.changes()?).await;
+    let result = images.create(&viewer(&caller)?, owner, id, attributes.changes()?).await;
     let image = result.map_err(|error| match id {
         Some(id) => fault::image(id)(error),
         None => fault::image(ImageId::random(&cx.platform.world))(error),
@@ -45,8 +45,8 @@ pub(crate) async fn show(
     Path(id): Path<String>,
 ) -> Result<Json<Value>, Fault> {
     let id = fault::image_id(&id)?;
-    let image = images.get(&viewer(&caller), id).await.map_err(fault::image(id))?;
-    Ok(Json(crate::server_backups::show(&images, &viewer(&caller), &[image]).await.swap_remove(0)))
+    let image = images.get(&viewer(&caller)?, id).await.map_err(fault::image(id))?;
+    Ok(Json(crate::server_backups::show(&images, &viewer(&caller)?, &[image]).await.swap_remove(0)))
 }
 
 /// `DELETE /v2/images/{id}`.
@@ -56,13 +56,13 @@ pub(crate) async fn delete(
     Path(id): Path<String>,
 ) -> Result<StatusCode, Fault> {
     let id = fault::image_id(&id)?;
-    images.delete_with(&viewer(&caller), id, servers::backup::delete_parts).await.map_err(fault::deletion(id))?;
+    images.delete_with(&viewer(&caller)?, id, servers::backup::delete_parts).await.map_err(fault::deletion(id))?;
     Ok(StatusCode::NO_CONTENT)
 }
 
 async fn change(images: &Images, caller: &Caller, id: &str, change: Change) -> Result<StatusCode, Fault> {
     let id = fault::image_id(id)?;
-    let changed = images.update(&viewer(caller), id, |_| Ok(vec![change.clone()])).await;
+    let changed = images.update(&viewer(caller)?, id, |_| Ok(vec![change.clone()])).await;
     changed.map_err(fault::update(id))?;
     Ok(StatusCode::NO_CONTENT)
 }

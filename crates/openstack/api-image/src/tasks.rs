@@ -135,7 +135,7 @@ pub(crate) async fn of_image(
     caller: Caller,
     Path(id): Path<String>,
 ) -> Result<Json<Value>, Fault> {
-    let (id, viewer, now) = (fault::image_id(&id)?, viewer(&caller), cx.platform.world.wall());
+    let (id, viewer, now) = (fault::image_id(&id)?, viewer(&caller)?, cx.platform.world.wall());
     let image = images.get(&viewer, id).await.map_err(fault::image(id))?;
     let tasks = tasks::of_image(&viewer, &image);
     let shown: Vec<_> = tasks.iter().filter(|task| task.import.is_shown(now)).map(image_task_json).collect();
@@ -196,7 +196,7 @@ pub(crate) async fn list(
     caller: Caller,
     params: QueryParams<TaskParameters>,
 ) -> Result<Json<Value>, Fault> {
-    let (viewer, now) = (viewer(&caller), cx.platform.world.wall());
+    let (viewer, now) = (viewer(&caller)?, cx.platform.world.wall());
     let query = TaskQuery::parse(params.pairs.clone())?;
     let read = |reader: &store::Reader<'_>| {
         let marked = |id: &String| tasks::find(reader, &viewer, id.parse().ok()?);
@@ -228,7 +228,7 @@ pub(crate) async fn show(
 ) -> Result<Json<Value>, Fault> {
     let missing = || Fault::not_found(format!("No task found with ID {id}"));
     let parsed: TaskId = id.parse().map_err(|_| missing())?;
-    let (viewer, now) = (viewer(&caller), cx.platform.world.wall());
+    let (viewer, now) = (viewer(&caller)?, cx.platform.world.wall());
     let found = images.read(|reader| tasks::find(reader, &viewer, parsed)).await?;
     let task = found.filter(|task| task.import.is_shown(now)).ok_or_else(missing)?;
     Ok(Json(details(&task)))
@@ -271,6 +271,7 @@ pub(crate) async fn create(
     caller: Caller,
     Body(NewTask { kind, input, .. }): Body<NewTask>,
 ) -> Result<CreateResponse, Fault> {
+    let viewer = viewer(&caller)?;
     if kind != OLDER {
         return Err(Fault::bad_request(format!("There are no tasks of the type {kind}: {OLDER} is the only one.")));
     }
@@ -287,7 +288,7 @@ pub(crate) async fn create(
     }
     let by = import::requester(&cx, &caller)?;
     let owner = Project::new(caller.project()?.as_str());
-    let task = images.import_new(&viewer(&caller), owner, changes, &input.from, by).await;
+    let task = images.import_new(&viewer, owner, changes, &input.from, by).await;
     Ok(created(&cx, &task.map_err(fault::new_import)?))
 }
 
@@ -300,7 +301,7 @@ pub(crate) async fn replay_create(
 ) -> Result<CreateResponse, Fault> {
     let gone = || Fault::not_found("The image of this task has been deleted.");
     let id = fault::image_id(before.ids().next().ok_or_else(gone)?)?;
-    let image: Image = images.get(&viewer(&caller), id).await.map_err(fault::image(id))?;
+    let image: Image = images.get(&viewer(&caller)?, id).await.map_err(fault::image(id))?;
     let import = image.imports.iter().find(|import| import.created_image).cloned().ok_or_else(gone)?;
     Ok(created(&cx, &Task { import, image }))
 }

@@ -1,18 +1,21 @@
 //! Address groups. As in Neutron they have no tags.
 
 use api::body::OrEmpty;
-use api::{Body, Dialect, Fault, Json, One, Routes};
+use api::{Dialect, Fault, Json, OneOrMany, Routes};
 use ipnet::IpNet;
 use networks::address_group::{self as decide, NewAddressGroup};
-use networks::{AddressGroup, AddressGroupId, NetError, NetResourceKind, Networks, Plan, Requester, keys, sharing};
+use networks::policy::{Object, ObjectKind, delete_excess};
+use networks::{AddressGroup, AddressGroupId, NetError, NetResourceKind, Networks, Plan, Requester, keys};
 use serde_json::Value;
 
 use crate::Networking;
+use crate::body::Body;
 use crate::common::{self, ChangeRequest, answer_one, editor, id_of};
 use crate::edit::{self, Batch, Editable};
 use crate::fault::fault;
 use crate::kinds::{AnyRange, Label, Net, Project, Range, StrictCidr, owner};
 use crate::list::{Query, Source};
+use crate::policy::list_visible;
 use crate::resource::{ApiObject, Extension, Field, RenderContext, Resource, fields};
 
 pub(crate) fn routes() -> Routes<Networking> {
@@ -50,21 +53,13 @@ impl ApiObject for AddressGroup {
 
 impl Resource for AddressGroup {
     fn sources(context: &RenderContext<'_>, query: &Query) -> Result<Vec<Source>, NetError> {
-        if let Some(one) = Source::by_id(query) {
-            return Ok(vec![one]);
-        }
-        let mut sources = common::sharable(context, query, keys::ADDRESS_GROUPS);
-        if !context.requester.admin {
-            let shared = sharing::address_groups_for(context.reader, &context.requester.project);
-            sources.extend(shared.iter().map(|id| Source::One(Some(id.to_string()))));
-        }
-        Ok(sources)
+        Ok(list_visible(context, query, keys::ADDRESS_GROUPS, ObjectKind::AddressGroup))
     }
 }
 
 api::body! {
     /// An address group to create.
-    pub(crate) struct AddressGroupCreate in "address_group" {
+    pub(crate) struct AddressGroupCreate in "address_group" / "address_groups" up to 500 {
         "name" => name: Option<Label>,
         "description" => description: Option<Label>,
         /// CIDRs of both IP versions.
@@ -92,12 +87,13 @@ api::body! {
 }
 
 impl Editable for AddressGroup {
-    type CreateBody = One<AddressGroupCreate>;
+    type CreateBody = OneOrMany<AddressGroupCreate>;
     type New = NewAddressGroup;
     type UpdateBody = AddressGroupUpdate;
     type Change = (Option<String>, Option<String>);
 
-    const BEFORE_DELETE: &'static [Batch<AddressGroupId>] = &[decide::delete_policy_batch];
+    const BEFORE_DELETE: &'static [Batch<AddressGroupId>] =
+        &[|plan, id| delete_excess(plan, Object::AddressGroup(id), |plan| decide::delete(plan, id))];
 
     fn parse_new(new: AddressGroupCreate, _: &Requester, _: &Networks) -> Result<NewAddressGroup, Fault> {
         Ok(NewAddressGroup {

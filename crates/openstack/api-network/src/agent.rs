@@ -4,7 +4,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use api::{Caller, Fault, Json, Path, RequestCx};
+use api::body::{LenientBool, OrNull};
+use api::{Caller, Fault, Json, One, Path, RequestCx};
 use axum::extract::{RawQuery, State};
 use names::{Directory, Status};
 use networks::keys::PortTerm;
@@ -16,8 +17,10 @@ use store::Reader;
 use world::Wall;
 
 use crate::Networking;
+use crate::body::Body;
 use crate::common::{id_of, viewer};
 use crate::fault::{fault, missing};
+use crate::kinds::Label;
 use crate::list::{Listable, Query};
 use crate::resource::{ApiObject, Extension, Field, RenderContext, fields};
 
@@ -155,6 +158,7 @@ pub(crate) async fn of_network(
     Path(id): Path<String>,
     query: RawQuery,
 ) -> Result<Json<Value>, Fault> {
+    caller.require_admin()?;
     let id = id_of::<NetworkId>(&id, NetResourceKind::Network)?;
     let requester = viewer(&caller)?;
     let agents = |liveness: &Liveness, reader: &Reader<'_>| {
@@ -172,6 +176,7 @@ pub(crate) async fn of_router(
     Path(id): Path<String>,
     query: RawQuery,
 ) -> Result<Json<Value>, Fault> {
+    caller.require_admin()?;
     let id = id_of::<RouterId>(&id, NetResourceKind::Router)?;
     let requester = viewer(&caller)?;
     let agents = |liveness: &Liveness, reader: &Reader<'_>| {
@@ -222,10 +227,42 @@ pub(crate) async fn show(
     Ok(Json(json!({ Agent::ONE: object })))
 }
 
-/// `PUT` and `DELETE /agents/{id}`
-pub(crate) async fn refuse(caller: Caller) -> Result<(), Fault> {
+api::body! {
+    /// Changes to an agent. Only its current values are accepted.
+    pub(crate) struct AgentUpdate in "agent" {
+        "admin_state_up" => admin_state_up: Option<LenientBool>,
+        "description" => description: OrNull<Label>,
+    }
+}
+
+/// `PUT /agents/{id}`
+pub(crate) async fn update(
+    state: State<Networking>,
+    cx: RequestCx,
+    caller: Caller,
+    id: Path<String>,
+    Body(changed): Body<One<AgentUpdate>>,
+) -> Result<Json<Value>, Fault> {
     caller.require_admin()?;
-    let text = "Agents cannot be changed: each node has one while it belongs to the cell. To stop scheduling servers on a \
-     node, disable its compute service.";
-    Err(Fault::not_implemented(text))
+    let agent = show(state, cx, caller, id, RawQuery(None)).await?;
+    let is_unchanged = changed.admin_state_up != Some(false) && changed.description.is_none_or(|it| it.is_empty());
+    if is_unchanged { Ok(agent) } else { Err(refuse_change()) }
+}
+
+/// `DELETE /agents/{id}`
+pub(crate) async fn delete(
+    state: State<Networking>,
+    cx: RequestCx,
+    caller: Caller,
+    id: Path<String>,
+) -> Result<(), Fault> {
+    caller.require_admin()?;
+    show(state, cx, caller, id, RawQuery(None)).await.and(Err(refuse_change()))
+}
+
+fn refuse_change() -> Fault {
+    Fault::not_implemented(
+        "Agents cannot be changed: each node has one while it belongs to the cell. To stop scheduling servers on a \
+         node, disable its compute service.",
+    )
 }

@@ -48,7 +48,7 @@ impl<P> Input for ChangeRequest<P> {
 }
 
 /// The query string of a list. Its other filters are the attributes of the resource.
-pub(crate) struct ListQuery(Option<String>);
+pub(crate) struct ListQuery(pub(crate) Option<String>);
 
 impl FromRequestParts<Networking> for ListQuery {
     type Rejection = Fault;

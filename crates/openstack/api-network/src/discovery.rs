@@ -6,8 +6,10 @@ use networks::{
 };
 use serde_json::{Value, json};
 
+use crate::Networking;
 use crate::agent::Agent;
 use crate::availability::Availability;
+use crate::body::AttributeCatalog;
 use crate::resource::{ApiObject, Extension};
 use crate::rule::Rule;
 use crate::service::ServiceProvider;
@@ -40,10 +42,16 @@ struct About {
     /// Its singular name, its plural name in a body, and its plural name in a path.
     names: [&'static str; 3],
     extensions: &'static [Extension],
+    /// Whether its responses have an attribute.
+    shows: fn(&str) -> bool,
+}
+
+fn shows<T: ApiObject>(attribute: &str) -> bool {
+    T::FIELDS.iter().copied().flatten().any(|field| field.name == attribute && !field.is_hidden)
 }
 
 const fn about<T: ApiObject>() -> About {
-    About { names: [T::ONE, T::MANY, T::PATH], extensions: T::EXTENSIONS }
+    About { names: [T::ONE, T::MANY, T::PATH], extensions: T::EXTENSIONS, shows: shows::<T> }
 }
 
 const RESOURCES: &[About] = &[
@@ -65,6 +73,12 @@ const RESOURCES: &[About] = &[
     about::<Policy>(),
     about::<ServiceProvider>(),
 ];
+
+impl AttributeCatalog for Networking {
+    fn has_attribute(&self, resource: &str, attribute: &str) -> bool {
+        RESOURCES.iter().any(|about| about.names.contains(&resource) && (about.shows)(attribute))
+    }
+}
 
 fn all_extensions() -> impl Iterator<Item = &'static Extension> {
     EXTENSIONS.iter().chain([&TAGS]).chain(RESOURCES.iter().flat_map(|resource| resource.extensions))

@@ -6,7 +6,7 @@ pub(crate) mod bulk;
 use std::str::FromStr;
 
 use api::body::{BodyItems, BodyType, BulkBody, NamedBody};
-use api::{Body, Caller, Dialect, Fault, Json, One, OneOrMany, Repeat, ReplayInfo, Routes};
+use api::{Caller, Dialect, Fault, Json, One, OneOrMany, Repeat, ReplayInfo, Routes};
 use axum::extract::State;
 use http::StatusCode;
 use networks::{NetError, Networks, Plan, Requester, plan};
@@ -14,6 +14,7 @@ use serde_json::Value;
 use store::{Hookable, Record};
 
 use crate::Networking;
+use crate::body::Body;
 use crate::common::{self, ChangeRequest, answer, editor, id_of, viewer};
 use crate::fault::fault;
 use crate::if_match::IfMatch;

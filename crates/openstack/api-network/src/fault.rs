@@ -3,8 +3,8 @@
 use api::Fault;
 use http::StatusCode;
 use networks::{
-    DefaultGroupError, GroupError, NetError, NetResourceKind, PoolError, PortError, PortSecurityError, Provider,
-    RoutingError, TrunkError,
+    DefaultGroupError, GroupError, InputError, NetError, NetResourceKind, PoolError, PortError, PortSecurityError,
+    Provider, RoutingError, TrunkError,
 };
 
 use crate::phrases;
@@ -15,6 +15,7 @@ pub(crate) fn fault(error: NetError) -> Fault {
     match error {
         NetError::NotFound { kind, .. } => Fault::not_found(text).kind(not_found(kind)),
         NetError::Invalid(_) | NetError::BulkTooLarge { .. } => Fault::bad_request(text).kind("InvalidInput"),
+        NetError::Input(error) => Fault::bad_request(text).kind(name_input_error(&error)),
         NetError::Forbidden(_) => Fault::forbidden(text),
         NetError::Unsupported(_) => Fault::not_implemented(text),
         NetError::Changed { .. } => {
@@ -51,6 +52,7 @@ pub(crate) fn fault(error: NetError) -> Fault {
         NetError::Port(PortError::Attached { .. }) => Fault::conflict(text).kind("PortInUse"),
         NetError::SharingNeeded(_) => Fault::conflict(text).kind("InvalidSharedSetting"),
         NetError::Group(GroupError::MixedStatefulness { .. }) => Fault::conflict(text).kind("SecurityGroupConflict"),
+        NetError::Group(GroupError::DuplicateRule) => Fault::conflict(text).kind("DuplicateSecurityGroupRuleInPost"),
         NetError::Group(GroupError::AddressesExist { .. }) => Fault::bad_request(text).kind("AddressesAlreadyExist"),
         NetError::Group(GroupError::AddressesMissing { .. }) => Fault::not_found(text).kind("AddressesNotFound"),
         NetError::Pool(error) => pool(&error, text),
@@ -69,11 +71,42 @@ pub(crate) fn fault(error: NetError) -> Fault {
     }
 }
 
+fn name_input_error(error: &InputError) -> &'static str {
+    match error {
+        InputError::Attribute { .. } | InputError::ForeignProject | InputError::QuotaBelowUsage { .. } => {
+            "HTTPBadRequest"
+        }
+        InputError::Request { .. } => "BadRequest",
+        InputError::Pool(..) => "InvalidAllocationPool",
+        InputError::PoolOutOfBounds(..) => "OutOfBoundsAllocationPool",
+        InputError::TooManyNameServers(_) => "DNSNameServersExhausted",
+        InputError::TooManyHostRoutes(_) => "HostRoutesExhausted",
+        InputError::ServiceType(_) => "InvalidSubnetServiceType",
+        InputError::NotInNetwork(_) => "InvalidIpForNetwork",
+        InputError::NotInSubnet(..) => "InvalidIpForSubnet",
+        InputError::AutomaticAddress(..) => "AllocationOnAutoAddressSubnet",
+        InputError::TooManyPairs(_) => "AllowedAddressPairExhausted",
+        InputError::DuplicatePair(..) => "DuplicateAddressPairInRequest",
+        InputError::GroupsWithoutPortSecurity => "PortSecurityAndIPRequiredForSecurityGroups",
+        InputError::Ethertype(_) => "SecurityGroupRuleInvalidEtherType",
+        InputError::Protocol(_) => "SecurityGroupRuleInvalidProtocol",
+        InputError::Ipv6Protocol(_) => "SecurityGroupEthertypeConflictWithProtocol",
+        InputError::PrefixVersion(..) => "SecurityGroupRuleParameterConflict",
+        InputError::PortsWithoutProtocol => "SecurityGroupProtocolRequiredWithPorts",
+        InputError::ProtocolWithoutPorts(_) => "SecurityGroupInvalidProtocolForPort",
+        InputError::Port(_) => "SecurityGroupInvalidPortValue",
+        InputError::PortRange => "SecurityGroupInvalidPortRange",
+        InputError::IcmpValue(..) => "SecurityGroupInvalidIcmpValue",
+        InputError::IcmpCodeWithoutType(_) => "SecurityGroupMissingIcmpType",
+    }
+}
+
 fn routing(error: &RoutingError, text: String) -> Fault {
     let (fault, kind): (fn(String) -> Fault, _) = match error {
         RoutingError::SegmentInUse(Provider { vlan: None, .. }) => (Fault::conflict, "FlatNetworkInUse"),
         RoutingError::SegmentInUse(Provider { vlan: Some(_), .. }) => (Fault::conflict, "VlanIdInUse"),
         RoutingError::Route { .. } => (Fault::bad_request, "InvalidRoutes"),
+        RoutingError::MtuTooSmall { .. } => (Fault::conflict, "NetworkMTUSubnetConflict"),
         RoutingError::TooManyRoutes(_) => (Fault::bad_request, "RoutesExhausted"),
         RoutingError::NoInterface(_) => (Fault::not_found, "RouterInterfaceNotFound"),
         RoutingError::NoInterfaceInSubnet(_) => (Fault::not_found, "RouterInterfaceNotFoundForSubnet"),
@@ -88,7 +121,6 @@ fn routing(error: &RoutingError, text: String) -> Fault {
         RoutingError::PortHasFloatingIp { .. } => (Fault::conflict, "PortHasBindingFloatingIP"),
         RoutingError::GatewayNeeded(_) => (Fault::conflict, "RouterExternalGatewayInUseByFloatingIp"),
         RoutingError::InterfaceNeededByFloatingIp(_) => (Fault::conflict, "RouterInterfaceInUseByFloatingIP"),
-        RoutingError::Bad(_) => (Fault::bad_request, "BadRequest"),
         RoutingError::ExternalInUse(_) => (Fault::conflict, "ExternalNetworkInUse"),
         RoutingError::DefaultExists => (Fault::conflict, "DefaultExternalNetworkExists"),
     };
@@ -125,7 +157,6 @@ fn pool(error: &PoolError, text: String) -> Fault {
         PoolError::Affinity => (Fault::bad_request, "NetworkSubnetPoolAffinityError"),
         PoolError::ScopeAffinity => (Fault::bad_request, "NetworkAddressScopeAffinityError"),
         PoolError::ScopeOverlap(_) => (Fault::conflict, "AddressScopePrefixConflict"),
-        PoolError::ForeignScope(_) => (Fault::bad_request, "IllegalSubnetPoolAssociationToAddressScope"),
         PoolError::ScopeVersion(_) => (Fault::bad_request, "IllegalSubnetPoolIpVersionAssociationToAddressScope"),
         PoolError::InForeignScope(_) => (Fault::bad_request, "IllegalSubnetPoolUpdate"),
         PoolError::ScopeStaysShared(_) => (Fault::bad_request, "AddressScopeUpdateError"),

@@ -3,11 +3,12 @@
 use api::body::{Nullable, OrEmpty, OrNull, UnsupportedMember};
 use api::{Fault, OneOrMany};
 use networks::floating::{self as decide, Change, FloatingTerm, NewFloatingIp, TargetRequest};
-use networks::keys;
 use networks::plan::Plan;
 use networks::{
-    FloatingIp, FloatingIpId, NetError, NetworkId, Networks, Port, PortId, Requester, RouterId, RoutingError, SubnetId,
+    FloatingIp, FloatingIpId, InputError, NetError, NetworkId, Networks, Port, PortId, QosPolicyId, Requester,
+    RouterId, SubnetId,
 };
+use networks::{keys, qos};
 use serde_json::{Value, json};
 
 use crate::edit::Editable;
@@ -63,6 +64,10 @@ impl ApiObject for FloatingIp {
             "dns_name" => |it| it.dns_name,
             "dns_domain" => |it| it.dns_domain,
             "port_details" => |it, context| details(context, it)?,
+            "qos_policy_id" => |it| it.qos_policy.map(|id| id.to_string()),
+            "qos_network_policy_id" => |it, context| {
+                qos::find_inherited(context.reader, it.network)?.map(|id| id.to_string())
+            },
         ],
         &nameless(),
     ];
@@ -122,7 +127,9 @@ api::body! {
         "dns_name" => dns_name: Option<Label>,
         "dns_domain" => dns_domain: Option<Label>,
         "tags" => tags: OrEmpty<Label>,
-        "qos_policy_id" => _qos_policy: UnsupportedMember,
+        /// Its own QoS policy, which replaces its network's.
+        "qos_policy_id" => qos_policy: OrNull<Id<QosPolicyId>>,
+        "router_id" => _router: UnsupportedMember,
         "distributed" => _distributed: UnsupportedMember,
     }
 }
@@ -135,7 +142,9 @@ api::body! {
         /// The port's fixed IP, if it has several.
         "fixed_ip_address" => fixed: OrNull<Ip>,
         "description" => description: Option<Label>,
-        "qos_policy_id" => _qos_policy: UnsupportedMember,
+        /// Its own QoS policy; null removes it.
+        "qos_policy_id" => qos_policy: Nullable<Id<QosPolicyId>>,
+        "router_id" => _router: UnsupportedMember,
         "distributed" => _distributed: UnsupportedMember,
     }
 }
@@ -146,8 +155,8 @@ fn target(port: Option<PortId>, fixed: Option<std::net::IpAddr>) -> Result<Optio
         (Some(port), fixed) => Ok(Some(TargetRequest { port, fixed })),
         (None, None) => Ok(None),
         (None, Some(_)) => {
-            let text = "A fixed_ip_address belongs to a port: specify its port_id too.";
-            Err(fault(RoutingError::Bad(text.into()).into()))
+            let text = "fixed_ip_address cannot be specified without a port_id.";
+            Err(fault(InputError::of_floating_ip(text)))
         }
     }
 }
@@ -169,14 +178,19 @@ impl Editable for FloatingIp {
             dns_name: new.dns_name.unwrap_or_default(),
             dns_domain: new.dns_domain.unwrap_or_default(),
             tags: new.tags.unwrap_or_default().into_iter().collect(),
+            qos_policy: new.qos_policy,
         })
     }
 
     fn parse_change(changed: FloatingIpUpdate) -> Result<Change, Fault> {
         let association = target(changed.port.flatten(), changed.fixed)?;
         // As in Neutron, an empty update disassociates it.
-        let sets_port = changed.port.is_some() || changed.description.is_none();
-        Ok(Change { description: changed.description, target: sets_port.then_some(association) })
+        let sets_port = changed.port.is_some() || (changed.description.is_none() && changed.qos_policy.is_none());
+        Ok(Change {
+            description: changed.description,
+            target: sets_port.then_some(association),
+            qos_policy: changed.qos_policy,
+        })
     }
 
     fn create(plan: &mut Plan<'_>, all: &[NewFloatingIp]) -> Result<Vec<FloatingIp>, NetError> {

@@ -5,7 +5,7 @@ use networks::floating::TargetRequest;
 use networks::floating::forwarding::{
     self as decide, Change, NewForwarding, PortForwarding, PortMapping, PortRange, Transport,
 };
-use networks::{FloatingIp, FloatingIpId, NetError, NetResourceKind, Plan, PortId, Requester, plan};
+use networks::{FloatingIp, FloatingIpId, InputError, NetError, NetResourceKind, Plan, PortId, Requester, plan};
 use serde_json::{Value, json};
 use store::Reader;
 use world::ids::uuid::Uuid;
@@ -62,7 +62,7 @@ pub(crate) fn summary(forwarding: &PortForwarding) -> Value {
 
 api::body! {
     /// A port forwarding to create.
-    pub(crate) struct PortForwardingCreate in "port_forwarding" {
+    pub(crate) struct PortForwardingCreate in "port_forwarding" / "port_forwardings" up to 100 {
         /// `tcp` or `udp`.
         "protocol" => protocol: Any,
         "external_port" => external: OrNull<Count<1, 65_535>>,
@@ -113,9 +113,7 @@ fn protocol(requested: &Value) -> Result<Transport, NetError> {
         other if OTHER_PROTOCOLS.contains(&other) => {
             Err(NetError::Unsupported(format!("port forwarding of the protocol {other}")))
         }
-        other => {
-            Err(NetError::Invalid(format!("Invalid input for protocol. Reason: '{other:.64}' is not tcp or udp.")))
-        }
+        other => Err(NetError::Invalid(format!("IP protocol '{other:.64}' is not supported. Use tcp or udp."))),
     }
 }
 
@@ -125,9 +123,8 @@ fn ports(side: &str, port: Option<i64>, range: Option<&Value>) -> Result<Option<
         let (first, last) = text.split_once(':').unwrap_or((&text, &text));
         let range = first.parse().ok().zip(last.parse().ok()).and_then(|(first, last)| PortRange::new(first, last));
         range.ok_or_else(|| {
-            NetError::Invalid(format!(
-                "Invalid input for {side}_port_range. Reason: '{text:.64}' is not an ascending range in 1:65535."
-            ))
+            let name = if side == "external" { "external_port_range" } else { "internal_port_range" };
+            InputError::of_attribute(name, format!("'{text:.64}' is not an ascending range in 1:65535"))
         })
     };
     match (port.map(|port| parse(port.to_string())).transpose()?, range.map(text).map(parse).transpose()?) {

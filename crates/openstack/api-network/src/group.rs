@@ -6,6 +6,7 @@ use axum::extract::State;
 use networks::group::{self as decide, NewGroup};
 use networks::keys::{self, GroupTerm};
 use networks::plan::Plan;
+use networks::policy::ObjectKind;
 use networks::{GroupId, NetError, Networks, OwnedResource, ProjectId, Requester, SecurityGroup, sharing};
 use serde_json::Value;
 
@@ -59,16 +60,19 @@ impl Resource for SecurityGroup {
         };
         let mut sources = vec![Source::Term(keys::GROUPS, term)];
         if requested.is_none() && !context.requester.admin {
-            let shared = sharing::groups_for(context.reader, &context.requester.project);
-            sources.extend(shared.iter().map(|id| Source::One(Some(id.to_string()))));
+            sources.extend(sharing::list_sources(
+                context.reader,
+                ObjectKind::SecurityGroup,
+                &context.requester.project,
+            ));
         }
         Ok(sources)
     }
 }
 
 /// Creates a project's default group on first access.
-async fn ensure_default(cloud: &Networks, requester: &Requester) -> Result<(), Fault> {
-    cloud.decide(requester, |plan| plan.default_group(&plan.requester().project).map(drop)).await.map_err(fault)
+async fn ensure_default(cloud: &Networks, requester: &Requester, project: &ProjectId) -> Result<(), Fault> {
+    cloud.decide(requester, |plan| plan.default_group(project).map(drop)).await.map_err(fault)
 }
 
 /// `GET /security-groups` and `GET /security-group-rules`
@@ -78,7 +82,10 @@ pub(crate) async fn list<T: Listable>(
     caller: Caller,
     query: ListQuery,
 ) -> Result<Json<Value>, Fault> {
-    ensure_default(&all.networks, &viewer(&caller)?).await?;
+    let requester = viewer(&caller)?;
+    // Administrators look up the default group of a project that they have just created.
+    let named = Query::parse(query.0.as_deref())?.project().filter(|project| requester.owns(project));
+    ensure_default(&all.networks, &requester, named.as_ref().unwrap_or(&requester.project)).await?;
     common::list::<T>(State(all), cx, caller, query).await
 }
 

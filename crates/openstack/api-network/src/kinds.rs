@@ -81,3 +81,19 @@ pub(crate) fn owner(project: Option<ProjectId>, tenant: Option<ProjectId>) -> Re
         (Some(_), _) | (None, _) => Ok(project.or(tenant)),
     }
 }
+
+/// The error for a value that is none of an attribute's `choices`.
+pub(crate) fn refuse_choice(attribute: &str, value: &str, choices: &str) -> Fault {
+    Fault::bad_request(format!(
+        "Invalid input for {attribute}. Reason: {value:.64} is not in valid_values. Use {choices}."
+    ))
+}
+
+/// Whether the attribute `ip_version` selects IPv6.
+pub(crate) fn is_ipv6(version: i64) -> Result<bool, Fault> {
+    match version {
+        4 => Ok(false),
+        6 => Ok(true),
+        other => Err(refuse_choice("ip_version", &other.to_string(), "4 or 6")),
+    }
+}

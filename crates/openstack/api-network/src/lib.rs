@@ -10,6 +10,7 @@
 mod address_group;
 mod agent;
 mod availability;
+mod body;
 mod common;
 mod discovery;
 mod edit;
@@ -138,9 +139,8 @@ pub fn routes() -> Routes<Networking> {
         .get("/v2.0/routers/{id}/l3-agents", agent::of_router)
         .get("/v2.0/agents", agent::list)
         .get("/v2.0/agents/{id}", agent::show)
-        .put("/v2.0/agents/{id}", agent::refuse)
-        .is(Support::Refused)
-        .delete("/v2.0/agents/{id}", agent::refuse)
+        .put("/v2.0/agents/{id}", agent::update)
+        .delete("/v2.0/agents/{id}", agent::delete)
         .is(Support::Refused)
         .get("/v2.0/agents/{id}/dhcp-networks", hosted::networks)
         .post("/v2.0/agents/{id}/dhcp-networks", hosted::refuse, Repeat::harmless())

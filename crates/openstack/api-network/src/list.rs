@@ -11,13 +11,14 @@ use std::str::FromStr;
 
 use api::Fault;
 use api::list::{FILTERS_MAX, List, Order, PageRequest, SEARCH};
-use api::paging::{self, ResultPage, next_url, previous_url};
+use api::paging::{self, ResultPage};
 use network_status::Statuses;
-use networks::{Mac, NetError, Networks, OwnedResource, PortId, ProjectId, Requester};
+use networks::{InputError, NetError, Networks, OwnedResource, PortId, ProjectId, Requester};
 use serde_json::{Map, Value, json};
 use store::Record;
 use store::list_index::Search;
 
+use crate::body::parse_mac;
 use crate::fault::fault;
 use crate::resource::{ApiObject, RenderContext, Resource};
 
@@ -27,6 +28,21 @@ pub(crate) use store::Source;
 const PAGE_ENTRIES_MAX: usize = 100_000;
 /// The entries examined in one read, which blocks updates of the view.
 const SLICE_ENTRIES: usize = 250;
+/// The filters whose values Neutron converts to booleans.
+const BOOLEAN_FILTERS: [&str; 7] =
+    ["admin_state_up", "enable_dhcp", "is_default", "port_security_enabled", "router:external", "shared", "stateful"];
+/// The same for integers, without those that can be null.
+const INTEGER_FILTERS: [&str; 9] = [
+    "default_prefixlen",
+    "dscp_mark",
+    "ip_version",
+    "max_burst_kbps",
+    "max_kbps",
+    "max_prefixlen",
+    "min_kbps",
+    "min_prefixlen",
+    "mtu",
+];
 
 /// A list request's query.
 pub(crate) struct Query {
@@ -93,7 +109,7 @@ impl<R: Resource> Listable for R {
         let records = context.reader.walk::<R>(scan::sources::<R>(context, query)?, from, back);
         let records = records.map(|record| Ok(record?));
         let visible = |record: &Result<R, NetError>| match record {
-            Ok(record) => is_visible(context, record).unwrap_or(true),
+            Ok(record) => is_visible(context, record),
             Err(_) => true,
         };
         Ok(Box::new(records.filter(visible)))
@@ -101,7 +117,7 @@ impl<R: Resource> Listable for R {
 
     fn find(context: &RenderContext<'_>, id: &str) -> Result<Option<R>, NetError> {
         let Some((record, _)) = context.reader.get_by_text::<R>(&id)? else { return Ok(None) };
-        Ok(is_visible(context, &record)?.then_some(record))
+        Ok(is_visible(context, &record).then_some(record))
     }
 
     fn id_text(&self) -> String {
@@ -117,8 +133,8 @@ impl<R: Resource> Listable for R {
     }
 }
 
-fn is_visible<R: Resource>(context: &RenderContext<'_>, record: &R) -> Result<bool, NetError> {
-    Ok(context.requester.owns(record.owner()) || record.is_public(context)?)
+fn is_visible<R: Resource>(context: &RenderContext<'_>, record: &R) -> bool {
+    context.requester.owns(record.owner()) || record.is_shared_with(context.reader, &context.requester.project)
 }
 
 impl Query {
@@ -130,6 +146,7 @@ impl Query {
         let (mut most, mut marker, mut back, mut search) = (None, None, false, None);
         for (name, value) in &pairs {
             match name.as_str() {
+                "fields" | "sort_key" | "sort_dir" | "marker" if value.is_empty() => {}
                 "fields" => fields.push(value.clone()),
                 "sort_key" => keys.push(value.clone()),
                 "sort_dir" => directions.push(descending(value)?),
@@ -141,6 +158,7 @@ impl Query {
                 }
                 other if other == SEARCH.name => search = Search::parse(value),
                 _ => {
+                    check_filter(name, value)?;
                     filters.entry(name.clone()).or_default().insert(normalize_filter(name, value));
                 }
             }
@@ -203,9 +221,9 @@ impl Query {
                 Ok(self.slice::<T>(&RenderContext::new(reader, requester, statuses), descends, after, wanted))
             });
             let (page, next) = slice.await.map_err(fault)??;
-            entries.extend(page.entries);
+            entries.extend(page);
             if next.is_none() {
-                return Ok(self.document(T::MANY, ResultPage { entries, more: page.more }, url));
+                return Ok(self.document(T::MANY, entries, url));
             }
             resume = next;
             api::serve::offload().await;
@@ -220,7 +238,7 @@ impl Query {
         descends: bool,
         resume: Option<&str>,
         wanted: usize,
-    ) -> Result<(ResultPage<Rendered>, Option<String>), Fault> {
+    ) -> Result<(Vec<Rendered>, Option<String>), Fault> {
         let (list, marker) =
             (VisibleList { context, query: self, of: PhantomData::<T> }, self.options.marker.as_deref());
         if resume.is_none() {
@@ -228,23 +246,23 @@ impl Query {
             if let Some(marker) = marker
                 && !list.find(marker)?.map_or(Ok(false), |found| list.matches(&found))?
             {
-                return Err(no_marker(marker));
+                return Ok((list.page_after_unknown(marker)?, None));
             }
         }
         let (fields, mut entries) = (self.known_fields::<T>(context), Vec::new());
         for (number, thing) in list.read(resume.or(marker), descends != self.options.back)?.enumerate() {
             let thing = thing?;
             if list.matches(&thing)? {
-                if entries.len() == wanted {
-                    return Ok((ResultPage { entries, more: true }, None));
-                }
                 entries.push(render(&thing, context, &fields)?);
+                if entries.len() == wanted {
+                    break;
+                }
             }
             if number + 1 == SLICE_ENTRIES {
-                return Ok((ResultPage { entries, more: false }, Some(thing.id_text())));
+                return Ok((entries, Some(thing.id_text())));
             }
         }
-        Ok((ResultPage { entries, more: false }, None))
+        Ok((entries, None))
     }
 
     /// The response to a list request, from a single read.
@@ -253,14 +271,17 @@ impl Query {
         let page = match T::sorted_page(context, self)? {
             Some(page) => page,
             None => {
-                let found = self.options.read(&VisibleList { context, query: self, of: PhantomData::<T> })?;
-                let marker = self.options.marker.as_deref();
-                self.options.page(found).ok_or_else(|| no_marker(marker.unwrap_or_default()))?
+                let list = VisibleList { context, query: self, of: PhantomData::<T> };
+                let Some(page) = self.options.page(self.options.read(&list)?) else {
+                    let entries = list.page_after_unknown(self.options.marker.as_deref().unwrap_or_default())?;
+                    return Ok(self.document(T::MANY, entries, url));
+                };
+                page
             }
         };
         let fields = self.known_fields::<T>(context);
         let entries = page.entries.iter().map(|thing| render(thing, context, &fields)).collect::<Result<_, _>>()?;
-        Ok(self.document(T::MANY, ResultPage { entries, more: page.more }, url))
+        Ok(self.document(T::MANY, entries, url))
     }
 
     /// The requested attributes that exist, each once. The first request is retained, since none would mean all.
@@ -269,25 +290,29 @@ impl Query {
         known.chain(self.fields.first()).cloned().collect()
     }
 
-    fn document(&self, plural: &str, page: ResultPage<Rendered>, url: &str) -> Value {
-        let ResultPage { entries: mut things, more } = page;
-        // If there was a marker, entries exist on the side from which the page was read.
-        let (mut before, mut behind) = (self.options.marker.is_some(), more);
+    /// The links of a page, as in Neutron: only a page that is not full ends the list, in the direction of reading.
+    fn link_pages(&self, entries: &[Rendered], url: &str) -> Vec<Value> {
+        let is_full = entries.len() == self.options.limit;
+        let link = |relation: &str, marker: Option<&Rendered>, direction: Option<(&str, &str)>| {
+            let pairs = self.pairs.iter().map(|(name, value)| (name.as_str(), value.as_str()));
+            let retained = pairs.filter(|(name, _)| !matches!(*name, "marker" | "page_reverse"));
+            // An empty page has no marker, and so links to an end of the list.
+            let position = marker.map(|(id, _)| ("marker", id.as_str())).into_iter().chain(direction);
+            let query =
+                form_urlencoded::Serializer::new(String::new()).extend_pairs(retained).extend_pairs(position).finish();
+            json!({ "rel": relation, "href": format!("{url}?{query}") })
+        };
+        let next = (is_full || self.options.back).then(|| link("next", entries.last(), None));
+        let previous =
+            (is_full || !self.options.back).then(|| link("previous", entries.first(), Some(("page_reverse", "True"))));
+        next.into_iter().chain(previous).collect()
+    }
+
+    fn document(&self, plural: &str, mut things: Vec<Rendered>, url: &str) -> Value {
         if self.options.back {
             things.reverse();
-            (before, behind) = (behind, before);
         }
-        let mut links = Vec::new();
-        if self.has_pages
-            && let (Some((first, _)), Some((last, _))) = (things.first(), things.last())
-        {
-            if behind {
-                links.push(json!({ "rel": "next", "href": next_url(url, &self.pairs, last) }));
-            }
-            if before {
-                links.push(json!({ "rel": "previous", "href": previous_url(url, &self.pairs, first) }));
-            }
-        }
+        let links = if self.has_pages { self.link_pages(&things, url) } else { Vec::new() };
         let mut answer = Map::new();
         answer.insert(plural.to_owned(), things.into_iter().map(|(_, object)| object).collect());
         if !links.is_empty() {
@@ -299,13 +324,14 @@ impl Query {
     /// Rejects filters and sort keys on unknown fields.
     fn check<T: ApiObject>(&self, context: &RenderContext<'_>) -> Result<(), Fault> {
         let known = |name: &str| T::fields(context.requester).any(|field| field.name == name);
-        let sort_keys = self.pairs.iter().filter(|(name, _)| name == "sort_key").map(|(_, key)| key);
+        let sort_keys =
+            self.pairs.iter().filter(|(name, key)| name == "sort_key" && !key.is_empty()).map(|(_, key)| key);
         if let Some(key) = sort_keys.into_iter().find(|key| !known(key)) {
-            return Err(Fault::bad_request(format!("'{key}' is invalid attribute for sort_key")));
+            return Err(Fault::bad_request(format!("['{key:.64}'] is invalid attribute for sort_keys")));
         }
         let of_tags = |name: &str| matches!(name, "tags-any" | "not-tags" | "not-tags-any") && known("tags");
         match self.filters.keys().find(|name| !known(name) && !of_tags(name)) {
-            Some(name) => Err(Fault::bad_request(format!("'{name}' is invalid attribute for filtering"))),
+            Some(name) => Err(Fault::bad_request(format!("['{name:.64}'] is invalid attribute for filtering"))),
             None => Ok(()),
         }
     }
@@ -342,6 +368,20 @@ struct VisibleList<'a, T> {
     context: &'a RenderContext<'a>,
     query: &'a Query,
     of: PhantomData<T>,
+}
+
+impl<T: Listable> VisibleList<'_, T> {
+    /// The page after a marker that is not in the list. Only in an empty list is that page certain, as for a client
+    /// that has deleted the entries of the last one.
+    fn page_after_unknown(&self, marker: &str) -> Result<Vec<Rendered>, Fault> {
+        for (number, entry) in self.read(None, false)?.enumerate() {
+            // A longer search would block updates of the view.
+            if number == SLICE_ENTRIES || self.matches(&entry?)? {
+                return Err(no_marker(marker));
+            }
+        }
+        Ok(Vec::new())
+    }
 }
 
 impl<T: Listable> List for VisibleList<'_, T> {
@@ -384,23 +424,40 @@ fn descending(text: &str) -> Result<bool, Fault> {
     match text {
         "asc" => Ok(false),
         "desc" => Ok(true),
-        _ => Err(Fault::bad_request("sort_dir must be 'asc' or 'desc'")),
+        _ => Err(Fault::bad_request(format!(
+            "['{text:.64}'] is invalid value for sort_dirs, valid value is 'asc' and 'desc'"
+        ))),
     }
 }
 
 fn limit(text: &str) -> Result<Option<usize>, Fault> {
-    match text.parse::<usize>() {
+    match text.trim().parse::<usize>() {
         Ok(0) => Ok(None),
         Ok(limit) => Ok(Some(limit)),
-        Err(_) => Err(Fault::bad_request(format!("Bad limit {text:?}: Limit must be an integer 0 or greater"))),
+        Err(_) => {
+            let reason = format!("Limit must be an integer 0 or greater and not '{text:.64}'.");
+            Err(fault(InputError::Request { resource: "limit", reason }.into()))
+        }
     }
+}
+
+/// Refuses a value that is not of its attribute's type, since an empty list would hide the mistake.
+fn check_filter(name: &str, text: &str) -> Result<(), Fault> {
+    let problem = if BOOLEAN_FILTERS.contains(&name) && api::schema::parse_bool(&Value::from(text)).is_none() {
+        "cannot be converted to boolean"
+    } else if INTEGER_FILTERS.contains(&name) && text.parse::<i64>().is_err() {
+        "is not an integer"
+    } else {
+        return Ok(());
+    };
+    Err(fault(NetError::Invalid(format!("'{text:.64}' {problem}. Correct the filter {name}."))))
 }
 
 /// Normalises a filter value to the form that responses use.
 fn normalize_filter(name: &str, text: &str) -> String {
     let address = |text: &str| text.parse::<IpAddr>().ok().map(|address| address.to_string());
     let shown = match name {
-        "mac_address" => text.parse::<Mac>().ok().map(|mac| mac.to_string()),
+        "mac_address" => parse_mac(text).map(|mac| mac.to_string()),
         "gateway_ip" | "dns_nameservers" | "floating_ip_address" | "fixed_ip_address" => address(text),
         "cidr" | "normalized_cidr" | "remote_ip_prefix" | "prefixes" => {
             networks::address::parse_range(text).map(|range| range.to_string()).or_else(|| address(text))
@@ -461,7 +518,9 @@ fn fixed_ips(wanted: &BTreeSet<String>, fixed: &[Value]) -> Result<bool, Fault> 
                 kinds.entry(kind).or_default().push(value);
             }
             Some(_) | None => {
-                return Err(Fault::bad_request(format!("Invalid filter for fixed_ips: {wanted:?}")));
+                let keys = "The keys of fixed_ips are ip_address, ip_address_substr and subnet_id";
+                let reason = format!("'{wanted:.64}' is not of the form <key>=[value]. {keys}.");
+                return Err(fault(NetError::Invalid(reason)));
             }
         }
     }

@@ -1,8 +1,8 @@
 //! Collections below another resource, in whose record their items are stored: `/{parents}/{id}/{items}/{item}`. An
 //! item type supplies its own parts through [`Nested`].
 
-use api::body::{BodyType, NamedBody};
-use api::{Body, Caller, Dialect, Fault, Json, One, Path, Repeat, RequestCx, Routes};
+use api::body::{BodyItems, BodyType, BulkBody, NamedBody};
+use api::{Caller, Dialect, Fault, Json, One, OneOrMany, Path, Repeat, RequestCx, Routes};
 use axum::extract::{RawQuery, State};
 use http::StatusCode;
 use networks::{NetError, NetResourceKind, Plan, Requester};
@@ -11,7 +11,8 @@ use store::Reader;
 use world::ids::uuid::Uuid;
 
 use crate::Networking;
-use crate::common::{ChangeRequest, answer_one, editor, id_of, viewer};
+use crate::body::Body;
+use crate::common::{ChangeRequest, answer, answer_one, editor, id_of, viewer};
 use crate::fault::fault;
 use crate::list::{Listable, Query};
 use crate::resource::RenderContext;
@@ -21,7 +22,7 @@ pub(crate) trait Nested: Listable + Send + Sync {
     /// The path of its parent's collection, and the parent's resource type.
     const PARENT: (&'static str, NetResourceKind);
     /// The object in the body of a `POST`.
-    type CreateBody: BodyType<Out = Self::CreateBody> + NamedBody + Send + Sync + 'static;
+    type CreateBody: BodyType<Out = Self::CreateBody> + BulkBody + Send + Sync + 'static;
     /// The object in the body of a `PUT`.
     type UpdateBody: BodyType<Out = Self::UpdateBody> + NamedBody + Send + Sync + 'static;
 
@@ -31,7 +32,7 @@ pub(crate) trait Nested: Listable + Send + Sync {
     fn all(reader: &Reader<'_>, requester: &Requester, parent: Uuid) -> Result<Vec<Self>, NetError>;
     /// Whether it has the attributes of `new` that are unique within a parent.
     fn is_like(&self, new: &Self::CreateBody) -> bool;
-    /// Plans a creation.
+    /// Plans a creation, also after others in the same plan.
     fn create(plan: &mut Plan<'_>, parent: Uuid, new: &Self::CreateBody) -> Result<Self, NetError>;
     /// Plans an update.
     fn update(&self, plan: &mut Plan<'_>, changed: &Self::UpdateBody) -> Result<Self, NetError>;
@@ -149,29 +150,35 @@ async fn create<T: Nested>(
     State(Networking { networks: cloud, statuses, .. }): State<Networking>,
     caller: Caller,
     Path(parent): Path<String>,
-    Body(new): Body<One<T::CreateBody>>,
+    Body(BodyItems { all, listed }): Body<OneOrMany<T::CreateBody>>,
 ) -> Result<(StatusCode, Json<Value>), Fault> {
     let requester = editor(&caller)?;
     let parent: Uuid = id_of(&parent, T::PARENT.1)?;
-    let created = cloud.decide(&requester, |plan| T::create(plan, parent, &new)).await.map_err(fault)?;
-    Ok((StatusCode::CREATED, answer_one(&cloud, &statuses, &requester, created).await?))
+    let created = cloud.decide(&requester, |plan| plan.each(&all, |plan, new| T::create(plan, parent, new)));
+    let created = created.await.map_err(fault)?;
+    Ok((StatusCode::CREATED, answer(&cloud, &statuses, &requester, BodyItems { all: created, listed }).await?))
 }
 
-/// A replayed `POST`: returns the one item that matches the request.
+/// A replayed `POST`: returns the items that match the request.
 async fn replay_create<T: Nested>(
     State(Networking { networks: cloud, statuses, .. }): State<Networking>,
     caller: Caller,
     Path(parent): Path<String>,
-    Body(new): Body<One<T::CreateBody>>,
+    Body(BodyItems { all, listed }): Body<OneOrMany<T::CreateBody>>,
 ) -> Result<(StatusCode, Json<Value>), Fault> {
     let requester = viewer(&caller)?;
     let parent: Uuid = id_of(&parent, T::PARENT.1)?;
     let found = cloud.read(|reader| {
-        let found = T::all(reader, &requester, parent)?.into_iter().find(|item| item.is_like(&new));
+        let mut stored = T::all(reader, &requester, parent)?;
+        let take = |new: &T::CreateBody| {
+            let position = stored.iter().position(|item| item.is_like(new))?;
+            Some(stored.swap_remove(position))
+        };
+        let found: Option<Vec<T>> = all.iter().map(take).collect();
         found.ok_or_else(|| NetError::NotFound { kind: T::KIND, id: "of this request".to_owned() })
     });
     let found = found.await.map_err(fault)?;
-    Ok((StatusCode::CREATED, answer_one(&cloud, &statuses, &requester, found).await?))
+    Ok((StatusCode::CREATED, answer(&cloud, &statuses, &requester, BodyItems { all: found, listed }).await?))
 }
 
 /// `PUT /{parents}/{id}/{items}/{item}`

@@ -3,15 +3,16 @@
 use api::body::{Count, LenientBool, Nullable, OrEmpty, OrNull, Text, UnsupportedMember};
 use api::schema::parse_bool;
 use api::{Fault, OneOrMany};
-use networks::network::{self as decide, Change, NewNetwork};
+use networks::network::{self as decide, Change, NewNetwork, SegmentChange};
 use networks::plan::Plan;
+use networks::policy::ObjectKind;
 use networks::{NetError, Network, NetworkId, Networks, QosPolicyId, Requester, keys, plan, sharing};
 use serde_json::Value;
 
-use crate::common;
 use crate::edit::{Batch, Editable};
 use crate::kinds::{Id, Label, Project, owner};
 use crate::list::{Query, Source};
+use crate::policy::list_visible;
 use crate::provider::{self, Segment};
 use crate::resource::{ApiObject, Extension, Field, RenderContext, Resource, fields, standard};
 use crate::{scope, zone};
@@ -59,15 +60,14 @@ impl Resource for Network {
         if let Some(one) = Source::by_id(query) {
             return Ok(vec![one]);
         }
-        let external = Source::Term(keys::NETWORKS, keys::EXTERNAL.into());
+        let project = context.requester.scope();
         if query.only("router:external").and_then(|text| parse_bool(&Value::from(text))) == Some(true) {
-            return Ok(vec![external]);
+            return Ok(sharing::list_external_sources(context.reader, project));
         }
-        let mut sources = common::sharable(context, query, keys::NETWORKS);
-        if !context.requester.admin {
-            sources.push(external);
-            let shared = sharing::networks_for(context.reader, &context.requester.project);
-            sources.extend(shared.into_iter().map(|id| Source::One(Some(id.to_string()))));
+        let mut sources = list_visible(context, query, keys::NETWORKS, ObjectKind::Network);
+        if let Some(project) = project {
+            sources.push(Source::Term(keys::NETWORKS, keys::EXTERNAL.into()));
+            sources.extend(sharing::list_sources(context.reader, ObjectKind::ExternalNetwork, project));
         }
         Ok(sources)
     }
@@ -125,9 +125,12 @@ api::body! {
         "port_security_enabled" => port_security: Option<LenientBool>,
         /// Whether it is an external network. Administrators only.
         "router:external" => external: Option<LenientBool>,
-        "provider:network_type" => _network_type: UnsupportedMember,
-        "provider:physical_network" => _physical_network: UnsupportedMember,
-        "provider:segmentation_id" => _segmentation_id: UnsupportedMember,
+        /// Accepted only with its current value. Administrators only.
+        "provider:network_type" => network_type: OrNull<Text<0, 32>>,
+        /// Accepted only with its current value. Administrators only.
+        "provider:physical_network" => physical_network: OrNull<Text<0, 64>>,
+        /// Another VLAN id, for a network without ports. Administrators only.
+        "provider:segmentation_id" => segmentation_id: OrNull<Count<0, 16_777_215>>,
         "segments" => _segments: UnsupportedMember,
         "vlan_transparent" => _vlan_transparent: UnsupportedMember,
         /// The QoS policy of its ports; null removes it.
@@ -153,7 +156,7 @@ impl Editable for Network {
     type UpdateBody = NetworkUpdate;
     type Change = Change;
 
-    const BEFORE_DELETE: &'static [Batch<NetworkId>] = &[decide::delete_part_batch];
+    const BEFORE_DELETE: &'static [Batch<NetworkId>] = &[decide::delete_floating_ip_batch, decide::delete_part_batch];
 
     fn parse_new(new: NetworkCreate, requester: &Requester, cloud: &Networks) -> Result<NewNetwork, Fault> {
         let defaults = NewNetwork::default();
@@ -193,6 +196,12 @@ impl Editable for Network {
             external: changed.external,
             is_default: changed.is_default,
             qos_policy: changed.qos_policy,
+            // Clients also send empty values for attributes that they do not set.
+            segment: SegmentChange {
+                network_type: changed.network_type.filter(|name| !name.is_empty()),
+                physical: changed.physical_network.filter(|name| !name.is_empty()),
+                number: changed.segmentation_id.filter(|number| *number > 0),
+            },
         })
     }
 

@@ -2,27 +2,63 @@
 
 use std::iter::from_fn;
 
-use api::body::{ParsedText, Text, TextFormat};
-use api::{Body, Caller, Fault, Json, One};
+use api::body::{BodyItems, ParsedText, Text, TextFormat};
+use api::{Caller, Fault, Json, One, OneOrMany};
 use axum::extract::State;
 use http::StatusCode;
 use networks::keys::{self, PolicyTerm};
-use networks::policy::{self as decide, NewPolicy, Object, Target};
-use networks::{AddressGroupId, GroupId, NetError, NetResourceKind, Network, NetworkId, Policy, PolicyId};
+use networks::policy::{self as decide, NewPolicy, Object, ObjectKind, Target};
+use networks::{NetError, NetResourceKind, NetworkId, Policy, PolicyId, sharing};
 use serde_json::Value;
 
 use crate::Networking;
-use crate::common::{ChangeRequest, answer_one, editor, id_of, viewer};
+use crate::body::Body;
+use crate::common::{self, ChangeRequest, answer, answer_one, editor, id_of, viewer};
 use crate::fault::fault;
 use crate::kinds::{Id, Project, owner};
 use crate::list::{Listable, Query, Source};
 use crate::resource::{ApiObject, Extension, Field, RenderContext, fields};
 
-/// The supported action. The other one is for external networks, which are available to every project.
 const SHARED: &str = "access_as_shared";
 const EXTERNAL: &str = "access_as_external";
-/// Object types that Neutron can share but this cloud cannot.
-const OTHERS: &[&str] = &["address_scope", "bgpvpn", "qos_policy", "subnetpool"];
+
+/// The `object_type` and `action` of a kind of policy.
+struct Names {
+    kind: ObjectKind,
+    object_type: &'static str,
+    action: &'static str,
+}
+
+static NAMES: [Names; 7] = [
+    Names { kind: ObjectKind::Network, object_type: "network", action: SHARED },
+    Names { kind: ObjectKind::ExternalNetwork, object_type: "network", action: EXTERNAL },
+    Names { kind: ObjectKind::SecurityGroup, object_type: "security_group", action: SHARED },
+    Names { kind: ObjectKind::AddressGroup, object_type: "address_group", action: SHARED },
+    Names { kind: ObjectKind::QosPolicy, object_type: "qos_policy", action: SHARED },
+    Names { kind: ObjectKind::SubnetPool, object_type: "subnetpool", action: SHARED },
+    Names { kind: ObjectKind::AddressScope, object_type: "address_scope", action: SHARED },
+];
+
+fn find_names(policy: &Policy) -> Option<&'static Names> {
+    NAMES.iter().find(|names| names.kind == policy.object.kind())
+}
+
+/// The sources in `index` for the objects of a type that the caller sees.
+pub(crate) fn list_visible(
+    context: &RenderContext<'_>,
+    query: &Query,
+    index: &'static str,
+    kind: ObjectKind,
+) -> Vec<Source> {
+    if let Some(one) = Source::by_id(query) {
+        return vec![one];
+    }
+    let mut sources = common::sharable(context, query, index);
+    if let Some(project) = context.requester.scope() {
+        sources.extend(sharing::list_sources(context.reader, kind, project));
+    }
+    sources
+}
 
 impl ApiObject for Policy {
     const ONE: &'static str = "rbac_policy";
@@ -32,17 +68,15 @@ impl ApiObject for Policy {
         ("rbac-policies", "RBAC Policies", "Networks may be shared with individual projects"),
         ("rbac-address-group", "Add address_group type to RBAC", "Address groups may be shared"),
         ("rbac-security-groups", "Add security_group type to network RBAC", "Security groups may be shared"),
+        ("rbac-address-scope", "Add address_scope type to RBAC", "Address scopes may be shared"),
+        ("rbac-subnetpool", "Add subnetpool type to RBAC", "Subnet pools may be shared"),
     ];
     const FIELDS: &'static [&'static [Field<Policy>]] = &[
         fields![
             "id" => |it| it.id.to_string(),
-            "object_type" => |it| match it.object {
-                Object::Network(_) => "network",
-                Object::SecurityGroup(_) => "security_group",
-                Object::AddressGroup(_) => "address_group",
-            },
+            "object_type" => |it| find_names(it).map(|names| names.object_type),
             "object_id" => |it| it.object.to_string(),
-            "action" => |_| SHARED,
+            "action" => |it| find_names(it).map(|names| names.action),
             "target_tenant" => |it| it.target.to_string(),
             "tenant_id" => |it| it.project.as_str(),
             "project_id" => |it| it.project.as_str(),
@@ -71,10 +105,7 @@ impl Listable for Policy {
             (None, None) => Source::Term(keys::POLICIES, PolicyTerm::Project(&requester.project).text()),
         };
         let mut stored = reader.walk::<Policy>(vec![source], from, back).peekable();
-        // Few networks are shared with all projects.
-        let for_all = reader.by::<Network>(keys::NETWORKS, keys::SHARED);
-        let for_all = for_all.map(|found| found.map(|(network, _)| Policy::of_all(&network)));
-        let mut for_all = for_all.collect::<Result<Vec<_>, _>>()?;
+        let mut for_all = decide::list_implicit(reader)?;
         for_all.retain(|policy| {
             let id = policy.id.to_string();
             from.is_none_or(|from| if back { id.as_str() < from } else { id.as_str() > from })
@@ -98,7 +129,7 @@ impl Listable for Policy {
     fn find(context: &RenderContext<'_>, id: &str) -> Result<Option<Policy>, NetError> {
         let Ok(id) = id.parse::<PolicyId>() else { return Ok(None) };
         match decide::find(context.reader, context.requester, id) {
-            Ok((policy, _)) => Ok(Some(policy)),
+            Ok(policy) => Ok(Some(policy)),
             Err(NetError::NotFound { .. }) => Ok(None),
             Err(error) => Err(error),
         }
@@ -118,11 +149,11 @@ impl TextFormat for ProjectOrAll {
 
 api::body! {
     /// A policy to create.
-    pub(crate) struct PolicyCreate in "rbac_policy" {
-        /// `network`, `security_group` or `address_group`.
+    pub(crate) struct PolicyCreate in "rbac_policy" / "rbac_policies" up to 500 {
+        /// `network`, `security_group`, `address_group`, `qos_policy`, `subnetpool` or `address_scope`.
         "object_type" => object_type: Text<1, 255>,
         "object_id" => object: Id<NetworkId>,
-        /// `access_as_shared`.
+        /// `access_as_shared`, or for a network `access_as_external`.
         "action" => action: Text<1, 255>,
         /// A project, or `*` for every project. Only administrators may use `*`.
         "target_tenant" => target: ParsedText<Target, ProjectOrAll>,
@@ -141,33 +172,20 @@ api::body! {
 }
 
 fn described(new: PolicyCreate) -> Result<NewPolicy, Fault> {
-    let object = match new.object_type.trim().to_ascii_lowercase().as_str() {
-        "network" => Object::Network(new.object),
-        "security_group" => Object::SecurityGroup(GroupId::from_uuid(*new.object.as_uuid())),
-        "address_group" => Object::AddressGroup(AddressGroupId::from_uuid(*new.object.as_uuid())),
-        other if OTHERS.contains(&other) => {
-            return Err(Fault::not_implemented(format!(
-                "This cloud does not support sharing objects of the type {other}."
-            )));
-        }
-        other => {
-            let text = format!("Invalid input for operation: '{other:.64}' is not a valid RBAC object type.");
-            return Err(Fault::bad_request(text).kind("InvalidInput"));
-        }
-    };
-    match (new.action.trim(), object) {
-        (SHARED, _) => {}
-        (EXTERNAL, Object::Network(_)) => {
-            let text = format!(
-                "{EXTERNAL} is not supported for individual projects: router:external makes a network available to all."
-            );
-            return Err(Fault::not_implemented(text));
-        }
-        (other, _) => {
-            let text = format!("Invalid input for operation: invalid action '{other:.64}'. Valid actions: {SHARED}.");
-            return Err(Fault::bad_request(text).kind("InvalidInput"));
-        }
+    let invalid =
+        |reason: String| Fault::bad_request(format!("Invalid input for operation: {reason}.")).kind("InvalidInput");
+    let object_type = new.object_type.trim().to_ascii_lowercase();
+    let action = new.action.trim();
+    let of_type: Vec<&Names> = NAMES.iter().filter(|names| names.object_type == object_type).collect();
+    if of_type.is_empty() {
+        return Err(invalid(format!("'{object_type:.64}' is not a valid RBAC object type")));
     }
+    let Some(names) = of_type.iter().find(|names| names.action == action) else {
+        let valid = of_type.iter().map(|names| names.action).collect::<Vec<_>>().join(", ");
+        let text = format!("Invalid action '{action:.64}' for object type '{object_type}'. Valid actions: {valid}.");
+        return Err(Fault::bad_request(text).kind("InvalidActionForType"));
+    };
+    let object = names.kind.with_id(*new.object.as_uuid());
     Ok(NewPolicy { project: owner(new.project, new.tenant)?, object, target: new.target })
 }
 
@@ -175,24 +193,26 @@ fn described(new: PolicyCreate) -> Result<NewPolicy, Fault> {
 pub(crate) async fn create(
     State(Networking { networks: cloud, statuses, .. }): State<Networking>,
     caller: Caller,
-    Body(new): Body<One<PolicyCreate>>,
+    Body(BodyItems { all, listed }): Body<OneOrMany<PolicyCreate>>,
 ) -> Result<(StatusCode, Json<Value>), Fault> {
     let requester = editor(&caller)?;
-    let new = described(new)?;
-    let policy = cloud.decide(&requester, |plan| decide::create(plan, new.clone())).await.map_err(fault)?;
-    Ok((StatusCode::CREATED, answer_one(&cloud, &statuses, &requester, policy).await?))
+    let requested = common::each(all, described)?;
+    let all = cloud.decide(&requester, |plan| decide::create_many(plan, &requested)).await.map_err(fault)?;
+    Ok((StatusCode::CREATED, answer(&cloud, &statuses, &requester, BodyItems { all, listed }).await?))
 }
 
-/// A replayed `POST /rbac-policies`: returns the one policy that matches the request.
+/// A replayed `POST /rbac-policies`: returns the policies that match the request.
 pub(crate) async fn replay_create(
     State(Networking { networks: cloud, statuses, .. }): State<Networking>,
     caller: Caller,
-    Body(new): Body<One<PolicyCreate>>,
+    Body(BodyItems { all, listed }): Body<OneOrMany<PolicyCreate>>,
 ) -> Result<(StatusCode, Json<Value>), Fault> {
     let requester = viewer(&caller)?;
-    let new = described(new)?;
-    let policy = cloud.read(|reader| decide::like(reader, &requester, new.object, &new.target)).await.map_err(fault)?;
-    Ok((StatusCode::CREATED, answer_one(&cloud, &statuses, &requester, policy).await?))
+    let requested = common::each(all, described)?;
+    let found = cloud
+        .read(|reader| requested.iter().map(|new| decide::like(reader, &requester, new.object, &new.target)).collect());
+    let all: Vec<Policy> = found.await.map_err(fault)?;
+    Ok((StatusCode::CREATED, answer(&cloud, &statuses, &requester, BodyItems { all, listed }).await?))
 }
 
 /// `PUT /rbac-policies/{id}`

@@ -1,17 +1,22 @@
 //! Subnet pools.
 
 use api::body::{Count, LenientBool, List, Nullable, OrEmpty, OrNull, Text};
-use api::{Body, Fault, Json, One};
+use api::{Fault, Json, One};
 use ipnet::IpNet;
+use networks::policy::{Object, ObjectKind, delete_excess};
 use networks::pool::{self as decide, Change, Lengths, NewPool};
-use networks::{AddressScopeId, NetError, NetResourceKind, Networks, Plan, Requester, SubnetPool, SubnetPoolId, keys};
+use networks::{
+    AddressScopeId, NetError, NetResourceKind, Networks, OwnedResource, Plan, Requester, SubnetPool, SubnetPoolId, keys,
+};
 use serde_json::{Value, json};
 
-use crate::common::{self, ChangeRequest, editor, id_of};
-use crate::edit::Editable;
+use crate::body::Body;
+use crate::common::{ChangeRequest, editor, id_of};
+use crate::edit::{Batch, Editable};
 use crate::fault::fault;
 use crate::kinds::{Id, Label, Net, Project, StrictCidr, owner};
 use crate::list::{Query, Source};
+use crate::policy::list_visible;
 use crate::resource::{ApiObject, Extension, Field, RenderContext, Resource, fields, standard};
 
 impl ApiObject for SubnetPool {
@@ -32,7 +37,7 @@ impl ApiObject for SubnetPool {
             "min_prefixlen" => |it| it.min_length.to_string(),
             "max_prefixlen" => |it| it.max_length.to_string(),
             "default_quota" => |it| it.quota,
-            "shared" => |it| it.shared,
+            "shared" => |it, context| it.is_shared_with(context.reader, &context.requester.project),
             "is_default" => |it| it.is_default,
             "address_scope_id" => |it| it.scope.map(|scope| scope.to_string()),
         ],
@@ -46,7 +51,7 @@ fn texts(prefixes: &[IpNet]) -> Vec<String> {
 
 impl Resource for SubnetPool {
     fn sources(context: &RenderContext<'_>, query: &Query) -> Result<Vec<Source>, NetError> {
-        Ok(Source::by_id(query).map_or_else(|| common::sharable(context, query, keys::POOLS), |one| vec![one]))
+        Ok(list_visible(context, query, keys::POOLS, ObjectKind::SubnetPool))
     }
 }
 
@@ -64,7 +69,7 @@ api::body! {
         /// The old name of `project_id`.
         "tenant_id" => tenant: Option<Project>,
         /// The prefixes that subnets are allocated from.
-        "prefixes" => prefixes: OrEmpty<Net>,
+        "prefixes" => prefixes: List<Net>,
         /// The prefix length of a subnet that requests none. Default: `min_prefixlen`.
         "default_prefixlen" => default_length: Length,
         /// The prefix length of the largest subnet. Default: 8 for IPv4, 64 for IPv6.
@@ -127,12 +132,15 @@ impl Editable for SubnetPool {
     type UpdateBody = SubnetPoolUpdate;
     type Change = Change;
 
+    const BEFORE_DELETE: &'static [Batch<SubnetPoolId>] =
+        &[|plan, id| delete_excess(plan, Object::SubnetPool(id), |plan| decide::delete(plan, id))];
+
     fn parse_new(new: SubnetPoolCreate, _: &Requester, _: &Networks) -> Result<NewPool, Fault> {
         Ok(NewPool {
             name: new.name,
             description: new.description.unwrap_or_default(),
             project: owner(new.project, new.tenant)?,
-            prefixes: ranges(new.prefixes.unwrap_or_default()),
+            prefixes: ranges(new.prefixes),
             lengths: lengths([new.min_length, new.default_length, new.max_length]),
             quota: quota(new.quota),
             shared: new.shared.unwrap_or(false),
@@ -172,7 +180,8 @@ type Decide = fn(&mut Plan<'_>, SubnetPoolId, &[IpNet]) -> Result<SubnetPool, Ne
 async fn change_prefixes(request: &ChangeRequest, requested: Prefixes, decide: Decide) -> Result<Json<Value>, Fault> {
     let requester = editor(&request.caller)?;
     let id = id_of(&request.path, NetResourceKind::SubnetPool)?;
-    let prefixes = ranges(requested.prefixes.unwrap_or_default());
+    let missing = || Fault::bad_request("Request body contains invalid data. 'prefixes' is missing.");
+    let prefixes = ranges(requested.prefixes.ok_or_else(missing)?);
     let pool = request.cloud.decide(&requester, |plan| {
         request.if_match.check::<SubnetPool>(plan, &id)?;
         decide(plan, id, &prefixes)

@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 use std::iter::repeat;
 
-use api::body::{Any, ByName, Count, LenientBool, Nullable, OrEmpty, OrNull, Text, UnsupportedMember};
+use api::body::{
+    Any, ByName, Count, IgnoredMembers, LenientBool, Nullable, OrEmpty, OrNull, Set, Text, UnsupportedMember,
+};
 use api::{Fault, OneOrMany};
 use networks::domain::{self, Assignment};
 use networks::keys::{self, PortTerm};
@@ -19,10 +21,23 @@ use store::Reader;
 use store::list_index::{FEW_RECORDS, id_in};
 
 use crate::edit::Editable;
-use crate::kinds::{AnyRange, Id, Ip, Label, MacAddress, Project, Range, owner};
+use crate::kinds::{AnyRange, Id, Ip, Label, MacAddress, Project, Range, is_ipv6, owner, refuse_choice};
 use crate::list::scan::{CANDIDATES_MAX, by_ids, size};
 use crate::list::{Query, Source};
 use crate::resource::{ApiObject, Extension, Field, RenderContext, Resource, fields, standard, status_word};
+
+/// The values of `binding:vnic_type` that only Neutron supports.
+const OTHER_NIC_TYPES: [&str; 9] = [
+    "macvtap",
+    "baremetal",
+    "direct-physical",
+    "virtio-forwarder",
+    "smart-nic",
+    "vdpa",
+    "accelerator-direct",
+    "accelerator-direct-physical",
+    "remote-managed",
+];
 
 impl ApiObject for Port {
     const ONE: &'static str = "port";
@@ -96,7 +111,13 @@ impl Resource for Port {
         let reader = context.reader;
         let project = if context.requester.admin { query.project() } else { Some(context.requester.project.clone()) };
         let mut best = vec![project.as_ref().map_or(Source::All, |project| term(PortTerm::Project(project)))];
-        for sources in indexed_filters(query, project.as_ref()) {
+        // A network's owner also sees the ports of other projects on it.
+        if let Some(owner) = context.requester.scope().filter(|_| query.project() != project) {
+            let networks = reader.keys_by(keys::NETWORKS, owner.as_str()).filter_map(|key| id_in(key).parse().ok());
+            best.extend(networks.map(|network| term(PortTerm::Network(network))));
+        }
+        let only_project = project.as_ref().filter(|_| best.len() == 1);
+        for sources in indexed_filters(query, only_project) {
             if size(reader, &sources) < size(reader, &best) {
                 best = sources;
             }
@@ -177,6 +198,7 @@ api::body! {
     pub(crate) struct FixedIp {
         "subnet_id" => subnet: OrNull<Id<SubnetId>>,
         "ip_address" => address: OrNull<Ip>,
+        "*" => _others: IgnoredMembers,
     }
 }
 
@@ -194,7 +216,8 @@ api::body! {
     pub(crate) struct ExtraDhcpOption {
         /// Its dnsmasq name, or its number.
         "opt_name" => name: Text<1, 64>,
-        "opt_value" => value: OrNull<Text<1, 255>>,
+        /// Empty for `router` or `classless-static-route`: the guest does not get that option.
+        "opt_value" => value: OrNull<Text<0, 255>>,
         /// 4 or 6. Default: 4.
         "ip_version" => ip_version: OrNull<Count<4, 6>>,
     }
@@ -214,7 +237,7 @@ api::body! {
         /// Default: one address of each IP version that the network has.
         "fixed_ips" => fixed_ips: OrEmpty<FixedIp>,
         /// Default: the project's default group.
-        "security_groups" => groups: OrEmpty<Id<GroupId>>,
+        "security_groups" => groups: Nullable<Set<Id<GroupId>>>,
         "allowed_address_pairs" => allowed_pairs: OrEmpty<AddressPair>,
         "port_security_enabled" => port_security: Option<LenientBool>,
         /// The host name sent by DHCP and resolvable by guests of its network.
@@ -254,7 +277,7 @@ api::body! {
         "mac_address" => mac: OrNull<MacAddress>,
         /// Replaces all its addresses.
         "fixed_ips" => fixed_ips: OrEmpty<FixedIp>,
-        "security_groups" => groups: OrEmpty<Id<GroupId>>,
+        "security_groups" => groups: Nullable<Set<Id<GroupId>>>,
         "allowed_address_pairs" => allowed_pairs: OrEmpty<AddressPair>,
         "port_security_enabled" => port_security: Option<LenientBool>,
         /// The host name sent by DHCP and resolvable by guests of its network.
@@ -301,21 +324,14 @@ fn pairs(requested: Option<Vec<AddressPair>>) -> Option<Vec<AllowedPair>> {
 }
 
 fn dhcp(
-    dns_name: Option<String>,
+    host_name: Option<String>,
     domain: Option<String>,
     options: Option<Vec<ExtraDhcpOption>>,
 ) -> Result<DhcpChange, Fault> {
-    let host_name = dns_name.map(|name| name.to_ascii_lowercase());
     let mut change = DhcpChange { host_name, domain, ..DhcpChange::default() };
     for option in options.unwrap_or_default() {
-        let of_version = match option.ip_version {
-            None | Some(4) => &mut change.options,
-            Some(6) => &mut change.options_v6,
-            Some(other) => {
-                let text = format!("Invalid input for ip_version. Reason: '{other}' is not in [4, 6].");
-                return Err(Fault::bad_request(text));
-            }
-        };
+        let of_version =
+            if is_ipv6(option.ip_version.unwrap_or(4))? { &mut change.options_v6 } else { &mut change.options };
         of_version.insert(option.name, option.value);
     }
     Ok(change)
@@ -331,6 +347,9 @@ fn is_direct(requested: Option<&str>) -> Result<Option<bool>, Fault> {
         None => Ok(None),
         Some("normal") => Ok(Some(false)),
         Some("direct") => Ok(Some(true)),
+        Some(other) if !OTHER_NIC_TYPES.contains(&other) => {
+            Err(refuse_choice("binding:vnic_type", other, "normal or direct"))
+        }
         Some(_) => {
             Err(Fault::not_implemented("This cloud supports ports of binding:vnic_type 'normal' and 'direct' only."))
         }
@@ -353,7 +372,7 @@ impl Editable for Port {
             admin_state_up: new.admin_state_up.unwrap_or(defaults.admin_state_up),
             mac: new.mac,
             fixed_ips: fixed_ips(new.fixed_ips),
-            groups: new.groups,
+            groups: new.groups.map(Option::unwrap_or_default),
             allowed_pairs: pairs(new.allowed_pairs).unwrap_or_default(),
             port_security: new.port_security,
             dhcp: dhcp(new.dns_name, new.dns_domain, new.dhcp_options)?,
@@ -374,7 +393,7 @@ impl Editable for Port {
             admin_state_up: changed.admin_state_up,
             mac: changed.mac,
             fixed_ips: fixed_ips(changed.fixed_ips),
-            groups: changed.groups,
+            groups: changed.groups.map(Option::unwrap_or_default),
             allowed_pairs: pairs(changed.allowed_pairs),
             port_security: changed.port_security,
             dhcp: dhcp(changed.dns_name, changed.dns_domain, changed.dhcp_options)?,

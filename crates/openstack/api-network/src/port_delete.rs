@@ -26,7 +26,7 @@ pub(crate) async fn delete(
 ) -> Result<StatusCode, Fault> {
     let requester = editor(&request.caller)?;
     let id: PortId = id_of(&request.path, NetResourceKind::Port)?;
-    let holder = networks.read(|reader| Ok(plan::owned::<Port>(reader, &requester, &id)?.0.server()));
+    let holder = networks.read(|reader| Ok(plan::visible::<Port>(reader, &requester, &id)?.0.server()));
     let Some(server) = holder.await.map_err(fault)? else { return edit::delete::<Port>(request).await };
 
     let root = Cx::root(&ring, Some(cx.request_id.as_str().into()), cx.deadline);

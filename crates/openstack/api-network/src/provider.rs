@@ -13,13 +13,7 @@ const VLAN: &str = "vlan";
 const VXLAN: &str = "vxlan";
 
 pub(crate) const FIELDS: [Field<Network>; 3] = [
-    Field::for_admins("provider:network_type", |it, _| {
-        Ok(json!(match &it.provider {
-            Some(Provider { vlan: Some(_), .. }) => VLAN,
-            Some(Provider { vlan: None, .. }) => FLAT,
-            None => VXLAN,
-        }))
-    }),
+    Field::for_admins("provider:network_type", |it, _| Ok(json!(it.segment_type()))),
     Field::for_admins("provider:physical_network", |it, _| {
         Ok(json!(it.provider.as_ref().map(|provider| &provider.physical)))
     }),

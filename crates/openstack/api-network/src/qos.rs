@@ -2,14 +2,18 @@
 
 use api::body::{LenientBool, OrNull};
 use api::{Caller, Dialect, Fault, Json, One, Path, Routes};
+use networks::policy::{Object, ObjectKind, delete_excess};
 use networks::qos::{self as decide, Change, DSCP_MARKS};
-use networks::{NetError, NetResourceKind, Networks, Plan, ProjectId, QosPolicy, QosPolicyId, Requester, keys};
+use networks::{
+    NetError, NetResourceKind, Networks, OwnedResource, Plan, ProjectId, QosPolicy, QosPolicyId, Requester, keys,
+};
 use serde_json::{Value, json};
 
-use crate::edit::{self, Editable};
+use crate::edit::{self, Batch, Editable};
 use crate::kinds::{Label, Project, owner};
 use crate::list::{Listable, Query, Source};
-use crate::qos_rule::{self, BANDWIDTH_LIMIT, DSCP_MARKING};
+use crate::policy::list_visible;
+use crate::qos_rule::{self, BANDWIDTH_LIMIT, DSCP_MARKING, MINIMUM_BANDWIDTH};
 use crate::resource::{ApiObject, Extension, Field, RenderContext, Resource, fields, standard};
 use crate::{Networking, common, tags};
 
@@ -32,14 +36,18 @@ impl ApiObject for QosPolicy {
         ("qos", "Quality of Service", "Bandwidth limits and DSCP marks for ports and networks"),
         ("qos-bw-limit-direction", "Direction for QoS bandwidth limit rule", "Limits ingress or egress traffic"),
         ("qos-default", "QoS default policy", "A project may have a default policy for its new networks"),
+        ("qos-fip", "Floating IP QoS", "Floating IPs have QoS policies"),
+        ("qos-fip-network-policy", "QoS floating IP network policy ID", "Floating IPs inherit their network's policy"),
+        ("qos-gateway-ip", "Router gateway IP QoS", "The gateways of routers have QoS policies"),
         ("qos-port-network-policy", "QoS port network policy ID", "Ports show the policy of their network"),
         ("qos-rule-type-details", "Details of QoS rule types", "Shows the parameters of a rule type"),
         ("qos-rule-type-filter", "Filters for QoS rule types", "Accepts all_rules and all_supported"),
+        ("qos-rules-alias", "Quality of Service rules alias API", "Rules have paths without their policy"),
     ];
     const FIELDS: &'static [&'static [Field<QosPolicy>]] = &[
         fields![
             "id" => |it| it.id.to_string(),
-            "shared" => |it| it.shared,
+            "shared" => |it, context| it.is_shared_with(context.reader, &context.requester.project),
             "is_default" => |it| it.is_default,
             "rules" => |it, context| qos_rule::of_policy(it, context)?,
         ],
@@ -49,7 +57,7 @@ impl ApiObject for QosPolicy {
 
 impl Resource for QosPolicy {
     fn sources(context: &RenderContext<'_>, query: &Query) -> Result<Vec<Source>, NetError> {
-        Ok(Source::by_id(query).map_or_else(|| common::sharable(context, query, keys::QOS_POLICIES), |one| vec![one]))
+        Ok(list_visible(context, query, keys::QOS_POLICIES, ObjectKind::QosPolicy))
     }
 }
 
@@ -86,6 +94,9 @@ impl Editable for QosPolicy {
     type UpdateBody = QosPolicyUpdate;
     type Change = Change;
 
+    const BEFORE_DELETE: &'static [Batch<QosPolicyId>] =
+        &[|plan, id| delete_excess(plan, Object::QosPolicy(id), |plan| decide::delete(plan, id))];
+
     fn parse_new(new: QosPolicyCreate, _: &Requester, _: &Networks) -> Result<Self::New, Fault> {
         let QosPolicyCreate { name, description, project, tenant, shared, is_default } = new;
         Ok((owner(project, tenant)?, Change { name, description, shared, is_default }))
@@ -109,12 +120,12 @@ impl Editable for QosPolicy {
     }
 }
 
-/// A supported rule type.
+/// A rule type.
 #[derive(Clone, Copy)]
 struct RuleType(&'static str);
 
-/// The types that nodes enforce, by name.
-const RULE_TYPES: [RuleType; 2] = [RuleType(BANDWIDTH_LIMIT), RuleType(DSCP_MARKING)];
+/// The types that a policy can have, by name.
+const RULE_TYPES: [RuleType; 3] = [RuleType(BANDWIDTH_LIMIT), RuleType(DSCP_MARKING), RuleType(MINIMUM_BANDWIDTH)];
 
 impl ApiObject for RuleType {
     const ONE: &'static str = "rule_type";
@@ -122,7 +133,7 @@ impl ApiObject for RuleType {
     const PATH: &'static str = "qos/rule-types";
     const FIELDS: &'static [&'static [Field<RuleType>]] = &[
         fields!["type" => |it| it.0],
-        // All nodes have the same driver, so either value selects every type.
+        // They match either value: `walk` applies the first, and all nodes have the same driver.
         &[
             Field::hidden("all_rules", |_, _| Ok(json!([true, false]))),
             Field::hidden("all_supported", |_, _| Ok(json!([true, false]))),
@@ -135,11 +146,13 @@ impl Listable for RuleType {
 
     fn walk<'a>(
         _context: &'a RenderContext<'a>,
-        _query: &Query,
+        query: &Query,
         from: Option<&str>,
         back: bool,
     ) -> Result<Box<dyn Iterator<Item = Result<RuleType, NetError>> + 'a>, NetError> {
         let mut all = RULE_TYPES.to_vec();
+        // Nodes do not enforce it.
+        all.retain(|it| it.0 != MINIMUM_BANDWIDTH || query.only("all_rules").is_some_and(world::boolean::is_true));
         all.retain(|it| from.is_none_or(|from| if back { it.0 < from } else { it.0 > from }));
         if back {
             all.reverse();
@@ -170,6 +183,7 @@ async fn rule_type(caller: Caller, Path(name): Path<String>) -> Result<Json<Valu
             ]
         }
         DSCP_MARKING => vec![parameter("dscp_mark", "choices", json!(DSCP_MARKS))],
+        MINIMUM_BANDWIDTH => return Ok(Json(json!({ "rule_type": { "type": name, "drivers": [] } }))),
         other => {
             let text = format!("The QoS rule type {other:.64} is not supported by this cloud.");
             return Err(Fault::not_found(text).kind("HTTPNotFound"));

@@ -1,10 +1,14 @@
 //! The rules of QoS policies: bandwidth limits, DSCP marks and minimum bandwidths.
 
+mod alias;
+
 use api::body::{Count, Text};
 use api::{Caller, Fault, Repeat, Routes, Support};
 use http::StatusCode;
 use networks::qos::{self as decide, QosAction, QosRule};
-use networks::{NetError, NetResourceKind, Plan, QosPolicy, QosPolicyId, QosRuleId, Requester, RuleDirection, plan};
+use networks::{
+    InputError, NetError, NetResourceKind, Plan, QosPolicy, QosPolicyId, QosRuleId, Requester, RuleDirection, plan,
+};
 use store::Reader;
 use world::ids::uuid::Uuid;
 
@@ -16,6 +20,8 @@ use crate::resource::{ApiObject, Field, Object, RenderContext, fields};
 pub(crate) const BANDWIDTH_LIMIT: &str = "bandwidth_limit";
 /// The name of a rule type.
 pub(crate) const DSCP_MARKING: &str = "dscp_marking";
+/// The name of a rule type.
+pub(crate) const MINIMUM_BANDWIDTH: &str = "minimum_bandwidth";
 /// The collections of Neutron's other rule types.
 const UNSUPPORTED: [&str; 2] = ["minimum_packet_rate_rules", "packet_rate_limit_rules"];
 const PARENT: (&str, NetResourceKind) = ("qos/policies", NetResourceKind::QosPolicy);
@@ -23,7 +29,8 @@ const PARENT: (&str, NetResourceKind) = ("qos/policies", NetResourceKind::QosPol
 pub(crate) fn routes() -> Routes<Networking> {
     let supported = nested::routes::<BandwidthLimit>()
         .merge(nested::routes::<DscpMarking>())
-        .merge(nested::routes::<MinimumBandwidth>());
+        .merge(nested::routes::<MinimumBandwidth>())
+        .merge(alias::routes());
     UNSUPPORTED.iter().fold(supported, |routes, collection| {
         let path = format!("/v2.0/qos/policies/{{id}}/{collection}");
         routes.get(&path, refuse).is(Support::Refused).post(&path, refuse, Repeat::harmless()).is(Support::Refused)
@@ -120,7 +127,7 @@ impl ApiObject for MinimumBandwidth {
     const FIELDS: &'static [&'static [Field<MinimumBandwidth>]] = &[fields![
         "id" => |it| it.id.to_string(),
         "qos_policy_id" => |it| it.policy.to_string(),
-        "type" => |_| "minimum_bandwidth",
+        "type" => |_| MINIMUM_BANDWIDTH,
         "min_kbps" => |it| it.min_kbps,
         "direction" => |it| direction_name(it.direction),
     ]];
@@ -135,7 +142,7 @@ type Kilobits = Count<0, 2_147_483_647>;
 
 api::body! {
     /// A bandwidth limit rule to create. Administrators only.
-    struct BandwidthLimitCreate in "bandwidth_limit_rule" {
+    struct BandwidthLimitCreate in "bandwidth_limit_rule" / "bandwidth_limit_rules" up to 100 {
         /// In kilobits per second; 0: unlimited.
         "max_kbps" => max_kbps: Kilobits,
         /// In kilobits; 0: the default.
@@ -159,7 +166,7 @@ api::body! {
 
 api::body! {
     /// A DSCP marking rule to create. Administrators only.
-    struct DscpMarkingCreate in "dscp_marking_rule" {
+    struct DscpMarkingCreate in "dscp_marking_rule" / "dscp_marking_rules" up to 100 {
         "dscp_mark" => mark: Count<0, 63>,
     }
 }
@@ -172,8 +179,8 @@ api::body! {
 }
 
 api::body! {
-    /// A minimum bandwidth rule to create. Administrators only. Its policy cannot be assigned to ports or networks.
-    struct MinimumBandwidthCreate in "minimum_bandwidth_rule" {
+    /// A minimum bandwidth rule to create. Administrators only. Its policy cannot be assigned.
+    struct MinimumBandwidthCreate in "minimum_bandwidth_rule" / "minimum_bandwidth_rules" up to 100 {
         /// In kilobits per second.
         "min_kbps" => min_kbps: Kilobits,
         /// `egress` (the default) or `ingress`, from the server's point of view.
@@ -203,9 +210,9 @@ fn direction(requested: Option<&str>, default: RuleDirection) -> Result<RuleDire
         None => Ok(default),
         Some("ingress") => Ok(RuleDirection::Ingress),
         Some("egress") => Ok(RuleDirection::Egress),
-        Some(other) => Err(NetError::Invalid(format!(
-            "Invalid input for direction. Reason: '{other:.64}' is not in ['ingress', 'egress']."
-        ))),
+        Some(other) => {
+            Err(InputError::of_attribute("direction", format!("'{other:.64}' is not in ['ingress', 'egress']")))
+        }
     }
 }
 

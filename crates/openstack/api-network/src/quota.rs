@@ -2,15 +2,16 @@
 
 use std::collections::BTreeMap;
 
-use api::body::{Count, LenientBool, Rest};
-use api::{Body, Caller, Fault, Json, One, Path, RequestCx, Routes};
+use api::body::{LenientBool, OrBlank, Rest};
+use api::{Caller, Fault, Json, One, Path, Routes};
 use axum::extract::State;
 use http::StatusCode;
 use networks::quota::{self, DefaultQuota, Quota, Resource};
-use networks::{NetError, Networks, ProjectId, Requester};
+use networks::{InputError, NetError, Networks, ProjectId, Requester};
 use serde_json::{Map, Value, json};
 
 use crate::Networking;
+use crate::body::{Body, parse_integer};
 use crate::common::{ChangeRequest, viewer};
 use crate::fault::fault;
 use crate::if_match::IfMatch;
@@ -110,29 +111,31 @@ api::body! {
         /// The old name of `project_id`.
         "tenant_id" => _tenant: Option<Project>,
         /// Rejects a limit below the current usage.
-        "check_limit" => check_limit: Option<LenientBool>,
+        "check_limit" => check_limit: OrBlank<LenientBool>,
         /// Sets the limit regardless of usage.
-        "force" => force: Option<LenientBool>,
+        "force" => force: OrBlank<LenientBool>,
         /// By resource; -1: no limit.
         "*" => limits: Rest,
     }
 }
 
 /// Parses a limit. `None` means unlimited.
-fn parse_limit((name, value): (String, Value), cx: &RequestCx) -> Result<(Resource, Option<u64>), Fault> {
+fn parse_limit(name: &str, value: &Value) -> Result<(Resource, Option<u64>), Fault> {
     let unknown = || Fault::bad_request(format!("Unrecognized attribute(s) '{name:.64}'"));
-    let resource = Resource::named(&name).ok_or_else(unknown)?;
-    let limit = api::body::read::<Count<-1, { u32::MAX as i64 }>>(value, cx);
-    let limit = limit.map_err(|_| {
-        Fault::bad_request(format!("Invalid input for {name}. Reason: it is not an integer in -1..=4294967295."))
-    })?;
+    let resource = Resource::named(name).ok_or_else(unknown)?;
+    let not_integer = || fault(NetError::Invalid(format!("The limit for {name} is not an integer.")));
+    let limit = parse_integer(value).ok_or_else(not_integer)?;
+    if !(-1..=i64::from(i32::MAX)).contains(&limit) {
+        let reason = format!("'{limit}' is not between -1 and {}", i32::MAX);
+        return Err(fault(InputError::of_attribute(resource.name(), reason)));
+    }
     Ok((resource, u64::try_from(limit).ok()))
 }
 
 /// `PUT /quotas/{project}`
 async fn update(
     State(cloud): State<Networks>,
-    cx: RequestCx,
+
     caller: Caller,
     Path(id): Path<String>,
     if_match: IfMatch,
@@ -142,15 +145,14 @@ async fn update(
     let (requester, project) = project(&caller, &id)?;
     caller.require_admin()?;
     let given = requested.limits.into_iter().filter(|(_, value)| !value.is_null());
-    let changes = given.map(|limit| parse_limit(limit, &cx)).collect::<Result<BTreeMap<_, _>, _>>()?;
+    let changes = given.map(|(name, value)| parse_limit(&name, &value)).collect::<Result<BTreeMap<_, _>, _>>()?;
     let checked = requested.check_limit.unwrap_or(false) && !requested.force.unwrap_or(false);
     let quota = cloud.decide(&requester, |plan| {
-        let low = |resource: &Resource, most: u64| checked && quota::used(plan.reader(), &project, *resource) > most;
-        if let Some((resource, most)) =
-            changes.iter().filter_map(|(resource, most)| Some((resource, (*most)?))).find(|(of, most)| low(of, *most))
-        {
-            let text = format!("Quota limit {most} for {} is less than the project's current usage", resource.name());
-            return Err(NetError::Invalid(text));
+        for (resource, limit) in &changes {
+            let used = quota::used(plan.reader(), &project, *resource);
+            if let Some(limit) = limit.filter(|limit| checked && used > *limit) {
+                return Err(InputError::QuotaBelowUsage { resource: resource.name(), limit, used }.into());
+            }
         }
         let (txn, quota) = quota::set(plan.reader(), &project, &changes)?;
         plan.merge(txn);

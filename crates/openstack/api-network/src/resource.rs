@@ -125,11 +125,6 @@ pub(crate) trait ApiObject: Sized + 'static {
 
 /// A stored resource.
 pub(crate) trait Resource: ApiObject + Searchable + Send {
-    /// Whether it is visible to the requester without being owned.
-    fn is_public(&self, context: &RenderContext<'_>) -> Result<bool, NetError> {
-        Ok(self.is_shared_with(context.reader, &context.requester.project))
-    }
-
     /// The sources for a list. They may be a superset, since filters and visibility are applied afterwards.
     fn sources(context: &RenderContext<'_>, query: &Query) -> Result<Vec<Source>, NetError>;
 }

@@ -2,13 +2,16 @@
 
 use std::collections::BTreeSet;
 
-use api::body::{LenientBool, List, Nullable, OrEmpty, OrNull, UnsupportedMember};
-use api::{Body, Fault, Json, One, OneOrMany};
+use api::body::{IgnoredMembers, LenientBool, List, Nullable, OrEmpty, OrNull, UnsupportedMember};
+use api::{Fault, Json, One, OneOrMany};
 use networks::plan::Plan;
 use networks::router::{self as decide, Change, Interface, NewRouter, Route};
-use networks::{NetError, NetResourceKind, Networks, Port, PortId, Requester, Router, RouterId, SubnetId, keys};
+use networks::{
+    InputError, NetError, NetResourceKind, Networks, Port, PortId, Requester, Router, RouterId, SubnetId, keys,
+};
 use serde_json::{Value, json};
 
+use crate::body::Body;
 use crate::common::{ChangeRequest, answer_one, editor, id_of};
 use crate::edit::Editable;
 use crate::fault::fault;
@@ -159,12 +162,13 @@ api::body! {
     /// Static routes of a router.
     pub(crate) struct Routes in "router" {
         "routes" => routes: List<HostRoute>,
+        "*" => _others: IgnoredMembers,
     }
 }
 
 async fn change_routes(
     request: &ChangeRequest,
-    Routes { routes: requested }: Routes,
+    Routes { routes: requested, .. }: Routes,
     decide: fn(&mut Plan<'_>, RouterId, &[Route]) -> Result<Router, NetError>,
 ) -> Result<Json<Value>, Fault> {
     let requester = editor(&request.caller)?;
@@ -229,10 +233,10 @@ pub(crate) async fn add_interface(
         (Some(port), None) => Interface::Port(port),
         (None, Some(subnet)) => Interface::Subnet(subnet),
         (Some(_), Some(_)) => {
-            return Err(Fault::bad_request("Cannot specify both subnet-id and port-id").kind("BadRequest"));
+            return Err(fault(InputError::of_router("Cannot specify both subnet-id and port-id")));
         }
         (None, None) => {
-            return Err(Fault::bad_request("Either subnet_id or port_id must be specified").kind("BadRequest"));
+            return Err(fault(InputError::of_router("Either subnet_id or port_id must be specified")));
         }
     };
     let added = request.cloud.decide(&requester, |plan| {

@@ -5,10 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use api::body::{Any, BodyItems, Count, OrNull, Text};
-use api::{Body, Caller, Fault, Json, OneOrMany};
+use api::{Caller, Fault, Json, OneOrMany};
 use axum::extract::State;
 use http::StatusCode;
-use networks::ProjectId;
 use networks::group::{self as decide, NewRule};
 use networks::keys::{self, GroupTerm};
 use networks::plan::Plan;
@@ -16,15 +15,17 @@ use networks::{
     AddressGroupId, GroupId, NetError, NetResourceKind, Remote, Requester, RuleDirection, RuleId, SecurityGroup,
     SecurityRule,
 };
+use networks::{InputError, ProjectId};
 use serde_json::{Value, json};
 use store::{Reader, Record};
 use world::ids::uuid::Uuid;
 
 use crate::Networking;
+use crate::body::Body;
 use crate::common::{self, ChangeRequest, editor, id_of, viewer};
 use crate::fault::fault;
 use crate::if_match::IfMatch;
-use crate::kinds::{AnyRange, Id, Label, Project, Range};
+use crate::kinds::{AnyRange, Id, Label, Project, Range, refuse_choice};
 use crate::list::{Listable, Query};
 use crate::resource::{ApiObject, Field, RenderContext, fields};
 use crate::tags::Taggable;
@@ -199,13 +200,13 @@ fn described(new: RuleCreate) -> Result<NewRule, Fault> {
     let direction = match new.direction.to_ascii_lowercase().as_str() {
         "ingress" => RuleDirection::Ingress,
         "egress" => RuleDirection::Egress,
-        other => return Err(not_in("direction", other, "['ingress', 'egress']")),
+        other => return Err(refuse_choice("direction", other, "ingress or egress")),
     };
     let ipv6 = match new.ethertype.as_deref() {
         None => false,
         Some(text) if text.eq_ignore_ascii_case("IPv4") => false,
         Some(text) if text.eq_ignore_ascii_case("IPv6") => true,
-        Some(other) => return Err(not_in("ethertype", other, "['IPv4', 'IPv6']")),
+        Some(other) => return Err(fault(InputError::Ethertype(other.to_owned()).into())),
     };
     // A malformed id is reported as not found.
     let group = new.remote_group.map(|text| id_of::<GroupId>(&text, NetResourceKind::SecurityGroup)).transpose()?;
@@ -216,7 +217,7 @@ fn described(new: RuleCreate) -> Result<NewRule, Fault> {
         (None, Some(group), None) => Remote::Group(group),
         (None, None, Some(addresses)) => Remote::AddressGroup(addresses),
         (Some(_), Some(_), _) | (_, _, Some(_)) => {
-            let text = "Only one of remote_ip_prefix, remote_group_id and remote_address_group_id may be provided.";
+            let text = "Only one of remote_ip_prefix or remote_group_id or remote_address_group_id may be provided.";
             return Err(Fault::bad_request(text).kind("SecurityGroupMultipleRemoteEntites"));
         }
     };
@@ -233,21 +234,12 @@ fn described(new: RuleCreate) -> Result<NewRule, Fault> {
     })
 }
 
-fn not_in(name: &str, found: &str, choices: &str) -> Fault {
-    let found: String = found.chars().take(64).collect();
-    Fault::bad_request(format!("Invalid input for {name}. Reason: '{found}' is not in {choices}."))
-}
-
 fn protocol(requested: Option<Value>) -> Result<Option<String>, Fault> {
     match requested {
         None | Some(Value::Null) => Ok(None),
         Some(Value::String(text)) if (1..=32).contains(&text.len()) => Ok(Some(text)),
         Some(Value::Number(number)) => Ok(Some(number.to_string())),
-        Some(_) => {
-            let text = "Security group rule protocol is not supported: it is neither a name nor a number. Omit it for all \
-             protocols.";
-            Err(Fault::bad_request(text).kind("SecurityGroupRuleInvalidProtocol"))
-        }
+        Some(other) => Err(fault(InputError::Protocol(other.to_string()).into())),
     }
 }
 

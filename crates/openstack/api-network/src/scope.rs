@@ -1,15 +1,19 @@
 //! Address scopes. As in Neutron they have no descriptions, tags or revisions.
 
 use api::body::{Count, LenientBool, OrNull};
-use api::{Caller, Fault, One};
+use api::{Caller, Fault, OneOrMany};
+use networks::policy::{Object, ObjectKind, delete_excess};
 use networks::scope::{self as decide, NewScope};
-use networks::{AddressScope, AddressScopeId, NetError, NetworkId, Networks, Plan, Requester, SubnetPool, keys, plan};
+use networks::{
+    AddressScope, AddressScopeId, NetError, NetworkId, Networks, OwnedResource, Plan, Requester, SubnetPool, keys, plan,
+};
 
-use crate::common::{self, editor};
-use crate::edit::Editable;
+use crate::common::editor;
+use crate::edit::{Batch, Editable};
 use crate::if_match::IfMatch;
-use crate::kinds::{Label, Project, owner};
+use crate::kinds::{Label, Project, is_ipv6, owner};
 use crate::list::{Query, Source};
+use crate::policy::list_visible;
 use crate::resource::{ApiObject, Extension, Field, RenderContext, Resource, fields};
 
 impl ApiObject for AddressScope {
@@ -22,7 +26,7 @@ impl ApiObject for AddressScope {
         "id" => |it| it.id.to_string(),
         "name" => |it| it.standard.name,
         "ip_version" => |it| it.ip_version(),
-        "shared" => |it| it.shared,
+        "shared" => |it, context| it.is_shared_with(context.reader, &context.requester.project),
         "tenant_id" => |it| it.standard.project.as_str(),
         "project_id" => |it| it.standard.project.as_str(),
     ]];
@@ -30,7 +34,7 @@ impl ApiObject for AddressScope {
 
 impl Resource for AddressScope {
     fn sources(context: &RenderContext<'_>, query: &Query) -> Result<Vec<Source>, NetError> {
-        Ok(Source::by_id(query).map_or_else(|| common::sharable(context, query, keys::SCOPES), |one| vec![one]))
+        Ok(list_visible(context, query, keys::SCOPES, ObjectKind::AddressScope))
     }
 }
 
@@ -50,7 +54,7 @@ pub(crate) fn of_network(
 
 api::body! {
     /// An address scope to create.
-    pub(crate) struct AddressScopeCreate in "address_scope" {
+    pub(crate) struct AddressScopeCreate in "address_scope" / "address_scopes" up to 500 {
         "name" => name: Option<Label>,
         "ip_version" => ip_version: Count<4, 6>,
         "project_id" => project: Option<Project>,
@@ -71,10 +75,13 @@ api::body! {
 }
 
 impl Editable for AddressScope {
-    type CreateBody = One<AddressScopeCreate>;
+    type CreateBody = OneOrMany<AddressScopeCreate>;
     type New = NewScope;
     type UpdateBody = AddressScopeUpdate;
     type Change = (Option<String>, Option<bool>);
+
+    const BEFORE_DELETE: &'static [Batch<AddressScopeId>] =
+        &[|plan, id| delete_excess(plan, Object::AddressScope(id), |plan| decide::delete(plan, id))];
 
     fn authorize(caller: &Caller, if_match: IfMatch) -> Result<Requester, Fault> {
         if_match.refuse()?;
@@ -82,13 +89,10 @@ impl Editable for AddressScope {
     }
 
     fn parse_new(new: AddressScopeCreate, _: &Requester, _: &Networks) -> Result<NewScope, Fault> {
-        if new.ip_version == 5 {
-            return Err(Fault::bad_request("Invalid input for ip_version. Reason: '5' is not in [4, 6]."));
-        }
         Ok(NewScope {
             name: new.name.unwrap_or_default(),
             project: owner(new.project, new.tenant)?,
-            ipv6: new.ip_version == 6,
+            ipv6: is_ipv6(new.ip_version)?,
             shared: new.shared.unwrap_or(false),
         })
     }

@@ -7,17 +7,18 @@ use api::{Fault, OneOrMany};
 use ipnet::IpNet;
 use networks::address::Pool;
 use networks::plan::{Plan, Requester};
+use networks::policy::ObjectKind;
 use networks::pool::{AllocationRequest, PoolChoice, Size};
 use networks::router::extend_gateways;
 use networks::subnet::{self as decide, Change, Gateway, NewSubnet, Range};
 use networks::{
-    Ipv6Mode, NetError, Network, NetworkId, Networks, OwnedResource, Subnet, SubnetId, SubnetPoolId, keys, sharing,
+    InputError, Ipv6Mode, NetError, Network, NetworkId, Networks, Subnet, SubnetId, SubnetPoolId, keys, sharing,
 };
 use serde_json::{Value, json};
-use store::Record;
 
 use crate::edit::{Batch, Editable};
-use crate::kinds::{Id, Ip, Label, Net, Project, StrictCidr, owner};
+use crate::fault::fault;
+use crate::kinds::{Id, Ip, Label, Net, Project, StrictCidr, is_ipv6, owner, refuse_choice};
 use crate::list::{Query, Source};
 use crate::resource::{ApiObject, Extension, Field, RenderContext, Resource, fields, standard};
 
@@ -64,9 +65,8 @@ impl ApiObject for Subnet {
                 ))))
             }),
             Field::new("router:external", |it, context| {
-                // There are few external networks, and this decodes none.
-                let network = Network::key_of(&it.network);
-                Ok(json!(context.reader.keys_by(keys::NETWORKS, keys::EXTERNAL).any(|external| *external == network)))
+                let network = context.reader.shared::<Network>(&it.network)?;
+                Ok(json!(network.is_some_and(|(network, _)| network.external)))
             }),
             Field::hidden("segment_id", |_, _| Ok(Value::Null)),
             Field::hidden("dns_publish_fixed_ip", |_, _| Ok(json!(false))),
@@ -76,16 +76,6 @@ impl ApiObject for Subnet {
 }
 
 impl Resource for Subnet {
-    /// A subnet is visible if its network is.
-    fn is_public(&self, context: &RenderContext<'_>) -> Result<bool, NetError> {
-        let RenderContext { reader, requester, .. } = context;
-        let network = reader.get::<Network>(&self.network)?.map(|(network, _)| network);
-        let is_visible = |network: Network| {
-            requester.owns(&network.standard.project) || network.is_shared_with(reader, &requester.project)
-        };
-        Ok(network.is_some_and(is_visible))
-    }
-
     fn sources(context: &RenderContext<'_>, query: &Query) -> Result<Vec<Source>, NetError> {
         let term = |term: String| Source::Term(keys::SUBNETS, term);
         if let Some(networks) = query.ids::<NetworkId>("network_id").filter(|networks| networks.len() > 1) {
@@ -104,8 +94,9 @@ impl Resource for Subnet {
             (None, _, name) => {
                 let seen = [keys::SHARED, context.requester.project.as_str()];
                 let seen = seen.map(|by| term(name.map_or_else(|| by.to_owned(), |name| keys::named_in(by, name))));
-                let shared = sharing::networks_for(context.reader, &context.requester.project);
-                shared.into_iter().map(|network| term(keys::on(network))).chain(seen).collect()
+                let kinds = [ObjectKind::Network, ObjectKind::ExternalNetwork].into_iter();
+                let shared = kinds.flat_map(|kind| sharing::list_ids(context.reader, kind, &context.requester.project));
+                shared.map(|id| term(keys::on(NetworkId::from_uuid(id)))).chain(seen).collect()
             }
         })
     }
@@ -125,10 +116,7 @@ fn mode(requested: Option<&str>, name: &str) -> Result<Option<Ipv6Mode>, Fault> 
         Some("slaac") => Ok(Some(Ipv6Mode::Slaac)),
         Some("dhcpv6-stateless") => Ok(Some(Ipv6Mode::DhcpStateless)),
         Some("dhcpv6-stateful") => Ok(Some(Ipv6Mode::DhcpStateful)),
-        Some(other) => Err(Fault::bad_request(format!(
-            "Invalid input for {name}. Reason: '{}' is not in ['slaac', 'dhcpv6-stateless', 'dhcpv6-stateful'].",
-            other.chars().take(64).collect::<String>()
-        ))),
+        Some(other) => Err(refuse_choice(name, other, "slaac, dhcpv6-stateless or dhcpv6-stateful")),
     }
 }
 
@@ -150,8 +138,7 @@ api::body! {
 
 fn pools(requested: Option<Vec<Addresses>>) -> Result<Option<Vec<Pool>>, Fault> {
     let pool = |Addresses { start, end }: Addresses| {
-        let upside_down = || Fault::bad_request(format!("The allocation pool {start}-{end} is not valid."));
-        Pool::new(start, end).ok_or_else(|| upside_down().kind("InvalidAllocationPool"))
+        Pool::new(start, end).ok_or_else(|| fault(InputError::Pool(start, end).into()))
     };
     requested.map(|pools| pools.into_iter().map(pool).collect()).transpose()
 }
@@ -227,21 +214,22 @@ api::body! {
 /// The source of the subnet's CIDR.
 fn range(new: &SubnetCreate) -> Result<Range, Fault> {
     let cidr = new.cidr.map(|StrictCidr(cidr)| cidr);
-    let ipv6 = new.ip_version.map(|version| version == 6);
+    let ipv6 = new.ip_version.map(is_ipv6).transpose()?;
+    let refuse = |reason: &str| fault(InputError::of_subnet(reason));
     if let Some(cidr) = cidr
         && ipv6.is_some_and(|ipv6| ipv6 != cidr.addr().is_ipv6())
     {
-        return Err(Fault::bad_request(format!("Invalid input for cidr. Reason: '{cidr}' does not match ip_version.")));
+        return Err(fault(NetError::Invalid(format!("cidr '{cidr}' does not match the ip_version."))));
     }
     let size = match (cidr, new.prefix_length.and_then(|length| u8::try_from(length).ok())) {
-        (Some(_), Some(_)) => return Err(Fault::bad_request("Only one of cidr and prefixlen can be specified.")),
+        (Some(_), Some(_)) => return Err(refuse("cidr and prefixlen must not be supplied together.")),
         (Some(cidr), None) => Size::Exactly(cidr),
         (None, Some(length)) => Size::Length(length),
         (None, None) => Size::Default,
     };
     let pool = match (new.subnet_pool, new.default_pool.unwrap_or(false)) {
         (Some(_), true) => {
-            return Err(Fault::bad_request("Only one of subnetpool_id and use_default_subnetpool can be specified."));
+            return Err(refuse("subnetpool_id and use_default_subnetpool cannot both be specified."));
         }
         (Some(pool), false) => PoolChoice::This(pool),
         (None, true) => {
@@ -251,7 +239,7 @@ fn range(new: &SubnetCreate) -> Result<Range, Fault> {
             PoolChoice::Default { ipv6 }
         }
         (None, false) => {
-            let missing = || Fault::bad_request("A subnet needs a cidr, or a subnet pool to allocate one from.");
+            let missing = || refuse("a subnetpool must be specified in the absence of a cidr.");
             return cidr.map(Range::Own).ok_or_else(missing);
         }
     };
@@ -281,7 +269,8 @@ impl Editable for Subnet {
                 Some(Some(address)) => Gateway::At(address),
             },
             dhcp: new.dhcp.unwrap_or(true),
-            pools: pools(new.pools)?,
+            // As in Neutron, only an update can leave a subnet without pools.
+            pools: pools(new.pools)?.filter(|pools| !pools.is_empty()),
             name_servers: new.name_servers.unwrap_or_default(),
             routes: routes(new.routes).unwrap_or_default(),
             ra_mode: mode(new.ra_mode.as_deref(), "ipv6_ra_mode")?,

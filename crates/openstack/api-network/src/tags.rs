@@ -3,15 +3,16 @@
 use std::collections::BTreeSet;
 
 use api::body::OrEmpty;
-use api::{Body, Caller, Fault, Json, Path, Repeat, ReplayPath, Routes};
+use api::{Caller, Fault, Json, Path, Repeat, ReplayPath, Routes};
 use axum::extract::State;
 use http::StatusCode;
 use networks::plan::{self, Plan};
-use networks::{NetError, Networks, Requester};
+use networks::{NetError, NetResourceKind, Networks, Requester};
 use serde_json::{Value, json};
 use store::{Reader, Record};
 
 use crate::Networking;
+use crate::body::Body;
 use crate::common::{ChangeRequest, editor, id_of, viewer};
 use crate::fault::fault;
 use crate::if_match::IfMatch;
@@ -83,6 +84,10 @@ async fn change<R: Taggable>(
     change: impl Fn(&mut BTreeSet<String>),
 ) -> Result<BTreeSet<String>, Fault> {
     let requester = editor(&request.caller)?;
+    // As for every other change of a QoS policy.
+    if matches!(R::KIND, NetResourceKind::QosPolicy) {
+        request.caller.require_admin()?;
+    }
     let id: R::TaggedId = id_of(id, R::KIND)?;
     request.cloud.decide(&requester, |plan| R::set_tags(plan, id, request.if_match, &change)).await.map_err(fault)
 }
@@ -108,7 +113,10 @@ api::body! {
 }
 
 fn wanted(TagList { tags }: TagList) -> Result<BTreeSet<String>, Fault> {
-    Ok(tags.ok_or_else(|| Fault::bad_request("'tags' is missing."))?.into_iter().collect())
+    Ok(tags
+        .ok_or_else(|| fault(NetError::Invalid("Invalid tags body. 'tags' is missing.".into())))?
+        .into_iter()
+        .collect())
 }
 
 async fn replace<R: Taggable>(request: ChangeRequest, Body(tag_list): Body<TagList>) -> Result<Json<Value>, Fault> {

@@ -4,8 +4,10 @@ mod cell;
 mod clients;
 mod cost;
 mod dns;
+mod extensions;
 mod external;
 mod groups;
+mod input;
 mod large_requests;
 mod phrases;
 mod policies;
@@ -200,13 +202,13 @@ async fn errors_match_neutron() {
     let pools = |start: &str, end: &str| json!({ "allocation_pools": [{ "start": start, "end": end }] });
     let cases = [
         (ME, "POST networks", json!({ "network": { "colour": "red" } }), "400 HTTPBadRequest"),
-        (ME, "POST networks", json!({ "network": { "admin_state_up": "maybe" } }), "400 HTTPBadRequest"),
+        (ME, "POST networks", json!({ "network": { "admin_state_up": "maybe" } }), "400 InvalidInput"),
         (ME, "POST networks", json!({ "network": { "name": "x".repeat(256) } }), "400 HTTPBadRequest"),
         (ME, "POST networks", json!({ "network": { "mtu": 20 } }), "400 InvalidInput"),
         (ME, "POST networks", json!({ "network": { "shared": true } }), "403 PolicyNotAuthorized"),
-        (ME, "POST networks", json!({ "network": { "project_id": "p2" } }), "403 PolicyNotAuthorized"),
+        (ME, "POST networks", json!({ "network": { "project_id": "p2" } }), "400 HTTPBadRequest"),
         (ADMIN, "POST networks", json!({ "network": { "vlan_transparent": true } }), "501 HTTPNotImplemented"),
-        (ME, "POST subnets", json!({ "subnet": { "network_id": nowhere, "prefixlen": 24 } }), "400 HTTPBadRequest"),
+        (ME, "POST subnets", json!({ "subnet": { "network_id": nowhere, "prefixlen": 24 } }), "400 BadRequest"),
         (ME, "POST subnets", subnet(json!({ "segment_id": nowhere })), "501 HTTPNotImplemented"),
         (ME, "POST networks", json!({ "networks": [] }), "400 HTTPBadRequest"),
         (ME, "POST networks", json!([]), "400 HTTPBadRequest"),
@@ -222,13 +224,13 @@ async fn errors_match_neutron() {
         (ME, "PATCH networks/{n}", Value::Null, "405 HTTPMethodNotAllowed"),
         (ME, "GET networks?colour=red", Value::Null, "400 HTTPBadRequest"),
         (ME, "POST subnets", subnet(json!({ "cidr": "10.1.0.128/25" })), "400 InvalidInput"),
-        (ME, "POST subnets", subnet(json!({ "cidr": "10.2.0.0" })), "400 HTTPBadRequest"),
-        (ME, "POST subnets", subnet(json!({ "ip_version": 6 })), "400 HTTPBadRequest"),
+        (ME, "POST subnets", subnet(json!({ "cidr": "10.2.0.0" })), "400 InvalidInput"),
+        (ME, "POST subnets", subnet(json!({ "ip_version": 6 })), "400 InvalidInput"),
         (ME, "POST subnets", subnet(json!({ "gateway_ip": "10.3.0.1" })), "400 InvalidInput"),
         (ME, "POST subnets", subnet(pools("10.2.0.1", "10.2.0.9")), "409 GatewayConflictWithAllocationPools"),
         (ME, "POST subnets", subnet(pools("10.2.0.9", "10.2.0.3")), "400 InvalidAllocationPool"),
-        (ME, "POST subnets", subnet(pools("10.2.0.9", "10.9.0.3")), "400 InvalidInput"),
-        (ME, "POST ports", port(json!({ "fixed_ips": [{ "ip_address": "10.9.0.1" }] })), "400 InvalidInput"),
+        (ME, "POST subnets", subnet(pools("10.2.0.9", "10.9.0.3")), "400 OutOfBoundsAllocationPool"),
+        (ME, "POST ports", port(json!({ "fixed_ips": [{ "ip_address": "10.9.0.1" }] })), "400 InvalidIpForNetwork"),
         (ME, "POST ports", port(json!({ "security_groups": [nowhere] })), "404 SecurityGroupNotFound"),
         (ME, "POST ports", port(json!({ "mac_address": "nonsense" })), "400 HTTPBadRequest"),
         (ME, "POST ports", port(json!({ "binding:host_id": "n1" })), "403 PolicyNotAuthorized"),
@@ -408,7 +410,7 @@ async fn discovery_needs_no_token_and_extensions_are_found_by_alias() {
     for extension in all["extensions"].as_array().unwrap() {
         site.ok(ME, &format!("GET extensions/{}", extension["alias"].as_str().unwrap()), Value::Null).await;
     }
-    for absent in ["external-gateway-multihoming", "qos-fip"] {
+    for absent in ["external-gateway-multihoming", "qos-pps"] {
         assert_eq!(site.call(ME, &format!("GET extensions/{absent}"), Value::Null).await.0, 404);
     }
 }
@@ -539,7 +541,6 @@ async fn pagination_works_forwards_and_backwards() {
         let whole = ids(&site.ok(ME, &format!("GET networks?limit=0{order}"), Value::Null).await);
         let mut page = site.ok(ME, &format!("GET networks?limit=3{order}"), Value::Null).await;
         let (mut forward, mut back) = (ids(&page), Vec::new());
-        assert_eq!(link(&page, "previous"), None);
         while let Some(next) = link(&page, "next") {
             page = site.ok(ME, &format!("GET {next}"), Value::Null).await;
             forward.extend(ids(&page));
@@ -552,7 +553,11 @@ async fn pagination_works_forwards_and_backwards() {
         }
         assert_eq!(back, whole, "{order}");
         let last = site.ok(ME, &format!("GET networks?limit=3&page_reverse=True{order}"), Value::Null).await;
-        assert_eq!((ids(&last), link(&last, "next")), (whole[5..].to_vec(), None), "{order}");
+        assert_eq!(ids(&last), whole[5..], "{order}");
+        let beyond = site.ok(ME, &format!("GET {}", link(&last, "next").unwrap()), Value::Null).await;
+        assert_eq!((ids(&beyond).len(), link(&beyond, "next")), (0, None), "{order}");
+        let again = site.ok(ME, &format!("GET {}", link(&beyond, "previous").unwrap()), Value::Null).await;
+        assert_eq!(ids(&again), whole[5..], "{order}");
     }
     assert_eq!(site.call(ME, "GET networks?sort_key=nonsense", Value::Null).await.0, 400);
     assert_eq!(site.call(ME, "GET networks?created_at=yesterday", Value::Null).await.0, 400);
@@ -617,7 +622,7 @@ async fn dhcp_options_of_a_port_are_set_changed_and_removed() {
         (json!([option("mtu", json!("much"))]), "400 InvalidInput"),
         (json!([option("domain-name", json!("x".repeat(250)))]), "400 InvalidInput"),
         (json!([{ "opt_name": "mtu", "opt_value": "1400", "ip_version": 6 }]), "400 InvalidInput"),
-        (json!([{ "opt_value": "1400" }]), "400 HTTPBadRequest"),
+        (json!([{ "opt_value": "1400" }]), "400 InvalidInput"),
     ] {
         assert_eq!(site.refused(ME, &line, set(options.clone())).await, refusal, "{options}");
     }

@@ -1,7 +1,7 @@
 //! Trunks and their subports. Unlike other responses, those of the three subport routes have no wrapping object.
 
-use api::body::{Any, Count, LenientBool, OrEmpty, OrNull, Text};
-use api::{Body, Caller, Dialect, Fault, Json, One, Path, Repeat, ReplayInfo, RequestCx, Routes};
+use api::body::{Any, Count, IgnoredMembers, LenientBool, OrEmpty, OrNull, Text};
+use api::{Caller, Dialect, Fault, Json, One, Path, Repeat, ReplayInfo, RequestCx, Routes};
 use axum::extract::State;
 use http::StatusCode;
 use networks::trunk::{self as decide, Change, NewSubport, NewTrunk};
@@ -11,6 +11,7 @@ use servers::trunk_changes::{self, TrunkChange, TrunkRequest};
 use store::{Reader, Record};
 use telemetry::Cx;
 
+use crate::body::Body;
 use crate::common::{self, ChangeRequest, answer_one, editor, id_of, viewer};
 use crate::fault::fault;
 use crate::kinds::{Id, Label, Project, owner};
@@ -91,6 +92,7 @@ api::body! {
         "segmentation_type" => segmentation_type: OrNull<Text<0, 32>>,
         /// The VLAN id, from 1 to 4094.
         "segmentation_id" => vlan: OrNull<Count<0, 4094>>,
+        "*" => _others: IgnoredMembers,
     }
 }
 
@@ -102,6 +104,7 @@ api::body! {
         "segmentation_type" => _segmentation_type: Option<Any>,
         /// Has no effect.
         "segmentation_id" => _vlan: Option<Any>,
+        "*" => _others: IgnoredMembers,
     }
 }
 

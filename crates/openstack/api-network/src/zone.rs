@@ -1,7 +1,7 @@
 //! Availability zones, the same as those of the compute service. Every node serves its own networks and routers, so
 //! both resource types exist in all zones.
 
-use networks::{NetError, NetResourceKind};
+use networks::{InputError, NetError, NetResourceKind};
 use placement::node::{any_in_zone, has_zone, zones};
 use store::Reader;
 
@@ -32,15 +32,15 @@ fn all(reader: &Reader<'_>) -> Result<Vec<Zone>, NetError> {
 /// Rejects zones that the cell does not have.
 pub(crate) fn check_hints(reader: &Reader<'_>, hints: &[String]) -> Result<(), NetError> {
     for (position, hint) in hints.iter().enumerate() {
-        if !has_zone(reader, hint) {
-            return Err(NetError::NotFound { kind: NetResourceKind::Zone, id: hint.clone() });
-        }
         if hints.iter().take(position).any(|other| other == hint) {
-            let text = format!("Invalid input for availability_zone_hints. Reason: '{hint}' is listed twice.");
-            return Err(NetError::Invalid(text));
+            let reason = format!("Duplicate items in the list: '{hint}'");
+            return Err(InputError::of_attribute("availability_zone_hints", reason));
         }
     }
-    Ok(())
+    match hints.iter().find(|hint| !has_zone(reader, hint)) {
+        Some(unknown) => Err(NetError::NotFound { kind: NetResourceKind::Zone, id: unknown.clone() }),
+        None => Ok(()),
+    }
 }
 
 impl ApiObject for Zone {

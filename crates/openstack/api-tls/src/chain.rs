@@ -8,7 +8,7 @@ use rustls::server::ParsedCertificate;
 use world::Wall;
 use x509_parser::error::X509Error;
 use x509_parser::extensions::{GeneralName, ParsedExtension};
-use x509_parser::prelude::X509Certificate;
+use x509_parser::prelude::{SubjectPublicKeyInfo, X509Certificate, X509Name};
 
 /// The prefix of the policies that publicly trusted CAs assert. Their roots issue no server certificates.
 const PUBLIC_POLICIES: &str = "2.23.140.1.";
@@ -72,7 +72,7 @@ impl<'a> Certificate<'a> {
         if subject.is_empty() { self.names().into_iter().next().unwrap_or_default() } else { subject }
     }
 
-    fn names(&self) -> Vec<String> {
+    pub(crate) fn names(&self) -> Vec<String> {
         let Ok(Some(extension)) = self.fields.subject_alternative_name() else { return Vec::new() };
         let text = |name: &GeneralName<'_>| {
             if let GeneralName::DNSName(name) = name {
@@ -86,15 +86,21 @@ impl<'a> Certificate<'a> {
     }
 
     fn is_issued_by(&self, issuer: &Certificate<'_>) -> bool {
-        // Clients support more algorithms than ring, such as P-521. The name has to suffice for those.
-        self.fields.issuer().to_string().eq_ignore_ascii_case(&issuer.fields.subject().to_string())
-            && matches!(
-                self.fields.verify_signature(Some(issuer.fields.public_key())),
-                Ok(()) | Err(X509Error::SignatureUnsupportedAlgorithm)
-            )
+        issuer.has_signed(self.fields.issuer(), |key| self.fields.verify_signature(Some(key)))
     }
 
-    fn is_root(&self) -> bool {
+    /// Whether it has signed an object that names `issuer`, and whose signature `verify` checks.
+    pub(crate) fn has_signed(
+        &self,
+        issuer: &X509Name<'_>,
+        verify: impl FnOnce(&SubjectPublicKeyInfo<'_>) -> Result<(), X509Error>,
+    ) -> bool {
+        // Clients support more algorithms than ring, such as P-521. The name has to suffice for those.
+        issuer.to_string().eq_ignore_ascii_case(&self.fields.subject().to_string())
+            && matches!(verify(self.fields.public_key()), Ok(()) | Err(X509Error::SignatureUnsupportedAlgorithm))
+    }
+
+    pub(crate) fn is_root(&self) -> bool {
         self.is_issued_by(self)
     }
 
@@ -162,27 +168,18 @@ pub(crate) struct Chain<'a> {
 
 impl<'a> Candidates<'a> {
     pub(crate) fn chain(&self, leaf: &'a Certificate<'a>, now: Wall) -> Result<Chain<'a>, ChainError> {
-        let issuer_among = |issuers: &[&'a Certificate<'a>], of: &Certificate<'_>| {
-            issuers.iter().copied().filter(|issuer| of.is_issued_by(issuer)).max_by_key(|issuer| issuer.preference(now))
-        };
         let (mut given, mut unused): (Vec<_>, Vec<_>) = self.ca.iter().partition(|it| it.is_root());
         let is_pinned = !given.is_empty();
         given.extend(self.file.iter().filter(|it| !is_pinned && it.is_root()));
         unused.extend(self.file.iter().filter(|it| it.fields.is_ca() && !it.is_root()));
         let system: Vec<_> = self.system.iter().filter(|_| !is_pinned).collect();
 
-        let (mut sent, mut top) = (vec![leaf], leaf);
-        while sent.len() < LENGTH_MAX
-            && let Some(issuer) = issuer_among(&unused, top)
-        {
-            unused.retain(|it| it.der != issuer.der);
-            sent.push(issuer);
-            top = issuer;
-        }
+        let sent = order_chain(leaf, &mut unused, now);
+        let top = sent.last().copied().unwrap_or(leaf);
         // Clients stop at the first root that they know. Any rest is a cross-signature for older clients.
         let anchored = sent.iter().enumerate().find_map(|(index, certificate)| {
-            let root = issuer_among(&system, certificate).map(|_| Root::System);
-            Some((index + 1, root.or_else(|| issuer_among(&given, certificate).map(Root::Given))?))
+            let root = find_issuer(&system, certificate, now).map(|_| Root::System);
+            Some((index + 1, root.or_else(|| find_issuer(&given, certificate, now).map(Root::Given))?))
         });
         let (checked, root) = anchored.unwrap_or((sent.len(), Root::Unknown));
         let mut checked = sent[..checked].to_vec();
@@ -206,6 +203,33 @@ impl<'a> Candidates<'a> {
         let first_to_expire = checked.into_iter().min_by_key(|it| it.validity().1).unwrap_or(leaf);
         Ok(Chain { sent, root, first_to_expire })
     }
+}
+
+fn find_issuer<'a>(issuers: &[&'a Certificate<'a>], of: &Certificate<'_>, now: Wall) -> Option<&'a Certificate<'a>> {
+    issuers.iter().copied().filter(|issuer| of.is_issued_by(issuer)).max_by_key(|issuer| issuer.preference(now))
+}
+
+/// `leaf`, followed by its issuers in order. Those are removed from `unused`.
+pub(crate) fn order_chain<'a>(
+    leaf: &'a Certificate<'a>,
+    unused: &mut Vec<&'a Certificate<'a>>,
+    now: Wall,
+) -> Vec<&'a Certificate<'a>> {
+    let mut sent = vec![leaf];
+    let mut top = leaf;
+    while sent.len() < LENGTH_MAX
+        && let Some(issuer) = find_issuer(unused, top, now)
+    {
+        unused.retain(|it| it.der != issuer.der);
+        sent.push(issuer);
+        top = issuer;
+    }
+    sent
+}
+
+/// The time at `seconds` since 1970.
+pub(crate) fn to_wall(seconds: i64) -> Wall {
+    Wall::from_micros(u64::try_from(seconds).unwrap_or(0).saturating_mul(1_000_000))
 }
 
 /// Seconds since 1970.

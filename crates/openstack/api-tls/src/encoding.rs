@@ -43,17 +43,20 @@ pub fn certificates(file: &[u8]) -> Result<Vec<CertificateDer<'static>>, Encodin
     let (mut found, mut absence) = (Vec::new(), EncodingError::NoCertificate);
     for block in blocks(file)? {
         match block {
-            Block::Certificate(der) => {
-                // OpenSSL appends its trust settings to a TRUSTED CERTIFICATE.
-                let (rest, _) = x509_parser::parse_x509_certificate(&der).map_err(|_| EncodingError::Damaged)?;
-                found.push(CertificateDer::from(der[..der.len() - rest.len()].to_vec()));
-            }
-            Block::Unsupported(error @ (EncodingError::Pkcs12 | EncodingError::Pkcs7)) => return Err(error),
+            Block::Certificate(der) => found.push(parse_certificate(&der)?),
+            Block::Pkcs12(_) => return Err(EncodingError::Pkcs12),
+            Block::Pkcs7(_) => return Err(EncodingError::Pkcs7),
             Block::Unsupported(EncodingError::Request) => absence = EncodingError::Request,
-            Block::Key(_) | Block::Unsupported(_) => {}
+            Block::Key(_) | Block::EncryptedKey(_) | Block::Revocations(_) | Block::Unsupported(_) => {}
         }
     }
     if found.is_empty() { Err(absence) } else { Ok(found) }
+}
+
+pub(crate) fn parse_certificate(der: &[u8]) -> Result<CertificateDer<'static>, EncodingError> {
+    // OpenSSL appends its trust settings to a TRUSTED CERTIFICATE.
+    let rest = x509_parser::parse_x509_certificate(der).map_err(|_| EncodingError::Damaged)?.0;
+    Ok(CertificateDer::from(der[..der.len() - rest.len()].to_vec()))
 }
 
 /// The certificates in a file as plain PEM, without its keys and comments.
@@ -68,10 +71,10 @@ pub fn private_keys(file: &[u8]) -> Result<Vec<PrivateKeyDer<'static>>, Encoding
         match block {
             // The content decides the format: some tools write PKCS#8 under the label of PKCS#1.
             Block::Key(der) => found.push(PrivateKeyDer::try_from(der).map_err(|_| EncodingError::Damaged)?),
-            Block::Unsupported(
-                error @ (EncodingError::Pkcs12 | EncodingError::EncryptedKey | EncodingError::OpenSshKey),
-            ) => absence = error,
-            Block::Certificate(_) | Block::Unsupported(_) => {}
+            Block::Pkcs12(_) => absence = EncodingError::Pkcs12,
+            Block::EncryptedKey(_) => absence = EncodingError::EncryptedKey,
+            Block::Unsupported(EncodingError::OpenSshKey) => absence = EncodingError::OpenSshKey,
+            Block::Pkcs7(_) | Block::Revocations(_) | Block::Certificate(_) | Block::Unsupported(_) => {}
         }
     }
     if found.is_empty() { Err(absence) } else { Ok(found) }
@@ -84,16 +87,28 @@ pub(crate) fn pem(label: &str, der: &[u8]) -> String {
     format!("-----BEGIN {label}-----\n{lines}-----END {label}-----\n")
 }
 
-enum Block {
+pub(crate) enum Block {
     Certificate(Vec<u8>),
     Key(Vec<u8>),
+    EncryptedKey(EncryptedKey),
+    Pkcs7(Vec<u8>),
+    Pkcs12(Vec<u8>),
+    Revocations(Vec<u8>),
     Unsupported(EncodingError),
 }
 
-fn blocks(file: &[u8]) -> Result<Vec<Block>, EncodingError> {
-    // Without its zero bytes, the ASCII in UTF-16 is ASCII again.
-    let bytes: Vec<u8> = file.iter().copied().filter(|byte| *byte != 0).collect();
-    let text = String::from_utf8_lossy(&bytes);
+pub(crate) enum EncryptedKey {
+    Pkcs8(Vec<u8>),
+    /// The body of a PEM block in OpenSSL's traditional format, with its headers.
+    Traditional(String),
+}
+
+/// The blocks of a file, which may be in base64 as a whole.
+pub(crate) fn blocks(file: &[u8]) -> Result<Vec<Block>, EncodingError> {
+    // Neither PEM nor DER is valid base64.
+    let decoded = decode_base64(&decode_text(file)).ok();
+    let file = decoded.as_deref().unwrap_or(file);
+    let text = decode_text(file);
     if !text.contains("-----BEGIN ") {
         return Ok(Vec::from_iter(der_block(file)));
     }
@@ -101,21 +116,33 @@ fn blocks(file: &[u8]) -> Result<Vec<Block>, EncodingError> {
     for section in text.split("-----BEGIN ").skip(1) {
         let (label, rest) = section.split_once("-----").ok_or(EncodingError::Damaged)?;
         let (body, _) = rest.split_once(&format!("-----END {label}-----")).ok_or(EncodingError::Damaged)?;
-        let der = || STANDARD.decode(body.split_whitespace().collect::<String>()).map_err(|_| EncodingError::Damaged);
+        let der = || decode_base64(body);
         found.push(match label {
             "CERTIFICATE" | "X509 CERTIFICATE" | "TRUSTED CERTIFICATE" => Block::Certificate(der()?),
-            "ENCRYPTED PRIVATE KEY" => Block::Unsupported(EncodingError::EncryptedKey),
+            "ENCRYPTED PRIVATE KEY" => Block::EncryptedKey(EncryptedKey::Pkcs8(der()?)),
             "OPENSSH PRIVATE KEY" => Block::Unsupported(EncodingError::OpenSshKey),
-            _ if body.contains("Proc-Type:") => Block::Unsupported(EncodingError::EncryptedKey),
+            _ if body.contains("Proc-Type:") => Block::EncryptedKey(EncryptedKey::Traditional(body.to_owned())),
             _ if label.ends_with("PRIVATE KEY") => Block::Key(der()?),
             _ if label.ends_with("CERTIFICATE REQUEST") => Block::Unsupported(EncodingError::Request),
-            "PKCS7" => Block::Unsupported(EncodingError::Pkcs7),
-            "PKCS12" => Block::Unsupported(EncodingError::Pkcs12),
+            "PKCS7" | "CMS" => Block::Pkcs7(der()?),
+            "PKCS12" => Block::Pkcs12(der()?),
+            "X509 CRL" => Block::Revocations(der()?),
             // Such as EC PARAMETERS.
             _ => continue,
         });
     }
     Ok(found)
+}
+
+fn decode_text(file: &[u8]) -> String {
+    // Without its zero bytes, the ASCII in UTF-16 is ASCII again.
+    let bytes: Vec<u8> = file.iter().copied().filter(|byte| *byte != 0).collect();
+    // Text that was copied from JSON has escaped line breaks.
+    String::from_utf8_lossy(&bytes).replace("\\n", "\n").replace("\\r", "\r")
+}
+
+pub(crate) fn decode_base64(text: &str) -> Result<Vec<u8>, EncodingError> {
+    STANDARD.decode(text.split_whitespace().collect::<String>()).map_err(|_| EncodingError::Damaged)
 }
 
 const INTEGER: u8 = 0x02;
@@ -127,11 +154,12 @@ fn der_block(file: &[u8]) -> Option<Block> {
     let content = sequence_content(file)?;
     Some(match content {
         // The version: 3 in PKCS#12; 0 or 1 in PKCS#1, SEC1 and PKCS#8.
-        [INTEGER, 1, 3, ..] => Block::Unsupported(EncodingError::Pkcs12),
+        [INTEGER, 1, 3, ..] => Block::Pkcs12(file.to_vec()),
         [INTEGER, ..] => Block::Key(file.to_vec()),
-        [OBJECT_IDENTIFIER, ..] => Block::Unsupported(EncodingError::Pkcs7),
+        [OBJECT_IDENTIFIER, ..] => Block::Pkcs7(file.to_vec()),
+        _ if x509_parser::parse_x509_crl(file).is_ok() => Block::Revocations(file.to_vec()),
         _ => match sequence_content(content)? {
-            [OBJECT_IDENTIFIER, ..] => Block::Unsupported(EncodingError::EncryptedKey),
+            [OBJECT_IDENTIFIER, ..] => Block::EncryptedKey(EncryptedKey::Pkcs8(file.to_vec())),
             [INTEGER, 1, 0, ..] => Block::Unsupported(EncodingError::Request),
             _ => Block::Certificate(file.to_vec()),
         },

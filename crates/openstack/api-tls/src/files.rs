@@ -9,7 +9,7 @@ use rustls::pki_types::CertificateDer;
 use rustls::sign::CertifiedKey;
 use world::Wall;
 
-use crate::chain::{Candidates, Certificate, Chain, Root, date, seconds};
+use crate::chain::{Candidates, Certificate, Chain, Root, date, seconds, to_wall};
 use crate::encoding;
 
 /// Far more than a bundle of all public roots.
@@ -134,7 +134,7 @@ impl OperatorCertificate {
     /// When the first certificate of its chain expires.
     pub fn expiry(&self) -> Wall {
         let (_, (_, end)) = self.first_to_expire;
-        Wall::from_micros(u64::try_from(end).unwrap_or(0).saturating_mul(1_000_000))
+        to_wall(end)
     }
 
     pub(crate) fn is_valid_at(&self, now: Wall) -> bool {

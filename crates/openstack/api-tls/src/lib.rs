@@ -4,8 +4,11 @@
 //! [`Reloader`] follows the files, and keeps the previous certificate if new content is refused. [`ServedCertificate`] is the
 //! current choice, which each handshake reads, so a change never affects an open connection.
 //!
-//! Out of scope: issuing certificates, ACME, revocation, OCSP stapling, and several certificates by server name.
+//! [`bundle`] reads tenants' certificates for load balancers, also from archives and with passphrases.
+//!
+//! Out of scope: issuing certificates, ACME, OCSP stapling, and several certificates of the API by server name.
 
+pub mod bundle;
 mod chain;
 pub mod encoding;
 mod files;

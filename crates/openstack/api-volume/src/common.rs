@@ -19,7 +19,7 @@ pub(crate) type Cloud = State<Arc<BlockStorage>>;
 /// The path parameter for the optional project id before a resource.
 pub(crate) const PROJECT: &str = "project_id";
 
-/// The caller. A path may name only the project that the token is scoped to.
+/// A caller with at least the role `reader`. A path may name only the project that the token is scoped to.
 pub(crate) struct ScopedCaller(Caller);
 
 impl Deref for ScopedCaller {
@@ -39,6 +39,9 @@ impl<S: Send + Sync> FromRequestParts<S> for ScopedCaller {
         let own = caller.project.as_ref().map(|scope| scope.id.as_str());
         if named.is_some_and(|(_, project)| Some(project) != own) {
             return Err(wrong());
+        }
+        if !caller.is_admin() {
+            caller.require("reader")?;
         }
         Ok(ScopedCaller(caller))
     }

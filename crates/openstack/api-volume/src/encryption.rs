@@ -61,6 +61,7 @@ fn changed(volume_type: &VolumeType, is_new: bool) -> Json<Value> {
 
 /// `GET /types/{id}/encryption`
 async fn show(State(cloud): Cloud, caller: ScopedCaller, Path(Id { id }): Path<Id>) -> Result<Json<Value>, Fault> {
+    admin(&caller)?;
     Ok(Json(shown(&find_type(&cloud, &caller, &id).await?)))
 }
 
@@ -77,6 +78,7 @@ async fn item(
     caller: ScopedCaller,
     Path(Item { id, key }): Path<Item>,
 ) -> Result<Json<Value>, Fault> {
+    admin(&caller)?;
     let shown = shown(&find_type(&cloud, &caller, &id).await?);
     let missing = || VolumeError::Missing { resource: "Encryption item", id: format!("{key:.64} of {id:.64}") };
     let value = shown.get(&key).cloned().ok_or_else(|| fault::volume(missing()))?;
@@ -133,6 +135,7 @@ async fn create(
 
 /// Replays `POST /types/{id}/encryption` for a repeated request.
 async fn replay(State(cloud): Cloud, caller: ScopedCaller, Path(Id { id }): Path<Id>) -> Result<Json<Value>, Fault> {
+    admin(&caller)?;
     Ok(changed(&find_type(&cloud, &caller, &id).await?, true))
 }
 
@@ -168,7 +171,6 @@ fn none(id: &str) -> VolumeError {
 
 /// `GET /volumes/{id}/encryption`
 async fn of_volume(State(cloud): Cloud, caller: ScopedCaller, Path(Id { id }): Path<Id>) -> Result<Json<Value>, Fault> {
-    admin(&caller)?;
     let info = cloud.find(&caller, (ResourceKind::Volumes, &id)).await?;
     if !is_encrypted(&info) {
         return Ok(Json(json!({ "encryption_key_id": null })));

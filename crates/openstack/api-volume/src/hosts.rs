@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use api::body::{IgnoredMembers, Text};
+use api::body::{IgnoredMembers, OrNull, Text};
 use api::time::iso_micro;
 use api::{Body, Dialect, Fault, Json, Param, Parameters, Path, QueryParams, RequestCx, Routes, Support};
 use axum::extract::State;
@@ -196,6 +196,8 @@ api::body! {
     /// The service to change.
     struct ServiceChange {
         "host" => host: Text<1, 255>,
+        "binary" => binary: OrNull<Text<0, 255>>,
+        "disabled_reason" => _reason: Option<Text<1, 255>>,
         /// Ignored: every change is refused.
         "*" => _others: IgnoredMembers,
     }
@@ -209,6 +211,10 @@ async fn change_service(
 ) -> Result<(), Fault> {
     admin(&caller)?;
     backend_of(&cloud, &request.host).await?;
+    let is_known = |binary: &String| ["cinder-volume", "cinder-scheduler", "cinder-backup"].contains(&binary.as_str());
+    if let Some(binary) = request.binary.filter(|binary| !is_known(binary)) {
+        return Err(Fault::not_found(format!("Service {binary} could not be found on host {}.", request.host)));
+    }
     Err(Fault::not_implemented(
         "Changing a volume service is not supported. Disable or enable its node: `openstack compute service set`.",
     ))

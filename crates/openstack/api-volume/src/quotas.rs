@@ -167,6 +167,9 @@ async fn defaults(
     caller: ScopedCaller,
     Path(ProjectPath { project }): Path<ProjectPath>,
 ) -> Result<Json<Value>, Fault> {
+    if !caller.project().is_ok_and(|own| own.as_str() == project) {
+        admin(&caller)?;
+    }
     let shown = cloud.volumes.read(|reader| {
         let ((found, _), mut all) = (quota::defaults(reader)?, resources(reader)?);
         all.retain(|resource| resource.is_visible_to(&caller));

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use api::body::{IgnoredMembers, LenientBool, Nullable, OrNull, Text};
+use api::body::{IgnoredMembers, LenientBool, Nullable, OrNull, RequiredOrNull, Text};
 use api::{Body, Dialect, Fault, Json, One, Path, Repeat, ReplayPath, RequestCx, Routes};
 use axum::extract::State;
 use http::StatusCode;
@@ -39,7 +39,7 @@ api::body! {
     /// A snapshot to create.
     struct NewSnapshotBody in "snapshot" {
         /// The volume.
-        "volume_id" => volume: Text<0, 255>,
+        "volume_id" => volume: RequiredOrNull<Text<0, 255>>,
         "name" => name: OrNull<Label>,
         "description" => description: OrNull<Label>,
         /// The older name of `name`.
@@ -59,15 +59,15 @@ async fn create(
     caller: ScopedCaller,
     Body(request): Body<One<NewSnapshotBody>>,
 ) -> Result<(StatusCode, Json<Value>), Fault> {
+    let volume = request.volume.ok_or_else(|| Fault::not_found("Volume None could not be found."))?;
     let new = NewSnapshot {
         name: request.name.or(request.display_name).unwrap_or_default(),
         description: request.description.or(request.display_description).filter(|text| !text.is_empty()),
         metadata: request.metadata.unwrap_or_default(),
         force: request.force.unwrap_or(cx.microversion.at_least(3, 66)),
     };
-    let (call, mut span) = cloud.open(&cx, "POST /snapshots", &request.volume);
-    let created =
-        span.note(cloud.volumes.snapshot(&call, &caller, &request.volume, &new).await).map_err(fault::volume)?;
+    let (call, mut span) = cloud.open(&cx, "POST /snapshots", &volume);
+    let created = span.note(cloud.volumes.snapshot(&call, &caller, &volume, &new).await).map_err(fault::volume)?;
     Ok((
         StatusCode::ACCEPTED,
         write_response::<SnapshotCollection>(&cloud, &cx, &caller, &created.id.to_string()).await?,

@@ -41,8 +41,17 @@ pub(crate) fn routes(at: &str) -> Routes<Arc<BlockStorage>> {
 /// The long name of the `is_public` attribute.
 const ACCESS: &str = "os-volume-type-access:is_public";
 
+/// The extra specs that Cinder shows to tenants. The others describe the operator's storage.
+const TENANT_SPECS: [&str; 3] = ["RESKEY:availability_zones", "multiattach", "replication_enabled"];
+
+fn select_visible_specs(caller: &ScopedCaller, volume_type: &VolumeType) -> Value {
+    let visible = volume_type.specs.iter().filter(|(key, _)| caller.is_admin() || TENANT_SPECS.contains(&key.as_str()));
+    Value::Object(visible.map(|(key, value)| (key.clone(), json!(value))).collect())
+}
+
 fn shown(caller: &ScopedCaller, volume_type: &VolumeType) -> Value {
     let mut out = without_qos(volume_type);
+    out["extra_specs"] = select_visible_specs(caller, volume_type);
     if caller.is_admin() {
         out["qos_specs_id"] = json!(volume_type.qos.map(|qos| qos.to_string()));
     }
@@ -290,7 +299,8 @@ async fn access(State(cloud): Cloud, caller: ScopedCaller, Path(Id { id }): Path
 
 /// `GET /types/{id}/extra_specs`
 async fn specs(State(cloud): Cloud, caller: ScopedCaller, Path(Id { id }): Path<Id>) -> Result<Json<Value>, Fault> {
-    Ok(Json(json!({ "extra_specs": find_type(&cloud, &caller, &id).await?.specs })))
+    let volume_type = find_type(&cloud, &caller, &id).await?;
+    Ok(Json(json!({ "extra_specs": select_visible_specs(&caller, &volume_type) })))
 }
 
 api::body! {
@@ -334,8 +344,8 @@ async fn spec(
     caller: ScopedCaller,
     Path(Spec { id, key }): Path<Spec>,
 ) -> Result<Json<Value>, Fault> {
-    let value = find_type(&cloud, &caller, &id).await?.specs.remove(&key);
-    let value = value.ok_or_else(|| fault::volume(no_spec(&id, &key)))?;
+    let specs = select_visible_specs(&caller, &find_type(&cloud, &caller, &id).await?);
+    let value = specs.get(&key).ok_or_else(|| fault::volume(no_spec(&id, &key)))?;
     Ok(Json(json!({ key: value })))
 }
 

@@ -7,10 +7,10 @@ use api::{Dialect, Fault, Json, Path, Repeat, Routes, Support};
 use serde_json::{Value, json};
 
 use crate::BlockStorage;
-use crate::common::{Id, ScopedCaller};
+use crate::common::{Id, ScopedCaller, admin};
 
 /// The paths of the lists, and their keys in the responses.
-const LISTS: [(&str, &str); 11] = [
+const LISTS: [(&str, &str); 9] = [
     ("/groups", "groups"),
     ("/groups/detail", "groups"),
     ("/group_snapshots", "group_snapshots"),
@@ -20,8 +20,6 @@ const LISTS: [(&str, &str); 11] = [
     ("/consistencygroups/detail", "consistencygroups"),
     ("/cgsnapshots", "cgsnapshots"),
     ("/cgsnapshots/detail", "cgsnapshots"),
-    ("/clusters", "clusters"),
-    ("/clusters/detail", "clusters"),
 ];
 
 const NO_GROUPS: &str = "Volume groups are not supported.";
@@ -76,6 +74,10 @@ pub(crate) fn routes(at: &str) -> Routes<Arc<BlockStorage>> {
         .get(&format!("{at}/extensions/{{id}}"), extension)
         .get(&format!("{at}/clusters/{{id}}"), cluster)
         .is(Support::AlwaysEmpty);
+    for path in ["/clusters", "/clusters/detail"] {
+        let list = |caller: ScopedCaller| std::future::ready(admin(&caller).map(|()| Json(json!({ "clusters": [] }))));
+        routes = routes.get(&format!("{at}{path}"), list).is(Support::AlwaysEmpty);
+    }
     for (path, name) in LISTS {
         let list = move |_caller: ScopedCaller| std::future::ready(Json(json!({ name: [] })));
         routes = routes.get(&format!("{at}{path}"), list).is(Support::AlwaysEmpty);
@@ -102,9 +104,10 @@ pub(crate) fn routes(at: &str) -> Routes<Arc<BlockStorage>> {
 /// The default volume types of projects. Their paths never begin with a project's id.
 pub(crate) fn default_types() -> Routes<Arc<BlockStorage>> {
     const ONE: &str = "/default-types/{id}";
-    let list = |_caller: ScopedCaller| std::future::ready(Json(json!({ "default_types": [] })));
-    let missing = |_caller: ScopedCaller| {
-        std::future::ready(Err::<(), Fault>(Fault::not_found("The project has no default volume type of its own.")))
+    let list = |caller: ScopedCaller| std::future::ready(admin(&caller).map(|()| Json(json!({ "default_types": [] }))));
+    let missing = |caller: ScopedCaller| {
+        let missing = Fault::not_found("The project has no default volume type of its own.");
+        std::future::ready(admin(&caller).and(Err::<(), Fault>(missing)))
     };
     let refuse = |_caller: ScopedCaller| {
         let message = "Default volume types of projects are not supported. Name the type of each volume.";
@@ -137,6 +140,7 @@ fn render_extension((alias, name): (&str, &str)) -> Value {
 }
 
 /// `GET /clusters/{id}`: volume services form no clusters.
-async fn cluster(_caller: ScopedCaller, Path(Id { id }): Path<Id>) -> Result<Json<Value>, Fault> {
+async fn cluster(caller: ScopedCaller, Path(Id { id }): Path<Id>) -> Result<Json<Value>, Fault> {
+    admin(&caller)?;
     Err(Fault::not_found(format!("Cluster {id:.64} could not be found.")))
 }

@@ -21,6 +21,7 @@ use world::World;
 
 use crate::extract::{JSON_BYTES_MAX, SMALL_BODY_BYTES_MAX, read_body, token_in};
 use crate::fault::{Dialect, Fault};
+use crate::platform::ServiceRequest;
 use crate::request::RequestCx;
 
 /// The flow of an authenticated caller.
@@ -68,7 +69,7 @@ fn class_of(dialect: Dialect, method: &Method, route: &str, flow: &Flow) -> Clas
         }
         Dialect::Cinder => ends_with(&["/volumes", "/snapshots", "/backups"]),
         Dialect::Octavia => true,
-        Dialect::Keystone | Dialect::Neutron | Dialect::Glance | Dialect::Placement => false,
+        Dialect::Keystone | Dialect::Neutron | Dialect::Glance | Dialect::Placement | Dialect::Barbican => false,
     };
     if is_transfer(dialect, route) {
         Class::Transfer
@@ -113,11 +114,22 @@ pub(crate) async fn enter(
         crate::serve::identify(caller);
     }
     let buffered_max = if caller.is_some() || is_login { JSON_BYTES_MAX } else { SMALL_BODY_BYTES_MAX };
+    let mut buffered = Bytes::new();
     if !is_transfer(cx.dialect, route) && !body.is_end_stream() && fits(&parts.headers, buffered_max) {
-        body = Body::from(read_body(cx, &parts.headers, body, buffered_max).await?);
+        buffered = read_body(cx, &parts.headers, body, buffered_max).await?;
+        body = Body::from(buffered.clone());
     }
-    let flow = flow_for(cx.origin.client, verified.as_ref().map(|result| result.as_deref()));
-    let class = if is_login { Class::Login } else { class_of(cx.dialect, &parts.method, route, &flow) };
+    let mut flow = flow_for(cx.origin.client, verified.as_ref().map(|result| result.as_deref()));
+    let mut class = if is_login { Class::Login } else { class_of(cx.dialect, &parts.method, route, &flow) };
+    // Any other caller could leave its own queue by naming a token or a key.
+    if cx.dialect == Dialect::Keystone
+        && let Some(caller) = caller.filter(|caller| caller.has_role("service") || caller.is_admin())
+        && let Some(client) =
+            cx.platform.auth.attribute(ServiceRequest { caller, route, head: &parts, body: &buffered }).await
+    {
+        flow = client;
+        class = Class::Read;
+    }
     let slot = Slot::acquire(admission, &flow, class, parts.extensions.get::<RetryState>()).await;
     // No handler runs for a refused request, so its audit log entry gets the actor here.
     if let Some(caller) = caller.filter(|_| slot.is_err()) {

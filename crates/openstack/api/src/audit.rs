@@ -5,6 +5,7 @@
 
 use std::sync::OnceLock;
 
+pub use audit_log::S3_SIGNATURE;
 use audit_log::{AuditLog, Outcome, Resource};
 use http::{Method, StatusCode, Uri};
 use serde_json::Value;
@@ -105,11 +106,18 @@ pub async fn record_server_change(cx: &RequestCx, id: &str, name: &str, project_
     })
 }
 
+/// Declares that a working client repeats this request although it is refused. Its refusals are counted as `action`.
+pub fn expect_refusal(cx: &RequestCx, action: &'static str) {
+    cx.origin.routine_refusal.get_or_init(|| action);
+}
+
 /// Reports a finished request if it was refused, was a login, or acted on a subject outside the store.
 pub fn report(log: &AuditLog, origin: &Origin, status: StatusCode) {
     let login_refusal = origin.login.lock().as_ref().map(|login| login.refusal);
     let is_refused = [StatusCode::UNAUTHORIZED, StatusCode::FORBIDDEN].contains(&status);
-    if is_refused || login_refusal.is_some_and(|reason| !reason.is_empty()) {
+    if is_refused && let Some(action) = origin.routine_refusal.get() {
+        log.report_routine_refusal(origin, action, &status.to_string());
+    } else if is_refused || login_refusal.is_some_and(|reason| !reason.is_empty()) {
         log.report(origin, Outcome::Denied, &status.to_string());
     } else if status.as_u16() < 400 {
         if login_refusal.is_some() || origin.subject.get().is_some() {
@@ -118,7 +126,7 @@ pub fn report(log: &AuditLog, origin: &Origin, status: StatusCode) {
     } else if login_refusal.is_some() {
         log.report(origin, Outcome::Failure, &status.to_string());
     } else if status == StatusCode::TOO_MANY_REQUESTS {
-        log.report_rate_limited(origin, &status.to_string());
+        log.report_routine_refusal(origin, "rate-limited request", &status.to_string());
     }
 }
 

@@ -230,6 +230,17 @@ impl<K: BodyType> BodyType for OrNull<K> {
     }
 }
 
+/// A required member; null means none.
+pub struct RequiredOrNull<K>(PhantomData<K>);
+
+impl<K: BodyType> BodyType for RequiredOrNull<K> {
+    type Out = Option<K::Out>;
+    const SCHEMA: Schema = OrNull::<K>::SCHEMA;
+    fn read(value: Value) -> Option<Option<K::Out>> {
+        OrNull::<K>::read(value)
+    }
+}
+
 /// Optional; null and the empty string, which old clients send, mean absent.
 pub struct OrBlank<K>(PhantomData<K>);
 
@@ -364,6 +375,17 @@ impl<K: BodyType + NamedBody> BodyType for One<K> {
     }
 }
 
+/// As [`One`], in a body whose other members are ignored.
+pub struct OneAmongOthers<K>(PhantomData<K>);
+
+impl<K: BodyType + NamedBody> BodyType for OneAmongOthers<K> {
+    type Out = K::Out;
+    const SCHEMA: Schema = Schema::Object(&Object { open: true, ..One::<K>::OBJECT });
+    fn read(value: Value) -> Option<K::Out> {
+        One::<K>::read(value)
+    }
+}
+
 /// One object under its singular name, or a list under the plural name.
 pub struct OneOrMany<K>(PhantomData<K>);
 
@@ -411,7 +433,11 @@ impl<K: BodyType, S: Sync> FromRequest<S> for Body<K> {
 }
 
 /// Validates a document against its schema and parses it.
-pub fn read<K: BodyType>(value: Value, cx: &RequestCx) -> Result<K::Out, Fault> {
+pub fn read<K: BodyType>(mut value: Value, cx: &RequestCx) -> Result<K::Out, Fault> {
+    if cx.legacy.is_v2_0 {
+        crate::legacy_compute::convert_body(&mut value, &K::SCHEMA, cx.microversion);
+    }
+
     check(&value, &K::SCHEMA, cx.microversion).map_err(|error| error.fault(cx.dialect))?;
     crate::audit::note_body_action(&cx.origin, &value);
     K::read(value).ok_or_else(|| Fault::internal("a body passed validation but cannot be parsed"))
@@ -540,7 +566,7 @@ mod tests {
         assert_eq!(refused(json!({ "name": "a", "colour": 1 })), "Unrecognized attribute(s) 'colour'");
         assert_eq!(refused(json!({ "name": "a", "owner": "x" })), "Unrecognized attribute(s) 'owner'");
         assert_eq!(refused(json!({})), "Failed to parse request. Required attribute 'name' not specified");
-        assert_eq!(refused(json!({ "name": 1 })), "Invalid input for name. Reason: 1 is not a valid string.");
+        assert_eq!(refused(json!({ "name": 1 })), "Invalid input for name. Reason: '1' is not a valid string.");
         assert_eq!(refused(json!({ "name": "a", "qos": "x" })), "The attribute qos is not supported by this cloud.");
         let many = json!({ "things": [{ "name": "a" }, { "name": "b" }, { "name": "c" }] });
         assert!(read::<OneOrMany<NewThing>>(many, 1).unwrap_err().contains("at most 2 are possible in one request"));

@@ -98,6 +98,7 @@ pub(crate) fn caller_of<'a>(
         cx.origin.actor.get_or_init(|| crate::audit::actor_of(&caller));
         cx.origin.api_caller.get_or_init(|| world::origin::ApiCaller { is_admin: caller.is_admin() });
         cx.origin.operator_access.get_or_init(|| caller.operator);
+        cx.legacy.check_project(&caller)?;
         let (services, method, path) = (cx.dialect.services(), parts.method.as_str(), parts.uri.path());
         let path = path.strip_prefix(&*cx.root).unwrap_or(path);
         // The internal request that rebuilds a replayed response is exempt, since the client did not send it.
@@ -161,7 +162,8 @@ fn check_content_type(dialect: Dialect, headers: &HeaderMap) -> Result<(), Fault
             | Dialect::Neutron
             | Dialect::Glance
             | Dialect::Cinder
-            | Dialect::Octavia => Ok(()),
+            | Dialect::Octavia
+            | Dialect::Barbican => Ok(()),
         };
     };
     let essence = value.to_str().unwrap_or("").split(';').next().unwrap_or("").trim();
@@ -178,7 +180,8 @@ fn check_content_type(dialect: Dialect, headers: &HeaderMap) -> Result<(), Fault
         | Dialect::Glance
         | Dialect::Placement
         | Dialect::Cinder
-        | Dialect::Octavia => Err(Fault::bad_media_type(message)),
+        | Dialect::Octavia
+        | Dialect::Barbican => Err(Fault::bad_media_type(message)),
     }
 }
 

@@ -24,6 +24,7 @@ use tower::{Layer, Service, ServiceExt};
 
 use crate::cors::{self, Origins};
 use crate::fault::{Dialect, Fault, PendingFault};
+use crate::legacy_compute::LegacyPath;
 use crate::microversion::{Microversion, Negotiation};
 use crate::repeat::{RepeatableRoute, WithCommitHook};
 use crate::request::{RequestCx, RequestScope, check_head};
@@ -97,6 +98,7 @@ impl Family {
     {
         let origin = self.origins.of(request.headers()).filter(|_| request.method() != Method::OPTIONS);
         let negotiated = check_head(request.uri(), request.headers()).and_then(|()| match &self.negotiation {
+            Some(negotiation) if LegacyPath::of(&request).is_v2_0 => Ok(negotiation.min),
             Some(negotiation) => negotiation.negotiate(self.scope.dialect, request.headers()),
             None => Ok(Microversion(0, 0)),
         });
@@ -201,6 +203,7 @@ impl Family {
         let headers = response.headers_mut();
         self.add_request_id(cx, headers);
         if let Some(negotiation) = &self.negotiation
+            && !cx.legacy.is_v2_0
             && !(unauthorized && self.scope.dialect == Dialect::Nova)
         {
             negotiation.announce(version, headers);

@@ -33,6 +33,8 @@ pub enum Dialect {
     Cinder,
     /// `{"faultcode", "faultstring", "debuginfo"}`
     Octavia,
+    /// `{"code", "title", "description"}`
+    Barbican,
 }
 
 impl Dialect {
@@ -46,6 +48,7 @@ impl Dialect {
             Dialect::Placement => &["placement"],
             Dialect::Cinder => &["block-storage", "volumev3"],
             Dialect::Octavia => &["load-balancer"],
+            Dialect::Barbican => &["key-manager"],
         }
     }
 }
@@ -78,7 +81,8 @@ impl ErrorFormat {
                 | Dialect::Neutron
                 | Dialect::Placement
                 | Dialect::Cinder
-                | Dialect::Octavia,
+                | Dialect::Octavia
+                | Dialect::Barbican,
                 _,
             ) => ErrorFormat::Json,
         }

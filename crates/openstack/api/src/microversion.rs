@@ -64,7 +64,8 @@ impl Negotiation {
                 | Dialect::Neutron
                 | Dialect::Glance
                 | Dialect::Cinder
-                | Dialect::Octavia => {
+                | Dialect::Octavia
+                | Dialect::Barbican => {
                     format!("API Version String {requested} is of invalid format. Must be of format MajorNum.MinorNum.")
                 }
             }));
@@ -118,7 +119,13 @@ impl Negotiation {
 fn unacceptable_version(dialect: Dialect, requested: &str, min: Microversion, max: Microversion) -> Fault {
     let message = match dialect {
         Dialect::Placement => format!("Unacceptable version header: {requested}"),
-        Dialect::Keystone | Dialect::Nova | Dialect::Neutron | Dialect::Glance | Dialect::Cinder | Dialect::Octavia => {
+        Dialect::Keystone
+        | Dialect::Nova
+        | Dialect::Neutron
+        | Dialect::Glance
+        | Dialect::Cinder
+        | Dialect::Octavia
+        | Dialect::Barbican => {
             format!("Version {requested} is not supported by the API. Minimum is {min} and maximum is {max}.")
         }
     };
@@ -127,9 +134,13 @@ fn unacceptable_version(dialect: Dialect, requested: &str, min: Microversion, ma
         Dialect::Placement => fault
             .member("min_version", Value::from(min.to_string()))
             .member("max_version", Value::from(max.to_string())),
-        Dialect::Keystone | Dialect::Nova | Dialect::Neutron | Dialect::Glance | Dialect::Cinder | Dialect::Octavia => {
-            fault
-        }
+        Dialect::Keystone
+        | Dialect::Nova
+        | Dialect::Neutron
+        | Dialect::Glance
+        | Dialect::Cinder
+        | Dialect::Octavia
+        | Dialect::Barbican => fault,
     }
 }
 
@@ -145,7 +156,8 @@ mod tests {
             | Dialect::Neutron
             | Dialect::Glance
             | Dialect::Cinder
-            | Dialect::Octavia => ("compute", Microversion(2, 1), Microversion(2, 104)),
+            | Dialect::Octavia
+            | Dialect::Barbican => ("compute", Microversion(2, 1), Microversion(2, 104)),
         };
         let mut map = HeaderMap::new();
         for (name, value) in headers {

@@ -11,6 +11,8 @@ use crate::Dialect;
 use crate::routes::Route;
 
 const ENDING: &str = ".json";
+/// The lists of Cinder and Nova for which a trailing slash means an empty id.
+const STRICT_LISTS: [&str; 3] = ["volumes", "os-volumes", "os-simple-tenant-usage"];
 
 /// The normalized form of `uri`, if it differs.
 pub(crate) fn normalize(routes: &[Route], method: &Method, uri: &Uri) -> Option<Uri> {
@@ -47,14 +49,13 @@ fn normalize_path(routes: &[Route], method: &Method, path: &str) -> Option<Strin
 }
 
 /// Whether a script has dropped the last segment of this path. A DELETE meant for one resource must not delete all.
-/// Glance does not list all either, nor Cinder all volumes, and their clients rely on that.
+/// Glance does not list all either, nor do the [`STRICT_LISTS`], and clients rely on that.
 fn lacks_last_segment(routes: &[Route], method: &Method, path: &str, segments: &[&str]) -> bool {
     let normalized = format!("/{}", segments.join("/"));
     let one = |route: &Route| {
         let name = route.path.strip_prefix(&normalized).and_then(|rest| rest.strip_prefix('/'));
-        let is_volume = *method == Method::GET && segments.last() == Some(&"volumes");
-        let is_strict =
-            matches!(route.dialect, Dialect::Glance) || (matches!(route.dialect, Dialect::Cinder) && is_volume);
+        let is_strict_list = *method != Method::POST && segments.last().is_some_and(|last| STRICT_LISTS.contains(last));
+        let is_strict = route.dialect == Dialect::Glance || is_strict_list;
         is_strict && name.is_some_and(|name| parameter(name).is_some())
     };
     match *method {

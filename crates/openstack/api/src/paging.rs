@@ -24,11 +24,10 @@ pub struct ResultPage<T> {
 }
 
 impl Page {
-    /// The number of entries to return, at most `max`. Zero and absent mean `max`.
+    /// The number of entries to return, at most `max`. Absent means `max`.
     pub fn limit(&self, max: usize) -> Result<usize, Fault> {
         let Some(text) = self.limit.as_deref() else { return Ok(max) };
         match text.parse::<usize>() {
-            Ok(0) => Ok(max),
             Ok(limit) => Ok(limit.min(max)),
             Err(_) => Err(Fault::bad_request(format!("The limit {text:?} is not a whole number of zero or more."))),
         }
@@ -133,7 +132,7 @@ mod tests {
     #[test]
     fn lists_are_cut_into_pages() {
         check(None, None, Some((&[1, 2, 3], true)));
-        check(Some("0"), None, Some((&[1, 2, 3], true)));
+        check(Some("0"), None, Some((&[], true)));
         check(Some("2"), Some("1"), Some((&[2, 3], true)));
         check(Some("99"), Some("2"), Some((&[3, 4], false)));
         check(None, Some("4"), Some((&[], false)));

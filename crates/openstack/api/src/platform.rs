@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use api_admission::Flow;
 use async_trait::async_trait;
 use auth::AuthError;
 use http::{Method, StatusCode};
@@ -15,11 +16,29 @@ use world::World;
 use crate::public_url::PublicUrl;
 use crate::request::RequestCx;
 
+/// A request to the identity API, from a caller that may check the credentials of others.
+#[derive(Clone, Copy)]
+pub struct ServiceRequest<'a> {
+    /// The service, or an administrator.
+    pub caller: &'a auth::Caller,
+    /// The matched pattern.
+    pub route: &'a str,
+    /// The method, path and headers.
+    pub head: &'a http::request::Parts,
+    /// The body; empty if it is too large.
+    pub body: &'a [u8],
+}
+
 /// Verifies tokens. Called once for each request that needs a caller, so it must be fast.
 #[async_trait]
 pub trait Authenticator: Send + Sync {
     /// The owner of `token`.
     async fn authenticate(&self, token: &str) -> Result<Arc<auth::Caller>, AuthError>;
+
+    /// The flow in which `request` waits as a read, if it checks the credentials of one of the service's clients.
+    async fn attribute(&self, _request: ServiceRequest<'_>) -> Option<Flow> {
+        None
+    }
 }
 
 #[async_trait]

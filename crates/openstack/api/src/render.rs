@@ -48,6 +48,9 @@ impl Fault {
             Dialect::Neutron if status != StatusCode::UNAUTHORIZED => {
                 json!({ "type": self.kind_or(neutron_type(status)), "message": self.message, "detail": "" })
             }
+            Dialect::Barbican if status != StatusCode::UNAUTHORIZED => {
+                json!({ "code": code, "title": title, "description": self.message })
+            }
             Dialect::Octavia if status != StatusCode::UNAUTHORIZED => {
                 let side = if status.is_server_error() { "Server" } else { "Client" };
                 json!({ "faultcode": side, "faultstring": self.message, "debuginfo": null })
@@ -67,7 +70,8 @@ impl Fault {
             | Dialect::Glance
             | Dialect::Placement
             | Dialect::Cinder
-            | Dialect::Octavia => {
+            | Dialect::Octavia
+            | Dialect::Barbican => {
                 json!({ "code": code, "title": title, "message": self.message })
             }
         };
@@ -80,7 +84,9 @@ impl Fault {
             }
             Dialect::Neutron if status != StatusCode::UNAUTHORIZED => json!({ "NeutronError": inner }),
             Dialect::Placement if status != StatusCode::UNAUTHORIZED => json!({ "errors": [inner] }),
-            Dialect::Octavia if status != StatusCode::UNAUTHORIZED => inner,
+            Dialect::Octavia | Dialect::Barbican if status != StatusCode::UNAUTHORIZED => inner,
+            // python-barbicanclient fails on an error without a title.
+            Dialect::Barbican => json!({ "error": inner, "title": title, "description": self.message }),
             Dialect::Keystone
             | Dialect::Nova
             | Dialect::Neutron

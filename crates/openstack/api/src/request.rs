@@ -17,6 +17,7 @@ use world::ids::uuid::fmt::Hyphenated;
 use world::origin::Origin;
 
 use crate::fault::{Dialect, ErrorFormat, Fault};
+use crate::legacy_compute::LegacyPath;
 use crate::microversion::Microversion;
 use crate::platform::Platform;
 
@@ -75,6 +76,8 @@ pub struct RequestInfo {
     pub(crate) root: Arc<str>,
     /// The negotiated microversion; 0.0 for families without microversions.
     pub microversion: Microversion,
+    /// The parts of an older compute path that routing has removed.
+    pub legacy: LegacyPath,
     /// The format of error responses for this client.
     pub(crate) error_format: ErrorFormat,
     /// The platform.
@@ -130,6 +133,7 @@ impl RequestCx {
             dialect: scope.dialect,
             root: Arc::clone(&scope.root),
             microversion,
+            legacy: LegacyPath::of(request),
             error_format: ErrorFormat::of(scope.dialect, headers),
             platform: Arc::clone(platform),
             body_read: AtomicBool::new(false),

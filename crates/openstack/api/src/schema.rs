@@ -7,7 +7,7 @@ use serde_json::{Map, Value, json};
 
 use crate::microversion::Microversion;
 
-pub use check::{ValidationError, check};
+pub use check::{Problem, ValidationError, check};
 pub(crate) use words::count;
 pub use words::{dashed, parse_bool, uuid, whole};
 
@@ -99,7 +99,7 @@ impl Member {
     }
 
     /// Whether `version` supports it.
-    fn is_in(&self, version: Microversion) -> bool {
+    pub(crate) fn is_in(&self, version: Microversion) -> bool {
         self.since.is_none_or(|since| version >= since) && self.until.is_none_or(|until| version < until)
     }
 }

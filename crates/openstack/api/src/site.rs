@@ -18,9 +18,9 @@ use tower::{Layer, Service};
 use crate::cors::Origins;
 use crate::family::{Family, FamilyService, SiteOptions};
 use crate::fault::Dialect;
-use crate::normalize;
 use crate::platform::Platform;
 use crate::routes::{Route, Routes, no_such_route};
+use crate::{legacy_compute, normalize};
 
 /// A builder that combines families into one router.
 pub struct Site {
@@ -150,6 +150,7 @@ impl Service<Request> for SiteRouter {
         if let Some(pages) = pages.as_ref().filter(|_| !is_api()) {
             return pages.clone().call(request);
         }
+        legacy_compute::rewrite_path(&mut request);
         if let Some(uri) = normalize::normalize(routes, request.method(), request.uri()) {
             *request.uri_mut() = uri;
         }

@@ -109,11 +109,16 @@ fn der(pem: &str) -> Vec<u8> {
 fn certificate_seeds() -> Vec<Vec<u8>> {
     let issued = &ISSUED.1;
     let request = CertificateRequest::write(&issued.key_pem).expect("a request");
-    let pem = [issued.certificate_pem.replace('\n', "\r\n"), issued.key_pem.clone(), request.clone()];
+    let pem = [
+        issued.certificate_pem.replace('\n', "\r\n"),
+        issued.key_pem.clone() + &issued.certificate_pem,
+        request.clone(),
+    ];
     [vec![der(&issued.certificate_pem), der(&request)], texts(pem)].concat()
 }
 
-/// Reads the input as a peer's certificate, as a joining host's request, and as the files of `--tls-cert` and `--tls-key`.
+/// Reads the input as a peer's certificate, as a joining host's request, as the files of `--tls-cert` and `--tls-key`, and as
+/// a tenant's secret for a load balancer.
 fn certificate(input: &[u8]) -> bool {
     let identity = Identity::from_certificate(input).inspect(|identity| {
         assert!(identity.uri().starts_with("spiffe://") && (identity == &*OWN) == (identity.uri() == OWN.uri()));
@@ -123,5 +128,10 @@ fn certificate(input: &[u8]) -> bool {
     let is_request = [&*encoded, &*String::from_utf8_lossy(input)].map(|text| CertificateRequest::read(text).is_ok());
     let has_certificates = api_tls::encoding::certificates(input).is_ok_and(|all| !all.is_empty());
     let has_keys = api_tls::encoding::private_keys(input).is_ok_and(|all| !all.is_empty());
+    let parts = api_tls::bundle::Parts { payloads: vec![input.to_vec()], passphrase: "secret".into() };
+    for bundle in [parts.parse_certificate(NOW), parts.parse_authorities(), parts.parse_revocations()].iter().flatten()
+    {
+        assert!(bundle.public_pem.starts_with("-----BEGIN ") && !bundle.public_pem.contains("PRIVATE KEY"));
+    }
     identity.is_ok() || is_request.contains(&true) || has_certificates || has_keys
 }

@@ -7,6 +7,7 @@
 //! Out of scope: third-party parsers, except where one of ours calls them.
 
 mod audit;
+mod ciphers;
 mod credentials;
 mod dns;
 mod guest;
@@ -79,6 +80,7 @@ pub const TARGETS: &[Target] = &[
     signatures::EVENT,
     signatures::COMMAND,
     audit::SEGMENT,
+    ciphers::LIST,
     headers::FORWARDED,
     headers::RPC,
     headers::GATEWAY,

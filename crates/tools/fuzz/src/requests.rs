@@ -70,7 +70,7 @@ mod tests {
     #[test]
     fn seeds_reach_a_commit_in_every_api() {
         let seeds = seeds();
-        for api in ["identity", "compute", "image", "network", "load-balancer", "volume", "placement"] {
+        for api in ["identity", "compute", "image", "network", "load-balancer", "key-manager", "volume", "placement"] {
             let mut posts = seeds.iter().filter(|seed| seed.starts_with(format!("POST /{api}/").as_bytes()));
             assert!(posts.any(|seed| send(seed).unwrap().has_committed), "{api}");
         }

@@ -1,16 +1,18 @@
 //! Cases in which a load balancer changes, or its node fails, drains or returns.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
 use balancer_workflows::StaleInstance;
+use balancers::tls_file::TlsFile;
 use balancers::{Balancer, Health, PoolMembers, ProvisioningStatus, Request};
 use driver_fake::{DriverCall, Fault, Latency};
 use networks::Port;
 
 use super::{cx, outcome_of};
 use crate::cell::{Cell, Daemon};
-use crate::churn::balancing::{creation, deletion, member_change, send};
+use crate::churn::balancing::{creation, deletion, member_change, replace_certificates, send};
 use crate::invariants::balancing::stored;
 use crate::sweep::trial;
 
@@ -25,6 +27,8 @@ pub enum BalancerCase {
     Create,
     /// It gets a member on a further subnet. Then its members change three times without a pause.
     Update,
+    /// It gets more certificates than fit into a commit, and replaces them with one. Then it fails over.
+    Certificates,
     /// It is deleted.
     Delete,
     /// It is changed and deleted while it is being created.
@@ -52,7 +56,8 @@ pub enum BalancerCase {
 }
 
 impl BalancerCase {
-    pub(super) const ALL: [BalancerCase; 8] = [
+    pub(super) const ALL: [BalancerCase; 9] = [
+        BalancerCase::Certificates,
         BalancerCase::Create,
         BalancerCase::Update,
         BalancerCase::Delete,
@@ -77,6 +82,7 @@ impl BalancerCase {
         match self {
             BalancerCase::Create => "balancer-create",
             BalancerCase::Update => "balancer-update",
+            BalancerCase::Certificates => "balancer-certificates",
             BalancerCase::Delete => "balancer-delete",
             BalancerCase::DeleteDuringCreate => "balancer-delete-during-create",
             BalancerCase::Failover => "balancer-failover",
@@ -116,6 +122,11 @@ impl BalancerCase {
                 for is_dual in [false, true, false] {
                     change_members(cell, is_dual).await;
                 }
+            }
+            BalancerCase::Certificates => {
+                change_certificates(cell, 1..76).await;
+                change_certificates(cell, 0..1).await;
+                send(cell, id.map(Request::Failover)).await;
             }
             BalancerCase::Delete => send(cell, id.map(deletion)).await,
             BalancerCase::DeleteDuringCreate => {
@@ -190,6 +201,10 @@ impl BalancerCase {
     }
 
     pub(super) fn missed(self, cell: &Cell) -> Option<String> {
+        let files = stored::<TlsFile>(cell).len();
+        if files != usize::from(self == BalancerCase::Certificates) {
+            return Some(format!("{files} TLS files are stored"));
+        }
         // The placement epoch of the active load balancer, and the number of ports.
         let expected = match self {
             BalancerCase::Delete | BalancerCase::DeleteDuringCreate | BalancerCase::DeleteAfterHostLoss => (None, 0),
@@ -198,6 +213,7 @@ impl BalancerCase {
                 (Some(1), 2)
             }
             BalancerCase::Failover
+            | BalancerCase::Certificates
             | BalancerCase::Drain
             | BalancerCase::Partition
             | BalancerCase::Fence
@@ -218,6 +234,11 @@ fn ports(cell: &Cell) -> usize {
 
 async fn change_members(cell: &Cell, is_dual: bool) {
     send(cell, stored::<Balancer>(cell).pop().and_then(|balancer| member_change(cell, &balancer, is_dual))).await;
+}
+
+async fn change_certificates(cell: &Arc<Cell>, numbers: Range<u64>) {
+    send(cell, stored::<Balancer>(cell).pop().map(|balancer| replace_certificates(&balancer, numbers))).await;
+    let _checked_at_the_end = trial::wait_idle(cell).await;
 }
 
 async fn drain(cell: &Cell, node: String) {

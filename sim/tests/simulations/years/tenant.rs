@@ -8,6 +8,7 @@ use balancers::{BalancerId, NewBalancer, Request};
 use bytes::Bytes;
 use identity::ops::domains::DomainPatch;
 use images::{Change, ContainerFormat, DiskFormat, ImageId, Viewer};
+use key_manager::{ContentType, KeyManager, NewSecret, Payload};
 use keypairs::{KeyPairs, KeyType};
 use migration::NewMigration;
 use networks::network::{self, NewNetwork};
@@ -102,6 +103,11 @@ impl Tenant {
         cloud
             .send(KeyPairs::new(cloud.view()).import(&cloud.cx(), owner, "key", KeyType::of(PUBLIC_KEY), PUBLIC_KEY))
             .await;
+        // The tenant never deletes it: that happens with its project.
+        let world = control.ring.world();
+        let keys = KeyManager::new(world, cloud.view(), secrets::Vault::in_memory(world));
+        let payload = Payload { content_type: ContentType::Text, bytes: name.clone().into_bytes() };
+        cloud.send(keys.create_secret(caller, &NewSecret { payload: Some(payload), ..NewSecret::default() })).await;
         let image = client.upload_image(cloud).await;
 
         let network = client.decide(cloud, |plan| network::create(plan, NewNetwork::default())).await.id;

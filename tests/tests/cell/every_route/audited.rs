@@ -92,6 +92,8 @@ const CREATES: &[(&str, &str, &str)] = &[
         r#"{"server_group":{"name":"own","policies":["affinity"]}}"#,
         "/server_group/id",
     ),
+    ("/key-manager/v1/secrets", r#"{"payload":"$secret","payload_content_type":"text/plain"}"#, "/secret_ref"),
+    ("/key-manager/v1/containers", r#"{"type":"generic"}"#, "/container_ref"),
     ("/placement/resource_providers", r#"{"name":"own"}"#, "/uuid"),
     ("/volume/v3/types", r#"{"volume_type":{"name":"own"}}"#, "/volume_type/id"),
     ("/volume/v3/qos-specs", r#"{"qos_specs":{"name":"own"}}"#, "/qos_specs/id"),
@@ -103,6 +105,7 @@ const UNCHANGING: &[&str] = &[
     "DELETE /compute/v2.1/os-quota-sets/{project}",
     "DELETE /compute/v2.1/servers/{id}/os-server-password",
     "DELETE /identity/v3/domains/{domain_id}/config",
+    "DELETE /key-manager/v1/secrets/{id}/metadata/{key}",
     "DELETE /load-balancer/v2/lbaas/quotas/{project}",
     "DELETE /load-balancer/v2/quotas/{project}",
     "DELETE /network/v2.0/quotas/{project}",
@@ -138,6 +141,8 @@ impl Tour {
             let answer =
                 self.send("POST", (path, path), Some(&serde_json::from_str(&body).expect("JSON"))).is_created();
             let id = answer.body.pointer(pointer).expect("the id").to_string();
+            // The key manager returns a URL.
+            let id = id.rsplit('/').next().unwrap_or_default();
             self.ids.insert(path.rsplit('/').next().unwrap_or_default().to_owned(), id.trim_matches('"').to_owned());
         }
     }
@@ -157,6 +162,7 @@ impl Tour {
                 json!({ "metadata": { "own": text } }),
                 json!({ "meta": { "own": text } }),
                 json!({ "tags": [text] }),
+                json!({ "read": { "users": [text] } }),
                 json!({ "name": text }),
             ];
             bodies.splice(0..0, generic.map(Some));

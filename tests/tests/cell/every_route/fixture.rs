@@ -28,6 +28,8 @@ const PROJECT_OWNED: &[&str] = &[
     "healthmonitors",
     "l7policies",
     "os-server-groups",
+    "secrets",
+    "containers",
     "projects",
     "users",
 ];
@@ -195,6 +197,11 @@ fn resources(admin: &Client) -> BTreeMap<&'static str, String> {
         ("domains", "default".to_owned()),
         ("resource_providers", provider),
     ]);
+    let body = json!({ "type": "generic", "payload": "own", "payload_content_type": "text/plain" });
+    for (collection, pointer) in [("secrets", "/secret_ref"), ("containers", "/container_ref")] {
+        let url = admin.post(&format!("/key-manager/v1/{collection}"), &body).is(201).text(pointer);
+        ids.insert(collection, url.rsplit('/').next().unwrap_or_default().to_owned());
+    }
     ids.extend(objects);
     ids
 }

@@ -61,6 +61,7 @@ fn check_format(route: &Route, answer: &RawResponse) -> Result<(), &'static str>
         }
         "Neutron" => is_text(&body["NeutronError"]["type"]) && is_text(&body["NeutronError"]["message"]),
         "Octavia" => is_text(&body["faultcode"]) && is_text(&body["faultstring"]),
+        "Barbican" => body["code"] == answer.status && is_text(&body["title"]) && is_text(&body["description"]),
         "Placement" => {
             let error = &body["errors"][0];
             numbered(&serde_json::json!({ "code": error["status"], "message": error["detail"] }), "code", answer.status)

@@ -11,11 +11,11 @@ use cell_tests::rig::{Daemon, Host, Rig};
 use cell_tests::{pause, until};
 use serde_json::{Value, json};
 
-const API: &str = "/load-balancer/v2/lbaas";
-const MEMBER_PORT: u16 = 8080;
+pub(super) const API: &str = "/load-balancer/v2/lbaas";
+pub(super) const MEMBER_PORT: u16 = 8080;
 /// The host names of the servers, with which their web servers respond.
 const NAMES: [&str; 3] = ["web-1", "web-2", "db-1"];
-const WITHIN: Duration = Duration::from_secs(120);
+pub(super) const WITHIN: Duration = Duration::from_secs(120);
 /// Allows for an emulated guest on a busy machine.
 const RESPONSE_WITHIN: Duration = Duration::from_secs(10);
 /// Two rounds over all members.
@@ -179,7 +179,7 @@ fn names(members: &[&str]) -> BTreeSet<String> {
 }
 
 /// Starts a web server that responds with the guest's host name.
-fn start_web_server(tenant: &Tenant, server: &Server) {
+pub(super) fn start_web_server(tenant: &Tenant, server: &Server) {
     let start = format!("busybox httpd -f -p {MEMBER_PORT} -h /tmp/www < /dev/null > /dev/null 2>&1");
     let command = format!("mkdir -p /tmp/www; hostname > /tmp/www/index.html; ({start} & echo $! > /tmp/httpd.pid)");
     tenant.ssh_output(server, &command);

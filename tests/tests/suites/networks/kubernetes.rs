@@ -10,9 +10,8 @@ use std::net::{SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use cell_tests::rig::external::{BRIDGE, ExternalNetwork};
 use cell_tests::rig::tenant::Tenant;
-use cell_tests::rig::{Daemon, Host, Rig, Shape};
+use cell_tests::rig::{Host, Rig};
 use cell_tests::{Client, Process, until};
 use serde_json::{Value, json};
 
@@ -29,19 +28,9 @@ const BALANCERS: &str = "/load-balancer/v2/lbaas/loadbalancers";
 #[test]
 fn service_and_volume_work_with_default_settings() {
     let dir = tempfile::tempdir().expect("a directory");
-    let number = 2 + u8::try_from(std::process::id() % 250).expect("a small number");
-    let shape = Shape { control: 1, nodes: 3, real: true, small_disks: false };
-    let mut rig = Rig::build(number, dir.path(), shape, &mut |line| println!("{line}"));
-    let outside = ExternalNetwork::create(&rig);
+    let (mut rig, outside) = super::build_cell(dir.path(), 3);
     let hosts = rig.hosts();
     let (control, nodes) = hosts.split_first().expect("a control host");
-    for node in nodes {
-        rig.kill(node, Daemon::Agent);
-        rig.start_wireguard(node);
-        rig.start(node, Daemon::Agent);
-    }
-    rig.all_nodes_up(control);
-    rig.command(control, &["config", "set", "network.physnets", &format!("physnet1:{BRIDGE}")]).unwrap();
 
     let (tenant, admin) = (Tenant::start(&rig, control, dir.path()), rig.admin(control));
     let (network, subnet) = tenant.network("cluster", RANGE);

@@ -21,6 +21,7 @@ mod reach;
 mod remote;
 mod replay;
 mod reservations;
+pub mod service;
 pub mod shutdown;
 mod top;
 mod upgrade;
@@ -115,6 +116,8 @@ pub enum Command {
     Sso(login_setup::SsoArgs),
     /// Set up logins through LDAP or Active Directory.
     Ldap(login_setup::LdapArgs),
+    /// Register radosgw, Designate, Heat or another service that runs beside the cell.
+    Service(service::ServiceArgs),
     /// Show operations that are running or stuck, and retry them.
     #[command(alias = "work")]
     Operation(Operation),

@@ -1,8 +1,9 @@
-//! `mainstay sso` and `mainstay ldap`. They read files and print; an API process makes all decisions.
+//! `mainstay sso`, `ldap` and `service`. They read files and print; an API process makes all decisions.
 
 mod input;
 pub mod ldap;
 mod output;
+pub mod service;
 pub mod sso;
 
 use std::time::Duration;

@@ -195,8 +195,13 @@ impl Process {
     /// The service that accepts requests about load balancers.
     fn balancers(&self) -> balancer_workflows::Balancers {
         let Membership { peers, directory, .. } = &self.base.membership;
-        balancer_workflows::Balancers::new(&self.view, self.networks.picks(), &self.owners())
-            .connected(peers, directory)
+        balancer_workflows::Balancers::new(
+            &self.view,
+            self.networks.picks(),
+            &self.owners(),
+            self.base.plan.home.vault(),
+        )
+        .connected(peers, directory)
     }
 
     /// The service that accepts migrations, drains and fences.
@@ -323,7 +328,7 @@ async fn start_with_store(base: Base) -> anyhow::Result<RunningControl> {
         routes = routes.add_service(images::exchange::service(&public.images));
         routes = routes.add_service(images::verify::rpc::service(&public.images));
         routes = routes.add_service(operator::roles::service(&public.identity));
-        routes = public.setup.add_services(routes);
+        routes = public.add_setup_services(routes);
         routes = routes.add_service(operator::console::service(&public.identity, &public.published_url));
     }
     let join_server = JoinServer::new(
@@ -551,7 +556,7 @@ fn start_coordinator(
     workflows.extend(migration::workflows(&context, &fencer));
     let Process { base: Base { world, ring, membership, settings, .. }, view, .. } = process;
     let Membership { peers, directory, .. } = membership;
-    let balancing = balancer_workflows::Context::new(sessions, directory, settings, &context.picks);
+    let balancing = balancer_workflows::Context::new(sessions, directory, settings, &context.picks, &context.vault);
     workflows.extend(balancer_workflows::workflows(&balancing));
     let coordinator = Coordinator::start(view, ring, peers, directory, workflows, options);
     super::signatures::follow_retired_authorities(&process.base.credentials, &process.base.certificates, &coordinator);

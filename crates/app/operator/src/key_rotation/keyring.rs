@@ -6,8 +6,10 @@
 
 use std::collections::BTreeSet;
 
+use balancers::tls_file::{self, TlsFile};
 use identity::index::{DIRECTORIES_BY_KEY, PROVIDERS_BY_KEY, SECRETS_BY_KEY};
 use identity::record::{DomainConfig, IdentityProvider, UserCredential};
+use key_manager::EncryptedPayload;
 use members::host::{self, Host};
 use secrets::{SecretsKey, SecretsKeys, Subject, Vault};
 use servers::firmware_state::{self, FirmwareStateRecord};
@@ -18,13 +20,15 @@ use world::World;
 use crate::key_rotation::error::{RotationError, require_format};
 
 /// The indexes of all stored secrets by key id.
-const INDEXES: [&str; 6] = [
+const INDEXES: [&str; 8] = [
+    key_manager::BY_SECRETS_KEY,
     DIRECTORIES_BY_KEY,
     PROVIDERS_BY_KEY,
     SECRETS_BY_KEY,
     host::BY_SECRETS_KEY,
     BY_SECRETS_KEY,
     firmware_state::BY_SECRETS_KEY,
+    tls_file::BY_SECRETS_KEY,
 ];
 /// A record takes two of a transaction's 100 operations.
 pub(crate) const BATCH_RECORDS_MAX: usize = 32;
@@ -132,6 +136,12 @@ fn reencrypt_record(
             oidc.encrypted_secret = fresh.map_err(|error| format!("identity provider {}: {}", provider.id, error.0))?;
         }
         provider.encode()
+    } else if key.as_bytes().starts_with(EncryptedPayload::TABLE.as_bytes()) {
+        let mut payload = EncryptedPayload::decode_entry(entry).map_err(|error| error.to_string())?.0;
+        payload
+            .reencrypt(world, vault, reader, txn)
+            .map_err(|error| format!("secret {}: {}", payload.secret, error.0))?;
+        payload.encode()
     } else if key.as_bytes().starts_with(DomainConfig::TABLE.as_bytes()) {
         let mut config = DomainConfig::decode_entry(entry).map_err(|error| error.to_string())?.0;
         if let Some(password) = &mut config.encrypted_password {
@@ -146,6 +156,13 @@ fn reencrypt_record(
             saved.encrypted = fresh.map_err(|error| format!("host {}: {}", host.name, error.0))?;
         }
         host.encode()
+    } else if key.as_bytes().starts_with(TlsFile::TABLE.as_bytes()) {
+        let mut file = TlsFile::decode_entry(entry).map_err(|error| error.to_string())?.0;
+        if let Some(encrypted) = &mut file.encrypted_key {
+            let fresh = vault.reencrypt(world, (reader, txn), Subject::BalancerKey(&file.id.to_string()), encrypted);
+            *encrypted = fresh.map_err(|error| format!("load balancer {}: {}", file.balancer, error.0))?;
+        }
+        file.encode()
     } else {
         let (mut volume, _) = VolumeRecord::decode_entry(entry).map_err(|error| error.to_string())?;
         if let Some(encryption) = &mut volume.encryption {

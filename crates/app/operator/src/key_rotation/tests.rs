@@ -280,6 +280,35 @@ fn firmware_state_key_is_reencrypted() {
 }
 
 #[test]
+fn balancer_key_is_reencrypted() {
+    use balancers::tls_file::TlsFile;
+
+    world_sim::run(async {
+        let cell = Cell::open().await;
+        let id = balancers::tls::TlsFileId::random(&cell.world);
+        cell.commit(|reader, txn| {
+            let key = cell.vault().encrypt(&cell.world, (reader, txn), Subject::BalancerKey(&id.to_string()), "key");
+            let file = TlsFile {
+                id,
+                project: "p".parse().unwrap(),
+                balancer: balancers::BalancerId::random(&cell.world),
+                public_pem: "chain ".into(),
+                encrypted_key: Some(key.unwrap()),
+                summary: balancers::tls::Summary::default(),
+            };
+            txn.create(file.key(), file.encode());
+        })
+        .await;
+        cell.activate(&cell.distribute()).await.unwrap();
+        assert_eq!(cell.drop_unused().await, Vec::<String>::new());
+        assert_eq!(cell.reencrypt(2).await, (vec![1], Vec::new()));
+        assert_eq!(cell.drop_unused().await, [secrets::INITIAL_KEY]);
+        let file = cell.view.read(|reader| reader.get::<TlsFile>(&id)).await.unwrap().unwrap().unwrap().0;
+        assert_eq!(file.decrypt(&cell.vault()).unwrap().pem, "chain key");
+    });
+}
+
+#[test]
 fn host_settings_are_reencrypted() {
     use crate::hosts::registry::{Caller, HostRegistry};
 

@@ -28,13 +28,16 @@ fn balancer_is_found_by_name_and_needs_a_listener() {
         let cloud = Networks::new(&world, Arc::clone(&view));
         let requester = Requester { project: "p".parse().unwrap(), admin: false };
         let subnet = subnet(&cloud, &requester).await;
+        let vault = secrets::Vault::in_memory(&world);
         for name in ["front", "back"] {
             let attributes = Attributes { name: Some(name.into()), ..Attributes::default() };
             let new = NewBalancer { attributes, vip_subnet: Some(subnet.id), ..NewBalancer::default() };
             let request = balancers::Request::CreateBalancer(new);
             let create = view.decide(|reader, txn| {
                 let mut plan = Plan::new(reader, &world, &picks, &requester);
-                let accepted = balancers::decide(&mut plan, &world, &request)?.write(&mut plan)?;
+                let writer = balancers::tls_file::FileWriter { world: &world, vault: &vault };
+                let accepted = balancers::decide(&mut plan, &world, &request, &balancers::tls::Contents::new())?
+                    .write(&mut plan, writer)?;
                 *txn = plan.finish().0;
                 Ok::<_, BalancerError>(accepted.tree.balancer.vip_port)
             });

@@ -1,9 +1,9 @@
-//! The load balancers that are in `ERROR`, have no node, or do not run on their node.
+//! The load balancers that are in `ERROR`, have no node, do not run on their node, or have an expired certificate.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use balancers::{Balancer, BalancerId, health, query};
+use balancers::{Balancer, BalancerId, health, query, tls_file};
 use store::Reader;
 use telemetry::problems::{Problem, ProblemKind};
 use world::Wall;
@@ -18,7 +18,24 @@ const PLACEMENT_WAIT_MAX: Duration = Duration::from_secs(60);
 pub(super) fn all(reader: &Reader<'_>, now: Wall) -> Vec<Problem> {
     let causes = [query::failed(reader), query::unplaced(reader), query::not_running(reader)];
     let ids: BTreeSet<BalancerId> = causes.into_iter().flat_map(|ids| ids.into_iter().take(EXAMINED_MAX)).collect();
-    ids.into_iter().filter_map(|id| problem(reader, id, now)).collect()
+    ids.into_iter().filter_map(|id| problem(reader, id, now)).chain(report_expired(reader, now)).collect()
+}
+
+/// One problem for each balancer that refers to an expired file.
+fn report_expired(reader: &Reader<'_>, now: Wall) -> Vec<Problem> {
+    let expired = tls_file::list_expired(reader, now, EXAMINED_MAX);
+    let files: BTreeSet<_> = expired.iter().map(|file| file.id).collect();
+    let ids: BTreeSet<BalancerId> = expired.iter().map(|file| file.balancer).collect();
+    let report = |id: BalancerId| {
+        let balancer = reader.get::<Balancer>(&id).ok()??.0;
+        let message = format!(
+            "load balancer {id} of project {} has an expired certificate or revocation list. Ask its owner to replace it",
+            balancer.project
+        );
+        let is_used = !balancer.list_tls_files().is_disjoint(&files);
+        is_used.then(|| Problem::new(ProblemKind::BalancerCertificateExpired, format!("balancer/{id}"), message))
+    };
+    ids.into_iter().filter_map(report).collect()
 }
 
 fn problem(reader: &Reader<'_>, id: BalancerId, now: Wall) -> Option<Problem> {
@@ -99,5 +116,35 @@ mod tests {
         for (problem, cause) in later.iter().zip(["ERROR (no address)", "has no node", "on n2 (no haproxy)"]) {
             assert!(problem.message.contains(cause), "{problem:?}");
         }
+    }
+
+    #[test]
+    fn certificate_in_use_is_reported_once_it_expires() {
+        let id = |number: u8| bytes::Bytes::from(vec![number; 16]);
+        let file = |number: u8, expires_us: u64| {
+            let file = pb::TlsFile {
+                id: id(number),
+                project: "p".into(),
+                balancer: id(1),
+                expires_us: Some(expires_us),
+                ..pb::TlsFile::default()
+            };
+            stored(&tls_file::TlsFile::from_stored(file).unwrap())
+        };
+        let certificate = Some(pb::TlsReference { text: "reference".into(), file: id(7) });
+        let mut record = balancer(1, "n1", None).to_stored();
+        record.pools.push(pb::Pool {
+            id: id(2),
+            common: Some(pb::Common::default()),
+            protocol: "HTTP".into(),
+            algorithm: "ROUND_ROBIN".into(),
+            tls: Some(pb::PoolTls { settings: Some(pb::TlsSettings { certificate, ..<_>::default() }), enabled: true }),
+            ..pb::Pool::default()
+        });
+        let events = [stored(&Balancer::from_stored(record).unwrap()), file(7, 300), file(8, 100)];
+        let mut state = State::new(balancers::indexes());
+        state.apply(&Batch { revision: Revision::ZERO.next(), events: events.into_iter().collect() });
+        let counts = [200, 400].map(|now| state.read(|reader| all(reader, Wall::from_micros(now))).len());
+        assert_eq!(counts, [0, 1]);
     }
 }

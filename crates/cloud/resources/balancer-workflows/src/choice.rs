@@ -19,6 +19,7 @@ use nodes::{NodeSessions, underlay};
 use parking_lot::Mutex;
 use pki::Role;
 use placement::Node;
+use secrets::Vault;
 use servers::fence::Fence;
 use store::{DecodeError, Reader};
 use world::inputs;
@@ -34,14 +35,16 @@ pub struct Context {
     pub(crate) sessions: Arc<NodeSessions>,
     pub(crate) directory: Arc<Directory>,
     pub(crate) picks: Picks,
+    pub(crate) vault: Vault,
     settings: Arc<Settings>,
     placements: Placements,
 }
 
-/// A coordinator without nodes.
+/// A coordinator without nodes and keys.
 impl Default for Context {
     fn default() -> Context {
-        Context::new(&NodeSessions::new(), &Directory::new(), &Settings::defaults(), &Picks::default())
+        let vault = Vault::new(|| Err("this coordinator has no secrets key".to_owned()));
+        Context::new(&NodeSessions::new(), &Directory::new(), &Settings::defaults(), &Picks::default(), &vault)
     }
 }
 
@@ -65,11 +68,13 @@ impl Context {
         directory: &Arc<Directory>,
         settings: &Arc<Settings>,
         picks: &Picks,
+        vault: &Vault,
     ) -> Context {
         Context {
             sessions: Arc::clone(sessions),
             directory: Arc::clone(directory),
             picks: picks.clone(),
+            vault: vault.clone(),
             settings: Arc::clone(settings),
             placements: Arc::default(),
         }

@@ -42,7 +42,8 @@ enum Standing {
     Current,
     /// The placement has ended.
     Obsolete,
-    /// The store was restored, and the node has another state than this generation of the record.
+    /// The node has another state than this generation of the record: the store was restored, or the node has lost the
+    /// TLS files.
     Diverged(u64),
     /// The store does not know the load balancer, perhaps because it was restored. The node retains it.
     Unknown,
@@ -58,6 +59,7 @@ fn standing(balancer: Option<&Balancer>, node: &str, report: &BalancerReport, no
         Some(it) if !is_of_this_store && (it.epoch, it.generation) != (report.epoch, report.generation) => {
             Standing::Diverged(it.generation)
         }
+        Some(it) if it.epoch == report.epoch && report.lacks_tls_files => Standing::Diverged(it.generation),
         Some(it) if it.epoch == report.epoch => Standing::Current,
         Some(_) => Standing::Obsolete,
     }

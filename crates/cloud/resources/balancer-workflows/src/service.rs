@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use balancers::tls::Contents;
+use balancers::tls_file::FileWriter;
 use balancers::{AcceptedChange, Balancer, BalancerError, Request};
 use dispatch::Owners;
 use names::{Directory, Status};
@@ -12,6 +14,7 @@ use proto::coordinator::v1::ReadBalancerStatsRequest;
 use proto::coordinator::v1::balancer_stats_service_client::BalancerStatsServiceClient;
 use proto::release::Format;
 use rpc::{Peers, Target, Verdict};
+use secrets::Vault;
 use store::{CommitHook, Hookable, Reader, Txn, View, Writer};
 use telemetry::Cx;
 
@@ -24,14 +27,15 @@ pub struct Balancers {
     view: Writer,
     picks: Picks,
     owners: Owners,
+    vault: Vault,
     cell: Option<(Arc<dyn Peers>, Arc<Directory>)>,
 }
 
 impl Balancers {
     /// Requests are accepted against `view`, and their operations are assigned to `owners`. `picks` are those of the
     /// process's `Networks`.
-    pub fn new(view: &Arc<View>, picks: &Picks, owners: &Owners) -> Balancers {
-        Balancers { view: Writer::new(view), picks: picks.clone(), owners: owners.clone(), cell: None }
+    pub fn new(view: &Arc<View>, picks: &Picks, owners: &Owners, vault: Vault) -> Balancers {
+        Balancers { view: Writer::new(view), picks: picks.clone(), owners: owners.clone(), vault, cell: None }
     }
 
     /// Lets it read statistics through the coordinators, and the liveness of nodes.
@@ -74,13 +78,45 @@ impl Balancers {
         requester: &Requester,
         request: &Request,
     ) -> Result<AcceptedChange, BalancerError> {
+        self.commit(cx, requester, request, &Contents::new()).await
+    }
+
+    /// The same for a request that was [unresolved](BalancerError::Unresolved), with the contents of its references.
+    pub async fn change_resolved(
+        &self,
+        cx: &Cx,
+        requester: &Requester,
+        request: &Request,
+        contents: &Contents,
+    ) -> Result<AcceptedChange, BalancerError> {
+        let writer = FileWriter { world: cx.world(), vault: &self.vault };
+        loop {
+            // Without the commit hook: the idempotency record belongs to the change itself.
+            let staged = self.view().decide_until(cx.deadline(), |reader, txn| {
+                let mut plan = Plan::new(reader, cx.world(), &self.picks, requester);
+                balancers::decide(&mut plan, cx.world(), request, contents)?.stage_files(reader, txn, writer)
+            });
+            if !staged.await?.value {
+                return self.commit(cx, requester, request, contents).await;
+            }
+        }
+    }
+
+    async fn commit(
+        &self,
+        cx: &Cx,
+        requester: &Requester,
+        request: &Request,
+        contents: &Contents,
+    ) -> Result<AcceptedChange, BalancerError> {
+        let writer = FileWriter { world: cx.world(), vault: &self.vault };
         let decided = self.view.decide_until(cx.deadline(), |reader, txn| {
             if !store_format::mark::has_format(reader, Format::V3) {
                 let text = "Load balancers are not available during an upgrade. An operator must run `mainstay upgrade finish` first.";
                 return Err(BalancerError::Unsupported(text.to_owned()));
             }
             let mut plan = Plan::new(reader, cx.world(), &self.picks, requester);
-            let accepted = balancers::decide(&mut plan, cx.world(), request)?.write(&mut plan)?;
+            let accepted = balancers::decide(&mut plan, cx.world(), request, contents)?.write(&mut plan, writer)?;
             let balancer = &accepted.tree.balancer;
             let intent = if balancer.deleting {
                 Intent::Delete

@@ -7,10 +7,16 @@ mod member;
 mod monitor;
 mod policy;
 mod pool;
+mod references;
+mod tls;
 mod validate;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use networks::Plan;
+use networks::balancer::set_vip_qos_policy;
 use store::{DecodeError, Reader, Record, Txn};
 use world::World;
 use world::ids::uuid::Uuid;
@@ -21,6 +27,8 @@ use crate::id::{BalancerId, ObjectKind};
 use crate::limits::RECORD_BYTES_MAX;
 use crate::model::{Balancer, Health, PoolMembers};
 use crate::request::Request;
+use crate::tls::{Content, Contents, TlsFileId};
+use crate::tls_file::{self, FileWriter, Progress};
 use crate::tree::BalancerTree;
 use crate::{query, quota};
 
@@ -34,6 +42,8 @@ pub struct Draft {
     pub object: Uuid,
     before: Option<BalancerTree>,
     is_removal: bool,
+    /// The files that the request names.
+    files: BTreeMap<TlsFileId, Arc<Content>>,
 }
 
 /// A change that is in a transaction.
@@ -46,7 +56,13 @@ pub struct AcceptedChange {
 }
 
 /// Applies `request` for the plan's requester, in a new generation. A creation claims its VIP port in `plan`.
-pub fn decide(plan: &mut Plan<'_>, world: &World, request: &Request) -> Result<Draft, BalancerError> {
+/// `contents` are those of its [references](crate::tls).
+pub fn decide(
+    plan: &mut Plan<'_>,
+    world: &World,
+    request: &Request,
+    contents: &Contents,
+) -> Result<Draft, BalancerError> {
     let before = existing(plan, request)?;
     let tree = match (&before, request) {
         (Some(tree), _) => tree.clone(),
@@ -57,7 +73,12 @@ pub fn decide(plan: &mut Plan<'_>, world: &World, request: &Request) -> Result<D
         let id = tree.balancer.id;
         return Err(BalancerError::Conflict(format!("Load Balancer {id} is being deleted, and cannot be updated.")));
     }
-    let mut edit = Edit::begin(plan, world, tree);
+    if let Request::UpdateBalancer(id, update) = request
+        && let Some(policy) = update.vip_qos_policy
+    {
+        set_vip_qos_policy(plan, *id, policy).map_err(balancer::vip_error)?;
+    }
+    let mut edit = Edit::begin(plan, world, tree, contents);
     let object = apply(&mut edit, request)?;
     let (tree, is_removal) = (edit.tree, is_removal(request));
     // A removal cannot break a rule, and must succeed even if a later release has stricter ones.
@@ -66,7 +87,8 @@ pub fn decide(plan: &mut Plan<'_>, world: &World, request: &Request) -> Result<D
         validate::check_format(plan.reader(), &tree)?;
         validate::check_subnets(plan.reader(), &tree, before.as_ref())?;
     }
-    Ok(Draft { tree, object, before, is_removal })
+    let files = edit.references.collect_contents(plan.reader(), &tree.balancer)?;
+    Ok(Draft { tree, object, before, is_removal, files })
 }
 
 /// The balancer that `request` refers to, if it refers to one.
@@ -116,7 +138,7 @@ fn is_removal(request: &Request) -> bool {
 fn apply(edit: &mut Edit<'_, '_>, request: &Request) -> Result<Uuid, BalancerError> {
     match request {
         Request::CreateBalancer(new) => balancer::populate(edit, new).map(|id| *id.as_uuid()),
-        Request::UpdateBalancer(id, attributes) => balancer::update(edit, attributes).map(|()| *id.as_uuid()),
+        Request::UpdateBalancer(id, update) => balancer::update(edit, &update.attributes).map(|()| *id.as_uuid()),
         Request::DeleteBalancer { id, cascade } => balancer::delete(edit, *cascade).map(|()| *id.as_uuid()),
         Request::Failover(id) => Ok(*id.as_uuid()),
         Request::CreateListener(_, new) => {
@@ -154,9 +176,28 @@ fn apply(edit: &mut Edit<'_, '_>, request: &Request) -> Result<Uuid, BalancerErr
 }
 
 impl Draft {
+    /// Stores one batch of new TLS files ahead of the change, if they do not fit into its commit. Returns whether it did.
+    pub fn stage_files(
+        &self,
+        reader: &Reader<'_>,
+        txn: &mut Txn,
+        writer: FileWriter<'_>,
+    ) -> Result<bool, BalancerError> {
+        let balancer = &self.tree.balancer;
+        // After a crash, no operation would remove the files of a balancer that was never created.
+        let Some(entry) = reader.entry_of::<Balancer>(&balancer.id) else { return Ok(false) };
+        let mut batch = Txn::new();
+        if writer.write_batch(reader, &mut batch, balancer, &self.files)? == Progress::Complete {
+            return Ok(false);
+        }
+        // Its deletion must not have begun.
+        txn.unchanged(balancer.key(), entry.modified).merge(batch);
+        Ok(true)
+    }
+
     /// Adds the changed records and the quota to the plan on which it was decided: at most one operation per pool, and
-    /// ten more.
-    pub fn write(self, plan: &mut Plan<'_>) -> Result<AcceptedChange, BalancerError> {
+    /// ten more. TLS files use the remaining capacity.
+    pub fn write(self, plan: &mut Plan<'_>, writer: FileWriter<'_>) -> Result<AcceptedChange, BalancerError> {
         let (reader, balancer, mut txn) = (plan.reader(), &self.tree.balancer, Txn::new());
         match reader.entry_of::<Balancer>(&balancer.id) {
             Some(entry) => txn.replace(balancer.key(), entry.modified, self.encode(balancer)?),
@@ -176,6 +217,12 @@ impl Draft {
             let before = self.before.as_ref().map_or(0, |before| before.count(kind));
             quota::charge(reader, &mut txn, &balancer.project, kind, (before, self.tree.count(kind)))?;
         }
+        if writer.write_batch(reader, &mut txn, balancer, &self.files)? == Progress::Partial {
+            let text = "The request has too many certificates for one step. Create the load balancer and its pools first, \
+                        and add each listener when it is ACTIVE.";
+            return Err(BalancerError::Limit(text.to_owned()));
+        }
+        tls_file::remove_unused(reader, &mut txn, balancer);
         plan.merge(txn);
         Ok(AcceptedChange { tree: self.tree, object: self.object })
     }

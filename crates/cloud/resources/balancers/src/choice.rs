@@ -7,6 +7,7 @@ pub use node_spec::balancer::{
 };
 
 use crate::error::BalancerError;
+use crate::tls::{AlpnProtocol, ClientAuthentication, TlsVersion};
 
 /// An attribute that takes one of a few values.
 pub trait Choice: Copy + 'static {
@@ -141,7 +142,7 @@ named! {
 }
 
 choice!(Provider, "provider");
-choice!(ListenerProtocol, "listener protocol", "TERMINATED_HTTPS", "SCTP", "PROMETHEUS");
+choice!(ListenerProtocol, "listener protocol", "SCTP", "PROMETHEUS");
 choice!(PoolProtocol, "pool protocol", "SCTP");
 choice!(Algorithm, "lb_algorithm");
 choice!(PersistenceType, "session persistence type");
@@ -149,5 +150,8 @@ choice!(MonitorType, "health monitor type", "SCTP");
 choice!(HttpMethod, "http_method");
 choice!(HttpVersion, "http_version");
 choice!(ActionType, "L7 policy action");
-choice!(RuleType, "L7 rule type", "SSL_CONN_HAS_CERT", "SSL_VERIFY_RESULT", "SSL_DN_FIELD");
+choice!(RuleType, "L7 rule type");
 choice!(Comparison, "compare_type");
+choice!(TlsVersion, "TLS version");
+choice!(AlpnProtocol, "ALPN protocol");
+choice!(ClientAuthentication, "client_authentication");

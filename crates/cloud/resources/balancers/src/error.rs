@@ -5,6 +5,7 @@ use store::{CommitError, DecideError, DecodeError, ReadError};
 
 use crate::id::ObjectKind;
 use crate::keys;
+use crate::tls::PendingLookups;
 
 /// Why a request was not executed. The messages are for tenants; each variant names Octavia's status code.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -35,6 +36,9 @@ pub enum BalancerError {
     /// 403: a limit of one balancer, or on stored records, would be exceeded.
     #[error("{0}")]
     Limit(String),
+    /// The request is valid so far, and must be decided again with the contents of its references.
+    #[error("The certificates of the request have not been read.")]
+    Unresolved(PendingLookups),
     /// The VIP port cannot be claimed, or the store has failed ([`NetError::Busy`], [`NetError::Damaged`] and
     /// [`NetError::Refused`]).
     #[error(transparent)]
@@ -45,6 +49,11 @@ impl BalancerError {
     /// The error for an object that does not exist.
     pub fn missing(kind: ObjectKind, id: &impl ToString) -> BalancerError {
         BalancerError::NotFound { kind, id: id.to_string() }
+    }
+
+    /// An invalid request, with the phrase of Octavia's `ValidationException`.
+    pub fn validation(detail: impl std::fmt::Display) -> BalancerError {
+        BalancerError::Invalid(format!("Validation failure: {detail}"))
     }
 
     pub(crate) fn invalid(text: impl Into<String>) -> BalancerError {

@@ -3,7 +3,8 @@
 //!
 //! A [`Balancer`] is one record with all its objects except members, which have one record per pool. So every request
 //! is one commit, and the largest balancer is deleted in one. Each change replaces the balancer's record and raises its
-//! generation: that orders concurrent requests, and guards the records of the members.
+//! generation: that orders concurrent requests, and guards the records of the members. Copies of certificates have
+//! records of their own ([`tls_file`]).
 //!
 //! [`decide`] applies a [`Request`] to a [`BalancerTree`]. The node's desired state ([`BalancerTree::spec`]) and the
 //! status of each object ([`Statuses`]) are derived from the tree.
@@ -27,6 +28,8 @@ mod spec;
 mod status;
 #[cfg(test)]
 mod tests;
+pub mod tls;
+pub mod tls_file;
 mod tree;
 
 pub use change::{AcceptedChange, Draft, decide, remove};
@@ -44,13 +47,13 @@ pub use node_spec::balancer::Timeouts;
 pub use query::indexes;
 pub use quota::Quota;
 pub use request::{
-    Attributes, ListenerUpdate, MemberUpdate, MonitorUpdate, NewBalancer, NewListener, NewMember, NewMonitor,
-    NewPolicy, NewPool, NewRule, NewVip, PolicyUpdate, PoolRef, PoolUpdate, Request, RuleUpdate,
+    Attributes, BalancerUpdate, ListenerUpdate, MemberUpdate, MonitorUpdate, NewBalancer, NewListener, NewMember,
+    NewMonitor, NewPolicy, NewPool, NewRule, NewVip, PolicyUpdate, PoolRef, PoolUpdate, Request, RuleUpdate,
 };
 pub use status::{Status, Statuses};
 pub use tree::BalancerTree;
 
 store::tables! {
     /// All tables of this crate.
-    pub TABLES: Balancer, PoolMembers, Health, Quota
+    pub TABLES: Balancer, PoolMembers, Health, Quota, tls_file::TlsFile
 }

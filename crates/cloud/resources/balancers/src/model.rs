@@ -13,6 +13,7 @@ use crate::choice::{
     PoolProtocol, Provider, ProvisioningStatus, RuleType,
 };
 use crate::id::{BalancerId, ListenerId, MemberId, MonitorId, ObjectKind, PolicyId, PoolId, RuleId};
+use crate::tls::{ListenerTls, PoolTls, TlsFileId};
 
 /// The attributes that all objects have. The API shows no description of members and monitors, and no name of rules.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -141,6 +142,13 @@ impl Balancer {
         self.pools.iter().filter(move |pool| listener.uses(pool.id))
     }
 
+    /// The files that its listeners and pools refer to.
+    pub fn list_tls_files(&self) -> BTreeSet<TlsFileId> {
+        let of_listeners = self.listeners.iter().flat_map(|listener| listener.tls.list_references());
+        let of_pools = self.pools.iter().flat_map(|pool| pool.tls.settings.list_references());
+        of_listeners.chain(of_pools).map(|reference| reference.file).collect()
+    }
+
     /// The listeners that use a pool.
     pub fn listeners_of(&self, pool: PoolId) -> impl Iterator<Item = &Listener> {
         self.listeners.iter().filter(move |listener| listener.uses(pool))
@@ -170,6 +178,8 @@ pub struct Listener {
     pub allowed_cidrs: Vec<IpNet>,
     /// Its L7 policies, by position.
     pub policies: Vec<L7Policy>,
+    /// Its TLS attributes.
+    pub tls: ListenerTls,
 }
 
 impl Listener {
@@ -288,6 +298,8 @@ pub struct Pool {
     pub persistence: Option<Persistence>,
     /// Its health monitor.
     pub monitor: Option<Monitor>,
+    /// Its TLS attributes.
+    pub tls: PoolTls,
 }
 
 impl Pool {

@@ -37,7 +37,7 @@ const PROBLEMS: &str = "balancer problems";
 
 /// The indexes that this crate reads. Pass them when opening a view.
 pub fn indexes() -> Vec<Index> {
-    vec![
+    let own = [
         Index::of::<Balancer>(OBJECTS, |balancer, terms| {
             terms.extend(objects(balancer).map(|(kind, id, _)| object_term(kind, id)));
         }),
@@ -49,7 +49,8 @@ pub fn indexes() -> Vec<Index> {
             terms.extend(Some(&balancer.common.name).filter(|name| !name.is_empty()));
         }),
         Index::of::<Health>(PROBLEMS, |health, terms| terms.extend(health.problem.as_ref().map(|_| ""))),
-    ]
+    ];
+    own.into_iter().chain(crate::tls_file::indexes()).collect()
 }
 
 /// The objects that a list has.

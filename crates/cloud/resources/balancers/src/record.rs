@@ -4,6 +4,7 @@ mod fields;
 mod listener;
 mod member;
 mod pool;
+mod tls;
 
 use networks::{FixedIp, NetworkId, PortId, SubnetId};
 use proto::balancer::state::v1 as pb;

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use ipnet::IpNet;
-use networks::{NetworkId, PortId, ProjectId, SubnetId};
+use networks::{NetworkId, PortId, ProjectId, QosPolicyId, SubnetId};
 use world::ids::uuid::Uuid;
 
 use crate::choice::{
@@ -16,6 +16,7 @@ use crate::choice::{
 };
 use crate::id::{BalancerId, ListenerId, MemberId, MonitorId, PolicyId, PoolId, RuleId};
 use crate::model::Persistence;
+use crate::tls::{ListenerTlsUpdate, PoolTlsUpdate};
 
 /// A change of one balancer.
 #[derive(Clone, Debug)]
@@ -23,7 +24,7 @@ pub enum Request {
     /// Creates a balancer, with any nested objects.
     CreateBalancer(NewBalancer),
     /// Updates a balancer.
-    UpdateBalancer(BalancerId, Attributes),
+    UpdateBalancer(BalancerId, BalancerUpdate),
     /// Deletes a balancer.
     DeleteBalancer {
         /// The balancer.
@@ -119,12 +120,23 @@ pub struct NewBalancer {
     pub vip_network: Option<NetworkId>,
     /// The VIP.
     pub vip_address: Option<IpAddr>,
+    /// The QoS policy of the VIP port.
+    pub vip_qos_policy: Option<QosPolicyId>,
     /// Further VIPs.
     pub additional_vips: Vec<NewVip>,
     /// Nested listeners.
     pub listeners: Vec<NewListener>,
     /// Nested pools.
     pub pools: Vec<NewPool>,
+}
+
+/// The changeable attributes of a balancer.
+#[derive(Clone, Debug, Default)]
+pub struct BalancerUpdate {
+    /// Name, description, tags, state.
+    pub attributes: Attributes,
+    /// The QoS policy of the VIP port.
+    pub vip_qos_policy: Option<Option<QosPolicyId>>,
 }
 
 /// An additional VIP to allocate.
@@ -181,6 +193,8 @@ pub struct ListenerUpdate {
     pub timeout_tcp_inspect: Option<Option<u32>>,
     /// The permitted sources; empty: all.
     pub allowed_cidrs: Option<Vec<IpNet>>,
+    /// Its TLS attributes.
+    pub tls: ListenerTlsUpdate,
 }
 
 /// A pool to create.
@@ -198,6 +212,8 @@ pub struct NewPool {
     pub monitor: Option<NewMonitor>,
     /// Nested members.
     pub members: Vec<NewMember>,
+    /// Its TLS attributes.
+    pub tls: PoolTlsUpdate,
 }
 
 /// The changeable attributes of a pool.
@@ -209,6 +225,8 @@ pub struct PoolUpdate {
     pub algorithm: Option<Algorithm>,
     /// Its session persistence.
     pub persistence: Option<Option<Persistence>>,
+    /// Its TLS attributes.
+    pub tls: PoolTlsUpdate,
 }
 
 /// A member to create.

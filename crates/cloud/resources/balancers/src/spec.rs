@@ -1,12 +1,15 @@
 //! The desired state of a balancer's node, derived from the records.
 
+use std::collections::BTreeSet;
+
 use node_spec::balancer::{
-    self as node, BalancerSpec, CookieName, DomainName, ExpectedCodes, Pattern, RedirectCode, RedirectUrl, SpecError,
-    Token, UrlPath,
+    self as node, BalancerSpec, Ciphers, ClientHeader, CookieName, DomainName, ExpectedCodes, Pattern, RedirectCode,
+    RedirectUrl, SpecError, Token, UrlPath,
 };
 
-use crate::choice::{HttpVersion, PersistenceType, RuleType};
+use crate::choice::{HttpVersion, ListenerProtocol, PersistenceType};
 use crate::model::{Action, Common, HttpCheck, L7Policy, L7Rule, Listener, Member, Monitor, Persistence, Pool};
+use crate::tls::TlsSettings;
 use crate::tree::BalancerTree;
 
 /// The names of the headers that a listener can insert.
@@ -54,8 +57,7 @@ impl BalancerTree {
 }
 
 fn listener_spec(listener: &Listener, is_up: bool, selection: Selection) -> Result<node::Listener, SpecError> {
-    let [forwarded_for, forwarded_port, forwarded_proto] = INSERTED_HEADERS
-        .map(|name| listener.insert_headers.get(name).is_some_and(|value| value.eq_ignore_ascii_case("true")));
+    let [forwarded_for, forwarded_port, forwarded_proto] = INSERTED_HEADERS.map(|name| inserts_header(listener, name));
     let policies = listener.policies.iter().filter(|policy| selection.includes(&policy.common));
     Ok(node::Listener {
         id: listener.id,
@@ -67,8 +69,45 @@ fn listener_spec(listener: &Listener, is_up: bool, selection: Selection) -> Resu
         allowed_cidrs: listener.allowed_cidrs.clone(),
         insert_headers: node::InsertHeaders { forwarded_for, forwarded_port, forwarded_proto },
         default_pool: listener.default_pool,
+        tls: (listener.protocol == ListenerProtocol::TerminatedHttps)
+            .then(|| build_listener_tls(listener))
+            .transpose()?,
         policies: policies.map(|policy| policy_spec(policy, selection)).collect::<Result<_, _>>()?,
     })
+}
+
+fn inserts_header(listener: &Listener, name: &str) -> bool {
+    listener.insert_headers.get(name).is_some_and(|value| value.eq_ignore_ascii_case("true"))
+}
+
+fn build_listener_tls(listener: &Listener) -> Result<node::ListenerTls, SpecError> {
+    let tls = &listener.tls;
+    let certificates = tls.settings.certificate.iter().chain(&tls.sni).map(|reference| reference.file);
+    // Clients often repeat the default certificate in the SNI list.
+    let mut seen = BTreeSet::new();
+    Ok(node::ListenerTls {
+        certificates: certificates.filter(|file| seen.insert(*file)).collect(),
+        options: build_options(&tls.settings)?,
+        client_authentication: tls.client_authentication,
+        client_trust: build_trust(&tls.settings),
+        client_headers: ClientHeader::ALL.iter().copied().filter(|it| inserts_header(listener, it.name())).collect(),
+        hsts: tls.hsts,
+    })
+}
+
+fn build_pool_tls(settings: &TlsSettings) -> Result<node::PoolTls, SpecError> {
+    let certificate = settings.certificate.as_ref().map(|reference| reference.file);
+    Ok(node::PoolTls { certificate, trust: build_trust(settings), options: build_options(settings)? })
+}
+
+fn build_trust(settings: &TlsSettings) -> Option<node::Trust> {
+    let revocations = settings.revocations.as_ref().map(|reference| reference.file);
+    Some(node::Trust { authorities: settings.authorities.as_ref()?.file, revocations })
+}
+
+fn build_options(settings: &TlsSettings) -> Result<node::TlsOptions, SpecError> {
+    let ciphers = settings.ciphers.as_deref().map(Ciphers::new).transpose()?.unwrap_or_default();
+    Ok(node::TlsOptions { versions: settings.versions.clone(), ciphers, alpn: settings.alpn.clone() })
 }
 
 fn policy_spec(policy: &L7Policy, selection: Selection) -> Result<node::Policy, SpecError> {
@@ -92,7 +131,7 @@ fn rule_spec(rule: &L7Rule) -> Result<node::L7Rule, SpecError> {
     Ok(node::L7Rule {
         id: rule.id,
         kind: rule.kind,
-        key: key.filter(|_| matches!(rule.kind, RuleType::Header | RuleType::Cookie)),
+        key: key.filter(|_| rule.kind.needs_key()),
         comparison: rule.comparison,
         value: Pattern::new(&rule.value)?,
         is_inverted: rule.invert,
@@ -109,6 +148,7 @@ fn pool_spec(pool: &Pool, members: &[Member], is_up: bool, selection: Selection)
         persistence: pool.persistence.as_ref().map(persistence_spec).transpose()?,
         members: members.iter().map(member_spec).collect(),
         monitor: monitor.map(monitor_spec).transpose()?,
+        tls: pool.tls.is_enabled.then(|| build_pool_tls(&pool.tls.settings)).transpose()?,
     })
 }
 

@@ -16,6 +16,8 @@ use world::World;
 use world::ids::uuid::Uuid;
 
 use super::*;
+use crate::tls::{Contents, PoolTlsUpdate};
+use crate::tls_file::FileWriter;
 
 struct Cell {
     world: World,
@@ -60,9 +62,11 @@ impl Cell {
     /// Commits a request of `project`. Returns the number of operations of its transaction too.
     async fn send_as(&self, project: &str, request: Request) -> Result<(AcceptedChange, usize), BalancerError> {
         let (requester, picks) = (requester(project), Picks::default());
+        let vault = secrets::Vault::in_memory(&self.world);
+        let writer = FileWriter { world: &self.world, vault: &vault };
         let decided = self.view.decide(|reader, txn| {
             let mut plan = Plan::new(reader, &self.world, &picks, &requester);
-            let accepted = decide(&mut plan, &self.world, &request)?.write(&mut plan)?;
+            let accepted = decide(&mut plan, &self.world, &request, &Contents::new())?.write(&mut plan, writer)?;
             *txn = plan.finish().0;
             Ok::<_, BalancerError>((accepted, txn.operations()))
         });
@@ -150,6 +154,7 @@ fn new_pool(protocol: PoolProtocol, count: u16) -> NewPool {
         algorithm: Algorithm::RoundRobin,
         persistence: None,
         monitor: None,
+        tls: PoolTlsUpdate::default(),
         members: (1..=count).map(|port| new_member("192.0.2.1", port)).collect(),
     }
 }

@@ -6,5 +6,5 @@ pub mod setup;
 mod tls;
 mod wait_limit;
 
-pub use tls::TlsError;
-pub use wait_limit::TooManyWaiting;
+pub use tls::{TlsError, client_config};
+pub use wait_limit::{TooManyWaiting, WaitLimit, WaitPermit};

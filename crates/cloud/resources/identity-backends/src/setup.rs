@@ -5,6 +5,7 @@
 //! cells get the same ids.
 //!
 //! - [`SsoSetup`]: providers. `policy`: their generated mapping, pure. [`LdapSetup`]: directories.
+//! - [`NeighbourSetup`]: the logins and endpoints of services beside the cell.
 //! - `access`: the rights of groups. `report`: the result of a test. `snippets`: settings for clients. `service`: the RPCs.
 //!
 //! Out of scope: authorization. Only operators may reach it.
@@ -12,6 +13,7 @@
 mod access;
 mod error;
 mod ldap;
+mod neighbours;
 mod policy;
 mod report;
 mod service;
@@ -28,6 +30,7 @@ use proto::release::Format;
 
 pub use self::error::SetupError;
 pub use self::ldap::LdapSetup;
+pub use self::neighbours::NeighbourSetup;
 pub use self::policy::EVERYONE;
 pub use self::snippets::PublicUrlSource;
 pub use self::sso::SsoSetup;

@@ -17,7 +17,7 @@ pub enum TlsError {
 }
 
 /// Trusts only the CAs in `ca_pem`, or the system's if it is empty. Those are read at each call, so a new one needs no restart.
-pub(crate) fn client_config(ca_pem: &str) -> Result<Arc<ClientConfig>, TlsError> {
+pub fn client_config(ca_pem: &str) -> Result<Arc<ClientConfig>, TlsError> {
     let roots = if ca_pem.trim().is_empty() {
         authorities::system_roots().map_err(|error| TlsError::SystemRoots(error.to_string()))?
     } else {

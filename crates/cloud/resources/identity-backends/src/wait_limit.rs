@@ -14,16 +14,16 @@ const WAITING_PER_CLIENT_MAX: usize = 64;
 #[error("too many logins are already waiting for a response")]
 pub struct TooManyWaiting;
 
-/// The limit for one provider or directory.
+/// The limit for one provider, directory or other external service.
 #[derive(Default)]
-pub(crate) struct WaitLimit {
+pub struct WaitLimit {
     /// The address of each waiting login.
     clients: Mutex<Vec<Option<IpAddr>>>,
 }
 
 impl WaitLimit {
     /// Exchanges the current request's admission slot for a permit. Call it before waiting for the network.
-    pub(crate) fn enter(&self) -> Result<WaitPermit<'_>, TooManyWaiting> {
+    pub fn enter(&self) -> Result<WaitPermit<'_>, TooManyWaiting> {
         let client = world::origin::current().and_then(|origin| origin.client);
         let mut clients = self.clients.lock();
         let own = clients.iter().filter(|waiting| **waiting == client).count();
@@ -37,7 +37,7 @@ impl WaitLimit {
 }
 
 /// Counts one login as waiting until it is dropped.
-pub(crate) struct WaitPermit<'a> {
+pub struct WaitPermit<'a> {
     limit: &'a WaitLimit,
     client: Option<IpAddr>,
 }

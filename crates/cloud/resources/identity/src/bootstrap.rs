@@ -42,6 +42,8 @@ const SERVICES: [BuiltIn; 7] = [
     ("volumev3", "cinderv3", "/volume/v3"),
 ];
 const LOAD_BALANCER: BuiltIn = ("load-balancer", "octavia", "/load-balancer");
+/// Not named `barbican`: deployment tools would take it for the service that they are about to create.
+const KEY_MANAGER: BuiltIn = (crate::ops::key_manager::SERVICE_TYPE, "mainstay-secrets", "/key-manager");
 const INTERFACES: [Interface; 3] = [Interface::Public, Interface::Internal, Interface::Admin];
 
 /// Parameters of the bootstrap.
@@ -83,6 +85,11 @@ impl Identity {
             return Ok(());
         }
         self.publish(region, &[LOAD_BALANCER]).await
+    }
+
+    /// Adds the built-in key manager to the catalog. Call this only in a cell of format 4, whose processes all serve it.
+    pub async fn publish_key_manager(&self, region: &str) -> Result<(), Error> {
+        self.publish(region, &[KEY_MANAGER]).await
     }
 
     /// Creates the catalog entries of `services`.

@@ -121,6 +121,17 @@ impl NameOf {
         Ok(Some(NameClaim::decode_entry(entry)?.0.id))
     }
 
+    /// The record that has `name` within `scope`.
+    pub fn find_record<R: Record>(
+        self,
+        reader: &Reader<'_>,
+        scope: &str,
+        name: &str,
+    ) -> Result<Option<R>, DecodeError> {
+        let Some(id) = self.find(reader, scope, name)? else { return Ok(None) };
+        Ok(reader.get_by_text::<R>(&id)?.map(|(record, _)| record))
+    }
+
     /// The id of the domain named `name`, falling back to a case-insensitive match: Keystone's database ignores case,
     /// so clients write `default`.
     pub fn domain(reader: &Reader<'_>, name: &str) -> Result<Option<String>, DecodeError> {

@@ -74,7 +74,7 @@ impl Cell {
         let external = NewNetwork { external: true, provider, ..NewNetwork::default() };
         let external = self.subnet(external, "203.0.113.0/24").await.network;
         let by = Interface::Subnet(self.subnet(NewNetwork::default(), "10.1.0.0/24").await.id);
-        let gateway = Some(GatewayRequest { network: external, snat: None, addresses: None });
+        let gateway = Some(GatewayRequest::on(external));
         let new = NewRouter { gateway, ..NewRouter::default() };
         let id = self.cloud.decide(&self.admin, |plan| router::create(plan, new.clone())).await.unwrap().id;
         let (_, interface, _) =

@@ -7,15 +7,14 @@ use std::collections::BTreeSet;
 
 use ipnet::IpNet;
 use store::Record;
+use store::list_index::id_in;
 
 use crate::error::{GroupError, NetError};
 use crate::keys::{self, GroupTerm};
 use crate::kind::{NetResourceKind, Resource};
-use crate::name::{AddressGroupId, GroupId, ProjectId};
+use crate::name::{AddressGroupId, ProjectId};
 use crate::plan::{self, Plan};
-use crate::policy::{self, Object, Target};
-use crate::record::group::SecurityGroup;
-use crate::sharing;
+use crate::policy::{self, Object};
 use crate::standard::{OwnedResource, Standard};
 
 pub use crate::record::address_group::AddressGroup;
@@ -122,40 +121,19 @@ pub fn remove_addresses(plan: &mut Plan<'_>, id: AddressGroupId, ranges: &[IpNet
     })
 }
 
-/// Writes a group's record to mark a change in its sharing.
-pub(crate) fn touch(plan: &mut Plan<'_>, id: AddressGroupId) -> Result<(), NetError> {
-    let found = plan.reader.get::<AddressGroup>(&id)?;
-    let (mut group, revision) = found.ok_or_else(|| NetError::missing(NetResourceKind::AddressGroup, &id))?;
-    group.standard.touch(plan.now());
-    plan.txn.replace(group.key(), revision, group.encode());
-    Ok(())
-}
-
 /// Deletes an address group that no rule refers to, with its RBAC policies.
 pub fn delete(plan: &mut Plan<'_>, id: AddressGroupId) -> Result<(), NetError> {
     let (group, revision) = plan::owned::<AddressGroup>(plan.reader, plan.requester, &id)?;
-    if let Some(user) = find_user(plan, &group, |_| true)? {
+    // A concurrent rule that refers to the group changes this counter.
+    plan.require_unchanged(Resource::SecurityRule.use_key(group.owner()));
+    let term = GroupTerm::RemoteAddresses(id).text();
+    if let Some(user) = plan.reader.keys_by(keys::GROUPS, &term).next().map(id_in) {
         let by = format!("a rule of the security group {user} refers to it; delete the rule first");
         return Err(NetError::in_use(NetResourceKind::AddressGroup, &id, by));
     }
-    let policies = policy::on(plan.reader, Object::AddressGroup(id))?;
-    policy::delete_with_object(plan, &policies);
+    policy::delete_with_object(plan, Object::AddressGroup(id))?;
     plan.txn.remove(group.key(), revision);
     Ok(())
-}
-
-/// Deletes some RBAC policies of a group that [`delete`] accepts, but cannot delete in one transaction. Returns true once
-/// it can. The revision number stays, so a conditional deletion still applies afterwards.
-pub fn delete_policy_batch(plan: &mut Plan<'_>, id: AddressGroupId) -> Result<bool, NetError> {
-    if plan.fits(|plan| delete(plan, id))? {
-        return Ok(true);
-    }
-    let (group, revision) = plan::owned::<AddressGroup>(plan.reader, plan.requester, &id)?;
-    plan.txn.replace(group.key(), revision, group.encode());
-    // A concurrent rule that refers to the group changes this counter.
-    plan.require_unchanged(Resource::SecurityRule.use_key(&group.standard.project));
-    policy::delete_batch(plan, Object::AddressGroup(id))?;
-    Ok(false)
 }
 
 /// Requires that a rule of `project` may refer to the group, until the plan is committed.
@@ -172,40 +150,4 @@ pub(crate) fn require_usable(plan: &mut Plan<'_>, id: AddressGroupId, project: &
         plan.txn.add(Resource::SecurityRule.use_key(group.owner()), 0, None);
     }
     Ok(())
-}
-
-/// A security group whose rules could not use the address group without its sharing with `target`.
-pub(crate) fn needs_share(
-    plan: &mut Plan<'_>,
-    id: AddressGroupId,
-    target: &Target,
-) -> Result<Option<GroupId>, NetError> {
-    let reader = plan.reader;
-    let Some((group, _)) = reader.get::<AddressGroup>(&id)? else { return Ok(None) };
-    let is_shared = |with: Target| sharing::has(reader, Object::AddressGroup(id), &with);
-    find_user(plan, &group, |project| {
-        project != group.owner()
-            && match target {
-                Target::All => !is_shared(Target::Project(project.clone())),
-                Target::Project(only) => project == only && !is_shared(Target::All),
-            }
-    })
-}
-
-/// A security group that refers to `group`, and whose project passes `test`. The plan requires that no rule starts to
-/// refer to `group` before the commit.
-fn find_user(
-    plan: &mut Plan<'_>,
-    group: &AddressGroup,
-    test: impl Fn(&ProjectId) -> bool,
-) -> Result<Option<GroupId>, NetError> {
-    plan.require_unchanged(Resource::SecurityRule.use_key(group.owner()));
-    let term = GroupTerm::RemoteAddresses(group.id).text();
-    for found in plan.reader.by::<SecurityGroup>(keys::GROUPS, &term) {
-        let (user, _) = found?;
-        if test(user.owner()) {
-            return Ok(Some(user.id));
-        }
-    }
-    Ok(None)
 }

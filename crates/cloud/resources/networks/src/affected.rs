@@ -70,6 +70,8 @@ pub struct TrackedRecords {
     subnets: Vec<Bytes>,
     ports: Vec<Bytes>,
     floating_ips: Vec<Bytes>,
+    routers: Vec<Bytes>,
+    qos_policies: Vec<Bytes>,
     router_nodes: Vec<(Bytes, Revision)>,
 }
 
@@ -86,6 +88,8 @@ impl TrackedRecords {
             subnets: all(Subnet::all()),
             ports: all(Port::all()),
             floating_ips: all(FloatingIp::all()),
+            routers: all(Router::all()),
+            qos_policies: all(QosPolicy::all()),
             router_nodes: pages.filter_map(|(_, entry)| Some((entry.record()?.clone(), entry.modified))).collect(),
         }
     }
@@ -156,8 +160,15 @@ impl Tracker {
         }
         for bytes in records.floating_ips {
             let ip = FloatingIp::decode(&bytes)?;
+            tracker.qos.note_floating_ip(ip.id, Some(&ip));
             tracker.forwarding.extend(ip.forwarding_router().map(|router| (ip.id, router)));
             tracker.floating.note(ip.id, ip.target.map(|to| (to.port, to.router)));
+        }
+        for router in records.routers.iter().filter_map(|bytes| Router::decode(bytes).ok()) {
+            tracker.qos.note_router(router.id, Some(&router));
+        }
+        for policy in records.qos_policies.iter().filter_map(|bytes| QosPolicy::decode(bytes).ok()) {
+            tracker.qos.note_policy(policy.id, Some(&policy));
         }
         for (bytes, modified) in records.router_nodes {
             let page = RouterNodes::decode(&bytes)?;
@@ -389,7 +400,7 @@ impl Tracker {
             }
         } else if let Some(id) = id_of::<Network, NetworkId>(&event.key) {
             if let Ok(network) = bytes.map(|bytes| Network::decode(bytes)).transpose() {
-                self.qos.networks.note(id, network.as_ref().and_then(|network| network.qos_policy));
+                self.set_network_qos(id, network.as_ref().and_then(|network| network.qos_policy), out);
                 self.uplinks.network(id, network, out);
             }
             self.network_and_ports(id, out);
@@ -399,17 +410,27 @@ impl Tracker {
                 self.network_and_ports(network, out);
             }
         } else if let Some(id) = id_of::<Router, RouterId>(&event.key) {
+            if let Ok(router) = bytes.map(|bytes| Router::decode(bytes)).transpose() {
+                self.qos.note_router(id, router.as_ref());
+            }
             for network in self.joined_by(id) {
                 self.network(network, out);
             }
             out.router(id, Urgency::Prompt);
         } else if let Some(id) = id_of::<FloatingIp, FloatingIpId>(&event.key) {
             if let Ok(ip) = bytes.map(|bytes| FloatingIp::decode(bytes)).transpose() {
+                if self.qos.note_floating_ip(id, ip.as_ref()) {
+                    self.resend_floating_ip(id, out);
+                }
                 self.forwardings_changed(id, ip.as_ref().and_then(FloatingIp::forwarding_router), out);
                 self.floating(id, ip.and_then(|ip| ip.target).map(|to| (to.port, to.router)), out);
             }
         } else if let Some(id) = id_of::<QosPolicy, QosPolicyId>(&event.key) {
-            self.qos_policy_changed(id, out);
+            if let Ok(policy) = bytes.map(|bytes| QosPolicy::decode(bytes)).transpose()
+                && self.qos.note_policy(id, policy.as_ref())
+            {
+                self.qos_policy_changed(id, out);
+            }
         } else if let Some(owner) = id_of::<Segment, Uuid>(&event.key) {
             // A segment may be created after its owner, which is a network or a router.
             self.network(NetworkId::from_uuid(owner), out);
@@ -425,14 +446,18 @@ impl Tracker {
             return;
         }
         for (port, router) in before.into_iter().chain(now) {
-            let node = self.ports.get(&port).and_then(|port| port.node.as_ref());
-            out.floating_ip(router, node);
-            if let Some(node) = node {
-                out.on(node, Urgency::Prompt).ports.insert(port);
-            }
+            self.resend_association(port, router, out);
         }
         if let Some(target) = now {
             self.activate_floating_ip(id, target, out);
+        }
+    }
+
+    fn resend_association(&self, port: PortId, router: RouterId, out: &mut ChangeSet) {
+        let node = self.ports.get(&port).and_then(|port| port.node.as_ref());
+        out.floating_ip(router, node);
+        if let Some(node) = node {
+            out.on(node, Urgency::Prompt).ports.insert(port);
         }
     }
 

@@ -13,9 +13,10 @@ use crate::error::NetError;
 use crate::floating;
 use crate::keys::PortTerm;
 use crate::kind::NetResourceKind;
-use crate::name::{NetworkId, PortId, ProjectId, SubnetId};
+use crate::name::{NetworkId, PortId, ProjectId, QosPolicyId, SubnetId};
 use crate::plan::{self, Plan, Requester};
 use crate::port::{self, BalancerPortRole, FixedIp, Holder, IpRequest, NewPort, Port};
+use crate::qos;
 use crate::quota::{self, Resource};
 use crate::record::port::{BALANCER, balancer_device};
 use crate::record::subnet::Subnet;
@@ -32,6 +33,8 @@ pub struct VipRequest {
     pub subnet: Option<SubnetId>,
     /// The address.
     pub address: Option<IpAddr>,
+    /// The QoS policy of the VIP port. Without it, an existing port retains its own.
+    pub qos_policy: Option<QosPolicyId>,
 }
 
 impl VipRequest {
@@ -50,7 +53,7 @@ pub fn claim_vip(
     additional: &[IpRequest],
 ) -> Result<(Port, FixedIp), NetError> {
     let port = match request.port {
-        Some(id) => adopt(plan, balancer, id)?,
+        Some(id) => adopt(plan, balancer, id, request.qos_policy)?,
         None => create_vip(plan, balancer, project, request, additional)?,
     };
     if let Some(network) = request.network.filter(|network| *network != port.network) {
@@ -72,13 +75,21 @@ fn requests_subnet(requests: &[IpRequest], subnet: SubnetId) -> bool {
     requests.iter().any(|request| request.subnet == Some(subnet))
 }
 
-fn adopt(plan: &mut Plan<'_>, balancer: BalancerId, id: PortId) -> Result<Port, NetError> {
+fn adopt(
+    plan: &mut Plan<'_>,
+    balancer: BalancerId,
+    id: PortId,
+    qos_policy: Option<QosPolicyId>,
+) -> Result<Port, NetError> {
     let (mut port, revision) = free_port(plan.reader, plan.requester, id)?;
     crate::trunk::refuse_parent(&port)?;
     if port.is_direct {
         return Err(NetError::Invalid(format!(
             "The port {id} is of binding:vnic_type 'direct', and cannot be a VIP port."
         )));
+    }
+    if qos_policy.is_some() {
+        qos::set_on_port(plan, &mut port, qos_policy)?;
     }
     port.holder = Holder::Balancer { balancer, node: None, role: BalancerPortRole::AdoptedVip };
     port.standard.touch(plan.now());
@@ -116,6 +127,7 @@ fn create_vip(
     for wanted in choices {
         let mut new = new_port(network.id, format!("octavia-lb-{balancer}"), wanted);
         new.fixed_ips.get_or_insert_default().extend_from_slice(additional);
+        new.qos_policy = request.qos_policy;
         match port::build(plan, &network, project.clone(), new, holder.clone()) {
             Err(error @ (NetError::NoAddress(_) | NetError::Invalid(_))) => refused = error,
             other => return other,
@@ -179,6 +191,23 @@ pub fn ports_of(reader: &Reader<'_>, balancer: BalancerId) -> Result<Vec<(Port, 
     ports.retain(|(port, _)| port.balancer().is_some());
     ports.sort_by_key(|(port, _)| (port.balancer(), port.standard.created.sort_key(), port.id));
     Ok(ports)
+}
+
+/// Sets or removes the QoS policy of a load balancer's VIP port. Its node follows the port's record.
+pub fn set_vip_qos_policy(
+    plan: &mut Plan<'_>,
+    balancer: BalancerId,
+    policy: Option<QosPolicyId>,
+) -> Result<(), NetError> {
+    let vip = ports_of(plan.reader, balancer)?.into_iter().next();
+    let (mut port, revision) =
+        vip.ok_or_else(|| NetError::missing(NetResourceKind::Port, &balancer_device(balancer)))?;
+    if port.qos_policy != policy {
+        qos::set_on_port(plan, &mut port, policy)?;
+        port.standard.touch(plan.now());
+        plan.txn.replace(port.key(), revision, port.encode());
+    }
+    Ok(())
 }
 
 /// Binds a load balancer's port to `node`, or unbinds it.

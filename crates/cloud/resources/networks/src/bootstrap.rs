@@ -74,6 +74,7 @@ fn shared_network(plan: &mut Plan<'_>, elsewhere: &[IpNet], mtu: u16) -> Result<
         qos_policy: None,
         dns_domain: String::new(),
         external: false,
+        is_restricted: false,
         is_default: false,
         provider: None,
     };

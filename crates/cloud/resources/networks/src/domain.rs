@@ -4,7 +4,7 @@
 
 use std::net::IpAddr;
 
-use crate::error::NetError;
+use crate::error::{InputError, NetError};
 use crate::record::dhcp::{host_name_of, plain_domain};
 use crate::record::network::Network;
 use crate::record::port::Port;
@@ -14,6 +14,8 @@ pub const DEFAULT: &str = "openstacklocal";
 
 /// Maximum length of a full name (RFC 1035).
 const NAME_MAX: usize = 253;
+/// The advice for an invalid name.
+const SYNTAX: &str = "Use labels of up to 63 letters, digits and inner hyphens";
 
 /// The DNS name of one address of a port.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -48,7 +50,7 @@ pub(crate) fn check(domain: &str) -> Result<(), NetError> {
     if domain.is_empty() || is_name(domain.strip_suffix('.').unwrap_or(domain)) {
         return Ok(());
     }
-    Err(NetError::Invalid("Invalid input for dns_domain. Reason: not a valid domain name.".into()))
+    Err(InputError::of_attribute("dns_domain", format!("'{domain:.64}' not a valid PQDN or FQDN. {SYNTAX}")))
 }
 
 /// Validates a host name.
@@ -56,7 +58,7 @@ pub(crate) fn check_host_name(name: &str) -> Result<(), NetError> {
     if name.is_empty() || is_name(name) {
         return Ok(());
     }
-    Err(NetError::Invalid("Invalid input for dns_name. Reason: not a valid host name.".into()))
+    Err(InputError::of_attribute("dns_name", format!("'{name:.64}' not a valid PQDN or FQDN. {SYNTAX}")))
 }
 
 /// Whether this is a valid DNS host name: dot-separated labels of letters, digits and hyphens.

@@ -1,6 +1,7 @@
 //! Errors of networking operations.
 
 mod group;
+mod input;
 mod pool;
 mod port;
 mod routing;
@@ -12,6 +13,7 @@ use node_spec::{Failure, failure};
 use store::{CommitError, DecideError, DecodeError, ReadError};
 
 pub use self::group::{DefaultGroupError, GroupError};
+pub use self::input::InputError;
 pub use self::pool::PoolError;
 pub use self::port::{PortError, PortSecurityError};
 pub use self::routing::RoutingError;
@@ -33,6 +35,9 @@ pub enum NetError {
     /// The request is invalid.
     #[error("{0}")]
     Invalid(String),
+    /// The request is invalid, for a reason with its own name.
+    #[error(transparent)]
+    Input(#[from] InputError),
     /// The caller may not do this.
     #[error("{0}")]
     Forbidden(String),
@@ -78,7 +83,7 @@ pub enum NetError {
     #[error("{0}")]
     Overlap(String),
     /// The gateway's address lies in a pool.
-    #[error("the gateway {gateway} lies in the allocation pool {pool}")]
+    #[error("Gateway ip {gateway} conflicts with allocation pool {pool}. Exclude it from the pool.")]
     GatewayInPool {
         /// The gateway.
         gateway: IpAddr,
@@ -122,7 +127,7 @@ pub enum NetError {
         user: String,
     },
     /// The project has a default QoS policy.
-    #[error("The project {0} has a default QoS policy already. Clear its is_default first.")]
+    #[error("A default QoS policy exists for project {0}. Clear its is_default first.")]
     DefaultQosPolicyExists(String),
     /// An operation that is not allowed on a default group.
     #[error("{0}")]
@@ -268,6 +273,7 @@ impl From<NetError> for Failure {
             NetError::Item { error: item, .. } => Failure::from(NetError::clone(item)).reworded(error.to_string()),
             NetError::NotFound { .. }
             | NetError::Invalid(_)
+            | NetError::Input(_)
             | NetError::Forbidden(_)
             | NetError::Unsupported(_)
             | NetError::Changed { .. }

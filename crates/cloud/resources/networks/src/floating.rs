@@ -10,15 +10,18 @@ pub mod forwarding;
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr};
 
+use node_spec::FloatingAddress;
 use store::{Op, Reader, Record, Revision, Txn};
 
-use crate::error::{NetError, RoutingError};
+use crate::domain;
+use crate::error::{InputError, NetError, RoutingError};
 use crate::keys::{self, FLOATING, PortTerm};
 use crate::kind::NetResourceKind;
-use crate::name::{FloatingIpId, NetworkId, PortId, ProjectId, RouterId, SubnetId};
+use crate::name::{FloatingIpId, NetworkId, PortId, ProjectId, QosPolicyId, RouterId, SubnetId};
 use crate::network::Network;
 use crate::plan::{self, Plan, Requester};
 use crate::port::{self, FixedIp, Holder, IpRequest, NewPort, Port};
+use crate::qos;
 use crate::quota::{self, Resource};
 use crate::router::{self, Router};
 use crate::standard::{Standard, no_project};
@@ -57,6 +60,8 @@ pub struct NewFloatingIp {
     pub dns_domain: String,
     /// Tags.
     pub tags: BTreeSet<String>,
+    /// Its own QoS policy.
+    pub qos_policy: Option<QosPolicyId>,
 }
 
 impl NewFloatingIp {
@@ -72,6 +77,7 @@ impl NewFloatingIp {
             dns_name: String::new(),
             dns_domain: String::new(),
             tags: BTreeSet::new(),
+            qos_policy: None,
         }
     }
 }
@@ -83,6 +89,8 @@ pub struct Change {
     pub description: Option<String>,
     /// The association. `Some(None)` disassociates.
     pub target: Option<Option<TargetRequest>>,
+    /// Its own QoS policy. `Some(None)` removes it.
+    pub qos_policy: Option<Option<QosPolicyId>>,
 }
 
 /// A floating IP mapping: the external address, the fixed IP, and the router between them.
@@ -103,17 +111,32 @@ pub(crate) fn for_gateway_node(
     reader: &Reader<'_>,
     router: RouterId,
     has_uplink: impl Fn(&str) -> bool,
-) -> Result<Vec<FloatingMapping>, NetError> {
+) -> Result<Vec<FloatingAddress>, NetError> {
     let mut mappings = Vec::new();
     for (ip, _) in by_term(reader, FloatingTerm::Router(router))? {
         let Some(target) = &ip.target else { continue };
         let port = reader.shared::<Port>(&target.port)?;
         let node = port.map(|(port, _)| crate::trunk::node_of(reader, &port)).transpose()?.flatten();
         if !node.as_deref().is_some_and(&has_uplink) {
-            mappings.extend(mapping(&ip));
+            mappings.extend(describe(reader, &ip)?);
         }
     }
     Ok(mappings)
+}
+
+/// The mappings of a port, for its node.
+pub(crate) fn for_port_node(reader: &Reader<'_>, port: PortId) -> Result<Vec<FloatingAddress>, NetError> {
+    list_to_port(reader, port)?.iter().filter_map(|ip| describe(reader, ip).transpose()).collect()
+}
+
+fn describe(reader: &Reader<'_>, ip: &FloatingIp) -> Result<Option<FloatingAddress>, NetError> {
+    let Some(target) = &ip.target else { return Ok(None) };
+    Ok(Some(FloatingAddress {
+        address: ip.address.into(),
+        fixed: target.fixed.into(),
+        router: target.router.to_string(),
+        qos: qos::describe_external(reader, ip.qos_policy, ip.network)?,
+    }))
 }
 
 fn mapping(ip: &FloatingIp) -> Option<FloatingMapping> {
@@ -143,12 +166,14 @@ pub(crate) fn by_term(reader: &Reader<'_>, term: FloatingTerm<'_>) -> Result<Vec
 /// Creates a floating IP.
 pub fn create(plan: &mut Plan<'_>, new: NewFloatingIp) -> Result<FloatingIp, NetError> {
     let project = plan.requester.owner_of_new(new.project.clone())?;
+    domain::check_host_name(&new.dns_name)?;
+    domain::check(&new.dns_domain)?;
     if new.address.is_some() && !plan.requester.admin {
         return Err(NetError::Forbidden("only an administrator may choose the address of a floating IP".into()));
     }
     let (network, revision) = plan::visible::<Network>(plan.reader, plan.requester, &new.network)?;
     if !network.external {
-        return Err(RoutingError::Bad(format!("The network {} is not an external network.", network.id)).into());
+        return Err(InputError::of_floating_ip(format!("Network {} is not a valid external network.", network.id)));
     }
     plan.txn.unchanged(network.key(), revision);
     quota::claim(plan.reader, &mut plan.txn, &project, Resource::FloatingIp, 1)?;
@@ -168,7 +193,9 @@ pub fn create(plan: &mut Plan<'_>, new: NewFloatingIp) -> Result<FloatingIp, Net
         forwardings: Vec::new(),
         dns_name,
         dns_domain,
+        qos_policy: None,
     };
+    qos::assign(plan, NetResourceKind::FloatingIp, &mut ip.qos_policy, new.qos_policy)?;
     if let Some(wanted) = &new.target {
         let target = find_target(plan, &ip, wanted)?;
         associate(plan, &mut ip, Some(target))?;
@@ -191,13 +218,13 @@ fn allocate_address(
         let with_ipv4 = subnets.iter().filter(|(subnet, _)| subnet.ip_version() == 4);
         choices = with_ipv4.map(|(subnet, _)| IpRequest { subnet: Some(subnet.id), address: None }).collect();
     }
-    let mut refused = RoutingError::Bad(format!("The network {} has no IPv4 subnet.", network.id)).into();
+    let mut refused = InputError::of_floating_ip(format!("Network {} does not contain any IPv4 subnet.", network.id));
     for wanted in choices {
         let new = NewPort { fixed_ips: Some(vec![wanted]), groups: Some(Vec::new()), ..NewPort::on(network.id) };
         match port::build(plan, network, no_project(), new, Holder::Floating(id)) {
             Ok(port) => match port.fixed_ips.first() {
                 Some(FixedIp { address: IpAddr::V4(address), .. }) => return Ok((port.id, *address)),
-                Some(_) | None => return Err(RoutingError::Bad("Floating IPs are IPv4 addresses.".into()).into()),
+                Some(_) | None => return Err(InputError::of_floating_ip("Floating IPs are IPv4 addresses.")),
             },
             Err(full @ NetError::NoAddress(_)) => refused = full,
             Err(error) => return Err(error),
@@ -213,6 +240,9 @@ pub fn update(plan: &mut Plan<'_>, id: FloatingIpId, change: Change) -> Result<F
         let target = wanted.as_ref().map(|wanted| find_target(plan, &ip, wanted)).transpose()?;
         associate(plan, &mut ip, target)?;
     }
+    if let Some(policy) = change.qos_policy {
+        qos::assign(plan, NetResourceKind::FloatingIp, &mut ip.qos_policy, policy)?;
+    }
     ip.standard.description = change.description.unwrap_or(ip.standard.description);
     ip.standard.touch(plan.now());
     plan.txn.replace(ip.key(), revision, ip.encode());
@@ -221,7 +251,12 @@ pub fn update(plan: &mut Plan<'_>, id: FloatingIpId, change: Change) -> Result<F
 
 /// Deletes a floating IP without port forwardings, even if it is associated.
 pub fn delete(plan: &mut Plan<'_>, id: FloatingIpId) -> Result<(), NetError> {
-    let (mut ip, revision) = plan::owned::<FloatingIp>(plan.reader, plan.requester, &id)?;
+    let (ip, revision) = plan::owned::<FloatingIp>(plan.reader, plan.requester, &id)?;
+    remove(plan, ip, revision)
+}
+
+/// [`delete`] for a caller whose right is established.
+pub(crate) fn remove(plan: &mut Plan<'_>, mut ip: FloatingIp, revision: Revision) -> Result<(), NetError> {
     if !ip.forwardings.is_empty() {
         return Err(RoutingError::HasForwardings(ip.address).into());
     }
@@ -236,8 +271,14 @@ pub fn delete(plan: &mut Plan<'_>, id: FloatingIpId) -> Result<(), NetError> {
 
 /// The requested port with its IPv4 address and that address's subnet, if a floating IP may map to it.
 fn find_address(plan: &Plan<'_>, wanted: &TargetRequest) -> Result<(Port, SubnetId, Ipv4Addr), NetError> {
-    let (port, _) = plan::owned::<Port>(plan.reader, plan.requester, &wanted.port)?;
-    let bad = |text: String| Err(RoutingError::Bad(text).into());
+    let (port, _) = plan::visible::<Port>(plan.reader, plan.requester, &wanted.port)?;
+    let bad = |text: String| Err(InputError::of_floating_ip(text));
+    if !plan.requester.owns(&port.standard.project) {
+        return bad(format!(
+            "Cannot process floating IP association with Port {}, since that port is owned by a different project.",
+            port.id
+        ));
+    }
     if port.holder.is_external() || matches!(port.holder, Holder::Router(_)) {
         return bad(format!("The port {} belongs to a router: a floating IP cannot be associated with it.", port.id));
     }
@@ -251,7 +292,7 @@ fn find_address(plan: &Plan<'_>, wanted: &TargetRequest) -> Result<(Port, Subnet
     });
     let (subnet, fixed) = match (own.next(), own.next(), wanted.fixed) {
         (Some(only), None, _) => only,
-        (None, _, Some(address)) => return bad(format!("The port {} has no IPv4 address {address}.", port.id)),
+        (None, _, Some(address)) => return bad(format!("Port {} does not have fixed ip {address}.", port.id)),
         (None, _, None) => return bad(format!("The port {} has no IPv4 address.", port.id)),
         (Some(_), Some(_), _) => {
             return bad(format!("The port {} has several IPv4 addresses: name one as fixed_ip_address.", port.id));
@@ -270,7 +311,7 @@ fn find_target(plan: &mut Plan<'_>, ip: &FloatingIp, wanted: &TargetRequest) -> 
         let (address, id) = (other.address, port.id);
         let text =
             format!("The floating IP {address} forwards ports to the port {id}. Delete those forwardings first.");
-        return Err(RoutingError::Bad(text).into());
+        return Err(InputError::of_floating_ip(text));
     }
     let has = |other: &FloatingIp| other.target.as_ref().is_some_and(|target| target.fixed == fixed);
     if let Some((other, _)) = others.iter().find(|(other, _)| other.id != ip.id && has(other)) {
@@ -323,9 +364,9 @@ fn associate(plan: &mut Plan<'_>, ip: &mut FloatingIp, to: Option<Target>) -> Re
     for id in ports {
         let Some((port, revision)) = plan.reader.get::<Port>(&id)? else { continue };
         if plan.txn.ops.iter().any(|op| *op.key() == port.key()) {
-            return Err(
-                RoutingError::Bad(format!("Associate only one floating IP with the port {id} per request.")).into()
-            );
+            return Err(InputError::of_floating_ip(format!(
+                "Associate only one floating IP with the port {id} per request."
+            )));
         }
         plan.txn.replace(port.key(), revision, port.encode());
     }

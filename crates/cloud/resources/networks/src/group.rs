@@ -7,12 +7,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ipnet::IpNet;
+use proto::release::Format;
 use store::{Reader, Record, Revision};
 use world::ids::uuid::Uuid;
 use world::{Wall, World};
 
 use crate::address_group;
-use crate::error::{DefaultGroupError, NetError};
+use crate::error::{DefaultGroupError, GroupError, InputError, NetError};
 use crate::keys::{self, GroupTerm};
 use crate::kind::NetResourceKind;
 use crate::name::{GroupId, ProjectId, RuleId};
@@ -54,6 +55,11 @@ const PROTOCOLS: [(&str, u8); 22] = [
     ("sctp", 132),
     ("vrrp", 112),
 ];
+
+/// The protocols that Neutron accepts only in IPv6 rules.
+const IPV6_PROTOCOLS: [u8; 6] = [41, 43, 44, 58, 59, 60];
+/// The protocols with ports, apart from TCP and UDP: DCCP, SCTP and UDP-Lite.
+const OTHER_TRANSPORTS: [u8; 3] = [33, 132, 136];
 
 /// The number of a protocol given by name or number. `None` if it is unknown. `any` and `ip` have no number of their
 /// own: they mean no protocol.
@@ -202,15 +208,6 @@ pub fn update(
     Ok(group)
 }
 
-/// Writes a group's record to mark a change in its sharing.
-pub(crate) fn touch(plan: &mut Plan<'_>, id: GroupId) -> Result<(), NetError> {
-    let found = plan.reader.get::<SecurityGroup>(&id)?;
-    let (mut group, revision) = found.ok_or_else(|| NetError::missing(NetResourceKind::SecurityGroup, &id))?;
-    group.standard.touch(plan.now());
-    plan.txn.replace(group.key(), revision, group.encode());
-    Ok(())
-}
-
 /// Deletes a group without ports, and the rules of other groups that reference it. Only administrators may delete a
 /// default group; it is recreated when its project next needs one.
 pub fn delete(plan: &mut Plan<'_>, id: GroupId) -> Result<(), NetError> {
@@ -224,8 +221,7 @@ pub fn delete(plan: &mut Plan<'_>, id: GroupId) -> Result<(), NetError> {
     for (referrer, revision) in find_referrers(plan.reader, id)? {
         remove_references(plan, referrer, revision, id);
     }
-    let policies = policy::on(plan.reader, Object::SecurityGroup(id))?;
-    policy::delete_with_object(plan, &policies);
+    policy::delete_with_object(plan, Object::SecurityGroup(id))?;
     // A port that joins concurrently changes this counter, so the commit is retried.
     let uses = Resource::Port.use_key(&group.standard.project);
     plan.require_unchanged(uses);
@@ -351,6 +347,14 @@ pub fn add_rules(plan: &mut Plan<'_>, all: &[NewRule]) -> Result<Vec<(ProjectId,
 
 fn add_rule(plan: &mut Plan<'_>, group: &mut SecurityGroup, new: NewRule) -> Result<SecurityRule, NetError> {
     let new = checked(new)?;
+    let number = new.protocol.as_deref().and_then(protocol_number);
+    // The previous release would open all ports.
+    if new.port_min.is_some()
+        && number.is_some_and(|number| OTHER_TRANSPORTS.contains(&number))
+        && !store_format::mark::has_format(plan.reader, Format::V4)
+    {
+        return Err(NetError::Unsupported("until `mainstay upgrade finish`, a port range of this protocol".into()));
+    }
     match new.remote {
         Remote::Group(remote) => {
             plan::visible::<SecurityGroup>(plan.reader, plan.requester, &remote)?;
@@ -360,6 +364,10 @@ fn add_rule(plan: &mut Plan<'_>, group: &mut SecurityGroup, new: NewRule) -> Res
         Remote::Any | Remote::Prefix(_) => {}
     }
     if let Some(same) = group.rules.iter().find(|rule| same(rule, &new)) {
+        // The id of an earlier item of this request is never stored.
+        if plan.reader.count_by(keys::GROUPS, &GroupTerm::Rule(same.id).text()) == 0 {
+            return Err(GroupError::DuplicateRule.into());
+        }
         return Err(NetError::RuleExists(same.id.to_string()));
     }
     let rule = SecurityRule {
@@ -448,69 +456,55 @@ fn same(rule: &SecurityRule, new: &NewRule) -> bool {
 
 /// Validates and normalises a rule.
 fn checked(mut new: NewRule) -> Result<NewRule, NetError> {
-    let invalid = |reason: String| Err(NetError::Invalid(reason));
     new.protocol = new.protocol.map(|text| text.to_ascii_lowercase()).filter(|text| text != "any" && text != "ip");
     let number = match new.protocol.as_deref() {
         None => None,
         Some(text) => match protocol_number(text) {
             // Some programs read a number that begins with 0 as octal.
             Some(number) if text == "0" || !text.starts_with(['0', '+']) => Some(number),
-            Some(_) | None => {
-                return invalid(format!(
-                    "Security group rule protocol {text} not supported. Only protocol names and integer \
-                     representations [0 to 255] are supported."
-                ));
-            }
+            Some(_) | None => return Err(InputError::Protocol(text.to_owned()).into()),
         },
     };
     if let Remote::Prefix(prefix) = new.remote
         && prefix.addr().is_ipv4() == new.ipv6
     {
-        return invalid(format!("Conflicting value ethertype for CIDR {prefix}: they are of different IP versions."));
+        return Err(InputError::PrefixVersion(if new.ipv6 { 6 } else { 4 }, prefix).into());
+    }
+    if !new.ipv6 && number.is_some_and(|number| IPV6_PROTOCOLS.contains(&number)) {
+        return Err(InputError::Ipv6Protocol(new.protocol.unwrap_or_default()).into());
+    }
+    let is_transport = number.is_some_and(|number| matches!(number, 6 | 17) || OTHER_TRANSPORTS.contains(&number));
+    // As in Neutron, the range of all ports is accepted with every protocol.
+    if !is_transport && new.port_min == Some(1) && new.port_max == Some(u16::MAX) {
+        new.port_min = None;
+        new.port_max = None;
     }
     match number {
         // Either ICMP name is accepted; the ethertype selects the version.
         Some(1 | 58) => check_icmp(&new)?,
-        Some(6 | 17) => check_ports(&new)?,
-        Some(33 | 132 | 136) if new.port_min.is_some() || new.port_max.is_some() => {
-            let named = new.protocol.as_deref().unwrap_or_default();
-            return Err(NetError::Unsupported(format!("a port range of the protocol {named}")));
-        }
-        Some(_) | None if new.port_min.is_some() || new.port_max.is_some() => {
-            let named = new.protocol.as_deref().unwrap_or("any");
-            return invalid(format!("Port range cannot be specified when protocol is {named}."));
-        }
-        Some(_) | None => {}
+        Some(_) if is_transport => check_ports(&new)?,
+        Some(_) | None if new.port_min.is_none() && new.port_max.is_none() => {}
+        Some(number) => return Err(InputError::ProtocolWithoutPorts(number).into()),
+        None => return Err(InputError::PortsWithoutProtocol.into()),
     }
     Ok(new)
 }
 
-fn check_icmp(new: &NewRule) -> Result<(), NetError> {
-    let too_large = [new.port_min, new.port_max].into_iter().flatten().any(|number| number > u16::from(u8::MAX));
-    if too_large {
-        return Err(NetError::Invalid("Invalid value for ICMP type or code: it must be in 0..=255.".into()));
+fn check_icmp(new: &NewRule) -> Result<(), InputError> {
+    match (new.port_min, new.port_max) {
+        (Some(kind @ 256..), _) => Err(InputError::IcmpValue("type (port_range_min)", kind)),
+        (_, Some(code @ 256..)) => Err(InputError::IcmpValue("code (port_range_max)", code)),
+        (None, Some(code)) => Err(InputError::IcmpCodeWithoutType(code)),
+        (Some(_), _) | (None, None) => Ok(()),
     }
-    if new.port_min.is_none() && new.port_max.is_some() {
-        return Err(NetError::Invalid("ICMP code (port-range-max) is provided but ICMP type is missing.".into()));
-    }
-    let four = new.protocol.as_deref().is_some_and(|text| text == "icmpv6" || text == "ipv6-icmp" || text == "58");
-    if four && !new.ipv6 {
-        return Err(NetError::Invalid("Conflicting value ethertype IPv4 for protocol ipv6-icmp.".into()));
-    }
-    Ok(())
 }
 
-fn check_ports(new: &NewRule) -> Result<(), NetError> {
+fn check_ports(new: &NewRule) -> Result<(), InputError> {
     match (new.port_min, new.port_max) {
         (None, None) => Ok(()),
-        (Some(0), _) | (_, Some(0)) => Err(NetError::Invalid("Invalid port: it must be in 1..=65535.".into())),
+        (Some(0), _) | (_, Some(0)) => Err(InputError::Port("0".to_owned())),
         (Some(min), Some(max)) if min <= max => Ok(()),
-        (Some(_), Some(_)) => {
-            Err(NetError::Invalid("For TCP/UDP protocols, port_range_min must be <= port_range_max".into()))
-        }
-        (Some(_), None) | (None, Some(_)) => {
-            Err(NetError::Invalid("For TCP/UDP protocols, both port_range_min and port_range_max are needed.".into()))
-        }
+        (Some(_), _) | (None, Some(_)) => Err(InputError::PortRange),
     }
 }
 

@@ -5,8 +5,8 @@ use store::{Index, IndexJoin, Key, Record, Terms};
 
 use crate::keys::{
     ADDRESS_GROUPS, EXTERNAL, FLOATING, FloatingTerm, GROUPS, GroupTerm, NETWORKS, POLICIES, POOLS, PORTS, PolicyTerm,
-    PortTerm, QOS_POLICIES, ROUTERS, SCOPES, SHARED, SUBNETS, TRUNKS, from_pool, in_scope, named, named_in,
-    with_qos_policy,
+    PortTerm, QOS_POLICIES, RESTRICTED_EXTERNAL, ROUTERS, SCOPES, SHARED, SUBNETS, TRUNKS, from_pool, in_scope, named,
+    named_in, with_qos_policy, with_qos_rule,
 };
 use crate::{
     AddressGroup, AddressScope, FloatingIp, Holder, Network, Policy, Port, QosPolicy, Remote, Router, SecurityGroup,
@@ -19,7 +19,8 @@ pub fn indexes() -> Vec<Index> {
         Index::of(PORTS, port_terms),
         Index::new(NETWORKS, Network::TABLE, |_, bytes| {
             let Ok(network) = Network::decode(bytes) else { return Vec::new() };
-            let external = network.external.then(|| EXTERNAL.to_owned());
+            let term = if network.is_restricted { RESTRICTED_EXTERNAL } else { EXTERNAL };
+            let external = network.external.then(|| term.to_owned());
             sharable(&network.standard, network.shared)
                 .into_iter()
                 .chain(external)
@@ -40,8 +41,10 @@ pub fn indexes() -> Vec<Index> {
             AddressGroup::decode(bytes).map(|group| sharable(&group.standard, false)).unwrap_or_default()
         }),
         Index::new(ROUTERS, Router::TABLE, |_, bytes| {
-            let Ok(Router { standard, .. }) = Router::decode(bytes) else { return Vec::new() };
-            [standard.project.to_string()].into_iter().chain(names(&standard)).collect()
+            let Ok(router) = Router::decode(bytes) else { return Vec::new() };
+            let mut terms = sharable(&router.standard, false);
+            terms.extend(router.qos_policy().map(with_qos_policy));
+            terms
         }),
         Index::new(TRUNKS, Trunk::TABLE, |_, bytes| {
             Trunk::decode(bytes).map(|trunk| sharable(&trunk.standard, false)).unwrap_or_default()
@@ -65,7 +68,9 @@ pub fn indexes() -> Vec<Index> {
         }),
         Index::new(QOS_POLICIES, QosPolicy::TABLE, |_, bytes| {
             let Ok(policy) = QosPolicy::decode(bytes) else { return Vec::new() };
-            sharable(&policy.standard, policy.shared)
+            let mut terms = sharable(&policy.standard, policy.shared);
+            terms.extend(policy.rules.iter().map(|rule| with_qos_rule(rule.id)));
+            terms
         }),
         Index::new(SCOPES, AddressScope::TABLE, |_, bytes| {
             let Ok(scope) = AddressScope::decode(bytes) else { return Vec::new() };
@@ -89,7 +94,10 @@ fn names(standard: &Standard) -> [String; 2] {
 fn subnet_terms(subnet: &Bytes, network: Option<&Bytes>) -> Vec<String> {
     let Ok(Subnet { standard, subnet_pool, .. }) = Subnet::decode(subnet) else { return Vec::new() };
     let network = network.and_then(|network| Network::decode(network).ok());
-    let shared = network.as_ref().is_some_and(|network| network.shared || network.external).then(|| SHARED.to_owned());
+    let shared = network
+        .as_ref()
+        .is_some_and(|network| network.shared || network.is_external_for_all())
+        .then(|| SHARED.to_owned());
     // Administrators can create subnets on other projects' networks.
     let owners = [Some(standard.project.to_string()), network.map(|it| it.standard.project.to_string()), shared];
     let seen = owners.into_iter().flatten().flat_map(|owner| [named_in(&owner, &standard.name), owner]);
@@ -159,6 +167,7 @@ fn floating_terms(_key: &Key, bytes: &Bytes) -> Vec<String> {
     let forwarded = ip.forwardings.iter().map(|it| &it.target);
     let forwarded = forwarded.flat_map(|target| [FloatingTerm::Port(target.port), FloatingTerm::Router(target.router)]);
     let mut terms: Vec<String> = own.into_iter().chain(association).chain(forwarded).map(|term| term.text()).collect();
+    terms.extend(ip.qos_policy.map(with_qos_policy));
     terms.sort();
     terms.dedup();
     terms

@@ -25,11 +25,11 @@ use std::net::{IpAddr, Ipv4Addr};
 use store::{Key, Record};
 
 use crate::name::{
-    AddressGroupId, AddressScopeId, GroupId, Mac, NetworkId, PortId, ProjectId, QosPolicyId, RouterId, RuleId,
-    SubnetId, SubnetPoolId,
+    AddressGroupId, AddressScopeId, GroupId, Mac, NetworkId, PortId, ProjectId, QosPolicyId, QosRuleId, RouterId,
+    RuleId, SubnetId, SubnetPoolId,
 };
 use crate::record::network::{Network, Provider};
-use crate::record::policy::{Object, Target};
+use crate::record::policy::{Object, ObjectKind, Target};
 
 /// Prefix of all IP address claims.
 pub const ADDRESSES: &str = "addr/";
@@ -115,21 +115,24 @@ pub fn default_qos_policy(project: &ProjectId) -> Key {
     key(format_args!("net-default/qos/{project}"))
 }
 
-/// A counter whose revision changes whenever a port or a network gets the QoS policy.
+/// A counter whose revision changes whenever the QoS policy is assigned.
 pub fn qos_use(policy: QosPolicyId) -> Key {
     key(format_args!("qos-use/{policy}"))
 }
 
 /// The port index; see [`PortTerm`].
 pub const PORTS: &str = "networks.port";
-/// Networks by project and by name, shared ones under [`SHARED`], and external ones under [`EXTERNAL`].
+/// Networks by project and by name, shared ones under [`SHARED`], and external ones under [`EXTERNAL`] or
+/// [`RESTRICTED_EXTERNAL`].
 pub const NETWORKS: &str = "networks.net";
 /// The term of shared networks; no project has a space in its id.
 pub const SHARED: &str = "all projects";
-/// The term of external networks.
+/// The term of the networks that are external for every project.
 pub const EXTERNAL: &str = "external networks";
+/// The term of the other external networks. Any project can create them.
+pub const RESTRICTED_EXTERNAL: &str = "restricted external networks";
 /// Subnets by network (see [`on`]), by pool (see [`from_pool`]), by name, and by each project that sees them: their own, that
-/// of their network, and [`SHARED`]. Every project sees the subnets of external networks.
+/// of their network, and [`SHARED`]. That includes the networks under [`EXTERNAL`].
 pub const SUBNETS: &str = "networks.subnet";
 /// Security groups; see [`GroupTerm`].
 pub const GROUPS: &str = "networks.sg";
@@ -145,7 +148,7 @@ pub const FLOATING: &str = "networks.fip";
 pub const POLICIES: &str = "networks.rbac";
 /// Subnet pools by project, by name, by address scope (see [`in_scope`]), and the shared ones under [`SHARED`].
 pub const POOLS: &str = "networks.pool";
-/// QoS policies by project, by name, and the shared ones under [`SHARED`].
+/// QoS policies by project, by name, by rule, and the shared ones under [`SHARED`].
 pub const QOS_POLICIES: &str = "networks.qos";
 /// Address scopes by project, by name, and the shared ones under [`SHARED`].
 pub const SCOPES: &str = "networks.scope";
@@ -170,7 +173,12 @@ pub fn from_pool(pool: SubnetPoolId) -> String {
     format!("pool:{pool}")
 }
 
-/// The term of the ports and networks that have a QoS policy.
+/// The term of the QoS policy that has a rule.
+pub fn with_qos_rule(rule: QosRuleId) -> String {
+    format!("rule:{rule}")
+}
+
+/// The term of the ports, networks, floating IPs and routers that have a QoS policy.
 pub fn with_qos_policy(policy: QosPolicyId) -> String {
     format!("qos:{policy}")
 }
@@ -311,28 +319,23 @@ impl PolicyTerm<'_> {
         match self {
             PolicyTerm::Project(project) => format!("p:{project}"),
             PolicyTerm::On(object) => format!("o:{object}"),
-            PolicyTerm::Share(object @ Object::Network(_), target) => format!("{}{object}", networks_for(target)),
-            PolicyTerm::Share(object @ Object::SecurityGroup(_), target) => format!("{}{object}", groups_for(target)),
-            PolicyTerm::Share(object @ Object::AddressGroup(_), target) => {
-                format!("{}{object}", address_groups_for(target))
-            }
+            PolicyTerm::Share(object, target) => format!("{}{object}", shared_with(object.kind(), target)),
         }
     }
 }
 
-/// Term prefix of all networks that policies share with `target`: see [`PolicyTerm::Share`].
-pub fn networks_for(target: &Target) -> String {
-    format!("n:{target}/")
-}
-
-/// The same for security groups.
-pub fn groups_for(target: &Target) -> String {
-    format!("g:{target}/")
-}
-
-/// The same for address groups.
-pub fn address_groups_for(target: &Target) -> String {
-    format!("a:{target}/")
+/// Term prefix of all objects of a type that policies share with `target`: see [`PolicyTerm::Share`].
+pub fn shared_with(kind: ObjectKind, target: &Target) -> String {
+    let letter = match kind {
+        ObjectKind::Network => 'n',
+        ObjectKind::ExternalNetwork => 'e',
+        ObjectKind::SecurityGroup => 'g',
+        ObjectKind::AddressGroup => 'a',
+        ObjectKind::QosPolicy => 'q',
+        ObjectKind::SubnetPool => 'u',
+        ObjectKind::AddressScope => 's',
+    };
+    format!("{letter}:{target}/")
 }
 
 /// Term prefix of all rules of a project: see [`GroupTerm::RuleOf`].

@@ -89,7 +89,7 @@ pub enum Resource {
     FloatingIp,
     /// Subnet pools.
     SubnetPool,
-    /// RBAC policies. Sharing a network with all projects does not count.
+    /// RBAC policies. Implicit ones do not count.
     RbacPolicy,
     /// Address scopes. They have no usage counter.
     AddressScope,

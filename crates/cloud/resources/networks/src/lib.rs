@@ -73,7 +73,8 @@ pub use address_group::AddressGroup;
 pub use bootstrap::{SHARED_NETWORK, free_ranges};
 pub use cloud::Networks;
 pub use error::{
-    DefaultGroupError, GroupError, NetError, PoolError, PortError, PortSecurityError, RoutingError, TrunkError,
+    DefaultGroupError, GroupError, InputError, NetError, PoolError, PortError, PortSecurityError, RoutingError,
+    TrunkError,
 };
 pub use floating::FloatingIp;
 pub use group::{Remote, RuleDirection, SecurityGroup, SecurityRule};
@@ -100,7 +101,7 @@ pub use server::{
     check_requests, claim_ports, default_network, delete_detached_port, port_ids_of, ports_of, release_port,
     release_ports, rename_ports, return_ports, server_ports, touch_other_ports,
 };
-pub use standard::{OwnedResource, Standard};
+pub use standard::{OwnedResource, Right, Standard};
 pub use subnet::{Ipv6Mode, Subnet};
 pub use trunk::Trunk;
 

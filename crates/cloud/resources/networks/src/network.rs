@@ -1,32 +1,32 @@
 //! Creating, updating and deleting networks.
 
+pub(crate) mod mtu;
 mod provider;
 
 use store::{Record, Txn};
 
 use crate::domain;
-use crate::error::{NetError, RoutingError};
+use crate::error::NetError;
+use crate::floating;
 use crate::keys::{self, PortTerm};
 use crate::kind::NetResourceKind;
 use crate::name::{NetworkId, ProjectId, QosPolicyId};
 use crate::plan::{self, Plan};
-use crate::policy::{self, Object, Policy};
+use crate::policy::{self, Object};
 use crate::pool;
 use crate::qos;
 use crate::quota::{self, Resource};
-use crate::record::port::Port;
+use crate::record::port::{Holder, Port};
 use crate::record::subnet::Subnet;
 use crate::segment;
 use crate::standard::Standard;
 
 pub use crate::record::network::{Network, Provider};
+pub use mtu::MTU_MAX;
+pub use provider::SegmentChange;
 
 /// The MTU of a guest NIC without encapsulation overhead.
 pub const MTU_DEFAULT: u16 = 1500;
-/// The smallest MTU that the API accepts.
-pub const MTU_MIN: u16 = 68;
-/// The largest MTU that node devices support.
-pub const MTU_MAX: u16 = 9000;
 
 /// A network to create.
 #[derive(Clone, Debug)]
@@ -102,14 +102,8 @@ pub struct Change {
     pub is_default: Option<bool>,
     /// The QoS policy of its ports. `Some(None)` removes it.
     pub qos_policy: Option<Option<QosPolicyId>>,
-}
-
-fn check_mtu(mtu: u16) -> Result<u16, NetError> {
-    if (MTU_MIN..=MTU_MAX).contains(&mtu) {
-        Ok(mtu)
-    } else {
-        Err(NetError::Invalid(format!("Invalid input for mtu. Reason: it is {mtu}, not in {MTU_MIN}..={MTU_MAX}.")))
-    }
+    /// Its provider attributes.
+    pub segment: SegmentChange,
 }
 
 /// Creates a network.
@@ -127,12 +121,13 @@ pub fn create(plan: &mut Plan<'_>, new: NewNetwork) -> Result<Network, NetError>
         standard: Standard::new(new.name, new.description, project, plan.now()),
         admin_state_up: new.admin_state_up,
         shared: new.shared,
-        mtu: check_mtu(new.mtu.unwrap_or(MTU_DEFAULT))?,
+        mtu: mtu::check_range(plan.reader, new.mtu.unwrap_or(MTU_DEFAULT))?,
         port_security: new.port_security,
         host_address: None,
         zone_hints: new.zone_hints,
         dns_domain: new.dns_domain,
         external: new.external,
+        is_restricted: false,
         is_default: new.is_default,
         provider: new.provider,
         qos_policy: None,
@@ -161,8 +156,9 @@ pub fn update(plan: &mut Plan<'_>, id: NetworkId, change: Change) -> Result<Netw
         if !plan.requester.admin {
             return Err(NetError::Forbidden("only an administrator may share or unshare a network".into()));
         }
-        if !shared && policy::needed_by(plan, &Policy::of_all(&network))?.is_some() {
-            return Err(NetError::SharingNeeded(id));
+        match policy::wildcard::follow(plan, Object::Network(id), shared) {
+            Err(NetError::InUse { .. }) => return Err(NetError::SharingNeeded(id)),
+            other => other?,
         }
         network.shared = shared;
     }
@@ -173,7 +169,10 @@ pub fn update(plan: &mut Plan<'_>, id: NetworkId, change: Change) -> Result<Netw
     network.standard.name = change.name.unwrap_or(network.standard.name);
     network.standard.description = change.description.unwrap_or(network.standard.description);
     network.admin_state_up = change.admin_state_up.unwrap_or(network.admin_state_up);
-    network.mtu = change.mtu.map_or(Ok(network.mtu), check_mtu)?;
+    if let Some(mtu) = change.mtu.filter(|mtu| *mtu != network.mtu) {
+        mtu::set(plan, &mut network, mtu)?;
+    }
+    provider::change(plan, &mut network, &change.segment)?;
     network.port_security = change.port_security.unwrap_or(network.port_security);
     if let Some(domain) = change.dns_domain {
         domain::check(&domain)?;
@@ -201,11 +200,9 @@ fn set_external(
         return Err(NetError::Forbidden("only an administrator may change whether a network is external".into()));
     }
     if network.external && !external {
-        // A concurrent address allocation changes this counter.
-        plan.require_unchanged(keys::network_use(network.id));
-        if plan::ports(plan.reader, PortTerm::Network(network.id))?.iter().any(|(port, _)| port.holder.is_external()) {
-            return Err(RoutingError::ExternalInUse(network.id.to_string()).into());
-        }
+        policy::check_no_external_ports(plan, network.id)?;
+        policy::delete_external(plan, network.id)?;
+        network.is_restricted = false;
     }
     let was_default = std::mem::replace(&mut network.is_default, is_default);
     network.external = external;
@@ -233,8 +230,7 @@ pub fn delete(plan: &mut Plan<'_>, id: NetworkId) -> Result<(), NetError> {
     if plan.reader.entry(&uses).is_some() {
         plan.txn.delete(uses);
     }
-    let policies = policy::on(plan.reader, Object::Network(id))?;
-    policy::delete_with_object(plan, &policies);
+    policy::delete_with_object(plan, Object::Network(id))?;
     for (subnet, _) in plan.subnets(id)? {
         remove_subnet(plan, &subnet);
     }
@@ -248,6 +244,33 @@ pub fn delete(plan: &mut Plan<'_>, id: NetworkId) -> Result<(), NetError> {
     segment::release(plan, id.as_uuid())?;
     plan.txn.remove(network.key(), revision);
     Ok(())
+}
+
+/// Deletes some floating IPs of a network that is to be deleted, if unassociated ones are its only users, as in Neutron.
+/// Returns true when there are no more to delete.
+pub fn delete_floating_ip_batch(plan: &mut Plan<'_>, id: NetworkId) -> Result<bool, NetError> {
+    /// The operations that delete one floating IP with its port.
+    const FLOATING_IP_OPERATIONS: usize = 10;
+    plan::owned::<Network>(plan.reader, plan.requester, &id)?;
+    let reader = plan.reader;
+    let term = PortTerm::Network(id).text();
+    let mut unused = Vec::new();
+    for found in reader.shared_by::<Port>(keys::PORTS, &term) {
+        // An association needs a router, whose gateway port ends this search.
+        let Holder::Floating(ip) = found?.0.holder else { return Ok(true) };
+        unused.push(ip);
+    }
+    for ip in unused {
+        if !plan.has_capacity(FLOATING_IP_OPERATIONS) {
+            break;
+        }
+        if let Some((ip, revision)) = reader.get::<floating::FloatingIp>(&ip)? {
+            // A concurrent gateway changes this counter.
+            plan.require_unchanged(keys::network_use(id));
+            floating::remove(plan, ip, revision)?;
+        }
+    }
+    Ok(plan.txn.ops.is_empty())
 }
 
 /// Deletes some subnets and policies of a network that [`delete`] accepts, but cannot delete in one transaction. Returns
@@ -277,7 +300,7 @@ fn remove_subnet(plan: &mut Plan<'_>, subnet: &Subnet) {
     quota::release(&mut plan.txn, &subnet.standard.project, Resource::Subnet, 1);
 }
 
-/// Writes the network's record when its subnets or policies change, so that two such changes conflict.
+/// Writes the network's record when its subnets change, so that two such changes conflict.
 pub(crate) fn touch(plan: &mut Plan<'_>, id: NetworkId) -> Result<(), NetError> {
     let found = plan.reader.get::<Network>(&id)?;
     let (mut network, revision) = found.ok_or_else(|| NetError::missing(NetResourceKind::Network, &id))?;

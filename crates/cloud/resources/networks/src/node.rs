@@ -9,7 +9,7 @@ use std::sync::Arc;
 use ipnet::IpNet;
 use node_spec::network::{RouterInterface, Uplink};
 use node_spec::trunk::{TrunkPeer, TrunkRole};
-use node_spec::{Documents, FloatingAddress, Gateway, GuestId, NetworkSpec, PortState, Protocol, RouterState, Rule};
+use node_spec::{Documents, Gateway, GuestId, NetworkSpec, PortState, Protocol, RouterState, Rule};
 use store::{Reader, Revision};
 
 use crate::balancer;
@@ -25,7 +25,7 @@ use crate::plan;
 use crate::port::with_prefix;
 use crate::port::{FixedIp, Holder, Port};
 use crate::provider_ports;
-use crate::qos::QosPolicy;
+use crate::qos;
 use crate::router::{Router, gateway_port};
 use crate::router_nodes::{KnownIndex, RouterNodes, StoredNodes};
 use crate::segment;
@@ -170,11 +170,9 @@ impl<'a> Describer<'a> {
             snat: wanted.snat,
             gateway_node,
             mtu: network.mtu,
-            floating: floating::for_gateway_node(reader, router.id, |node| bridge_of(node).is_some())?
-                .into_iter()
-                .map(floating_address)
-                .collect(),
+            floating: floating::for_gateway_node(reader, router.id, |node| bridge_of(node).is_some())?,
             forwardings: floating::forwarding::of_router(reader, router.id)?,
+            qos: qos::describe_external(reader, wanted.qos_policy, wanted.network)?,
         }))
     }
 
@@ -206,11 +204,8 @@ impl<'a> Describer<'a> {
         let mut described = port.described(guest, addresses, (secured, rules), metadata);
         described.stateless = stateless;
         described.trunk = trunk_role(self.reader, port, parent.as_deref())?.map(Box::new);
-        described.floating = floating::of_port(self.reader, port.id)?.into_iter().map(floating_address).collect();
-        if let Some(id) = qos_policy {
-            described.qos =
-                self.reader.shared::<QosPolicy>(&id)?.and_then(|(policy, _)| policy.described()).map(Box::new);
-        }
+        described.floating = floating::for_port_node(self.reader, port.id)?;
+        described.qos = qos::describe(self.reader, qos_policy)?.map(Box::new);
         Ok(Some(described))
     }
 
@@ -272,10 +267,6 @@ fn trunk_role(reader: &Reader<'_>, port: &Port, parent: Option<&Port>) -> Result
     Ok(Some(TrunkRole::Parent(subports.iter().filter_map(|(subport, _)| peer(subport, subport)).collect())))
 }
 
-fn floating_address((address, fixed, router): floating::FloatingMapping) -> FloatingAddress {
-    FloatingAddress { address: address.into(), fixed: fixed.into(), router: router.to_string() }
-}
-
 fn subnet_state(subnet: &Subnet) -> node_spec::Subnet {
     // Without a mode, advertisements come from an external router or not at all.
     let advertises = |mode: Ipv6Mode| subnet.dhcp && subnet.ra_mode == Some(mode);
@@ -333,6 +324,7 @@ fn rule_of(rule: &SecurityRule) -> Option<Rule> {
         Some(17) => Protocol::Udp(ports().0, ports().1),
         // The rule's IP version selects ICMP or ICMPv6.
         Some(1 | 58) => Protocol::Icmp(byte(rule.port_min), byte(rule.port_max)),
+        Some(number) if rule.port_min.is_some() => Protocol::Transport { number, from: ports().0, to: ports().1 },
         Some(number) => Protocol::Number(number),
     };
     Some(Rule { direction: rule.direction, ipv6: rule.ipv6, protocol, remote })

@@ -11,7 +11,7 @@ use store::port::LIMITS;
 use store::{CommitError, DecodeError, Key, Op, Reader, Record, Revision, Txn};
 use world::{Wall, World};
 
-use crate::error::NetError;
+use crate::error::{InputError, NetError};
 use crate::keys;
 use crate::kind::NetResourceKind;
 use crate::name::{GroupId, NetworkId, ProjectId};
@@ -20,6 +20,7 @@ use crate::record::address_group::AddressGroup;
 use crate::record::floating::FloatingIp;
 use crate::record::group::SecurityGroup;
 use crate::record::network::Network;
+use crate::record::policy::{Object, ObjectKind};
 use crate::record::pool::SubnetPool;
 use crate::record::port::Port;
 use crate::record::qos::QosPolicy;
@@ -28,7 +29,7 @@ use crate::record::scope::AddressScope;
 use crate::record::subnet::Subnet;
 use crate::record::trunk::Trunk;
 use crate::sharing;
-use crate::standard::{OwnedResource, Standard};
+use crate::standard::{OwnedResource, Right, Standard};
 
 /// Maximum preconditions and operations for one request. An idempotent request adds a few of its own.
 const BULK_OPERATIONS_MAX: usize = LIMITS.operations - 6;
@@ -54,20 +55,23 @@ impl Requester {
         self.admin || self.project == *owner
     }
 
+    /// The project to which the caller's lists are limited. `None` for an administrator.
+    pub fn scope(&self) -> Option<&ProjectId> {
+        (!self.admin).then_some(&self.project)
+    }
+
     /// The owner of a new resource, if the caller may create it for `requested`.
     pub(crate) fn owner_of_new(&self, requested: Option<ProjectId>) -> Result<ProjectId, NetError> {
         match requested {
             None => Ok(self.project.clone()),
             Some(project) if self.owns(&project) => Ok(project),
-            Some(_) => {
-                Err(NetError::Forbidden("only an administrator may create resources for another project".into()))
-            }
+            Some(_) => Err(InputError::ForeignProject.into()),
         }
     }
 }
 
 macro_rules! owned {
-    ($type:ident, $kind:ident $(, $shared:expr)?) => {
+    ($type:ident, $kind:ident $(, $shared:expr)? $(; network_owner: $rights:expr)?) => {
         impl OwnedResource for $type {
             const KIND: NetResourceKind = NetResourceKind::$kind;
             fn standard(&self) -> &Standard {
@@ -80,21 +84,42 @@ macro_rules! owned {
                 let is_shared: fn(&Reader<'_>, &$type, &ProjectId) -> bool = $shared;
                 is_shared(reader, self, project)
             })?
+            $(fn grants(&self, reader: &Reader<'_>, project: &ProjectId, right: Right) -> bool {
+                $rights.contains(&right) && owns_network(reader, self.network, project)
+            })?
         }
     };
 }
 
-owned!(Network, Network, |reader, it, project| it.external || sharing::is_network_shared(reader, it, project));
-owned!(Subnet, Subnet);
-owned!(Port, Port);
-owned!(SecurityGroup, SecurityGroup, sharing::is_group_shared);
-owned!(AddressGroup, AddressGroup, sharing::is_address_group_shared);
+owned!(Network, Network, sharing::sees_network);
+owned!(Subnet, Subnet, sees_subnet; network_owner: [Right::Change, Right::Delete]);
+owned!(Port, Port, |reader, it, project| owns_network(reader, it.network, project); network_owner: [Right::Delete]);
+owned!(SecurityGroup, SecurityGroup, |reader, it, project| {
+    sharing::is_shared(reader, Object::SecurityGroup(it.id), project)
+});
+owned!(AddressGroup, AddressGroup, |reader, it, project| {
+    sharing::is_shared(reader, Object::AddressGroup(it.id), project)
+});
 owned!(Router, Router);
 owned!(FloatingIp, FloatingIp);
 owned!(Trunk, Trunk);
-owned!(QosPolicy, QosPolicy, |_, policy, _| policy.shared);
-owned!(SubnetPool, SubnetPool, |_, pool, _| pool.shared);
-owned!(AddressScope, AddressScope, |_, scope, _| scope.shared);
+owned!(QosPolicy, QosPolicy, |reader, it, project| {
+    it.shared || sharing::is_shared(reader, Object::QosPolicy(it.id), project)
+});
+owned!(SubnetPool, SubnetPool, |reader, it, project| {
+    it.shared || sharing::is_shared(reader, Object::SubnetPool(it.id), project)
+});
+owned!(AddressScope, AddressScope, |reader, it, project| {
+    it.shared || sharing::is_shared(reader, Object::AddressScope(it.id), project)
+});
+
+fn owns_network(reader: &Reader<'_>, id: NetworkId, project: &ProjectId) -> bool {
+    sharing::test_network(reader, id, |network| network.owner() == project)
+}
+
+fn sees_subnet(reader: &Reader<'_>, subnet: &Subnet, project: &ProjectId) -> bool {
+    sharing::test_network(reader, subnet.network, |network| sharing::sees_network(reader, network, project))
+}
 
 /// Replaces a resource's tags.
 pub fn set_tags<R: OwnedResource>(
@@ -102,8 +127,12 @@ pub fn set_tags<R: OwnedResource>(
     id: &R::Id,
     change: impl FnOnce(&mut BTreeSet<String>),
 ) -> Result<R, NetError> {
-    let (mut record, revision) = owned::<R>(plan.reader, plan.requester, id)?;
+    let (mut record, revision) = permitted::<R>(plan.reader, plan.requester, id, Right::Delete)?;
+    let before = record.standard().tags.clone();
     change_tags(&mut record.standard_mut().tags, change)?;
+    if !record.standard().tags.is_subset(&before) {
+        owned::<R>(plan.reader, plan.requester, id)?;
+    }
     record.standard_mut().touch(plan.world.wall());
     plan.txn.replace(record.key(), revision, record.encode());
     Ok(record)
@@ -114,8 +143,12 @@ pub(crate) fn change_tags(
     change: impl FnOnce(&mut BTreeSet<String>),
 ) -> Result<(), NetError> {
     change(tags);
-    if tags.len() > TAGS_MAX || tags.iter().any(|tag| tag.is_empty() || tag.chars().count() > TAG_CHARS_MAX) {
-        let text = format!("At most {TAGS_MAX} tags of 1 to {TAG_CHARS_MAX} characters are possible.");
+    if tags.len() > TAGS_MAX {
+        let reason = format!("The number of tags exceed the per-resource limit of {TAGS_MAX}.");
+        return Err(InputError::Request { resource: "tags", reason }.into());
+    }
+    if tags.iter().any(|tag| tag.is_empty() || tag.chars().count() > TAG_CHARS_MAX) {
+        let text = format!("A tag has 1 to {TAG_CHARS_MAX} characters.");
         return Err(NetError::Invalid(text));
     }
     Ok(())
@@ -151,8 +184,18 @@ pub fn owned<R: OwnedResource>(
     requester: &Requester,
     id: &R::Id,
 ) -> Result<(R, Revision), NetError> {
+    permitted::<R>(reader, requester, id, Right::Change)
+}
+
+/// The same for any `right`.
+pub fn permitted<R: OwnedResource>(
+    reader: &Reader<'_>,
+    requester: &Requester,
+    id: &R::Id,
+    right: Right,
+) -> Result<(R, Revision), NetError> {
     let (record, revision) = visible::<R>(reader, requester, id)?;
-    if requester.owns(record.owner()) {
+    if requester.owns(record.owner()) || record.grants(reader, &requester.project, right) {
         Ok((record, revision))
     } else {
         Err(NetError::Forbidden(format!("the {} {id} belongs to another project", R::KIND)))
@@ -162,7 +205,8 @@ pub fn owned<R: OwnedResource>(
 /// Requires that a record keeps the expected `revision`, if one is given, until the plan is committed.
 pub fn expect<R: OwnedResource>(plan: &mut Plan<'_>, id: &R::Id, revision: Option<u64>) -> Result<(), NetError> {
     let Some(expected) = revision else { return Ok(()) };
-    let (record, stored) = owned::<R>(plan.reader, plan.requester, id)?;
+    // The change itself checks any further right.
+    let (record, stored) = permitted::<R>(plan.reader, plan.requester, id, Right::Delete)?;
     let current = record.standard().revision;
     if current != expected {
         return Err(NetError::Changed { expected, current });
@@ -292,6 +336,16 @@ impl<'a> Plan<'a> {
         };
     }
 
+    /// A record as an earlier item of a bulk request has changed it, or else as it is `stored`. A transaction writes a
+    /// key once, so that write is withdrawn, and the caller must write the record.
+    pub(crate) fn take_planned<R: Record>(&mut self, stored: R) -> Result<R, NetError> {
+        let key = stored.key();
+        let Some(Op::Put(_, value)) = self.txn.ops.iter().find(|op| *op.key() == key) else { return Ok(stored) };
+        let planned = R::decode(value)?;
+        self.txn.ops.retain(|op| *op.key() != key);
+        Ok(planned)
+    }
+
     pub(crate) fn now(&self) -> Wall {
         self.world.wall()
     }
@@ -324,7 +378,7 @@ pub fn cached_subnets(reader: &Reader<'_>, network: NetworkId) -> Result<Vec<(Ar
     Ok(subnets)
 }
 
-/// The network with `id`, if `requester` may create ports on it. External networks are visible to all projects, but
+/// The network with `id`, if `requester` may create ports on it. External networks are visible to other projects, but
 /// usable only through routers.
 pub fn usable(reader: &Reader<'_>, requester: &Requester, id: NetworkId) -> Result<(Arc<Network>, Revision), NetError> {
     let (network, revision) = visible_cached::<Network>(reader, requester, &id)?;
@@ -339,8 +393,8 @@ pub fn usable(reader: &Reader<'_>, requester: &Requester, id: NetworkId) -> Resu
 /// The networks that a project may use: those that are shared with all or with it, and its own.
 pub fn usable_networks(reader: &Reader<'_>, project: &ProjectId) -> Result<Vec<Network>, DecodeError> {
     let listed = [keys::SHARED, project.as_str()].map(|term| reader.by::<Network>(keys::NETWORKS, term));
-    let named = sharing::networks_for(reader, project);
-    let named = named.iter().filter_map(|id| reader.get::<Network>(id).transpose());
+    let named = sharing::list_ids(reader, ObjectKind::Network, project);
+    let named = named.iter().filter_map(|id| reader.get::<Network>(&NetworkId::from_uuid(*id)).transpose());
     let mut networks: Vec<Network> = Vec::new();
     let mut known = BTreeSet::new();
     for found in listed.into_iter().flatten().chain(named) {

@@ -1,27 +1,31 @@
 //! Sharing between projects: Neutron's RBAC policies.
 //!
-//! A policy lets a project use another project's network, security group or address group. Sharing a network with all projects is
-//! stored as the network's `shared` flag, not as a record. It is presented as a policy whose id derives from the
-//! network's, and creating or deleting that policy sets the flag.
+//! A policy lets one project, or all, use another project's [`Object`]. Most objects store the latter as a flag: see
+//! [`wildcard`].
 //!
 //! Each change writes the shared object's record. Using another project's object requires that record to be unchanged,
-//! and unsharing requires that no port was added meanwhile, so one of two such concurrent commits is retried.
+//! and unsharing requires that no use was added meanwhile, so one of two such concurrent commits is retried.
 
-use store::{DecodeError, Reader, Record, Revision};
+mod object;
+mod users;
+pub(crate) mod wildcard;
 
-use crate::address_group::{self, AddressGroup};
+use store::{DecodeError, Reader, Record};
+
 use crate::error::NetError;
-use crate::group::{self, SecurityGroup};
-use crate::keys::{self, PolicyTerm, PortTerm};
+use crate::keys::{self, PolicyTerm};
 use crate::kind::NetResourceKind;
-use crate::name::{NetworkId, PolicyId, PortId, ProjectId};
-use crate::network::{self, Network};
-use crate::plan::{self, Plan, Requester};
-use crate::port::Port;
+use crate::name::{NetworkId, PolicyId, ProjectId};
+use crate::plan::{Plan, Requester};
 use crate::quota::{self, Resource};
-use crate::sharing::{groups_for, has};
+use crate::record::group::SecurityGroup;
+use crate::record::pool::SubnetPool;
+use crate::sharing;
+use object::Effect;
 
-pub use crate::record::policy::{Object, Policy, Target};
+pub use crate::record::policy::{Object, ObjectKind, Policy, Target};
+pub(crate) use users::check_no_external_ports;
+pub use wildcard::list_implicit;
 
 /// A policy to create.
 #[derive(Clone, Debug)]
@@ -36,206 +40,170 @@ pub struct NewPolicy {
 
 /// Other projects' groups that `project` may use on its ports.
 pub fn shared_groups(reader: &Reader<'_>, project: &ProjectId) -> Result<Vec<SecurityGroup>, DecodeError> {
-    let found = groups_for(reader, project).into_iter().filter_map(|id| reader.get::<SecurityGroup>(&id).transpose());
-    let groups = found.map(|found| found.map(|(group, _)| group));
+    let sources = sharing::list_sources(reader, ObjectKind::SecurityGroup, project);
+    let groups = reader.walk::<SecurityGroup>(sources, None, false);
     groups.filter(|found| !matches!(found, Ok(group) if group.standard.project == *project)).collect()
 }
 
-/// The policy with `id`, and the revision of its record if it has one.
-pub fn find(reader: &Reader<'_>, requester: &Requester, id: PolicyId) -> Result<(Policy, Option<Revision>), NetError> {
-    let stored = reader.get::<Policy>(&id)?.map(|(policy, revision)| (policy, Some(revision)));
-    let found = match stored {
-        Some(found) => Some(found),
-        None => {
-            let network =
-                reader.get::<Network>(&NetworkId::from_uuid(crate::record::policy::counterpart(id.as_uuid())))?;
-            network.filter(|(network, _)| network.shared).map(|(network, _)| (Policy::of_all(&network), None))
-        }
+/// The policy with `id`, if `requester` owns it.
+pub fn find(reader: &Reader<'_>, requester: &Requester, id: PolicyId) -> Result<Policy, NetError> {
+    let found = match reader.get::<Policy>(&id)? {
+        Some((policy, _)) => Some(policy),
+        None => wildcard::find_by_id(reader, id)?,
     };
     found
-        .filter(|(policy, _)| requester.owns(&policy.project))
+        .filter(|policy| requester.owns(&policy.project))
         .ok_or_else(|| NetError::missing(NetResourceKind::Policy, &id))
 }
 
-/// The policy that shares `object` with `target`.
+/// The policy that shares `object` with `target`, if `requester` owns it.
 pub fn like(reader: &Reader<'_>, requester: &Requester, object: Object, target: &Target) -> Result<Policy, NetError> {
-    let found = match (object, target) {
-        (Object::Network(id), Target::All) => {
-            let network = reader.get::<Network>(&id)?.filter(|(network, _)| network.shared);
-            network.map(|(network, _)| Policy::of_all(&network))
-        }
-        (Object::Network(_), Target::Project(_)) | (Object::SecurityGroup(_) | Object::AddressGroup(_), _) => {
-            let term = PolicyTerm::Share(object, target).text();
-            reader.by::<Policy>(keys::POLICIES, &term).next().transpose()?.map(|(policy, _)| policy)
-        }
-    };
-    found
+    find_share(reader, object, target)?
         .filter(|policy| requester.owns(&policy.project))
         .ok_or_else(|| NetError::missing(NetResourceKind::Policy, &object))
 }
 
-/// Whether the caller may share `object` with `target`.
+fn find_share(reader: &Reader<'_>, object: Object, target: &Target) -> Result<Option<Policy>, DecodeError> {
+    let term = PolicyTerm::Share(object, target).text();
+    let stored = reader.by::<Policy>(keys::POLICIES, &term).next().transpose()?;
+    match stored {
+        None if *target == Target::All => wildcard::find_implicit(reader, object),
+        stored => Ok(stored.map(|(policy, _)| policy)),
+    }
+}
+
+/// Checks that the caller may share `object` with `target`.
 fn permit(plan: &Plan<'_>, object: Object, target: &Target) -> Result<(), NetError> {
     if *target == Target::All && !plan.requester.admin {
         return Err(NetError::Forbidden("only an administrator may share a resource with every project".into()));
     }
-    let owned = match object {
-        Object::Network(id) => plan::owned::<Network>(plan.reader, plan.requester, &id).map(drop),
-        Object::SecurityGroup(id) => plan::owned::<SecurityGroup>(plan.reader, plan.requester, &id).map(drop),
-        Object::AddressGroup(id) => plan::owned::<AddressGroup>(plan.reader, plan.requester, &id).map(drop),
-    };
-    match &owned {
+    match object::check_owned(plan, object) {
         // Neutron reports this as a bad request, and clients expect that.
-        Err(NetError::Forbidden(reason)) => Err(NetError::Invalid(reason.clone())),
-        Ok(()) | Err(_) => owned,
-    }
-}
-
-fn touch(plan: &mut Plan<'_>, object: Object) -> Result<(), NetError> {
-    match object {
-        Object::Network(id) => network::touch(plan, id),
-        Object::SecurityGroup(id) => group::touch(plan, id),
-        Object::AddressGroup(id) => address_group::touch(plan, id),
-    }
-}
-
-fn share_network(plan: &mut Plan<'_>, id: NetworkId, shared: bool) -> Result<Network, NetError> {
-    network::update(plan, id, network::Change { shared: Some(shared), ..network::Change::default() })
-}
-
-/// Creates a policy.
-pub fn create(plan: &mut Plan<'_>, new: NewPolicy) -> Result<Policy, NetError> {
-    permit(plan, new.object, &new.target)?;
-    if let (Object::Network(id), Target::All) = (new.object, &new.target) {
-        let (network, _) = plan::owned::<Network>(plan.reader, plan.requester, &id)?;
-        if network.shared {
-            return Err(NetError::PolicyExists);
+        Err(NetError::Forbidden(reason)) => {
+            Err(NetError::Invalid(format!("Only admins can manipulate policies on objects they do not own: {reason}.")))
         }
-        if new.project.is_some_and(|project| project != network.standard.project) {
-            let text = "The policy that shares a network with every project belongs to the network's project.";
-            return Err(NetError::Invalid(text.into()));
+        // Its project could pass a higher limit on to projects that the operator has given a lower one.
+        Ok(()) if object.kind() == ObjectKind::QosPolicy && !plan.requester.admin => {
+            Err(NetError::Forbidden("only an administrator may share a QoS policy".into()))
         }
-        return Ok(Policy::of_all(&share_network(plan, id, true)?));
+        other => other,
     }
-    let project = plan.requester.owner_of_new(new.project)?;
-    if has(plan.reader, new.object, &new.target) {
+}
+
+/// Checks that `object` is not shared with `target` yet, and can be.
+fn check_new_share(plan: &Plan<'_>, object: Object, target: &Target) -> Result<(), NetError> {
+    if find_share(plan.reader, object, target)?.is_some() {
         return Err(NetError::PolicyExists);
     }
-    let id = PolicyId::random(plan.world);
-    let policy = Policy { id, project, object: new.object, target: new.target, created: plan.now() };
+    if let Object::SubnetPool(id) = object
+        && let Some(scope) = plan.reader.get::<SubnetPool>(&id)?.and_then(|(pool, _)| pool.scope)
+        && find_share(plan.reader, Object::AddressScope(scope), target)?.is_none()
+        && find_share(plan.reader, Object::AddressScope(scope), &Target::All)?.is_none()
+    {
+        return Err(NetError::Invalid(format!(
+            "Failed to create RBAC policy on object {id} because target project doesn't have access to associated \
+             address scope. Share the address scope {scope} first."
+        )));
+    }
+    Ok(())
+}
+
+/// Creates policies in one transaction.
+pub fn create_many(plan: &mut Plan<'_>, all: &[NewPolicy]) -> Result<Vec<Policy>, NetError> {
+    for (position, new) in all.iter().enumerate() {
+        if all.iter().take(position).any(|other| other.object == new.object && other.target == new.target) {
+            return Err(NetError::PolicyExists.of_item(position, all.len()));
+        }
+    }
+    plan.each(all, |plan, new| create(plan, new.clone()))
+}
+
+/// Creates a policy. The first one for an [`Object::ExternalNetwork`] makes that network external.
+pub fn create(plan: &mut Plan<'_>, new: NewPolicy) -> Result<Policy, NetError> {
+    let NewPolicy { project, object, target } = new;
+    permit(plan, object, &target)?;
+    check_new_share(plan, object, &target)?;
+    object::write(plan, object, if target == Target::All { Effect::Open } else { Effect::Unchanged })?;
+    if target == Target::All && wildcard::has_flag(object) {
+        return wildcard::add(plan, object, project);
+    }
+    let project = plan.requester.owner_of_new(project)?;
+    let policy = Policy { id: PolicyId::random(plan.world), project, object, target, created: plan.now() };
     quota::claim(plan.reader, &mut plan.txn, &policy.project, Resource::RbacPolicy, 1)?;
-    touch(plan, policy.object)?;
     plan.txn.create(policy.key(), policy.encode());
     Ok(policy)
 }
 
 /// Changes a policy's target.
 pub fn update(plan: &mut Plan<'_>, id: PolicyId, target: Target) -> Result<Policy, NetError> {
-    let (mut policy, revision) = find(plan.reader, plan.requester, id)?;
+    let mut policy = find(plan.reader, plan.requester, id)?;
     permit(plan, policy.object, &target)?;
     if policy.target == target {
         return Ok(policy);
     }
-    let revision = match (policy.object, &target, revision) {
-        (Object::Network(_), Target::Project(_), Some(revision))
-        | (Object::SecurityGroup(_) | Object::AddressGroup(_), _, Some(revision)) => revision,
-        (Object::Network(_), Target::All, _) | (_, _, None) => {
-            let text = "The policy of a network cannot change between one project and all: delete it and create \
-                 another one.";
-            return Err(NetError::Invalid(text.into()));
-        }
+    check_new_share(plan, policy.object, &target)?;
+    let effect = match &target {
+        // Sharing with all projects covers the previous target.
+        Target::All => Effect::Open,
+        Target::Project(successor) => revoke(plan, &policy, Some(successor))?,
     };
-    if has(plan.reader, policy.object, &target) {
-        return Err(NetError::PolicyExists);
+    if effect != Effect::Unchanged && wildcard::has_flag(policy.object) {
+        wildcard::require_format(plan.reader)?;
     }
-    // Sharing with all projects covers the previous target.
-    if target != Target::All {
-        check_unneeded(plan, &policy)?;
-    }
+    object::write(plan, policy.object, effect)?;
     policy.target = target;
-    touch(plan, policy.object)?;
-    plan.txn.replace(policy.key(), revision, policy.encode());
+    store_without_limit(plan, &policy);
     Ok(policy)
 }
 
-/// Deletes a policy that no port or rule depends on.
+/// Deletes a policy that no resource depends on. An external network becomes internal with its last one.
 pub fn delete(plan: &mut Plan<'_>, id: PolicyId) -> Result<(), NetError> {
-    let (policy, revision) = find(plan.reader, plan.requester, id)?;
-    check_unneeded(plan, &policy)?;
-    match (revision, policy.object) {
-        (Some(revision), object) => {
-            match touch(plan, object) {
-                // A release without RBAC policies may have deleted the object but not its policies.
-                Ok(()) | Err(NetError::NotFound { .. }) => {}
-                Err(error) => return Err(error),
-            }
-            remove(plan, &policy);
-            plan.txn.unchanged(policy.key(), revision);
+    let policy = find(plan.reader, plan.requester, id)?;
+    // A release without RBAC policies may have deleted the object but not its policies.
+    if object::read(plan.reader, policy.object)?.is_some() {
+        let mut effect = revoke(plan, &policy, None)?;
+        if let Object::ExternalNetwork(network) = policy.object
+            && is_last(plan.reader, &policy)?
+        {
+            check_no_external_ports(plan, network)?;
+            effect = Effect::EndExternal;
         }
-        (None, Object::Network(id)) => drop(share_network(plan, id, false)?),
-        (None, Object::SecurityGroup(_) | Object::AddressGroup(_)) => {}
+        object::write(plan, policy.object, effect)?;
     }
+    plan.require_unchanged(policy.key());
+    remove(plan, &policy);
     Ok(())
 }
 
-fn check_unneeded(plan: &mut Plan<'_>, policy: &Policy) -> Result<(), NetError> {
-    if let Object::AddressGroup(id) = policy.object
-        && let Some(group) = address_group::needs_share(plan, id, &policy.target)?
-    {
-        let by = format!("a rule of the security group {group} depends on it");
-        return Err(NetError::in_use(NetResourceKind::Policy, &policy.id, by));
+/// Checks that the target of `policy` can lose its access. `successor` is the policy's next target.
+fn revoke(plan: &mut Plan<'_>, policy: &Policy, successor: Option<&ProjectId>) -> Result<Effect, NetError> {
+    let is_for_all = policy.target == Target::All;
+    // An implicit policy belongs to the object's project, although only an administrator can have set its flag.
+    if is_for_all && wildcard::has_flag(policy.object) && !plan.requester.admin {
+        return Err(NetError::Forbidden("only an administrator may end the sharing with every project".into()));
     }
-    match needed_by(plan, policy)? {
-        Some(port) => {
-            Err(NetError::in_use(NetResourceKind::Policy, &policy.id, format!("the port {port} depends on it")))
-        }
-        None => Ok(()),
-    }
+    users::check_unneeded(plan, policy, successor)?;
+    Ok(if is_for_all { Effect::Close } else { Effect::Unchanged })
 }
 
-/// A port that depends on this policy. If there is none, the plan requires that none is added before the commit.
-pub(crate) fn needed_by(plan: &mut Plan<'_>, policy: &Policy) -> Result<Option<PortId>, NetError> {
-    let (owner, all, counter) = match policy.object {
-        Object::Network(id) => {
-            let Some((network, _)) = plan.reader.get::<Network>(&id)? else { return Ok(None) };
-            if network.shared && policy.target != Target::All {
-                return Ok(None);
-            }
-            (network.standard.project, PortTerm::Network(id), keys::network_use(id))
-        }
-        Object::SecurityGroup(id) => {
-            let Some((group, _)) = plan.reader.get::<SecurityGroup>(&id)? else { return Ok(None) };
-            let counter = Resource::Port.use_key(&group.standard.project);
-            (group.standard.project, PortTerm::Group(id), counter)
-        }
-        Object::AddressGroup(_) => return Ok(None),
-    };
-    plan.require_unchanged(counter);
-    let reader = plan.reader;
-    let uses = |port: &Port| match policy.object {
-        Object::Network(id) => port.network == id,
-        Object::SecurityGroup(id) => port.groups.contains(&id),
-        Object::AddressGroup(_) => false,
-    };
-    let term = match &policy.target {
-        Target::All => all,
-        Target::Project(target) => PortTerm::Project(target),
-    };
-    let is_covered = |project: &ProjectId| {
-        let other = match &policy.target {
-            Target::All => Target::Project(project.clone()),
-            Target::Project(_) => Target::All,
-        };
-        has(reader, policy.object, &other)
-    };
-    let needs = |port: &Port| {
-        let project = &port.standard.project;
-        *project != owner && !port.holder.is_external() && uses(port) && !is_covered(project)
-    };
-    Ok(plan::ports(reader, term)?.into_iter().find(|(port, _)| needs(port)).map(|(port, _)| port.id))
+/// Whether no other policy shares the same object in the same way.
+fn is_last(reader: &Reader<'_>, policy: &Policy) -> Result<bool, NetError> {
+    let mut all = on(reader, policy.object)?;
+    all.extend(wildcard::find_implicit(reader, policy.object)?);
+    Ok(all.iter().all(|other| other.object != policy.object || other.id == policy.id))
 }
 
-/// The policies that share `object`.
+/// Whether a stored policy agrees with the record of its object. For audits.
+pub fn is_consistent(reader: &Reader<'_>, policy: &Policy) -> Result<bool, DecodeError> {
+    let Some(summary) = object::read(reader, policy.object)? else {
+        // See `delete`.
+        return Ok(matches!(policy.object, Object::Network(_) | Object::SecurityGroup(_)));
+    };
+    let lacks_flag = policy.target == Target::All && wildcard::has_flag(policy.object) && !summary.is_open;
+    Ok(!lacks_flag)
+}
+
+/// The stored policies that share `object`. For a network, those of both kinds.
 pub(crate) fn on(reader: &Reader<'_>, object: Object) -> Result<Vec<Policy>, NetError> {
     let term = PolicyTerm::On(object).text();
     let found = reader.by::<Policy>(keys::POLICIES, &term);
@@ -244,13 +212,35 @@ pub(crate) fn on(reader: &Reader<'_>, object: Object) -> Result<Vec<Policy>, Net
 
 /// Removes the policies of a deleted object. Their existence follows from its record, which is written whenever one is
 /// created or deleted.
-pub(crate) fn delete_with_object(plan: &mut Plan<'_>, policies: &[Policy]) {
-    policies.iter().for_each(|policy| remove(plan, policy));
+pub(crate) fn delete_with_object(plan: &mut Plan<'_>, object: Object) -> Result<(), NetError> {
+    on(plan.reader, object)?.iter().for_each(|policy| remove(plan, policy));
+    Ok(())
+}
+
+/// Removes the policies that make a network external. The caller writes its record.
+pub(crate) fn delete_external(plan: &mut Plan<'_>, id: NetworkId) -> Result<(), NetError> {
+    /// The operations of a network's update, apart from these.
+    const UPDATE_OPERATIONS: usize = 10;
+    let object = Object::ExternalNetwork(id);
+    for policy in on(plan.reader, object)?.iter().filter(|policy| policy.object == object) {
+        remove(plan, policy);
+    }
+    if plan.has_capacity(UPDATE_OPERATIONS) {
+        return Ok(());
+    }
+    let by = "it has too many RBAC policies for one request; delete those with access_as_external instead";
+    Err(NetError::in_use(NetResourceKind::Network, &id, by))
 }
 
 /// Removes as many policies of `object` as fit the transaction. The caller writes the object's record.
 pub(crate) fn delete_batch(plan: &mut Plan<'_>, object: Object) -> Result<(), NetError> {
-    for policy in on(plan.reader, object)? {
+    let mut policies = on(plan.reader, object)?;
+    // These stay until the object is deleted, so that its flags agree with its policies after an interruption.
+    policies.retain(|policy| policy.target != Target::All);
+    if let Some(position) = policies.iter().position(|policy| policy.object.kind() == ObjectKind::ExternalNetwork) {
+        policies.remove(position);
+    }
+    for policy in policies {
         // The record, and its project's quota.
         if !plan.has_capacity(2) {
             break;
@@ -260,7 +250,40 @@ pub(crate) fn delete_batch(plan: &mut Plan<'_>, object: Object) -> Result<(), Ne
     Ok(())
 }
 
+/// Deletes some policies of an object that `delete` accepts, but cannot delete in one transaction. Returns true once it
+/// can. The revision number stays, so a conditional deletion still applies afterwards.
+pub fn delete_excess(
+    plan: &mut Plan<'_>,
+    object: Object,
+    delete: impl Fn(&mut Plan<'_>) -> Result<(), NetError>,
+) -> Result<bool, NetError> {
+    if plan.fits(|plan| delete(plan))? {
+        return Ok(true);
+    }
+    // The deletion's preconditions ensure that the object stays unused.
+    delete(plan)?;
+    plan.txn.ops.clear();
+    let key = object::key(object);
+    if let Some(record) = plan.reader.entry(&key).and_then(store::Entry::record) {
+        plan.txn.put(key.clone(), record.to_vec());
+    }
+    delete_batch(plan, object)?;
+    Ok(false)
+}
+
+/// Writes a policy that exists already, or that follows from a flag. So the quota counts it, but never refuses it.
+fn store_without_limit(plan: &mut Plan<'_>, policy: &Policy) {
+    if plan.reader.entry(&policy.key()).is_none() {
+        plan.txn.add(Resource::RbacPolicy.use_key(&policy.project), 1, None);
+    }
+    plan.require_unchanged(policy.key());
+    plan.txn.put(policy.key(), policy.encode());
+}
+
+/// Removes the record of a policy, unless that is implicit.
 fn remove(plan: &mut Plan<'_>, policy: &Policy) {
-    plan.txn.delete(policy.key());
-    quota::release(&mut plan.txn, &policy.project, Resource::RbacPolicy, 1);
+    if plan.reader.entry(&policy.key()).is_some() {
+        plan.txn.delete(policy.key());
+        quota::release(&mut plan.txn, &policy.project, Resource::RbacPolicy, 1);
+    }
 }

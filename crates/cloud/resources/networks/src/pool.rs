@@ -18,6 +18,7 @@ use crate::keys;
 use crate::name::{AddressScopeId, ProjectId, SubnetPoolId};
 use crate::network::Network;
 use crate::plan::{self, Plan};
+use crate::policy::{self, Object};
 use crate::quota::{self, Resource};
 use crate::scope::AddressScope;
 use crate::standard::Standard;
@@ -243,6 +244,7 @@ pub fn delete(plan: &mut Plan<'_>, id: SubnetPoolId) -> Result<(), NetError> {
         end_default(plan, &pool);
     }
     quota::release(&mut plan.txn, &pool.standard.project, Resource::SubnetPool, 1);
+    policy::delete_with_object(plan, Object::SubnetPool(id))?;
     plan.txn.remove(pool.key(), revision);
     Ok(())
 }
@@ -283,10 +285,7 @@ fn change_scope(plan: &mut Plan<'_>, old: &SubnetPool, new: &SubnetPool) -> Resu
 
 /// Checks that `pool` may be in the address scope, and adds `more` to the scope's counter.
 fn enter_scope(plan: &mut Plan<'_>, pool: &SubnetPool, id: AddressScopeId, more: i64) -> Result<(), NetError> {
-    let (scope, _) = plan::visible::<AddressScope>(plan.reader, plan.requester, &id)?;
-    if !plan.requester.owns(&scope.standard.project) {
-        return Err(PoolError::ForeignScope(id.to_string()).into());
-    }
+    let (scope, revision) = plan::visible::<AddressScope>(plan.reader, plan.requester, &id)?;
     if scope.ipv6 != pool.ipv6 {
         return Err(PoolError::ScopeVersion(id.to_string()).into());
     }
@@ -298,7 +297,8 @@ fn enter_scope(plan: &mut Plan<'_>, pool: &SubnetPool, id: AddressScopeId, more:
         }
     }
     let uses = keys::scope_use(id);
-    plan.txn.exists(scope.key());
+    // It must still be shared.
+    plan.txn.unchanged(scope.key(), revision);
     plan.require_unchanged(uses.clone());
     plan.txn.add(uses, more, None);
     Ok(())

@@ -12,17 +12,17 @@ use bytes::Bytes;
 use ipnet::IpNet;
 use store::{Key, Record, Revision};
 
-use crate::error::{GroupError, NetError, PortError, PortSecurityError, TrunkError};
+use crate::error::{GroupError, InputError, NetError, PortError, PortSecurityError, TrunkError};
 use crate::floating;
 use crate::group::SecurityGroup;
 use crate::keys::{self, PortTerm};
 use crate::kind::NetResourceKind;
 use crate::name::{GroupId, Mac, NetworkId, PortId, ProjectId, QosPolicyId, SubnetId};
-use crate::network::Network;
+use crate::network::{Network, mtu};
 use crate::plan::{self, Plan};
 use crate::qos;
 use crate::quota::{self, Resource};
-use crate::standard::{OwnedResource, Standard};
+use crate::standard::{OwnedResource, Right, Standard};
 use crate::subnet::Subnet;
 use crate::trunk;
 use addresses::{AddressAllocator, derived};
@@ -188,6 +188,7 @@ pub(crate) fn build(
     new: NewPort,
     holder: Holder,
 ) -> Result<Port, NetError> {
+    mtu::check_version(network, 4)?;
     // Neither gets SLAAC addresses.
     let router = matches!(holder, Holder::Router(_) | Holder::Floating(_));
     let port_security = new.port_security.unwrap_or(network.port_security && !router);
@@ -214,6 +215,7 @@ pub(crate) fn build(
     binding::check_profile(&new.binding_profile)?;
     let mut standard = Standard::new(new.name, new.description, project, plan.now());
     plan::change_tags(&mut standard.tags, |tags| *tags = new.tags)?;
+    new.dhcp.check_empty_values(plan.reader)?;
     let dhcp = Dhcp::default().changed(new.dhcp, &fixed_ips)?;
     let mut port = Port {
         id,
@@ -293,7 +295,7 @@ fn check_groups(
     let mut seen = BTreeSet::new();
     groups.retain(|group| seen.insert(*group));
     if !port_security && !groups.is_empty() {
-        return Err(NetError::PortSecurity(PortSecurityError::Groups));
+        return Err(InputError::GroupsWithoutPortSecurity.into());
     }
     if groups.len() > GROUPS_MAX {
         return Err(NetError::Invalid(format!("A port has at most {GROUPS_MAX} security groups.")));
@@ -343,11 +345,11 @@ fn check_secured(port_security: bool, pairs: &[AllowedPair]) -> Result<(), NetEr
 
 fn check_pairs(pairs: &[AllowedPair], own: Mac) -> Result<(), NetError> {
     if pairs.len() > PAIRS_MAX {
-        return Err(NetError::Invalid(format!("A port has at most {PAIRS_MAX} allowed address pairs.")));
+        return Err(InputError::TooManyPairs(PAIRS_MAX).into());
     }
     for (position, pair) in pairs.iter().enumerate() {
         if pairs.iter().take(position).any(|other| other.is_like(pair, own)) {
-            return Err(NetError::Invalid(format!("allowed_address_pairs: {} is listed twice.", pair.address)));
+            return Err(InputError::DuplicatePair(pair.mac.unwrap_or(own), pair.address).into());
         }
     }
     Ok(())
@@ -372,6 +374,9 @@ pub fn update(plan: &mut Plan<'_>, id: PortId, change: Change) -> Result<Port, N
     if let Some(qos_policy) = change.qos_policy {
         qos::set_on_port(plan, &mut port, qos_policy)?;
     }
+    if !port_security && change.groups.is_none() && !port.groups.is_empty() {
+        return Err(NetError::PortSecurity(PortSecurityError::Groups));
+    }
     let groups = change.groups.unwrap_or_else(|| port.groups.clone());
     let project = port.standard.project.clone();
     port.groups = check_groups(plan, &project, port_security, groups)?;
@@ -385,6 +390,7 @@ pub fn update(plan: &mut Plan<'_>, id: PortId, change: Change) -> Result<Port, N
     port.standard.name = change.name.unwrap_or(port.standard.name);
     port.standard.description = change.description.unwrap_or(port.standard.description);
     port.admin_state_up = change.admin_state_up.unwrap_or(port.admin_state_up);
+    change.dhcp.check_empty_values(plan.reader)?;
     port.dhcp = port.dhcp.changed(change.dhcp, &port.fixed_ips)?;
     port.requested_node = change.requested_node.unwrap_or(port.requested_node);
     port.binding_profile = change.binding_profile.unwrap_or(port.binding_profile);
@@ -483,11 +489,18 @@ fn changes_interface(port: &Port, change: &Change) -> bool {
 
 fn change_mac(plan: &mut Plan<'_>, port: &mut Port, mac: Mac) -> Result<(), NetError> {
     let subnets = plan::cached_subnets(plan.reader, port.network)?;
-    let derived = |fixed: &FixedIp| {
-        subnets.iter().any(|(subnet, _)| subnet.id == fixed.subnet && subnet.is_derived(port.mac, fixed.address))
-    };
-    if port.fixed_ips.iter().any(derived) {
-        return Err(NetError::Invalid("The MAC address cannot be changed: an IPv6 address is derived from it.".into()));
+    // SLAAC addresses follow the MAC address, and have no claims of their own.
+    for fixed in &mut port.fixed_ips {
+        if let Some((subnet, _)) = subnets.iter().find(|(subnet, _)| subnet.id == fixed.subnet)
+            && subnet.is_derived(port.mac, fixed.address)
+            && let Some(address) = crate::address::derived(&subnet.cidr, mac)
+        {
+            // A router's port may have chosen any address.
+            if plan.reader.entry(&keys::address(subnet.id, address)).is_some() {
+                return Err(NetError::AddressInUse(address));
+            }
+            fixed.address = address;
+        }
     }
     pick_mac(plan, port.network, Some(mac))?;
     plan.txn.delete(keys::mac(port.network, port.mac));
@@ -526,7 +539,11 @@ pub(crate) fn change_addresses(
 
 /// Deletes a port that no server, router, floating IP, load balancer or trunk uses.
 pub fn delete(plan: &mut Plan<'_>, id: PortId) -> Result<(), NetError> {
-    let (port, revision) = plan::owned::<Port>(plan.reader, plan.requester, &id)?;
+    let (port, revision) = plan::permitted::<Port>(plan.reader, plan.requester, &id, Right::Delete)?;
+    // The network's owner must not unplug another project's server.
+    if !plan.requester.owns(port.owner()) && port.device_owner().starts_with(COMPUTE) {
+        return Err(NetError::Forbidden(format!("the port {id} belongs to a server of another project")));
+    }
     trunk::refuse_parent(&port)?;
     let refuse = |fix: String| Err(PortError::OfService { port: id, device_owner: port.device_owner(), fix }.into());
     match &port.holder {

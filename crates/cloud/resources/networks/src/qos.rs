@@ -1,23 +1,28 @@
-//! QoS policies and their rules, and their assignment to ports and networks.
+//! QoS policies and their rules, and their assignment to ports, networks, floating IPs and gateways.
 //!
-//! Only administrators change policies. A project may assign its own and the shared ones. A port's own policy replaces
-//! that of its network. The rules are stored in the policy's record.
+//! Only administrators change policies. A project may assign its own and the shared ones. A resource's own policy
+//! replaces that of its network. The rules are stored in the policy's record.
 //!
 //! Nodes cannot guarantee bandwidth. As with a Neutron backend that lacks the feature, a policy can store a minimum
 //! bandwidth rule, but such a policy is never assigned and never a project's default.
 
 use std::mem::discriminant;
 
+use node_spec::qos::PortQos;
+use proto::release::Format;
 use store::{Reader, Record, Revision};
 
-use crate::error::NetError;
+use crate::error::{InputError, NetError};
 use crate::keys::{self, PortTerm};
 use crate::kind::NetResourceKind;
-use crate::name::{ProjectId, QosPolicyId, QosRuleId};
+use crate::name::{NetworkId, ProjectId, QosPolicyId, QosRuleId};
 use crate::plan::{self, Plan};
+use crate::policy::{Object, delete_with_object, wildcard};
+use crate::record::floating::FloatingIp;
 use crate::record::network::Network;
 use crate::record::port::{Holder, Port};
-use crate::standard::{Standard, bits, uuid};
+use crate::record::router::Router;
+use crate::standard::{OwnedResource, Standard, bits, uuid};
 
 pub use crate::record::qos::{QosAction, QosPolicy, QosRule};
 
@@ -70,8 +75,11 @@ pub fn create(plan: &mut Plan<'_>, project: Option<ProjectId>, new: Change) -> R
 /// Changes a policy.
 pub fn update(plan: &mut Plan<'_>, id: QosPolicyId, change: Change) -> Result<QosPolicy, NetError> {
     let (mut policy, revision) = editable(plan, id)?;
-    if policy.shared && change.shared == Some(false) {
-        check_unused(plan, id, Some(&policy.standard.project))?;
+    if let Some(shared) = change.shared {
+        match wildcard::follow(plan, Object::QosPolicy(id), shared) {
+            Err(NetError::InUse { by, .. }) => return Err(NetError::in_use(NetResourceKind::QosPolicy, &id, by)),
+            other => other?,
+        }
     }
     if let Some(is_default) = change.is_default {
         set_default(plan, &mut policy, is_default)?;
@@ -86,10 +94,11 @@ pub fn update(plan: &mut Plan<'_>, id: QosPolicyId, change: Change) -> Result<Qo
     Ok(policy)
 }
 
-/// Deletes a policy that no port or network has, with its rules.
+/// Deletes a policy that is not assigned, with its rules.
 pub fn delete(plan: &mut Plan<'_>, id: QosPolicyId) -> Result<(), NetError> {
     let (mut policy, revision) = editable(plan, id)?;
-    check_unused(plan, id, None)?;
+    check_unused(plan, id)?;
+    delete_with_object(plan, Object::QosPolicy(id))?;
     set_default(plan, &mut policy, false)?;
     let uses = keys::qos_use(id);
     if plan.reader.entry(&uses).is_some() {
@@ -119,32 +128,41 @@ fn set_default(plan: &mut Plan<'_>, policy: &mut QosPolicy, is_default: bool) ->
     Ok(())
 }
 
-/// A network or a port that has the policy, and is not in the project `except`: its type and id. Requires that the
-/// policy is not assigned before the commit.
-fn find_user(
+/// The type and id of a resource that has the policy, and whose project `matches`. Requires that the policy is not
+/// assigned before the commit.
+pub(crate) fn find_user(
     plan: &mut Plan<'_>,
     id: QosPolicyId,
-    except: Option<&ProjectId>,
+    matches: impl Fn(&ProjectId) -> bool,
 ) -> Result<Option<(NetResourceKind, String)>, NetError> {
     plan.require_unchanged(keys::qos_use(id));
-    let term = keys::with_qos_policy(id);
-    let networks = plan.reader.by::<Network>(keys::NETWORKS, &term);
-    let networks =
-        networks.map(|found| found.map(|(it, _)| (NetResourceKind::Network, it.id.to_string(), it.standard)));
-    let ports = plan.reader.by::<Port>(keys::PORTS, &term);
-    let ports = ports.map(|found| found.map(|(it, _)| (NetResourceKind::Port, it.id.to_string(), it.standard)));
-    for found in networks.chain(ports) {
-        let (kind, user, standard) = found?;
-        if Some(&standard.project) != except {
-            return Ok(Some((kind, user)));
+    let found = [
+        (NetResourceKind::Network, find_in::<Network>(plan.reader, keys::NETWORKS, id, &matches)?),
+        (NetResourceKind::Port, find_in::<Port>(plan.reader, keys::PORTS, id, &matches)?),
+        (NetResourceKind::FloatingIp, find_in::<FloatingIp>(plan.reader, keys::FLOATING, id, &matches)?),
+        (NetResourceKind::Router, find_in::<Router>(plan.reader, keys::ROUTERS, id, &matches)?),
+    ];
+    Ok(found.into_iter().find_map(|(kind, user)| Some((kind, user?))))
+}
+
+fn find_in<R: OwnedResource>(
+    reader: &Reader<'_>,
+    index: &'static str,
+    id: QosPolicyId,
+    matches: &impl Fn(&ProjectId) -> bool,
+) -> Result<Option<String>, NetError> {
+    for found in reader.by::<R>(index, &keys::with_qos_policy(id)) {
+        let (user, _) = found?;
+        if matches(&user.standard().project) {
+            return Ok(Some(user.id()));
         }
     }
     Ok(None)
 }
 
-/// Checks that only the project `except` uses the policy, until the commit.
-fn check_unused(plan: &mut Plan<'_>, id: QosPolicyId, except: Option<&ProjectId>) -> Result<(), NetError> {
-    let Some((kind, user)) = find_user(plan, id, except)? else { return Ok(()) };
+/// Checks that no resource uses the policy, until the commit.
+fn check_unused(plan: &mut Plan<'_>, id: QosPolicyId) -> Result<(), NetError> {
+    let Some((kind, user)) = find_user(plan, id, |_| true)? else { return Ok(()) };
     Err(NetError::in_use(NetResourceKind::QosPolicy, &id, format!("remove it from the {kind} {user} first")))
 }
 
@@ -153,7 +171,7 @@ fn is_enforceable(policy: &QosPolicy) -> bool {
     !policy.rules.iter().any(|rule| matches!(rule.action, QosAction::MinimumBandwidth { .. }))
 }
 
-/// Checks that the policy applies to no port or network, if nodes cannot enforce it.
+/// Checks that the policy is not assigned, if nodes cannot enforce it.
 fn check_enforceable(plan: &mut Plan<'_>, policy: &QosPolicy) -> Result<(), NetError> {
     if is_enforceable(policy) {
         return Ok(());
@@ -162,14 +180,15 @@ fn check_enforceable(plan: &mut Plan<'_>, policy: &QosPolicy) -> Result<(), NetE
         let user = format!("new networks of the project {}", policy.standard.project);
         return Err(NetError::QosRuleNotSupported { kind: NetResourceKind::Network, user });
     }
-    let Some((kind, id)) = find_user(plan, policy.id, None)? else { return Ok(()) };
+    let Some((kind, id)) = find_user(plan, policy.id, |_| true)? else { return Ok(()) };
     Err(NetError::QosRuleNotSupported { kind, user: format!("the {kind} {id}") })
 }
 
 /// Adds a rule to a policy.
 pub fn add_rule(plan: &mut Plan<'_>, id: QosPolicyId, action: QosAction) -> Result<QosRule, NetError> {
     require_admin(plan)?;
-    let (mut policy, revision) = editable(plan, id)?;
+    let (stored, revision) = editable(plan, id)?;
+    let mut policy = plan.take_planned(stored)?;
     check_rule(&policy, action)?;
     let rule = QosRule { id: QosRuleId::random(plan.world), action };
     policy.rules.push(rule);
@@ -207,9 +226,7 @@ fn check_rule(policy: &QosPolicy, action: QosAction) -> Result<(), NetError> {
     if let QosAction::DscpMarking(mark) = action
         && !DSCP_MARKS.contains(&mark)
     {
-        return Err(NetError::Invalid(format!(
-            "Invalid input for dscp_mark. Reason: {mark} is not in {DSCP_MARKS:?}."
-        )));
+        return Err(InputError::of_attribute("dscp_mark", format!("{mark} is not in {DSCP_MARKS:?}")));
     }
     let slot = |action: QosAction| match action {
         QosAction::BandwidthLimit { direction, .. } | QosAction::MinimumBandwidth { direction, .. } => {
@@ -239,14 +256,18 @@ fn check_rates(minimum: QosAction, limit: QosAction) -> Result<(), NetError> {
     Ok(())
 }
 
-/// Checks that the caller may replace the policy `before` by `now`, and requires that `now` stays usable until the
-/// commit. A project cannot remove a policy that it could not have assigned.
-fn assign(
+/// Replaces the `assigned` policy of a resource by `now`, and requires that `now` stays usable until the commit. A project
+/// cannot remove a policy that it could not have assigned. The caller writes the resource's record.
+pub(crate) fn assign(
     plan: &mut Plan<'_>,
     kind: NetResourceKind,
-    before: Option<QosPolicyId>,
+    assigned: &mut Option<QosPolicyId>,
     now: Option<QosPolicyId>,
 ) -> Result<(), NetError> {
+    let before = std::mem::replace(assigned, now);
+    if before == now {
+        return Ok(());
+    }
     if let Some(id) = before
         && plan.reader.entry(&QosPolicy::key_of(&id)).is_some()
         && plan::visible::<QosPolicy>(plan.reader, plan.requester, &id).is_err()
@@ -266,14 +287,13 @@ fn assign(
 
 /// Sets the policy of a port. The caller writes its record.
 pub(crate) fn set_on_port(plan: &mut Plan<'_>, port: &mut Port, now: Option<QosPolicyId>) -> Result<(), NetError> {
-    let before = std::mem::replace(&mut port.qos_policy, now);
-    if before == now {
-        return Ok(());
-    }
     if now.is_some() && (port.holder.is_external() || matches!(port.holder, Holder::Router(_))) {
-        return Err(NetError::Unsupported("qos_policy_id on the ports of routers and floating IPs".into()));
+        return Err(NetError::Unsupported(
+            "qos_policy_id on the ports of routers and floating IPs (unlike on gateways and floating IPs themselves)"
+                .into(),
+        ));
     }
-    assign(plan, NetResourceKind::Port, before, now)
+    assign(plan, NetResourceKind::Port, &mut port.qos_policy, now)
 }
 
 /// Sets the policy of a network. The caller writes its record.
@@ -282,11 +302,7 @@ pub(crate) fn set_on_network(
     network: &mut Network,
     now: Option<QosPolicyId>,
 ) -> Result<(), NetError> {
-    let before = std::mem::replace(&mut network.qos_policy, now);
-    if before == now {
-        return Ok(());
-    }
-    if before.is_none() && network.provider.is_some() {
+    if network.qos_policy.is_none() && now.is_some() && network.provider.is_some() {
         plan.require_unchanged(keys::network_use(network.id));
         let ports = plan::ports(plan.reader, PortTerm::Network(network.id))?;
         if ports.iter().any(|(port, _)| port.is_direct) {
@@ -294,11 +310,39 @@ pub(crate) fn set_on_network(
             return Err(NetError::in_use(NetResourceKind::Network, &network.id, by));
         }
     }
-    assign(plan, NetResourceKind::Network, before, now)
+    assign(plan, NetResourceKind::Network, &mut network.qos_policy, now)
 }
 
 /// The policy that new networks of `project` get.
 pub(crate) fn default_of(reader: &Reader<'_>, project: &ProjectId) -> Option<QosPolicyId> {
     let id = reader.entry(&keys::default_qos_policy(project))?.record()?;
     uuid(id).ok().map(QosPolicyId::from_uuid)
+}
+
+/// The policy that has a rule, whether or not the caller may see it.
+pub fn find_by_rule(reader: &Reader<'_>, rule: QosRuleId) -> Result<Option<QosPolicyId>, NetError> {
+    let found = reader.by::<QosPolicy>(keys::QOS_POLICIES, &keys::with_qos_rule(rule)).next().transpose()?;
+    Ok(found.map(|(policy, _)| policy.id))
+}
+
+/// The policy that floating IPs and gateways inherit from their external network.
+pub fn find_inherited(reader: &Reader<'_>, network: NetworkId) -> Result<Option<QosPolicyId>, NetError> {
+    let policy = reader.shared::<Network>(&network)?.and_then(|(network, _)| network.qos_policy);
+    // Agents of format 3 would ignore it. A new format level resends all descriptions.
+    Ok(policy.filter(|_| store_format::mark::has_format(reader, Format::V4)))
+}
+
+/// The rules of a policy, for nodes. `None` if they have no effect.
+pub(crate) fn describe(reader: &Reader<'_>, id: Option<QosPolicyId>) -> Result<Option<PortQos>, NetError> {
+    let Some(id) = id else { return Ok(None) };
+    Ok(reader.shared::<QosPolicy>(&id)?.and_then(|(policy, _)| policy.described()))
+}
+
+/// The rules of a floating IP or a gateway on `network`, which may have its `own` policy.
+pub(crate) fn describe_external(
+    reader: &Reader<'_>,
+    own: Option<QosPolicyId>,
+    network: NetworkId,
+) -> Result<Option<PortQos>, NetError> {
+    describe(reader, if own.is_some() { own } else { find_inherited(reader, network)? })
 }

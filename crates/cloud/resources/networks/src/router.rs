@@ -11,7 +11,7 @@ use std::net::IpAddr;
 use store::{Record, Revision};
 
 use crate::address;
-use crate::error::{NetError, PortError, RoutingError};
+use crate::error::{InputError, NetError, PortError, RoutingError};
 use crate::floating::{self, FloatingTerm};
 use crate::keys::{self, PortTerm};
 use crate::kind::NetResourceKind;
@@ -21,8 +21,10 @@ use crate::plan::{self, Plan};
 use crate::port::{self, IpRequest, NewPort};
 use crate::port::{Holder, Port};
 use crate::quota::{self, Resource};
+use crate::record::policy::{Object, Target};
 use crate::router_nodes::RouterNodes;
 use crate::segment;
+use crate::sharing;
 use crate::standard::Standard;
 use crate::subnet::Subnet;
 
@@ -163,7 +165,7 @@ fn touch(plan: &mut Plan<'_>, router: &Router, revision: Revision) {
 fn add_by_subnet(plan: &mut Plan<'_>, router: &Router, id: SubnetId) -> Result<(Port, SubnetId), NetError> {
     let (subnet, network) = usable_subnet(plan, id)?;
     let Some(gateway) = subnet.gateway else {
-        return Err(NetError::Invalid("Subnet for router interface must have a gateway IP".into()));
+        return Err(InputError::of_router("Subnet for router interface must have a gateway IP"));
     };
     check_overlap(plan, router, &subnet)?;
     gateway::check_external_overlap(plan, router, &subnet)?;
@@ -182,7 +184,7 @@ fn add_by_port(plan: &mut Plan<'_>, router: &Router, id: PortId) -> Result<(Port
     }
     crate::trunk::refuse_parent(&port)?;
     if port.qos_policy.is_some() {
-        return Err(NetError::Invalid(format!(
+        return Err(InputError::of_router(format!(
             "The port {id} has a QoS policy, which a router interface cannot have. Remove it first."
         )));
     }
@@ -190,10 +192,10 @@ fn add_by_port(plan: &mut Plan<'_>, router: &Router, id: PortId) -> Result<(Port
         return Err(NetError::in_use(NetResourceKind::Port, &id, "a floating IP forwards ports to it"));
     }
     let Some(first) = port.fixed_ips.first().map(|fixed| fixed.subnet) else {
-        return Err(NetError::Invalid("Router port must have at least one fixed IP".into()));
+        return Err(InputError::of_router("Router port must have at least one fixed IP"));
     };
     if port.fixed_ips.iter().filter(|fixed| fixed.address.is_ipv4()).count() > 1 {
-        return Err(NetError::Invalid("Cannot have multiple IPv4 subnets on router port".into()));
+        return Err(InputError::of_router("Cannot have multiple IPv4 subnets on router port"));
     }
     for fixed in &port.fixed_ips {
         let (subnet, _) = usable_subnet(plan, fixed.subnet)?;
@@ -209,15 +211,25 @@ fn add_by_port(plan: &mut Plan<'_>, router: &Router, id: PortId) -> Result<(Port
     Ok((port, first))
 }
 
-/// The caller must own the network: a router on another project's network could intercept its guests' traffic.
-fn usable_subnet(plan: &Plan<'_>, id: SubnetId) -> Result<(Subnet, Network), NetError> {
-    let found = plan.reader.get::<Subnet>(&id)?;
-    let (subnet, _) = found.ok_or_else(|| NetError::missing(NetResourceKind::Subnet, &id))?;
-    match plan::owned::<Network>(plan.reader, plan.requester, &subnet.network) {
-        Ok((network, _)) => Ok((subnet, network)),
-        Err(NetError::NotFound { .. }) => Err(NetError::missing(NetResourceKind::Subnet, &id)),
-        Err(error) => Err(error),
+/// A subnet on which the caller may put a router, until the commit.
+fn usable_subnet(plan: &mut Plan<'_>, id: SubnetId) -> Result<(Subnet, Network), NetError> {
+    let (subnet, _) = plan::visible::<Subnet>(plan.reader, plan.requester, &id)?;
+    let (network, revision) = plan::visible::<Network>(plan.reader, plan.requester, &subnet.network)?;
+    if plan.requester.owns(&network.standard.project) {
+        return Ok((subnet, network));
     }
+    // A router can intercept and forge the traffic of the network's guests, so sharing with all projects is not enough.
+    let project = &plan.requester.project;
+    let is_named = sharing::has(plan.reader, Object::Network(network.id), &Target::Project(project.clone()));
+    if !(is_named || network.shared && subnet.standard.project == *project) {
+        return Err(InputError::of_router(format!(
+            "Cannot add interface to router because subnet {id} is not owned by project making the request. Its \
+             network needs an RBAC policy that names this project."
+        )));
+    }
+    // A concurrent revocation writes the network's record.
+    plan.txn.unchanged(network.key(), revision);
+    Ok((subnet, network))
 }
 
 fn check_overlap(plan: &Plan<'_>, router: &Router, subnet: &Subnet) -> Result<(), NetError> {
@@ -234,10 +246,10 @@ fn check_overlap(plan: &Plan<'_>, router: &Router, subnet: &Subnet) -> Result<()
 /// Checks that one router can have both subnets.
 fn check_disjoint(existing: &Subnet, subnet: &Subnet) -> Result<(), NetError> {
     if existing.id == subnet.id {
-        return Err(NetError::Invalid(format!("Router already has a port on subnet {}", subnet.id)));
+        return Err(InputError::of_router(format!("Router already has a port on subnet {}", subnet.id)));
     }
     if address::overlap(&existing.cidr, &subnet.cidr) {
-        return Err(NetError::Invalid(format!(
+        return Err(InputError::of_router(format!(
             "Cidr {} of subnet {} overlaps with cidr {} of subnet {}",
             subnet.cidr, subnet.id, existing.cidr, existing.id
         )));
@@ -283,7 +295,7 @@ pub fn remove_interface(
                 plan::visible::<Subnet>(plan.reader, plan.requester, &subnet)?;
                 RoutingError::NoInterfaceInSubnet(subnet.to_string()).into()
             }
-            (None, None) => NetError::Invalid("Either subnet_id or port_id must be specified".into()),
+            (None, None) => InputError::of_router("Either subnet_id or port_id must be specified"),
         });
     };
     let subnet = by_subnet.or_else(|| port.fixed_ips.first().map(|fixed| fixed.subnet));

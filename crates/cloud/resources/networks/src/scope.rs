@@ -7,6 +7,7 @@ use crate::keys;
 use crate::kind::NetResourceKind;
 use crate::name::{AddressScopeId, ProjectId};
 use crate::plan::{self, Plan};
+use crate::policy::{self, Object};
 use crate::quota::{self, Resource};
 use crate::standard::Standard;
 
@@ -63,13 +64,14 @@ pub fn update(
 ) -> Result<AddressScope, NetError> {
     let (mut scope, revision) = plan::owned::<AddressScope>(plan.reader, plan.requester, &id)?;
     match shared {
-        Some(false) if scope.shared => return Err(PoolError::ScopeStaysShared(id.to_string()).into()),
-        Some(true) if !scope.shared && !plan.requester.admin => {
+        Some(_) if !plan.requester.admin => {
             return Err(NetError::Forbidden("only an administrator may share an address scope".into()));
         }
+        Some(false) if scope.shared => return Err(PoolError::ScopeStaysShared(id.to_string()).into()),
         Some(shared) => scope.shared = shared,
         None => {}
     }
+    policy::wildcard::follow(plan, Object::AddressScope(id), scope.shared)?;
     scope.standard.name = name.unwrap_or(scope.standard.name);
     scope.standard.touch(plan.now());
     plan.txn.replace(scope.key(), revision, scope.encode());
@@ -88,6 +90,7 @@ pub fn delete(plan: &mut Plan<'_>, id: AddressScopeId) -> Result<(), NetError> {
     if plan.reader.entry(&uses).is_some() {
         plan.txn.delete(uses);
     }
+    policy::delete_with_object(plan, Object::AddressScope(id))?;
     plan.txn.remove(scope.key(), revision);
     Ok(())
 }

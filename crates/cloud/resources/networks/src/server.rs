@@ -154,7 +154,11 @@ pub(crate) fn permit_address(
 }
 
 pub(crate) fn free_port(reader: &Reader<'_>, requester: &Requester, id: PortId) -> Result<(Port, Revision), NetError> {
-    let (port, revision) = plan::owned::<Port>(reader, requester, &id)?;
+    let (port, revision) = plan::visible::<Port>(reader, requester, &id)?;
+    // The network's owner sees the port, but may not take it.
+    if !requester.owns(&port.standard.project) {
+        return Err(NetError::Invalid(format!("Port {id} not usable: it belongs to another project.")));
+    }
     let device = port.device_id();
     if device.is_empty() {
         Ok((port, revision))

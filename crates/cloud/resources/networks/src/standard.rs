@@ -134,6 +134,15 @@ pub(crate) fn text<T: Display>(value: Option<T>) -> String {
     value.map_or_else(String::new, |value| value.to_string())
 }
 
+/// A right over a resource.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Right {
+    /// To change or attach it.
+    Change,
+    /// To delete it, or its tags.
+    Delete,
+}
+
 /// A resource with an owner and the standard attributes.
 pub trait OwnedResource: Record {
     /// Its resource type.
@@ -142,8 +151,12 @@ pub trait OwnedResource: Record {
     fn standard(&self) -> &Standard;
     /// Mutable access to name, owner and times.
     fn standard_mut(&mut self) -> &mut Standard;
-    /// Whether `project` may see and use it without owning it.
+    /// Whether `project` may see it without owning it.
     fn is_shared_with(&self, _reader: &Reader<'_>, _project: &ProjectId) -> bool {
+        false
+    }
+    /// Whether `project` has `right` without owning it.
+    fn grants(&self, _reader: &Reader<'_>, _project: &ProjectId, _right: Right) -> bool {
         false
     }
     /// The owning project.

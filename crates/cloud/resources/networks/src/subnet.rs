@@ -9,16 +9,16 @@ use ipnet::IpNet;
 use store::Record;
 
 use crate::address::{self, Pool};
-use crate::error::NetError;
+use crate::error::{InputError, NetError};
 use crate::keys::{self, PortTerm};
 use crate::name::{NetworkId, ProjectId, SubnetId, SubnetPoolId};
 use crate::network;
 use crate::network::Network;
 use crate::plan::{self, Plan};
 use crate::pool::{self, AllocationRequest};
-use crate::port::COMPUTE;
 use crate::provider_ports;
 use crate::quota::{self, Resource};
+use crate::record::port::BALANCER;
 use crate::standard::Standard;
 
 pub use crate::record::subnet::{Ipv6Mode, Subnet};
@@ -26,8 +26,6 @@ pub use slaac::{assign_slaac_batch, remove_slaac_batch};
 
 /// Maximum pools, name servers or routes per subnet.
 const LIST_MAX: usize = 20;
-/// The device owner prefixes that are valid as service types.
-const SERVICE_TYPES: [&str; 4] = [COMPUTE, "network:", "neutron:", "trunk:"];
 /// The metadata address, which no subnet may contain.
 const METADATA: Ipv4Addr = Ipv4Addr::new(169, 254, 169, 254);
 
@@ -137,7 +135,7 @@ fn check_cidr(cidr: &IpNet) -> Result<(), NetError> {
     let special = cidr.addr().is_multicast() || cidr.addr().is_loopback() || cidr.addr().is_unspecified();
     let local = cidr.contains(&IpAddr::V4(METADATA)) || IpNet::V6(link_local()).contains(&cidr.addr());
     if special || local {
-        return invalid(format!("Invalid input for cidr. Reason: '{cidr}' is reserved for special use."));
+        return invalid(format!("The cidr '{cidr}' is reserved for special use."));
     }
     Ok(())
 }
@@ -146,7 +144,7 @@ fn check_cidr(cidr: &IpNet) -> Result<(), NetError> {
 fn check_dhcp(subnet: &Subnet) -> Result<(), NetError> {
     if subnet.dhcp && subnet.cidr.max_prefix_len() - subnet.cidr.prefix_len() < 2 {
         return invalid(format!(
-            "Subnet {} has a prefix length that is incompatible with DHCP service enabled: set enable_dhcp to False.",
+            "Subnet has a prefix length that is incompatible with DHCP service enabled. Disable it for {}.",
             subnet.cidr
         ));
     }
@@ -183,7 +181,7 @@ fn check_gateway(cidr: &IpNet, gateway: Option<IpAddr>) -> Result<(), NetError> 
     match gateway {
         // The gateway of a single-address CIDR lies outside it.
         Some(gateway) if !address::is_host(cidr, gateway) && address::default_gateway(cidr) != Some(gateway) => {
-            invalid(format!("Invalid input for gateway_ip. Reason: {gateway} is not a host address of {cidr}."))
+            invalid(format!("Gateway is not valid on subnet. {gateway} is not a host address of {cidr}."))
         }
         Some(_) | None => Ok(()),
     }
@@ -194,31 +192,30 @@ fn check_pools(subnet: &Subnet) -> Result<(), NetError> {
         return invalid(format!("A subnet has at most {LIST_MAX} allocation pools."));
     }
     for (position, pool) in subnet.pools.iter().enumerate() {
+        if pool.first().is_ipv4() != subnet.cidr.addr().is_ipv4() {
+            return Err(InputError::Pool(pool.first(), pool.last()).into());
+        }
         if !address::is_host(&subnet.cidr, pool.first()) || !address::is_host(&subnet.cidr, pool.last()) {
-            return invalid(format!("The allocation pool {pool} spans beyond the subnet cidr {}.", subnet.cidr));
+            return Err(InputError::PoolOutOfBounds(pool.to_string(), subnet.cidr).into());
         }
         if let Some(gateway) = subnet.gateway.filter(|gateway| pool.contains(*gateway)) {
             return Err(NetError::GatewayInPool { gateway, pool: pool.to_string() });
         }
         if let Some(other) = subnet.pools.iter().skip(position + 1).find(|other| other.overlaps(pool)) {
-            return Err(NetError::Overlap(format!("The allocation pools {pool} and {other} overlap.")));
+            let text = format!("Found overlapping allocation pools: {pool} {other} for subnet {}.", subnet.cidr);
+            return Err(NetError::Overlap(text));
         }
     }
     Ok(())
 }
 
-fn check_length<T>(list: &[T]) -> Result<(), NetError> {
-    if list.len() > LIST_MAX {
-        return invalid(format!("A subnet has at most {LIST_MAX} name servers and {LIST_MAX} host routes."));
-    }
-    Ok(())
-}
-
 fn check_name_servers(subnet: &Subnet) -> Result<(), NetError> {
-    check_length(&subnet.name_servers)?;
+    if subnet.name_servers.len() > LIST_MAX {
+        return Err(InputError::TooManyNameServers(LIST_MAX).into());
+    }
     for (position, server) in subnet.name_servers.iter().enumerate() {
         if subnet.name_servers.iter().take(position).any(|other| other == server) {
-            return invalid(format!("Invalid input for dns_nameservers. Reason: Duplicate nameserver '{server}'."));
+            return Err(InputError::of_attribute("dns_nameservers", format!("Duplicate nameserver '{server}'")));
         }
         if server.is_ipv4() != subnet.cidr.addr().is_ipv4() {
             return invalid(format!("The name server {server} does not match the subnet's IP version."));
@@ -228,10 +225,12 @@ fn check_name_servers(subnet: &Subnet) -> Result<(), NetError> {
 }
 
 fn check_routes(subnet: &Subnet) -> Result<(), NetError> {
-    check_length(&subnet.routes)?;
+    if subnet.routes.len() > LIST_MAX {
+        return Err(InputError::TooManyHostRoutes(LIST_MAX).into());
+    }
     for (position, (to, by)) in subnet.routes.iter().enumerate() {
         if subnet.routes.iter().take(position).any(|(other, hop)| (other.trunc(), hop) == (to.trunc(), by)) {
-            return invalid(format!("Invalid input for host_routes. Reason: Duplicate hostroute '{to}' via '{by}'."));
+            return Err(InputError::of_attribute("host_routes", format!("Duplicate hostroute '{to}' via '{by}'")));
         }
         let v4 = subnet.cidr.addr().is_ipv4();
         if to.addr().is_ipv4() != v4 || by.is_ipv4() != v4 {
@@ -245,9 +244,9 @@ fn check_service_types(subnet: &Subnet) -> Result<(), NetError> {
     if subnet.service_types.len() > LIST_MAX {
         return invalid(format!("A subnet has at most {LIST_MAX} service types."));
     }
-    let is_known = |kind: &&String| SERVICE_TYPES.iter().any(|known| kind.starts_with(known));
-    match subnet.service_types.iter().find(|kind| !is_known(kind)) {
-        Some(kind) => invalid(format!("Subnet service type {kind} does not correspond to a valid device owner.")),
+    // neutron-lib knows only a few services, but Neutron's own API tests use others.
+    match subnet.service_types.iter().find(|kind| !kind.contains(':') && *kind != BALANCER) {
+        Some(kind) => Err(InputError::ServiceType(kind.clone()).into()),
         None => Ok(()),
     }
 }
@@ -289,13 +288,13 @@ fn build(plan: &mut Plan<'_>, network: &Network, new: NewSubnet, pending: &[Subn
     check_name_servers(&subnet)?;
     check_routes(&subnet)?;
     check_service_types(&subnet)?;
+    network::mtu::check_version(network, subnet.ip_version())?;
     let others = plan.subnets(network.id)?;
     let others = others.iter().map(|(other, _)| other).chain(pending.iter().filter(|o| o.network == network.id));
     pool::check_affinity(plan, &subnet, others.clone())?;
     if let Some(other) = others.clone().find(|other| address::overlap(&other.cidr, &subnet.cidr)) {
         return Err(NetError::Invalid(format!(
-            "Invalid input for operation: Requested subnet with cidr: {} for network: {} overlaps with another subnet \
-             ({}).",
+            "Requested subnet with cidr: {} for network: {} overlaps with another subnet ({}).",
             subnet.cidr, network.id, other.cidr
         )));
     }

@@ -565,7 +565,7 @@ async fn unused_group_is_deleted_with_rules_that_name_it() {
         group::NewRule { remote: Remote::Prefix("fd00::/64".parse().unwrap()), ..rule.clone() },
     ] {
         let refused = add(nonsense).await.unwrap_err();
-        assert!(matches!(refused, NetError::Invalid(_)), "{refused:?}");
+        assert!(matches!(refused, NetError::Input(_)), "{refused:?}");
     }
     let new = NewPort { groups: Some(vec![one.id]), ..NewPort::on(network.id) };
     let port = cell.cloud.decide(&me, |plan| port::create(plan, new.clone())).await.unwrap();

@@ -123,6 +123,7 @@ pub fn refuse_parent(port: &Port) -> Result<(), NetError> {
 /// Creates a trunk. Its parent may belong to a running server.
 pub fn create(plan: &mut Plan<'_>, new: NewTrunk, is_building: IsBuilding) -> Result<Trunk, NetError> {
     let project = plan.requester.owner_of_new(new.project)?;
+    check_distinct_vlans(&new.subports)?;
     let (mut parent, revision) = plan::owned::<Port>(plan.reader, plan.requester, &new.parent)?;
     check_unused(&parent)?;
     let user = match &parent.holder {
@@ -163,6 +164,7 @@ pub fn update(plan: &mut Plan<'_>, id: TrunkId, change: Change) -> Result<Trunk,
 /// Adds subports: all, or none.
 pub fn add_subports(plan: &mut Plan<'_>, id: TrunkId, new: &[NewSubport]) -> Result<Trunk, NetError> {
     let (trunk, revision) = enabled(plan, id)?;
+    check_distinct_vlans(new)?;
     if new.is_empty() {
         return Ok(trunk);
     }
@@ -216,6 +218,17 @@ fn enabled(plan: &Plan<'_>, id: TrunkId) -> Result<(Trunk, Revision), NetError> 
 
 fn read_parent(plan: &Plan<'_>, trunk: &Trunk) -> Result<(Port, Revision), NetError> {
     plan.reader.get::<Port>(&trunk.parent)?.ok_or_else(|| NetError::missing(NetResourceKind::Port, &trunk.parent))
+}
+
+/// A request that repeats a VLAN id is malformed, whereas the id of an existing subport is a conflict.
+fn check_distinct_vlans(new: &[NewSubport]) -> Result<(), NetError> {
+    let mut seen = BTreeSet::new();
+    match new.iter().find(|subport| !seen.insert(subport.vlan)) {
+        Some(NewSubport { port, vlan }) => {
+            Err(NetError::Invalid(format!("Segmentation ID '{vlan}' for '{port}' is not unique.")))
+        }
+        None => Ok(()),
+    }
 }
 
 /// Rejects a port that is in a trunk already, or that cannot be in one.

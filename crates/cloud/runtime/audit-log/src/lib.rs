@@ -22,6 +22,7 @@ mod resources;
 mod tests;
 
 pub use entry::{StoredEntry, resource};
+pub use limiter::S3_SIGNATURE;
 pub use log::AuditLog;
 pub use proto::audit::state::v1::{Actor, ActorType, Entry, Outcome, Resource, Usage};
 pub use recorder::{Meter, OPERATION_ENDED, Recorder};

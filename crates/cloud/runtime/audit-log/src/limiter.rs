@@ -15,10 +15,13 @@ pub(crate) const EVENTS_PER_SOURCE_MAX: usize = 20;
 /// The sources that are counted separately, per class.
 pub(crate) const SOURCES_MAX: usize = 200;
 
+/// The credential of an S3 request. These have their own share, since each request is a login.
+pub const S3_SIGNATURE: &str = "S3 signature";
+
 /// The events of one window.
 #[derive(Default)]
 pub(crate) struct Limiter {
-    classes: [Class; 3],
+    classes: [Class; 4],
 }
 
 #[derive(Default)]
@@ -69,6 +72,7 @@ impl Limiter {
     pub(crate) fn admit(&mut self, event: Entry) -> Option<Entry> {
         let actor = event.actor.as_ref().filter(|actor| actor.r#type() != ActorType::Unspecified);
         let class = match (event.outcome() == Outcome::Success, actor) {
+            (true, Some(actor)) if actor.credential == S3_SIGNATURE => &mut self.classes[3],
             (true, _) => &mut self.classes[0],
             (false, Some(_)) => &mut self.classes[1],
             (false, None) => &mut self.classes[2],

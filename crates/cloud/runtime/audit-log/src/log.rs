@@ -81,6 +81,8 @@ impl AuditLog {
             // A part of the path that names no resource may be a secret.
             let addressed = origin.path_ids.iter().rev().filter_map(|id| describer.find_anywhere(id));
             event.resources = subject.into_iter().chain(addressed).collect();
+            // The path may name the subject too.
+            event.resources.dedup();
             if let Some(actor) = event.actor.as_mut().filter(|actor| actor.name.is_empty() && !actor.id.is_empty()) {
                 actor.name = describer.find_or_id(store::audit::USERS, &actor.id).name;
             }
@@ -88,11 +90,12 @@ impl AuditLog {
         self.submit(event);
     }
 
-    /// Reports a request that was refused because its sender exceeds a limit. The entry names no route, resource or token,
+    /// Reports a refusal that its sender will repeat, as for an exceeded limit. The entry names no route, resource or token,
     /// so a flood is a single event, and leaves the sender's share to its other refusals.
-    pub fn report_rate_limited(&self, origin: &Origin, reason: &str) {
+    pub fn report_routine_refusal(&self, origin: &Origin, action: &str, reason: &str) {
         let mut event = self.0.author.entry_for(origin, Outcome::Denied);
-        (event.action, event.reason) = ("rate-limited request".to_owned(), reason.to_owned());
+        action.clone_into(&mut event.action);
+        reason.clone_into(&mut event.reason);
         if let Some(actor) = &mut event.actor {
             actor.credential.clear();
         }

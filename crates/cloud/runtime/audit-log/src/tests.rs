@@ -321,13 +321,26 @@ fn rate_limited_requests_of_a_sender_are_one_event() {
         let cell = Cell::new().await;
         for route in 0..100 {
             let origin = Origin { action: format!("GET /{route}"), ..Origin::default() };
-            cell.log.report_rate_limited(&origin, "429");
+            cell.log.report_routine_refusal(&origin, "rate-limited request", "429");
         }
         cell.log.flush().await;
         let entries = cell.entries().await;
         assert_eq!((entries.len(), events(&entries)), (2, 100));
         assert!(entries.iter().all(|entry| entry.outcome() == Outcome::Denied && entry.reason == "429"));
     });
+}
+
+#[test]
+fn s3_requests_of_many_users_hide_no_login() {
+    let mut limiter = crate::limiter::Limiter::default();
+    let mut has_entry = |user: usize, credential: &str| {
+        let mut actor = crate::Actor { id: user.to_string(), credential: credential.to_owned(), ..Default::default() };
+        actor.set_type(crate::ActorType::User);
+        let event = crate::Entry { actor: Some(actor), outcome: Outcome::Success.into(), ..Default::default() };
+        limiter.admit(event).is_some()
+    };
+    assert_eq!((0..1000).filter(|user| has_entry(*user, crate::S3_SIGNATURE)).count(), EVENTS_MAX);
+    assert!(has_entry(1000, "password"));
 }
 
 #[test]

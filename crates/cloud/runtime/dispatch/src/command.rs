@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use coordinator::{StepCx, StepError};
+use node_spec::balancer::TlsFile;
 use node_spec::{BalancerId, Failure, GuestId, VolumeId, failure};
 use nodes::NodeSessions;
 use placement::Node;
@@ -81,6 +82,13 @@ impl Command {
     #[must_use]
     pub fn with_networks(mut self, described: wire::Build) -> Command {
         (self.request.networks, self.request.ports) = (described.networks, described.ports);
+        self
+    }
+
+    /// Adds the files that a load balancer's spec names.
+    #[must_use]
+    pub fn with_tls_files(mut self, files: Vec<TlsFile>) -> Command {
+        self.request.tls_files = files.iter().map(Into::into).collect();
         self
     }
 

@@ -8,7 +8,8 @@
 //! - [`account`]: accounts, entries, findings. [`snapshot`]: all records that hold resources, read once.
 //! - [`capacity`], [`quotas`], [`ports`]: the accounts of nodes, of quota, of networks and addresses.
 //! - [`groups`]: the references of security groups.
-//! - [`network_references`]: the QoS policies of ports and networks, and the targets of port forwardings.
+//! - [`sharing`]: RBAC policies and external networks.
+//! - [`network_references`]: assigned QoS policies, and the targets of port forwardings.
 //! - [`reservations`]: the slots of reservations, and the state of those that are claimed in batches.
 //! - [`load_balancers`]: the ports, members and health records of load balancers.
 //! - [`mod@compare`]: the inventory of a node or a pool, compared with the resources placed there.
@@ -26,6 +27,7 @@ mod network_references;
 mod ports;
 mod quotas;
 mod reservations;
+mod sharing;
 mod snapshot;
 #[cfg(test)]
 mod tests;
@@ -66,6 +68,7 @@ fn build_ledger(reader: &Reader<'_>) -> Ledger {
     ports::post_all(&snapshot, &mut ledger);
     groups::check(reader, &snapshot, &mut ledger);
     network_references::check(reader, &snapshot, &mut ledger);
+    sharing::check(reader, &snapshot, &mut ledger);
     trunks::check(reader, &snapshot, &mut ledger);
     load_balancers::check(reader, &snapshot, &mut ledger);
     for (key, entry) in reader.range(KeyRange::all()) {

@@ -3,7 +3,8 @@
 //! A pass decides from the state alone. So it also covers projects that are emptied after their deletion, and those that an
 //! earlier release deleted. Every coordinator runs passes, at its start and after changes; an idle cell has none.
 //!
-//! Out of scope: tenants' resources, which outlive their project as they do in OpenStack.
+//! Out of scope: tenants' resources, which outlive their project as they do in OpenStack. Secrets are the exception:
+//! only a token of their project lists them.
 
 mod rules;
 #[cfg(test)]
@@ -13,6 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use identity::record::{Project, User};
+use key_manager::cleanup::EXPIRY_REASON;
 use servers::DeletedServer;
 use store::{DecideError, Reader, Record, View};
 use world::World;
@@ -49,14 +51,18 @@ const DELETED_OWNERS: Pass = Pass {
         NETWORK_COUNTERS,
         QUOTA_COUNTERS,
         idempotency::COUNTERS,
+        key_manager::quota::USAGE,
     ],
     delay: Duration::from_secs(30),
-    // The group is first, because its deletion empties the project.
+    // The secrets and then the group are first, because their deletion empties the project.
     rules: &[
+        Rule::ProjectSecrets,
+        Rule::ExpiredSecrets,
         Rule::DefaultGroup,
         Rule::Counters(NETWORK_COUNTERS),
         Rule::Counters(QUOTA_COUNTERS),
         Rule::Counters(balancers::keys::USAGE),
+        Rule::Counters(key_manager::quota::USAGE),
         Rule::Counters(idempotency::COUNTERS),
         Rule::ImageIds,
     ],
@@ -113,7 +119,8 @@ async fn commit_visit(world: &World, view: &View, rule: Rule, cursor: &str) -> R
         }
         Ok::<(), DecideError>(())
     });
-    let origin = Origin::background("cleanup", "the project was deleted");
+    let is_expiry = matches!(rule, Rule::ExpiredSecrets);
+    let origin = Origin::background("cleanup", if is_expiry { EXPIRY_REASON } else { "the project was deleted" });
     let Some(revision) = origin::scope(origin, decided).await?.revision else { return Ok(false) };
     view.reach(revision).await?;
     Ok(true)

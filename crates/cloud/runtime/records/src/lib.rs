@@ -34,6 +34,7 @@ const CRATES: &[&[Table]] = &[
     identity::record::NAMES,
     images::TABLES,
     images::TOMBSTONES,
+    key_manager::TABLES,
     keypairs::TABLES,
     members::TABLES,
     networks::TABLES,
@@ -81,6 +82,7 @@ pub fn indexes() -> Vec<Index> {
         backup_schedule::indexes(),
         balancers::indexes(),
         balancer_workflows::indexes(),
+        key_manager::indexes(),
     ];
     all.into_iter().flatten().chain([index_host_settings(), Index::of_unreadable(table_of)]).collect()
 }

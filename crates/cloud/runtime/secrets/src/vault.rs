@@ -36,6 +36,10 @@ pub enum Subject<'a> {
     ClientSecret(&'a str),
     /// The LDAP bind account of the domain with this id.
     BindPassword(&'a str),
+    /// The private key in the load balancer's TLS file with this id.
+    BalancerKey(&'a str),
+    /// The payload of the key manager's secret with this id.
+    TenantSecret(&'a str),
 }
 
 impl Subject<'_> {
@@ -46,6 +50,8 @@ impl Subject<'_> {
             Subject::ClientSecret(id) => format!("client secret of identity provider {id}"),
             Subject::LoginCode(challenge) => format!("login code for {challenge}"),
             Subject::BindPassword(id) => format!("LDAP bind password of domain {id}"),
+            Subject::TenantSecret(id) => format!("payload of secret {id}"),
+            Subject::BalancerKey(id) => format!("private key of load balancer certificate {id}"),
             Subject::VolumeKey => "volume key".to_owned(),
             Subject::FirmwareState(id) => format!("firmware state key of server {id}"),
         }
@@ -115,7 +121,12 @@ impl Vault {
 
     /// Decrypts the key of a volume.
     pub fn decrypt_volume_key(&self, stored: &str) -> Result<String, VaultError> {
-        let decrypt = || self.decrypt_for(Subject::VolumeKey, stored).map_err(|error| error.0);
+        self.decrypt_in_step(Subject::VolumeKey, stored)
+    }
+
+    /// Decrypts the secret of `subject` in a workflow step. A replay gets a placeholder.
+    pub fn decrypt_in_step(&self, subject: Subject<'_>, stored: &str) -> Result<String, VaultError> {
+        let decrypt = || self.decrypt_for(subject, stored).map_err(|error| error.0);
         inputs::read_secret("decryption", decrypt).map_err(VaultError)
     }
 

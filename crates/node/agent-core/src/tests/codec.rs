@@ -125,6 +125,7 @@ fn full_group() -> VersionedState<GroupState> {
 }
 
 pub(super) fn router() -> VersionedState<RouterState> {
+    let marking = |mark: u8| Some(node_spec::qos::PortQos { dscp: Some(mark), ..Default::default() });
     let gateway = Gateway {
         bridge: Some("br-ex".into()),
         vlan: Some(7),
@@ -134,15 +135,18 @@ pub(super) fn router() -> VersionedState<RouterState> {
         snat: true,
         gateway_node: Some(3),
         mtu: 1500,
+        qos: marking(8),
         forwardings: vec![node_spec::forwarding::PortForwarding {
             address: "203.0.113.51".parse().unwrap(),
             fixed: "10.0.0.51".parse().unwrap(),
             ports: node_spec::forwarding::PortMapping::decode(true, (80, 82), (90, 92)).unwrap(),
+            qos: marking(10),
         }],
         floating: vec![FloatingAddress {
             address: "203.0.113.50".parse().unwrap(),
             fixed: "10.0.0.50".parse().unwrap(),
             router: "r".into(),
+            qos: marking(12),
         }],
     };
     let value = RouterState {
@@ -434,6 +438,7 @@ fn ports_of_first_releases_are_read() {
             Protocol::Udp(from, to) => (first::RuleProtocol::Udp, from.into(), to.into()),
             Protocol::Icmp(kind, code) => (first::RuleProtocol::Icmp, up(kind), up(code)),
             Protocol::Number(number) => (first::RuleProtocol::Number, number.into(), 0),
+            Protocol::Transport { .. } => unreachable!("the first releases had no such rule"),
         };
         first::Rule {
             egress: rule.direction == Direction::Egress,

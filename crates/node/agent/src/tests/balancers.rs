@@ -1,10 +1,11 @@
 //! Reports on load balancers, and the node's reaction to the answers.
 
 use driver::BalancerId;
-use driver::balancer::MemberId;
+use driver::balancer::{MemberId, PoolTls};
 use proto::agent::v1::perform_request::Action;
 use proto::agent::v1::{BalancerAlgorithm, BalancerMonitorType, BalancerPoolProtocol};
 use proto::agent::v1::{BalancerInstance, BalancerMember, BalancerMonitor, BalancerPool, BalancerSpec};
+use proto::agent::v1::{BalancerPoolTls, BalancerTlsFile};
 use proto::agent::v1::{GetBalancerStatsRequest, Nic, PerformRequest, PortState};
 use world::ids::uuid::Uuid;
 
@@ -54,4 +55,57 @@ fn health_is_reported_and_obsolete_balancer_removed() {
     cell.until(|| cell.control_plane.balancer_report().is_none(), "the removal is reported");
     assert_eq!(cell.control_plane.last_connect_request().balancers, [id(BALANCER)]);
     assert!(cell.machine.balancers("n1").is_empty() && cell.machine.networks("n1").is_empty());
+}
+
+/// The command for a generation whose pool has the key `secret key GENERATION`.
+fn apply_with_key(generation: u64) -> PerformRequest {
+    let file = BalancerTlsFile { id: id(generation.into()), pem: format!("secret key {generation}") };
+    let PerformRequest { action: Some(Action::ApplyBalancer(mut instance)), networks, ports, .. } = apply() else {
+        panic!("another action")
+    };
+    instance.generation = generation;
+    let pool = &mut instance.spec.as_mut().unwrap().pools[0];
+    pool.protocol_in_tls = pool.protocol;
+    pool.tls =
+        Some(BalancerPoolTls { certificate: Some(file.id.clone()), ..BalancerPoolTls::from(&PoolTls::default()) });
+    PerformRequest {
+        networks,
+        ports,
+        tls_files: vec![file],
+        ..command(generation, BALANCER, Action::ApplyBalancer(instance))
+    }
+}
+
+#[test]
+fn keys_are_stored_while_needed_and_never_logged() {
+    let cell = Cell::new();
+    let list_keys = || -> Vec<String> {
+        cell.machine.list_tls_files("n1").into_values().flat_map(|files| files.into_values()).collect()
+    };
+    let lacks_files = || Some(cell.control_plane.balancer_report()?.lacks_tls_files);
+    let process = cell.start(&["n1"]);
+    let mut client = AgentServiceClient::new(process.channel(0));
+    process.run(client.perform(apply_with_key(1))).unwrap();
+    process.run(client.perform(apply_with_key(3))).unwrap();
+    process.run(client.perform(apply_with_key(2))).unwrap_err();
+    assert_eq!(list_keys(), ["secret key 3"]);
+    process.kill();
+    assert!(!String::from_utf8_lossy(&std::fs::read(cell.log_path()).unwrap()).contains("secret key"));
+
+    let process = cell.start(&["n1"]);
+    process.run(process.node(0).ready());
+    assert!(!process.node(0).lacks_tls_files(BalancerId::from_uuid(Uuid::from_u128(BALANCER))));
+    assert_eq!(list_keys(), ["secret key 3"]);
+    process.kill();
+
+    cell.machine.boot("n1");
+    let process = cell.start(&["n1"]);
+    cell.until(|| lacks_files() == Some(true), "the loss is reported");
+    process.run(AgentServiceClient::new(process.channel(0)).perform(apply_with_key(4))).unwrap();
+    cell.until(|| lacks_files() == Some(false), "the delivery is reported");
+    process.kill();
+
+    cell.control_plane.move_balancers();
+    let _process = cell.start(&["n1"]);
+    cell.until(|| list_keys().is_empty(), "the key is removed with its balancer");
 }

@@ -39,7 +39,8 @@ pub(super) fn render(rule: &L7Rule, action: &PolicyAction) -> Vec<String> {
 
 /// The condition under which a request has too many values for the regular expression of `rule`.
 pub(super) fn render_value_limit(rule: &L7Rule) -> Option<String> {
-    let key = argument(rule.key.as_ref()?.as_str());
+    // A subject's field has one value.
+    let key = argument(rule.key.as_ref().filter(|_| rule.kind != RuleType::SslDnField)?.as_str());
     let count = if rule.kind == RuleType::Cookie { "req.cook_cnt" } else { "req.hdr_cnt" };
     Some(format!("{{ {count}({key}) gt {REGEX_VALUES_MAX} }}"))
 }
@@ -68,6 +69,8 @@ fn render_value(rule: &L7Rule, value: &str, effect: MatchEffect) -> Vec<String> 
             let ending = if effect == MatchEffect::Exemption { String::new() } else { word(value) };
             return vec![format!("path -m end -- {extension} {ending}")];
         }
+        Comparison::EqualTo if rule.kind == RuleType::SslConnHasCert => return list_samples(rule),
+        Comparison::EqualTo if rule.kind == RuleType::SslVerifyResult => "int",
         Comparison::EqualTo => "str",
         Comparison::StartsWith => "beg",
         Comparison::EndsWith => "end",
@@ -108,5 +111,8 @@ fn list_samples(rule: &L7Rule) -> Vec<String> {
         // The whole value, and each of its comma-separated parts.
         RuleType::Header => vec![format!("req.fhdr({key})"), format!("req.hdr({key})")],
         RuleType::Cookie => vec![format!("req.cook({key})")],
+        RuleType::SslConnHasCert => vec!["ssl_c_used".to_owned()],
+        RuleType::SslVerifyResult => vec!["ssl_c_verify".to_owned()],
+        RuleType::SslDnField => vec![format!("ssl_c_s_dn({key})")],
     }
 }

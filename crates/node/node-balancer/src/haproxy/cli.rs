@@ -15,6 +15,8 @@ const RESPONSE_BYTES_MAX: usize = 4 << 20;
 const PROMPT: &str = "\n> ";
 /// The commands that are sent before their responses are read.
 const BATCH: usize = 64;
+/// A command and its payload must fit into one of HAProxy's buffers.
+const PAYLOAD_BYTES_MAX: usize = 15_000;
 
 pub(super) struct Cli(UnixStream);
 
@@ -30,9 +32,14 @@ impl Cli {
 
     /// Runs a command for each line of `lines`, and returns their output.
     fn run(&mut self, lines: &str) -> io::Result<String> {
+        self.exchange(lines, lines.lines().count())
+    }
+
+    /// Sends `lines`, and returns the output of the commands in them.
+    fn exchange(&mut self, lines: &str, commands: usize) -> io::Result<String> {
         self.0.write_all(format!("{lines}\n").as_bytes())?;
         let (mut response, mut buffer) = (String::new(), vec![0; 1 << 16]);
-        while !response.ends_with(PROMPT) || response.matches(PROMPT).count() < lines.lines().count() {
+        while !response.ends_with(PROMPT) || response.matches(PROMPT).count() < commands {
             match self.0.read(&mut buffer) {
                 Ok(0) => return Err(io::ErrorKind::UnexpectedEof.into()),
                 Ok(length) => response.push_str(&String::from_utf8_lossy(&buffer[..length])),
@@ -54,6 +61,27 @@ impl Cli {
     /// Runs commands whose output does not matter.
     pub(super) fn run_all(&mut self, commands: &[String]) -> io::Result<()> {
         commands.chunks(BATCH).try_for_each(|batch| self.run(&batch.join("\n")).map(drop))
+    }
+
+    /// Replaces the certificate and the key that the process has loaded from `path`. Open connections are unaffected.
+    pub(super) fn replace_certificate(&mut self, path: &str, pem: &str) -> io::Result<()> {
+        // An empty line ends the payload, and the rest would run as commands.
+        let lines: Vec<&str> = pem.split(char::is_control).map(str::trim).filter(|line| !line.is_empty()).collect();
+        let payload = lines.join("\n");
+        if !(1..=PAYLOAD_BYTES_MAX).contains(&payload.len()) {
+            return Err(io::Error::other("the certificate does not fit into a command"));
+        }
+        let response = self.exchange(&format!("set ssl cert {path} <<\n{payload}\n"), 1)?;
+        // Any other transaction is that of an agent that has crashed.
+        if response.contains("Transaction created")
+            && self.run(&format!("commit ssl cert {path}"))?.contains("Success!")
+        {
+            return Ok(());
+        }
+        // An open transaction would block the next one.
+        self.run(&format!("abort ssl cert {path}"))?;
+        // The responses are not quoted, since they could repeat the key.
+        Err(io::Error::other("the certificate was rejected"))
     }
 
     /// The counters of each listener, and whether any listener still accepts connections.

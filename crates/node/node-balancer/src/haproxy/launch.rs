@@ -1,7 +1,7 @@
 //! Starts one confined HAProxy.
 //!
 //! The process has its own user, cgroups and Landlock sandbox, and can open no file but the system's programs. The agent
-//! passes its configuration, its admin socket and its listening sockets as descriptors.
+//! passes its configuration, its TLS files, its admin socket and its listening sockets as descriptors.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -12,7 +12,7 @@ use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use node_spec::balancer::{BalancerId, RuleId};
+use node_spec::balancer::BalancerId;
 use qemu::accel::Accel;
 use qemu::{Context, Launch, Limits, Process, Result, Sandbox, failed, files, refused};
 use rustix::fs::{FileType, MemfdFlags, Mode, OFlags};
@@ -20,13 +20,16 @@ use socket2::{Domain, Socket, Type};
 
 use super::acl::REGEX_SCRIPT;
 use super::cli::Cli;
-use super::plan::{ADMIN_FD, CONFIG_FD, FIRST_LISTENER_FD, Plan, STATE_FD};
+use super::plan::{ADMIN_FD, CONFIG_FD, FIRST_LISTENER_FD, Part, Plan, STATE_FD};
+use super::tls::TlsInput;
 use crate::config::{Config, cgroup};
 use crate::namespace::Namespace;
 
 /// The limits of all processes of a balancer together. A busy connection has two buffers of 16 KiB, and two sockets.
 const MEMORY_MIB: u64 = 1024;
 const THREADS: u64 = 64;
+/// The further memory for each side with TLS. OpenSSL has about 50 KiB for a busy connection.
+const TLS_MEMORY_MIB: u64 = 1024;
 const BACKLOG: i32 = 4096;
 const OUTPUT: &str = "haproxy.pipe";
 /// The capacity of a pipe.
@@ -35,8 +38,8 @@ const OUTPUT_BYTES_MAX: u64 = 1 << 16;
 /// The outcome of a start.
 pub(super) enum StartOutcome {
     Serving(Process, Cli),
-    /// HAProxy has rejected this L7 rule, and has ended.
-    InvalidRule(RuleId),
+    /// HAProxy has rejected this part, and has ended.
+    Invalid(Part),
 }
 
 pub(super) struct Launcher {
@@ -93,11 +96,12 @@ impl Launcher {
         previous: Option<(&Process, usize)>,
     ) -> Result<StartOutcome> {
         self.config.probe()?;
-        let limits = Limits::of_program(MEMORY_MIB, THREADS);
+        let inputs = self.prepare_inputs(plan, server_states)?;
+        let limits = Limits::of_program(MEMORY_MIB + TLS_MEMORY_MIB * u64::from(plan.tls_sides), THREADS);
         let groups = self.config.cgroups.ensure(cgroup(self.id), limits).context("cannot create HAProxy's cgroups")?;
         let inherited = previous.map(|(process, sockets)| self.listening_sockets(process, sockets)).unwrap_or_default();
         self.take_output();
-        let spawned = self.namespace.enter(|| self.spawn(plan, server_states, admin, inherited, groups));
+        let spawned = self.namespace.enter(|| self.spawn(plan, inputs, admin, inherited, groups));
         let (process, stream) = spawned.context("cannot start HAProxy")?;
         match Cli::new(stream) {
             Ok(cli) => {
@@ -106,15 +110,34 @@ impl Launcher {
             }
             Err(error) => {
                 super::kill(&process)?;
-                invalid_rule(plan, process.id(), &self.take_output(), &error).map(StartOutcome::InvalidRule)
+                find_invalid_part(plan, process.id(), &self.take_output(), &error).map(StartOutcome::Invalid)
             }
         }
+    }
+
+    /// The files that a process reads at its start, each with the number of its descriptor.
+    fn prepare_inputs(&self, plan: &Plan, server_states: &str) -> Result<Vec<(OwnedFd, i32)>> {
+        let create = |text: &str| memory_file(text).context("cannot create an input of HAProxy");
+        let mut inputs = vec![(create(&plan.text)?, CONFIG_FD), (create(server_states)?, STATE_FD)];
+        if let Some(number) = plan.script_fd {
+            inputs.push((create(REGEX_SCRIPT)?, number));
+        }
+        for (number, input) in &plan.tls_inputs.by_fd {
+            let file = match input {
+                TlsInput::Certificate(file) | TlsInput::Fixed(file) => {
+                    create(&self.config.tls_files.read(self.id, *file)?)?
+                }
+                TlsInput::CertificateList(paths) => create(paths)?,
+            };
+            inputs.push((file, *number));
+        }
+        Ok(inputs)
     }
 
     fn spawn(
         &self,
         plan: &Plan,
-        server_states: &str,
+        mut descriptors: Vec<(OwnedFd, i32)>,
         admin: u8,
         mut inherited: BTreeMap<SocketAddr, Socket>,
         groups: Vec<PathBuf>,
@@ -123,17 +146,10 @@ impl Launcher {
             files::remove_if_exists(&path)?;
             Ok((UnixListener::bind(&path)?, UnixStream::connect(&path)?))
         })?;
-        let mut descriptors = vec![
-            (memory_file(&plan.text)?, CONFIG_FD),
-            (memory_file(server_states)?, STATE_FD),
-            (admin_socket.into(), ADMIN_FD),
-        ];
+        descriptors.push((admin_socket.into(), ADMIN_FD));
         for (address, number) in plan.sockets.iter().zip(FIRST_LISTENER_FD..) {
             let socket = inherited.remove(address).map_or_else(|| listen(*address), Ok)?;
             descriptors.push((socket.into(), number));
-        }
-        if let Some(number) = plan.script_fd {
-            descriptors.push((memory_file(REGEX_SCRIPT)?, number));
         }
         let program = self.config.haproxy.as_path();
         let sandbox = Sandbox { read: Vec::new(), write: groups.clone(), network: true }.prepare(program)?;
@@ -188,20 +204,23 @@ fn memory_file(text: &str) -> io::Result<OwnedFd> {
     Ok(file.into())
 }
 
-/// The rule that caused a failed start, or else its error. An alert about a rule quotes its value, which must not reach
+/// The part that caused a failed start, or else its error. An alert about a rule quotes its value, which must not reach
 /// the logs.
-fn invalid_rule(plan: &Plan, pid: u32, output: &str, error: &io::Error) -> Result<RuleId> {
+fn find_invalid_part(plan: &Plan, pid: u32, output: &str, error: &io::Error) -> Result<Part> {
     // Older processes write to the same pipe.
     let own = format!("({pid})");
-    let Some(alert) = output.lines().find(|line| line.starts_with("[ALERT]") && line.contains(&own)) else {
+    let mut alerts = output.lines().filter(|line| line.starts_with("[ALERT]") && line.contains(&own));
+    let marker = format!("/fd/{CONFIG_FD}:");
+    // The first alert about a CA or a CRL lacks the line number.
+    let Some(alert) = alerts.clone().find(|line| line.contains(&marker)).or_else(|| alerts.next()) else {
         let last = output.lines().next_back().map_or_else(|| error.to_string(), ToString::to_string);
         return Err(failed!("HAProxy has not started: {last}"));
     };
     let alert = alert.split_once(" : ").map_or(alert, |(_, text)| text);
-    let location = alert.split_once(&format!("/fd/{CONFIG_FD}:")).and_then(|(_, rest)| rest.split_once(']'));
+    let location = alert.split_once(&marker).and_then(|(_, rest)| rest.split_once(']'));
     let line = location.and_then(|(line, _)| line.parse::<usize>().ok());
-    match line.map(|line| plan.rule_lines.get(&line)) {
-        Some(Some(rule)) => Ok(*rule),
+    match line.map(|line| plan.part_lines.get(&line)) {
+        Some(Some(part)) => Ok(*part),
         Some(None) => Err(refused!("HAProxy has rejected the load balancer's configuration: {alert}")),
         None => Err(failed!("HAProxy has not started: {alert}")),
     }

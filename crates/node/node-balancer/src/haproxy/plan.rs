@@ -9,13 +9,16 @@ use std::net::SocketAddr;
 
 use ipnet::IpNet;
 use node_spec::balancer::{
-    Algorithm, BalancerSpec, CONNECTIONS_MAX, Comparison, L7Rule, Listener, ListenerProtocol, MemberId, Monitor,
-    MonitorType, Persistence, Policy, PolicyAction, Pool, PoolId, PoolProtocol, RuleId,
+    Algorithm, BalancerSpec, CONNECTIONS_MAX, Comparison, L7Rule, Listener, ListenerId, ListenerProtocol, MemberId,
+    Monitor, MonitorType, Persistence, Policy, PolicyAction, Pool, PoolId, PoolProtocol, PoolTls, RuleId,
+    TLS_FILES_MAX, TLS_REJECTION,
 };
 use rustix::process::{Resource, getrlimit};
 
 use super::acl::{self, REGEX_SCRIPT};
+use super::headers;
 use super::text::{argument, log_format, word};
+use super::tls::{self, TlsInputs};
 use crate::health::{
     CheckStates, agent_monitor, check_host, check_target, enabled_members, haproxy_monitor, is_failed,
 };
@@ -47,8 +50,29 @@ macro_rules! put {
 struct Backend {
     pool: PoolId,
     is_http: bool,
+    /// Whether its PROXY headers describe the TLS of the client.
+    describes_tls: bool,
     connect_ms: u32,
     data_ms: u32,
+}
+
+/// A part of a spec that only HAProxy can validate completely.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Part {
+    ListenerTls(ListenerId),
+    PoolTls(PoolId),
+    Rule(RuleId),
+}
+
+impl Part {
+    pub(super) fn describe_rejection(self) -> String {
+        let advice = "Check its certificates, CA, CRL and ciphers";
+        match self {
+            Part::ListenerTls(id) => format!("{TLS_REJECTION} of listener {id}. {advice}"),
+            Part::PoolTls(id) => format!("{TLS_REJECTION} of pool {id}. {advice}"),
+            Part::Rule(id) => format!("HAProxy cannot compile the value of L7 rule {id}. Correct or delete the rule"),
+        }
+    }
 }
 
 /// A configuration, with the facts needed to start and to query its process.
@@ -60,10 +84,13 @@ pub(crate) struct Plan {
     pub(super) sockets: Vec<SocketAddr>,
     /// The descriptor of the script for regular expressions, if a rule has one.
     pub(super) script_fd: Option<i32>,
-    /// The rules by line number.
-    pub(super) rule_lines: BTreeMap<usize, RuleId>,
-    /// The rules that HAProxy has rejected, which it omits.
-    invalid_rules: BTreeSet<RuleId>,
+    pub(super) tls_inputs: TlsInputs,
+    /// On how many sides a connection may have TLS: 0 to 2.
+    pub(super) tls_sides: u8,
+    /// The parts by line number.
+    pub(super) part_lines: BTreeMap<usize, Part>,
+    /// The parts that HAProxy has rejected. It omits such a rule or listener, and the members of such a pool.
+    invalid_parts: BTreeSet<Part>,
     /// The names of the stick tables.
     pub(super) tables: BTreeSet<String>,
     backends: Vec<Backend>,
@@ -89,6 +116,10 @@ fn proxy_protocol(pool: &Pool) -> &'static str {
         PoolProtocol::ProxyV2 => " send-proxy-v2",
         PoolProtocol::Tcp | PoolProtocol::Udp | PoolProtocol::Http | PoolProtocol::Https => "",
     }
+}
+
+fn uses_tls(monitor: &Monitor) -> bool {
+    matches!(monitor.kind, MonitorType::Https | MonitorType::TlsHello)
 }
 
 /// The most connections of a process that needs `other` descriptors too.
@@ -133,32 +164,38 @@ impl Plan {
         Plan::omitting(spec, BTreeSet::new())
     }
 
-    /// The same configuration without a rule that HAProxy has rejected.
-    pub(super) fn without(&self, spec: &BalancerSpec, rule: RuleId) -> Plan {
-        Plan::omitting(spec, self.invalid_rules.iter().copied().chain([rule]).collect())
+    /// The same configuration without a part that HAProxy has rejected.
+    pub(super) fn without(&self, spec: &BalancerSpec, part: Part) -> Plan {
+        Plan::omitting(spec, self.invalid_parts.iter().copied().chain([part]).collect())
     }
 
     /// Why it differs from its spec, if it does.
     pub(crate) fn problem(&self) -> Option<String> {
-        let rule = self.invalid_rules.first()?;
-        Some(format!("HAProxy cannot compile the value of L7 rule {rule}. Correct or delete the rule"))
+        self.invalid_parts.first().map(|part| part.describe_rejection())
     }
 
-    fn omitting(spec: &BalancerSpec, invalid_rules: BTreeSet<RuleId>) -> Plan {
-        let is_served = |listener: &&Listener| listener.is_enabled && listener.protocol != ListenerProtocol::Udp;
+    fn omitting(spec: &BalancerSpec, invalid_parts: BTreeSet<Part>) -> Plan {
+        let is_served = |listener: &&Listener| {
+            listener.is_enabled
+                && listener.protocol != ListenerProtocol::Udp
+                && !invalid_parts.contains(&Part::ListenerTls(listener.id))
+        };
         let listeners: Vec<&Listener> = spec.listeners.iter().filter(is_served).collect();
-        let checked: Vec<_> = spec.pools.iter().filter_map(|pool| Some((pool, haproxy_monitor(pool)?))).collect();
-        let mut plan = Plan { invalid_rules, ..Plan::default() };
+        let pools = spec.pools.iter().filter(|pool| !invalid_parts.contains(&Part::PoolTls(pool.id)));
+        let checked: Vec<_> = pools.filter_map(|pool| Some((pool, haproxy_monitor(pool)?))).collect();
+        let mut plan = Plan { invalid_parts, tls_sides: tls::count_sides(spec), ..Plan::default() };
         if listeners.is_empty() && checked.is_empty() {
             return plan;
         }
         let checks: usize = checked.iter().map(|(pool, _)| pool.members.len()).sum();
         let sockets = listeners.len() * spec.vips.len();
-        let connections = connections_max(sockets + checks);
+        let tls_files = if plan.tls_sides > 0 { TLS_FILES_MAX + listeners.len() } else { 0 };
+        let connections = connections_max(sockets + checks + tls_files);
         let has_regex = listeners.iter().any(|listener| list_regex_rules(listener).next().is_some());
         // After the sockets, which an agent of another release must find at the same numbers.
         plan.script_fd = has_regex.then_some(FIRST_LISTENER_FD + sockets as i32);
-        plan.global(connections);
+        plan.tls_inputs = TlsInputs::new(FIRST_LISTENER_FD + sockets as i32 + 1);
+        plan.global(spec, connections);
         for listener in listeners {
             plan.frontend(spec, listener, connections);
         }
@@ -173,11 +210,13 @@ impl Plan {
         plan
     }
 
-    /// Identifies the configuration; `None` if it is empty. Another release may compute another digest, and reload.
+    /// Identifies the configuration apart from the listeners' certificates; `None` if it is empty. Another release may
+    /// compute another digest, and reload.
     pub(super) fn digest(&self) -> Option<u64> {
         let mut hasher = DefaultHasher::new();
         hasher.write(self.text.as_bytes());
         hasher.write(REGEX_SCRIPT.as_bytes());
+        self.tls_inputs.hash_others(&mut hasher);
         (!self.text.is_empty()).then(|| hasher.finish())
     }
 
@@ -220,7 +259,7 @@ impl Plan {
         self.lines += 1;
     }
 
-    fn global(&mut self, connections: u64) {
+    fn global(&mut self, spec: &BalancerSpec, connections: u64) {
         self.push("global");
         self.push("  nbthread 1");
         put!(self, "  maxconn {connections}");
@@ -234,6 +273,7 @@ impl Plan {
         if let Some(number) = self.script_fd {
             put!(self, "  lua-load /proc/self/fd/{number}");
         }
+        tls::render_global(spec).into_iter().for_each(|line| self.push(line));
         self.push("defaults");
         self.push("  load-server-state-from-file global");
         self.push("  retries 3");
@@ -245,10 +285,11 @@ impl Plan {
 
     /// The name of the backend through which `listener` uses `pool`.
     fn backend_for(&mut self, spec: &BalancerSpec, listener: &Listener, pool: PoolId) -> String {
+        let protocol = spec.pool(pool).map(|pool| pool.protocol);
         let backend = Backend {
             pool,
-            is_http: listener.protocol == ListenerProtocol::Http
-                || spec.pool(pool).is_some_and(|pool| pool.protocol == PoolProtocol::Http),
+            is_http: listener.protocol.is_http() || protocol == Some(PoolProtocol::Http),
+            describes_tls: listener.tls.is_some() && protocol == Some(PoolProtocol::ProxyV2),
             connect_ms: listener.timeouts.member_connect_ms,
             data_ms: listener.timeouts.member_data_ms,
         };
@@ -259,15 +300,28 @@ impl Plan {
         backend_name(index, pool)
     }
 
-    fn frontend(&mut self, spec: &BalancerSpec, listener: &Listener, connections: u64) {
-        let is_http = listener.protocol == ListenerProtocol::Http;
-        put!(self, "frontend {}", listener.id);
-        put!(self, "  mode {}", mode(is_http));
+    fn bind(&mut self, spec: &BalancerSpec, listener: &Listener) {
+        let mut sockets = Vec::new();
+        let mut addresses = Vec::new();
         for vip in &spec.vips {
             let address = SocketAddr::new(*vip, listener.port);
-            put!(self, "  bind fd@{} # {address}", FIRST_LISTENER_FD as usize + self.sockets.len());
+            sockets.push(format!("fd@{}", FIRST_LISTENER_FD as usize + self.sockets.len()));
+            addresses.push(address.to_string());
             self.sockets.push(address);
         }
+        let options = listener.tls.as_ref().map(|tls| self.tls_inputs.render_bind(tls)).unwrap_or_default();
+        // One line, since HAProxy loads the certificates for each. The comment makes the digest depend on the addresses.
+        put!(self, "  bind {}{options} # {}", sockets.join(","), addresses.join(" "));
+        if listener.tls.is_some() {
+            self.part_lines.insert(self.lines, Part::ListenerTls(listener.id));
+        }
+    }
+
+    fn frontend(&mut self, spec: &BalancerSpec, listener: &Listener, connections: u64) {
+        let is_http = listener.protocol.is_http();
+        put!(self, "frontend {}", listener.id);
+        put!(self, "  mode {}", mode(is_http));
+        self.bind(spec, listener);
         let limit = listener.connection_limit.filter(|limit| *limit > 0).map_or(connections, u64::from);
         put!(self, "  maxconn {}", limit.min(connections));
         put!(self, "  timeout client {}", listener.timeouts.client_data_ms);
@@ -293,6 +347,7 @@ impl Plan {
     }
 
     fn http_rules(&mut self, spec: &BalancerSpec, listener: &Listener) {
+        headers::render_removals(spec, listener).iter().for_each(|line| self.push(line));
         if list_regex_rules(listener).next().is_some() {
             // Without memory for the script, no regular expression would match.
             self.push("  http-request deny deny_status 503 unless { str(),lua.begin_request -m found }");
@@ -303,7 +358,8 @@ impl Plan {
         // HAProxy chooses the backend after it has inserted headers, so a variable records the first match.
         let mut switches = Vec::new();
         for (index, policy) in order_policies(spec, listener).into_iter().enumerate() {
-            let rules: Vec<&L7Rule> = policy.rules.iter().filter(|it| !self.invalid_rules.contains(&it.id)).collect();
+            let rules: Vec<&L7Rule> =
+                policy.rules.iter().filter(|it| !self.invalid_parts.contains(&Part::Rule(it.id))).collect();
             // An invalid rule must not open what it protects: it matches in a rejecting policy, and in no other.
             if rules.len() < policy.rules.len() && policy.action != PolicyAction::Reject {
                 continue;
@@ -326,16 +382,7 @@ impl Plan {
             let terms: String = rules.into_iter().map(term).collect();
             put!(self, "  http-request {action} if !{{ var(txn.policy) -m found }}{terms}");
         }
-        let headers = listener.insert_headers;
-        if headers.forwarded_for {
-            self.push("  option forwardfor");
-        }
-        if headers.forwarded_port {
-            put!(self, "  http-request set-header X-Forwarded-Port {}", listener.port);
-        }
-        if headers.forwarded_proto {
-            self.push("  http-request set-header X-Forwarded-Proto http");
-        }
+        headers::render_insertions(listener).iter().for_each(|line| self.push(line));
         for (index, backend) in switches {
             put!(self, "  use_backend {backend} if {{ var(txn.policy) -m int {index} }}");
         }
@@ -346,11 +393,11 @@ impl Plan {
         if rule.comparison == Comparison::Regex {
             // No condition uses it. The script compiles on demand, and an error must be found at the start.
             put!(self, "  acl syntax-{} path -m reg -- {}", rule.id, word(rule.value.as_str()));
-            self.rule_lines.insert(self.lines, rule.id);
+            self.part_lines.insert(self.lines, Part::Rule(rule.id));
         }
         for expression in acl::render(rule, action) {
             put!(self, "  acl {} {expression}", rule.id);
-            self.rule_lines.insert(self.lines, rule.id);
+            self.part_lines.insert(self.lines, Part::Rule(rule.id));
         }
     }
 
@@ -399,6 +446,11 @@ impl Plan {
             ],
         };
         balance.iter().copied().chain(persistence.iter().map(String::as_str)).for_each(|line| self.push(line));
+        if self.invalid_parts.contains(&Part::PoolTls(pool.id)) {
+            return;
+        }
+        let tls = pool.tls.as_ref().map(|tls| self.tls_inputs.render_server(tls, backend.is_http)).unwrap_or_default();
+        let proxy = if backend.describes_tls { " send-proxy-v2-ssl-cn" } else { proxy_protocol(pool) };
         let numbers = server_numbers(pool);
         let has_cookie = backend.is_http && pool.persistence == Some(Persistence::HttpCookie);
         for member in enabled_members(pool) {
@@ -406,8 +458,8 @@ impl Plan {
             let backup = if member.is_backup { " backup" } else { "" };
             let cookie = if has_cookie { format!(" cookie {id}") } else { String::new() };
             let track = haproxy_monitor(pool).map(|_| format!(" track {}/{id}", check_backend(pool.id)));
-            let options = [backup, proxy_protocol(pool), &cookie, &track.unwrap_or_default()].concat();
-            put!(self, "  server {id} {at} id {} weight {}{options}", numbers[&id], member.weight);
+            let options = [backup, proxy, &cookie, &track.unwrap_or_default(), &tls].concat();
+            self.push_server(pool, &format!("{id} {at} id {} weight {}{options}", numbers[&id], member.weight));
         }
     }
 
@@ -427,16 +479,32 @@ impl Plan {
             put!(self, "  http-check expect status {}", codes.collect::<Vec<_>>().join(","));
         }
         let (interval, rise, fall) = (monitor.delay_seconds.max(1), monitor.max_retries, monitor.max_retries_down);
-        let mut options = format!("check inter {interval}s rise {rise} fall {fall}");
-        if matches!(monitor.kind, MonitorType::Https | MonitorType::TlsHello) {
-            let name = http.domain_name.as_ref().map(|name| format!(" check-sni {}", word(name.as_str())));
-            options = format!("{options} check-ssl verify none{}", name.unwrap_or_default());
-        }
+        let options = format!("check inter {interval}s rise {rise} fall {fall}");
+        let at_own_port = self.render_check_tls(pool.tls.as_ref(), monitor) + proxy_protocol(pool);
+        // As in Octavia, a separate address or port for checks expects no PROXY protocol, and TLS only by the monitor's type.
+        let unverified = pool.tls.clone().filter(|_| uses_tls(monitor)).map(|tls| PoolTls { trust: None, ..tls });
+        let at_separate_port = self.render_check_tls(unverified.as_ref(), monitor);
         for member in enabled_members(pool) {
-            // As in Octavia, a separate address or port for checks does not expect the PROXY protocol.
             let is_separate = member.monitor_address.is_some() || member.monitor_port.is_some();
-            let proxy = if is_separate { "" } else { proxy_protocol(pool) };
-            put!(self, "  server {} {} {options}{proxy}", member.id, check_target(member));
+            let transport = if is_separate { &at_separate_port } else { &at_own_port };
+            self.push_server(pool, &format!("{} {} {options}{transport}", member.id, check_target(member)));
+        }
+    }
+
+    fn render_check_tls(&mut self, tls: Option<&PoolTls>, monitor: &Monitor) -> String {
+        let options = match tls {
+            Some(tls) => self.tls_inputs.render_check(tls),
+            None if uses_tls(monitor) => " check-ssl verify none".to_owned(),
+            None => return String::new(),
+        };
+        let name = monitor.http.domain_name.as_ref().map(|name| format!(" check-sni {}", word(name.as_str())));
+        [options, name.unwrap_or_default()].concat()
+    }
+
+    fn push_server(&mut self, pool: &Pool, words: &str) {
+        put!(self, "  server {words}");
+        if pool.tls.is_some() {
+            self.part_lines.insert(self.lines, Part::PoolTls(pool.id));
         }
     }
 }

@@ -55,7 +55,7 @@ pub(super) struct Lab {
     pub(super) config: Config,
     /// The balancer's namespace, which has no name.
     own: File,
-    peers: Namespace,
+    pub(super) peers: Namespace,
     runtime: tokio::runtime::Runtime,
     _dir: tempfile::TempDir,
 }
@@ -72,7 +72,10 @@ impl Lab {
         let own = File::open(format!("/run/netns/{a}")).unwrap();
         let peers = Namespace::open(&PathBuf::from(format!("/run/netns/{b}"))).unwrap();
         run_ip(&format!("netns delete {a}\nnetns delete {b}\n")).unwrap();
-        let config = Config::new(dir.path().join("balancers"), Cgroups::detect(None));
+        let mut config = Config::new(dir.path().join("balancers"), Cgroups::detect(None));
+        if let Some(program) = std::env::var_os("MAINSTAY_HAPROXY") {
+            config.haproxy = program.into();
+        }
         let balancers = Balancers::new(&world, config.clone());
         let lab = Lab { world, id, balancers, config, own, peers, runtime, _dir: dir };
         let setup = |v4: &[&str], v6: &str| {
@@ -246,7 +249,7 @@ impl Server {
 }
 
 /// The lines up to an empty one.
-fn read_head(reader: &mut impl BufRead) -> io::Result<String> {
+pub(super) fn read_head(reader: &mut impl BufRead) -> io::Result<String> {
     let mut head = String::new();
     while !head.ends_with("\r\n\r\n") {
         if reader.read_line(&mut head)? == 0 {

@@ -119,3 +119,16 @@ fn options_of_the_owner_replace_those_of_the_node() {
     assert!(has(&[3, 4, 10, 1, 0, 3]) && has(&[10, 1, 0, 9, 0, 10, 1, 0, 3]));
     assert!(!has(&[6, 4, 192, 0, 2, 53]) && has(&[12, 2, b'v', b'm']));
 }
+
+#[test]
+fn empty_options_remove_routes() {
+    let without = |name: &str| Lease { options: vec![DhcpOption::parse(name, "").unwrap().unwrap()], ..lease() };
+    let has = |lease: &Lease, option: &[u8]| {
+        answer(lease, &request(1, [0; 4], &[])).unwrap().bytes.windows(option.len()).any(|part| part == option)
+    };
+    let all = super::routes(&lease());
+    // The default route is the last one, and has five octets.
+    assert_eq!(super::routes(&without("router")), all[..all.len() - 5]);
+    assert!(has(&lease(), &[3, 4, 10, 1]) && !has(&without("router"), &[3, 4, 10, 1]));
+    assert!(has(&lease(), &all) && !has(&without("classless-static-route"), &all));
+}

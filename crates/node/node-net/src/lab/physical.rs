@@ -76,6 +76,7 @@ pub fn gateway(topology: &mut Topology, address: &str, gateway_node: usize) {
         mtu: 1500,
         floating: Vec::new(),
         forwardings: Vec::new(),
+        qos: None,
     });
 }
 
@@ -89,5 +90,5 @@ pub fn assign_floating_ip(topology: &mut Topology, (network, port): (usize, usiz
     let (address, router) = (external_address(last), topology.router.id.clone());
     let port = samples::edit(&mut topology.networks[network].0, port);
     let fixed = port.addresses[0].addr();
-    port.floating = vec![FloatingAddress { address, fixed, router }];
+    port.floating = vec![FloatingAddress { address, fixed, router, qos: None }];
 }

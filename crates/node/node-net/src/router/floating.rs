@@ -18,25 +18,25 @@ use driver::{FloatingAddress, NetworkId};
 use super::connections::{mark_from, mark_to};
 use super::outside::Uplink;
 use super::shared::BY_GATEWAY_NODE;
-use super::tables::Table;
+use super::tables::{Table, Traffic};
 use crate::names::ROUTER_UPLINK;
 use crate::plan::{Plan, v4};
 
 /// Floating IPs, each with the port's fixed IP.
 type Floating = BTreeMap<Ipv4Addr, Ipv4Addr>;
 
-fn pairs<'f>(all: impl Iterator<Item = &'f FloatingAddress>) -> Floating {
-    all.filter_map(|floating| v4(floating.address).zip(v4(floating.fixed))).collect()
+fn pairs(all: &[FloatingAddress]) -> Floating {
+    all.iter().filter_map(|floating| v4(floating.address).zip(v4(floating.fixed))).collect()
 }
 
 /// The floating IPs of a network's ports on a router.
-pub(super) fn of(plan: &Plan<'_>, router: &str) -> Floating {
+pub(super) fn of(plan: &Plan<'_>, router: &str) -> Vec<FloatingAddress> {
     let all = plan.ports.iter().flat_map(|port| &port.state.floating);
-    pairs(all.filter(|floating| floating.router == router))
+    all.filter(|floating| floating.router == router).cloned().collect()
 }
 
 /// The NAT rules for them.
-pub(super) fn table(network: NetworkId, floating: &Floating) -> Table {
+pub(super) fn table(network: NetworkId, floating: &[FloatingAddress]) -> Table {
     translating(format!("inet floating_{}", network.simple()), floating)
 }
 
@@ -44,9 +44,10 @@ pub(super) fn table(network: NetworkId, floating: &Floating) -> Table {
 pub(super) fn by_gateway_node(outside: Option<&Uplink<'_>>) -> Table {
     let name = "inet floating_by_anchor".to_owned(); // Released name, for compatibility.
     let outside = outside.filter(|outside| outside.is_direct);
-    let floating = outside.map(|outside| pairs(outside.gateway.floating.iter())).unwrap_or_default();
+    let all = outside.map(|outside| outside.gateway.floating.as_slice()).unwrap_or_default();
+    let floating = pairs(all);
     if floating.is_empty() || outside.is_some_and(Uplink::is_gateway_node) {
-        return translating(name, &floating);
+        return translating(name, all);
     }
     let fixed: Vec<String> = floating.values().map(Ipv4Addr::to_string).collect();
     let fixed = fixed.join(", ");
@@ -56,7 +57,8 @@ pub(super) fn by_gateway_node(outside: Option<&Uplink<'_>>) -> Table {
     Table::new(&name, text)
 }
 
-fn translating(name: String, floating: &Floating) -> Table {
+fn translating(name: String, all: &[FloatingAddress]) -> Table {
+    let floating = pairs(all);
     let mut text = String::new();
     if !floating.is_empty() {
         let arriving = floating.iter().map(|(address, fixed)| {
@@ -86,6 +88,7 @@ fn translating(name: String, floating: &Floating) -> Table {
         text,
         answers: floating.keys().map(|address| IpAddr::V4(*address)).collect(),
         translates: floating.iter().map(|(address, fixed)| (*address, format!("{:08x}", fixed.to_bits()))).collect(),
+        qos: all.iter().filter_map(|it| Some((Traffic::Floating(it.address), it.qos?))).collect(),
     }
 }
 

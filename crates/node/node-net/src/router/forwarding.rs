@@ -14,7 +14,7 @@ use super::connections::{mark_from, mark_to};
 use super::floating::chain;
 use super::outside::Uplink;
 use super::shared::BY_GATEWAY_NODE;
-use super::tables::Table;
+use super::tables::{Table, Traffic};
 use crate::names::{ROUTER_UPLINK, digest};
 use crate::plan::v4;
 
@@ -56,14 +56,14 @@ fn target(address: Ipv4Addr, field: &str, from: PortRange, to: PortRange) -> Str
     }
 }
 
-fn dnat(PortForwarding { address, fixed, ports }: &PortForwarding) -> String {
+fn dnat(PortForwarding { address, fixed, ports, .. }: &PortForwarding) -> String {
     let (field, mark) = (format!("{} dport", ports.protocol.name()), mark_to(*address));
     let to = target(*fixed, &field, ports.external, ports.internal);
     format!("    ip daddr {address} {field} {} ct mark set {mark:#x} dnat ip to {to}\n", range(ports.external))
 }
 
 /// Applies if the guest sends first. A TCP connection that the guest opens is not a forwarded one.
-fn snat(PortForwarding { address, fixed, ports }: &PortForwarding) -> String {
+fn snat(PortForwarding { address, fixed, ports, .. }: &PortForwarding) -> String {
     let (field, mark) = (format!("{} sport", ports.protocol.name()), mark_from(*address));
     let is_open = if ports.protocol == Transport::Tcp { " tcp flags & syn == 0" } else { "" };
     let to = target(*address, &field, ports.internal, ports.external);
@@ -99,6 +99,7 @@ fn translating(outside: &Uplink<'_>) -> Table {
         text: text.concat(),
         answers: all.iter().map(|it| IpAddr::V4(it.address)).collect(),
         translates: all.iter().map(|it| (it.address, digest(&dnat(it)))).collect(),
+        qos: all.iter().filter_map(|it| Some((Traffic::Floating(it.address.into()), it.qos?))).collect(),
     }
 }
 

@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 use driver::NetworkId;
 
 use super::tables::Tables;
-use super::{Agent, RouterRecord, Routers, SETTINGS, across, fencing, floating, inner_ends, outside};
+use super::{Agent, RouterRecord, Routers, SETTINGS, across, fencing, floating, inner_ends, outside, qos};
 use crate::devices;
 use crate::error::NetError;
 use crate::names::{ROUTER_OVERLAY, Tag};
@@ -110,8 +110,9 @@ fn leave(agent: &Agent<'_>, known: &mut RouterRecord, router: &str, network: Net
     }
     netns::ensure(&namespace)?;
     let mut tables = Tables::read(&namespace)?;
-    tables.ensure(&floating::table(network, &BTreeMap::new()))?;
+    tables.ensure(&floating::table(network, &[]))?;
     fencing::remove_former(&mut tables, network, std::iter::empty())?;
+    known.has_qos = qos::ensure(&namespace, &mut tables)?;
     outside::set_addresses(agent, &namespace, known, &tables, false)
 }
 

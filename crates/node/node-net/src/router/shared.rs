@@ -14,10 +14,12 @@ use super::across::{LINKS, link_address};
 use super::blocks::{TO_BUSY_DESTINATION, has_block, ports};
 use super::connections::mark_from;
 use super::outside::Uplink;
-use super::tables::{RETAINING, Table};
+use super::tables::{RETAINING, Table, Traffic};
 use crate::names::ROUTER_UPLINK;
 use crate::plan::v4;
 
+/// The table of the router's own addresses.
+pub(super) const TABLE: &str = "inet outside";
 /// Mark on packets that leave through the gateway node.
 pub(super) const BY_GATEWAY_NODE: u32 = 1;
 
@@ -32,8 +34,9 @@ const STEERING_KEYS: [(&str, &str); 4] = [
 
 /// The uplink's rules. Empty without an uplink.
 pub(super) fn table(outside: Option<&Uplink<'_>>) -> Table {
-    let mut table = Table::new("inet outside", outside.map(forward_chain).unwrap_or_default());
+    let mut table = Table::new(TABLE, outside.map(forward_chain).unwrap_or_default());
     let Some(outside) = outside else { return table };
+    table.qos.extend(outside.gateway.qos.map(|qos| (Traffic::Gateway, qos)));
     if outside.is_gateway_node() {
         table.answers = outside.gateway.addresses.iter().map(ipnet::IpNet::addr).collect();
     }

@@ -13,7 +13,7 @@ use super::across::{self, Peer};
 use super::announcer::Scope;
 use super::tables::Tables;
 use super::{
-    Agent, Router, RouterRecord, SETTINGS, blocks, claims, floating, forwarding, neighbours, outside, redirects,
+    Agent, Router, RouterRecord, SETTINGS, blocks, claims, floating, forwarding, neighbours, outside, redirects, relay,
     routes, shared,
 };
 use crate::error::NetError;
@@ -124,6 +124,8 @@ pub(super) fn ensure(
     tables.ensure(&shared::table(outside))?;
     tables.ensure(&floating::by_gateway_node(outside))?;
     tables.ensure(&forwarding::table(outside))?;
+    tables.ensure(&relay::receiving_table(outside))?;
+    tables.ensure(&relay::sending_table(&router, outside)?)?;
     if is_direct {
         outside::ensure_mac(&router)?;
     }

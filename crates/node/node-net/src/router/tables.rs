@@ -2,11 +2,13 @@
 //!
 //! nft lists rules in a different form than they were written. So that a new process can identify the active rules,
 //! each table records its state in the names of empty chains: a digest of the text, the addresses that the router
-//! answers for because of it, and its translations. Removing a translation deletes its conntrack entries. That pending
-//! deletion is recorded in the table too, so it survives a crash.
+//! answers for because of it, their QoS rules, and its translations. Removing a translation deletes its conntrack
+//! entries. That pending deletion is recorded in the table too, so it survives a crash.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+
+use driver::qos::{BandwidthLimit, PortQos};
 
 use super::connections;
 use crate::error::NetError;
@@ -17,8 +19,17 @@ const TEXT: &str = "text_";
 const ANSWERS: &str = "answers_";
 const TRANSLATES: &str = "translates_";
 const ENDING: &str = "ending_";
+const QOS: &str = "qos_";
 /// The token of a translation that retains the connections of any earlier translation to its address.
 pub(super) const RETAINING: &str = "any";
+
+/// The external traffic that QoS rules apply to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Traffic {
+    /// All but that of floating IPs.
+    Gateway,
+    Floating(IpAddr),
+}
 
 /// A table's desired state.
 pub(crate) struct Table {
@@ -31,12 +42,20 @@ pub(crate) struct Table {
     /// The external addresses that it translates to, with a token for each translation. If a token disappears, the
     /// connections of its address are reset.
     pub(super) translates: BTreeSet<(Ipv4Addr, String)>,
+    /// The QoS rules of its traffic, which `router/qos.rs` applies.
+    pub(super) qos: BTreeMap<Traffic, PortQos>,
 }
 
 impl Table {
     /// A table without external addresses.
     pub(crate) fn new(name: &str, text: String) -> Table {
-        Table { name: name.to_owned(), text, answers: BTreeSet::new(), translates: BTreeSet::new() }
+        Table {
+            name: name.to_owned(),
+            text,
+            answers: BTreeSet::new(),
+            translates: BTreeSet::new(),
+            qos: BTreeMap::new(),
+        }
     }
 
     fn records(&self) -> BTreeSet<String> {
@@ -46,7 +65,8 @@ impl Table {
         let answers = self.answers.iter().map(|address| format!("{ANSWERS}{}", hex(*address)));
         let translates =
             self.translates.iter().map(|(address, how)| format!("{TRANSLATES}{}_{how}", hex((*address).into())));
-        answers.chain(translates).chain([format!("{TEXT}{}", digest(&self.text))]).collect()
+        let qos = self.qos.iter().map(|(traffic, qos)| encode_qos(*traffic, qos));
+        answers.chain(translates).chain(qos).chain([format!("{TEXT}{}", digest(&self.text))]).collect()
     }
 }
 
@@ -67,8 +87,18 @@ impl<'a> Tables<'a> {
 
     /// All external addresses that this node answers for.
     pub(super) fn answered(&self) -> BTreeSet<IpAddr> {
-        let records = self.chains.values().flatten();
+        self.answered_by(|_| true)
+    }
+
+    /// The external addresses that this node answers for because of some tables.
+    pub(super) fn answered_by(&self, is_selected: impl Fn(&str) -> bool) -> BTreeSet<IpAddr> {
+        let records = self.chains.iter().filter(|(name, _)| is_selected(name)).flat_map(|(_, chains)| chains);
         records.filter_map(|chain| address(chain.strip_prefix(ANSWERS)?)).collect()
+    }
+
+    /// The QoS rules of all tables.
+    pub(super) fn qos(&self) -> BTreeMap<Traffic, PortQos> {
+        self.chains.values().flatten().filter_map(|chain| decode_qos(chain)).collect()
     }
 
     /// The families and names of the active tables that begin with `prefix`.
@@ -81,7 +111,7 @@ impl<'a> Tables<'a> {
     pub(crate) fn has(&self, table: &Table) -> bool {
         let (found, records) = (self.chains.get(&table.name), table.records());
         let is_record =
-            |chain: &&String| [TEXT, ANSWERS, TRANSLATES, ENDING].iter().any(|kind| chain.starts_with(kind));
+            |chain: &&String| [TEXT, ANSWERS, TRANSLATES, ENDING, QOS].iter().any(|kind| chain.starts_with(kind));
         found.into_iter().flatten().filter(is_record).eq(&records)
             && found.is_none_or(BTreeSet::is_empty) == records.is_empty()
     }
@@ -122,6 +152,28 @@ fn ended<'c>(chain: &'c str, wanted: &BTreeSet<String>) -> Option<&'c str> {
     let translated = || chain.strip_prefix(TRANSLATES).filter(|_| !wanted.contains(chain))?.split('_').next();
     let is_retained = |address: &&str| wanted.contains(&format!("{TRANSLATES}{address}_{RETAINING}"));
     chain.strip_prefix(ENDING).or_else(|| translated().filter(|address| !is_retained(address)))
+}
+
+fn encode_qos(traffic: Traffic, qos: &PortQos) -> String {
+    let traffic = match traffic {
+        Traffic::Gateway => "gateway".to_owned(),
+        Traffic::Floating(address) => hex(address),
+    };
+    let limit = |limit: Option<BandwidthLimit>| limit.map(|it| format!("{}x{}", it.kbps, it.burst_kbits));
+    let rules = [limit(qos.ingress), limit(qos.egress), qos.dscp.map(|mark| mark.to_string())];
+    format!("{QOS}{traffic}_{}", rules.map(Option::unwrap_or_default).join("_"))
+}
+
+fn decode_qos(chain: &str) -> Option<(Traffic, PortQos)> {
+    let mut parts = chain.strip_prefix(QOS)?.split('_');
+    let traffic = address(parts.next()?).map_or(Traffic::Gateway, Traffic::Floating);
+    let limit = |text: &str| {
+        let (kbps, burst_kbits) = text.split_once('x')?;
+        BandwidthLimit::new(kbps.parse().ok()?, burst_kbits.parse().ok()?)
+    };
+    let ingress = limit(parts.next()?);
+    let egress = limit(parts.next()?);
+    Some((traffic, PortQos { ingress, egress, dscp: parts.next()?.parse().ok() }))
 }
 
 fn hex(address: IpAddr) -> String {

@@ -89,6 +89,7 @@ fn protocol(rule: &Rule) -> Vec<String> {
             parts.extend(code.map(|code| format!("{name} code {code}")));
             parts
         }
+        Protocol::Transport { number, from, to } => ports(&format!("meta l4proto {number} th"), from, to),
         Protocol::Number(number) => vec![format!("meta l4proto {number}")],
     }
 }

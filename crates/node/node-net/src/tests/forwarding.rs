@@ -25,7 +25,7 @@ fn forwardings(topology: &mut Topology) -> &mut Vec<PortForwarding> {
 fn forward(topology: &mut Topology, port: usize, is_udp: bool, external: (u32, u32), internal: (u32, u32)) {
     let fixed = v4(topology.networks[0].0.ports[port].addresses[0].addr()).unwrap();
     let ports = PortMapping::decode(is_udp, external, internal).unwrap();
-    forwardings(topology).push(PortForwarding { address: FLOATING, fixed, ports });
+    forwardings(topology).push(PortForwarding { address: FLOATING, fixed, ports, qos: None });
 }
 
 /// Both ends of a connection from `client` to a forwarded port, which must arrive at `listener`.

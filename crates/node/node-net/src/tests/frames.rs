@@ -84,3 +84,11 @@ pub(super) fn dhcp_option(message: &[u8], code: u8) -> Option<Vec<u8>> {
 pub(super) fn contains(frame: &[u8], text: &[u8]) -> bool {
     frame.windows(text.len()).any(|window| window == text)
 }
+
+/// Changes the protocol number of an IPv4 packet.
+pub(super) fn with_protocol(mut packet: Vec<u8>, number: u8) -> Vec<u8> {
+    packet[9..12].copy_from_slice(&[number, 0, 0]);
+    let check = sum(&[&packet[..20]]);
+    packet[10..12].copy_from_slice(&check);
+    packet
+}

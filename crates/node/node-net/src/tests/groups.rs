@@ -176,3 +176,22 @@ fn stateless_ports_use_floating_ips_and_snat() {
     assert!(talks(&world.0, external_address(50), 8) && talks(&b, external_address(50), 8) && talks(&b, a.v4(), 8));
     assert!(world.0.cannot_connect(external_address(50), 9));
 }
+
+#[test]
+fn sctp_rule_admits_only_its_protocol_and_ports() {
+    const SCTP: u8 = 132;
+    let lab = Lab::new("gsc");
+    let mut network = samples::network(169);
+    // Connection tracking would require a handshake.
+    set_stateless(&mut network, 0, &[(Direction::Egress, Protocol::Any)]);
+    set_stateless(&mut network, 1, &[(Direction::Ingress, Protocol::Transport { number: SCTP, from: 9, to: 10 })]);
+    let [a, b] = lab.start(&network);
+    let sender = a.nic();
+    let receiver = b.nic();
+    for (number, port, text) in [(SCTP, 11, b"evil"), (17, 10, b"evil"), (SCTP, 10, b"good")] {
+        let packet = frames::with_protocol(udp4((a.v4(), 9), (b.v4(), port), text), number);
+        sender.send(&ethernet(mac(&b.mac), mac(&a.mac), 0x0800, &packet));
+    }
+    let seen = receiver.until(|frame| frames::contains(frame, b"good"));
+    assert!(!seen.iter().any(|frame| frames::contains(frame, b"evil")));
+}

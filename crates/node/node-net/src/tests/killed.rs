@@ -2,6 +2,7 @@
 
 use std::io::Write;
 
+use driver::qos::{BandwidthLimit, PortQos};
 use driver::{FloatingAddress, NetworkState};
 
 use super::hosts::Hosts;
@@ -24,7 +25,9 @@ fn network(revision: u64, floats: bool) -> NetworkState {
     if floats {
         let port = samples::edit(&mut topology.networks[0].0, 0);
         let (address, fixed) = ([203, 0, 113, 50].into(), port.addresses[0].addr());
-        port.floating = vec![FloatingAddress { address, fixed, router: "r110".into() }];
+        let limit = BandwidthLimit::new(100_000, 0);
+        let qos = Some(PortQos { ingress: limit, egress: limit, dscp: None });
+        port.floating = vec![FloatingAddress { address, fixed, router: "r110".into(), qos }];
     }
     let mut state = topology.on(0).remove(0);
     state.version = revision;

@@ -1,5 +1,7 @@
 //! Bandwidth limits and DSCP marks.
 
+mod external;
+
 use std::net::{IpAddr, UdpSocket};
 
 use driver::NetworkState;

@@ -128,7 +128,7 @@ fn virtual_ip_is_reached_through_a_router() {
 /// Maps a floating IP to an address that is not bound to a host with an uplink.
 fn map_floating_ip(topology: &mut Topology, last: u8, fixed: IpAddr) -> IpAddr {
     let (address, router) = (IpAddr::from([203, 0, 113, last]), topology.router.id.clone());
-    let floating = FloatingAddress { address, fixed, router };
+    let floating = FloatingAddress { address, fixed, router, qos: None };
     topology.router.gateway.as_mut().unwrap().floating.push(floating);
     address
 }
@@ -177,7 +177,7 @@ fn floating_ip_works_on_host_without_uplink() {
     gateway(&mut topology, "10", 0);
     let port = samples::edit(&mut topology.networks[0].0, 1);
     let (address, fixed) = (IpAddr::from([203, 0, 113, 50]), port.addresses[0].addr());
-    port.floating = vec![FloatingAddress { address, fixed, router: topology.router.id.clone() }];
+    port.floating = vec![FloatingAddress { address, fixed, router: topology.router.id.clone(), qos: None }];
     map_floating_ip(&mut topology, 50, fixed);
     topology.ensure(&hosts);
     let guest = topology.guest(&hosts, 0, 1);

@@ -5,6 +5,7 @@
 
 mod oracle;
 mod provider;
+mod qos;
 mod trunks;
 
 use std::io::Read as _;

@@ -61,6 +61,8 @@ named! {
         Http = "HTTP",
         /// TCP that carries TLS, which the members terminate.
         Https = "HTTPS",
+        /// HTTP in TLS, which the balancer terminates.
+        TerminatedHttps = "TERMINATED_HTTPS",
     }
 }
 
@@ -103,7 +105,7 @@ named! {
         Tcp = "TCP",
         /// An HTTP request gets an expected status.
         Http = "HTTP",
-        /// The same over TLS, without verifying the certificate.
+        /// The same over TLS. Only a pool with authorities verifies the certificate.
         Https = "HTTPS",
         /// An ICMP echo request is answered.
         Ping = "PING",
@@ -151,6 +153,12 @@ named! {
         Header = "HEADER",
         /// The cookie that the rule's key names.
         Cookie = "COOKIE",
+        /// Whether the client has presented a certificate.
+        SslConnHasCert = "SSL_CONN_HAS_CERT",
+        /// OpenSSL's result for that certificate; 0: no error.
+        SslVerifyResult = "SSL_VERIFY_RESULT",
+        /// The field of that certificate's subject that the rule's key names.
+        SslDnField = "SSL_DN_FIELD",
     }
 }
 
@@ -167,5 +175,67 @@ named! {
         Contains = "CONTAINS",
         /// A regular expression.
         Regex = "REGEX",
+    }
+}
+
+named! {
+    /// A version of TLS, oldest first.
+    TlsVersion as BalancerTlsVersion {
+        /// SSL 3, which no node serves.
+        Ssl3 = "SSLv3",
+        /// TLS 1.0.
+        Tls10 = "TLSv1",
+        /// TLS 1.1.
+        Tls11 = "TLSv1.1",
+        /// TLS 1.2.
+        Tls12 = "TLSv1.2",
+        /// TLS 1.3.
+        Tls13 = "TLSv1.3",
+    }
+}
+
+named! {
+    /// An application protocol that a handshake can select.
+    AlpnProtocol as BalancerAlpnProtocol {
+        /// HTTP/2.
+        Http2 = "h2",
+        /// HTTP/1.1.
+        Http11 = "http/1.1",
+        /// HTTP/1.0.
+        Http10 = "http/1.0",
+    }
+}
+
+named! {
+    /// Whether the clients of a listener present certificates.
+    ClientAuthentication as BalancerClientAuthentication {
+        /// They are not asked.
+        None = "NONE",
+        /// They present a valid one, or none.
+        Optional = "OPTIONAL",
+        /// They present a valid one.
+        Mandatory = "MANDATORY",
+    }
+}
+
+named! {
+    /// A request header that describes the client's certificate.
+    ClientHeader as BalancerClientHeader {
+        /// OpenSSL's result.
+        Verify = "X-SSL-Client-Verify",
+        /// Whether there is one.
+        HasCert = "X-SSL-Client-Has-Cert",
+        /// Its subject.
+        Dn = "X-SSL-Client-DN",
+        /// Its subject's common name.
+        Cn = "X-SSL-Client-CN",
+        /// Its issuer.
+        Issuer = "X-SSL-Issuer",
+        /// Its fingerprint.
+        Sha1 = "X-SSL-Client-SHA1",
+        /// The start of its validity.
+        NotBefore = "X-SSL-Client-Not-Before",
+        /// The end of its validity.
+        NotAfter = "X-SSL-Client-Not-After",
     }
 }

@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use super::text::SpecError;
+use super::text::{SpecError, consists_of};
 use super::{
-    Algorithm, BalancerSpec, Comparison, InsertHeaders, L7Rule, Listener, ListenerProtocol, Member, Monitor,
-    MonitorType, Persistence, Pool, PoolProtocol, RuleType,
+    Algorithm, BalancerSpec, ClientAuthentication, Comparison, InsertHeaders, L7Rule, Listener, ListenerProtocol,
+    ListenerTls, Member, Monitor, MonitorType, Persistence, Pool, PoolProtocol, RuleType, TlsOptions, TlsVersion,
 };
 
 /// The most VIPs of a balancer.
@@ -25,6 +25,10 @@ pub const RULES_MAX: usize = 400;
 pub const POLICY_RULES_MAX: usize = 50;
 /// The most allowed ranges of a listener.
 pub const ALLOWED_CIDRS_MAX: usize = 256;
+/// The most certificates of a listener.
+pub const CERTIFICATES_MAX: usize = 100;
+/// The most TLS files of a balancer. Each use of a file counts, since HAProxy loads it for each.
+pub const TLS_FILES_MAX: usize = 400;
 /// The most concurrent TCP connections of a balancer.
 pub const CONNECTIONS_MAX: u32 = 20_000;
 /// The largest weight of a member, as in Octavia.
@@ -42,13 +46,18 @@ macro_rules! require {
 }
 
 impl ListenerProtocol {
+    /// Whether the balancer reads the HTTP requests of such a listener.
+    pub fn is_http(self) -> bool {
+        matches!(self, ListenerProtocol::Http | ListenerProtocol::TerminatedHttps)
+    }
+
     /// Whether such a listener can use such a pool. The table is Octavia's.
     pub fn accepts(self, pool: PoolProtocol) -> bool {
         let is_proxy = matches!(pool, PoolProtocol::Proxy | PoolProtocol::ProxyV2);
         match self {
             ListenerProtocol::Tcp => pool != PoolProtocol::Udp,
             ListenerProtocol::Udp => pool == PoolProtocol::Udp,
-            ListenerProtocol::Http => is_proxy || pool == PoolProtocol::Http,
+            ListenerProtocol::Http | ListenerProtocol::TerminatedHttps => is_proxy || pool == PoolProtocol::Http,
             ListenerProtocol::Https => is_proxy || matches!(pool, PoolProtocol::Https | PoolProtocol::Tcp),
         }
     }
@@ -95,6 +104,7 @@ impl BalancerSpec {
             ("members", members().count(), MEMBERS_MAX),
             ("L7 policies", policies().count(), POLICIES_MAX),
             ("L7 rules", policies().map(|policy| policy.rules.len()).sum::<usize>(), RULES_MAX),
+            ("certificates, CA bundles and CRLs", self.list_tls_file_uses().count(), TLS_FILES_MAX),
         ] {
             require!(count <= limit, "A load balancer can have at most {limit} {what}");
         }
@@ -145,9 +155,16 @@ impl Listener {
             self.allowed_cidrs.len() <= ALLOWED_CIDRS_MAX,
             "A listener can have at most {ALLOWED_CIDRS_MAX} allowed CIDRs"
         );
-        if self.protocol != ListenerProtocol::Http {
-            require!(self.insert_headers == InsertHeaders::default(), "Only an HTTP listener can insert headers");
-            require!(self.policies.is_empty(), "Only an HTTP listener can have L7 policies");
+        let is_terminated = self.protocol == ListenerProtocol::TerminatedHttps;
+        require!(!is_terminated || self.tls.is_some(), "A TERMINATED_HTTPS listener needs a certificate");
+        require!(is_terminated || self.tls.is_none(), "Only a TERMINATED_HTTPS listener can have TLS settings");
+        self.tls.iter().try_for_each(ListenerTls::validate)?;
+        if !self.protocol.is_http() {
+            require!(
+                self.insert_headers == InsertHeaders::default(),
+                "Only an HTTP or TERMINATED_HTTPS listener can insert headers"
+            );
+            require!(self.policies.is_empty(), "Only an HTTP or TERMINATED_HTTPS listener can have L7 policies");
         }
         for policy in &self.policies {
             require!(policy.rules.len() <= POLICY_RULES_MAX, "An L7 policy can have at most {POLICY_RULES_MAX} rules");
@@ -157,16 +174,80 @@ impl Listener {
     }
 }
 
+impl ListenerTls {
+    fn validate(&self) -> Result<(), SpecError> {
+        require!(
+            (1..=CERTIFICATES_MAX).contains(&self.certificates.len()),
+            "A TERMINATED_HTTPS listener needs 1 to {CERTIFICATES_MAX} certificates"
+        );
+        require!(
+            self.client_authentication == ClientAuthentication::None || self.client_trust.is_some(),
+            "Client authentication needs a CA. Set client_ca_tls_container_ref"
+        );
+        self.options.validate()
+    }
+}
+
+impl TlsOptions {
+    /// Checks that a node can obey them.
+    pub fn validate(&self) -> Result<(), SpecError> {
+        let versions = &self.versions;
+        require!(!versions.is_empty(), "The list of TLS versions is empty. Use TLSv1.2, TLSv1.3 or both");
+        require!(!versions.contains(&TlsVersion::Ssl3), "SSLv3 is not supported. Remove it from the TLS versions");
+        for omitted in TlsVersion::ALL.iter().filter(|version| !versions.contains(version)) {
+            // HAProxy takes a range, and would enable the versions in a gap.
+            let is_gap = versions.iter().any(|it| it < omitted) && versions.iter().any(|it| it > omitted);
+            require!(!is_gap, "TLS versions must be consecutive. Add {omitted}, or remove the older versions");
+        }
+        require!(
+            !self.list_usable_versions().is_empty(),
+            "None of the ciphers belongs to one of the TLS versions. Names that start with TLS_ are for TLSv1.3 only"
+        );
+        require!(!self.alpn.is_empty(), "The list of ALPN protocols is empty. Use h2, http/1.1 or both");
+        Ok(())
+    }
+}
+
+impl RuleType {
+    /// Whether such a rule has a key.
+    pub fn needs_key(self) -> bool {
+        matches!(self, RuleType::Header | RuleType::Cookie | RuleType::SslDnField)
+    }
+}
+
 impl L7Rule {
     /// Checks that its key and its comparison suit its type.
     pub fn validate(&self) -> Result<(), SpecError> {
-        let (kind, needs_key) = (self.kind, matches!(self.kind, RuleType::Header | RuleType::Cookie));
+        let kind = self.kind;
+        let needs_key = kind.needs_key();
         require!(!needs_key || self.key.is_some(), "An L7 rule of type {kind} needs a key");
         require!(needs_key || self.key.is_none(), "An L7 rule of type {kind} has no key");
         require!(
             kind != RuleType::FileType || matches!(self.comparison, Comparison::EqualTo | Comparison::Regex),
             "An L7 rule of type FILE_TYPE must compare with EQUAL_TO or REGEX"
         );
+        let value = self.value.as_str();
+        let is_equality = self.comparison == Comparison::EqualTo;
+        match kind {
+            RuleType::SslConnHasCert => {
+                require!(
+                    value.eq_ignore_ascii_case("true"),
+                    "L7rule value is not a boolean True string. Use True, and invert the rule for the opposite"
+                );
+                require!(is_equality, "L7rule type {kind} only supports the EQUAL_TO compare type");
+            }
+            RuleType::SslVerifyResult => {
+                let is_number = !value.starts_with('+') && value.parse::<u32>().is_ok();
+                require!(is_number, "L7rule type {kind} needs a int value, which is >= 0");
+                require!(is_equality, "L7rule type {kind} only supports the EQUAL_TO compare type");
+            }
+            RuleType::SslDnField => {
+                let key = self.key.as_ref().map_or("", |key| key.as_str());
+                let is_field = key.starts_with(|c: char| c.is_ascii_alphabetic()) && consists_of(key, usize::MAX, "-");
+                require!(is_field, "Invalid L7rule distinguished name field. Use a key such as CN, O or OU");
+            }
+            RuleType::HostName | RuleType::Path | RuleType::FileType | RuleType::Header | RuleType::Cookie => {}
+        }
         Ok(())
     }
 }
@@ -191,6 +272,10 @@ impl Pool {
             Some(Persistence::HttpCookie | Persistence::AppCookie(_)) => {
                 require!(protocol != PoolProtocol::Udp, "A UDP pool has no cookies. Use SOURCE_IP persistence");
             }
+        }
+        if let Some(tls) = &self.tls {
+            require!(protocol != PoolProtocol::Udp, "A UDP pool cannot use TLS. Disable tls_enabled");
+            tls.options.validate()?;
         }
         if let Some(monitor) = &self.monitor {
             let kind = monitor.kind;

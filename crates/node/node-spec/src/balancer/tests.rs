@@ -79,3 +79,49 @@ fn unservable_combinations_are_refused() {
     assert!(error(|spec| spec.listeners[0].policies[0].rules[0].key = None).contains("needs a key"));
     assert!(error(|spec| spec.pools[0].members[0].address = [127, 0, 0, 1].into()).contains("loopback"));
 }
+
+fn tls_spec() -> BalancerSpec {
+    let file = |number| TlsFileId::from_uuid(Uuid::from_u128(number));
+    let trust = Some(Trust { authorities: file(7), revocations: Some(file(8)) });
+    let mut spec = spec();
+    spec.listeners[0].protocol = ListenerProtocol::TerminatedHttps;
+    spec.listeners[0].tls = Some(ListenerTls {
+        client_authentication: ClientAuthentication::Optional,
+        client_trust: trust,
+        client_headers: [ClientHeader::Cn].into(),
+        hsts: Some(Hsts { max_age_seconds: 1, includes_subdomains: true, is_preloaded: false }),
+        ..ListenerTls::new(file(9))
+    });
+    spec.pools[0].tls = Some(PoolTls { certificate: Some(file(10)), trust, options: TlsOptions::default() });
+    spec
+}
+
+#[test]
+fn tls_survives_a_round_trip_and_cannot_be_ignored() {
+    assert_eq!(tls_spec().validate(), Ok(()));
+    assert_eq!(tls_spec().list_tls_files().len(), 4);
+    let mut encoded = message::BalancerSpec::from(&tls_spec());
+    assert_eq!(BalancerSpec::try_from(encoded.clone()), Ok(tls_spec()));
+    encoded.listeners[0].tls = None;
+    assert!(BalancerSpec::try_from(encoded.clone()).unwrap().validate().is_err());
+    encoded.pools[0].tls = None;
+    assert!(BalancerSpec::try_from(encoded).is_err());
+}
+
+#[test]
+fn tls_options_that_cannot_be_obeyed_are_refused() {
+    for text in ["HIGH:!aNULL:!MD5", "EECDH+AESGCM", "DEFAULT@SECLEVEL=1", "AES128-SHA, DES-CBC3-SHA"] {
+        assert!(Ciphers::new(text).is_ok(), "{text:?}");
+    }
+    for text in ["", "RC4-MD5", "!HIGH", "high", "HIGH:TLS_AES_128", "HIGH:@SECLEVEL=9", "HIGH\n", "HIGH#", "HIGH:$A"] {
+        assert!(Ciphers::new(text).is_err(), "{text:?}");
+    }
+    let error = |versions: &[TlsVersion]| {
+        let ciphers = Ciphers::new("TLS_AES_128_GCM_SHA256").unwrap();
+        TlsOptions { versions: versions.to_vec(), ciphers, ..TlsOptions::default() }.validate().unwrap_err().to_string()
+    };
+    assert!(error(&[]).contains("is empty"));
+    assert!(error(&[TlsVersion::Ssl3]).contains("SSLv3 is not supported"));
+    assert!(error(&[TlsVersion::Tls13, TlsVersion::Tls11]).contains("Add TLSv1.2"));
+    assert!(error(&[TlsVersion::Tls12]).contains("None of the ciphers"));
+}

@@ -79,7 +79,7 @@ text! {
     ExpectedCodes, is_codes, "Expected codes must be a status such as 200, a list such as 200,202 or a range such as 200-204"
 }
 
-fn consists_of(text: &str, limit: usize, punctuation: &str) -> bool {
+pub(super) fn consists_of(text: &str, limit: usize, punctuation: &str) -> bool {
     (1..=limit).contains(&text.len()) && text.chars().all(|c| c.is_ascii_alphanumeric() || punctuation.contains(c))
 }
 

@@ -6,9 +6,9 @@ use proto::agent::v1::balancer_policy::Action;
 
 use super::{
     Algorithm, BalancerId, BalancerSpec, Comparison, CookieName, DomainName, ExpectedCodes, HttpCheck, HttpMethod,
-    InsertHeaders, L7Rule, Listener, ListenerId, ListenerProtocol, Member, MemberId, Monitor, MonitorType, Pattern,
-    Persistence, Policy, PolicyAction, PolicyId, Pool, PoolId, PoolProtocol, RedirectCode, RedirectUrl, RuleId,
-    RuleType, SpecError, Timeouts, Token, UrlPath,
+    InsertHeaders, L7Rule, Listener, ListenerId, ListenerProtocol, ListenerTls, Member, MemberId, Monitor, MonitorType,
+    Pattern, Persistence, Policy, PolicyAction, PolicyId, Pool, PoolId, PoolProtocol, PoolTls, RedirectCode,
+    RedirectUrl, RuleId, RuleType, SpecError, Timeouts, Token, UrlPath,
 };
 use crate::message::{
     DecodeError, Result, all, bytes, decode_error, id, optional, parse, parse_all, text, texts, to_u8, to_u16,
@@ -65,6 +65,7 @@ impl From<&Listener> for message::BalancerListener {
             inserts_forwarded_proto: listener.insert_headers.forwarded_proto,
             default_pool: listener.default_pool.map(|pool| bytes(pool.as_uuid())).unwrap_or_default(),
             policies: listener.policies.iter().map(Into::into).collect(),
+            tls: listener.tls.as_ref().map(Into::into),
         }
     }
 }
@@ -94,6 +95,7 @@ impl TryFrom<message::BalancerListener> for Listener {
             },
             default_pool,
             policies: all(listener.policies)?,
+            tls: listener.tls.map(ListenerTls::try_from).transpose()?,
         })
     }
 }
@@ -103,7 +105,10 @@ impl From<&Pool> for message::BalancerPool {
         message::BalancerPool {
             id: bytes(pool.id.as_uuid()),
             is_enabled: pool.is_enabled,
-            protocol: pool.protocol.number(),
+            // A node that would ignore `tls` must fail to decode the pool.
+            protocol: if pool.tls.is_none() { pool.protocol.number() } else { 0 },
+            protocol_in_tls: if pool.tls.is_some() { pool.protocol.number() } else { 0 },
+            tls: pool.tls.as_ref().map(Into::into),
             algorithm: pool.algorithm.number(),
             persistence: pool.persistence.as_ref().map(Into::into),
             members: pool.members.iter().map(Into::into).collect(),
@@ -118,7 +123,8 @@ impl TryFrom<message::BalancerPool> for Pool {
         Ok(Pool {
             id: PoolId::from_uuid(id(&pool.id)?),
             is_enabled: pool.is_enabled,
-            protocol: PoolProtocol::from_number(pool.protocol)?,
+            protocol: PoolProtocol::from_number(if pool.tls.is_some() { pool.protocol_in_tls } else { pool.protocol })?,
+            tls: pool.tls.map(PoolTls::try_from).transpose()?,
             algorithm: Algorithm::from_number(pool.algorithm)?,
             persistence: pool.persistence.map(Persistence::try_from).transpose()?,
             members: all(pool.members)?,

@@ -142,16 +142,12 @@ async fn udp_pool_in_use_needs_the_ip_version_of_a_vip() {
 #[tokio::test]
 async fn unsupported_features_are_refused_by_name() {
     let cloud = Cloud::new().await;
-    let [balancer, listener, pool, ..] = cloud.one_of_each().await;
-    let terminated =
-        json!({ "loadbalancer_id": id_in(&balancer), "protocol": "TERMINATED_HTTPS", "protocol_port": 443 });
+    let [balancer, listener, ..] = cloud.one_of_each().await;
+    let metrics = json!({ "loadbalancer_id": id_in(&balancer), "protocol": "PROMETHEUS", "protocol_port": 443 });
     let udp = json!({ "loadbalancer_id": id_in(&balancer), "protocol": "UDP", "lb_algorithm": "LEAST_CONNECTIONS" });
     let flavor = json!({ "vip_subnet_id": cloud.subnet, "flavor_id": "large" });
     for (line, body, name) in [
-        ("POST listeners".to_owned(), json!({ "listener": terminated }), "TERMINATED_HTTPS"),
-        (format!("PUT {listener}"), json!({ "listener": { "sni_container_refs": ["a"] } }), "sni_container_refs"),
-        (format!("PUT {listener}"), json!({ "listener": { "client_authentication": "MANDATORY" } }), "TLS termination"),
-        (format!("PUT {pool}"), json!({ "pool": { "tls_enabled": true } }), "tls_enabled"),
+        ("POST listeners".to_owned(), json!({ "listener": metrics }), "PROMETHEUS"),
         ("POST loadbalancers".to_owned(), json!({ "loadbalancer": flavor }), "flavor_id"),
         ("PUT /load-balancer/v2/octavia/amphorae/a/failover".to_owned(), Value::Null, "amphorae"),
         ("POST pools".to_owned(), json!({ "pool": udp }), "LEAST_CONNECTIONS"),
@@ -164,4 +160,21 @@ async fn unsupported_features_are_refused_by_name() {
     cloud.check(BLUE, &format!("PUT {listener}"), harmless, 200).await;
     let immutable = json!({ "listener": { "protocol_port": 81 } });
     assert!(cloud.refused(BLUE, &format!("PUT {listener}"), immutable, 400).await.contains("protocol_port"));
+}
+
+#[tokio::test]
+async fn qos_policy_of_the_vip_is_set_and_removed() {
+    let cloud = Cloud::new().await;
+    let admin = networks::Requester { project: "blue".parse().unwrap(), admin: true };
+    let policy = cloud.networks.decide(&admin, |plan| networks::qos::create(plan, None, <_>::default())).await;
+    let policy = json!(policy.unwrap().id.to_string());
+    let created = cloud.balancer(BLUE, json!({ "vip_qos_policy_id": policy })).await;
+    assert_eq!(created["vip_qos_policy_id"], policy);
+    let line = format!("PUT loadbalancers/{}", id(&created));
+    for value in [&Value::Null, &policy] {
+        let changed = cloud.check(BLUE, &line, json!({ "loadbalancer": { "vip_qos_policy_id": value } }), 200).await;
+        assert_eq!(&changed["loadbalancer"]["vip_qos_policy_id"], value);
+    }
+    let foreign = json!({ "loadbalancer": { "vip_subnet_id": cloud.subnet, "vip_qos_policy_id": policy } });
+    assert!(cloud.refused(RED, "POST loadbalancers", foreign, 400).await.starts_with("qos_policy "));
 }

@@ -50,6 +50,7 @@ fn checked(specs: BTreeMap<String, Value>, version: Microversion) -> Result<BTre
 
 /// `GET /flavors/{id}/os-extra_specs`
 pub(super) async fn list(State(cloud): Cloud, caller: Caller, Path(id): Path<String>) -> Result<Json<Value>, Fault> {
+    common::require_role(&caller, "reader", "os_compute_api:os-flavor-extra-specs:index")?;
     let flavor = cloud.view.read(|reader| visible(reader, &caller, &id)).await??;
     Ok(Json(json!({ "extra_specs": flavor.extra_specs })))
 }
@@ -86,6 +87,7 @@ pub(super) async fn show(
     caller: Caller,
     Path((id, key)): Path<(String, String)>,
 ) -> Result<Json<Value>, Fault> {
+    common::require_role(&caller, "reader", "os_compute_api:os-flavor-extra-specs:show")?;
     let flavor = cloud.view.read(|reader| visible(reader, &caller, &id)).await??;
     let value = flavor.extra_specs.get(&key).ok_or_else(|| missing(&id, &key))?;
     Ok(Json(json!({ key.as_str(): value })))

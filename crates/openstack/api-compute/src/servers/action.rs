@@ -176,8 +176,8 @@ fn permit(caller: &Caller, verb: &str) -> Result<(), Fault> {
         "addFloatingIp" | "removeFloatingIp" | "addFixedIp" | "removeFixedIp" => common::member(caller),
         "rebuild" | "resize" | "confirmResize" | "revertResize" | "suspend" | "resume" | "rescue" | "unrescue"
         | "shelve" | "shelveOffload" | "unshelve" | "createBackup" | "changePassword" => common::member(caller),
-        "migrate" => common::admin(caller, "os_compute_api:os-migrate-server:migrate"),
-        "os-migrateLive" => common::admin(caller, "os_compute_api:os-migrate-server:migrate_live"),
+        "migrate" => common::require_role(caller, "manager", "os_compute_api:os-migrate-server:migrate"),
+        "os-migrateLive" => common::require_role(caller, "manager", "os_compute_api:os-migrate-server:migrate_live"),
         "evacuate" => common::admin(caller, "os_compute_api:os-evacuate"),
         "injectNetworkInfo" => common::admin(caller, "os_compute_api:os-admin-actions:inject_network_info"),
         _ => Ok(()),
@@ -258,6 +258,8 @@ pub(crate) async fn run_action(
         Action { migrate_live: Some(request), .. } => at.migrate_live(request).await,
         Action { evacuate: Some(request), .. } => at.evacuate(request).await,
         Action { unshelve: Some(request), .. } => at.unshelve(request).await,
+        // Version 2.0 has dropped an unknown action instead of refusing it.
+        _ if cx.legacy.is_v2_0 => Err(Fault::bad_request(format!("There is no such action: {verb:.64}"))),
         _ => Err(fault::not_yet(&format!("{verb} a server"))),
     }
 }

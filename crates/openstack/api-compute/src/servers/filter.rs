@@ -85,9 +85,7 @@ impl ServerQuery {
     pub(super) fn parse(cx: &RequestCx, caller: &Caller, pairs: &[(String, String)]) -> Result<ServerQuery, Fault> {
         let admin = caller.is_admin();
         let own = caller.project()?.to_string();
-        if !admin && !caller.has_role("reader") {
-            return Err(Fault::forbidden("Policy doesn't allow os_compute_api:servers:index to be performed."));
-        }
+        common::require_role(caller, "reader", "os_compute_api:servers:index")?;
         let all = match common::last(pairs, "all_tenants") {
             None => false,
             Some("") => true,

@@ -1,4 +1,5 @@
-//! Migrations, for administrators: all retained records, and a server's live migrations in progress.
+//! Migrations: all retained records, and a server's live migrations in progress. A manager sees those of its project,
+//! without their hosts.
 
 use api::time::iso_micro;
 use api::{Body, Caller, Fault, Json, Microversion, Param, Parameters, Path, QueryParams, RequestCx};
@@ -49,15 +50,17 @@ fn is_live_in_progress(migration: &Migration) -> bool {
 }
 
 /// The fields common to both representations of a migration.
-fn common_part(migration: &Migration, version: Microversion) -> Value {
+fn common_part(migration: &Migration, caller: &Caller, version: Microversion) -> Value {
+    let source = migration.source.as_ref().filter(|_| caller.is_admin());
+    let destination = migration.destination.as_ref().filter(|_| caller.is_admin());
     let mut out = json!({
         "id": migration.number,
         "status": migration.stage.as_str(),
-        "source_compute": migration.source,
-        "source_node": migration.source,
-        "dest_compute": migration.destination,
-        "dest_node": migration.destination,
-        "dest_host": migration.destination,
+        "source_compute": source,
+        "source_node": source,
+        "dest_compute": destination,
+        "dest_node": destination,
+        "dest_host": destination,
         "created_at": iso_micro(migration.created),
         "updated_at": iso_micro(migration.updated),
     });
@@ -71,8 +74,8 @@ fn common_part(migration: &Migration, version: Microversion) -> Value {
     out
 }
 
-fn in_progress(migration: &Migration, version: Microversion) -> Value {
-    let mut out = common_part(migration, version);
+fn in_progress(migration: &Migration, caller: &Caller, version: Microversion) -> Value {
+    let mut out = common_part(migration, caller, version);
     out["server_uuid"] = json!(migration.server.to_string());
     out["expected_hold_ms"] = json!(migration.progress.downtime_ms);
     for (name, amount) in byte_counts(migration.progress) {
@@ -95,8 +98,8 @@ fn byte_counts(sent: Progress) -> [(&'static str, Option<u64>); 6] {
     amounts.map(|(name, amount)| (name, is_reported.then_some(amount)))
 }
 
-fn listed(migration: &Migration, cx: &RequestCx) -> Value {
-    let mut out = common_part(migration, cx.microversion);
+fn listed(migration: &Migration, caller: &Caller, cx: &RequestCx) -> Value {
+    let mut out = common_part(migration, caller, cx.microversion);
     out["instance_uuid"] = json!(migration.server.to_string());
     // Flavors have no separate numeric id here; a numeric flavor id is used as is.
     out["old_instance_type_id"] = json!(migration.old_flavor.id.parse::<u32>().ok());
@@ -111,6 +114,20 @@ fn listed(migration: &Migration, cx: &RequestCx) -> Value {
     out
 }
 
+/// As in Nova, a manager must name its project. That filter then limits the list.
+fn authorize_list(caller: &Caller, pairs: &[(String, String)]) -> Result<(), Fault> {
+    common::require_role(caller, "manager", "os_compute_api:os-migrations:index")?;
+    let names_own_project = caller.project().is_ok_and(|own| common::last(pairs, "project_id") == Some(own.as_str()));
+    if !names_own_project {
+        common::admin(caller, "os_compute_api:os-migrations:index:all_projects")?;
+    }
+    // These filters would reveal the hosts that the response hides.
+    if ["host", "source_compute"].iter().any(|name| common::last(pairs, name).is_some()) {
+        common::admin(caller, "os_compute_api:os-migrations:index:host")?;
+    }
+    Ok(())
+}
+
 /// `GET /os-migrations`
 pub(crate) async fn all(
     State(cloud): Cloud,
@@ -118,7 +135,7 @@ pub(crate) async fn all(
     caller: Caller,
     QueryParams { pairs, .. }: QueryParams<MigrationParameters>,
 ) -> Result<Json<Value>, Fault> {
-    common::admin(&caller, "os_compute_api:os-migrations:index")?;
+    authorize_list(&caller, &pairs)?;
     common::check_known_params::<MigrationParameters>(&pairs, cx.microversion, 59)?;
     let time_param = |name: &str| {
         let invalid = |text| Fault::bad_request(format!("Invalid input for query parameters {name}. Value: {text}"));
@@ -145,7 +162,7 @@ pub(crate) async fn all(
     let mut found = found.await?;
     found.sort_by_key(|it| std::cmp::Reverse((it.number, it.id)));
     let paged = common::page(&pairs).cut(found, PAGE_ENTRIES_MAX, |it| it.id.to_string())?;
-    let mut body = json!({ "migrations": paged.entries.iter().map(|it| listed(it, &cx)).collect::<Vec<_>>() });
+    let mut body = json!({ "migrations": paged.entries.iter().map(|it| listed(it, &caller, &cx)).collect::<Vec<_>>() });
     if let Some(last) = paged.entries.last().filter(|_| paged.more && cx.microversion.at_least(2, 59)) {
         body["migrations_links"] = common::next(&cx, "os-migrations", &pairs, &last.id.to_string());
     }
@@ -165,9 +182,9 @@ pub(crate) async fn list(
     Path(id): Path<String>,
 ) -> Result<Json<Value>, Fault> {
     since(cx.microversion, 23)?;
-    common::admin(&caller, "os_compute_api:servers:migrations:index")?;
+    common::require_role(&caller, "manager", "os_compute_api:servers:migrations:index")?;
     let found = current_live_migration(&cloud, &caller, &id).await?;
-    Ok(Json(json!({ "migrations": Vec::from_iter(found.map(|it| in_progress(&it, cx.microversion))) })))
+    Ok(Json(json!({ "migrations": Vec::from_iter(found.map(|it| in_progress(&it, &caller, cx.microversion))) })))
 }
 
 fn missing(id: &str, number: &str) -> Fault {
@@ -184,7 +201,9 @@ pub(crate) async fn show(
     since(cx.microversion, 23)?;
     common::admin(&caller, "os_compute_api:servers:migrations:show")?;
     let found = current_live_migration(&cloud, &caller, &id).await?.filter(|it| it.number.to_string() == number);
-    Ok(Json(json!({ "migration": in_progress(&found.ok_or_else(|| missing(&id, &number))?, cx.microversion) })))
+    Ok(Json(
+        json!({ "migration": in_progress(&found.ok_or_else(|| missing(&id, &number))?, &caller, cx.microversion) }),
+    ))
 }
 
 async fn abort_or_force(
@@ -209,7 +228,7 @@ pub(crate) async fn abort(
     Path(path): Path<(String, String)>,
 ) -> Result<StatusCode, Fault> {
     since(cx.microversion, 24)?;
-    common::admin(&caller, "os_compute_api:servers:migrations:delete")?;
+    common::require_role(&caller, "manager", "os_compute_api:servers:migrations:delete")?;
     abort_or_force(&cloud, &cx, &caller, path, MigrationControl { abort: true, force: false }).await
 }
 
@@ -222,7 +241,7 @@ pub(crate) async fn force(
     Body(request): Body<ForceCompleteRequest>,
 ) -> Result<StatusCode, Fault> {
     since(cx.microversion, 22)?;
-    common::admin(&caller, "os_compute_api:servers:migrations:force_complete")?;
+    common::require_role(&caller, "manager", "os_compute_api:servers:migrations:force_complete")?;
     request.force.ok_or_else(|| Fault::bad_request("'force_complete' is a required property"))?;
     abort_or_force(&cloud, &cx, &caller, path, MigrationControl { abort: false, force: true }).await
 }

@@ -147,11 +147,11 @@ pub(crate) async fn update(
     Body(request): Body<One<AttachmentUpdate>>,
 ) -> Result<StatusCode, Fault> {
     common::member(&caller)?;
+    let attached = cloud.servers.attachments(&caller, &id).await.map_err(fault::accept)?;
+    if attached.iter().all(|attached| !attached.volume.to_string().eq_ignore_ascii_case(&volume)) {
+        return Err(Fault::not_found(format!("Volume {volume:.64} could not be found.")));
+    }
     if !request.volume.eq_ignore_ascii_case(&volume) {
-        let attached = cloud.servers.attachments(&caller, &id).await.map_err(fault::accept)?;
-        if attached.iter().all(|attached| !attached.volume.to_string().eq_ignore_ascii_case(&volume)) {
-            return Err(Fault::not_found(format!("Volume {volume:.64} could not be found.")));
-        }
         return Err(fault::not_yet("swap a server's volume for another one"));
     }
     let Some(delete_on_termination) = request.delete_on_termination else { return Ok(StatusCode::ACCEPTED) };

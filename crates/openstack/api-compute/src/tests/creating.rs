@@ -62,6 +62,7 @@ async fn hints_retain_only_servers_visible_to_the_owner() {
         (json!({ "same_host": own }), vec![format!("same_host {own}")]),
         (json!({ "different_host": [own, own, foreign, unknown] }), vec![format!("different_host {own}")]),
         (json!({ "different_host": foreign }), vec![]),
+        (json!({ "cidr": "/24", "rack": "7", "target_cell": "" }), vec![]),
         (json!({ "same_host": [foreign, unknown] }), vec!["same_host unknown".to_owned()]),
         (json!({ "build_near_host_ip": "10.1.2.3" }), vec!["build_near_host_ip 10.1.2.0/24".to_owned()]),
         (json!({ "build_near_host_ip": "10.1.2.3", "cidr": "/16" }), vec!["build_near_host_ip 10.1.0.0/16".to_owned()]),
@@ -75,7 +76,6 @@ async fn hints_retain_only_servers_visible_to_the_owner() {
     for (hints, expected) in [
         (json!({ "same_host": "web" }), "same_host"),
         (json!({ "different_host": [7] }), "different_host"),
-        (json!({ "cidr": "/24" }), "no effect without build_near_host_ip"),
         (json!({ "build_near_host_ip": "10.1.2.3", "cidr": "/99" }), "cidr"),
         (json!({ "query": "[\">=\",\"$free_ram_mb\",1024]" }), "query"),
         (json!({ "target_cell": "cell1" }), "target_cell"),

@@ -4,6 +4,7 @@ use std::net::IpAddr;
 
 use config::{ChangeRequest, Scope, Slot};
 use networks::network::{self, NewNetwork};
+use networks::policy::{self, NewPolicy, Object, Target};
 use networks::port;
 use networks::router::{self, GatewayRequest, Interface, NewRouter};
 use networks::subnet::{self, NewSubnet, Range};
@@ -42,7 +43,7 @@ impl Cloud {
         let wanted = port::IpRequest { subnet: Some(inner), address: None };
         let change = port::Change { fixed_ips: Some(vec![wanted]), ..Default::default() };
         let nic = networks.decide(&blue, |plan| port::update(plan, nic.id, change.clone())).await.unwrap();
-        let gateway = Some(GatewayRequest { network: public, snat: None, addresses: None });
+        let gateway = Some(GatewayRequest::on(public));
         let new = NewRouter { gateway, ..NewRouter::default() };
         let router = networks.decide(&blue, |plan| router::create(plan, new.clone())).await.unwrap().id;
         let interface = networks.decide(&blue, |plan| router::add_interface(plan, router, Interface::Subnet(inner)));
@@ -116,4 +117,25 @@ async fn legacy_api_associates_floating_ips() {
     assert_eq!(listed[0]["instance_id"], json!(null));
     cloud.send(BLUE, "2.1", "DELETE", &path, json!(null)).await.is(202);
     cloud.get(BLUE, "2.1", &path).await.is(404);
+}
+
+#[tokio::test]
+async fn tenants_external_network_displaces_no_pool() {
+    let cloud = Cloud::new().await;
+    cloud.behind_a_router().await;
+    let networks = cloud.networks();
+    let owner = Requester { project: "green".parse().unwrap(), admin: false };
+    let new = NewNetwork { name: "public".into(), ..NewNetwork::default() };
+    let offered = networks.decide(&owner, |plan| network::create(plan, new.clone())).await.unwrap().id;
+    let target = Target::Project("blue".parse().unwrap());
+    let new = NewPolicy { project: None, object: Object::ExternalNetwork(offered), target };
+    networks.decide(&owner, |plan| policy::create(plan, new.clone())).await.unwrap();
+    for (token, count) in [(BLUE, 2), ("red:member", 1)] {
+        let pools = cloud.get(token, "2.1", "/os-floating-ip-pools").await.is(200);
+        assert_eq!(pools["floating_ip_pools"].as_array().unwrap().len(), count, "{token}");
+    }
+    // The offered network has no subnet, so an allocation from it would fail.
+    for body in [json!({}), json!({ "pool": "public" })] {
+        cloud.send(BLUE, "2.1", "POST", "/os-floating-ips", body).await.is(200);
+    }
 }

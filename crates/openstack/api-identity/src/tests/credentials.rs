@@ -21,7 +21,7 @@ fn signed_request() -> Value {
 
 impl Cloud {
     /// Creates the user anna with a role on the project blue, and returns both ids.
-    async fn anna(&self, admin: &str, role: &str) -> (String, String) {
+    pub(super) async fn anna(&self, admin: &str, role: &str) -> (String, String) {
         let user = json!({ "user": { "name": "anna", "password": "Secret-1" } });
         let user = id(&self.check(admin, "POST /users", user, 201).await, "user");
         let project = json!({ "project": { "name": "blue" } });
@@ -30,7 +30,7 @@ impl Cloud {
         (user, project)
     }
 
-    async fn assign(&self, admin: &str, user: &str, project: &str, role: &str) {
+    pub(super) async fn assign(&self, admin: &str, user: &str, project: &str, role: &str) {
         let roles = self.check(admin, &format!("GET /roles?name={role}"), Value::Null, 200).await;
         let role = roles["roles"][0]["id"].as_str().unwrap();
         self.check(admin, &format!("PUT /projects/{project}/users/{user}/roles/{role}"), Value::Null, 204).await;

@@ -193,7 +193,7 @@ async fn list<K: PartView>(
     caller: Caller,
     Path(namespace): Path<String>,
 ) -> Result<Json<Value>, Fault> {
-    let namespace = images.namespace(&viewer(&caller), &namespace).await.map_err(fault)?;
+    let namespace = images.namespace(&viewer(&caller)?, &namespace).await.map_err(fault)?;
     Ok(Json(json!({ K::IN_NAMESPACE: K::all(&namespace) })))
 }
 
@@ -203,7 +203,7 @@ async fn show<K: PartView>(
     Path((namespace, name)): Path<(String, String)>,
     params: QueryParams<ShowParameters>,
 ) -> Result<Json<Value>, Fault> {
-    let namespace = images.namespace(&viewer(&caller), &namespace).await.map_err(fault)?;
+    let namespace = images.namespace(&viewer(&caller)?, &namespace).await.map_err(fault)?;
     let resource = params.pairs.iter().find(|(name, _)| name == "resource_type");
     let prefix = resource.and_then(|(_, resource)| prefix(&namespace, resource)).unwrap_or_default();
     one::<K>(&namespace, name.strip_prefix(&prefix).unwrap_or(&name))
@@ -229,7 +229,7 @@ async fn replay_create<K: PartView>(
     Path(namespace): Path<String>,
     Body(form): Body<K::Form>,
 ) -> Result<(StatusCode, Json<Value>), Fault> {
-    let namespace = images.namespace(&viewer(&caller), &namespace).await.map_err(fault)?;
+    let namespace = images.namespace(&viewer(&caller)?, &namespace).await.map_err(fault)?;
     Ok((StatusCode::CREATED, one::<K>(&namespace, &K::read(form).0)?))
 }
 
@@ -283,7 +283,7 @@ async fn replay_create_tag(
     caller: Caller,
     Path((namespace, name)): Path<(String, String)>,
 ) -> Result<(StatusCode, Json<Value>), Fault> {
-    let namespace = images.namespace(&viewer(&caller), &namespace).await.map_err(fault)?;
+    let namespace = images.namespace(&viewer(&caller)?, &namespace).await.map_err(fault)?;
     Ok((StatusCode::CREATED, one::<Tag>(&namespace, &name)?))
 }
 

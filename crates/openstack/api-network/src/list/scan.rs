@@ -76,9 +76,7 @@ pub(super) fn sorted_page<R: Resource>(
         all.filter(move |it| keys.is_none_or(|keys| keys.contains(it.key)))
     };
     let records = order.sorted(marker, scan).filter_map(|it| it.record::<R>(reader));
-    let is_listed = |record: &R| -> Result<bool, Fault> {
-        Ok(is_visible(context, record).map_err(fault)? && list.matches(record)?)
-    };
+    let is_listed = |record: &R| -> Result<bool, Fault> { Ok(is_visible(context, record) && list.matches(record)?) };
     let records = records.map(|record| record.map_err(|error| fault(NetError::from(error))));
     fill(try_filter(records, is_listed), request.limit).map(Some)
 }

@@ -152,12 +152,12 @@ async fn refusal_of_a_bulk_names_the_item() {
     for (path, many, all, kind) in [
         ("subnets", "subnets", json!([subnet("10.1.0.0/24"), subnet("10.1.0.0/25")]), "InvalidInput"),
         ("subnets", "subnets", json!([subnet("10.1.0.0/24"), subnet("fd00::/64")]), ""),
-        ("ports", "ports", json!([{ "network_id": network }, ip("10.9.0.1")]), "InvalidInput"),
+        ("ports", "ports", json!([{ "network_id": network }, ip("10.9.0.1")]), "InvalidIpForNetwork"),
         (
             "security-group-rules",
             "security_group_rules",
             json!([rule("tcp", "ingress"), rule("tpc", "egress")]),
-            "InvalidInput",
+            "SecurityGroupRuleInvalidProtocol",
         ),
         ("security-group-rules", "security_group_rules", json!([rule("tcp", "ingress"), rule("tcp", "in")]), ""),
     ] {
@@ -219,7 +219,7 @@ async fn subnets_serve_ports_of_their_service_types() {
     let typed = |network: &str, kind: &str| json!({ "subnet": { "network_id": network, "cidr": "10.2.0.0/24", "ip_version": 4, "service_types": [kind] } });
     let special = site.ok(ME, "POST subnets", typed(&network, "network:distributed")).await["subnet"].clone();
     assert_eq!(special["service_types"], json!(["network:distributed"]));
-    assert_eq!(site.refused(ME, "POST subnets", typed(&network, "lamp")).await, "400 InvalidInput");
+    assert_eq!(site.refused(ME, "POST subnets", typed(&network, "lamp")).await, "400 InvalidSubnetServiceType");
     let port = |owner: &str| json!({ "port": { "network_id": network, "device_owner": owner } });
     for (owner, subnet) in [("network:distributed", &special), ("network:other", &general), ("", &general)] {
         let created = site.ok(ME, "POST ports", port(owner)).await["port"]["fixed_ips"].clone();

@@ -17,8 +17,8 @@ async fn long_list_is_complete_across_slices() {
     };
     let (all, _) = list("").await;
     assert!(all.len() == 260 && all.is_sorted_by(|one, next| one < next));
-    for limit in [249, 250, 251, 260] {
-        assert_eq!(list(&format!("limit={limit}")).await, (all[..limit].to_vec(), limit < 260));
+    for limit in [249, 250, 251, 260, 261] {
+        assert_eq!(list(&format!("limit={limit}")).await, (all[..limit.min(260)].to_vec(), limit <= 260));
     }
     assert_eq!(list(&format!("marker={}", all[4])).await.0, all[5..]);
     assert_eq!(list("limit=255&page_reverse=True").await.0, all[5..]);

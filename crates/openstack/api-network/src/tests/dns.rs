@@ -28,7 +28,7 @@ async fn ports_are_named_below_the_nearest_domain() {
     assert_eq!(site.names(&other).await, ["10.1.0.8 host-10-1-0-8 host-10-1-0-8.openstacklocal."]);
     let line = format!("PUT networks/{network}");
     let domain = |domain: &str| json!({ "network": { "dns_domain": domain } });
-    assert_eq!(site.ok(ME, &line, domain("Example.org.")).await["network"]["dns_domain"], "Example.org.");
+    assert_eq!(site.ok(ME, &line, domain("Example.org.")).await["network"]["dns_domain"], "example.org.");
     assert_eq!(site.names(&web).await, ["10.1.0.9 web web.example.org."]);
     let line = format!("PUT ports/{}", web["id"].as_str().unwrap());
     let own = json!({ "port": { "dns_domain": "example.net." } });
@@ -36,7 +36,7 @@ async fn ports_are_named_below_the_nearest_domain() {
     assert_eq!(site.names(&web).await, ["10.1.0.9 web web.example.net."]);
     for domain in ["no domain", ".", "a..b", "-a.b"] {
         let body = json!({ "network": { "dns_domain": domain } });
-        assert_eq!(site.refused(ME, "POST networks", body).await, "400 InvalidInput", "{domain}");
-        assert_eq!(site.refused(ME, "POST ports", new(json!({ "dns_domain": domain }))).await, "400 InvalidInput");
+        assert_eq!(site.refused(ME, "POST networks", body).await, "400 HTTPBadRequest", "{domain}");
+        assert_eq!(site.refused(ME, "POST ports", new(json!({ "dns_domain": domain }))).await, "400 HTTPBadRequest");
     }
 }

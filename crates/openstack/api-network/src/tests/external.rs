@@ -1,6 +1,7 @@
 //! External connectivity: external networks, router gateways and floating IPs.
 
 mod forwarding;
+mod qos;
 mod search;
 
 use config::{ChangeRequest, Scope, Slot};
@@ -14,7 +15,7 @@ async fn site() -> Site {
     site
 }
 
-async fn map_physical_networks(site: &Site) {
+pub(super) async fn map_physical_networks(site: &Site) {
     let slot = Slot { key: "network.physnets".into(), scope: Scope::Zone("nova".into()) };
     let bridges = "public:br-ex, one:br-1, two:br-2, lan:br-lan, dmz:br-dmz";
     config::change(&site.world, site.cloud.view(), "operator", &ChangeRequest::Set(slot, bridges.into()))
@@ -203,11 +204,11 @@ async fn gateways_are_refused_as_neutron_does() {
     for (requester, body, refusal) in [
         (ME, gateway(json!({ "network_id": inner })), "400 BadRequest"),
         (ME, gateway(json!({ "network_id": router })), "404 NetworkNotFound"),
-        (ME, gateway(json!({ "enable_snat": true })), "400 InvalidInput"),
+        (ME, gateway(json!({ "enable_snat": true })), "400 HTTPBadRequest"),
         // The ranges overlap.
-        (ME, gateway(json!({ "network_id": public })), "400 InvalidInput"),
+        (ME, gateway(json!({ "network_id": public })), "400 BadRequest"),
         (ADMIN, named(json!({ "ip_address": "203.0.113.1" })), "400 BadRequest"),
-        (ADMIN, named(json!({ "subnet_id": other["id"] })), "400 InvalidInput"),
+        (ADMIN, named(json!({ "subnet_id": other["id"] })), "400 BadRequest"),
         // Terraform then tries the next subnet.
         (ADMIN, named(json!({ "subnet_id": router })), "404 SubnetNotFound"),
     ] {
@@ -215,7 +216,7 @@ async fn gateways_are_refused_as_neutron_does() {
     }
     site.ok(ME, &format!("{line}/remove_router_interface"), interface.clone()).await;
     site.ok(ME, &line, gateway(json!({ "network_id": public }))).await;
-    assert_eq!(site.refused(ME, &format!("{line}/add_router_interface"), interface).await, "400 InvalidInput");
+    assert_eq!(site.refused(ME, &format!("{line}/add_router_interface"), interface).await, "400 BadRequest");
     for _ in 0..4 {
         site.router(&public).await;
     }

@@ -1,5 +1,8 @@
 //! Networks and security groups shared with individual projects.
 
+mod objects;
+mod owners;
+
 use std::slice::from_ref;
 
 use super::*;
@@ -70,9 +73,6 @@ async fn network_is_shared_with_one_project_and_no_other() {
     }
     let rename = json!({ "network": { "name": "x" } });
     assert_eq!(site.refused(OTHER, &format!("PUT {line}"), rename).await, "403 PolicyNotAuthorized");
-    let router = site.ok(OTHER, "POST routers", json!({ "router": {} })).await["router"]["id"].clone();
-    let interface = format!("PUT routers/{}/add_router_interface", router.as_str().unwrap());
-    assert_eq!(site.call(OTHER, &interface, json!({ "subnet_id": subnet["id"] })).await.0, 403);
     let created_port = site.ok(OTHER, "POST ports", port(json!({}))).await["port"]["id"].clone();
 
     // It cannot be unshared while in use.
@@ -188,9 +188,8 @@ async fn invalid_policies_are_rejected_by_name() {
         body
     };
     for (requester, body, status, word) in [
-        (ME, with("action", "access_as_external"), 501, "access_as_external"),
         (ME, with("action", "access_as_owner"), 400, "access_as_owner"),
-        (ME, with("object_type", "qos_policy"), 501, "qos_policy"),
+        (ME, with("object_type", "qos_policy"), 404, "QosPolicyNotFound"),
         (ME, with("object_type", "router"), 400, "router"),
         (ME, with("object_id", "n"), 400, "object_id"),
         (ME, with("target_tenant", ""), 400, "target_tenant"),

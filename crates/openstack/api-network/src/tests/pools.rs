@@ -52,10 +52,10 @@ async fn subnets_get_free_ranges_of_their_pool() {
         (json!({ "cidr": "10.0.3.0/24" }), "409 SubnetAllocationError"),
         (json!({ "cidr": "192.168.0.0/24" }), "409 SubnetAllocationError"),
         (json!({ "prefixlen": 7 }), "400 MinPrefixSubnetAllocationError"),
-        (json!({ "prefixlen": 24, "cidr": "10.9.0.0/24" }), "400 HTTPBadRequest"),
-        (json!({ "use_default_subnetpool": true }), "400 HTTPBadRequest"),
-        (json!({ "ip_version": 6 }), "400 InvalidInput"),
-        (json!({ "subnetpool_id": null }), "400 HTTPBadRequest"),
+        (json!({ "prefixlen": 24, "cidr": "10.9.0.0/24" }), "400 BadRequest"),
+        (json!({ "use_default_subnetpool": true }), "400 BadRequest"),
+        (json!({ "ip_version": 6 }), "400 BadRequest"),
+        (json!({ "subnetpool_id": null }), "400 BadRequest"),
         (json!({ "subnetpool_id": ids_like(&site.world) }), "404 SubnetPoolNotFound"),
     ] {
         let mut subnet = json!({ "subnetpool_id": id });
@@ -91,10 +91,8 @@ async fn bulk_create_allocates_from_pool() {
 async fn projects_have_no_more_of_a_pool_than_its_quota() {
     let site = site().await;
     let pool = json!({ "prefixes": ["10.0.0.0/16"], "default_prefixlen": 25, "default_quota": 256, "shared": true });
-    assert_eq!(
-        site.refused(ME, "POST subnetpools", json!({ "subnetpool": { "name": "p", "shared": true } })).await,
-        "403 PolicyNotAuthorized"
-    );
+    let shared = json!({ "subnetpool": { "name": "p", "prefixes": pool["prefixes"], "shared": true } });
+    assert_eq!(site.refused(ME, "POST subnetpools", shared).await, "403 PolicyNotAuthorized");
     let pool = site.pool(ADMIN, pool).await;
     let from = json!({ "subnetpool_id": pool["id"] });
     for requester in [ME, OTHER] {
@@ -167,7 +165,7 @@ async fn one_pool_is_the_default_of_an_ip_version() {
     let site = site().await;
     let pool =
         |prefix: &str| json!({ "prefixes": [prefix], "default_prefixlen": 64, "shared": true, "is_default": true });
-    assert_eq!(site.range(ME, json!({ "use_default_subnetpool": true })).await, "400 InvalidInput");
+    assert_eq!(site.range(ME, json!({ "use_default_subnetpool": true })).await, "400 BadRequest");
     let first = site.pool(ADMIN, pool("fd00::/48")).await;
     let mut second = pool("fd01::/48");
     second["name"] = json!("second");
@@ -219,11 +217,11 @@ async fn pools_of_an_address_scope_have_no_addresses_in_common() {
         ("20.0.0.0/12", &mine, "409 AddressScopePrefixConflict"),
         ("20.0.0.0/12", &wide, "400 IllegalSubnetPoolIpVersionAssociationToAddressScope"),
         ("20.0.0.0/12", &hidden, "404 AddressScopeNotFound"),
-        ("20.0.0.0/12", &shared, "400 IllegalSubnetPoolAssociationToAddressScope"),
         ("20.0.0.0/12", &json!("foo"), "400 HTTPBadRequest"),
     ] {
         assert_eq!(site.refused(ME, "POST subnetpools", body(prefix, scope)).await, answer);
     }
+    site.ok(ME, "POST subnetpools", body("30.0.0.0/24", &shared)).await;
     site.ok(ME, "POST subnetpools", body("20.10.0.0/24", &mine)).await;
     let line = format!("PUT {}", path("subnetpools", &pool));
     let grow = json!({ "subnetpool": { "prefixes": ["20.0.0.0/12"] } });

@@ -4,7 +4,7 @@ use super::*;
 
 impl Site {
     /// Creates a policy as an administrator. Returns its id and its path.
-    async fn qos_policy(&self, attributes: Value) -> (Value, String) {
+    pub(super) async fn qos_policy(&self, attributes: Value) -> (Value, String) {
         let id = self.ok(ADMIN, "POST qos/policies", json!({ "policy": attributes })).await["policy"]["id"].clone();
         let path = format!("qos/policies/{}", id.as_str().unwrap());
         (id, path)
@@ -38,6 +38,8 @@ async fn only_administrators_change_policies_and_rules() {
 
     let types = site.ok(ME, "GET qos/rule-types?all_supported=True", Value::Null).await;
     assert_eq!(types, json!({ "rule_types": [{ "type": "bandwidth_limit" }, { "type": "dscp_marking" }] }));
+    let types = site.ok(ME, "GET qos/rule-types?all_rules=True", Value::Null).await;
+    assert_eq!(types["rule_types"][2]["type"], "minimum_bandwidth");
     let details = site.ok(ADMIN, "GET qos/rule-types/bandwidth_limit", Value::Null).await;
     assert_eq!(details["rule_type"]["drivers"][0]["supported_parameters"][0]["parameter_name"], "max_kbps");
 }
@@ -60,8 +62,8 @@ async fn policy_has_one_rule_of_each_type_and_direction() {
         (format!("POST {limits}"), limit(json!({ "max_kbps": 1, "direction": "egress" })), "409 QoSRulesConflict"),
         (format!("PUT {limits}/{egress}"), limit(json!({ "direction": "ingress" })), "409 QoSRulesConflict"),
         (format!("POST {marks}"), mark(8), "409 QoSRulesConflict"),
-        (format!("PUT {marks}/{marking}"), mark(58), "400 InvalidInput"),
-        (format!("PUT {limits}/{egress}"), limit(json!({ "direction": "up" })), "400 InvalidInput"),
+        (format!("PUT {marks}/{marking}"), mark(58), "400 HTTPBadRequest"),
+        (format!("PUT {limits}/{egress}"), limit(json!({ "direction": "up" })), "400 HTTPBadRequest"),
         (format!("PUT {marks}/{egress}"), mark(8), "404 QosRuleNotFound"),
         (format!("POST {policy}/minimum_packet_rate_rules"), json!({}), "501 HTTPNotImplemented"),
     ] {
@@ -156,4 +158,27 @@ async fn minimum_bandwidth_is_stored_but_never_assigned() {
     site.ok(ADMIN, &format!("DELETE {rule}"), Value::Null).await;
     site.ok(ME, "POST ports", port).await;
     assert_eq!(site.refused(ADMIN, &format!("POST {minimums}"), minimum(1)).await, "409 QosRuleNotSupported");
+}
+
+#[tokio::test]
+async fn rules_are_reached_through_their_aliases() {
+    let site = site().await;
+    let (_, policy) = site.qos_policy(json!({ "project_id": "p1" })).await;
+    for (kind, field) in
+        [("bandwidth_limit", "max_kbps"), ("dscp_marking", "dscp_mark"), ("minimum_bandwidth", "min_kbps")]
+    {
+        let name = format!("{kind}_rule");
+        let alias = format!("alias_{name}");
+        let rule =
+            site.ok(ADMIN, &format!("POST {policy}/{name}s"), json!({ &name: { field: 8 } })).await[&name].take();
+        let path = format!("qos/{}s/{}", alias.replace('_', "-"), rule["id"].as_str().unwrap());
+        assert_eq!(site.ok(READER, &format!("GET {path}"), Value::Null).await[&alias], rule);
+        assert_eq!(site.refused(OTHER, &format!("GET {path}"), Value::Null).await, "404 QosRuleNotFound");
+        let change = json!({ &alias: { field: 10 } });
+        assert_eq!(site.refused(ME, &format!("PUT {path}"), change.clone()).await, "403 PolicyNotAuthorized");
+        assert_eq!(site.ok(ADMIN, &format!("PUT {path}"), change).await[&alias][field], 10);
+        assert_eq!(site.ok(ME, &format!("GET {policy}"), Value::Null).await["policy"]["rules"][0][field], 10);
+        site.ok(ADMIN, &format!("DELETE {path}"), Value::Null).await;
+        assert_eq!(site.refused(ADMIN, &format!("GET {path}"), Value::Null).await, "404 QosRuleNotFound");
+    }
 }

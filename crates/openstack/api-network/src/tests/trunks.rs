@@ -100,10 +100,10 @@ async fn trunk_errors_match_neutron() {
     let list = |subports: Value| json!({ "sub_ports": subports });
     for (subports, refusal) in [
         (json!([vlan(&free, 5)]), "409 DuplicateSubPort"),
-        (json!([vlan(&free, 6), vlan(&spare, 6)]), "409 DuplicateSubPort"),
+        (json!([vlan(&free, 6), vlan(&spare, 6)]), "400 InvalidInput"),
         (json!([vlan(&free, 6), vlan(&free, 7)]), "400 InvalidInput"),
         (json!([vlan(&free, 0)]), "400 InvalidInput"),
-        (json!([vlan(&free, 4095)]), "400 HTTPBadRequest"),
+        (json!([vlan(&free, 4095)]), "400 InvalidInput"),
         (json!([{ "port_id": free }]), "400 InvalidInput"),
         (json!([{ "port_id": free, "segmentation_type": "inherit" }]), "400 InvalidInput"),
         (json!([vlan(&free, 6), vlan(&subport, 7)]), "409 TrunkPortInUse"),

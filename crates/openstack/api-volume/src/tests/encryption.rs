@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::{ADMIN, BLUE, Cloud};
+use super::{ADMIN, BLUE, Cloud, RED};
 
 #[tokio::test]
 async fn type_sets_the_encryption_of_its_volumes() {
@@ -21,21 +21,23 @@ async fn type_sets_the_encryption_of_its_volumes() {
     ] {
         create(ADMIN, wrong).await.is(400);
     }
-    assert_eq!(cloud.get(BLUE, "types/secret/encryption").await.is(200), json!({}));
+    cloud.get(BLUE, "types/secret/encryption").await.is(403);
+    assert_eq!(cloud.get(ADMIN, "types/secret/encryption").await.is(200), json!({}));
     let plain = cloud.volume(BLUE, "plain", json!({})).await;
     let created = create(ADMIN, json!({ "provider": "LUKS", "key_size": 512 })).await.is(200)["encryption"].clone();
     assert_eq!((&created["cipher"], &created["key_size"]), (&json!("aes-xts-plain64"), &json!(512)));
     create(ADMIN, json!({ "provider": "luks" })).await.is(400);
-    assert_eq!(cloud.get(BLUE, "types/secret/encryption/provider").await.is(200), json!({ "provider": "LUKS" }));
+    cloud.get(BLUE, "types/secret/encryption/provider").await.is(403);
+    assert_eq!(cloud.get(ADMIN, "types/secret/encryption/provider").await.is(200), json!({ "provider": "LUKS" }));
 
     let volume = cloud.volume(BLUE, "letters", json!({ "volume_type": "secret" })).await;
     assert_eq!((&volume["encrypted"], &plain["encrypted"]), (&json!(true), &json!(false)));
     let id = volume["id"].as_str().unwrap();
-    cloud.get(BLUE, &format!("volumes/{id}/encryption")).await.is(403);
-    assert_eq!(cloud.get(ADMIN, &format!("volumes/{id}/encryption")).await.is(200)["key_size"], 512);
-    assert_eq!(cloud.get(ADMIN, &format!("volumes/{id}/encryption/key_size")).await.is(200), 512);
-    cloud.get(BLUE, &format!("volumes/{id}/encryption/key_size")).await.is(403);
-    cloud.get(ADMIN, &format!("volumes/{id}/encryption/key")).await.is(404);
+    cloud.get(RED, &format!("volumes/{id}/encryption")).await.is(404);
+    assert_eq!(cloud.get(BLUE, &format!("volumes/{id}/encryption")).await.is(200)["key_size"], 512);
+    assert_eq!(cloud.get(BLUE, &format!("volumes/{id}/encryption/key_size")).await.is(200), 512);
+    cloud.get(RED, &format!("volumes/{id}/encryption/key_size")).await.is(404);
+    cloud.get(BLUE, &format!("volumes/{id}/encryption/key")).await.is(404);
 
     // A volume with data cannot be retyped to an encrypted type.
     let plain = plain["id"].as_str().unwrap();

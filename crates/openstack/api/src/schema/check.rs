@@ -9,7 +9,7 @@ use crate::microversion::Microversion;
 
 /// The reason why a value is invalid.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Problem {
+pub enum Problem {
     /// It is not of this type.
     Type(&'static str),
     /// It is not a UUID.
@@ -59,7 +59,8 @@ struct Location<'a> {
 /// A schema validation error.
 #[derive(Clone, Debug)]
 pub struct ValidationError {
-    pub(super) problem: Problem,
+    /// The reason.
+    pub problem: Problem,
     /// The value, as it is quoted.
     pub(super) value: String,
     /// The member names and indexes of its path.
@@ -74,6 +75,21 @@ impl ValidationError {
     pub fn in_schema_words(&self) -> String {
         let (text, keyword) = words::of_schema(&self.problem, &self.value);
         format!("{text}\n\nFailed validating '{keyword}' in schema{}", self.rule)
+    }
+
+    /// The value as Neutron prints it: without the quotes of a string.
+    pub fn unquoted_value(&self) -> &str {
+        self.value.strip_prefix('\'').map_or(self.value.as_str(), |text| text.strip_suffix('\'').unwrap_or(text))
+    }
+
+    /// The members of its path, without the indexes of lists.
+    pub fn member_names(&self) -> Vec<&str> {
+        self.path.iter().map(String::as_str).filter(|step| !step.bytes().all(|byte| byte.is_ascii_digit())).collect()
+    }
+
+    /// The reason in the wording of Neutron's validators.
+    pub fn in_neutron_words(&self) -> String {
+        words::describe_for_neutron(&self.problem, self.unquoted_value())
     }
 
     /// The error response in a dialect.

@@ -94,36 +94,53 @@ pub(super) fn fault(error: &ValidationError, dialect: Dialect) -> Fault {
         }
         Dialect::Keystone if path.is_empty() => text,
         Dialect::Keystone => format!("Invalid input for field '{}': {text}", path.join("/")),
-        Dialect::Glance => format!("Provided object does not match schema: {text}"),
+        Dialect::Barbican if !path.is_empty() => {
+            format!("Provided object does not match schema: {text}. Invalid property: '{}'", path.join("."))
+        }
+        Dialect::Barbican | Dialect::Glance => format!("Provided object does not match schema: {text}"),
         Dialect::Placement => format!("JSON does not validate: {}", error.in_schema_words()),
-        Dialect::Neutron => of_neutron(problem, value, path),
+        Dialect::Neutron => of_neutron(error),
     })
 }
 
-fn of_neutron(problem: &Problem, value: &str, path: &[String]) -> String {
-    let reason = match problem {
-        Problem::Missing(name) if path.is_empty() => return format!("Unable to find '{name}' in request body"),
-        Problem::Missing(name) => {
-            return format!("Failed to parse request. Required attribute '{name}' not specified");
+/// The first name in a path is the resource's, and the second one an attribute's.
+fn of_neutron(error: &ValidationError) -> String {
+    let reason = error.in_neutron_words();
+    match (&error.problem, error.member_names().as_slice()) {
+        (Problem::Missing(name), []) => format!("Unable to find '{name}' in request body"),
+        (Problem::Missing(name), [_]) => format!("Failed to parse request. Required attribute '{name}' not specified"),
+        (Problem::Unknown(name, _), [] | [_]) => format!("Unrecognized attribute(s) {}", quote(name)),
+        (_, []) => format!("Body contains invalid data. Resource body required: {reason}."),
+        (Problem::Type("'object'"), [name]) if error.value == "None" => {
+            format!("Unable to find '{name}' in request body")
         }
-        Problem::Unknown(name, _) => return format!("Unrecognized attribute(s) '{}'", truncate(name.clone())),
-        Problem::Type("'string'") => format!("{value} is not a valid string."),
-        Problem::Type("'object'") => format!("'{value}' is not a dictionary."),
-        Problem::Type("'array'") => format!("'{value}' is not a list."),
-        Problem::Type(_) => format!("{value} is not an integer."),
-        Problem::Uuid => format!("{value} is not a valid UUID."),
-        Problem::NotBoolean => format!("{value} cannot be converted to boolean."),
-        Problem::Long(most) => format!("{value} exceeds maximum length of {most}."),
-        Problem::Form(format_name, _) => format!("{value} is not a valid {format_name}."),
-        Problem::Short(_) | Problem::Few(_) => format!("{value} is empty."),
-        Problem::Many(most) => format!("at most {most} are possible in one request: send several."),
-        Problem::Below(_) | Problem::Above(_) | Problem::Duplicate | Problem::Unsupported => {
-            of_schema(problem, value).0 + "."
-        }
-    };
-    // An error in a list item is reported under the list's name.
-    let name = path.iter().rev().find(|step| !step.bytes().all(|byte| byte.is_ascii_digit()));
-    format!("Invalid input for {}. Reason: {reason}", name.map_or("the body", String::as_str))
+        (Problem::Type("'object'"), [name]) => format!("Object '{name}' contains invalid data: {reason}."),
+        (Problem::Few(_), [name]) => format!("Resources required: {name} is empty."),
+        (_, [name] | [_, name]) => format!("Invalid input for {name}. Reason: {reason}."),
+        (_, [_, name, .., member]) => format!("Invalid input for {name}. Reason: {reason}. Correct its {member}."),
+    }
+}
+
+pub(super) fn describe_for_neutron(problem: &Problem, value: &str) -> String {
+    match problem {
+        Problem::Missing(name) => format!("Validation of dictionary's keys failed. Expected keys: '{name}'"),
+        Problem::Unknown(name, _) => format!("Unexpected keys supplied: {}", truncate(name.clone())),
+        Problem::Type("'string'") => format!("'{value}' is not a valid string"),
+        Problem::Type("'object'") => format!("'{value}' is not a dictionary"),
+        Problem::Type("'array'") => format!("'{value}' is not a list"),
+        Problem::Type(_) => format!("'{value}' is not an integer"),
+        Problem::Uuid => format!("'{value}' is not a valid UUID"),
+        Problem::NotBoolean => format!("'{value}' cannot be converted to boolean"),
+        Problem::Long(most) => format!("'{value}' exceeds maximum length of {most}"),
+        Problem::Form(format_name, _) => format!("'{value}' is not a valid {format_name}"),
+        Problem::Short(_) => format!("'{value}' Blank strings are not permitted"),
+        Problem::Few(_) => "List should not be empty".to_owned(),
+        Problem::Many(most) => format!("at most {most} are possible in one request: send several"),
+        Problem::Below(least) => format!("'{value}' is too small - must be at least '{least}'"),
+        Problem::Above(most) => format!("'{value}' is too large - must be no larger than '{most}'"),
+        Problem::Duplicate => format!("Duplicate items in the list: {value}"),
+        Problem::Unsupported => of_schema(problem, value).0,
+    }
 }
 
 /// A value in Python notation, as OpenStack's validators print it, truncated to one line.

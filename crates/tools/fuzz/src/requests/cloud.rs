@@ -47,6 +47,7 @@ pub(super) fn routes() -> Vec<DescribedRoute> {
         ("/image", api_image::routes().described()),
         ("/network", api_network::routes().described()),
         ("/load-balancer/v2", api_balancer::routes().described()),
+        ("/key-manager", api_key_manager::routes().described()),
         ("/volume/v3", api_volume::routes().described()),
         ("/placement", api_placement::routes().described()),
     ];
@@ -107,8 +108,11 @@ impl Cloud {
             coordinator: rpc::Target::any(Role::Coordinator),
             directory: Directory::new(),
         };
+        let vault = secrets::Vault::in_memory(&world);
+        let keys = key_manager::KeyManager::new(&world, &view, vault.clone());
         let balancing = api_balancer::LoadBalancing {
-            balancers: balancer_workflows::Balancers::new(&view, networks.picks(), &owners),
+            balancers: balancer_workflows::Balancers::new(&view, networks.picks(), &owners, vault),
+            certificates: api_balancer::CertificateSource::new(&world, keys.clone()),
             ring: Arc::clone(&ring),
         };
         let storage = api_volume::BlockStorage {
@@ -136,6 +140,7 @@ impl Cloud {
             .nest("/image", api_image::routes(), images)
             .nest("/network", api_network::routes(), networking)
             .nest("/load-balancer/v2", api_balancer::routes(), balancing)
+            .nest("/key-manager", api_key_manager::routes(), keys)
             .nest("/volume/v3", api_volume::routes(), Arc::new(storage))
             .nest("/placement", api_placement::routes(), placement::Placement::new(&view, &[]))
             .build();
@@ -197,6 +202,9 @@ impl Cloud {
 
 /// The id of the resource that a response shows, with or without a wrapper.
 fn id_in(document: &Value) -> Option<String> {
+    if let Some(url) = document.get("secret_ref").or(document.get("container_ref")) {
+        return url.as_str()?.rsplit('/').next().map(str::to_owned);
+    }
     match document.get("id").or(document.get("uuid")) {
         Some(id) => Some(id.as_str().map_or_else(|| id.to_string(), str::to_owned)),
         None => document.as_object()?.values().find_map(id_in),

@@ -14,6 +14,8 @@ pub(super) const LOGIN: &str = r#"POST /identity/v3/auth/tokens
 
 /// The requests that create one resource of each collection.
 pub(super) const RESOURCES: &[(&str, &str)] = &[
+    ("secrets", "POST /key-manager/v1/secrets\n\n{}"),
+    ("containers", concat!("POST /key-manager/v1/containers\n\n", r#"{"type":"generic"}"#)),
     ("domains", concat!("POST /identity/v3/domains\n\n", r#"{"domain":{"name":"own"}}"#)),
     ("users", concat!("POST /identity/v3/users\n\n", r#"{"user":{"name":"own"}}"#)),
     ("groups", concat!("POST /identity/v3/groups\n\n", r#"{"group":{"name":"own"}}"#)),

@@ -1,5 +1,5 @@
 //! A private mount namespace for a host with real guests, so that it has its own names for network namespaces,
-//! WireGuard sockets and control groups.
+//! WireGuard sockets, load balancers' keys and control groups.
 //!
 //! Agents on different hosts use the same names for their parts of one network. An idle process holds the host's view
 //! of `/run/netns`, so that it outlives the agent as guests do.
@@ -15,7 +15,8 @@ const HOLDER_PID_FILE: &str = "holder.pid";
 const CREATED_WITHIN: Duration = Duration::from_secs(20);
 /// `ip netns exec` hides the machine's control groups. The host gets a subtree, without the groups of an earlier run.
 const HOLDER: &str = r#"
-    mkdir -p /run/wireguard
+    mkdir -p /run/wireguard /run/mainstay/balancer-keys
+    mount -t tmpfs tmpfs /run/mainstay/balancer-keys
     mount -t tmpfs tmpfs /run/netns
     mount -t tmpfs tmpfs /run/wireguard
     mount -t cgroup2 cgroup2 /sys/fs/cgroup

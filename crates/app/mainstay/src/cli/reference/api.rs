@@ -24,6 +24,7 @@ pub(super) fn page() -> String {
         ("Image", "/image", api_image::routes().described()),
         ("Network", "/network", api_network::routes().described()),
         ("Load balancer", "/load-balancer/v2", api_balancer::routes().described()),
+        ("Key manager", "/key-manager", api_key_manager::routes().described()),
         ("Block storage", "/volume/v3", api_volume::routes().described()),
         ("Placement", "/placement", api_placement::routes().described()),
     ];
@@ -33,7 +34,9 @@ pub(super) fn page() -> String {
     let mut page = format!(
         "# API coverage\n\n{NOTE}Paths and methods of the OpenStack APIs, below `https://HOST:8774`. Any other path is answered with 404. \
          Parts of a request that are not supported are [refused by name](#refused), except for [a few](#taken-without-effect). \
-         Paths of block storage may begin with the project's id, as older clients write them. \
+         Paths of compute and block storage may begin with the project's id, as older clients write them. \
+         `/compute/v2` serves the deprecated version 2.0, which is microversion 2.1 but ignores unknown members and trims names; \
+         its links, access rules and audit entries use the paths of `v2.1`. \
          Those of load balancers are also served below `/load-balancer/v2.0`.\n\n\
          Each API describes its parameters and bodies as an OpenAPI document, which needs no token:\n\n"
     );
@@ -55,8 +58,8 @@ pub(super) fn page() -> String {
         refused.extend(routes.iter().map(|route| refusals(prefix, route)));
     }
     page += "\n## Refused\n\nOpenStack accepts these actions, parameters and members of bodies. Here a request with one fails, and \
-             the error names it. So does a request with an unknown member or scheduler hint, which OpenStack sometimes \
-             ignores. For compute and block storage, the list is checked against OpenStack's schemas.\n\n\
+             the error names it. Unknown members and scheduler hints are ignored where OpenStack \
+             ignores them. For compute and block storage, the list is checked against OpenStack's schemas.\n\n\
              | request | name | why, or which values |\n| --- | --- | --- |\n";
     page += &refused;
     page += "\n## Taken without effect\n\nOpenStack documents these parameters and headers. Requests may have them, and they change \

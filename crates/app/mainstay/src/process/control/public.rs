@@ -10,13 +10,15 @@ use api::{Platform, PublicUrl, Site};
 use config::{Settings, keys};
 use identity::{Identity, Passwords, Signer};
 use identity_backends::ldap::Directories;
-use identity_backends::setup::Setup;
+use identity_backends::setup::{NeighbourSetup, Setup};
 use images::Images;
 use nodes::Hosts;
 use pki::Role;
+use proto::operator::v1::neighbour_service_server::NeighbourServiceServer;
 use rpc::Target;
 use store::Record;
 use telemetry::problems::ProblemKind;
+use tonic::service::Routes;
 use volumes::Volumes;
 use world::World;
 
@@ -45,7 +47,7 @@ pub(super) struct Public {
     /// The identity service, for authentication and authorization.
     pub(super) identity: Arc<Identity>,
     /// The set-up of company logins.
-    pub(super) setup: Setup,
+    setup: Setup,
 }
 
 impl Public {
@@ -53,6 +55,16 @@ impl Public {
     pub(super) async fn start(process: &Process, stop: Arc<tokio::sync::Notify>) -> anyhow::Result<Public> {
         let images = super::open_images(process).await?;
         serve(process, images, stop).await
+    }
+
+    /// Adds the RPCs that set up logins and services.
+    pub(super) fn add_setup_services(&self, routes: Routes) -> Routes {
+        let url = self.published_url.clone();
+        self.setup.add_services(routes).add_service(NeighbourServiceServer::new(NeighbourSetup {
+            identity: Arc::clone(&self.identity),
+            public_url: Arc::new(move || url.as_str().to_owned()),
+            client_trust: self.client_trust.clone(),
+        }))
     }
 
     /// Creates the cell's default resources and client files, and applies for the virtual IP, once the view is loaded.
@@ -95,7 +107,11 @@ async fn serve(process: &Process, images: Arc<Images>, stop: Arc<tokio::sync::No
     let secrets = (signer, plan.home.vault());
     let identity = Identity::with(world, Arc::clone(view), passwords, secrets, user_cleanups, settings);
     let identity = identity.with_ledgers(&[&servers::ComputeQuotas, &networks::NetworkQuotas]);
-    let identity = identity.with_project_tables(&[volumes::UserMessage::TABLE, balancers::Quota::TABLE]);
+    let identity = identity.with_project_tables(&[
+        volumes::UserMessage::TABLE,
+        balancers::Quota::TABLE,
+        key_manager::Quota::TABLE,
+    ]);
     world.spawn("token clock", Arc::clone(&identity).watch_clock());
     let directories = Directories::new(&identity);
     directories.start();
@@ -103,7 +119,7 @@ async fn serve(process: &Process, images: Arc<Images>, stop: Arc<tokio::sync::No
     base.health.add_problem_source(ProblemKind::DirectoryFailing, move || monitored.list_problems());
     let platform = Platform {
         world: world.clone(),
-        auth: Arc::clone(&identity) as Arc<dyn api::Authenticator>,
+        auth: Arc::new(api_identity::AttributingAuthenticator(Arc::clone(&identity))),
         observer: Observer::new(metrics),
         public_url: published_url.clone(),
         replays: api::Replays::new(world, view),
@@ -161,7 +177,11 @@ async fn serve(process: &Process, images: Arc<Images>, stop: Arc<tokio::sync::No
         .nest("/volume", api_volume::discovery(), Arc::clone(&storage))
         .nest("/volume/v3", api_volume::routes(), storage)
         .nest("/placement", api_placement::routes(), placement::Placement::new(view, &[servers::Server::TABLE]));
-    let balancing = api_balancer::LoadBalancing { balancers: process.balancers(), ring: Arc::clone(ring) };
+    let key_manager = key_manager::KeyManager::new(world, view, plan.home.vault());
+    let certificates = api_balancer::CertificateSource::new(world, key_manager.clone()).with_catalog(&identity);
+    let balancing =
+        api_balancer::LoadBalancing { balancers: process.balancers(), certificates, ring: Arc::clone(ring) };
+    let site = api_key_manager::mount(site, key_manager);
     let (site, table) = api_balancer::mount(site, balancing).build_for_server();
     plan.home.note_routes(&table)?;
     let current_url = published_url.clone();

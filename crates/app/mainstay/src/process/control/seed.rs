@@ -44,30 +44,49 @@ pub(super) async fn seed(
     let home = &process.base.plan.home;
     let params = BootstrapParams { admin_password: home.admin_password()?, region: REGION.into() };
     identity.bootstrap(&params).await.context("cannot set up identity")?;
-    announce_load_balancers(process, identity).await.context("cannot add load balancers to the catalog")?;
+    announce_services(process, identity).await.context("cannot complete the catalog")?;
     servers::bootstrap(&process.view).await.context("cannot set up flavors")?;
     let project = admin_project(identity).await?;
     shared_network(process, networks, &project).await.context("cannot set up the shared network")?;
     image(process, images, &project).await.context("cannot set up the image tiny")
 }
 
-/// Adds load balancers to the catalog: now, or when `mainstay upgrade finish` has raised the format level.
-async fn announce_load_balancers(process: &Process, identity: &Arc<Identity>) -> Result<(), identity::Error> {
-    let level = |view: &View| view.peek(|reader| (has_format(reader, Format::V3), reader.revision()));
-    if level(&process.view).0 {
-        return identity.publish_load_balancers(REGION).await;
+/// Adds the services that need a format level to the catalog: now, or when `mainstay upgrade finish` has raised it.
+async fn announce_services(process: &Process, identity: &Arc<Identity>) -> Result<(), identity::Error> {
+    let mut seen = process.view.revision();
+    if publish_supported(&process.view, identity).await? {
+        return Ok(());
     }
-    let (view, identity, world) = (Arc::clone(&process.view), Arc::clone(identity), process.base.world.clone());
+    let view = Arc::clone(&process.view);
+    let identity = Arc::clone(identity);
+    let world = process.base.world.clone();
     process.base.world.spawn("catalog", async move {
-        while let (false, seen) = level(&view) {
+        loop {
             view.changed(&[Mark::TABLE], seen).await;
-        }
-        while let Err(error) = identity.publish_load_balancers(REGION).await {
-            tracing::warn!(%error, "load balancers are missing from the catalog until it can be written");
-            world.sleep(CATALOG_RETRY).await;
+            let newest = view.revision();
+            match publish_supported(&view, &identity).await {
+                Ok(true) => return,
+                Ok(false) => seen = newest,
+                Err(error) => {
+                    tracing::warn!(%error, "services are missing from the catalog until it can be written");
+                    world.sleep(CATALOG_RETRY).await;
+                }
+            }
         }
     });
     Ok(())
+}
+
+/// Publishes the services that the cell's format level permits. Returns whether these are all.
+async fn publish_supported(view: &View, identity: &Identity) -> Result<bool, identity::Error> {
+    let is_complete = view.peek(|reader| has_format(reader, Format::V4));
+    if view.peek(|reader| has_format(reader, Format::V3)) {
+        identity.publish_load_balancers(REGION).await?;
+    }
+    if is_complete {
+        identity.publish_key_manager(REGION).await?;
+    }
+    Ok(is_complete)
 }
 
 async fn admin_project(identity: &Arc<Identity>) -> anyhow::Result<ProjectId> {

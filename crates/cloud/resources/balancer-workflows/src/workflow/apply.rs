@@ -5,17 +5,20 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use balancers::tls_file::TlsFile;
 use balancers::{Balancer, BalancerId};
 use coordinator::{Advance, Effect, Step, StepCx, StepError};
 use dispatch::{Command, CommandOutcome};
 use networks::NetError;
 use networks::node::Describer;
+use node_spec::balancer::{self as node, TlsFileId};
 use node_spec::balancer_instance::{BalancerInstance, BalancerPlacement};
 use node_spec::{Documents, Failure, Nic};
 use nodes::description;
 use proto::agent::v1 as wire;
 use proto::agent::v1::perform_request::Action;
 use proto::balancer::state::v1::BalancerOperationState as State;
+use secrets::Vault;
 use store::{Reader, Record, Txn};
 
 use super::ports::{self, Ports};
@@ -36,7 +39,7 @@ impl Apply {
     /// Resends the command until the node responds. Returns its reason if it refuses.
     async fn send(&self, cx: &StepCx, id: BalancerId, state: &State) -> Result<Option<Failure>, StepError> {
         loop {
-            let command = cx.view.read(|reader| command(reader, id, state)).await??;
+            let command = cx.view.read(|reader| command(reader, &self.0.vault, id, state)).await??;
             match command.send(&self.0.sessions, cx, &state.node, &|_, _| Ok(Vec::new())).await {
                 Ok(CommandOutcome::Done(_)) => return Ok(None),
                 Ok(CommandOutcome::Refused(reason)) => return Ok(Some(reason)),
@@ -48,7 +51,7 @@ impl Apply {
 
 /// The command with the newest generation. A node answers a resent command with the outcome of the first, so only the
 /// generation in `state` counts as confirmed.
-fn command(reader: &Reader<'_>, id: BalancerId, state: &State) -> Result<Command, StepError> {
+fn command(reader: &Reader<'_>, vault: &Vault, id: BalancerId, state: &State) -> Result<Command, StepError> {
     let tree = ports::live_tree(reader, id)?;
     let ports = Ports::of(reader, &tree)?;
     let is_bound = |port: &networks::Port| port.node() == Some(state.node.as_str());
@@ -63,7 +66,16 @@ fn command(reader: &Reader<'_>, id: BalancerId, state: &State) -> Result<Command
         generation: tree.balancer.generation,
         nics,
     };
-    Ok(Command::new(id, Action::ApplyBalancer((&instance).into())).with_networks(described))
+    let files = instance.spec.list_tls_files().into_iter().map(|file| read_tls_file(reader, vault, file));
+    let files = files.collect::<Result<_, _>>()?;
+    Ok(Command::new(id, Action::ApplyBalancer((&instance).into())).with_networks(described).with_tls_files(files))
+}
+
+fn read_tls_file(reader: &Reader<'_>, vault: &Vault, id: TlsFileId) -> Result<node::TlsFile, StepError> {
+    let missing = || StepError::refused("the copy of a certificate is missing: set its reference again");
+    let file = reader.get::<TlsFile>(&id)?.ok_or_else(missing)?.0;
+    // The secrets key may still reach this host. An earlier attempt may have sent the command.
+    file.decrypt(vault).map_err(|error| StepError::Retry { reason: error.to_string().into(), unknown: true })
 }
 
 /// The interfaces for `ports`, and the descriptions of those and of their networks.

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use async_trait::async_trait;
+use balancers::tls_file;
 use balancers::{Balancer, BalancerId, query};
 use coordinator::{Advance, Effect, Step, StepCx, StepError};
 use dispatch::CommandOutcome;
@@ -90,10 +91,18 @@ impl Step<State> for RemoveStale {
     }
 }
 
-/// Releases the ports that no node can use any more.
+/// Releases the ports that no node can use any more, and the unused TLS files that did not fit into a request's commit.
 pub(super) struct ReleasePorts;
 
 fn release_ports(reader: &Reader<'_>, id: BalancerId, now: Wall) -> Result<Advance, StepError> {
+    if let Some((balancer, revision)) = reader.get::<Balancer>(&id)? {
+        let mut txn = Txn::new();
+        tls_file::remove_unused(reader, &mut txn, &balancer);
+        if txn.operations() > 0 {
+            txn.replace(balancer.key(), revision, balancer.encode());
+            return Ok(Advance::Again(txn));
+        }
+    }
     if !StaleInstance::of(reader, id)?.is_empty() {
         return Ok(Advance::nothing());
     }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use networks::balancer::{VipRequest, claim_vip};
 use networks::port::IpRequest;
-use networks::{FixedIp, NetError, Plan};
+use networks::{FixedIp, NetError, NetResourceKind, Plan};
 use world::World;
 
 use super::edit::{Edit, Stamp, new_id, set_attributes};
@@ -30,8 +30,13 @@ pub(super) fn create(plan: &mut Plan<'_>, world: &World, new: &NewBalancer) -> R
         return Err(BalancerError::Limit(text));
     }
     let id = BalancerId::from_uuid(new_id(plan, world, ObjectKind::Balancer, &new.attributes)?);
-    let request =
-        VipRequest { port: new.vip_port, network: new.vip_network, subnet: new.vip_subnet, address: new.vip_address };
+    let request = VipRequest {
+        port: new.vip_port,
+        network: new.vip_network,
+        subnet: new.vip_subnet,
+        address: new.vip_address,
+        qos_policy: new.vip_qos_policy,
+    };
     let additional: Vec<IpRequest> =
         new.additional_vips.iter().map(|vip| IpRequest { subnet: Some(vip.subnet), address: vip.address }).collect();
     // A member need not have a port.
@@ -77,8 +82,11 @@ fn nested_pools(new: &NewBalancer) -> impl Iterator<Item = &NewPool> {
     new.pools.iter().chain(new.listeners.iter().flat_map(NewListener::nested_pools))
 }
 
-/// Octavia reports an unknown port, subnet or network of a VIP as an invalid request.
-fn vip_error(error: NetError) -> BalancerError {
+/// Octavia reports an unknown port, subnet, network or QoS policy of a VIP as an invalid request.
+pub(super) fn vip_error(error: NetError) -> BalancerError {
+    if let NetError::NotFound { kind: NetResourceKind::QosPolicy, id } = &error {
+        return BalancerError::Invalid(format!("qos_policy {id} not found."));
+    }
     if let NetError::NotFound { kind, id } = &error {
         return BalancerError::Invalid(format!("The VIP's {kind} {id} was not found."));
     }

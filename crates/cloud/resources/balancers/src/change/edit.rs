@@ -7,12 +7,14 @@ use world::ids::random_uuid;
 use world::ids::uuid::Uuid;
 use world::{Wall, World};
 
+use super::references::References;
 use crate::error::BalancerError;
 use crate::id::{ListenerId, ObjectKind, PoolId};
 use crate::limits::{TAGS_MAX, TEXT_CHARS_MAX};
 use crate::model::{Common, Listener, Pool};
 use crate::query;
 use crate::request::Attributes;
+use crate::tls::Contents;
 use crate::tree::BalancerTree;
 
 /// The time and the generation of a change.
@@ -118,17 +120,24 @@ pub(super) struct Edit<'e, 'p> {
     pub(super) tree: BalancerTree,
     /// The nested pools of the request, by name.
     pub(super) defined: BTreeMap<String, PoolId>,
+    pub(super) references: References<'e>,
 }
 
 impl<'e, 'p> Edit<'e, 'p> {
     /// Starts the next generation of `tree`.
-    pub(super) fn begin(plan: &'e Plan<'p>, world: &'e World, mut tree: BalancerTree) -> Edit<'e, 'p> {
+    pub(super) fn begin(
+        plan: &'e Plan<'p>,
+        world: &'e World,
+        mut tree: BalancerTree,
+        contents: &'e Contents,
+    ) -> Edit<'e, 'p> {
         let balancer = &mut tree.balancer;
         balancer.generation += 1;
         balancer.failure = None;
         let stamp = Stamp { now: world.wall(), generation: balancer.generation };
         stamp.touch(&mut balancer.common);
-        Edit { plan, world, stamp, tree, defined: BTreeMap::new() }
+        let references = References::new(balancer.id, contents);
+        Edit { plan, world, stamp, tree, defined: BTreeMap::new(), references }
     }
 
     /// The id of a new object.

@@ -3,16 +3,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ipnet::IpNet;
-use node_spec::balancer::{LISTENERS_MAX, Timeouts};
+use node_spec::balancer::{ClientHeader, LISTENERS_MAX, Timeouts};
 
 use super::edit::{Edit, check_count, set_attributes, set_or_reset};
-use super::{policy, pool};
+use super::{policy, pool, tls};
 use crate::choice::ListenerProtocol;
 use crate::error::BalancerError;
 use crate::id::{ListenerId, ObjectKind};
 use crate::model::{Balancer, Listener};
 use crate::request::{Attributes, ListenerUpdate, NewListener};
 use crate::spec::INSERTED_HEADERS;
+use crate::tls::ListenerTls;
 
 pub(super) fn create(edit: &mut Edit<'_, '_>, new: &NewListener) -> Result<ListenerId, BalancerError> {
     let id = ListenerId::from_uuid(edit.new_id(ObjectKind::Listener, &new.settings.attributes)?);
@@ -36,6 +37,7 @@ pub(super) fn create(edit: &mut Edit<'_, '_>, new: &NewListener) -> Result<Liste
         timeouts: Timeouts::default(),
         allowed_cidrs: Vec::new(),
         policies: Vec::new(),
+        tls: ListenerTls::default(),
     });
     update(edit, id, &new.settings)?;
     for nested in &new.policies {
@@ -65,7 +67,7 @@ pub(super) fn update(edit: &mut Edit<'_, '_>, id: ListenerId, update: &ListenerU
     set_or_reset(&mut timeouts.member_connect_ms, update.timeout_member_connect, defaults.member_connect_ms);
     set_or_reset(&mut timeouts.member_data_ms, update.timeout_member_data, defaults.member_data_ms);
     set_or_reset(&mut timeouts.tcp_inspect_ms, update.timeout_tcp_inspect, defaults.tcp_inspect_ms);
-    Ok(())
+    tls::update_listener(edit, id, &update.tls)
 }
 
 /// The ranges without host bits, each once.
@@ -80,13 +82,22 @@ fn allowed_cidrs(balancer: &Balancer, cidrs: &[IpNet]) -> Result<Vec<IpNet>, Bal
 
 fn check_headers(protocol: ListenerProtocol, headers: &BTreeMap<String, String>) -> Result<(), BalancerError> {
     for (name, value) in headers {
-        if protocol != ListenerProtocol::Http {
-            return Err(BalancerError::Invalid(format!("A {protocol} listener cannot have insert_headers. Use HTTP.")));
+        if !protocol.is_http() {
+            return Err(BalancerError::Invalid(format!(
+                "insert-headers is not a valid option for a {protocol} protocol listener. Use HTTP or TERMINATED_HTTPS."
+            )));
         }
-        if !INSERTED_HEADERS.contains(&name.as_str()) {
-            let (name, known) = (name.chars().take(64).collect::<String>(), INSERTED_HEADERS.join(", "));
-            let text = format!("The header {name} in insert_headers is not supported. Use one of: {known}.");
-            return Err(BalancerError::Unsupported(text));
+        let describes_client = ClientHeader::from_name(name).is_some();
+        if describes_client && protocol != ListenerProtocol::TerminatedHttps {
+            let text =
+                format!("['{name}'] is not a valid option for {protocol} protocol listener. Use TERMINATED_HTTPS.");
+            return Err(BalancerError::Invalid(text));
+        }
+        if !describes_client && !INSERTED_HEADERS.contains(&name.as_str()) {
+            let known = INSERTED_HEADERS.into_iter().chain(ClientHeader::ALL.iter().map(|header| header.name()));
+            let known = known.collect::<Vec<_>>().join(", ");
+            let text = format!("['{name:.64}'] is not a valid option for insert_headers. Use any of: {known}.");
+            return Err(BalancerError::Invalid(text));
         }
         if !["true", "false"].iter().any(|known| value.eq_ignore_ascii_case(known)) {
             return Err(BalancerError::Invalid(format!(

@@ -1,13 +1,14 @@
 //! Creates, updates and deletes pools, and resolves references to them.
 
 use super::edit::{Edit, check_count, non_empty, set_attributes};
-use super::{member, monitor};
+use super::{member, monitor, tls};
 use crate::choice::{PersistenceType, PoolProtocol};
 use crate::error::BalancerError;
 use crate::id::{ListenerId, ObjectKind, PoolId};
 use crate::limits::POOLS_MAX;
 use crate::model::{Persistence, Pool};
 use crate::request::{NewPool, PoolRef, PoolUpdate};
+use crate::tls::PoolTls;
 
 /// The name by which other parts of a request can refer to a nested pool.
 pub(super) fn name_of(new: &NewPool) -> Option<&str> {
@@ -69,7 +70,9 @@ fn create(edit: &mut Edit<'_, '_>, new: &NewPool) -> Result<PoolId, BalancerErro
         algorithm: new.algorithm,
         persistence: new.persistence.as_ref().map(|it| persistence(new.protocol, it)).transpose()?,
         monitor: None,
+        tls: PoolTls::default(),
     });
+    tls::update_pool(edit, id, &new.tls)?;
     if let Some(nested) = &new.monitor {
         monitor::create(edit, id, nested)?;
     }
@@ -78,6 +81,7 @@ fn create(edit: &mut Edit<'_, '_>, new: &NewPool) -> Result<PoolId, BalancerErro
 }
 
 pub(super) fn update(edit: &mut Edit<'_, '_>, id: PoolId, update: &PoolUpdate) -> Result<(), BalancerError> {
+    tls::update_pool(edit, id, &update.tls)?;
     let pool = edit.pool(id)?;
     pool.algorithm = update.algorithm.unwrap_or(pool.algorithm);
     if let Some(requested) = &update.persistence {

@@ -4,14 +4,16 @@ use std::collections::BTreeSet;
 
 use ipnet::IpNet;
 use networks::{Subnet, SubnetId};
-use node_spec::balancer::{RegexShape, Token, is_strict_uri};
+use node_spec::balancer::{RegexShape, TLS_FILES_MAX, Token, is_strict_uri};
 use proto::release::Format;
 use store::Reader;
 
 use super::edit::check_count;
-use crate::choice::{Algorithm, Comparison, ListenerProtocol, PoolProtocol};
+use crate::choice::{Algorithm, Comparison, PoolProtocol, RuleType};
 use crate::error::BalancerError;
 use crate::limits::{BACKEND_MEMBERS_MAX, MEMBER_SUBNETS_MAX};
+use crate::model::Balancer;
+use crate::tls::{ListenerTls, PoolTls};
 use crate::tree::BalancerTree;
 
 /// Checks that a node can serve `tree`.
@@ -21,14 +23,22 @@ pub(super) fn check(tree: &BalancerTree) -> Result<(), BalancerError> {
         let text = "LEAST_CONNECTIONS is not supported for UDP pools. Use ROUND_ROBIN, SOURCE_IP or SOURCE_IP_PORT.";
         return Err(BalancerError::Unsupported(text.to_owned()));
     }
+    // The spec lacks those of pools without TLS.
+    check_count("certificates, CAs and revocation lists", balancer.list_tls_files().len(), TLS_FILES_MAX)?;
     tree.validate_spec().map_err(|error| BalancerError::Invalid(format!("{error}.")))?;
     if let Some(member) = tree.all_members().find(|member| balancer.vips().any(|vip| vip.address == member.address)) {
         let text = format!("{} is a VIP of this load balancer, and cannot be its member.", member.address);
         return Err(BalancerError::Invalid(text));
     }
     let rules = balancer.policies().flat_map(|(_, policy)| &policy.rules);
-    for rule in rules.filter(|rule| rule.comparison == Comparison::Regex) {
-        RegexShape::parse(&rule.value).map_err(|error| BalancerError::Invalid(format!("{error}.")))?;
+    for rule in rules {
+        if rule.comparison == Comparison::Regex {
+            RegexShape::parse(&rule.value).map_err(|error| BalancerError::Invalid(format!("{error}.")))?;
+        }
+        // Octavia ignores the key of other types that need none.
+        if rule.key.is_some() && matches!(rule.kind, RuleType::SslConnHasCert | RuleType::SslVerifyResult) {
+            return Err(BalancerError::Invalid(format!("L7rule type {} does not use the \"key\" field.", rule.kind)));
+        }
     }
     if backend_members(tree) > BACKEND_MEMBERS_MAX {
         return Err(BalancerError::Limit(format!(
@@ -43,7 +53,7 @@ pub(super) fn check(tree: &BalancerTree) -> Result<(), BalancerError> {
 fn backend_members(tree: &BalancerTree) -> usize {
     let mut backends = BTreeSet::new();
     for listener in &tree.balancer.listeners {
-        let is_http = listener.protocol == ListenerProtocol::Http;
+        let is_http = listener.protocol.is_http();
         let timeouts = (listener.timeouts.member_connect_ms, listener.timeouts.member_data_ms);
         backends.extend(tree.balancer.pools_of(listener).map(|pool| (pool.id, is_http, timeouts)));
     }
@@ -76,10 +86,14 @@ pub(super) fn check_subnets(
     Ok(())
 }
 
-/// Rejects text that the previous release cannot decode, while its agents and coordinators may run.
+/// Rejects attributes that the previous release cannot decode, while its agents and coordinators may run.
 pub(super) fn check_format(reader: &Reader<'_>, tree: &BalancerTree) -> Result<(), BalancerError> {
     if store_format::mark::has_format(reader, Format::V4) {
         return Ok(());
+    }
+    if has_tls_attributes(&tree.balancer) {
+        let text = "TLS attributes need format 4. Ask the operator to run `mainstay upgrade finish`.";
+        return Err(BalancerError::invalid(text));
     }
     let pools = &tree.balancer.pools;
     let policies = || tree.balancer.policies().map(|(_, policy)| policy);
@@ -98,4 +112,11 @@ pub(super) fn check_format(reader: &Reader<'_>, tree: &BalancerTree) -> Result<(
     Err(BalancerError::Invalid(format!(
         "The {attribute} has special characters, which need format 4. Ask the operator to run `mainstay upgrade finish`."
     )))
+}
+
+fn has_tls_attributes(balancer: &Balancer) -> bool {
+    let mut rules = balancer.policies().flat_map(|(_, policy)| &policy.rules);
+    rules.any(|rule| matches!(rule.kind, RuleType::SslConnHasCert | RuleType::SslVerifyResult | RuleType::SslDnField))
+        || balancer.listeners.iter().any(|listener| listener.tls != ListenerTls::default())
+        || balancer.pools.iter().any(|pool| pool.tls != PoolTls::default())
 }

@@ -4,6 +4,7 @@ use node_spec::balancer::Timeouts;
 use proto::balancer::state::v1 as pb;
 
 use super::fields::{bytes, choice, common_in, common_out, each, parsed, pool_id_in, pool_id_out, short, uuid};
+use super::tls;
 use crate::choice::ActionType;
 use crate::id::{ListenerId, PolicyId, RuleId};
 use crate::model::{Action, L7Policy, L7Rule, Listener, Redirect};
@@ -23,6 +24,7 @@ pub(super) fn listener_out(listener: &Listener) -> pb::Listener {
         tcp_inspect_ms: listener.timeouts.tcp_inspect_ms,
         allowed_cidrs: listener.allowed_cidrs.iter().map(ToString::to_string).collect(),
         policies: listener.policies.iter().map(policy_out).collect(),
+        tls: tls::encode_listener(&listener.tls),
     }
 }
 
@@ -43,6 +45,7 @@ pub(super) fn listener_in(stored: pb::Listener) -> Result<Listener, String> {
         },
         allowed_cidrs: each(stored.allowed_cidrs, |cidr| parsed(&cidr))?,
         policies: each(stored.policies, policy_in)?,
+        tls: stored.tls.map(tls::decode_listener).transpose()?.unwrap_or_default(),
     })
 }
 

@@ -3,6 +3,7 @@
 use proto::balancer::state::v1 as pb;
 
 use super::fields::{bytes, choice, common_in, common_out, uuid};
+use super::tls;
 use crate::id::{MonitorId, PoolId};
 use crate::model::{HttpCheck, Monitor, Persistence, Pool};
 
@@ -18,6 +19,7 @@ pub(super) fn pool_out(pool: &Pool) -> pb::Pool {
             timeout_s: persistence.timeout,
         }),
         monitor: pool.monitor.as_ref().map(monitor_out),
+        tls: tls::encode_pool(&pool.tls),
     }
 }
 
@@ -29,6 +31,7 @@ pub(super) fn pool_in(stored: pb::Pool) -> Result<Pool, String> {
         algorithm: choice(&stored.algorithm)?,
         persistence: stored.persistence.map(persistence_in).transpose()?,
         monitor: stored.monitor.map(monitor_in).transpose()?,
+        tls: stored.tls.map(tls::decode_pool).transpose()?.unwrap_or_default(),
     })
 }
 

@@ -33,7 +33,10 @@ fn positions_have_no_gaps() {
         assert_eq!(order(&cell.send(Request::DeletePolicy(first)).await), "cb");
 
         let (_, tcp, _) = cell.serving(ListenerProtocol::Tcp, 0).await;
-        assert_invalid(&cell.refusal(Request::CreatePolicy(tcp, rejecting("a", None))).await, "HTTP listener");
+        assert_invalid(
+            &cell.refusal(Request::CreatePolicy(tcp, rejecting("a", None))).await,
+            "HTTP or TERMINATED_HTTPS listener",
+        );
     });
 }
 

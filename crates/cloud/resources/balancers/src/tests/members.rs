@@ -101,8 +101,9 @@ fn administrator_cannot_add_a_subnet_of_another_project() {
         let subnet = cell.add_subnet("red", cell.add_network("red").await, "10.2.0.0/24").await;
         let request = Request::CreateMember(pool, NewMember { subnet: Some(subnet), ..new_member("10.2.0.5", 80) });
         let (admin, picks) = (Requester { admin: true, ..requester("red") }, Picks::default());
-        let decided =
-            cell.read(|reader| decide(&mut Plan::new(reader, &cell.world, &picks, &admin), &cell.world, &request));
+        let decided = cell.read(|reader| {
+            decide(&mut Plan::new(reader, &cell.world, &picks, &admin), &cell.world, &request, &Contents::new())
+        });
         let refused = decided.await.unwrap_err();
         let BalancerError::Network(networks::NetError::Invalid(text)) = &refused else { panic!("{refused:?}") };
         assert!(text.contains("not shared with the project blue"), "{text}");

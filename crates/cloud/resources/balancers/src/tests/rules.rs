@@ -5,7 +5,7 @@ use super::*;
 #[test]
 fn unsupported_values_are_refused_by_name() {
     assert_eq!(Provider::parse("ovn"), Ok(Provider::Ovn));
-    for name in ["TERMINATED_HTTPS", "SCTP"] {
+    for name in ["PROMETHEUS", "SCTP"] {
         assert!(matches!(ListenerProtocol::parse(name), Err(BalancerError::Unsupported(text)) if text.contains(name)));
     }
     assert_invalid(&ListenerProtocol::parse("tcp").unwrap_err(), "TCP, UDP");
@@ -51,7 +51,7 @@ fn listener_update_sets_and_resets_attributes() {
         let other_version = ListenerUpdate { allowed_cidrs: cidrs(&["::/0"]), ..ListenerUpdate::default() };
         assert_invalid(&cell.refusal(Request::UpdateListener(listener, other_version)).await, "IP version");
         let tls = ListenerUpdate { insert_headers: header("X-SSL-Issuer"), ..ListenerUpdate::default() };
-        assert!(matches!(cell.refusal(Request::UpdateListener(listener, tls)).await, BalancerError::Unsupported(_)));
+        assert_invalid(&cell.refusal(Request::UpdateListener(listener, tls)).await, "Use TERMINATED_HTTPS");
     });
 }
 
@@ -148,5 +148,16 @@ fn pool_has_one_monitor_of_a_suitable_type() {
         assert_invalid(&cell.refusal(Request::UpdateMonitor(id, invalid)).await, "codes");
         assert_eq!(cell.send(Request::UpdateMonitor(id, off)).await.tree.spec().unwrap().pools[0].monitor, None);
         assert_eq!(cell.send(Request::DeleteMonitor(id)).await.tree.count(ObjectKind::Monitor), 0);
+    });
+}
+
+#[test]
+fn tls_is_refused_before_the_upgrade_is_finished() {
+    world_sim::run(async {
+        let cell = Cell::new().await;
+        let pool = cell.serving(ListenerProtocol::Http, 1).await.2;
+        let tls = PoolTlsUpdate { is_enabled: Some(true), ..PoolTlsUpdate::default() };
+        let request = Request::UpdatePool(pool, PoolUpdate { tls, ..PoolUpdate::default() });
+        assert_invalid(&cell.refusal(request).await, "upgrade finish");
     });
 }

@@ -88,7 +88,8 @@ fn health_of_members_affects_pool_and_balancer() {
         cell.rewrite(id, |balancer| balancer.epoch = 1).await;
         assert!(!cell.report(id, 0, &[2]).await, "the former node is ignored");
         assert_eq!(cell.operating(id, true).await, ["ONLINE"; 5].join(" "));
-        let spec = cell.send(Request::UpdateBalancer(id, disabled())).await.tree.spec().unwrap();
+        let update = BalancerUpdate { attributes: disabled(), ..BalancerUpdate::default() };
+        let spec = cell.send(Request::UpdateBalancer(id, update)).await.tree.spec().unwrap();
         assert!(!spec.listeners[0].is_enabled && !spec.pools[0].is_enabled);
         assert_eq!(cell.operating(id, true).await, ["OFFLINE"; 5].join(" "));
     });

@@ -35,17 +35,6 @@ pub(super) async fn query<T>(
     identity.query(|reader| Ok(read(reader))).await?
 }
 
-/// The record that has `name` within `scope`.
-pub(super) fn find_named<R: Record>(
-    reader: &Reader<'_>,
-    kind: NameOf,
-    scope: &str,
-    name: &str,
-) -> Result<Option<R>, DecodeError> {
-    let Some(id) = kind.find(reader, scope, name)? else { return Ok(None) };
-    Ok(reader.get_by_text::<R>(&id)?.map(|(record, _)| record))
-}
-
 /// The domain with this name, in any letter case.
 pub(super) fn find_domain(reader: &Reader<'_>, name: &str) -> Result<Option<Domain>, DecodeError> {
     let Some(id) = NameOf::domain(reader, name)? else { return Ok(None) };
@@ -54,7 +43,7 @@ pub(super) fn find_domain(reader: &Reader<'_>, name: &str) -> Result<Option<Doma
 
 /// The global role with this name, or with that name in lower case.
 pub(super) fn require_role(reader: &Reader<'_>, name: &str) -> Result<Role, SetupError> {
-    let find = |name: &str| find_named::<Role>(reader, NameOf::Role, "", name.trim());
+    let find = |name: &str| NameOf::Role.find_record::<Role>(reader, "", name.trim());
     find(name)?.or(find(&name.to_lowercase())?).ok_or_else(|| {
         let global = Term::Domain("").text();
         let mut known: Vec<_> = reader.by::<Role>(ROLES, &global).flatten().map(|(role, _)| role.name).collect();
@@ -229,7 +218,7 @@ impl AccessRequest<'_> {
     /// The stored project, or the one to create.
     fn resolve_project(&self, reader: &Reader<'_>, text: &str) -> Result<Project, SetupError> {
         let unknown = || SetupError::UnknownProject(text.to_owned());
-        if let Some(project) = find_named(reader, NameOf::Project, self.domain.as_str(), text)? {
+        if let Some(project) = NameOf::Project.find_record(reader, self.domain.as_str(), text)? {
             return Ok(project);
         }
         if let Some((project, _)) = reader.get_by_text::<Project>(&text)? {
@@ -240,7 +229,7 @@ impl AccessRequest<'_> {
             Some((domain, _)) => find_domain(reader, domain)?.ok_or_else(unknown)?.id,
             None => self.domain.clone(),
         };
-        if let Some(project) = find_named(reader, NameOf::Project, domain.as_str(), name)? {
+        if let Some(project) = NameOf::Project.find_record(reader, domain.as_str(), name)? {
             return Ok(project);
         }
         if is_uuid(text) {

@@ -18,9 +18,7 @@ use proto::operator::v1 as wire;
 use proto::release::Format;
 use store::{Reader, Record};
 
-use super::access::{
-    AccessRequest, ChangeLog, describe_access, find_domain, find_named, ignore_missing, list_groups, query,
-};
+use super::access::{AccessRequest, ChangeLog, describe_access, find_domain, ignore_missing, list_groups, query};
 use super::error::SetupError;
 use super::policy::EVERYONE;
 use super::report::{LoginOutcome, to_problem};
@@ -143,7 +141,7 @@ impl LdapSetup {
                 return Err(SetupError::Missing("the group of a grant (GROUP=ROLE@PROJECT)"));
             }
             let stored = query(&self.identity, |reader| {
-                Ok(find_named::<Group>(reader, NameOf::Group, domain.id.as_str(), &name)?)
+                Ok(NameOf::Group.find_record::<Group>(reader, domain.id.as_str(), &name)?)
             })
             .await?;
             // A group that has left the directory can lose rights, but not gain any.

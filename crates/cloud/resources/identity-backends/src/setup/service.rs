@@ -1,12 +1,13 @@
-//! The RPCs of `mainstay sso` and `mainstay ldap`.
+//! The RPCs of `mainstay sso`, `mainstay ldap` and `mainstay service`.
 
 use proto::operator::v1 as wire;
 use proto::operator::v1::ldap_service_server::{LdapService, LdapServiceServer};
+use proto::operator::v1::neighbour_service_server::NeighbourService;
 use proto::operator::v1::sso_service_server::{SsoService, SsoServiceServer};
 use tonic::service::Routes;
 use tonic::{Request, Response, Status};
 
-use super::{LdapSetup, Setup, SetupError, SsoSetup};
+use super::{LdapSetup, NeighbourSetup, Setup, SsoSetup};
 
 type Reply<T> = Result<Response<T>, Status>;
 
@@ -19,8 +20,8 @@ impl Setup {
     }
 }
 
-fn reply<T>(result: Result<T, SetupError>) -> Reply<T> {
-    result.map(Response::new).map_err(|error| rpc::Error::from(error).into())
+fn reply<T>(result: Result<T, impl Into<rpc::Error>>) -> Reply<T> {
+    result.map(Response::new).map_err(|error| Into::<rpc::Error>::into(error).into())
 }
 
 #[async_trait::async_trait]
@@ -71,5 +72,23 @@ impl LdapService for LdapSetup {
 
     async fn sync_directory(&self, request: Request<wire::SyncDirectoryRequest>) -> Reply<wire::SyncDirectoryResponse> {
         reply(self.sync(request.get_ref()).await)
+    }
+}
+
+#[async_trait::async_trait]
+impl NeighbourService for NeighbourSetup {
+    async fn put_neighbour(&self, request: Request<wire::PutNeighbourRequest>) -> Reply<wire::PutNeighbourResponse> {
+        reply(self.put(request.get_ref()).await)
+    }
+
+    async fn list_neighbours(&self, _: Request<wire::ListNeighboursRequest>) -> Reply<wire::ListNeighboursResponse> {
+        reply(self.list().await)
+    }
+
+    async fn remove_neighbour(
+        &self,
+        request: Request<wire::RemoveNeighbourRequest>,
+    ) -> Reply<wire::RemoveNeighbourResponse> {
+        reply(self.remove(request.get_ref()).await)
     }
 }

@@ -78,7 +78,7 @@ fn build_claims(groups: &[&str]) -> Value {
 }
 
 /// Refuses all commits after a number of them.
-struct CommitLimit(AtomicUsize);
+pub(super) struct CommitLimit(pub(super) AtomicUsize);
 
 #[async_trait::async_trait]
 impl CommitHook for CommitLimit {

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use auth::ProjectId;
 use world::Wall;
 
 use super::{Authentication, LoginError, ScopeRequest};
@@ -35,6 +36,26 @@ impl SignedPayload {
 }
 
 impl Identity {
+    /// The project of the EC2 credential with access key `access`, unless it has not signed `signed`. It reads only this
+    /// process's view, so it serves for accounting and never for authentication.
+    pub fn peek_key_project(&self, access: &str, signed: Option<&SignedPayload>) -> Option<ProjectId> {
+        let credential = self.view.peek(|reader| reader.get::<UserCredential>(&ec2_id(access))).ok()??.0;
+        let is_signer = signed.is_none_or(|signed| self.check_signature(&credential, signed).is_ok());
+        credential.project.filter(|_| is_signer)
+    }
+
+    fn check_signature(&self, credential: &UserCredential, signed: &SignedPayload) -> Result<(), LoginError> {
+        let secret = ec2_text(
+            &self.vault.decrypt(&credential.id, &credential.encrypted).map_err(crate::error::Error::from)?,
+            "secret",
+        );
+        let secret = secret.ok_or(LoginError::Refused("its EC2 credential has no secret"))?;
+        if !signed.is_signed_with(&secret).map_err(LoginError::Refused)? {
+            return Err(LoginError::Refused("its signature is wrong"));
+        }
+        Ok(())
+    }
+
     /// Issues a token for the project of the EC2 credential with access key `access`, if that credential signed
     /// `signed`. `at` is the signing time, if the client sent one.
     pub async fn login_signed(
@@ -45,14 +66,7 @@ impl Identity {
     ) -> Result<(String, Arc<VerifiedToken>), LoginError> {
         let found = self.view.read(|reader| reader.get::<UserCredential>(&ec2_id(access))).await??;
         let credential = found.map(|(found, _)| found).filter(|found| found.is(EC2)).ok_or(LoginError::NoAccessKey)?;
-        let secret = ec2_text(
-            &self.vault.decrypt(&credential.id, &credential.encrypted).map_err(crate::error::Error::from)?,
-            "secret",
-        );
-        let secret = secret.ok_or(LoginError::Refused("its EC2 credential has no secret"))?;
-        if !signed.is_signed_with(&secret).map_err(LoginError::Refused)? {
-            return Err(LoginError::Refused("its signature is wrong"));
-        }
+        self.check_signature(&credential, signed)?;
         if at.is_some_and(|at| self.world.time().may_have_passed(at + SIGNED_SPAN)) {
             return Err(LoginError::Refused("it was signed too long ago"));
         }

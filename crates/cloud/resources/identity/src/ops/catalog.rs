@@ -6,6 +6,7 @@ use auth::Caller;
 use store::{ReadError, Reader, Record, Staleness, Txn};
 
 use super::filters::endpoints_for;
+use super::key_manager::find_hidden;
 use super::limits::refuse_while_limited;
 use super::{link, require_no_link, set};
 use crate::check;
@@ -71,7 +72,11 @@ fn catalog(reader: &Reader<'_>, caller: &Caller, region: &RegionName) -> Result<
             endpoints.iter().filter(of).filter_map(|endpoint| addressed(endpoint, caller)).collect();
         (service, endpoints)
     };
-    let shown = services.into_iter().filter(|service| service.enabled).map(with_endpoints);
+    let hidden = find_hidden(&services);
+    let shown = services
+        .into_iter()
+        .filter(|service| service.enabled && hidden.as_ref() != Some(&service.id))
+        .map(with_endpoints);
     Ok(shown.filter(|(_, endpoints)| chosen.is_empty() || !endpoints.is_empty()).collect())
 }
 
@@ -91,7 +96,7 @@ fn addressed(endpoint: &Endpoint, caller: &Caller) -> Option<Endpoint> {
     Some(endpoint)
 }
 
-fn all<R: Record>(reader: &Reader<'_>) -> Result<Vec<R>, Error> {
+pub(super) fn all<R: Record>(reader: &Reader<'_>) -> Result<Vec<R>, Error> {
     Ok(reader.all::<R>().map(|found| Ok(found?.0)).collect::<Result<_, store::DecodeError>>()?)
 }
 
@@ -307,7 +312,7 @@ fn check_region(region: &Region) -> Result<(), Error> {
     check::text("description", &region.description)
 }
 
-fn check_service(service: &Service) -> Result<(), Error> {
+pub(super) fn check_service(service: &Service) -> Result<(), Error> {
     if !is_id(&service.kind) {
         return Err(Error::Invalid("Invalid input for field 'type': it has 1 to 255 characters".to_owned()));
     }
@@ -316,7 +321,7 @@ fn check_service(service: &Service) -> Result<(), Error> {
     check::text("description", &service.description)
 }
 
-fn check_endpoint(endpoint: &Endpoint) -> Result<(), Error> {
+pub(super) fn check_endpoint(endpoint: &Endpoint) -> Result<(), Error> {
     // The placeholder for the cloud's own address is always valid.
     let url = endpoint.url.replace(PUBLIC_ENDPOINT, "https://here");
     let (scheme, rest) = url.split_once("://").unwrap_or(("", ""));

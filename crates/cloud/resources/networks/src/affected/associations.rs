@@ -25,6 +25,11 @@ impl Associations {
         before
     }
 
+    /// A floating IP's port and router.
+    pub(super) fn target(&self, id: FloatingIpId) -> Option<(PortId, RouterId)> {
+        self.targets.get(&id).copied()
+    }
+
     /// The floating IPs associated with a port, each with its router.
     pub(super) fn of_port(&self, port: PortId) -> impl Iterator<Item = (FloatingIpId, RouterId)> {
         let ids = self.to.get(&port).into_iter().flatten();

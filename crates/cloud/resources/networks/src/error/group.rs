@@ -13,8 +13,11 @@ pub enum GroupError {
         /// One of the stateful groups.
         stateful: GroupId,
     },
+    /// A bulk request has the same rule twice.
+    #[error("Duplicate Security Group Rule in POST. List each rule once.")]
+    DuplicateRule,
     /// Addresses to add are in the group.
-    #[error("the address group {group} already has {addresses}")]
+    #[error("Addresses {addresses} already exist in the address group {group}.")]
     AddressesExist {
         /// The address group.
         group: AddressGroupId,
@@ -22,7 +25,7 @@ pub enum GroupError {
         addresses: String,
     },
     /// Addresses to remove are not in the group.
-    #[error("the address group {group} does not have {addresses}")]
+    #[error("Addresses {addresses} not found in the address group {group}.")]
     AddressesMissing {
         /// The address group.
         group: AddressGroupId,

@@ -9,10 +9,18 @@ use crate::record::router::ROUTES_MAX;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RoutingError {
     /// Another network already uses the provider segment.
-    #[error("{} is in use by another network.", segment(.0))]
+    #[error("{} is in use. Choose another segment.", segment(.0))]
     SegmentInUse(Provider),
+    /// The network's MTU is below the minimum of a subnet or a port.
+    #[error("MTU of {network} is not valid, subnet requires a minimum of {min}. Give the network a larger MTU.")]
+    MtuTooSmall {
+        /// The network.
+        network: String,
+        /// The minimum, in bytes.
+        min: u16,
+    },
     /// An invalid static route.
-    #[error("The route {route} is invalid: {wrong}.")]
+    #[error("Invalid format for routes: {route}, {wrong}.")]
     Route {
         /// The route.
         route: String,
@@ -29,7 +37,7 @@ pub enum RoutingError {
     #[error("The router has no interface in the subnet {0}.")]
     NoInterfaceInSubnet(String),
     /// The interface has no address in the subnet that the request also names.
-    #[error("The port {port} has no address in the subnet {subnet}. Name only one of the two.")]
+    #[error("Subnet on port {port} does not match the requested subnet {subnet}. Name only one of the two.")]
     SubnetMismatch {
         /// The port.
         port: String,
@@ -83,9 +91,6 @@ pub enum RoutingError {
     /// Floating IPs need the interface.
     #[error("The router needs its interface in the subnet {0} for floating IPs.")]
     InterfaceNeededByFloatingIp(String),
-    /// An invalid request.
-    #[error("{0}")]
-    Bad(String),
     /// Routers or floating IPs have addresses on the network.
     #[error("The network {0} must stay external: routers or floating IPs have addresses on it.")]
     ExternalInUse(String),
@@ -96,7 +101,7 @@ pub enum RoutingError {
 
 fn segment(Provider { physical, vlan }: &Provider) -> String {
     match vlan {
-        Some(vlan) => format!("The VLAN {vlan} on the physical network {physical}"),
-        None => format!("The physical network {physical}"),
+        Some(vlan) => format!("Unable to create the network. The VLAN {vlan} on physical network {physical}"),
+        None => format!("Unable to create the flat network. Physical network {physical}"),
     }
 }

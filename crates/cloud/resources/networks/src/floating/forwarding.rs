@@ -9,11 +9,12 @@ use std::net::{IpAddr, Ipv4Addr};
 use store::{Reader, Record, Revision};
 
 use super::{FloatingIp, FloatingTerm, Target, TargetRequest, by_term, find_address, router_between};
-use crate::error::{NetError, RoutingError};
+use crate::error::{InputError, NetError, RoutingError};
 use crate::keys;
 use crate::kind::NetResourceKind;
 use crate::name::{FloatingIpId, ForwardingId, PortId, RouterId};
 use crate::plan::{self, Plan};
+use crate::qos;
 
 pub use crate::record::floating::PortForwarding;
 pub use node_spec::forwarding::{PortMapping, PortRange, Transport};
@@ -64,10 +65,15 @@ pub(crate) fn of_router(
     let mut all = Vec::new();
     for found in reader.shared_by::<FloatingIp>(keys::FLOATING, &FloatingTerm::Router(router).text()) {
         let (ip, _) = found?;
+        if ip.forwardings.is_empty() {
+            continue;
+        }
+        let qos = qos::describe_external(reader, ip.qos_policy, ip.network)?;
         all.extend(ip.forwardings.iter().map(|it| node_spec::forwarding::PortForwarding {
             address: ip.address,
             fixed: it.target.fixed,
             ports: it.ports,
+            qos,
         }));
     }
     Ok(all)
@@ -81,7 +87,8 @@ pub fn to_port(reader: &Reader<'_>, port: PortId) -> Result<Vec<FloatingIp>, Net
 
 /// Creates a port forwarding.
 pub fn create(plan: &mut Plan<'_>, floating_ip: FloatingIpId, new: NewForwarding) -> Result<PortForwarding, NetError> {
-    let (mut ip, revision) = plan::owned::<FloatingIp>(plan.reader, plan.requester, &floating_ip)?;
+    let (stored, revision) = plan::owned::<FloatingIp>(plan.reader, plan.requester, &floating_ip)?;
+    let mut ip = plan.take_planned(stored)?;
     if ip.target.is_some() {
         return Err(RoutingError::Associated(ip.address).into());
     }
@@ -144,7 +151,7 @@ fn write(plan: &mut Plan<'_>, mut ip: FloatingIp, revision: Revision, before: Op
 }
 
 fn bad(text: String) -> NetError {
-    RoutingError::Bad(text).into()
+    InputError::Request { resource: "port_forwarding", reason: text }.into()
 }
 
 /// Checks a forwarding that `ip` does not have, and requires that the result holds until the commit.
@@ -187,6 +194,7 @@ fn admit(
     }
     check_limits(plan, ip, router, ports)?;
     plan.require_unchanged(port.key());
+    let port = plan.take_planned(port)?;
     plan.txn.put(port.key(), port.encode());
     let target = Target { port: port.id, project: port.standard.project, fixed, router };
     Ok(PortForwarding { id, target, ports, description })

@@ -8,7 +8,7 @@ use store::{Reader, Record, Revision, Txn};
 use world::ids::uuid::Uuid;
 
 use super::{PoolError, SubnetPool, space};
-use crate::error::NetError;
+use crate::error::{InputError, NetError};
 use crate::keys;
 use crate::name::{AddressScopeId, ProjectId, SubnetPoolId};
 use crate::plan::{self, Plan};
@@ -66,7 +66,7 @@ fn find(plan: &Plan<'_>, which: PoolChoice) -> Result<(SubnetPool, Revision), Ne
         // A pool that the caller cannot see counts as missing.
         None | Some(Err(NetError::NotFound { .. })) => {
             let version = if ipv6 { 6 } else { 4 };
-            Err(NetError::Invalid(format!("There is no default subnet pool for IPv{version}.")))
+            Err(InputError::of_subnet(format!("No default subnetpool found for IPv{version}.")))
         }
         Some(found) => found,
     }
@@ -87,7 +87,7 @@ pub(crate) fn allocate(
     let requested = exact.map(|range| range.addr().is_ipv6()).or(wanted.ipv6);
     if [requested, wanted.ipv6].into_iter().flatten().any(|ipv6| ipv6 != pool.ipv6) {
         let version = pool.ip_version();
-        return Err(NetError::Invalid(format!("The subnet pool {} has only IPv{version} ranges.", pool.id)));
+        return Err(InputError::of_subnet(format!("The subnet pool {} has only IPv{version} ranges.", pool.id)));
     }
     let length = match wanted.size {
         Size::Default => pool.default_length,

@@ -6,11 +6,11 @@ use std::sync::Arc;
 use store::Revision;
 
 use crate::address::{self, Search};
-use crate::error::NetError;
+use crate::error::{InputError, NetError};
 use crate::keys;
 use crate::name::{Mac, SubnetId};
 use crate::network::Network;
-use crate::plan::Plan;
+use crate::plan::{self, Plan};
 use crate::port::{FixedIp, ROUTER_INTERFACE};
 use crate::subnet::Subnet;
 
@@ -99,14 +99,15 @@ impl<'a> AddressAllocator<'a> {
         let mut found: Vec<FixedIp> = Vec::new();
         // Explicit addresses are reserved before any are chosen automatically.
         for wanted in list.iter().filter(|wanted| wanted.address.is_some()) {
-            let fixed = self.named(plan, wanted)?;
-            add(&mut found, fixed)?;
+            // Checked first, because its own reservation would look like another port's.
+            check_unique(&found, wanted.address)?;
+            found.push(self.named(plan, wanted)?);
         }
         for wanted in list.iter().filter(|wanted| wanted.address.is_none()) {
             let Some(id) = wanted.subnet else {
-                return Err(NetError::Invalid("fixed_ips: an entry needs subnet_id or ip_address.".into()));
+                return Err(NetError::Invalid("IP allocation requires subnet_id or ip_address.".into()));
             };
-            let subnet = self.subnet(&id)?;
+            let subnet = self.subnet(plan, &id)?;
             let existing = self.existing.iter().find(|existing| existing.subnet == id && !found.contains(existing));
             let address = match existing {
                 Some(existing) => Some(existing.address),
@@ -114,7 +115,8 @@ impl<'a> AddressAllocator<'a> {
                 None => choose(plan, self.network, subnet, Search::Complete),
             };
             let address = address.ok_or_else(|| NetError::NoAddress(format!("subnet {id}")))?;
-            add(&mut found, FixedIp { subnet: id, address })?;
+            check_unique(&found, Some(address))?;
+            found.push(FixedIp { subnet: id, address });
         }
         Ok(found)
     }
@@ -122,15 +124,11 @@ impl<'a> AddressAllocator<'a> {
     fn named(&self, plan: &mut Plan<'_>, wanted: &IpRequest) -> Result<FixedIp, NetError> {
         let address = wanted.address.ok_or_else(|| NetError::Invalid("fixed_ips: an ip_address is missing.".into()))?;
         let subnet = match &wanted.subnet {
-            Some(id) => self.subnet(id)?,
+            Some(id) => self.subnet(plan, id)?,
             None => {
-                let containing = self.subnets.iter().map(|(subnet, _)| &**subnet).find(|s| s.cidr.contains(&address));
-                let containing = containing.ok_or_else(|| {
-                    NetError::Invalid(format!(
-                        "IP address {address} is not a valid IP for any of the subnets on the network {}.",
-                        self.network.id
-                    ))
-                })?;
+                let mut subnets = self.subnets.iter().map(|(subnet, _)| &**subnet);
+                let containing = subnets.find(|subnet| subnet.cidr.contains(&address));
+                let containing = containing.ok_or(InputError::NotInNetwork(address))?;
                 self.check_use(containing)?;
                 containing
             }
@@ -140,19 +138,16 @@ impl<'a> AddressAllocator<'a> {
             return Ok(fixed);
         }
         if !address::is_host(&subnet.cidr, address) {
-            let text = format!("IP address {address} is not a valid IP for the specified subnet {}.", subnet.cidr);
-            return Err(NetError::Invalid(text));
+            return Err(NetError::Input(match wanted.subnet {
+                Some(_) => InputError::NotInSubnet(address, subnet.cidr),
+                None => InputError::NotInNetwork(address),
+            }));
         }
         if subnet.derives_addresses() && !self.router {
             if address::derived(&subnet.cidr, self.mac) == Some(address) {
                 return Ok(fixed);
             }
-            let text = format!(
-                "IPv6 address {address} can not be directly assigned to a port on subnet {}: its addresses are \
-                 derived from MAC addresses.",
-                subnet.id
-            );
-            return Err(NetError::Invalid(text));
+            return Err(InputError::AutomaticAddress(address, subnet.id).into());
         }
         let is_moved_to_router = self.router && subnet.gateway == Some(address);
         if self.network.is_of_node(subnet, address) && !is_moved_to_router {
@@ -165,11 +160,16 @@ impl<'a> AddressAllocator<'a> {
         Ok(fixed)
     }
 
-    fn subnet(&self, id: &SubnetId) -> Result<&Subnet, NetError> {
+    fn subnet(&self, plan: &Plan<'_>, id: &SubnetId) -> Result<&Subnet, NetError> {
         let found = self.subnets.iter().map(|(subnet, _)| &**subnet).find(|subnet| subnet.id == *id);
-        let found = found.ok_or_else(|| {
-            NetError::Invalid(format!("the subnet {id} is not on the network {} of the port", self.network.id))
-        })?;
+        let Some(found) = found else {
+            plan::visible::<Subnet>(plan.reader, plan.requester, id)?;
+            return Err(NetError::Invalid(format!(
+                "Failed to create port on network {}, because fixed_ips included invalid subnet {id}. That subnet is \
+                 not on the network.",
+                self.network.id
+            )));
+        };
         self.check_use(found)?;
         Ok(found)
     }
@@ -195,14 +195,11 @@ pub(super) fn derived<'a>(
     subnets.into_iter().filter(lacks).filter_map(formed).collect()
 }
 
-/// Adds an address that the port does not have yet.
-fn add(found: &mut Vec<FixedIp>, fixed: FixedIp) -> Result<(), NetError> {
-    if found.contains(&fixed) {
-        let text = format!("Invalid input for fixed_ips. Reason: Duplicate IP address '{}'.", fixed.address);
-        return Err(NetError::Invalid(text));
+fn check_unique(found: &[FixedIp], address: Option<IpAddr>) -> Result<(), NetError> {
+    match found.iter().find(|fixed| Some(fixed.address) == address) {
+        Some(same) => Err(InputError::of_attribute("fixed_ips", format!("Duplicate IP address '{}'", same.address))),
+        None => Ok(()),
     }
-    found.push(fixed);
-    Ok(())
 }
 
 fn check_count(count: usize) -> Result<(), NetError> {

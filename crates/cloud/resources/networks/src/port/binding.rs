@@ -19,7 +19,7 @@ pub(super) fn permit(plan: &Plan<'_>, [node, profile]: [bool; 2]) -> Result<(), 
 /// Rejects a profile that is too long.
 pub(super) fn check_profile(profile: &str) -> Result<(), NetError> {
     if profile.len() > PROFILE_OCTETS_MAX {
-        let text = format!("Invalid input for binding:profile. Reason: it has more than {PROFILE_OCTETS_MAX} octets.");
+        let text = format!("binding:profile has more than {PROFILE_OCTETS_MAX} octets.");
         return Err(NetError::Invalid(text));
     }
     Ok(())

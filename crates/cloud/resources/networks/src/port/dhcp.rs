@@ -5,6 +5,8 @@ use std::net::Ipv6Addr;
 
 use node_spec::Dhcpv6Option;
 use node_spec::port::DhcpOption;
+use proto::release::Format;
+use store::Reader;
 
 use crate::domain;
 use crate::error::NetError;
@@ -94,10 +96,28 @@ pub struct DhcpChange {
     pub options_v6: BTreeMap<String, Option<String>>,
 }
 
+impl DhcpChange {
+    /// Checks the options with an empty value, which suppress those of the node.
+    pub(super) fn check_empty_values(&self, reader: &Reader<'_>) -> Result<(), NetError> {
+        let all = self.options.iter().chain(&self.options_v6);
+        for (name, _) in all.filter(|(_, value)| value.as_deref() == Some("")) {
+            if DhcpOption::suppressing(name).is_none() {
+                let reason = format!("extra_dhcp_opts: '{name}' cannot be empty. Use null to remove it.");
+                return Err(NetError::Invalid(reason));
+            }
+            // The previous release would still send the routes.
+            if !store_format::mark::has_format(reader, Format::V4) {
+                return Err(NetError::Unsupported("until `mainstay upgrade finish`, an empty DHCP option".into()));
+            }
+        }
+        Ok(())
+    }
+}
+
 impl Dhcp {
     /// The settings after applying `change`, for a port with these addresses.
     pub(crate) fn changed(mut self, change: DhcpChange, fixed_ips: &[FixedIp]) -> Result<Dhcp, NetError> {
-        let invalid = |reason: String| NetError::Invalid(format!("Invalid input for extra_dhcp_opts: {reason}."));
+        let invalid = |reason: String| NetError::Invalid(format!("extra_dhcp_opts: {reason}."));
         let is_ipv6_only = !fixed_ips.is_empty() && fixed_ips.iter().all(|fixed| fixed.address.is_ipv6());
         let dhcpv4 = if is_ipv6_only { UNUSED_DHCPV4 } else { DHCPV4 };
         dhcpv4.apply(&mut self.options, change.options).map_err(invalid)?;

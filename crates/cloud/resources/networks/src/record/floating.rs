@@ -8,8 +8,8 @@ use store::{About, AuditRank, AuditSummary, Record, Redaction, WrittenBy};
 
 use crate::keys;
 use crate::kind::Resource;
-use crate::name::{FloatingIpId, ForwardingId, NetworkId, PortId, ProjectId, RouterId};
-use crate::standard::{Standard, bits, events, parsed, quota_limit, standard_in, standard_out, uuid};
+use crate::name::{FloatingIpId, ForwardingId, NetworkId, PortId, ProjectId, QosPolicyId, RouterId};
+use crate::standard::{Standard, bits, events, optional_id, parsed, quota_limit, standard_in, standard_out, uuid};
 
 /// The destination of an association or of a port forwarding.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -58,6 +58,8 @@ pub struct FloatingIp {
     pub dns_name: String,
     /// The domain of that name.
     pub dns_domain: String,
+    /// Its own QoS policy, which replaces that of the external network.
+    pub qos_policy: Option<QosPolicyId>,
 }
 
 impl FloatingIp {
@@ -147,6 +149,7 @@ impl Record for FloatingIp {
             forwardings: self.forwardings.iter().map(forwarding_out).collect(),
             dns_name: self.dns_name.clone(),
             dns_domain: self.dns_domain.clone(),
+            qos_policy: self.qos_policy.map(|id| bits(id.as_uuid())).unwrap_or_default(),
         }
     }
 
@@ -161,6 +164,7 @@ impl Record for FloatingIp {
             forwardings: stored.forwardings.into_iter().map(forwarding_in).collect::<Result<_, _>>()?,
             dns_name: stored.dns_name,
             dns_domain: stored.dns_domain,
+            qos_policy: optional_id(&stored.qos_policy)?.map(QosPolicyId::from_uuid),
         })
     }
 }

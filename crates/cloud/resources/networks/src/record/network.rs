@@ -33,8 +33,10 @@ pub struct Network {
     pub zone_hints: Vec<String>,
     /// The DNS domain of its ports, as given. If empty, the default domain applies.
     pub dns_domain: String,
-    /// Whether it is external: routers may have their gateway on it, and every project sees it.
+    /// Whether it is external: routers may have their gateway on it.
     pub external: bool,
+    /// Whether it is external only for the projects that RBAC policies name.
+    pub is_restricted: bool,
     /// Whether it is the default external network.
     pub is_default: bool,
     /// Its provider segment. `None` for an overlay network.
@@ -57,10 +59,25 @@ impl Network {
             zone_hints: Vec::new(),
             dns_domain: String::new(),
             external: false,
+            is_restricted: false,
             is_default: false,
             provider: None,
             qos_policy: None,
         }
+    }
+
+    /// Neutron's name for the type of its segment.
+    pub fn segment_type(&self) -> &'static str {
+        match &self.provider {
+            Some(Provider { vlan: Some(_), .. }) => "vlan",
+            Some(Provider { vlan: None, .. }) => "flat",
+            None => "vxlan",
+        }
+    }
+
+    /// Whether every project may use it as an external network.
+    pub fn is_external_for_all(&self) -> bool {
+        self.external && !self.is_restricted
     }
 
     /// Whether the nodes themselves own `address`. With host access they are also the network's gateway.
@@ -97,6 +114,7 @@ impl Record for Network {
             zone_hints: self.zone_hints.clone(),
             dns_domain: self.dns_domain.clone(),
             external: self.external,
+            is_restricted: self.is_restricted,
             is_default: self.is_default,
             provider: self.provider.as_ref().map(Provider::to_stored),
             qos_policy: self.qos_policy.map(|id| bits(id.as_uuid())).unwrap_or_default(),
@@ -115,6 +133,7 @@ impl Record for Network {
             zone_hints: stored.zone_hints,
             dns_domain: stored.dns_domain,
             external: stored.external,
+            is_restricted: stored.is_restricted,
             is_default: stored.is_default,
             provider: stored.provider.map(Provider::from_stored).transpose()?,
             qos_policy: optional_id(&stored.qos_policy)?.map(QosPolicyId::from_uuid),

@@ -8,29 +8,104 @@ use store::{About, AuditRank, AuditSummary, Events, OwnerField, Record, RecordLi
 use world::Wall;
 use world::ids::uuid::Uuid;
 
-use super::network::Network;
-use crate::kind::Resource;
-use crate::name::{AddressGroupId, GroupId, NetworkId, PolicyId, ProjectId};
+use crate::kind::{NetResourceKind, Resource};
+use crate::name::{AddressGroupId, AddressScopeId, GroupId, NetworkId, PolicyId, ProjectId, QosPolicyId, SubnetPoolId};
 use crate::standard::{bits, parsed, uuid};
+
+/// The type of an [`Object`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ObjectKind {
+    /// A network with its subnets, for ports.
+    Network,
+    /// A network with its subnets, for gateways and floating IPs.
+    ExternalNetwork,
+    /// A security group.
+    SecurityGroup,
+    /// An address group.
+    AddressGroup,
+    /// A QoS policy.
+    QosPolicy,
+    /// A subnet pool.
+    SubnetPool,
+    /// An address scope.
+    AddressScope,
+}
+
+impl ObjectKind {
+    /// The object of this type with `id`.
+    pub fn with_id(self, id: Uuid) -> Object {
+        match self {
+            ObjectKind::Network => Object::Network(NetworkId::from_uuid(id)),
+            ObjectKind::ExternalNetwork => Object::ExternalNetwork(NetworkId::from_uuid(id)),
+            ObjectKind::SecurityGroup => Object::SecurityGroup(GroupId::from_uuid(id)),
+            ObjectKind::AddressGroup => Object::AddressGroup(AddressGroupId::from_uuid(id)),
+            ObjectKind::QosPolicy => Object::QosPolicy(QosPolicyId::from_uuid(id)),
+            ObjectKind::SubnetPool => Object::SubnetPool(SubnetPoolId::from_uuid(id)),
+            ObjectKind::AddressScope => Object::AddressScope(AddressScopeId::from_uuid(id)),
+        }
+    }
+
+    pub(crate) fn resource(self) -> NetResourceKind {
+        match self {
+            ObjectKind::Network | ObjectKind::ExternalNetwork => NetResourceKind::Network,
+            ObjectKind::SecurityGroup => NetResourceKind::SecurityGroup,
+            ObjectKind::AddressGroup => NetResourceKind::AddressGroup,
+            ObjectKind::QosPolicy => NetResourceKind::QosPolicy,
+            ObjectKind::SubnetPool => NetResourceKind::SubnetPool,
+            ObjectKind::AddressScope => NetResourceKind::AddressScope,
+        }
+    }
+}
 
 /// The shared object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Object {
-    /// A network, with its subnets.
+    /// A network with its subnets, for ports.
     Network(NetworkId),
+    /// A network with its subnets, for gateways and floating IPs.
+    ExternalNetwork(NetworkId),
     /// A security group.
     SecurityGroup(GroupId),
     /// An address group.
     AddressGroup(AddressGroupId),
+    /// A QoS policy.
+    QosPolicy(QosPolicyId),
+    /// A subnet pool.
+    SubnetPool(SubnetPoolId),
+    /// An address scope.
+    AddressScope(AddressScopeId),
+}
+
+impl Object {
+    /// Its type.
+    pub fn kind(self) -> ObjectKind {
+        match self {
+            Object::Network(_) => ObjectKind::Network,
+            Object::ExternalNetwork(_) => ObjectKind::ExternalNetwork,
+            Object::SecurityGroup(_) => ObjectKind::SecurityGroup,
+            Object::AddressGroup(_) => ObjectKind::AddressGroup,
+            Object::QosPolicy(_) => ObjectKind::QosPolicy,
+            Object::SubnetPool(_) => ObjectKind::SubnetPool,
+            Object::AddressScope(_) => ObjectKind::AddressScope,
+        }
+    }
+
+    /// Its id.
+    pub fn id(self) -> Uuid {
+        match self {
+            Object::Network(id) | Object::ExternalNetwork(id) => *id.as_uuid(),
+            Object::SecurityGroup(id) => *id.as_uuid(),
+            Object::AddressGroup(id) => *id.as_uuid(),
+            Object::QosPolicy(id) => *id.as_uuid(),
+            Object::SubnetPool(id) => *id.as_uuid(),
+            Object::AddressScope(id) => *id.as_uuid(),
+        }
+    }
 }
 
 impl fmt::Display for Object {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Object::Network(id) => id.fmt(f),
-            Object::SecurityGroup(id) => id.fmt(f),
-            Object::AddressGroup(id) => id.fmt(f),
-        }
+        fmt::Display::fmt(&self.id(), f)
     }
 }
 
@@ -78,25 +153,6 @@ pub struct Policy {
     pub created: Wall,
 }
 
-/// Maps a network's id to the id of its share-with-all policy, and back. It preserves id order, except for ids that
-/// differ only in their last four bytes; listings rely on that.
-pub(crate) fn counterpart(id: &Uuid) -> Uuid {
-    Uuid::from_u128(id.as_u128() ^ u128::from(u32::MAX))
-}
-
-impl Policy {
-    /// The implicit policy of a network shared with all projects.
-    pub fn of_all(network: &Network) -> Policy {
-        Policy {
-            id: PolicyId::from_uuid(counterpart(network.id.as_uuid())),
-            project: network.standard.project.clone(),
-            object: Object::Network(network.id),
-            target: Target::All,
-            created: network.standard.created,
-        }
-    }
-}
-
 /// Neutron's notification events.
 const EVENTS: Events<Policy> = Events {
     kind: "rbac_policy",
@@ -134,8 +190,12 @@ impl Record for Policy {
             project: self.project.to_string(),
             object: Some(match self.object {
                 Object::Network(id) => pb::policy::Object::Network(bits(id.as_uuid())),
+                Object::ExternalNetwork(id) => pb::policy::Object::ExternalNetwork(bits(id.as_uuid())),
                 Object::SecurityGroup(id) => pb::policy::Object::SecurityGroup(bits(id.as_uuid())),
                 Object::AddressGroup(id) => pb::policy::Object::AddressGroup(bits(id.as_uuid())),
+                Object::QosPolicy(id) => pb::policy::Object::QosPolicy(bits(id.as_uuid())),
+                Object::SubnetPool(id) => pb::policy::Object::SubnetPool(bits(id.as_uuid())),
+                Object::AddressScope(id) => pb::policy::Object::AddressScope(bits(id.as_uuid())),
             }),
             target: match &self.target {
                 Target::All => String::new(),
@@ -150,11 +210,13 @@ impl Record for Policy {
             id: PolicyId::from_uuid(uuid(&stored.id)?),
             project: parsed(&stored.project)?,
             object: match stored.object {
-                Some(pb::policy::Object::Network(id)) => Object::Network(NetworkId::from_uuid(uuid(&id)?)),
-                Some(pb::policy::Object::SecurityGroup(id)) => Object::SecurityGroup(GroupId::from_uuid(uuid(&id)?)),
-                Some(pb::policy::Object::AddressGroup(id)) => {
-                    Object::AddressGroup(AddressGroupId::from_uuid(uuid(&id)?))
-                }
+                Some(pb::policy::Object::Network(id)) => ObjectKind::Network.with_id(uuid(&id)?),
+                Some(pb::policy::Object::ExternalNetwork(id)) => ObjectKind::ExternalNetwork.with_id(uuid(&id)?),
+                Some(pb::policy::Object::SecurityGroup(id)) => ObjectKind::SecurityGroup.with_id(uuid(&id)?),
+                Some(pb::policy::Object::AddressGroup(id)) => ObjectKind::AddressGroup.with_id(uuid(&id)?),
+                Some(pb::policy::Object::QosPolicy(id)) => ObjectKind::QosPolicy.with_id(uuid(&id)?),
+                Some(pb::policy::Object::SubnetPool(id)) => ObjectKind::SubnetPool.with_id(uuid(&id)?),
+                Some(pb::policy::Object::AddressScope(id)) => ObjectKind::AddressScope.with_id(uuid(&id)?),
                 None => return Err("its object type is unknown to this release".to_owned()),
             },
             target: if stored.target.is_empty() { Target::All } else { Target::Project(parsed(&stored.target)?) },

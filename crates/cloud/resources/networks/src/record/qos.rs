@@ -41,7 +41,7 @@ pub struct QosRule {
     pub action: QosAction,
 }
 
-/// Rules for the traffic of ports.
+/// Rules for the traffic of ports, floating IPs and gateways.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct QosPolicy {
     /// Its id.
@@ -57,7 +57,7 @@ pub struct QosPolicy {
 }
 
 impl QosPolicy {
-    /// Its rules, as a port's node needs them. `None` if they have no effect.
+    /// Its rules, as nodes need them. `None` if they have no effect.
     pub(crate) fn described(&self) -> Option<PortQos> {
         let mut qos = PortQos::default();
         for rule in &self.rules {
@@ -67,7 +67,7 @@ impl QosPolicy {
                     *limit = BandwidthLimit::new(max_kbps, max_burst_kbits);
                 }
                 QosAction::DscpMarking(mark) => qos.dscp = Some(mark),
-                // No port has a policy with such a rule.
+                // A policy with such a rule is never assigned.
                 QosAction::MinimumBandwidth { .. } => {}
             }
         }

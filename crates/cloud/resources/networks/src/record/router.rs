@@ -8,8 +8,8 @@ use store::{About, AuditRank, Record, Redaction, WrittenBy};
 
 use crate::keys;
 use crate::kind::Resource;
-use crate::name::{NetworkId, RouterId};
-use crate::standard::{Standard, bits, events, parsed, quota_limit, standard_in, standard_out, uuid};
+use crate::name::{NetworkId, QosPolicyId, RouterId};
+use crate::standard::{Standard, bits, events, optional_id, parsed, quota_limit, standard_in, standard_out, uuid};
 
 /// Maximum routes per router, as in Neutron.
 pub const ROUTES_MAX: usize = 30;
@@ -21,6 +21,8 @@ pub struct Gateway {
     pub network: NetworkId,
     /// Whether SNAT is enabled for servers without a floating IP.
     pub snat: bool,
+    /// Its own QoS policy, which replaces that of the external network.
+    pub qos_policy: Option<QosPolicyId>,
 }
 
 /// A router. Its interfaces are the ports attached to it.
@@ -38,6 +40,13 @@ pub struct Router {
     pub gateway: Option<Gateway>,
     /// Static routes: (destination, next hop).
     pub routes: Vec<(IpNet, IpAddr)>,
+}
+
+impl Router {
+    /// The QoS policy that its gateway has itself.
+    pub fn qos_policy(&self) -> Option<QosPolicyId> {
+        self.gateway?.qos_policy
+    }
 }
 
 impl Record for Router {
@@ -62,7 +71,11 @@ impl Record for Router {
             standard: standard_out(&self.standard),
             admin_state_up: self.admin_state_up,
             zone_hints: self.zone_hints.clone(),
-            gateway: self.gateway.map(|it| pb::Gateway { network: bits(it.network.as_uuid()), snat: it.snat }),
+            gateway: self.gateway.map(|it| pb::Gateway {
+                network: bits(it.network.as_uuid()),
+                snat: it.snat,
+                qos_policy: it.qos_policy.map(|id| bits(id.as_uuid())).unwrap_or_default(),
+            }),
             routes: self
                 .routes
                 .iter()
@@ -73,7 +86,11 @@ impl Record for Router {
 
     fn from_stored(stored: pb::Router) -> Result<Router, String> {
         let gateway = |it: pb::Gateway| {
-            Ok::<_, String>(Gateway { network: NetworkId::from_uuid(uuid(&it.network)?), snat: it.snat })
+            Ok::<_, String>(Gateway {
+                network: NetworkId::from_uuid(uuid(&it.network)?),
+                snat: it.snat,
+                qos_policy: optional_id(&it.qos_policy)?.map(QosPolicyId::from_uuid),
+            })
         };
         let route = |route: &pb::Route| Ok::<_, String>((parsed(&route.destination)?, parsed(&route.next_hop)?));
         Ok(Router {

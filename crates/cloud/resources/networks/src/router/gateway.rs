@@ -6,12 +6,14 @@
 use store::{Reader, Record, Revision};
 
 use super::{Gateway, Router, check_overlap};
-use crate::error::{NetError, RoutingError};
+use crate::error::{InputError, NetError, RoutingError};
 use crate::keys::{self, PortTerm};
-use crate::name::{NetworkId, RouterId, SubnetId};
+use crate::kind::NetResourceKind;
+use crate::name::{NetworkId, QosPolicyId, RouterId, SubnetId};
 use crate::network::Network;
 use crate::plan::{self, Plan};
 use crate::port::{self, FixedIp, Holder, IpRequest, NewPort, Port};
+use crate::qos;
 use crate::standard::no_project;
 use crate::subnet::Subnet;
 
@@ -28,6 +30,15 @@ pub struct GatewayRequest {
     pub snat: Option<bool>,
     /// The router's external addresses. `None` allocates one of each IP version that the network has.
     pub addresses: Option<Vec<IpRequest>>,
+    /// Its own QoS policy. `None` retains the current one, and `Some(None)` removes it.
+    pub qos_policy: Option<Option<QosPolicyId>>,
+}
+
+impl GatewayRequest {
+    /// A gateway on `network`, with the defaults.
+    pub fn on(network: NetworkId) -> GatewayRequest {
+        GatewayRequest { network, snat: None, addresses: None, qos_policy: None }
+    }
 }
 
 /// A router's gateway port.
@@ -43,9 +54,14 @@ fn found(reader: &Reader<'_>, id: RouterId) -> Result<Option<(Port, Revision)>, 
 pub(super) fn set(plan: &mut Plan<'_>, router: &mut Router, wanted: Option<&GatewayRequest>) -> Result<(), NetError> {
     let Some(wanted) = wanted else { return clear(plan, router) };
     permit(plan, wanted)?;
+    // As in Neutron, the policy outlives a change of the network.
+    let mut qos_policy = router.qos_policy();
+    if let Some(policy) = wanted.qos_policy {
+        qos::assign(plan, NetResourceKind::Router, &mut qos_policy, policy)?;
+    }
     let (network, revision) = plan::visible::<Network>(plan.reader, plan.requester, &wanted.network)?;
     if !network.external {
-        return Err(RoutingError::Bad(format!("The network {} is not an external network.", network.id)).into());
+        return Err(InputError::of_router(format!("Network {} is not an external network.", network.id)));
     }
     plan.txn.unchanged(network.key(), revision);
     let subnets = plan.subnets(network.id)?;
@@ -72,7 +88,7 @@ pub(super) fn set(plan: &mut Plan<'_>, router: &mut Router, wanted: Option<&Gate
             port::build(plan, &network, no_project(), new, Holder::Gateway(router.id))?;
         }
     }
-    router.gateway = Some(Gateway { network: network.id, snat: wanted.snat.unwrap_or(true) });
+    router.gateway = Some(Gateway { network: network.id, snat: wanted.snat.unwrap_or(true), qos_policy });
     Ok(())
 }
 
@@ -135,7 +151,7 @@ pub(crate) fn check_addresses(
         if let Some(address) = wanted.address
             && subnets.iter().any(|(subnet, _)| subnet.gateway == Some(address))
         {
-            return Err(RoutingError::Bad(format!("{address} is the gateway of the external network itself.")).into());
+            return Err(InputError::of_router(format!("{address} is the gateway of the external network itself.")));
         }
     }
     Ok(())

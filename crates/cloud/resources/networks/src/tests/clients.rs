@@ -94,7 +94,7 @@ async fn legacy_duplicates_survive_unrelated_updates() {
     assert!(matches!(change(unsecured).await, Err(NetError::PortSecurity(_))));
     let more = [pairs.clone(), vec![pair(None)]].concat();
     let more = change(port::Change { allowed_pairs: Some(more), ..port::Change::default() }).await;
-    assert!(matches!(more, Err(NetError::Invalid(_))), "{more:?}");
+    assert!(matches!(more, Err(NetError::Input(_))), "{more:?}");
 
     let change = async |change: subnet::Change| {
         cell.cloud.decide(&me, |plan| subnet::update(plan, subnet.id, change.clone())).await
@@ -103,7 +103,7 @@ async fn legacy_duplicates_survive_unrelated_updates() {
     assert_eq!((renamed.standard.name.as_str(), &renamed.routes), ("a", &routes));
     let back = vec![routes[1], routes[0]];
     let back = change(subnet::Change { routes: Some(back), ..subnet::Change::default() }).await;
-    assert!(matches!(back, Err(NetError::Invalid(_))), "{back:?}");
+    assert!(matches!(back, Err(NetError::Input(_))), "{back:?}");
 }
 
 #[test]

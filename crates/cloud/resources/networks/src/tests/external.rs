@@ -37,7 +37,7 @@ impl Cell {
     ) -> (RouterId, NetworkId, SubnetId) {
         let inner = self.network(requester, "inner").await.id;
         let subnet = self.subnet(requester, inner, "10.1.0.0/24").await.id;
-        let gateway = Some(GatewayRequest { network: external, snat: None, addresses: None });
+        let gateway = Some(GatewayRequest::on(external));
         let new = NewRouter { gateway, ..NewRouter::default() };
         let router = self.cloud.decide(requester, |plan| router::create(plan, new.clone())).await.unwrap().id;
         let by = Interface::Subnet(subnet);
@@ -52,7 +52,7 @@ async fn association_conflicts_with_removal_of_its_path() {
     let (me, external) = (requester("p1"), cell.external().await);
     let (router, inner, subnet) = cell.routed_network(&me, external).await;
     let by = Interface::Subnet(subnet);
-    let gateway = Some(GatewayRequest { network: external, snat: None, addresses: None });
+    let gateway = Some(GatewayRequest::on(external));
     let ip = cell.cloud.decide(&me, |plan| floating::create(plan, NewFloatingIp::of(external))).await.unwrap().id;
     let associate = |port: Option<PortId>| Change {
         target: Some(port.map(|port| TargetRequest { port, fixed: None })),
@@ -104,7 +104,7 @@ async fn external_teardown_leaves_no_keys() {
     let (me, external) = (requester("p1"), cell.external().await);
     let inner = cell.network(&me, "inner").await.id;
     let subnet = cell.subnet(&me, inner, "10.1.0.0/24").await.id;
-    let gateway = Some(GatewayRequest { network: external, snat: None, addresses: None });
+    let gateway = Some(GatewayRequest::on(external));
     let new = NewRouter { gateway, ..NewRouter::default() };
     let router = cell.cloud.decide(&me, |plan| router::create(plan, new.clone())).await.unwrap().id;
     cell.cloud.decide(&me, |plan| router::add_interface(plan, router, Interface::Subnet(subnet))).await.unwrap();
@@ -150,7 +150,7 @@ async fn external_records_round_trip() {
     let cell = cell().await;
     let (admin_caller, external) = (admin(), cell.external().await);
     check(cell.cloud.read(|reader| Ok(reader.get::<Network>(&external)?.unwrap().0)).await.unwrap());
-    let gateway = Some(GatewayRequest { network: external, snat: Some(false), addresses: None });
+    let gateway = Some(GatewayRequest { snat: Some(false), ..GatewayRequest::on(external) });
     let new = NewRouter { gateway, ..NewRouter::default() };
     let router = cell.cloud.decide(&admin_caller, |plan| router::create(plan, new.clone())).await.unwrap();
     check(cell.cloud.read(|reader| router::gateway_port(reader, router.id)).await.unwrap().unwrap());
@@ -167,7 +167,7 @@ async fn external_records_round_trip() {
 async fn gateways_get_addresses_of_new_ip_versions() {
     let cell = cell().await;
     let external = cell.external().await;
-    let gateway = Some(GatewayRequest { network: external, snat: None, addresses: None });
+    let gateway = Some(GatewayRequest::on(external));
     let new = NewRouter { gateway, ..NewRouter::default() };
     let mut routers = Vec::new();
     // More routers than fit in one transaction, or in one project's quota.

@@ -3,7 +3,7 @@
 use store::CommitError;
 
 use super::*;
-use crate::policy::{NewPolicy, Object, Target};
+use crate::policy::{NewPolicy, Object, ObjectKind, Target};
 
 impl Cell {
     async fn share(&self, requester: &Requester, object: Object, with: &Requester) -> Policy {
@@ -72,4 +72,85 @@ async fn other_projects_server_can_use_shared_network() {
     let fixed = [PortRequest::Network { network, fixed_ip: Some("10.1.0.9".parse().unwrap()) }];
     let refused = cell.cloud.read(|reader| check_requests(reader, &other, &fixed, &[])).await;
     assert!(matches!(refused, Err(NetError::Forbidden(_))), "{refused:?}");
+}
+
+/// Creates an object of `kind`.
+async fn create_object(cell: &Cell, kind: ObjectKind) -> Object {
+    let created = cell
+        .cloud
+        .decide(&admin(), |plan| {
+            Ok(match kind {
+                ObjectKind::QosPolicy => Object::QosPolicy(crate::qos::create(plan, None, Default::default())?.id),
+                ObjectKind::AddressScope => Object::AddressScope(scope::create(plan, Default::default())?.id),
+                ObjectKind::SubnetPool => Object::SubnetPool(pool::create(plan, new_pool(None))?.id),
+                ObjectKind::ExternalNetwork => {
+                    Object::ExternalNetwork(network::create(plan, NewNetwork::default())?.id)
+                }
+                ObjectKind::Network | ObjectKind::SecurityGroup | ObjectKind::AddressGroup => unreachable!(),
+            })
+        })
+        .await;
+    created.unwrap()
+}
+
+fn new_pool(scope: Option<AddressScopeId>) -> pool::NewPool {
+    pool::NewPool { prefixes: vec!["10.0.0.0/8".parse().unwrap()], scope, ..Default::default() }
+}
+
+/// Plans a resource that uses `object`. `own` is a network of the caller.
+fn create_user(plan: &mut Plan<'_>, object: Object, own: NetworkId) -> Result<(), NetError> {
+    match object {
+        Object::QosPolicy(id) => {
+            network::create(plan, NewNetwork { qos_policy: Some(id), ..Default::default() }).map(drop)
+        }
+        Object::AddressScope(id) => pool::create(plan, new_pool(Some(id))).map(drop),
+        Object::SubnetPool(id) => {
+            let request =
+                pool::AllocationRequest { pool: pool::PoolChoice::This(id), size: pool::Size::Default, ipv6: None };
+            subnet::create(plan, NewSubnet::minimal(own, subnet::Range::Pool(request))).map(drop)
+        }
+        Object::ExternalNetwork(id) => {
+            router::create(plan, NewRouter { gateway: Some(router::GatewayRequest::on(id)), ..Default::default() })
+                .map(drop)
+        }
+        Object::Network(_) | Object::SecurityGroup(_) | Object::AddressGroup(_) => unreachable!(),
+    }
+}
+
+#[tokio::test]
+async fn first_use_of_any_object_conflicts_with_unsharing() {
+    for kind in [ObjectKind::ExternalNetwork, ObjectKind::QosPolicy, ObjectKind::SubnetPool, ObjectKind::AddressScope] {
+        for is_use_first in [false, true] {
+            let cell = cell().await;
+            let tenant = requester("p1");
+            let own = cell.network(&tenant, "own").await.id;
+            let object = create_object(&cell, kind).await;
+            let shared = cell.share(&admin(), object, &tenant).await;
+            // The removal of an external network's last policy has further preconditions.
+            cell.share(&admin(), object, &requester("p2")).await;
+            let usage = cell.planned(&tenant, |plan| create_user(plan, object, own)).await;
+            let end = cell.planned(&admin(), |plan| policy::delete(plan, shared.id)).await;
+            let [first, second] = if is_use_first { [usage, end] } else { [end, usage] };
+            let store = cell.cloud.view().store();
+            store.commit(first).await.unwrap();
+            let lost = store.commit(second).await;
+            assert!(matches!(lost, Err(CommitError::Conflict { .. })), "{kind:?}, use first: {is_use_first}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn network_owner_cannot_take_or_unplug_foreign_port() {
+    let cell = cell().await;
+    let owner = requester("p1");
+    let tenant = requester("p2");
+    let network = cell.network(&owner, "n").await.id;
+    cell.subnet(&owner, network, "10.1.0.0/24").await;
+    cell.share(&owner, Object::Network(network), &tenant).await;
+    let nic = cell.server(&tenant, network, NODE).await.1;
+    let refused = cell.cloud.decide(&owner, |plan| port::delete(plan, nic.id)).await;
+    assert!(matches!(refused, Err(NetError::Forbidden(_))), "{refused:?}");
+    let free = [PortRequest::Port(cell.port(&tenant, network).await.unwrap().id)];
+    let refused = cell.cloud.read(|reader| check_requests(reader, &owner, &free, &[])).await;
+    assert!(matches!(refused, Err(NetError::Invalid(_))), "{refused:?}");
 }

@@ -3,7 +3,10 @@
 use node_spec::qos::{BandwidthLimit, PortQos};
 
 use super::*;
+use crate::floating::{NewFloatingIp, TargetRequest};
+use crate::node::{Describer, NodeList};
 use crate::qos::QosAction;
+use crate::router::GatewayRequest;
 
 impl Cell {
     async fn qos_policy(&self) -> QosPolicyId {
@@ -67,4 +70,67 @@ async fn assignment_conflicts_with_deletion_or_minimum_rule() {
         let late = store.commit(second).await;
         assert!(matches!(late, Err(CommitError::Conflict { .. })), "{is_assigned_first} {is_deleted}");
     }
+}
+
+#[tokio::test]
+async fn external_policy_reaches_only_the_nodes_that_apply_it() {
+    let cell = cell().await;
+    let me = requester("p1");
+    let external = cell.external().await;
+    let (router, network, _) = cell.routed_network(&me, external).await;
+    let inherited = cell.qos_policy().await;
+    let own = cell.qos_policy().await;
+    let mut early = cell.follower().await;
+    let mut ports = Vec::new();
+    for (node, qos_policy) in [("n1", None), ("n2", Some(own))] {
+        let port = cell.server(&me, network, node).await.1.id;
+        let target = Some(TargetRequest { port, fixed: None });
+        let new = NewFloatingIp { target, qos_policy, ..NewFloatingIp::of(external) };
+        cell.cloud.decide(&me, |plan| floating::create(plan, new.clone())).await.unwrap();
+        ports.push(port);
+    }
+    early.next().await;
+    let mut followers = [early, cell.follower().await];
+    let mut assert_reached = async |nodes: &[&str], routers: &[RouterId]| {
+        for follower in &mut followers {
+            let changes = follower.next().await;
+            let with_ports = changes.nodes.iter().filter(|(_, parts)| !parts.ports.is_empty());
+            assert_eq!(with_ports.map(|(node, _)| &**node).collect::<Vec<_>>(), nodes);
+            assert_eq!(changes.routers.into_keys().collect::<Vec<_>>(), routers);
+        }
+    };
+    let add_rule = async |policy: QosPolicyId, action: QosAction| {
+        cell.cloud.decide(&admin(), |plan| crate::qos::add_rule(plan, policy, action)).await.unwrap();
+    };
+    let change = network::Change { qos_policy: Some(Some(inherited)), ..Default::default() };
+    cell.cloud.decide(&admin(), |plan| network::update(plan, external, change.clone())).await.unwrap();
+    assert_reached(&["n1"], &[router]).await;
+    add_rule(inherited, QosAction::DscpMarking(8)).await;
+    assert_reached(&["n1"], &[router]).await;
+    add_rule(own, QosAction::DscpMarking(26)).await;
+    assert_reached(&["n2"], &[]).await;
+    let renamed = crate::qos::Change { name: Some("gold".into()), ..Default::default() };
+    cell.cloud.decide(&admin(), |plan| crate::qos::update(plan, inherited, renamed.clone())).await.unwrap();
+    assert_reached(&[], &[]).await;
+
+    let read_marks = async || {
+        let state = cell.cloud.read(|reader| Describer::new(reader).router(router, NODE, NodeList::All, |_, _| None));
+        let gateway = state.await.unwrap().unwrap().gateway.unwrap().qos;
+        let inheriting = cell.described(ports[0]).await.1.floating[0].qos;
+        let overriding = cell.described(ports[1]).await.1.floating[0].qos;
+        [gateway, inheriting, overriding].map(|qos| qos?.dscp)
+    };
+    assert_eq!(read_marks().await, [None, None, Some(26)], "nothing is inherited below format 4");
+    let now = cell.world.wall();
+    cell.cloud.decide(&me, |plan| Ok(store_format::mark::raise(plan.reader, &mut plan.txn, now)?)).await.unwrap();
+    assert_eq!(read_marks().await, [Some(8), Some(8), Some(26)]);
+
+    let gateway = Some(Some(GatewayRequest { qos_policy: Some(Some(own)), ..GatewayRequest::on(external) }));
+    let change = router::Change { gateway, ..Default::default() };
+    cell.cloud.decide(&me, |plan| router::update(plan, router, change.clone())).await.unwrap();
+    assert_reached(&[], &[router]).await;
+    assert_eq!(read_marks().await, [Some(26), Some(8), Some(26)]);
+    add_rule(own, QosAction::BandwidthLimit { direction: RuleDirection::Egress, max_kbps: 9, max_burst_kbits: 0 })
+        .await;
+    assert_reached(&["n2"], &[router]).await;
 }

@@ -1,10 +1,11 @@
 //! Audits load balancers: each has its VIP port until its deletion, an idle one has the ports that it needs on its
-//! node, and no member or health record outlives its balancer. A port does so only while a node may still use it. Their
-//! quota is posted with that of other tables.
+//! node, and no member, health record or TLS file outlives its balancer. A port does so only while a node may still use it.
+//! Their quota is posted with that of other tables.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use balancer_workflows::StaleInstance;
+use balancers::tls_file::TlsFile;
 use balancers::{Balancer, BalancerId, Health, PoolMembers, ProvisioningStatus};
 use networks::{BalancerPortRole, Port, SubnetId};
 use store::{Reader, Record};
@@ -42,6 +43,7 @@ pub(crate) fn check(reader: &Reader<'_>, snapshot: &RecordSnapshot, ledger: &mut
         let text = "its load balancer does not exist".to_owned();
         ledger.report(FindingKind::NoHolder, health.key(), text, behind(health.balancer));
     }
+    check_tls_files(reader, &by_id, ledger);
     for balancer in by_id.values().filter(|balancer| !balancer.deleting) {
         let ports = ports.remove(&balancer.id).unwrap_or_default();
         let has_vips = |port: &&Port| balancer.vips().all(|vip| port.fixed_ips.contains(vip));
@@ -51,6 +53,20 @@ pub(crate) fn check(reader: &Reader<'_>, snapshot: &RecordSnapshot, ledger: &mut
         }
         if balancer.provisioning_status() == ProvisioningStatus::Active && !busy.contains(balancer.id().as_str()) {
             check_idle(balancer, &ports, &subnets.remove(&balancer.id).unwrap_or_default(), ledger);
+        }
+    }
+}
+
+/// An unused file is no finding: a request may have stored it ahead of its change, and the next operation removes it.
+fn check_tls_files(reader: &Reader<'_>, by_id: &BTreeMap<BalancerId, Balancer>, ledger: &mut Ledger) {
+    for file in all::<TlsFile>(reader).iter().filter(|file| !by_id.contains_key(&file.balancer)) {
+        let text = "its load balancer does not exist".to_owned();
+        ledger.report(FindingKind::NoHolder, file.key(), text, behind(file.balancer));
+    }
+    for balancer in by_id.values() {
+        for file in balancer.list_tls_files().iter().filter(|file| reader.entry_of::<TlsFile>(file).is_none()) {
+            let text = format!("its copy {file} of a certificate does not exist");
+            ledger.report(FindingKind::NotHeld, balancer.key(), text, behind(balancer.id));
         }
     }
 }

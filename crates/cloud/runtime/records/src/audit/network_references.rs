@@ -1,6 +1,6 @@
 //! Checks that each assigned QoS policy exists, and that each port forwarding targets an address of its port.
 
-use networks::{FloatingIp, Port, QosPolicy};
+use networks::{FloatingIp, Port, QosPolicy, Router};
 use store::{Reader, Record};
 
 use crate::audit::account::{FindingKind, Ledger};
@@ -9,7 +9,10 @@ use crate::audit::snapshot::{RecordSnapshot, all};
 pub(crate) fn check(reader: &Reader<'_>, snapshot: &RecordSnapshot, ledger: &mut Ledger) {
     let networks = snapshot.networks.values().filter_map(|it| it.qos_policy.map(|policy| (it.key(), policy)));
     let ports = snapshot.ports.iter().filter_map(|it| it.qos_policy.map(|policy| (it.key(), policy)));
-    for (key, policy) in networks.chain(ports) {
+    let floating_ips =
+        all::<FloatingIp>(reader).into_iter().filter_map(|it| it.qos_policy.map(|policy| (it.key(), policy)));
+    let gateways = all::<Router>(reader).into_iter().filter_map(|it| it.qos_policy().map(|policy| (it.key(), policy)));
+    for (key, policy) in networks.chain(ports).chain(floating_ips).chain(gateways) {
         if reader.entry(&QosPolicy::key_of(&policy)).is_none() {
             let text = format!("its QoS policy {policy} does not exist");
             ledger.report(FindingKind::NoHolder, key, text, Vec::new());

@@ -100,7 +100,8 @@ pub(crate) fn empty(key: &Key) -> Option<Account> {
     let counted = quota::parse_used_key(key)
         .is_some_and(|(_, resource)| COUNTED.contains(&resource.as_str()) || volume::is_quota(&resource));
     let is_network_quota = Resource::of_use_key(key).is_some() || balancers::keys::counted_kind(key).is_some();
-    (counted || is_network_quota || idempotency::is_account(key)).then(|| Account::empty(key.clone()))
+    let is_other_account = key_manager::quota::is_usage_key(key) || idempotency::is_account(key);
+    (counted || is_network_quota || is_other_account).then(|| Account::empty(key.clone()))
 }
 
 /// Checks that the sequence counter for aggregates is at least every id in use.

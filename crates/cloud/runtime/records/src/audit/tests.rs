@@ -498,3 +498,35 @@ fn broken_trunk_references_are_found() {
     };
     breaks(put_all, FindingKind::NoHolder, &subports[1].key().to_string(), "VLAN id 7");
 }
+
+#[test]
+fn missing_qos_policies_are_found() {
+    let id = Uuid::from_u128(0xd0);
+    let qos_policy = Some(networks::QosPolicyId::from_uuid(id));
+    let port = port(8, PortHolder::Floating(networks::FloatingIpId::from_uuid(id)));
+    let ip = networks::FloatingIp {
+        id: networks::FloatingIpId::from_uuid(id),
+        standard: port.standard.clone(),
+        network: NETWORK,
+        port: port.id,
+        address: [203, 0, 113, 9].into(),
+        target: None,
+        forwardings: Vec::new(),
+        dns_name: String::new(),
+        dns_domain: String::new(),
+        qos_policy,
+    };
+    let router = networks::Router {
+        id: networks::RouterId::from_uuid(id),
+        standard: port.standard,
+        admin_state_up: true,
+        zone_hints: Vec::new(),
+        gateway: Some(networks::router::Gateway { network: NETWORK, snat: true, qos_policy }),
+        routes: Vec::new(),
+    };
+    let mut cell = cell();
+    cell.put(&ip);
+    cell.put(&router);
+    let findings = cell.findings().into_iter().filter(|found| found.text.contains("its QoS policy"));
+    assert_eq!(findings.count(), 2);
+}

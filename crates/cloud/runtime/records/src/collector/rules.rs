@@ -21,6 +21,10 @@ pub(super) enum Rule {
     ProjectTombstones,
     /// Deleted servers that are expired, or over the cell's limit.
     CellTombstones,
+    /// The secrets and containers of a deleted project.
+    ProjectSecrets,
+    /// The expired secrets of a project.
+    ExpiredSecrets,
     /// The default security group of a deleted project that has no other resource.
     DefaultGroup,
     /// The counters under this prefix that are zero, and whose owner is deleted and has no resource.
@@ -51,6 +55,24 @@ impl Rule {
         match self {
             Rule::ProjectTombstones => DeletedServer::find_next_project(reader, cursor).map(prune_tombstones),
             Rule::CellTombstones => cursor.is_empty().then(|| prune_tombstones(servers::list::ALL)),
+            Rule::ProjectSecrets => {
+                let keys = OwnerKeys::find_next(reader, key_manager::quota::USAGE, cursor)?;
+                let mut txn = Txn::new();
+                if is_deleted(reader, &keys.owner) {
+                    key_manager::cleanup::remove_all(reader, &mut txn, &keys.owner).ok()?;
+                }
+                if !txn.ops.is_empty() {
+                    // Tenants' data is deleted only if the store agrees with the view.
+                    txn.absent(Project::key_of_text(&keys.owner));
+                }
+                Some(Visit { cursor: keys.last, txn })
+            }
+            Rule::ExpiredSecrets => {
+                let keys = OwnerKeys::find_next(reader, key_manager::quota::USAGE, cursor)?;
+                let mut txn = Txn::new();
+                key_manager::cleanup::remove_expired(reader, &mut txn, &keys.owner, world.time()).ok()?;
+                Some(Visit { cursor: keys.last, txn })
+            }
             Rule::DefaultGroup => {
                 let keys = OwnerKeys::find_next(reader, DEFAULT_GROUPS, cursor)?;
                 let txn = delete_default_group(reader, world, &keys.owner).unwrap_or_default();

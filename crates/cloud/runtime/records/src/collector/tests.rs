@@ -1,6 +1,7 @@
 //! Two collectors over a store in memory.
 
 use config::{ChangeRequest, Scope, Slot};
+use key_manager::{ContainerType, ContentType, KeyManager, NewContainer, NewSecret, Payload};
 use networks::group::{self, NewRule};
 use networks::network::{self, NewNetwork};
 use networks::{GroupId, NetError, Networks, Plan, Remote, Requester, RuleDirection};
@@ -105,6 +106,34 @@ fn deleted_project_leaves_no_key_once_it_is_empty() {
         let revision = cell.view.revision();
         cell.world.sleep(DAY).await;
         assert_eq!(cell.view.revision(), revision, "an idle cell writes nothing");
+    });
+}
+
+#[test]
+fn secrets_end_with_their_project_or_their_expiry() {
+    world_sim::run(async {
+        let cell = Cell::start().await;
+        let keys = KeyManager::new(&cell.world, &cell.view, secrets::Vault::in_memory(&cell.world));
+        let payload = Payload { content_type: ContentType::Text, bytes: b"a".to_vec() };
+        let mut secret = NewSecret { payload: Some(payload), ..NewSecret::default() };
+        let container = NewContainer { name: None, container_type: ContainerType::Generic, entries: Vec::new() };
+        let member_of = |project: &str| auth::Caller::for_test("anna", project, &["member"]);
+        cell.create_project("blue").await;
+        keys.create_secret(&member_of("blue"), &secret).await.unwrap();
+        let before = cell.list_retained("").await;
+
+        cell.create_project("blue-2").await;
+        // More than one transaction can delete.
+        for _ in 0..40 {
+            keys.create_secret(&member_of("blue-2"), &secret).await.unwrap();
+            keys.create_container(&member_of("blue-2"), &container).await.unwrap();
+        }
+        secret.attributes.expires = Some(cell.world.wall() + DAY);
+        keys.create_secret(&member_of("blue"), &secret).await.unwrap();
+        assert_eq!(cell.list_retained("km/payload/").await.len(), 42);
+        cell.world.sleep(DAY).await;
+        cell.delete_project("blue-2").await;
+        assert_eq!(cell.list_retained("").await, before);
     });
 }
 

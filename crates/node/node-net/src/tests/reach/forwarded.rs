@@ -70,7 +70,7 @@ async fn forward_to_all(cell: &Cell) -> FloatingIp {
     let external = cloud.decide(&admin, |plan| network::create(plan, new.clone())).await.unwrap();
     cloud.decide(&admin, |plan| subnet::create(plan, ranged(&external, "203.0.113.0/24"))).await.unwrap();
     let id = cloud.read(|reader| Ok(reader.all::<networks::Router>().next().unwrap()?.0.id)).await.unwrap();
-    let gateway = Some(Some(GatewayRequest { network: external.id, snat: None, addresses: None }));
+    let gateway = Some(Some(GatewayRequest::on(external.id)));
     let change = router::Change { gateway, ..Default::default() };
     cloud.decide(&admin, |plan| router::update(plan, id, change.clone())).await.unwrap();
     let ip = cloud.decide(&admin, |plan| floating::create(plan, NewFloatingIp::of(external.id))).await.unwrap().id;

@@ -100,10 +100,16 @@ impl ActionContext<'_> {
     pub(super) async fn migrate(&self, request: Value) -> Result<Response, Fault> {
         let request = if self.cx.microversion.at_least(2, 56) { request } else { Value::Null };
         let host = api::body::read::<OrNull<MigrateRequest>>(request, self.cx)?.and_then(|request| request.host);
+        if host.is_some() {
+            common::admin(self.caller, "os_compute_api:os-migrate-server:migrate:host")?;
+        }
         self.start_migration(NewMigration { host, ..NewMigration::of_type(MigrationType::Cold) }).await
     }
 
     pub(super) async fn migrate_live(&self, request: LiveMigrateRequest) -> Result<Response, Fault> {
+        if request.host.is_some() {
+            common::admin(self.caller, "os_compute_api:os-migrate-server:migrate_live:host")?;
+        }
         self.start_migration(NewMigration { host: request.host, ..NewMigration::of_type(MigrationType::Live) }).await
     }
 

@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use api::Fault;
-use api::body::{Any, OneOrList, OrNull, Text};
+use api::body::{Any, IgnoredMembers, OneOrList, OrBlank, OrNull, Text};
 use ipnet::IpNet;
 use servers::ServerId;
 use servers::server::hints::NAMED_MAX;
@@ -15,7 +15,7 @@ use crate::fault::invalid;
 const DEFAULT_CIDR: &str = "/24";
 
 api::body! {
-    /// The supported hints. Others would have no effect, so they are rejected.
+    /// Nova's hints.
     pub(crate) struct Hints {
         /// The id of a server group.
         "group" => group: OrNull<OneOrList<Text<36, 36>>>,
@@ -31,6 +31,12 @@ api::body! {
         "cidr" => range: OrNull<Text<1, 64>>,
         /// Rejected: the host attributes that it compares are not tracked.
         "query" => query: OrNull<Any>,
+        /// Rejected: hosts are not divided into cells.
+        "target_cell" => target_cell: OrBlank<Any>,
+        /// Rejected, like `target_cell`.
+        "different_cell" => different_cell: OrBlank<Any>,
+        /// Hints for other clouds' filters, which Nova ignores too.
+        "*" => _rest: IgnoredMembers,
     }
 }
 
@@ -44,12 +50,19 @@ pub(super) struct ParsedHints {
 
 impl ParsedHints {
     pub(super) fn read(given: Option<Hints>) -> Result<ParsedHints, Fault> {
-        let Some(Hints { group, reservation, apart, beside, near, range, query }) = given else {
+        let Some(Hints { group, reservation, apart, beside, near, range, query, target_cell, different_cell, .. }) =
+            given
+        else {
             return Ok(ParsedHints::default());
         };
         if let Some(query) = query {
             let why = "This cloud does not compare attributes of hosts: use flavor traits";
             return Err(invalid("os:scheduler_hints.query", query, why));
+        }
+        for (name, cell) in [("target_cell", target_cell), ("different_cell", different_cell)] {
+            if let Some(cell) = cell {
+                return Err(invalid(name, cell, "This cloud has no Nova cells: use availability zones"));
+            }
         }
         let mut groups = group.unwrap_or_default();
         if groups.len() > 1 {
@@ -57,8 +70,7 @@ impl ParsedHints {
         }
         let near = match (near, range) {
             (Some(address), range) => Some(network_around(address, range.as_deref().unwrap_or(DEFAULT_CIDR))?),
-            (None, Some(range)) => return Err(invalid("cidr", range, "It has no effect without build_near_host_ip")),
-            (None, None) => None,
+            (None, _) => None,
         };
         let hints = servers::Hints { apart_from: limited_ids(apart)?, beside: limited_ids(beside)?, near };
         Ok(ParsedHints { group: groups.pop(), reservation, hints })

@@ -104,7 +104,7 @@ async fn conflicting_forwardings_are_refused() {
         (forwarding(&port, json!({ "external_port": 2223 })), "400 BadRequest"),
         (forwarding(&port, ranges("2000:2300", "2000:2300")), "400 BadRequest"),
         (forwarding(&port, ranges("80:82", "90:91")), "400 BadRequest"),
-        (forwarding(&port, ranges("82:80", "90")), "400 InvalidInput"),
+        (forwarding(&port, ranges("82:80", "90")), "400 HTTPBadRequest"),
         (forwarding(&port, ranges("10000:20000", "10001:20001")), "409 OverQuota"),
         (forwarding(&port, json!({ "external_port": null })), "400 InvalidInput"),
         (forwarding(&port, json!({ "external_port_range": "1:2" })), "400 InvalidInput"),

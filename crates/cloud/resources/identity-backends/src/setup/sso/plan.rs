@@ -15,7 +15,7 @@ use super::settings::CheckedSettings;
 use super::state::{ProviderState, find_other_user};
 use crate::oidc::PROTOCOL;
 use crate::setup::access::{
-    ADMIN, AccessPlan, AccessRequest, ChangeLog, NAME_CHARS_MAX, find_domain, find_named, list_groups, require_role,
+    ADMIN, AccessPlan, AccessRequest, ChangeLog, NAME_CHARS_MAX, find_domain, list_groups, require_role,
 };
 use crate::setup::error::SetupError;
 use crate::setup::policy::{EVERYONE, Policy};
@@ -97,7 +97,7 @@ impl<'a> ProviderPlan<'a> {
     ) -> Result<BTreeMap<String, GroupId>, SetupError> {
         let find = |name: &str| -> Result<Option<GroupId>, SetupError> {
             let generated = reader.get::<Group>(&group_id(&self.domain, name))?.map(|(group, _)| group);
-            Ok(generated.or(find_named(reader, NameOf::Group, self.domain.as_str(), name)?).map(|group| group.id))
+            Ok(generated.or(NameOf::Group.find_record(reader, self.domain.as_str(), name)?).map(|group| group.id))
         };
         let mut groups = BTreeMap::new();
         for name in list_groups(self.request.remove.as_ref())? {

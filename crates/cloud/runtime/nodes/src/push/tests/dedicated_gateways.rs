@@ -33,7 +33,7 @@ async fn start_cell(format: Format) -> Cell {
     let provider = Some(Provider { physical: "outer".into(), vlan: None });
     let new = NewNetwork { external: true, provider, ..NewNetwork::default() };
     let external = cell.cloud.decide(&cell.me, |plan| network::create(plan, new.clone())).await.unwrap().id;
-    let gateway = Some(GatewayRequest { network: external, snat: None, addresses: None });
+    let gateway = Some(GatewayRequest::on(external));
     let new = NewRouter { gateway, ..NewRouter::default() };
     let id = cell.cloud.decide(&cell.me, |plan| router::create(plan, new.clone())).await.unwrap().id;
     cell.cloud.decide(&cell.me, |plan| router::add_interface(plan, id, Interface::Subnet(subnet))).await.unwrap();

@@ -74,3 +74,18 @@ fn balancer_port_and_quota_must_agree() {
     orphans.put(&balancer_workflows::StaleInstance { balancer: ID, node: "n1".into(), epoch: 0 });
     assert_eq!(kinds(&orphans), [FindingKind::NoHolder, FindingKind::Unbalanced], "the stale instance holds the port");
 }
+
+#[test]
+fn tls_file_needs_its_balancer() {
+    for (balancer, expected) in [(ID, 0), (BalancerId::from_uuid(Uuid::nil()), 1)] {
+        let stored = pb::TlsFile {
+            id: vec![1; 16].into(),
+            project: "p".into(),
+            balancer: balancer.as_uuid().as_bytes().to_vec().into(),
+            ..pb::TlsFile::default()
+        };
+        let mut cell = with_balancer();
+        cell.put(&balancers::tls_file::TlsFile::from_stored(stored).unwrap());
+        assert_eq!(kinds(&cell), vec![FindingKind::NoHolder; expected]);
+    }
+}
