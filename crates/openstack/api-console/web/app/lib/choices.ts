@@ -1,6 +1,7 @@
 // Options of select fields: short, searchable lists.
 
 import type { CellNode } from "./cell";
+import { externalNetworks as listExternal } from "./connectivity";
 import { gib, matches, size } from "./format";
 import { cell, compute, get, network, type Parameters, volume } from "./http";
 import { type Kind, ownerOf, titleOf } from "./kinds";
@@ -55,19 +56,14 @@ export const images: Choices = async (search) => {
   return unique.slice(0, limit).map((it) => ({ id: it.id, name: (it.name || it.id) + suffix(it) }));
 };
 
-const networksThat =
-  (fits: (it: Network) => boolean, parameters = {}): Choices =>
-  async (search) => {
-    const { networks } = await get<{ networks: Network[] }>(network("networks", { limit: 1000, ...parameters }));
-    const sharedFirst = networks
-      .filter(fits)
-      .sort((one, other) => +other.shared - +one.shared || one.name.localeCompare(other.name));
-    return matching(sharedFirst.map(named), search);
-  };
-export const networks = networksThat(
-  (it) => !it["router:external"] && (it.shared || it.project_id === me().project?.id),
-);
-export const externalNetworks = networksThat(() => true, { "router:external": true });
+export const networks: Choices = async (search) => {
+  const listed = await get<{ networks: Network[] }>(network("networks", { limit: 1000 }));
+  const sharedFirst = listed.networks
+    .filter((it) => !it["router:external"] && (it.shared || it.project_id === me().project?.id))
+    .sort((one, other) => +other.shared - +one.shared || one.name.localeCompare(other.name));
+  return matching(sharedFirst.map(named), search);
+};
+export const externalNetworks: Choices = async (search) => matching((await listExternal()).map(named), search);
 
 export const securityGroups: Choices = async (search) => {
   const path = network("security-groups", { project_id: me().project?.id, limit: 1000 });

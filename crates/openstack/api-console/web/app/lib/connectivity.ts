@@ -24,8 +24,9 @@ const unreported: Step = async (_, found, create) => found ?? create();
 export const find = <T>(kind: Kind, filters: Parameters) => listResources<T>(kind, { limit: 100, ...filters });
 export const isIpv4 = (address: string) => !address.includes(":");
 export const interfacesOf = (device_id: string) => find<Interface>("port", { device_id });
+/** The oldest is preselected, because any project can offer one with a name that sorts first. */
 export const externalNetworks = () =>
-  find<Network>("network", { "router:external": true, sort_key: "name", sort_dir: "asc" });
+  find<Network>("network", { "router:external": true, sort_key: "created_at", sort_dir: "asc" });
 
 export async function ensureNetwork(project_id: string, name: string, step: Step): Promise<Network> {
   const [found] = await find<Network>("network", { project_id, name });

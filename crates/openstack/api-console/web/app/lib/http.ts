@@ -7,6 +7,8 @@ export const CSRF_HEADER = { "X-Mainstay-Console": "1" };
 const RETRY_DELAYS_MS = [100, 500, 1500, 3000];
 const RETRY_STATUSES = [502, 503, 504];
 const TIMEOUT_MS = 70_000;
+/** The microversions of the APIs other than compute. */
+const VERSIONS: Record<string, string> = { volume: "volume 3.60", "key-manager": "key-manager 1.1" };
 
 /** Counts 401 responses, which mean that the session has expired. */
 export const unauthorized = new Shared(0);
@@ -59,7 +61,9 @@ export function asApiError(error: unknown): ApiError {
 function errorMessage(text: string): string | undefined {
   try {
     const body = JSON.parse(text);
-    return body.message ?? body.faultstring ?? Object.values<{ message?: string }>(body)[0]?.message;
+    return (
+      body.message ?? body.faultstring ?? body.description ?? Object.values<{ message?: string }>(body)[0]?.message
+    );
   } catch {
     const plain = text.replace(/<(title|h1)>.*?<\/\1>|<[^>]*>/gs, " ").replace(/\s+/g, " ");
     const entities: Record<string, string> = { lt: "<", gt: ">", amp: "&", quot: '"', "#39": "'", "#x27": "'" };
@@ -81,7 +85,7 @@ export async function send<T>(method: string, path: string, body?: unknown): Pro
     ...CSRF_HEADER,
     Accept: "application/json",
     "Content-Type": `application/${isFile ? "octet-stream" : isImagePatch ? "openstack-images-v2.1-json-patch" : "json"}`,
-    "OpenStack-API-Version": path.includes("/api/volume/") ? "volume 3.60" : "compute 2.96",
+    "OpenStack-API-Version": VERSIONS[path.split("/")[3] ?? ""] ?? "compute 2.96",
     ...(method === "POST" && { "Idempotency-Key": crypto.randomUUID() }),
   };
   const payload = isFile || body === undefined ? body : JSON.stringify(body);
@@ -122,6 +126,9 @@ export const image = below("/console/api/image/v2");
 export const network = below("/console/api/network/v2.0");
 export const volume = below("/console/api/volume/v3");
 export const balancer = below("/console/api/load-balancer/v2/lbaas");
+export const keyManager = below("/console/api/key-manager/v1");
+/** The path for the URL of a secret or container. */
+export const pathOfReference = (url: string) => keyManager(url.split("/").slice(-2).join("/"));
 export const cell = below("/console/cell");
 
 export const get = <T>(path: string) => send<T>("GET", path);

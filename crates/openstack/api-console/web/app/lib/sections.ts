@@ -16,7 +16,13 @@ export const MENU: Record<string, Record<string, string>> = {
     "security-groups": "Security groups",
     "load-balancers": "Load balancers",
   },
-  Project: { project: "Quota and access", audit: "Audit log", events: "Events", account: "Your account" },
+  Project: {
+    project: "Quota and access",
+    secrets: "Secrets",
+    audit: "Audit log",
+    events: "Events",
+    account: "Your account",
+  },
   Cell: {
     nodes: "Nodes",
     control: "Control plane",

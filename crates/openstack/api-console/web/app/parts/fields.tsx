@@ -27,7 +27,7 @@ export interface Field {
   preselect?: boolean;
   initial?: string | undefined;
   /** A required select with one has no default. */
-  placeholder?: string;
+  placeholder?: string | ((values: Values) => string | undefined);
   hint?: ComponentChildren | ((values: Values) => ComponentChildren);
   /** The field is shown only while this holds. */
   when?: (values: Values) => unknown;
@@ -42,6 +42,9 @@ export interface Field {
 
 export const valuesOf = (value: string | undefined) => (value ? value.split("\n") : []);
 
+const placeholderOf = ({ placeholder }: Field, values: Values) =>
+  typeof placeholder === "function" ? placeholder(values) : placeholder;
+
 interface InputProps {
   field: Field;
   value: string | undefined;
@@ -52,7 +55,7 @@ interface InputProps {
 
 export function Input(props: InputProps) {
   const { field, value = "", values = {}, onChange } = props;
-  const { kind = "text", name, placeholder, min = kind === "number" ? 1 : undefined, max, step } = field;
+  const { kind = "text", name, min = kind === "number" ? 1 : undefined, max, step } = field;
   const id = useId();
   const hint = typeof field.hint === "function" ? field.hint(values) : field.hint;
   const common = { id, name, required: !field.optional, "aria-describedby": hint ? `${id}-hint` : undefined };
@@ -77,7 +80,7 @@ export function Input(props: InputProps) {
     const typed = {
       ...common,
       value,
-      placeholder,
+      placeholder: placeholderOf(field, values),
       onInput,
       spellcheck: false,
       autocomplete: field.autocomplete ?? "off",
@@ -128,7 +131,7 @@ function Choice({ field, value = "", values = {}, onChange, common }: InputProps
         ? "None available"
         : optional
           ? "None"
-          : field.placeholder;
+          : placeholderOf(field, values);
   return (
     <>
       {loader && (search || (found?.length ?? 0) > CHOICES_MAX) && (

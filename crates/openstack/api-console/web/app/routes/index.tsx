@@ -37,6 +37,7 @@ const TABLE: Routes = {
   "security-groups": [network("SecurityGroups"), network("SecurityGroupPage")],
   "load-balancers": [balancers("Balancers"), balancers("BalancerPage")],
   project: [project("Project"), project("Project")],
+  secrets: [project("Secrets")],
   audit: [project("AuditLog")],
   usage: [project("CellUsage")],
   events: [project("Events")],

@@ -3,4 +3,5 @@
 export { AuditLog } from "../pages/audit";
 export { Events } from "../pages/events";
 export { Project } from "../pages/project";
+export { Secrets } from "../pages/secrets";
 export { CellUsage } from "../pages/usage";

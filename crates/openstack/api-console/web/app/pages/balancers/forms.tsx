@@ -10,7 +10,8 @@ import type { NamedResource } from "../../lib/openstack";
 import { type Field, type Values, valuesOf } from "../../parts/fields";
 import { notifyError } from "../../parts/jobs";
 import { admit, MissingRules, type Source } from "./firewall";
-import type { Endpoint } from "./types";
+import { certificateFields, REFERENCE, secretName, storeCommand } from "./pasted";
+import { type Endpoint, terminatesTls } from "./types";
 
 export const ALGORITHMS: Record<string, string> = {
   ROUND_ROBIN: "Round robin",
@@ -21,20 +22,35 @@ export const ALGORITHMS: Record<string, string> = {
 
 const PORT = { kind: "number", max: 65535 } as const;
 
+const isHttps = ({ protocol }: Values) => protocol?.endsWith("HTTPS");
+export const portOf = (values: Values) => (isHttps(values) && values.httpsPort) || values.port;
+/** Behind a listener that terminates TLS, the members serve HTTP. */
+const poolProtocol = (protocol = "") => (terminatesTls({ protocol }) ? "HTTP" : protocol);
+const defaultMemberPort = (values: Values) => (terminatesTls(values) ? "80" : portOf(values));
+
 export const LISTENER: Field[] = [
   {
     name: "protocol",
     label: "Protocol",
     initial: "HTTP",
-    choices: { HTTP: "HTTP", HTTPS: "HTTPS, terminated by the members", TCP: "TCP", UDP: "UDP" },
+    choices: {
+      HTTP: "HTTP",
+      TERMINATED_HTTPS: "HTTPS, with a certificate",
+      HTTPS: "HTTPS, terminated by the members",
+      TCP: "TCP",
+      UDP: "UDP",
+    },
   },
   {
     ...PORT,
     name: "port",
     label: "Port",
     initial: "80",
-    hint: ({ protocol }) => protocol === "HTTPS" && "HTTPS usually has port 443.",
+    when: (values) => !isHttps(values),
   },
+  // A field of its own, for another default.
+  { ...PORT, name: "httpsPort", label: "Port", initial: "443", when: isHttps },
+  ...certificateFields(terminatesTls),
 ];
 
 /** The servers' addresses that were offered, by option. An option is its label, which a search does not hide. */
@@ -62,7 +78,7 @@ const serverAddresses =
   };
 
 export function membersOf(values: Values): (Endpoint & { name?: string })[] {
-  const protocol_port = Number(values.memberPort || values.port);
+  const protocol_port = Number(values.memberPort || defaultMemberPort(values));
   const others = itemsOf(values.addresses).map((it) => ({ address: parseAddress(it) ?? it, subnet_id: null }));
   const all = [...others, ...valuesOf(values.servers).flatMap((id) => offered.get(id) ?? [])];
   return [...new Map(all.map((it) => [it.address, { ...it, protocol_port }])).values()];
@@ -78,7 +94,13 @@ export const memberFields = (sourceOf: (values: Values) => Source, fixed: Values
     choices: serverAddresses(sourceOf),
     dependsOn: ["subnet"],
   },
-  { ...PORT, name: "memberPort", label: "Member port", optional: true, placeholder: fixed.port ?? "The same" },
+  {
+    ...PORT,
+    name: "memberPort",
+    label: "Member port",
+    optional: true,
+    placeholder: (values) => defaultMemberPort({ ...values, ...fixed }),
+  },
   {
     name: "admit",
     label: "Add missing security group rules",
@@ -114,7 +136,7 @@ export const monitorFields = (protocol?: string, isRequired = false): Field[] =>
     label: "Health monitor",
     // An option includes the protocol, so that a change of protocol resets the choice.
     choices: async (_, { protocol: current = protocol }) =>
-      monitorTypes(current).map((name) => ({ id: `${name} ${current}`, name })),
+      monitorTypes(poolProtocol(current)).map((name) => ({ id: `${name} ${current}`, name })),
     dependsOn: ["protocol"],
     ...(!isRequired && { optional: true, preselect: true }),
   },
@@ -129,21 +151,26 @@ export const monitorOf = (values: Values) => ({
   ...(hasPath(values) && { url_path: values.path?.replace(/^\/?/, "/"), expected_codes: "200-399" }),
 });
 
-export const poolName = (values: Values) => `${values.protocol}-${values.port}`.toLowerCase();
+export const poolName = (values: Values) =>
+  `${isHttps(values) ? "https" : values.protocol}-${portOf(values)}`.toLowerCase();
 
 export const poolOf = (values: Values) => ({
   name: poolName(values),
-  protocol: values.protocol,
+  protocol: poolProtocol(values.protocol),
   lb_algorithm: "ROUND_ROBIN",
   members: membersOf(values),
   healthmonitor: values.monitor ? monitorOf(values) : null,
 });
 
-export const listenerOf = (values: Values) => ({
+export const listenerOf = (values: Values, certificate = REFERENCE) => ({
   name: poolName(values),
   protocol: values.protocol,
-  protocol_port: Number(values.port),
+  protocol_port: Number(portOf(values)),
+  ...(terminatesTls(values) && { default_tls_container_ref: certificate }),
 });
+
+export const certificateCommands = (values: Values, balancer: string | undefined) =>
+  terminatesTls(values) ? [storeCommand(secretName(balancer, portOf(values)))] : [];
 
 /** `openstack loadbalancer KIND create`, with attributes as options. */
 export function createCommand(kind: string, attributes: object, ...names: (string | undefined)[]): string {

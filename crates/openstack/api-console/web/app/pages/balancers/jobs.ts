@@ -20,6 +20,7 @@ import { type Job, notifyError, type Offers } from "../../parts/jobs";
 import { deletion, NAME, renaming, update } from "../../parts/standard-jobs";
 import {
   admitMembers,
+  certificateCommands,
   createCommand,
   LISTENER,
   listenerOf,
@@ -27,7 +28,9 @@ import {
   monitorFields,
   poolCommands,
   poolOf,
+  portOf,
 } from "./forms";
+import { secretName, withCertificate } from "./pasted";
 import type { Balancer } from "./types";
 
 const ownProject = () => me().project?.id ?? "";
@@ -89,18 +92,20 @@ export const newBalancer: Job = {
   command: (values) =>
     [
       cli("loadbalancer create", { name: values.name || "NAME", "vip-subnet-id": values.subnet, wait: true }),
+      ...certificateCommands(values, values.name),
       createCommand("listener", listenerOf(values), values.name),
       ...poolCommands(values),
       ...(values.floating ? [floatingCommand(values.floating)] : []),
     ].join("\n"),
   // One request creates all its parts. Its page offers the other steps again if they fail.
   async run(values) {
-    const listeners = [{ ...listenerOf(values), default_pool: poolOf(values) }];
-    const created = await createResource<Balancer>("load balancer", {
-      name: values.name,
-      vip_subnet_id: values.subnet,
-      listeners,
-    });
+    const created = await withCertificate(secretName(values.name, portOf(values)), values, (certificate) =>
+      createResource<Balancer>("load balancer", {
+        name: values.name,
+        vip_subnet_id: values.subnet,
+        listeners: [{ ...listenerOf(values, certificate), default_pool: poolOf(values) }],
+      }),
+    );
     await admitMembers(created, values);
     if (values.floating) await publish(created, values.floating).catch(notifyError);
     return created;

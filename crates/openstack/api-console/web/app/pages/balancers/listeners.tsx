@@ -9,9 +9,11 @@ import type { Values } from "../../parts/fields";
 import type { Job, Offers } from "../../parts/jobs";
 import { LocalList } from "../../parts/list";
 import { deletion, update } from "../../parts/standard-jobs";
+import { addition, replacement } from "./certificates";
 import {
   ALGORITHMS,
   admitMembers,
+  certificateCommands,
   createCommand,
   LISTENER,
   listenerOf,
@@ -20,8 +22,10 @@ import {
   monitorOf,
   poolCommands,
   poolOf,
+  portOf,
 } from "./forms";
-import { type Balancer, type Listener, listenerName, type Monitor, type Pool, partState } from "./types";
+import { secretName, withCertificate } from "./pasted";
+import { type Balancer, type Listener, listenerName, type Monitor, type Pool, partState, terminatesTls } from "./types";
 
 export interface Parts {
   balancer: Balancer;
@@ -46,12 +50,15 @@ const newListener = ({ balancer, pools }: Parts): Job => ({
   ],
   command: (values) =>
     [
+      ...certificateCommands(values, balancer.name),
       createCommand("listener", { ...listenerOf(values), default_pool: values.pool }, balancer.id),
       ...(isNew(values) ? poolCommands(values) : []),
     ].join("\n"),
   async run(values) {
     const pool = isNew(values) ? { default_pool: poolOf(values) } : { default_pool_id: values.pool };
-    await createResource("listener", { ...listenerOf(values), ...pool, loadbalancer_id: balancer.id });
+    await withCertificate(secretName(balancer.name, portOf(values)), values, (certificate) =>
+      createResource("listener", { ...listenerOf(values, certificate), ...pool, loadbalancer_id: balancer.id }),
+    );
     await admitMembers(balancer, values);
   },
   done: "Listener added.",
@@ -89,6 +96,8 @@ function listenerJobs({ balancer, pools }: Parts, it: Listener): Offers {
       ({ pool, sources }) => ({ default_pool_id: pool || null, allowed_cidrs: itemsOf(sources).map(parseCidr) }),
       ({ pool, sources }) => ({ "default-pool": pool, "allowed-cidr": itemsOf(sources).map(parseCidr) }),
     ),
+    terminatesTls(it) && replacement(balancer, it),
+    terminatesTls(it) && addition(balancer, it),
     deletion("listener", it, "The port stops accepting connections. Its pool remains."),
   ];
 }

@@ -11,7 +11,7 @@ import { LocalList } from "../../parts/list";
 import { BlockedNote } from "./firewall";
 import { admitMembers, createCommand, memberFields, membersOf } from "./forms";
 import type { Parts } from "./listeners";
-import { endpointOf, type Member, type Pool, partState } from "./types";
+import { endpointOf, type Member, type Pool, partState, terminatesTls } from "./types";
 
 const PAGE_MAX = 1000;
 
@@ -25,7 +25,8 @@ export function Members({ parts: { balancer, listeners }, pool }: { parts: Parts
   const path = `pools/${pool.id}/members`;
   const loaded = useFetch(path, topicsOf("pool"), () => loadMembers(path));
   const members = loaded.value ?? [];
-  const port = (members[0] ?? listeners.find((it) => it.default_pool_id === pool.id))?.protocol_port ?? 80;
+  const port =
+    (members[0] ?? listeners.find((it) => it.default_pool_id === pool.id && !terminatesTls(it)))?.protocol_port ?? 80;
   const fixed = { protocol: pool.protocol, port: `${port}` };
   const adding: Job = {
     label: "Add members",

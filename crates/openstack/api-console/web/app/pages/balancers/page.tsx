@@ -12,6 +12,7 @@ import { Detail } from "../../parts/detail";
 import { failure } from "../../parts/fixes";
 import { Facts, Problem, Section, When } from "../../parts/page";
 import { Ago, Name } from "../../parts/values";
+import { Certificates } from "./certificates";
 import { balancerJobs, withFloatingIps } from "./jobs";
 import { Listeners, type Parts, Pools } from "./listeners";
 import { Members } from "./members";
@@ -94,6 +95,7 @@ function Overview({ balancer }: { balancer: Balancer }) {
             balancer.provisioning_status !== "PENDING_DELETE" && (
               <>
                 <Listeners parts={parts} />
+                <Certificates {...parts} />
                 <Pools parts={parts} current={pool} />
                 {pool && <Members key={pool.id} parts={parts} pool={pool} />}
               </>

@@ -23,11 +23,21 @@ export interface Balancer extends Part {
   floating?: { id: string; floating_ip_address: string } | undefined;
 }
 
+export interface Certificate {
+  ref: string;
+  usage: string;
+  subject: string;
+  names: string[];
+  expires_at: string | null;
+}
+
 export interface Listener extends Part {
   protocol: string;
   protocol_port: number;
   default_pool_id: string | null;
   allowed_cidrs: string[] | null;
+  sni_container_refs: string[];
+  tls_certificates?: Certificate[];
 }
 
 export interface Pool extends Part {
@@ -35,6 +45,7 @@ export interface Pool extends Part {
   lb_algorithm: string;
   members: { id: string }[];
   healthmonitor_id: string | null;
+  tls_certificates?: Certificate[];
 }
 
 export interface Endpoint {
@@ -68,4 +79,6 @@ export function partState({ provisioning_status: change, operating_status: healt
 export const endpointOf = ({ address, protocol_port }: Endpoint) =>
   `${address.includes(":") ? `[${address}]` : address}:${protocol_port}`;
 
-export const listenerName = (it: Listener) => `${it.protocol} ${it.protocol_port}`;
+export const terminatesTls = (it: { protocol?: string | undefined }) => it.protocol === "TERMINATED_HTTPS";
+
+export const listenerName = (it: Listener) => `${terminatesTls(it) ? "HTTPS" : it.protocol} ${it.protocol_port}`;

@@ -59,7 +59,7 @@ function projectDeletion(project: Account): Job {
   const job = erasure(
     "project",
     project,
-    "Its role assignments, quotas and application credentials are deleted. Its images remain.",
+    "Its role assignments, quotas, secrets and application credentials are deleted. Its images remain.",
   );
   return {
     ...job,

@@ -140,7 +140,9 @@ export function NetworkPage({ id }: RouteProps) {
             search="Filter by address or MAC"
             query={{ network_id: id }}
             empty="No ports yet. Each server and router on this network has one."
-            jobs={(it) => [!it.device_id && isOwn(it) && deletion("port", it, "Its addresses are released.")]}
+            jobs={(it) => [
+              !it.device_id && (isOwn(it) || isOwn(network)) && deletion("port", it, "Its addresses are released."),
+            ]}
             columns={PORT_COLUMNS}
           />
         </>
