@@ -1,23 +1,26 @@
 //! Load balancers: the time to the first response, changes under load, failover, memory, and throughput compared with a
-//! bare HAProxy.
+//! bare HAProxy, with and without TLS.
 //!
 //! Clients and members are in this process's namespace, on the external network, so no guest takes CPU time. Each
 //! balancer has a floating IP. The baseline is HAProxy with one thread, in the balancer's namespace and thus on the same
 //! path; the benchmark `packets` measures that path. A second cell, with etcd and NATS, loses hosts.
 
 mod bare;
+mod certificate;
 mod host_loss;
 mod traffic;
 
 use std::net::SocketAddr;
+use std::path::Path;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
 use http::Method;
 use serde_json::{Value, json};
 
-use self::bare::{BARE_PORT, BRIDGE, BareHaproxy, Bridge, HOST};
-use self::traffic::{Client, Load, Pattern};
+use self::bare::{BARE_PORT, BARE_TLS_PORT, BRIDGE, BareHaproxy, Bridge, HOST};
+use self::traffic::{Client, Endpoint, Load, Pattern};
 use super::real_server::{PAUSE, Server};
 use crate::api::{Admin, text};
 use crate::cell::{Cell, Plan};
@@ -26,6 +29,8 @@ use crate::table::{Aim, Row};
 use crate::{Settings, probe};
 
 const API: &str = "/load-balancer/v2/lbaas";
+const TLS_PORT: u16 = 443;
+const PATTERNS: [Pattern; 3] = [Pattern::Requests, Pattern::Connections, Pattern::Downloads];
 const ROUNDS: usize = 5;
 const CHANGES: usize = 10;
 const SPAN: Duration = Duration::from_secs(2);
@@ -85,6 +90,17 @@ impl Site {
         })
     }
 
+    async fn add_tls_listener(&mut self, balancer: &Balancer, certificate: &Path) -> anyhow::Result<()> {
+        let secret = json!({ "payload": std::fs::read_to_string(certificate)?, "payload_content_type": "text/plain" });
+        let secret = self.api.ask(Method::POST, "/key-manager/v1/secrets", &secret).await?;
+        let listener = json!({
+            "loadbalancer_id": balancer.id, "protocol": "TERMINATED_HTTPS", "protocol_port": TLS_PORT,
+            "default_pool_id": balancer.pool, "default_tls_container_ref": secret["secret_ref"],
+        });
+        self.api.ask(Method::POST, &format!("{API}/listeners"), &json!({ "listener": listener })).await?;
+        self.await_active(balancer).await
+    }
+
     async fn await_active(&mut self, balancer: &Balancer) -> anyhow::Result<()> {
         let (path, begun) = (format!("{API}/loadbalancers/{}", balancer.id), Instant::now());
         loop {
@@ -120,11 +136,21 @@ pub(super) async fn measure(settings: &Settings) -> anyhow::Result<Vec<Row>> {
             .against(format!("the first on its network: {:.2} s", seconds[0])),
         memory(&cell)?,
     ];
-    let bare = BareHaproxy::start(&settings.dir, &balancers[0].id, members[0])?;
+    let certificate = certificate::create(&settings.dir)?;
+    let bare = BareHaproxy::start(&settings.dir, &balancers[0].id, members[0], certificate.path())?;
     let baseline = SocketAddr::new(balancers[0].address.ip(), BARE_PORT);
     await_response(baseline).await?;
-    for pattern in [Pattern::Requests, Pattern::Connections, Pattern::Downloads] {
-        rows.push(throughput(pattern, balancers[0].address, baseline).await?);
+    for pattern in PATTERNS {
+        rows.push(throughput(pattern, &balancers[0].address.into(), &baseline.into()).await?);
+    }
+    // The other binary may lack TLS.
+    if settings.against_binary.is_none() {
+        site.add_tls_listener(&balancers[0], certificate.path()).await?;
+        let tls = certificate::configure_client(certificate.path())?;
+        let at = |port| Endpoint { address: SocketAddr::new(baseline.ip(), port), tls: Some(Arc::clone(&tls)) };
+        for pattern in PATTERNS {
+            rows.push(throughput(pattern, &at(TLS_PORT), &at(BARE_TLS_PORT)).await?);
+        }
     }
     drop(bare);
     rows.push(changes(&mut site, &balancers[0], members).await?);
@@ -156,7 +182,7 @@ fn memory(cell: &Cell) -> anyhow::Result<Row> {
     Ok(row.aim(Aim::AtMost(15.0)).against(method))
 }
 
-async fn throughput(pattern: Pattern, vip: SocketAddr, bare: SocketAddr) -> anyhow::Result<Row> {
+async fn throughput(pattern: Pattern, vip: &Endpoint, bare: &Endpoint) -> anyhow::Result<Row> {
     let (what, unit, clients) = match pattern {
         Pattern::Requests => ("small requests on open connections", "/s", 16),
         Pattern::Connections => ("small requests on new connections", "/s", 4),
@@ -164,20 +190,22 @@ async fn throughput(pattern: Pattern, vip: SocketAddr, bare: SocketAddr) -> anyh
     };
     let (mut ours, mut peers) = (Vec::new(), Vec::new());
     for _ in 0..ROUNDS {
-        for (address, rates) in [(vip, &mut ours), (bare, &mut peers)] {
-            let load = Load::start(address, pattern, clients);
+        for (endpoint, rates) in [(vip, &mut ours), (bare, &mut peers)] {
+            let load = Load::start(endpoint, pattern, clients);
             tokio::time::sleep(SPAN).await;
             let outcome = load.stop();
-            ensure!(outcome.failures == 0, "{} requests to {address} have failed", outcome.failures);
+            ensure!(outcome.failures == 0, "{} requests to {} have failed", outcome.failures, endpoint.address);
             rates.push(outcome.responses as f64 / outcome.seconds);
         }
     }
-    let row = Row::new(format!("through a load balancer: {what}"), median(&ours), unit);
+    let tls = if vip.tls.is_some() { " with TLS" } else { "" };
+    let row = Row::new(format!("through a load balancer{tls}: {what}"), median(&ours), unit);
     Ok(row.aim(Aim::OfPeer(0.9)).peer(&ours, &peers).against("bare HAProxy on the same path"))
 }
 
 async fn changes(site: &mut Site, balancer: &Balancer, ports: [u16; 2]) -> anyhow::Result<Row> {
-    let loads = [Pattern::Requests, Pattern::Connections].map(|pattern| Load::start(balancer.address, pattern, 2));
+    let loads =
+        [Pattern::Requests, Pattern::Connections].map(|pattern| Load::start(&balancer.address.into(), pattern, 2));
     let begun = Instant::now();
     for change in 1..=CHANGES {
         let members = json!({ "members": [{ "address": HOST, "protocol_port": ports[change % 2] }] });

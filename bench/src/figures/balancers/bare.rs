@@ -11,6 +11,7 @@ pub(super) const BRIDGE: &str = "br-bench";
 /// The address of clients and members.
 pub(super) const HOST: &str = "203.0.113.1";
 pub(super) const BARE_PORT: u16 = 81;
+pub(super) const BARE_TLS_PORT: u16 = 444;
 
 /// Runs `ip` commands.
 fn ip(commands: &str) -> anyhow::Result<()> {
@@ -47,12 +48,18 @@ pub(super) struct BareHaproxy {
 }
 
 impl BareHaproxy {
-    pub(super) fn start(dir: &Path, balancer: &str, member: u16) -> anyhow::Result<BareHaproxy> {
+    pub(super) fn start(dir: &Path, balancer: &str, member: u16, certificate: &Path) -> anyhow::Result<BareHaproxy> {
         let mut namespaces = std::fs::read_dir("/run/netns")?.flatten().map(|entry| entry.path().display().to_string());
         let namespace =
             namespaces.find(|path| path.ends_with(balancer)).context("the load balancer has no namespace")?;
         let mut config = NamedTempFile::new_in(dir)?;
         writeln!(config, "global\n nbthread 1\n maxconn 1000\nlisten web\n mode http\n bind :{BARE_PORT}")?;
+        // The suite that a balancer prefers; OpenSSL's default is slower.
+        writeln!(
+            config,
+            " bind :{BARE_TLS_PORT} ssl crt {} ciphersuites TLS_AES_128_GCM_SHA256",
+            certificate.display()
+        )?;
         writeln!(config, " timeout client 50s\n timeout server 50s\n timeout connect 5s\n server a {HOST}:{member}")?;
         let mut command = Command::new("nsenter");
         command.arg(format!("--net={namespace}")).args(["/usr/sbin/haproxy", "-db", "-f"]).arg(config.path());

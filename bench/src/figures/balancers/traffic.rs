@@ -7,8 +7,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+use rustls::pki_types::ServerName;
+use rustls::{ClientConfig, ClientConnection, StreamOwned};
+
 use super::PAUSE;
 
+pub(super) const SERVER_NAME: &str = "bench.test";
 const SMALL_BYTES: usize = 2;
 const LARGE_BYTES: usize = 1 << 20;
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -60,14 +64,37 @@ fn read_head(reader: &mut impl BufRead) -> io::Result<String> {
     Ok(head)
 }
 
+/// A listener.
+#[derive(Clone)]
+pub(super) struct Endpoint {
+    pub(super) address: SocketAddr,
+    /// For the server name [`SERVER_NAME`]; `None`: plain HTTP.
+    pub(super) tls: Option<Arc<ClientConfig>>,
+}
+
+impl From<SocketAddr> for Endpoint {
+    fn from(address: SocketAddr) -> Endpoint {
+        Endpoint { address, tls: None }
+    }
+}
+
+trait Stream: Read + Write + Send {}
+
+impl<T: Read + Write + Send> Stream for T {}
+
 /// One connection.
-pub(super) struct Client(BufReader<TcpStream>);
+pub(super) struct Client(BufReader<Box<dyn Stream>>);
 
 impl Client {
-    fn connect(address: SocketAddr, timeout: Duration) -> io::Result<Client> {
-        let stream = TcpStream::connect_timeout(&address, timeout)?;
+    fn connect(endpoint: &Endpoint, timeout: Duration) -> io::Result<Client> {
+        let stream = TcpStream::connect_timeout(&endpoint.address, timeout)?;
         stream.set_read_timeout(Some(timeout))?;
-        Ok(Client(BufReader::new(stream)))
+        let Some(tls) = &endpoint.tls else { return Ok(Client(BufReader::new(Box::new(stream)))) };
+        // Otherwise the request waits for the acknowledgement of the handshake.
+        stream.set_nodelay(true)?;
+        let name = ServerName::try_from(SERVER_NAME).map_err(io::Error::other)?;
+        let connection = ClientConnection::new(Arc::clone(tls), name).map_err(io::Error::other)?;
+        Ok(Client(BufReader::new(Box::new(StreamOwned::new(connection, stream)))))
     }
 
     /// One request on a new connection, which fails quickly.
@@ -76,7 +103,7 @@ impl Client {
     }
 
     pub(super) fn probe_within(address: SocketAddr, timeout: Duration) -> io::Result<()> {
-        Client::connect(address, timeout)?.get("/", &mut [0; SMALL_BYTES]).map(drop)
+        Client::connect(&address.into(), timeout)?.get("/", &mut [0; SMALL_BYTES]).map(drop)
     }
 
     /// Fills `body`, and returns whether the connection stays open.
@@ -109,13 +136,14 @@ pub(super) struct Load {
 }
 
 impl Load {
-    pub(super) fn start(address: SocketAddr, pattern: Pattern, clients: usize) -> Load {
+    pub(super) fn start(endpoint: &Endpoint, pattern: Pattern, clients: usize) -> Load {
         let (path, bytes) = if pattern == Pattern::Downloads { ("/large", LARGE_BYTES) } else { ("/", SMALL_BYTES) };
         let mut load = Load::empty();
         for _ in 0..clients {
             let (mut open, mut body) = (None::<Client>, vec![0; bytes]);
+            let endpoint = endpoint.clone();
             load.add(move || {
-                let mut client = open.take().map_or_else(|| Client::connect(address, TIMEOUT), Ok)?;
+                let mut client = open.take().map_or_else(|| Client::connect(&endpoint, TIMEOUT), Ok)?;
                 if client.get(path, &mut body)? && pattern != Pattern::Connections {
                     open = Some(client);
                 }
