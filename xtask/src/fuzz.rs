@@ -16,7 +16,8 @@ use crate::{packages, paths, run};
 
 /// The crates that contain parsers, as a shell pattern. Counters in others would cost time and guide nothing.
 const CRATES: &str = "api|api_*|audit_archive|auth|balancers|bus|candidates|disk_format|dns|fuzz|identity|identity_backends|\
-                      images|keypairs|members|networks|node_net|pki|placement|rpc|servers|signing|unpack|volumes";
+                      images|keypairs|members|networks|node_net|\
+                      node_spec|pki|placement|rpc|servers|signing|unpack|volumes";
 /// The flags for the counters and comparison hooks that libFuzzer reads.
 const COVERAGE: &str = "-Cpasses=sancov-module -Cllvm-args=-sanitizer-coverage-level=3 \
                         -Cllvm-args=-sanitizer-coverage-inline-8bit-counters -Cllvm-args=-sanitizer-coverage-pc-table \

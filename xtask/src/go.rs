@@ -25,6 +25,13 @@ pub(crate) fn build(name: &str, programs: &[Program]) -> anyhow::Result<PathBuf>
     })
 }
 
+/// Builds one file without dependencies into `target/tools/NAME/server`, if necessary.
+pub(crate) fn build_server(name: &str, source: &Path) -> anyhow::Result<()> {
+    let pins = format!("Go {}\n{}", TOOLCHAIN.version, std::fs::read_to_string(source)?);
+    let build = |dir: &Path| run::check(go(&["build", "-ldflags=-s -w", "-o"])?.arg(dir.join("server")).arg(source));
+    cache::install(name, &pins, &build).map(drop)
+}
+
 /// Downloads a versioned module, and returns the directory of its sources.
 pub(crate) fn download(module: &str) -> anyhow::Result<PathBuf> {
     let output = run::output(&mut go(&["mod", "download", "-json", module])?)?;

@@ -32,6 +32,7 @@ const CELL: &[&str] = &[
 /// developers.
 const TESTS: &[&str] = &[
     "bind9-dnsutils",
+    "curl",
     "etcd-client",
     "etcd-server",
     "gcc",
@@ -39,6 +40,7 @@ const TESTS: &[&str] = &[
     "iputils-ping",
     "libc6-dev",
     "nats-server",
+    "openssl",
     "wireguard-go",
 ];
 
@@ -113,21 +115,38 @@ pub(crate) fn for_kubernetes() -> anyhow::Result<()> {
     install(["curl", "openssl"].into())
 }
 
+/// Installs the clients of an HTTPS load balancer.
+pub(crate) fn for_https() -> anyhow::Result<()> {
+    install(["curl", "nghttp2-client", "openssl"].into())
+}
+
 /// Installs Heat's database server, without its service.
 pub(crate) fn for_heat() -> anyhow::Result<()> {
     install(["curl", "mariadb-server-core"].into())
 }
 
-/// Installs OpenLDAP and Samba's domain controller. The services of missing packages are masked first, because they
-/// would listen on all addresses.
-pub(crate) fn for_directories() -> anyhow::Result<()> {
-    for (package, services) in
-        [("samba", &["nmbd", "samba-ad-dc", "smbd"][..]), ("slapd", &["slapd"]), ("winbind", &["winbind"])]
-    {
-        if !installed(package) && std::path::Path::new("/run/systemd/system").exists() {
-            run::check(as_root("systemctl")?.arg("mask").args(services))?;
-        }
+/// Masks the services of a package that is about to be installed, because they would listen on all addresses.
+fn mask_services(package: &str, services: &[&str]) -> anyhow::Result<()> {
+    if !installed(package) && std::path::Path::new("/run/systemd/system").exists() {
+        run::check(as_root("systemctl")?.arg("mask").args(services))?;
     }
+    Ok(())
+}
+
+/// Installs Ceph with radosgw, and the servers that Designate needs.
+pub(crate) fn for_neighbours() -> anyhow::Result<()> {
+    mask_services("bind9", &["named"])?;
+    mask_services("erlang-base", &["epmd.service", "epmd.socket"])?;
+    mask_services("rabbitmq-server", &["rabbitmq-server"])?;
+    let others = ["bind9", "bind9-dnsutils", "mariadb-server-core", "openssl", "rabbitmq-server", "radosgw", "restic"];
+    install(CEPH.iter().copied().chain(others).collect())
+}
+
+/// Installs OpenLDAP and Samba's domain controller.
+pub(crate) fn for_directories() -> anyhow::Result<()> {
+    mask_services("samba", &["nmbd", "samba-ad-dc", "smbd"])?;
+    mask_services("slapd", &["slapd"])?;
+    mask_services("winbind", &["winbind"])?;
     install(["ldap-utils", "openssl", "samba-ad-dc", "samba-ad-provision", "slapd"].into())
 }
 

@@ -7,7 +7,7 @@
 //! compared with OpenStack's own placement service ([`original`]).
 //!
 //! Other third-party tools have their own suites: [`terraform`], [`ansible`], [`prometheus`], [`horizon`],
-//! [`consoles`], [`schemas`], [`heat`], [`octavia`], [`sso`]. In [`flood`], Terraform and the client work on an overloaded
+//! [`consoles`], [`schemas`], [`heat`], [`tempest`], [`sso`]. In [`flood`], Terraform and the client work on an overloaded
 //! cell.
 
 pub(super) mod ansible;
@@ -21,17 +21,20 @@ pub(super) mod flood;
 mod guest;
 pub(super) mod heat;
 pub(super) mod horizon;
+mod key_manager;
+pub(super) mod neighbours;
 mod network;
-pub(super) mod octavia;
 mod openstack;
 mod original;
 mod output;
 pub(super) mod pages;
+mod part_suite;
 mod placement;
 pub(super) mod prometheus;
 mod scheduler;
 pub(super) mod schemas;
 pub(super) mod sso;
+pub(super) mod tempest;
 pub(super) mod terraform;
 mod walk;
 

@@ -38,7 +38,7 @@ fn listener_and_pool(os: &mut Openstack) -> anyhow::Result<()> {
     let http = json!({ "protocol": "HTTP", "protocol_port": 80, "allowed_cidrs": ["192.0.2.0/24"] });
     os.shows(&format!("{create} 80 --name http --protocol HTTP --allowed-cidr 192.0.2.0/24 web"), &http)?;
     os.refused(&format!("{create} 80 --protocol TCP web"), "409")?;
-    os.refused(&format!("{create} 443 --protocol TERMINATED_HTTPS web"), "501")?;
+    os.refused(&format!("{create} 443 --protocol TERMINATED_HTTPS web"), "certificate container")?;
     os.done("loadbalancer listener unset --allowed-cidrs --wait http")?;
     os.shows("loadbalancer listener show http", &json!({ "allowed_cidrs": null }))?;
     let create = "loadbalancer pool create --name web --listener http --protocol HTTP --lb-algorithm ROUND_ROBIN";

@@ -2,13 +2,14 @@
 
 import os
 import shutil
-import time
 from collections.abc import Callable, Iterable
 from pathlib import Path
 from typing import TypeVar
 
 from selenium import webdriver
 from selenium.common.exceptions import StaleElementReferenceException
+
+import waiting
 
 Found = TypeVar("Found")
 
@@ -35,17 +36,8 @@ def start(downloads: Path, flags: Iterable[str] = ()) -> webdriver.Chrome:
 
 
 def until(description: str, found: Callable[[], Found | None], seconds: float = AT_ONCE) -> Found:
-    """Waits for something to be found."""
-    end = time.monotonic() + seconds
-    while True:
-        try:
-            if result := found():
-                return result
-        except StaleElementReferenceException:
-            pass
-        if time.monotonic() > end:
-            raise TimeoutError(f"timed out waiting for {description}")
-        time.sleep(0.2)
+    """Waits for something to be found on a page that may be changing."""
+    return waiting.until(description, found, seconds, ignored=[StaleElementReferenceException])
 
 
 def program(name: str) -> str:

@@ -10,7 +10,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
-from chromium import until
+from waiting import until
 
 Json = Any
 PASSWORD = "Correct horse 1"

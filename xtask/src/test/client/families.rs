@@ -10,7 +10,7 @@ use super::cell::Cell;
 use super::openstack::{self, Openstack};
 use super::output::{check, no_row, row, text};
 use super::walk::{NODES, Walk};
-use super::{balancer, compute, extensions, network, placement, scheduler};
+use super::{balancer, compute, extensions, key_manager, network, placement, scheduler};
 
 type Steps = fn(&mut Walk<'_>) -> anyhow::Result<()>;
 
@@ -18,12 +18,13 @@ type Steps = fn(&mut Walk<'_>) -> anyhow::Result<()>;
 pub(super) fn walk(programs: &Path) -> anyhow::Result<Vec<String>> {
     let cell = Cell::with_fake_nodes(NODES)?;
     let mut failed = Vec::new();
-    let walks: [(&str, Steps); 8] = [
+    let walks: [(&str, Steps); 9] = [
         ("identity", identity),
         ("image", image),
         ("network", network::walk),
         ("network extensions", extensions::walk),
         ("load balancer", balancer::walk),
+        ("key manager", key_manager::walk),
         ("compute", compute::walk),
         ("placement", placement::walk),
         ("scheduler", scheduler::walk),

@@ -2,7 +2,7 @@
 
 use anyhow::Context;
 
-use super::cell::Cell;
+use super::cell::{self, Cell};
 use super::openstack;
 use crate::{packages, paths, python, run};
 
@@ -18,12 +18,12 @@ pub(in crate::test) fn suite() -> anyhow::Result<()> {
     std::fs::create_dir_all(&dir)?;
     let cell = Cell::with_fake_nodes(2)?;
     cell.operator(&["config", "set", "network.physnets", "physnet1:br-ex"])?;
-    cell.operator(&["config", "set", "identity.domain_grantable_roles", "heat_stack_user"])?;
     let mut walk = openstack::command(programs.join("python"), &[]);
     // For some of Heat's clients these would override the CA in its configuration.
     walk.env_remove("REQUESTS_CA_BUNDLE").env_remove("CURL_CA_BUNDLE");
     walk.arg("-B").arg(paths::root().join("xtask/src/test/client/heat/walk.py"));
-    walk.arg(cell.home().join("clouds.yaml")).arg(harness::free_port().to_string()).arg(&dir);
+    walk.env("PYTHONPATH", paths::root().join("xtask/src/test/client"));
+    walk.arg(cell::binary()).arg(cell.home()).arg(&dir).arg(harness::free_port().to_string());
     run::check(&mut walk)
         .with_context(|| format!("Heat's log is in {}", dir.display()))
         .with_context(|| cell.log_end())?;

@@ -1,7 +1,7 @@
 //! The compute and volume APIs against the JSON schemas of Nova, Cinder and Tempest, at every microversion.
 //!
 //! `schemas/check.py` explains how to run a part of it by hand. `schemas/properties.py` compares the lists of extra
-//! specs and image properties.
+//! specs and image properties. `schemas/network.py` compares the network API with Neutron itself.
 
 use std::path::Path;
 
@@ -15,8 +15,10 @@ pub(in crate::test) fn suite() -> anyhow::Result<()> {
     let python = python::environment("schemas")?.join("python");
     let script = paths::root().join("xtask/src/test/client/schemas/check.py");
     let mut failed = Vec::new();
-    if let Err(error) = check_properties(&python) {
-        failed.push(format!("properties: {error:#}"));
+    for name in ["properties", "network"] {
+        if let Err(error) = run_script(&python, name) {
+            failed.push(format!("{name}: {error:#}"));
+        }
     }
     for service in ["compute", "volume"] {
         let cell = Cell::with_fake_nodes(3)?;
@@ -33,8 +35,27 @@ pub(in crate::test) fn suite() -> anyhow::Result<()> {
     Ok(())
 }
 
-fn check_properties(python: &Path) -> anyhow::Result<()> {
+/// The suite `permissions`, which shares the fixtures and the originals.
+pub(in crate::test) fn check_permissions() -> anyhow::Result<()> {
+    let python = python::environment("schemas")?.join("python");
+    let mut failed = Vec::new();
+    for service in ["compute", "network", "volume", "image"] {
+        let cell = Cell::with_fake_nodes(3)?;
+        cell.operator(&["config", "set", "network.physnets", "schemas:br-schemas"])?;
+        let mut check = run::command(&python);
+        check.env("PYTHONPATH", paths::root().join("xtask/src/test/client/schemas"));
+        check.args(["-B", "-W", "ignore", "-m", "permissions"]).arg(binary()).arg(cell.home()).arg(service);
+        if let Err(error) = run::check(&mut check) {
+            failed.push(format!("{service}: {error:#}"));
+        }
+    }
+    anyhow::ensure!(failed.is_empty(), "{}", failed.join("\n"));
+    Ok(())
+}
+
+fn run_script(python: &Path, name: &str) -> anyhow::Result<()> {
     let cell = Cell::with_fake_nodes(1)?;
-    let script = paths::root().join("xtask/src/test/client/schemas/properties.py");
+    cell.operator(&["config", "set", "network.physnets", "schemas:br-schemas"])?;
+    let script = paths::root().join(format!("xtask/src/test/client/schemas/{name}.py"));
     run::check(run::command(python).args(["-B", "-W", "ignore"]).arg(script).arg(binary()).arg(cell.home()))
 }

@@ -14,7 +14,8 @@ const CONFIGURATION: &str = include_str!("terraform/main.tf");
 /// The change that a user makes to the configuration.
 const CHANGED: [&str; 2] = ["-var=stage=live", "-var=open_ports=[22,443,8080]"];
 /// The resources that are removed from Terraform's state and imported again.
-const IMPORTED: [&str; 10] = [
+const IMPORTED: [&str; 11] = [
+    "openstack_keymanager_container_v1.shop",
     "openstack_networking_network_v2.shop",
     "openstack_networking_subnet_v2.shop",
     "openstack_networking_router_v2.shop",

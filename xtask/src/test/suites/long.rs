@@ -38,6 +38,13 @@ pub(super) const SUITES: &[Suite] = &[
         run: client::schemas::suite,
     },
     Suite {
+        name: "permissions",
+        description: "each role's permissions against the default policies of Nova, Neutron, Cinder and Glance",
+        files: &["xtask/src/test/client", "docs/reference/permissions.md"],
+        prepare: || install_python(&["schemas"]),
+        run: client::schemas::check_permissions,
+    },
+    Suite {
         name: "terraform",
         description: "a configuration applied, changed, imported and destroyed by Terraform",
         files: &["xtask/src/test/client"],
@@ -61,16 +68,30 @@ pub(super) const SUITES: &[Suite] = &[
     Suite {
         name: "heat",
         description: "a stack that Heat creates, updates and deletes",
-        files: &["xtask/src/test/client"],
+        files: &["xtask/src/test/client", "docs/operator/heat.md"],
         prepare: || install_python(&["heat"]),
         run: client::heat::suite,
     },
     Suite {
+        name: "neighbours",
+        description: "services beside the cell: radosgw, Designate and Barbican",
+        files: &["xtask/src/test/client", "docs/operator", "docs/tenant/dns.md", "docs/tenant/object-storage.md"],
+        prepare: client::neighbours::prepare,
+        run: client::neighbours::suite,
+    },
+    Suite {
         name: "octavia",
-        description: "the API tests of Octavia's Tempest plugin",
+        description: "the API tests of Octavia's Tempest plugin, and its TLS scenarios with real guests",
         files: &["xtask/src/test/client"],
-        prepare: || install_python(&["octavia"]),
-        run: client::octavia::suite,
+        prepare: client::tempest::prepare_octavia,
+        run: || ["octavia", "octavia-tls"].into_iter().try_for_each(client::tempest::run_group),
+    },
+    Suite {
+        name: "tempest",
+        description: "the Tempest tests of the Sovereign Cloud Stack, and of Neutron's and Barbican's plugins",
+        files: &["xtask/src/test/client"],
+        prepare: || install_python(&["tempest"]),
+        run: || ["scs", "neutron", "barbican"].into_iter().try_for_each(client::tempest::run_group),
     },
     Suite {
         name: "monitoring",
@@ -190,6 +211,13 @@ pub(super) const SUITES: &[Suite] = &[
         files: &["tests/tests/suites/networks"],
         prepare: || Ok(()),
         run: test_networks,
+    },
+    Suite {
+        name: "https",
+        description: "an HTTPS load balancer that Terraform creates, while its certificate and its host are replaced",
+        files: &["tests/tests/suites/networks"],
+        prepare: || install_terraform().and_then(|()| packages::for_https()),
+        run: || Tests::select(&["networks::https::"])?.run(),
     },
     Suite {
         name: "balancer-rate",
@@ -391,7 +419,7 @@ fn test_installed() -> anyhow::Result<()> {
 }
 
 pub(super) fn test_networks() -> anyhow::Result<()> {
-    Tests::select(&["networks::"])?.except("networks::kubernetes::").run()
+    Tests::select(&["networks::"])?.except("networks::kubernetes::").except("networks::https::").run()
 }
 
 fn select_kubernetes_tests() -> anyhow::Result<Tests> {

@@ -9,6 +9,13 @@ parameters:
   member_port: {type: number, default: 8080}
 
 resources:
+  password:
+    type: OS::Barbican::Secret
+    properties: {name: shop, payload: hunter2, payload_content_type: text/plain}
+  passwords:
+    type: OS::Barbican::GenericContainer
+    properties:
+      secrets: [{name: database, ref: {get_resource: password}}]
   network:
     type: OS::Neutron::Net
   subnet:

@@ -1,12 +1,11 @@
 """Installs Heat beside a cell as docs/operator/heat.md says. A project's member then creates, updates and deletes `shop.yaml`.
 
-    walk.py CLOUDS_YAML PORT DIRECTORY
+    walk.py BINARY HOME DIRECTORY PORT
 
 The cell's guests are fake, so this script runs the server's user data, which signals the wait condition.
 """
 
 import base64
-import getpass
 import json
 import secrets
 import shlex
@@ -25,6 +24,11 @@ import openstack
 import yaml
 from openstack.connection import Connection
 
+import mariadb
+from cell_lab import read_blocks
+from processes import ENVIRONMENT, run
+
+PAGE = "operator/heat.md"
 HERE = Path(__file__).parent
 PROGRAMS = Path(sys.executable).parent
 WAIT_SECONDS = 300
@@ -45,19 +49,16 @@ def expect(what: str, found: object, expected: object) -> None:
     print(f"passed  {what}", flush=True)
 
 
-def register(admin: Connection, port: int, password: str) -> None:
-    """Heat's users, roles, domain and endpoint."""
-    identity = admin.identity
-    project = identity.find_project("service") or identity.create_project(name="service", domain_id="default")
-    user = identity.create_user(name="heat", password=password, domain_id="default")
-    identity.assign_project_role_to_user(project, user, identity.find_role("service"))
-    domain = identity.create_domain(name="heat")
-    domain_admin = identity.create_user(name="heat_domain_admin", password=password, domain_id=domain.id)
-    identity.assign_domain_role_to_user(domain, domain_admin, identity.find_role("admin"))
-    identity.create_role(name="heat_stack_user")
-    service = identity.create_service(name="heat", type="orchestration")
-    url = f"http://127.0.0.1:{port}/v1/%(project_id)s"
-    identity.create_endpoint(service_id=service.id, interface="public", region_id="RegionOne", url=url)
+def register(binary: Path, home: Path, port: int, directory: Path) -> None:
+    """Runs the page's commands, with `directory` in place of /etc/heat."""
+    script = "".join(read_blocks(PAGE, "Register Heat") + read_blocks(PAGE, "Configure Heat"))
+    script = script.replace(
+        "https://heat.example.com:8004", f"http://127.0.0.1:{port} --ca-path /etc/heat/mainstay-ca.crt"
+    )
+    script = script.replace("/etc/heat", shlex.quote(str(directory)))
+    variables = {"MAINSTAY_HOME": str(home), "PATH": f"{binary.parent}:{ENVIRONMENT['PATH']}"}
+    with tempfile.TemporaryDirectory() as scratch:
+        run("bash", "-ec", script, env=variables, cwd=Path(scratch))
 
 
 def prepare_tenant(admin: Connection, password: str) -> Connection:
@@ -74,35 +75,18 @@ def prepare_tenant(admin: Connection, password: str) -> Connection:
     return admin.connect_as(username="shop", password=password, project_name="shop")
 
 
-@contextmanager
-def mariadb(directory: Path) -> Iterator[Path]:
-    """A database server without TCP. Yields its socket, in a directory that only this user can enter."""
-    with tempfile.TemporaryDirectory() as name, (directory / "mariadb.log").open("w") as log:
-        own = Path(name)
-        (own / "init.sql").write_text("CREATE DATABASE heat;\n")
-        options = ["--no-defaults", f"--datadir={own}", f"--socket={own}/socket", f"--init-file={own}/init.sql"]
-        options += ["--skip-networking", "--skip-grant-tables", f"--user={getpass.getuser()}"]
-        server = subprocess.Popen(["/usr/sbin/mariadbd", *options], stdout=log, stderr=log)
-        try:
-            wait_for("MariaDB", (own / "heat").exists)
-            yield own / "socket"
-        finally:
-            server.kill()
-            server.wait()
-
-
-@contextmanager
-def heat(cloud: dict[str, Any], port: int, directory: Path, database: Path, password: str) -> Iterator[None]:
-    configuration = directory / "heat.conf"
+def configure(directory: Path, database_url: str) -> None:
     values = {
-        "auth_url": cloud["auth"]["auth_url"],
-        "authority": cloud["cacert"],
-        "database": database,
+        "database": database_url,
         "encryption_key": secrets.token_hex(16),
-        "password": password,
         "paste": PROGRAMS.parent / "etc/heat/api-paste.ini",
     }
-    configuration.write_text(Template((HERE / "heat.conf").read_text()).substitute(values))
+    (directory / "heat.conf").write_text(Template((HERE / "heat.conf").read_text()).substitute(values))
+
+
+@contextmanager
+def heat(port: int, directory: Path) -> Iterator[None]:
+    configuration = directory / "heat.conf"
     with (directory / "heat.log").open("w") as log:
         options = ["--config-file", str(configuration)]
         subprocess.run([PROGRAMS / "heat-manage", *options, "db_sync"], stdout=log, stderr=log, check=True)
@@ -189,13 +173,19 @@ def walk(admin: Connection, tenant: Connection, port: int) -> None:
 
 
 def main() -> None:
-    cloud = yaml.safe_load(Path(sys.argv[1]).read_text())["clouds"]["mainstay"]
-    port, directory, password = int(sys.argv[2]), Path(sys.argv[3]), secrets.token_hex(16)
+    binary, home, directory = map(Path, sys.argv[1:4])
+    port = int(sys.argv[4])
+    cloud = yaml.safe_load((home / "clouds.yaml").read_text())["clouds"]["mainstay"]
     admin = openstack.connect(load_yaml_config=False, load_envvars=False, **cloud)
-    register(admin, port, password)
-    tenant = prepare_tenant(admin, password)
-    with mariadb(directory) as database, heat(cloud, port, directory, database, password):
-        walk(admin, tenant, port)
+    with mariadb.start("heat", directory) as database_url:
+        configure(directory, database_url)
+        register(binary, home, port, directory)
+        tenant = prepare_tenant(admin, secrets.token_hex(16))
+        with heat(port, directory):
+            # A repetition must not disturb the running Heat.
+            repeated = json.loads(run(binary, "service", "add", "heat", "--json", "--home", home))
+            expect("changes of a repeated registration", repeated["changes"], [])
+            walk(admin, tenant, port)
 
 
 if __name__ == "__main__":

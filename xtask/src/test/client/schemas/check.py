@@ -280,7 +280,7 @@ class Checker:
             return
         self.check_response(subject, version, status, answer)
         ours = subject.operation.get("requestBody", {}).get("content", {}).get("application/json", {}).get("schema", {})
-        if not (
+        if path[-1] != probes.UNKNOWN_MEMBER and not (
             any(it["name"] == name for it in subject.operation.get("parameters", []))
             if query
             else probes.is_declared(ours, path)
@@ -300,6 +300,12 @@ class Checker:
                 body = probes.replaced(base, path, value)
                 if body != base and self.accepts(body_schema or {}, body):
                     yield path, value, body, ""
+        for parent in probes.open_objects(body_schema or {}):
+            path = (*parent, probes.UNKNOWN_MEMBER)
+            body = probes.replaced(base, path, "x")
+            # Both originals take exactly one action.
+            if (parent or not subject.action) and self.accepts(body_schema or {}, body):
+                yield path, "x", body, ""
         for name, schema in (query_schema or {}).get("properties", {}).items():
             usable = (it for it in probes.query_values(name, subject.case.marker) if self.accepts(schema, [it]))
             listed = [it for it in schema.get("items", {}).get("enum", []) if isinstance(it, str)]

@@ -29,6 +29,7 @@ ROOTS = {
     "network": "/network/v2.0",
     "image": "/image/v2",
     "identity": "/identity/v3",
+    "site": "",
 }
 # The microversions of the requests that prepare and delete resources.
 USUAL = {"compute": (2, 35), "volume": (3, 68)}
@@ -88,14 +89,15 @@ class Cloud:
         headers = {"X-Auth-Token": token or self.token, "Content-Type": "application/json"}
         if method == "PATCH":
             headers["Content-Type"] = "application/openstack-images-v2.1-json-patch"
+        if isinstance(body, bytes):
+            headers["Content-Type"] = "application/octet-stream"
+        content = body if body is None or isinstance(body, bytes) else json.dumps(body).encode()
         if version := version or USUAL.get(service):
             headers["OpenStack-API-Version"] = f"{service} {text(version)}"
         if time.monotonic() - self.last_used > IDLE_SECONDS:
             self.connection.close()
         while True:
-            self.connection.request(
-                method, ROOTS[service] + path, None if body is None else json.dumps(body).encode(), headers
-            )
+            self.connection.request(method, ROOTS[service] + path, content, headers)
             response = self.connection.getresponse()
             data, self.headers, self.last_used = response.read(), response.headers, time.monotonic()
             if response.status != 429:

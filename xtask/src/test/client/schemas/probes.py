@@ -13,8 +13,9 @@ from originals import Json
 Path = tuple[str | int, ...]
 
 # The values that are tried for each property. The original's schema decides which of them count.
-GENERATED: list[object] = [None, True, False, "no", 1, "1", 1.5, "t" * 60, "t" * 255, {}, []]
+GENERATED: list[object] = [None, True, False, "no", "", 0, "0", 1, "1", 1.5, "t" * 60, "t" * 255, {}, []]
 ENUM_VALUES_MAX = 12
+UNKNOWN_MEMBER = "unknown_member"
 
 
 def name(path: Path) -> str:
@@ -42,6 +43,13 @@ def properties(schema: Json, path: Path = ()) -> Iterator[tuple[Path, Json]]:
     for key, child in children(schema):
         yield (*path, key), child
         yield from properties(child, (*path, key))
+
+
+def open_objects(schema: Json) -> Iterator[Path]:
+    """The objects that name their properties, and accept others too."""
+    for path, child in [((), schema), *properties(schema)]:
+        if child.get("properties") and child.get("additionalProperties", True) is True:
+            yield path
 
 
 def conform(body: Any, schema: Json | None) -> Any:

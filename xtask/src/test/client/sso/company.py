@@ -4,8 +4,9 @@ from collections.abc import Callable
 from typing import Any
 from urllib.parse import urlencode
 
+from cell_lab import token_of
 from directories import BASE, PASSWORD, Directory
-from lab import Lab, token_of
+from lab import Lab
 from processes import attempt, wait_for
 from web import Response
 

@@ -1,8 +1,9 @@
 """The console in Chromium."""
 
+from cell_lab import Cell
 from chromium import until
 from cloud import Cloud
-from lab import Cell, Lab
+from lab import Lab
 from person import Person
 
 

@@ -8,9 +8,10 @@ from urllib.parse import parse_qsl, urlsplit
 from selenium import webdriver
 from selenium.webdriver.common.by import By
 
+from cell_lab import Cell
 from chromium import until
 from keycloak import CLIENT, CLIENT_SECRET, PASSWORD
-from lab import Cell, Lab
+from lab import Lab
 from web import Response, request
 
 

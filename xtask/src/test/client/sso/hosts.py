@@ -5,7 +5,8 @@ import re
 import subprocess
 from contextlib import ExitStack
 
-from lab import Cell, Lab
+from cell_lab import Cell
+from lab import Lab
 from processes import attempt, find_free_port, serve, wait_for
 
 ROLES = {"c1": "control", "c2": "control", "c3": "control", "edge": "api"}

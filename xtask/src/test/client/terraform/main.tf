@@ -275,3 +275,43 @@ resource "openstack_lb_l7rule_v2" "shop" {
   compare_type = "STARTS_WITH"
   value        = "/old/${var.stage}"
 }
+
+resource "openstack_keymanager_secret_v1" "shop" {
+  name                 = "shop"
+  payload              = "first line\nsecond line\n"
+  payload_content_type = "text/plain"
+  secret_type          = "passphrase"
+  expiration           = "2999-01-01T00:00:00Z"
+  metadata             = { stage = var.stage, (var.stage) = "yes" }
+  acl {
+    read {
+      project_access = false
+      users          = [var.stage]
+    }
+  }
+}
+
+resource "openstack_keymanager_secret_v1" "binary" {
+  name                     = "binary"
+  payload                  = "/wAK"
+  payload_content_type     = "application/octet-stream"
+  payload_content_encoding = "base64"
+}
+
+data "openstack_keymanager_secret_v1" "shop" {
+  name = openstack_keymanager_secret_v1.shop.name
+}
+
+resource "openstack_keymanager_container_v1" "shop" {
+  name = "shop"
+  type = "generic"
+  secret_refs {
+    name       = "password"
+    secret_ref = openstack_keymanager_secret_v1.shop.secret_ref
+  }
+  acl {
+    read {
+      users = [var.stage]
+    }
+  }
+}

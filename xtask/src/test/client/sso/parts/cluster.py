@@ -4,11 +4,12 @@ import json
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
+from cell_lab import token_of
 from directories import PASSWORD, start_openldap
 from federation import Company, return_cookies, send_bearer
 from hosts import Cluster, Host
 from keycloak import CLIENT_SECRET, describe_user
-from lab import Lab, token_of
+from lab import Lab
 from parts.oidc_tokens import WEBSSO
 from processes import wait_for
 from web import request

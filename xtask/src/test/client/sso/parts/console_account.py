@@ -4,9 +4,10 @@ import json
 
 from selenium.webdriver.common.by import By
 
+from cell_lab import Cell, token_of
 from cloud import PASSWORD
 from console import open_console
-from lab import Cell, Lab, token_of
+from lab import Lab
 from person import Person
 from totp import Authenticator
 

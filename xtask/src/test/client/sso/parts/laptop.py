@@ -18,10 +18,11 @@ from urllib.parse import urlencode
 from selenium.webdriver.common.by import By
 
 import directories
+from cell_lab import Cell, read_blocks
 from console import open_console
 from federation import Company, enter_password, read_query, send_bearer
 from keycloak import CLIENT, CLIENT_SECRET, PASSWORD, PUBLIC_CLIENT
-from lab import Cell, Lab, read_blocks
+from lab import Lab
 from person import Person
 from processes import ENVIRONMENT, attempt, run, wait_for
 

@@ -6,10 +6,11 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
+from cell_lab import token_of
 from company import PROJECT, Company
 from console import open_console
 from directories import start_openldap
-from lab import Lab, token_of
+from lab import Lab
 from person import Person
 from processes import wait_for
 

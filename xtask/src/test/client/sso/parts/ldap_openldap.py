@@ -5,9 +5,10 @@ import json
 import signal
 from concurrent.futures import ThreadPoolExecutor
 
+from cell_lab import read_blocks, token_of
 from company import PROJECT, Company
 from directories import BASE, PASSWORD, OpenLdap, format_entry, start_openldap
-from lab import Lab, read_blocks, token_of
+from lab import Lab
 from processes import wait_for
 
 

@@ -4,9 +4,10 @@ import base64
 import hashlib
 import uuid
 
+from cell_lab import token_of
 from company import PROJECT, Company
 from directories import Samba, start_samba
-from lab import Lab, token_of
+from lab import Lab
 
 
 def check(lab: Lab) -> None:

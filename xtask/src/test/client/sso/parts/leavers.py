@@ -3,7 +3,8 @@
 from typing import Any
 
 import keycloak
-from lab import Cell, Lab, token_of
+from cell_lab import Cell, token_of
+from lab import Lab
 from processes import wait_for
 from web import Response, request
 

@@ -3,7 +3,8 @@
 import json
 from typing import Any
 
-from lab import Lab, read_blocks
+from cell_lab import read_blocks
+from lab import Lab
 
 PAGE = "reference/mappings.md"
 

@@ -10,8 +10,9 @@ from contextlib import suppress
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from unittest.mock import patch
 
+from cell_lab import Cell, read_blocks, token_of
 from federation import send_bearer
-from lab import Cell, Lab, read_blocks, token_of
+from lab import Lab
 from processes import ENVIRONMENT, attempt, run, wait_for
 
 HOST = "tokens.ci.test"

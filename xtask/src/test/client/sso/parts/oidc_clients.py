@@ -7,10 +7,11 @@ from urllib.parse import urlencode
 
 from selenium.webdriver.common.by import By
 
+from cell_lab import read_blocks, token_of
 from chromium import until
 from federation import Company, enter_password, read_query, send_bearer
 from keycloak import CLIENT, CLIENT_SECRET, PASSWORD, PUBLIC_CLIENT
-from lab import Lab, read_blocks, token_of
+from lab import Lab
 from processes import Variables, find_free_port, run, serve, wait_for
 
 PAGE = "tenant/login.md"

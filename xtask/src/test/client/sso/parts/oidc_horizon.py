@@ -6,9 +6,10 @@ from pathlib import Path
 from selenium.webdriver.common.by import By
 from selenium.webdriver.support.select import Select
 
+from cell_lab import Cell
 from chromium import until
 from federation import Company, enter_password
-from lab import Cell, Lab
+from lab import Lab
 from processes import find_free_port, serve, wait_for
 
 

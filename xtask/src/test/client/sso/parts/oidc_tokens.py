@@ -4,9 +4,10 @@ import base64
 import time
 from urllib.parse import urlencode
 
+from cell_lab import Cell, token_of
 from federation import Company, read_query, return_cookies, send_bearer
 from keycloak import CLIENT, CLIENT_SECRET, PUBLIC_CLIENT
-from lab import Cell, Lab, token_of
+from lab import Lab
 from processes import attempt, wait_for
 from web import Response, request
 

@@ -3,9 +3,10 @@
 import json
 from pathlib import Path
 
+from cell_lab import Cell, token_of
 from federation import send_bearer
 from keycloak import CLIENT, CLIENT_SECRET, Realm
-from lab import Cell, Lab, token_of
+from lab import Lab
 from processes import attempt, find_free_port, run, serve, wait_for
 from web import request
 

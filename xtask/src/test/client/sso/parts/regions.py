@@ -2,8 +2,9 @@
 
 import shutil
 
+from cell_lab import read_blocks
 from keycloak import CLIENT_SECRET, PASSWORD
-from lab import Lab, read_blocks
+from lab import Lab
 
 PAGE = "operator/regions.md"
 

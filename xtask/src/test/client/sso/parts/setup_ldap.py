@@ -2,8 +2,9 @@
 
 import json
 
+from cell_lab import token_of
 from directories import PASSWORD, start_openldap
-from lab import Lab, token_of
+from lab import Lab
 from processes import attempt
 
 

@@ -7,10 +7,11 @@ from typing import Any
 
 from selenium.webdriver.common.by import By
 
+from cell_lab import read_blocks, token_of
 from chromium import until
 from federation import enter_password, send_bearer
 from keycloak import CLIENT, CLIENT_SECRET, PASSWORD, PUBLIC_CLIENT
-from lab import Lab, read_blocks, token_of
+from lab import Lab
 from processes import attempt, serve, wait_for
 
 PAGE = "operator/sso.md"

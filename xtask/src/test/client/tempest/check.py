@@ -1,11 +1,15 @@
-"""Runs the API tests of Octavia's Tempest plugin against a new cell with fake nodes, and compares with `expected.txt`.
+"""Runs a group of Tempest tests against a new cell, and compares with the expected results.
 
-    unshare --map-root-user --net target/tools/octavia/bin/python check.py BINARY DIRECTORY [REGEX]
+    unshare --map-root-user --net target/tools/tempest/bin/python check.py BINARY DIRECTORY GROUP [REGEX]
 
-DIRECTORY is replaced, and gets the logs. REGEX selects tests by `Class.test_name`.
+DIRECTORY is replaced, and gets the logs. REGEX selects tests by `Class.test_name`. The network namespace must have no
+interface but loopback. GROUP is a directory beside this file, with:
 
-The plugin's no-op mode invents the ids of networks, which a cell refuses. So the tests run in the normal mode, with
-real networks. They call only the API, and the network namespace must have no interface but loopback.
+    tests.txt       one package, module or test on each line
+    expected.txt    the tests that do not pass: the outcome, a glob of `Class.test_name`, and a regular expression
+                    that the message must contain. The first matching line applies
+    tempest.conf    optional settings that override the common ones
+    image.sh        optional user data that adapts `tiny`. With it the cell has real guests, and needs root
 """
 
 import multiprocessing
@@ -21,14 +25,13 @@ from collections import Counter
 from collections.abc import Iterator
 from contextlib import contextmanager
 from fnmatch import fnmatchcase
-from importlib import import_module
 from pathlib import Path
-from pkgutil import iter_modules
-from string import Template
 from typing import NamedTuple
 
+from configuration import write_configuration
+from selection import Selection, read_lines, select
+
 HERE = Path(__file__).resolve().parent
-PACKAGE = "octavia_tempest_plugin.tests.api.v2"
 # Many tests sleep between requests.
 WORKERS = 3
 WAIT_SECONDS = 120
@@ -62,7 +65,7 @@ class Recorder(unittest.TestResult):
     addFailure = addError
 
 
-def run_class(selection: tuple[type, list[str]]) -> list[Result]:
+def run_class(selection: Selection) -> list[Result]:
     case, names = selection
     recorder = Recorder()
     unittest.TestSuite(map(case, names)).run(recorder)
@@ -74,23 +77,11 @@ def run_class(selection: tuple[type, list[str]]) -> list[Result]:
     return [Result(f"{case.__name__}.{name or 'tearDownClass'}", *it) for name, it in (missing | results).items()]
 
 
-def select(pattern: str) -> list[tuple[type, list[str]]]:
-    """The classes with selected tests, the largest first. Tempest reads its configuration during these imports."""
-    selected: list[tuple[type, list[str]]] = []
-    for found in iter_modules(import_module(PACKAGE).__path__):
-        module = import_module(f"{PACKAGE}.{found.name}")
-        for case in vars(module).values():
-            if isinstance(case, type) and issubclass(case, unittest.TestCase) and case.__module__ == module.__name__:
-                names = unittest.defaultTestLoader.getTestCaseNames(case)
-                if names := [name for name in names if re.search(pattern, f"{case.__name__}.{name}")]:
-                    selected.append((case, names))
-    return sorted(selected, key=lambda it: -len(it[1]))
-
-
 @contextmanager
-def cell(binary: Path) -> Iterator[dict[str, str]]:
+def cell(binary: Path, has_guests: bool) -> Iterator[dict[str, str]]:
     """Runs a cell in the current directory, and yields the variables of its `openrc`."""
-    command = [str(binary), "dev", "--home", "home", "--driver", "fake", "--nodes", "2", "--listen", "127.0.0.1:8774"]
+    command = [str(binary), "dev", "--home", "home", "--listen", "127.0.0.1:8774"]
+    command += ["--driver", "qemu"] if has_guests else ["--driver", "fake", "--nodes", "2"]
     with Path("cell.log").open("w") as log:
         process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
     try:
@@ -106,9 +97,9 @@ def cell(binary: Path) -> Iterator[dict[str, str]]:
         process.wait(WAIT_SECONDS)
 
 
-def differences(results: list[Result], is_complete: bool) -> Iterator[str]:
+def differences(group: Path, results: list[Result], is_complete: bool) -> Iterator[str]:
     """Compares each result with the first line of `expected.txt` that names its test."""
-    lines = [line for line in (HERE / "expected.txt").read_text().splitlines() if line and not line.startswith("#")]
+    lines = read_lines(group / "expected.txt")
     expectations = [Result(test, outcome, text) for outcome, test, text in (line.split(None, 2) for line in lines)]
     used: Counter[Result] = Counter()
     for result in results:
@@ -125,7 +116,10 @@ def differences(results: list[Result], is_complete: bool) -> Iterator[str]:
 
 
 def main() -> None:
-    binary, directory, pattern = Path(sys.argv[1]).resolve(), Path(sys.argv[2]).resolve(), "".join(sys.argv[3:4])
+    binary = Path(sys.argv[1]).resolve()
+    directory = Path(sys.argv[2]).resolve()
+    group = HERE / sys.argv[3]
+    pattern = "".join(sys.argv[4:5])
     if [name for _, name in socket.if_nameindex()] != ["lo"]:
         sys.exit("this network namespace has other interfaces than loopback: run the script with `unshare --net`")
     subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
@@ -134,17 +128,16 @@ def main() -> None:
     directory.mkdir(parents=True)
     os.chdir(directory)
     results = []
-    with cell(binary) as login:
-        template = Template((HERE / "tempest.conf").read_text())
-        Path("tempest.conf").write_text(template.substitute(login, DIRECTORY=directory))
+    with cell(binary, has_guests=(group / "image.sh").exists()) as login:
+        write_configuration(binary, directory, group, login)
         os.environ.update(TEMPEST_CONFIG_DIR=str(directory), TEMPEST_CONFIG="tempest.conf")
-        selected = select(pattern)
+        selected = select(read_lines(group / "tests.txt"), pattern)
         with multiprocessing.get_context("fork").Pool(WORKERS, maxtasksperchild=1) as pool:
             for batch in pool.imap_unordered(run_class, selected):
                 print(batch[0].test.split(".")[0], dict(Counter(result.outcome for result in batch)), flush=True)
                 results += batch
     Path("results.txt").write_text("".join(f"{it.outcome} {it.test}\n{it.message}\n" for it in sorted(results)))
-    unexpected = list(differences(sorted(results), is_complete=not pattern))
+    unexpected = list(differences(group, sorted(results), is_complete=not pattern))
     counts = Counter(result.outcome for result in results)
     print(*unexpected, sep="\n")
     print(", ".join(f"{counts[it]} {it}" for it in ["passed", "failed", "skipped"]) + f"; {len(unexpected)} unexpected")
