@@ -31,6 +31,7 @@ def write_configuration(binary: Path, directory: Path, group: Path, login: dict[
     limit = {"service_id": service, "resource_name": "router", "default_limit": 100}
     cloud.admin("POST", "/identity/v3/registered_limits", {"registered_limits": [limit]})
     extensions = cloud.admin("GET", "/network/v2.0/extensions")["extensions"]
+    volume_extensions = cloud.admin("GET", "/volume/v3/extensions")["extensions"]
     values = login | {
         "DIRECTORY": str(directory),
         "TOOLS": str(Path(sys.prefix).parent),
@@ -38,6 +39,7 @@ def write_configuration(binary: Path, directory: Path, group: Path, login: dict[
         "OTHER_IMAGE": upload_image(cloud),
         "EXTERNAL_NETWORK": cloud.external(),
         "NETWORK_EXTENSIONS": ",".join(extension["alias"] for extension in extensions),
+        "VOLUME_EXTENSIONS": ",".join(extension["alias"] for extension in volume_extensions),
         "COMPUTE_VERSION": cloud.admin("GET", "/compute/v2.1")["version"]["version"],
         "VOLUME_VERSION": cloud.admin("GET", "/volume/v3")["versions"][0]["version"],
     }
