@@ -30,6 +30,7 @@ impl Cell {
         let indexes = identity::indexes()
             .into_iter()
             .chain(volumes::indexes())
+            .chain(balancers::indexes())
             .chain([servers::firmware_state::index(), records::index_host_settings()])
             .collect();
         let view = View::open(&world, Arc::new(ForgetfulStore::new(Arc::clone(&store))), indexes).await.unwrap();
