@@ -1,6 +1,7 @@
 //! UDP flows that reveal a bandwidth limit by a count, whatever the speed of the machine.
 
 use std::net::{IpAddr, UdpSocket};
+use std::time::Duration;
 
 use driver::Direction;
 use driver::qos::{BandwidthLimit, PortQos};
@@ -11,6 +12,8 @@ use crate::netns;
 
 /// The datagrams of 1,000 bytes in a volley. A socket's buffer holds two volleys, and the smallest bucket 16 datagrams.
 const VOLLEY: usize = 40;
+/// The wait for an expected datagram. It is too short for an empty bucket, which would otherwise pass for a full one.
+const ARRIVAL_MAX: Duration = Duration::from_secs(7);
 
 /// A limit that admits one datagram in eight seconds, once its bucket is empty.
 pub fn slow(direction: Direction) -> Option<PortQos> {
@@ -58,7 +61,7 @@ impl Flow {
             sender.send(&[0; 1000]).unwrap();
         }
         let arrives = |number: &usize| {
-            receiver.set_read_timeout(Some(if *number < expected { TIMEOUT } else { SILENCE / 4 })).unwrap();
+            receiver.set_read_timeout(Some(if *number < expected { ARRIVAL_MAX } else { SILENCE / 4 })).unwrap();
             receiver.recv(&mut [0]).is_ok()
         };
         (0..VOLLEY).take_while(arrives).count()

@@ -157,7 +157,7 @@ fn gateway_limit_is_shared_by_all_hosts() {
 
 #[test]
 fn limits_of_the_gateway_node_follow_a_failover() {
-    let mut site = Site::new(Hosts::new("qe", &["node-2", "node-3"]), &[&[0, 1, 2]]);
+    let mut site = Site::new(Hosts::new("qe", &["node-2", "node-3"]), &[&[0, 2, 2, 1]]);
     for port in [0, 1_u16] {
         let fixed = v4(site.topology.networks[0].0.ports[usize::from(port)].addresses[0].addr()).unwrap();
         let external = 100 + u32::from(port);
@@ -176,7 +176,7 @@ fn limits_of_the_gateway_node_follow_a_failover() {
     let guests = [0, 1, 2].map(|port| site.guest(0, port));
     let forwarded = [0, 1].map(|port| Flow::open(&guests[port], 53, &site.world.0, WORLD.into()));
     let floating = [site.open(&guests[2])];
-    let snat = [site.open(&guests[0]), site.open(&guests[1])];
+    let snat = [site.open(&guests[0]), site.open(&site.guest(0, 3))];
     for gateway_node in [0, 1] {
         site.gateway().gateway_node = Some(node_index(gateway_node));
         site.apply();
