@@ -13,7 +13,7 @@ use super::blocks::ports;
 use super::connections::{mark_from, mark_to};
 use super::floating::chain;
 use super::outside::Uplink;
-use super::shared::BY_GATEWAY_NODE;
+use super::shared::{delegate, delegated_translation};
 use super::tables::{Table, Traffic};
 use crate::names::{ROUTER_UPLINK, digest};
 use crate::plan::v4;
@@ -26,7 +26,10 @@ pub(super) fn table(outside: Option<&Uplink<'_>>) -> Table {
     match outside.filter(|outside| outside.is_direct && !outside.gateway.forwardings.is_empty()) {
         None => Table::new(NAME, String::new()),
         Some(outside) if outside.is_gateway_node() => translating(outside),
-        Some(outside) => Table::new(NAME, steering(&outside.gateway.forwardings)),
+        Some(outside) => Table {
+            translates: [delegated_translation()].into(),
+            ..Table::new(NAME, steering(&outside.gateway.forwardings))
+        },
     }
 }
 
@@ -105,7 +108,7 @@ fn translating(outside: &Uplink<'_>) -> Table {
 
 /// Marks the packets that the gateway node must translate. Each fixed IP has a chain, so that a packet passes few rules.
 fn steering(all: &[PortForwarding]) -> String {
-    let mark = format!("meta mark set {BY_GATEWAY_NODE}");
+    let mark = delegate();
     let mut by_fixed: BTreeMap<Ipv4Addr, String> = BTreeMap::new();
     for PortForwarding { fixed, ports, .. } in all {
         let rule = format!("    {} sport {} {mark}\n", ports.protocol.name(), range(ports.internal));

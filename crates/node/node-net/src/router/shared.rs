@@ -12,7 +12,7 @@ use std::net::Ipv4Addr;
 
 use super::across::{LINKS, link_address};
 use super::blocks::{TO_BUSY_DESTINATION, has_block, ports};
-use super::connections::mark_from;
+use super::connections::{mark_from, mark_to};
 use super::outside::Uplink;
 use super::tables::{RETAINING, Table, Traffic};
 use crate::names::ROUTER_UPLINK;
@@ -32,6 +32,17 @@ const STEERING_KEYS: [(&str, &str); 4] = [
     ("icmp type { destination-unreachable, time-exceeded, parameter-problem } @th,136,8 1", "@th,256,16"),
 ];
 
+/// The statements that send a packet to the gateway node for translation. Their table needs [`delegated_translation`].
+pub(super) fn delegate() -> String {
+    format!("meta mark set {BY_GATEWAY_NODE} ct mark 0 ct mark set {:#x}", mark_to(Ipv4Addr::UNSPECIFIED))
+}
+
+/// Represents the connections of [`delegate`] among a table's translations. Their conntrack entries have no NAT mapping
+/// and cannot get one, so they must be deleted when this node becomes the gateway node.
+pub(super) fn delegated_translation() -> (Ipv4Addr, String) {
+    (Ipv4Addr::UNSPECIFIED, "delegated".to_owned())
+}
+
 /// The uplink's rules. Empty without an uplink.
 pub(super) fn table(outside: Option<&Uplink<'_>>) -> Table {
     let mut table = Table::new(TABLE, outside.map(forward_chain).unwrap_or_default());
@@ -39,6 +50,8 @@ pub(super) fn table(outside: Option<&Uplink<'_>>) -> Table {
     table.qos.extend(outside.gateway.qos.map(|qos| (Traffic::Gateway, qos)));
     if outside.is_gateway_node() {
         table.answers = outside.gateway.addresses.iter().map(ipnet::IpNet::addr).collect();
+    } else if outside.is_direct {
+        table.translates.insert(delegated_translation());
     }
     if let Some(address) = outside.gateway.addresses.iter().find_map(|address| v4(address.addr())) {
         table.text += &steering_chains(outside, address);
@@ -107,12 +120,13 @@ fn steering_chains(outside: &Uplink<'_>, address: Ipv4Addr) -> String {
         text += "  }\n";
     }
     if outside.is_direct && !outside.is_gateway_node() {
+        let delegation = delegate();
         let portless =
             if outside.node_index.is_some_and(has_block) { " meta l4proto != { tcp, udp, icmp }" } else { "" };
         text += &format!(
             "  chain choosing {{
     type filter hook prerouting priority mangle;
-    meta nfproto ipv4 iifname \"l*\"{portless} meta mark set {BY_GATEWAY_NODE}
+    meta nfproto ipv4 iifname \"l*\"{portless} {delegation}
   }}
 "
         );

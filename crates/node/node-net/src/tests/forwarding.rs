@@ -135,6 +135,12 @@ fn forwarded_connections_survive_migration_and_failover() {
         hosts.ensure(host, &topology.on(host)[0]).unwrap();
     }
     assert_open("after a failover");
+
+    world.disconnect(2);
+    topology.router.gateway.as_mut().unwrap().gateway_node = Some(node_index(1));
+    topology.revision += 1;
+    hosts.ensure(1, &topology.on(1)[0]).unwrap();
+    assert_open("after a failover to the guest's host");
 }
 
 #[test]

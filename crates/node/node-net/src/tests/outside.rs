@@ -58,14 +58,15 @@ fn guests_of_all_hosts_share_one_snat_address() {
     gateway(&mut topology, "10", 2);
     topology.ensure(&hosts);
     world.report_client_addresses(7);
+    let guests = [0, 1, 2].map(|port| topology.guest(&hosts, 0, port));
     for (port, portless) in PORTLESS.into_iter().enumerate() {
-        let guest = topology.guest(&hosts, 0, port);
-        assert_eq!(seen_as(&guest, WORLD, 7), "203.0.113.10", "guest {port}");
-        pings(&guest, WORLD.into());
-        pings(&guest, "203.0.113.10".parse().unwrap());
-        assert_eq!(refusal(&guest, (WORLD, 9).into()), ErrorKind::ConnectionRefused, "ICMP errors reach guest {port}");
-        await_that("large external datagrams arrive after path MTU discovery", || answers_large(&guest, &world.0));
-        let (near, far) = (raw(&guest, portless), raw(&world.0, portless));
+        let guest = &guests[port];
+        assert_eq!(seen_as(guest, WORLD, 7), "203.0.113.10", "guest {port}");
+        pings(guest, WORLD.into());
+        pings(guest, "203.0.113.10".parse().unwrap());
+        assert_eq!(refusal(guest, (WORLD, 9).into()), ErrorKind::ConnectionRefused, "ICMP errors reach guest {port}");
+        await_that("large external datagrams arrive after path MTU discovery", || answers_large(guest, &world.0));
+        let (near, far) = (raw(guest, portless), raw(&world.0, portless));
         far.bind(&SocketAddr::from((WORLD, 0)).into()).unwrap();
         send(&near, WORLD.into(), b"what has no ports");
         let (from, content) = receive(&far);
@@ -77,6 +78,14 @@ fn guests_of_all_hosts_share_one_snat_address() {
     let guest = topology.networks[0].0.ports[0].addresses[0].addr();
     world.0.ip(&["route", "add", &guest.to_string(), "via", "203.0.113.10"]);
     assert!(world.0.cannot_connect(guest, 7), "a guest without a floating IP is unreachable from outside");
+
+    // A tunnel never falls idle, so its conntrack entry on the guest's host would not expire.
+    gateway(&mut topology, "10", 0);
+    topology.revision += 1;
+    topology.ensure(&hosts);
+    let far = raw(&world.0, PORTLESS[0]);
+    send(&raw(&guests[0], PORTLESS[0]), WORLD.into(), b"after a failover to the guest's host");
+    assert_eq!(receive(&far).0.to_string(), "203.0.113.10");
 }
 
 #[test]
