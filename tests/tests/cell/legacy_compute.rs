@@ -10,6 +10,7 @@ fn version_2_0_is_a_lenient_2_1() {
     let project = admin.get("/identity/v3/projects?name=admin").text("/projects/0/id");
     assert_eq!(admin.get("/compute").text("/versions/0/id"), "v2.0");
     assert_eq!(admin.get("/compute/v2/").is(200).text("/version/id"), "v2.0");
+    admin.get("/compute//v2//flavors").is(200);
     assert_eq!(admin.get(&format!("/compute/v2.1/{project}")).is(200).text("/version/id"), "v2.1");
     admin.get("/compute/v20/servers").is(404);
 

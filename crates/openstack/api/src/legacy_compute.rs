@@ -12,7 +12,6 @@ use crate::fault::Fault;
 use crate::microversion::Microversion;
 use crate::schema::Schema;
 
-const V2_0: &str = "/compute/v2";
 const V2_1: &str = "/compute/v2.1";
 
 /// The members whose surrounding spaces version 2.0 removes.
@@ -53,12 +52,20 @@ pub(crate) fn rewrite_path(request: &mut Request) {
     }
 }
 
+/// The first segment of a path, after any number of slashes, and the remainder.
+fn split_segment(path: &str) -> (&str, &str) {
+    let path = path.trim_start_matches('/');
+    path.split_at(path.find('/').unwrap_or(path.len()))
+}
+
 fn translate(uri: &Uri) -> Option<(Uri, LegacyPath)> {
-    let below = |prefix: &str| uri.path().strip_prefix(prefix).filter(|rest| rest.is_empty() || rest.starts_with('/'));
-    let is_v2_0 = below(V2_0).is_some();
-    let rest = below(V2_0).or_else(|| below(V2_1))?;
-    let segments = rest.trim_start_matches('/');
-    let (first, after_first) = segments.split_at(segments.find('/').unwrap_or(segments.len()));
+    let (service, after_service) = split_segment(uri.path());
+    let (version, rest) = split_segment(after_service);
+    if service != "compute" || !matches!(version, "v2" | "v2.1") {
+        return None;
+    }
+    let is_v2_0 = version == "v2";
+    let (first, after_first) = split_segment(rest);
     let legacy = LegacyPath { is_v2_0, project: Uuid::try_parse(first).ok() };
     if legacy == LegacyPath::default() {
         return None;
