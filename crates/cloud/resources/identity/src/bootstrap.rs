@@ -237,15 +237,7 @@ impl<F: Fn() -> String> BootstrapTxn<'_, F> {
             }
             new.push(name);
             let id = parse::<RoleId>(&(self.fresh)())?;
-            let role = Role {
-                id,
-                name: name.to_owned(),
-                description: String::new(),
-                domain: None,
-                deleting: false,
-                extra: Extra::default(),
-                immutable: None,
-            };
+            let role = Role::global(id, name);
             self.name(NameOf::Role, "", name, role.id.as_str());
             self.txn.create(role.key(), role.encode());
             ids.push(role.id);

@@ -30,6 +30,19 @@ pub struct Role {
 }
 
 impl Role {
+    /// A global role without optional attributes.
+    pub(crate) fn global(id: RoleId, name: &str) -> Role {
+        Role {
+            id,
+            name: name.to_owned(),
+            description: String::new(),
+            domain: None,
+            deleting: false,
+            extra: Extra::default(),
+            immutable: None,
+        }
+    }
+
     /// The scope in which the name is unique.
     pub fn name_scope(domain: Option<&DomainId>) -> &str {
         domain.map_or("", DomainId::as_str)

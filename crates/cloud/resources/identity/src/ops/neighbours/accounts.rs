@@ -206,15 +206,7 @@ fn plan_role(draft: &mut Draft<'_>, name: &str) -> Result<RoleId, Error> {
     if let Some(id) = NameOf::Role.find(draft.reader, "", name)? {
         return Ok(depend_on_by_text::<Role>(draft.reader, &mut draft.txn, &id)?.id);
     }
-    let role = Role {
-        id: RoleId::random(&draft.identity.world),
-        name: name.to_owned(),
-        description: String::new(),
-        domain: None,
-        deleting: false,
-        extra: Extra::default(),
-        immutable: None,
-    };
+    let role = Role::global(RoleId::random(&draft.identity.world), name);
     claim(draft.reader, &mut draft.txn, (NameOf::Role, "role"), ("", name), role.id.as_str())?;
     draft.put(&role);
     draft.changes.push(format!("created the role {name}"));
