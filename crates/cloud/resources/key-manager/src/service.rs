@@ -21,6 +21,8 @@ use crate::secret::{MetadataChange, NewSecret, Secret};
 
 /// Bounds the commits that one request spends on expired secrets.
 const PURGE_BATCHES_MAX: usize = 8;
+/// Bounds the list of shared items. No quota does, since every project can add to it.
+const SHARED_LIST_MAX: usize = 10_000;
 
 /// Selects the items of a list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -70,15 +72,23 @@ impl KeyManager {
     pub async fn list<I: Item>(&self, caller: &Caller, scope: ListScope) -> Result<Vec<I>, Error> {
         let project = require_member(caller)?;
         let entries = self.view.read(|reader| {
-            let collect = |index: &'static str, owner: &str| -> Vec<store::Entry> {
-                reader.keys_by(index, &format_term::<I>(owner)).filter_map(|key| reader.entry(key).cloned()).collect()
+            let collect = |index: &'static str, owner: &str, limit: usize| -> Vec<store::Entry> {
+                reader
+                    .keys_by(index, &format_term::<I>(owner))
+                    .take(limit)
+                    .filter_map(|key| reader.entry(key).cloned())
+                    .collect()
             };
             match scope {
-                ListScope::Project => collect(BY_PROJECT, project.as_str()),
-                ListScope::Shared => collect(BY_ACL_USER, caller.user_id.as_str()),
+                ListScope::Project => collect(BY_PROJECT, project.as_str(), usize::MAX),
+                ListScope::Shared => collect(BY_ACL_USER, caller.user_id.as_str(), SHARED_LIST_MAX + 1),
             }
         });
         let entries = entries.await?;
+        if scope == ListScope::Shared && entries.len() > SHARED_LIST_MAX {
+            let reason = "too many ACLs name this user for one list. Read the secrets by their references";
+            return Err(Error::Invalid { property: "acl_only", reason });
+        }
         let time = self.world.time();
         let mut items = Vec::new();
         // Every page has the total, so all records are decoded. That happens outside the view's lock.
