@@ -44,7 +44,7 @@ fn subnets(os: &mut Openstack) -> anyhow::Result<()> {
     os.shows(&format!("subnet create six --network lan --subnet-range fd00:9::/64 {modes}"), &six)?;
     for (range, expected) in [
         ("10.9.0.128/25", "overlaps with another subnet"),
-        ("10.9.1.0/33", "is not a valid IP subnet"),
+        ("10.9.1.0/33", "is not in a CIDR format"),
         ("10.9.1.0/24 --gateway fd00::1", "400"),
         ("10.9.1.0/24 --allocation-pool start=10.9.2.1,end=10.9.2.9", "400"),
     ] {
