@@ -29,7 +29,8 @@ pub fn wait_for<T>(
     }
 }
 
+/// Blocks this thread.
 #[expect(clippy::disallowed_methods, reason = "polling another process offers no event to wait on")]
-fn pause(time: Duration) {
+pub fn pause(time: Duration) {
     std::thread::sleep(time);
 }

@@ -6,6 +6,6 @@ mod clock;
 mod ssh;
 mod stages;
 
-pub use clock::{now, wait_for};
+pub use clock::{now, pause, wait_for};
 pub use ssh::Login;
 pub use stages::Stages;

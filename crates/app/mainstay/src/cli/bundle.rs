@@ -7,6 +7,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
+use api_client::https::ApiResponse;
 use audit_archive::moment::{self, RangeEnd};
 use bundle::{Bundle, CollectError, Manifest, Outcome, ProcessEntry};
 use pki::Role;
@@ -17,7 +18,6 @@ use world::os::OsHost;
 
 use super::args::BundleArgs;
 use super::client::Cell;
-use super::https::ApiResponse;
 use super::remote::Session;
 use super::stdout;
 use crate::home::Home;

@@ -71,10 +71,8 @@ fn confirm_default_key() -> anyhow::Result<()> {
     }
     let values = KeyType::value_variants().iter().filter_map(KeyType::to_possible_value);
     let names: Vec<String> = values.map(|value| value.get_name().to_owned()).collect();
-    eprint!("No key was named ({}).\nRotate the token keys? [y/N] ", names.join(", "));
-    let mut answer = String::new();
-    io::stdin().read_line(&mut answer)?;
-    let is_confirmed = world::boolean::is_true(&answer);
+    eprintln!("No key was named ({}).", names.join(", "));
+    let is_confirmed = api_client::prompt::confirm("Rotate the token keys?");
     ensure!(is_confirmed, "no key was rotated: name one, as in `mainstay keys rotate token`");
     Ok(())
 }

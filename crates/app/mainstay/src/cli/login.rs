@@ -8,6 +8,8 @@ mod callback;
 use std::process::{Command, Stdio};
 
 use anyhow::{Context, bail};
+use api_client::cloud::read_variable;
+use api_client::https::{ApiResponse, Trust, read_pem};
 use identity::login::code::derive_challenge;
 use serde_json::json;
 use telemetry::problems::printable;
@@ -16,8 +18,6 @@ use ureq::Agent;
 use self::callback::Callback;
 use super::args::login::{LoginArgs, LoginCell, LogoutArgs};
 use super::client::choice::find_own_home;
-use super::https::{ApiResponse, Trust, read_pem};
-use super::remote::cloud::read_variable;
 use super::remote::{self, CellUrl, Session, logins};
 use super::{oidc, stdout};
 

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail, ensure};
+use api_client::https::{ApiResponse, Trust, is_untrusted};
 use base64::prelude::{BASE64_STANDARD, BASE64_URL_SAFE_NO_PAD, Engine};
 use identity::login::code::derive_challenge;
 use ring::rand::{SecureRandom, SystemRandom};
@@ -11,8 +12,6 @@ use serde_json::Value;
 use telemetry::problems::printable;
 use url::Url;
 use url::form_urlencoded::byte_serialize;
-
-use super::https::{ApiResponse, Trust, is_untrusted};
 
 /// The default interval of polls, and its increase after `slow_down` (RFC 8628).
 const POLL_STEP: Duration = Duration::from_secs(5);

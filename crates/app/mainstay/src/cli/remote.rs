@@ -1,8 +1,6 @@
 //! A person's access to a cell through its API: from `clouds.yaml`, from `OS_*` variables, or from `mainstay login`.
 
 mod authenticate;
-pub mod cloud;
-mod clouds_file;
 pub mod logins;
 mod session;
 #[cfg(test)]
@@ -11,11 +9,13 @@ mod tests;
 use std::io::IsTerminal;
 
 use anyhow::{Context, ensure};
+use api_client::https::Trust;
 
-use self::cloud::Cloud;
 pub use self::session::{CONSOLE_HEADER, Session, Unreachable, connect};
 pub use super::args::CellUrl;
-use super::https::Trust;
+
+/// The settings for one cell.
+pub type Cloud = api_client::cloud::Cloud<CellUrl>;
 
 /// A remote cell, and the source of the credentials for it.
 pub enum Account {

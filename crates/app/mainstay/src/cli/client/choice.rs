@@ -6,10 +6,10 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::{bail, ensure};
+use api_client::cloud::read_variable;
 
 use crate::cli::args::{ClientArgs, RemoteArgs};
-use crate::cli::remote::cloud::{Cloud, read_variable};
-use crate::cli::remote::{Account, CellUrl, logins};
+use crate::cli::remote::{Account, CellUrl, Cloud, logins};
 use crate::home;
 
 pub enum Choice {

@@ -5,6 +5,7 @@
 use std::io::{self, Read};
 use std::sync::Arc;
 
+use api_client::https::ApiResponse;
 use bytes::Bytes;
 use futures_util::{TryStreamExt, stream};
 use http::{Request, Response};
@@ -18,7 +19,6 @@ use tonic::Status;
 use tonic::body::Body;
 use world::BoxFuture;
 
-use crate::cli::https::ApiResponse;
 use crate::cli::remote::Session;
 
 const CHUNK_BYTES: usize = 64 << 10;

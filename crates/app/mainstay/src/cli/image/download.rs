@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail, ensure};
+use api_client::https::{Trust, is_untrusted, proxy};
 use ureq::http::{Response, StatusCode};
 use ureq::unversioned::resolver::DefaultResolver;
 use ureq::unversioned::transport::{ConnectProxyConnector, Connector as _, TcpConnector};
@@ -14,7 +15,6 @@ use url::Url;
 
 use super::catalog::Source;
 use super::checksum::{self, Checksum};
-use crate::cli::https::{Trust, is_untrusted, proxy};
 
 const REDIRECTS_MAX: usize = 10;
 const CHECKSUM_FILE_BYTES_MAX: u64 = 4 << 20;

@@ -5,8 +5,7 @@ use std::io::{self, IsTerminal, Read};
 use std::path::Path;
 
 use anyhow::{Context, anyhow, ensure};
-
-use crate::cli::prompt;
+use api_client::prompt;
 
 /// The name of standard input.
 const STDIN: &str = "-";

@@ -1,6 +1,7 @@
 //! `mainstay sso`.
 
 use anyhow::Context;
+use api_client::https::Trust;
 use proto::operator::v1 as wire;
 use proto::operator::v1::sso_service_client::SsoServiceClient;
 
@@ -12,7 +13,6 @@ use super::{CHANGE_TIMEOUT, QUERY_TIMEOUT, call};
 use crate::cli::args::Output;
 use crate::cli::args::login_setup::{ProviderChanges, ProviderFlags, ProviderTest, SsoArgs, SsoCommand};
 use crate::cli::client::Cell;
-use crate::cli::https::Trust;
 use crate::cli::oidc;
 use crate::cli::table::{columns, span};
 

@@ -1,28 +1,26 @@
 //! Obtains a token in the way that a cloud's `auth_type` names. Missing secrets are asked for on the terminal.
 
 use anyhow::{Context, bail, ensure};
+use api_client::https::{ApiResponse, Trust, read_pem};
 use serde_json::{Value, json};
 use ureq::Agent;
 use url::Url;
 
-use super::cloud::Cloud;
-use super::logins;
-use crate::cli::https::{ApiResponse, Trust, read_pem};
+use super::{Cloud, logins};
 use crate::cli::oidc::{Client, Grant, OneTimePassword};
-use crate::cli::prompt;
 
 /// The header with the proof of the factors that a login has passed so far.
 const RECEIPT: &str = "openstack-auth-receipt";
 
 pub fn fetch_token(cloud: &Cloud, agent: &Agent) -> anyhow::Result<String> {
     let login = Login { cloud, agent };
-    let auth_type = cloud.get("auth_type").unwrap_or_else(|| login.infer_type());
+    let auth_type = cloud.auth_type();
     let grant = match strip_version(auth_type) {
         method @ ("password" | "totp") => return login.present(&[method]),
         "multifactor" => {
             return login.present(&cloud.require("auth_methods")?.split(',').map(strip_version).collect::<Vec<_>>());
         }
-        "token" => return login.read_token(),
+        "token" => return cloud.read_token(),
         // Both are logins through a browser.
         "websso" => return logins::read_token(&cloud.url),
         "oidcaccesstoken" => return login.exchange(cloud.require("access_token")?.trim()),
@@ -31,7 +29,7 @@ pub fn fetch_token(cloud: &Cloud, agent: &Agent) -> anyhow::Result<String> {
         "oidcpassword" => login.build_password_grant()?,
         "oidcauthcode" => {
             let redirect_uri = cloud.require("redirect_uri")?.to_owned();
-            Grant::Code { code: login.read_secret("code")?, redirect_uri }
+            Grant::Code { code: cloud.read_secret("code")?, redirect_uri }
         }
         "applicationcredential" => {
             bail!("an application credential never has the operator role: use your own account, or `mainstay login`")
@@ -53,40 +51,9 @@ struct Login<'a> {
 }
 
 impl Login<'_> {
-    fn find_any(&self, names: &[&str]) -> Option<&str> {
-        names.iter().find_map(|name| self.cloud.get(name))
-    }
-
-    fn find_user(&self) -> Option<&str> {
-        self.find_any(&["user_id", "username", "user_name"])
-    }
-
-    fn infer_type(&self) -> &'static str {
-        if self.cloud.get("application_credential_secret").is_some() && self.cloud.get("password").is_none() {
-            "applicationcredential"
-        } else if self.find_user().is_none() && self.read_token().is_ok() {
-            "token"
-        } else {
-            "password"
-        }
-    }
-
-    fn read_token(&self) -> anyhow::Result<String> {
-        Ok(self.find_any(&["token", "auth_token"]).context("it does not set token")?.trim().to_owned())
-    }
-
-    fn read_secret(&self, name: &str) -> anyhow::Result<String> {
-        if let Some(value) = self.cloud.get(name) {
-            return Ok(value.to_owned());
-        }
-        let label =
-            format!("Enter the {name} of {} for {}", self.find_user().unwrap_or("your account"), self.cloud.url);
-        prompt::read_secret(&label).with_context(|| format!("the login needs a {name} (OS_{})", name.to_uppercase()))
-    }
-
     /// Devices show a passcode in two groups.
     fn read_passcode(&self) -> anyhow::Result<String> {
-        Ok(self.read_secret("passcode")?.split_whitespace().collect())
+        Ok(self.cloud.read_secret("passcode")?.split_whitespace().collect())
     }
 
     /// Logs in with `methods`, and adds a passcode if the cell asks for a second factor.
@@ -97,7 +64,7 @@ impl Login<'_> {
         }
         let required = &response.body["required_auth_methods"];
         ensure!(required.is_null(), "the login needs the methods {required}: use v3multifactor with auth_methods");
-        let user = self.find_user().unwrap_or_default();
+        let user = self.cloud.find_user().unwrap_or_default();
         let fix = if response.status == 401 { "; check the name, the domain and the secrets" } else { "" };
         response.into_token().with_context(|| format!("{user:?} cannot log in to {}{fix}", self.cloud.url))
     }
@@ -116,36 +83,20 @@ impl Login<'_> {
 
     fn build_proof(&self, method: &str) -> anyhow::Result<Value> {
         if method == "token" {
-            return Ok(json!({ "id": self.read_token()? }));
+            return Ok(json!({ "id": self.cloud.read_token()? }));
         }
-        let mut user = match self.cloud.get("user_id") {
-            Some(id) => json!({ "id": id }),
-            None => {
-                json!({ "name": self.find_user().context("it does not set username")?, "domain": self.identify_domain() })
-            }
-        };
+        let mut user = self.cloud.identify_user()?;
         match method {
-            "password" => user["password"] = self.read_secret("password")?.into(),
+            "password" => user["password"] = self.cloud.read_secret("password")?.into(),
             "totp" => user["passcode"] = self.read_passcode()?.into(),
             _ => bail!("auth_methods has {method:?}: use v3password, v3totp or v3token"),
         }
         Ok(json!({ "user": user }))
     }
 
-    fn identify_domain(&self) -> Value {
-        for prefix in ["user_domain", "domain", "default_domain"] {
-            for field in ["id", "name"] {
-                if let Some(value) = self.cloud.get(&format!("{prefix}_{field}")) {
-                    return json!({ field: value });
-                }
-            }
-        }
-        json!({ "id": self.cloud.get("default_domain").unwrap_or("default") })
-    }
-
     fn build_password_grant(&self) -> anyhow::Result<Grant> {
         let user = self.cloud.require("username")?.to_owned();
-        let password = self.read_secret("password")?;
+        let password = self.cloud.read_secret("password")?;
         let otp = match self.cloud.get("idp_otp_key") {
             Some(field) => Some(OneTimePassword { field: field.to_owned(), value: self.read_passcode()? }),
             None => None,

@@ -7,12 +7,12 @@ use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 
 use anyhow::{Context, ensure};
+use api_client::cloud::{find_config_dir, read_variable};
+use api_client::https::Trust;
 use url::form_urlencoded;
 
-use super::cloud::{find_config_dir, read_variable};
 use super::session;
 use crate::cli::args::CellUrl;
-use crate::cli::https::Trust;
 use crate::home::{make_dir, write_private};
 
 const TOKEN_SUFFIX: &str = ".token";

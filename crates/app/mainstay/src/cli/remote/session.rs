@@ -4,6 +4,7 @@ use std::fmt;
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
+use api_client::https::{ApiResponse, REQUEST_TIMEOUT, Trust, is_untrusted};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use telemetry::problems::printable;
@@ -11,7 +12,6 @@ use ureq::typestate::{WithBody, WithoutBody};
 use ureq::{Agent, RequestBuilder};
 
 use crate::cli::args::CellUrl;
-use crate::cli::https::{ApiResponse, REQUEST_TIMEOUT, Trust, is_untrusted};
 
 /// The console's routes demand this header. Commands use those that act with an operator's rights.
 pub const CONSOLE_HEADER: &str = "x-mainstay-console";

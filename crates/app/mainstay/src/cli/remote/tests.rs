@@ -1,6 +1,7 @@
 //! Files as dashboards and people write them.
 
-use super::clouds_file::CloudsFile;
+use api_client::clouds_file::CloudsFile;
+
 use super::*;
 
 fn resolve(text: &str, variables: &[(&str, &str)]) -> anyhow::Result<Cloud> {

@@ -7,12 +7,12 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
+use api_client::https::{ApiResponse, REQUEST_TIMEOUT, Trust};
 use serde_json::Value;
 use ureq::http;
 
 use crate::cli::args::{ClientArgs, RemoteArgs};
 use crate::cli::client::choice::Choice;
-use crate::cli::https::{ApiResponse, REQUEST_TIMEOUT, Trust};
 use crate::cli::remote::{CONSOLE_HEADER, Session};
 use crate::openrc::Credentials;
 

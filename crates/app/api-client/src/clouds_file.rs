@@ -11,13 +11,26 @@ use serde::{Deserialize, Deserializer};
 use serde_json::Value;
 use serde_saphyr::DuplicateKeyPolicy;
 
-/// The options that a login uses. A scope is not among them: the operator role belongs to the user.
-pub const OPTIONS: &str = "access_token access_token_endpoint access_token_type application_credential_secret auth_methods \
-    auth_token auth_type auth_url cacert client_id client_secret code default_domain default_domain_id default_domain_name \
-    device_authorization_endpoint discovery_endpoint domain_id domain_name identity_provider idp_otp_key openid_scope \
-    passcode password profile protocol redirect_uri region_name token user_domain_id user_domain_name user_id user_name \
-    username";
+/// The options of a login, apart from [`CONNECTION_SUFFIXES`].
+const OPTIONS: &str = "access_token access_token_type application_credential_id application_credential_name \
+    application_credential_secret auth_methods auth_token auth_type auth_url cacert cert client_id client_secret code \
+    default_domain default_domain_id default_domain_name domain_id domain_name identity_provider idp_otp_key key \
+    openid_scope passcode password profile project_domain_id project_domain_name project_id project_name protocol \
+    redirect_uri region_name tenant_id tenant_name token user_domain_id user_domain_name user_id user_name username";
+/// The options of connections. Most can follow a service's type, as in `compute_endpoint_override`.
+const CONNECTION_SUFFIXES: [&str; 7] =
+    ["api_timeout", "endpoint", "endpoint_override", "endpoint_type", "insecure", "interface", "verify"];
 
+/// Whether any command uses the option.
+pub(crate) fn is_option(name: &str) -> bool {
+    is_connection_option(name) || OPTIONS.split(' ').any(|known| known == name)
+}
+
+fn is_connection_option(name: &str) -> bool {
+    CONNECTION_SUFFIXES.iter().any(|suffix| name.ends_with(suffix))
+}
+
+/// Values by the name of their option.
 pub type Options = BTreeMap<String, String>;
 
 /// It omits the parser's message, which can quote a password.
@@ -27,6 +40,7 @@ pub struct SyntaxError {
     line: u64,
 }
 
+/// The clouds of one file.
 #[derive(Default, Deserialize)]
 pub struct CloudsFile {
     #[serde(alias = "public-clouds")]
@@ -34,6 +48,7 @@ pub struct CloudsFile {
 }
 
 impl CloudsFile {
+    /// Parses YAML or JSON.
     pub fn parse(text: &str) -> Result<CloudsFile, SyntaxError> {
         // The last duplicate wins in Python. A tag is the start of an unquoted password, which would be lost.
         let options =
@@ -43,10 +58,12 @@ impl CloudsFile {
         Ok(file.unwrap_or_default())
     }
 
+    /// The settings of the cloud `name`.
     pub fn find(&self, name: &str) -> Option<&Section> {
         self.clouds.as_ref()?.get(name)?.as_ref()
     }
 
+    /// The names of all clouds.
     pub fn list_names(&self) -> Vec<&String> {
         self.clouds.iter().flat_map(BTreeMap::keys).collect()
     }
@@ -55,12 +72,12 @@ impl CloudsFile {
 /// The settings of a cloud or a region, with those under `auth`.
 #[derive(Clone, Default)]
 pub struct Section {
-    pub options: Options,
-    pub regions: Vec<Region>,
+    pub(crate) options: Options,
+    pub(crate) regions: Vec<Region>,
 }
 
 impl Section {
-    pub fn override_with(&mut self, other: &Section) {
+    pub(crate) fn override_with(&mut self, other: &Section) {
         self.options.extend(other.options.clone());
         if !other.regions.is_empty() {
             self.regions.clone_from(&other.regions);
@@ -69,9 +86,9 @@ impl Section {
 }
 
 #[derive(Clone, Deserialize)]
-pub struct Region {
-    pub name: String,
-    pub values: Option<Section>,
+pub(crate) struct Region {
+    pub(crate) name: String,
+    pub(crate) values: Option<Section>,
 }
 
 impl<'de> Deserialize<'de> for Section {
@@ -102,7 +119,8 @@ impl<'de> Visitor<'de> for SectionVisitor {
                     section.regions = entries.into_iter().flatten().map(|entry| entry.0).collect();
                 }
                 "auth_methods" | "region_name" => value = Some(join_list(&map.next_value()?)),
-                name if OPTIONS.split(' ').any(|known| known == name) => value = map.next_value()?,
+                name if is_connection_option(name) => value = Some(join_list(&map.next_value()?)),
+                name if is_option(name) => value = map.next_value()?,
                 _ => {
                     map.next_value::<IgnoredAny>()?;
                 }

@@ -6,10 +6,14 @@
 use std::io::{Read as _, Write as _};
 use std::sync::Arc;
 
+use anyhow::Context as _;
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::crypto::WebPkiSupportedAlgorithms;
+use rustls::crypto::ring::default_provider;
 use rustls::pki_types::pem::PemObject as _;
-use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ClientConfig, ClientConnection, DigitallySignedStruct, RootCertStore, SignatureScheme, StreamOwned};
 use ureq::unversioned::transport::{
     Buffers, ConnectionDetails, Connector, Either, LazyBuffers, NextTimeout, Transport, TransportAdapter,
@@ -26,11 +30,32 @@ impl Trust {
         let trusted: Vec<_> = CertificateDer::pem_slice_iter(pem.as_bytes()).filter_map(Result::ok).collect();
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(trusted.iter().cloned());
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
-        let chains = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), Arc::clone(&provider)).build()?;
+        let provider = Arc::new(default_provider());
+        let chains = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider).build()?;
+        Trust::with_policy(Policy::Verify { trusted, chains })
+    }
+
+    /// Accepts any certificate: `verify: false` of another cloud. A cell's certificate is always verified.
+    pub fn without_verification() -> anyhow::Result<Trust> {
+        Trust::with_policy(Policy::AcceptAny)
+    }
+
+    fn with_policy(policy: Policy) -> anyhow::Result<Trust> {
+        let provider = Arc::new(default_provider());
+        let verifier = Verifier { policy, algorithms: provider.signature_verification_algorithms };
         let config = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions()?;
-        let config = config.dangerous().with_custom_certificate_verifier(Arc::new(Verifier { trusted, chains }));
+        let config = config.dangerous().with_custom_certificate_verifier(Arc::new(verifier));
         Ok(Trust(Arc::new(config.with_no_client_auth())))
+    }
+
+    /// Presents a client certificate. Both arguments are PEM.
+    pub fn with_client_certificate(mut self, chain: &[u8], key: &[u8]) -> anyhow::Result<Trust> {
+        let chain = CertificateDer::pem_slice_iter(chain).filter_map(Result::ok).collect();
+        // The parser's error can quote a line of the key.
+        let key = PrivateKeyDer::from_pem_slice(key).ok().context("it has no unencrypted private key in PEM")?;
+        let certified = CertifiedKey::from_der(chain, key, &default_provider())?;
+        Arc::make_mut(&mut self.0).client_auth_cert_resolver = Arc::new(SingleCertAndKey::from(certified));
+        Ok(self)
     }
 }
 
@@ -90,12 +115,21 @@ impl std::fmt::Debug for TlsTransport {
     }
 }
 
-/// Accepts a server whose certificate is trusted itself, or has a chain to a trusted one. The server always proves that it has
-/// the key.
+/// With either policy, the server proves that it has the key of its certificate.
 #[derive(Debug)]
 struct Verifier {
-    trusted: Vec<CertificateDer<'static>>,
-    chains: Arc<WebPkiServerVerifier>,
+    policy: Policy,
+    algorithms: WebPkiSupportedAlgorithms,
+}
+
+#[derive(Debug)]
+enum Policy {
+    /// Accepts a server whose certificate is trusted itself, or has a chain to a trusted one.
+    Verify {
+        trusted: Vec<CertificateDer<'static>>,
+        chains: Arc<WebPkiServerVerifier>,
+    },
+    AcceptAny,
 }
 
 impl ServerCertVerifier for Verifier {
@@ -107,8 +141,9 @@ impl ServerCertVerifier for Verifier {
         ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, rustls::Error> {
-        if !self.trusted.iter().any(|trusted| trusted.as_ref() == leaf.as_ref()) {
-            return self.chains.verify_server_cert(leaf, intermediates, name, ocsp, now);
+        let Policy::Verify { trusted, chains } = &self.policy else { return Ok(ServerCertVerified::assertion()) };
+        if !trusted.iter().any(|trusted| trusted.as_ref() == leaf.as_ref()) {
+            return chains.verify_server_cert(leaf, intermediates, name, ocsp, now);
         }
         rustls::client::verify_server_name(&leaf.try_into()?, name).map(|()| ServerCertVerified::assertion())
     }
@@ -119,7 +154,7 @@ impl ServerCertVerifier for Verifier {
         leaf: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        self.chains.verify_tls12_signature(message, leaf, signature)
+        rustls::crypto::verify_tls12_signature(message, leaf, signature, &self.algorithms)
     }
 
     fn verify_tls13_signature(
@@ -128,10 +163,10 @@ impl ServerCertVerifier for Verifier {
         leaf: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        self.chains.verify_tls13_signature(message, leaf, signature)
+        rustls::crypto::verify_tls13_signature(message, leaf, signature, &self.algorithms)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.chains.supported_verify_schemes()
+        self.algorithms.supported_schemes()
     }
 }

@@ -1,4 +1,4 @@
-//! Asks for a secret on the terminal.
+//! Asks for a secret or a confirmation on the terminal.
 
 use std::io::{self, IsTerminal};
 
@@ -25,4 +25,15 @@ pub fn read_secret(label: &str) -> anyhow::Result<String> {
     let secret = line.trim_end_matches(['\r', '\n']);
     ensure!(!secret.is_empty(), "nothing was entered");
     Ok(secret.to_owned())
+}
+
+/// Whether a person answers yes. Without a terminal the answer is no, so that a script never waits.
+pub fn confirm(question: &str) -> bool {
+    let terminal = io::stdin();
+    if !terminal.is_terminal() {
+        return false;
+    }
+    eprint!("{} [y/N] ", printable(question));
+    let mut answer = String::new();
+    terminal.read_line(&mut answer).is_ok() && world::boolean::is_true(&answer)
 }

@@ -1,4 +1,4 @@
-//! The blocking HTTP client with which commands call a cell's API or an identity provider.
+//! The blocking HTTP client with which commands call a cloud's API or an identity provider.
 
 pub mod proxy;
 mod tls;
@@ -20,6 +20,8 @@ pub use self::tls::Trust;
 
 /// The timeout of every request but a transfer.
 pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+/// The largest response. Keystone sends all users or role assignments of a cloud in one.
+const BODY_BYTES_MAX: u64 = 512 << 20;
 
 impl Trust {
     /// Trusts only the certificates in `file`.
@@ -44,16 +46,17 @@ impl Trust {
 
     /// A client for the host of `url`, through the environment's proxy.
     pub fn create_agent(&self, url: &Url) -> anyhow::Result<Agent> {
-        let is_loopback = match url.host() {
-            Some(Host::Ipv4(address)) => address.is_loopback(),
-            Some(Host::Ipv6(address)) => address.is_loopback(),
-            name => name == Some(Host::Domain("localhost")),
-        };
-        ensure!(is_loopback || url.scheme() == "https", "{url} would receive credentials unencrypted: use https");
-        let proxy = if is_loopback { None } else { proxy::select(url, |name| std::env::var(name).ok())? };
+        ensure!(is_confidential(url), "{url} would receive credentials unencrypted: use https");
+        self.create_agent_for_any_scheme(url)
+    }
+
+    /// Like `create_agent`, for another cloud, which may not offer TLS.
+    pub fn create_agent_for_any_scheme(&self, url: &Url) -> anyhow::Result<Agent> {
+        let proxy = if is_loopback(url) { None } else { proxy::select(url, |name| std::env::var(name).ok())? };
         Ok(self.create_agent_with_proxy(proxy))
     }
 
+    /// A client that ignores the environment's proxy.
     pub fn create_agent_with_proxy(&self, proxy: Option<Proxy>) -> Agent {
         let config = Agent::config_builder()
             .proxy(proxy)
@@ -66,6 +69,19 @@ impl Trust {
             .build();
         let tcp = ().chain(ConnectProxyConnector::default()).chain(TcpConnector::default());
         Agent::with_parts(config, tcp.chain(self.clone()), DefaultResolver::default())
+    }
+}
+
+/// Whether requests to `url` are hidden from the network.
+pub fn is_confidential(url: &Url) -> bool {
+    is_loopback(url) || url.scheme() == "https"
+}
+
+fn is_loopback(url: &Url) -> bool {
+    match url.host() {
+        Some(Host::Ipv4(address)) => address.is_loopback(),
+        Some(Host::Ipv6(address)) => address.is_loopback(),
+        name => name == Some(Host::Domain("localhost")),
     }
 }
 
@@ -86,19 +102,23 @@ pub fn is_untrusted(error: &std::io::Error) -> bool {
 
 /// An HTTP response with any status; the caller decides whether it is an error.
 pub struct ApiResponse {
+    /// The HTTP status.
     pub status: u16,
+    /// A string if the body is not JSON.
     pub body: Value,
     headers: HeaderMap,
 }
 
 impl ApiResponse {
+    /// Receives the whole body.
     pub fn read(response: Response<ureq::Body>) -> anyhow::Result<ApiResponse> {
         let (head, mut body) = response.into_parts();
-        let text = body.read_to_string()?;
+        let text = body.with_config().limit(BODY_BYTES_MAX).lossy_utf8(true).read_to_string()?;
         let body = serde_json::from_str(&text).unwrap_or(Value::String(text));
         Ok(ApiResponse { status: head.status.as_u16(), body, headers: head.headers })
     }
 
+    /// The value of a header.
     pub fn header(&self, name: &str) -> Option<String> {
         self.headers.get(name)?.to_str().ok().map(str::to_owned)
     }
