@@ -286,8 +286,11 @@ table! {
     /// The NFS pools for volumes, each with the directory where the nodes have mounted its share. A volume type selects one
     /// with `volume_backend_name`.
     NFS_POOLS: NfsPools = "volume.nfs_pools", nfs_pools(32), schema 1, NODES;
-    /// The default pool for new volumes whose type names no backend: one of `volume.pools` or `volume.nfs_pools`. Empty:
-    /// the hosts' local disks.
+    /// The Ceph pools that nodes share with an OpenStack cloud, whose disks `mainstay import openstack` adopts. A volume
+    /// type selects one with `volume_backend_name`.
+    OPENSTACK_POOLS: Pools = "volume.openstack_pools", pools(32), schema 1, NODES;
+    /// The default pool for new volumes whose type names no backend: one of `volume.pools`, `volume.nfs_pools` or
+    /// `volume.openstack_pools`. Empty: the hosts' local disks.
     DEFAULT_POOL: Pools = "volume.pool", pools(1), schema 1, CELL;
     /// The Ceph pools for volumes that nodes can access. A volume type selects one with `volume_backend_name`.
     POOLS: Pools = "volume.pools", pools(32), schema 1, NODES;

@@ -203,6 +203,12 @@ fn target(
         ChangeRequest::Set(slot, _) if slot.key == keys::API_VIRTUAL_IP.spec().name && document.format < Format::V4 => {
             return Ok(Err(Refusal::UpgradeUnfinished { key: keys::API_VIRTUAL_IP.spec().name }));
         }
+        // Agents of the previous release would take the pool's id for its name.
+        ChangeRequest::Set(slot, _)
+            if slot.key == keys::OPENSTACK_POOLS.spec().name && document.format < Format::V4 =>
+        {
+            return Ok(Err(Refusal::UpgradeUnfinished { key: keys::OPENSTACK_POOLS.spec().name }));
+        }
         // The catalog would depend on the release of the process that answers.
         ChangeRequest::Set(slot, _) if slot.key == keys::REGION_NAME.spec().name && document.format < Format::V4 => {
             return Ok(Err(Refusal::UpgradeUnfinished { key: keys::REGION_NAME.spec().name }));

@@ -1,6 +1,6 @@
 //! The configured volume pools, as read from the store.
 //!
-//! The id of a Ceph pool is its name, and the id of an NFS pool is `nfs:NAME`.
+//! The id of a Ceph pool is its name, or `openstack:NAME` if OpenStack uses it too. The id of an NFS pool is `nfs:NAME`.
 
 use std::collections::BTreeSet;
 
@@ -22,16 +22,26 @@ fn nfs_ids(pools: &NfsPools) -> impl Iterator<Item = String> {
     pools.all().map(|(name, _)| nfs_id(name))
 }
 
+fn openstack_id(name: &str) -> String {
+    format!("openstack:{name}")
+}
+
+fn openstack_ids(pools: Pools) -> impl Iterator<Item = String> {
+    pools.into_names().into_iter().map(|name| openstack_id(&name))
+}
+
 /// The ids of the pools that any node may reach in the state that `reader` shows.
 pub fn known(reader: &Reader<'_>) -> BTreeSet<String> {
     let ceph = source::values_anywhere(reader, &keys::POOLS).into_iter().flat_map(Pools::into_names);
-    ceph.chain(source::values_anywhere(reader, &keys::NFS_POOLS).iter().flat_map(nfs_ids)).collect()
+    let shared = source::values_anywhere(reader, &keys::OPENSTACK_POOLS).into_iter().flat_map(openstack_ids);
+    ceph.chain(shared).chain(source::values_anywhere(reader, &keys::NFS_POOLS).iter().flat_map(nfs_ids)).collect()
 }
 
-/// The id of the pool that an operator has named. If both kinds have the name, it is the Ceph pool.
+/// The id of the pool that an operator has named. If several kinds have the name, it is a Ceph pool.
 pub fn id_of(reader: &Reader<'_>, name: &str) -> String {
     let known = known(reader);
-    Some(nfs_id(name)).filter(|id| known.contains(id) && !known.contains(name)).unwrap_or_else(|| name.to_owned())
+    let ids = [name.to_owned(), openstack_id(name), nfs_id(name)];
+    ids.into_iter().find(|id| known.contains(id)).unwrap_or_else(|| name.to_owned())
 }
 
 /// The ids of the pools that the node at `location` can access.
@@ -39,7 +49,8 @@ pub fn at(reader: &Reader<'_>, location: &ConfigLocation) -> BTreeSet<String> {
     let layers = Layers::of(&source::document(reader));
     let ceph = Pools::from_value(&layers.winner(keys::POOLS.spec(), location).0).unwrap_or_default();
     let nfs = NfsPools::from_value(&layers.winner(keys::NFS_POOLS.spec(), location).0).unwrap_or_default();
-    ceph.into_names().into_iter().chain(nfs_ids(&nfs)).collect()
+    let shared = Pools::from_value(&layers.winner(keys::OPENSTACK_POOLS.spec(), location).0).unwrap_or_default();
+    ceph.into_names().into_iter().chain(openstack_ids(shared)).chain(nfs_ids(&nfs)).collect()
 }
 
 /// The pool for the root disks of new servers; `None`: the hosts' local disks. Allocates nothing in that case.

@@ -43,6 +43,7 @@ pub(crate) fn covers_step(operation: &OperationClaims, request: &PerformRequest)
         Action::RetainCapture(retain) => is_subject(operation, target) && covers(&retain.volume),
         Action::RelocateVolume(relocate) => covers(target) && is_subject(operation, &relocate.volume),
         Action::EraseVolumeCopy(erase) => covers(target) && is_subject(operation, &erase.volume),
+        Action::AdoptVolume(_) => operation.kind == "volume.import" && is_subject(operation, target),
         Action::ApplyBalancer(_) => PLACING.contains(&operation.kind.as_str()) && covers(target),
         Action::RemoveBalancer(_) => operation.kind.starts_with("balancer.") && covers(target),
         Action::Erase(_) => is_subject(operation, target) || (operation.kind == "server.restore" && covers(target)),

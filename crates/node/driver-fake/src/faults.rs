@@ -39,7 +39,7 @@ pub enum DriverCall {
     Detach,
     /// `Storage::ensure_size`.
     Grow,
-    /// `Storage::ensure_copied`, `Storage::ensure_relocated`.
+    /// `Storage::ensure_copied`, `Storage::ensure_relocated`, `Storage::ensure_adoption_step`.
     Copy,
     /// `Storage::ensure_captured`, `Storage::retain_capture`.
     Capture,

@@ -595,6 +595,10 @@ impl Storage for FakeDriver {
         Ok(PORT)
     }
 
+    async fn ensure_adoption_step(&self, adoption: &driver::adoption::Adoption) -> Result<(), DriverError> {
+        self.call("adopt", DriverCall::Copy, async { self.machine.execute_adoption_step(adoption) }).await
+    }
+
     async fn ensure_no_volume(&self, volume: &VolumeLocation) -> Result<(), DriverError> {
         self.call("no volume", DriverCall::Erase, async { self.machine.erase(&self.node, volume) }).await
     }

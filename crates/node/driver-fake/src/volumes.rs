@@ -6,6 +6,8 @@
 //! volume exported to another node is followed by the export key, as `key/KEY`. The content version is
 //! `content/NUMBER`, and a capture is `capture/ID/NUMBER`.
 
+mod adoption;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::path::Path;
@@ -70,6 +72,8 @@ pub(crate) struct Volumes {
     pub(crate) backed_up: BTreeMap<String, u64>,
     /// The content that its latest restore has read.
     pub(crate) restored: BTreeMap<String, u64>,
+    /// The adoptions that were handed back.
+    returned: BTreeSet<driver::adoption::AdoptionId>,
 }
 
 impl Volumes {

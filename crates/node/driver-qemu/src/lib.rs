@@ -470,6 +470,10 @@ impl Storage for QemuDriver {
         self.guests.storage.exports.export_port(volume)
     }
 
+    async fn ensure_adoption_step(&self, adoption: &driver::adoption::Adoption) -> Result<()> {
+        node_storage::Adopter::new(self.guests.storage.ceph()?, adoption)?.execute().await
+    }
+
     async fn ensure_no_volume(&self, volume: &VolumeLocation) -> Result<()> {
         self.guests.storage.backups.stop_readers(volume.volume).await;
         self.guests.storage.at(volume).remove(volume.volume).await

@@ -13,6 +13,7 @@ use node_spec::{
     VolumeLocation,
 };
 
+use crate::adoption::Adoption;
 use crate::balancer::{TlsFile, TlsFileId};
 use crate::stats::{GuestStats, NodeStats};
 use crate::{BackupJob, CaptureId, FirmwareState, PackStore, Quiesce, QuiesceId};
@@ -77,6 +78,7 @@ impl Driver {
             Op::Relocate(guest, from, to) => self.storage.ensure_relocated(guest, &from, &to, images).await,
             Op::EraseCopy(guest, current, unused) => self.storage.ensure_no_copy(guest, &current, &unused).await,
             Op::Export(volume, export) => self.storage.ensure_exported(volume, &export).await,
+            Op::Adopt(adoption) => self.storage.ensure_adoption_step(&adoption).await,
             Op::Erase(volume) => self.storage.ensure_no_volume(&volume).await,
             Op::Plug(spec, nic) => self.hypervisor.ensure_nic(&spec, &nic).await,
             Op::Unplug(guest, nic, grace) => self.hypervisor.ensure_no_nic(guest, &nic, grace).await,
@@ -324,6 +326,10 @@ pub trait Storage: Send + Sync {
     /// The NBD port of an exported volume.
     async fn export_port(&self, volume: VolumeId) -> Result<u16, DriverError>;
 
+    /// Executes a step of the adoption of an RBD image of OpenStack. The steps of an adoption that has been handed back
+    /// have no effect, on any node.
+    async fn ensure_adoption_step(&self, adoption: &Adoption) -> Result<(), DriverError>;
+
     /// Deletes an unattached volume with its data.
     async fn ensure_no_volume(&self, volume: &VolumeLocation) -> Result<(), DriverError>;
 }
@@ -462,6 +468,8 @@ pub enum Op {
     EraseCopy(GuestId, Arc<Volume>, VolumeLocation),
     /// [`Storage::ensure_exported`].
     Export(VolumeId, VolumeExport),
+    /// [`Storage::ensure_adoption_step`].
+    Adopt(Arc<Adoption>),
     /// [`Storage::ensure_no_volume`].
     Erase(VolumeLocation),
     /// [`Hypervisor::ensure_nic`].
@@ -501,6 +509,7 @@ impl Op {
             Op::Relocate(..) => "driver.relocate",
             Op::EraseCopy(..) => "driver.erase_copy",
             Op::Export(..) => "driver.export",
+            Op::Adopt(_) => "driver.adopt",
             Op::Erase(..) => "driver.erase",
             Op::Plug(..) => "driver.plug",
             Op::Unplug(..) => "driver.unplug",

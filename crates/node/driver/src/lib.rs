@@ -23,6 +23,7 @@ pub use calls::{Driver, Hypervisor, MissingDisks, Network, Op, Storage};
 pub use diagnostics::{Diagnostics, GuestStart, shell_command};
 pub use extents::Extents;
 pub use node_spec::QuiesceId;
+pub use node_spec::adoption;
 pub use node_spec::backup::{BackupJob, CaptureId, PackHash};
 pub use node_spec::balancer::{self, BalancerHealth, BalancerId, BalancerStats};
 pub use node_spec::balancer_instance::{self, BalancerInstance, BalancerPlacement};

@@ -23,6 +23,7 @@
 //!
 //! Out of scope: deciding the desired state and applying it.
 
+pub mod adoption;
 pub mod assignment;
 pub mod backup;
 pub mod balancer;

@@ -1,7 +1,8 @@
 //! Shared pools: their ids, and a node's report about each, which is one of its facts.
 //!
 //! The id of a Ceph pool is its name. The id of an NFS pool is `nfs:NAME`, so every record and command shows whether the
-//! pool can fence a writer, regardless of the configuration.
+//! pool can fence a writer, regardless of the configuration. Likewise `openstack:NAME` is a Ceph pool that OpenStack uses
+//! too, in which the images of the cell have other names.
 
 use std::collections::BTreeMap;
 use std::fmt::{self, Write as _};
@@ -16,6 +17,7 @@ pub const NFS: &str = "nfs";
 pub const SIMULATED: &str = "simulated_pools";
 
 const NFS_PREFIX: &str = "nfs:";
+const OPENSTACK_PREFIX: &str = "openstack:";
 /// The prefix of a report's fact, followed by the pool's id.
 const FACT_PREFIX: &str = "pool.";
 const MARKER_BYTES_MAX: usize = 64;
@@ -34,9 +36,19 @@ pub fn is_nfs(pool: &str) -> bool {
     pool.starts_with(NFS_PREFIX)
 }
 
+/// The id of the Ceph pool with this name that OpenStack uses too.
+pub fn openstack_id(name: &str) -> String {
+    format!("{OPENSTACK_PREFIX}{name}")
+}
+
+/// Whether OpenStack has images in the pool with this id.
+pub fn is_shared_with_openstack(pool: &str) -> bool {
+    pool.starts_with(OPENSTACK_PREFIX)
+}
+
 /// The name that operators have given a pool.
 pub fn display_name(pool: &str) -> &str {
-    pool.strip_prefix(NFS_PREFIX).unwrap_or(pool)
+    pool.strip_prefix(NFS_PREFIX).or_else(|| pool.strip_prefix(OPENSTACK_PREFIX)).unwrap_or(pool)
 }
 
 /// A pool's `storage_protocol`.

@@ -2,16 +2,19 @@
 //!
 //! The cluster is the one that the host's other Ceph clients use, as configured in `/etc/ceph/ceph.conf` or the file
 //! named by `CEPH_CONF`. The user is `client.mainstay`, with the capabilities of Ceph's `rbd` profile. A volume is an
-//! image named `volume-ID`, as in OpenStack.
+//! image named `volume-ID`, as in OpenStack, or `mainstay-volume-ID` in a pool that OpenStack uses too.
 //!
 //! This file runs the tools. `image` has the operations on one image, `fencing` its attachment epoch, `clones` its
 //! snapshots and clones, and `diff` its extents. `cleanup` removes unused hidden images, and `space` measures pools.
+//! `adoption` takes images over from OpenStack, and `protected` removes the snapshots that they bring along.
 
+pub(crate) mod adoption;
 pub(crate) mod cleanup;
 pub(crate) mod clones;
 mod diff;
 pub(crate) mod fencing;
 pub(crate) mod image;
+mod protected;
 pub(crate) mod space;
 #[cfg(test)]
 mod tests;
@@ -38,6 +41,7 @@ const TIMEOUT_OPTIONS: [&str; 6] =
     ["--client-mount-timeout", "30", "--rados-mon-op-timeout", "30", "--rados-osd-op-timeout", "60"];
 /// Exit codes of the tools.
 const NOT_FOUND: i32 = 2;
+const BUSY: i32 = 16;
 const EXISTS: i32 = 17;
 const INVALID: i32 = 22;
 
@@ -51,6 +55,7 @@ pub struct Ceph {
     #[cfg(test)]
     script: Option<PathBuf>,
     key: Arc<parking_lot::Mutex<Option<CachedKey>>>,
+    fsid: Arc<tokio::sync::Mutex<Option<CachedFsid>>>,
 }
 
 /// The user's key, which is valid while the files from which it was read are unchanged.
@@ -65,6 +70,13 @@ impl std::fmt::Debug for CachedKey {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         formatter.debug_struct("CachedKey").field("keyring", &self.keyring).finish_non_exhaustive()
     }
+}
+
+/// The id of the cluster, which is valid while the configuration file is unchanged.
+#[derive(Debug)]
+struct CachedFsid {
+    fsid: String,
+    conf_modified: Option<std::time::SystemTime>,
 }
 
 /// The exit code and error output of a failed tool.
@@ -92,6 +104,7 @@ impl Ceph {
             #[cfg(test)]
             script: None,
             key: Arc::default(),
+            fsid: Arc::default(),
         })
     }
 
@@ -121,6 +134,29 @@ impl Ceph {
             "this node has no keyring for {name} at the paths that {} specifies",
             self.conf
         ))
+    }
+
+    /// The id of the cluster. It is cached, because `ceph` takes several times as long to start as `rbd`.
+    async fn read_fsid(&self) -> Result<String> {
+        let conf_modified = std::fs::metadata(&self.conf).and_then(|file| file.modified()).ok();
+        let mut cached = self.fsid.lock().await;
+        if let Some(cached) = cached.as_ref().filter(|cached| cached.conf_modified == conf_modified) {
+            return Ok(cached.fsid.clone());
+        }
+        let fsid = self.monitor_command("cannot identify the Ceph cluster", &["fsid"]).await?.trim().to_owned();
+        *cached = Some(CachedFsid { fsid: fsid.clone(), conf_modified });
+        Ok(fsid)
+    }
+
+    /// Removes an object from the pool with this name, if it exists. That needs write access in either case.
+    async fn remove_object(&self, pool: &str, object: &str) -> Result<()> {
+        match run(&mut self.client_command("rados", &["--pool", pool, "rm", object])).await? {
+            // The tool exits with 1 after every error.
+            Err(error) if error.is_about_the_cluster() || !error.text.contains(&format!("{object}: (2) ")) => {
+                Err(error.into_driver_error(&format!("cannot write to the pool {pool}")))
+            }
+            Ok(_) | Err(_) => Ok(()),
+        }
     }
 
     /// A version with a known bug among those that the cluster's OSDs run.
@@ -166,7 +202,11 @@ impl Ceph {
     }
 
     fn rbd_command(&self, arguments: &[&str]) -> Command {
-        let mut command = self.tool("rbd");
+        self.client_command("rbd", arguments)
+    }
+
+    fn client_command(&self, tool: &str, arguments: &[&str]) -> Command {
+        let mut command = self.tool(tool);
         command.args(["-c", &self.conf, "--id", USER]).args(TIMEOUT_OPTIONS).args(arguments);
         command
     }

@@ -42,6 +42,7 @@ mod verify;
 pub use backend::{Backend, Writer};
 pub use capture::{OpenCapture, ToolDisk};
 pub use ceph::Ceph;
+pub use ceph::adoption::Adopter;
 pub use checksum::{IdleDisk, checksum};
 pub use exports::{free_port, listen};
 pub use images::{FREE_BYTES_MIN, space_needed};

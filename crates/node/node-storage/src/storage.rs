@@ -139,6 +139,8 @@ impl NodeStorage {
             let full = self.ceph().ok()?.full_pools().await.unwrap_or(before);
             *known = Some((self.world.now(), full));
         }
-        pools.into_iter().find(|pool| known.as_ref().is_some_and(|(_, full)| full.contains(pool)))
+        pools
+            .into_iter()
+            .find(|pool| known.as_ref().is_some_and(|(_, full)| full.contains(driver::pool::display_name(pool))))
     }
 }

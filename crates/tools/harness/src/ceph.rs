@@ -149,8 +149,11 @@ impl Ceph {
         command
     }
 
-    /// Runs a Ceph tool and returns its output.
-    fn tool(&self, program: &str, args: &[&str]) -> String {
+    /// Runs a Ceph tool as the administrator, and returns its output.
+    ///
+    /// # Panics
+    /// If it fails.
+    pub fn tool(&self, program: &str, args: &[&str]) -> String {
         let output = self.command(program, args).output();
         let output =
             output.unwrap_or_else(|error| panic!("{program}: {error}; install ceph-mon, ceph-osd and ceph-common"));

@@ -1,5 +1,7 @@
 //! The storage of nodes on a real pool, without a cell or guests: clones, the image cache and captures.
 
+mod adoption;
+
 use std::io::{BufRead, BufReader, Write};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use config::{Settings, keys};
-use driver::pool::nfs_id;
+use driver::pool::{nfs_id, openstack_id};
 use driver_qemu::QemuDriver;
 use world::World;
 
@@ -16,6 +16,7 @@ pub fn follow(world: &World, settings: &Arc<Settings>, driver: &QemuDriver) {
         }
         let (ceph, nfs) = (settings.get(&keys::POOLS), settings.get(&keys::NFS_POOLS));
         let nfs = nfs.all().map(|(name, path)| (nfs_id(name), Some(path.into())));
-        driver.set_pools(ceph.into_names().into_iter().map(|name| (name, None)).chain(nfs).collect());
+        let shared = settings.get(&keys::OPENSTACK_POOLS).into_names().into_iter().map(|name| openstack_id(&name));
+        driver.set_pools(ceph.into_names().into_iter().chain(shared).map(|id| (id, None)).chain(nfs).collect());
     });
 }

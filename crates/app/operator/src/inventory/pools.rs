@@ -102,6 +102,7 @@ fn settings(reader: &Reader<'_>) -> Vec<wire::ConfigValue> {
     let names = [
         keys::POOLS.spec().name,
         keys::NFS_POOLS.spec().name,
+        keys::OPENSTACK_POOLS.spec().name,
         keys::DEFAULT_POOL.spec().name,
         keys::ROOT_DISK_POOL.spec().name,
     ];

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use driver::adoption::Adoption;
 use driver::{DriverError, GuestSpec, ImageFormat, ImageId, Op, Volume, VolumeExport, VolumeId, VolumeLocation};
 use node_spec::message::{self, bytes, id};
 use proto::agent::state::v1::{self as stored, Unit, action_begun::Action as Log};
@@ -69,6 +70,8 @@ pub enum VolumeAction {
     },
     /// Start or end its export to a guest on another node.
     Export(VolumeId, VolumeExport),
+    /// Adopt its RBD image from OpenStack, or hand that back.
+    Adopt(Arc<Adoption>),
 }
 
 impl Rules for VolumeAction {
@@ -80,7 +83,7 @@ impl Rules for VolumeAction {
             Self::Detach { grace, erase, .. } => {
                 Plan { stages: &[Apply, Erase], insists: *erase || grace.is_none(), ..once }
             }
-            Self::Grow { .. } => once,
+            Self::Grow { .. } | Self::Adopt(_) => once,
             Self::Erase(_) => Plan::removal(&[Erase]),
             Self::Copy { .. } => Plan { undo: &[Erase], reads_volume: true, ..once },
             Self::Upload { .. } => Plan { reads_volume: true, ..once },
@@ -94,6 +97,7 @@ impl Rules for VolumeAction {
             Self::Detach { volume, erase, .. } => erase.then_some(*volume).into_iter().collect(),
             Self::Grow { volume, .. } | Self::Upload { volume, .. } | Self::Erase(volume) => vec![volume.volume],
             Self::Copy { from, to } => vec![from.volume, to.id],
+            Self::Adopt(adoption) => vec![adoption.volume],
             Self::Export(volume, export) => export.key.iter().map(|_| *volume).collect(),
         }
     }
@@ -125,7 +129,7 @@ impl Rules for VolumeAction {
             Self::Erase(_) if context.spec.is_some() => {
                 Decision::refused("the command targets a volume but names a guest")
             }
-            Self::Erase(_) | Self::Export(..) => Decision::Proceed,
+            Self::Erase(_) | Self::Export(..) | Self::Adopt(_) => Decision::Proceed,
         }
     }
 
@@ -154,6 +158,7 @@ impl Rules for VolumeAction {
                 None => Op::Upload(holder(volume.volume), volume.clone(), (*image, *format)),
             },
             Self::Export(volume, export) => Op::Export(*volume, export.clone()),
+            Self::Adopt(adoption) => Op::Adopt(Arc::clone(adoption)),
         }))
     }
 
@@ -163,7 +168,7 @@ impl Rules for VolumeAction {
             Self::Attach(new) | Self::Copy { to: new, .. } => new.fresh.then(|| new.location()),
             Self::Detach { volume, erase, .. } => erase.then(|| context.location(*volume)),
             Self::Erase(volume) => Some(volume.clone()),
-            Self::Grow { .. } | Self::Upload { .. } | Self::Export(..) => None,
+            Self::Grow { .. } | Self::Upload { .. } | Self::Export(..) | Self::Adopt(_) => None,
         })
     }
 
@@ -182,7 +187,8 @@ impl Rules for VolumeAction {
             | Self::Erase(_)
             | Self::Copy { .. }
             | Self::Upload { .. }
-            | Self::Export(..) => {}
+            | Self::Export(..)
+            | Self::Adopt(_) => {}
         }
     }
 
@@ -212,6 +218,7 @@ impl Rules for VolumeAction {
                 unallocated: unallocated.as_deref().map(Into::into),
             }),
             Self::Export(_, export) => Log::Export(export.into()),
+            Self::Adopt(adoption) => Log::AdoptVolume((&**adoption).into()),
         }
     }
 }
@@ -224,6 +231,7 @@ impl VolumeAction {
             Self::Grow { volume, .. } | Self::Erase(volume) | Self::Upload { volume, .. } => Some(volume.volume),
             Self::Copy { from, .. } => Some(from.volume),
             Self::Export(volume, _) => Some(*volume),
+            Self::Adopt(adoption) => Some(adoption.volume),
         }
     }
 
@@ -240,6 +248,7 @@ impl VolumeAction {
                 Self::upload(location(&it.volume, &it.pool)?, &it.image, it.format(), it.unallocated)?
             }
             Some(Wire::Export(export)) => Self::Export(volume_id(&request.guest)?, export.into()),
+            Some(Wire::AdoptVolume(it)) => Self::Adopt(Arc::new(Adoption::decode(volume_id(&request.guest)?, it)?)),
             other => {
                 request.action = other;
                 return Ok(None);
@@ -259,6 +268,7 @@ impl VolumeAction {
             Some(Log::Copy(copy)) => Self::copy(&copy.from, copy.from_pool, copy.volume)?,
             Some(Log::Upload(it)) => Self::upload(location(&it.volume, pool)?, &it.image, it.format(), it.unallocated)?,
             Some(Log::Export(export)) => Self::Export(volume_id(&record.guest)?, export.into()),
+            Some(Log::AdoptVolume(it)) => Self::Adopt(Arc::new(Adoption::decode(volume_id(&record.guest)?, it)?)),
             other => {
                 record.action = other;
                 return Ok(None);

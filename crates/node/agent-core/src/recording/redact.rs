@@ -78,6 +78,7 @@ pub(super) fn redact_begun(begun: &mut stored::ActionBegun) {
         | Action::RetainCapture(_)
         | Action::RelocateVolume(_)
         | Action::EraseVolumeCopy(_)
+        | Action::AdoptVolume(_)
         | Action::Detach(_)
         | Action::Grow(_)
         | Action::Erase(_)

@@ -135,6 +135,7 @@ fn arguments(op: &Op) -> String {
             format!("guest {guest}, volume {}", volume.id)
         }
         Op::BackUp(job) => format!("volume {}, backup {}", job.volume.volume, job.image),
+        Op::Adopt(adoption) => format!("volume {}, step {:?}", adoption.volume, adoption.step),
         Op::Erase(volume) | Op::RetainCapture(volume, _) => format!("volume {}", volume.volume),
         Op::Plug(spec, nic) => format!("guest {}, port {}", spec.id, nic.port),
         Op::Unplug(guest, nic, timeout) => format!("guest {guest}, port {}, {}", nic.port, grace(*timeout)),
@@ -214,6 +215,7 @@ impl Action {
             Action::Volume(VolumeAction::Copy { .. }) => "copy volume",
             Action::Volume(VolumeAction::Upload { .. }) => "upload volume",
             Action::Volume(VolumeAction::Export(..)) => "export volume",
+            Action::Volume(VolumeAction::Adopt(_)) => "adopt volume",
             Action::Backup(BackupAction::Capture(..)) => "capture volume",
             Action::Backup(BackupAction::Stream(_)) => "back up volume",
             Action::Backup(BackupAction::Retain(..)) => "delete captures",

@@ -238,7 +238,7 @@ impl Machine {
             }
             Op::UploadUnallocated(..) | Op::BackUp(_) => self.uploads += 1,
             Op::Capture(guest, VolumeLocation { volume, .. }, _) => self.check_reader(*guest, *volume)?,
-            Op::RetainCapture(..) => {}
+            Op::RetainCapture(..) | Op::Adopt(_) => {}
             Op::Reconfigure(spec, _) => {
                 assert_eq!(self.guests.get(&spec.id), Some(&ObservedState::Stopped), "its disk is not in use");
             }

@@ -20,7 +20,7 @@ mod volumes;
 
 use std::collections::BTreeMap;
 
-use driver::hardware::Hardware;
+use driver::hardware::{Hardware, LIBVIRT_NIC_SLOTS};
 use driver::{Exporter, GuestSpec, Run};
 use qemu::accel::{Accel, TCG_CACHE_MIB};
 use qemu::process::marker;
@@ -109,6 +109,9 @@ pub(crate) struct Plan<'a> {
 /// earlier releases.
 pub(crate) fn argv(plan: &Plan<'_>, recorded: &mut HardwareRecord) -> Vec<String> {
     let mut line = CommandLine(Vec::new());
+    if plan.spec.hardware.contains_key(LIBVIRT_NIC_SLOTS) {
+        recorded.assign_libvirt_slots(plan.spec.nics.iter().map(|nic| nic.port));
+    }
     machine(plan, recorded, &mut line);
     // The ownership of volumes in pools is confirmed first.
     let is_on_nfs = plan.spec.volumes.iter().any(driver::Volume::is_on_nfs);

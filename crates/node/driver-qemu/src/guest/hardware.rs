@@ -154,6 +154,15 @@ impl HardwareRecord {
         }
     }
 
+    /// Gives the NICs of a guest's first start the slots that they had under libvirt, from which Linux derives `ens3`.
+    pub(crate) fn assign_libvirt_slots(&mut self, ports: impl Iterator<Item = PortId>) {
+        /// The slot after that of libvirt's display.
+        const FIRST: u8 = 3;
+        if self.slots.is_empty() {
+            self.slots.extend(ports.map(|port| format!("{BOOT_NIC}{port}")).zip(FIRST..SLOTS.end));
+        }
+    }
+
     /// The same for a NIC hot-plugged into a running guest, whose `busy` slots may be in use without being recorded
     /// here.
     pub(crate) fn hotplugged_nic_address(&mut self, port: PortId, busy: &BTreeSet<u8>) -> String {

@@ -29,7 +29,7 @@ use qemu::{AttachState, Context, Drive, Result, Running, VolumeData, files, refu
 use crate::backend::{Backend, Writer};
 use crate::capture::OpenCapture;
 use crate::ceph::Ceph;
-use crate::ceph::clones::CloneBase;
+use crate::ceph::clones::{CloneBase, EXPORT};
 use crate::ceph::fencing::Ownership;
 use crate::ceph::image::{ImageInfo, image_of, replaced, unfinished};
 use crate::content::conversion;
@@ -84,10 +84,14 @@ impl Backend for Rbd<'_> {
     /// Fences any stale writer first.
     async fn remove(&self, volume: VolumeId) -> Result<()> {
         let (ceph, image) = self.image(volume)?;
-        if ceph.info(&image).await?.is_some() {
+        let info = ceph.info(&image).await?;
+        if info.is_some() {
             ceph.acquire(&image, u64::MAX).await?;
         }
         ceph.remove(&image).await?;
+        if let Some(info) = info {
+            ceph.release_cinder_snapshot(volume, &info).await?;
+        }
         let (fresh, old) = (unfinished(&image), replaced(&image));
         try_join(ceph.remove(&fresh), ceph.remove(&old)).await?;
         self.schedule_cleanup()?;
@@ -281,7 +285,7 @@ impl<'a> Rbd<'a> {
     ) -> Result<()> {
         let (ceph, image) = self.image(volume)?;
         let img = ceph.authorize(&self.storage.img).await?;
-        let name = format!("export-{:08x}", u32::from_le_bytes(self.storage.world.random()));
+        let name = format!("{EXPORT}{:08x}", u32::from_le_bytes(self.storage.world.random()));
         self.snapshot(writer, volume, &self.info(volume).await?, &name).await?;
         let options = conversion(format).unwrap_or(&["-O", "qcow2"]);
         let source = ceph.address(&format!("{image}@{name}"));

@@ -11,11 +11,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use driver::VolumeId;
+use driver::pool::display_name;
 use qemu::Result;
 use serde::Deserialize;
 use world::{Mono, World};
 
-use super::image::{CACHED, VOLUME, image_of};
+use super::image::{CACHED, image_of, in_pool, volume_prefix};
+use super::protected::RETAINED;
 use super::{Ceph, NOT_FOUND, read};
 
 /// The prefix of a pin's name, followed by the id of its volume, a dot and a random number.
@@ -39,15 +41,15 @@ struct TrashEntry {
 
 impl TrashEntry {
     /// Whether a node has removed the image. One that an operator has moved to the trash is retained.
-    fn is_removed(&self) -> bool {
-        [VOLUME, CACHED, PIN].iter().any(|prefix| self.name.starts_with(prefix))
+    fn is_removed(&self, pool: &str) -> bool {
+        [volume_prefix(pool), CACHED, PIN, RETAINED].iter().any(|prefix| self.name.starts_with(prefix))
             && ["USER_PARENT", "REMOVING"].contains(&self.source.as_str())
     }
 }
 
 /// A new image name for a pin of this volume.
 pub(crate) fn new_pin(world: &World, pool: &str, volume: VolumeId) -> String {
-    format!("{pool}/{PIN}{volume}.{:08x}", u32::from_le_bytes(world.random()))
+    in_pool(pool, &format!("{PIN}{volume}.{:08x}", u32::from_le_bytes(world.random())))
 }
 
 fn pinned_volume(name: &str) -> Option<VolumeId> {
@@ -119,9 +121,11 @@ impl Ceph {
     pub async fn clean_up(&self, pool: &str, mut is_due: impl FnMut(&str) -> bool + Send) -> Result<()> {
         let mut result = Ok(());
         for name in self.names(pool).await? {
-            let image = format!("{pool}/{name}");
+            let image = in_pool(pool, &name);
             if let Some(volume) = pinned_volume(&name).filter(|_| is_due(&name)) {
                 result = result.and(self.flatten_pinned(&image_of(pool, volume), &image).await);
+            } else if name.starts_with(RETAINED) {
+                result = result.and(self.remove(&image).await);
             } else if name.starts_with(CACHED) {
                 // A clone that is created meanwhile either fails, or retains the image in the trash. An image that is
                 // still being written has a watcher, which prevents its removal.
@@ -151,13 +155,14 @@ impl Ceph {
     /// Ceph removes a hidden parent with its last clone, unless that removal is interrupted or both are removed at once.
     async fn purge_trash(&self, pool: &str) -> Result<()> {
         let cannot = "cannot empty the trash of the pool";
-        let listed = self.require(cannot, &["trash", "ls", "--all", "--long", "--format", "json", pool]).await?;
+        let listed =
+            self.require(cannot, &["trash", "ls", "--all", "--long", "--format", "json", display_name(pool)]).await?;
         let mut result = Ok(());
         for entry in read::<Vec<TrashEntry>>(&listed)? {
-            if !entry.is_removed() {
+            if !entry.is_removed(pool) {
                 continue;
             }
-            let removed = self.rbd(&["trash", "rm", "--no-progress", &format!("{pool}/{}", entry.id)]).await?;
+            let removed = self.rbd(&["trash", "rm", "--no-progress", &in_pool(pool, &entry.id)]).await?;
             if let Some(error) = removed.err().filter(|error| !error.is(NOT_EMPTY) && !error.is(NOT_FOUND)) {
                 result = result.and(Err(error.into_driver_error(cannot)));
             }
@@ -173,7 +178,7 @@ mod tests {
     #[test]
     fn trash_of_operators_and_other_programs_is_retained() {
         let is_removed = |name: &str, source: &str| {
-            TrashEntry { id: String::new(), name: name.to_owned(), source: source.to_owned() }.is_removed()
+            TrashEntry { id: String::new(), name: name.to_owned(), source: source.to_owned() }.is_removed("pool")
         };
         assert!(is_removed("volume-1.old", "USER_PARENT") && is_removed("mainstay-image-1", "REMOVING"));
         assert!(!is_removed("volume-1", "USER") && !is_removed("database", "USER_PARENT"));

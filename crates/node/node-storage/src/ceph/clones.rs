@@ -19,6 +19,10 @@ use super::{Ceph, EXISTS, NOT_FOUND, read};
 pub(crate) const DEPTH_MAX: usize = 8;
 /// The snapshot that all clones of an immutable image share.
 pub(crate) const BASE: &str = "base";
+/// The prefixes of the snapshots from which backups, copies and uploads are read.
+pub(crate) const CAPTURE: &str = "capture-";
+pub(crate) const COPY: &str = "copy-";
+pub(crate) const EXPORT: &str = "export-";
 const CANNOT_COPY: &str = "cannot copy the volume";
 
 #[derive(Deserialize)]
@@ -28,6 +32,9 @@ pub(crate) struct Snapshot {
     pub(crate) name: String,
     #[serde(rename = "size")]
     pub(crate) bytes: u64,
+    /// `true` or `false`.
+    #[serde(default)]
+    pub(super) protected: String,
 }
 
 /// The properties of a snapshot that its clones need.
@@ -92,7 +99,7 @@ impl Ceph {
     /// Flattens the image that `info` describes if it is at [`DEPTH_MAX`]. Returns its depth afterwards.
     pub(super) async fn limit_depth(&self, image: &str, info: &ImageInfo) -> Result<usize> {
         let depth = self.depth(info).await?;
-        // Only an operator creates a snapshot at this depth.
+        // Only an operator or Cinder creates a snapshot at this depth.
         if depth < DEPTH_MAX || info.snapshot_count > 0 {
             return Ok(depth);
         }

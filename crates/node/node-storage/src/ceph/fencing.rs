@@ -15,7 +15,7 @@ use serde::Deserialize;
 use super::{BLOCKLIST_SECONDS, Ceph, NOT_FOUND, read};
 
 /// The image metadata key of the attachment epoch.
-const EPOCH_KEY: &str = "mainstay.turn"; // Named for compatibility.
+pub(super) const EPOCH_KEY: &str = "mainstay.turn"; // Named for compatibility.
 /// The suffix of the epoch while its owner is still fencing other clients.
 const FENCING: &str = " taking"; // Named for compatibility.
 
@@ -61,9 +61,8 @@ fn client_key(image: &str, name: &str) -> String {
 }
 
 impl Metadata {
-    /// Parses the output of `rbd image-meta list`, with the clients that were registered for `image`.
-    fn parse(listed: &str, image: &str) -> Result<Metadata> {
-        let mut all: BTreeMap<String, String> = if listed.trim().is_empty() { BTreeMap::new() } else { read(listed)? };
+    /// Parses all entries, with the clients that were registered for `image`.
+    fn parse(mut all: BTreeMap<String, String>, image: &str) -> Result<Metadata> {
         let epoch = all.get(EPOCH_KEY).map_or(Some(AttachmentEpoch::default()), |text| parse_epoch(text.trim()));
         let epoch = epoch.ok_or_else(|| refused!("the volume {image} has an invalid attachment epoch"))?;
         all.retain(|key, _| key.starts_with(&client_key(image, "")));
@@ -148,7 +147,7 @@ impl Ceph {
         self.remove_metadata(image, &client_key(image, name)).await
     }
 
-    async fn blocklist(&self, image: &str, clients: &BTreeSet<String>) -> Result<()> {
+    pub(super) async fn blocklist(&self, image: &str, clients: &BTreeSet<String>) -> Result<()> {
         let mut requests = Vec::new();
         for client in clients {
             tracing::warn!(image, client, "fencing a previous client of a volume");
@@ -162,27 +161,32 @@ impl Ceph {
 
     /// The metadata of `image`, with the clients that were registered under the image name `registered_for`.
     async fn metadata(&self, image: &str, registered_for: &str) -> Result<Metadata> {
-        let list = ["image-meta", "list", "--format", "json", image];
-        Metadata::parse(&self.require("cannot read the attachment epoch of the volume", &list).await?, registered_for)
+        Metadata::parse(self.list_metadata(image).await?, registered_for)
     }
 
-    async fn remove_metadata(&self, image: &str, key: &str) -> Result<()> {
+    pub(super) async fn list_metadata(&self, image: &str) -> Result<BTreeMap<String, String>> {
+        let list = ["image-meta", "list", "--format", "json", image];
+        let listed = self.require("cannot read the attachment epoch of the volume", &list).await?;
+        if listed.trim().is_empty() { Ok(BTreeMap::new()) } else { read(&listed) }
+    }
+
+    pub(super) async fn remove_metadata(&self, image: &str, key: &str) -> Result<()> {
         self.ensure("cannot unregister a client of the volume", NOT_FOUND, &["image-meta", "remove", image, key]).await
     }
 
-    async fn store_epoch(&self, image: &str, epoch: &str) -> Result<()> {
+    pub(super) async fn store_epoch(&self, image: &str, epoch: &str) -> Result<()> {
         let set = ["image-meta", "set", image, EPOCH_KEY, epoch];
         self.require("cannot store the attachment epoch of the volume", &set).await.map(drop)
     }
 
-    async fn watchers(&self, image: &str) -> Result<BTreeSet<String>> {
+    pub(super) async fn watchers(&self, image: &str) -> Result<BTreeSet<String>> {
         let listed =
             self.require("cannot list the watchers of the volume", &["status", "--format", "json", image]).await?;
         Ok(read::<Status>(&listed)?.watchers.into_iter().map(|client| client.address).collect())
     }
 
     /// A partitioned client eventually drops out of the watchers, but remains a lock holder.
-    async fn lock_holders(&self, image: &str) -> Result<BTreeSet<String>> {
+    pub(super) async fn lock_holders(&self, image: &str) -> Result<BTreeSet<String>> {
         let list = ["lock", "ls", "--format", "json", image];
         let listed = self.require("cannot list the locks of the volume", &list).await?;
         Ok(read::<Vec<Client>>(&listed)?.into_iter().map(|client| client.address).collect())
@@ -211,8 +215,8 @@ mod tests {
     #[test]
     fn clone_does_not_fence_the_clients_of_its_parent() {
         let listed = format!(r#"{{"{EPOCH_KEY}":"7","mainstay.client.p/a.1":"x y","mainstay.client.p/b.2":"z"}}"#);
-        let metadata = Metadata::parse(&listed, "p/a").unwrap();
+        let metadata = Metadata::parse(read(&listed).unwrap(), "p/a").unwrap();
         assert_eq!((metadata.epoch.number, metadata.addresses().collect::<Vec<_>>().join(" ")), (7, "x y".to_owned()));
-        assert_eq!(Metadata::parse("", "p/a").unwrap().epoch, AttachmentEpoch::default());
+        assert_eq!(Metadata::parse(BTreeMap::new(), "p/a").unwrap().epoch, AttachmentEpoch::default());
     }
 }

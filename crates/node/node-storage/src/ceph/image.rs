@@ -1,9 +1,11 @@
-//! RBD images: their names, creation and removal. An argument `image` is `POOL/NAME`.
+//! RBD images: their names, creation and removal. An argument `image` is `POOL/NAME`. An argument `pool` is a pool's id.
 
 use std::path::PathBuf;
 
 use driver::VolumeId;
-use qemu::{RbdImage, Result};
+use driver::pool::{display_name, is_shared_with_openstack};
+use futures_util::future::try_join;
+use qemu::{RbdImage, Result, failed};
 use serde::Deserialize;
 
 use super::{Ceph, EXISTS, INVALID, NOT_FOUND, USER, read};
@@ -11,13 +13,18 @@ use crate::capture::ToolDisk;
 use crate::qemu_img::{QemuImg, bytes_of};
 
 /// The prefix of a volume's image name, followed by its id.
-pub(super) const VOLUME: &str = "volume-";
+const VOLUME: &str = "volume-";
+/// The same in a pool that OpenStack uses too. Cinder deletes `volume-ID`, and Nova every name that begins with an id.
+pub(super) const SHARED_VOLUME: &str = "mainstay-volume-";
 /// The prefix of a copy of one of the cloud's images, from which volumes are cloned.
 pub(crate) const CACHED: &str = "mainstay-image-";
 
 /// The description of an image.
 #[derive(Deserialize)]
 pub(crate) struct ImageInfo {
+    /// It survives a rename. An image of format 1 has none.
+    #[serde(default)]
+    pub(super) id: String,
     #[serde(rename = "size")]
     pub(crate) bytes: u64,
     /// Including deleted snapshots that clones still use.
@@ -28,6 +35,16 @@ pub(crate) struct ImageInfo {
     #[serde(default)]
     op_features: Vec<String>,
     pub(super) parent: Option<Parent>,
+    /// The name of the pool with its data, if that is another one.
+    pub(super) data_pool: Option<String>,
+    pub(super) mirroring: Option<Mirroring>,
+}
+
+/// The replication of an image between clusters.
+#[derive(Deserialize)]
+pub(super) struct Mirroring {
+    /// Absent while it is disabled.
+    pub(super) primary: Option<bool>,
 }
 
 /// The image from which another was cloned. It may be in the trash.
@@ -35,6 +52,7 @@ pub(crate) struct ImageInfo {
 pub(super) struct Parent {
     pub(super) pool: String,
     pub(super) image: String,
+    pub(super) snapshot: String,
     pub(super) id: String,
 }
 
@@ -46,7 +64,20 @@ impl ImageInfo {
 
 /// The image of a volume.
 pub(crate) fn image_of(pool: &str, volume: VolumeId) -> String {
-    format!("{pool}/{VOLUME}{volume}")
+    in_pool(pool, &volume_name(pool, volume))
+}
+
+/// The image with this name.
+pub(crate) fn in_pool(pool: &str, name: &str) -> String {
+    format!("{}/{name}", display_name(pool))
+}
+
+pub(super) fn volume_name(pool: &str, volume: VolumeId) -> String {
+    format!("{}{volume}", volume_prefix(pool))
+}
+
+pub(super) fn volume_prefix(pool: &str) -> &'static str {
+    if is_shared_with_openstack(pool) { SHARED_VOLUME } else { VOLUME }
 }
 
 /// The temporary name of an image under construction.
@@ -73,12 +104,17 @@ impl Ceph {
 
     /// The names of the images in a pool, without those in its trash.
     pub(crate) async fn names(&self, pool: &str) -> Result<Vec<String>> {
-        read(&self.require("cannot list the pool", &["ls", "--format", "json", pool]).await?)
+        read(&self.require("cannot list the pool", &["ls", "--format", "json", display_name(pool)]).await?)
     }
 
     /// The volumes in a pool.
     pub async fn volumes(&self, pool: &str) -> Result<Vec<VolumeId>> {
-        Ok(self.names(pool).await?.iter().filter_map(|name| name.strip_prefix(VOLUME)?.parse().ok()).collect())
+        Ok(self
+            .names(pool)
+            .await?
+            .iter()
+            .filter_map(|name| name.strip_prefix(volume_prefix(pool))?.parse().ok())
+            .collect())
     }
 
     /// Creates an empty image. Returns false if it exists.
@@ -119,10 +155,34 @@ impl Ceph {
         self.require("cannot rename the volume", &["rename", image, to]).await.map(drop)
     }
 
+    /// Renames the image with the name `from`, also if an earlier attempt was interrupted.
+    ///
+    /// Ceph writes the object `rbd_id.TO`, updates the pool's directory, and removes `rbd_id.FROM`. In between, both
+    /// names open the image, and every rename fails. The directory shows which object is the spare one.
+    pub(super) async fn rename_with_repair(&self, pool: &str, from: &str, to: &str) -> Result<()> {
+        let old = in_pool(pool, from);
+        let new = in_pool(pool, to);
+        if self.unless("cannot rename the volume", EXISTS, &["rename", &old, &new]).await?.is_some() {
+            return Ok(());
+        }
+        let (old_info, new_info) = try_join(self.info(&old), self.info(&new)).await?;
+        if old_info.zip(new_info).is_none_or(|(one, other)| one.id != other.id) {
+            return Err(failed!("cannot rename the image {old}: {new} is another image"));
+        }
+        if self.names(pool).await?.iter().any(|name| name == to) {
+            return self.remove_object(display_name(pool), &format!("rbd_id.{from}")).await;
+        }
+        self.remove_object(display_name(pool), &format!("rbd_id.{to}")).await?;
+        self.rename(&old, &new).await
+    }
+
     /// Removes an image with its snapshots. One that has clones moves to the trash, and Ceph removes it with the last.
     pub(crate) async fn remove(&self, image: &str) -> Result<()> {
         let cannot = "cannot remove the volume";
         if let Some(info) = self.info(image).await?.filter(|info| info.snapshot_count > 0) {
+            if !self.unprotect_snapshots(image).await? {
+                return self.retain_parent(image, &info).await;
+            }
             self.ensure(cannot, NOT_FOUND, &["snap", "purge", "--no-progress", image]).await?;
             // Frees the data that is newer than the clones. Shrinking a clone would copy its parent's data instead.
             if info.has_feature("clone-parent") && info.parent.is_none() && info.bytes > 0 {
@@ -137,7 +197,12 @@ impl Ceph {
 
     /// The image of a volume, as QEMU opens it.
     pub(crate) fn rbd_image(&self, pool: &str, volume: VolumeId) -> RbdImage {
-        RbdImage { conf: self.conf.clone(), user: USER, pool: pool.to_owned(), image: format!("{VOLUME}{volume}") }
+        RbdImage {
+            conf: self.conf.clone(),
+            user: USER,
+            pool: display_name(pool).to_owned(),
+            image: volume_name(pool, volume),
+        }
     }
 
     /// `img` with the configuration and the key that it needs to open an [`address`](Ceph::address).

@@ -49,7 +49,7 @@ impl Ceph {
     /// The space of a pool, within its quota. `None`: the cluster has no statistics for it, as without a manager daemon.
     pub async fn capacity(&self, pool: &str) -> Result<Option<PoolSpace>> {
         let listed = self.monitor_command("cannot measure the pool", &["df", "detail", "--format", "json"]).await?;
-        space_in(&listed, pool)
+        space_in(&listed, driver::pool::display_name(pool))
     }
 
     /// The pools that accept no writes, because of their quota or full disks.

@@ -52,7 +52,13 @@ impl Node {
         let mut storage =
             NodeStorage::open(&world, &layout, &Tools::default(), &Cgroups::detect(None), false, in_use).unwrap();
         let script = Some(dir.path().join("script"));
-        storage.ceph = Some(Ceph { conf: "conf".into(), release: String::new(), script, key: Arc::default() });
+        storage.ceph = Some(Ceph {
+            conf: "conf".into(),
+            release: String::new(),
+            script,
+            key: Arc::default(),
+            fsid: Arc::default(),
+        });
         storage.layers.enable_when(|| true);
         let node = Node { storage, dir };
         for (name, content) in [("script", SCRIPT), ("metadata", ""), ("watchers", ""), ("images", "")] {

@@ -231,3 +231,13 @@ fn marker_round_trips_and_other_names_are_rejected() {
         assert_eq!(parse_marker(other), None);
     }
 }
+
+#[test]
+fn imported_guest_has_its_nic_in_the_slot_of_libvirt() {
+    let mut spec = spec();
+    spec.hardware.insert(LIBVIRT_NIC_SLOTS.to_owned(), "true".to_owned());
+    let mut recorded = hardware_record();
+    argv(&plan(&spec), &mut recorded);
+    let in_third: Vec<_> = recorded.slots.into_iter().filter(|(_, slot)| *slot == 3).map(|(name, _)| name).collect();
+    assert_eq!(in_third, [format!("port {}", spec.nics[0].port)]);
+}

@@ -9,11 +9,10 @@ use qemu::{Result, refused};
 use super::Rbd;
 use crate::backend::Writer;
 use crate::capture::OpenCapture;
-
-const PREFIX: &str = "capture-";
+use crate::ceph::clones::CAPTURE;
 
 fn name(id: CaptureId) -> String {
-    format!("{PREFIX}{id}")
+    format!("{CAPTURE}{id}")
 }
 
 fn missing(rbd: &Rbd<'_>, volume: VolumeId, id: CaptureId) -> DriverError {
@@ -54,7 +53,7 @@ pub(super) async fn confirm(rbd: &Rbd<'_>, volume: VolumeId, id: CaptureId) -> R
 pub(super) async fn retain(rbd: &Rbd<'_>, volume: VolumeId, keep: &[CaptureId]) -> Result<()> {
     let (ceph, image) = rbd.image(volume)?;
     for snapshot in ceph.snapshots(&image).await? {
-        let id = snapshot.name.strip_prefix(PREFIX).and_then(|id| id.parse::<CaptureId>().ok());
+        let id = snapshot.name.strip_prefix(CAPTURE).and_then(|id| id.parse::<CaptureId>().ok());
         if id.is_some_and(|id| !keep.contains(&id)) {
             ceph.remove_snapshot(&image, &snapshot.name).await?;
         }

@@ -10,7 +10,7 @@ use qemu::{Result, failed};
 use super::Rbd;
 use crate::backend::Writer;
 use crate::ceph::cleanup::new_pin;
-use crate::ceph::clones::{BASE, CloneBase, DEPTH_MAX};
+use crate::ceph::clones::{BASE, COPY, CloneBase, DEPTH_MAX};
 use crate::ceph::image::{ImageInfo, replaced, unfinished};
 use crate::qemu_img::bytes_of;
 use crate::verify::DiskName;
@@ -44,7 +44,7 @@ pub(super) async fn from_volume(
 ) -> Result<()> {
     let ((ceph, image), (_, source)) = (rbd.image(to.id)?, origin.image(from)?);
     // Named after the copy, so that after a crash the next agent continues with the same snapshot.
-    let (snapshot, fresh) = (format!("copy-{}", to.id), unfinished(&image));
+    let (snapshot, fresh) = (format!("{COPY}{}", to.id), unfinished(&image));
     let (existing, info) = try_join(ceph.info(&image), ceph.info(&source)).await?;
     if existing.is_some() && to.fresh {
         return ceph.remove_snapshot(&source, &snapshot).await;

@@ -14,7 +14,7 @@ use world::blocking;
 use super::Rbd;
 use crate::backend::nfs::Nfs;
 use crate::ceph::clones::BASE;
-use crate::ceph::image::{CACHED, unfinished};
+use crate::ceph::image::{CACHED, in_pool, unfinished};
 use crate::qemu_img::{bytes_of, too_small};
 use crate::verify::DiskName;
 
@@ -108,10 +108,10 @@ async fn clone_image(
     if clone_cached(rbd, &prefix, into).await? {
         return Ok(());
     }
-    let name = format!("{}/{prefix}", rbd.pool);
+    let name = in_pool(&rbd.pool, &prefix);
     let lock = rbd.storage.images.lock(&name).await;
     if first_complete(rbd, &prefix).await?.is_none() {
-        let own = format!("{}/{prefix}{:016x}", rbd.pool, u64::from_le_bytes(rbd.storage.world.random()));
+        let own = format!("{name}{:016x}", u64::from_le_bytes(rbd.storage.world.random()));
         let filled = async {
             write(rbd, volume, images, &own).await?;
             if first_complete(rbd, &prefix).await?.is_none() {
@@ -158,7 +158,7 @@ async fn copies(rbd: &Rbd<'_>, prefix: &str) -> Result<Vec<String>> {
     let mut names = rbd.storage.ceph()?.names(&rbd.pool).await?;
     names.retain(|name| name.starts_with(prefix));
     names.sort_unstable();
-    Ok(names.iter().map(|name| format!("{}/{name}", rbd.pool)).collect())
+    Ok(names.iter().map(|name| in_pool(&rbd.pool, name)).collect())
 }
 
 /// Writes a volume's initial content to the new image `into`.
