@@ -21,7 +21,7 @@ use crate::record::{
 use crate::service::Identity;
 
 /// The default roles, each with the role that it implies.
-const ROLES: [(&str, Option<&str>); 5] = [
+pub const ROLES: [(&str, Option<&str>); 5] = [
     ("admin", Some("manager")),
     ("manager", Some("member")),
     ("member", Some("reader")),

@@ -9,6 +9,7 @@
 //! - [`privilege`]: escalation checks for domain managers, pure. [`relevance`]: which users a change affects, pure.
 //! - [`operators`]: the operator role, and its protection from administrators.
 //! - [`image_limits`]: image quotas, which identity stores.
+//! - [`import`]: the records of another cloud, with their ids.
 //! - [`mapping`]: the rules that turn a provider's claims into a user, groups and projects, pure.
 //! - [`login`]: authentication and token issuance.
 //! - [`federation`]: logins through identity providers. [`external`]: the ids of external users. `authorization`: the end
@@ -36,6 +37,7 @@ pub mod federation;
 mod gather;
 mod generation;
 pub mod image_limits;
+pub mod import;
 pub mod index;
 mod key_clock;
 pub mod keys;
@@ -87,5 +89,5 @@ store::tables! {
         record::Role, record::Implication,
         record::Grant, record::Membership, record::Domain, record::Project, record::User, record::Group,
         record::ApplicationCredential, record::UserCredential, record::FailedLogins, record::AccessRules, record::Trust,
-        record::Authorization, record::TokenKey, record::TokenKeySet, record::RevokedToken
+        record::Authorization, record::TokenKey, record::TokenKeySet, record::RevokedToken, record::ImportMark
 }

@@ -12,6 +12,7 @@ mod issue;
 pub(crate) mod lockout;
 mod operator;
 mod proofs;
+mod rehash;
 mod rules;
 mod signed;
 mod trust_uses;

@@ -3,7 +3,10 @@
 //! A hash deliberately costs 19 MiB and tens of milliseconds, so it never runs on request threads. A few workers hash
 //! sequentially, each reusing its memory, and serve client addresses in turn. A full queue rejects a job of the
 //! busiest client immediately. A login of an unknown user costs the same as a wrong password.
+//!
+//! An imported [`keystone`] hash has its own cost, until the first login replaces it.
 
+pub mod keystone;
 mod queue;
 
 use std::sync::Arc;
@@ -14,6 +17,7 @@ use parking_lot::{Condvar, Mutex};
 use tokio::sync::oneshot;
 use world::World;
 
+use self::keystone::KeystoneHash;
 use self::queue::{Client, FairQueue};
 
 /// Maximum queued hashes. At 30 ms each on two threads, the last one waits a second.
@@ -27,15 +31,28 @@ pub const PASSES: u32 = 2;
 const OUTPUT_BYTES: usize = 32;
 /// The salt for unknown users.
 const DUMMY_SALT: [u8; 16] = *b"mainstay-nobody!";
+/// Precedes the hash of a password's first bytes, with their number.
+const PREFIX_MARKER: &str = "$prefix=";
 
 /// The queue is full; nothing was checked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("too many passwords are waiting to be checked")]
 pub struct Busy;
 
+/// The result of comparing a password with a hash.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Verdict {
+    Wrong,
+    Right,
+    /// It matches an imported hash, which covers at most this many bytes of a password.
+    Imported {
+        bytes_max: usize,
+    },
+}
+
 enum Task {
     Hash { salt: [u8; 16], done: oneshot::Sender<String> },
-    Verify { hash: Option<String>, done: oneshot::Sender<bool> },
+    Verify { hash: Option<String>, done: oneshot::Sender<Verdict> },
 }
 
 struct Job {
@@ -116,8 +133,22 @@ impl Passwords {
 
     /// Whether `password` matches `hash`. Without a hash the result is `false`, after the same delay.
     pub async fn verify(&self, password: &str, hash: Option<String>) -> Result<bool, Busy> {
+        Ok(self.compare(password, hash).await? != Verdict::Wrong)
+    }
+
+    /// The replacement of an imported hash that `password` has matched. It accepts the same passwords.
+    pub(crate) async fn rehash(&self, world: &World, password: &str, bytes_max: usize) -> Result<String, Busy> {
+        // The rest of a truncated password is unverified, and may be mistyped.
+        match encode_prefix(password, bytes_max) {
+            Some(prefix) => Ok(format!("{PREFIX_MARKER}{bytes_max}{}", self.hash(world, &prefix).await?)),
+            None => self.hash(world, password).await,
+        }
+    }
+
+    /// As [`Passwords::verify`], with the kind of the match.
+    pub(crate) async fn compare(&self, password: &str, hash: Option<String>) -> Result<Verdict, Busy> {
         if self.is_simulated {
-            return Ok(hash.is_some() && verify(password, hash.as_deref(), &mut Vec::new()));
+            return Ok(hash.map_or(Verdict::Wrong, |hash| compare(password, Some(&hash), &mut Vec::new())));
         }
         let (done, result) = oneshot::channel();
         self.submit(password, Task::Verify { hash, done });
@@ -148,7 +179,7 @@ fn run_worker(jobs: &Jobs) {
                 }
             }
             Task::Verify { hash, done } => {
-                let _gone = done.send(verify(&job.password, hash.as_deref(), &mut memory));
+                let _gone = done.send(compare(&job.password, hash.as_deref(), &mut memory));
             }
         }
     }
@@ -181,6 +212,28 @@ fn hash_with(params: Params, password: &str, salt: &[u8; 16], memory: &mut Vec<B
         hash: Some(Output::new(&out).ok()?),
     };
     Some(phc.to_string())
+}
+
+/// The first `bytes` of `password`, if it has that many. They may end within a character.
+fn encode_prefix(password: &str, bytes: usize) -> Option<String> {
+    password.as_bytes().get(..bytes).map(hex::encode)
+}
+
+fn split_prefix_hash(stored: &str) -> Option<(usize, &str)> {
+    let rest = stored.strip_prefix(PREFIX_MARKER)?;
+    let (bytes, hash) = rest.split_at(rest.find('$')?);
+    Some((bytes.parse().ok()?, hash))
+}
+
+fn compare(password: &str, stored: Option<&str>, memory: &mut Vec<Block>) -> Verdict {
+    if let Some(imported) = stored.and_then(|stored| stored.parse::<KeystoneHash>().ok()) {
+        return imported.verify(password).map_or(Verdict::Wrong, |bytes_max| Verdict::Imported { bytes_max });
+    }
+    let is_right = match stored.and_then(split_prefix_hash) {
+        Some((bytes, hash)) => verify(&encode_prefix(password, bytes).unwrap_or_default(), Some(hash), memory),
+        None => verify(password, stored, memory),
+    };
+    if is_right { Verdict::Right } else { Verdict::Wrong }
 }
 
 fn verify(password: &str, stored: Option<&str>, memory: &mut Vec<Block>) -> bool {
@@ -235,5 +288,53 @@ mod tests {
         world::origin::scope(from("192.0.2.2"), async { submit("right") }).await;
         let served = [(); 3].map(|()| passwords.workers.0.next().unwrap().password);
         assert_eq!(served, ["guess", "right", "guess"]);
+    }
+
+    /// The hashes in these tests were computed by passlib.
+    #[test]
+    fn keystone_hash_of_each_scheme_matches_only_its_password() {
+        for hash in [
+            "$2b$04$ez7BlST2j0ljmrYJq6c90.LlrHDW9r97s8TdV9z4l4.uHbV787WMW",
+            "$2a$04$JaJWySsq1o1zfVu32x0Hy.u0Xw/amGzlnrTSLycCgvKitmIWB0mrC",
+            "$bcrypt-sha256$v=2,t=2b,r=4$IfYnRmmKggpHbXBSBD6nt.$W0eNl7TVspbTbp9u6tLDaXkcaUV1Upi",
+            "$bcrypt-sha256$2b,4$Z2Y2Z8nXWRqR6ObfvY7OH.$OHD4MfTzoBK6b8CbvPWYI8wVlUqvpx6",
+            "$scrypt$ln=4,r=8,p=1$lUkl7+3PkoZKe3TaSujm1g$frbXX7fyiDQzOT/uXTaVhzz9SpDXkFRbXvlz5CmJQXM",
+            "$pbkdf2-sha512$10$........$5V57Nabc6hmT8Pgn3gvkpzx9axWEf4IZLkbhzjyMVWhPKpCS0DSg/T4HEGVXEJxfOI4lOJ1SuJLaryI.fzZ5qQ",
+        ] {
+            let matches = |password| compare(password, Some(hash), &mut Vec::new()) != Verdict::Wrong;
+            assert_eq!(["Größe-1", "Größe-2", "Größe-1\0", ""].map(matches), [true, false, false, false], "{hash}");
+            assert!((0..hash.len()).all(|end| hash[..end].parse::<KeystoneHash>().is_err()), "{hash}");
+        }
+    }
+
+    #[test]
+    fn costly_keystone_hash_is_refused() {
+        for hash in [
+            "$2b$31$ez7BlST2j0ljmrYJq6c90.LlrHDW9r97s8TdV9z4l4.uHbV787WMW",
+            "$bcrypt-sha256$v=2,t=2b,r=17$IfYnRmmKggpHbXBSBD6nt.$W0eNl7TVspbTbp9u6tLDaXkcaUV1Upi",
+            "$scrypt$ln=255,r=4294967295,p=4294967295$$",
+            "$scrypt$ln=16,r=8,p=17$$",
+            "$pbkdf2-sha512$4000000000$$",
+        ] {
+            assert_eq!(hash.parse::<KeystoneHash>().err(), Some(keystone::HashError::TooCostly), "{hash}");
+        }
+    }
+
+    #[test]
+    fn rehash_after_mistyped_tail_accepts_the_real_password() {
+        let cut_in_a_character =
+            (format!("x{}", "ö".repeat(43)), "$2b$04$XvcM9TYyFBWzvqRtRhxHSe/nuARTqHx65X50nyhOR6TFjZpJRyVc6");
+        let cut_at_54 = ("x".repeat(86), "$2b$04$AsXGVRsRrFMEM/woUz8FqOmRTPHuVfiGmEI6cL014S9U/3GVZL8Jq");
+        world_sim::run(async move {
+            let passwords = Passwords::simulated();
+            for (real, hash) in [cut_in_a_character, cut_at_54] {
+                let mistyped = format!("{real}?");
+                let verdict = passwords.compare(&mistyped, Some(hash.to_owned())).await.unwrap();
+                let Verdict::Imported { bytes_max } = verdict else { panic!("{hash}: {verdict:?}") };
+                let new = passwords.rehash(&world_sim::world(), &mistyped, bytes_max).await.unwrap();
+                let verdicts = [&real[..], &real[..53], ""].map(|it| compare(it, Some(&new), &mut Vec::new()));
+                assert_eq!(verdicts, [Verdict::Right, Verdict::Wrong, Verdict::Wrong]);
+            }
+        });
     }
 }

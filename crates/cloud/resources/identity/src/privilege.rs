@@ -18,7 +18,7 @@ pub const ADMIN: &str = "admin";
 /// The role that manages a domain.
 pub const MANAGER: &str = "manager";
 /// The role of the cloud's other services.
-const SERVICE: &str = "service";
+pub const SERVICE: &str = "service";
 /// The roles that a domain manager may always assign and revoke in the domain.
 const MANAGED_ROLES: [&str; 3] = [MANAGER, "member", "reader"];
 
@@ -122,7 +122,7 @@ fn has_privileged_trust(reader: &Reader<'_>, user: &UserId, domain: &DomainId) -
 }
 
 /// The names of the global roles among `roles` and the roles that they imply.
-fn names(reader: &Reader<'_>, roles: BTreeSet<RoleId>) -> Result<Vec<String>, DecodeError> {
+pub(crate) fn names(reader: &Reader<'_>, roles: BTreeSet<RoleId>) -> Result<Vec<String>, DecodeError> {
     let mut names = Vec::new();
     for id in rights::closure(reader, roles)? {
         let role = reader.get::<Role>(&id)?.map(|(role, _)| role);

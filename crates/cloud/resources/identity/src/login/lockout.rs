@@ -10,9 +10,11 @@ use store::{Hookable, Record, Txn};
 use world::Wall;
 
 use super::account::needs_passcode;
+use super::rehash;
 use crate::commit::Decision;
 use crate::error::Error;
 use crate::key_clock::is_in_future;
+use crate::password::Verdict;
 use crate::record::options::IGNORE_LOCKOUT;
 use crate::record::{FailedLogins, User};
 use crate::service::Identity;
@@ -35,11 +37,14 @@ impl Identity {
     /// Whether `password` is that of `user`, and the user is not locked out. Takes equally long for an unknown user.
     pub(crate) async fn is_password_of(&self, user: Option<&User>, password: &str) -> Result<bool, Error> {
         let hash = user.and_then(|user| user.password_hash.clone());
-        let good = self.passwords.verify(password, hash).await.map_err(|_| Error::Busy)?;
-        match user {
-            Some(user) => self.apply_lockout(user, Method::Password, good).await,
-            None => Ok(false),
+        let verdict = self.passwords.compare(password, hash).await.map_err(|_| Error::Busy)?;
+        let Some(user) = user else { return Ok(false) };
+        let is_accepted = self.apply_lockout(user, Method::Password, verdict != Verdict::Wrong).await?;
+        // For a locked user, the additional time would reveal a right guess.
+        if is_accepted {
+            rehash::replace_imported(self, user, password, verdict).await;
         }
+        Ok(is_accepted)
     }
 
     /// Whether the user may log in, given whether the proof was `good`. Failures are counted.

@@ -9,10 +9,11 @@ use world::Wall;
 
 use super::external::{self, Account};
 use super::rules::RECEIPT_SPAN;
-use super::{Authentication, DomainRef, LoginError, Ref, ScopeRequest, find};
+use super::{Authentication, DomainRef, LoginError, Ref, ScopeRequest, find, rehash};
 use crate::commit::Decision;
 use crate::index::SECRETS_BY_USER;
 use crate::key_clock::{exceeds_lifetime, is_in_future};
+use crate::password::Verdict;
 use crate::record::credential::TOTP;
 use crate::record::{ApplicationCredential, User, UserCredential};
 use crate::service::Identity;
@@ -154,10 +155,10 @@ impl Identity {
     ) -> Result<Authentication, LoginError> {
         let found = self.view.read(|reader| find::credential(reader, reference)).await??;
         let hash = found.as_ref().map(|credential| credential.secret_hash.clone());
-        if !self.passwords.verify(secret, hash).await? {
-            return Err(LoginError::Refused("no such application credential, or wrong secret"));
-        }
+        let verdict = self.passwords.compare(secret, hash).await?;
+        let found = found.filter(|_| verdict != Verdict::Wrong);
         let credential = found.ok_or(LoginError::Refused("no such application credential, or wrong secret"))?;
+        rehash::replace_imported(self, &credential, secret, verdict).await;
         Ok(Authentication {
             user: credential.user.clone(),
             methods: vec![Method::ApplicationCredential],

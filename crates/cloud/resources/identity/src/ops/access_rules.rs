@@ -31,7 +31,7 @@ pub struct RuleRequest {
 
 impl RuleRequest {
     /// Refers to an existing rule.
-    pub(super) fn existing(rule: &AccessRule) -> RuleRequest {
+    pub(crate) fn existing(rule: &AccessRule) -> RuleRequest {
         let AccessRule { id, service, method, path } = rule.clone();
         RuleRequest { id: Some(id), service: Some(service), method: Some(method), path: Some(path) }
     }
@@ -72,7 +72,7 @@ impl Identity {
 }
 
 /// Resolves the rules for a credential. Those that `user` lacks are created with the ids in `fresh`.
-pub(super) fn resolve(
+pub(crate) fn resolve(
     reader: &Reader<'_>,
     txn: &mut Txn,
     user: &UserId,

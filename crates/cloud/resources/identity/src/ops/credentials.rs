@@ -20,7 +20,7 @@ use crate::{check, rights};
 
 use base64::Engine as _;
 
-const KIND: (NameOf, &str) = (NameOf::ApplicationCredential, "application credential");
+pub(crate) const KIND: (NameOf, &str) = (NameOf::ApplicationCredential, "application credential");
 /// Maximum number of ancestors of an application credential.
 const ANCESTORS_MAX: usize = 8;
 /// Transaction operations to delete one credential: the precondition, the record and its name.

@@ -16,7 +16,7 @@ use crate::record::{
 };
 use crate::service::Identity;
 
-const KIND: (NameOf, &str) = (NameOf::Domain, "domain");
+pub(crate) const KIND: (NameOf, &str) = (NameOf::Domain, "domain");
 
 /// Changes to a domain; `None` leaves a field unchanged.
 #[derive(Clone, Debug, Default)]
@@ -152,7 +152,7 @@ impl Identity {
 }
 
 /// Adds a new domain and its name to `txn`.
-pub(super) fn insert_domain(reader: &Reader<'_>, txn: &mut Txn, domain: &Domain) -> Result<(), Error> {
+pub(crate) fn insert_domain(reader: &Reader<'_>, txn: &mut Txn, domain: &Domain) -> Result<(), Error> {
     if reader.entry(&domain.key()).is_some() {
         return Err(Error::duplicate("domain", domain.id.as_str()));
     }
@@ -164,7 +164,7 @@ pub(super) fn insert_domain(reader: &Reader<'_>, txn: &mut Txn, domain: &Domain)
 
 /// Rejects a name that another domain has, ignoring case, as Keystone's database does. Keys are case-sensitive, so an
 /// epoch record serializes domain naming.
-fn check_name_unique(reader: &Reader<'_>, txn: &mut Txn, domain: &Domain) -> Result<(), Error> {
+pub(crate) fn check_name_unique(reader: &Reader<'_>, txn: &mut Txn, domain: &Domain) -> Result<(), Error> {
     for found in reader.by::<Domain>(DOMAINS, &domain.name.to_lowercase()) {
         if found?.0.id != domain.id {
             return Err(Error::duplicate(KIND.1, domain.name.as_str()));
@@ -179,14 +179,14 @@ fn check_name_unique(reader: &Reader<'_>, txn: &mut Txn, domain: &Domain) -> Res
 }
 
 /// Ignores `NotFound`: a concurrent request may have deleted the resource.
-pub(super) fn ignore_not_found(outcome: Result<(), Error>) -> Result<(), Error> {
+pub(crate) fn ignore_not_found(outcome: Result<(), Error>) -> Result<(), Error> {
     match outcome {
         Err(Error::NotFound { .. }) => Ok(()),
         other => other,
     }
 }
 
-fn check_domain(domain: &Domain) -> Result<(), Error> {
+pub(crate) fn check_domain(domain: &Domain) -> Result<(), Error> {
     check::name(&domain.name, check::NAME_CHARS_MAX)?;
     check::text("description", &domain.description)?;
     domain.extra.check()?;

@@ -18,19 +18,7 @@ impl Identity {
     pub async fn grant(&self, grant: &Grant) -> Result<(), Error> {
         self.change(|reader| {
             let mut txn = Txn::new();
-            match &grant.actor {
-                Actor::User(id) => drop(depend_on::<User>(reader, &mut txn, id)?),
-                Actor::Group(id) => drop(depend_on::<Group>(reader, &mut txn, id)?),
-            }
-            match &grant.target {
-                Target::Project(id) | Target::ProjectsBelow(id) => {
-                    refuse_domain(reader, id)?;
-                    depend_on::<Project>(reader, &mut txn, id)?;
-                }
-                Target::Domain(id) | Target::ProjectsOf(id) => drop(depend_on::<Domain>(reader, &mut txn, id)?),
-                Target::System => {}
-            }
-            depend_on::<Role>(reader, &mut txn, &grant.role)?;
+            depend_on_parties(reader, &mut txn, grant)?;
             let mut was_mapped = false;
             if let (Actor::User(user), Target::Project(project)) = (&grant.actor, &grant.target) {
                 let right = MappedRight::Role(project.clone(), grant.role.clone());
@@ -122,6 +110,24 @@ impl Identity {
         });
         self.gather(&domains.collect::<Vec<_>>()).await
     }
+}
+
+/// Requires in `txn` that the actor, the target and the role of `grant` exist.
+pub(crate) fn depend_on_parties(reader: &Reader<'_>, txn: &mut Txn, grant: &Grant) -> Result<(), Error> {
+    match &grant.actor {
+        Actor::User(id) => drop(depend_on::<User>(reader, txn, id)?),
+        Actor::Group(id) => drop(depend_on::<Group>(reader, txn, id)?),
+    }
+    match &grant.target {
+        Target::Project(id) | Target::ProjectsBelow(id) => {
+            refuse_domain(reader, id)?;
+            depend_on::<Project>(reader, txn, id)?;
+        }
+        Target::Domain(id) | Target::ProjectsOf(id) => drop(depend_on::<Domain>(reader, txn, id)?),
+        Target::System => {}
+    }
+    depend_on::<Role>(reader, txn, &grant.role)?;
+    Ok(())
 }
 
 /// Keystone also allows roles on the project that a domain acts as. Here that project owns nothing, so such a role

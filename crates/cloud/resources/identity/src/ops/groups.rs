@@ -16,7 +16,7 @@ use crate::record::{Actor, Domain, Group, MappedRight, Membership, NameOf, Sourc
 use crate::service::Identity;
 use crate::{check, rights};
 
-const KIND: (NameOf, &str) = (NameOf::Group, "group");
+pub(crate) const KIND: (NameOf, &str) = (NameOf::Group, "group");
 
 /// A group of a user.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -33,9 +33,7 @@ impl Identity {
         check_group(&group)?;
         self.change(|reader| {
             let mut txn = Txn::new();
-            depend_on::<Domain>(reader, &mut txn, &group.domain)?;
-            claim(reader, &mut txn, KIND, (group.domain.as_str(), &group.name), group.id.as_str())?;
-            txn.create(group.key(), group.encode());
+            insert_group(reader, &mut txn, &group)?;
             Decision::plain(txn, group.clone())
         })
         .await
@@ -197,7 +195,15 @@ fn has_expired(
     Ok(authorization::is_mapped(reader, user, &MappedRight::Group(group.clone()))? && check.has_lapsed(reader, user)?)
 }
 
-fn check_group(group: &Group) -> Result<(), Error> {
+/// Adds a new group and its name to `txn`.
+pub(crate) fn insert_group(reader: &Reader<'_>, txn: &mut Txn, group: &Group) -> Result<(), Error> {
+    depend_on::<Domain>(reader, txn, &group.domain)?;
+    claim(reader, txn, KIND, (group.domain.as_str(), &group.name), group.id.as_str())?;
+    txn.create(group.key(), group.encode());
+    Ok(())
+}
+
+pub(crate) fn check_group(group: &Group) -> Result<(), Error> {
     check::name(&group.name, check::NAME_CHARS_MAX)?;
     group.extra.check()?;
     check::text("description", &group.description)

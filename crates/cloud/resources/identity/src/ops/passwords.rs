@@ -127,7 +127,10 @@ impl Identity {
         let hash = self.hash(Some(new)).await?.ok_or(Error::Busy)?;
         self.change(|reader| {
             let (mut user, revision) = require_by_text::<User>(reader, "user", id)?;
-            if user.password_hash != known.password_hash {
+            // The check of the old password replaces an imported hash, and nothing else.
+            let is_rehashed =
+                user.password_set == known.password_set && user.token_generation == known.token_generation;
+            if user.password_hash != known.password_hash && !is_rehashed {
                 // The password was changed concurrently, so the old one is no longer valid.
                 return Decision::nothing(false);
             }

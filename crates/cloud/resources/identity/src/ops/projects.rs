@@ -8,10 +8,11 @@ use crate::commit::{Decision, require_by_text};
 use crate::error::Error;
 use crate::index::{CREDENTIALS_BY_PROJECT, GRANTS_BY_TARGET, PROJECTS, SECRETS_BY_PROJECT, TRUSTS, Term, TrustTerm};
 use crate::record::extra::Members;
+use crate::record::import_mark::is_staged;
 use crate::record::{ApplicationCredential, Domain, NameOf, Project, ProjectEndpoint, Target};
 use crate::service::Identity;
 
-const KIND: (NameOf, &str) = (NameOf::Project, "project");
+pub(crate) const KIND: (NameOf, &str) = (NameOf::Project, "project");
 /// Maximum number of ancestors of a project.
 const DEPTH_MAX: usize = 5;
 
@@ -38,13 +39,7 @@ impl Identity {
         check_project(&project)?;
         self.change(|reader| {
             let mut txn = Txn::new();
-            depend_on::<Domain>(reader, &mut txn, &project.domain)?;
-            check_parents(reader, &mut txn, &project)?;
-            if project.parent.is_some() {
-                link(&mut txn);
-            }
-            claim(reader, &mut txn, KIND, (project.domain.as_str(), &project.name), project.id.as_str())?;
-            txn.create(project.key(), project.encode());
+            insert_project(reader, &mut txn, &project, DisabledParent::Refused)?;
             Decision::plain(txn, project.clone())
         })
         .await
@@ -67,6 +62,11 @@ impl Identity {
             check_project(&project)?;
             let mut txn = Txn::new();
             match (before.enabled, project.enabled) {
+                (false, true) if is_staged(reader, &project.id)? => {
+                    return Err(Error::Refused(format!(
+                        "Project {id} still runs in the cloud that it is imported from. Its cutover enables it."
+                    )));
+                }
                 (false, true) => check_enabled_above(reader, &mut txn, &project)?,
                 (true, false) => check_disabled_below(reader, &mut txn, &project)?,
                 (true, true) | (false, false) => {}
@@ -123,14 +123,38 @@ impl Identity {
     }
 }
 
-fn check_project(project: &Project) -> Result<(), Error> {
+/// Whether a new project may be below a disabled one.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum DisabledParent {
+    Refused,
+    Accepted,
+}
+
+/// Adds a new project and its name to `txn`.
+pub(crate) fn insert_project(
+    reader: &Reader<'_>,
+    txn: &mut Txn,
+    project: &Project,
+    disabled: DisabledParent,
+) -> Result<(), Error> {
+    depend_on::<Domain>(reader, txn, &project.domain)?;
+    check_parents(reader, txn, project, disabled)?;
+    if project.parent.is_some() {
+        link(txn);
+    }
+    claim(reader, txn, KIND, (project.domain.as_str(), &project.name), project.id.as_str())?;
+    txn.create(project.key(), project.encode());
+    Ok(())
+}
+
+pub(crate) fn check_project(project: &Project) -> Result<(), Error> {
     check::name(&project.name, check::NAME_CHARS_MAX)?;
     check::text("description", &project.description)?;
     project.extra.check()?;
     check::tags(&project.tags)
 }
 
-fn check_parents(reader: &Reader<'_>, txn: &mut Txn, project: &Project) -> Result<(), Error> {
+fn check_parents(reader: &Reader<'_>, txn: &mut Txn, project: &Project, disabled: DisabledParent) -> Result<(), Error> {
     let mut parent = project.parent.clone();
     for _ in 0..=DEPTH_MAX {
         let Some(id) = parent else { return Ok(()) };
@@ -138,7 +162,7 @@ fn check_parents(reader: &Reader<'_>, txn: &mut Txn, project: &Project) -> Resul
         if above.domain != project.domain {
             return Err(Error::Invalid("the parent is in another domain".to_owned()));
         }
-        if !above.enabled {
+        if !above.enabled && disabled == DisabledParent::Refused {
             return Err(Error::Refused(format!("cannot create a project below {id}, which is disabled")));
         }
         parent = above.parent;

@@ -7,11 +7,11 @@ use crate::commit::{Decision, require_by_text};
 use crate::error::Error;
 use crate::index::GRANTS_BY_ROLE;
 use crate::record::extra::Members;
-use crate::record::{Domain, Implication, NameOf, Role};
+use crate::record::{Domain, Epoch, Implication, NameOf, Role};
 use crate::service::Identity;
 use crate::{check, rights};
 
-const KIND: (NameOf, &str) = (NameOf::Role, "role");
+pub(crate) const KIND: (NameOf, &str) = (NameOf::Role, "role");
 
 /// Changes to a role; `None` leaves a field unchanged.
 #[derive(Clone, Debug, Default)]
@@ -32,11 +32,7 @@ impl Identity {
         check_role(&role)?;
         self.change(|reader| {
             let mut txn = Txn::new();
-            if let Some(domain) = &role.domain {
-                depend_on::<Domain>(reader, &mut txn, domain)?;
-            }
-            claim(reader, &mut txn, KIND, (Role::name_scope(role.domain.as_ref()), &role.name), role.id.as_str())?;
-            txn.create(role.key(), role.encode());
+            insert_role(reader, &mut txn, &role)?;
             Decision::plain(txn, role.clone())
         })
         .await
@@ -94,24 +90,11 @@ impl Identity {
             let mut txn = Txn::new();
             let prior = depend_on_by_text::<Role>(reader, &mut txn, prior)?;
             let implied = depend_on_by_text::<Role>(reader, &mut txn, implied)?;
-            if implied.domain.is_some() && prior.domain.is_none() {
-                let text = "a global role cannot imply a domain-specific role";
-                return Err(Error::Refused(text.to_owned()));
-            }
-            let below = rights::closure(reader, [implied.id.clone()].into())?;
-            if below.contains(&prior.id) {
-                return Err(Error::Invalid(format!("the role {} is already implied by {}", prior.name, implied.name)));
-            }
             let implication = Implication { prior: prior.id.clone(), implied: implied.id.clone() };
             if reader.entry(&implication.key()).is_some() {
                 return Decision::nothing((prior, implied));
             }
-            // A concurrent implication could form a cycle with this one. Each advances the rights epoch, so one of them
-            // conflicts.
-            if let Some(entry) = reader.entry(&self.epoch) {
-                txn.unchanged(self.epoch.clone(), entry.modified);
-            }
-            txn.create(implication.key(), implication.encode());
+            insert_implication(reader, &mut txn, &prior, &implied)?;
             Decision::rights("a role follows from another", txn, (prior, implied))
         })
         .await
@@ -134,7 +117,41 @@ impl Identity {
     }
 }
 
-fn check_role(role: &Role) -> Result<(), Error> {
+/// Adds a new role and its name to `txn`.
+pub(crate) fn insert_role(reader: &Reader<'_>, txn: &mut Txn, role: &Role) -> Result<(), Error> {
+    if let Some(domain) = &role.domain {
+        depend_on::<Domain>(reader, txn, domain)?;
+    }
+    claim(reader, txn, KIND, (Role::name_scope(role.domain.as_ref()), &role.name), role.id.as_str())?;
+    txn.create(role.key(), role.encode());
+    Ok(())
+}
+
+/// Adds a new implication to `txn`, which must advance the rights epoch.
+pub(crate) fn insert_implication(
+    reader: &Reader<'_>,
+    txn: &mut Txn,
+    prior: &Role,
+    implied: &Role,
+) -> Result<(), Error> {
+    if implied.domain.is_some() && prior.domain.is_none() {
+        return Err(Error::Refused("a global role cannot imply a domain-specific role".to_owned()));
+    }
+    if rights::closure(reader, [implied.id.clone()].into())?.contains(&prior.id) {
+        return Err(Error::Invalid(format!("the role {} is already implied by {}", prior.name, implied.name)));
+    }
+    // A concurrent implication could form a cycle with this one. Each advances the rights epoch, so one of them
+    // conflicts.
+    let epoch = Epoch::key_of_rights();
+    if let Some(entry) = reader.entry(&epoch) {
+        txn.unchanged(epoch, entry.modified);
+    }
+    let implication = Implication { prior: prior.id.clone(), implied: implied.id.clone() };
+    txn.create(implication.key(), implication.encode());
+    Ok(())
+}
+
+pub(crate) fn check_role(role: &Role) -> Result<(), Error> {
     check::name(&role.name, check::LONG_NAME_CHARS_MAX)?;
     role.extra.check()?;
     check::text("description", &role.description)

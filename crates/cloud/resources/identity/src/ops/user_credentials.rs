@@ -9,7 +9,8 @@ use auth::{ProjectId, UserId};
 use bytes::Bytes;
 use secrets::Subject;
 use serde_json::{Value, json};
-use store::{Record, Txn};
+use store::{Reader, Record, Txn};
+use world::Wall;
 
 use super::{depend_on, set};
 use crate::commit::{Decision, require};
@@ -43,6 +44,26 @@ pub struct NewUserCredential {
     pub parent: Option<String>,
 }
 
+impl NewUserCredential {
+    /// Its record, still without the secret.
+    pub(crate) fn to_record(&self, id: String, valid_from: Wall) -> UserCredential {
+        UserCredential {
+            id,
+            encrypted: String::new(),
+            user: self.user.clone(),
+            project: self.project.clone(),
+            kind: self.kind.clone(),
+            extra: Extra::new(self.extra.clone()),
+            parent: self.parent.clone(),
+            valid_from,
+            used_step: 0,
+            unused_steps: Vec::new(),
+            last_use: Bytes::new(),
+            is_enrolled: false,
+        }
+    }
+}
+
 /// Changes to a credential; `None` leaves a field unchanged.
 #[derive(Clone, Default)]
 pub struct UserCredentialPatch {
@@ -65,40 +86,12 @@ impl Identity {
             Some(access) if new.kind.eq_ignore_ascii_case(EC2) => ec2_id(&access),
             Some(_) | None => world::ids::random_uuid(&self.world).simple().to_string(),
         };
-        let credential = UserCredential {
-            id,
-            encrypted: String::new(),
-            user: new.user,
-            project: new.project,
-            kind: new.kind,
-            extra: Extra::new(new.extra),
-            parent: new.parent,
-            // An access key can be created again, and must not revive the tokens of its predecessor.
-            valid_from: self.world.time().latest(),
-            used_step: 0,
-            unused_steps: Vec::new(),
-            last_use: Bytes::new(),
-            is_enrolled: false,
-        };
+        // An access key can be created again, and must not revive the tokens of its predecessor.
+        let credential = new.to_record(id, self.world.time().latest());
         check(&credential, &new.blob)?;
         self.change(|reader| {
             let mut txn = Txn::new();
-            depend_on::<User>(reader, &mut txn, &credential.user)?;
-            if let Some(project) = &credential.project {
-                depend_on::<Project>(reader, &mut txn, project)?;
-            }
-            if let Some(id) = &credential.parent {
-                // Rewrite the parent unchanged, so that a concurrent deletion conflicts and sees this credential.
-                let (parent, revision) = require::<ApplicationCredential>(reader, "application credential", id)?;
-                txn.replace(parent.key(), revision, parent.encode());
-            }
-            if reader.entry(&credential.key()).is_some() {
-                return Err(Error::duplicate(KIND, credential.id.as_str()));
-            }
-            let subject = Subject::Credential(&credential.id);
-            let encrypted = self.vault.encrypt(&self.world, (reader, &mut txn), subject, &new.blob)?;
-            let credential = UserCredential { encrypted, ..credential.clone() };
-            txn.create(credential.key(), credential.encode());
+            let credential = insert(self, reader, &mut txn, &credential, &new.blob)?;
             Decision::plain(txn, credential)
         })
         .await
@@ -181,7 +174,34 @@ impl Identity {
     }
 }
 
-fn check(credential: &UserCredential, blob: &str) -> Result<(), Error> {
+/// Adds a new credential to `txn`, with `blob` as its encrypted secret.
+pub(crate) fn insert(
+    identity: &Identity,
+    reader: &Reader<'_>,
+    txn: &mut Txn,
+    credential: &UserCredential,
+    blob: &str,
+) -> Result<UserCredential, Error> {
+    depend_on::<User>(reader, txn, &credential.user)?;
+    if let Some(project) = &credential.project {
+        depend_on::<Project>(reader, txn, project)?;
+    }
+    if let Some(id) = &credential.parent {
+        // Rewrite the parent unchanged, so that a concurrent deletion conflicts and sees this credential.
+        let (parent, revision) = require::<ApplicationCredential>(reader, "application credential", id)?;
+        txn.replace(parent.key(), revision, parent.encode());
+    }
+    if reader.entry(&credential.key()).is_some() {
+        return Err(Error::duplicate(KIND, credential.id.as_str()));
+    }
+    let subject = Subject::Credential(&credential.id);
+    let encrypted = identity.vault.encrypt(&identity.world, (reader, txn), subject, blob)?;
+    let credential = UserCredential { encrypted, ..credential.clone() };
+    txn.create(credential.key(), credential.encode());
+    Ok(credential)
+}
+
+pub(crate) fn check(credential: &UserCredential, blob: &str) -> Result<(), Error> {
     let invalid = |field: &str, why: &str| Err(Error::Invalid(format!("Invalid input for field '{field}': {why}")));
     if credential.kind.is_empty() || credential.kind.chars().count() > check::LONG_NAME_CHARS_MAX {
         return invalid("type", "it has 1 to 255 characters");

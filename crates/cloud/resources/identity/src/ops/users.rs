@@ -15,11 +15,11 @@ use crate::record::extra::Members;
 use crate::record::options::OptionsPatch;
 use crate::record::{
     AccessRules, Actor, ApplicationCredential, Authorization, Domain, Extra, FailedLogins, FederatedId, Membership,
-    NameOf, User,
+    NameOf, Source, User,
 };
 use crate::service::{Identity, UserCleanup};
 
-const KIND: (NameOf, &str) = (NameOf::User, "user");
+pub(crate) const KIND: (NameOf, &str) = (NameOf::User, "user");
 
 /// A user to create.
 #[derive(Clone, Default)]
@@ -89,16 +89,7 @@ impl Identity {
         check_user(&user)?;
         self.change(|reader| {
             let mut txn = Txn::new();
-            depend_on::<Domain>(reader, &mut txn, domain)?;
-            // A local user would receive the logins of the directory's user with that name.
-            if has_directory(reader, domain)? {
-                let text = "The users of this domain come from an LDAP directory. Create the user there, or in another domain.";
-                return Err(Error::Refused(text.to_owned()));
-            }
-            let mut user = user.clone();
-            federated_ids::update(reader, &mut txn, &mut user, &[])?;
-            claim(reader, &mut txn, KIND, (user.domain.as_str(), &user.name), user.id.as_str())?;
-            txn.create(user.key(), user.encode());
+            let user = insert_user(reader, &mut txn, user.clone())?;
             Decision::plain(txn, user)
         })
         .await
@@ -206,7 +197,21 @@ pub(crate) fn list_dependents(reader: &Reader<'_>, user: &User) -> Result<Vec<Ke
     Ok(keys)
 }
 
-fn check_user(user: &User) -> Result<(), Error> {
+/// Adds a new user and its names to `txn`.
+pub(crate) fn insert_user(reader: &Reader<'_>, txn: &mut Txn, mut user: User) -> Result<User, Error> {
+    depend_on::<Domain>(reader, txn, &user.domain)?;
+    // A local user would receive the logins of the directory's user with that name.
+    if user.source == Source::Local && has_directory(reader, &user.domain)? {
+        let text = "The users of this domain come from an LDAP directory. Create the user there, or in another domain.";
+        return Err(Error::Refused(text.to_owned()));
+    }
+    federated_ids::update(reader, txn, &mut user, &[])?;
+    claim(reader, txn, KIND, (user.domain.as_str(), &user.name), user.id.as_str())?;
+    txn.create(user.key(), user.encode());
+    Ok(user)
+}
+
+pub(crate) fn check_user(user: &User) -> Result<(), Error> {
     if user.is_federated() && user.password_hash.is_some() {
         let text = "A federated user cannot have a password. Use an application credential, or map the login to a local \
                     user with \"type\": \"local\".";
