@@ -81,6 +81,7 @@ pub(crate) fn ingest(id: ImageId) -> impl Fn(IngestError) -> Fault {
             | IngestError::Broken { .. }
             | IngestError::Refused(_)
             | IngestError::Packed(_)
+            | IngestError::Mismatch(_)
             | IngestError::NotArchive => Fault::bad_request(message),
             IngestError::Busy { .. } => Fault::unavailable(message),
             IngestError::TooLarge { .. } => Fault::too_large(message),

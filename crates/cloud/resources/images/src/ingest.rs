@@ -46,6 +46,7 @@ use crate::error::ImageError;
 use crate::image::{ContainerFormat, Content, Image, ImageId, Project, Purpose, StagedData, Status, Upload};
 use crate::import::{Outcome, failed};
 use crate::layout::Layout;
+use crate::original::{Mismatch, OriginalData};
 use crate::replica::copy_wait;
 use crate::rules::{ChangeError, Viewer};
 use crate::service::Images;
@@ -110,6 +111,9 @@ pub enum IngestError {
         /// The received size.
         received: u64,
     },
+    /// The data of an imported image differs from its original.
+    #[error(transparent)]
+    Mismatch(#[from] Mismatch),
     /// The sender aborted.
     #[error("the upload was interrupted: {reason}")]
     Broken {
@@ -160,6 +164,8 @@ pub(crate) struct UploadClaim {
     pub(crate) layout: Layout,
     /// Whether the image is retained for other resources: later data may share blobs with it.
     is_retained: bool,
+    /// The data that an import from another cloud expects.
+    original: Option<Box<OriginalData>>,
     /// The blobs that the upload added, set before they are published.
     new_blobs: OnceLock<Vec<Sha256>>,
     _live: ActiveUpload,
@@ -182,6 +188,7 @@ impl UploadClaim {
             container,
             layout,
             is_retained,
+            original: None,
             new_blobs,
             _live: live,
         })
@@ -219,7 +226,7 @@ impl Images {
         announced: Option<u64>,
         body: impl Stream<Item = Result<Bytes, E>> + Send + 'static,
     ) -> Result<Image, IngestError> {
-        self.accept_upload(viewer, id, Purpose::Data, announced, body).await
+        self.accept_upload(viewer, id, Purpose::Data, announced, None, body).await
     }
 
     /// The same for staging. The data is checked at once, so that its sender gets any error.
@@ -230,22 +237,24 @@ impl Images {
         announced: Option<u64>,
         body: impl Stream<Item = Result<Bytes, E>> + Send + 'static,
     ) -> Result<Image, IngestError> {
-        self.accept_upload(viewer, id, Purpose::Staging, announced, body).await
+        self.accept_upload(viewer, id, Purpose::Staging, announced, None, body).await
     }
 
-    async fn accept_upload<E: std::fmt::Display>(
+    pub(crate) async fn accept_upload<E: std::fmt::Display>(
         self: &Arc<Self>,
         viewer: &Viewer,
         id: ImageId,
         purpose: Purpose,
         announced: Option<u64>,
+        original: Option<Box<OriginalData>>,
         body: impl Stream<Item = Result<Bytes, E>> + Send + 'static,
     ) -> Result<Image, IngestError> {
         self.check_size(announced)?;
         let permit = self.world.timeout(SLOT_WAIT_MAX, self.upload_slots.acquire(viewer.project.as_ref())).await;
         let permit =
             permit.map_err(|_| IngestError::Busy { max: self.upload_slots.reached_limit(self.limits.uploads_max) })?;
-        let claim = self.claim(viewer, id, (purpose, announced), |image| image).await?;
+        let mut claim = self.claim(viewer, id, (purpose, announced), |image| image).await?;
+        claim.original = original;
         let body: Body = body.map(|item| item.map_err(|error| error.to_string())).boxed();
         let (reply, answer) = tokio::sync::oneshot::channel();
         let images = Arc::clone(self);
@@ -326,6 +335,10 @@ impl Images {
             Ok((disk, packed)) => {
                 let chunks = measured.chunks.take().map(Hasher::finish);
                 let content = measured.content(&received, disk, packed);
+                if let Some(Err(mismatch)) = claim.original.as_ref().map(|original| original.verify(&content)) {
+                    self.blobs.discard(&received).await;
+                    return Err(mismatch.into());
+                }
                 let blob = BlobRef { hash: content.sha256, size_bytes: content.size_bytes };
                 let arrival = match chunks {
                     Some(hashes) => self.share(claim.layout.base.as_ref(), received, blob, hashes).await,
@@ -387,6 +400,10 @@ impl Images {
 
     /// Checks the data against its declared format, and returns whether it is packed.
     async fn check(&self, claim: &UploadClaim, received: &ReceivedBlob) -> Result<(DiskInfo, bool), IngestError> {
+        // A guest may have written anything to its disk, such as a LUKS header or an archive. Nodes never probe formats.
+        if claim.format == DiskFormat::Raw && claim.is_retained && claim.original.is_some() {
+            return Ok((DiskInfo { virtual_bytes: received.size_bytes }, false));
+        }
         let head = 0..received.size_bytes.min(unpack::HEAD_BYTES as u64);
         let packing = match head.is_empty() {
             true => None,
@@ -464,18 +481,23 @@ impl Images {
     ) -> Result<Image, IngestError> {
         let now = self.world.wall();
         let active = |image: &Image| {
-            if !holds(image, claim) {
+            let original = claim.original.as_deref();
+            if !holds(image, claim) || original.is_some_and(|original| !original.is_for(image)) {
                 return Err(IngestError::Gone);
             }
             let content = content.clone();
             let status = match claim.purpose {
+                Purpose::Data if original.is_some_and(|original| original.is_deactivated) => {
+                    Status::Deactivated(content)
+                }
                 Purpose::Data | Purpose::Import => Status::Active(content),
                 Purpose::Staging => Status::StagedData(StagedData { content, since: self.world.time().estimate() }),
             };
             // From here on it references only the blobs of its own data.
             let (table, parts) = (arrival.table, arrival.parts.clone());
             let layout = Layout { is_incremental: image.layout.is_incremental, base: None, table, parts, packs: None };
-            Ok(Image { layout, ..image.ended(status, Outcome::Succeeded, now) })
+            let updated = original.and_then(|original| original.updated).unwrap_or(now);
+            Ok(Image { layout, updated, ..image.ended(status, Outcome::Succeeded, now) })
         };
         let record_replicas = |_: &Reader<'_>, txn: &mut Txn, _: &Image| {
             self.as_holder(txn);

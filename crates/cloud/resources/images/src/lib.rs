@@ -20,6 +20,7 @@
 //!   `page_conditions` and `upload_totals` are derived from those lists.
 //! - `buckets`: copies in object storage, which any service can read; `bucket_upload` uploads and removes them.
 //! - [`verify`]: checksums of stored blobs, and the repair of bad replicas. [`scrub`] does that in the background.
+//! - [`takeover`], [`disk_copy`]: the images and disks of another cloud. [`original`] verifies their data.
 //! - [`metadefs`]: definitions of properties, for programs that show them to people.
 //! - [`assembled`]: images of whole servers, which an operation completes.
 //! - [`needed`]: images that are retained because other resources still have to read them.
@@ -31,6 +32,7 @@ pub mod assembled;
 mod bucket_upload;
 mod buckets;
 mod context;
+pub mod disk_copy;
 mod error;
 pub mod exchange;
 pub mod fetch;
@@ -43,6 +45,7 @@ pub mod layout;
 pub mod list;
 pub mod metadefs;
 pub mod needed;
+pub mod original;
 mod pack_page;
 pub mod packs;
 mod page_conditions;
@@ -57,6 +60,7 @@ pub mod service;
 mod share;
 pub mod startup;
 mod state;
+pub mod takeover;
 pub mod tasks;
 pub mod tombstone;
 pub mod upload_base;

@@ -264,7 +264,7 @@ fn still_queued(image: &Image, same: bool, what: &'static str) -> Result<(), Cha
     }
 }
 
-fn with_deactivated(status: &Status, deactivated: bool) -> Result<Status, ChangeError> {
+pub(crate) fn with_deactivated(status: &Status, deactivated: bool) -> Result<Status, ChangeError> {
     match status {
         Status::Active(content) | Status::Deactivated(content) if deactivated => {
             Ok(Status::Deactivated(content.clone()))

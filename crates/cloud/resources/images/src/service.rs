@@ -193,18 +193,7 @@ impl Images {
 
     /// Stores a new image, within its project's quota.
     pub(crate) async fn insert(&self, viewer: &Viewer, image: &Image) -> Result<(), ImageError> {
-        let created = self.view.decide(|reader, txn| {
-            if reader.entry(&image.key()).is_some() || reader.entry(&tombstone::key(image.id)).is_some() {
-                return Err(ImageError::Exists);
-            }
-            txn.absent(tombstone::key(image.id));
-            if viewer.is_limited() {
-                quota::charge_image(reader, txn, image)?;
-            }
-            txn.create(image.key(), image.encode());
-            Ok(())
-        });
-        created.await?;
+        self.view.decide(|reader, txn| add_image(reader, txn, viewer, image)).await?;
         Ok(())
     }
 
@@ -279,7 +268,7 @@ impl Images {
     }
 
     /// Removes, in the background, the blobs of a deleted image that no other image references.
-    fn drop_blobs_of(self: &Arc<Self>, image: &Image) {
+    pub(crate) fn drop_blobs_of(self: &Arc<Self>, image: &Image) {
         let blobs = image.blobs();
         if blobs.is_empty() {
             return;
@@ -335,6 +324,19 @@ impl<E: From<ImageError>> From<DecideError> for CallerError<E> {
     fn from(undecided: DecideError) -> CallerError<E> {
         CallerError(ImageError::from(undecided).into())
     }
+}
+
+/// Adds a new image to `txn`, within its project's quota.
+pub(crate) fn add_image(reader: &Reader<'_>, txn: &mut Txn, viewer: &Viewer, image: &Image) -> Result<(), ImageError> {
+    if reader.entry(&image.key()).is_some() || reader.entry(&tombstone::key(image.id)).is_some() {
+        return Err(ImageError::Exists);
+    }
+    txn.absent(tombstone::key(image.id));
+    if viewer.is_limited() {
+        quota::charge_image(reader, txn, image)?;
+    }
+    txn.create(image.key(), image.encode());
+    Ok(())
 }
 
 /// An image that the viewer may see, and its revision.
