@@ -54,7 +54,7 @@ impl Statuses {
 
     /// Whether a port is active. A router's port is so while no node has to implement it.
     pub fn is_port_active(&self, reader: &Reader<'_>, port: &Port) -> Result<bool, NetError> {
-        if !port.admin_state_up || nodes::uplinks::is_disconnected(reader, port)? {
+        if !port.admin_state_up || port.standard.is_staged() || nodes::uplinks::is_disconnected(reader, port)? {
             return Ok(false);
         }
         match &port.holder {
@@ -109,6 +109,9 @@ impl Statuses {
     /// Whether a router is active: on its gateway node if it has a gateway, else on any node. It is also active while
     /// no server is behind it, since clients wait for that before they create servers.
     pub fn is_router_active(&self, reader: &Reader<'_>, id: RouterId) -> Result<bool, NetError> {
+        if reader.shared::<Router>(&id)?.is_some_and(|(router, _)| router.standard.is_staged()) {
+            return Ok(false);
+        }
         let interfaces = plan::ports(reader, PortTerm::Router(id))?;
         if !interfaces.iter().any(|(interface, _)| usage::any_node(reader, interface.network, |_| true)) {
             return Ok(true);
@@ -129,6 +132,9 @@ impl Statuses {
     /// Whether a floating IP is active: on the node of its port, or on its router's gateway node if that port is unbound
     /// or its node lacks the external bridge. Port forwardings are always on the gateway node.
     pub fn is_floating_ip_active(&self, reader: &Reader<'_>, ip: &FloatingIp) -> Result<bool, NetError> {
+        if ip.standard.is_staged() {
+            return Ok(false);
+        }
         if let Some(router) = ip.forwarding_router() {
             let is_routed = reader.get::<Router>(&router)?.is_some_and(|(router, _)| router.admin_state_up);
             let Some(router_nodes) = StoredNodes::of(reader, router)?.filter(|_| is_routed) else { return Ok(false) };
@@ -180,7 +186,7 @@ impl Statuses {
     }
 
     /// Whether `node` is alive, and has a confirmation that accounts for `revision` and passes `test`.
-    fn confirms(&self, node: &str, revision: u64, test: impl Fn(&Confirmation) -> bool) -> bool {
+    pub fn confirms(&self, node: &str, revision: u64, test: impl Fn(&Confirmation) -> bool) -> bool {
         self.is_alive(node) && self.reports.lock().confirm(node, revision, test).unwrap_or(false)
     }
 

@@ -68,6 +68,68 @@ impl std::fmt::Display for Pool {
     }
 }
 
+impl From<IpAddr> for Pool {
+    fn from(address: IpAddr) -> Pool {
+        Pool { first: address, last: address }
+    }
+}
+
+/// A text that is no range of addresses.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0:?} is not a range of addresses. Write FIRST-LAST in ascending order, a CIDR, or one address")]
+pub struct ParsePoolError(String);
+
+impl std::str::FromStr for Pool {
+    type Err = ParsePoolError;
+
+    fn from_str(text: &str) -> Result<Pool, ParsePoolError> {
+        if let Some(cidr) = parse_range(text.trim()) {
+            return Ok(Pool { first: cidr.network(), last: cidr.broadcast() });
+        }
+        let (first, last) = text.split_once('-').unwrap_or((text, text));
+        let ends = first.trim().parse().ok().zip(last.trim().parse().ok());
+        ends.and_then(|(first, last)| Pool::new(first, last)).ok_or_else(|| ParsePoolError(text.to_owned()))
+    }
+}
+
+/// The fewest pools that have the same addresses, in ascending order.
+pub fn merge(pools: impl IntoIterator<Item = Pool>) -> Vec<Pool> {
+    let mut merged: Vec<Pool> = pools.into_iter().collect();
+    merged.sort_by_key(Pool::first);
+    merged.dedup_by(|next, previous| {
+        let is_joined = next.first.is_ipv4() == previous.first.is_ipv4()
+            && number(next.first) <= number(previous.last).saturating_add(1);
+        if is_joined {
+            previous.last = previous.last.max(next.last);
+        }
+        is_joined
+    });
+    merged
+}
+
+/// The addresses of `pools` that are not in `removed`. The other boundaries of the pools stay.
+pub fn subtract(pools: &[Pool], removed: &[Pool]) -> Vec<Pool> {
+    let gaps = merge(removed.iter().copied());
+    let mut remaining = Vec::new();
+    for pool in pools {
+        let v4 = pool.first.is_ipv4();
+        let mut next = Some(pool.first);
+        for gap in gaps.iter().filter(|gap| gap.overlaps(pool)) {
+            if let Some(first) = next.filter(|first| *first < gap.first) {
+                remaining.push(Pool { first, last: from_number(number(gap.first) - 1, v4) });
+            }
+            next = (gap.last < pool.last).then(|| from_number(number(gap.last) + 1, v4));
+        }
+        remaining.extend(next.map(|first| Pool { first, last: pool.last }));
+    }
+    remaining
+}
+
+/// The addresses of `pools` that are also in `others`.
+pub fn intersect(pools: &[Pool], others: &[Pool]) -> Vec<Pool> {
+    subtract(pools, &subtract(pools, others))
+}
+
 /// Parses a CIDR. Leading zeros are rejected, because some programs read them as octal.
 pub fn parse_range(text: &str) -> Option<IpNet> {
     let (address, length) = text.split_once('/')?;
@@ -156,6 +218,11 @@ pub fn default_gateway(cidr: &IpNet) -> Option<IpAddr> {
 pub fn is_host(cidr: &IpNet, address: IpAddr) -> bool {
     let (first, last) = hosts(cidr);
     cidr.contains(&address) && (first..=last).contains(&number(address))
+}
+
+/// Whether a router can have `address` in this range. Neutron gives IPv6 gateways the subnet-router anycast address.
+pub fn is_router(cidr: &IpNet, address: IpAddr) -> bool {
+    is_host(cidr, address) || (address.is_ipv6() && address == cidr.network())
 }
 
 /// Whether two ranges share an address.
@@ -314,5 +381,16 @@ mod tests {
         let mac: Mac = "fa:16:3e:01:02:03".parse().unwrap();
         assert_eq!(derived(&net("fd00:1::/64"), mac), Some(ip("fd00:1::f816:3eff:fe01:203")));
         assert_eq!(derived(&net("10.0.0.0/24"), mac), None);
+    }
+
+    #[test]
+    fn pool_arithmetic_handles_the_last_address() {
+        let parse = |text: &str| text.split(',').map(|pool| pool.parse().unwrap()).collect::<Vec<Pool>>();
+        let all = parse("255.255.255.0/24");
+        let removed = parse("255.255.255.255, 255.255.254.0 - 255.255.255.0, 255.255.255.7, ::1");
+        let remaining = subtract(&all, &removed);
+        assert_eq!(remaining, parse("255.255.255.1-255.255.255.6, 255.255.255.8-255.255.255.254"));
+        assert_eq!(merge(remaining.into_iter().chain(intersect(&all, &removed))), all);
+        assert!("10.0.0.9-10.0.0.1".parse::<Pool>().is_err());
     }
 }

@@ -41,7 +41,7 @@ fn normalized(ranges: &[IpNet]) -> BTreeSet<IpNet> {
     ranges.iter().map(IpNet::trunc).collect()
 }
 
-fn check_size(group: &AddressGroup) -> Result<(), NetError> {
+pub(crate) fn check_size(group: &AddressGroup) -> Result<(), NetError> {
     if group.addresses.len() <= ADDRESSES_MAX {
         return Ok(());
     }
@@ -58,7 +58,7 @@ fn listed<'a>(ranges: impl Iterator<Item = &'a IpNet>) -> Option<String> {
 pub fn create(plan: &mut Plan<'_>, new: NewAddressGroup) -> Result<AddressGroup, NetError> {
     let project = plan.requester.owner_of_new(new.project)?;
     let group = AddressGroup {
-        id: AddressGroupId::random(plan.world),
+        id: AddressGroupId::from_uuid(plan.draw_id()),
         standard: Standard::new(new.name, new.description, project, plan.now()),
         addresses: normalized(&new.addresses),
     };

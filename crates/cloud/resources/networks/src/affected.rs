@@ -162,7 +162,7 @@ impl Tracker {
             let ip = FloatingIp::decode(&bytes)?;
             tracker.qos.note_floating_ip(ip.id, Some(&ip));
             tracker.forwarding.extend(ip.forwarding_router().map(|router| (ip.id, router)));
-            tracker.floating.note(ip.id, ip.target.map(|to| (to.port, to.router)));
+            tracker.floating.note(ip.id, ip.live_target().map(|to| (to.port, to.router)));
         }
         for router in records.routers.iter().filter_map(|bytes| Router::decode(bytes).ok()) {
             tracker.qos.note_router(router.id, Some(&router));
@@ -412,6 +412,7 @@ impl Tracker {
         } else if let Some(id) = id_of::<Router, RouterId>(&event.key) {
             if let Ok(router) = bytes.map(|bytes| Router::decode(bytes)).transpose() {
                 self.qos.note_router(id, router.as_ref());
+                self.release_router(router.as_ref(), out);
             }
             for network in self.joined_by(id) {
                 self.network(network, out);
@@ -423,7 +424,8 @@ impl Tracker {
                     self.resend_floating_ip(id, out);
                 }
                 self.forwardings_changed(id, ip.as_ref().and_then(FloatingIp::forwarding_router), out);
-                self.floating(id, ip.and_then(|ip| ip.target).map(|to| (to.port, to.router)), out);
+                self.release_floating_ip(ip.as_ref(), out);
+                self.floating(id, ip.as_ref().and_then(FloatingIp::live_target).map(|to| (to.port, to.router)), out);
             }
         } else if let Some(id) = id_of::<QosPolicy, QosPolicyId>(&event.key) {
             if let Ok(policy) = bytes.map(|bytes| QosPolicy::decode(bytes)).transpose()

@@ -130,7 +130,7 @@ pub(crate) fn for_port_node(reader: &Reader<'_>, port: PortId) -> Result<Vec<Flo
 }
 
 fn describe(reader: &Reader<'_>, ip: &FloatingIp) -> Result<Option<FloatingAddress>, NetError> {
-    let Some(target) = &ip.target else { return Ok(None) };
+    let Some(target) = ip.live_target() else { return Ok(None) };
     Ok(Some(FloatingAddress {
         address: ip.address.into(),
         fixed: target.fixed.into(),
@@ -177,7 +177,7 @@ pub fn create(plan: &mut Plan<'_>, new: NewFloatingIp) -> Result<FloatingIp, Net
     }
     plan.txn.unchanged(network.key(), revision);
     quota::claim(plan.reader, &mut plan.txn, &project, Resource::FloatingIp, 1)?;
-    let id = FloatingIpId::random(plan.world);
+    let id = FloatingIpId::from_uuid(plan.draw_id());
     let wanted = IpRequest { subnet: new.subnet, address: new.address };
     let (port, address) = allocate_address(plan, &network, id, wanted)?;
     let mut standard = Standard::new(String::new(), new.description, project, plan.now());

@@ -168,11 +168,17 @@ pub fn create_from(plan: &mut Plan<'_>, new: NewGroup) -> Result<SecurityGroup, 
         is_stateless,
         rules: open_egress(plan.world, now),
     };
+    insert(plan, &group)?;
+    Ok(group)
+}
+
+/// Stores a new group, and claims its quota.
+pub(crate) fn insert(plan: &mut Plan<'_>, group: &SecurityGroup) -> Result<(), NetError> {
     let project = &group.standard.project;
     quota::claim(plan.reader, &mut plan.txn, project, Resource::SecurityGroup, 1)?;
-    quota::claim(plan.reader, &mut plan.txn, project, Resource::SecurityRule, 2)?;
+    quota::claim(plan.reader, &mut plan.txn, project, Resource::SecurityRule, group.rules.len() as u64)?;
     plan.txn.create(group.key(), group.encode());
-    Ok(group)
+    Ok(())
 }
 
 /// Renames or describes a group, or changes the statefulness of one without ports.
@@ -298,7 +304,8 @@ pub fn delete_unused_default(plan: &mut Plan<'_>) -> Result<Option<GroupId>, Net
     delete(plan, id).map(|()| Some(id))
 }
 
-fn find_default(reader: &Reader<'_>, project: &ProjectId) -> Option<GroupId> {
+/// The default group of `project`, if it has been created.
+pub fn find_default(reader: &Reader<'_>, project: &ProjectId) -> Option<GroupId> {
     let id = reader.entry(&keys::default_group(project))?.record()?;
     Uuid::from_slice(id).ok().map(GroupId::from_uuid)
 }
@@ -345,7 +352,8 @@ pub fn add_rules(plan: &mut Plan<'_>, all: &[NewRule]) -> Result<Vec<(ProjectId,
     Ok(created)
 }
 
-fn add_rule(plan: &mut Plan<'_>, group: &mut SecurityGroup, new: NewRule) -> Result<SecurityRule, NetError> {
+/// Adds a rule to `group`. The caller writes its record, and claims the quota.
+pub(crate) fn add_rule(plan: &mut Plan<'_>, group: &mut SecurityGroup, new: NewRule) -> Result<SecurityRule, NetError> {
     let new = checked(new)?;
     let number = new.protocol.as_deref().and_then(protocol_number);
     // The previous release would open all ports.
@@ -363,7 +371,10 @@ fn add_rule(plan: &mut Plan<'_>, group: &mut SecurityGroup, new: NewRule) -> Res
         Remote::AddressGroup(remote) => address_group::require_usable(plan, remote, &group.standard.project)?,
         Remote::Any | Remote::Prefix(_) => {}
     }
-    if let Some(same) = group.rules.iter().find(|rule| same(rule, &new)) {
+    // Neutron distinguishes some spellings that are equivalent here.
+    if !plan.is_import()
+        && let Some(same) = group.rules.iter().find(|rule| same(rule, &new))
+    {
         // The id of an earlier item of this request is never stored.
         if plan.reader.count_by(keys::GROUPS, &GroupTerm::Rule(same.id).text()) == 0 {
             return Err(GroupError::DuplicateRule.into());
@@ -371,7 +382,7 @@ fn add_rule(plan: &mut Plan<'_>, group: &mut SecurityGroup, new: NewRule) -> Res
         return Err(NetError::RuleExists(same.id.to_string()));
     }
     let rule = SecurityRule {
-        id: RuleId::random(plan.world),
+        id: RuleId::from_uuid(plan.draw_id()),
         direction: new.direction,
         ipv6: new.ipv6,
         protocol: new.protocol,

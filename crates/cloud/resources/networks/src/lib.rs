@@ -38,6 +38,7 @@ pub mod domain;
 mod error;
 pub mod floating;
 pub mod group;
+pub mod import;
 mod index;
 pub mod keys;
 mod kind;
@@ -101,7 +102,7 @@ pub use server::{
     check_requests, claim_ports, default_network, delete_detached_port, port_ids_of, ports_of, release_port,
     release_ports, rename_ports, return_ports, server_ports, touch_other_ports,
 };
-pub use standard::{OwnedResource, Right, Standard};
+pub use standard::{FINISHED_TAG, ImportState, OwnedResource, Right, Standard};
 pub use subnet::{Ipv6Mode, Subnet};
 pub use trunk::Trunk;
 

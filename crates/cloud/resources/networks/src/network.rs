@@ -115,9 +115,10 @@ pub fn create(plan: &mut Plan<'_>, new: NewNetwork) -> Result<Network, NetError>
         return Err(NetError::Forbidden("only an administrator may create provider or external networks".into()));
     }
     let project = plan.requester.owner_of_new(new.project)?;
-    let qos_policy = new.qos_policy.or_else(|| qos::default_of(plan.reader, &project));
+    // An imported network without a policy is older than the default, or has opted out.
+    let qos_policy = new.qos_policy.or_else(|| qos::default_of(plan.reader, &project).filter(|_| !plan.is_import()));
     let mut network = Network {
-        id: NetworkId::random(plan.world),
+        id: NetworkId::from_uuid(plan.draw_id()),
         standard: Standard::new(new.name, new.description, project, plan.now()),
         admin_state_up: new.admin_state_up,
         shared: new.shared,

@@ -157,6 +157,9 @@ impl<'a> Describer<'a> {
         bridge: impl Fn(&str, &str) -> Option<String>,
     ) -> Result<Option<Gateway>, NetError> {
         let reader = self.reader;
+        if router.standard.is_staged() {
+            return Ok(None);
+        }
         let Some((wanted, port)) = router.gateway.zip(gateway_port(reader, router.id)?) else { return Ok(None) };
         let Some(CachedNetwork { network, subnets }) = self.cached(wanted.network)? else { return Ok(None) };
         let subnet_of = |fixed: &FixedIp| subnets.iter().find(|(subnet, _)| subnet.id == fixed.subnet);
@@ -185,7 +188,7 @@ impl<'a> Describer<'a> {
         let Some(guest) = server.filter(|_| !port.is_direct).or(balancer) else { return Ok(None) };
         let Some(CachedNetwork { network, subnets }) = self.cached(port.network)? else { return Ok(None) };
         // A port that is down passes nothing: filtering is on, with no rules.
-        let up = port.admin_state_up && network.admin_state_up;
+        let up = port.admin_state_up && network.admin_state_up && !port.standard.is_staged();
         let qos_policy = port.qos_policy.or(network.qos_policy);
         let addresses = port.fixed_ips.iter().filter_map(|fixed| with_prefix(subnets, fixed)).collect();
         let (mut rules, mut stateless) = (Vec::new(), false);
@@ -294,8 +297,10 @@ fn interfaces(
     let mut interfaces = Vec::new();
     for (port, _) in cached_ports(reader, PortTerm::Interfaces(network))? {
         let Holder::Router(id) = port.holder else { continue };
-        let up = reader.shared::<Router>(&id)?.is_some_and(|(router, _)| router.admin_state_up);
-        if !up || !port.admin_state_up {
+        let up = reader
+            .shared::<Router>(&id)?
+            .is_some_and(|(router, _)| router.admin_state_up && !router.standard.is_staged());
+        if !up || !port.admin_state_up || port.standard.is_staged() {
             continue;
         }
         for address in port.fixed_ips.iter().filter_map(|fixed| with_prefix(subnets, fixed)) {

@@ -3,18 +3,19 @@
 //! A plan may cover several resources in one transaction (a server's ports, a bulk create), so it remembers its earlier
 //! choices. Dropping it releases its picks; see [`crate::picks`].
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::IpAddr;
 use std::sync::Arc;
 
 use store::port::LIMITS;
 use store::{CommitError, DecodeError, Key, Op, Reader, Record, Revision, Txn};
+use world::ids::uuid::Uuid;
 use world::{Wall, World};
 
 use crate::error::{InputError, NetError};
 use crate::keys;
 use crate::kind::NetResourceKind;
-use crate::name::{GroupId, NetworkId, ProjectId};
+use crate::name::{GroupId, Mac, NetworkId, ProjectId};
 use crate::picks::{Picks, RequestPicks};
 use crate::record::address_group::AddressGroup;
 use crate::record::floating::FloatingIp;
@@ -29,7 +30,7 @@ use crate::record::scope::AddressScope;
 use crate::record::subnet::Subnet;
 use crate::record::trunk::Trunk;
 use crate::sharing;
-use crate::standard::{OwnedResource, Right, Standard};
+use crate::standard::{FINISHED_TAG, OwnedResource, Right, Standard};
 
 /// Maximum preconditions and operations for one request. An idempotent request adds a few of its own.
 const BULK_OPERATIONS_MAX: usize = LIMITS.operations - 6;
@@ -215,6 +216,26 @@ pub fn expect<R: OwnedResource>(plan: &mut Plan<'_>, id: &R::Id, revision: Optio
     Ok(())
 }
 
+/// Rejects the use of a resource whose addresses belong to another cloud.
+pub(crate) fn refuse_staged<R: OwnedResource>(record: &R) -> Result<(), NetError> {
+    if record.standard().is_staged() {
+        let by = "it is being imported from another cloud. Wait until an operator has finished that";
+        return Err(NetError::in_use(R::KIND, &Record::id(record), by));
+    }
+    Ok(())
+}
+
+/// The values that an import gives, and that a plan would otherwise draw.
+#[derive(Debug, Default)]
+pub(crate) struct GivenValues {
+    /// The ids of the next resources, in the order of their creation.
+    pub(crate) ids: VecDeque<Uuid>,
+    /// The MAC address of a port whose request cannot name one.
+    pub(crate) mac: Option<Mac>,
+    /// Whether every physical network counts as configured.
+    pub(crate) assumes_physnets: bool,
+}
+
 /// The plan for one request.
 pub struct Plan<'a> {
     /// The state that it reads.
@@ -232,6 +253,8 @@ pub struct Plan<'a> {
     pub(crate) avoided: BTreeSet<IpAddr>,
     /// Whether it only validates a request, so that its transaction may have any size.
     pub(crate) is_dry_run: bool,
+    /// Set only by [`crate::import`].
+    pub(crate) given: Option<GivenValues>,
 }
 
 impl<'a> Plan<'a> {
@@ -246,6 +269,7 @@ impl<'a> Plan<'a> {
             defaults: BTreeMap::new(),
             avoided: BTreeSet::new(),
             is_dry_run: false,
+            given: None,
         }
     }
 
@@ -339,11 +363,37 @@ impl<'a> Plan<'a> {
     /// A record as an earlier item of a bulk request has changed it, or else as it is `stored`. A transaction writes a
     /// key once, so that write is withdrawn, and the caller must write the record.
     pub(crate) fn take_planned<R: Record>(&mut self, stored: R) -> Result<R, NetError> {
-        let key = stored.key();
-        let Some(Op::Put(_, value)) = self.txn.ops.iter().find(|op| *op.key() == key) else { return Ok(stored) };
+        Ok(self.take_written(&stored.key())?.unwrap_or(stored))
+    }
+
+    /// Withdraws the write of `key`, and returns its record.
+    pub(crate) fn take_written<R: Record>(&mut self, key: &Key) -> Result<Option<R>, NetError> {
+        let Some(Op::Put(_, value)) = self.txn.ops.iter().find(|op| op.key() == key) else { return Ok(None) };
         let planned = R::decode(value)?;
-        self.txn.ops.retain(|op| *op.key() != key);
-        Ok(planned)
+        self.txn.ops.retain(|op| op.key() != key);
+        Ok(Some(planned))
+    }
+
+    /// The id of a new resource.
+    pub(crate) fn draw_id(&mut self) -> Uuid {
+        let given = self.given.as_mut().and_then(|given| given.ids.pop_front());
+        given.unwrap_or_else(|| world::ids::random_uuid(self.world))
+    }
+
+    /// Whether it imports a resource, which has been admitted under the limits of its time.
+    pub(crate) fn is_import(&self) -> bool {
+        self.given.is_some()
+    }
+
+    /// Rejects a claim on addresses of `record` that another cloud may own.
+    pub(crate) fn refuse_shared<R: OwnedResource>(&self, record: &R, consequence: &str) -> Result<(), NetError> {
+        if self.is_import() || !record.standard().is_shared_with_source() {
+            return Ok(());
+        }
+        let by = format!(
+            "another cloud allocates from it too, so {consequence}. An operator sets its tag {FINISHED_TAG} when that has ended"
+        );
+        Err(NetError::in_use(R::KIND, &Record::id(record), by))
     }
 
     pub(crate) fn now(&self) -> Wall {

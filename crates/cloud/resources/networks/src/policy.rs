@@ -134,6 +134,13 @@ pub fn create(plan: &mut Plan<'_>, new: NewPolicy) -> Result<Policy, NetError> {
     Ok(policy)
 }
 
+/// Stores an imported policy. One for every project replaces the implicit policy, whose id cannot be given.
+pub(crate) fn import(plan: &mut Plan<'_>, policy: &Policy) -> Result<(), NetError> {
+    object::write(plan, policy.object, if policy.target == Target::All { Effect::Open } else { Effect::Unchanged })?;
+    store_without_limit(plan, policy);
+    Ok(())
+}
+
 /// Changes a policy's target.
 pub fn update(plan: &mut Plan<'_>, id: PolicyId, target: Target) -> Result<Policy, NetError> {
     let mut policy = find(plan.reader, plan.requester, id)?;

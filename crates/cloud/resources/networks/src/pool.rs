@@ -128,7 +128,7 @@ pub fn create(plan: &mut Plan<'_>, new: NewPool) -> Result<SubnetPool, NetError>
     let (prefixes, ipv6) = checked(&new.prefixes)?;
     let min_length = new.lengths.min.unwrap_or(if ipv6 { 64 } else { 8 });
     let pool = SubnetPool {
-        id: SubnetPoolId::random(plan.world),
+        id: SubnetPoolId::from_uuid(plan.draw_id()),
         standard: Standard::new(new.name, new.description, project, plan.now()),
         ipv6,
         prefixes,

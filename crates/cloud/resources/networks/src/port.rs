@@ -189,20 +189,24 @@ pub(crate) fn build(
     holder: Holder,
 ) -> Result<Port, NetError> {
     mtu::check_version(network, 4)?;
+    if !plan.is_import() {
+        plan::refuse_staged(network)?;
+    }
     // Neither gets SLAAC addresses.
     let router = matches!(holder, Holder::Router(_) | Holder::Floating(_));
     let port_security = new.port_security.unwrap_or(network.port_security && !router);
     // A port intended as a router interface may already take the gateway address.
     let router = router || is_for_router(&new.device_owner);
     let subnets = plan::cached_subnets(plan.reader, network.id)?;
-    let id = PortId::random(plan.world);
-    let mac = pick_mac(plan, network.id, new.mac)?;
+    let id = PortId::from_uuid(plan.draw_id());
+    let requested_mac = new.mac.or(plan.given.as_ref().and_then(|given| given.mac));
+    let mac = pick_mac(plan, network.id, requested_mac)?;
     let device_owner = holder.device_owner();
     let mut wanted =
         AddressAllocator { network, subnets: &subnets, mac, router, device_owner: &device_owner, existing: &[] };
     let fixed_ips = match &new.fixed_ips {
         None => wanted.by_default(plan)?,
-        Some(list) if matches!(holder, Holder::Balancer { .. }) => wanted.only(plan, list)?,
+        Some(list) if plan.is_import() || matches!(holder, Holder::Balancer { .. }) => wanted.only(plan, list)?,
         Some(list) => wanted.all(plan, list)?,
     };
     let groups = match new.groups {

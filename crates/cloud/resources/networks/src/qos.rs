@@ -61,7 +61,7 @@ pub fn create(plan: &mut Plan<'_>, project: Option<ProjectId>, new: Change) -> R
     require_admin(plan)?;
     let (name, description) = (new.name.unwrap_or_default(), new.description.unwrap_or_default());
     let mut policy = QosPolicy {
-        id: QosPolicyId::random(plan.world),
+        id: QosPolicyId::from_uuid(plan.draw_id()),
         standard: Standard::new(name, description, plan.requester.owner_of_new(project)?, plan.now()),
         shared: new.shared.unwrap_or(false),
         is_default: false,
@@ -195,6 +195,16 @@ pub fn add_rule(plan: &mut Plan<'_>, id: QosPolicyId, action: QosAction) -> Resu
     check_enforceable(plan, &policy)?;
     write(plan, &mut policy, revision);
     Ok(rule)
+}
+
+/// Replaces all rules of a policy. The caller writes its record.
+pub(crate) fn set_rules(plan: &mut Plan<'_>, policy: &mut QosPolicy, rules: &[QosRule]) -> Result<(), NetError> {
+    policy.rules.clear();
+    for rule in rules {
+        check_rule(policy, rule.action)?;
+        policy.rules.push(*rule);
+    }
+    check_enforceable(plan, policy)
 }
 
 /// Replaces the parameters of the policy's rule that has the id of `rule`.

@@ -91,7 +91,7 @@ pub struct Change {
 pub fn create(plan: &mut Plan<'_>, new: NewRouter) -> Result<Router, NetError> {
     let project = plan.requester.owner_of_new(new.project)?;
     let mut router = Router {
-        id: RouterId::random(plan.world),
+        id: RouterId::from_uuid(plan.draw_id()),
         standard: Standard::new(new.name, new.description, project, plan.now()),
         admin_state_up: new.admin_state_up,
         zone_hints: new.zone_hints,
@@ -183,6 +183,9 @@ fn add_by_port(plan: &mut Plan<'_>, router: &Router, id: PortId) -> Result<(Port
         return Err(PortError::Attached { port: id, network: port.network, device: port.device_id() }.into());
     }
     crate::trunk::refuse_parent(&port)?;
+    if !plan.is_import() {
+        plan::refuse_staged(&port)?;
+    }
     if port.qos_policy.is_some() {
         return Err(InputError::of_router(format!(
             "The port {id} has a QoS policy, which a router interface cannot have. Remove it first."

@@ -32,9 +32,11 @@ pub fn create(plan: &mut Plan<'_>, new: NewScope) -> Result<AddressScope, NetErr
         return Err(NetError::Forbidden("only an administrator may share an address scope".into()));
     }
     let project = plan.requester.owner_of_new(new.project)?;
-    check_quota(plan, &project)?;
+    if !plan.is_import() {
+        check_quota(plan, &project)?;
+    }
     let scope = AddressScope {
-        id: AddressScopeId::random(plan.world),
+        id: AddressScopeId::from_uuid(plan.draw_id()),
         standard: Standard::new(new.name, String::new(), project, plan.now()),
         ipv6: new.ipv6,
         shared: new.shared,

@@ -159,6 +159,7 @@ pub(crate) fn free_port(reader: &Reader<'_>, requester: &Requester, id: PortId) 
     if !requester.owns(&port.standard.project) {
         return Err(NetError::Invalid(format!("Port {id} not usable: it belongs to another project.")));
     }
+    plan::refuse_staged(&port)?;
     let device = port.device_id();
     if device.is_empty() {
         Ok((port, revision))

@@ -21,6 +21,22 @@ pub(crate) fn no_project() -> ProjectId {
     NO_PROJECT.parse().expect("a hyphen is a valid id")
 }
 
+/// The tag by which an operator declares that the other cloud no longer uses a [shared](ImportState::Shared) resource.
+pub const FINISHED_TAG: &str = "takeover-finished";
+
+/// The progress of a resource's import.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ImportState {
+    /// No node answers for its addresses.
+    Staged,
+    /// It is live, and can still be withdrawn.
+    Active,
+    /// It is described to nodes as if it were staged, which they have not confirmed yet.
+    Releasing,
+    /// Another cloud has it too, and may allocate from it.
+    Shared,
+}
+
 /// The standard attributes of every resource.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Standard {
@@ -38,17 +54,38 @@ pub struct Standard {
     pub revision: u64,
     /// Tags.
     pub tags: BTreeSet<String>,
+    /// The progress of its import. `None` if it was created here, or its import is committed.
+    pub import: Option<ImportState>,
 }
 
 impl Standard {
     /// The attributes of a resource created at `now`.
     pub fn new(name: String, description: String, project: ProjectId, now: Wall) -> Standard {
-        Standard { name, description, project, created: now, updated: now, revision: 1, tags: BTreeSet::new() }
+        Standard {
+            name,
+            description,
+            project,
+            created: now,
+            updated: now,
+            revision: 1,
+            tags: BTreeSet::new(),
+            import: None,
+        }
     }
 
     /// Its project as clients see it. Empty if it has none.
     pub fn owner(&self) -> &str {
         Some(self.project.as_str()).filter(|project| *project != NO_PROJECT).unwrap_or_default()
+    }
+
+    /// Whether its addresses belong to another cloud, so that no node may answer for them.
+    pub fn is_staged(&self) -> bool {
+        matches!(self.import, Some(ImportState::Staged | ImportState::Releasing))
+    }
+
+    /// Whether another cloud still uses it.
+    pub fn is_shared_with_source(&self) -> bool {
+        self.import == Some(ImportState::Shared) && !self.tags.contains(FINISHED_TAG)
     }
 
     /// Records a change.
@@ -59,6 +96,13 @@ impl Standard {
 }
 
 pub(crate) fn standard_out(standard: &Standard) -> Option<pb::Standard> {
+    let import_state = match standard.import {
+        None => pb::ImportState::Unspecified,
+        Some(ImportState::Staged) => pb::ImportState::Staged,
+        Some(ImportState::Active) => pb::ImportState::Active,
+        Some(ImportState::Releasing) => pb::ImportState::Releasing,
+        Some(ImportState::Shared) => pb::ImportState::Shared,
+    };
     Some(pb::Standard {
         name: standard.name.clone(),
         description: standard.description.clone(),
@@ -67,11 +111,20 @@ pub(crate) fn standard_out(standard: &Standard) -> Option<pb::Standard> {
         updated_us: standard.updated.as_micros(),
         revision: standard.revision,
         tags: standard.tags.iter().cloned().collect(),
+        import_state: import_state.into(),
     })
 }
 
 pub(crate) fn standard_in(stored: Option<pb::Standard>) -> Result<Standard, String> {
     let stored = stored.ok_or("it has no standard attributes")?;
+    let import = match pb::ImportState::try_from(stored.import_state) {
+        Ok(pb::ImportState::Unspecified) => None,
+        Ok(pb::ImportState::Staged) => Some(ImportState::Staged),
+        Ok(pb::ImportState::Active) => Some(ImportState::Active),
+        Ok(pb::ImportState::Releasing) => Some(ImportState::Releasing),
+        Ok(pb::ImportState::Shared) => Some(ImportState::Shared),
+        Err(_) => return Err(format!("its import state is {}", stored.import_state)),
+    };
     Ok(Standard {
         name: stored.name,
         description: stored.description,
@@ -80,6 +133,7 @@ pub(crate) fn standard_in(stored: Option<pb::Standard>) -> Result<Standard, Stri
         updated: Wall::from_micros(stored.updated_us),
         revision: stored.revision,
         tags: stored.tags.into_iter().collect(),
+        import,
     })
 }
 

@@ -26,6 +26,8 @@ pub use slaac::{assign_slaac_batch, remove_slaac_batch};
 
 /// Maximum pools, name servers or routes per subnet.
 const LIST_MAX: usize = 20;
+/// Maximum pools of an imported subnet, which receives scattered addresses. Its record stays below the size limit.
+pub(crate) const IMPORTED_POOLS_MAX: usize = 2000;
 /// The metadata address, which no subnet may contain.
 const METADATA: Ipv4Addr = Ipv4Addr::new(169, 254, 169, 254);
 
@@ -180,17 +182,22 @@ fn check_modes(subnet: &Subnet) -> Result<(), NetError> {
 fn check_gateway(cidr: &IpNet, gateway: Option<IpAddr>) -> Result<(), NetError> {
     match gateway {
         // The gateway of a single-address CIDR lies outside it.
-        Some(gateway) if !address::is_host(cidr, gateway) && address::default_gateway(cidr) != Some(gateway) => {
+        Some(gateway) if !address::is_router(cidr, gateway) && address::default_gateway(cidr) != Some(gateway) => {
             invalid(format!("Gateway is not valid on subnet. {gateway} is not a host address of {cidr}."))
         }
         Some(_) | None => Ok(()),
     }
 }
 
-fn check_pools(subnet: &Subnet) -> Result<(), NetError> {
-    if subnet.pools.len() > LIST_MAX {
-        return invalid(format!("A subnet has at most {LIST_MAX} allocation pools."));
+fn check_pool_count(plan: &Plan<'_>, pools: &[Pool]) -> Result<(), NetError> {
+    let max = if plan.is_import() { IMPORTED_POOLS_MAX } else { LIST_MAX };
+    if pools.len() > max {
+        return invalid(format!("A subnet has at most {max} allocation pools."));
     }
+    Ok(())
+}
+
+fn check_pools(subnet: &Subnet) -> Result<(), NetError> {
     for (position, pool) in subnet.pools.iter().enumerate() {
         if pool.first().is_ipv4() != subnet.cidr.addr().is_ipv4() {
             return Err(InputError::Pool(pool.first(), pool.last()).into());
@@ -284,6 +291,7 @@ fn build(plan: &mut Plan<'_>, network: &Network, new: NewSubnet, pending: &[Subn
     check_gateway(&subnet.cidr, subnet.gateway)?;
     check_dhcp(&subnet)?;
     check_modes(&subnet)?;
+    check_pool_count(plan, &subnet.pools)?;
     check_pools(&subnet)?;
     check_name_servers(&subnet)?;
     check_routes(&subnet)?;
@@ -305,7 +313,7 @@ fn build(plan: &mut Plan<'_>, network: &Network, new: NewSubnet, pending: &[Subn
 }
 
 fn described(
-    plan: &Plan<'_>,
+    plan: &mut Plan<'_>,
     network: &Network,
     new: NewSubnet,
     project: ProjectId,
@@ -319,7 +327,7 @@ fn described(
     let host = network.host_address.map(IpAddr::V4);
     let reserved: Vec<IpAddr> = gateway.into_iter().chain(host).collect();
     Subnet {
-        id: SubnetId::random(plan.world),
+        id: SubnetId::from_uuid(plan.draw_id()),
         standard: Standard::new(new.name, new.description, project, plan.now()),
         network: network.id,
         cidr,
@@ -347,7 +355,13 @@ pub fn update(plan: &mut Plan<'_>, id: SubnetId, change: Change) -> Result<Subne
     subnet.standard.name = change.name.unwrap_or(subnet.standard.name);
     subnet.standard.description = change.description.unwrap_or(subnet.standard.description);
     subnet.dhcp = change.dhcp.unwrap_or(subnet.dhcp);
-    subnet.pools = change.pools.unwrap_or(subnet.pools);
+    if let Some(pools) = change.pools.filter(|pools| *pools != subnet.pools) {
+        check_pool_count(plan, &pools)?;
+        if !address::subtract(&pools, &subnet.pools).is_empty() {
+            plan.refuse_shared(&subnet, "only `mainstay import openstack prepare --addresses` extends its pools")?;
+        }
+        subnet.pools = pools;
+    }
     if let Some(servers) = change.name_servers {
         subnet.name_servers = servers;
         check_name_servers(&subnet)?;

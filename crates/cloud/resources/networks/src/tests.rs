@@ -6,6 +6,7 @@ mod differences;
 mod external;
 mod forwarding;
 mod groups;
+mod imports;
 mod names;
 mod policies;
 mod pools;

@@ -139,7 +139,7 @@ pub fn create(plan: &mut Plan<'_>, new: NewTrunk, is_building: IsBuilding) -> Re
         return Err(TrunkError::ParentInUse(parent.id, user).into());
     }
     let trunk = Trunk {
-        id: TrunkId::random(plan.world),
+        id: TrunkId::from_uuid(plan.draw_id()),
         standard: Standard::new(new.name, new.description, project, plan.now()),
         parent: parent.id,
         admin_state_up: new.admin_state_up,
@@ -272,6 +272,9 @@ fn attach(plan: &mut Plan<'_>, trunk: &Trunk, parent: &Port, new: &[NewSubport])
         }
         let (mut port, revision) = plan::owned::<Port>(plan.reader, plan.requester, &id)?;
         check_unused(&port)?;
+        if !plan.is_import() {
+            plan::refuse_staged(&port)?;
+        }
         let (device, mtu) = (port.device_id(), mtu_of(plan.reader, &port)?);
         if !device.is_empty() {
             return Err(PortError::Attached { port: id, network: port.network, device }.into());

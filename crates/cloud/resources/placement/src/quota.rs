@@ -221,6 +221,17 @@ impl EffectiveLimits {
     }
 }
 
+/// Lets the charges in `txn` exceed their limits. An imported project may be over a quota that was lowered.
+pub fn allow_excess(txn: &mut Txn) {
+    for op in &mut txn.ops {
+        if let store::Op::Add { key, limit, .. } = op
+            && parse_used_key(key).is_some()
+        {
+            *limit = None;
+        }
+    }
+}
+
 /// Requires that a record is unchanged since it was read, or still absent.
 fn require_unchanged(key: Key, revision: Option<Revision>, txn: &mut Txn) {
     match revision {

@@ -14,6 +14,8 @@ use super::changes::{ChangeSet, NodeName, Urgency};
 use super::maps::remove;
 use super::tracked::TrackedPort;
 use crate::name::{FloatingIpId, PortId, RouterId};
+use crate::record::floating::FloatingIp;
+use crate::record::router::Router;
 
 /// Ids of ports, trunks, routers and floating IPs, by node.
 pub type ResourcesByNode = BTreeMap<NodeName, BTreeSet<Uuid>>;
@@ -119,6 +121,29 @@ impl Tracker {
                     self.activations.add(&node, floating_ip.as_uuid(), out);
                 }
             }
+        }
+    }
+
+    /// Makes the nodes of a staged router confirm that they no longer answer for it.
+    pub(super) fn release_router(&mut self, router: Option<&Router>, out: &mut ChangeSet) {
+        if let Some(router) = router.filter(|router| router.standard.is_staged()) {
+            self.await_router_nodes(router.id, router.id.as_uuid(), out);
+        }
+    }
+
+    /// The same for a floating IP.
+    pub(super) fn release_floating_ip(&mut self, ip: Option<&FloatingIp>, out: &mut ChangeSet) {
+        if let Some(ip) = ip.filter(|ip| ip.standard.is_staged())
+            && let Some(router) = ip.router()
+        {
+            self.await_router_nodes(router, ip.id.as_uuid(), out);
+        }
+    }
+
+    fn await_router_nodes(&mut self, router: RouterId, resource: &Uuid, out: &mut ChangeSet) {
+        for node in self.nodes_running(router).cloned().collect::<BTreeSet<NodeName>>() {
+            self.activations.add(&node, resource, out);
+            out.on(&node, Urgency::Prompt);
         }
     }
 

@@ -34,6 +34,8 @@ impl Tracker {
         }
         if let Some((_, node)) = bound {
             out.on(node, Urgency::Prompt).released.insert(router);
+            // Another cloud may get the addresses once the node has confirmed this.
+            self.activations.add(node, router.as_uuid(), out);
         }
         let placeholder = wanted.map(|(network, node)| {
             out.on(&node, Urgency::Prompt).routers.insert(router);

@@ -65,7 +65,7 @@ pub(crate) fn of_router(
     let mut all = Vec::new();
     for found in reader.shared_by::<FloatingIp>(keys::FLOATING, &FloatingTerm::Router(router).text()) {
         let (ip, _) = found?;
-        if ip.forwardings.is_empty() {
+        if ip.forwardings.is_empty() || ip.standard.is_staged() {
             continue;
         }
         let qos = qos::describe_external(reader, ip.qos_policy, ip.network)?;
@@ -92,7 +92,8 @@ pub fn create(plan: &mut Plan<'_>, floating_ip: FloatingIpId, new: NewForwarding
     if ip.target.is_some() {
         return Err(RoutingError::Associated(ip.address).into());
     }
-    let (id, before) = (ForwardingId::random(plan.world), ip.router());
+    let id = ForwardingId::from_uuid(plan.draw_id());
+    let before = ip.router();
     let created = admit(plan, &ip, id, new)?;
     ip.forwardings.push(created.clone());
     check_size(plan.reader, &ip)?;

@@ -20,7 +20,9 @@ pub(super) fn claim(plan: &mut Plan<'_>, network: &Network, provider: &Provider)
         let text = format!("segmentation_id out of range (1 through {VLAN_MAX}).");
         return Err(NetError::Invalid(text));
     }
-    if !values_anywhere(plan.reader, &PHYSNETS).iter().any(|physnets| physnets.bridge(&provider.physical).is_some()) {
+    let is_known = plan.given.as_ref().is_some_and(|given| given.assumes_physnets)
+        || values_anywhere(plan.reader, &PHYSNETS).iter().any(|physnets| physnets.bridge(&provider.physical).is_some());
+    if !is_known {
         let (name, key) = (&provider.physical, PHYSNETS.spec().name);
         let text = format!(
             "The physical network '{name}' is unknown: add it to the configuration key {key}, as {name}:BRIDGE."

@@ -80,6 +80,7 @@ pub(crate) fn allocate(
     pending: &[Subnet],
 ) -> Result<(IpNet, SubnetPoolId), NetError> {
     let (pool, revision) = find(plan, wanted.pool)?;
+    plan.refuse_shared(&pool, "its free ranges are unknown")?;
     let exact = match wanted.size {
         Size::Default | Size::Length(_) => None,
         Size::Exactly(range) => Some(range.trunc()),
@@ -94,10 +95,10 @@ pub(crate) fn allocate(
         Size::Length(length) => length,
         Size::Exactly(range) => range.prefix_len(),
     };
-    if length < pool.min_length {
+    if length < pool.min_length && !plan.is_import() {
         return Err(PoolError::TooLarge { length, min: pool.min_length }.into());
     }
-    if length > pool.max_length {
+    if length > pool.max_length && !plan.is_import() {
         return Err(PoolError::TooSmall { length, max: pool.max_length }.into());
     }
     let mut others = subnets(plan.reader, pool.id)?;
@@ -109,7 +110,9 @@ pub(crate) fn allocate(
         None => space::first(&free, length).ok_or(PoolError::Exhausted(length)),
     }?;
     let own = others.iter().filter(|other| other.standard.project == *project).map(|other| &other.cidr);
-    check_quota(&pool, own.chain([&range]))?;
+    if !plan.is_import() {
+        check_quota(&pool, own.chain([&range]))?;
+    }
     // Requires that the pool is unchanged and that no range was allocated since.
     plan.txn.unchanged(pool.key(), revision);
     let uses = keys::pool_use(pool.id);

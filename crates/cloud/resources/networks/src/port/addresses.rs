@@ -137,7 +137,8 @@ impl<'a> AddressAllocator<'a> {
         if self.existing.contains(&fixed) {
             return Ok(fixed);
         }
-        if !address::is_host(&subnet.cidr, address) {
+        let is_valid = if self.router { address::is_router } else { address::is_host };
+        if !is_valid(&subnet.cidr, address) {
             return Err(NetError::Input(match wanted.subnet {
                 Some(_) => InputError::NotInSubnet(address, subnet.cidr),
                 None => InputError::NotInNetwork(address),
@@ -148,6 +149,9 @@ impl<'a> AddressAllocator<'a> {
                 return Ok(fixed);
             }
             return Err(InputError::AutomaticAddress(address, subnet.id).into());
+        }
+        if !subnet.pools.iter().any(|pool| pool.contains(address)) {
+            plan.refuse_shared(subnet, "only the addresses in its allocation pools are available")?;
         }
         let is_moved_to_router = self.router && subnet.gateway == Some(address);
         if self.network.is_of_node(subnet, address) && !is_moved_to_router {

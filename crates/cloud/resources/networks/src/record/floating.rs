@@ -63,6 +63,11 @@ pub struct FloatingIp {
 }
 
 impl FloatingIp {
+    /// Its association, if nodes may implement that.
+    pub fn live_target(&self) -> Option<&Target> {
+        self.target.as_ref().filter(|_| !self.standard.is_staged())
+    }
+
     /// The router that translates its association or its port forwardings.
     pub fn router(&self) -> Option<RouterId> {
         self.target.as_ref().map(|target| target.router).or_else(|| self.forwarding_router())

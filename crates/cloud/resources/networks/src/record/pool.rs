@@ -19,7 +19,7 @@ pub struct SubnetPool {
     pub standard: Standard,
     /// Whether its prefixes are IPv6.
     pub ipv6: bool,
-    /// Its prefixes, sorted and aggregated.
+    /// Its prefixes, aggregated. They are sorted, unless an import has given their order.
     pub prefixes: Vec<IpNet>,
     /// The prefix length of the largest range that a subnet may get.
     pub min_length: u8,
