@@ -162,6 +162,8 @@ fn server(number: usize) -> Server {
         disk_tag: None,
         group: Some(id(number).to_string()),
         counted_in_group: true,
+        import: None,
+        nova: None,
         fault: None,
         created: time(number),
         updated: time(number),

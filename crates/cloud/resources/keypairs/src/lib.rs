@@ -18,7 +18,7 @@ mod x509;
 
 pub use error::KeyPairError;
 pub use keypair::{KEY_PAIRS, KeyPair, KeyType, NewKeyPair, of_user, remove_of_user, required};
-pub use service::KeyPairs;
+pub use service::{KeyPairs, insert};
 
 store::tables! {
     /// All tables of this crate.

@@ -46,7 +46,7 @@ impl KeyPairs {
         let pair = KeyPair::import(user, name, kind, text, cx.world().wall()).ok_or_else(|| {
             KeyPairError::Invalid(format!("Keypair data is invalid: failed to generate {fingerprint}"))
         })?;
-        self.insert(cx, &pair, project).await?;
+        self.commit(cx, |reader, txn| insert(reader, &pair, project, txn)).await?;
         Ok(pair)
     }
 
@@ -61,19 +61,8 @@ impl KeyPairs {
         // Spend no CPU time on a request that would be rejected anyway.
         self.view.read(|reader| check_quota(reader, user, project, name)).await??;
         let generated = self.generator.generate(cx, user, name, kind).await?;
-        self.insert(cx, &generated.pair, project).await?;
+        self.commit(cx, |reader, txn| insert(reader, &generated.pair, project, txn)).await?;
         Ok(generated)
-    }
-
-    /// All of the user's key pairs count against the project's per-user quota.
-    async fn insert(&self, cx: &Cx, pair: &KeyPair, project: Option<&ProjectId>) -> Result<(), KeyPairError> {
-        self.commit(cx, |reader, txn| {
-            check_name_free(reader, &pair.user, &pair.name)?;
-            effective_limits(reader, project)?.charge_to(pair.user.as_str(), KEY_PAIRS, 1, txn);
-            txn.create(pair.key(), pair.encode());
-            Ok(())
-        })
-        .await
     }
 
     /// Deletes a key pair. Servers created with it retain the key.
@@ -94,6 +83,19 @@ impl KeyPairs {
     ) -> Result<(), KeyPairError> {
         self.view.decide_until(cx.deadline(), plan).await.map(drop)
     }
+}
+
+/// Adds a new key pair to `txn`. All of the user's key pairs count against the project's per-user quota.
+pub fn insert(
+    reader: &Reader<'_>,
+    pair: &KeyPair,
+    project: Option<&ProjectId>,
+    txn: &mut Txn,
+) -> Result<(), KeyPairError> {
+    check_name_free(reader, &pair.user, &pair.name)?;
+    effective_limits(reader, project)?.charge_to(pair.user.as_str(), KEY_PAIRS, 1, txn);
+    txn.create(pair.key(), pair.encode());
+    Ok(())
 }
 
 fn check_name_free(reader: &Reader<'_>, user: &UserId, name: &str) -> Result<(), KeyPairError> {

@@ -4,9 +4,9 @@ use bytes::Bytes;
 use coordinator::record::busy_key;
 use coordinator::{StepCx, StepError};
 use servers::Server;
-use servers::action::Action;
+use servers::action::note_own_action;
 use servers::fields::uuid;
-use store::{Reader, Record, Revision, Txn};
+use store::{Reader, Revision, Txn};
 
 use crate::migrate::accept::{MigrationRequest, NewMigration, begin};
 
@@ -19,10 +19,7 @@ pub(crate) fn launch(
     new: &NewMigration,
 ) -> Result<Txn, StepError> {
     let mut txn = Txn::new();
-    let request_id = format!("req-{}", world::ids::random_uuid(cx.cx.world()));
-    let own = cx.cx.new_trace(Some(request_id.as_str().into()));
-    let action = Action::begun(&own, &server, new.migration_type.action());
-    txn.put(action.key(), action.encode());
+    let own = note_own_action(&cx.cx, &server, new.migration_type.action(), &mut txn);
     let request = MigrationRequest { new, flavor: None, user: String::new() };
     let begun = begin(&own, reader, &mut txn, (server, revision), request);
     let operation = begun.map_err(|error| StepError::Retry { reason: error.to_string().into(), unknown: false })?;

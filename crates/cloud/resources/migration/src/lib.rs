@@ -15,6 +15,7 @@ pub mod balancer_plan;
 mod compatibility;
 mod drain;
 pub mod forecast;
+pub mod import;
 mod launch;
 mod migrate;
 pub mod node_plan;

@@ -289,7 +289,8 @@ fn upload_error(error: IngestError) -> rpc::Error {
         | IngestError::Length { .. }
         | IngestError::Refused(_)
         | IngestError::Packed(_)
-        | IngestError::NotArchive
+        | IngestError::Mismatch(_)
+| IngestError::NotArchive
         | IngestError::Blob(BlobError::Full | BlobError::Range { .. })
         | IngestError::Gone => rpc::Error::no(error).with_details(details),
     }

@@ -12,7 +12,7 @@
 //! Undo needs no log: `Build` is undone by the command that destroys the guest, however much of it exists; `Claim` by
 //! releasing everything that the server's claims name.
 
-mod accept;
+pub(crate) mod accept;
 pub(crate) mod disk_requests;
 pub(crate) mod files;
 mod from_backup;

@@ -90,6 +90,9 @@ fn describe(
     let nics = with_taps().map(|port| nic(port, surroundings.networks[&port.network].0)).collect();
     let mut spec = GuestSpec { config_drive, ..spec(reader, server, nics, data, user_data)? };
     crate::cpu::describe(reader, server, &mut spec);
+    if server.nova.is_some() {
+        spec.hardware.insert(node_spec::hardware::LIBVIRT_NIC_SLOTS.to_owned(), "true".to_owned());
+    }
     crate::hardware::devices::describe(&server.flavor.extra_specs, &mut spec.hardware);
     crate::rescue_device::describe(server.rescue.as_ref(), &mut spec.hardware);
     spec.assignment.direct_nics = crate::pci::direct_nics(reader, &ports)?;

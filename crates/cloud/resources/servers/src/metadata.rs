@@ -44,6 +44,7 @@ impl GuestMetadata {
 /// The documents that the metadata service serves.
 pub fn documents(server: &Server, ports: &[Port], data: &GuestMetadata, user_data: &UserData) -> Documents {
     let contents: Vec<String> = (0..user_data.files.len()).map(|at| format!("openstack{}", content_path(at))).collect();
+    let host_name = qualify_host_name(server);
     let mut out: Vec<(&str, Cow<'_, [u8]>)> = vec![
         ("openstack/latest/meta_data.json", data.meta_data.as_bytes().into()),
         ("openstack/latest/network_data.json", data.network_data.as_bytes().into()),
@@ -52,8 +53,8 @@ pub fn documents(server: &Server, ports: &[Port], data: &GuestMetadata, user_dat
         // Empty until the guest has posted one.
         ("openstack/latest/password", server.password.as_bytes().into()),
         ("latest/meta-data/instance-id", ec2_id(server).into_bytes().into()),
-        ("latest/meta-data/hostname", server.host_name.as_bytes().into()),
-        ("latest/meta-data/local-hostname", server.host_name.as_bytes().into()),
+        ("latest/meta-data/hostname", host_name.as_bytes().into()),
+        ("latest/meta-data/local-hostname", host_name.as_bytes().into()),
         ("latest/meta-data/instance-type", server.flavor.name.as_bytes().into()),
     ];
     if server.has_user_data {
@@ -66,7 +67,7 @@ pub fn documents(server: &Server, ports: &[Port], data: &GuestMetadata, user_dat
     if let Some(fixed) = v4 {
         out.push(("latest/meta-data/local-ipv4", fixed.address.to_string().into_bytes().into()));
     }
-    if let Some((name, key)) = &server.key {
+    if let Some((name, key)) = find_key(server) {
         out.push(("latest/meta-data/public-keys/", format!("0={name}").into_bytes().into()));
         out.push(("latest/meta-data/public-keys/0/openssh-key", key.trim_end().as_bytes().into()));
     }
@@ -88,8 +89,21 @@ fn block_device_mapping(server: &Server) -> Vec<(String, String)> {
 }
 
 fn ec2_id(server: &Server) -> String {
-    let bits = server.id.as_uuid().as_u128();
-    format!("i-{:08x}", bits >> 96)
+    let retained = server.nova.as_ref().and_then(|nova| nova.ec2_number);
+    format!("i-{:08x}", retained.map_or(server.id.as_uuid().as_u128() >> 96, u128::from))
+}
+
+/// An imported server retains Nova's domain, because cloud-init applies the host name at every boot.
+fn qualify_host_name(server: &Server) -> Cow<'_, str> {
+    match server.nova.as_ref().filter(|nova| !nova.domain.is_empty()) {
+        Some(nova) => format!("{}.{}", server.host_name, nova.domain).into(),
+        None => server.host_name.as_str().into(),
+    }
+}
+
+/// The name and the public key. An imported server whose key pair was deleted has only the name.
+fn find_key(server: &Server) -> Option<(&str, &str)> {
+    server.key.as_ref().map(|(name, data)| (name.as_str(), data.as_str())).filter(|(_, data)| !data.is_empty())
 }
 
 /// The config drive's `meta_data.json`, derived from the metadata service's. Only this one contains the administrator's
@@ -130,12 +144,12 @@ struct PublicKey<'a> {
 /// The document `meta_data.json`.
 pub fn meta_data(server: &Server, ports: &[Port], files: &[File]) -> String {
     let file = |(at, file): (usize, &File)| json!({ "path": file.path, "content_path": content_path(at) });
-    let key = server.key.as_ref().map(|(name, data)| (name.as_str(), data.as_str()));
+    let key = find_key(server);
     to_json(&MetaData {
         availability_zone: server.zone.as_deref().unwrap_or(nodes::DEFAULT_ZONE),
         devices: devices(server, ports),
         files: files.iter().enumerate().map(file).collect(),
-        hostname: &server.host_name,
+        hostname: &qualify_host_name(server),
         keys: key.map(|(name, data)| [PublicKey { data, name, key_type: KeyType::of(data).as_str() }]),
         launch_index: server.launch_index,
         meta: &server.metadata,

@@ -5,13 +5,17 @@
 use node_spec::{Failure, FailureCode, failure};
 use world::Wall;
 
-use crate::server::{DesiredPower, Fault, Outage, OutageStage, Server, VmState};
+use crate::server::{DesiredPower, Fault, ImportStage, Outage, OutageStage, Server, VmState};
 
 /// The index of all servers with an outage, by node.
 pub(crate) const BY_OUTAGE: &str = "server with outage by node";
 
 /// The outage of a server whose guest has ended without a command. `None`: the guest or its watchdog has powered it off.
 pub fn begin(before: &Server, cause: Failure, now: Wall) -> Option<Box<Outage>> {
+    // The importer wants it to be off.
+    if matches!(before.import, Some(ImportStage::Staged | ImportStage::Deactivating)) {
+        return None;
+    }
     let code = user_error::code_of(&cause);
     if matches!(code, FailureCode::GuestPoweredOff | FailureCode::WatchdogPoweredOff) {
         return None;

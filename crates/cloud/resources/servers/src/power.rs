@@ -18,9 +18,12 @@ use store::{Record, Txn};
 use crate::operation::POWER;
 use crate::outage;
 use crate::server::outage::REASON_BYTES_MAX;
-use crate::server::{OutageStage, Server, VmState};
+use crate::server::{ImportStage, OutageStage, Server, VmState};
 use crate::step::{self, Context};
 use crate::volume::bus::needs_stopped_guest;
+
+/// The action that writes the volumes of an imported server that stays off. An unshelve leaves that to the first start.
+pub(crate) const PREPARE: &str = "prepare";
 
 pub(crate) fn workflow(context: &Context) -> Workflow {
     Workflow::builder(POWER, VERSION).step(OnNode(context.clone())).step(RecordState).build(ActionConclusion)
@@ -28,6 +31,7 @@ pub(crate) fn workflow(context: &Context) -> Workflow {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum PowerAction {
+    Prepare,
     Start,
     Stop,
     Reboot { hard: bool },
@@ -39,6 +43,7 @@ impl PowerAction {
     /// Decodes the action that an operation stores by its Nova name.
     fn from_stored(input: &ServerOperation) -> Result<PowerAction, StepError> {
         Ok(match input.action.as_str() {
+            PREPARE => PowerAction::Prepare,
             "start" => PowerAction::Start,
             "stop" => PowerAction::Stop,
             "reboot" => PowerAction::Reboot { hard: input.hard },
@@ -54,9 +59,11 @@ impl PowerAction {
     }
 }
 
-/// The command for a power action.
-fn command(action: PowerAction) -> Action {
-    match action {
+/// The command for a power action; `None` if the node needs the server's current specification.
+fn command(action: PowerAction, has_new_epochs: bool) -> Option<Action> {
+    Some(match action {
+        PowerAction::Prepare => return None,
+        PowerAction::Start if has_new_epochs => return None,
         PowerAction::Start => Action::Start(Start {}),
         PowerAction::Stop => Action::Stop(Stop { grace_ms: step::grace_ms() }),
         PowerAction::Reboot { hard } => {
@@ -64,7 +71,7 @@ fn command(action: PowerAction) -> Action {
         }
         PowerAction::Pause => Action::Pause(Pause {}),
         PowerAction::Unpause => Action::Unpause(Unpause {}),
-    }
+    })
 }
 
 /// Nothing to undo: only a deletion of the server aborts it, and the node executes that command after this one.
@@ -87,11 +94,12 @@ impl Step<ServerOperationState> for OnNode {
             let reason = "a volume without hot-plug is being attached or detached".into();
             return Err(StepError::Retry { reason, unknown: cx.maybe_sent });
         }
-        let outcome = if has_new_epochs && action == PowerAction::Start {
-            let options = Reconfigure { starts: true, ..Reconfigure::default() };
-            step::reconfigure(&self.0, cx, &node, (&server, ""), options).await?
-        } else {
-            step::send_command(&self.0, cx, &node, command(action)).await?
+        let outcome = match command(action, has_new_epochs) {
+            Some(command) => step::send_command(&self.0, cx, &node, command).await?,
+            None => {
+                let options = Reconfigure { starts: action == PowerAction::Start, ..Reconfigure::default() };
+                step::reconfigure(&self.0, cx, &node, (&server, ""), options).await?
+            }
         };
         let response = step::unless_fenced(cx, &node, outcome).await?.done_or_fail(cx)?;
         step::record_response(state, &response);
@@ -111,7 +119,14 @@ impl Step<ServerOperationState> for RecordState {
             .await?
             .ok_or_else(|| StepError::fatal(failure!(ServerNotFound, "the server no longer exists")))?;
         let before = server.state;
-        if PowerAction::from_stored(&step::input(cx)?)? == PowerAction::Stop {
+        let action = PowerAction::from_stored(&step::input(cx)?)?;
+        // The node's confirmation completes a transition of an import.
+        server.import = match (server.import, action) {
+            (Some(ImportStage::Activating), PowerAction::Start | PowerAction::Prepare) => Some(ImportStage::Reversible),
+            (Some(ImportStage::Deactivating), PowerAction::Stop) => Some(ImportStage::Staged),
+            (stage, _) => stage,
+        };
+        if action == PowerAction::Stop {
             // A crash during the stop is no outage. A shutdown of the cell is one.
             server.outage.take_if(|outage| outage.hold.is_none() && !outage.is_caused_by(FailureCode::CellShutdown));
         }

@@ -13,3 +13,4 @@ mod schedule;
 pub mod shutdown;
 
 pub use reconciler::{Context, start};
+pub(crate) use rules::is_busy;

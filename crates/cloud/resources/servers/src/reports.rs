@@ -15,9 +15,10 @@ use telemetry::TraceId;
 use world::{Wall, World};
 
 use crate::action::Action;
+use crate::deleted::DeletedServer;
 use crate::fence::Fence;
 use crate::migration::{BY_STALE_COPY, Migration, MigrationStage};
-use crate::server::{DesiredPower, Server, ServerId, Stall, VmState};
+use crate::server::{DesiredPower, ImportStage, Server, ServerId, Stall, VmState};
 use crate::{location, outage, password};
 
 /// The reports that are compared with the records in one read, which delays updates of the view.
@@ -69,7 +70,9 @@ impl Guests for GuestRecords {
         // first.
         let found = self.view.read(|reader| {
             let left = reader.by::<Migration>(BY_STALE_COPY, node).map(|found| found.map(|(it, _)| it.server.guest()));
-            left.collect::<Result<Vec<_>, _>>()
+            let reported = reports.iter().filter_map(|report| crate::fields::uuid(&report.guest).ok());
+            let returned = reported.map(ServerId::from_uuid).filter(|id| is_rolled_back(reader, *id));
+            left.chain(returned.map(|id| Ok(id.guest()))).collect::<Result<Vec<_>, _>>()
         });
         let mut left = found.await.map_err(|error| error.to_string())?.map_err(|error| error.to_string())?;
         left.retain(|guest| reports.iter().any(|report| report.guest == guest.as_uuid().as_bytes().as_slice()));
@@ -79,6 +82,16 @@ impl Guests for GuestRecords {
     async fn store_password(&self, node: &str, guest: GuestId, password: &str) -> Result<PasswordOutcome, String> {
         password::store_password(&self.view, node, ServerId::from_uuid(*guest.as_uuid()), password).await
     }
+}
+
+/// Whether the rollback of an import has returned the server to another cloud, possibly while its node was fenced. Its
+/// deletion may wait for that node.
+fn is_rolled_back(reader: &Reader<'_>, id: ServerId) -> bool {
+    // An unreadable record must not delay the node's other guests.
+    let entry = reader.entry(&Server::key_of(&id)).or_else(|| reader.entry(&DeletedServer::key_of(&id)));
+    entry
+        .and_then(|entry| Server::decode_entry(entry).ok())
+        .is_some_and(|(server, _)| server.import == Some(ImportStage::Staged))
 }
 
 async fn record(world: &World, view: &View, node: &str, reports: &[GuestReport]) -> Result<Vec<UnknownGuest>, String> {

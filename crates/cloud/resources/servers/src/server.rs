@@ -1,6 +1,7 @@
 //! A server's record and its states.
 
 pub mod hints;
+mod imported;
 pub mod outage;
 mod stored;
 
@@ -16,6 +17,7 @@ use world::Wall;
 
 use crate::flavor::Flavor;
 pub use hints::Hints;
+pub use imported::{ImportStage, NovaIdentity};
 pub use outage::{DesiredPower, Outage, OutageStage};
 
 world::uuid_id! {
@@ -384,6 +386,10 @@ pub struct Server {
     pub auto_disk_config: bool,
     /// The encrypted password that its guest has posted; empty if none.
     pub password: String,
+    /// The stage of its import, until that is committed.
+    pub import: Option<ImportStage>,
+    /// Set if Nova has run its guest.
+    pub nova: Option<Box<NovaIdentity>>,
 }
 
 /// The ports of a server in NIC order. They are read by id if the record lists them, which works before the view is
@@ -436,6 +442,11 @@ impl Server {
     /// Whether a migration or another change such as a rebuild is in progress, or a resize may still be reverted.
     pub fn is_changing(&self) -> bool {
         self.state == VmState::Resized || self.task.is_some_and(|task| Task::CHANGING.contains(&task))
+    }
+
+    /// Whether only the importer may act on it, because another cloud may use its disks and addresses.
+    pub fn is_in_handover(&self) -> bool {
+        self.import.is_some_and(|stage| stage != ImportStage::Reversible)
     }
 
     /// The same server with another flavor.

@@ -103,6 +103,12 @@ pub fn allocate(
     txn: &mut Txn,
 ) -> Result<bool, AllocationError> {
     let Some((volume, volume_revision)) = reader.get::<VolumeRecord>(&attachment.volume)? else { return Ok(false) };
+    if volume.is_staged() {
+        // It would count as fresh, and get an empty disk.
+        return Err(AllocationError::Unsuitable(
+            format!("the import of the volume {} is not active", volume.id).into(),
+        ));
+    }
     check_node(reader, node, &volume)?;
     if volume.pool.is_some() {
         if volume.node.as_ref() == Some(&node.name) {

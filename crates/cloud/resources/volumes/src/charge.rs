@@ -8,10 +8,15 @@ use crate::volume::{PER_VOLUME, VolumeRecord};
 
 /// Adds to `txn` a new record and its quota charges.
 pub(crate) fn insert(reader: &Reader<'_>, txn: &mut Txn, volume: &VolumeRecord) -> Result<(), VolumeError> {
-    let limits = quota::effective_limits(reader, volume.project.as_str())?;
     if volume.as_volume().is_some() {
-        check_size(&limits, volume.gib)?;
+        check_size(&quota::effective_limits(reader, volume.project.as_str())?, volume.gib)?;
     }
+    insert_of_any_size(reader, txn, volume)
+}
+
+/// The same without the quota on the size of one volume.
+pub(crate) fn insert_of_any_size(reader: &Reader<'_>, txn: &mut Txn, volume: &VolumeRecord) -> Result<(), VolumeError> {
+    let limits = quota::effective_limits(reader, volume.project.as_str())?;
     for (resource, amount) in volume.charges() {
         limits.charge(&resource, amount, txn);
     }

@@ -40,8 +40,25 @@ pub fn require_no_operation(reader: &Reader<'_>, volume: &VolumeRecord) -> Resul
     }
 }
 
-/// Rejects a failed copy, which has no data.
+/// Rejects a change that would prevent the rollback of an import.
+pub fn require_committed(volume: &VolumeRecord) -> Result<(), VolumeError> {
+    if volume.import.is_none() {
+        return Ok(());
+    }
+    Err(VolumeError::Conflict(format!(
+        "The {} {} is being imported from another cloud, and may still return there. Try again when your operator \
+         has committed the import.",
+        volume.resource_kind().noun(),
+        volume.id
+    )))
+}
+
+/// Rejects a failed copy or a staged import, which have no data.
 pub fn require_data(volume: &VolumeRecord) -> Result<(), VolumeError> {
+    // A copy of it would be empty.
+    if volume.is_staged() {
+        return require_committed(volume);
+    }
     if !volume.is_failed_copy {
         return Ok(());
     }
@@ -59,8 +76,9 @@ pub(crate) fn busy(volume: &VolumeRecord) -> VolumeError {
     ))
 }
 
-/// Rejects a volume that is attached or busy.
+/// Rejects a volume that is attached, busy, or being imported.
 pub fn require_available(reader: &Reader<'_>, volume: &VolumeRecord) -> Result<(), VolumeError> {
+    require_committed(volume)?;
     require_no_operation(reader, volume)?;
     match reader.get::<Attachment>(&volume.id)? {
         Some(_) => Err(VolumeError::Invalid(format!(

@@ -91,6 +91,7 @@ pub fn new_volume(
         encryption: None,
         properties: None,
         failed_migration: None,
+        import: None,
         created: now,
         updated: now,
     };

@@ -8,6 +8,7 @@
 //!   [`content`]: whether data still exists. [`allocation`], [`claim`], [`reach`], [`zone`], [`hints`]: where it is stored.
 //!   [`list`], [`summary`]: sorted listings. [`node`]: a volume's description for a node.
 //! - [`quiesce`]: freezing a server for a copy. [`server_backup`]: the backups that belong to that of a whole server.
+//! - [`import`]: volumes and snapshots of another cloud, until their import is committed.
 //! - [`Volumes`] accepts requests; [`workflow`] executes those that need a node. [`export`]: NBD exports.
 //!
 //! Out of scope: attaching a volume to a server (`servers`, seen from here only through [`ServerLookup`]), storing its
@@ -31,6 +32,8 @@ mod error;
 pub mod export;
 mod fields;
 pub mod hints;
+pub mod import;
+mod import_state;
 pub mod list;
 pub mod message;
 pub mod node;

@@ -35,6 +35,8 @@ pub const VOLUME_REVERT: &str = "volume.revert";
 pub const VOLUME_RETYPE: &str = "volume.move"; // The released name, for compatibility.
 /// Migrates a volume or a snapshot from the disk of one node to that of another.
 pub const VOLUME_MIGRATE: &str = "volume.migrate";
+/// Executes a step of the adoption of an RBD image.
+pub const VOLUME_IMPORT: &str = "volume.import";
 /// Notifies nodes that an attachment has ended.
 pub const VOLUME_FORGET: &str = "volume.forget";
 /// Deletes a volume or a snapshot with its data.

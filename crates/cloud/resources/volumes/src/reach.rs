@@ -3,7 +3,7 @@
 use auth::Caller;
 use config::{ConfigLocation, pools};
 use node_spec::commands::Level;
-use node_spec::pool::{PoolReport, SIMULATED, display_name, is_nfs};
+use node_spec::pool::{PoolReport, SIMULATED, display_name, is_nfs, is_shared_with_openstack};
 use node_spec::{CEPH, Failure, failure};
 use pki::Role;
 use placement::Node;
@@ -21,7 +21,13 @@ pub fn pool_obstacle(reader: &Reader<'_>, node: &Node, pool: &str) -> Option<Fai
     let unreachable =
         |why: &str| failure!(PoolInaccessible, "{} does not reach the pool {}{why}", node.name, display_name(pool));
     if !is_configured(reader, node, pool) {
-        let key = if is_nfs(pool) { "volume.nfs_pools" } else { "volume.pools" };
+        let key = if is_nfs(pool) {
+            "volume.nfs_pools"
+        } else if is_shared_with_openstack(pool) {
+            "volume.openstack_pools"
+        } else {
+            "volume.pools"
+        };
         return Some(unreachable(&format!(", according to {key}")));
     }
     if is_nfs(pool) {

@@ -60,6 +60,7 @@ pub fn new_server_disk(
         encryption: None,
         properties: None,
         failed_migration: None,
+        import: None,
         created: now,
         updated: now,
     };

@@ -71,6 +71,9 @@ impl VolumeStatus {
 
     /// The status of a volume, snapshot or backup with this attachment.
     pub fn of(reader: &Reader<'_>, volume: &VolumeRecord, attachment: Option<&Attachment>) -> VolumeStatus {
+        if volume.is_staged() {
+            return VolumeStatus::Creating;
+        }
         let running = coordinator::record::running(reader, &volume.id.to_string()).map(|(operation, _)| operation.kind);
         match running.as_deref() {
             Some(VOLUME_ATTACH) => return VolumeStatus::Attaching,

@@ -23,7 +23,7 @@ pub const ORIGINAL: Column = Column::DETAILS[2];
 /// [`VolumeRecord::backing_image`]
 const BACKING_IMAGE: Column = Column::DETAILS[3];
 
-/// The volumes with a fault, and the attachments that are in progress, under the empty term.
+/// The volumes with a fault or a staged import, and the attachments that are in progress, under the empty term.
 const UNSETTLED: &str = "unsettled volumes";
 
 /// The index of the summaries of one kind.
@@ -55,7 +55,9 @@ pub(crate) fn indexes() -> [Index; 5] {
         Index::of::<VolumeRecord>(index_of(Volumes), |volume, terms| add_term(Volumes, volume, terms)),
         Index::of::<VolumeRecord>(index_of(Snapshots), |volume, terms| add_term(Snapshots, volume, terms)),
         Index::of::<VolumeRecord>(index_of(Backups), |volume, terms| add_term(Backups, volume, terms)),
-        Index::of::<VolumeRecord>(UNSETTLED, |volume, terms| terms.extend(volume.fault.is_some().then_some(""))),
+        Index::of::<VolumeRecord>(UNSETTLED, |volume, terms| {
+            terms.extend((volume.fault.is_some() || volume.is_staged()).then_some(""))
+        }),
         Index::of::<Attachment>(UNSETTLED, |it, terms| terms.extend((it.phase != Phase::Attached).then_some(""))),
     ]
 }

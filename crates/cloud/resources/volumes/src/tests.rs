@@ -33,6 +33,12 @@ fn records_are_read_as_they_were_written() {
             image_metadata: BTreeMap::from([("a".into(), "b".into())]),
         };
         let volume = VolumeRecord {
+            import: Some(Box::new(crate::import::Import {
+                state: crate::import::ImportState::Returning,
+                source: Some(node_spec::adoption::ForeignImage { name: "volume-1".into(), fsid: Some("f".into()) }),
+                adoption: node_spec::adoption::AdoptionId::random(&world),
+                failure: Some("refused".into()),
+            })),
             failed_migration: Some(crate::FailedMigration { revision: 7, reason: "no space".into() }),
             id: VolumeId::random(&world),
             project: "p".parse().unwrap(),

@@ -14,6 +14,7 @@ use world::Wall;
 use crate::attachment::Attachment;
 use crate::encryption::VolumeEncryption;
 use crate::fields::{bytes, non_empty, optional_uuid, uuid};
+use crate::import_state::{Import, ImportState};
 use crate::resource::{Backup, BackupLocation, CopyOf, Hints, Resource, ResourceKind, Snapshot, Volume};
 use crate::volume_type::VolumeTypeId;
 
@@ -160,6 +161,8 @@ pub struct VolumeRecord {
     pub properties: Option<BTreeMap<String, String>>,
     /// The last attempt to migrate it to another node, if that failed.
     pub failed_migration: Option<FailedMigration>,
+    /// Its import from another cloud, until that is committed.
+    pub import: Option<Box<Import>>,
     /// When it was created.
     pub created: Wall,
     /// When it was last changed.
@@ -189,6 +192,7 @@ impl VolumeRecord {
             encryption: None,
             properties: None,
             failed_migration: None,
+            import: None,
             created,
             updated: created,
         }
@@ -268,6 +272,11 @@ impl VolumeRecord {
             volume.pending_snapshot = None;
         }
         self
+    }
+
+    /// Whether it is being imported, and its data may be absent or belong to the other cloud.
+    pub fn is_staged(&self) -> bool {
+        self.import.as_ref().is_some_and(|import| import.state != ImportState::Active)
     }
 
     /// Whether it is a read-only volume.
@@ -465,6 +474,7 @@ impl Record for VolumeRecord {
             encryption: self.encryption.as_ref().map(Into::into),
             is_read_only: self.as_volume().and_then(|volume| volume.is_read_only),
             is_server_disk: self.is_server_disk(),
+            pending_import: self.import.as_deref().map(Import::to_stored),
             retype_succeeded: self.as_volume().and_then(|volume| volume.retype_succeeded),
             properties: self.properties.clone().map(|items| stored::Properties { items }),
             failed_migration: (self.failed_migration.clone())
@@ -503,8 +513,10 @@ impl Record for VolumeRecord {
                 hints: stored.hints.map(Hints::from_stored).transpose()?.unwrap_or_default(),
             }),
         };
+        let import = stored.pending_import.map(Import::from_stored).transpose().map_err(|error| error.to_string())?;
         Ok(VolumeRecord {
             resource,
+            import: import.map(Box::new),
             is_failed_copy: stored.is_failed_copy,
             volume_type: optional_uuid(&stored.volume_type)?.map(VolumeTypeId::from_uuid),
             encryption: stored.encryption.map(Into::into),
@@ -545,11 +557,14 @@ fn origin(image: stored::Origin) -> Result<Origin, String> {
 }
 
 /// The image whose data it still needs, for [`images::needed`]: there is no other copy until a node has populated the
-/// volume. During that, the volume is allocated and its attachment is fresh.
+/// volume. During that, the volume is allocated and its attachment is fresh. The first start of an imported server can be
+/// repeated, so its copies are needed until the commit.
 pub(crate) fn needed_image(volume: &Bytes, attachment: Option<&Bytes>) -> Vec<String> {
     let is_fresh = attachment.is_some_and(|bytes| Attachment::decode(bytes).is_ok_and(|it| it.is_fresh));
     let waits = |volume: &VolumeRecord| {
-        !volume.is_failed_copy && volume.pending_snapshot().is_none() && (volume.node.is_none() || is_fresh)
+        !volume.is_failed_copy
+            && volume.pending_snapshot().is_none()
+            && (volume.node.is_none() || is_fresh || volume.import.is_some())
     };
     let volume = VolumeRecord::decode(volume).ok().filter(waits);
     volume.and_then(|volume| volume.image).map(|origin| origin.image).into_iter().collect()

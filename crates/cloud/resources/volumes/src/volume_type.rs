@@ -107,7 +107,7 @@ impl VolumeType {
     }
 
     /// An extra spec that this backend does not satisfy, if any.
-    fn unmet(&self, pool: Option<&str>) -> Option<String> {
+    pub fn unmet(&self, pool: Option<&str>) -> Option<String> {
         let unmet = self.specs.iter().find(|(name, spec_value)| {
             let name = match name.split_once(':') {
                 Some((CAPABILITY_SCOPE, name)) => name,

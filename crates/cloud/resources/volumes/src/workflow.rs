@@ -3,6 +3,7 @@
 //!
 //! An attached server may be deleted meanwhile. Its node then reports that it has no such guest.
 
+mod adopt;
 pub mod backup;
 mod copy;
 mod delete;
@@ -46,6 +47,7 @@ pub struct Context {
 /// All workflows of this crate.
 pub fn all(context: &Context) -> Vec<Workflow> {
     let workflows = [
+        adopt::workflow(context),
         extend::workflow(context),
         copy::workflow(context),
         upload::workflow(context),

@@ -10,7 +10,9 @@ use node_spec::MigrationControl;
 use node_spec::commands::Level;
 use placement::{Node, quota};
 use proto::compute::state::v1::{MigrateOperation, PlannedMigration};
-use servers::accept::access::{attached_subjects, changeable, in_state, require_attachments_idle, visible};
+use servers::accept::access::{
+    attached_subjects, changeable, in_state, require_attachments_idle, require_committed, visible,
+};
 use servers::accept::{note_action, note_done};
 use servers::flavor::Flavor;
 use servers::migration::{Migration, MigrationId, MigrationStage, MigrationType, quota_increase};
@@ -83,6 +85,9 @@ impl Migrations {
                 MigrationType::Unshelve => &[VmState::Shelved],
             };
             in_state(new.migration_type.action(), &server, allowed)?;
+            if new.flavor.is_some() {
+                require_committed("resize", &server)?;
+            }
             match migration_blocker(reader, &server, new.migration_type)? {
                 Some(ServerPlan::Busy(why) | ServerPlan::Stays(_, why)) => {
                     return Err(AcceptError::Conflict(format!(
@@ -166,6 +171,9 @@ pub(crate) fn migration_blocker(
     migration_type: MigrationType,
 ) -> Result<Option<ServerPlan>, DecodeError> {
     let stays = |cause: Cause, why: String| Ok(Some(ServerPlan::Stays(cause, why)));
+    if server.is_in_handover() {
+        return stays(Cause::State, "its import is unfinished: complete its cutover or its rollback".into());
+    }
     match &server.node {
         Some(node) if let Err(why) = reach::require_level(reader, node, Level::Migrations) => {
             return stays(Cause::State, why.to_string());

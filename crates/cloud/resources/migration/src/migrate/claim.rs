@@ -149,7 +149,9 @@ impl Claim {
         let planned = super::input(cx)?.planned.map(|it| SelectRequest { host: it.destination, ..elsewhere.clone() });
         if let Some(request) = preferred.or(planned) {
             let host = request.host.clone();
-            if !select(&self.0, cx, request).await?.hosts.is_empty()
+            // The scheduler may not have seen yet that an imported server has released its reservation there.
+            let was_reserved = records.server.is_in_handover() && state.excluded.is_empty();
+            if (was_reserved || !select(&self.0, cx, request).await?.hosts.is_empty())
                 && let Ok(taken) = take(&host).await?
             {
                 return Ok(taken);

@@ -29,17 +29,41 @@ pub fn changeable(reader: &Reader<'_>, caller: &Caller, id: &str) -> Result<(Ser
     let (server, revision) = visible(reader, caller, id)?;
     permit(caller, &server)?;
     check_lock(caller, &server)?;
+    refuse_handover(&server)?;
     Ok((server, revision))
 }
 
 /// Rejects `action` while the server has a task in progress, or is in none of these states.
 pub fn in_state(action: &'static str, server: &Server, allowed: &[VmState]) -> Result<(), AcceptError> {
+    refuse_handover(server)?;
     let (attribute, state) = match server.task {
         Some(task) => ("task_state", task.as_str()),
         None if allowed.contains(&server.state) => return Ok(()),
         None => ("vm_state", server.vm_state()),
     };
     Err(AcceptError::WrongState { action, server: server.id, attribute, state })
+}
+
+/// Rejects any change of a server that only the importer may act on.
+pub(crate) fn refuse_handover(server: &Server) -> Result<(), AcceptError> {
+    if !server.is_in_handover() {
+        return Ok(());
+    }
+    Err(AcceptError::Conflict(format!(
+        "Instance {} is being imported. Try again when the operator has finished that.",
+        server.id
+    )))
+}
+
+/// Rejects `action`, which a rollback could not reverse, until the server's import is committed.
+pub fn require_committed(action: &str, server: &Server) -> Result<(), AcceptError> {
+    if server.import.is_none() {
+        return Ok(());
+    }
+    Err(AcceptError::Conflict(format!(
+        "Cannot '{action}' instance {} while its import can be rolled back. Ask the operator to commit the import.",
+        server.id
+    )))
 }
 
 /// Rejects changes to a locked server, except by an administrator.

@@ -33,6 +33,43 @@ pub fn required(reader: &Reader<'_>, id: &str) -> Result<(Flavor, Revision), Acc
     reader.get::<Flavor>(id)?.ok_or_else(|| missing(id))
 }
 
+/// The flavors of a new cell.
+pub fn list_defaults() -> impl Iterator<Item = Flavor> {
+    DEFAULT_FLAVORS
+        .into_iter()
+        .map(|(id, name, vcpus, ram_mib, disk_gib)| Flavor::plain(id, name, vcpus, ram_mib, disk_gib))
+}
+
+/// The flavors that have the id or the name of `flavor`.
+pub fn find_conflicting(reader: &Reader<'_>, flavor: &Flavor) -> Result<Vec<(Flavor, Revision)>, AcceptError> {
+    let mut found = Vec::from_iter(reader.get::<Flavor>(&flavor.id)?);
+    let namesake = reader.entry(&name_key(&flavor.name)).and_then(store::Entry::record);
+    if let Some(id) = namesake.and_then(|id| str::from_utf8(id).ok()).filter(|id| *id != flavor.id) {
+        found.extend(reader.get::<Flavor>(id)?);
+    }
+    Ok(found)
+}
+
+/// Adds `flavor` to `txn`, in place of those that conflict with it.
+pub fn replace(conflicting: &[(Flavor, Revision)], flavor: &Flavor, txn: &mut Txn) {
+    let new_keys = [flavor.key(), name_key(&flavor.name)];
+    let mut old_keys = Vec::new();
+    for (old, revision) in conflicting {
+        txn.unchanged(old.key(), *revision);
+        old_keys.extend([old.key(), name_key(&old.name)]);
+    }
+    // A transaction changes each key at most once.
+    for key in old_keys.iter().filter(|key| !new_keys.contains(key)) {
+        txn.delete(key.clone());
+    }
+    for (key, value) in new_keys.into_iter().zip([flavor.encode(), Bytes::copy_from_slice(flavor.id.as_bytes())]) {
+        if !old_keys.contains(&key) {
+            txn.absent(key.clone());
+        }
+        txn.put(key, value);
+    }
+}
+
 impl Servers {
     /// Creates a flavor; its id and name must be unique.
     pub async fn create_flavor(&self, cx: &Cx, flavor: &Flavor) -> Result<(), AcceptError> {
@@ -44,8 +81,7 @@ impl Servers {
             if reader.entry(&name).is_some() {
                 return Err(AcceptError::Conflict(format!("Flavor with name {} already exists.", flavor.name)));
             }
-            txn.create(flavor.key(), flavor.encode());
-            txn.create(name, Bytes::copy_from_slice(flavor.id.as_bytes()));
+            replace(&[], flavor, txn);
             Ok(())
         })
         .await
@@ -92,11 +128,9 @@ fn create_default_flavors(reader: &Reader<'_>, txn: &mut Txn) -> Result<(), Acce
         return Ok(());
     }
     txn.create(marker, Bytes::from_static(b"1"));
-    for (id, name, vcpus, ram_mib, disk_gib) in DEFAULT_FLAVORS {
-        let flavor = Flavor::plain(id, name, vcpus, ram_mib, disk_gib);
-        if reader.entry(&flavor.key()).is_none() && reader.entry(&name_key(name)).is_none() {
-            txn.create(flavor.key(), flavor.encode());
-            txn.create(name_key(name), Bytes::copy_from_slice(id.as_bytes()));
+    for flavor in list_defaults() {
+        if find_conflicting(reader, &flavor)?.is_empty() {
+            replace(&[], &flavor, txn);
         }
     }
     Ok(())

@@ -2,7 +2,7 @@
 
 use auth::Caller;
 use placement::quota;
-use store::{Reader, Record, Revision};
+use store::{Reader, Record, Revision, Txn};
 use telemetry::Cx;
 
 use super::Servers;
@@ -18,6 +18,19 @@ pub fn visible(reader: &Reader<'_>, caller: &Caller, id: &str) -> Result<(Server
     found.filter(|(group, _)| caller.may_see(&group.project)).ok_or_else(missing)
 }
 
+/// Validates a new server group, and adds it to `txn` with its quota.
+pub fn insert(reader: &Reader<'_>, group: &ServerGroup, txn: &mut Txn) -> Result<(), AcceptError> {
+    if !POLICIES.contains(&group.policy.as_str()) {
+        return Err(AcceptError::Invalid(format!("the policy {} is not known", group.policy)));
+    }
+    if group.max_per_host.is_some() && group.policy != "anti-affinity" {
+        return Err(AcceptError::Invalid("Only anti-affinity policy supports rules.".into()));
+    }
+    quota::effective_limits(reader, group.project.as_str())?.charge(SERVER_GROUPS, 1, txn);
+    txn.create(group.key(), group.encode());
+    Ok(())
+}
+
 impl Servers {
     /// Creates a server group in the caller's project. Only anti-affinity supports `max_per_host`.
     pub async fn create_group(
@@ -30,12 +43,6 @@ impl Servers {
     ) -> Result<ServerGroup, AcceptError> {
         let project = project_of(caller)?;
         permit_in(caller, &project)?;
-        if !POLICIES.contains(&policy) {
-            return Err(AcceptError::Invalid(format!("the policy {policy} is not known")));
-        }
-        if max_per_host.is_some() && policy != "anti-affinity" {
-            return Err(AcceptError::Invalid("Only anti-affinity policy supports rules.".into()));
-        }
         let group = ServerGroup {
             id: ServerGroupId::random(cx.world()),
             project,
@@ -45,12 +52,7 @@ impl Servers {
             max_per_host,
             home: String::new(),
         };
-        self.decide(cx, |reader, txn| {
-            quota::effective_limits(reader, group.project.as_str())?.charge(SERVER_GROUPS, 1, txn);
-            txn.create(group.key(), group.encode());
-            Ok(())
-        })
-        .await?;
+        self.decide(cx, |reader, txn| insert(reader, &group, txn)).await?;
         Ok(group)
     }
 

@@ -255,7 +255,8 @@ impl Servers {
         Ok(Vec::new())
     }
 
-    async fn proposals(&self, cx: &Cx, request: SelectRequest) -> Result<SelectResponse, AcceptError> {
+    /// The hosts that can satisfy `request`, best first.
+    pub(crate) async fn proposals(&self, cx: &Cx, request: SelectRequest) -> Result<SelectResponse, AcceptError> {
         if let Some(scheduler) = &self.scheduler {
             return scheduler.propose(cx, request).await.map_err(|error| {
                 tracing::warn!(%error, "the scheduler call failed");

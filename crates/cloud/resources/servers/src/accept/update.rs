@@ -8,7 +8,7 @@ use store::port::LIMITS;
 use store::{Reader, Record};
 use telemetry::Cx;
 
-use super::access::{check_lock, permit, visible};
+use super::access::{check_lock, permit, refuse_handover, visible};
 use super::error::AcceptError;
 use super::limits::{check_metadata, check_policies};
 use super::{Servers, note_done};
@@ -53,6 +53,7 @@ impl Servers {
         self.decide(cx, |reader, txn| {
             let (mut server, revision) = visible(reader, caller, id)?;
             permit(caller, &server)?;
+            refuse_handover(&server)?;
             let (before, host_name) = (server.encode().len(), server.host_name.clone());
             change(reader, &mut server)?;
             check_size(&server, before)?;

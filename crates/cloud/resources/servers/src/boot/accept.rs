@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use auth::{Caller, ProjectId};
 use dispatch::OperationRequest;
-use placement::{HolderId, quota};
+use placement::{HolderId, RequestGroup, quota};
 use proto::compute::state::v1::{FurtherVolumes, ServerOperation};
-use store::{Hookable, Reader, Record};
+use store::{Hookable, Reader, Record, Txn};
 use telemetry::Cx;
 
 use super::from_backup::Restore;
@@ -241,28 +241,10 @@ impl Servers {
             let restored = restore.as_ref().map(|restore| restore.apply(reader, &mut server, txn)).transpose()?;
             let encoded = server.encode();
             check_bytes(encoded.len(), 0)?;
-            let kinds = match server.has_local_root() {
-                false => server.resources().len(),
-                true => needs::amounts(&server.flavor).count(),
-            };
-            if kinds > RESOURCES_MAX {
-                let text =
-                    format!("The flavor requests {kinds} kinds of resources; a server has at most {RESOURCES_MAX}.");
-                return Err(AcceptError::Invalid(text));
-            }
-            let groups = server.request_groups(reader);
-            crate::request_groups::check(reader, &groups).map_err(AcceptError::Invalid)?;
+            let groups = check_resources(reader, &server)?;
             charge(reader, &quota, &server, txn)?;
             txn.create(Server::key_of(&id), encoded);
-            if server.has_user_data || server.has_files {
-                let data = UserData {
-                    server: server.id,
-                    project: server.project.to_string(),
-                    content: new.user_data.clone(),
-                    files: new.files.clone(),
-                };
-                txn.put(data.key(), data.encode());
-            }
+            store_user_data(&server, new, txn);
             let input = ServerOperation {
                 action: "create".into(),
                 admin_password: new.admin_password.clone(),
@@ -313,7 +295,36 @@ fn check_quota(reader: &Reader<'_>, project: &ProjectId, new: &NewServer) -> Res
     Ok(())
 }
 
-fn record(
+/// Rejects a server whose resources cannot be claimed together. Returns its request groups.
+pub(crate) fn check_resources(reader: &Reader<'_>, server: &Server) -> Result<Vec<RequestGroup>, AcceptError> {
+    let kinds = match server.has_local_root() {
+        false => server.resources().len(),
+        true => needs::amounts(&server.flavor).count(),
+    };
+    if kinds > RESOURCES_MAX {
+        let text = format!("The flavor requests {kinds} kinds of resources; a server has at most {RESOURCES_MAX}.");
+        return Err(AcceptError::Invalid(text));
+    }
+    let groups = server.request_groups(reader);
+    crate::request_groups::check(reader, &groups).map_err(AcceptError::Invalid)?;
+    Ok(groups)
+}
+
+/// Adds the user data and the files of `new` to `txn`, which creates `server`.
+pub(crate) fn store_user_data(server: &Server, new: &NewServer, txn: &mut Txn) {
+    if server.has_user_data || server.has_files {
+        let data = UserData {
+            server: server.id,
+            project: server.project.to_string(),
+            content: new.user_data.clone(),
+            files: new.files.clone(),
+        };
+        txn.put(data.key(), data.encode());
+    }
+}
+
+/// The record of a server that is still to be built.
+pub(crate) fn record(
     cx: &Cx,
     caller: &Caller,
     project: ProjectId,
@@ -373,12 +384,14 @@ fn record(
         access: new.access.clone(),
         auto_disk_config: new.auto_disk_config,
         counted_in_group: new.group.is_some(),
+        import: None,
+        nova: None,
     }
 }
 
 /// Derives a DNS label from a server's name as Nova does, but ASCII only. `number` distinguishes the servers of one
 /// request, even if the name is truncated. If no character remains, the server's id is used.
-fn host_name_of(name: &str, number: &str, id: ServerId) -> String {
+pub(crate) fn host_name_of(name: &str, number: &str, id: ServerId) -> String {
     let lower = name.chars().flat_map(char::to_lowercase);
     let dashed = lower.map(|char| if matches!(char, ' ' | '_' | '.') { '-' } else { char });
     let allowed = dashed.filter(|char| char.is_ascii_alphanumeric() || *char == '-');

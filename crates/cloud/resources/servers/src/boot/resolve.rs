@@ -7,6 +7,7 @@ use auth::{Caller, ProjectId};
 use images::{DiskFormat, Image, Viewer};
 use keypairs::KeyPair;
 use networks::{PortRequest, Requester, SecurityGroup};
+use node_spec::hardware::Properties;
 use placement::quota::EffectiveLimits;
 use proto::release::Format;
 use store::Reader;
@@ -111,19 +112,28 @@ fn content(
     if let Some(root) = new.volumes.iter().find(|volume| volume.is_root) {
         let mut properties = disk_requests::root_properties(reader, caller, root, &new.volumes)?;
         properties.extend(super::image_mappings::boot_properties(reader, new, root)?);
-        crate::numa::check(flavor, &properties).map_err(AcceptError::Invalid)?;
-        let content = Content {
-            traits: needs::traits_by(&properties),
-            hardware: hardware::stored(&properties, &flavor.extra_specs, has_format(reader, Format::V3))
-                .and_then(|hardware| crate::cpu::complete(reader, hardware, flavor))
-                .and_then(|hardware| hardware::devices::admit(reader, hardware, &flavor.extra_specs))
-                .map_err(AcceptError::Invalid)?,
-            ..Content::of_volume()
-        };
-        return super::security::admit(reader, (&properties, &flavor.extra_specs), None, content);
+        return resolve_hardware(reader, &properties, flavor);
     }
     let bus = new.disk.bus.as_deref().filter(|_| !new.disk.is_cdrom);
     root_disk::resolve(reader, &new.disk, flavor, image(reader, caller, project, (&new.image, bus), flavor, None)?)
+}
+
+/// The content of a server whose root disk has these image properties, and is not created from an image.
+pub(crate) fn resolve_hardware(
+    reader: &Reader<'_>,
+    properties: &Properties,
+    flavor: &Flavor,
+) -> Result<Content, AcceptError> {
+    crate::numa::check(flavor, properties).map_err(AcceptError::Invalid)?;
+    let content = Content {
+        traits: needs::traits_by(properties),
+        hardware: hardware::stored(properties, &flavor.extra_specs, has_format(reader, Format::V3))
+            .and_then(|hardware| crate::cpu::complete(reader, hardware, flavor))
+            .and_then(|hardware| hardware::devices::admit(reader, hardware, &flavor.extra_specs))
+            .map_err(AcceptError::Invalid)?,
+        ..Content::of_volume()
+    };
+    super::security::admit(reader, (properties, &flavor.extra_specs), None, content)
 }
 
 /// The image with this id, for a server of `flavor` with its disk on `bus` (default: the image's bus).

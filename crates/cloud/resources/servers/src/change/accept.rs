@@ -12,7 +12,7 @@ use telemetry::Cx;
 use volumes::{VolumeRecord, reach};
 
 use super::restore_request;
-use crate::accept::access::{changeable, in_state, require_attachments_idle};
+use crate::accept::access::{changeable, in_state, require_attachments_idle, require_committed};
 use crate::accept::error::AcceptError;
 use crate::accept::lost;
 use crate::accept::update::check_size;
@@ -122,6 +122,9 @@ impl Servers {
             let (mut server, revision) = changeable(reader, caller, id)?;
             let ((task, allowed), name) = (change.task_and_states(), change.name());
             in_state(name, &server, allowed)?;
+            if matches!(change, ServerChange::Rebuild(_) | ServerChange::Shelve | ServerChange::Suspend) {
+                require_committed(name, &server)?;
+            }
             let nowhere =
                 || AcceptError::Conflict(format!("Cannot '{name}' instance {id}: it is not on any host. Delete it."));
             let node = server.node.as_deref().ok_or_else(nowhere)?;

@@ -9,7 +9,7 @@ use store::Record;
 use telemetry::Cx;
 
 use super::retain;
-use crate::accept::access::changeable;
+use crate::accept::access::{changeable, require_committed};
 use crate::accept::charge::{refund, refund_ports};
 use crate::accept::error::AcceptError;
 use crate::accept::{Servers, note_action};
@@ -28,6 +28,7 @@ impl Servers {
                 Err(AcceptError::NotFound { .. }) if existed.load(Ordering::Relaxed) => return Ok(()),
                 found => found?,
             };
+            require_committed("delete", &server)?;
             existed.store(true, Ordering::Relaxed);
             let subject = server.id.to_string();
             if let Some(volume) = volumes::workflow::relocate::migrating_volume(reader, &subject) {

@@ -78,6 +78,6 @@ pub(super) fn find(source: Source, key: &str) -> Option<&'static Property> {
 }
 
 /// The answer to a key with this value. `None` if the key is not Nova's, or the value is invalid.
-pub(crate) fn find_answer(source: Source, key: &str, value: &str) -> Option<Answer> {
+pub fn find_answer(source: Source, key: &str, value: &str) -> Option<Answer> {
     Some(find(source, key)?.find_case(value)?.answer)
 }

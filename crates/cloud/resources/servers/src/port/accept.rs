@@ -134,6 +134,7 @@ impl Servers {
             networks::trunk::refuse_parent(&port)?;
             let Some(server) = port.server().filter(|_| !is_releasing(reader, id)) else { return Ok(()) };
             let (mut server, revision) = changeable(reader, caller, &server.to_string())?;
+            crate::accept::access::require_committed("detach_interface", &server)?;
             // A coordinator of release 0.1.0 would only detach the port.
             if !store_format::mark::has_format(reader, Format::V3) {
                 let text = "until `mainstay upgrade finish`, detach it with `openstack server remove port` first";

@@ -50,6 +50,9 @@ pub(super) fn name_incarnation(node: &Node) -> String {
 
 /// Whether the cell starts `server` after an outage.
 pub(super) fn restarts(reader: &Reader<'_>, server: &Server) -> bool {
+    if server.is_in_handover() {
+        return false;
+    }
     // The previous release would record such a server as active after its start.
     if matches!(server.state, VmState::Resized | VmState::Rescued)
         && !store_format::mark::has_format(reader, Format::V4)
@@ -130,6 +133,7 @@ impl PowerRequest {
     }
 }
 
-pub(super) fn is_busy(reader: &Reader<'_>, server: &Server) -> bool {
+/// Whether the server has a task or an operation.
+pub(crate) fn is_busy(reader: &Reader<'_>, server: &Server) -> bool {
     server.task.is_some() || reader.entry(&coordinator::record::busy_key(&server.id.to_string())).is_some()
 }

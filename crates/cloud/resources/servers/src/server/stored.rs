@@ -7,7 +7,9 @@ use proto::compute::state::v1 as stored;
 use store::{About, AuditRank, AuditSummary, OwnerField, Record, RecordLimit, Redaction, WrittenBy, audit};
 use world::Wall;
 
-use super::{Access, Content, Fault, Hints, Nic, Outage, Server, ServerId, Stall, Task, VmState};
+use super::{
+    Access, Content, Fault, Hints, ImportStage, Nic, NovaIdentity, Outage, Server, ServerId, Stall, Task, VmState,
+};
 use crate::fields::{bytes, non_empty, parsed, uuid};
 use crate::flavor::Flavor;
 
@@ -104,6 +106,8 @@ impl Record for Server {
             counted_in_group: self.counted_in_group,
             ports: self.ports.iter().map(|port| bytes(port.as_uuid())).collect(),
             actions: Vec::new(),
+            import_stage: self.import.map(ImportStage::to_stored).unwrap_or_default().into(),
+            nova: self.nova.as_deref().map(NovaIdentity::to_stored),
         }
     }
 
@@ -172,6 +176,8 @@ impl Record for Server {
             },
             auto_disk_config: stored.auto_disk_config,
             counted_in_group: stored.counted_in_group,
+            import: ImportStage::from_stored(stored.import_stage).map_err(|error| error.to_string())?,
+            nova: stored.nova.map(NovaIdentity::from_stored).map(Box::new),
             ports: stored.ports.iter().map(|port| uuid(port).map(PortId::from_uuid)).collect::<Result<_, _>>()?,
         })
     }

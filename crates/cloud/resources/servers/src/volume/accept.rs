@@ -14,7 +14,7 @@ use volumes::operation::{VOLUME_ATTACH, VOLUME_DETACH};
 use volumes::{Attachment, AttachmentId, Phase, ResourceKind, VolumeRecord, attachment};
 
 use super::bus::{BusRequest, VolumeSlots, require_detachable};
-use crate::accept::access::{changeable, in_state, visible};
+use crate::accept::access::{changeable, in_state, require_committed, visible};
 use crate::accept::error::AcceptError;
 use crate::accept::{Servers, note_action, note_done};
 use crate::fields::bytes;
@@ -238,11 +238,13 @@ fn attachment_of(reader: &Reader<'_>, server: &Server, volume: &str) -> Result<(
 
 /// Rejects a server that has a task, or whose state does not allow attaching devices.
 pub(crate) fn require_hotpluggable(action: &'static str, server: &Server) -> Result<(), AcceptError> {
+    require_committed(action, server)?;
     in_state(action, server, &[VmState::Active, VmState::Stopped, VmState::Paused])
 }
 
 /// The same for volumes, which can also be attached and detached while the server is shelved, or its resize is unconfirmed.
 fn require_attachable(reader: &Reader<'_>, action: &'static str, server: &Server) -> Result<(), AcceptError> {
+    require_committed(action, server)?;
     in_state(
         action,
         server,

@@ -17,7 +17,8 @@ use telemetry::Cx;
 use crate::access::changeable;
 use crate::charge::insert;
 use crate::check::{
-    backend_mismatch, require_complete, require_detached_or_forced, require_no_operation, require_same_encryption,
+    backend_mismatch, require_committed, require_complete, require_detached_or_forced, require_no_operation,
+    require_same_encryption,
 };
 use crate::create::{Storage, storage};
 use crate::fields::bytes;
@@ -201,6 +202,10 @@ fn add_copy(
     is_quiesced: bool,
 ) -> Result<VolumeRecord, VolumeError> {
     require_complete(reader, from)?;
+    if copy.snapshot_of().is_some() {
+        // A rollback would leave it without its volume.
+        require_committed(from)?;
+    }
     crate::pool::require_space(reader, copy.pool.as_deref())?;
     txn.unchanged(from.key(), revision);
     let input = VolumeOperation { source: bytes(from.id.as_uuid()), is_quiesced, ..VolumeOperation::default() };
@@ -326,6 +331,7 @@ pub(super) fn new_copy_record(
         fault: None,
         resource,
         failed_migration: None,
+        import: None,
         created: now,
         updated: now,
         ..from.clone()

@@ -11,7 +11,7 @@ use telemetry::Cx;
 use crate::access::changeable;
 use crate::backup_history::require_no_backup;
 use crate::charge::{check_size, refund};
-use crate::check::{busy, require_available, require_data, require_no_operation, snapshots_of};
+use crate::check::{busy, require_available, require_committed, require_data, require_no_operation, snapshots_of};
 use crate::operation::{self, VOLUME_DELETE, VOLUME_EXTEND};
 use crate::{Attachment, Phase, ResourceKind, VolumeError, Volumes, content};
 
@@ -98,6 +98,7 @@ impl Volumes {
     pub async fn extend_volume(&self, cx: &Cx, caller: &Caller, id: &str, gib: u64) -> Result<(), VolumeError> {
         self.decide(cx, |reader, txn| {
             let (mut volume, revision) = changeable(reader, caller, (ResourceKind::Volumes, id))?;
+            require_committed(&volume)?;
             require_no_operation(reader, &volume)?;
             require_data(&volume)?;
             if let Some((attachment, revision)) = reader.get::<Attachment>(&volume.id)? {

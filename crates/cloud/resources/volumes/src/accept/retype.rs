@@ -13,7 +13,7 @@ use telemetry::Cx;
 use crate::access::changeable;
 use crate::backup_history::require_no_backup;
 use crate::charge::recharge;
-use crate::check::{backend_mismatch, require_data, require_no_operation, require_same_encryption};
+use crate::check::{backend_mismatch, require_committed, require_data, require_no_operation, require_same_encryption};
 use crate::create::{Storage, storage};
 use crate::fields::bytes;
 use crate::operation::{self, VOLUME_RETYPE};
@@ -33,6 +33,7 @@ impl Volumes {
     ) -> Result<(), VolumeError> {
         self.decide(cx, |reader, txn| {
             let (volume, revision) = changeable(reader, caller, (ResourceKind::Volumes, id))?;
+            require_committed(&volume)?;
             let Storage { volume_type, pool } =
                 storage(reader, txn, Some(caller), Some(volume_type), volume.pool.as_deref())?;
             crate::pool::require_space(reader, pool.as_deref().filter(|_| pool != volume.pool))?;

@@ -38,8 +38,10 @@ impl<S: Send> Step<S> for Erase {
 
     async fn run(&self, cx: &StepCx, _state: &mut S) -> Result<Advance, StepError> {
         let (volume, revision) = step::required_volume(cx).await?;
+        // The id of a withdrawn import returns with the next one.
+        let is_final = self.is_final && volume.import.is_none();
         let may_move = match &volume.node {
-            Some(node) if !self.is_final && cx.maybe_sent => !dispatch::is_member(cx, node).await?,
+            Some(node) if !is_final && cx.maybe_sent => !dispatch::is_member(cx, node).await?,
             Some(_) | None => true,
         };
         if let Some(reassigned) = step::reassign_node(&self.context, cx, (&volume, revision), may_move).await? {

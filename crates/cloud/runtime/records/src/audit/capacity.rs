@@ -141,6 +141,8 @@ fn holder_problem(snapshot: &RecordSnapshot, claim: &Claim) -> Option<(FindingKi
         (ClaimHolder::Consumer, None) => {
             no_holder(format!("it is allocated on {node} to a server that no longer exists"))
         }
+        // An imported server reserves capacity for itself and for its local volumes.
+        (ClaimHolder::Consumer, Some(server)) if server.is_in_handover() && server.node.is_none() => None,
         (ClaimHolder::Consumer, Some(server)) if server.node.as_deref() != Some(node) => {
             let on = server.node.as_deref().unwrap_or("no node");
             no_holder(format!("it is allocated on {node}, and its server is on {on}"))

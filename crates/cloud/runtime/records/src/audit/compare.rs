@@ -100,7 +100,8 @@ impl Comparer<'_> {
         let present: BTreeSet<VolumeId> = present.iter().copied().collect();
         for volume in &present {
             let text = match self.reader.get::<VolumeRecord>(volume)? {
-                Some((volume, _)) if belongs(&volume) => continue,
+                // The data of an unfinished import may be on either side.
+                Some((volume, _)) if belongs(&volume) || volume.is_staged() => continue,
                 Some(_) => "its data is here, and the volume is placed elsewhere",
                 None => "its data is here, and there is no such volume",
             };
@@ -108,7 +109,7 @@ impl Comparer<'_> {
         }
         for found in self.reader.all::<VolumeRecord>() {
             let (volume, _) = found?;
-            if belongs(&volume) && !present.contains(&volume.id) {
+            if belongs(&volume) && !volume.is_staged() && !present.contains(&volume.id) {
                 let named = crate::audit::content::describe_volume(self.reader, &volume);
                 self.volume(
                     volume.id,
