@@ -168,6 +168,8 @@ impl Inventory {
             self.secrets_keys.insert(secrets::key_id(&credential.encrypted).to_owned());
         } else if let Some(payload) = decode::<key_manager::EncryptedPayload>(key, entry) {
             self.secrets_keys.insert(secrets::key_id(&payload.encrypted).to_owned());
+        } else if let Some(chunk) = decode::<importer::journal::Chunk>(key, entry) {
+            self.secrets_keys.insert(secrets::key_id(&chunk.encrypted).to_owned());
         } else if let Some(config) = decode::<identity::record::DomainConfig>(key, entry) {
             self.secrets_keys.extend(config.encrypted_password.as_deref().map(|it| secrets::key_id(it).to_owned()));
         } else if let Some(provider) = decode::<identity::record::IdentityProvider>(key, entry) {

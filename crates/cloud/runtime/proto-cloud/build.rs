@@ -10,6 +10,7 @@ fn main() -> Result<(), proto_build::BuildError> {
             "compute.state.v1",
             "identity.state.v1",
             "image.state.v1",
+            "importer.state.v1",
             "keys.state.v1",
             "network.state.v1",
             "placement.state.v1",

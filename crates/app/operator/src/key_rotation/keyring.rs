@@ -9,6 +9,7 @@ use std::collections::BTreeSet;
 use balancers::tls_file::{self, TlsFile};
 use identity::index::{DIRECTORIES_BY_KEY, PROVIDERS_BY_KEY, SECRETS_BY_KEY};
 use identity::record::{DomainConfig, IdentityProvider, UserCredential};
+use importer::journal::{self, Chunk};
 use key_manager::EncryptedPayload;
 use members::host::{self, Host};
 use secrets::{SecretsKey, SecretsKeys, Subject, Vault};
@@ -20,7 +21,8 @@ use world::World;
 use crate::key_rotation::error::{RotationError, require_format};
 
 /// The indexes of all stored secrets by key id.
-const INDEXES: [&str; 8] = [
+const INDEXES: [&str; 9] = [
+    journal::BY_SECRETS_KEY,
     key_manager::BY_SECRETS_KEY,
     DIRECTORIES_BY_KEY,
     PROVIDERS_BY_KEY,
@@ -142,6 +144,11 @@ fn reencrypt_record(
             .reencrypt(world, vault, reader, txn)
             .map_err(|error| format!("secret {}: {}", payload.secret, error.0))?;
         payload.encode()
+    } else if key.as_bytes().starts_with(Chunk::TABLE.as_bytes()) {
+        let mut chunk = Chunk::decode_entry(entry).map_err(|error| error.to_string())?.0;
+        let fresh = vault.reencrypt(world, (reader, txn), Subject::TakeoverChunk(&chunk.id), &chunk.encrypted);
+        chunk.encrypted = fresh.map_err(|error| format!("takeover documents {}: {}", chunk.id, error.0))?;
+        chunk.encode()
     } else if key.as_bytes().starts_with(DomainConfig::TABLE.as_bytes()) {
         let mut config = DomainConfig::decode_entry(entry).map_err(|error| error.to_string())?.0;
         if let Some(password) = &mut config.encrypted_password {

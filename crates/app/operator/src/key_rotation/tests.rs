@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use identity::ops::providers::{OidcPatch, ProviderPatch, Providers};
 use identity::record::{Extra, IdentityProvider, UserCredential};
+use importer::journal::{Begin, CHUNK_BYTES_MAX, DocumentSet, Journals, Phase};
 use parking_lot::Mutex;
 use pki::UnlockKey;
 use secrets::{INITIAL_KEY, Keyring, SecretsKeys, Subject, Vault};
@@ -31,6 +32,7 @@ impl Cell {
             .into_iter()
             .chain(volumes::indexes())
             .chain(balancers::indexes())
+            .chain(importer::journal::indexes())
             .chain([servers::firmware_state::index(), records::index_host_settings()])
             .collect();
         let view = View::open(&world, Arc::new(ForgetfulStore::new(Arc::clone(&store))), indexes).await.unwrap();
@@ -354,5 +356,32 @@ fn client_secret_of_a_provider_is_rotated() {
         let identity = start_identity();
         let provider: IdentityProvider = identity.get(IdentityProvider::KIND, "corp").await.unwrap();
         assert_eq!(Providers::new(&identity).decrypt_secret(&provider).unwrap(), "secret");
+    });
+}
+
+#[test]
+fn takeover_documents_survive_a_rotation() {
+    world_sim::run(async {
+        let cell = Cell::open().await;
+        let set = DocumentSet { name: "original".into(), upload: 1, chunks: 3 };
+        let text = "x".repeat(CHUNK_BYTES_MAX);
+        let begin = Begin {
+            journal: "p".into(),
+            source: "old".into(),
+            projects: Vec::new(),
+            phase: Phase::Cutover,
+            epoch: 0,
+            options: String::new(),
+        };
+        let open = || Journals::new(&cell.world, &cell.view, cell.vault());
+        let run = open().begin(&begin, 1).await.unwrap().run();
+        for number in 0..set.chunks {
+            open().put_chunk(&run, &set, number, &text).await.unwrap();
+        }
+        cell.activate(&cell.distribute()).await.unwrap();
+        assert_eq!(cell.drop_unused().await.len(), 0);
+        assert_eq!(cell.reencrypt(9).await, (vec![1, 1, 1], Vec::new()));
+        assert_eq!(cell.drop_unused().await.len(), 1);
+        assert_eq!(open().read_chunk("p", &set, 2).await.unwrap(), text);
     });
 }

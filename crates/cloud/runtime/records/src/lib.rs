@@ -34,6 +34,8 @@ const CRATES: &[&[Table]] = &[
     identity::record::NAMES,
     images::TABLES,
     images::TOMBSTONES,
+    importer::TABLES,
+    importer::journal::RUN_KEYS,
     key_manager::TABLES,
     keypairs::TABLES,
     members::TABLES,
@@ -83,6 +85,7 @@ pub fn indexes() -> Vec<Index> {
         balancers::indexes(),
         balancer_workflows::indexes(),
         key_manager::indexes(),
+        importer::journal::indexes(),
     ];
     all.into_iter().flatten().chain([index_host_settings(), Index::of_unreadable(table_of)]).collect()
 }

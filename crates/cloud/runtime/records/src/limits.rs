@@ -5,7 +5,7 @@
 //! loaded.
 //!
 //! Counts and bytes are checked only for the `POST`, `PUT` and `PATCH` requests of API clients. Deletions, logins,
-//! accepted operations and operator commands always pass.
+//! accepted operations and operator commands always pass, except for an import into a nearly full store.
 //!
 //! Out of scope: OpenStack's quotas, and the measurement of the store's free space ([`SpaceCheck`]).
 
@@ -79,7 +79,9 @@ impl Limiter for RecordLimits {
             self.report(&refusal, origin.as_deref());
             return Err(refusal.to_string());
         }
-        if caller.is_some()
+        // An import can be larger than the store.
+        let is_import = origin.as_deref().is_some_and(|origin| origin.action == importer::Action::Create.audit_name());
+        if (caller.is_some() || is_import)
             && check.enlarges_resources()
             && let Some(text) = self.space.get().and_then(|space| space.refusal(tally.total()))
         {

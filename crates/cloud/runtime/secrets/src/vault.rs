@@ -40,6 +40,8 @@ pub enum Subject<'a> {
     BalancerKey(&'a str),
     /// The payload of the key manager's secret with this id.
     TenantSecret(&'a str),
+    /// The chunk with this id of the documents in a takeover's journal.
+    TakeoverChunk(&'a str),
 }
 
 impl Subject<'_> {
@@ -52,6 +54,7 @@ impl Subject<'_> {
             Subject::BindPassword(id) => format!("LDAP bind password of domain {id}"),
             Subject::TenantSecret(id) => format!("payload of secret {id}"),
             Subject::BalancerKey(id) => format!("private key of load balancer certificate {id}"),
+            Subject::TakeoverChunk(id) => format!("takeover documents {id}"),
             Subject::VolumeKey => "volume key".to_owned(),
             Subject::FirmwareState(id) => format!("firmware state key of server {id}"),
         }

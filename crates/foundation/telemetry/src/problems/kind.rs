@@ -74,6 +74,8 @@ kinds! {
     PropertyRefused "property-refused" Warning "A public image or a flavor has a property with which no server can start."
     IdentityProviderFailing "identity-provider-failing" Warning "An identity provider is unreachable, or refuses the client."
     SecretsUnlisted "secrets-unlisted" Notice "The built-in key manager has secrets, but the catalog names another one."
+    TakeoverUnfinished "takeover-unfinished" Notice "A phase of a takeover from OpenStack has begun, and has not ended."
+    TakeoverInterrupted "takeover-interrupted" Warning "A phase of a takeover from OpenStack has failed or stalled."
     WebhookFailing "webhook-failing" Warning "Problems cannot be delivered to the webhook."
     VirtualIpDown "virtual-ip-down" Critical "No responding control host holds the API's virtual IP."
     VirtualIpDuplicated "virtual-ip-duplicated" Critical "Several control hosts hold the API's virtual IP."

@@ -1,0 +1,28 @@
+//! Creates resources with given ids, through the ordinary create paths, so that quota, audit log and invariants hold.
+//!
+//! A manifest is a list of [`Item`]s. Each passes through the [`Action`]s, which are all idempotent: after a crash, the
+//! caller repeats the action on the whole manifest. [`order`] derives the sequence from the items' needs.
+//!
+//! Out of scope: the origin of a manifest, and authorization. Only operators may reach this crate.
+
+mod action;
+pub mod compute;
+mod error;
+pub mod identity;
+pub mod image;
+mod item;
+pub mod journal;
+mod key;
+pub mod network;
+pub mod order;
+mod services;
+pub mod volume;
+mod wave;
+
+pub use action::{Action, Presence};
+pub use error::ImportError;
+pub use item::{Item, list_owned};
+pub use journal::TABLES;
+pub use key::{Area, ItemKind, Key};
+pub use services::{Owner, Services};
+pub use wave::{Outcome, apply_wave};
