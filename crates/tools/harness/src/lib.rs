@@ -36,6 +36,7 @@ mod raw;
 pub mod rig;
 mod rng;
 mod server_backups;
+pub mod source_project;
 mod split;
 mod ssh;
 mod wait;
