@@ -63,6 +63,18 @@ pub fn token_key(home: &Path, subject: &str) -> SigningKey {
     SigningKey::new(bytes.collect::<Vec<_>>().try_into().expect("32 bytes"))
 }
 
+/// The identity and the credentials of the operator of the cell in `home`.
+pub(crate) fn load_operator(home: &Path) -> (pki::Identity, rpc::tls::Credentials) {
+    let own = pki::IssuedCertificate {
+        certificate_pem: read(home, "pki/operator-admin.crt"),
+        key_pem: read(home, "pki/operator-admin.key"),
+    };
+    let credentials = rpc::tls::Credentials::new(&own, &read(home, "pki/authority.crt")).expect("credentials");
+    let cell: serde_json::Value = serde_json::from_str(&read(home, "cell.json")).expect("a cell");
+    let cell = cell["name"].as_str().expect("its name").to_owned();
+    (pki::Identity { cell, role: pki::Role::Operator, name: "admin".into() }, credentials)
+}
+
 /// Decrypts the secret `name`.
 fn decrypt_secret(home: &Path, name: &str) -> String {
     let unlock = UnlockKey::read(&read(home, "unlock.key")).expect("an unlock key");

@@ -9,6 +9,7 @@ mod certificates;
 pub mod chaos;
 pub mod counting;
 mod guests;
+pub mod importing;
 mod node_check;
 pub mod numbered_records;
 pub mod records;

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use pki::{Identity, IssuedCertificate, Role};
+use pki::{Identity, Role};
 use proto::liveness::v1::liveness_service_client::LivenessServiceClient;
 use proto::liveness::v1::{Listing, Names, StatusKind, WatchRequest};
 use rpc::tls::{Credentials, TlsPeers};
@@ -55,16 +55,8 @@ impl Watcher {
         let state = Arc::new(Mutex::new(WatchState::default()));
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
         let runtime = runtime.expect("a runtime");
-        let read =
-            |name: &str| std::fs::read_to_string(home.join("pki").join(name)).expect("the operator's certificate");
-        let own =
-            IssuedCertificate { certificate_pem: read("operator-admin.crt"), key_pem: read("operator-admin.key") };
-        let credentials = Credentials::new(&own, &read("authority.crt")).expect("credentials");
-        let cell = std::fs::read(home.join("cell.json")).expect("a cell");
-        let cell: serde_json::Value = serde_json::from_slice(&cell).expect("a cell");
-        let cell = cell["name"].as_str().expect("its name").to_owned();
+        let (identity, credentials) = crate::certificates::load_operator(home);
         let world = OsHost::world(runtime.handle().clone(), home);
-        let identity = Identity { cell, role: Role::Operator, name: "admin".into() };
         let target = Target { role: Role::Liveness, name: String::new(), endpoint: address.to_owned() };
         let update = Arc::clone(&state);
         runtime.spawn(async move {

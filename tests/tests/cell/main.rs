@@ -31,6 +31,7 @@ mod image_add;
 mod image_imports;
 mod images_apart;
 mod imported_servers;
+mod importer;
 mod joining;
 mod key_manager;
 mod keys;

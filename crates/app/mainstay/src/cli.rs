@@ -22,6 +22,7 @@ mod help;
 mod host;
 mod host_only;
 mod image;
+mod import;
 mod init;
 mod join;
 mod keys;
@@ -53,6 +54,7 @@ mod status;
 mod stdout;
 mod store_location;
 mod table;
+mod takeover_cell;
 mod this_program;
 mod top;
 mod up;
@@ -75,6 +77,7 @@ pub fn run() -> anyhow::Result<bool> {
     let result = match args.command {
         Command::Host(args) => host::run(&args),
         Command::Image(args) => image::run(&args),
+        Command::Import(args) => import::run(args),
         Command::Init(init) => init::run(&init),
         Command::Join(join) => join::run(&join),
         Command::Token(token) => ask::run(&token.ask, token.command.into()),

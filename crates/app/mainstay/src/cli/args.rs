@@ -7,6 +7,7 @@ pub mod clock;
 mod configuration;
 pub mod host;
 pub mod image;
+pub mod import;
 mod infrastructure;
 mod joining;
 mod keys;
@@ -118,6 +119,8 @@ pub enum Command {
     Ldap(login_setup::LdapArgs),
     /// Register radosgw, Designate, Heat or another service that runs beside the cell.
     Service(service::ServiceArgs),
+    /// Take over a running OpenStack, project by project, with a way back.
+    Import(import::ImportArgs),
     /// Show operations that are running or stuck, and retry them.
     #[command(alias = "work")]
     Operation(Operation),

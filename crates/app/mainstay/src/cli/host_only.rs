@@ -27,6 +27,11 @@ const REASONS: &[(&[&str], &str)] = &[
 /// The refusal for `command`, such as `keys rotate`. `None`: it works remotely.
 pub fn explain(command: &str) -> Option<String> {
     let matches = |start: &&str| format!("{command} ").starts_with(&format!("{start} "));
+    // The option was probably meant for the source, and `plan` runs anywhere.
+    if matches(&"import") {
+        let fix = "select the source cloud with --source NAME and --source-region NAME";
+        return Some(format!("{fix}. Except for `plan`, `mainstay import` must run on a host of the cell"));
+    }
     let (_, reason) = REASONS.iter().find(|(commands, _)| commands.iter().any(matches))?;
     Some(format!("`mainstay {command}` must run on a host of the cell, as the owner of its home: {reason}"))
 }

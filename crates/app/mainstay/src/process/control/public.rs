@@ -17,6 +17,7 @@ use pki::Role;
 use proto::operator::v1::neighbour_service_server::NeighbourServiceServer;
 use rpc::Target;
 use store::Record;
+use takeover::service::Takeover;
 use telemetry::problems::ProblemKind;
 use tonic::service::Routes;
 use volumes::Volumes;
@@ -48,6 +49,8 @@ pub(super) struct Public {
     pub(super) identity: Arc<Identity>,
     /// The set-up of company logins.
     setup: Setup,
+    /// The importer and its journal.
+    takeover: Takeover,
 }
 
 impl Public {
@@ -57,9 +60,10 @@ impl Public {
         serve(process, images, stop).await
     }
 
-    /// Adds the RPCs that set up logins and services.
+    /// Adds the RPCs that set up logins and services, and import another cloud.
     pub(super) fn add_setup_services(&self, routes: Routes) -> Routes {
         let url = self.published_url.clone();
+        let routes = self.takeover.add_services(routes);
         self.setup.add_services(routes).add_service(NeighbourServiceServer::new(NeighbourSetup {
             identity: Arc::clone(&self.identity),
             public_url: Arc::new(move || url.as_str().to_owned()),
@@ -144,7 +148,7 @@ async fn serve(process: &Process, images: Arc<Images>, stop: Arc<tokio::sync::No
         identity: Arc::clone(&identity),
     });
     let storage = Arc::new(api_volume::BlockStorage {
-        volumes,
+        volumes: volumes.clone(),
         servers: process.servers(),
         images: Arc::clone(&images),
         directory: Arc::clone(&membership.directory),
@@ -153,6 +157,20 @@ async fn serve(process: &Process, images: Arc<Images>, stop: Arc<tokio::sync::No
     let directory = Arc::clone(&membership.directory);
     let statuses = network_status::Statuses::new(&directory, settings);
     statuses.follow(ring, &membership.peers);
+    let import_services = importer::Services {
+        world: world.clone(),
+        view: store::Writer::new(view),
+        settings: Arc::clone(settings),
+        identity: Arc::clone(&identity),
+        images: Arc::clone(&images),
+        networks: networks.clone(),
+        statuses: statuses.clone(),
+        volumes,
+        servers: process.servers(),
+        migrations: process.migrations(),
+        key_pairs: compute.key_pairs.clone(),
+        is_rehearsal: false,
+    };
     let networking = api_network::Networking {
         networks: networks.clone(),
         directory,
@@ -226,6 +244,7 @@ async fn serve(process: &Process, images: Arc<Images>, stop: Arc<tokio::sync::No
         client_trust: certificate.client_trust,
         images,
         ended: api_ended,
+        takeover: Takeover::new(import_services, plan.home.vault()),
         setup,
         identity,
     })
