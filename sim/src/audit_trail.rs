@@ -72,10 +72,12 @@ impl AuditTrail {
         let entries = entries.filter_map(|(_, entry)| StoredEntry::decode_entry(entry).ok());
         let entries: Vec<Entry> = entries.map(|(entry, _)| entry.0).collect();
         let mut complaints = Vec::new();
+        // An import may create an id again, after a rollback.
+        let is_import = entries.iter().any(|entry| entry.action == importer::Action::Create.audit_name());
         for key in entries.iter().flat_map(creations) {
             if !created().any(|(created, _)| *created == key) {
                 complaints.push(format!("an audit log entry records the creation of {key}, which the commit lacks"));
-            } else if !trail.recorded.insert(key.clone()) {
+            } else if !trail.recorded.insert(key.clone()) && !is_import {
                 complaints.push(format!("the creation of {key} has two audit log entries"));
             }
         }

@@ -13,6 +13,7 @@ pub(crate) mod clocks;
 mod control;
 pub(crate) mod extension;
 mod faulty_driver;
+mod importing;
 mod layout;
 mod member;
 mod node;

@@ -17,6 +17,7 @@ mod qos;
 pub mod requests;
 mod sharing;
 mod storage;
+pub(crate) mod takeover;
 pub(crate) mod trunking;
 mod unknown_guests;
 pub(crate) mod uplinks;
@@ -157,6 +158,7 @@ pub async fn run(cell: Arc<Cell>, mut exited: tokio::sync::mpsc::UnboundedReceiv
     world.spawn("qos", qos::run(Arc::clone(&storm)));
     world.spawn("trunks", trunking::run(Arc::clone(&storm)));
     world.spawn("uplinks", uplinks::run(Arc::clone(&storm)));
+    world.spawn("takeover", takeover::run(Arc::clone(&storm)));
     world.spawn("fencer", fencer::run(Arc::clone(&storm)));
     world.spawn("planner", planner::run(Arc::clone(&storm)));
     world.spawn("unknown guests", unknown_guests::run(Arc::clone(&storm)));

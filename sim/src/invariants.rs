@@ -20,6 +20,7 @@ pub(crate) mod restarts;
 mod runs;
 mod server_images;
 pub(crate) mod sharing;
+pub(crate) mod takeover;
 pub(crate) mod trunks;
 pub(crate) mod uplinks;
 mod writers;
@@ -112,6 +113,7 @@ pub fn check(scene: &Scene<'_>) -> Vec<String> {
         affinity::check,
         runs::check,
         server_images::check,
+        takeover::check,
         trunks::check,
         sharing::check,
         writers::check,

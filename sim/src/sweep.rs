@@ -79,7 +79,10 @@ pub fn sweep(script: Script, extent: Extent) -> ScriptResult {
     }
     line.run("pause", extent, everywhere(&plain, FaultKind::Pause));
     line.run("guests end", extent, guests_end(&plain));
-    line.run("delete", extent, everywhere(&plain, FaultKind::Delete));
+    // The tenant that deletes owns no imported server.
+    if !matches!(script, Script::Takeover(_)) {
+        line.run("delete", extent, everywhere(&plain, FaultKind::Delete));
+    }
 
     let two = trial::run_with_two(script, extent.seed);
     line.judge("no faults, with two coordinators", &[], &Outcome::of(&[], &two));

@@ -29,6 +29,7 @@ use world::World;
 use super::blobs::ProcessDir;
 use super::bootstrap::{PROJECT, caller};
 use super::extension::ProcessParts;
+use super::importing::LazyImporter;
 use super::member::{self, Member};
 use super::views::Auditor;
 use super::web::ProcessWeb;
@@ -62,6 +63,8 @@ pub struct Control {
     pub directory: Arc<Directory>,
     /// The spans of the process.
     pub ring: Arc<Ring>,
+    /// Imports the resources of another cloud.
+    pub(super) importer: Arc<LazyImporter>,
 }
 
 /// Every workflow of the product.
@@ -208,6 +211,7 @@ impl ControlProcess {
                 guests: GuestRecords::new(world, &view),
             };
             routes = routes.add_service(nodes::service(&context));
+            routes = routes.add_service(nodes::confirmation::service(sessions.confirmations()));
             routes = routes.add_service(balancer_workflows::report_service(ring, &view, &name, &owners));
             routes = routes.add_service(balancer_workflows::stats_service(&sessions, peers));
             routes = routes.add_service(servers::firmware_state::service(world, &view, &vault()));
@@ -256,12 +260,7 @@ impl ControlProcess {
                 Coordinator::start(&view, ring, peers, directory, workflows(&context, &balancing), options);
             *self.coordinator.lock() = Some(coordinator);
             // The format level selects the form of network updates.
-            let (followed, mut source) = (Arc::clone(&settings), config::Source::new(&view));
-            world.spawn("configuration", async move {
-                loop {
-                    followed.take(source.next().await);
-                }
-            });
+            follow_configuration(world, &view, &settings);
             let others =
                 CellMembers { own: own_name.clone(), coordinators: owners.source(), directory: Arc::clone(directory) };
             let metadata = servers::guest::documents_of;
@@ -292,6 +291,7 @@ impl ControlProcess {
                     process: *process,
                     admission,
                     servers,
+                    importer: LazyImporter::new(peers),
                     migrations: migration::Migrations::new(&view, &owners),
                     balancers: Balancers::new(&view, networks.picks(), &owners, vault()).connected(peers, directory),
                     volumes: volumes::Volumes::new(world, &view, &owners, Arc::new(servers::ServerRecords)),
@@ -373,6 +373,17 @@ pub fn tenant() -> Viewer {
 }
 
 /// A vault with the key that all coordinators share.
-fn vault() -> Vault {
+pub(super) fn vault() -> Vault {
     Vault::new(|| UnlockKey::read(&"5a".repeat(32)).map_err(|error| error.to_string()))
+}
+
+/// Applies each change of the stored configuration to `settings`.
+pub(super) fn follow_configuration(world: &World, view: &Arc<View>, settings: &Arc<config::Settings>) {
+    let settings = Arc::clone(settings);
+    let mut source = config::Source::new(view);
+    world.spawn("configuration", async move {
+        loop {
+            settings.take(source.next().await);
+        }
+    });
 }

@@ -31,6 +31,8 @@ pub struct Oracle {
     pub resumes: bool,
     /// Servers by name.
     pub servers: BTreeMap<String, TrackedServer>,
+    /// The volumes that belong to another cloud at present.
+    pub foreign_volumes: Vec<node_spec::VolumeId>,
     /// Violations that were detected during the run.
     pub complaints: Vec<String>,
 }

@@ -18,6 +18,14 @@ pub(super) fn check(scene: &Scene<'_>) -> Vec<String> {
 
 fn complaint(scene: &Scene<'_>, volume: &VolumeRecord) -> Option<String> {
     let (id, noun, acknowledged) = (volume.id, volume.resource_kind().noun(), scene.machine.acknowledged(volume.id));
+    if volume.is_staged()
+        && let Some(pool) = &volume.pool
+        && volume.import.as_ref().is_some_and(|import| import.source.is_some())
+    {
+        let own = scene.machine.content("", &VolumeLocation { volume: id, pool: volume.pool.clone() });
+        let found = own.or(scene.machine.foreign_content(pool, id)).unwrap_or(0);
+        return (found != acknowledged).then(|| format!("neither cloud has the content {acknowledged} of {noun} {id}"));
+    }
     let Some(node) = &volume.node else {
         // A backup that was restored has replaced the content.
         let image = volume.backing_image().and_then(|image| scene.reader.get_by_text::<Image>(&image).ok().flatten());

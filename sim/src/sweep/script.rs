@@ -21,6 +21,7 @@ mod root_disks;
 mod schedules;
 mod server_backups;
 mod streamed;
+mod takeovers;
 mod trunks;
 mod wide;
 
@@ -49,6 +50,7 @@ pub use server_backups::ServerBackupCase;
 use servers::{AcceptError, Server, ServerAction};
 use store::{KeyRange, Record};
 pub use streamed::StreamedCase;
+pub use takeovers::TakeoverCase;
 use telemetry::Cx;
 pub use trunks::TrunkCase;
 pub use wide::Wide;
@@ -94,6 +96,7 @@ impl Script {
             Script::Device(case) => case.prepare(cell, oracle).await,
             Script::Trunk(case) => case.prepare(cell, oracle).await,
             Script::Provider(case) => case.prepare(cell, oracle).await,
+            Script::Takeover(case) => case.prepare(cell, oracle).await,
             Script::RootDisk(case) => case.prepare(cell, oracle).await,
             Script::Outage(case) => case.prepare(cell, oracle).await,
             Script::Relocation(case) => case.prepare(cell, oracle).await,
@@ -271,6 +274,7 @@ impl Script {
             Script::Device(case) => case.missed(cell),
             Script::Trunk(case) => case.missed(cell),
             Script::Provider(case) => case.missed(cell),
+            Script::Takeover(case) => case.missed(cell),
             Script::RootDisk(case) => case.missed(cell),
             Script::Outage(case) => case.missed(cell),
             Script::Relocation(case) => case.missed(cell),
@@ -422,6 +426,7 @@ impl Script {
             Script::Device(case) => case.execute(cell, oracle).await,
             Script::Trunk(case) => case.execute(cell, oracle).await,
             Script::Provider(case) => case.execute(cell, oracle).await,
+            Script::Takeover(case) => case.execute(cell, oracle).await,
             Script::RootDisk(case) => case.execute(cell, oracle).await,
             Script::Outage(case) => case.execute(cell, oracle).await,
             Script::Relocation(case) => case.execute(cell, oracle).await,

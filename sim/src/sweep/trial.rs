@@ -293,7 +293,7 @@ async fn play(
 
     let _no_faults_reach_the_preparation = cell.store.take_operations();
     cell.exec.note("sweep", "begin", script.name());
-    cell.exec.set_hook(Some(hook(&cell, &progress, &oracle)));
+    cell.exec.set_hook(Some(hook(script, &cell, &progress, &oracle)));
     script.execute(&cell, &oracle).await;
     let mut ended = wait_idle(&cell).await;
     while progress.lock().pending_requests > 0 {
@@ -323,6 +323,7 @@ async fn play(
     // The cell is idle once a replica's record is gone, but its file is removed after that commit is acknowledged.
     world.sleep(POLL_FAST).await;
     trial.violations.extend(churn::judge(&cell, &oracle, true).await);
+    trial.violations.append(&mut oracle.lock().complaints);
     if plan.is_empty() {
         trial.violations.extend(script.missed(&cell));
     }
@@ -346,9 +347,13 @@ pub(crate) async fn wait_idle(cell: &Cell) -> Result<(), Vec<String>> {
     }
 }
 
-fn hook(cell: &Arc<Cell>, progress: &Arc<Mutex<Progress>>, oracle: &Arc<Mutex<Oracle>>) -> Hook {
+fn hook(script: Script, cell: &Arc<Cell>, progress: &Arc<Mutex<Progress>>, oracle: &Arc<Mutex<Oracle>>) -> Hook {
     let (cell, progress, oracle) = (Arc::clone(cell), Arc::clone(progress), Arc::clone(oracle));
     Arc::new(move |process, boundary, detail| {
+        // Reads of the store are most of a takeover's boundaries. A fault at one leaves the state of the next commit's call.
+        if matches!(script, Script::Takeover(_)) && detail == "Get" {
+            return None;
+        }
         let who = cell.daemon_of(process)?;
         let injection = {
             let progress = &mut *progress.lock();

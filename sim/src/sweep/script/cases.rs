@@ -2,7 +2,8 @@
 
 use super::{
     BalancerCase, Change, Data, DedicatedCase, DeviceCase, ManyVolumes, NfsCase, OutageCase, ProviderCase,
-    RelocationCase, RemovedNodeCase, RootDiskCase, ScheduleCase, ServerBackupCase, StreamedCase, TrunkCase, Wide,
+    RelocationCase, RemovedNodeCase, RootDiskCase, ScheduleCase, ServerBackupCase, StreamedCase, TakeoverCase,
+    TrunkCase, Wide,
 };
 
 /// A case to sweep.
@@ -162,6 +163,8 @@ pub enum Script {
     Trunk(TrunkCase),
     /// The shared network is a provider network.
     Provider(ProviderCase),
+    /// A project of another cloud is imported.
+    Takeover(TakeoverCase),
 }
 
 impl Script {
@@ -182,6 +185,7 @@ impl Script {
         let all = all.chain(BalancerCase::ALL.map(Script::Balancer));
         let all = all.chain(TrunkCase::ALL.map(Script::Trunk));
         let all = all.chain(ProviderCase::ALL.map(Script::Provider));
+        let all = all.chain(TakeoverCase::ALL.map(Script::Takeover));
         all.chain(Data::ALL.map(Script::Data)).chain(Wide::ALL.map(Script::Wide))
     }
 
@@ -256,6 +260,7 @@ impl Script {
             Script::Balancer(case) => case.name(),
             Script::Trunk(case) => case.name(),
             Script::Provider(case) => case.name(),
+            Script::Takeover(case) => case.name(),
             Script::Dedicated(case) => case.name(),
             Script::Device(case) => case.name(),
             Script::RootDisk(case) => case.name(),

@@ -1,0 +1,55 @@
+//! The importer of an API process. It starts with the first request, so that other scenarios have no streams of it.
+
+use std::sync::{Arc, OnceLock};
+
+use identity::{Identity, Passwords};
+use importer::Services;
+use importer::journal::Journals;
+use network_status::Statuses;
+use rpc::Peers;
+
+use super::control::{Control, follow_configuration, vault};
+
+/// The services of one process, once they have started.
+pub(super) struct LazyImporter {
+    peers: Arc<dyn Peers>,
+    services: OnceLock<Services>,
+}
+
+impl LazyImporter {
+    pub(super) fn new(peers: &Arc<dyn Peers>) -> Arc<LazyImporter> {
+        Arc::new(LazyImporter { peers: Arc::clone(peers), services: OnceLock::new() })
+    }
+}
+
+impl Control {
+    pub(crate) fn journals(&self) -> Journals {
+        Journals::new(self.ring.world(), self.servers.view(), vault())
+    }
+
+    pub(crate) fn import_services(&self) -> &Services {
+        self.importer.services.get_or_init(|| {
+            let world = self.ring.world();
+            let view = self.servers.view();
+            let settings = config::Settings::defaults();
+            settings.take(view.peek(config::source::document));
+            follow_configuration(world, view, &settings);
+            let statuses = Statuses::new(&self.directory, &settings);
+            statuses.follow(&self.ring, &self.importer.peers);
+            Services {
+                world: world.clone(),
+                view: store::Writer::new(view),
+                settings,
+                identity: Identity::new(world, Arc::clone(view), Passwords::simulated()),
+                images: Arc::clone(&self.images),
+                networks: networks::Networks::new(world, Arc::clone(view)),
+                statuses,
+                volumes: self.volumes.clone(),
+                servers: self.servers.clone(),
+                migrations: self.migrations.clone(),
+                key_pairs: keypairs::KeyPairs::new(view),
+                is_rehearsal: false,
+            }
+        })
+    }
+}
