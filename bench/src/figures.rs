@@ -15,6 +15,7 @@ mod footprint;
 mod full;
 mod guests;
 mod idle;
+mod import;
 mod lists;
 mod liveness;
 mod migrations;
@@ -102,6 +103,8 @@ pub enum Figure {
     Lists,
     /// Archiving, queries and verification of an audit log with a million entries.
     Audit,
+    /// The takeover of ten thousand servers with their ports and disks, without a source cloud.
+    Import,
 }
 
 /// Pause between two benchmarks, so that the writeback of one does not burden the next.
@@ -178,6 +181,7 @@ async fn one(figure: Figure, settings: &Settings) -> anyhow::Result<Vec<Row>> {
         Figure::Volumes => volumes::measure(settings).await,
         Figure::Guests => guests::measure(settings).await,
         Figure::Audit => audit::measure(settings).await,
+        Figure::Import => import::measure(settings).await,
         Figure::Lists => lists::measure().await,
     }
 }

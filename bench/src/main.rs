@@ -104,7 +104,7 @@ pub struct Settings {
     /// Number of fake nodes in the cell in which servers are created [default: 100; 50 for `rounds`].
     #[arg(long)]
     nodes: Option<usize>,
-    /// Number of servers for the measurements of a full cell.
+    /// Number of servers for the measurements of a full cell, and for `import`.
     #[arg(long, default_value_t = 10_000)]
     servers: usize,
     /// Number of servers to create and delete when measuring residue.
