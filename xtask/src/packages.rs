@@ -133,11 +133,22 @@ fn mask_services(package: &str, services: &[&str]) -> anyhow::Result<()> {
     Ok(())
 }
 
+fn mask_rabbitmq() -> anyhow::Result<()> {
+    mask_services("erlang-base", &["epmd.service", "epmd.socket"])?;
+    mask_services("rabbitmq-server", &["rabbitmq-server"])
+}
+
+/// Installs Ceph, and the servers that OpenStack needs.
+pub(crate) fn for_takeover() -> anyhow::Result<()> {
+    mask_rabbitmq()?;
+    let others = ["ceph-mgr", "mariadb-client-core", "mariadb-server-core", "openssl", "rabbitmq-server"];
+    install(CEPH.iter().copied().chain(others).collect())
+}
+
 /// Installs Ceph with radosgw, and the servers that Designate needs.
 pub(crate) fn for_neighbours() -> anyhow::Result<()> {
     mask_services("bind9", &["named"])?;
-    mask_services("erlang-base", &["epmd.service", "epmd.socket"])?;
-    mask_services("rabbitmq-server", &["rabbitmq-server"])?;
+    mask_rabbitmq()?;
     let others = ["bind9", "bind9-dnsutils", "mariadb-server-core", "openssl", "rabbitmq-server", "radosgw", "restic"];
     install(CEPH.iter().copied().chain(others).collect())
 }

@@ -34,6 +34,7 @@ pub(super) mod prometheus;
 mod scheduler;
 pub(super) mod schemas;
 pub(super) mod sso;
+pub(super) mod takeover;
 pub(super) mod tempest;
 pub(super) mod terraform;
 mod walk;

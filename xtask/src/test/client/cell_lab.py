@@ -8,14 +8,14 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, ClassVar
 
-from processes import Variables, attempt, find_free_port, run, serve, wait_for
+from processes import ENVIRONMENT, Variables, attempt, find_free_port, run, serve, wait_for
 from web import Certificates, Response, request
 
 REPOSITORY = Path(__file__).resolve().parents[4]
 
 
 class Cell:
-    """A running cell with fake nodes."""
+    """A running cell."""
 
     def __init__(self, binary: Path, home: Path, url: str, ca: Path | None = None) -> None:
         self.binary = binary
@@ -74,16 +74,21 @@ class CellLab:
     # The tool that has `openstack`.
     clients: ClassVar[str] = "openstack"
 
-    def start_cell(self, name: str = "cell", nodes: int = 1) -> Cell:
+    def start_cell(self, name: str = "cell", nodes: int = 1, driver: str = "fake") -> Cell:
         home = self.dir / name
         address = f"127.0.0.1:{find_free_port()}"
-        options = ["--home", str(home), "--driver", "fake", "--nodes", str(nodes), "--listen", address]
+        options = ["--home", str(home), "--driver", driver, "--nodes", str(nodes), "--listen", address]
         self.cleanup.enter_context(serve(home.with_suffix(".log"), self.binary, "dev", *options))
         cell = wait_for("the cell's openrc", lambda: Cell(self.binary, home, f"https://{address}"))
         cell.ca_bundle.write_text(cell.ca.read_text() + self.certificates.ca.read_text())
         wait_for("the API", lambda: cell.call("GET", "/identity/v3").status == 200)
         wait_for("a healthy cell", lambda: attempt(self.binary, "status", "--home", home).returncode == 0)
         return cell
+
+    def start_server(self, program: str, *words: str | Path, env: Variables | None = None) -> None:
+        variables = {"PATH": f"{self.tools / self.clients}/bin:{ENVIRONMENT['PATH']}", "HOME": str(self.dir)}
+        log = self.dir / f"{Path(program).name}.log"
+        self.cleanup.enter_context(serve(log, program, *words, env={**variables, **(env or {})}))
 
     def openstack(self, env: Variables, *words: str | Path) -> str:
         return run(

@@ -17,6 +17,13 @@ from processes import run
 from web import Certificates
 
 
+def name_loopback(*names: str) -> None:
+    """Rewrites /etc/hosts, for the suites whose servers are configured in /etc."""
+    if not Path("/run/upper/etc").exists():
+        sys.exit("this suite changes /etc, which needs an overlay: run it with `cargo xtask test --suite`")
+    Path("/etc/hosts").write_text(f"127.0.0.1 localhost {socket.gethostname()} {' '.join(names)}\n")
+
+
 class PartSuite:
     def __init__(self, parts: ModuleType) -> None:
         known = [module.name for module in pkgutil.iter_modules(parts.__path__)]

@@ -62,6 +62,10 @@ def wait_for(description: str, probe: Callable[[], Found | None], seconds: float
     raise TimeoutError(f"timed out waiting for {description}; last result: {last!r}")
 
 
+def wait_for_port(port: int) -> None:
+    wait_for(f"port {port}", lambda: socket.create_connection(("127.0.0.1", port)), 300).close()
+
+
 def find_free_port() -> int:
     with socket.create_server(("127.0.0.1", 0)) as listener:
         return int(listener.getsockname()[1])

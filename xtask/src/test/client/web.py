@@ -1,4 +1,4 @@
-"""HTTPS requests that follow no redirect, and the company's CA."""
+"""HTTP requests that follow no redirect, and the company's CA."""
 
 import http.client
 import json
@@ -42,7 +42,11 @@ def request(
         data = json.dumps(body)
         sent["Content-Type"] = "application/json"
     parts = urlsplit(url)
-    connection = http.client.HTTPSConnection(parts.netloc, context=ssl.create_default_context(cafile=ca), timeout=240)
+    connection = (
+        http.client.HTTPSConnection(parts.netloc, context=ssl.create_default_context(cafile=ca), timeout=240)
+        if parts.scheme == "https"
+        else http.client.HTTPConnection(parts.netloc, timeout=240)
+    )
     try:
         connection.request(method, parts._replace(scheme="", netloc="", fragment="").geturl(), data, sent)
         response = connection.getresponse()

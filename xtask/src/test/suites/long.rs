@@ -80,6 +80,13 @@ pub(super) const SUITES: &[Suite] = &[
         run: client::neighbours::suite,
     },
     Suite {
+        name: "takeover",
+        description: "projects of a real OpenStack on Ceph that are cut over, rolled back and committed",
+        files: &["xtask/src/test/client", "docs/operator", "docs/reference/takeover.md"],
+        prepare: client::takeover::prepare,
+        run: client::takeover::suite,
+    },
+    Suite {
         name: "octavia",
         description: "the API tests of Octavia's Tempest plugin, and its TLS scenarios with real guests",
         files: &["xtask/src/test/client"],

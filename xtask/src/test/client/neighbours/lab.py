@@ -1,11 +1,9 @@
 """The tenants and servers of one part."""
 
-import socket
 from dataclasses import dataclass
-from pathlib import Path
 
 from cell_lab import Cell, CellLab, read_blocks, token_of
-from processes import ENVIRONMENT, Variables, serve, wait_for
+from processes import Variables, wait_for
 
 PASSWORD = "of-the-tenant"
 REGION = "north"
@@ -39,10 +37,6 @@ def create_tenant(cell: Cell, project: str, role: str = "member") -> Tenant:
     return Tenant(user_id, project_id, token, cell.read_openrc() | login)
 
 
-def wait_for_port(port: int) -> None:
-    wait_for(f"port {port}", lambda: socket.create_connection(("127.0.0.1", port)), 300).close()
-
-
 class Lab(CellLab):
     clients = "neighbours"
 
@@ -52,11 +46,6 @@ class Lab(CellLab):
         cell.mainstay("config", "set", "identity.region", REGION)
         wait_for("the region's name", lambda: cell.read_openrc()["OS_REGION_NAME"] == REGION)
         return cell
-
-    def start_server(self, program: str, *words: str | Path, env: Variables | None = None) -> None:
-        variables = {"PATH": f"{self.tools / self.clients}/bin:{ENVIRONMENT['PATH']}", "HOME": str(self.dir)}
-        log = self.dir / f"{Path(program).name}.log"
-        self.cleanup.enter_context(serve(log, program, *words, env={**variables, **(env or {})}))
 
     def run_section(self, page: str, heading: str, env: Variables | None = None) -> str:
         """Runs the commands under a heading. The services' certificate names localhost."""

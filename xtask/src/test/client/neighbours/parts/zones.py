@@ -5,9 +5,10 @@ import shutil
 from pathlib import Path
 
 import mariadb
+import rabbitmq
 from cell_lab import Cell, read_blocks
-from lab import Lab, Tenant, create_tenant, wait_for_port
-from processes import wait_for
+from lab import Lab, Tenant, create_tenant
+from processes import wait_for, wait_for_port
 from web import Response, request
 
 OPERATOR_PAGE = "operator/dns.md"
@@ -16,25 +17,11 @@ URL = "https://localhost:9001"
 ETC = Path("/etc/designate")
 
 
-def start_rabbitmq(lab: Lab) -> None:
-    settings = lab.dir / "rabbitmq.conf"
-    settings.write_text("default_user = designate\ndefault_pass = PASSWORD\n")
-    variables = {
-        "RABBITMQ_CONFIG_FILE": str(settings),
-        "RABBITMQ_MNESIA_BASE": str(lab.dir / "rabbitmq"),
-        "RABBITMQ_LOG_BASE": str(lab.dir),
-        "RABBITMQ_NODENAME": "rabbit@localhost",
-    }
-    # Debian's wrapper would change the user and the directories.
-    lab.start_server("/usr/lib/rabbitmq/bin/rabbitmq-server", env=variables)
-    wait_for_port(5672)
-
-
 def install(lab: Lab, cell: Cell) -> None:
     lab.run_section(OPERATOR_PAGE, "Register Designate", {"MAINSTAY_HOME": str(cell.home)})
     Path("/etc/bind/named.conf.options").write_text(read_blocks(OPERATOR_PAGE, "Configure BIND", "text")[0])
     lab.start_server("named", "-g", "-u", "bind")
-    start_rabbitmq(lab)
+    rabbitmq.start(lab, "designate")
     database_url = lab.cleanup.enter_context(mariadb.start("designate", lab.dir))
 
     shutil.copytree(lab.tools / "neighbours/etc/designate", ETC, dirs_exist_ok=True)

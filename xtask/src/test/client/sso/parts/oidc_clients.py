@@ -12,10 +12,10 @@ from chromium import until
 from federation import Company, enter_password, read_query, send_bearer
 from keycloak import CLIENT, CLIENT_SECRET, PASSWORD, PUBLIC_CLIENT
 from lab import Lab
-from processes import Variables, find_free_port, run, serve, wait_for
+from processes import Variables, find_free_port, serve, wait_for
+from terraform_cli import PROVIDER, run_terraform
 
 PAGE = "tenant/login.md"
-TERRAFORM_PROVIDER = "terraform-provider-openstack/openstack"
 
 
 def check(lab: Lab) -> None:
@@ -92,15 +92,11 @@ def create_credential(lab: Lab, company: Company) -> dict[str, str]:
 def check_terraform(lab: Lab, company: Company, credential: Variables) -> None:
     cell = company.cell
     configuration = {
-        "terraform": {"required_providers": {"openstack": {"source": TERRAFORM_PROVIDER}}},
+        "terraform": {"required_providers": {"openstack": {"source": PROVIDER}}},
         "resource": {"openstack_networking_network_v2": {"backend": {"name": "backend"}}},
     }
     (lab.dir / "main.tf.json").write_text(json.dumps(configuration))
-    override = f'"{TERRAFORM_PROVIDER}" = "{lab.tools}/terraform-provider"'
-    (lab.dir / ".terraformrc").write_text(f"provider_installation {{\n dev_overrides {{\n {override}\n }}\n}}\n")
     variables = {
-        "HOME": str(lab.dir),
-        "CHECKPOINT_DISABLE": "1",
         "OS_AUTH_URL": cell.auth_url,
         "OS_CACERT": str(cell.ca),
         "OS_APPLICATION_CREDENTIAL_ID": credential["id"],
@@ -108,7 +104,7 @@ def check_terraform(lab: Lab, company: Company, credential: Variables) -> None:
     }
     admin = cell.fetch_admin_token()
     for command, count in (("apply", 1), ("destroy", 0)):
-        run(lab.tools / "terraform/bin/terraform", command, "-auto-approve", env=variables, cwd=lab.dir)
+        run_terraform(lab.tools, lab.dir, variables, command, "-auto-approve")
         assert len(cell.call("GET", "/network/v2.0/networks?name=backend", admin).json()["networks"]) == count
 
 
