@@ -9,9 +9,9 @@ use super::parameters::Parameters;
 use super::runner::Runner;
 use super::state::Position;
 use crate::cell::{Journal, Phase};
-use crate::document::ItemKind;
+use crate::document::{ItemKind, Key};
 use crate::handover::{self, HandoverError};
-use crate::source::Call;
+use crate::source::{Call, Source};
 
 /// Commits the group of the named project, or resumes its commit.
 pub fn commit(context: Context<'_>, name: &str) -> Result<Summary, PhaseError> {
@@ -54,7 +54,7 @@ fn review(context: Context<'_>, journal: &Journal) -> Result<(), PhaseError> {
     context.require_consent(&consequences, &question)
 }
 
-/// Fails if the source may have the only remaining disk of a lost server. Returns warnings of the other losses.
+/// Fails if the source may have the only remaining data of a lost resource. Returns warnings of the other losses.
 fn check_losses(context: Context<'_>, group: &Group) -> Result<Vec<String>, PhaseError> {
     let kinds = [ItemKind::ProjectAccess, ItemKind::Server, ItemKind::Volume, ItemKind::Snapshot];
     let manifest = group.translate()?.select(|entry| kinds.contains(&entry.key.kind));
@@ -65,8 +65,7 @@ fn check_losses(context: Context<'_>, group: &Group) -> Result<Vec<String>, Phas
             Presence::Present | Presence::Changed(_) => continue,
             Presence::Absent => "it was deleted".to_owned(),
             Presence::Conflict(cause) => {
-                let original = Call::compute("servers").segment(&entry.key.id);
-                if entry.key.kind == ItemKind::Server && context.source.find(original)?.is_some() {
+                if has_original_data(context.source, &entry.key)? {
                     lost.push(format!("{}: {cause}", entry.key));
                 }
                 cause
@@ -76,6 +75,16 @@ fn check_losses(context: Context<'_>, group: &Group) -> Result<Vec<String>, Phas
     }
     require_none(lost, PhaseError::LostHere)?;
     Ok(warnings)
+}
+
+fn has_original_data(source: &Source, key: &Key) -> Result<bool, PhaseError> {
+    let collections = [
+        (ItemKind::Server, Call::compute("servers")),
+        (ItemKind::Volume, Call::volume("volumes")),
+        (ItemKind::Snapshot, Call::volume("snapshots")),
+    ];
+    let Some((_, collection)) = collections.into_iter().find(|(kind, _)| *kind == key.kind) else { return Ok(false) };
+    Ok(source.find(collection.segment(&key.id))?.is_some())
 }
 
 fn delete_originals(runner: &mut Runner<'_>) -> Result<(), PhaseError> {

@@ -78,9 +78,9 @@ pub enum PhaseError {
     /// Resources that cannot return to the source depend on imported ones, or would stay live.
     #[error("these resources were created here, and cannot return to the source. Delete them first:{}", format_lines(.0))]
     CreatedHere(Vec<Key>),
-    /// A commit could delete the only disks of servers.
+    /// A commit could delete the only disks of servers or volumes.
     #[error(
-        "these servers are lost here, and the source may have their only disks:{}\nRecover them, or use `rollback`. To \
+        "these resources are lost here, and the source may have their only disks:{}\nRecover them, or use `rollback`. To \
          commit without their disks, delete them in the source first",
         format_lines(.0)
     )]

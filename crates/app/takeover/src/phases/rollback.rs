@@ -72,7 +72,8 @@ fn review(context: Context<'_>, journal: &Journal, abandoned: &[String]) -> Resu
             let key = &entry.key;
             match presence {
                 Presence::Present => {}
-                Presence::Absent | Presence::Conflict(_) => losses.push(format!("{key} was deleted here, and returns")),
+                Presence::Conflict(cause) => losses.push(format!("{key} is not usable here, and returns: {cause}")),
+                Presence::Absent => losses.push(format!("{key} was deleted here, and returns")),
                 Presence::Changed(names) => losses.push(format!("{key}: changes are lost: {}", names.join(", "))),
             }
         }

@@ -310,6 +310,16 @@ fn name_of_a_temporary_image_is_unpredictable() {
 }
 
 #[test]
+fn consent_does_not_delete_the_original_of_a_lost_volume() {
+    let lab = Lab::start();
+    lab.cut_over().unwrap();
+    let changes = lab.count_changes();
+    lab.model.lock().lost.insert(Key::new(ItemKind::Volume, VOLUME));
+    assert_fails(lab.commit(), &format!("only disks:\n  volume {VOLUME}"));
+    assert_eq!(lab.count_changes(), changes);
+}
+
+#[test]
 fn consent_does_not_delete_the_original_of_a_lost_server() {
     let lab = Lab::start();
     lab.cut_over().unwrap();
