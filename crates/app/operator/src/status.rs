@@ -186,7 +186,7 @@ async fn collect(context: &Context, detail: Detail) -> Findings {
     problems.extend(context.view.peek(|reader| backup_schedule::problems(reader, world.time())));
     problems.extend(context.view.peek(|reader| load_balancers::all(reader, now)));
     problems.extend(context.view.peek(unlisted_secrets::find));
-    problems.extend(context.view.peek(|reader| takeovers::find_problems(reader, now)));
+    problems.extend(context.view.peek(|reader| takeovers::find_problems(reader, &processes)));
     problems.extend(context.view.peek(servers::refused_properties::find_problems));
     let (certificates, expiring) = certificates::assess(&processes, &members, &nats, now);
     problems.extend(expiring);

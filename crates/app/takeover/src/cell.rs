@@ -70,6 +70,9 @@ pub trait Cell: Send + Sync {
     /// Fails if `run` is fenced.
     fn confirm(&self, run: &Run) -> Result<(), CellError>;
 
+    /// Makes one attempt to show the cell that `run` continues.
+    fn send_heartbeat(&self, run: &Run);
+
     /// Replaces the documents under the name `set`, atomically. The cell encrypts them.
     fn save_documents(&self, run: &Run, set: &str, documents: &Inventory) -> Result<(), CellError>;
 

@@ -22,6 +22,7 @@ use world::World;
 use crate::cell::{Batch, Begin, Capacity, Cell, CellError, Journal, Progress, Run};
 use crate::document::{Inventory, Key};
 use crate::encoding::{self, EncodingError, MESSAGE_BYTES_MAX, encode_batch, encode_run, from_json, to_json};
+use crate::heartbeat;
 
 /// The timeout of one attempt.
 const CALL_TIMEOUT: Duration = Duration::from_secs(40);
@@ -211,6 +212,13 @@ impl Cell for RpcCell {
 
     fn confirm(&self, run: &Run) -> Result<(), CellError> {
         self.send(wire::ConfirmRunRequest { run: encode_run(run) }, Client::confirm_run).map(drop)
+    }
+
+    fn send_heartbeat(&self, run: &Run) {
+        let request = wire::ConfirmRunRequest { run: encode_run(run) };
+        // A failure selects another process for the next one. The run's own calls notice a fence.
+        let _best_effort =
+            self.call_once(heartbeat::INTERVAL, async move |channel| Client::new(channel).confirm_run(request).await);
     }
 
     fn save_documents(&self, run: &Run, set: &str, documents: &Inventory) -> Result<(), CellError> {

@@ -30,6 +30,14 @@ pub enum HandoverError {
         /// The change.
         cause: String,
     },
+    /// The resource is not deleted, because another one in the source uses it. The commit continues.
+    #[error("{resource} stays in the source, where it is in use: {cause}")]
+    Retained {
+        /// Its kind and id.
+        resource: String,
+        /// The source's refusal.
+        cause: String,
+    },
     /// The source could not execute the action.
     #[error("{resource}: {cause}")]
     Failed {

@@ -14,6 +14,7 @@ mod encoding;
 pub mod findings;
 pub mod handover;
 pub mod hashes;
+mod heartbeat;
 mod json;
 mod listing;
 pub mod manifest;

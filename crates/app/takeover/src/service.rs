@@ -1,4 +1,4 @@
-//! The cell's side of a takeover: the RPC service of API processes. It has no state, so any of them can continue a run.
+//! The cell's side of a takeover: the RPC service of API processes. Any of them can continue a run.
 
 use std::io;
 
@@ -17,6 +17,7 @@ use tonic::service::Routes;
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::encoding::{EncodingError, MESSAGE_BYTES_MAX, decode_batch, decode_run, from_json, to_json};
+use crate::heartbeat::ReceivedHeartbeats;
 
 /// The importer and the journal of one process.
 #[derive(Clone)]
@@ -24,12 +25,23 @@ pub struct Takeover {
     /// The services without a fence, for reads.
     services: Services,
     journals: Journals,
+    heartbeats: ReceivedHeartbeats,
 }
 
 impl Takeover {
     /// Imports through `services`, and encrypts the journal's documents with `vault`.
     pub fn new(services: Services, vault: Vault) -> Takeover {
-        Takeover { journals: Journals::new(&services.world, &services.view, vault), services }
+        let journals = Journals::new(&services.world, &services.view, vault);
+        Takeover { services, journals, heartbeats: ReceivedHeartbeats::default() }
+    }
+
+    /// The same service, whose running commands are listed in `health`.
+    #[must_use]
+    pub fn with_health(self, health: &rpc::Health) -> Takeover {
+        let heartbeats = self.heartbeats.clone();
+        let world = self.services.world.clone();
+        health.report_running_takeovers(move || heartbeats.list_running(world.now()));
+        self
     }
 
     /// Adds its RPC services.
@@ -101,6 +113,7 @@ impl TakeoverService for Takeover {
             origin.body_action.get_or_init(|| begin.phase.to_string());
         }
         let journal = self.journals.begin(&begin, request.nonce).await?;
+        self.heartbeats.record(&journal.id, self.services.world.now());
         Ok(Response::new(wire::BeginRunResponse { journal: Some(journal.to_stored()) }))
     }
 
@@ -118,7 +131,9 @@ impl TakeoverService for Takeover {
         &self,
         request: Request<wire::ConfirmRunRequest>,
     ) -> Result<Response<wire::ConfirmRunResponse>, Status> {
-        self.journals.confirm(&decode_run(request.into_inner().run)?).await?;
+        let run = decode_run(request.into_inner().run)?;
+        self.journals.confirm(&run).await?;
+        self.heartbeats.record(&run.journal, self.services.world.now());
         Ok(Response::new(wire::ConfirmRunResponse {}))
     }
 

@@ -26,6 +26,7 @@ struct Inner {
     metrics: OnceLock<String>,
     clock: OnceLock<ClockGuard>,
     last_backup: OnceLock<Box<dyn Fn() -> Option<Wall> + Send + Sync>>,
+    running_takeovers: OnceLock<Box<dyn Fn() -> Vec<String> + Send + Sync>>,
     problems: Mutex<Vec<ProblemSource>>,
     certificates: Mutex<Vec<(CertificatePurpose, ExpirySource)>>,
     limited: OnceLock<Box<dyn Fn() -> Vec<wire::LimitedClient> + Send + Sync>>,
@@ -61,6 +62,7 @@ impl Health {
             metrics: OnceLock::new(),
             clock: OnceLock::new(),
             last_backup: OnceLock::new(),
+            running_takeovers: OnceLock::new(),
             problems: Mutex::default(),
             certificates: Mutex::default(),
             limited: OnceLock::new(),
@@ -127,6 +129,11 @@ impl Health {
         let _first_wins = self.0.last_backup.set(Box::new(read));
     }
 
+    /// Registers `list`, which returns the journals of the takeovers whose commands call this process.
+    pub fn report_running_takeovers(&self, list: impl Fn() -> Vec<String> + Send + Sync + 'static) {
+        let _first_wins = self.0.running_takeovers.set(Box::new(list));
+    }
+
     /// The current health check response.
     pub fn answer(&self) -> wire::CheckResponse {
         let inner = &self.0;
@@ -157,6 +164,7 @@ impl Health {
             certificates: self.certificates().into_iter().map(certificate).collect(),
             now_us: clock.map_or_else(|| inner.world.wall(), |clock| clock.bounds().wall()).as_micros(),
             last_backup_us: inner.last_backup.get().and_then(|read| read()).map_or(0, Wall::as_micros),
+            running_takeovers: inner.running_takeovers.get().map(|list| list()).unwrap_or_default(),
             is_clock_reference: clock.is_some_and(|clock| clock.is_reference()),
             limited: inner.limited.get().map(|limited| limited()).unwrap_or_default(),
         }

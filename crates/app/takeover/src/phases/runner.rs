@@ -12,6 +12,8 @@ use super::group::{Group, SourceAction};
 use super::state::{Position, State};
 use crate::cell::{Begin, Cell, CellError, Journal, Phase, Progress, Run};
 use crate::copy::Copier;
+use crate::handover::HandoverError;
+use crate::heartbeat::Heartbeat;
 use crate::manifest::{Failure, Manifest};
 use crate::source::Source;
 
@@ -30,6 +32,7 @@ pub(super) struct Runner<'a> {
     pub state: State,
     step: String,
     print_detail: Box<dyn Fn(&str) + Sync + 'a>,
+    _heartbeat: Heartbeat,
 }
 
 impl<'a> Runner<'a> {
@@ -45,6 +48,7 @@ impl<'a> Runner<'a> {
             state: State::decode(&journal)?,
             step: "check".to_owned(),
             print_detail: Box::new(move |line: &str| context.print_detail(line)),
+            _heartbeat: Heartbeat::start(context.cell, journal.run()),
             journal,
         })
     }
@@ -134,7 +138,15 @@ impl<'a> Runner<'a> {
                 result
             })
         });
-        require_none(errors.into_iter().map(|(_, error)| error).collect(), PhaseError::Handover)
+        let mut failures = Vec::new();
+        for (_, error) in errors {
+            if matches!(error, HandoverError::Retained { .. }) {
+                self.context.print_detail(&format!("warning: {error}"));
+            } else {
+                failures.push(error);
+            }
+        }
+        require_none(failures, PhaseError::Handover)
     }
 
     /// Prints progress from another thread, because one shutdown or one unreachable node can block `action` for minutes.

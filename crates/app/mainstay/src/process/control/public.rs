@@ -244,7 +244,7 @@ async fn serve(process: &Process, images: Arc<Images>, stop: Arc<tokio::sync::No
         client_trust: certificate.client_trust,
         images,
         ended: api_ended,
-        takeover: Takeover::new(import_services, plan.home.vault()),
+        takeover: Takeover::new(import_services, plan.home.vault()).with_health(&base.health),
         setup,
         identity,
     })

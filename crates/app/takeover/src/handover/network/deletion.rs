@@ -31,8 +31,7 @@ pub fn delete(source: &Source, original: &Document) -> Result<(), HandoverError>
     let Some(resource) = Resource::of(original).filter(|_| !is_retained) else { return Ok(()) };
     match delete_with_parts(source, resource, original) {
         Err(HandoverError::Source(error)) if is_in_use(original.kind, error.status()) => {
-            tracing::warn!(%resource, %error, "an imported resource is in use in the source, and stays there");
-            Ok(())
+            Err(HandoverError::Retained { resource: resource.to_string(), cause: error.to_string() })
         }
         other => other,
     }

@@ -247,6 +247,10 @@ impl Cell for Lab {
         self.reach()?.record(run, progress)
     }
 
+    fn send_heartbeat(&self, run: &Run) {
+        self.scratch.cell().send_heartbeat(run);
+    }
+
     fn confirm(&self, run: &Run) -> Result<(), CellError> {
         self.reach()?.confirm(run)?;
         let hook = self.model.lock().after_confirm.take();
