@@ -25,12 +25,20 @@ pub fn connect(home: &Path) -> RpcCell {
     let note = std::fs::read(home.join("run/control-main.json")).expect("a control process");
     let note: serde_json::Value = serde_json::from_slice(&note).expect("its description");
     let endpoint = note["endpoint"].as_str().expect("its endpoint").to_owned();
+    connect_to(home, vec![endpoint])
+}
+
+/// Connects as the operator of `home` to the first of these RPC addresses, and after a failure to the next.
+///
+/// # Panics
+/// If `home` has no operator.
+pub fn connect_to(home: &Path, endpoints: Vec<String>) -> RpcCell {
     let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build().expect("a runtime");
     let world = OsHost::world(runtime.handle().clone(), home);
     let (identity, credentials) = load_operator(home);
     let connector = TlsConnector {
         peers: runtime.block_on(async { TlsPeers::new(&world, identity, &credentials) }).expect("a TLS client"),
-        target: Target { role: Role::Control, name: "main".to_owned(), endpoint },
+        endpoints,
         ring: Ring::new(&world, "importer"),
     };
     RpcCell::new(runtime, world, Box::new(connector))
@@ -55,13 +63,15 @@ pub fn begin(cell: &RpcCell, phase: Phase) -> Result<Run, CellError> {
 
 struct TlsConnector {
     peers: Arc<TlsPeers>,
-    target: Target,
+    endpoints: Vec<String>,
     ring: Arc<Ring>,
 }
 
 impl Connector for TlsConnector {
-    fn connect(&self, runtime: &Runtime, timeout: Duration, _failures: u64) -> Result<Channel, CellError> {
+    fn connect(&self, runtime: &Runtime, timeout: Duration, failures: u64) -> Result<Channel, CellError> {
         let _context = runtime.enter();
-        Ok(self.peers.channel(&self.target, &Cx::root(&self.ring, None, self.ring.world().now() + timeout)))
+        let position = usize::try_from(failures).unwrap_or_default() % self.endpoints.len();
+        let target = Target { role: Role::Api, name: String::new(), endpoint: self.endpoints[position].clone() };
+        Ok(self.peers.channel(&target, &Cx::root(&self.ring, None, self.ring.world().now() + timeout)))
     }
 }

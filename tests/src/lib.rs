@@ -8,6 +8,7 @@
 mod certificates;
 pub mod chaos;
 pub mod counting;
+mod etcd_member;
 mod guests;
 pub mod importing;
 mod node_check;
@@ -23,6 +24,7 @@ mod watcher;
 mod workstation;
 
 pub use certificates::{authority, issue, issue_on, token_key};
+pub use etcd_member::start_etcd;
 pub use guests::{Guests, base64};
 pub use harness::*;
 pub use node_check::node_check;

@@ -51,7 +51,7 @@ fn try_embedded_cell(runtime: &Runtime, world: &World) -> (methods::Callers, tab
 fn try_etcd_cell(runtime: &Runtime, world: &World) -> tables::Access {
     let address = format!("127.0.0.1:{}", free_port());
     let mut hosts = Hosts::create(&["--store", &format!("etcd:https://{address}")]);
-    let _etcd = tables::start_etcd(&hosts, &address);
+    let _etcd = cell_tests::start_etcd(&hosts, &address);
     hosts.first();
     let mut thieves = steal_keys(&hosts, world);
     for thief in &mut thieves {

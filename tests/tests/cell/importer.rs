@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
-use cell_tests::Cell;
-use cell_tests::importing::{begin, collect_documents, connect};
+use cell_tests::importing::{begin, collect_documents, connect, connect_to};
 use cell_tests::source_project::{POOL, SourceProject};
+use cell_tests::{Cell, Hosts, free_port, start_etcd};
 use importer::{Action, ItemKind, Presence};
+use serde_json::json;
 use takeover::cell::{Cell as _, CellError, Phase, Progress};
 use takeover::manifest::Manifest;
 use takeover::options::Options;
@@ -24,8 +25,8 @@ fn import_survives_a_crash_and_is_reported() {
     let old = begin(&client, Phase::Cutover).unwrap();
     client.save_documents(&old, "original", &inventory).unwrap();
     assert_eq!(manifest.apply(&client, &old, Action::Create, &|_, _| {}), Ok(Vec::new()));
+    client.confirm(&old).unwrap();
     assert!(read_status(&cell).contains("takeover-unfinished"));
-    client.record(&old, &Progress { failure: Some("no answer".into()), ..Progress::default() }).unwrap();
     cell.kill();
     cell.run();
     cell.all_nodes_up();
@@ -33,6 +34,9 @@ fn import_survives_a_crash_and_is_reported() {
     assert_eq!(cell.guests().len(), 0);
 
     let client = connect(&cell.home());
+    client.record(&old, &Progress { failure: Some("no answer".into()), ..Progress::default() }).unwrap();
+    client.confirm(&old).unwrap();
+    assert!(read_status(&cell).contains("takeover-interrupted"), "a failure counts at once");
     let free = client.read_capacity().unwrap();
     let run = begin(&client, Phase::Cutover).unwrap();
     assert_eq!(manifest.apply(&client, &old, Action::Activate, &|_, _| {}), Err(CellError::Fenced));
@@ -58,5 +62,76 @@ fn import_survives_a_crash_and_is_reported() {
     assert_eq!(client.load_documents(&run.journal, "original"), Ok(None));
     assert_eq!(client.read_capacity(), Ok(free));
     assert!(!read_status(&cell).contains("takeover-"));
+    cell.audits_clean(Duration::from_secs(60));
+}
+
+#[test]
+fn import_on_etcd_continues_on_another_control_host() {
+    let [etcd_address, second_address] = [(); 2].map(|()| format!("127.0.0.1:{}", free_port()));
+    let mut hosts = Hosts::create(&["--store", &format!("etcd:https://{etcd_address}")]);
+    let _etcd = start_etcd(&hosts, &etcd_address);
+    hosts.first();
+    hosts.operator("first", &["config", "set", "volume.openstack_pools", POOL]);
+    for node in ["n1", "n2"] {
+        hosts.join(node, &hosts.token("first", "agent"), node);
+        hosts.agent(node, node);
+    }
+    hosts.join("second", &hosts.token("first", "control"), "c2");
+    hosts.serve("second", &["--rpc-listen", &second_address]);
+    let inventory = collect_documents([SourceProject { servers: 2, ..SourceProject::default() }]);
+    let options = Options::default();
+    let manifest = Manifest::new(&inventory, &options);
+
+    let client = connect_to(&hosts.home("first"), vec![second_address, hosts.rpc_address().to_owned()]);
+    let run = begin(&client, Phase::Cutover).unwrap();
+    client.save_documents(&run, "original", &inventory).unwrap();
+    for action in [Action::Create, Action::Verify, Action::Adopt] {
+        assert_eq!(manifest.apply(&client, &run, action, &|_, _| {}), Ok(Vec::new()), "{action:?}");
+    }
+    hosts.kill("second");
+    assert_eq!(manifest.apply(&client, &run, Action::Activate, &|_, _| {}), Ok(Vec::new()));
+    assert_eq!(client.load_documents(&run.journal, "original"), Ok(Some(inventory.clone())));
+    client.record(&run, &Progress { is_finished: true, ..Progress::default() }).unwrap();
+    let run = begin(&client, Phase::Commit).unwrap();
+    assert_eq!(manifest.apply(&client, &run, Action::Commit, &|_, _| {}), Ok(Vec::new()));
+    client.close(&run).unwrap();
+    for server in inventory.of_kind(ItemKind::Server) {
+        hosts.admin("first").reaches(&server.id, "ACTIVE");
+    }
+}
+
+#[test]
+fn committed_server_is_migrated_resized_and_backed_up() {
+    let cell = Cell::start(2);
+    cell.operator(&["config", "set", "volume.openstack_pools", POOL]);
+    let inventory = collect_documents([SourceProject { servers: 1, ..SourceProject::default() }]);
+    let options = Options::default();
+    let manifest = Manifest::new(&inventory, &options);
+    let client = connect(&cell.home());
+    let run = begin(&client, Phase::Cutover).unwrap();
+    for action in [Action::Create, Action::Verify, Action::Adopt, Action::Activate] {
+        assert_eq!(manifest.apply(&client, &run, action, &|_, _| {}), Ok(Vec::new()), "{action:?}");
+    }
+    client.record(&run, &Progress { is_finished: true, ..Progress::default() }).unwrap();
+    let run = begin(&client, Phase::Commit).unwrap();
+    assert_eq!(manifest.apply(&client, &run, Action::Commit, &|_, _| {}), Ok(Vec::new()));
+    client.close(&run).unwrap();
+
+    let admin = cell.admin();
+    let server = &inventory.of_kind(ItemKind::Server).next().unwrap().id;
+    let path = format!("/compute/v2.1/servers/{server}/action");
+    let read_host = || admin.reaches(server, "ACTIVE")["OS-EXT-SRV-ATTR:host"].clone();
+    let first_host = read_host();
+    let migration = json!({ "os-migrateLive": { "host": null, "block_migration": false, "disk_over_commit": false } });
+    admin.post(&path, &migration).is(202);
+    assert_ne!(read_host(), first_host);
+    let flavor = json!({ "flavor": { "id": "larger", "name": "larger", "vcpus": 2, "ram": 256, "disk": 2 } });
+    admin.post("/compute/v2.1/flavors", &flavor).is(200);
+    admin.post(&path, &json!({ "resize": { "flavorRef": "larger" } })).is(202);
+    admin.reaches(server, "VERIFY_RESIZE");
+    admin.post(&path, &json!({ "confirmResize": null })).is(204);
+    assert_eq!(admin.reaches(server, "ACTIVE")["flavor"]["id"], "larger");
+    let backup = json!({ "createBackup": { "name": "b", "backup_type": "daily", "rotation": 1 } });
+    admin.await_image(&admin.begin_image(server, &backup)).expect("it is complete");
     cell.audits_clean(Duration::from_secs(60));
 }

@@ -7,7 +7,6 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cell_tests::{Hosts, Process, free_port, until};
 use pki::{IssuedCertificate, Role};
 use rpc::Target;
 use rustls::pki_types::pem::PemObject;
@@ -69,32 +68,6 @@ pub(super) async fn try_embedded(world: &World, thieves: &[StolenKeys], control:
         access.add(thief.role, &stores, " may not ").await;
     }
     access
-}
-
-/// Starts an etcd member for the cell of `hosts`, and sets up its users as an operator would.
-pub(super) fn start_etcd(hosts: &Hosts, address: &str) -> Process {
-    let (home, dir) = (hosts.home("first").display().to_string(), hosts.home("etcd").display().to_string());
-    let run = |args: &[&str]| match hosts.run_binary(&[args, &["--home", &home]].concat()) {
-        (true, _) => Ok(()),
-        (false, output) => Err(output),
-    };
-    run(&["quorum", "member", "--host", "127.0.0.1", "--to", &dir]).expect("a certificate for etcd");
-    let peer = format!("http://127.0.0.1:{}", free_port());
-    let arguments = [
-        format!("--data-dir={dir}/data"),
-        format!("--listen-client-urls=https://{address}"),
-        format!("--advertise-client-urls=https://{address}"),
-        format!("--listen-peer-urls={peer}"),
-        format!("--initial-advertise-peer-urls={peer}"),
-        format!("--initial-cluster=default={peer}"),
-        format!("--trusted-ca-file={dir}/authority.crt"),
-        format!("--cert-file={dir}/member.crt"),
-        format!("--key-file={dir}/member.key"),
-        "--client-cert-auth=true".to_owned(),
-    ];
-    let etcd = Process::start_other("etcd", &arguments, &hosts.home("etcd.log"));
-    until("etcd has its users", Duration::from_secs(60), || run(&["quorum", "users"]));
-    etcd
 }
 
 /// The access to the etcd at `address`, whose CA certificate is in `home`.
