@@ -7,6 +7,7 @@ fn main() -> Result<(), proto_build::BuildError> {
             "audit.state.v1",
             "audit.v1",
             "balancer.state.v1",
+            "bin.state.v1",
             "compute.state.v1",
             "identity.state.v1",
             "image.state.v1",
@@ -18,6 +19,8 @@ fn main() -> Result<(), proto_build::BuildError> {
             "scheduler.policy.v1",
             "scheduler.v1",
             "secret.state.v1",
+            "undo.state.v1",
+            "undo.v1",
             "upgrade.state.v1",
             "upgrade.v1",
             "usage.state.v1",
@@ -25,7 +28,7 @@ fn main() -> Result<(), proto_build::BuildError> {
             "volume.state.v1",
             "work.state.v1",
         ],
-        json_packages: &["scheduler.v1", "upgrade.v1"],
+        json_packages: &["scheduler.v1", "undo.state.v1", "undo.v1", "upgrade.v1"],
         shared_modules: &["image"],
     };
     layer.generate()

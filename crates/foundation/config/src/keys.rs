@@ -26,6 +26,8 @@ const CELL: &[Level] = &[Cell];
 
 /// The longest validity of a token, in hours.
 pub const TOKEN_HOURS_MAX: u64 = 24;
+/// The longest retention of the recycle bin, in days.
+pub const BIN_RETENTION_DAYS_MAX: u64 = 365;
 
 /// Filters that can exclude hosts.
 const FILTERS: &[&str] = &["aggregates", "groups", "tenants", "traits", "zones"];
@@ -66,6 +68,16 @@ table! {
     AUDIT_RETENTION_DAYS: u64 = "audit.retention_days", integer("days", 1, 36_500, 400), schema 1, CELL;
     /// A syslog receiver for the audit log. Empty: none.
     AUDIT_SYSLOG: Option<Syslog> = "audit.syslog", syslog(), schema 1, CELL;
+    /// How many entries with data the recycle bin retains for all projects, and how many without.
+    BIN_CELL_ENTRIES: u64 = "bin.cell_entries", integer("entries", 1, 10_000_000, 50_000), schema 1, CELL;
+    /// How many entries with data the recycle bin retains per project, and how many without.
+    BIN_PROJECT_ENTRIES: u64 = "bin.project_entries", integer("entries", 1, 10_000_000, 10_000), schema 1, CELL;
+    /// The maximum size of a project's disks, images and backups in the recycle bin.
+    BIN_PROJECT_GIB: u64 = "bin.project_gib", integer("GiB", 1, 1_000_000_000, 100_000), schema 1, CELL;
+    /// How long a deleted resource can be restored, unless its project has its own retention. 0: deletions are final. A change
+    /// applies to later deletions.
+    BIN_RETENTION: Duration = "bin.retention_seconds",
+        duration(Unit::Seconds, 0, BIN_RETENTION_DAYS_MAX * 86_400, Duration::from_secs(86_400)), schema 1, CELL;
     /// How long a guest may take to release a volume or a NIC that is being detached. The request is repeated meanwhile.
     DEVICE_RELEASE: u64 = "compute.device_release_seconds", integer("seconds", 1, 3600, 160), schema 1, CELL;
     /// The overcommit ratio for a node's memory.

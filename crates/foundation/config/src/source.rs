@@ -81,11 +81,15 @@ pub fn restarts_servers(reader: &Reader<'_>) -> bool {
 
 /// Adds to `txn`, which finishes an upgrade, the values that retain the cell's behaviour where a default has changed.
 pub fn retain_earlier_defaults(reader: &Reader<'_>, txn: &mut Txn) {
-    let spec = keys::AUTO_RESTART.spec();
-    let slot = Slot { key: spec.name.to_owned(), scope: Scope::Cell };
-    let off = ValueRecord { slot, configured: StoredValue { schema: spec.schema, text: "false".to_owned() } };
-    if !store_format::mark::has_format(reader, Format::V4) && reader.entry(&off.key()).is_none() {
-        txn.create(off.key(), off.encode());
+    if store_format::mark::has_format(reader, Format::V4) {
+        return;
+    }
+    for (spec, text) in [(keys::AUTO_RESTART.spec(), "false"), (keys::BIN_RETENTION.spec(), "0")] {
+        let slot = Slot { key: spec.name.to_owned(), scope: Scope::Cell };
+        let off = ValueRecord { slot, configured: StoredValue { schema: spec.schema, text: text.to_owned() } };
+        if reader.entry(&off.key()).is_none() {
+            txn.create(off.key(), off.encode());
+        }
     }
 }
 

@@ -25,13 +25,19 @@ pub struct Holdings {
     pub servers: Vec<String>,
     /// Descriptions of the volumes, snapshots, images and backups of which it has the only copy.
     pub only_copies: Vec<String>,
+    /// The resources in the recycle bin whose disks it has.
+    pub deleted: Vec<String>,
 }
 
-fn only_copies(removal: &Removal, copies: &[String]) -> Refusal {
+fn only_copies(removal: &Removal, holdings: &Holdings) -> Refusal {
+    let copies = [holdings.only_copies.as_slice(), holdings.deleted.as_slice()].concat();
     let mut lines: Vec<String> = copies.iter().take(COPIES_NAMED_MAX).map(|copy| format!("  {copy}\n")).collect();
     lines
         .extend((copies.len() > COPIES_NAMED_MAX).then(|| format!("  and {} more\n", copies.len() - COPIES_NAMED_MAX)));
     let fix = match removal.role == Role::Agent {
+        true if holdings.only_copies.is_empty() => {
+            format!("wait until they expire, or run `mainstay bin purge --node {}`", removal.name)
+        }
         true => format!("run `mainstay node drain {}` first", removal.name),
         false => "start another control host, set image.replicas to 2 or more, and wait for the replicas".to_owned(),
     };
@@ -205,8 +211,9 @@ pub(crate) fn remove(reader: &Reader<'_>, removal: &Removal, holdings: Holdings,
     if !holdings.servers.is_empty() && !removal.force {
         return Ok(Err(Refusal::HasServers { node: removal.name.clone(), servers: holdings.servers }));
     }
-    if !holdings.only_copies.is_empty() && !removal.force {
-        return Ok(Err(only_copies(removal, &holdings.only_copies)));
+    let has_data = !holdings.only_copies.is_empty() || !holdings.deleted.is_empty();
+    if has_data && !removal.force {
+        return Ok(Err(only_copies(removal, &holdings)));
     }
     let mut txn = Txn::new();
     txn.remove(member.key(), revision);

@@ -82,7 +82,7 @@ impl Cell {
         let removal = Removal { role: Role::Agent, name: name.to_owned(), by: "operator/admin".to_owned(), force };
         let servers: Vec<String> = servers.iter().map(|id| (*id).to_owned()).collect();
         self.registry
-            .remove(&removal, |_| crate::Holdings { servers: servers.clone(), only_copies: Vec::new() })
+            .remove(&removal, |_| crate::Holdings { servers: servers.clone(), ..crate::Holdings::default() })
             .await
             .map_err(why)
     }

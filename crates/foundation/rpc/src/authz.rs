@@ -241,6 +241,13 @@ pub const TABLE: &[Rule] = &[
     // It can try passwords, without the cell's lockout.
     rule("/mainstay.operator.v1.LdapService/TestDirectory", &[Role::Operator]).remote_write(),
     rule("/mainstay.operator.v1.LdapService/SyncDirectory", &[Role::Operator]).remote_write(),
+    rule("/mainstay.undo.v1.UndoService/ListEntries", &[Role::Operator]).remote_read(),
+    rule("/mainstay.undo.v1.UndoService/PlanUndo", &[Role::Operator]).remote_read(),
+    rule("/mainstay.undo.v1.UndoService/BeginUndo", &[Role::Operator]).remote_write(),
+    rule("/mainstay.undo.v1.UndoService/GetUndo", &[Role::Operator]).remote_read(),
+    rule("/mainstay.undo.v1.BinService/Purge", &[Role::Operator]).remote_write(),
+    rule("/mainstay.undo.v1.BinService/SetRetention", &[Role::Operator]).remote_write(),
+    rule("/mainstay.undo.v1.BinService/ListRetentions", &[Role::Operator]).remote_read(),
     rule("/mainstay.operator.v1.TopService/GetTop", &[Role::Operator]).remote_read(),
 ];
 

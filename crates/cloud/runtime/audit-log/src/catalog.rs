@@ -19,6 +19,7 @@ pub(crate) const DELETED_SERVERS: &str = "srv/deleted/";
 pub(crate) const MIGRATIONS: &str = "srv/migration/";
 pub(crate) const DOMAINS: &str = "domain/";
 pub(crate) const IDENTITY_PROVIDERS: &str = "identity-provider/";
+pub(crate) const BIN_ENTRIES: &str = "bin/entry/";
 pub(crate) const OPERATIONS: &str = "w/work/";
 
 /// All tables of the cell.

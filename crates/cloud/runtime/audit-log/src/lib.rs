@@ -25,7 +25,7 @@ pub use entry::{StoredEntry, resource};
 pub use limiter::S3_SIGNATURE;
 pub use log::AuditLog;
 pub use proto::audit::state::v1::{Actor, ActorType, Entry, Outcome, Resource, Usage};
-pub use recorder::{Meter, OPERATION_ENDED, Recorder};
+pub use recorder::{BIN_RELEASE, Meter, OPERATION_ENDED, Recorder};
 
 store::tables! {
     /// All tables of this crate.

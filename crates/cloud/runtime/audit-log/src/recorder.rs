@@ -34,6 +34,9 @@ pub type Meter = fn(&Reader<'_>, &Txn) -> Vec<Usage>;
 /// The action of an entry that only carries the history of operations.
 pub const OPERATION_ENDED: &str = "operation ended";
 
+/// The action of a commit that makes deletions final. Its entry lists the deleted resources.
+pub const BIN_RELEASE: &str = "recycle bin release";
+
 /// The most resources in one entry. A transaction changes at most 100 records; related resources come last.
 const RESOURCES_MAX: usize = 160;
 
@@ -129,6 +132,9 @@ impl Recorder {
             return None;
         }
         let Effects { mut changes, operation, is_change } = describer.effects(txn, &origin.path_ids);
+        if origin.action == BIN_RELEASE {
+            changes.splice(..0, describer.list_released(txn));
+        }
         let logged = origin.logged.lock();
         if operation.is_none() {
             changes.retain(|change| is_unrecorded(&logged, &change.resource));

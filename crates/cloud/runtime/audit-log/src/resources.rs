@@ -121,6 +121,17 @@ impl Describer<'_> {
         effects
     }
 
+    /// The resources of the recycle bin entries that `txn` changes.
+    pub(crate) fn list_released(&self, txn: &Txn) -> Vec<Change> {
+        let describe = |key: &Key| {
+            let table = self.catalog.table_of(key.as_bytes()).filter(|table| table.prefix == catalog::BIN_ENTRIES)?;
+            let mut resource = to_resource(table, key, summarize(table, self.value(key)?));
+            resource.detail = "released".to_owned();
+            Some(Change { resource, related: Vec::new(), rank: table.audit.rank, parent: None })
+        };
+        txn.ops.iter().map(Op::key).filter_map(describe).collect()
+    }
+
     fn add_change(&self, changes: &mut Vec<Change>, table: &Table, key: &Key, after: Option<&[u8]>) {
         let before = self.value(key);
         let Some(value) = after.or(before) else { return };

@@ -293,6 +293,11 @@ impl<'a> Reader<'a> {
         })
     }
 
+    /// Whether the view was opened with the index `name`.
+    pub fn has_index(&self, name: &str) -> bool {
+        self.state.schema.number_of(name).is_some()
+    }
+
     /// The derived data of index `name`.
     ///
     /// # Panics

@@ -18,6 +18,12 @@ macro_rules! table {
 table! {
     /// Resources that servers hold on the nodes that accept servers, in the unit of the resource class.
     ALLOCATED = "mainstay_allocated_resources", Gauge ["zone", "class"];
+    /// The size of the disks, images and backups in the recycle bin, by state: retained or releasing.
+    BIN_BYTES = "mainstay_bin_data_bytes", Gauge ["state"];
+    /// Deleted resources and connections that can be restored.
+    BIN_ENTRIES = "mainstay_bin_entries", Gauge [];
+    /// Entries that this process has released from the recycle bin. Every reason but expired is an early release.
+    BIN_RELEASES = "mainstay_bin_releases_total", Counter ["reason"];
     /// Contents of images and backups without a reachable replica.
     BLOBS_UNAVAILABLE = "mainstay_blobs_unavailable", Gauge [];
     /// Contents of images and backups with too few reachable replicas.
