@@ -8,7 +8,7 @@ use crate::name::Mac;
 
 /// Random draws before scanning the pools in order. While a pool is less than half full, one allocation in a million
 /// needs more.
-const DRAWS: usize = 20;
+pub(crate) const DRAWS: usize = 20;
 /// Maximum addresses to scan. Larger than any pool that can fill up, since a cell has fewer ports.
 const WALK_MAX: u128 = 1 << 20;
 /// The same for a brief search.

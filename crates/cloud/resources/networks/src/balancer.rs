@@ -53,7 +53,7 @@ pub fn claim_vip(
     additional: &[IpRequest],
 ) -> Result<(Port, FixedIp), NetError> {
     let port = match request.port {
-        Some(id) => adopt(plan, balancer, id, request.qos_policy)?,
+        Some(id) => adopt(plan, balancer, id, BalancerPortRole::AdoptedVip, request.qos_policy)?,
         None => create_vip(plan, balancer, project, request, additional)?,
     };
     if let Some(network) = request.network.filter(|network| *network != port.network) {
@@ -75,10 +75,27 @@ fn requests_subnet(requests: &[IpRequest], subnet: SubnetId) -> bool {
     requests.iter().any(|request| request.subnet == Some(subnet))
 }
 
+/// Attaches the unbound VIP port of a restored load balancer. The port exists, and has claimed its quota.
+pub fn attach_vip(
+    plan: &mut Plan<'_>,
+    balancer: BalancerId,
+    id: PortId,
+    role: BalancerPortRole,
+) -> Result<Port, NetError> {
+    // A port outlives its load balancer while a node that may have its addresses is unreachable.
+    if let Some((port, revision)) = ports_of(plan.reader, balancer)?.into_iter().find(|(port, _)| port.id == id) {
+        let port = Port { holder: Holder::Balancer { balancer, node: None, role }, ..port };
+        plan.txn.replace(port.key(), revision, port.encode());
+        return Ok(port);
+    }
+    adopt(plan, balancer, id, role, None)
+}
+
 fn adopt(
     plan: &mut Plan<'_>,
     balancer: BalancerId,
     id: PortId,
+    role: BalancerPortRole,
     qos_policy: Option<QosPolicyId>,
 ) -> Result<Port, NetError> {
     let (mut port, revision) = free_port(plan.reader, plan.requester, id)?;
@@ -91,7 +108,7 @@ fn adopt(
     if qos_policy.is_some() {
         qos::set_on_port(plan, &mut port, qos_policy)?;
     }
-    port.holder = Holder::Balancer { balancer, node: None, role: BalancerPortRole::AdoptedVip };
+    port.holder = Holder::Balancer { balancer, node: None, role };
     port.standard.touch(plan.now());
     plan.txn.replace(port.key(), revision, port.encode());
     Ok(port)

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use store::{CommitHook, Hookable, Reader, View, Writer};
 use world::World;
 
+use crate::deleted;
 use crate::error::NetError;
 use crate::network::MTU_DEFAULT;
 use crate::picks::Picks;
@@ -68,7 +69,7 @@ impl Networks {
     }
 
     /// Runs `decide` on the latest state and commits its plan atomically. `decide` may run several times; only its last
-    /// plan is committed.
+    /// plan is committed. The resources and connections that it removes enter the recycle bin.
     pub async fn decide<T>(
         &self,
         requester: &Requester,
@@ -77,6 +78,9 @@ impl Networks {
         let decided = self.view.decide(|reader, txn| {
             let mut plan = Plan::new(reader, &self.world, &self.picks, requester);
             let value = decide(&mut plan)?;
+            if !plan.bypasses_bin {
+                deleted::retain(&self.world, reader, &mut plan.txn);
+            }
             // Picked values stay reserved in this process until the commit completes.
             let (planned, picked) = plan.finish();
             *txn = planned;

@@ -20,7 +20,7 @@ use crate::kind::NetResourceKind;
 use crate::name::{FloatingIpId, NetworkId, PortId, ProjectId, QosPolicyId, RouterId, SubnetId};
 use crate::network::Network;
 use crate::plan::{self, Plan, Requester};
-use crate::port::{self, FixedIp, Holder, IpRequest, NewPort, Port};
+use crate::port::{self, Holder, IpRequest, NewPort, Port};
 use crate::qos;
 use crate::quota::{self, Resource};
 use crate::router::{self, Router};
@@ -213,24 +213,18 @@ fn allocate_address(
 ) -> Result<(PortId, Ipv4Addr), NetError> {
     let subnets = plan.subnets(network.id)?;
     router::check_addresses(plan, &[wanted], &subnets)?;
-    let (mut choices, is_any) = (vec![wanted], wanted == IpRequest::default());
-    if is_any {
-        let with_ipv4 = subnets.iter().filter(|(subnet, _)| subnet.ip_version() == 4);
-        choices = with_ipv4.map(|(subnet, _)| IpRequest { subnet: Some(subnet.id), address: None }).collect();
+    let is_any = wanted == IpRequest::default();
+    if is_any && subnets.iter().all(|(subnet, _)| subnet.ip_version() != 4) {
+        return Err(InputError::of_floating_ip(format!("Network {} does not contain any IPv4 subnet.", network.id)));
     }
-    let mut refused = InputError::of_floating_ip(format!("Network {} does not contain any IPv4 subnet.", network.id));
-    for wanted in choices {
-        let new = NewPort { fixed_ips: Some(vec![wanted]), groups: Some(Vec::new()), ..NewPort::on(network.id) };
-        match port::build(plan, network, no_project(), new, Holder::Floating(id)) {
-            Ok(port) => match port.fixed_ips.first() {
-                Some(FixedIp { address: IpAddr::V4(address), .. }) => return Ok((port.id, *address)),
-                Some(_) | None => return Err(InputError::of_floating_ip("Floating IPs are IPv4 addresses.")),
-            },
-            Err(full @ NetError::NoAddress(_)) => refused = full,
-            Err(error) => return Err(error),
-        }
+    let fixed_ips = (!is_any).then(|| vec![wanted]);
+    let new = NewPort { fixed_ips, groups: Some(Vec::new()), ..NewPort::on(network.id) };
+    let port = port::build(plan, network, no_project(), new, Holder::Floating(id))?;
+    match port.fixed_ips.first().map(|fixed| fixed.address) {
+        Some(IpAddr::V4(address)) => Ok((port.id, address)),
+        Some(IpAddr::V6(_)) => Err(InputError::of_floating_ip("Floating IPs are IPv4 addresses.")),
+        None => Err(NetError::NoSubnetFor { network: network.id, device_owner: port.device_owner() }),
     }
-    Err(refused)
 }
 
 /// Changes a floating IP.

@@ -456,7 +456,7 @@ pub fn delete_rule(plan: &mut Plan<'_>, id: RuleId, seen: Option<u64>) -> Result
     Ok(())
 }
 
-fn same(rule: &SecurityRule, new: &NewRule) -> bool {
+pub(crate) fn same(rule: &SecurityRule, new: &NewRule) -> bool {
     let number = |protocol: &Option<String>| protocol.as_deref().and_then(protocol_number);
     rule.direction == new.direction
         && rule.ipv6 == new.ipv6

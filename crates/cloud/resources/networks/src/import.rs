@@ -1,4 +1,4 @@
-//! Creates resources with given ids, and removes them again. The operator's importer is the only caller.
+//! Creates resources with given ids, and removes them again. A takeover calls it, and [`crate::restore`] shares its parts.
 //!
 //! A [`Blueprint`] is the record that is wanted. The ordinary create function runs on the request that follows from it,
 //! so its validation, claims and counters apply. Quota is counted, but never refuses: the resource exists already.
@@ -30,7 +30,10 @@ use crate::standard::ImportState;
 use crate::subnet::{self, IMPORTED_POOLS_MAX, Subnet};
 
 pub use blueprint::Blueprint;
+pub(crate) use blueprint::{edit, give_id};
 pub use compare::list_differences;
+pub(crate) use create::{create, create_port, request_addresses, request_target};
+pub(crate) use parts::{add_rule, request_rule};
 pub use refresh::refresh;
 pub use withdraw::withdraw_batch;
 
@@ -50,9 +53,10 @@ pub struct ImportRequest<'a> {
 /// Creates the record or, if it exists, some of its missing parts. The requester is an administrator in its project,
 /// and has checked that an existing record stems from this import.
 pub fn stage_batch(plan: &mut Plan<'_>, request: &ImportRequest<'_>) -> Result<bool, NetError> {
+    plan.bypass_bin();
     plan.given = Some(GivenValues { assumes_physnets: request.assumes_physnets, ..GivenValues::default() });
     if request.blueprint.read_stored(plan.reader)?.is_none() {
-        create::create(plan, request.blueprint, request.state)?;
+        create(plan, request.blueprint, Some(request.state))?;
     } else {
         parts::add_batch(plan, request.blueprint)?;
     }

@@ -36,6 +36,8 @@ use crate::standard::{FINISHED_TAG, OwnedResource, Right, Standard};
 const BULK_OPERATIONS_MAX: usize = LIMITS.operations - 6;
 /// Maximum bytes of the records that one request writes. The rest is for keys and for an idempotency record.
 const BULK_BYTES_MAX: usize = LIMITS.bytes - 48 * 1024;
+/// The operations for entries of the recycle bin that a plan cannot foresee.
+const SPARE_BIN_OPERATIONS: usize = 6;
 /// Maximum tags per resource.
 const TAGS_MAX: usize = 50;
 /// Maximum characters per tag.
@@ -234,6 +236,10 @@ pub(crate) struct GivenValues {
     pub(crate) mac: Option<Mac>,
     /// Whether every physical network counts as configured.
     pub(crate) assumes_physnets: bool,
+    /// The preferred VNI of a network or router.
+    pub(crate) vni: Option<u32>,
+    /// Whether the resource returns from the recycle bin, and not from another cloud.
+    pub(crate) is_restore: bool,
 }
 
 /// The plan for one request.
@@ -253,8 +259,10 @@ pub struct Plan<'a> {
     pub(crate) avoided: BTreeSet<IpAddr>,
     /// Whether it only validates a request, so that its transaction may have any size.
     pub(crate) is_dry_run: bool,
-    /// Set only by [`crate::import`].
+    /// Set only by [`crate::import`] and [`crate::restore`].
     pub(crate) given: Option<GivenValues>,
+    /// See [`Plan::bypass_bin`].
+    pub(crate) bypasses_bin: bool,
 }
 
 impl<'a> Plan<'a> {
@@ -270,7 +278,13 @@ impl<'a> Plan<'a> {
             avoided: BTreeSet::new(),
             is_dry_run: false,
             given: None,
+            bypasses_bin: false,
         }
+    }
+
+    /// Excludes its deletions from the recycle bin, because no user has requested them.
+    pub fn bypass_bin(&mut self) {
+        self.bypasses_bin = true;
     }
 
     /// Excludes `addresses` from those that it chooses for ports. A request may still name them.
@@ -312,7 +326,19 @@ impl<'a> Plan<'a> {
 
     /// Whether the transaction has capacity for this many more preconditions and operations.
     pub(crate) fn has_capacity(&self, more: usize) -> bool {
-        self.txn.operations() + more <= BULK_OPERATIONS_MAX
+        self.txn.operations() + self.count_bin_operations() + more <= BULK_OPERATIONS_MAX
+    }
+
+    /// The operations to leave for the entries of the recycle bin, so that a large deletion is retained in full.
+    fn count_bin_operations(&self) -> usize {
+        let is_in = |op: &Op, table: &str| op.key().as_bytes().starts_with(table.as_bytes());
+        let deletes = |table| self.txn.ops.iter().filter(|op| matches!(op, Op::Delete(_)) && is_in(op, table)).count();
+        // Most other connections refund quota, and share one entry per project.
+        let refunds = self.txn.ops.iter().filter(|op| matches!(op, Op::Add { delta: ..0, .. })).count();
+        if refunds == 0 || recycle_bin::retention(self.reader, &self.requester.project).is_none() {
+            return 0;
+        }
+        deletes(Subnet::TABLE) + deletes(FloatingIp::TABLE) + refunds + SPARE_BIN_OPERATIONS
     }
 
     /// Whether the transaction has capacity for a record of this many bytes.
@@ -380,14 +406,24 @@ impl<'a> Plan<'a> {
         given.unwrap_or_else(|| world::ids::random_uuid(self.world))
     }
 
-    /// Whether it imports a resource, which has been admitted under the limits of its time.
+    /// Whether it imports or restores a resource, which has been admitted under the limits of its time.
     pub(crate) fn is_import(&self) -> bool {
         self.given.is_some()
     }
 
+    /// Whether it restores from the recycle bin.
+    pub(crate) fn is_restore(&self) -> bool {
+        self.given.as_ref().is_some_and(|given| given.is_restore)
+    }
+
+    /// Whether it imports from another cloud. Unlike a restore, that may exceed quotas and use that cloud's addresses.
+    pub(crate) fn is_takeover(&self) -> bool {
+        self.is_import() && !self.is_restore()
+    }
+
     /// Rejects a claim on addresses of `record` that another cloud may own.
     pub(crate) fn refuse_shared<R: OwnedResource>(&self, record: &R, consequence: &str) -> Result<(), NetError> {
-        if self.is_import() || !record.standard().is_shared_with_source() {
+        if self.is_takeover() || !record.standard().is_shared_with_source() {
             return Ok(());
         }
         let by = format!(

@@ -141,6 +141,26 @@ pub(crate) fn import(plan: &mut Plan<'_>, policy: &Policy) -> Result<(), NetErro
     Ok(())
 }
 
+/// Whether a deleted policy, or an equivalent one, exists.
+pub(crate) fn is_restored(reader: &Reader<'_>, policy: &Policy) -> Result<bool, NetError> {
+    // An object returns with its flag, whose implicit policy has another id than a stored one.
+    let has_flag = wildcard::is_implicit(policy) && wildcard::find_implicit(reader, policy.object)?.is_some();
+    Ok(has_flag || reader.entry(&policy.key()).is_some() || sharing::has(reader, policy.object, &policy.target))
+}
+
+/// Creates a deleted policy again.
+pub(crate) fn restore(plan: &mut Plan<'_>, policy: &Policy) -> Result<(), NetError> {
+    if wildcard::is_implicit(policy) {
+        return object::write(plan, policy.object, Effect::Open);
+    }
+    if policy.target == Target::All && wildcard::has_flag(policy.object) {
+        return import(plan, policy);
+    }
+    object::write(plan, policy.object, Effect::Unchanged)?;
+    plan.txn.create(policy.key(), policy.encode());
+    quota::claim(plan.reader, &mut plan.txn, &policy.project, Resource::RbacPolicy, 1)
+}
+
 /// Changes a policy's target.
 pub fn update(plan: &mut Plan<'_>, id: PolicyId, target: Target) -> Result<Policy, NetError> {
     let mut policy = find(plan.reader, plan.requester, id)?;
@@ -177,6 +197,7 @@ pub fn delete(plan: &mut Plan<'_>, id: PolicyId) -> Result<(), NetError> {
         }
         object::write(plan, policy.object, effect)?;
     }
+    // The recycle bin recognises the deletion of an implicit policy by this precondition.
     plan.require_unchanged(policy.key());
     remove(plan, &policy);
     Ok(())

@@ -22,6 +22,7 @@ use crate::network::{Network, mtu};
 use crate::plan::{self, Plan};
 use crate::qos;
 use crate::quota::{self, Resource};
+use crate::reservation;
 use crate::standard::{OwnedResource, Right, Standard};
 use crate::subnet::Subnet;
 use crate::trunk;
@@ -189,7 +190,7 @@ pub(crate) fn build(
     holder: Holder,
 ) -> Result<Port, NetError> {
     mtu::check_version(network, 4)?;
-    if !plan.is_import() {
+    if !plan.is_takeover() {
         plan::refuse_staged(network)?;
     }
     // Neither gets SLAAC addresses.
@@ -205,7 +206,8 @@ pub(crate) fn build(
     let mut wanted =
         AddressAllocator { network, subnets: &subnets, mac, router, device_owner: &device_owner, existing: &[] };
     let fixed_ips = match &new.fixed_ips {
-        None => wanted.by_default(plan)?,
+        None if matches!(holder, Holder::Floating(_)) => wanted.by_default(plan, &[4])?,
+        None => wanted.by_default(plan, &[4, 6])?,
         Some(list) if plan.is_import() || matches!(holder, Holder::Balancer { .. }) => wanted.only(plan, list)?,
         Some(list) => wanted.all(plan, list)?,
     };
@@ -241,7 +243,7 @@ pub(crate) fn build(
     };
     qos::set_on_port(plan, &mut port, new.qos_policy)?;
     direct::check(plan.reader, &port, network)?;
-    claim_addresses(plan, &port, &subnets, &port.fixed_ips);
+    claim_addresses(plan, network, &port, &subnets, &port.fixed_ips)?;
     if port.fixed_ips.is_empty() {
         plan.txn.exists(network.key());
     }
@@ -256,14 +258,24 @@ fn owner_mark(id: PortId) -> Bytes {
     Bytes::copy_from_slice(id.as_uuid().as_bytes())
 }
 
-fn claim_addresses(plan: &mut Plan<'_>, port: &Port, subnets: &[(Arc<Subnet>, Revision)], claimed: &[FixedIp]) {
+fn claim_addresses(
+    plan: &mut Plan<'_>,
+    network: &Network,
+    port: &Port,
+    subnets: &[(Arc<Subnet>, Revision)],
+    claimed: &[FixedIp],
+) -> Result<(), NetError> {
     for fixed in claimed {
         let Some((subnet, revision)) = subnets.iter().find(|(subnet, _)| subnet.id == fixed.subnet) else { continue };
         plan.txn.unchanged(Subnet::key_of(&subnet.id), *revision);
         if !subnet.is_derived(port.mac, fixed.address) {
             plan.txn.create(keys::address(fixed.subnet, fixed.address), owner_mark(port.id));
         }
+        if network.external {
+            reservation::release(plan, fixed)?;
+        }
     }
+    Ok(())
 }
 
 /// The keys that a port claims while it exists: its MAC address and each allocated (not derived) IP address.
@@ -528,7 +540,7 @@ pub(crate) fn change_addresses(
     let mut wanted = AddressAllocator { network, subnets: &subnets, mac, router, device_owner, existing: &before };
     let after = wanted.all(plan, list)?;
     let fresh: Vec<FixedIp> = after.iter().filter(|fixed| !before.contains(fixed)).copied().collect();
-    claim_addresses(plan, port, &subnets, &fresh);
+    claim_addresses(plan, network, port, &subnets, &fresh)?;
     for gone in before.iter().filter(|fixed| !after.contains(fixed)) {
         plan.txn.delete(keys::address(gone.subnet, gone.address));
     }

@@ -190,7 +190,7 @@ pub fn add_rule(plan: &mut Plan<'_>, id: QosPolicyId, action: QosAction) -> Resu
     let (stored, revision) = editable(plan, id)?;
     let mut policy = plan.take_planned(stored)?;
     check_rule(&policy, action)?;
-    let rule = QosRule { id: QosRuleId::random(plan.world), action };
+    let rule = QosRule { id: QosRuleId::from_uuid(plan.draw_id()), action };
     policy.rules.push(rule);
     check_enforceable(plan, &policy)?;
     write(plan, &mut policy, revision);

@@ -8,7 +8,7 @@ mod routes;
 
 use std::net::IpAddr;
 
-use store::{Record, Revision};
+use store::{Reader, Record, Revision};
 
 use crate::address;
 use crate::error::{InputError, NetError, PortError, RoutingError};
@@ -183,7 +183,7 @@ fn add_by_port(plan: &mut Plan<'_>, router: &Router, id: PortId) -> Result<(Port
         return Err(PortError::Attached { port: id, network: port.network, device: port.device_id() }.into());
     }
     crate::trunk::refuse_parent(&port)?;
-    if !plan.is_import() {
+    if !plan.is_takeover() {
         plan::refuse_staged(&port)?;
     }
     if port.qos_policy.is_some() {
@@ -200,11 +200,7 @@ fn add_by_port(plan: &mut Plan<'_>, router: &Router, id: PortId) -> Result<(Port
     if port.fixed_ips.iter().filter(|fixed| fixed.address.is_ipv4()).count() > 1 {
         return Err(InputError::of_router("Cannot have multiple IPv4 subnets on router port"));
     }
-    for fixed in &port.fixed_ips {
-        let (subnet, _) = usable_subnet(plan, fixed.subnet)?;
-        check_overlap(plan, router, &subnet)?;
-        gateway::check_external_overlap(plan, router, &subnet)?;
-    }
+    check_subnets(plan, router, &port)?;
     port.holder = Holder::Router(router.id);
     port.port_security = false;
     port.groups.clear();
@@ -214,6 +210,31 @@ fn add_by_port(plan: &mut Plan<'_>, router: &Router, id: PortId) -> Result<(Port
     Ok((port, first))
 }
 
+/// Checks that the router can have the subnets of `port` in addition.
+fn check_subnets(plan: &mut Plan<'_>, router: &Router, port: &Port) -> Result<(), NetError> {
+    for fixed in &port.fixed_ips {
+        let (subnet, _) = usable_subnet(plan, fixed.subnet)?;
+        check_overlap(plan, router, &subnet)?;
+        gateway::check_external_overlap(plan, router, &subnet)?;
+    }
+    Ok(())
+}
+
+/// The router's part of adding an interface whose `port` the caller writes.
+pub(crate) fn admit_interface(plan: &mut Plan<'_>, id: RouterId, port: &Port) -> Result<(), NetError> {
+    let (router, revision) = plan::owned::<Router>(plan.reader, plan.requester, &id)?;
+    check_subnets(plan, &router, port)?;
+    touch(plan, &router, revision);
+    Ok(())
+}
+
+/// Whether `project` may put a router on a subnet of another project's network.
+pub(crate) fn may_route_foreign(reader: &Reader<'_>, project: &ProjectId, network: &Network, subnet: &Subnet) -> bool {
+    // A router can intercept and forge the traffic of the network's guests, so sharing with all projects is not enough.
+    let is_named = sharing::has(reader, Object::Network(network.id), &Target::Project(project.clone()));
+    is_named || (network.shared && subnet.standard.project == *project)
+}
+
 /// A subnet on which the caller may put a router, until the commit.
 fn usable_subnet(plan: &mut Plan<'_>, id: SubnetId) -> Result<(Subnet, Network), NetError> {
     let (subnet, _) = plan::visible::<Subnet>(plan.reader, plan.requester, &id)?;
@@ -221,10 +242,7 @@ fn usable_subnet(plan: &mut Plan<'_>, id: SubnetId) -> Result<(Subnet, Network),
     if plan.requester.owns(&network.standard.project) {
         return Ok((subnet, network));
     }
-    // A router can intercept and forge the traffic of the network's guests, so sharing with all projects is not enough.
-    let project = &plan.requester.project;
-    let is_named = sharing::has(plan.reader, Object::Network(network.id), &Target::Project(project.clone()));
-    if !(is_named || network.shared && subnet.standard.project == *project) {
+    if !may_route_foreign(plan.reader, &plan.requester.project, &network, &subnet) {
         return Err(InputError::of_router(format!(
             "Cannot add interface to router because subnet {id} is not owned by project making the request. Its \
              network needs an RBAC policy that names this project."

@@ -32,7 +32,7 @@ pub fn create(plan: &mut Plan<'_>, new: NewScope) -> Result<AddressScope, NetErr
         return Err(NetError::Forbidden("only an administrator may share an address scope".into()));
     }
     let project = plan.requester.owner_of_new(new.project)?;
-    if !plan.is_import() {
+    if !plan.is_takeover() {
         check_quota(plan, &project)?;
     }
     let scope = AddressScope {

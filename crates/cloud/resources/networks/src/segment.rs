@@ -65,16 +65,23 @@ pub fn of(reader: &Reader<'_>, owner: &Uuid) -> Result<Option<u32>, NetError> {
 
 /// Allocates a VNI for a new network or router.
 pub(crate) fn allocate(plan: &mut Plan<'_>, owner: Uuid) -> Result<(), NetError> {
-    allocate_in(plan.reader, plan.world, &mut plan.txn, owner)
+    let preferred = plan.given.as_ref().and_then(|given| given.vni);
+    allocate_in(plan.reader, plan.world, &mut plan.txn, owner, preferred)
 }
 
-fn allocate_in(reader: &Reader<'_>, world: &World, txn: &mut Txn, owner: Uuid) -> Result<(), NetError> {
+fn allocate_in(
+    reader: &Reader<'_>,
+    world: &World,
+    txn: &mut Txn,
+    owner: Uuid,
+    preferred: Option<u32>,
+) -> Result<(), NetError> {
     let draw = || LOWEST + u32::from_le_bytes(world.random()) % (HIGHEST - LOWEST + 1);
     let free = |number: &u32| {
         let key = claim(*number);
         reader.entry(&key).is_none() && !txn.ops.iter().any(|op| *op.key() == key)
     };
-    let number = std::iter::repeat_with(draw).take(DRAWS).find(free);
+    let number = preferred.into_iter().chain(std::iter::repeat_with(draw).take(DRAWS)).find(free);
     let number = number.ok_or_else(|| NetError::Invalid("No VNI is free for another network or router".into()))?;
     let segment = Segment { owner, number };
     txn.create(claim(number), bits(&owner));
@@ -102,7 +109,7 @@ pub fn allocate_missing(reader: &Reader<'_>, world: &World, most: usize) -> Resu
             };
             if allocated < most && reader.entry_of::<Segment>(&owner).is_none() {
                 txn.unchanged(key.clone(), entry.modified);
-                allocate_in(reader, world, &mut txn, owner)?;
+                allocate_in(reader, world, &mut txn, owner, None)?;
                 allocated += 1;
             }
         }

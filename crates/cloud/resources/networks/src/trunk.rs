@@ -272,7 +272,7 @@ fn attach(plan: &mut Plan<'_>, trunk: &Trunk, parent: &Port, new: &[NewSubport])
         }
         let (mut port, revision) = plan::owned::<Port>(plan.reader, plan.requester, &id)?;
         check_unused(&port)?;
-        if !plan.is_import() {
+        if !plan.is_takeover() {
             plan::refuse_staged(&port)?;
         }
         let (device, mtu) = (port.device_id(), mtu_of(plan.reader, &port)?);

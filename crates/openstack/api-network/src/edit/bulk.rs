@@ -69,7 +69,11 @@ pub(crate) async fn create_in_batches<R: Editable>(
 async fn roll_back<R: Editable>(cloud: &Networks, requester: &Requester, created: &mut Vec<R>) {
     let cloud = cloud.with_commit_hook(None);
     while let Some(id) = created.last().and_then(|record| id_of::<R::Id>(&Record::id(record), R::KIND).ok()) {
-        if commit(&cloud, requester, &|plan| R::delete(plan, id)).await.is_err() {
+        let delete: Planner<'_, ()> = &|plan| {
+            plan.bypass_bin();
+            R::delete(plan, id)
+        };
+        if commit(&cloud, requester, delete).await.is_err() {
             return;
         }
         created.pop();

@@ -143,7 +143,7 @@ pub(super) fn read<R: OwnedResource>(reader: &Reader<'_>, wanted: &R) -> Result<
 }
 
 /// Changes that record, which this plan may have created or changed already.
-pub(super) fn edit<R: OwnedResource>(
+pub(crate) fn edit<R: OwnedResource>(
     plan: &mut Plan<'_>,
     wanted: &R,
     change: impl FnOnce(&mut Plan<'_>, &mut R) -> Result<(), NetError>,
@@ -159,6 +159,6 @@ pub(super) fn edit<R: OwnedResource>(
 }
 
 /// Gives the next resource that `plan` creates its id.
-pub(super) fn give_id(plan: &mut Plan<'_>, id: &Uuid) {
+pub(crate) fn give_id(plan: &mut Plan<'_>, id: &Uuid) {
     plan.given.get_or_insert_default().ids.push_back(*id);
 }

@@ -23,7 +23,7 @@ use crate::trunk::{self, NewTrunk};
 use crate::{keys, qos};
 
 /// Creates the record of `blueprint` in the requester's project, or first removes an obstacle.
-pub(super) fn create(plan: &mut Plan<'_>, blueprint: &Blueprint, state: ImportState) -> Result<(), NetError> {
+pub(crate) fn create(plan: &mut Plan<'_>, blueprint: &Blueprint, state: Option<ImportState>) -> Result<(), NetError> {
     match blueprint {
         Blueprint::AddressScope(wanted) => {
             give_id(plan, wanted.id.as_uuid());
@@ -65,7 +65,7 @@ pub(super) fn create(plan: &mut Plan<'_>, blueprint: &Blueprint, state: ImportSt
         Blueprint::Rules(group) => return Err(NetError::missing(NetResourceKind::SecurityGroup, &group.id)),
         Blueprint::Routes(router) => return Err(NetError::missing(NetResourceKind::Router, &router.id)),
     }
-    let mut wanted = Standard { import: Some(state), ..blueprint.standard().clone() };
+    let mut wanted = Standard { import: state, ..blueprint.standard().clone() };
     plan::change_tags(&mut wanted.tags, |_| ())?;
     blueprint.record().edit_standard(plan, &|standard| standard.clone_from(&wanted))
 }
@@ -149,7 +149,7 @@ fn create_subnet(plan: &mut Plan<'_>, wanted: &Subnet) -> Result<(), NetError> {
     subnet::create(plan, new).map(drop)
 }
 
-fn request_addresses(port: &Port) -> Vec<IpRequest> {
+pub(crate) fn request_addresses(port: &Port) -> Vec<IpRequest> {
     port.fixed_ips.iter().map(|fixed| IpRequest { subnet: Some(fixed.subnet), address: Some(fixed.address) }).collect()
 }
 
@@ -157,10 +157,11 @@ fn request_options(options: &BTreeMap<String, String>) -> BTreeMap<String, Optio
     options.iter().map(|(name, value)| (name.clone(), Some(value.clone()))).collect()
 }
 
-fn create_port(plan: &mut Plan<'_>, wanted: &Port) -> Result<(), NetError> {
+pub(crate) fn create_port(plan: &mut Plan<'_>, wanted: &Port) -> Result<(), NetError> {
     give_id(plan, wanted.id.as_uuid());
     let is_attached_later = matches!(wanted.holder, Holder::Router(_) | Holder::Subport(_));
     let new = NewPort {
+        project: Some(wanted.standard.project.clone()),
         admin_state_up: wanted.admin_state_up,
         mac: Some(wanted.mac),
         fixed_ips: Some(request_addresses(wanted)),
@@ -216,7 +217,7 @@ fn create_router(plan: &mut Plan<'_>, wanted: &Router, gateway_port: Option<&Por
     router::create(plan, new).map(drop)
 }
 
-pub(super) fn request_target(target: &floating::Target) -> TargetRequest {
+pub(crate) fn request_target(target: &floating::Target) -> TargetRequest {
     TargetRequest { port: target.port, fixed: Some(target.fixed.into()) }
 }
 

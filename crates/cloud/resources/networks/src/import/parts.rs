@@ -13,7 +13,7 @@ use crate::floating::forwarding::{self, NewForwarding};
 use crate::group::{self, NewRule, RULES_MAX, SecurityGroup, SecurityRule};
 use crate::keys::{self, GroupTerm};
 use crate::kind::{NetResourceKind, Resource};
-use crate::name::{PortId, RuleId};
+use crate::name::{GroupId, PortId, RuleId};
 use crate::plan::Plan;
 use crate::policy::{self, Policy};
 use crate::port::{Holder, Port};
@@ -79,7 +79,20 @@ fn sync_rules(plan: &mut Plan<'_>, wanted: &SecurityGroup) -> Result<(), NetErro
     })
 }
 
-fn add_rule(plan: &mut Plan<'_>, group: &mut SecurityGroup, wanted: &SecurityRule) -> Result<(), NetError> {
+pub(crate) fn request_rule(group: GroupId, wanted: &SecurityRule) -> NewRule {
+    NewRule {
+        group,
+        direction: wanted.direction,
+        ipv6: wanted.ipv6,
+        protocol: wanted.protocol.clone(),
+        port_min: wanted.port_min,
+        port_max: wanted.port_max,
+        remote: wanted.remote,
+        description: wanted.description.clone(),
+    }
+}
+
+pub(crate) fn add_rule(plan: &mut Plan<'_>, group: &mut SecurityGroup, wanted: &SecurityRule) -> Result<(), NetError> {
     if plan.reader.count_by(keys::GROUPS, &GroupTerm::Rule(wanted.id).text()) > 0 {
         return Err(NetError::in_use(
             NetResourceKind::SecurityRule,
@@ -88,16 +101,7 @@ fn add_rule(plan: &mut Plan<'_>, group: &mut SecurityGroup, wanted: &SecurityRul
         ));
     }
     give_id(plan, wanted.id.as_uuid());
-    let new = NewRule {
-        group: group.id,
-        direction: wanted.direction,
-        ipv6: wanted.ipv6,
-        protocol: wanted.protocol.clone(),
-        port_min: wanted.port_min,
-        port_max: wanted.port_max,
-        remote: wanted.remote,
-        description: wanted.description.clone(),
-    };
+    let new = request_rule(group.id, wanted);
     match group::add_rule(plan, group, new) {
         Err(NetError::Input(cause)) => {
             return Err(NetError::Invalid(format!("Replace its rule {}: {cause}", wanted.id)));

@@ -13,6 +13,7 @@ pub fn refresh(plan: &mut Plan<'_>, blueprint: &Blueprint) -> Result<(), NetErro
     if compare_records(plan.reader, blueprint)?.is_empty() {
         return Ok(());
     }
+    plan.bypass_bin();
     match blueprint {
         Blueprint::AddressScope(_) => {}
         Blueprint::SubnetPool(wanted) => {

@@ -19,6 +19,7 @@ pub fn withdraw_batch(plan: &mut Plan<'_>, blueprint: &Blueprint) -> Result<bool
     if state != Some(ImportState::Staged) {
         return Ok(true);
     }
+    plan.bypass_bin();
     if remove_parts(plan, blueprint)? {
         delete(plan, blueprint)?;
     }

@@ -44,6 +44,11 @@ fn derive_id(kind: ObjectKind, id: Uuid) -> Uuid {
     Uuid::from_u128(id.as_u128() ^ mask)
 }
 
+/// Whether the flag of its object alone yields `policy`.
+pub(super) fn is_implicit(policy: &Policy) -> bool {
+    policy.target == Target::All && *policy.id.as_uuid() == derive_id(policy.object.kind(), policy.object.id())
+}
+
 fn build_implicit(object: Object, summary: Summary) -> Policy {
     let id = PolicyId::from_uuid(derive_id(object.kind(), object.id()));
     Policy { id, project: summary.owner, object, target: Target::All, created: summary.created }
@@ -56,7 +61,7 @@ pub(super) fn find_implicit(reader: &Reader<'_>, object: Object) -> Result<Optio
 }
 
 /// The implicit policy with `id`.
-pub(super) fn find_by_id(reader: &Reader<'_>, id: PolicyId) -> Result<Option<Policy>, DecodeError> {
+pub(crate) fn find_by_id(reader: &Reader<'_>, id: PolicyId) -> Result<Option<Policy>, DecodeError> {
     let mut objects = FLAGS.iter().map(|flag| flag.kind.with_id(derive_id(flag.kind, *id.as_uuid())));
     objects.find_map(|object| find_implicit(reader, object).transpose()).transpose()
 }

@@ -110,7 +110,7 @@ pub(crate) fn allocate(
         None => space::first(&free, length).ok_or(PoolError::Exhausted(length)),
     }?;
     let own = others.iter().filter(|other| other.standard.project == *project).map(|other| &other.cidr);
-    if !plan.is_import() {
+    if !plan.is_takeover() {
         check_quota(&pool, own.chain([&range]))?;
     }
     // Requires that the pool is unchanged and that no range was allocated since.

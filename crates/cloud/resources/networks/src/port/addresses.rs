@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use store::Revision;
+use store::{Reader, Revision};
 
 use crate::address::{self, Search};
 use crate::error::{InputError, NetError};
@@ -12,10 +12,13 @@ use crate::name::{Mac, SubnetId};
 use crate::network::Network;
 use crate::plan::{self, Plan};
 use crate::port::{FixedIp, ROUTER_INTERFACE};
+use crate::reservation;
 use crate::subnet::Subnet;
 
 /// Maximum addresses per port. Each is one operation in the transaction that creates the port.
 pub const FIXED_IPS_MAX: usize = 8;
+/// The first draws, which avoid the addresses of deleted ports. The scan that follows all draws must skip no free address.
+const AVOIDING_DRAWS: usize = address::DRAWS - 4;
 
 /// A requested address of a port: by subnet, by address, or both.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -54,14 +57,14 @@ impl<'a> AddressAllocator<'a> {
         candidates
     }
 
-    /// One IPv4 address, one allocated IPv6 address, and one address in each SLAAC subnet.
-    pub(super) fn by_default(&mut self, plan: &mut Plan<'_>) -> Result<Vec<FixedIp>, NetError> {
+    /// One allocated address of each of the IP `versions`, and one address in each SLAAC subnet.
+    pub(super) fn by_default(&mut self, plan: &mut Plan<'_>, versions: &[u8]) -> Result<Vec<FixedIp>, NetError> {
         let mut found = Vec::new();
         let candidates = self.candidates();
         if candidates.is_empty() && !self.subnets.is_empty() {
             return Err(NetError::NoSubnetFor { network: self.network.id, device_owner: self.device_owner.to_owned() });
         }
-        for version in [4, 6] {
+        for &version in versions {
             let is_eligible = |subnet: &&Subnet| subnet.ip_version() == version && !subnet.derives_addresses();
             let of_version: Vec<&Subnet> = candidates.iter().copied().filter(is_eligible).collect();
             if of_version.is_empty() {
@@ -70,6 +73,7 @@ impl<'a> AddressAllocator<'a> {
             let mut by_priority =
                 of_version.chunk_by(|one, other| one.service_types.is_empty() == other.service_types.is_empty());
             let chosen = by_priority.find_map(|subnets| choose_among(plan, self.network, subnets));
+            let chosen = chosen.or_else(|| choose_reserved(plan, self.network, &of_version));
             found.push(chosen.ok_or_else(|| NetError::NoAddress(format!("network {}", self.network.id)))?);
         }
         self.add_derived(&mut found)?;
@@ -112,7 +116,8 @@ impl<'a> AddressAllocator<'a> {
             let address = match existing {
                 Some(existing) => Some(existing.address),
                 None if subnet.derives_addresses() => address::derived(&subnet.cidr, self.mac),
-                None => choose(plan, self.network, subnet, Search::Complete),
+                None => choose(plan, self.network, subnet, Search::Complete)
+                    .or_else(|| Some(choose_reserved(plan, self.network, &[subnet])?.address)),
             };
             let address = address.ok_or_else(|| NetError::NoAddress(format!("subnet {id}")))?;
             check_unique(&found, Some(address))?;
@@ -225,17 +230,47 @@ fn choose_among(plan: &mut Plan<'_>, network: &Network, subnets: &[&Subnet]) -> 
     })
 }
 
-/// Chooses a free address from the subnet's pools, and reserves it.
+/// Chooses a free address from the subnet's pools that the recycle bin has not reserved, and picks it.
 fn choose(plan: &mut Plan<'_>, network: &Network, subnet: &Subnet, search: Search) -> Option<IpAddr> {
-    let (reader, world, avoided, picked) = (plan.reader, plan.world, &plan.avoided, &mut plan.picked);
-    let host = network.host_address.map(IpAddr::V4);
-    address::choose(
-        &subnet.pools,
-        search,
-        |below| world.random_below(below),
-        |address| {
-            let key = keys::address(subnet.id, address);
-            Some(address) != host && !avoided.contains(&address) && reader.entry(&key).is_none() && picked.reserve(&key)
-        },
-    )
+    let world = plan.world;
+    let mut probes = 0;
+    let is_free = |address| {
+        probes += 1;
+        let fixed = FixedIp { subnet: subnet.id, address };
+        let is_in_bin = |reader: &Reader<'_>| {
+            if probes <= AVOIDING_DRAWS {
+                reservation::is_in_bin(reader, &fixed)
+            } else {
+                network.external && reservation::find_holder(reader, &fixed).is_some()
+            }
+        };
+        pick(plan, network, &fixed, is_in_bin)
+    };
+    address::choose(&subnet.pools, search, |below| world.random_below(below), is_free)
+}
+
+/// Chooses and picks an address of full `subnets` that the recycle bin has reserved. Its claim releases the entry.
+fn choose_reserved(plan: &mut Plan<'_>, network: &Network, subnets: &[&Subnet]) -> Option<FixedIp> {
+    if !network.external {
+        return None;
+    }
+    reservation::choose_victim(plan.reader, network.id, |fixed| {
+        let mut pools = subnets.iter().filter(|subnet| subnet.id == fixed.subnet).flat_map(|subnet| &subnet.pools);
+        pools.any(|pool| pool.contains(fixed.address)) && pick(plan, network, fixed, |_| false)
+    })
+}
+
+/// Picks an address, unless a port, the nodes or a concurrent request has it, or it `is_excluded`.
+fn pick(
+    plan: &mut Plan<'_>,
+    network: &Network,
+    fixed: &FixedIp,
+    is_excluded: impl FnOnce(&Reader<'_>) -> bool,
+) -> bool {
+    let key = keys::address(fixed.subnet, fixed.address);
+    Some(fixed.address) != network.host_address.map(IpAddr::V4)
+        && !plan.avoided.contains(&fixed.address)
+        && plan.reader.entry(&key).is_none()
+        && !is_excluded(plan.reader)
+        && plan.picked.reserve(&key)
 }
