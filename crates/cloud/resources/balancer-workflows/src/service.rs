@@ -1,5 +1,7 @@
 //! The service that the API calls.
 
+mod restore;
+
 use std::sync::Arc;
 
 use balancers::tls::Contents;
@@ -14,7 +16,7 @@ use proto::coordinator::v1::ReadBalancerStatsRequest;
 use proto::coordinator::v1::balancer_stats_service_client::BalancerStatsServiceClient;
 use proto::release::Format;
 use rpc::{Peers, Target, Verdict};
-use secrets::Vault;
+use secrets::{SecretsKeys, Vault};
 use store::{CommitHook, Hookable, Reader, Txn, View, Writer};
 use telemetry::Cx;
 
@@ -29,13 +31,22 @@ pub struct Balancers {
     owners: Owners,
     vault: Vault,
     cell: Option<(Arc<dyn Peers>, Arc<Directory>)>,
+    /// Serializes restores: those of a pool's members all replace one record, so concurrent ones would only conflict.
+    restores: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl Balancers {
     /// Requests are accepted against `view`, and their operations are assigned to `owners`. `picks` are those of the
     /// process's `Networks`.
     pub fn new(view: &Arc<View>, picks: &Picks, owners: &Owners, vault: Vault) -> Balancers {
-        Balancers { view: Writer::new(view), picks: picks.clone(), owners: owners.clone(), vault, cell: None }
+        Balancers {
+            view: Writer::new(view),
+            picks: picks.clone(),
+            owners: owners.clone(),
+            vault,
+            cell: None,
+            restores: Arc::default(),
+        }
     }
 
     /// Lets it read statistics through the coordinators, and the liveness of nodes.
@@ -116,7 +127,9 @@ impl Balancers {
                 return Err(BalancerError::Unsupported(text.to_owned()));
             }
             let mut plan = Plan::new(reader, cx.world(), &self.picks, requester);
-            let accepted = balancers::decide(&mut plan, cx.world(), request, contents)?.write(&mut plan, writer)?;
+            let draft = balancers::decide(&mut plan, cx.world(), request, contents)?;
+            let entry = draft.to_bin_entry(cx.world(), reader, request);
+            let accepted = draft.write(&mut plan, writer)?;
             let balancer = &accepted.tree.balancer;
             let intent = if balancer.deleting {
                 Intent::Delete
@@ -131,6 +144,11 @@ impl Balancers {
             let (planned, picked) = plan.finish();
             *txn = planned;
             operation::begin(cx, reader, txn, &self.owners, (balancer.id, intent))?;
+            if let Some(entry) = entry {
+                // The entry may copy private keys, whose secrets key must not be retired meanwhile.
+                SecretsKeys::depend_on(reader, txn)?;
+                recycle_bin::retain(reader, txn, &entry);
+            }
             Ok((accepted, picked))
         });
         Ok(decided.await?.value.0)

@@ -8,6 +8,7 @@ mod monitor;
 mod policy;
 mod pool;
 mod references;
+pub mod restore;
 mod tls;
 mod validate;
 
@@ -17,11 +18,13 @@ use std::sync::Arc;
 use bytes::Bytes;
 use networks::Plan;
 use networks::balancer::set_vip_qos_policy;
+use recycle_bin::BinEntry;
 use store::{DecodeError, Reader, Record, Txn};
 use world::World;
 use world::ids::uuid::Uuid;
 
 use self::edit::Edit;
+use crate::deleted::DeletedObjects;
 use crate::error::BalancerError;
 use crate::id::{BalancerId, ObjectKind};
 use crate::limits::RECORD_BYTES_MAX;
@@ -176,6 +179,13 @@ fn apply(edit: &mut Edit<'_, '_>, request: &Request) -> Result<Uuid, BalancerErr
 }
 
 impl Draft {
+    /// The recycle bin's entry for the objects that `request` deletes, if there are any and their project retains deletions.
+    pub fn to_bin_entry(&self, world: &World, reader: &Reader<'_>, request: &Request) -> Option<BinEntry> {
+        let batch = if let Request::SetMembers { pool, .. } = request { Some(*pool) } else { None };
+        let before = self.before.as_ref().filter(|_| self.is_removal || batch.is_some())?;
+        DeletedObjects::compare(reader, before, &self.tree, batch)?.to_entry(world, reader)
+    }
+
     /// Stores one batch of new TLS files ahead of the change, if they do not fit into its commit. Returns whether it did.
     pub fn stage_files(
         &self,

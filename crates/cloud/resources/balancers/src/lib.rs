@@ -7,12 +7,14 @@
 //! records of their own ([`tls_file`]).
 //!
 //! [`decide`] applies a [`Request`] to a [`BalancerTree`]. The node's desired state ([`BalancerTree::spec`]) and the
-//! status of each object ([`Statuses`]) are derived from the tree.
+//! status of each object ([`Statuses`]) are derived from the tree. [`deleted`] saves deleted objects in the recycle bin, and
+//! [`restore`] returns them.
 //!
 //! Out of scope: HTTP and JSON, the choice of a node, and workflows (crates `api-balancer` and `balancer-workflows`).
 
 mod change;
 mod choice;
+pub mod deleted;
 mod error;
 pub mod health;
 mod id;
@@ -32,6 +34,7 @@ pub mod tls;
 pub mod tls_file;
 mod tree;
 
+pub use change::restore;
 pub use change::{AcceptedChange, Draft, decide, remove};
 pub use choice::{
     ActionType, Algorithm, Choice, Comparison, HttpMethod, HttpVersion, ListenerProtocol, MonitorType, OperatingStatus,

@@ -183,6 +183,11 @@ pub struct Listener {
 }
 
 impl Listener {
+    /// Whether it conflicts with a listener with this protocol and port.
+    pub(crate) fn occupies(&self, protocol: ListenerProtocol, port: u16) -> bool {
+        self.port == port && (self.protocol == ListenerProtocol::Udp) == (protocol == ListenerProtocol::Udp)
+    }
+
     /// Whether it uses a pool, by default or through a policy.
     pub fn uses(&self, pool: PoolId) -> bool {
         self.default_pool == Some(pool) || self.policies.iter().any(|policy| policy.action.pool() == Some(pool))

@@ -2,6 +2,7 @@
 
 mod l7;
 mod members;
+mod restores;
 mod rules;
 mod statuses;
 
@@ -35,7 +36,7 @@ fn requester(project: &str) -> Requester {
 impl Cell {
     async fn new() -> Cell {
         let world = world_sim::world();
-        let indexes = [networks::indexes(), indexes()].concat();
+        let indexes = [networks::indexes(), recycle_bin::indexes(), indexes()].concat();
         let view = View::open(&world, Arc::new(store::memory::open(&world)), indexes).await.unwrap();
         let (network, subnet) = (NetworkId::random(&world), SubnetId::random(&world));
         let mut cell = Cell { world, view, network, subnet };
@@ -61,13 +62,25 @@ impl Cell {
 
     /// Commits a request of `project`. Returns the number of operations of its transaction too.
     async fn send_as(&self, project: &str, request: Request) -> Result<(AcceptedChange, usize), BalancerError> {
+        self.send_resolved(project, request, &Contents::new()).await
+    }
+
+    async fn send_resolved(
+        &self,
+        project: &str,
+        request: Request,
+        contents: &Contents,
+    ) -> Result<(AcceptedChange, usize), BalancerError> {
         let (requester, picks) = (requester(project), Picks::default());
         let vault = secrets::Vault::in_memory(&self.world);
         let writer = FileWriter { world: &self.world, vault: &vault };
         let decided = self.view.decide(|reader, txn| {
             let mut plan = Plan::new(reader, &self.world, &picks, &requester);
-            let accepted = decide(&mut plan, &self.world, &request, &Contents::new())?.write(&mut plan, writer)?;
+            let draft = decide(&mut plan, &self.world, &request, contents)?;
+            let entry = draft.to_bin_entry(&self.world, reader, &request);
+            let accepted = draft.write(&mut plan, writer)?;
             *txn = plan.finish().0;
+            assert!(entry.is_none_or(|entry| recycle_bin::retain(reader, txn, &entry)));
             Ok::<_, BalancerError>((accepted, txn.operations()))
         });
         let (accepted, operations) = Box::pin(decided).await?.value;

@@ -30,7 +30,7 @@ const BY_EXPIRY: &str = "balancer TLS files by expiry";
 /// Files fill a transaction up to this many operations. The rest is for the VIP port, the operation and the audit log.
 const OPERATIONS_MAX: usize = 68;
 /// The most new files of one commit.
-const BATCH_FILES_MAX: usize = 50;
+pub(crate) const BATCH_FILES_MAX: usize = 50;
 /// Their bytes. The rest of a transaction suffices for the largest record of a balancer.
 const BATCH_BYTES_MAX: usize = 240 * 1024;
 

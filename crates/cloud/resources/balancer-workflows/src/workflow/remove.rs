@@ -11,8 +11,9 @@ use networks::balancer::{bind, disassociate, release};
 use node_spec::balancer_instance::BalancerPlacement;
 use proto::agent::v1::perform_request::Action;
 use proto::balancer::state::v1::BalancerOperationState as State;
+use recycle_bin::{BinEntry, EntryKind};
 use store::{Reader, Record, Txn};
-use world::Wall;
+use world::{Wall, World};
 
 use super::ports::{self, Ports};
 use crate::choice::{self, Context};
@@ -21,6 +22,20 @@ use crate::stale::StaleInstance;
 
 /// How long a connected node may take to remove an instance. After that, a later operation tries again.
 const TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Adds the VIP port and the associations that `advance` removes to the recycle bin, if their load balancer is there.
+fn retain_removed(world: &World, reader: &Reader<'_>, id: BalancerId, mut advance: Advance) -> Advance {
+    // An unreadable entry must not block the deletion.
+    if let Ok(Some((entry, _))) = recycle_bin::find_latest(reader, EntryKind::Balancer, id) {
+        let (Advance::Again(txn) | Advance::Done(txn)) = &mut advance;
+        networks::deleted::retain_with(reader, txn, &|deletion| BinEntry {
+            deleter: entry.deleter.clone(),
+            request_id: entry.request_id.clone(),
+            ..BinEntry::new(world, reader, deletion, entry.retention)
+        });
+    }
+    advance
+}
 
 /// Ends the placement of a load balancer that is being deleted, and unbinds its ports.
 pub(super) struct Unplace;
@@ -51,8 +66,10 @@ impl Step<State> for Unplace {
     const EFFECT: Effect = Effect::Store;
 
     async fn run(&self, cx: &StepCx, _state: &mut State) -> Result<Advance, StepError> {
-        let (id, now) = (operation::subject(cx)?, cx.cx.world().wall());
-        cx.view.read(|reader| unplace(reader, id, now)).await?
+        let id = operation::subject(cx)?;
+        let world = cx.cx.world();
+        let now = world.wall();
+        cx.view.read(|reader| Ok(retain_removed(world, reader, id, unplace(reader, id, now)?))).await?
     }
 }
 
@@ -129,8 +146,10 @@ impl Step<State> for ReleasePorts {
     const EFFECT: Effect = Effect::Store;
 
     async fn run(&self, cx: &StepCx, _state: &mut State) -> Result<Advance, StepError> {
-        let (id, now) = (operation::subject(cx)?, cx.cx.world().wall());
-        cx.view.read(|reader| release_ports(reader, id, now)).await?
+        let id = operation::subject(cx)?;
+        let world = cx.cx.world();
+        let now = world.wall();
+        cx.view.read(|reader| Ok(retain_removed(world, reader, id, release_ports(reader, id, now)?))).await?
     }
 }
 

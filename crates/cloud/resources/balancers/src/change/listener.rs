@@ -18,9 +18,7 @@ use crate::tls::ListenerTls;
 pub(super) fn create(edit: &mut Edit<'_, '_>, new: &NewListener) -> Result<ListenerId, BalancerError> {
     let id = ListenerId::from_uuid(edit.new_id(ObjectKind::Listener, &new.settings.attributes)?);
     let listeners = &mut edit.tree.balancer.listeners;
-    let is_udp = |protocol| protocol == ListenerProtocol::Udp;
-    if let Some(other) = listeners.iter().find(|it| it.port == new.port && is_udp(it.protocol) == is_udp(new.protocol))
-    {
+    if let Some(other) = listeners.iter().find(|it| it.occupies(new.protocol, new.port)) {
         let (id, protocol, port) = (other.id, other.protocol, other.port);
         let text = format!("Listener {id} already uses protocol {protocol} and port {port}. Choose another port.");
         return Err(BalancerError::Conflict(text));
