@@ -20,7 +20,7 @@ use proto::agent::v1::PerformRequest;
 
 pub use backup::BackupAction;
 pub use balancer::BalancerAction;
-pub use guest::GuestAction;
+pub use guest::{Disposal, GuestAction, RestoreOptions};
 pub use port::PortAction;
 pub use relocation::RelocationAction;
 use rules::Rules;
@@ -74,7 +74,7 @@ impl Action {
 
     /// The guest that it builds.
     pub fn builds(&self) -> Option<&std::sync::Arc<GuestSpec>> {
-        if let Action::Guest(GuestAction::Build(spec)) = self { Some(spec) } else { None }
+        if let Action::Guest(action) = self { action.builds() } else { None }
     }
 
     /// Whether its operation continues after the subject is gone. If such an action yielded to a removal, a retry is
@@ -91,7 +91,11 @@ impl Action {
             && spec.placement_epoch < *below
             && (!only_incoming || spec.incoming_migration().is_some())
         {
-            return Action::Guest(GuestAction::Destroy { networks: networks.clone(), volumes: volumes.clone() });
+            return Action::Guest(GuestAction::Destroy {
+                networks: networks.clone(),
+                volumes: volumes.clone(),
+                disks: Disposal::Erase,
+            });
         }
         self
     }

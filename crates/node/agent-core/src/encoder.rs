@@ -58,6 +58,9 @@ fn put_begun(begun: &ActionBegun, into: &mut Vec<u8>) {
     let after_ports = stored::ActionBegun {
         volumes: std::mem::take(&mut before_ports.volumes),
         pool: std::mem::take(&mut before_ports.pool),
+        destroy_mode: std::mem::take(&mut before_ports.destroy_mode),
+        reuse_disks: std::mem::take(&mut before_ports.reuse_disks),
+        stay_stopped: std::mem::take(&mut before_ports.stay_stopped),
         ..stored::ActionBegun::default()
     };
     before_ports.encode_raw(into);

@@ -64,7 +64,10 @@ mod tests;
 mod unused_networks;
 mod watermarks;
 
-pub use action::{Action, BackupAction, BalancerAction, GuestAction, PortAction, RelocationAction, VolumeAction};
+pub use action::{
+    Action, BackupAction, BalancerAction, Disposal, GuestAction, PortAction, RelocationAction, RestoreOptions,
+    VolumeAction,
+};
 pub use balancer_table::LoggedBalancer;
 pub use codec::{CodecError, decode};
 pub use command::Command;

@@ -7,6 +7,7 @@ mod model;
 mod network_removal;
 mod nic_limits;
 mod recording;
+mod retention;
 mod routers;
 mod script;
 mod staleness;

@@ -9,7 +9,10 @@ use signing::operation::OperationClaims;
 use world::ids::uuid::Uuid;
 
 /// The workflows that remove a guest from its node with `Destroy`.
-const DESTROYING: [&str; 4] = ["server.boot", "server.delete", "server.restore", "server.shelve"];
+const DESTROYING: [&str; 6] =
+    ["server.boot", "server.delete", "server.erase", "server.restore", "server.shelve", "server.undelete"];
+/// The workflows that erase volumes other than their subject.
+const ERASING: [&str; 2] = ["server.erase", "server.restore"];
 /// The workflows that place a load balancer on a node.
 const PLACING: [&str; 2] = ["balancer.apply", "balancer.failover"];
 
@@ -46,7 +49,9 @@ pub(crate) fn covers_step(operation: &OperationClaims, request: &PerformRequest)
         Action::AdoptVolume(_) => operation.kind == "volume.import" && is_subject(operation, target),
         Action::ApplyBalancer(_) => PLACING.contains(&operation.kind.as_str()) && covers(target),
         Action::RemoveBalancer(_) => operation.kind.starts_with("balancer.") && covers(target),
-        Action::Erase(_) => is_subject(operation, target) || (operation.kind == "server.restore" && covers(target)),
+        Action::Erase(_) => {
+            is_subject(operation, target) || (ERASING.contains(&operation.kind.as_str()) && covers(target))
+        }
         // A server's volumes are not all known when its operation is accepted.
         Action::Export(_) => covers(target) || is_on_server(operation),
     };

@@ -64,7 +64,9 @@ impl StateSync {
         {
             return StateSync::new(node, spec);
         }
-        let (Op::Stop(guest, _) | Op::Suspend(guest) | Op::RollBack(guest, _) | Op::Absent(guest)) = op else {
+        let (Op::Stop(guest, _) | Op::Suspend(guest) | Op::RollBack(guest, _) | Op::Absent(guest) | Op::Retain(guest)) =
+            op
+        else {
             return None;
         };
         StateSync::new(node, &node.described(*guest)?)
@@ -83,7 +85,7 @@ impl StateSync {
             is_first_start = self.retried(|target| self.get(target)).await?.state.is_empty();
         } else if matches!(&op, Op::Send(_, to) if to.power == Power::Off) {
             self.save().await?;
-        } else if let Op::Absent(_) = op {
+        } else if let Op::Absent(_) | Op::Retain(_) = op {
             // The save is refused for a deleted server and for a stale copy.
             self.save_unless_refused().await?;
             self.node.firmware_saves.pacing.lock().forget(self.spec.id);

@@ -41,10 +41,10 @@ pub(crate) struct StartAttempt(Option<Arc<GuestSpec>>);
 impl StartAttempt {
     /// `None` if the action starts no guest.
     pub(crate) fn of(action: &Action) -> Option<StartAttempt> {
-        use GuestAction::{Build, Reboot, Reconfigure, Start};
+        use GuestAction::{Build, Reboot, Reconfigure, Restore, Start};
         // An incoming migration can fail because of its source.
         let built = action.builds().filter(|spec| spec.incoming_migration().is_none());
-        matches!(action, Action::Guest(Build(_) | Start | Reboot(_) | Reconfigure(_)))
+        matches!(action, Action::Guest(Build(_) | Restore(..) | Start | Reboot(_) | Reconfigure(_)))
             .then(|| StartAttempt(built.cloned()))
     }
 }

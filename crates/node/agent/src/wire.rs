@@ -68,6 +68,7 @@ pub(crate) fn inventory(inventory: Inventory, parts_of: impl Fn(GuestId) -> Vec<
         networks: inventory.networks.iter().map(|network| bytes(network.as_uuid())).collect(),
         volumes: inventory.volumes.iter().map(|volume| bytes(volume.as_uuid())).collect(),
         pools: Vec::new(),
+        retained: inventory.retained.iter().map(|guest| bytes(guest.as_uuid())).collect(),
     }
 }
 

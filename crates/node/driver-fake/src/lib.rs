@@ -20,6 +20,8 @@ mod backups;
 mod balancer_table;
 mod balancers;
 mod devices;
+mod disk_table;
+mod disks;
 mod faults;
 mod file;
 mod firmware_state;

@@ -11,6 +11,7 @@ use driver::{
 use parking_lot::Mutex;
 use world::World;
 
+use crate::disk_table::DiskTable;
 use crate::faults::{DriverCall, Faults, inject};
 use crate::file::StateFile;
 use crate::firmware_state::FirmwareStates;
@@ -56,6 +57,8 @@ pub struct FakeMachine {
     pub(crate) quiesces: Mutex<crate::quiesce_table::Quiesces>,
     /// Never locked together with another mutex.
     pub(crate) balancers: Mutex<crate::balancer_table::BalancerTable>,
+    /// Never locked together with another mutex.
+    pub(crate) disks: Mutex<DiskTable>,
     inner: Mutex<Inner>,
 }
 
@@ -95,7 +98,9 @@ impl FakeMachine {
         stored.into_iter().for_each(|((node, guest), observed)| guests.set(&node, guest, observed));
         let volumes = Volumes::open(&dir.join("volumes")).map_err(failed)?;
         let inner = Inner { state_file: Some(state_file), guests, boot_id: boot.to_owned(), ..Inner::default() };
-        Ok(FakeMachine::from_parts(world, Some(dir.to_path_buf()), inner, volumes))
+        let machine = FakeMachine::from_parts(world, Some(dir.to_path_buf()), inner, volumes);
+        *machine.disks.lock() = DiskTable::open(&dir.join("retained"), boot).map_err(failed)?;
+        Ok(machine)
     }
 
     fn from_parts(world: &World, dir: Option<PathBuf>, inner: Inner, volumes: Volumes) -> Arc<FakeMachine> {
@@ -112,6 +117,7 @@ impl FakeMachine {
             devices: Mutex::default(),
             quiesces: Mutex::default(),
             balancers: Mutex::default(),
+            disks: Mutex::default(),
             inner: Mutex::new(inner),
         })
     }
@@ -177,6 +183,7 @@ impl FakeMachine {
             taps: Some(networks.values().flat_map(|ports| ports.iter().copied()).collect()),
             networks: networks.into_keys().collect(),
             volumes: self.volumes(node).into_keys().collect(),
+            retained: self.retained_guests(node),
         }
     }
 

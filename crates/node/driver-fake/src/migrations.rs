@@ -68,6 +68,7 @@ impl FakeMachine {
         }
         migrations.sent.insert((node.to_owned(), guest), to.node.clone());
         drop(migrations);
+        self.disks.lock().send(guest, node, &to.node);
         self.send_volumes((node, &to.node), &to.volumes)?;
         run.map_or(Ok(()), |run| self.set(node, guest, Some(ObservedState::Paused(run))))
     }

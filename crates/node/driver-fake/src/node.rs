@@ -192,6 +192,7 @@ impl Hypervisor for FakeDriver {
     fn capacity(&self) -> Capacity {
         let mut capacity = self.capacity.clone();
         capacity.facts.extend([self.machine.underlay_fact(&self.node)]);
+        capacity.facts.extend(self.machine.disks.lock().node(&self.node).shortfall.map(|report| report.to_fact()));
         if let Some(traits) = self.machine.traits(&self.node) {
             capacity.traits = traits;
         }
@@ -398,14 +399,19 @@ impl Hypervisor for FakeDriver {
     }
 
     async fn ensure_absent(&self, guest: GuestId) -> Result<(), DriverError> {
-        self.call("absent", DriverCall::Absent, async {
-            self.machine.devices.lock().reserve(&self.node, guest, &driver::Assignment::default())?;
-            self.set(guest, None)?;
-            self.machine.parts.lock().release(&self.node, guest);
-            self.machine.firmware_states.remove(&self.node, guest);
-            self.machine.attach_all(&self.node, guest, &[])
-        })
-        .await
+        self.call("absent", DriverCall::Absent, async { self.machine.remove_guest(&self.node, guest) }).await
+    }
+
+    async fn ensure_retained(&self, guest: GuestId) -> Result<(), DriverError> {
+        self.call("retain", DriverCall::Absent, async { self.machine.retain_guest(&self.node, guest) }).await
+    }
+
+    async fn ensure_reused(&self, guest: &GuestSpec) -> Result<(), DriverError> {
+        self.call("reuse", DriverCall::Prepare, async { self.machine.reuse_disk(&self.node, guest.id) }).await
+    }
+
+    async fn ensure_no_retained(&self, guest: GuestId) -> Result<(), DriverError> {
+        self.call("purge", DriverCall::Absent, async { self.machine.erase_retained(&self.node, guest) }).await
     }
 
     async fn ensure_attached(

@@ -21,6 +21,7 @@
 //! guests/<id>/console.log    its serial output; older output is in console.log.1
 //! guests/<id>/qemu.pipe      QEMU's output, copied to qemu.log and qemu.log.1
 //! guests/<id>/start.json     QEMU's version and command line at its latest start
+//! retained/<id>/             the lasting files of a destroyed guest, while its server is in the recycle bin
 //! failed-starts/<id>         the same for a guest's latest failed start, with QEMU's output; it outlives the guest
 //! probes/<id>/               the guest of a self-check, while that runs
 //! kvm.json                   the result of the KVM test
@@ -46,6 +47,7 @@ impl Layout {
         let layout = Layout { storage: node_storage::Layout::create(root)? };
         std::fs::create_dir_all(layout.guests())?;
         std::fs::create_dir_all(layout.probes())?;
+        std::fs::create_dir_all(layout.retained())?;
         Ok(layout)
     }
 
@@ -64,6 +66,19 @@ impl Layout {
 
     pub(crate) fn guest(&self, id: GuestId) -> GuestDir {
         GuestDir { path: self.guests().join(id.to_string()) }
+    }
+
+    pub(crate) fn retained(&self) -> PathBuf {
+        self.root().join("retained")
+    }
+
+    pub(crate) fn retained_guest(&self, id: GuestId) -> GuestDir {
+        GuestDir { path: self.retained().join(id.to_string()) }
+    }
+
+    /// The destroyed guests whose files are retained.
+    pub(crate) fn all_retained(&self) -> Result<Vec<GuestId>> {
+        ids_in(&self.retained()).context("cannot list the retained disks")
     }
 
     /// Whether a guest's boot disk exists.
@@ -89,12 +104,15 @@ impl Layout {
         ids_in(&self.guests())
     }
 
-    /// The hashes of the guests' base images.
+    /// The hashes of the base images of guests and of retained disks.
     pub(crate) fn images_in_use(&self) -> Result<BTreeSet<String>> {
         let guests = self.all_guests().context("cannot list the guests")?;
         let mut used = BTreeSet::new();
-        for guest in guests {
-            used.extend(self.guest(guest).record()?.map(|record| record.image));
+        for guest in guests.into_iter().chain(self.all_retained()?) {
+            // Its directory may have been renamed since it was listed.
+            for dir in [self.guest(guest), self.retained_guest(guest)] {
+                used.extend(dir.record()?.map(|record| record.image));
+            }
         }
         Ok(used)
     }
@@ -146,20 +164,27 @@ impl GuestDir {
 
     /// Removes everything, the record last, so that an interrupted removal can be retried.
     pub(crate) fn remove(&self) -> std::io::Result<()> {
-        let entries = match std::fs::read_dir(&self.path) {
-            Ok(entries) => entries,
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(()),
-            Err(error) => return Err(error),
-        };
-        for entry in entries {
+        if !self.path.try_exists()? {
+            return Ok(());
+        }
+        self.remove_except(|_| false)?;
+        std::fs::remove_dir_all(&self.path)
+    }
+
+    /// Removes everything but the record and the entries that `stays` selects.
+    pub(crate) fn remove_except(&self, stays: impl Fn(&Path) -> bool) -> std::io::Result<()> {
+        for entry in std::fs::read_dir(&self.path)? {
             let entry = entry?;
+            if stays(&entry.path()) {
+                continue;
+            }
             if entry.file_type()?.is_dir() {
                 std::fs::remove_dir_all(entry.path())?;
             } else if entry.file_name() != "guest.json" {
                 std::fs::remove_file(entry.path())?;
             }
         }
-        std::fs::remove_dir_all(&self.path)
+        Ok(())
     }
 }
 

@@ -269,6 +269,7 @@ impl Hypervisor for QemuDriver {
         self.guests.reports.lock().watch(watcher);
         self.guests.storage.exports.resume_exports();
         hotplug::holders::start_merges(&self.guests);
+        self.guests.world.spawn("disk pressure", guest::disk_pressure::monitor(Arc::downgrade(&self.guests)));
     }
 
     fn check_disks(&self, guest: &GuestSpec) -> Result<()> {
@@ -276,7 +277,7 @@ impl Hypervisor for QemuDriver {
     }
 
     async fn ensure_prepared(&self, guest: &GuestSpec, images: &dyn ImageSource) -> Result<()> {
-        self.guests.prepare(guest, images).await
+        self.guests.storage.pressure.retry_with_space(|| self.guests.prepare(guest, images)).await
     }
 
     async fn ensure_running(&self, guest: &GuestSpec, run: Run) -> Result<()> {
@@ -296,7 +297,7 @@ impl Hypervisor for QemuDriver {
     }
 
     async fn ensure_suspended(&self, guest: GuestId) -> Result<()> {
-        self.guests.suspend(guest).await
+        self.guests.storage.pressure.retry_with_space(|| self.guests.suspend(guest)).await
     }
 
     async fn ensure_reconfigured(&self, guest: &GuestSpec, disk: &DiskChange, images: &dyn ImageSource) -> Result<()> {
@@ -365,8 +366,20 @@ impl Hypervisor for QemuDriver {
         self.guests.remove(guest).await
     }
 
+    async fn ensure_retained(&self, guest: GuestId) -> Result<()> {
+        guest::retained::retain(&self.guests, guest).await
+    }
+
+    async fn ensure_reused(&self, guest: &GuestSpec) -> Result<()> {
+        guest::retained::reuse(&self.guests, guest).await
+    }
+
+    async fn ensure_no_retained(&self, guest: GuestId) -> Result<()> {
+        guest::retained::erase(&self.guests, guest)
+    }
+
     async fn ensure_attached(&self, guest: &GuestSpec, volume: &Volume, images: &dyn ImageSource) -> Result<()> {
-        self.guests.attach(guest, volume, images).await
+        self.guests.storage.pressure.retry_with_space(|| self.guests.attach(guest, volume, images)).await
     }
 
     async fn ensure_detached(&self, guest: GuestId, volume: VolumeId, grace: Option<Duration>) -> Result<()> {
@@ -390,7 +403,7 @@ impl Hypervisor for QemuDriver {
     }
 
     async fn export_disk(&self, guest: GuestId, into: &Path) -> Result<()> {
-        self.guests.export(guest, into).await
+        self.guests.storage.pressure.retry_with_space(|| self.guests.export(guest, into)).await
     }
 }
 
@@ -409,7 +422,8 @@ impl Storage for QemuDriver {
 
     async fn ensure_copied(&self, guest: Option<GuestId>, from: &VolumeLocation, to: &Volume) -> Result<()> {
         node_storage::remove_outdated_copy(&self.guests.storage, from, to).await?;
-        self.guests.storage.backend(to).copy(self.guests.writer(guest), from, to).await
+        let backend = self.guests.storage.backend(to);
+        self.guests.storage.pressure.retry_with_space(|| backend.copy(self.guests.writer(guest), from, to)).await
     }
 
     async fn export_volume(
@@ -419,7 +433,9 @@ impl Storage for QemuDriver {
         format: ImageFormat,
         into: &Path,
     ) -> Result<()> {
-        self.guests.storage.at(volume).export(self.guests.writer(guest), volume.volume, format, into).await
+        let backend = self.guests.storage.at(volume);
+        let export = || backend.export(self.guests.writer(guest), volume.volume, format, into);
+        self.guests.storage.pressure.retry_with_space(export).await
     }
 
     async fn export_unallocated(
@@ -476,6 +492,11 @@ impl Storage for QemuDriver {
 
     async fn ensure_no_volume(&self, volume: &VolumeLocation) -> Result<()> {
         self.guests.storage.backups.stop_readers(volume.volume).await;
-        self.guests.storage.at(volume).remove(volume.volume).await
+        self.guests.storage.at(volume).remove(volume.volume).await?;
+        match &volume.pool {
+            Some(pool) => self.guests.storage.pools.note_erasure(pool),
+            None => self.guests.storage.pressure.note_erasure(),
+        }
+        Ok(())
     }
 }

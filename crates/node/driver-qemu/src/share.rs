@@ -83,13 +83,14 @@ impl Share {
         self.memory_mib.unwrap_or(host::guest_memory_mib(self.reserved_memory_mib) / u64::from(self.parts.get()))
     }
 
-    /// A share of the free space plus the space already used by all guests and volumes on the host.
+    /// A share of the free space plus the space already used by all guests, retained disks and volumes on the host.
     pub(crate) fn disk_gib(&self, own: &Layout) -> u64 {
         self.disk_gib.unwrap_or_else(|| {
             // If the other directories cannot be read, the shares still fit, but shrink as the others build guests.
             let others = self.others(own).unwrap_or_default();
             let all = std::iter::once(own).chain(&others);
-            let disks: Vec<PathBuf> = all.flat_map(|layout| [layout.guests(), layout.storage.volumes()]).collect();
+            let disks: Vec<PathBuf> =
+                all.flat_map(|layout| [layout.guests(), layout.retained(), layout.storage.volumes()]).collect();
             (guest_disk_bytes(own.root(), &disks) / u64::from(self.parts.get())) >> 30
         })
     }

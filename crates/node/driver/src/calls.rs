@@ -63,6 +63,12 @@ impl Driver {
             Op::RollBack(guest, power) => self.hypervisor.ensure_rolled_back(guest, power).await,
             Op::Activate(spec, power) => self.hypervisor.ensure_activated(&spec, power).await,
             Op::Absent(guest) => self.hypervisor.ensure_absent(guest).await,
+            Op::Retain(guest) => self.hypervisor.ensure_retained(guest).await,
+            Op::Reuse(spec) => self.hypervisor.ensure_reused(&spec).await,
+            Op::Purge(guest) => {
+                self.hypervisor.ensure_absent(guest).await?;
+                self.hypervisor.ensure_no_retained(guest).await
+            }
             Op::Snapshot(guest, _) => self.hypervisor.export_disk(guest, into).await,
             Op::Copy(guest, from, to) => self.storage.ensure_copied(guest, &from, &to).await,
             Op::Upload(guest, volume, (_, format)) => self.storage.export_volume(guest, &volume, format, into).await,
@@ -145,8 +151,18 @@ pub trait Hypervisor: Send + Sync {
     /// Pauses or resumes the vCPUs of a running guest.
     async fn ensure_paused(&self, guest: GuestId, paused: bool) -> Result<(), DriverError>;
 
-    /// Removes all resources of the stopped guest from this node.
+    /// Stops a guest and removes all its resources from this node, except disks that are already retained.
     async fn ensure_absent(&self, guest: GuestId) -> Result<(), DriverError>;
+
+    /// Removes a guest as [`Self::ensure_absent`] does, but retains its local disks, hardware and firmware state. From
+    /// then on only [`Inventory::retained`] lists it.
+    async fn ensure_retained(&self, guest: GuestId) -> Result<(), DriverError>;
+
+    /// Makes the retained disks of a guest, if there are any, those of a stopped guest again.
+    async fn ensure_reused(&self, guest: &GuestSpec) -> Result<(), DriverError>;
+
+    /// Erases the retained disks of a guest.
+    async fn ensure_no_retained(&self, guest: GuestId) -> Result<(), DriverError>;
 
     /// Saves a running guest's memory to disk, and stops it. On failure the guest keeps running.
     async fn ensure_suspended(&self, guest: GuestId) -> Result<(), DriverError>;
@@ -441,6 +457,12 @@ pub enum Op {
     Activate(Arc<GuestSpec>, Power),
     /// [`Hypervisor::ensure_absent`].
     Absent(GuestId),
+    /// [`Hypervisor::ensure_retained`].
+    Retain(GuestId),
+    /// [`Hypervisor::ensure_reused`].
+    Reuse(Arc<GuestSpec>),
+    /// [`Hypervisor::ensure_absent`], then [`Hypervisor::ensure_no_retained`].
+    Purge(GuestId),
     /// [`Hypervisor::export_disk`], then an upload of the file as the image's content.
     Snapshot(GuestId, ImageId),
     /// [`Hypervisor::ensure_attached`].
@@ -497,6 +519,9 @@ impl Op {
             Op::RollBack(..) => "driver.roll_back",
             Op::Activate(..) => "driver.activate",
             Op::Absent(_) => "driver.absent",
+            Op::Retain(_) => "driver.retain",
+            Op::Reuse(_) => "driver.reuse",
+            Op::Purge(_) => "driver.purge",
             Op::Snapshot(..) => "driver.snapshot",
             Op::Attach(..) => "driver.attach",
             Op::Detach(..) => "driver.detach",

@@ -40,4 +40,6 @@ pub struct Inventory {
     pub networks: Vec<NetworkId>,
     /// Volumes whose data is on the node.
     pub volumes: Vec<VolumeId>,
+    /// Destroyed guests whose local disks are retained. They count neither as guests nor as disks.
+    pub retained: Vec<GuestId>,
 }

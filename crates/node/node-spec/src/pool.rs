@@ -1,4 +1,5 @@
-//! Shared pools: their ids, and a node's report about each, which is one of its facts.
+//! Shared pools: their ids, and a node's report about each, which is one of its facts. A similar fact reports a lack of
+//! space on the node's own disk.
 //!
 //! The id of a Ceph pool is its name. The id of an NFS pool is `nfs:NAME`, so every record and command shows whether the
 //! pool can fence a writer, regardless of the configuration. Likewise `openstack:NAME` is a Ceph pool that OpenStack uses
@@ -25,6 +26,7 @@ const MARKER_BYTES_MAX: usize = 64;
 const FULL_PERCENT: u64 = 2;
 const FULL_BYTES_MAX: u64 = 100 << 30;
 const NEARLY_FULL_PERCENT: u64 = 15;
+const DISK_SHORTFALL_FACT: &str = "disk_shortfall";
 
 /// The id of the NFS pool with this name.
 pub fn nfs_id(name: &str) -> String {
@@ -73,7 +75,17 @@ pub struct PoolSpace {
 impl PoolSpace {
     /// Whether new volumes are refused. The remaining space is for the existing ones.
     pub fn is_full(self) -> bool {
-        self.free_bytes <= (self.total_bytes / 100 * FULL_PERCENT).min(FULL_BYTES_MAX)
+        self.free_bytes <= self.reserve_bytes()
+    }
+
+    /// The free space at which it is full.
+    pub fn reserve_bytes(self) -> u64 {
+        (self.total_bytes / 100 * FULL_PERCENT).min(FULL_BYTES_MAX)
+    }
+
+    /// The bytes that the recycle bin should release. Reports lag, so this begins well before the pool is full.
+    pub fn shortfall_bytes(self) -> u64 {
+        (3 * self.reserve_bytes()).saturating_sub(self.free_bytes)
     }
 
     /// Whether an operator should add space.
@@ -86,6 +98,7 @@ impl PoolSpace {
         let change = self.free_bytes.abs_diff(reported.free_bytes).max(self.total_bytes.abs_diff(reported.total_bytes));
         change > reported.total_bytes / 100
             || (self.is_full(), self.is_nearly_full()) != (reported.is_full(), reported.is_nearly_full())
+            || (self.shortfall_bytes() == 0) != (reported.shortfall_bytes() == 0)
     }
 }
 
@@ -153,6 +166,28 @@ impl PoolReport {
     }
 }
 
+/// A node's report that its own disk is short of free space.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct DiskShortfall {
+    /// The wall time of the measurement, in microseconds. It only distinguishes reports.
+    pub measured_us: u64,
+    /// The bytes that the recycle bin should release.
+    pub bytes: u64,
+}
+
+impl DiskShortfall {
+    /// The report in a node's facts; `None`: the node has enough space.
+    pub fn of(facts: &BTreeMap<String, String>) -> Option<DiskShortfall> {
+        let (measured, bytes) = facts.get(DISK_SHORTFALL_FACT)?.strip_prefix("at=")?.split_once(" bytes=")?;
+        Some(DiskShortfall { measured_us: measured.parse().ok()?, bytes: bytes.parse().ok()? })
+    }
+
+    /// Its fact.
+    pub fn to_fact(self) -> (String, String) {
+        (DISK_SHORTFALL_FACT.to_owned(), format!("at={} bytes={}", self.measured_us, self.bytes))
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -184,6 +219,15 @@ mod tests {
         assert!(space(100, 50_000).differs_from(space(100, 51_100)));
         assert!(space(200, 50_000).differs_from(space(100, 50_000)));
         assert!(space(100, 2_040).differs_from(space(100, 2_060)), "it has become full");
+    }
+
+    #[test]
+    fn shortfall_is_reported_before_a_pool_is_full() {
+        assert_eq!(space(100, 6_200).shortfall_bytes(), 0);
+        assert_eq!(space(100, 6_100).shortfall_bytes(), 44 << 20);
+        assert!(space(100, 6_100).differs_from(space(100, 6_200)) && !space(100, 6_100).is_full());
+        let report = DiskShortfall { measured_us: 7, bytes: 9 };
+        assert_eq!(DiskShortfall::of(&[report.to_fact()].into()), Some(report));
     }
 
     #[test]

@@ -12,7 +12,7 @@ use qemu::{Context, Result, failed, format_name, io_error, refused};
 use tokio::process::Command;
 
 use crate::convert::convert;
-use crate::images::FREE_BYTES_MIN;
+use crate::images::{FREE_BYTES_MIN, space_needed};
 use crate::layers::Chain;
 use crate::qemu_img::bytes_of;
 use crate::storage::NodeStorage;
@@ -45,13 +45,22 @@ impl NodeStorage {
         Ok(staged)
     }
 
+    /// The cached image for a new volume.
+    async fn fetch_image(&self, image: &ImageRef, images: &dyn ImageSource) -> Result<PathBuf> {
+        if !self.layout.base(image).exists() {
+            // If this does not free enough, the fetch is refused.
+            self.ensure_free_space(space_needed(image).saturating_add(FREE_BYTES_MIN))?;
+        }
+        self.images.ensure(image, images).await
+    }
+
     /// Writes the image's disk to `fresh`.
     pub(crate) async fn copy_image(&self, image: &ImageRef, images: &dyn ImageSource, fresh: &Path) -> Result<()> {
         if image.is_streamed_backup() {
             return Box::pin(self.restore_to_file(image, images, fresh)).await;
         }
         let cannot = |error: std::io::Error| io_error("cannot copy the image", &error);
-        let base = self.images.ensure(image, images).await?;
+        let base = self.fetch_image(image, images).await?;
         // The cache may evict the image once it is open, but must not evict it earlier to make space for this copy.
         let lock = self.images.try_lock(&image.sha256);
         let open = File::open(&base).map_err(cannot)?;

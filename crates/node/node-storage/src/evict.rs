@@ -41,7 +41,14 @@ impl NodeStorage {
                 return Ok(true);
             }
         }
+        self.pressure.note_refusal(bytes);
         Ok(false)
+    }
+
+    /// Updates the report of [`NodeStorage::pressure`], and returns whether it has changed.
+    pub fn measure_pressure(&self) -> Result<bool> {
+        // Cached images can be fetched again, so they are evicted before the recycle bin releases anything.
+        self.pressure.measure(|bytes| self.ensure_free_space(bytes).map(drop))
     }
 
     /// All images of the cache, by their hash, without those that are being fetched.

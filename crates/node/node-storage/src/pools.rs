@@ -29,6 +29,8 @@ const NFS_INTERVAL: Duration = Duration::from_secs(15);
 const CEPH_INTERVAL: Duration = Duration::from_secs(60);
 /// The interval for a pool that cannot be used, as when its hosts boot later than this one.
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
+/// The interval for a pool in which the recycle bin is releasing volumes.
+const SHORTFALL_INTERVAL: Duration = Duration::from_secs(5);
 /// How often the versions of the OSDs are read.
 const VERSION_INTERVAL: Duration = Duration::from_secs(900);
 /// The time after which an NFS server counts as hung.
@@ -56,6 +58,8 @@ struct State {
     monitored: BTreeSet<String>,
     /// The pools whose current measurement is overdue.
     hung: BTreeSet<String>,
+    /// The pools in which this node has erased a volume since their last measurement.
+    erased: BTreeSet<String>,
     on_change: Option<Arc<dyn Fn() + Send + Sync>>,
 }
 
@@ -98,6 +102,11 @@ impl Pools {
     /// The reports, as facts of the node.
     pub fn facts(&self) -> BTreeMap<String, String> {
         self.state.lock().facts()
+    }
+
+    /// Records that a volume in `pool` was erased.
+    pub fn note_erasure(&self, pool: &str) {
+        self.state.lock().erased.insert(pool.to_owned());
     }
 
     /// The volumes in an NFS pool.
@@ -164,7 +173,11 @@ impl Pools {
 
     fn record(&self, pool: &str, measured: Result<Measurement>) {
         self.update(|state| {
-            let before = state.reports.get(pool).cloned().unwrap_or_default();
+            let mut before = state.reports.get(pool).cloned().unwrap_or_default();
+            if state.erased.remove(pool) && is_short(&before) {
+                // The recycle bin acts on each report once, and a thin volume may have freed almost nothing.
+                before.space = None;
+            }
             if let Some(report) = next_report(&before, measured, is_nfs(pool)).filter(|_| self.is_configured(pool)) {
                 if let Some(error) = &report.error {
                     tracing::warn!(pool, error, "this node cannot use a pool");
@@ -211,6 +224,10 @@ impl State {
     }
 }
 
+fn is_short(report: &PoolReport) -> bool {
+    report.space.is_some_and(|space| space.shortfall_bytes() > 0)
+}
+
 /// The report that replaces `before`, without its time; `None` if the difference is insignificant. Ceph's errors contain
 /// times, so they are not `is_stable`, and only the first is reported.
 fn next_report(before: &PoolReport, measured: Result<Measurement>, is_stable: bool) -> Option<PoolReport> {
@@ -254,10 +271,12 @@ async fn monitor(pools: Weak<Pools>, pool: String, ceph: Option<Ceph>) {
             }
             pools.record(&pool, measured.map(|space| Measurement { space, marker: None, bad_version }));
         }
-        let has_failed = pools.state.lock().reports.get(&pool).is_some_and(|report| report.error.is_some());
+        let report = pools.state.lock().reports.get(&pool).cloned().unwrap_or_default();
         drop(pools);
-        let interval = if has_failed {
+        let interval = if report.error.is_some() {
             RETRY_INTERVAL
+        } else if is_short(&report) {
+            SHORTFALL_INTERVAL
         } else if is_nfs(&pool) {
             NFS_INTERVAL
         } else {

@@ -20,6 +20,7 @@ use crate::layers::{Holders, Layers};
 use crate::layout::Layout;
 use crate::nfs::Shares;
 use crate::pools::Pools;
+use crate::pressure::DiskPressure;
 use crate::qemu_img::QemuImg;
 use crate::remote_volume::RemoteLocation;
 
@@ -59,6 +60,8 @@ pub struct NodeStorage {
     pub(crate) images_in_use: ImagesInUse,
     /// The sum of all reservations of disk space.
     pub(crate) reserved_bytes: AtomicU64,
+    /// The report about a lack of space on the node's disk.
+    pub pressure: Arc<DiskPressure>,
     /// The full pools, and the time of the query.
     full_pools: tokio::sync::Mutex<Option<(Mono, BTreeSet<String>)>>,
 }
@@ -93,6 +96,7 @@ impl NodeStorage {
             manages_host_network,
             images_in_use,
             reserved_bytes: 0.into(),
+            pressure: Arc::new(DiskPressure::new(world, layout.root())),
             full_pools: <_>::default(),
         })
     }

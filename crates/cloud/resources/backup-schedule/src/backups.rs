@@ -215,7 +215,7 @@ pub(crate) fn deletion(
         }
         Subject::Volume(_) => {
             if let Some((backup, revision)) = reader.get::<VolumeRecord>(&VolumeId::from_uuid(backup))? {
-                volumes.add_deletion(cx, reader, &mut txn, (&backup, revision))?;
+                volumes.add_deletion(cx, reader, &mut txn, &backup, revision, volumes::deleted::Disposal::Erase)?;
             }
         }
     }

@@ -19,7 +19,7 @@ use world::Wall;
 use crate::image::{Image, ImageId, Status, Upload};
 use crate::pack_page::PackPage;
 
-/// The index from a blob's hash to the images and the pages of packs that reference it.
+/// The index from a blob's hash to the images, pages of packs and entries of the recycle bin that reference it.
 pub(crate) const BY_BLOB: &str = "image-by-blob";
 
 /// An image service: a process that stores blobs. Written at its start; removed by a service that has its directory
@@ -163,7 +163,7 @@ pub(crate) fn has_holder(reader: &Reader<'_>, hash: Sha256) -> bool {
 /// reference its blob.
 #[derive(Debug, Default)]
 pub(crate) struct ReplicaIndex {
-    /// The blobs that images and pages of packs reference, with their sizes.
+    /// The blobs that images, pages of packs and the recycle bin reference, with their sizes.
     pub(crate) referenced: BTreeMap<Sha256, u64>,
     /// The services and buckets that hold each blob.
     pub(crate) replicas: BTreeMap<Sha256, BTreeSet<String>>,
@@ -193,6 +193,15 @@ impl ReplicaIndex {
                 Status::Queued | Status::Active(_) | Status::Deactivated(_) => {}
                 Status::Saving(upload) => index.uploads.push((image.id, upload)),
                 Status::StagedData(staged) => index.staged.push((image.id, staged.since)),
+            }
+        }
+        match crate::held::list_all(reader) {
+            Ok(held) => {
+                index.referenced.extend(held.iter().flat_map(Image::blobs).map(|blob| (blob.hash, blob.size_bytes)));
+            }
+            Err(error) => {
+                tracing::error!(%error, "cannot read an image in the recycle bin; no blob is removed");
+                index.complete = false;
             }
         }
         for found in reader.all::<PackPage>() {
@@ -232,11 +241,12 @@ fn readable<R: Record>(found: Result<(R, store::Revision), store::DecodeError>) 
 /// The tables behind [`ReplicaIndex`].
 pub(crate) const TABLES: [&str; 5] = [Image::TABLE, PackPage::TABLE, Replica::TABLE, Holder::TABLE, Object::TABLE];
 
-/// A fingerprint of the records in [`TABLES`]: equal as long as none of them has changed.
-pub(crate) fn fingerprint(reader: &Reader<'_>) -> [(usize, u64); 5] {
-    TABLES.map(|table| {
-        let range = KeyRange::prefix(table.as_bytes());
-        reader.range(range).fold((0, 0), |(count, newest), (_, entry)| (count + 1, newest.max(entry.modified.as_u64())))
+/// A fingerprint of the records in [`TABLES`] and of the bin's images: equal as long as none of them has changed.
+pub(crate) fn fingerprint(reader: &Reader<'_>) -> [(usize, u64); 6] {
+    let add = |(count, newest): (usize, u64), entry: &store::Entry| (count + 1, newest.max(entry.modified.as_u64()));
+    std::array::from_fn(|position| match TABLES.get(position) {
+        Some(table) => reader.range(KeyRange::prefix(table.as_bytes())).map(|(_, entry)| entry).fold((0, 0), add),
+        None => crate::held::list_entries(reader).fold((0, 0), add),
     })
 }
 

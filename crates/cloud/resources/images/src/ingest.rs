@@ -284,7 +284,7 @@ impl Images {
         if bytes > max_bytes {
             return Err(IngestError::TooLarge { max_bytes });
         }
-        Ok(self.blobs.check_space(bytes)?)
+        Ok(crate::reclaim::check_space(self, bytes)?)
     }
 
     fn bytes_max(&self) -> u64 {
@@ -394,7 +394,7 @@ impl Images {
                 let checked = self.view.read(|reader| quota::check_upload(reader, &claim.owner, claim.purpose, total));
                 checked.await.unwrap_or(Ok(()))?;
             }
-            receiver.write(&bytes).await?;
+            crate::reclaim::write(self, &mut receiver, &bytes).await?;
         }
     }
 
@@ -416,7 +416,7 @@ impl Images {
         }
         let max_bytes = received.size_bytes.saturating_mul(UNPACKED_RATIO).max(UNPACKED_BYTES).min(self.bytes_max());
         let unpacked = match packing {
-            Some(_) => Some(self.blobs.unpack(received, max_bytes).await??),
+            Some(_) => Some(crate::reclaim::unpack(self, received, max_bytes).await??),
             None => None,
         };
         let bytes = unpacked.as_ref().map_or(received.size_bytes, |unpacked| unpacked.size_bytes);

@@ -24,6 +24,7 @@
 //! - [`metadefs`]: definitions of properties, for programs that show them to people.
 //! - [`assembled`]: images of whole servers, which an operation completes.
 //! - [`needed`]: images that are retained because other resources still have to read them.
+//! - [`deleted`]: images in the recycle bin. `held` protects their data, and `reclaim` releases it when space runs out.
 //!
 //! Deliberately absent: HTTP, nodes, files (`blobstore`) and format checks (`disk-format`).
 //! The code that serves blobs to nodes calls [`Images::open_blob`].
@@ -32,10 +33,12 @@ pub mod assembled;
 mod bucket_upload;
 mod buckets;
 mod context;
+pub mod deleted;
 pub mod disk_copy;
 mod error;
 pub mod exchange;
 pub mod fetch;
+mod held;
 pub mod holders;
 pub mod image;
 pub mod import;
@@ -50,6 +53,7 @@ mod pack_page;
 pub mod packs;
 mod page_conditions;
 pub mod quota;
+mod reclaim;
 pub mod reconciler;
 mod record;
 pub mod replica;

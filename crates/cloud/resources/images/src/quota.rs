@@ -75,6 +75,15 @@ pub(crate) fn charge_image(reader: &Reader<'_>, txn: &mut Txn, image: &Image) ->
     }
 }
 
+/// Adds the quota checks to `txn`, which restores `image` with its data.
+pub(crate) fn charge_restored(reader: &Reader<'_>, txn: &mut Txn, image: &Image) -> Result<(), ImageError> {
+    charge(reader, txn, &image.owner, Resource::Images, 1)?;
+    match image.content() {
+        Some(content) => check_import(reader, &image.owner, content.size_bytes),
+        None => Ok(()),
+    }
+}
+
 /// Adds the data quota check to `txn`, which starts an upload to an image of `owner`. `announced`: its size, if known.
 pub(crate) fn charge_data(
     reader: &Reader<'_>,

@@ -80,7 +80,7 @@ pub(crate) async fn run(images: Weak<Images>) {
 
 /// A fingerprint of a pass's inputs: equal as long as no relevant record has changed and all retained images are still
 /// needed.
-type Fingerprint = ([(usize, u64); 5], usize, bool);
+type Fingerprint = ([(usize, u64); 6], usize, bool);
 
 fn input_fingerprint(reader: &Reader<'_>) -> Fingerprint {
     (fingerprint(reader), unneeded(reader).len(), reader.has_unreadable())
@@ -89,12 +89,13 @@ fn input_fingerprint(reader: &Reader<'_>) -> Fingerprint {
 async fn records_changed(world: &World, view: &View, seen: Fingerprint) {
     loop {
         let (revision, now, depends_on_others) = view.peek(|reader| {
-            (reader.revision(), input_fingerprint(reader), has_retained(reader) || reader.has_unreadable())
+            let has_held = crate::held::list_entries(reader).next().is_some();
+            (reader.revision(), input_fingerprint(reader), has_held || has_retained(reader) || reader.has_unreadable())
         });
         if now != seen {
             return;
         }
-        // The records that need a retained image, and unreadable ones, are in the tables of other crates.
+        // The records that need or hold an image, and unreadable ones, are in the tables of other crates.
         match depends_on_others {
             true => view.advanced(revision).await,
             false => view.changed(&TABLES, revision).await,

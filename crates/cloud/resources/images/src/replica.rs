@@ -242,7 +242,7 @@ impl Images {
         while let Some(chunk) = bytes.next().await {
             let chunk = chunk?;
             digest.update(&chunk);
-            receiver.write(&chunk).await?;
+            crate::reclaim::write(self, &mut receiver, &chunk).await?;
         }
         let received = receiver.finish().await?;
         let found = Sha256::of(digest);
@@ -371,12 +371,16 @@ pub(crate) fn may_be_named(reader: &Reader<'_>, hash: Sha256) -> bool {
     reader.has_unreadable() || reader.keys_by(BY_BLOB, &hash.to_string()).next().is_some()
 }
 
-/// The blob `hash`, if an image or a page of packs references it.
+/// The blob `hash`, if an image, a page of packs or the recycle bin references it.
 pub(crate) fn find_blob(reader: &Reader<'_>, hash: Sha256) -> Option<BlobRef> {
     reader.keys_by(BY_BLOB, &hash.to_string()).find_map(|key| {
         let (entry, is_wanted) = (reader.entry(key)?, |blob: &BlobRef| blob.hash == hash);
         match pack_page::id_in(key) {
             Some(_) => PackPage::decode_entry(entry).ok()?.0.blobs().find(is_wanted),
+            None if crate::held::parse_id(key).is_none() => {
+                let (deleted, _) = recycle_bin::BinEntry::decode_entry(entry).ok()?;
+                crate::held::list_in(&deleted).flat_map(|image| image.blobs()).find(is_wanted)
+            }
             None => Image::decode_entry(entry).ok()?.0.blobs().into_iter().find(is_wanted),
         }
     })

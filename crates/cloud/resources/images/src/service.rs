@@ -12,11 +12,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use blobstore::blobs::Blobs;
+use recycle_bin::BinEntry;
 use store::{CommitHook, DecideError, Hookable, Index, ReadError, Reader, Record, Revision, Txn, Writer};
 use tokio::sync::Mutex;
 use world::World;
 
 use crate::context::ServiceContext;
+use crate::deleted::{self, Retention};
 use crate::error::{ImageError, UpdateError};
 use crate::holders::BY_BLOB;
 use crate::image::{Image, ImageId, Project, Status, Visibility};
@@ -27,7 +29,7 @@ use crate::rules::{self, Change, Viewer};
 use crate::state::ReconcilerState;
 use crate::upload_slots::UploadSlots;
 use crate::usage::{self, Usages};
-use crate::{list, needed, page_conditions, quota, record, tasks, tombstone, upload_totals};
+use crate::{held, list, needed, page_conditions, quota, record, tasks, tombstone, upload_totals};
 
 /// The index from the hash of chunked data to its images.
 pub(crate) const IN_CHUNKS: &str = "image in pieces";
@@ -47,6 +49,14 @@ pub fn indexes() -> Vec<Index> {
         Index::of::<Image>(BY_PAGE, |image, terms| terms.extend(image.layout.page_ids())),
         Index::of::<Image>(BY_WRITER, |image, terms| terms.extend(image.pending_packs().map(|it| &it.writer))),
         Index::of::<Image>(needed::NEEDED, |image, terms| terms.extend(image.pending_packs().and_then(|it| it.parent))),
+        held::index(),
+        Index::of::<BinEntry>(BY_BLOB, |entry, terms| {
+            let blobs = held::list_in(entry).flat_map(|image| image.blobs());
+            terms.extend(blobs.map(|blob| blob.hash).collect::<BTreeSet<_>>());
+        }),
+        Index::of::<BinEntry>(BY_PAGE, |entry, terms| {
+            held::list_in(entry).for_each(|image| terms.extend(image.layout.page_ids()));
+        }),
     ]
 }
 
@@ -81,8 +91,9 @@ impl Default for Limits {
     }
 }
 
-/// Adds the deletion of an image's parts in other tables to the transaction that deletes it.
-pub type DeletionHook = fn(&Reader<'_>, &mut Txn, &Image) -> Result<Deletion, ImageError>;
+/// Adds the deletion of an image's parts in other tables to the transaction that deletes it. They follow it into the
+/// recycle bin.
+pub type DeletionHook = fn(&Reader<'_>, &mut Txn, &Image, Option<&mut Retention<'_>>) -> Result<Deletion, ImageError>;
 
 /// How much of an image's parts a transaction deletes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -212,10 +223,10 @@ impl Images {
         .await
     }
 
-    /// Deletes an image, and then its blobs that no other image references. A running upload fails. Its id cannot be
-    /// reused.
+    /// Deletes an image, and then its blobs that neither another image nor the recycle bin references. A running
+    /// upload fails. Its id cannot be reused.
     pub async fn delete(self: &Arc<Self>, viewer: &Viewer, id: ImageId) -> Result<(), ImageError> {
-        self.delete_with(viewer, id, |_, _, _| Ok(Deletion::Complete)).await
+        self.delete_with(viewer, id, |_, _, _, _| Ok(Deletion::Complete)).await
     }
 
     /// The same; `also` may add to the transaction or reject the deletion.
@@ -231,7 +242,7 @@ impl Images {
     /// Deletes an image that was created for a request that was then rejected. A retry of that request uses the same
     /// id.
     pub async fn withdraw(self: &Arc<Self>, viewer: &Viewer, id: ImageId) -> Result<(), ImageError> {
-        self.remove(viewer, id, false, |_, _, _| Ok(Deletion::Complete)).await
+        self.remove(viewer, id, false, |_, _, _, _| Ok(Deletion::Complete)).await
     }
 
     async fn remove(
@@ -249,7 +260,8 @@ impl Images {
                     return Err(ImageError::Protected);
                 }
                 needed::release(reader, &image, txn)?;
-                if also(reader, txn, &image)? == Deletion::Partial {
+                let mut retention = retires_id.then(|| Retention::prepare(&self.world, reader, &image)).flatten();
+                if also(reader, txn, &image, retention.as_mut())? == Deletion::Partial {
                     txn.unchanged(image.key(), revision);
                     return Ok(None);
                 }
@@ -257,6 +269,9 @@ impl Images {
                 // No tenant has seen the id of a backup's data as an image id.
                 if retires_id && (image.name.is_some() || !needed::is_retained(&image)) {
                     tombstone::add(&image, self.world.time().latest(), txn);
+                }
+                if let Some(retention) = retention {
+                    recycle_bin::retain(reader, txn, &retention.entry);
                 }
                 Ok(Some(image))
             });
@@ -305,6 +320,7 @@ impl Images {
             let next = decide(&image).map_err(CallerError)?;
             txn.replace(image.key(), revision, next.encode());
             also(reader, txn, &next).map_err(CallerError)?;
+            deleted::retain_members(&self.world, reader, txn, &image, &next);
             Ok::<_, CallerError<E>>(next)
         });
         Ok(rewritten.await.map_err(|CallerError(error)| error)?.value)
@@ -328,7 +344,7 @@ impl<E: From<ImageError>> From<DecideError> for CallerError<E> {
 
 /// Adds a new image to `txn`, within its project's quota.
 pub(crate) fn add_image(reader: &Reader<'_>, txn: &mut Txn, viewer: &Viewer, image: &Image) -> Result<(), ImageError> {
-    if reader.entry(&image.key()).is_some() || reader.entry(&tombstone::key(image.id)).is_some() {
+    if reader.entry(&image.key()).is_some() || tombstone::is_retired(reader, image.id) {
         return Err(ImageError::Exists);
     }
     txn.absent(tombstone::key(image.id));

@@ -42,6 +42,11 @@ pub(crate) fn key(id: ImageId) -> Key {
     Key::from(format!("{PREFIX}{id}"))
 }
 
+/// Whether `id` cannot be used for a new image. The bin counts too, since many deletions displace a tombstone.
+pub fn is_retired(reader: &Reader<'_>, id: ImageId) -> bool {
+    reader.entry(&key(id)).is_some() || crate::held::contains(reader, id)
+}
+
 /// Adds the tombstone of `image` to `txn`, which deletes it at `now`.
 pub(crate) fn add(image: &Image, now: Wall, txn: &mut Txn) {
     let is_permanent = image.visibility == Visibility::Public;

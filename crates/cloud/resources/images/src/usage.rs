@@ -27,7 +27,8 @@ impl Usage {
         reader.derived::<Usages>(BY_PROJECT).of_project.get(project).copied().unwrap_or_default()
     }
 
-    fn by(image: &Image) -> Usage {
+    /// The contribution of one image.
+    pub fn by(image: &Image) -> Usage {
         let one = Usage { images: 1, ..Usage::default() };
         match &image.status {
             Status::Queued => one,

@@ -107,10 +107,15 @@ pub(crate) fn requested_action(cx: &Cx, caller: &Caller, server: &Server, action
     Action { user: caller.user_id.to_string(), project, ..Action::begun(cx, server, action) }
 }
 
+/// A context with a new request id.
+pub(crate) fn derive_request(cx: &Cx) -> Cx {
+    let request_id = format!("req-{}", world::ids::random_uuid(cx.world()));
+    cx.new_trace(Some(request_id.as_str().into()))
+}
+
 /// Adds to `txn` an action of the cell itself, under a new request id. Returns the context for its operation.
 pub fn note_own_action(cx: &Cx, server: &Server, action: &str, txn: &mut Txn) -> Cx {
-    let request_id = format!("req-{}", world::ids::random_uuid(cx.world()));
-    let own = cx.new_trace(Some(request_id.as_str().into()));
+    let own = derive_request(cx);
     let action = Action::begun(&own, server, action);
     txn.put(action.key(), action.encode());
     own

@@ -18,6 +18,7 @@ mod step;
 
 use auth::ProjectId;
 use coordinator::Workflow;
+use images::deleted::Retention;
 use images::{ChangeError, Deletion, Image, ImageError, ImageId, ImageList, Part, SortOrder, Visibility, needed};
 use store::{DecodeError, Reader, Record, Revision, Txn};
 use world::Wall;
@@ -93,7 +94,7 @@ pub fn delete(
     (image, revision): (Image, Revision),
     now: Wall,
 ) -> Result<(), AcceptError> {
-    if delete_parts(reader, txn, &image).map_err(accept::image_error)? == Deletion::Partial {
+    if delete_parts(reader, txn, &image, None).map_err(accept::image_error)? == Deletion::Partial {
         txn.unchanged(image.key(), revision);
         return Ok(());
     }
@@ -102,16 +103,33 @@ pub fn delete(
 }
 
 /// Adds to `txn`, which deletes `image`, the deletion of its volume backups, its manifest and its firmware state.
-pub fn delete_parts(reader: &Reader<'_>, txn: &mut Txn, image: &Image) -> Result<Deletion, ImageError> {
+pub fn delete_parts(
+    reader: &Reader<'_>,
+    txn: &mut Txn,
+    image: &Image,
+    retention: Option<&mut Retention<'_>>,
+) -> Result<Deletion, ImageError> {
     if let Some((manifest, _)) = reader.get::<BackupManifest>(&image.id)?
         && crate::change::restore::is_reading(reader, &manifest)
     {
         let needed = "its server is being restored from it; delete it when that has ended";
         return Err(ChangeError::Status { status: "in use", needed }.into());
     }
-    let deletion = volumes::server_backup::delete_parts(reader, txn, image)?;
+    let deletion = volumes::server_backup::delete_parts(reader, txn, image, retention.as_deref())?;
     if deletion == Deletion::Complete {
         delete_manifest(reader, image.id, txn);
+        if let Some(Retention { entry, .. }) = retention
+            && let Some((manifest, _)) = reader.get::<BackupManifest>(&image.id)?
+        {
+            entry.save(&manifest);
+            if let Some((state, revision)) =
+                reader.get::<FirmwareStateRecord>(&firmware_state::id_in_backup(image.id))?
+            {
+                // A rotation of the secrets key must not miss the copy.
+                txn.unchanged(state.key(), revision);
+                entry.save(&state);
+            }
+        }
     }
     Ok(deletion)
 }

@@ -28,7 +28,7 @@ use volumes::operation::{VOLUME_ATTACH, VOLUME_BACKUP, VOLUME_UPLOAD};
 use volumes::{Attachment, VolumeRecord};
 
 use crate::location::{self, BY_NODE};
-use crate::operation::{BOOT, CHANGE, MIGRATE, POWER, SHELVE, SNAPSHOT};
+use crate::operation::{BOOT, CHANGE, MIGRATE, POWER, SHELVE, SNAPSHOT, UNDELETE};
 use crate::server::Server;
 
 /// The bytes of chunk hashes in one message.
@@ -190,7 +190,7 @@ fn needs_content(reader: &Reader<'_>, node: &str, is_wanted: &dyn Fn(&str) -> bo
             return true;
         }
         // A start populates the volumes that the failed start after a rollback has left without data.
-        if ![BOOT, MIGRATE, POWER].contains(&operation.kind.as_str()) {
+        if ![BOOT, MIGRATE, POWER, UNDELETE].contains(&operation.kind.as_str()) {
             return false;
         }
         let mut attached = reader.by::<Attachment>(BY_SERVER, &operation.subject).filter_map(Result::ok);

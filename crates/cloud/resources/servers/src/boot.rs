@@ -185,11 +185,7 @@ impl UndoableStep<ServerOperationState> for Claim {
     async fn undo(&self, cx: &StepCx, state: &mut ServerOperationState) -> Result<Advance, StepError> {
         let id = step::subject(cx)?;
         let released = cx.view.read(|reader| release(reader, id)).await??;
-        if !state.node.is_empty() {
-            state.excluded.push(std::mem::take(&mut state.node));
-        }
-        (state.last_error, state.last_cause) = cx.failure.clone().unwrap_or_default().into_fields();
-        state.exported = 0;
+        step::leave_node(cx, state);
         Ok(released)
     }
 }

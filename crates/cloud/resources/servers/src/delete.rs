@@ -4,6 +4,9 @@
 //! and its quota is refunded, while claims, addresses and the port quota stay with the operation until the node
 //! confirms. Its volumes in pools and on other nodes are released: the next attachment fences the guest. Those on
 //! NFS wait until the node is fenced. `Release` (store): releases all of the server's resources, in as many transactions as needed.
+//!
+//! A deletion with a retention erases nothing. Its first commit that releases a resource also writes the server's entry in the
+//! recycle bin ([`crate::recycle`]).
 
 mod accept;
 mod retain;
@@ -11,12 +14,16 @@ mod retain;
 use async_trait::async_trait;
 use coordinator::{Advance, Effect, NoConclusion, STEP_OPS_MAX, Step, StepCx, StepError, Workflow};
 use dispatch::{CommandOutcome, OperationRequest, VERSION};
+use node_spec::Hardware;
 use placement::{Claim, Holder};
 use planted::Bug;
+use proto::agent::v1::DestroyMode;
 use proto::agent::v1::perform_request::Action;
 use proto::compute::state::v1::ServerOperationState;
+use proto::release::Format;
 use proto::volume::state::v1::VolumeOperation;
-use store::{Reader, Record, Txn};
+use recycle_bin::EntryKind;
+use store::{Generation, Key, Reader, Record, Txn};
 use volumes::operation::VOLUME_DELETE;
 use volumes::workflow::forget;
 use volumes::{Phase, VolumeRecord};
@@ -28,12 +35,18 @@ use crate::deleted::record_deletion;
 use crate::fence::Fence;
 use crate::migration::Migration;
 use crate::operation::DELETE;
+use crate::recycle::retention::Retention;
+use crate::recycle::saved::find_data_node;
 use crate::server::{Server, ServerId, VmState};
 use crate::step::{self, Context};
 use crate::user_data::UserData;
 
 /// Transaction operations needed for a volume that is deleted with its server.
 const VOLUME_OPERATIONS: usize = 8;
+/// The same with a retention, which adds two entries and may end an export.
+const RETAINED_VOLUME_OPERATIONS: usize = 20;
+/// The bytes after which a transaction takes no further volume. An entry is as large as its records.
+const BATCH_BYTES_MAX: usize = 128 * 1024;
 /// Transaction operations that accompany the release of ports: the quota, and the server's record.
 const OVERHEAD_OPS: usize = 3;
 
@@ -50,6 +63,7 @@ impl Step<ServerOperationState> for Destroy {
 
     async fn run(&self, cx: &StepCx, state: &mut ServerOperationState) -> Result<Advance, StepError> {
         let id = step::subject(cx)?;
+        let has_retention = step::input(cx)?.retention_seconds > 0;
         let found = cx.view.read(|reader| {
             let mut retained = Txn::new();
             retain::volumes_with_snapshots(reader, id, &mut retained).map_err(StepError::fatal)?;
@@ -61,13 +75,23 @@ impl Step<ServerOperationState> for Destroy {
         }
         // Without a claim no guest exists: a failed boot releases its claim last.
         let Some(node) = node else { return Ok(Advance::Done(Txn::new())) };
-        let outcome = step::send_command(&self.0, cx, &node, Action::Destroy(step::destroy(cx).await?)).await;
+        let mode = choose_mode(cx, state, has_retention).await?;
+        let mut destroy = step::destroy(cx).await?;
+        destroy.set_mode(mode);
+        if has_retention {
+            destroy.volumes.clear();
+        }
+        let outcome = step::send_command(&self.0, cx, &node, Action::Destroy(destroy)).await;
         if matches!(outcome, Ok(CommandOutcome::Unreachable(_)))
             && cx.view.read(|reader| is_abandoned(reader, id)).await??
         {
             return Ok(Advance::Done(Txn::new()));
         }
         let reason = match outcome {
+            Ok(CommandOutcome::Done(response)) if mode == DestroyMode::Retain && state.node.is_empty() => {
+                step::record_response(state, &response);
+                return Ok(Advance::Again(Txn::new()));
+            }
             Ok(CommandOutcome::Done(_)) => return Ok(Advance::Done(Txn::new())),
             Ok(CommandOutcome::Unreachable(_)) if planted::is(Bug::DeletesWithoutTheNode) => {
                 return Ok(Advance::Done(Txn::new()));
@@ -75,6 +99,15 @@ impl Step<ServerOperationState> for Destroy {
             Ok(CommandOutcome::Refused(reason) | CommandOutcome::Unreachable(reason)) => reason,
             Err(error) => error.failure(),
         };
+        if has_retention && !state.is_in_bin {
+            let saved = cx
+                .view
+                .read(|reader| Retention::of_deletion(cx, reader)?.map_or(Ok(None), |it| it.save_server(reader, id)));
+            if let Some(entry) = saved.await?? {
+                state.is_in_bin = true;
+                return Ok(Advance::Again(entry.txn));
+            }
+        }
         if !state.vanished
             && let Some(txn) = cx
                 .view
@@ -89,6 +122,30 @@ impl Step<ServerOperationState> for Destroy {
         }
         Err(StepError::Retry { reason, unknown: true })
     }
+}
+
+/// The treatment of the guest's files. `state.node` remembers the node that retains them, because the server may be hidden.
+async fn choose_mode(
+    cx: &StepCx,
+    state: &mut ServerOperationState,
+    has_retention: bool,
+) -> Result<DestroyMode, StepError> {
+    if !has_retention {
+        // The node may have retained the disks after the backup from which the cell was restored.
+        let may_be_retained = cx.created.generation() > Generation::FIRST
+            && cx.view.read_again(|reader| store_format::mark::has_format(reader, Format::V4)).await?;
+        return Ok(if may_be_retained { DestroyMode::Purge } else { DestroyMode::Unspecified });
+    }
+    let id = step::subject(cx)?;
+    if let Some((server, _)) = cx.view.read_again(|reader| reader.shared::<Server>(&id)).await?? {
+        find_data_node(&server).unwrap_or_default().clone_into(&mut state.node);
+        // Only this mode makes a guest agent flush the guest's volumes. A second command then removes its files.
+        let is_first = state.node.is_empty() && state.guest_state == 0;
+        if is_first && Hardware::from_properties(&server.content.hardware).is_ok_and(|hardware| hardware.agent) {
+            return Ok(DestroyMode::Retain);
+        }
+    }
+    Ok(if state.node.is_empty() { DestroyMode::Purge } else { DestroyMode::Retain })
 }
 
 /// Whether the server's node was removed, and cannot write to its volumes. That node will never confirm the deletion.
@@ -120,16 +177,20 @@ fn release_remote_volumes(
     let mut txn = Txn::new();
     let is_fenced = Fence::require(reader, node, &mut txn)?;
     let preconditions = txn.operations();
+    let retention = Retention::of_deletion(cx, reader)?;
     for (attachment, revision) in step::attached(reader, id)? {
         if txn.operations() + VOLUME_OPERATIONS > STEP_OPS_MAX {
             break;
         }
         let volume = reader.get::<VolumeRecord>(&attachment.volume)?.map(|(volume, _)| volume);
         let stays = attachment.phase != Phase::Attaching && !attachment.delete_on_termination;
-        let is_releasable = |volume: VolumeRecord| volume.pool.is_some() && (is_fenced || !volume.is_on_nfs());
-        if stays && (attachment.export.is_some() || volume.is_some_and(is_releasable)) {
+        let is_releasable = |volume: &VolumeRecord| volume.pool.is_some() && (is_fenced || !volume.is_on_nfs());
+        if stays && (attachment.export.is_some() || volume.as_ref().is_some_and(is_releasable)) {
             txn.remove(attachment.key(), revision);
             txn.merge(forget::ended(cx, reader, &attachment)?);
+            if let Some((retention, volume)) = retention.as_ref().zip(volume) {
+                retention.retain_attachment(reader, &attachment, &volume, &mut txn);
+            }
         }
     }
     Ok((txn.operations() > preconditions).then_some(txn))
@@ -153,9 +214,14 @@ impl Step<ServerOperationState> for Release {
     const NAME: &'static str = "release claims";
     const EFFECT: Effect = Effect::Store;
 
-    async fn run(&self, cx: &StepCx, _state: &mut ServerOperationState) -> Result<Advance, StepError> {
+    async fn run(&self, cx: &StepCx, state: &mut ServerOperationState) -> Result<Advance, StepError> {
         let id = step::subject(cx)?;
-        if let Some(txn) = cx.view.read(|reader| release_volumes(cx, reader, id)).await?? {
+        if step::input(cx)?.retention_seconds > 0 {
+            let (advance, is_in_bin) = cx.view.read(|reader| release_into_bin(cx, reader, state.is_in_bin)).await??;
+            state.is_in_bin = is_in_bin;
+            return Ok(advance);
+        }
+        if let Some(txn) = cx.view.read(|reader| release_volumes(cx, reader, id, None)).await?? {
             return Ok(Advance::Again(txn));
         }
         if let Some(txn) =
@@ -163,27 +229,74 @@ impl Step<ServerOperationState> for Release {
         {
             return Ok(Advance::Again(txn));
         }
-        cx.view.read(|reader| release_next(reader, id, cx.cx.world().time().estimate())).await?
+        cx.view.read(|reader| release_next(reader, id, cx.cx.world().time().estimate(), None, &[])).await?
     }
+}
+
+/// The next commit of a release with a retention, and whether the server is in the bin afterwards.
+fn release_into_bin(cx: &StepCx, reader: &Reader<'_>, was_in_bin: bool) -> Result<(Advance, bool), StepError> {
+    let id = step::subject(cx)?;
+    let now = cx.cx.world().time().estimate();
+    let retention = Retention::of_deletion(cx, reader)?;
+    let retention = retention.as_ref();
+    let entry = retention.filter(|_| !was_in_bin).map_or(Ok(None), |it| it.save_server(reader, id))?;
+    let is_in_bin = was_in_bin || entry.is_some();
+    let owned_keys = match &entry {
+        Some(entry) if !entry.may_share_commit => return Ok((Advance::Again(entry.txn.clone()), true)),
+        Some(entry) => entry.owned_keys.clone(),
+        None => {
+            recycle_bin::find_latest(reader, EntryKind::Server, id)?.map(|(it, _)| it.owned_keys).unwrap_or_default()
+        }
+    };
+    let mut advance = if let Some(txn) = release_volumes(cx, reader, id, retention)? {
+        Advance::Again(txn)
+    } else if let Some(txn) = close_migrations(reader, id, now)? {
+        Advance::Again(txn)
+    } else {
+        // The ports of a server that has never run are not retained.
+        release_next(reader, id, now, retention.filter(|_| is_in_bin), &owned_keys)?
+    };
+    if let Some(entry) = entry {
+        let (Advance::Done(txn) | Advance::Again(txn)) = &mut advance;
+        if txn.operations() + entry.txn.operations() > STEP_OPS_MAX {
+            return Ok((Advance::Again(entry.txn), true));
+        }
+        txn.merge(entry.txn);
+    }
+    Ok((advance, is_in_bin))
+}
+
+/// Whether a transaction with entries has no capacity for another volume.
+fn is_full(txn: &Txn) -> bool {
+    let bytes = txn.ops.iter().map(|op| if let store::Op::Put(_, value) = op { value.len() } else { 0 });
+    txn.operations() + RETAINED_VOLUME_OPERATIONS > STEP_OPS_MAX || bytes.sum::<usize>() > BATCH_BYTES_MAX
 }
 
 /// Releases a batch of the server's volumes, deleting those with `delete_on_termination`; `None` if none is left. A
 /// volume that is still attaching is released by its own operation, which finds no server.
-fn release_volumes(cx: &StepCx, reader: &Reader<'_>, id: ServerId) -> Result<Option<Txn>, StepError> {
+fn release_volumes(
+    cx: &StepCx,
+    reader: &Reader<'_>,
+    id: ServerId,
+    retention: Option<&Retention<'_>>,
+) -> Result<Option<Txn>, StepError> {
     let mut txn = Txn::new();
     let is_shelved = reader.get::<Server>(&id)?.is_some_and(|(server, _)| server.state == VmState::Shelved);
     for (attachment, revision) in step::attached(reader, id)? {
         if attachment.phase == Phase::Attaching {
             continue;
         }
-        if txn.operations() + VOLUME_OPERATIONS > STEP_OPS_MAX {
+        if txn.operations() + VOLUME_OPERATIONS > STEP_OPS_MAX || (retention.is_some() && is_full(&txn)) {
             break;
         }
         txn.remove(attachment.key(), revision);
+        if retention.map_or(Ok(false), |it| it.release_volume(reader, &attachment, &mut txn))? {
+            continue;
+        }
         let volume = reader.get::<VolumeRecord>(&attachment.volume)?.filter(|_| attachment.delete_on_termination);
-        if attachment.export.is_some() || is_shelved || is_abandoned(reader, id)? {
+        if retention.is_some() || attachment.export.is_some() || is_shelved || is_abandoned(reader, id)? {
             match volume {
-                // Its data is on another node, so a separate delete operation erases it.
+                // The server's node has not erased it, so a separate delete operation erases it.
                 Some((volume, _)) => {
                     let deletion = OperationRequest::new(VOLUME_DELETE, volume.id, &VolumeOperation::default());
                     deletion.follow_up(cx, reader)?.begin(&cx.cx, &mut txn);
@@ -215,8 +328,14 @@ fn close_migrations(reader: &Reader<'_>, id: ServerId, now: Wall) -> Result<Opti
 
 /// Releases the next batch of the server's resources: as many ports as fit in one transaction, and everything else with
 /// the last of them. The server stays visible until then, so it is never reported as deleted while it still uses a
-/// network. Its actions are deleted last, since its tombstone copies them.
-fn release_next(reader: &Reader<'_>, id: ServerId, now: Wall) -> Result<Advance, StepError> {
+/// network. Its actions are deleted last, since its tombstone copies them. `owned_keys` stay for its entry.
+fn release_next(
+    reader: &Reader<'_>,
+    id: ServerId,
+    now: Wall,
+    retention: Option<&Retention<'_>>,
+    owned_keys: &[Key],
+) -> Result<Advance, StepError> {
     let found = reader.get::<Server>(&id)?;
     let mut rest = Txn::new();
     rest.delete(UserData::key_of(&id));
@@ -224,6 +343,7 @@ fn release_next(reader: &Reader<'_>, id: ServerId, now: Wall) -> Result<Advance,
     if reader.entry(&firmware_state).is_some() {
         rest.delete(firmware_state);
     }
+    rest.ops.retain(|op| !owned_keys.contains(op.key()));
     // These are deleted when their nodes have answered, if the server is deleted by then.
     for (waiting, revision) in Migration::of(reader, id)? {
         if waiting.stale_copy.is_none() {
@@ -246,8 +366,12 @@ fn release_next(reader: &Reader<'_>, id: ServerId, now: Wall) -> Result<Advance,
         (None, Some(claim)) => Some(claim.project.parse().map_err(StepError::undecodable)?),
         (None, None) => None,
     };
-    let mut ports =
-        networks::release_ports(reader, id.guest(), STEP_OPS_MAX - OVERHEAD_OPS).map_err(StepError::fatal)?;
+    // The other half is for entries.
+    let ops_max = if retention.is_some() { STEP_OPS_MAX / 2 } else { STEP_OPS_MAX - OVERHEAD_OPS };
+    let mut ports = networks::release_ports(reader, id.guest(), ops_max).map_err(StepError::fatal)?;
+    if let Some(retention) = retention {
+        retention.retain_ports(reader, &mut ports.txn);
+    }
     if let Some(project) = project {
         ports.txn.merge(networks::return_ports(&project, ports.removed));
     }
@@ -353,7 +477,8 @@ mod tests {
 
             for parts in 1.. {
                 let (txn, done) =
-                    match view.read(|reader| release_next(reader, id, world.wall())).await.unwrap().unwrap() {
+                    match view.read(|reader| release_next(reader, id, world.wall(), None, &[])).await.unwrap().unwrap()
+                    {
                         Advance::Done(txn) => (txn, true),
                         Advance::Again(txn) => (txn, false),
                     };

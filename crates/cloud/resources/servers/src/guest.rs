@@ -107,7 +107,7 @@ fn describe(
         described.extend(port.map(|port| wire::PortState { packed_metadata, ..port }));
     }
     description::add_subports(reader, &mut describer, node, &ports, (&mut networks, &mut described))?;
-    Ok(wire::Build { spec: Some((&spec).into()), networks, ports: described })
+    Ok(wire::Build { spec: Some((&spec).into()), networks, ports: described, ..wire::Build::default() })
 }
 
 /// The ports of a server.

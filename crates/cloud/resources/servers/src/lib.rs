@@ -11,8 +11,8 @@
 //! 3. [`accept`]: a tenant's request becomes a record, a quota charge and an operation, in one commit. [`step`]: the
 //!    code that workflows share.
 //! 4. Features, each with its requests and its workflows: `volume` and `port` (attach, detach), `boot`, `power` (and
-//!    snapshots), `change` (rebuild, rescue, suspend, shelve), `delete`, [`backup`] (all disks), [`import`].
-//!    [`workflow`] lists them for the coordinator.
+//!    snapshots), `change` (rebuild, rescue, suspend, shelve), `delete`, [`backup`] (all disks), [`import`],
+//!    [`recycle`] (the recycle bin). [`workflow`] lists them for the coordinator.
 //! 5. For nodes: [`password`]: passwords that guests post. [`reports`]: guest state reports. [`blobs`]: image content
 //!    for the nodes of servers. [`reconcile`]: correcting records from a node's inventory. For the API: [`console`]:
 //!    guest consoles. For identity: [`ComputeQuotas`]: quotas as limits. For operators: [`failing_nodes`]: nodes
@@ -66,6 +66,7 @@ mod port;
 mod power;
 pub mod reconcile;
 pub mod recovery;
+pub mod recycle;
 mod refusal;
 pub mod refused_properties;
 pub mod reports;

@@ -13,6 +13,10 @@ use crate::server::{Content, Hints, Server};
 pub const BOOT: &str = "server.boot";
 /// Deletes a server.
 pub const DELETE: &str = "server.delete";
+/// Returns a server from the recycle bin to a node.
+pub const UNDELETE: &str = "server.undelete";
+/// Erases the disks of a server that has left the recycle bin.
+pub const ERASE: &str = "server.erase";
 /// Starts, stops, reboots, pauses or unpauses a server.
 pub const POWER: &str = "server.power";
 /// Uploads a server's disk as an image.

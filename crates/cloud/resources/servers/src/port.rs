@@ -19,6 +19,7 @@ use store::{Reader, Record, Revision, Txn};
 use world::Wall;
 
 use crate::fields::uuid;
+use crate::recycle::retention::Retention;
 use crate::server::{Server, ServerId};
 use crate::step::Context;
 
@@ -39,6 +40,18 @@ async fn bound_port(cx: &StepCx) -> Result<Option<(Port, String)>, StepError> {
     let found = cx.view.read(|reader| reader.get::<Port>(&port)).await??.map(|(port, _)| port);
     let found = found.filter(|port| port.server() == Some(server.guest()));
     Ok(found.and_then(|port| port.node().map(str::to_owned).map(|node| (port, node))))
+}
+
+/// Ends the attachment: frees the port, or deletes it into the recycle bin.
+fn finish(cx: &StepCx, reader: &Reader<'_>, now: Wall) -> Result<Txn, StepError> {
+    let (port, server) = subject(cx)?;
+    let input = PortOperation::decode(cx.input.clone()).map_err(StepError::fatal)?;
+    let end = if input.deletes_port { delete } else { release };
+    let mut txn = end(reader, port, server, now)?;
+    if let Some(retention) = Retention::new(cx, reader, server, input.retention_seconds) {
+        retention.retain_ports(reader, &mut txn);
+    }
+    Ok(txn)
 }
 
 /// Releases the port from the server. If the server's record is gone, its deletion releases the port.

@@ -18,7 +18,7 @@ use crate::action::Action;
 use crate::deleted::DeletedServer;
 use crate::fence::Fence;
 use crate::migration::{BY_STALE_COPY, Migration, MigrationStage};
-use crate::server::{DesiredPower, ImportStage, Server, ServerId, Stall, VmState};
+use crate::server::{DesiredPower, ImportStage, Server, ServerId, Stall, Task, VmState};
 use crate::{location, outage, password};
 
 /// The reports that are compared with the records in one read, which delays updates of the view.
@@ -314,6 +314,10 @@ fn changed(server: &Server, report: &GuestReport, now: Wall) -> Option<Server> {
             (changed.run, changed.state) = (report.run, VmState::Stopped);
         }
         VmState::Error if server.node.is_none() => return None,
+        // The restore records the state, and must not show a guest as running that has ended already.
+        VmState::Shelved if server.task == Some(Task::Restoring) && state == VmState::Stopped => {
+            return (report.run > server.run).then_some(Server { run: report.run, is_off: true, ..changed });
+        }
         VmState::Shelved => return None,
         // Its memory is saved on disk, unless it has resumed from there.
         VmState::Suspended if state == VmState::Stopped && report.run == server.run => return None,

@@ -130,6 +130,8 @@ pub enum Task {
     Shelving,
     /// It is being unshelved.
     Unshelving,
+    /// It is being restored from the recycle bin, and has the state [`VmState::Shelved`] until then.
+    Restoring,
 }
 
 impl Task {
@@ -146,7 +148,7 @@ impl Task {
         Task::Deleting,
     ];
 
-    const CHANGING: [Task; 11] = [
+    const CHANGING: [Task; 12] = [
         Task::Migrating,
         Task::Resizing,
         Task::Confirming,
@@ -158,6 +160,7 @@ impl Task {
         Task::Resuming,
         Task::Shelving,
         Task::Unshelving,
+        Task::Restoring,
     ];
 
     /// The name used in the API and in the store.
@@ -183,6 +186,7 @@ impl Task {
             Task::Resuming => "resuming",
             Task::Shelving => "shelving",
             Task::Unshelving => "unshelving",
+            Task::Restoring => "restoring",
         }
     }
 
@@ -427,6 +431,7 @@ impl Server {
             (_, Some(Task::Resizing)) => "RESIZE",
             (_, Some(Task::Reverting)) => "REVERT_RESIZE",
             (_, Some(Task::Rebuilding)) => "REBUILD",
+            (_, Some(Task::Restoring)) => "BUILD",
             (VmState::Shelved, _) | (_, Some(Task::Unshelving)) => "SHELVED_OFFLOADED",
             (VmState::Resized, _) => "VERIFY_RESIZE",
             (VmState::Rescued, _) => "RESCUE",
@@ -472,6 +477,7 @@ impl Server {
     pub fn vm_state(&self) -> &'static str {
         match self.state {
             _ if self.terminated.is_some() => "deleted",
+            _ if self.task == Some(Task::Restoring) => "building",
             VmState::Building => "building",
             VmState::Active => "active",
             VmState::Stopped => "stopped",

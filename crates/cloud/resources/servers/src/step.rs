@@ -254,7 +254,7 @@ pub async fn destroy(cx: &StepCx) -> Result<wire::Destroy, StepError> {
     };
     let volumes = volumes.iter().filter(|(attachment, _)| is_deleted(attachment));
     let volumes = volumes.map(|(attachment, _)| bytes(attachment.volume.as_uuid())).collect();
-    Ok(wire::Destroy { networks, volumes })
+    Ok(wire::Destroy { networks, volumes, ..wire::Destroy::default() })
 }
 
 /// The volumes of a server.
@@ -294,6 +294,15 @@ pub fn apply_guest_state(server: &mut Server, reported: i32, run: u64) {
 pub fn enter_state(server: &mut Server, state: VmState) {
     server.is_off |= server.state == VmState::Stopped;
     server.state = state;
+}
+
+/// Excludes the node whose claim is being undone from further attempts.
+pub(crate) fn leave_node(cx: &StepCx, state: &mut ServerOperationState) {
+    if !state.node.is_empty() {
+        state.excluded.push(std::mem::take(&mut state.node));
+    }
+    (state.last_error, state.last_cause) = cx.failure.clone().unwrap_or_default().into_fields();
+    state.exported = 0;
 }
 
 /// The error from the last node that was tried.

@@ -3,12 +3,14 @@
 use coordinator::Workflow;
 
 pub use crate::step::Context;
-use crate::{boot, change, delete, port, power, refusal, volume};
+use crate::{boot, change, delete, port, power, recycle, refusal, volume};
 
 /// All workflows on servers and volumes, except migrations.
 pub fn all(context: &Context) -> Vec<Workflow> {
     let single = [
         delete::workflow,
+        recycle::undelete::workflow,
+        recycle::erase::workflow,
         power::workflow,
         power::snapshot::workflow,
         change::workflow,

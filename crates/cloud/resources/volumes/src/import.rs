@@ -62,6 +62,7 @@ impl ImportedVolume {
                 let noun = found.resource_kind().noun();
                 Err(VolumeError::Conflict(format!("A {noun} of project {} has its id. Delete that.", found.project)))
             }
+            None => crate::deleted::require_unused_id(reader, wanted.id).map(|()| None),
             found => Ok(found),
         }
     }

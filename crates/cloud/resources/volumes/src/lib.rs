@@ -9,6 +9,7 @@
 //!   [`list`], [`summary`]: sorted listings. [`node`]: a volume's description for a node.
 //! - [`quiesce`]: freezing a server for a copy. [`server_backup`]: the backups that belong to that of a whole server.
 //! - [`import`]: volumes and snapshots of another cloud, until their import is committed.
+//! - [`deleted`]: their entries in the recycle bin.
 //! - [`Volumes`] accepts requests; [`workflow`] executes those that need a node. [`export`]: NBD exports.
 //!
 //! Out of scope: attaching a volume to a server (`servers`, seen from here only through [`ServerLookup`]), storing its
@@ -27,6 +28,7 @@ pub mod check;
 pub mod claim;
 pub mod content;
 mod create;
+pub mod deleted;
 mod encryption;
 mod error;
 pub mod export;

@@ -41,6 +41,8 @@ pub const VOLUME_IMPORT: &str = "volume.import";
 pub const VOLUME_FORGET: &str = "volume.forget";
 /// Deletes a volume or a snapshot with its data.
 pub const VOLUME_DELETE: &str = "volume.delete";
+/// Erases a volume or a snapshot that the recycle bin releases.
+pub const VOLUME_ERASE: &str = "volume.erase";
 
 /// The version of restores that verify the backup before they erase the volume.
 pub(crate) const RESTORE_VERIFIED: u32 = 2;

@@ -2,6 +2,7 @@
 
 use auth::{Caller, UserId};
 use images::assembled::BLOCK_DEVICE_MAPPING;
+use images::deleted::Retention;
 use images::{ChangeError, Deletion, Image, ImageError, ImageId};
 use node_spec::VolumeId;
 use store::{DecodeError, Reader, Record, Revision, Txn};
@@ -21,7 +22,12 @@ const DELETED_AT_ONCE: usize = 24;
 
 /// Adds to `txn`, which deletes `image`, the deletion of its volume backups. Those in progress are left to the
 /// operation that assembles the image.
-pub fn delete_parts(reader: &Reader<'_>, txn: &mut Txn, image: &Image) -> Result<Deletion, ImageError> {
+pub fn delete_parts(
+    reader: &Reader<'_>,
+    txn: &mut Txn,
+    image: &Image,
+    retention: Option<&Retention<'_>>,
+) -> Result<Deletion, ImageError> {
     let is_backup = image.properties.get("image_type").is_some_and(|it| it == "backup");
     if !is_backup && !image.properties.contains_key(BLOCK_DEVICE_MAPPING) {
         return Ok(Deletion::Complete);
@@ -33,6 +39,11 @@ pub fn delete_parts(reader: &Reader<'_>, txn: &mut Txn, image: &Image) -> Result
     }
     parts.retain(|(part, _)| coordinator::record::running(reader, &part.id.to_string()).is_none());
     for (part, revision) in parts.iter().take(DELETED_AT_ONCE) {
+        if let Some(retention) = retention
+            && crate::deleted::retain(retention.world, reader, txn, part, *revision)?
+        {
+            continue;
+        }
         txn.remove(part.key(), *revision);
         refund(part, txn);
     }
@@ -197,7 +208,7 @@ mod tests {
             let (view, image, part) = damaged_backup().await;
             for (owner, is_deleted) in [("blue", true), ("red", false)] {
                 let (image, mut txn) = (Image { owner: Project::new(owner), ..image.clone() }, Txn::new());
-                view.peek(|reader| delete_parts(reader, &mut txn, &image)).unwrap();
+                view.peek(|reader| delete_parts(reader, &mut txn, &image, None)).unwrap();
                 assert_eq!(txn.ops.iter().any(|op| *op.key() == part.key()), is_deleted, "{owner}");
             }
         });

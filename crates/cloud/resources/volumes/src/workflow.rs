@@ -7,6 +7,7 @@ mod adopt;
 pub mod backup;
 mod copy;
 mod delete;
+mod erase;
 mod extend;
 pub mod forget;
 pub mod migrate;
@@ -60,6 +61,7 @@ pub fn all(context: &Context) -> Vec<Workflow> {
         revert::workflow(context),
         reimage::workflow(context),
         delete::workflow(context),
+        erase::workflow(context),
         retype::workflow(context),
         retype::attached(context),
         forget::workflow(context),

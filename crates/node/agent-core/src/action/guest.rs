@@ -7,9 +7,9 @@ use driver::{
     DiskChange, DriverError, GuestSpec, ImageId, MigrationState, MissingDisks, NetworkId, Nic, Op, Reconfigure, Volume,
     VolumeId, VolumeLocation, failure,
 };
-use node_spec::message::{self, bytes, id};
+use node_spec::message::{self, bytes, decode_error, id};
 use proto::agent::state::v1::{self as stored, Unit, action_begun::Action as Log};
-use proto::agent::v1::{PerformRequest, perform_request::Action as Wire};
+use proto::agent::v1::{DestroyMode, PerformRequest, perform_request::Action as Wire};
 
 use super::fields::{grace, ids, millis, required};
 use super::rules::Stage::{Apply, Erase, Halt, Networks, Observe, Prepare, RemoveNetworks, Run};
@@ -23,12 +23,16 @@ use crate::status::PowerState::{self, Absent, Paused, Running, Stopped};
 pub enum GuestAction {
     /// Create it and start it.
     Build(Arc<GuestSpec>),
+    /// Create it again after its deletion.
+    Restore(Arc<GuestSpec>, RestoreOptions),
     /// Remove all its resources.
     Destroy {
         /// Networks to remove as well, unless another local guest uses them.
         networks: Vec<NetworkId>,
         /// Volumes whose data is deleted too. Its other volumes keep their data.
         volumes: Vec<VolumeId>,
+        /// The treatment of its local disks.
+        disks: Disposal,
     },
     /// Start it.
     Start,
@@ -48,6 +52,46 @@ pub enum GuestAction {
     Reconfigure(Arc<Reconfigure>),
 }
 
+/// The differences between [`GuestAction::Restore`] and a build.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct RestoreOptions {
+    /// Its retained disks are reopened, and retained again after a failure.
+    pub reuse_disks: bool,
+    /// It is not started.
+    pub stay_stopped: bool,
+}
+
+/// The treatment of a destroyed guest's local disks and firmware state.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Disposal {
+    /// They are erased, unless they are already retained.
+    Erase,
+    /// They stay on the node.
+    Retain,
+    /// They are erased, even if they are retained.
+    Purge,
+}
+
+impl Disposal {
+    /// An unknown mode is an error, because the default would erase.
+    fn decode(mode: i32) -> message::Result<Disposal> {
+        match DestroyMode::try_from(mode) {
+            Ok(DestroyMode::Unspecified) => Ok(Disposal::Erase),
+            Ok(DestroyMode::Retain) => Ok(Disposal::Retain),
+            Ok(DestroyMode::Purge) => Ok(Disposal::Purge),
+            Err(_) => Err(decode_error("a destroy mode unknown to this release")),
+        }
+    }
+
+    fn encode(self) -> DestroyMode {
+        match self {
+            Disposal::Erase => DestroyMode::Unspecified,
+            Disposal::Retain => DestroyMode::Retain,
+            Disposal::Purge => DestroyMode::Purge,
+        }
+    }
+}
+
 impl Rules for GuestAction {
     fn plan(&self) -> Plan {
         let starting = |stages, grace| Plan { grace, undone: Some(Stopped), ..Plan::new(stages, &[Halt]) };
@@ -57,6 +101,15 @@ impl Rules for GuestAction {
                 undone: Some(Absent),
                 missing_disks: MissingDisks::Create,
                 ..Plan::new(&[Networks, Prepare, Run], &[Apply, Erase, RemoveNetworks])
+            },
+            Self::Restore(spec, options) => Plan {
+                // The disks return first: preparing a guest creates its directory and missing firmware state.
+                stages: match options.stay_stopped {
+                    true => &[Apply, Networks, Prepare],
+                    false => &[Apply, Networks, Prepare, Run],
+                },
+                missing_disks: if options.reuse_disks { MissingDisks::Refuse } else { MissingDisks::Create },
+                ..Self::Build(Arc::clone(spec)).plan()
             },
             Self::Destroy { .. } => Plan::removal(&[Apply, Erase, RemoveNetworks]),
             Self::Start => starting(&[Networks, Prepare, Run], None),
@@ -80,7 +133,7 @@ impl Rules for GuestAction {
     }
 
     fn decide_placement(&self, context: &Context<'_>) -> Option<Decision> {
-        if let (Self::Build(new), Some(spec)) = (self, context.spec) {
+        if let (Some(new), Some(spec)) = (self.builds(), context.spec) {
             if new.placement_epoch != spec.placement_epoch {
                 return Some(Decision::refused("another copy of the guest is on this node"));
             }
@@ -92,7 +145,7 @@ impl Rules for GuestAction {
     }
 
     fn claimed_volumes(&self) -> Vec<VolumeId> {
-        if let Self::Build(spec) = self {
+        if let Some(spec) = self.builds() {
             return spec.volumes.iter().map(|volume| volume.id).collect();
         }
         if let Self::Destroy { volumes, .. } = self { volumes.clone() } else { Vec::new() }
@@ -105,11 +158,12 @@ impl Rules for GuestAction {
         };
         let start_if = |starts| if starts { Decision::Start } else { Decision::Proceed };
         match (self, context.power_state) {
-            (Self::Build(spec), power_state) => {
+            (Self::Build(spec) | Self::Restore(spec, _), power_state) => {
                 // An incoming guest's ports arrive when it is activated; until then they belong to the source.
                 let nics = if spec.incoming_migration().is_some() { &[] } else { spec.nics.as_slice() };
                 let conflict = ports.address_conflict.filter(|_| !power_state.is_up());
-                conflict.or_else(|| invalid(spec, nics)).map_or(start_if(!power_state.is_up()), Decision::refused)
+                let starts = self.plan().starts() && !power_state.is_up();
+                conflict.or_else(|| invalid(spec, nics)).map_or(start_if(starts), Decision::refused)
             }
             (Self::Destroy { .. }, _) => Decision::Proceed,
             (_, Absent) => Decision::refused(NO_SUCH_GUEST),
@@ -132,7 +186,7 @@ impl Rules for GuestAction {
     }
 
     fn begin(&self, spec: &mut Arc<GuestSpec>) {
-        if let Self::Build(new) = self {
+        if let Some(new) = self.builds() {
             *spec = with_volumes(new, &spec.volumes);
         } else if let Self::Reconfigure(to) = self {
             // The guest keeps its placement epoch, and any config drive, so that its disks keep their names.
@@ -148,11 +202,19 @@ impl Rules for GuestAction {
         }
     }
 
-    fn call(&self, context: &Context<'_>, _undoing: bool) -> Result<Option<Op>, DriverError> {
+    fn call(&self, context: &Context<'_>, undoing: bool) -> Result<Option<Op>, DriverError> {
         let guest = context.guest()?;
         Ok(Some(match self {
+            Self::Restore(_, options) => match (options.reuse_disks, undoing) {
+                (true, false) => Op::Reuse(context.spec()?),
+                (true, true) => Op::Retain(guest),
+                (false, false) => return Ok(None),
+                (false, true) => Op::Absent(guest),
+            },
             // A build has this stage only in its undo.
-            Self::Build(_) | Self::Destroy { .. } => Op::Absent(guest),
+            Self::Build(_) | Self::Destroy { disks: Disposal::Erase, .. } => Op::Absent(guest),
+            Self::Destroy { disks: Disposal::Retain, .. } => Op::Retain(guest),
+            Self::Destroy { disks: Disposal::Purge, .. } => Op::Purge(guest),
             Self::Pause => Op::Pause(guest, true),
             Self::Unpause => Op::Pause(guest, false),
             Self::Suspend => Op::Suspend(guest),
@@ -170,7 +232,7 @@ impl Rules for GuestAction {
     }
 
     fn new_nics(&self) -> &[Nic] {
-        if let Self::Build(spec) = self { &spec.nics } else { &[] }
+        if let Some(spec) = self.builds() { &spec.nics } else { &[] }
     }
 
     fn released_networks(&self) -> &[NetworkId] {
@@ -181,7 +243,8 @@ impl Rules for GuestAction {
         Some(match self {
             Self::Build(spec) if logged == Paused || spec.incoming_migration().is_some() => Paused,
             Self::Reconfigure(to) if to.starts => Running,
-            Self::Build(_) | Self::Start | Self::Reboot(_) | Self::Unpause => Running,
+            Self::Restore(_, options) if options.stay_stopped || logged == Paused => logged,
+            Self::Build(_) | Self::Restore(..) | Self::Start | Self::Reboot(_) | Self::Unpause => Running,
             Self::Stop(_) | Self::Suspend | Self::Reconfigure(_) => Stopped,
             Self::Pause => Paused,
             Self::Destroy { .. } => Absent,
@@ -201,7 +264,13 @@ impl Rules for GuestAction {
     fn to_log(&self, record: &mut stored::ActionBegun) -> Log {
         match self {
             Self::Build(spec) => Log::BuildGuest((&**spec).into()),
-            Self::Destroy { networks, volumes } => {
+            Self::Restore(spec, options) => {
+                record.reuse_disks = options.reuse_disks;
+                record.stay_stopped = options.stay_stopped;
+                Log::BuildGuest((&**spec).into())
+            }
+            Self::Destroy { networks, volumes, disks } => {
+                record.destroy_mode = disks.encode().into();
                 record.volumes = volumes.iter().map(|volume| bytes(volume.as_uuid())).collect();
                 Log::Destroy(stored::NetworkIds { ids: networks.iter().map(|it| bytes(it.as_uuid())).collect() })
             }
@@ -219,14 +288,20 @@ impl Rules for GuestAction {
 }
 
 impl GuestAction {
+    /// The guest that it creates.
+    pub(super) fn builds(&self) -> Option<&Arc<GuestSpec>> {
+        if let Self::Build(spec) | Self::Restore(spec, _) = self { Some(spec) } else { None }
+    }
+
     pub(super) fn from_wire(request: &mut PerformRequest) -> message::Result<Option<Self>> {
         Ok(Some(match request.action.take() {
             Some(Wire::Build(build)) => {
                 request.networks.splice(..0, build.networks);
                 request.ports.splice(..0, build.ports);
-                Self::Build(Arc::new(required(build.spec, "a guest")?))
+                let options = RestoreOptions { reuse_disks: build.reuse_disks, stay_stopped: build.stay_stopped };
+                Self::build(required(build.spec, "a guest")?, options)
             }
-            Some(Wire::Destroy(destroy)) => Self::destroy(&destroy.networks, &destroy.volumes)?,
+            Some(Wire::Destroy(destroy)) => Self::destroy(&destroy.networks, &destroy.volumes, destroy.mode)?,
             Some(Wire::Start(_)) => Self::Start,
             Some(Wire::Stop(stop)) => Self::Stop(grace(stop.grace_ms)),
             Some(Wire::Reboot(reboot)) => Self::Reboot(grace(reboot.grace_ms).filter(|_| !reboot.hard)),
@@ -244,9 +319,12 @@ impl GuestAction {
 
     pub(super) fn from_log(record: &mut stored::ActionBegun) -> message::Result<Option<Self>> {
         Ok(Some(match record.action.take() {
-            Some(Log::BuildGuest(spec)) => Self::Build(Arc::new(spec.try_into()?)),
+            Some(Log::BuildGuest(spec)) => {
+                let options = RestoreOptions { reuse_disks: record.reuse_disks, stay_stopped: record.stay_stopped };
+                Self::build(spec.try_into()?, options)
+            }
             Some(Log::Build(spec)) => Self::Build(Arc::new(legacy::guest(spec).try_into()?)),
-            Some(Log::Destroy(networks)) => Self::destroy(&networks.ids, &record.volumes)?,
+            Some(Log::Destroy(networks)) => Self::destroy(&networks.ids, &record.volumes, record.destroy_mode)?,
             Some(Log::Start(_)) => Self::Start,
             Some(Log::StopGraceMs(millis)) => Self::Stop(grace(millis)),
             Some(Log::RebootHard(_)) => Self::Reboot(None),
@@ -263,10 +341,16 @@ impl GuestAction {
         }))
     }
 
-    fn destroy(networks: &[bytes::Bytes], volumes: &[bytes::Bytes]) -> message::Result<Self> {
+    fn build(spec: GuestSpec, options: RestoreOptions) -> Self {
+        let spec = Arc::new(spec);
+        if options == RestoreOptions::default() { Self::Build(spec) } else { Self::Restore(spec, options) }
+    }
+
+    fn destroy(networks: &[bytes::Bytes], volumes: &[bytes::Bytes], mode: i32) -> message::Result<Self> {
         Ok(Self::Destroy {
             networks: ids(networks, NetworkId::from_uuid)?,
             volumes: ids(volumes, VolumeId::from_uuid)?,
+            disks: Disposal::decode(mode)?,
         })
     }
 }

@@ -114,11 +114,13 @@ fn arguments(op: &Op) -> String {
             format!("load balancer {id}, placement epoch {epoch}, generation {}, ports {ports}", instance.generation)
         }
         Op::NoBalancer(balancer) => format!("load balancer {balancer}"),
-        Op::Prepare(spec, _) | Op::Reconfigure(spec, _) => guest(spec),
+        Op::Prepare(spec, _) | Op::Reconfigure(spec, _) | Op::Reuse(spec) => guest(spec),
         Op::Run(spec, run) => format!("guest {}, run {}", spec.id, run.0),
         Op::Stop(guest, timeout) => format!("guest {guest}, {}", grace(*timeout)),
         Op::Pause(guest, paused) => format!("guest {guest}, {}", if *paused { "pause" } else { "resume" }),
-        Op::Suspend(guest) | Op::Confirm(guest) | Op::Absent(guest) => format!("guest {guest}"),
+        Op::Suspend(guest) | Op::Confirm(guest) | Op::Absent(guest) | Op::Retain(guest) | Op::Purge(guest) => {
+            format!("guest {guest}")
+        }
         Op::Send(spec, outgoing) => format!("guest {}, to {}", spec.id, outgoing.node),
         Op::RollBack(guest, power) => format!("guest {guest}, {power:?}"),
         Op::Activate(spec, power) => format!("guest {}, {power:?}", spec.id),
@@ -199,6 +201,7 @@ impl Action {
     pub fn name(&self) -> &'static str {
         match self {
             Action::Guest(GuestAction::Build(_)) => "build",
+            Action::Guest(GuestAction::Restore(..)) => "restore",
             Action::Guest(GuestAction::Destroy { .. }) => "destroy",
             Action::Guest(GuestAction::Start) => "start",
             Action::Guest(GuestAction::Stop(_)) => "stop",

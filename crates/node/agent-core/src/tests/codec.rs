@@ -207,7 +207,9 @@ fn every_entry_round_trips() {
         Action::Guest(GuestAction::Destroy {
             networks: vec![network(1), network(2)],
             volumes: vec![volume(7), volume(8)],
+            disks: crate::Disposal::Retain,
         }),
+        Action::Guest(GuestAction::Restore(spec(11), crate::RestoreOptions { reuse_disks: true, stay_stopped: true })),
         Action::Guest(GuestAction::Start),
         Action::Guest(GuestAction::Stop(None)),
         Action::Guest(GuestAction::Stop(Some(Duration::from_millis(5)))),
@@ -398,6 +400,9 @@ fn encoder_writes_every_field_of_action_and_port() {
         port_states: vec![port_state],
         volumes: Vec::new(),
         pool: String::new(),
+        destroy_mode: 0,
+        reuse_disks: false,
+        stay_stopped: false,
     };
     let record = Record { node: "n".into(), entry: Some(stored::record::Entry::Begun(expected)) };
     assert_eq!(crate::encode("n", &Entry::Begun(begun)), record.encode_to_vec());

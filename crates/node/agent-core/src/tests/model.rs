@@ -13,8 +13,8 @@ use world::{Mono, Wall};
 
 use crate::recording::{Recording, replay};
 use crate::{
-    Action, Answer, AppendId, Command, Core, Effect, Entry, Epoch, GuestAction, Input, OperationId, PortAction,
-    Refusal, RemoteSnapshot, State, StatusReport, Step, Ticket, VolumeAction,
+    Action, Answer, AppendId, Command, Core, Disposal, Effect, Entry, Epoch, GuestAction, Input, OperationId,
+    PortAction, Refusal, RemoteSnapshot, State, StatusReport, Step, Ticket, VolumeAction,
 };
 
 pub(super) fn guest(number: u128) -> GuestId {
@@ -87,7 +87,7 @@ pub(super) fn port_at(number: u128, revision: u64, name: &str) -> VersionedState
 }
 
 pub(super) fn command(operation: u128, epoch: u64, step: u32, number: u128, action: Action) -> Command {
-    let (networks, ports) = if let Action::Guest(GuestAction::Build(_)) = &action {
+    let (networks, ports) = if action.builds().is_some() {
         (vec![network_at(number / 10, step.into())], vec![port_at(number, step.into(), "")])
     } else if let Action::Port(PortAction::Plug(nic)) = &action {
         let port = port_at(nic.port.as_uuid().as_u128(), step.into(), "");
@@ -115,6 +115,7 @@ pub(super) fn destroy(number: u128, volumes: &[u128]) -> Action {
     Action::Guest(GuestAction::Destroy {
         networks: vec![network(number / 10)],
         volumes: volumes.iter().copied().map(volume).collect(),
+        disks: Disposal::Erase,
     })
 }
 
@@ -128,6 +129,8 @@ pub(super) struct Machine {
     /// The latest attachment epoch of each volume in a pool.
     pub(super) attachment_epochs: BTreeMap<VolumeId, u64>,
     pub(super) guests: BTreeMap<GuestId, ObservedState>,
+    /// Destroyed guests whose disks are retained.
+    pub(super) retained: BTreeSet<GuestId>,
     /// The guest and network of each hot-plugged NIC.
     pub(super) nics: BTreeMap<PortId, (GuestId, NetworkId)>,
     /// The DHCP host names of each network's ports.
@@ -169,7 +172,10 @@ impl Machine {
                 self.balancers.insert(instance.id(), Arc::clone(instance));
             }
             Op::NoBalancer(id) => drop(self.balancers.remove(id)),
-            Op::Prepare(spec, _) => {
+            Op::Prepare(spec, missing) => {
+                if *missing == driver::MissingDisks::Refuse && !self.guests.contains_key(&spec.id) {
+                    return Err(DriverError::Refused("no such disk".into()));
+                }
                 let plugged =
                     |nic: &Nic| self.networks.get(&nic.network).is_some_and(|ports| ports.contains_key(&nic.port));
                 assert!(spec.nics.iter().all(plugged), "networks and ports come first");
@@ -208,8 +214,17 @@ impl Machine {
                 };
                 self.guests.insert(*id, if *paused { ObservedState::Paused(run) } else { ObservedState::Running(run) });
             }
-            Op::Absent(id) => {
-                self.guests.remove(id);
+            Op::Reuse(spec) => {
+                if self.retained.remove(&spec.id) {
+                    self.guests.insert(spec.id, ObservedState::Stopped);
+                }
+            }
+            Op::Absent(id) | Op::Retain(id) | Op::Purge(id) => {
+                if self.guests.remove(id).is_some() && matches!(op, Op::Retain(_)) {
+                    self.retained.insert(*id);
+                } else if matches!(op, Op::Purge(_)) {
+                    self.retained.remove(id);
+                }
                 self.writers.retain(|_, guest| guest != id);
                 self.nics.retain(|_, (guest, _)| guest != id);
             }

@@ -11,7 +11,7 @@ use super::model::{World, command, destroy, disk, guest, nic, spec, volume};
 use crate::{Action, Answer, Command, GuestAction, PortAction, PowerState, Refusal, VolumeAction};
 
 #[derive(Clone, Copy, Debug)]
-enum Crash {
+pub(super) enum Crash {
     /// The agent dies; the next append has not begun.
     Kill,
     /// The agent dies, and of the next append the first entry is durable.
@@ -22,7 +22,7 @@ enum Crash {
 
 /// Sends `commands` in sequence, retrying each until it has a final answer, and crashes after each effect whose number
 /// is in `crashes` (counted over the whole run). Returns the answers.
-fn play(world: &mut World, commands: &[Command], crashes: &[usize], kind: Crash) -> Vec<Answer> {
+pub(super) fn play(world: &mut World, commands: &[Command], crashes: &[usize], kind: Crash) -> Vec<Answer> {
     let mut crashes = crashes.iter().copied().peekable();
     let mut answers = Vec::new();
     for sent in commands {
@@ -66,7 +66,7 @@ fn scenario() -> Vec<Command> {
     ]
 }
 
-fn power_states(answers: &[Answer]) -> Vec<PowerState> {
+pub(super) fn power_states(answers: &[Answer]) -> Vec<PowerState> {
     answers.iter().map(|answer| answer.as_ref().map_or(PowerState::Absent, |reached| reached.power_state)).collect()
 }
 

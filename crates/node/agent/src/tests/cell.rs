@@ -79,7 +79,7 @@ pub(super) fn build(number: u128) -> Action {
         mac: mac(number),
         ..PortState::default()
     };
-    Action::Build(Build { spec: Some(spec), networks: vec![network()], ports: vec![port] })
+    Action::Build(Build { spec: Some(spec), networks: vec![network()], ports: vec![port], ..Build::default() })
 }
 
 /// The first step of a new operation.

@@ -130,6 +130,7 @@ impl Guests {
         }
         facts.extend(self.storage.ceph.as_ref().map(|ceph| (CEPH.to_owned(), ceph.release.clone())));
         facts.extend(self.storage.pools.facts());
+        facts.extend(self.storage.pressure.report().map(|report| report.to_fact()));
         facts.insert(ENCRYPTION.into(), "luks".into());
         let confined =
             if self.root { "a user of its own for each guest" } else { "the agent's user for all guests (not root)" };
@@ -216,7 +217,14 @@ impl Guests {
         let plugged = self.net.inventory().await?;
         let disks = guests.iter().map(|found| found.guest).filter(|guest| self.layout.has_disk(*guest));
         let volumes = self.storage.layout.all_volumes().context("cannot list the volumes")?;
-        Ok(Inventory { disks: disks.collect(), guests, taps: plugged.taps, networks: plugged.networks, volumes })
+        Ok(Inventory {
+            disks: disks.collect(),
+            guests,
+            taps: plugged.taps,
+            networks: plugged.networks,
+            volumes,
+            retained: self.layout.all_retained()?,
+        })
     }
 
     /// The guest's run, if it is running. Adopts the process if it is not tracked yet.

@@ -177,6 +177,12 @@ impl Guests {
     }
 
     pub(crate) async fn remove(self: &Arc<Self>, guest: GuestId) -> Result<()> {
+        self.release(guest).await?;
+        self.layout.guest(guest).remove().context("cannot remove the guest's files")
+    }
+
+    /// Stops a guest, and releases all its resources but its files.
+    pub(crate) async fn release(self: &Arc<Self>, guest: GuestId) -> Result<()> {
         self.stop(guest, None).await?;
         self.reserve_devices(guest, &driver::Assignment::default()).await?;
         self.outgoing.forget(guest);
@@ -193,8 +199,7 @@ impl Guests {
             };
             self.net.unplug(network, port).await?;
         }
-        self.cgroups.remove(&self.world, guest).await?;
-        dir.remove().context("cannot remove the guest's files")
+        self.cgroups.remove(&self.world, guest).await
     }
 
     pub(crate) async fn export(self: &Arc<Self>, guest: GuestId, into: &Path) -> Result<()> {

@@ -141,7 +141,7 @@ impl Guests {
         }
     }
 
-    fn free_user(&self, guest: GuestId) -> Result<u32> {
+    pub(crate) fn free_user(&self, guest: GuestId) -> Result<u32> {
         if !self.root {
             return Ok(rustix::process::geteuid().as_raw());
         }

@@ -32,7 +32,7 @@ pub(crate) fn may_read(
             || parent(reader, &image).ok().flatten().is_some_and(|parent| references(&parent))
     });
     let is_manifest = |content: &str| {
-        let keys = reader.keys_by(BY_BLOB, content).filter(|key| pack_page::id_in(key).is_none());
+        let keys = reader.keys_by(BY_BLOB, content).filter(|key| crate::held::parse_id(key).is_some());
         keys.filter_map(|key| Image::decode_entry(reader.entry(key)?).ok()).any(|(image, _)| references(&image))
     };
     writes || restores(&is_manifest)

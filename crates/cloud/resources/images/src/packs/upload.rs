@@ -127,7 +127,7 @@ impl Images {
                 return Err(PackError::Refused(format!("the pack is larger than the {max_bytes} bytes allowed")));
             }
             digest.update(&chunk.data);
-            receiver.write(&chunk.data).await?;
+            crate::reclaim::write(self, &mut receiver, &chunk.data).await?;
             if let Some(hash) = chunk.hash {
                 break hash;
             }

@@ -81,7 +81,11 @@ impl Receive {
             (records.migration.placement_epoch, MigrationState::Incoming(Box::new(arrival)));
         // The networks of subports arrive with the ports.
         command.networks.retain(|network| spec.nics.iter().any(|nic| network.id == bytes(nic.network.as_uuid())));
-        Ok(Action::Build(wire::Build { spec: Some((&spec).into()), networks: command.networks, ports: Vec::new() }))
+        Ok(Action::Build(wire::Build {
+            spec: Some((&spec).into()),
+            networks: command.networks,
+            ..wire::Build::default()
+        }))
     }
 }
 

@@ -131,6 +131,12 @@ impl From<dispatch::NoCoordinator> for AcceptError {
     }
 }
 
+impl From<recycle_bin::StateError> for AcceptError {
+    fn from(error: recycle_bin::StateError) -> AcceptError {
+        AcceptError::Conflict(error.to_string())
+    }
+}
+
 impl From<ReadError> for AcceptError {
     fn from(error: ReadError) -> AcceptError {
         tracing::warn!(%error, "a request could not read the store");

@@ -2,6 +2,7 @@
 
 use auth::Caller;
 use placement::quota;
+use recycle_bin::{Deletion, EntryKind};
 use store::{Reader, Record, Revision, Txn};
 use telemetry::Cx;
 
@@ -63,6 +64,13 @@ impl Servers {
             permit_in(caller, &group.project)?;
             txn.remove(group.key(), revision);
             quota::refund(group.project.as_str(), SERVER_GROUPS, 1, txn);
+            let ServerGroup { project, id, name, .. } = &group;
+            // A group has no creation time.
+            let created = cx.world().wall();
+            let deletion = Deletion { project, kind: EntryKind::ServerGroup, resource: id, name, created };
+            if let Some(mut entry) = recycle_bin::new_entry(cx.world(), reader, deletion) {
+                recycle_bin::retain(reader, txn, entry.save(&group));
+            }
             Ok(())
         })
         .await

@@ -196,7 +196,7 @@ impl Servers {
                 }
                 Err(error) => {
                     for server in created {
-                        Box::pin(self.delete(cx, caller, &server.id.to_string())).await?;
+                        Box::pin(self.begin_deletion(cx, caller, &server.id.to_string(), false)).await?;
                     }
                     return Err(error);
                 }
@@ -387,6 +387,11 @@ pub(crate) fn record(
         import: None,
         nova: None,
     }
+}
+
+/// The name of the server's ports. Nova allows Latin-1 in the host name of an imported server, which DNS does not.
+pub(crate) fn derive_dns_name(server: &Server) -> String {
+    if server.host_name.is_ascii() { server.host_name.clone() } else { host_name_of(&server.host_name, "", server.id) }
 }
 
 /// Derives a DNS label from a server's name as Nova does, but ASCII only. `number` distinguishes the servers of one

@@ -11,7 +11,6 @@ use coordinator::{Advance, Conclusion, Effect, Outcome, Step, StepCx, StepError,
 use dispatch::{OperationRequest, VERSION};
 use images::{Image, ImageId, needed, packs};
 use node_spec::failure;
-use placement::Node;
 use prost::Message;
 use proto::agent::v1::{self as wire, perform_request::Action};
 use proto::compute::state::v1::{MigrateOperation, ServerOperation, ServerOperationState};
@@ -183,15 +182,7 @@ impl ResetVolumes {
             return Ok(Some(node.clone()));
         }
         let Some(pool) = &volume.pool else { return Ok(None) };
-        let connected = self.0.sessions.all();
-        let other = cx.view.read(|reader| {
-            let mut nodes = connected.iter().filter_map(|name| reader.get::<Node>(name).ok().flatten());
-            nodes
-                .find(|(node, _)| volumes::reach::pool_obstacle(reader, node, pool).is_none())
-                .map(|(node, _)| node.name)
-        });
-        let reason = format!("no connected node reaches the pool {pool}").into();
-        other.await?.map(Some).ok_or(StepError::Retry { reason, unknown: true })
+        step::disks::find_pool_node(&self.0, cx, pool).await.map(Some)
     }
 }
 

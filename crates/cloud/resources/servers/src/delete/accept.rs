@@ -16,11 +16,23 @@ use crate::accept::{Servers, note_action};
 use crate::action::requested_action;
 use crate::deleted::record_requested_deletion;
 use crate::operation::{BOOT, DELETE};
+use crate::recycle::retention;
 use crate::server::{Task, VmState};
 
 impl Servers {
     /// Accepts a request to delete a server, and aborts any other operation on it.
     pub async fn delete(&self, cx: &Cx, caller: &Caller, id: &str) -> Result<(), AcceptError> {
+        self.begin_deletion(cx, caller, id, true).await
+    }
+
+    /// The same. A server that its tenant has never received may not enter the recycle bin.
+    pub(crate) async fn begin_deletion(
+        &self,
+        cx: &Cx,
+        caller: &Caller,
+        id: &str,
+        may_retain: bool,
+    ) -> Result<(), AcceptError> {
         let existed = AtomicBool::new(false);
         self.decide(cx, |reader, txn| {
             let (mut server, revision) = match changeable(reader, caller, id) {
@@ -36,7 +48,13 @@ impl Servers {
                 return Err(AcceptError::Conflict(text));
             }
             let running = coordinator::record::running(reader, &subject);
-            let input = ServerOperation { action: "delete".into(), hard: true, ..ServerOperation::default() };
+            let retention_seconds = if may_retain { retention::decide(cx.world(), reader, &server)? } else { 0 };
+            let input = ServerOperation {
+                action: "delete".into(),
+                hard: true,
+                retention_seconds,
+                ..ServerOperation::default()
+            };
             let operation = self.new_operation(cx, reader, &server, DELETE, &input)?;
             if running.as_ref().is_none_or(|(running, _)| running.kind != DELETE) {
                 retain::volumes_with_snapshots(reader, server.id, txn)?;

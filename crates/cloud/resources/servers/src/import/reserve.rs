@@ -80,12 +80,7 @@ fn claim(reader: &Reader<'_>, server: &Server, request: &SelectRequest, host: &s
         }
     }
     let mut txn = Txn::new();
-    bind(reader, server, &node, &mut txn).map_err(|error| match error {
-        PlacementError::Capacity(error) => Failure::from(error),
-        PlacementError::Group => Failure::from("the policy of its server group excludes it"),
-        PlacementError::Unsuitable(reason) => reason,
-        PlacementError::Final(error) => error.failure(),
-    })?;
+    bind(reader, server, &node, &mut txn).map_err(PlacementError::into_failure)?;
     let mut manifest = Manifest::new(reader);
     let groups = manifest.select(node.provider, &server.request_groups(reader))?;
     let claim = Claim {

@@ -15,7 +15,7 @@ use crate::accept::Servers;
 use crate::accept::charge::charge;
 use crate::accept::error::AcceptError;
 use crate::accept::update::check_size;
-use crate::boot::accept::{check_resources, host_name_of, record, store_user_data};
+use crate::boot::accept::{check_resources, derive_dns_name, record, store_user_data};
 use crate::boot::disk_requests::BATCH_VOLUMES_MAX;
 use crate::boot::nics;
 use crate::boot::resolve::{ServerParts, resolve_hardware};
@@ -42,6 +42,12 @@ pub fn find_remnant(reader: &Reader<'_>, id: ServerId) -> Result<Option<String>,
     // Its removal would erase the volumes that it names, and their ids return too.
     if let Some(copy) = Migration::of(reader, id)?.into_iter().find_map(|(migration, _)| migration.stale_copy) {
         return Ok(Some(format!("an earlier copy of it is still on the node {}. {fix}", copy.node)));
+    }
+    // Its release would erase the disks of this id.
+    if recycle_bin::find_latest(reader, recycle_bin::EntryKind::Server, id)?.is_some() {
+        return Ok(Some(
+            "a server with its id is in the recycle bin. Remove that with `mainstay bin purge`".to_owned(),
+        ));
     }
     let keys = [busy_key(&id.to_string()), Claim::key_of(&id.consumer())];
     let is_deleting = keys.iter().any(|key| reader.entry(key).is_some());
@@ -149,12 +155,7 @@ fn attach_ports(
     let requester = Requester { project: server.project.clone(), admin: true };
     // No address is picked.
     let mut plan = Plan::new(reader, cx.world(), &Picks::default(), &requester);
-    // Nova allows Latin-1 in a host name, which DNS does not.
-    let host_name = if server.host_name.is_ascii() {
-        server.host_name.clone()
-    } else {
-        host_name_of(&server.host_name, "", server.id)
-    };
+    let host_name = derive_dns_name(server);
     let needs = ServerNeeds { host_name: &host_name, ..ServerNeeds::minimal(server.id.guest(), &[]) };
     for ((position, wanted), nic) in (0..).zip(&imported.nics).zip(&mut server.nics) {
         let missing = || AcceptError::NotFound { kind: "Port", id: wanted.port.to_string() };

@@ -17,6 +17,7 @@ use crate::accept::{Servers, note_action};
 use crate::boot::nics::NICS_MAX;
 use crate::fields::bytes;
 use crate::operation::{PORT_ATTACH, PORT_DETACH};
+use crate::recycle::saved::retain_nic;
 use crate::server::{Nic, Server, Task, VmState};
 use crate::volume::accept::require_hotpluggable;
 
@@ -110,6 +111,7 @@ impl Servers {
             txn.replace(server.key(), revision, server.encode());
             self.on_port(cx, reader, &server, id, PORT_DETACH, false)?.begin(cx, txn);
             note_action(cx, caller, &server, "detach_interface", txn);
+            retain_nic(cx.world(), reader, &server, &found, txn);
             Ok(())
         })
         .await
@@ -151,6 +153,7 @@ impl Servers {
             txn.replace(server.key(), revision, server.encode());
             self.on_port(cx, reader, &server, id, PORT_DETACH, true)?.begin(cx, txn);
             note_action(cx, caller, &server, "detach_interface", txn);
+            retain_nic(cx.world(), reader, &server, &port, txn);
             Ok(())
         })
         .await
@@ -165,7 +168,9 @@ impl Servers {
         kind: &'static str,
         deletes_port: bool,
     ) -> Result<AssignedOperation, AcceptError> {
-        let input = PortOperation { server: bytes(server.id.as_uuid()), deletes_port };
+        let retention = recycle_bin::retention(reader, &server.project).filter(|_| kind == PORT_DETACH);
+        let retention_seconds = retention.unwrap_or_default().as_secs();
+        let input = PortOperation { server: bytes(server.id.as_uuid()), deletes_port, retention_seconds };
         Ok(OperationRequest::new(kind, port, &input).covering(&input.server).assign(cx, reader, &self.owners)?)
     }
 }
@@ -199,7 +204,7 @@ fn require_idle(reader: &Reader<'_>, port: PortId) -> Result<(), AcceptError> {
 }
 
 /// Earlier releases did not record a server's ports, which identify its NICs on attach and detach.
-fn backfill_ports(reader: &Reader<'_>, server: &mut Server) -> Result<(), AcceptError> {
+pub(crate) fn backfill_ports(reader: &Reader<'_>, server: &mut Server) -> Result<(), AcceptError> {
     if server.ports.is_empty() {
         server.ports = networks::ports_of(reader, server.id.guest())?.into_iter().map(|(port, _)| port.id).collect();
     }

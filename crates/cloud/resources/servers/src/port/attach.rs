@@ -12,7 +12,7 @@ use proto::agent::v1::Unplug;
 use proto::agent::v1::perform_request::Action;
 use store::{Record, Txn};
 
-use super::{bound_port, release, subject};
+use super::{bound_port, finish, subject};
 use crate::fields::bytes;
 use crate::operation::PORT_ATTACH;
 use crate::server::Server;
@@ -78,12 +78,13 @@ struct AttachConclusion;
 #[async_trait]
 impl Conclusion<()> for AttachConclusion {
     async fn ended(&self, cx: &StepCx, _state: &(), outcome: &Outcome, times: &[StepTime]) -> Result<Txn, StepError> {
-        let ((port, server), now) = (subject(cx)?, cx.cx.world().wall());
+        let (_, server) = subject(cx)?;
+        let now = cx.cx.world().wall();
         let mut txn = step::finish_action_on(cx, server, outcome, times).await?;
         match outcome {
             Outcome::Succeeded => {}
             Outcome::Failed(_) => {
-                txn.merge(cx.view.read(|reader| release(reader, port, server, now)).await??);
+                txn.merge(cx.view.read(|reader| finish(cx, reader, now)).await??);
             }
         }
         Ok(txn)

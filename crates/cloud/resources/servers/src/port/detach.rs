@@ -7,15 +7,16 @@
 use async_trait::async_trait;
 use coordinator::{Advance, Conclusion, Effect, Outcome, Step, StepCx, StepError, StepTime, Workflow};
 use dispatch::VERSION;
-use prost::Message;
+use node_spec::Failure;
 use proto::agent::v1::Unplug;
 use proto::agent::v1::perform_request::Action;
-use proto::compute::state::v1::PortOperation;
+use recycle_bin::EntryKind;
 use store::Txn;
 
-use super::{bound_port, delete, release, subject};
+use super::{bound_port, finish, subject};
 use crate::fields::bytes;
 use crate::operation::PORT_DETACH;
+use crate::recycle::retention;
 use crate::step::{self, Context};
 
 pub(super) fn workflow(context: &Context) -> Workflow {
@@ -54,10 +55,8 @@ impl Step<()> for ReleasePort {
     const EFFECT: Effect = Effect::Store;
 
     async fn run(&self, cx: &StepCx, _state: &mut ()) -> Result<Advance, StepError> {
-        let ((port, server), now) = (subject(cx)?, cx.cx.world().wall());
-        let input = PortOperation::decode(cx.input.clone()).map_err(StepError::fatal)?;
-        let finish = if input.deletes_port { delete } else { release };
-        Ok(Advance::Done(cx.view.read(|reader| finish(reader, port, server, now)).await??))
+        let now = cx.cx.world().wall();
+        Ok(Advance::Done(cx.view.read(|reader| finish(cx, reader, now)).await??))
     }
 }
 
@@ -65,6 +64,10 @@ struct DetachConclusion;
 
 #[async_trait]
 impl Conclusion<()> for DetachConclusion {
+    async fn failing(&self, cx: &StepCx, _state: &mut (), _reason: &Failure) -> Result<Txn, StepError> {
+        retention::revoke(cx, EntryKind::PortAttachment, subject(cx)?.1).await
+    }
+
     async fn ended(&self, cx: &StepCx, _state: &(), outcome: &Outcome, times: &[StepTime]) -> Result<Txn, StepError> {
         step::finish_action_on(cx, subject(cx)?.1, outcome, times).await
     }

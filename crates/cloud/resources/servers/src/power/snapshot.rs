@@ -106,10 +106,13 @@ pub(crate) fn replaced(
             all.extend(reader.get::<Image>(&image.id)?);
         }
     }
+    // A backup from the recycle bin has the revision of its restore, and would displace newer ones.
+    let has_restored = all.iter().any(|(image, _)| images::deleted::was_restored(reader, image));
     all.sort_by_key(|(image, _)| {
         std::cmp::Reverse((
             image.id == newest.id,
-            store_format::mark::creation_order(reader, &image.key(), image.created),
+            (!has_restored).then(|| store_format::mark::creation_order(reader, &image.key(), image.created)),
+            image.created.sort_key(),
         ))
     });
     let mut good = 0;

@@ -281,7 +281,7 @@ fn nic_from_stored(stored: stored::Nic) -> Result<Nic, String> {
 }
 
 impl VmState {
-    pub(super) fn to_stored(self) -> stored::VmState {
+    pub(crate) fn to_stored(self) -> stored::VmState {
         match self {
             VmState::Building => stored::VmState::Building,
             VmState::Active => stored::VmState::Active,

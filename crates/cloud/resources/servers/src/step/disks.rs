@@ -115,6 +115,17 @@ pub fn preferred_host(reader: &Reader<'_>, id: ServerId) -> Result<Option<String
     Ok(None)
 }
 
+/// A connected node that reaches `pool`.
+pub(crate) async fn find_pool_node(context: &Context, cx: &StepCx, pool: &str) -> Result<String, StepError> {
+    let connected = context.sessions.all();
+    let found = cx.view.read(|reader| {
+        let mut nodes = connected.iter().filter_map(|name| reader.get::<Node>(name).ok().flatten());
+        nodes.find(|(node, _)| volumes::reach::pool_obstacle(reader, node, pool).is_none()).map(|(node, _)| node.name)
+    });
+    let reason = format!("no connected node reaches the pool {pool}").into();
+    found.await?.ok_or(StepError::Retry { reason, unknown: true })
+}
+
 /// Marks the next batch of the server's volumes as attached in `txn`. Returns whether that was the last.
 pub(crate) fn mark_attached(reader: &Reader<'_>, id: ServerId, txn: &mut Txn) -> Result<bool, DecodeError> {
     let mut pending = attached(reader, id)?;

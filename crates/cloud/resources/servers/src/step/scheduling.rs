@@ -50,6 +50,17 @@ pub enum PlacementError {
     Final(StepError),
 }
 
+impl PlacementError {
+    pub(crate) fn into_failure(self) -> Failure {
+        match self {
+            PlacementError::Capacity(error) => Failure::from(error),
+            PlacementError::Group => Failure::from("the policy of its server group excludes it"),
+            PlacementError::Unsuitable(reason) => reason,
+            PlacementError::Final(error) => error.failure(),
+        }
+    }
+}
+
 /// Calls a scheduler.
 pub async fn select(context: &Context, cx: &StepCx, request: SelectRequest) -> Result<SelectResponse, StepError> {
     let send = |request: SelectRequest| async move {

@@ -62,9 +62,17 @@ impl Input {
     }
 }
 
+/// Whether the subports and the trunk that a step removes enter the recycle bin.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Removals {
+    Retained,
+    Final,
+}
+
 /// Plans one transaction on the operation's trunk. `decide` returns whether it is the step's last.
 async fn advance(
     cx: &StepCx,
+    removals: Removals,
     decide: impl Fn(&mut Plan<'_>, &Trunk, Revision, &Input) -> Result<bool, NetError> + Sync,
 ) -> Result<Advance, StepError> {
     let input = Input::decode(&cx.input).map_err(StepError::fatal)?;
@@ -74,7 +82,13 @@ async fn advance(
         let requester = Requester { project: trunk.standard.project.clone(), admin: true };
         let mut plan = Plan::new(reader, cx.cx.world(), &Picks::default(), &requester);
         let is_last = decide(&mut plan, &trunk, revision, &input)?;
-        let (txn, _) = plan.finish();
+        let (mut txn, _) = plan.finish();
+        if removals == Removals::Retained
+            && let Some(retention) = recycle_bin::retention(reader, &requester.project)
+        {
+            networks::deleted::retain_for(cx.cx.world(), reader, &mut txn, retention);
+            recycle_bin::shed_entries(&mut txn, STEP_OPS_MAX);
+        }
         Ok(if is_last { Advance::Done(txn) } else { Advance::Again(txn) })
     });
     planned.await?.map_err(StepError::fatal)
@@ -88,7 +102,7 @@ impl UndoableStep<()> for AddSubports {
     const EFFECT: Effect = Effect::Store;
 
     async fn run(&self, cx: &StepCx, _state: &mut ()) -> Result<Advance, StepError> {
-        advance(cx, |plan, trunk, _, input| {
+        advance(cx, Removals::Final, |plan, trunk, _, input| {
             let added = batch::add(plan, trunk, &input.subports)?;
             // The parent may have another host than at the validation.
             require_support(plan.reader(), trunk.parent, &added)?;
@@ -98,7 +112,7 @@ impl UndoableStep<()> for AddSubports {
     }
 
     async fn undo(&self, cx: &StepCx, _state: &mut ()) -> Result<Advance, StepError> {
-        advance(cx, |plan, trunk, _, input| batch::remove(plan, trunk, &input.subports)).await
+        advance(cx, Removals::Final, |plan, trunk, _, input| batch::remove(plan, trunk, &input.subports)).await
     }
 }
 
@@ -111,7 +125,7 @@ impl Conclusion<()> for AdditionConclusion {
         if *outcome == Outcome::Succeeded {
             return Ok(Txn::new());
         }
-        let (Advance::Done(txn) | Advance::Again(txn)) = advance(cx, remove_included_trunk).await?;
+        let (Advance::Done(txn) | Advance::Again(txn)) = advance(cx, Removals::Final, remove_included_trunk).await?;
         Ok(txn)
     }
 }
@@ -136,7 +150,7 @@ impl Step<()> for RemoveSubports {
     const EFFECT: Effect = Effect::Store;
 
     async fn run(&self, cx: &StepCx, _state: &mut ()) -> Result<Advance, StepError> {
-        advance(cx, |plan, trunk, revision, input| {
+        advance(cx, Removals::Retained, |plan, trunk, revision, input| {
             if batch::remove(plan, trunk, &input.subports)? {
                 remove_included_trunk(plan, trunk, revision, input)
             } else {

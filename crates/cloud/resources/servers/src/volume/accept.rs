@@ -19,6 +19,7 @@ use crate::accept::error::AcceptError;
 use crate::accept::{Servers, note_action, note_done};
 use crate::fields::bytes;
 use crate::migration::Migration;
+use crate::recycle::saved::save_volume_attachment;
 use crate::server::{Server, VmState};
 
 /// A request to attach a volume to a server.
@@ -138,6 +139,8 @@ impl Servers {
             require_no_operation(reader, &volume)?;
             // Written, so that a concurrent request for the server sees the operation.
             txn.replace(server.key(), server_revision, server.encode());
+            let entry =
+                save_volume_attachment(&attachment, &volume, |it| recycle_bin::new_entry(cx.world(), reader, it));
             // The volume is retained even if the server is deleted before the detach completes.
             let detaching = Attachment { phase: Phase::Detaching, delete_on_termination: false, ..attachment };
             txn.replace(detaching.key(), revision, detaching.encode());
@@ -145,6 +148,9 @@ impl Servers {
             let operation = OperationRequest::new(VOLUME_DETACH, volume.id, &input).covering(&input.server);
             operation.assign(cx, reader, &self.owners)?.begin(cx, txn);
             note_action(cx, caller, &server, "detach_volume", txn);
+            if let Some(entry) = entry {
+                recycle_bin::retain(reader, txn, &entry);
+            }
             Ok(())
         })
         .await

@@ -16,6 +16,7 @@ use dispatch::{CommandOutcome, VERSION};
 use node_spec::{Failure, failure};
 use proto::agent::v1::Detach;
 use proto::agent::v1::perform_request::Action;
+use recycle_bin::EntryKind;
 use store::{Record, Txn};
 use volumes::operation::VOLUME_DETACH;
 use volumes::workflow::{forget, step as volume_step};
@@ -23,6 +24,7 @@ use volumes::{Attachment, Phase, VolumeRecord};
 
 use crate::fence::Fence;
 use crate::fields::bytes;
+use crate::recycle::retention;
 use crate::step::{self, Context};
 
 /// How long a node may be unreachable before a remote volume is released without it. This covers an agent restart.
@@ -120,6 +122,7 @@ impl Conclusion<()> for DetachConclusion {
     async fn failing(&self, cx: &StepCx, _state: &mut (), _reason: &Failure) -> Result<Txn, StepError> {
         let mut txn = Txn::new();
         if let Some((mut attachment, revision)) = volume_step::attachment(cx).await? {
+            txn.merge(retention::revoke(cx, EntryKind::VolumeAttachment, super::server(cx)?).await?);
             attachment.phase = Phase::Attached;
             txn.replace(attachment.key(), revision, attachment.encode());
         }

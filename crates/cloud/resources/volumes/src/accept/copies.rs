@@ -96,6 +96,7 @@ impl Volumes {
         let id = new.id.unwrap_or_else(|| VolumeId::random(cx.world()));
         self.decide(cx, |reader, txn| {
             let (from, revision) = changeable(reader, caller, (resource_kind, of))?;
+            crate::deleted::require_unused_id(reader, id)?;
             let gib = new.gib.unwrap_or(from.gib);
             if gib < from.gib {
                 let text = format!(

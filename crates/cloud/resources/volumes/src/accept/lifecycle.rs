@@ -12,8 +12,9 @@ use crate::access::changeable;
 use crate::backup_history::require_no_backup;
 use crate::charge::{check_size, refund};
 use crate::check::{busy, require_available, require_committed, require_data, require_no_operation, snapshots_of};
+use crate::deleted::{self, Disposal};
 use crate::operation::{self, VOLUME_DELETE, VOLUME_EXTEND};
-use crate::{Attachment, Phase, ResourceKind, VolumeError, Volumes, content};
+use crate::{Attachment, Phase, ResourceKind, Transfer, VolumeError, Volumes, content};
 
 impl Volumes {
     /// Accepts a request to delete a volume's snapshots, then the volume with its data.
@@ -44,7 +45,7 @@ impl Volumes {
     ) -> Result<(), VolumeError> {
         self.decide(cx, |reader, txn| {
             let (volume, revision) = changeable(reader, caller, named)?;
-            self.add_deletion(cx, reader, txn, (&volume, revision))
+            self.add_deletion(cx, reader, txn, &volume, revision, Disposal::Retain)
         })
         .await
     }
@@ -55,7 +56,9 @@ impl Volumes {
         cx: &Cx,
         reader: &store::Reader<'_>,
         txn: &mut store::Txn,
-        (volume, revision): (&crate::VolumeRecord, store::Revision),
+        volume: &crate::VolumeRecord,
+        revision: store::Revision,
+        disposal: Disposal,
     ) -> Result<(), VolumeError> {
         if coordinator::record::running(reader, &volume.id.to_string())
             .is_some_and(|(operation, _)| operation.kind == VOLUME_DELETE)
@@ -83,6 +86,12 @@ impl Volumes {
                  delete them too.",
                 volume.id
             )));
+        }
+        if disposal == Disposal::Retain && deleted::retain(cx.world(), reader, txn, volume, revision)? {
+            // The requests that create these do not write the volume, and no operation of this deletion excludes them.
+            txn.absent(coordinator::record::busy_key(&volume.id.to_string()));
+            txn.absent(Attachment::key_of(&volume.id)).absent(Transfer::key_of(&volume.id));
+            return Ok(());
         }
         if volume.node.is_none() {
             txn.remove(volume.key(), revision);

@@ -35,8 +35,9 @@ impl UndoableStep<()> for Copy {
     async fn run(&self, cx: &StepCx, _state: &mut ()) -> Result<Advance, StepError> {
         let (copy, revision) = step::required_volume(cx).await?;
         let from = step::source(cx)?;
-        let found = cx.view.read(|reader| reader.get::<VolumeRecord>(&from)).await??;
-        let Some((source, _)) = found.filter(|(source, _)| source.host() == copy.host()) else {
+        // A deletion into the bin does not wait for this copy, as an erasure does on the node.
+        let found = cx.view.read(|reader| crate::deleted::find_with_disk(reader, from)).await??;
+        let Some(source) = found.filter(|source| source.host() == copy.host()) else {
             // The node may have copied it before.
             return Err(StepError::fatal(failure!(CopySourceNotFound, "the source of the copy no longer exists")));
         };

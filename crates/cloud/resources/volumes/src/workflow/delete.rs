@@ -1,10 +1,9 @@
-//! Deletes a volume. It starts past its point of no return and is never undone; the volume stays visible until its data
-//! is erased.
+//! Deletes a volume that the recycle bin does not retain. It starts past its point of no return and is never undone;
+//! the volume stays visible until its data is erased.
 
 use async_trait::async_trait;
 use coordinator::{Advance, Effect, NoConclusion, Step, StepCx, StepError, Workflow};
 use dispatch::VERSION;
-use proto::agent::v1::{self as wire, perform_request::Action};
 use store::Record;
 
 use super::{Context, step};
@@ -47,13 +46,7 @@ impl<S: Send> Step<S> for Erase {
         if let Some(reassigned) = step::reassign_node(&self.context, cx, (&volume, revision), may_move).await? {
             return Ok(reassigned);
         }
-        let Some(node) = volume.node else { return Ok(Advance::nothing()) };
-        if volume.pool.is_none() && !dispatch::is_member(cx, &node).await? {
-            return Ok(Advance::nothing());
-        }
-        let command = Action::Erase(wire::Erase { pool: volume.pool.unwrap_or_default() });
-        dispatch::send(&self.context.sessions, cx, &node, volume.id, command).await?.done_or_retry()?;
-        Ok(Advance::nothing())
+        step::erase_data(&self.context, cx, volume).await
     }
 }
 

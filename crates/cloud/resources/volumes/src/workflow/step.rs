@@ -6,6 +6,7 @@ use dispatch::Subject;
 use images::{BlobRef, verify};
 use node_spec::{Failure, GuestId, VolumeId, failure};
 use prost::Message;
+use proto::agent::v1::{self as wire, perform_request::Action};
 use proto::volume::state::v1::VolumeOperation;
 use store::{Record, Revision, Txn};
 
@@ -52,6 +53,17 @@ pub(super) async fn reassign_node(
     (volume, revision): (&VolumeRecord, Revision),
     is_idempotent: bool,
 ) -> Result<Option<Advance>, StepError> {
+    let other = find_substitute(context, cx, volume, is_idempotent).await?;
+    Ok(other.map(|node| Advance::Again(save(&VolumeRecord { node: Some(node), ..volume.clone() }, revision))))
+}
+
+/// The node that [`reassign_node`] chooses.
+pub(super) async fn find_substitute(
+    context: &Context,
+    cx: &StepCx,
+    volume: &VolumeRecord,
+    is_idempotent: bool,
+) -> Result<Option<String>, StepError> {
     let (Some(pool), Some(node)) = (&volume.pool, &volume.node) else { return Ok(None) };
     let is_connected = context.sessions.target(node).is_some();
     if cx.maybe_sent && (!is_idempotent || (volume.is_on_nfs() && dispatch::is_member(cx, node).await?)) {
@@ -65,8 +77,18 @@ pub(super) async fn reassign_node(
         None => reach::nodes(reader, pool),
     });
     let connected = context.sessions.all();
-    let other = capable.await??.into_iter().find(|other| other != node && connected.contains(other));
-    Ok(other.map(|other| Advance::Again(save(&VolumeRecord { node: Some(other), ..volume.clone() }, revision))))
+    Ok(capable.await??.into_iter().find(|other| other != node && connected.contains(other)))
+}
+
+/// Erases the data of `volume`, unless it has none, or its host was removed.
+pub(super) async fn erase_data(context: &Context, cx: &StepCx, volume: VolumeRecord) -> Result<Advance, StepError> {
+    let Some(node) = volume.node else { return Ok(Advance::nothing()) };
+    if volume.pool.is_none() && !dispatch::is_member(cx, &node).await? {
+        return Ok(Advance::nothing());
+    }
+    let command = Action::Erase(wire::Erase { pool: volume.pool.unwrap_or_default() });
+    dispatch::send(&context.sessions, cx, &node, volume.id, command).await?.done_or_retry()?;
+    Ok(Advance::nothing())
 }
 
 /// Whether a replica of `blob` can be read, and has the right checksum.

@@ -18,7 +18,7 @@ const CHUNK: usize = CHUNK_BYTES as usize;
 /// The indexes of a cell with backups.
 pub(super) fn indexes() -> Vec<Index> {
     let image = |key: &Key, _: &Bytes| key.to_text().strip_prefix(BACKUPS).map(str::to_owned).into_iter().collect();
-    super::super::indexes().into_iter().chain([Index::new(needed::NEEDED, BACKUPS, image)]).collect()
+    [super::super::indexes(), recycle_bin::indexes(), vec![Index::new(needed::NEEDED, BACKUPS, image)]].concat()
 }
 
 /// A disk with each chunk filled with its number, and a few trailing bytes.

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use blobstore::chunks::name_of;
+use recycle_bin::{BinEntry, Deletion, EntryKind};
 use store::{Key, Record};
 
 use super::backups::{BACKUPS, delete};
@@ -102,6 +103,43 @@ async fn packs_stay_exactly_while_a_backup_needs_them() {
     until("nothing is left", || left().is_empty()).await;
     assert_eq!(images.read(|reader| reader.count(PackPage::all())).await.unwrap(), 0);
     assert!(recorded_blobs(&images).await.is_empty());
+}
+
+/// Adds an entry to the recycle bin that holds the data of `image`.
+async fn pin(images: &Images, image: &Image) {
+    let project = "p1".parse().unwrap();
+    let deletion =
+        Deletion { project: &project, kind: EntryKind::Backup, resource: &image.id, name: "", created: image.created };
+    let pinned = images.view.decide(|reader, txn| {
+        let mut entry = BinEntry::new(&images.world, reader, deletion, Duration::from_secs(3600));
+        crate::deleted::pin(reader, &mut entry, &image.id.to_string())?;
+        txn.create(entry.key(), entry.encode());
+        Ok::<_, ImageError>(())
+    });
+    pinned.await.unwrap();
+}
+
+#[tokio::test]
+async fn bin_holds_packs_until_their_space_is_reclaimed() {
+    let home = Home::new();
+    let images = standalone(&home).await;
+    let left = || home.files("blobs").into_iter().collect::<BTreeSet<_>>();
+    let deleted = back_up(&images, &["deleted", "shared"]).await;
+    let existing = back_up(&images, &["existing", "shared"]).await;
+    let erased = back_up(&images, &["erased"]).await;
+    pin(&images, &deleted).await;
+    pin(&images, &existing).await;
+    delete(&images, &deleted).await;
+    delete(&images, &erased).await;
+    until("only the erased backup is collected", || left() == names(&["deleted", "existing", "shared"])).await;
+    assert_eq!(read(&images, "deleted", 0, true).await.unwrap(), b"deleted");
+    let reused = images.create(&owner(), Project::new("p1"), Some(deleted.id), Vec::new()).await;
+    assert!(matches!(reused, Err(ImageError::Exists)), "{reused:?}");
+
+    let _blob_lock = images.blob_lock.lock().await;
+    assert!(crate::reclaim::release_next(&images).await);
+    assert_eq!(left(), names(&["existing", "shared"]));
+    assert!(!crate::reclaim::release_next(&images).await, "the other entry would free nothing");
 }
 
 #[tokio::test]

@@ -1,0 +1,196 @@
+//! The requests of a server's restore: one commit stages its records, and another begins its operation.
+
+use auth::Caller;
+use coordinator::record::busy_key;
+use dispatch::OperationRequest;
+use networks::Port;
+use placement::{Claim, HolderId, Node, quota};
+use proto::compute::state::v1::UndeleteOperation;
+use recycle_bin::{BinEntry, EntryId, EntryKind, EntryState, StateError};
+use store::{Reader, Record, Txn};
+use telemetry::Cx;
+use volumes::VolumeRecord;
+use world::Wall;
+
+use super::reattach::{add_attachment, add_nic, check_port, check_volume, note_action};
+use super::retention::find_restoring;
+use super::saved::{SavedServer, find_data_node};
+use super::undelete::claim_capacity;
+use crate::accept::Servers;
+use crate::accept::access::require_attachments_idle;
+use crate::accept::charge::charge;
+use crate::accept::error::AcceptError;
+use crate::deleted::DeletedServer;
+use crate::flavor::Flavor;
+use crate::location::GroupPlacement;
+use crate::operation::{UNDELETE, own_boot_budget};
+use crate::server::{Server, Task, VmState};
+use crate::user_data::UserData;
+
+/// Nova's name of the action.
+const ACTION: &str = "restore";
+
+/// The restore of one server. Each of its requests may be repeated.
+#[derive(Clone, Debug)]
+pub struct ServerRestore {
+    /// The server's entry.
+    pub entry: EntryId,
+    /// Its contents.
+    pub saved: SavedServer,
+    /// The requester.
+    pub caller: Caller,
+    /// The time to which the undo returns.
+    pub since: Option<Wall>,
+}
+
+impl ServerRestore {
+    /// Rejects a retained server that cannot return. Its ports and its boot volume may still be deleted.
+    pub fn check(&self, reader: &Reader<'_>) -> Result<(), AcceptError> {
+        let server = &self.saved.server;
+        if [server.key(), Claim::key_of(&server.id.consumer())].iter().any(|key| reader.entry(key).is_some()) {
+            return refuse("its deletion has not finished. Repeat the undo when its host has confirmed that");
+        }
+        if !self.caller.is_admin() {
+            if server.locked.is_some() {
+                // Only an administrator can have deleted it.
+                return refuse("it was locked. Ask an administrator to restore it");
+            }
+            if reader.get::<Flavor>(&server.flavor.id)?.is_some_and(|(it, _)| !it.usable_by(Some(&server.project))) {
+                return refuse("the project has no access to its flavor. Ask an administrator to restore it");
+            }
+        }
+        for nic in &self.saved.nics {
+            check_port(reader, &self.caller, nic.port)?;
+        }
+        if let Some(volume) = self.saved.boot_volume() {
+            check_volume(reader, &server.project, volume)?;
+        }
+        find_data_node(server).map_or(Ok(()), |host| self.check_host(reader, host))
+    }
+
+    fn check_host(&self, reader: &Reader<'_>, host: &str) -> Result<(), AcceptError> {
+        let server = &self.saved.server;
+        let is_admin = self.caller.is_admin();
+        // Tenants do not see hosts.
+        let named = if is_admin { format!("the node {host} with its disks") } else { "the host with its disks".into() };
+        let Some((node, _)) = reader.get::<Node>(host)?.filter(|(node, _)| !node.is_retired()) else {
+            return refuse(&format!("{named} was removed. Create a server from a backup"));
+        };
+        if !is_admin && (node.disabled.is_some() || node.is_spare) {
+            return refuse(&format!("{named} is out of service. Ask an operator to restore it"));
+        }
+        if GroupPlacement::of_server(reader, server).free_slots(host) == 0 {
+            return refuse(&format!(
+                "the policy of its server group excludes {named}. Delete or migrate the newer members"
+            ));
+        }
+        match claim_capacity(reader, server, &node, HolderId::from_uuid(*server.id.as_uuid())) {
+            Ok(_) => Ok(()),
+            Err(error) if is_admin => {
+                refuse(&format!("{named} lacks capacity: {error}. Migrate other servers from it"))
+            }
+            Err(_) => refuse(&format!("{named} lacks capacity. Ask an operator to migrate other servers from it")),
+        }
+    }
+
+    /// Creates the server's record with its quota, ports and root volume, and protects its entry from release.
+    pub async fn stage(&self, servers: &Servers, cx: &Cx) -> Result<(), AcceptError> {
+        servers.decide(cx, |reader, txn| self.add_records(cx, reader, txn)).await
+    }
+
+    fn add_records(&self, cx: &Cx, reader: &Reader<'_>, txn: &mut Txn) -> Result<(), AcceptError> {
+        let Some((entry, revision)) = reader.get::<BinEntry>(&self.entry)? else {
+            let is_restored = reader.entry(&self.saved.server.key()).is_some();
+            return if is_restored { Ok(()) } else { Err(StateError::Releasing(self.entry.clone()).into()) };
+        };
+        if entry.state == EntryState::Restoring {
+            return Ok(());
+        }
+        recycle_bin::begin_restore(txn, &entry, revision)?;
+        self.check(reader)?;
+        let busy = busy_key(&self.entry.resource);
+        if reader.entry(&busy).is_some() {
+            return Err(AcceptError::Busy("its deletion is about to finish".to_owned()));
+        }
+        // A failed restore may have added NICs since the plan.
+        let saved = SavedServer::decode(&entry)?;
+        let mut server = Server {
+            state: VmState::Shelved,
+            task: Some(Task::Restoring),
+            nics: Vec::new(),
+            ports: Vec::new(),
+            node: None,
+            run: 0,
+            stalled: None,
+            outage: None,
+            is_off: false,
+            rescue: None,
+            fault: None,
+            updated: cx.world().wall(),
+            ..saved.server
+        };
+        // Before it has NICs: each port was charged by its own restore.
+        charge(reader, &quota::effective_limits(reader, server.project.as_str())?, &server, txn)?;
+        for nic in &saved.nics {
+            if reader.entry(&Port::key_of(&nic.port)).is_some() {
+                add_nic(cx, reader, &self.caller, &mut server, nic, txn)?;
+            } else if recycle_bin::find_latest(reader, EntryKind::Port, nic.port)?
+                .is_some_and(|(it, _)| it.is_retained())
+            {
+                return refuse(&format!("its port {} is deleted. Restore that first", nic.port));
+            }
+        }
+        if let Some(root) = &saved.root {
+            match entry.saved_all::<VolumeRecord>().next().transpose()? {
+                Some(disk) => drop(txn.create(disk.key(), disk.encode()).create(root.key(), root.encode())),
+                None => add_attachment(cx, reader, &server, root, txn)?,
+            }
+        }
+        images::deleted::reinstate(reader, txn, &entry)?;
+        if let Some(data) = entry.saved_all::<UserData>().next().transpose()? {
+            txn.put(UserData::key_of(&server.id), data.encode());
+        }
+        // Lists with deleted servers would show it twice.
+        txn.delete(DeletedServer::key_of(&server.id));
+        txn.absent(busy).create(server.key(), server.encode());
+        Ok(())
+    }
+
+    /// Begins the operation that returns a staged server to a node, or completes the restore of a shelved one.
+    pub async fn activate(&self, servers: &Servers, cx: &Cx) -> Result<(), AcceptError> {
+        let original = &self.saved.server;
+        let begun = servers.decide(cx, |reader, txn| {
+            let staged = reader.get::<Server>(&original.id)?.filter(|(server, _)| server.task == Some(Task::Restoring));
+            let Some((mut server, revision)) = staged else { return Ok(()) };
+            let found = find_restoring(reader, &server)?.filter(|(entry, _)| entry.id == self.entry);
+            let Some((entry, entry_revision)) = found else { return Ok(()) };
+            if reader.entry(&busy_key(&self.entry.resource)).is_some() {
+                return Ok(());
+            }
+            if let Some(node) = &original.node {
+                require_attachments_idle(reader, &server, txn).map_err(|error| AcceptError::Busy(error.to_string()))?;
+                let input = UndeleteOperation {
+                    node: node.clone(),
+                    has_local_data: find_data_node(original).is_some(),
+                    desired: self.saved.choose_state(self.since).to_stored().into(),
+                };
+                let own = note_action(cx, &self.caller, &server, ACTION, txn);
+                let budget = own_boot_budget(&server);
+                let request = OperationRequest { budget, ..OperationRequest::new(UNDELETE, server.id, &input) };
+                request.assign(&own, reader, &servers.owners)?.begin(&own, txn);
+            } else {
+                recycle_bin::consume(txn, &entry, entry_revision)?;
+                server.task = None;
+                crate::accept::note_done(cx, &self.caller, &server, ACTION, txn);
+            }
+            // Written in either case, so that no attachment joins from now on.
+            txn.replace(server.key(), revision, server.encode());
+            Ok(())
+        });
+        begun.await
+    }
+}
+
+fn refuse(text: &str) -> Result<(), AcceptError> {
+    Err(AcceptError::Conflict(text.to_owned()))
+}

@@ -1,0 +1,75 @@
+//! Writes, removes, retains and reuses the local disks of fake guests.
+
+use driver::pool::DiskShortfall;
+use driver::{Assignment, DriverError, FirmwareState, GuestId, ObservedState};
+
+use crate::disk_table::RetainedDisk;
+use crate::machine::FakeMachine;
+
+impl FakeMachine {
+    /// The destroyed guests whose disks are retained on `node`.
+    pub fn retained_guests(&self, node: &str) -> Vec<GuestId> {
+        self.disks.lock().node(node).retained.keys().copied().collect()
+    }
+
+    /// Makes a guest write to its local disk, and returns the new content; `None`: it does not run.
+    pub fn write_disk(&self, guest: GuestId) -> Option<u64> {
+        let (node, _) = self.nodes_of(guest).into_iter().find(|(_, seen)| matches!(seen, ObservedState::Running(_)))?;
+        let mut disks = self.disks.lock();
+        let content = disks.node(&node).contents.entry(guest).or_default();
+        *content += 1;
+        Some(*content)
+    }
+
+    /// The number of writes to the disk that `guest` has on `node`, or else to its retained one; `None`: it has neither.
+    pub fn disk_content(&self, node: &str, guest: GuestId) -> Option<u64> {
+        let exists = self.observed(node, guest).is_some();
+        let mut disks = self.disks.lock();
+        match exists {
+            true => Some(disks.node(node).contents.get(&guest).copied().unwrap_or(0)),
+            false => disks.node(node).retained.get(&guest).map(|disk| disk.content),
+        }
+    }
+
+    /// Makes `node` report that its disk lacks this many bytes; 0: it has enough space.
+    pub fn set_disk_shortfall(&self, node: &str, bytes: u64) {
+        let report = DiskShortfall { measured_us: self.world.wall().as_micros(), bytes };
+        self.disks.lock().node(node).shortfall = (bytes > 0).then_some(report);
+        if let Some(watcher) = self.watcher(node) {
+            watcher.changed();
+        }
+    }
+
+    pub(crate) fn remove_guest(&self, node: &str, guest: GuestId) -> Result<(), DriverError> {
+        self.devices.lock().reserve(node, guest, &Assignment::default())?;
+        self.set(node, guest, None)?;
+        self.parts.lock().release(node, guest);
+        self.disks.lock().node(node).contents.remove(&guest);
+        self.firmware_states.remove(node, guest);
+        self.attach_all(node, guest, &[])
+    }
+
+    pub(crate) fn retain_guest(&self, node: &str, guest: GuestId) -> Result<(), DriverError> {
+        if let Some(content) = self.observed(node, guest).and_then(|_| self.disk_content(node, guest)) {
+            let disk = RetainedDisk { content, firmware: self.firmware_states.get(node, guest) };
+            self.disks.lock().set_retained(node, guest, Some(disk))?;
+        }
+        self.remove_guest(node, guest)
+    }
+
+    pub(crate) fn reuse_disk(&self, node: &str, guest: GuestId) -> Result<(), DriverError> {
+        let Some(disk) = self.disks.lock().node(node).retained.get(&guest).cloned() else { return Ok(()) };
+        if self.observed(node, guest).is_none() {
+            self.set(node, guest, Some(ObservedState::Stopped))?;
+            self.disks.lock().node(node).contents.insert(guest, disk.content);
+            if disk.firmware != FirmwareState::default() {
+                self.firmware_states.set(node, guest, disk.firmware);
+            }
+        }
+        self.erase_retained(node, guest)
+    }
+
+    pub(crate) fn erase_retained(&self, node: &str, guest: GuestId) -> Result<(), DriverError> {
+        self.disks.lock().set_retained(node, guest, None)
+    }
+}
