@@ -42,12 +42,15 @@ pub fn decide(hosts: &Hosts, policy: &Policy, request: &Request) -> Decision {
 
 /// The best hosts that `search` finds.
 pub(crate) fn rank(hosts: &Hosts, policy: &Policy, request: &Request, search: Search<'_>) -> Decision {
+    let disk_gib = search.disk_gib;
     let sample = search.sample(policy, request);
     let scales = Scorer::new(hosts, policy, request);
     let mut best: Vec<WeighedHost> = Vec::with_capacity(request.limit.min(sample.len()) + 1);
     for (host, row) in &sample {
         let total = scales.total(policy, *host, *row);
-        let one = WeighedHost { total, tie: mix(row.index() as u64 ^ request.subject), host: *host, row: *row };
+        let displaces = hosts.displaces_retained(*row, disk_gib);
+        let one =
+            WeighedHost { displaces, total, tie: mix(row.index() as u64 ^ request.subject), host: *host, row: *row };
         if best.len() < request.limit || best.last().is_some_and(|last| one.is_before(last)) {
             let at = best.partition_point(|other| other.is_before(&one));
             best.insert(at, one);
@@ -64,6 +67,8 @@ pub(crate) fn rank(hosts: &Hosts, policy: &Policy, request: &Request, search: Se
 }
 
 struct WeighedHost {
+    /// Whether the recycle bin would release disks. That loses data, so it outranks every weigher.
+    displaces: bool,
     total: f64,
     /// Different subjects prefer different hosts of equal weight, so that racing requests spread.
     tie: u64,
@@ -73,7 +78,8 @@ struct WeighedHost {
 
 impl WeighedHost {
     fn is_before(&self, other: &WeighedHost) -> bool {
+        let by_weight = other.total.total_cmp(&self.total);
         // No two positions have the same tie-breaker.
-        other.total.total_cmp(&self.total).then(self.tie.cmp(&other.tie)).is_lt()
+        self.displaces.cmp(&other.displaces).then(by_weight).then(self.tie.cmp(&other.tie)).is_lt()
     }
 }

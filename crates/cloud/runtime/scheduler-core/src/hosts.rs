@@ -35,6 +35,8 @@ pub(crate) use guests::{hash_project, image_id};
 
 /// Classes that nearly every host has and every server uses, stored in columns. Their numbers come first.
 pub(crate) const MAIN: [&str; 3] = ["VCPU", "MEMORY_MB", "DISK_GB"];
+/// The number of `DISK_GB`.
+pub(crate) const DISK: usize = 2;
 
 /// A host's number, valid in this table and its copies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -78,6 +80,8 @@ pub(crate) struct Host {
     pub(crate) parts: Box<[u32]>,
     pub(crate) facts: Arc<[Mark]>,
     pub(crate) traits: u32,
+    /// The size of its disks in the recycle bin, which have no claims.
+    retained_gib: u64,
     stale: Staleness,
 }
 
@@ -111,6 +115,8 @@ pub struct Hosts {
     zones: Names,
     pub(crate) zone_capacities: Vec<ZoneCapacity>,
     pub(crate) capacities: [Capacity<Number>; MAIN.len()],
+    /// The free disk space that the recycle bin does not occupy.
+    pub(crate) vacant_disk: Number,
     pub(crate) facts: Facts,
     shapes: Shapes,
     pub(crate) aggregates: Aggregates,
@@ -129,6 +135,7 @@ impl Default for Hosts {
             Capacity { free: columns.number(), unit: columns.number(), size: columns.number() }
         });
         let mut hosts = Hosts {
+            vacant_disk: columns.number(),
             columns,
             rows: Vec::new(),
             positions: Positions::default(),
@@ -299,6 +306,11 @@ impl Hosts {
         self.host(host).address.is_some_and(|address| range.contains(&address))
     }
 
+    /// Whether a claim of `disk_gib` would make the recycle bin release disks of a host.
+    pub(crate) fn displaces_retained(&self, row: Row, disk_gib: u64) -> bool {
+        self.columns.amount(row, self.vacant_disk) < disk_gib
+    }
+
     pub(crate) fn zone_of(&self, host: u32) -> &Arc<str> {
         self.zones.name(self.host(host).zone)
     }
@@ -346,6 +358,7 @@ impl Hosts {
                 parts: Box::default(),
                 facts: Arc::default(),
                 traits: 0,
+                retained_gib: 0,
                 stale: Staleness::Nothing,
             });
         }
@@ -481,6 +494,9 @@ impl Hosts {
         let (free, size) = (columns.amount(row, capacity.free), columns.amount(row, capacity.size));
         *zone = (zone.0 - free + new.free, zone.1 - size + new.size);
         columns.set_amount(row, capacity.free, new.free);
+        if class == DISK {
+            columns.set_amount(row, self.vacant_disk, new.free.saturating_sub(self.hosts[host as usize].retained_gib));
+        }
         // These hardly ever change.
         if size != new.size || columns.amount(row, capacity.unit) != new.unit {
             columns.set_amount(row, capacity.size, new.size);
@@ -571,6 +587,13 @@ impl Changes<'_> {
         }
         // Counters outlive their providers.
         hosts.parts.forget(&id);
+    }
+
+    /// Sets the size of a node's disks in the recycle bin.
+    pub fn retained(&mut self, node: &str, gib: u64) {
+        let host = self.0.intern(node);
+        self.0.hosts[host as usize].retained_gib = gib;
+        self.0.mark_stale(host, Staleness::Capacity);
     }
 
     /// Sets or removes an aggregate.

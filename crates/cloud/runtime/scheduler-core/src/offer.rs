@@ -41,7 +41,12 @@ impl OfferedHost {
 /// The hosts that `policy` would weigh for `request`.
 pub fn offer(hosts: &Hosts, policy: &Policy, request: &Request) -> Offer {
     let Some(search) = Search::new(hosts, policy, request) else { return Offer::default() };
-    let sample = search.sample(policy, request);
+    let disk_gib = search.disk_gib;
+    let mut sample = search.sample(policy, request);
+    // A program does not know the recycle bin, so it gets hosts that would lose retained disks only as a last resort.
+    if sample.iter().any(|(_, row)| !hosts.displaces_retained(*row, disk_gib)) {
+        sample.retain(|(_, row)| !hosts.displaces_retained(*row, disk_gib));
+    }
     let scales = Scorer::new(hosts, policy, request);
     let offered = sample.iter().map(|(host, row)| OfferedHost {
         number: HostNo(*host),

@@ -6,7 +6,7 @@ use crate::columns::{Mark, Row, RowFilter};
 use ipnet::IpNet;
 
 use crate::groups::RequestGroup;
-use crate::hosts::{Amounts, HostNo, Hosts, MAIN, image_id};
+use crate::hosts::{Amounts, DISK, HostNo, Hosts, MAIN, image_id};
 use crate::mix;
 use crate::policy::{Filter, Policy, Weigher};
 use crate::request::{GroupPolicy, Request};
@@ -29,6 +29,8 @@ pub(crate) struct Search<'a> {
     only: Option<Vec<u32>>,
     /// If given, only hosts with an address in this range are eligible.
     near: Option<IpNet>,
+    /// The requested disk space.
+    pub(crate) disk_gib: u64,
     /// The starting position.
     from: usize,
 }
@@ -38,6 +40,7 @@ impl<'a> Search<'a> {
     pub(crate) fn new(hosts: &'a Hosts, policy: &Policy, request: &'a Request) -> Option<Search<'a>> {
         let facts = &hosts.facts;
         let amounts = hosts.amounts(&request.resources).ok()?;
+        let disk_gib = amounts.0.iter().find(|(class, _)| *class as usize == DISK).map_or(0, |(_, gib)| *gib);
         let mut wanted = RowFilter { all: vec![facts.open], ..RowFilter::default() };
         if !request.may_use_spare {
             wanted.none.push(facts.spare);
@@ -115,7 +118,17 @@ impl<'a> Search<'a> {
         }
         refused.sort_unstable();
         let from = hosts.positions.home(mix(request.subject));
-        Some(Search { hosts, wanted, amounts, groups: &request.groups, refused, only, near: request.near, from })
+        Some(Search {
+            hosts,
+            wanted,
+            amounts,
+            groups: &request.groups,
+            refused,
+            only,
+            near: request.near,
+            disk_gib,
+            from,
+        })
     }
 
     /// The same search without `hosts`.
@@ -125,7 +138,8 @@ impl<'a> Search<'a> {
         self
     }
 
-    /// Distinct eligible hosts with their rows, up to the sample size of `policy`.
+    /// Distinct eligible hosts with their rows, up to the sample size of `policy`. A second sample is added if the
+    /// request would displace retained disks on every host of the first.
     pub(crate) fn sample(mut self, policy: &Policy, request: &Request) -> Vec<(u32, Row)> {
         if let Some(only) = self.only.take() {
             let rows = only.into_iter().filter_map(|host| Some((host, self.hosts.row(host)?)));
@@ -150,6 +164,12 @@ impl<'a> Search<'a> {
         }
         let rest = policy.sample.saturating_sub(found.len());
         self.find(&mut found, rest);
+        // A short sample already has all eligible hosts.
+        let is_full = found.len() >= policy.sample;
+        if is_full && found.iter().all(|(_, row)| self.hosts.displaces_retained(*row, self.disk_gib)) {
+            self.wanted.amounts.push((self.hosts.vacant_disk, self.disk_gib));
+            self.find(&mut found, policy.sample);
+        }
         found
     }
 

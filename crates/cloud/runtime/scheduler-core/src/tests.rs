@@ -99,6 +99,33 @@ fn emptiest_host_is_first_and_refusals_have_reasons() {
 }
 
 #[test]
+fn retained_disks_are_displaced_only_as_a_last_resort() {
+    let mut hosts = Hosts::default();
+    hosts.change(|changes| {
+        for number in 0..500 {
+            changes.retained(&format!("n{number}"), 95);
+            changes.provider(id(number), Some(provider(&[("DISK_GB", 100)])));
+            changes.node(&format!("n{number}"), Some(node(number)));
+        }
+        // The weighers rank this host last.
+        changes.used(id(7), "DISK_GB", 80);
+        changes.retained("n7", 10);
+    });
+    let policy = Policy::default();
+    for subject in 0..20 {
+        let disk = |gib| Request { resources: [("DISK_GB".into(), gib)].into(), subject, ..vcpus(0) };
+        let decision = decide(&hosts, &policy, &disk(10));
+        assert_eq!((names(&decision)[0], decision.choices.len()), ("n7", 9));
+        assert_eq!(offer(&hosts, &policy, &disk(10)).hosts.len(), 1);
+        // One size displaces nothing, and the others displace on every host.
+        for gib in [5, 11, 100] {
+            assert_ne!(names(&decide(&hosts, &policy, &disk(gib)))[0], "n7");
+            assert_eq!(offer(&hosts, &policy, &disk(gib)).hosts.len(), policy.sample);
+        }
+    }
+}
+
+#[test]
 fn spreading_counts_free_capacity_not_the_largest_claim() {
     let mut hosts = three();
     hosts.change(|changes| {

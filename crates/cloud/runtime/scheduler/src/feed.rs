@@ -8,6 +8,7 @@ use nodes::Aggregate;
 use nodes::uplinks::{self, PhysnetMappings};
 use placement::provider::USED;
 use placement::{Inventory, Node, Provider, ProviderId};
+use recycle_bin::BinEntry;
 use scheduler_core::hosts::Changes;
 use scheduler_core::{ClassInventory, input};
 use servers::placement_summary::PlacementSummary;
@@ -15,15 +16,18 @@ use servers::{Server, ServerId};
 use store::{Entry, Key, Record};
 use world::ids::uuid::Uuid;
 
+use crate::retained::RetainedDisks;
+
 /// The key prefixes of the relevant records.
-pub(crate) const TABLES: [&str; 6] =
-    [VALUES_TABLE, Node::TABLE, Provider::TABLE, USED, Aggregate::TABLE, Server::TABLE];
+pub(crate) const TABLES: [&str; 7] =
+    [VALUES_TABLE, Node::TABLE, Provider::TABLE, USED, Aggregate::TABLE, BinEntry::TABLE, Server::TABLE];
 
 /// The records that a change of another record needs again: a node's physical networks follow from the configuration too.
 #[derive(Default)]
 pub(crate) struct Feed {
     mappings: PhysnetMappings,
     nodes: BTreeMap<String, Entry>,
+    retained: RetainedDisks,
 }
 
 impl Feed {
@@ -63,6 +67,7 @@ impl Feed {
                     changes.aggregate(number, read(entry, aggregate));
                 }
             }
+            BinEntry::TABLE => self.retained.apply(changes, key, entry),
             _ => {
                 if let Ok(server) = rest.parse::<ServerId>() {
                     changes.server(id(server.as_uuid()), entry.and_then(self::server).as_ref());

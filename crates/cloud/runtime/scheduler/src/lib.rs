@@ -13,6 +13,7 @@ mod feed;
 mod policies;
 mod program;
 mod recent;
+mod retained;
 mod scheduler;
 mod service;
 mod shadow;

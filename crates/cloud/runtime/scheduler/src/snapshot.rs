@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use config::{Document, Settings};
 use placement::Node;
+use recycle_bin::{BinEntry, Ledger, Location};
 use scheduler_core::{Filter, Hosts, Policy};
 use servers::Server;
 use store::{Entry, Key, KeyRange, Reader, Record};
@@ -15,15 +16,23 @@ use crate::policies::Policies;
 /// The records of all hosts. They are only copied while the view is locked, and decoded afterwards.
 pub struct HostRecords {
     entries: Vec<(Key, Entry)>,
+    /// The view has these sums, which saves decoding the recycle bin.
+    retained_gib: BTreeMap<String, u64>,
     configuration: Document,
 }
 
 impl HostRecords {
     /// Copies the records. Servers are left out: they are many, and only the weighers `images` and `tenants` use them.
     pub fn read(reader: &Reader<'_>) -> HostRecords {
-        let tables = feed::TABLES.into_iter().filter(|table| *table != Server::TABLE);
+        let tables = feed::TABLES.into_iter().filter(|table| ![Server::TABLE, BinEntry::TABLE].contains(table));
         let entries = tables.flat_map(|table| reader.range(KeyRange::prefix(table.as_bytes())));
+        let ledger = Ledger::of(reader);
+        let retained = ledger.locations().filter_map(|(location, _)| {
+            let Location::Node(node) = location else { return None };
+            Some((node.clone(), ledger.retained_gib(node)))
+        });
         HostRecords {
+            retained_gib: retained.collect(),
             entries: entries.map(|(key, entry)| (key.clone(), entry.clone())).collect(),
             configuration: config::source::document(reader),
         }
@@ -34,6 +43,7 @@ impl HostRecords {
         let mut hosts = Hosts::default();
         let mut feed = Feed::default();
         hosts.change(|changes| self.entries.iter().for_each(|(key, entry)| feed.apply(changes, key, Some(entry))));
+        hosts.change(|changes| self.retained_gib.iter().for_each(|(node, gib)| changes.retained(node, *gib)));
         hosts
     }
 

@@ -11,6 +11,7 @@ use names::Directory;
 use placement::{Inventory, Node, Provider, ProviderId};
 use proto::scheduler::policy::v1 as wire;
 use proto::scheduler::policy::v1::policy_service_server::{PolicyService, PolicyServiceServer};
+use recycle_bin::{BinEntry, Deletion, EntryKind, EntryState, Holding, Location};
 use rpc::Wire;
 use scheduler_core::Request;
 use store::{Record, Txn, View};
@@ -139,7 +140,10 @@ async fn cell() -> Cell {
     let mut txn = Txn::new();
     for (number, vcpus) in [(1, 8), (2, 16), (3, 4)] {
         let id = ProviderId::from_uuid(Uuid::from_u128(number));
-        let inventories = BTreeMap::from([("VCPU".to_owned(), Inventory::plain(vcpus, 1000))]);
+        let inventories = BTreeMap::from([
+            ("VCPU".to_owned(), Inventory::plain(vcpus, 1000)),
+            ("DISK_GB".to_owned(), Inventory::plain(vcpus * 10, 1000)),
+        ]);
         let provider = Provider { inventories, ..Provider::new(id, format!("n{number}")) };
         let node = Node { zone: "nova".into(), ..Node::new(format!("n{number}"), id) };
         txn.create(provider.key(), provider.encode()).create(node.key(), node.encode());
@@ -206,6 +210,32 @@ async fn scheduler_follows_store_and_records_decisions() {
     let nowhere = Request { host: Some("n9".into()), ..Request::default() };
     let decided = cell.scheduler.choose(&cell.cx(), &SUBJECT, &nowhere, false).await;
     assert_eq!(decided.refusals.as_ref().unwrap().by_reason.len(), 1);
+}
+
+#[tokio::test]
+async fn node_is_avoided_while_its_disk_is_retained() {
+    let cell = cell().await;
+    let project = &"p".parse().unwrap();
+    let deletion = Deletion { project, kind: EntryKind::Volume, resource: &"v", name: "", created: cell.world.wall() };
+    let mut entry = cell.view.peek(|reader| BinEntry::new(&cell.world, reader, deletion, Duration::from_secs(60)));
+    entry.holdings.push(Holding::from_gib(Location::Node("n2".into()), 150));
+    let request = Request { resources: [("DISK_GB".into(), 11)].into(), limit: 1, ..Request::default() };
+    let retained = Some(EntryState::Retained);
+    let steps = [(retained, "n1"), (Some(EntryState::Restoring), "n2"), (retained, "n1"), (None, "n2")];
+    for (number, (state, expected)) in steps.into_iter().enumerate() {
+        let mut txn = Txn::new();
+        txn.create(store::Key::from(format!("once/{number}")), "");
+        match state {
+            Some(state) => txn.put(entry.key(), BinEntry { state, ..entry.clone() }.encode()),
+            None => txn.delete(entry.key()),
+        };
+        let revision = cell.view.store().commit(txn).await.unwrap();
+        while cell.scheduler.table.read().revision < revision {
+            tokio::task::yield_now().await;
+        }
+        let decided = cell.scheduler.choose(&cell.cx(), &SUBJECT, &request, false).await;
+        assert_eq!(&*decided.choices[0].host, expected, "{state:?}");
+    }
 }
 
 #[tokio::test]
