@@ -74,10 +74,12 @@ impl AuditTrail {
         let mut complaints = Vec::new();
         // An import may create an id again, after a rollback.
         let is_import = entries.iter().any(|entry| entry.action == importer::Action::Create.audit_name());
+        // So does an undo, whose commit changes the entry in the recycle bin.
+        let is_undo = batch.events.iter().any(|event| is_in(&event.key, recycle_bin::BinEntry::TABLE));
         for key in entries.iter().flat_map(creations) {
             if !created().any(|(created, _)| *created == key) {
                 complaints.push(format!("an audit log entry records the creation of {key}, which the commit lacks"));
-            } else if !trail.recorded.insert(key.clone()) && !is_import {
+            } else if !trail.recorded.insert(key.clone()) && !is_import && (!is_undo || is_in(&key, Operation::TABLE)) {
                 complaints.push(format!("the creation of {key} has two audit log entries"));
             }
         }

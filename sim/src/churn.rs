@@ -19,6 +19,7 @@ mod sharing;
 mod storage;
 pub(crate) mod takeover;
 pub(crate) mod trunking;
+mod undoing;
 mod unknown_guests;
 pub(crate) mod uplinks;
 mod views;
@@ -40,6 +41,7 @@ use crate::invariants::{self, Files, Scene};
 use crate::linear::quota::QuotaHistory;
 use crate::linear::servers::Histories;
 use crate::rng::Rng;
+use crate::{content, recycling};
 
 pub use oracle::{Acceptance, Oracle};
 
@@ -65,6 +67,15 @@ const COPIES: usize = 2;
 const SLOW_STORMS: u64 = 4;
 /// How many times slower it is.
 const STRETCH: u64 = 120;
+
+/// The clients of a storm.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Workload {
+    /// Those of most features. A deleted server never returns, so their histories can be checked.
+    General,
+    /// Deletion, expiry, pressure and undo race.
+    Undo,
+}
 
 /// Statistics of a run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -125,7 +136,11 @@ impl Storm {
 }
 
 /// Runs the scenario to its end, and returns the violations.
-pub async fn run(cell: Arc<Cell>, mut exited: tokio::sync::mpsc::UnboundedReceiver<Daemon>) -> (Vec<String>, Counts) {
+pub async fn run(
+    cell: Arc<Cell>,
+    mut exited: tokio::sync::mpsc::UnboundedReceiver<Daemon>,
+    workload: Workload,
+) -> (Vec<String>, Counts) {
     let world = cell.outside.clone();
     let storm = Arc::new(Storm {
         cell: Arc::clone(&cell),
@@ -146,23 +161,10 @@ pub async fn run(cell: Arc<Cell>, mut exited: tokio::sync::mpsc::UnboundedReceiv
             supervisor.start(daemon);
         }
     });
-    for number in 0..CLIENTS {
-        world.spawn("client", client::run(Arc::clone(&storm), number));
+    match workload {
+        Workload::General => start_general_clients(&storm),
+        Workload::Undo => start_undo_clients(&storm).await,
     }
-    world.spawn("operator", operator::run(Arc::clone(&storm)));
-    world.spawn("mover", migrator::run(Arc::clone(&storm)));
-    world.spawn("storage", storage::run(Arc::clone(&storm)));
-    world.spawn("balancers", balancing::run(Arc::clone(&storm)));
-    world.spawn("address groups", address_groups::run(Arc::clone(&storm)));
-    world.spawn("sharing", sharing::run(Arc::clone(&storm)));
-    world.spawn("qos", qos::run(Arc::clone(&storm)));
-    world.spawn("trunks", trunking::run(Arc::clone(&storm)));
-    world.spawn("uplinks", uplinks::run(Arc::clone(&storm)));
-    world.spawn("takeover", takeover::run(Arc::clone(&storm)));
-    world.spawn("fencer", fencer::run(Arc::clone(&storm)));
-    world.spawn("planner", planner::run(Arc::clone(&storm)));
-    world.spawn("unknown guests", unknown_guests::run(Arc::clone(&storm)));
-    world.spawn("views", views::run(Arc::clone(&storm)));
     world.spawn("faults", faults::run(Arc::clone(&storm)));
     world.sleep(STORM * u32::try_from(storm.stretch).unwrap_or(1)).await;
     *storm.over.lock() = true;
@@ -183,6 +185,7 @@ pub async fn run(cell: Arc<Cell>, mut exited: tokio::sync::mpsc::UnboundedReceiv
         let counts = *storm.counts.lock();
         return (complaints, counts);
     }
+    await_expiry(&storm).await;
     world.sleep(FIRST_SCRUB).await;
     let before = cell.store.revision();
     world.sleep(IDLE).await;
@@ -202,6 +205,61 @@ pub async fn run(cell: Arc<Cell>, mut exited: tokio::sync::mpsc::UnboundedReceiv
     let complaints = storm.oracle.lock().complaints.clone();
     let counts = *storm.counts.lock();
     (complaints, counts)
+}
+
+fn start_general_clients(storm: &Arc<Storm>) {
+    let world = &storm.cell.outside;
+    for number in 0..CLIENTS {
+        world.spawn("client", client::run(Arc::clone(storm), number));
+    }
+    world.spawn("operator", operator::run(Arc::clone(storm)));
+    world.spawn("mover", migrator::run(Arc::clone(storm)));
+    world.spawn("storage", storage::run(Arc::clone(storm)));
+    world.spawn("balancers", balancing::run(Arc::clone(storm)));
+    world.spawn("address groups", address_groups::run(Arc::clone(storm)));
+    world.spawn("sharing", sharing::run(Arc::clone(storm)));
+    world.spawn("qos", qos::run(Arc::clone(storm)));
+    world.spawn("trunks", trunking::run(Arc::clone(storm)));
+    world.spawn("uplinks", uplinks::run(Arc::clone(storm)));
+    world.spawn("takeover", takeover::run(Arc::clone(storm)));
+    world.spawn("fencer", fencer::run(Arc::clone(storm)));
+    world.spawn("planner", planner::run(Arc::clone(storm)));
+    world.spawn("unknown guests", unknown_guests::run(Arc::clone(storm)));
+    world.spawn("views", views::run(Arc::clone(storm)));
+    // Otherwise the upgrade leaves the recycle bin off.
+    if rng_for(&storm.cell, "bin").chance(1, 2) {
+        world.spawn("bin operator", undoing::run_operator(Arc::clone(storm)));
+    }
+}
+
+async fn start_undo_clients(storm: &Arc<Storm>) {
+    let world = &storm.cell.outside;
+    while !storm.cell.absent().is_empty() || !recycling::set_retention(&storm.cell, undoing::RETENTION_LONG).await {
+        world.sleep(POLL_INTERVAL).await;
+    }
+    let keeps_disks = rng_for(&storm.cell, "bin").chance(1, 2);
+    for number in 0..CLIENTS {
+        world.spawn("tenant", undoing::run_tenant(Arc::clone(storm), number, keeps_disks));
+    }
+    world.spawn("bin operator", undoing::run_operator(Arc::clone(storm)));
+    world.spawn("storage", storage::run(Arc::clone(storm)));
+    world.spawn("balancers", balancing::run(Arc::clone(storm)));
+    if !keeps_disks {
+        world.spawn("mover", migrator::run(Arc::clone(storm)));
+        world.spawn("fencer", fencer::run(Arc::clone(storm)));
+    }
+}
+
+/// Waits until the recycle bin has emptied by itself.
+async fn await_expiry(storm: &Storm) {
+    let world = &storm.cell.outside;
+    let deadline = world.now() + undoing::RETENTION_LONG + CLOCKS_DIFFER_MAX;
+    while let Some(entry) = recycling::list_entries(&storm.cell).pop() {
+        if world.now() > deadline {
+            return storm.complain(format!("{entry} does not leave the recycle bin"));
+        }
+        world.sleep(FIRST_SCRUB).await;
+    }
 }
 
 /// Waits until nothing is pending. On timeout, returns the pending items.
@@ -256,11 +314,12 @@ pub(crate) fn has_pending(cell: &Cell) -> bool {
 }
 
 /// The kinds of unfinished work, the cheapest check first.
-const PENDING: [fn(&Cell) -> Vec<String>; 11] = [
+const PENDING: [fn(&Cell) -> Vec<String>; 12] = [
     invariants::restarts::pending,
     pending_operations,
     pending_nodes,
     Cell::absent,
+    invariants::bin::pending,
     pending_replicas,
     pending_imports,
     pending_port_locations,
@@ -344,7 +403,8 @@ fn pending_replicas(cell: &Cell) -> Vec<String> {
     let locations = cell.size.control.players(pki::Role::Api).len() + usize::from(cell.size.bucket);
     let wanted = COPIES.min(locations);
     let mut pending = Vec::new();
-    let images: Vec<Image> = images.map(|(image, _)| image).collect();
+    let images: Vec<Image> =
+        images.map(|(image, _)| image).chain(content::list_deleted_images(&content::records(cell))).collect();
     let mut named: BTreeSet<Sha256> = images.iter().flat_map(Image::blobs).map(|blob| blob.hash).collect();
     for (page, _) in all(PackPage::all()).iter().filter_map(|(_, entry)| PackPage::decode_entry(entry).ok()) {
         let id = page.id();

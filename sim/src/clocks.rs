@@ -15,10 +15,11 @@ use audit_log::Entry;
 use backup_schedule::Schedule;
 use bytes::Bytes;
 use identity::Identity;
+use recycle_bin::BinEntry;
 use servers::{NewReservation, Reservation};
 use telemetry::Cx;
 use tokio::sync::mpsc::UnboundedReceiver;
-use volumes::{Change, ResourceKind, VolumeRecord};
+use volumes::{Change, NewVolume, ResourceKind, VolumeRecord};
 
 use crate::cell::{Answer, Cell, Daemon, FLAVOR, PROJECT, caller, clocks};
 use crate::churn::Counts;
@@ -65,7 +66,7 @@ async fn start_all(cell: &Arc<Cell>) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Creates a volume with a backup policy, and a reservation that outlasts all rounds.
+/// Creates a volume with a backup policy, and a reservation and a bin entry that outlast all rounds.
 async fn create_resources(cell: &Cell) -> anyhow::Result<()> {
     disks::create(cell).await;
     let volume = records::<VolumeRecord>(cell).pop().context("no volume was created")?.id.to_string();
@@ -91,6 +92,8 @@ async fn create_resources(cell: &Cell) -> anyhow::Result<()> {
                     |_: &VolumeRecord| Ok(Change { metadata: Some(policy.clone().into()), ..Change::default() });
                 control.volumes.update(&caller(), (ResourceKind::Volumes, &volume), change).await?;
                 let cx = Cx::root(&control.ring, None, control.ring.world().now() + MINUTE);
+                let deleted = control.volumes.create(&caller(), &NewVolume { gib: 1, ..NewVolume::default() }).await?;
+                control.volumes.delete_volume(&cx, &caller(), (ResourceKind::Volumes, &deleted.id.to_string())).await?;
                 control.servers.reserve(&cx, &reservation).await
             })
         })
@@ -163,6 +166,7 @@ impl Run {
         self.isolate_node(MINUTE * 2).await;
         ensure!(self.find_named_clocks().is_empty(), "one confirmation does not suffice");
         ensure!(records::<Reservation>(&self.cell).is_empty(), "the reservation does not expire");
+        ensure!(records::<BinEntry>(&self.cell).is_empty(), "the deleted volume does not expire");
         for log in self.read_logs().await? {
             ensure!(log.iter().any(is_fence), "a silent node is not fenced");
             ensure!(
@@ -216,6 +220,7 @@ impl Run {
             self.logged = ids;
         }
         ensure!(!records::<Reservation>(&self.cell).is_empty(), "the reservation has expired early");
+        ensure!(!records::<BinEntry>(&self.cell).is_empty(), "the deleted volume has expired early");
         Ok(())
     }
 

@@ -3,8 +3,9 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use images::{Replica, Sha256};
+use images::{Image, Replica, Sha256};
 use node_spec::VolumeId;
+use recycle_bin::BinEntry;
 use store::Record;
 use volumes::{Attachment, Phase};
 
@@ -25,6 +26,11 @@ pub struct Damage {
 pub(crate) fn records<R: Record>(cell: &Cell) -> Vec<R> {
     let page = cell.store.durable().range(&R::all(), usize::MAX);
     page.entries.iter().filter_map(|(_, entry)| Some(R::decode_entry(entry).ok()?.0)).collect()
+}
+
+/// The images whose data `entries` hold.
+pub(crate) fn list_deleted_images(entries: &[BinEntry]) -> Vec<Image> {
+    entries.iter().flat_map(|entry| entry.saved_all::<Image>()).flatten().collect()
 }
 
 /// Every running guest writes to the volumes whose attachment was acknowledged.

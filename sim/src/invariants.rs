@@ -4,6 +4,7 @@ mod acknowledged;
 mod affinity;
 mod balance;
 pub(crate) mod balancing;
+pub(crate) mod bin;
 mod content;
 mod copies;
 mod devices;
@@ -100,6 +101,7 @@ pub fn check(scene: &Scene<'_>) -> Vec<String> {
         acknowledged::check,
         balance::check,
         balancing::check,
+        bin::check,
         content::check,
         copies::check,
         devices::check,

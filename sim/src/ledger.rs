@@ -4,8 +4,10 @@
 //! revision that does not balance is recorded, and fails the run. So does a reservation that was usable before it had all its
 //! slots, or becomes usable again after its release has begun.
 
-use servers::{Reservation, ReservationState};
+use recycle_bin::{BinEntry, EntryState};
+use servers::{Reservation, ReservationState, Server};
 use store::{Batch, Reader, Record, State};
+use volumes::VolumeRecord;
 
 use crate::exec::Exec;
 
@@ -32,7 +34,9 @@ impl Ledger {
     /// Processes one durable commit.
     pub fn follow(&mut self, batch: &Batch) {
         if self.first.is_none() {
-            self.first = self.state.read(|reader| wrong_transition(reader, batch));
+            self.first = self
+                .state
+                .read(|reader| wrong_transition(reader, batch).or_else(|| find_wrong_bin_change(reader, batch)));
         }
         self.state.apply(batch);
         if self.first.is_some() || !batch.revision.as_u64().is_multiple_of(self.stride) {
@@ -69,6 +73,28 @@ fn wrong_transition(reader: &Reader<'_>, batch: &Batch) -> Option<String> {
         let (id, was, is) = (now.id, before.state.name(), now.state.name());
         let text = format!("the reservation {id} was {was} with {had} slots, and is {is} with {has}");
         (!is_allowed).then(|| format!("at revision {} {text}", batch.revision))
+    })
+}
+
+/// A change in `batch` that revives a released bin entry, or that drops one whose disks are neither erased nor in use.
+fn find_wrong_bin_change(reader: &Reader<'_>, batch: &Batch) -> Option<String> {
+    let mut events = batch.events.iter().filter(|event| event.key.as_bytes().starts_with(BinEntry::TABLE.as_bytes()));
+    events.find_map(|event| {
+        let (before, _) = BinEntry::decode_entry(reader.entry(&event.key)?).ok()?;
+        let after =
+            event.entry.as_ref().and_then(|entry| BinEntry::decode_entry(entry).ok()).map(|(entry, _)| entry.state);
+        let keys = [Server::key_of_text(&before.id.resource), VolumeRecord::key_of_text(&before.id.resource)];
+        let is_written = batch.events.iter().any(|other| keys.contains(&other.key) && other.entry.is_some());
+        let mut written = batch.events.iter().filter(|other| other.entry.is_some()).map(|other| other.key.to_text());
+        let is_replaced = written.any(|key| key.starts_with(BinEntry::TABLE) && key.contains(&before.id.resource));
+        let is_allowed = match (before.state, after) {
+            (EntryState::Releasing(_), Some(state)) => matches!(state, EntryState::Releasing(_)),
+            (EntryState::Releasing(_), None) => !is_written,
+            (EntryState::Retained | EntryState::Restoring, None) => !before.needs_erase() || is_written || is_replaced,
+            (EntryState::Retained | EntryState::Restoring, Some(_)) => true,
+        };
+        (!is_allowed)
+            .then(|| format!("at revision {} {} was {:?}, and is {after:?}", batch.revision, before.id, before.state))
     })
 }
 

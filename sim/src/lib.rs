@@ -35,6 +35,7 @@ pub mod lost;
 pub mod mutation;
 pub mod net;
 pub mod overload;
+mod recycling;
 pub mod replays;
 pub mod run;
 pub mod store;

@@ -74,7 +74,8 @@ fn only_in(bug: Bug) -> Option<Script> {
     let mut all = cases
         .map(|(bug, it)| (bug, Script::Change(it)))
         .into_iter()
-        .chain(of_data.map(|(bug, it)| (bug, Script::Data(it))));
+        .chain(of_data.map(|(bug, it)| (bug, Script::Data(it))))
+        .chain([(Bug::ReleasesDuringRestore, Script::Undo(sweep::script::UndoCase::Purge))]);
     all.find(|(planted, _)| *planted == bug).map(|(_, script)| script)
 }
 

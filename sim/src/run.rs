@@ -6,7 +6,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use planted::Bug;
 
 use crate::cell::{Cell, Shape, Size};
-use crate::churn::{self, Counts};
+use crate::churn::{self, Counts, Workload};
 use crate::exec::{Exec, Limits};
 use crate::forecast;
 use crate::lost;
@@ -20,6 +20,8 @@ pub enum Scenario {
     /// The same where each control role has processes of its own: two with the API, two coordinators, two liveness
     /// instances. Coordinators also die permanently or are partitioned, so that the other has to take over.
     Apart,
+    /// Deletion, expiry, pressure and undo race under the same faults.
+    Undo,
     /// Wall clocks drift and jump, on running and on booting hosts, and the cell is off for over a year.
     Clocks,
     /// Each node of a random cell is fenced, and the result is compared with its forecast.
@@ -40,12 +42,13 @@ impl Scenario {
     pub const STORMS: [Scenario; 2] = [Scenario::Churn, Scenario::Apart];
 
     /// All that must pass.
-    pub const ALL: [Scenario; 7] = [
+    pub const ALL: [Scenario; 8] = [
         Scenario::Clocks,
         Scenario::Forecast,
         Scenario::Outages,
         Scenario::Churn,
         Scenario::Apart,
+        Scenario::Undo,
         Scenario::LostLog,
         Scenario::Overload,
     ];
@@ -55,6 +58,7 @@ impl Scenario {
         match self {
             Scenario::Churn => "churn",
             Scenario::Apart => "apart",
+            Scenario::Undo => "undo",
             Scenario::LostLog => "lost-log",
             Scenario::Clocks => "clocks",
             Scenario::Forecast => "forecast",
@@ -75,11 +79,14 @@ impl Scenario {
             }
             Scenario::Churn | Scenario::LostLog => Shape::Together,
             Scenario::Overload | Scenario::Unprotected if seed.is_multiple_of(2) => Shape::Together,
-            Scenario::Apart | Scenario::Clocks | Scenario::Outages | Scenario::Overload | Scenario::Unprotected => {
-                Shape::Apart { apis: 2, coordinators: 2, instances: 2 }
-            }
+            Scenario::Apart
+            | Scenario::Undo
+            | Scenario::Clocks
+            | Scenario::Outages
+            | Scenario::Overload
+            | Scenario::Unprotected => Shape::Apart { apis: 2, coordinators: 2, instances: 2 },
         };
-        if matches!(self, Scenario::Outages | Scenario::Clocks) {
+        if matches!(self, Scenario::Outages | Scenario::Clocks | Scenario::Undo) {
             return Size { control, agents: 3, nodes: 1, bucket: false, upgraded: true, large };
         }
         Size { control, agents: 2, nodes: 2, bucket: matches!(self, Scenario::Apart), upgraded: large, large }
@@ -132,7 +139,8 @@ pub fn scenario(kind: Scenario, seed: u64, bug: Option<Bug>, echo: bool) -> Repo
     let again = std::sync::Arc::clone(&cell);
     let scenario = async move {
         match kind {
-            Scenario::Churn | Scenario::Apart => churn::run(again, exited).await,
+            Scenario::Churn | Scenario::Apart => churn::run(again, exited, Workload::General).await,
+            Scenario::Undo => churn::run(again, exited, Workload::Undo).await,
             Scenario::Outages => crate::sweep::script::outages::random::run(again, exited).await,
             Scenario::Clocks => crate::clocks::run(again, exited).await,
             Scenario::Forecast => forecast::run(again).await,

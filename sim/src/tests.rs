@@ -126,6 +126,14 @@ fn takeover_scripts_reach_their_results() {
 }
 
 #[test]
+fn undo_scripts_reach_their_results() {
+    for script in crate::sweep::script::UndoCase::ALL.map(Script::Undo) {
+        let trial = trial::run(script, 1, &[]);
+        assert_eq!((trial.violations, trial.stuck), (Vec::new(), Vec::new()), "{}", script.name());
+    }
+}
+
+#[test]
 fn erase_neither_trusts_nor_awaits_a_removed_node() {
     use crate::sweep::script::RemovedNodeCase::{Destination, NfsErase};
     for script in [Destination, NfsErase].map(Script::RemovedNode) {

@@ -24,6 +24,7 @@ use store_remote::RemoteStore;
 use telemetry::metrics::Metrics;
 use telemetry::{Cx, Ring};
 use tonic::service::Routes;
+use undo::release::Releaser;
 use world::World;
 
 use super::blobs::ProcessDir;
@@ -63,6 +64,8 @@ pub struct Control {
     pub directory: Arc<Directory>,
     /// The spans of the process.
     pub ring: Arc<Ring>,
+    /// Purges entries of the recycle bin.
+    pub(crate) releaser: Releaser,
     /// Imports the resources of another cloud.
     pub(super) importer: Arc<LazyImporter>,
 }
@@ -240,6 +243,7 @@ impl ControlProcess {
             routes = extend(parts, routes);
         }
         server.started(routes.prepare());
+        let releaser = Releaser::new(ring, &view, &owners, &Metrics::default());
         if self.plays(Role::Coordinator) {
             let context = workflow::Context {
                 sessions: Arc::clone(&sessions),
@@ -266,6 +270,7 @@ impl ControlProcess {
             let metadata = servers::guest::documents_of;
             nodes::push::start(&view, ring, peers, &sessions, &settings, metadata, others);
             servers::spawn_expiry(world, &view, &own_name, &owners);
+            releaser.start(&own_name, None);
             backup_schedule::start(ring, &view, &own_name, &owners);
             balancer_workflows::start(ring, &view, &balancing, &own_name, &owners);
             servers::reconcile::start(&view, ring, peers, &sessions);
@@ -285,21 +290,21 @@ impl ControlProcess {
             let scheduler = servers::Scheduler { peers: Arc::clone(peers), target: Target::any(Role::Scheduler) };
             let (admission, backlog) = admission::start(world, &view);
             let servers = Servers::new(&view, &owners).scheduled_by(scheduler).bounded_by(&backlog);
-            cell.register_frontend(
-                *daemon,
-                Control {
-                    process: *process,
-                    admission,
-                    servers,
-                    importer: LazyImporter::new(peers),
-                    migrations: migration::Migrations::new(&view, &owners),
-                    balancers: Balancers::new(&view, networks.picks(), &owners, vault()).connected(peers, directory),
-                    volumes: volumes::Volumes::new(world, &view, &owners, Arc::new(servers::ServerRecords)),
-                    images,
-                    directory: Arc::clone(directory),
-                    ring: Arc::clone(ring),
-                },
-            );
+            let control = Control {
+                process: *process,
+                admission,
+                servers,
+                importer: LazyImporter::new(daemon.to_string(), peers),
+                releaser,
+                migrations: migration::Migrations::new(&view, &owners),
+                balancers: Balancers::new(&view, networks.picks(), &owners, vault()).connected(peers, directory),
+                volumes: volumes::Volumes::new(world, &view, &owners, Arc::new(servers::ServerRecords)),
+                images,
+                directory: Arc::clone(directory),
+                ring: Arc::clone(ring),
+            };
+            world.spawn("undos", control.clone().execute_undos());
+            cell.register_frontend(*daemon, control);
         }
         member.serving();
         Ok(())

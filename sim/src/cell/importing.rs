@@ -7,24 +7,43 @@ use importer::Services;
 use importer::journal::Journals;
 use network_status::Statuses;
 use rpc::Peers;
+use store::Record;
+use undo::{UndoRun, Undos};
 
 use super::control::{Control, follow_configuration, vault};
 
 /// The services of one process, once they have started.
 pub(super) struct LazyImporter {
+    process: String,
     peers: Arc<dyn Peers>,
     services: OnceLock<Services>,
 }
 
 impl LazyImporter {
-    pub(super) fn new(peers: &Arc<dyn Peers>) -> Arc<LazyImporter> {
-        Arc::new(LazyImporter { peers: Arc::clone(peers), services: OnceLock::new() })
+    pub(super) fn new(process: String, peers: &Arc<dyn Peers>) -> Arc<LazyImporter> {
+        Arc::new(LazyImporter { process, peers: Arc::clone(peers), services: OnceLock::new() })
     }
 }
 
 impl Control {
     pub(crate) fn journals(&self) -> Journals {
         Journals::new(self.ring.world(), self.servers.view(), vault())
+    }
+
+    pub(crate) fn undos(&self) -> Undos {
+        Undos::new(self.import_services().clone(), &self.ring, &self.importer.process, &self.directory)
+    }
+
+    /// Executes undos once any process has accepted one.
+    pub(super) async fn execute_undos(self) {
+        let view = self.servers.view();
+        loop {
+            let seen = view.revision();
+            if view.peek(|reader| reader.count(UndoRun::all())) > 0 {
+                return self.undos().start();
+            }
+            view.changed(&[UndoRun::TABLE], seen).await;
+        }
     }
 
     pub(crate) fn import_services(&self) -> &Services {
@@ -47,6 +66,7 @@ impl Control {
                 volumes: self.volumes.clone(),
                 servers: self.servers.clone(),
                 migrations: self.migrations.clone(),
+                balancers: self.balancers.clone(),
                 key_pairs: keypairs::KeyPairs::new(view),
                 is_rehearsal: false,
             }

@@ -33,6 +33,12 @@ pub struct Oracle {
     pub servers: BTreeMap<String, TrackedServer>,
     /// The volumes that belong to another cloud at present.
     pub foreign_volumes: Vec<node_spec::VolumeId>,
+    /// Whether an undo was requested, so that deleted servers may exist again.
+    pub has_undo: bool,
+    /// The records that must exist once the recycle bin has no resource.
+    pub restorable: Vec<store::Key>,
+    /// The acknowledged writes to local disks.
+    pub root_disks: BTreeMap<node_spec::GuestId, u64>,
     /// Violations that were detected during the run.
     pub complaints: Vec<String>,
 }

@@ -23,7 +23,9 @@ pub(super) fn check(scene: &Scene<'_>) -> Vec<String> {
         match (server, known.create, known.delete) {
             (None, Acceptance::Yes, Acceptance::No) => complaints.push(format!("{name} was accepted and is not there")),
             (Some(_), Acceptance::No, _) => complaints.push(format!("{name} was refused and is there")),
-            (Some(_), _, Acceptance::Yes) => complaints.push(format!("{name} was to be deleted and is there")),
+            (Some(_), _, Acceptance::Yes) if !scene.oracle.has_undo => {
+                complaints.push(format!("{name} was to be deleted and is there"))
+            }
             (Some(_) | None, _, _) => {}
         }
     }

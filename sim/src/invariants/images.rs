@@ -13,12 +13,14 @@ use images::{Image, Object, ObjectState, Replica, Status};
 
 use super::{Scene, all};
 use crate::cell::{BLOBS, sha256};
+use crate::content::list_deleted_images;
 
 pub(super) fn check(scene: &Scene<'_>) -> Vec<String> {
-    let images = match all::<Image>(scene.reader) {
+    let mut images = match all::<Image>(scene.reader) {
         Ok(images) => images,
         Err(error) => return vec![format!("an image record cannot be read: {error}")],
     };
+    images.extend(list_deleted_images(&all(scene.reader).unwrap_or_default()));
     let objects = match all::<Object>(scene.reader) {
         Ok(objects) => objects,
         Err(error) => return vec![format!("a record of an object cannot be read: {error}")],

@@ -23,6 +23,7 @@ mod server_backups;
 mod streamed;
 mod takeovers;
 mod trunks;
+mod undos;
 mod wide;
 
 use std::sync::Arc;
@@ -53,6 +54,7 @@ pub use streamed::StreamedCase;
 pub use takeovers::TakeoverCase;
 use telemetry::Cx;
 pub use trunks::TrunkCase;
+pub use undos::UndoCase;
 pub use wide::Wide;
 
 use super::trial;
@@ -71,6 +73,11 @@ const POST_PAUSE: std::time::Duration = std::time::Duration::from_secs(5);
 const FULL: usize = 8;
 
 impl Script {
+    /// Whether it tests deletions that erase at once. The other cases have the recycle bin of a new cell.
+    pub(super) fn has_no_bin(self) -> bool {
+        matches!(self, Script::Delete | Script::DeleteVolume | Script::DeleteWithVolume | Script::RemovedNode(_))
+    }
+
     /// Creates the preconditions.
     pub(super) async fn prepare(self, cell: &Cell, others: usize, oracle: &Mutex<Oracle>) {
         let others = if self == Script::BootWithoutCapacity { FULL } else { others };
@@ -97,6 +104,7 @@ impl Script {
             Script::Trunk(case) => case.prepare(cell, oracle).await,
             Script::Provider(case) => case.prepare(cell, oracle).await,
             Script::Takeover(case) => case.prepare(cell, oracle).await,
+            Script::Undo(case) => case.prepare(cell, oracle).await,
             Script::RootDisk(case) => case.prepare(cell, oracle).await,
             Script::Outage(case) => case.prepare(cell, oracle).await,
             Script::Relocation(case) => case.prepare(cell, oracle).await,
@@ -275,6 +283,7 @@ impl Script {
             Script::Trunk(case) => case.missed(cell),
             Script::Provider(case) => case.missed(cell),
             Script::Takeover(case) => case.missed(cell),
+            Script::Undo(case) => case.missed(cell),
             Script::RootDisk(case) => case.missed(cell),
             Script::Outage(case) => case.missed(cell),
             Script::Relocation(case) => case.missed(cell),
@@ -427,6 +436,7 @@ impl Script {
             Script::Trunk(case) => case.execute(cell, oracle).await,
             Script::Provider(case) => case.execute(cell, oracle).await,
             Script::Takeover(case) => case.execute(cell, oracle).await,
+            Script::Undo(case) => case.execute(cell, oracle).await,
             Script::RootDisk(case) => case.execute(cell, oracle).await,
             Script::Outage(case) => case.execute(cell, oracle).await,
             Script::Relocation(case) => case.execute(cell, oracle).await,

@@ -9,13 +9,14 @@ use parking_lot::Mutex;
 use recording::Recorder;
 
 use super::{Script, script};
-use crate::cell::{Cell, Daemon, Shape, Size};
+use crate::cell::{Answer, Cell, Daemon, Shape, Size};
 use crate::churn::{self, Oracle};
 use crate::exec::points::{Boundary, Failure, Hook};
 use crate::exec::{Exec, Limits, Process};
 use crate::net::LATE_NANOS;
 use crate::run::text_of;
 use crate::store::WorkflowId;
+use crate::{content, recycling};
 
 /// One node on each of two machines; each control role has a process of its own, so that every hop is a boundary.
 const fn size(script: Script, coordinators: usize) -> Size {
@@ -256,8 +257,6 @@ fn run_in(script: Script, size: Size, others: usize, seed: u64, progress: Progre
     trial.recovery_effects = progress.points.len().saturating_sub(progress.last.1);
     trial.injected = progress.injected == progress.plan.len();
     trial.points = progress.points;
-    let operations = cell.store.take_operations();
-    (trial.workflows, trial.undone) = (operations.workflows(), operations.undone);
     trial.violations.extend(cell.violations());
     (trial.lines, trial.fingerprint) = (exec.lines(), exec.fingerprint());
     cell.end();
@@ -284,6 +283,9 @@ async fn play(
     });
     if let Err(left) = wait_idle(&cell).await {
         return Trial { stuck: left, ..Trial::default() };
+    }
+    if script.has_no_bin() {
+        recycling::set_retention(&cell, Duration::ZERO).await;
     }
     script.prepare(&cell, others, &oracle).await;
     if let Err(left) = wait_idle(&cell).await {
@@ -327,7 +329,40 @@ async fn play(
     if plan.is_empty() {
         trial.violations.extend(script.missed(&cell));
     }
+    let operations = cell.store.take_operations();
+    trial.workflows = operations.workflows();
+    trial.undone = operations.undone;
+    if trial.violations.is_empty() && trial.stuck.is_empty() {
+        let restores = plan.first().is_none_or(|injection| injection.at.is_multiple_of(2));
+        trial.violations = Box::pin(empty_bin(&cell, &oracle, restores)).await;
+    }
     trial
+}
+
+/// Restores or purges whatever a run has deleted, without faults, and returns the violations. The sweep deletes a server at
+/// every boundary of every workflow, so this covers the entries of servers in every state.
+async fn empty_bin(cell: &Cell, oracle: &Mutex<Oracle>, restores: bool) -> Vec<String> {
+    let entries = recycling::list_entries(cell);
+    if entries.is_empty() {
+        return Vec::new();
+    }
+    oracle.lock().restorable.clear();
+    // The nodes have just restarted, and the scheduler may not know of them yet.
+    cell.outside.sleep(SETTLING).await;
+    let mut accepted = None;
+    if !restores {
+        recycling::purge(cell, entries).await;
+    } else if let Answer::Received(Ok(run)) = recycling::request_undo(cell, oracle, None).await {
+        accepted = Some(run.id);
+    }
+    let mut violations = wait_idle(cell).await.err().unwrap_or_default();
+    cell.outside.sleep(SETTLING).await;
+    violations.extend(churn::judge(cell, oracle, false).await);
+    for run in content::records::<undo::UndoRun>(cell).into_iter().filter(|run| Some(run.id) == accepted) {
+        violations.extend(run.problems.iter().map(|it| format!("{} {} was planned: {}", it.kind, it.id, it.reason)));
+    }
+    let action = if restores { "undo" } else { "purge" };
+    violations.into_iter().map(|text| format!("after the final {action}: {text}")).collect()
 }
 
 /// Waits until the cell is idle. On timeout, returns the unfinished items.
@@ -335,7 +370,7 @@ pub(crate) async fn wait_idle(cell: &Cell) -> Result<(), Vec<String>> {
     let start = cell.outside.now();
     let mut polls = 0;
     loop {
-        crate::content::write(cell);
+        content::write(cell);
         if !churn::has_pending(cell) && churn::reservations(cell).is_empty() {
             return Ok(());
         }
@@ -350,8 +385,8 @@ pub(crate) async fn wait_idle(cell: &Cell) -> Result<(), Vec<String>> {
 fn hook(script: Script, cell: &Arc<Cell>, progress: &Arc<Mutex<Progress>>, oracle: &Arc<Mutex<Oracle>>) -> Hook {
     let (cell, progress, oracle) = (Arc::clone(cell), Arc::clone(progress), Arc::clone(oracle));
     Arc::new(move |process, boundary, detail| {
-        // Reads of the store are most of a takeover's boundaries. A fault at one leaves the state of the next commit's call.
-        if matches!(script, Script::Takeover(_)) && detail == "Get" {
+        // Reads of the store are most of the importer's boundaries. A fault at one leaves the state of the next commit's call.
+        if matches!(script, Script::Takeover(_) | Script::Undo(_)) && detail == "Get" {
             return None;
         }
         let who = cell.daemon_of(process)?;

@@ -35,6 +35,17 @@ fn nothing_leaks_and_all_operations_finish() {
 }
 
 #[test]
+fn deletion_release_and_undo_race_without_loss() {
+    let mut accepted = 0;
+    for seed in 1..9 {
+        let report = run::scenario(Scenario::Undo, seed, None, false);
+        assert!(report.complaints.is_empty(), "seed {seed}\n{}", report.complaints.join("\n"));
+        accepted += report.lines.iter().filter(|line| line.contains("undo") && line.ends_with(" items")).count();
+    }
+    assert!(accepted > 20, "only {accepted} undos were accepted");
+}
+
+#[test]
 fn agent_with_lost_log_leaves_guests_intact() {
     for seed in 1..9 {
         let report = run::scenario(Scenario::LostLog, seed, None, false);

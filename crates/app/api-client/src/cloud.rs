@@ -190,6 +190,18 @@ where
         Ok(json!({ "name": name, "domain": self.identify_domain("user_domain") }))
     }
 
+    /// The application credential with its secret, in the form of a token request.
+    pub fn prove_application_credential(&self) -> anyhow::Result<Value> {
+        let mut proof = match self.get("application_credential_name") {
+            Some(name) if self.get("application_credential_id").is_none() => {
+                json!({ "name": name, "user": self.identify_user()? })
+            }
+            _ => json!({ "id": self.require("application_credential_id")? }),
+        };
+        proof["secret"] = self.read_secret("application_credential_secret")?.into();
+        Ok(proof)
+    }
+
     /// The project, in the form of a token request.
     pub fn identify_project(&self) -> Option<Value> {
         if let Some(id) = self.find_any(&["project_id", "tenant_id"]) {

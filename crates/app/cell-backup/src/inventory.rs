@@ -10,8 +10,9 @@ use images::packs::PackPage;
 use images::{Image, Object, ObjectState, Replica};
 use members::Member;
 use pki::Role;
+use recycle_bin::BinEntry;
 use serde::{Deserialize, Serialize};
-use store::{Entry, Key, Record};
+use store::{Entry, Key, Record, Value};
 use store_admin::copy::backup::{BackupError, Header, Reader};
 use volumes::{ResourceKind, VolumeRecord};
 
@@ -27,7 +28,7 @@ pub struct Counts {
     pub servers: u64,
     /// Operations in progress.
     pub operations: u64,
-    /// Images with content, including those that only volumes and shelved servers use.
+    /// Images with content, including those that only volumes, shelved servers and the recycle bin use.
     pub images: u64,
     /// Tenants' volume backups with content.
     pub volume_backups: u64,
@@ -149,6 +150,19 @@ impl Inventory {
         self.counts.entries += 1;
         self.counts.servers += u64::from(is_in::<servers::Server>(key));
         self.counts.operations += u64::from(is_in::<coordinator::Operation>(key));
+        self.add_references(key, entry);
+    }
+
+    /// Adds the blobs and keys that an undo needs. The bin's keys sort first, so an image that exists replaces its copy.
+    fn add_deleted(&mut self, deleted: BinEntry, entry: &Entry) {
+        let existing = self.counts.clone();
+        for saved in deleted.records {
+            self.add_references(&saved.key, &Entry { value: Value::Record(saved.value), ..*entry });
+        }
+        self.counts = existing;
+    }
+
+    fn add_references(&mut self, key: &Key, entry: &Entry) {
         if let Some(image) = decode::<Image>(key, entry) {
             let description = format!("image {:?} ({})", image.name.as_deref().unwrap_or_default(), image.id);
             let content = StoredContent { description, is_volume_backup: false, blobs: image.blobs() };
@@ -156,7 +170,9 @@ impl Inventory {
             self.page_ids.extend(image.layout.packs.map(|packs| (image.id.to_string(), packs.pages)));
         } else if let Some(page) = decode::<PackPage>(key, entry) {
             self.pages.insert(page.id(), page.blobs().collect());
-        } else if is_in::<Image>(key) {
+        } else if let Some(deleted) = decode::<BinEntry>(key, entry) {
+            self.add_deleted(deleted, entry);
+        } else if is_in::<Image>(key) || is_in::<BinEntry>(key) {
             self.unreadable_images += 1;
         } else if let Some(replica) = decode::<Replica>(key, entry) {
             self.holders.entry(replica.hash).or_default().push(replica.holder);

@@ -57,6 +57,7 @@ mod table;
 mod takeover_cell;
 mod this_program;
 mod top;
+mod undo;
 mod up;
 mod upgrade;
 mod usage;
@@ -111,6 +112,8 @@ pub fn run() -> anyhow::Result<bool> {
         },
         Command::Upgrade(args) => upgrade::run(&args),
         Command::Top(args) => top::run(&args),
+        Command::Undo(args) => return undo::run(&args),
+        Command::Bin(args) => undo::bin::run(&args),
         Command::Usage(args) => usage::run(&args),
         Command::Reservation(reservation) => ask::run(&reservation.ask, reservation.command.into()),
         Command::Audit(audit) => match &audit.command {

@@ -15,6 +15,7 @@ use pki::Role;
 use placement::Node;
 use proto::maintenance::v1 as wire;
 use proto::maintenance::v1::maintenance_service_server::{MaintenanceService, MaintenanceServiceServer};
+use recycle_bin::{Account, GIB, Ledger, Location, Usage};
 use servers::{Fence, Server};
 use store::{DecodeError, Reader};
 use tonic::{Request, Response, Status};
@@ -137,7 +138,11 @@ fn plan_response(
         planned(server, plan, destination)
     });
     let waits = is_under_way && kind == NODE_FENCE && Fence::of(reader, &params.node)?.is_none();
+    let bin = Ledger::of(reader).usage(&Account::Location(Location::Node(params.node.clone())));
+    let bin = if reason == Reason::Return { Usage::default() } else { bin };
     Ok(Some(wire::PlanResponse {
+        bin_entries: bin.entries,
+        bin_gib: bin.retained.div_ceil(GIB),
         servers: servers.collect(),
         volumes: volumes.into_iter().map(|(volume, _, plan)| planned_volume(volume, plan)).collect(),
         balancers,

@@ -93,10 +93,10 @@ pub(crate) fn store_size(reader: &Reader<'_>, store: &Assessment) -> wire::Store
     }
 }
 
-/// The problems of a store that is short of space.
-pub(crate) fn problems(store: &Assessment, size: &wire::StoreSize) -> Vec<Problem> {
+/// The problems of a store that is short of space. The recycle bin has `bin_bytes`, which count against no owner.
+pub(crate) fn problems(store: &Assessment, size: &wire::StoreSize, bin_bytes: u64) -> Vec<Problem> {
     // Owners with less than a tenth of the largest are noise.
-    let least = size.largest.first().map_or(0, |owner| owner.bytes / 10);
+    let least = size.largest.first().map_or(0, |owner| owner.bytes).max(bin_bytes) / 10;
     let largest =
         size.largest.iter().filter(|owner| owner.kind != "domain" && owner.bytes >= least).take(OWNERS_NAMED_MAX).map(
             |owner| {
@@ -104,7 +104,9 @@ pub(crate) fn problems(store: &Assessment, size: &wire::StoreSize) -> Vec<Proble
                 format!("{} {name:?} ({:.1} MiB)", owner.kind, owner.bytes as f64 / f64::from(1 << 20))
             },
         );
-    let found = store.problems(&largest.collect::<Vec<_>>().join(", "));
+    let bin =
+        (bin_bytes > least).then(|| format!("the recycle bin ({:.1} MiB)", bin_bytes as f64 / f64::from(1 << 20)));
+    let found = store.problems(&largest.chain(bin).collect::<Vec<_>>().join(", "));
     found.into_iter().map(|(kind, text)| Problem::new(kind, "cell", text)).collect()
 }
 

@@ -78,6 +78,7 @@ impl Report {
         if is_agent {
             (response.release, response.metrics) = (bounded(&response.release), bounded(&response.metrics));
             (response.roles, response.limited) = (vec![role.to_string()], Vec::new());
+            response.running_takeovers.clear();
         }
         // The process read its clock at some time between the two, however long the call waited on either side.
         let signed = |micros: u64| i64::try_from(micros).unwrap_or(i64::MAX);

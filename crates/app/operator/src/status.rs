@@ -5,6 +5,7 @@
 
 mod absent;
 mod absent_members;
+mod bin;
 mod certificates;
 mod clocks;
 mod etcd;
@@ -119,6 +120,8 @@ pub(crate) async fn of(context: &Context) -> wire::GetStatusResponse {
         ProblemKind::GuestQemuOutdated,
         ProblemKind::GuestPanicked,
         ProblemKind::AutoRestartOff,
+        ProblemKind::BinFull,
+        ProblemKind::BinPinned,
         ProblemKind::ProviderNetworkPending,
     ];
     let listed = problems.iter().filter(|problem| !unlisted.contains(&problem.kind));
@@ -146,6 +149,7 @@ pub(crate) async fn of(context: &Context) -> wire::GetStatusResponse {
         etcd_members: survey.etcd_members,
         certificates: survey.certificates,
         forecast,
+        bin: Some(context.view.peek(bin::summarize)),
     }
 }
 
@@ -172,7 +176,7 @@ async fn collect(context: &Context, detail: Detail) -> Findings {
     problems.extend(etcd::bad_versions(&members));
     let space = context.space.assess();
     let store = context.view.peek(|reader| overload::store_size(reader, &space));
-    problems.extend(overload::problems(&space, &store));
+    problems.extend(overload::problems(&space, &store, context.view.peek(bin::measure_records)));
     problems.extend(context.view.peek(|reader| absent::problems(reader, &processes, detail)));
     problems.extend(processes.iter().flat_map(Process::problems));
     problems.extend(virtual_ip::find_problem(context.settings.get(&config::keys::API_VIRTUAL_IP), &processes));
@@ -187,6 +191,7 @@ async fn collect(context: &Context, detail: Detail) -> Findings {
     problems.extend(context.view.peek(|reader| load_balancers::all(reader, now)));
     problems.extend(context.view.peek(unlisted_secrets::find));
     problems.extend(context.view.peek(|reader| takeovers::find_problems(reader, &processes)));
+    problems.extend(context.view.peek(bin::find_problems));
     problems.extend(context.view.peek(servers::refused_properties::find_problems));
     let (certificates, expiring) = certificates::assess(&processes, &members, &nats, now);
     problems.extend(expiring);

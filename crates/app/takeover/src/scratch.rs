@@ -114,6 +114,7 @@ async fn open_services(world: &World, directory: &Path) -> Result<Services, Cell
         volumes: volumes::Volumes::new(world, &view, &owners, Arc::new(servers::ServerRecords)),
         servers: servers::Servers::new(&view, &owners),
         migrations: migration::Migrations::new(&view, &owners),
+        balancers: balancer_workflows::Balancers::new(&view, &<_>::default(), &owners, Vault::in_memory(world)),
         key_pairs: keypairs::KeyPairs::new(&view),
         is_rehearsal: true,
     })

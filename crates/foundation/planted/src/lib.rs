@@ -88,6 +88,7 @@ bugs! {
     // Data.
     RestoresUnverified "restores-unverified" "A restore erases the volume although the backup has no intact replica."
     IgnoresFailedCopy "ignores-failed-copy" "A volume migration erases the source although the copy has failed."
+    ReleasesDuringRestore "releases-during-restore" "The recycle bin releases an entry whose restore has begun."
     // Clocks.
     ExpiresByWallClock "expires-by-wall-clock" "Expiry trusts a wall clock that has jumped ahead."
     ScheduleStaysAhead "schedule-stays-ahead" "A backup that a wrong clock has scheduled stays in the future."

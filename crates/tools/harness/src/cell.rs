@@ -16,8 +16,8 @@ use tempfile::TempDir;
 use crate::process::{BUS_VARIABLE, DROPPING_BUS};
 use crate::range_lock::RangeLock;
 use crate::{
-    Client, Machine, Process, RawEndpoint, SmallDisk, binary, free_port, home, log_end, output, poll, retry_connect,
-    signal, until,
+    Client, Machine, Process, RawEndpoint, SmallDisk, binary, free_port, home, log_end, output, poll, recycle_bin,
+    retry_connect, signal, until,
 };
 
 const NODES_UP_WITHIN: Duration = Duration::from_secs(60);
@@ -403,8 +403,13 @@ impl Cell {
         Client::admin(&self.url(), &self.home())
     }
 
+    /// Purges the recycle bin, and waits until its disks are erased.
+    pub fn purge_bin(&self) {
+        recycle_bin::purge(|args| self.try_operator(args));
+    }
+
     /// Waits until no operation is in flight and no node has claims or unknown guests, so that nothing is left of any
-    /// server.
+    /// server. Retained disks are purged.
     pub fn settles_empty(&self, within: Duration) {
         self.try_settle_empty(within).unwrap_or_else(|error| panic!("{error}"));
     }
@@ -412,6 +417,11 @@ impl Cell {
     /// The same, but a timeout is returned as an error.
     pub fn try_settle_empty(&self, within: Duration) -> io::Result<()> {
         poll("no operation, claim or guest is left", within, || {
+            let retained = self.list_retained_guests();
+            if !retained.is_empty() {
+                self.try_operator(&recycle_bin::PURGE_ALL)?;
+                return Err(format!("the disks of {retained:?} are retained"));
+            }
             let operations = self.try_operator(&["work", "list"])?;
             let nodes = self.try_operator(&["node", "list"])?;
             let zero = |node: &Value| {
@@ -422,7 +432,7 @@ impl Cell {
             let idle =
                 operations == Value::Array(Vec::new()) && nodes.as_array().is_some_and(|all| all.iter().all(zero));
             let guests = self.guests();
-            if idle && guests.is_empty() {
+            if idle && guests.is_empty() && self.list_retained_guests().is_empty() {
                 Ok(())
             } else {
                 Err(format!("operations {operations}\nnodes {nodes}\nguests {guests:?}"))
@@ -438,7 +448,15 @@ impl Cell {
             let shown = |guest: &String| if running.contains_key(guest) { "running" } else { "stopped" };
             return machine.directories().into_iter().map(|guest| (guest.clone(), shown(&guest).to_owned())).collect();
         }
-        let text = std::fs::read_to_string(self.home().join("agents/node-1/fake/guests")).unwrap_or_default();
+        self.read_fake_guests("guests")
+    }
+
+    fn list_retained_guests(&self) -> Vec<String> {
+        Machine::of(&self.home()).retained().into_iter().chain(self.read_fake_guests("retained").into_keys()).collect()
+    }
+
+    fn read_fake_guests(&self, file: &str) -> BTreeMap<String, String> {
+        let text = std::fs::read_to_string(self.path("agents/node-1/fake").join(file)).unwrap_or_default();
         let mut guests = BTreeMap::new();
         for line in text.lines().skip(1) {
             let args: Vec<&str> = line.split(' ').collect();

@@ -33,6 +33,7 @@ mod process;
 mod process_set;
 mod range_lock;
 mod raw;
+mod recycle_bin;
 pub mod rig;
 mod rng;
 mod server_backups;

@@ -49,6 +49,11 @@ impl Machine {
         names_in(&self.home.join("agents").join(node).join("guests"))
     }
 
+    /// Deleted guests whose files any node retains.
+    pub fn retained(&self) -> BTreeSet<String> {
+        self.nodes().iter().flat_map(|node| names_in(&self.home.join("agents").join(node).join("retained"))).collect()
+    }
+
     /// The processes of every guest.
     pub fn processes(&self) -> BTreeMap<String, BTreeSet<u32>> {
         let agents = self.home.join("agents");

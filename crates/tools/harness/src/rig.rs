@@ -206,6 +206,11 @@ impl Rig {
         serde_json::from_str(&text).map_err(|error| format!("{error}: {text}"))
     }
 
+    /// Purges the recycle bin from a control host, and waits until its disks are erased.
+    pub fn purge_bin(&self) {
+        crate::recycle_bin::purge(|words| self.operator(&self.control()[0], words));
+    }
+
     /// Starts a daemon of a host, without waiting for it.
     pub fn start(&mut self, host: &Host, daemon: Daemon) {
         let (program, words) = command_lines::of(self, host, daemon);

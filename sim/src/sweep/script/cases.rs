@@ -3,7 +3,7 @@
 use super::{
     BalancerCase, Change, Data, DedicatedCase, DeviceCase, ManyVolumes, NfsCase, OutageCase, ProviderCase,
     RelocationCase, RemovedNodeCase, RootDiskCase, ScheduleCase, ServerBackupCase, StreamedCase, TakeoverCase,
-    TrunkCase, Wide,
+    TrunkCase, UndoCase, Wide,
 };
 
 /// A case to sweep.
@@ -165,6 +165,8 @@ pub enum Script {
     Provider(ProviderCase),
     /// A project of another cloud is imported.
     Takeover(TakeoverCase),
+    /// Deleted resources are restored or released.
+    Undo(UndoCase),
 }
 
 impl Script {
@@ -186,6 +188,7 @@ impl Script {
         let all = all.chain(TrunkCase::ALL.map(Script::Trunk));
         let all = all.chain(ProviderCase::ALL.map(Script::Provider));
         let all = all.chain(TakeoverCase::ALL.map(Script::Takeover));
+        let all = all.chain(UndoCase::ALL.map(Script::Undo));
         all.chain(Data::ALL.map(Script::Data)).chain(Wide::ALL.map(Script::Wide))
     }
 
@@ -261,6 +264,7 @@ impl Script {
             Script::Trunk(case) => case.name(),
             Script::Provider(case) => case.name(),
             Script::Takeover(case) => case.name(),
+            Script::Undo(case) => case.name(),
             Script::Dedicated(case) => case.name(),
             Script::Device(case) => case.name(),
             Script::RootDisk(case) => case.name(),

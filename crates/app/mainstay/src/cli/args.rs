@@ -25,6 +25,7 @@ mod reservations;
 pub mod service;
 pub mod shutdown;
 mod top;
+pub mod undo;
 mod upgrade;
 mod usage;
 
@@ -170,6 +171,12 @@ pub enum Command {
     Backup(Backup),
     /// Restore a cell from a backup. Later changes are lost, but nodes keep their guests.
     Restore(Restore),
+    /// Restore a project's deleted resources, with their ids, addresses and data. Exits with 1 if any has a conflict or fails.
+    #[command(alias = "undelete")]
+    Undo(undo::UndoArgs),
+    /// List and purge the recycle bin, and set its retention.
+    #[command(aliases = ["recycle-bin", "trash"])]
+    Bin(undo::BinArgs),
     /// Migrate a stopped cell to another store.
     Store(StoreArgs),
     /// Print a completion script for a shell.

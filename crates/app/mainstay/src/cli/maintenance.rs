@@ -30,7 +30,7 @@ pub fn run(ask: &ClientArgs, command: Maintenance) -> anyhow::Result<bool> {
     let since = value["revision"].as_u64().unwrap_or_default();
     if reason.is_some() {
         let devices = if is_powered_off { String::new() } else { fence_devices(&value) };
-        print(&(devices + &table + &warn_of_stranded(&value)))?;
+        print(&(devices + &table + &warn_of_stranded(&value) + &describe_bin(&of.node, &value)))?;
     }
     if !of.plan {
         exchange(&cell, Request::Maintenance(request))?;
@@ -120,6 +120,17 @@ fn warn_of_stranded(plan: &Value) -> String {
     match servers.iter().filter(|server| server["plan"] == "stays").count() {
         0 => String::new(),
         count => format!("warning: {count} of {} servers cannot migrate\n", servers.len()),
+    }
+}
+
+fn describe_bin(node: &str, plan: &Value) -> String {
+    match plan["bin_entries"].as_u64().unwrap_or_default() {
+        0 => String::new(),
+        count => format!(
+            "the disks of deleted servers and volumes ({count}, {} GiB) stay in the recycle bin on {node}, and an undo needs \
+             this node: `mainstay bin list --node {node}`\n",
+            plan["bin_gib"]
+        ),
     }
 }
 

@@ -164,7 +164,9 @@ fn exit_on_store_failure(reason: String) {
 
 /// Returns the function that rewrites a record when it is copied into another store.
 pub fn carry(how: CarryMode) -> impl Fn(&Key, &Entry) -> Result<Option<Bytes>, String> + Sync {
-    move |key, entry| match coordinator::carry(key, entry, how)? {
+    let is_restore = matches!(how, CarryMode::Restored);
+    let pin = move |key: &Key, entry: &Entry| recycle_bin::pin_after_restore(key, entry).filter(|_| is_restore);
+    move |key, entry| match coordinator::carry(key, entry, how)?.or_else(|| pin(key, entry)) {
         Some(changed) => Ok(Some(changed)),
         None => config::carry(key, entry),
     }

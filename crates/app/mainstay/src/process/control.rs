@@ -347,7 +347,7 @@ async fn start_with_store(base: Base) -> anyhow::Result<RunningControl> {
         release: RELEASE,
         own: membership.own.clone(),
         view: Arc::clone(view),
-        space,
+        space: Arc::clone(&space),
         ring: Arc::clone(ring),
         peers: Arc::clone(&membership.peers),
         directory: Arc::clone(&membership.directory),
@@ -360,7 +360,9 @@ async fn start_with_store(base: Base) -> anyhow::Result<RunningControl> {
         fence_programs: fence_programs(&process),
         last_audit: Default::default(),
     });
+    let releaser = undo::release::Releaser::new(ring, view, &process.owners(), &process.base.metrics);
     if plan.has(Role::Coordinator) {
+        routes = routes.add_service(undo::bin_service(view, &releaser));
         routes =
             routes.add_service(operator.service()).add_service(operator.placements()).add_service(operator.reach());
         routes = routes.add_service(operator.top()).add_service(operator.load()).add_service(operator.inventory());
@@ -397,6 +399,7 @@ async fn start_with_store(base: Base) -> anyhow::Result<RunningControl> {
         upgrade::follow(world, view, &membership.directory);
         usage::clock_faults::start(&process.base.clock.guard, view, &membership.own.to_string());
         records::collector::start(world, view);
+        releaser.start(&plan.name, Some(space));
         usage::inventory::start(world, view, &membership.own.to_string());
     }
     let (api, api_ended) = match public {

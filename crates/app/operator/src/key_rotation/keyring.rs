@@ -7,21 +7,25 @@
 use std::collections::BTreeSet;
 
 use balancers::tls_file::{self, TlsFile};
+use bytes::Bytes;
 use identity::index::{DIRECTORIES_BY_KEY, PROVIDERS_BY_KEY, SECRETS_BY_KEY};
 use identity::record::{DomainConfig, IdentityProvider, UserCredential};
 use importer::journal::{self, Chunk};
 use key_manager::EncryptedPayload;
 use members::host::{self, Host};
+use records::saved_secrets;
+use recycle_bin::BinEntry;
 use secrets::{SecretsKey, SecretsKeys, Subject, Vault};
 use servers::firmware_state::{self, FirmwareStateRecord};
-use store::{Entry, Key, Reader, Record, Txn, View};
+use store::{Key, Reader, Record, Txn, View};
 use volumes::{BY_SECRETS_KEY, VolumeRecord};
 use world::World;
 
 use crate::key_rotation::error::{RotationError, require_format};
 
 /// The indexes of all stored secrets by key id.
-const INDEXES: [&str; 9] = [
+const INDEXES: [&str; 10] = [
+    saved_secrets::BY_SECRETS_KEY,
     journal::BY_SECRETS_KEY,
     key_manager::BY_SECRETS_KEY,
     DIRECTORIES_BY_KEY,
@@ -95,12 +99,13 @@ pub(crate) async fn reencrypt(
         let (mut batch, mut bytes) = (Batch::default(), 0);
         for key in pending.into_iter().take(BATCH_RECORDS_MAX) {
             let Some(entry) = reader.entry(key).filter(|_| bytes < BATCH_BYTES) else { break };
+            let value = entry.record().cloned().unwrap_or_default();
             let mut change = Txn::new();
-            match reencrypt_record(world, vault, (reader, &mut change), key, entry) {
-                Ok(()) => {
-                    txn.merge(change);
+            match reencrypt_record(world, vault, (reader, &mut change), key, &value) {
+                Ok(fresh) => {
+                    txn.merge(change).replace(key.clone(), entry.modified, fresh);
                     batch.reencrypted += 1;
-                    bytes += entry.record().map_or(0, |record| record.len());
+                    bytes += value.len();
                 }
                 Err(reason) => batch.skipped.push(reason),
             }
@@ -111,27 +116,27 @@ pub(crate) async fn reencrypt(
     Ok(decided.await?.value)
 }
 
-/// Adds to `txn` the record with its secret under the active key. The error names the resource.
+/// The record with its secret under the active key, on which `txn` then depends. The error names the resource.
 fn reencrypt_record(
     world: &World,
     vault: &Vault,
     (reader, txn): (&Reader<'_>, &mut Txn),
     key: &Key,
-    entry: &Entry,
-) -> Result<(), String> {
+    value: &[u8],
+) -> Result<Bytes, String> {
     let record = if key.as_bytes().starts_with(UserCredential::TABLE.as_bytes()) {
-        let (mut credential, _) = UserCredential::decode_entry(entry).map_err(|error| error.to_string())?;
+        let mut credential = UserCredential::decode(value).map_err(|error| error.to_string())?;
         let fresh = vault.reencrypt(world, (reader, txn), Subject::Credential(&credential.id), &credential.encrypted);
         credential.encrypted = fresh.map_err(|error| format!("credential {}: {}", credential.id, error.0))?;
         credential.encode()
     } else if key.as_bytes().starts_with(FirmwareStateRecord::TABLE.as_bytes()) {
-        let (mut state, _) = FirmwareStateRecord::decode_entry(entry).map_err(|error| error.to_string())?;
+        let mut state = FirmwareStateRecord::decode(value).map_err(|error| error.to_string())?;
         let server = state.key_subject();
         let fresh = vault.reencrypt(world, (reader, txn), Subject::FirmwareState(&server), &state.key);
         state.key = fresh.map_err(|error| format!("server {server}: {}", error.0))?;
         state.encode()
     } else if key.as_bytes().starts_with(IdentityProvider::TABLE.as_bytes()) {
-        let mut provider = IdentityProvider::decode_entry(entry).map_err(|error| error.to_string())?.0;
+        let mut provider = IdentityProvider::decode(value).map_err(|error| error.to_string())?;
         if let Some(oidc) = &mut provider.oidc {
             let subject = Subject::ClientSecret(&provider.id);
             let fresh = vault.reencrypt(world, (reader, txn), subject, &oidc.encrypted_secret);
@@ -139,47 +144,53 @@ fn reencrypt_record(
         }
         provider.encode()
     } else if key.as_bytes().starts_with(EncryptedPayload::TABLE.as_bytes()) {
-        let mut payload = EncryptedPayload::decode_entry(entry).map_err(|error| error.to_string())?.0;
+        let mut payload = EncryptedPayload::decode(value).map_err(|error| error.to_string())?;
         payload
             .reencrypt(world, vault, reader, txn)
             .map_err(|error| format!("secret {}: {}", payload.secret, error.0))?;
         payload.encode()
     } else if key.as_bytes().starts_with(Chunk::TABLE.as_bytes()) {
-        let mut chunk = Chunk::decode_entry(entry).map_err(|error| error.to_string())?.0;
+        let mut chunk = Chunk::decode(value).map_err(|error| error.to_string())?;
         let fresh = vault.reencrypt(world, (reader, txn), Subject::TakeoverChunk(&chunk.id), &chunk.encrypted);
         chunk.encrypted = fresh.map_err(|error| format!("takeover documents {}: {}", chunk.id, error.0))?;
         chunk.encode()
     } else if key.as_bytes().starts_with(DomainConfig::TABLE.as_bytes()) {
-        let mut config = DomainConfig::decode_entry(entry).map_err(|error| error.to_string())?.0;
+        let mut config = DomainConfig::decode(value).map_err(|error| error.to_string())?;
         if let Some(password) = &mut config.encrypted_password {
             let fresh = vault.reencrypt(world, (reader, txn), Subject::BindPassword(config.domain.as_str()), password);
             *password = fresh.map_err(|error| format!("directory of domain {}: {}", config.domain, error.0))?;
         }
         config.encode()
     } else if key.as_bytes().starts_with(Host::TABLE.as_bytes()) {
-        let mut host = Host::decode_entry(entry).map_err(|error| error.to_string())?.0;
+        let mut host = Host::decode(value).map_err(|error| error.to_string())?;
         if let Some(saved) = &mut host.settings {
             let fresh = vault.reencrypt(world, (reader, txn), Subject::HostSettings(&host.name), &saved.encrypted);
             saved.encrypted = fresh.map_err(|error| format!("host {}: {}", host.name, error.0))?;
         }
         host.encode()
     } else if key.as_bytes().starts_with(TlsFile::TABLE.as_bytes()) {
-        let mut file = TlsFile::decode_entry(entry).map_err(|error| error.to_string())?.0;
+        let mut file = TlsFile::decode(value).map_err(|error| error.to_string())?;
         if let Some(encrypted) = &mut file.encrypted_key {
             let fresh = vault.reencrypt(world, (reader, txn), Subject::BalancerKey(&file.id.to_string()), encrypted);
             *encrypted = fresh.map_err(|error| format!("load balancer {}: {}", file.balancer, error.0))?;
         }
         file.encode()
+    } else if key.as_bytes().starts_with(BinEntry::TABLE.as_bytes()) {
+        let mut entry = BinEntry::decode(value).map_err(|error| error.to_string())?;
+        for saved in entry.records.iter_mut().filter(|saved| saved_secrets::find_key_id(saved).is_some()) {
+            let fresh = reencrypt_record(world, vault, (reader, txn), &saved.key, &saved.value);
+            saved.value = fresh.map_err(|reason| format!("deleted {reason}"))?;
+        }
+        entry.encode()
     } else {
-        let (mut volume, _) = VolumeRecord::decode_entry(entry).map_err(|error| error.to_string())?;
+        let mut volume = VolumeRecord::decode(value).map_err(|error| error.to_string())?;
         if let Some(encryption) = &mut volume.encryption {
             let fresh = vault.reencrypt(world, (reader, txn), Subject::VolumeKey, &encryption.key);
             encryption.key = fresh.map_err(|error| format!("volume {}: {}", volume.id, error.0))?;
         }
         volume.encode()
     };
-    txn.replace(key.clone(), entry.modified, record);
-    Ok(())
+    Ok(record)
 }
 
 /// Drops the old keys, and those in `held`, that no stored secret needs. Returns their ids.

@@ -7,6 +7,7 @@ use identity::record::{Extra, IdentityProvider, UserCredential};
 use importer::journal::{Begin, CHUNK_BYTES_MAX, DocumentSet, Journals, Phase};
 use parking_lot::Mutex;
 use pki::UnlockKey;
+use recycle_bin::BinEntry;
 use secrets::{INITIAL_KEY, Keyring, SecretsKeys, Subject, Vault};
 use store::double::ForgetfulStore;
 use store::{CommitError, Reader, Record, Store, Txn, View};
@@ -28,13 +29,7 @@ impl Cell {
     async fn of_previous_format() -> Cell {
         let world = world_sim::world();
         let store: Arc<dyn Store> = Arc::new(store::memory::open(&world));
-        let indexes = identity::indexes()
-            .into_iter()
-            .chain(volumes::indexes())
-            .chain(balancers::indexes())
-            .chain(importer::journal::indexes())
-            .chain([servers::firmware_state::index(), records::index_host_settings()])
-            .collect();
+        let indexes = records::indexes();
         let view = View::open(&world, Arc::new(ForgetfulStore::new(Arc::clone(&store))), indexes).await.unwrap();
         let keys = Arc::new(Mutex::new(Keyring::initial(UnlockKey::generate(&world))));
         Cell { world, store, view, keys }
@@ -184,6 +179,28 @@ fn rotation_completes_after_a_crash_at_any_step() {
             cell.assert_readable(40, "secret").await;
         });
     }
+}
+
+#[test]
+fn deleted_volume_keeps_its_key_through_a_rotation() {
+    world_sim::run(async {
+        let cell = Cell::open().await;
+        cell.fill(1, "secret").await;
+        cell.commit(|reader, txn| {
+            let (volume, revision) = reader.all::<VolumeRecord>().next().unwrap().unwrap();
+            let mut entry = recycle_bin::new_entry(&cell.world, reader, volumes::deleted::describe(&volume)).unwrap();
+            txn.remove(volume.key(), revision).delete(UserCredential::key_of_text("0"));
+            assert!(recycle_bin::retain(reader, txn, entry.save(&volume)));
+        })
+        .await;
+        cell.activate(&cell.distribute()).await.unwrap();
+        assert!(cell.drop_unused().await.is_empty());
+        assert_eq!(cell.reencrypt(usize::MAX).await, (vec![1], Vec::new()));
+        assert_eq!(cell.drop_unused().await, [INITIAL_KEY]);
+        let (entry, _) = cell.view.read(|reader| reader.all::<BinEntry>().next()).await.unwrap().unwrap().unwrap();
+        let key = entry.saved::<VolumeRecord>().unwrap().encryption.unwrap().key;
+        assert_eq!(cell.vault().decrypt_volume_key(&key).unwrap(), "luks");
+    });
 }
 
 #[test]

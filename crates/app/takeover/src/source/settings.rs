@@ -76,13 +76,7 @@ fn build_credentials(cloud: &Cloud) -> anyhow::Result<Value> {
         }
         "token" => build_identity("token", json!({ "id": cloud.read_token()? })),
         "applicationcredential" => {
-            let mut proof = match cloud.get("application_credential_name") {
-                Some(name) if cloud.get("application_credential_id").is_none() => {
-                    json!({ "name": name, "user": cloud.identify_user()? })
-                }
-                _ => json!({ "id": cloud.require("application_credential_id")? }),
-            };
-            proof["secret"] = cloud.read_secret("application_credential_secret")?.into();
+            let proof = cloud.prove_application_credential()?;
             // Keystone refuses a scope, because the credential has its own.
             return Ok(json!({ "auth": build_identity("application_credential", proof) }));
         }

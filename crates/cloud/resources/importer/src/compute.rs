@@ -1,5 +1,6 @@
 //! Servers and server groups, with flavors, key pairs and quotas.
 
+mod restore;
 mod server;
 mod shared;
 
@@ -19,6 +20,7 @@ use crate::error::ImportError;
 use crate::key::{ItemKind, Key};
 use crate::services::{Owner, Services};
 
+pub(crate) use restore::list_restorable;
 pub use shared::{SharedItem, SharedRecord};
 
 /// A resource of the compute service.

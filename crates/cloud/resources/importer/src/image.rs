@@ -1,5 +1,7 @@
 //! The items of the image service. Creating one stores its record; [`upload`] adds the data.
 
+mod restore;
+
 use std::io;
 
 use auth::ProjectId;
@@ -14,6 +16,7 @@ use store::{Reader, Record, Txn};
 use telemetry::Cx;
 use world::ids::uuid::Uuid;
 
+pub(crate) use self::restore::list_restorable;
 use crate::action::{Action, Presence};
 use crate::error::ImportError;
 use crate::key::{ItemKind, Key};
@@ -74,10 +77,9 @@ pub(crate) fn check(services: &Services, reader: &Reader<'_>, item: &Item) -> Re
 
 fn check_planned_copy(services: &Services, reader: &Reader<'_>, disk: Uuid, gib: u64) -> Result<Presence, ImportError> {
     let id = disk_copy::image_id(disk);
-    let tombstone = store::Key::from(format!("{}{id}", images::TOMBSTONES[0].prefix));
     let holder = match reader.get::<Image>(&id)? {
         Some((image, _)) => (!needed::is_retained(&image)).then_some("a tenant's image"),
-        None => reader.entry(&tombstone).map(|_| "a deleted image"),
+        None => images::tombstone::is_retired(reader, id).then_some("a deleted image"),
     };
     if let Some(holder) = holder {
         return Ok(Presence::Conflict(format!(

@@ -1,14 +1,18 @@
 //! An entry of a manifest, and the dispatch to its domain.
 
+use std::sync::Arc;
+
 use auth::ProjectId;
+use recycle_bin::BinEntry;
 use store::Reader;
 use telemetry::Cx;
 
 use crate::action::{Action, Presence};
 use crate::error::ImportError;
 use crate::key::Key;
+use crate::restore::{Authority, Restorable};
 use crate::services::Services;
-use crate::{compute, identity, image, network, volume};
+use crate::{balancer, compute, identity, image, network, volume};
 
 /// An ordinary create request, with its owner and the attributes that the cell would otherwise choose.
 #[derive(Clone, Debug)]
@@ -81,6 +85,16 @@ impl Item {
             Item::Compute(item) => Box::pin(compute::apply(services, cx, action, item)).await,
         }
     }
+}
+
+/// The items that restore `entry` with the rights of `authority`.
+pub fn list_restorable(entry: &BinEntry, authority: &Authority) -> Result<Vec<Arc<dyn Restorable>>, ImportError> {
+    let mut items = image::list_restorable(entry, authority)?;
+    items.extend(network::list_restorable(entry, authority)?);
+    items.extend(volume::list_restorable(entry, authority)?);
+    items.extend(compute::list_restorable(entry, authority)?);
+    items.extend(balancer::list_restorable(entry, authority)?);
+    Ok(items)
 }
 
 /// The resources that `project` has in the cell, imported or not.

@@ -65,6 +65,7 @@ kinds! {
     Limit: Identity, "limit";
     RegisteredLimit: Identity, "registered limit";
     Image: Image, "image";
+    ImageMember: Image, "image member";
     DiskCopy: Image, "copy of disk";
     NetworkQuota: Network, "network quota";
     AddressScope: Network, "address scope";
@@ -81,6 +82,25 @@ kinds! {
     RouterRoutes: Network, "routes of router";
     FloatingIp: Network, "floating IP";
     AddressRange: Network, "address range";
+    SecurityGroupRule: Network, "security group rule";
+    PortSecurityGroup: Network, "security group of port";
+    PortAddress: Network, "port address";
+    HostRoute: Network, "host route";
+    RouterRoute: Network, "route";
+    Subport: Network, "subport";
+    RouterInterface: Network, "router interface";
+    RouterGateway: Network, "router gateway";
+    FloatingIpAssociation: Network, "floating IP association";
+    PortForwarding: Network, "port forwarding";
+    RbacPolicy: Network, "RBAC policy";
+    QosRule: Network, "QoS rule";
+    LoadBalancer: Network, "load balancer";
+    Listener: Network, "listener";
+    Pool: Network, "pool";
+    Member: Network, "pool member";
+    HealthMonitor: Network, "health monitor";
+    L7Policy: Network, "L7 policy";
+    L7Rule: Network, "L7 rule";
     VolumeQuota: Volume, "volume quota";
     VolumeQos: Volume, "volume QoS spec";
     VolumeType: Volume, "volume type";
@@ -94,6 +114,8 @@ kinds! {
     KeyPair: Compute, "key pair";
     ServerGroup: Compute, "server group";
     Server: Compute, "server";
+    VolumeAttachment: Compute, "volume attachment";
+    PortAttachment: Compute, "port attachment";
 }
 
 impl fmt::Display for ItemKind {

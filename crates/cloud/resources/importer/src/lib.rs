@@ -3,9 +3,11 @@
 //! A manifest is a list of [`Item`]s. Each passes through the [`Action`]s, which are all idempotent: after a crash, the
 //! caller repeats the action on the whole manifest. [`order`] derives the sequence from the items' needs.
 //!
-//! Out of scope: the origin of a manifest, and authorization. Only operators may reach this crate.
+//! Out of scope: the origin of a manifest, and authorization. Only operators may import; tenants reach
+//! this crate through the items of [`restore`], which verify their rights.
 
 mod action;
+mod balancer;
 pub mod compute;
 mod error;
 pub mod identity;
@@ -15,13 +17,14 @@ pub mod journal;
 mod key;
 pub mod network;
 pub mod order;
+pub mod restore;
 mod services;
 pub mod volume;
 mod wave;
 
 pub use action::{Action, Presence};
 pub use error::ImportError;
-pub use item::{Item, list_owned};
+pub use item::{Item, list_owned, list_restorable};
 pub use journal::TABLES;
 pub use key::{Area, ItemKind, Key};
 pub use services::{Owner, Services};

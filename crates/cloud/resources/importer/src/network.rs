@@ -4,7 +4,9 @@
 //! project is enabled here.
 
 mod dependencies;
+mod relations;
 mod release;
+mod restore;
 
 use auth::ProjectId;
 use identity::record::Project;
@@ -23,6 +25,8 @@ use crate::action::{Action, Presence};
 use crate::error::ImportError;
 use crate::key::{ItemKind, Key};
 use crate::services::Services;
+
+pub(crate) use restore::list_restorable;
 
 /// An item of the network service.
 #[derive(Clone, Debug)]

@@ -11,14 +11,33 @@ use crate::key::Key;
 pub struct Schedule {
     nodes: Vec<Node>,
     ready: Vec<usize>,
+    ignores_failures: bool,
+}
+
+/// An item with the positions of those that precede it.
+pub struct Predecessors {
+    /// The item.
+    pub key: Key,
+    /// These must succeed.
+    pub required: Vec<usize>,
+    /// These must only have ended.
+    pub optional: Vec<usize>,
 }
 
 struct Node {
     key: Key,
-    /// The number of its predecessors that have not succeeded.
+    /// The number of its predecessors that have not ended, and of the required ones among them.
     waits: usize,
-    successors: Vec<usize>,
+    required_waits: usize,
+    successors: Vec<Edge>,
+    /// Whether it has been ready, or is blocked.
+    is_scheduled: bool,
     result: Option<Result<(), ImportError>>,
+}
+
+struct Edge {
+    successor: usize,
+    is_required: bool,
 }
 
 impl Schedule {
@@ -30,43 +49,80 @@ impl Schedule {
 
     fn from_graph(graph: &[(Key, Vec<Key>)], action: Action) -> Schedule {
         let positions: BTreeMap<&Key, usize> = graph.iter().map(|(key, _)| key).zip(0..).collect();
-        let mut nodes: Vec<Node> = graph
+        let mut items: Vec<Predecessors> = graph
             .iter()
-            .map(|(key, _)| Node { key: key.clone(), waits: 0, successors: Vec::new(), result: None })
+            .map(|(key, _)| Predecessors { key: key.clone(), required: Vec::new(), optional: Vec::new() })
             .collect();
         for (position, (_, needs)) in graph.iter().enumerate() {
             // A need outside the manifest was imported earlier, or else the create path refuses the item.
-            let known = needs.iter().filter_map(|key| positions.get(key).copied());
-            for needed in known.filter(|needed| *needed != position) {
+            for needed in needs.iter().filter_map(|key| positions.get(key).copied()) {
                 let first = if action.is_reverse() { position } else { needed };
                 let second = if action.is_reverse() { needed } else { position };
-                nodes[first].successors.push(second);
-                nodes[second].waits += 1;
+                items[second].required.push(first);
             }
         }
-        let ready = (0..nodes.len()).filter(|position| nodes[*position].waits == 0).collect();
-        Schedule { nodes, ready }
+        Schedule::from_predecessors(items)
     }
 
-    /// The items whose predecessors have all succeeded. Each needs a [`Schedule::record`] before the next wave.
+    /// Orders items whose predecessors are known by position.
+    pub fn from_predecessors(items: Vec<Predecessors>) -> Schedule {
+        let to_node = |item: &Predecessors| Node {
+            key: item.key.clone(),
+            waits: 0,
+            required_waits: 0,
+            successors: Vec::new(),
+            is_scheduled: false,
+            result: None,
+        };
+        let mut nodes: Vec<Node> = items.iter().map(to_node).collect();
+        for (successor, item) in items.into_iter().enumerate() {
+            for (predecessors, is_required) in [(item.required, true), (item.optional, false)] {
+                for predecessor in predecessors.into_iter().filter(|predecessor| *predecessor != successor) {
+                    nodes[predecessor].successors.push(Edge { successor, is_required });
+                    nodes[successor].waits += 1;
+                    nodes[successor].required_waits += usize::from(is_required);
+                }
+            }
+            nodes[successor].is_scheduled = nodes[successor].waits == 0;
+        }
+        let ready = (0..nodes.len()).filter(|position| nodes[*position].is_scheduled).collect();
+        Schedule { nodes, ready, ignores_failures: false }
+    }
+
+    /// Lets no later failure block a successor.
+    pub fn ignore_failures(&mut self) {
+        self.ignores_failures = true;
+    }
+
+    /// The items that have become ready since the last call. Each needs a [`Schedule::record`].
     pub fn next_wave(&mut self) -> Option<Vec<usize>> {
         self.ready.sort_unstable();
         Some(std::mem::take(&mut self.ready)).filter(|wave| !wave.is_empty())
     }
 
-    /// Records the result of an item. A failure blocks all of its successors.
+    /// A wave of the last item that waits only for optional predecessors. For use when no item is ready or running.
+    pub fn break_cycle(&mut self) -> Option<Vec<usize>> {
+        let position = self.nodes.iter().rposition(|node| !node.is_scheduled && node.required_waits == 0)?;
+        self.nodes[position].is_scheduled = true;
+        Some(vec![position])
+    }
+
+    /// Records the result of an item. A failure blocks all items that require it.
     pub fn record(&mut self, position: usize, result: Result<(), ImportError>) {
-        let mut successors = std::mem::take(&mut self.nodes[position].successors);
-        let cause = result.is_err().then(|| self.nodes[position].key.clone());
+        let mut edges = std::mem::take(&mut self.nodes[position].successors);
+        let cause = (result.is_err() && !self.ignores_failures).then(|| self.nodes[position].key.clone());
         self.nodes[position].result = Some(result);
-        while let Some(successor) = successors.pop() {
+        while let Some(Edge { successor, is_required }) = edges.pop() {
             let node = &mut self.nodes[successor];
-            if let Some(cause) = &cause {
+            node.waits -= 1;
+            node.required_waits -= usize::from(is_required);
+            if let Some(cause) = cause.as_ref().filter(|_| is_required) {
+                node.is_scheduled = true;
                 node.result.get_or_insert_with(|| Err(ImportError::Blocked(cause.clone())));
-                successors.append(&mut node.successors);
-            } else {
-                node.waits -= 1;
-                self.ready.extend((node.waits == 0).then_some(successor));
+                edges.append(&mut node.successors);
+            } else if node.waits == 0 && !node.is_scheduled {
+                node.is_scheduled = true;
+                self.ready.push(successor);
             }
         }
     }
@@ -118,6 +174,23 @@ mod tests {
         assert_eq!(run(&mut schedule, Some(1)), [vec![0, 5], vec![1, 2]]);
         let blocked = Err(ImportError::Blocked(key(1)));
         assert_eq!(schedule.finish()[2..], [Ok(()), blocked.clone(), blocked, Ok(())]);
+    }
+
+    #[test]
+    fn optional_predecessors_order_but_never_block() {
+        let item = |at, required: &[usize], optional: &[usize]| Predecessors {
+            key: key(at),
+            required: required.to_vec(),
+            optional: optional.to_vec(),
+        };
+        let items =
+            vec![item(0, &[], &[]), item(1, &[0], &[]), item(2, &[], &[1]), item(3, &[], &[4]), item(4, &[3], &[])];
+        let mut schedule = Schedule::from_predecessors(items);
+        assert_eq!(run(&mut schedule, Some(0)), [vec![0], vec![2]]);
+        assert_eq!(schedule.break_cycle(), Some(vec![3]));
+        schedule.record(3, Ok(()));
+        assert_eq!(run(&mut schedule, None), [vec![4]]);
+        assert_eq!(schedule.break_cycle(), None);
     }
 
     #[test]

@@ -45,6 +45,8 @@ pub struct Services {
     pub servers: Servers,
     /// Placement and start of staged servers.
     pub migrations: migration::Migrations,
+    /// Load balancers.
+    pub balancers: balancer_workflows::Balancers,
     /// Key pairs.
     pub key_pairs: KeyPairs,
     /// Whether this is a scratch cell, which has no nodes, pools, coordinator or image data.

@@ -1,5 +1,7 @@
 //! Volumes and snapshots, with their types, QoS specs and quotas.
 
+mod restore;
+
 use std::collections::BTreeMap;
 
 use auth::ProjectId;
@@ -8,9 +10,10 @@ use identity::record::Project;
 use placement::quota;
 use store::{DecodeError, Reader, Record};
 use telemetry::Cx;
-use volumes::import::{self, Goal, ImportedVolume, Progress};
+use volumes::import::{self, Goal, ImportState, ImportedVolume, Progress};
 use volumes::{Qos, ResourceKind, VolumeError, VolumeRecord, VolumeType, volume_type};
 
+pub(crate) use self::restore::list_restorable;
 use crate::action::{Action, Presence};
 use crate::error::ImportError;
 use crate::key::{ItemKind, Key};
@@ -112,12 +115,18 @@ pub(crate) fn check(_services: &Services, reader: &Reader<'_>, item: &Item) -> R
         }
         Item::Quota(quota) => Ok(if has_limits(reader, quota)? { Presence::Present } else { Presence::Absent }),
         Item::Volume(volume) => match volume.check_pool(reader).and_then(|()| volume.find(reader)) {
-            Ok(Some((found, _))) => Ok(compare(&found, &volume.record)),
+            Ok(Some((found, _))) => Ok(find_loss(reader, &found).unwrap_or_else(|| compare(&found, &volume.record))),
             Ok(None) => Ok(Presence::Absent),
             Err(VolumeError::Conflict(cause)) => Ok(Presence::Conflict(cause)),
             Err(error) => Err(error.into()),
         },
     }
+}
+
+/// The conflict of an active import that has lost its data. A commit would delete the original, which is the only copy.
+fn find_loss(reader: &Reader<'_>, volume: &VolumeRecord) -> Option<Presence> {
+    volume.import.as_ref().filter(|import| import.state == ImportState::Active)?;
+    volumes::content::loss(reader, volume).map(|cause| Presence::Conflict(format!("{cause}. Roll the project back")))
 }
 
 fn presence_of_named(exists: bool, namesake: Option<String>) -> Presence {

@@ -12,12 +12,14 @@
 //! - [`network_references`]: assigned QoS policies, and the targets of port forwardings.
 //! - [`reservations`]: the slots of reservations, and the state of those that are claimed in batches.
 //! - [`load_balancers`]: the ports, members and health records of load balancers.
+//! - [`bin`]: the entries of the recycle bin.
 //! - [`mod@compare`]: the inventory of a node or a pool, compared with the resources placed there.
 //! - [`content`]: the images, backups and volumes whose data has no replica.
 //!
 //! Deliberately absent: commits, RPC, time, and indexes, so that the entries alone suffice for an audit.
 
 pub mod account;
+mod bin;
 mod capacity;
 mod compare;
 pub mod content;
@@ -71,6 +73,7 @@ fn build_ledger(reader: &Reader<'_>) -> Ledger {
     sharing::check(reader, &snapshot, &mut ledger);
     trunks::check(reader, &snapshot, &mut ledger);
     load_balancers::check(reader, &snapshot, &mut ledger);
+    bin::check(reader, &mut ledger);
     for (key, entry) in reader.range(KeyRange::all()) {
         count(&snapshot, key, entry, &mut ledger);
     }

@@ -65,6 +65,7 @@ const DELETED_OWNERS: Pass = Pass {
         Rule::Counters(key_manager::quota::USAGE),
         Rule::Counters(idempotency::COUNTERS),
         Rule::ImageIds,
+        Rule::BinRetention,
     ],
 };
 

@@ -11,6 +11,7 @@ mod format;
 mod limit_tests;
 pub mod limits;
 mod redaction;
+pub mod saved_secrets;
 #[cfg(test)]
 mod unreadable_tests;
 
@@ -43,9 +44,11 @@ const CRATES: &[&[Table]] = &[
     nodes::TABLES,
     idempotency::TABLES,
     placement::TABLES,
+    recycle_bin::TABLES,
     secrets::TABLES,
     servers::TABLES,
     store_format::TABLES,
+    undo::TABLES,
     upgrade::TABLES,
     usage::TABLES,
     volumes::TABLES,
@@ -86,12 +89,17 @@ pub fn indexes() -> Vec<Index> {
         balancer_workflows::indexes(),
         key_manager::indexes(),
         importer::journal::indexes(),
+        recycle_bin::indexes(),
+        undo::indexes(),
     ];
-    all.into_iter().flatten().chain([index_host_settings(), Index::of_unreadable(table_of)]).collect()
+    all.into_iter()
+        .flatten()
+        .chain([index_host_settings(), saved_secrets::index(), Index::of_unreadable(table_of)])
+        .collect()
 }
 
 /// The index [`members::host::BY_SECRETS_KEY`]. It is built here because `members` is in a layer below `secrets`.
-pub fn index_host_settings() -> Index {
+fn index_host_settings() -> Index {
     Index::of::<members::host::Host>(members::host::BY_SECRETS_KEY, |host, terms| {
         terms.extend(host.settings.as_ref().map(|saved| secrets::key_id(&saved.encrypted)));
     })

@@ -16,6 +16,7 @@ mod tests;
 
 use std::sync::{Arc, OnceLock};
 
+use recycle_bin::{Account, Ledger};
 use store::port::LIMITS;
 use store::tally::Usage;
 use store::{Limiter, OwnerKind, Reader, Txn, View};
@@ -71,6 +72,7 @@ impl RecordLimits {
 
 impl Limiter for RecordLimits {
     fn enforce(&self, reader: &Reader<'_>, txn: &mut Txn) -> Result<(), String> {
+        recycle_bin::shed_entries(txn, LIMITS.operations - HOOK_OPERATIONS);
         let Some(tally) = reader.tally() else { return Ok(()) };
         let origin = world::origin::current();
         let caller = origin.as_deref().and_then(limited_caller);
@@ -83,7 +85,7 @@ impl Limiter for RecordLimits {
         let is_import = origin.as_deref().is_some_and(|origin| origin.action == importer::Action::Create.audit_name());
         if (caller.is_some() || is_import)
             && check.enlarges_resources()
-            && let Some(text) = self.space.get().and_then(|space| space.refusal(tally.total()))
+            && let Some(text) = self.space.get().and_then(|space| space.refusal(subtract_bin(reader, tally.total())))
         {
             return Err(text);
         }
@@ -95,6 +97,17 @@ impl Limiter for RecordLimits {
         }
         Ok(())
     }
+}
+
+/// The usage without the recycle bin, which must not make a create fail. Its reconciler frees that space.
+fn subtract_bin(reader: &Reader<'_>, mut stored: Usage) -> Usage {
+    // Reading the ledger fails the decision if an entry is unreadable.
+    if !reader.has_unreadable() {
+        let bin = Ledger::of(reader).usage(&Account::Store);
+        stored.records = stored.records.saturating_sub(bin.entries);
+        stored.bytes = stored.bytes.saturating_sub(bin.retained + bin.releasing);
+    }
+    stored
 }
 
 /// The caller of a request whose counts and bytes are limited.

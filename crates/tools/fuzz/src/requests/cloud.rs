@@ -50,6 +50,7 @@ pub(super) fn routes() -> Vec<DescribedRoute> {
         ("/key-manager", api_key_manager::routes().described()),
         ("/volume/v3", api_volume::routes().described()),
         ("/placement", api_placement::routes().described()),
+        (api_recycle_bin::ROOT, api_recycle_bin::routes().described()),
     ];
     let under = |(prefix, routes): (&'static str, Vec<DescribedRoute>)| {
         routes.into_iter().map(move |route| DescribedRoute { path: format!("{prefix}{}", route.path), ..route })
@@ -129,6 +130,22 @@ impl Cloud {
             servers: compute.servers.clone(),
             ring: Arc::clone(&compute.ring),
         };
+        let services = importer::Services {
+            world: world.clone(),
+            view: store::Writer::new(&view),
+            settings: config::Settings::defaults(),
+            identity: Arc::clone(&identity),
+            images: Arc::clone(&images),
+            networks: compute.networks.clone(),
+            statuses: <_>::default(),
+            volumes: compute.volumes.clone(),
+            servers: compute.servers.clone(),
+            migrations: compute.migrations.clone(),
+            balancers: balancing.balancers.clone(),
+            key_pairs: compute.key_pairs.clone(),
+            is_rehearsal: false,
+        };
+        let undos = undo::Undos::new(services, &compute.ring, "main", &compute.directory);
         let auth = Arc::new(Administrator { identity: Arc::clone(&identity), caller: Default::default() });
         let platform = Platform {
             public_url: "https://cloud.example".into(),
@@ -143,6 +160,7 @@ impl Cloud {
             .nest("/key-manager", api_key_manager::routes(), keys)
             .nest("/volume/v3", api_volume::routes(), Arc::new(storage))
             .nest("/placement", api_placement::routes(), placement::Placement::new(&view, &[]))
+            .nest(api_recycle_bin::ROOT, api_recycle_bin::routes(), undos)
             .build();
         let mut cloud = Cloud { router, store, ids: BTreeMap::new(), _images: dir };
 

@@ -53,6 +53,8 @@ fn render_plan(plan: &wire::PlanResponse) -> (String, Value) {
         "revision": plan.revision,
         "under_way": plan.is_under_way,
         "waits_for": plan.waits_for,
+        "bin_entries": plan.bin_entries,
+        "bin_gib": plan.bin_gib,
         "fence_levels": plan.fence_levels,
         "fence_problems": plan.fence_problems,
     });

@@ -80,7 +80,7 @@ pub fn to_text(status: &wire::GetStatusResponse, now: Wall, colours: Colours) ->
     let _infallible = write!(
         out,
         "cell {}  release {}  format {}  generation {}  revision {}  configuration {}\n\
-         servers {}  nodes {} of {} up  operations in progress {} ({} failing){}\n\n",
+         servers {}  nodes {} of {} up  operations in progress {} ({} failing){}\n{}\n",
         status.cell,
         status.release,
         proto::release::Format::new(status.format),
@@ -93,6 +93,7 @@ pub fn to_text(status: &wire::GetStatusResponse, now: Wall, colours: Colours) ->
         status.works,
         status.works_failing,
         store.unwrap_or_default(),
+        status.bin.as_ref().map(describe_bin).unwrap_or_default(),
     );
     out.push_str(&as_of(status.as_of_us, now));
     for problem in status.problems.iter().filter(|problem| !is_impact(problem)) {
@@ -118,6 +119,16 @@ pub fn to_text(status: &wire::GetStatusResponse, now: Wall, colours: Colours) ->
         };
     }
     out + &overload::tables(status, now)
+}
+
+fn describe_bin(bin: &wire::BinSummary) -> String {
+    let retention = if bin.retention_seconds == 0 { "off".to_owned() } else { span(bin.retention_seconds) };
+    let [data, releasing] = [bin.data_bytes, bin.releasing_bytes].map(|bytes| bytes.div_ceil(recycle_bin::GIB));
+    let releasing = if releasing == 0 { String::new() } else { format!("  being erased {releasing} GiB") };
+    format!(
+        "recycle bin: retention {retention}  entries {}  data {data} GiB  public addresses {}{releasing}\n",
+        bin.entries, bin.addresses
+    )
 }
 
 fn is_impact(problem: &wire::Problem) -> bool {
@@ -231,7 +242,7 @@ pub fn to_json(status: &wire::GetStatusResponse) -> Value {
         "nodes": status.nodes,
         "nodes_up": status.nodes_up, "config": status.config, "generation": status.generation,
         "format": proto::release::Format::new(status.format).number(), "as_of_us": status.as_of_us, "troubles": status.troubles,
-        "store": status.store, "limited": status.limited,
+        "store": status.store, "bin": status.bin, "limited": status.limited,
         "problems": status.problems, "etcd_members": status.etcd_members, "certificates": status.certificates,
         "forecast": status.forecast,
         "processes": status.processes.iter().map(process).collect::<Vec<_>>(),

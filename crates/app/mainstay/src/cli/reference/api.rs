@@ -27,6 +27,7 @@ pub(super) fn page() -> String {
         ("Key manager", "/key-manager", api_key_manager::routes().described()),
         ("Block storage", "/volume/v3", api_volume::routes().described()),
         ("Placement", "/placement", api_placement::routes().described()),
+        ("Recycle bin", api_recycle_bin::ROOT, api_recycle_bin::routes().described()),
     ];
     for (_, _, routes) in &mut families {
         routes.retain(|route| !route.path.starts_with(BELOW_PROJECT));

@@ -41,6 +41,18 @@ pub fn fetch_token(cloud: &Cloud, agent: &Agent) -> anyhow::Result<String> {
     login.exchange(&login.fetch_provider_token(&grant)?)
 }
 
+/// The same, but also with an application credential.
+pub fn fetch_tenant_token(cloud: &Cloud, agent: &Agent) -> anyhow::Result<String> {
+    if strip_version(cloud.auth_type()) != "applicationcredential" {
+        return fetch_token(cloud, agent);
+    }
+    let proof = cloud.prove_application_credential()?;
+    let identity = json!({ "methods": ["application_credential"], "application_credential": proof });
+    let request = agent.post(format!("{}/identity/v3/auth/tokens", cloud.url));
+    let token = ApiResponse::read(request.send_json(json!({ "auth": { "identity": identity } }))?)?.into_token();
+    token.with_context(|| format!("{} has not accepted the application credential", cloud.url))
+}
+
 fn strip_version(plugin: &str) -> &str {
     plugin.trim().trim_start_matches("v3")
 }

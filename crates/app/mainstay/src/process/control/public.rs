@@ -15,11 +15,13 @@ use images::Images;
 use nodes::Hosts;
 use pki::Role;
 use proto::operator::v1::neighbour_service_server::NeighbourServiceServer;
+use proto::undo::v1::undo_service_server::UndoServiceServer;
 use rpc::Target;
 use store::Record;
 use takeover::service::Takeover;
 use telemetry::problems::ProblemKind;
 use tonic::service::Routes;
+use undo::Undos;
 use volumes::Volumes;
 use world::World;
 
@@ -51,6 +53,8 @@ pub(super) struct Public {
     setup: Setup,
     /// The importer and its journal.
     takeover: Takeover,
+    /// Restores from the recycle bin.
+    undos: Undos,
 }
 
 impl Public {
@@ -60,10 +64,10 @@ impl Public {
         serve(process, images, stop).await
     }
 
-    /// Adds the RPCs that set up logins and services, and import another cloud.
+    /// Adds the RPCs that set up logins and services, import another cloud, and undo deletions.
     pub(super) fn add_setup_services(&self, routes: Routes) -> Routes {
         let url = self.published_url.clone();
-        let routes = self.takeover.add_services(routes);
+        let routes = self.takeover.add_services(routes).add_service(UndoServiceServer::new(self.undos.clone()));
         self.setup.add_services(routes).add_service(NeighbourServiceServer::new(NeighbourSetup {
             identity: Arc::clone(&self.identity),
             public_url: Arc::new(move || url.as_str().to_owned()),
@@ -115,6 +119,7 @@ async fn serve(process: &Process, images: Arc<Images>, stop: Arc<tokio::sync::No
         volumes::UserMessage::TABLE,
         balancers::Quota::TABLE,
         key_manager::Quota::TABLE,
+        undo::UndoRun::TABLE,
     ]);
     world.spawn("token clock", Arc::clone(&identity).watch_clock());
     let directories = Directories::new(&identity);
@@ -168,9 +173,12 @@ async fn serve(process: &Process, images: Arc<Images>, stop: Arc<tokio::sync::No
         volumes,
         servers: process.servers(),
         migrations: process.migrations(),
+        balancers: process.balancers(),
         key_pairs: compute.key_pairs.clone(),
         is_rehearsal: false,
     };
+    let undos = Undos::new(import_services.clone(), ring, &plan.name, &directory);
+    undos.start();
     let networking = api_network::Networking {
         networks: networks.clone(),
         directory,
@@ -194,6 +202,7 @@ async fn serve(process: &Process, images: Arc<Images>, stop: Arc<tokio::sync::No
         .nest("/network", api_network::routes(), networking)
         .nest("/volume", api_volume::discovery(), Arc::clone(&storage))
         .nest("/volume/v3", api_volume::routes(), storage)
+        .nest(api_recycle_bin::ROOT, api_recycle_bin::routes(), undos.clone())
         .nest("/placement", api_placement::routes(), placement::Placement::new(view, &[servers::Server::TABLE]));
     let key_manager = key_manager::KeyManager::new(world, view, plan.home.vault());
     let certificates = api_balancer::CertificateSource::new(world, key_manager.clone()).with_catalog(&identity);
@@ -245,6 +254,7 @@ async fn serve(process: &Process, images: Arc<Images>, stop: Arc<tokio::sync::No
         images,
         ended: api_ended,
         takeover: Takeover::new(import_services, plan.home.vault()).with_health(&base.health),
+        undos,
         setup,
         identity,
     })

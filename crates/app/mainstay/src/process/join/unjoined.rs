@@ -42,13 +42,17 @@ pub(super) fn check(directory: &Directory, removal: &Removal, holdings: &Holding
         )));
     }
     let servers = holdings.servers.iter().map(|id| format!("server {id}"));
-    let held: Vec<String> = servers.chain(holdings.only_copies.iter().cloned()).collect();
+    let held: Vec<String> = servers.chain(holdings.only_copies.iter().chain(&holdings.deleted).cloned()).collect();
     if held.is_empty() || removal.force {
         return Ok(());
     }
     let (count, named) = (held.len(), held[..held.len().min(NAMED_MAX)].join(", "));
+    let fix = match holdings.deleted.len() == count {
+        true => format!("run `mainstay bin purge --node {}`", removal.name),
+        false => "start it and migrate them".to_owned(),
+    };
     Err(Status::failed_precondition(format!(
-        "{process} has servers or the only copy of data ({count} in all: {named}): start it and migrate them, or add --force"
+        "{process} has servers or the only copy of data ({count} in all: {named}): {fix}, or add --force"
     )))
 }
 

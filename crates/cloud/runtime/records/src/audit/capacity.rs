@@ -16,7 +16,7 @@ use std::collections::BTreeSet;
 use coordinator::OperationId;
 use placement::provider::{self, DISK_GB, used_key};
 use placement::{Claim, Holder as ClaimHolder, Inventory, ProviderId};
-use servers::operation::{BOOT, DELETE};
+use servers::operation::{BOOT, DELETE, UNDELETE};
 use servers::{VmState, migration, reservation};
 use store::{Key, Record};
 use volumes::VolumeRecord;
@@ -151,7 +151,8 @@ fn holder_problem(snapshot: &RecordSnapshot, claim: &Claim) -> Option<(FindingKi
             let Some(operation) = snapshot.operations.get(&OperationId::from_uuid(*operation.as_uuid())) else {
                 return no_holder(format!("it is claimed on {node} by an operation that no longer exists"));
             };
-            let builds = operation.kind == BOOT && server.is_none_or(|server| server.node.is_none());
+            let builds = [BOOT, UNDELETE].contains(&operation.kind.as_str())
+                && server.is_none_or(|server| server.node.is_none());
             let removes = operation.kind == DELETE && server.is_none();
             if operation.subject == claim.consumer.to_string() && (builds || removes) {
                 return size(claim, server);

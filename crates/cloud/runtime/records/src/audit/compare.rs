@@ -11,12 +11,16 @@ use coordinator::record::{busy_key, id_in, next_key};
 use networks::{Holder as PortHolder, Network, Port};
 use node_spec::{GuestId, Inventory, ObservedState, PortId, VolumeId};
 use placement::{Claim, Holder as ClaimHolder};
+use recycle_bin::Location;
 use servers::migration::StaleCopy;
 use servers::{Migration, Server};
 use store::{DecodeError, Reader, Record};
 use volumes::{Attachment, VolumeRecord};
 
 use crate::audit::account::{Finding, FindingKind};
+use crate::audit::bin::RetainedDisks;
+
+const MISSING_FROM_BIN: &str = "it is in the recycle bin, and its data is not retained here: see `mainstay bin list`";
 
 /// The result of comparing one node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -30,6 +34,7 @@ pub struct Comparison {
 struct Comparer<'a> {
     reader: &'a Reader<'a>,
     node: &'a str,
+    retained: &'a RetainedDisks,
     out: Comparison,
 }
 
@@ -38,7 +43,9 @@ struct Comparer<'a> {
 /// # Errors
 /// If a record cannot be read, which [`crate::audit::balance`] names.
 pub fn compare(reader: &Reader<'_>, node: &str, inventory: &Inventory) -> Result<Comparison, DecodeError> {
-    let mut compare = Comparer { reader, node, out: Comparison::default() };
+    let retained = RetainedDisks::read(reader, &Location::Node(node.to_owned()))?;
+    let mut compare = Comparer { reader, node, retained: &retained, out: Comparison::default() };
+    compare.check_retained(&inventory.retained);
     let present: BTreeSet<GuestId> = inventory.guests.iter().map(|found| found.guest).collect();
     let disks: BTreeSet<GuestId> = inventory.disks.iter().copied().collect();
     for guest in present.union(&disks) {
@@ -89,7 +96,8 @@ pub fn compare(reader: &Reader<'_>, node: &str, inventory: &Inventory) -> Result
 /// If a record cannot be read, which [`crate::audit::balance`] names.
 pub fn compare_pool(reader: &Reader<'_>, pool: &str, present: &[VolumeId]) -> Result<Comparison, DecodeError> {
     let name = format!("pool {pool}");
-    let mut compare = Comparer { reader, node: &name, out: Comparison::default() };
+    let retained = RetainedDisks::read(reader, &Location::Pool(pool.to_owned()))?;
+    let mut compare = Comparer { reader, node: &name, retained: &retained, out: Comparison::default() };
     compare.volumes(present, |volume| volume.node.is_some() && volume.pool.as_deref() == Some(pool))?;
     Ok(compare.out)
 }
@@ -103,9 +111,15 @@ impl Comparer<'_> {
                 // The data of an unfinished import may be on either side.
                 Some((volume, _)) if belongs(&volume) || volume.is_staged() => continue,
                 Some(_) => "its data is here, and the volume is placed elsewhere",
+                None if self.retained.volumes.contains_key(volume) => continue,
                 None => "its data is here, and there is no such volume",
             };
             self.volume(*volume, FindingKind::Leftover, text);
+        }
+        for (volume, is_required) in &self.retained.volumes {
+            if *is_required && !present.contains(volume) {
+                self.volume(*volume, FindingKind::Missing, MISSING_FROM_BIN);
+            }
         }
         for found in self.reader.all::<VolumeRecord>() {
             let (volume, _) = found?;
@@ -119,6 +133,21 @@ impl Comparer<'_> {
             }
         }
         Ok(())
+    }
+
+    /// Checks that exactly the deleted guests that the recycle bin has here are `present`.
+    fn check_retained(&mut self, present: &[GuestId]) {
+        for guest in present {
+            if !self.retained.guests.contains_key(guest) {
+                let text = "its disks are retained here, and it is not in the recycle bin".to_owned();
+                self.differs(*guest, FindingKind::Leftover, format!("guest {guest}"), text);
+            }
+        }
+        for (guest, is_required) in &self.retained.guests {
+            if *is_required && !present.contains(guest) {
+                self.finding(FindingKind::Missing, format!("server {guest}"), MISSING_FROM_BIN, Vec::new());
+            }
+        }
     }
 
     /// Checks that a guest with a process or a disk here is placed here.

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use identity::record::Project;
 use images::{Image, Sha256, UnderReplicatedBlob};
 use placement::Node;
+use recycle_bin::BinEntry;
 use servers::Server;
 use store::{Reader, Record};
 use volumes::VolumeRecord;
@@ -68,7 +69,19 @@ pub fn users_of(reader: &Reader<'_>, blobs: &BTreeSet<Sha256>) -> BTreeMap<Sha25
             add(hashes, describe(reader, ("shelved server", &server.name, &server.id), server.project.as_str()));
         }
     }
+    for entry in all::<BinEntry>(reader) {
+        for image in entry.saved_all::<Image>().flatten() {
+            let referenced = images::packs::blobs(reader, &image);
+            let hashes: Vec<Sha256> = referenced.iter().map(|it| it.hash).filter(|it| blobs.contains(it)).collect();
+            add(&hashes, describe_deleted(reader, &entry));
+        }
+    }
     users
+}
+
+/// A resource in the recycle bin, by name, id and project.
+pub fn describe_deleted(reader: &Reader<'_>, entry: &BinEntry) -> String {
+    describe(reader, (&format!("deleted {}", entry.id.kind), &entry.name, &entry.id.resource), entry.project.as_str())
 }
 
 /// A volume, a snapshot or a backup, by name, id and project.

@@ -1,5 +1,6 @@
 //! A small hand-built cell, with one inconsistency injected at a time.
 
+mod bin;
 mod load_balancers;
 
 use std::collections::BTreeMap;
@@ -363,6 +364,7 @@ fn node_inventory_must_match_placement() {
         disks: vec![guest(1), guest(2)],
         taps: Some(vec![tap(7), tap(8)]),
         networks: vec![NETWORK],
+        retained: Vec::new(),
         volumes: Vec::new(),
     };
     let compared = |node: &str, inventory: &Inventory| {

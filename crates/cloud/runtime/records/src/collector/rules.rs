@@ -2,6 +2,7 @@
 
 use identity::record::{Project, User};
 use networks::{Picks, Plan, Requester};
+use recycle_bin::ProjectRetention;
 use servers::{DeletedServer, ServerGroup};
 use store::port::LIMITS;
 use store::{Key, KeyRange, OwnerKind, Reader, Record, Txn, Value};
@@ -31,6 +32,8 @@ pub(super) enum Rule {
     Counters(&'static str),
     /// The expired image ids of a deleted project.
     ImageIds,
+    /// The retention of a deleted project that has no resource. Its bin entries expire like all others.
+    BinRetention,
 }
 
 /// The decision about one owner.
@@ -81,6 +84,12 @@ impl Rule {
             Rule::Counters(prefix) => {
                 let keys = OwnerKeys::find_next(reader, prefix, cursor)?;
                 Some(Visit { txn: delete_counters(reader, &keys), cursor: keys.last })
+            }
+            Rule::BinRetention => {
+                let keys = OwnerKeys::find_next(reader, ProjectRetention::TABLE, cursor)?;
+                let is_unused = count_orphans(reader, &keys.owner) == Some(0);
+                let unused = reader.range(keys.range).map(|(key, _)| key).filter(|_| is_unused);
+                Some(Visit { txn: delete_first(unused), cursor: keys.last })
             }
             Rule::ImageIds => {
                 let owner = images::tombstone::find_next_owner(reader, cursor)?;

@@ -6,6 +6,7 @@ use networks::group::{self, NewRule};
 use networks::network::{self, NewNetwork};
 use networks::{GroupId, NetError, Networks, Plan, Remote, Requester, RuleDirection};
 use proto::compute::state::v1 as stored;
+use recycle_bin::ProjectRetention;
 use servers::Server;
 use store::{Key, KeyRange, Txn};
 
@@ -209,5 +210,19 @@ fn burst_of_deletions_leaves_the_newest_tombstones() {
         }
         expected.sort();
         assert_eq!(cell.list_retained(DeletedServer::TABLE).await, expected, "the cell retains five times the limit");
+    });
+}
+
+#[test]
+fn bin_retention_is_deleted_with_its_project() {
+    world_sim::run(async {
+        let cell = Cell::start().await;
+        for project in ["deleted", "live"] {
+            cell.create_project(project).await;
+            let own = ProjectRetention { project: project.parse().unwrap(), retention: DAY };
+            cell.create(own.key(), own.encode()).await;
+        }
+        cell.delete_project("deleted").await;
+        assert_eq!(cell.list_retained(ProjectRetention::TABLE).await, ["bin/retention/live"]);
     });
 }

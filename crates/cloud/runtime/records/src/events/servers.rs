@@ -17,9 +17,10 @@ const PREFIX: &str = "compute.instance";
 const DELETE: &str = "delete";
 
 /// The server actions: Nova's name, its word in notifications, and a human-readable description.
-pub(crate) const ACTIONS: [(&str, &str, &str); 26] = [
+pub(crate) const ACTIONS: [(&str, &str, &str); 27] = [
     ("create", "create", "create the server"),
     (DELETE, "delete", "delete the server"),
+    ("restore", "restore", "restore the server from the recycle bin"),
     ("start", "power_on", "start the server"),
     ("stop", "power_off", "stop the server"),
     ("reboot", "reboot", "reboot the server"),
