@@ -14,13 +14,14 @@ use http::{HeaderMap, HeaderName, Method, StatusCode, header};
 use crate::{Console, gate};
 
 /// The first segments of the pages' paths, as in `web/app/lib/sections.ts`. None may be the prefix of an API.
-const SECTIONS: [&str; 37] = [
+const SECTIONS: [&str; 38] = [
     "account",
     "audit",
     "backups",
     "capacity",
     "cli-login",
     "control",
+    "deleted",
     "events",
     "failover",
     "flavors",

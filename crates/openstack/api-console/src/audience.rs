@@ -31,7 +31,7 @@ enum Ownership {
 const OF_VOLUME: Ownership = Ownership::OfParent(&[VolumeRecord::TABLE]);
 
 /// The tables, by name, that tenants are notified of in addition to those of servers.
-const TABLES: [(&str, Ownership); 29] = [
+const TABLES: [(&str, Ownership); 31] = [
     ("image", Ownership::Shared),
     ("flavor", Ownership::Shared),
     ("network", Ownership::Shared),
@@ -58,6 +58,9 @@ const TABLES: [(&str, Ownership); 29] = [
     ("backup schedule", Ownership::OfParent(&[VolumeRecord::TABLE, Server::TABLE])),
     ("health of a load balancer", Ownership::OfParent(&["lb/balancer/"])),
     ("audit log entry", Ownership::InValue),
+    ("recycle bin entry", Ownership::InValue),
+    // A consumed entry has no value, so the run that restores it reports that change.
+    ("undo", Ownership::InKey),
     ("project", Ownership::ByRoles),
     ("role assignment", Ownership::ByRoles),
     ("membership", Ownership::ByRoles),

@@ -26,7 +26,7 @@ const SERVERS_BYTES_MAX: usize = 128 << 20;
 
 /// The collections that a read-only operator lists and shows, by API. Other reads of an administrator return secrets, such as
 /// credentials, passwords of servers and the data of images.
-const READABLE: [(&str, &[&str]); 6] = [
+const READABLE: [(&str, &[&str]); 7] = [
     (
         "/compute/v2.1",
         &[
@@ -47,6 +47,7 @@ const READABLE: [(&str, &[&str]); 6] = [
         "/identity/v3",
         &["domains", "projects", "users", "users/*/groups", "groups", "groups/*/users", "roles", "role_assignments"],
     ),
+    ("/recycle-bin/v1", &["entries"]),
     ("/image/v2", &["images"]),
     (
         "/network/v2.0",

@@ -127,6 +127,7 @@ export const network = below("/console/api/network/v2.0");
 export const volume = below("/console/api/volume/v3");
 export const balancer = below("/console/api/load-balancer/v2/lbaas");
 export const keyManager = below("/console/api/key-manager/v1");
+export const recycleBin = below("/console/api/recycle-bin/v1");
 /** The path for the URL of a secret or container. */
 export const pathOfReference = (url: string) => keyManager(url.split("/").slice(-2).join("/"));
 export const cell = below("/console/cell");

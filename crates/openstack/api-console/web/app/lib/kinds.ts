@@ -54,6 +54,9 @@ export type Kind = keyof typeof KINDS;
 
 export const topicsOf = (kind: Kind) => KINDS[kind].topics ?? [kind];
 export const nounOf = (kind: Kind) => KINDS[kind].noun ?? kind.toLowerCase();
+/** Whether its deletions enter the recycle bin. */
+export const isRetained = (kind: Kind) =>
+  kind === "server" || [image, network, volume, balancer].includes(KINDS[kind].api);
 /** The resource's page, if it has one that the user may open. */
 export const linkTo = (kind: Kind, id = "") => pagePath(KINDS[kind].section, id);
 export const apiPath = (kind: Kind, id: string) =>

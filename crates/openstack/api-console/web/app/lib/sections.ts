@@ -19,6 +19,7 @@ export const MENU: Record<string, Record<string, string>> = {
   Project: {
     project: "Quota and access",
     secrets: "Secrets",
+    deleted: "Recently deleted",
     audit: "Audit log",
     events: "Events",
     account: "Your account",

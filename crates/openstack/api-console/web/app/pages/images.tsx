@@ -86,7 +86,7 @@ export function imageJobs(it: Image, server?: Server): Offers {
   const isOwn = isOperator() || it.owner === me().project?.id;
   const needed = Math.max(Math.ceil((it.virtual_size ?? it.size ?? 0) / 2 ** 30), it.min_disk, 10);
   const warning = isBackup
-    ? "The backup will be permanently deleted, with the backups of its volumes."
+    ? "The backup is deleted, with the backups of its volumes."
     : "New servers cannot use the image. Existing ones keep running.";
   return [
     ...(isBackup ? restoreJobs(it, server) : []),

@@ -73,12 +73,14 @@ async function runBatch(batch: Batch, values: Values): Promise<void> {
 function combined(first: Job, jobs: Job[], { rows, noun, onClear }: SelectionProps): Job {
   const batch = { items: jobs.map((job) => ({ job })), skipped: rows.length - jobs.length, changes: new Shared(0) };
   const subject = jobs.length > 1 ? count(jobs.length, noun) : (first.subject ?? "");
+  if (first.combine) return { ...first.combine(jobs.flatMap((job) => job.resource ?? [])), subject };
   return {
     label: first.label,
     subject,
     fields: first.fields ?? [],
     warning: [...new Set(jobs.map((job) => job.warning))].join(" ").trim(),
     confirm: jobs.some((job) => job.confirm),
+    deletes: jobs.flatMap(({ deletes = [], project }) => deletes.map((it) => ({ project, ...it }))),
     note: <Items batch={batch} />,
     command: (values) => jobs.map((job) => job.command(values)).join("\n"),
     run: (values) => runBatch(batch, values).then(onClear),

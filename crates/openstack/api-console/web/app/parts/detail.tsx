@@ -2,7 +2,8 @@
 
 import { type ComponentChildren, Fragment } from "preact";
 import { capital, cli } from "../lib/format";
-import { getResource, KINDS, type Kind, nounOf, titleOf, topicsOf } from "../lib/kinds";
+import { withQuery } from "../lib/http";
+import { getResource, isRetained, KINDS, type Kind, nounOf, titleOf, topicsOf } from "../lib/kinds";
 import { type LoadState, useFetch } from "../lib/load";
 import { rememberNames } from "../lib/names";
 import { labelOf } from "../lib/sections";
@@ -66,6 +67,12 @@ export function Detail<T>(props: DetailProps<T>) {
         {isMissing ? (
           <p class="note">
             It was deleted, or you have no access to it. <a href={within[1]}>Back to the list</a>
+            {isRetained(kind) && (
+              <>
+                {" · "}
+                <a href={withQuery("/deleted", { q: id })}>Look in Recently deleted</a>
+              </>
+            )}
           </p>
         ) : (
           <When loaded={loaded}>{() => null}</When>

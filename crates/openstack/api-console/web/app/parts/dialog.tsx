@@ -6,6 +6,7 @@ import { useShared } from "../lib/shared";
 import { type Field, Fields, initially, submitted, type Values } from "./fields";
 import { dialogs, notifyError, type OpenDialog, perform, useSubmit } from "./jobs";
 import { Command, Loading, Problem } from "./page";
+import { offerUndo, RetentionNote } from "./undo";
 
 /** Without the characters that cannot be seen. */
 const visible = (text: string) => text.normalize().replace(/[\s\p{C}]/gu, "");
@@ -47,8 +48,12 @@ function JobForm({ open, close }: { open: OpenDialog; close: () => void }) {
   }, []);
   useLayoutEffect(() => form.current?.querySelector<HTMLElement>("input, select, textarea")?.focus(), [loading]);
   const given = submitted(fields, values);
+  const finish = () => {
+    close();
+    void offerUndo(job);
+  };
   const { submit, isBusy, error } = useSubmit(() =>
-    perform(open, given, file.current).then(close, (thrown) => {
+    perform(open, given, file.current).then(finish, (thrown) => {
       if (dialogs.value.includes(open)) throw thrown;
       notifyError(thrown);
     }),
@@ -58,6 +63,7 @@ function JobForm({ open, close }: { open: OpenDialog; close: () => void }) {
   return (
     <form ref={form} onSubmit={submit}>
       {job.warning && <p>{job.warning}</p>}
+      {Boolean(job.deletes?.length) && <RetentionNote job={job} />}
       {loading.isPending && <Loading />}
       {isReady && job.introduction?.(given)}
       {isReady && <Fields fields={fields} values={values} onChange={change} />}

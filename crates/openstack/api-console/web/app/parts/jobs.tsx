@@ -40,6 +40,10 @@ export interface Job extends Control {
   confirm?: boolean;
   /** It deletes its resource, so that the resource's page returns to the list. */
   removes?: boolean | undefined;
+  /** The API paths of the resources that it sends to the recycle bin. Its dialog states the retention, and then offers Undo. */
+  deletes?: { path: string; project?: string | undefined }[];
+  /** Builds one job for a selection from the ids of its rows, instead of running the job of each. */
+  combine?: (ids: string[]) => Job;
   /** Whether it applies to a selection of rows [default: if it has no fields]. */
   bulk?: boolean;
   /** The label of the dialog's button [default: the label, with "Create" for "New"]. */

@@ -19,11 +19,11 @@ function dismiss(notice: Notice): void {
 }
 
 /** A success replaces the previous one. Errors stay until they are dismissed. */
-export function notify(content: Notice["content"], isBad = false): void {
+export function notify(content: Notice["content"], isBad = false, shownMs = SHOWN_MS): void {
   if (!content) return;
   const notice = { content, isBad };
   notices.value = [...notices.value.filter((it) => it.isBad).slice(isBad ? 1 - ERRORS_MAX : 0), notice];
-  if (!isBad) setTimeout(() => dismiss(notice), SHOWN_MS);
+  if (!isBad) setTimeout(() => dismiss(notice), shownMs);
 }
 
 export function Notices() {

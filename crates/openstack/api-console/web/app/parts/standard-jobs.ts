@@ -2,7 +2,16 @@
 
 import { capital, cli } from "../lib/format";
 import { remove } from "../lib/http";
-import { type AnyResource, apiPath, createResource, type Kind, nounOf, titleOf, updateResource } from "../lib/kinds";
+import {
+  type AnyResource,
+  apiPath,
+  createResource,
+  isRetained,
+  type Kind,
+  nounOf,
+  titleOf,
+  updateResource,
+} from "../lib/kinds";
 import type { Field, Values } from "./fields";
 import type { Job } from "./jobs";
 
@@ -49,6 +58,7 @@ export const deletion = (kind: Kind, row: Resource, warning: string): Job => ({
   label: "Delete",
   warning,
   removes: true,
+  deletes: isRetained(kind) ? [{ path: apiPath(kind, row.id) }] : [],
   command: () => cli(`${nounOf(kind)} delete`, {}, row.id),
   run: () => remove(apiPath(kind, row.id)),
   done: `Deleting ${titleOf(row)}.`,

@@ -38,6 +38,7 @@ const TABLE: Routes = {
   "load-balancers": [balancers("Balancers"), balancers("BalancerPage")],
   project: [project("Project"), project("Project")],
   secrets: [project("Secrets")],
+  deleted: [project("RecentlyDeleted")],
   audit: [project("AuditLog")],
   usage: [project("CellUsage")],
   events: [project("Events")],

@@ -143,6 +143,7 @@ function poolJobs(it: Pool): Offers {
       ? {
           label: "Remove monitor",
           warning: "Members that fail will get connections too.",
+          deletes: [{ path: api(`healthmonitors/${monitor}`) }],
           command: () => cli("loadbalancer healthmonitor delete", {}, monitor),
           run: () => remove(api(`healthmonitors/${monitor}`)),
           done: "Health monitor removed.",

@@ -82,6 +82,7 @@ export function Members({ parts: { balancer, listeners }, pool }: { parts: Parts
       label: "Remove",
       warning: "A removed member gets no connections. Its server keeps running.",
       removes: true,
+      deletes: [{ path: api(`${path}/${id}`) }],
       command: () => cli("loadbalancer member delete", {}, pool.id, id),
       run: () => remove(api(`${path}/${id}`)),
       done: "Member removed.",

@@ -156,6 +156,7 @@ export const addRule = ({ id, project_id }: Pick<SecurityGroup, "id" | "project_
 export const removeRule = ({ id }: Rule): Job => ({
   label: "Remove",
   removes: true,
+  deletes: [{ path: network(`security-group-rules/${id}`) }],
   warning: "Traffic that no other rule allows is blocked immediately.",
   command: () => cli("security group rule delete", {}, id),
   run: () => remove(network(`security-group-rules/${id}`)),

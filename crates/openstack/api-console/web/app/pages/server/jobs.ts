@@ -116,7 +116,7 @@ export function deleteServer(server: Server): Job {
   const job = deletion(
     "server",
     server,
-    "The server and its local disk are permanently deleted, and so are volumes that were set to be deleted with it.",
+    "The server and its local disk are deleted, and so are volumes that were set to be deleted with it.",
   );
   const floating = addressesOf(server)
     .filter((it) => it.isFloating)

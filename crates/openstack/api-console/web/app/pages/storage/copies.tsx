@@ -80,7 +80,7 @@ function copyJobs(kind: CopyKind, row: Copy): Offers {
   return [
     ...(row.status === "available" && !isDamaged(row) ? restores : []),
     renaming(kind, row),
-    deletion(kind, row, `The ${kind} will be permanently deleted. Volumes that were created from it remain.`),
+    deletion(kind, row, `The ${kind} is deleted. Volumes that were created from it remain.`),
   ];
 }
 

@@ -140,7 +140,7 @@ export function volumeJobs(row: Volume): Offers {
     scheduleJob("volume", row),
     renaming("volume", row),
     !server && {
-      ...deletion("volume", row, "All data on the volume will be permanently deleted. Its backups remain."),
+      ...deletion("volume", row, "The volume is deleted with all its data. Its backups remain."),
       bulk: true,
       fields: [{ name: "purge", label: "Also delete its snapshots", kind: "checkbox" }],
       command: ({ purge }) => cli("volume delete", { purge: !!purge }, id),
