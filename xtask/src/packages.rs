@@ -145,6 +145,11 @@ pub(crate) fn for_takeover() -> anyhow::Result<()> {
     install(CEPH.iter().copied().chain(others).collect())
 }
 
+/// Installs Ceph, and the packages for a project with a load balancer and a TPM.
+pub(crate) fn for_undo() -> anyhow::Result<()> {
+    install(CEPH.iter().copied().chain(["ceph-mgr", "curl", "haproxy", "openssl", "swtpm"]).collect())
+}
+
 /// Installs Ceph with radosgw, and the servers that Designate needs.
 pub(crate) fn for_neighbours() -> anyhow::Result<()> {
     mask_services("bind9", &["named"])?;

@@ -95,6 +95,7 @@ fn image_survives_loss_of_the_uploading_process() {
     processes.kill("two");
     download(&third, &id);
     third.delete(&format!("/image/v2/images/{id}")).is(204);
+    cell.purge_bin();
     processes.serve("two", "api", "127.0.0.1:0", &["--listen", &second]);
     for sub in ["images", "images/2"] {
         until("the content is gone", WITHIN, || match blobs(&cell, sub, &tiny) {

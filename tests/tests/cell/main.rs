@@ -70,6 +70,7 @@ mod take_over;
 mod tenant;
 mod tls;
 mod trunks;
+mod undo;
 mod unreadable;
 mod upgrade;
 mod usage;

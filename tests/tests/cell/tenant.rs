@@ -20,7 +20,7 @@ fn get(client: &Client, path: &str) -> Value {
 }
 
 /// A member of a new project.
-fn member(admin: &Client) -> Client {
+pub(crate) fn member(admin: &Client) -> Client {
     let project = create(admin, "identity/v3", "project", &json!({ "name": "blue" }));
     let user = create(admin, "identity/v3", "user", &json!({ "name": "ann", "password": "Secret-1" }));
     let role = admin.get("/identity/v3/roles?name=member").is(200).text("/roles/0/id");

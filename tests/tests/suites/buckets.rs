@@ -87,6 +87,7 @@ fn images_and_backups_live_in_the_bucket_alone() {
     cell.run();
     cell.all_nodes_up();
     let address = format!("http://127.0.0.1:{}/images/cell-1", service.port);
+    cell.operator(&["bin", "retention", "off"]);
     cell.operator(&["config", "set", "image.copies", "1"]);
     cell.operator(&["config", "set", "image.bucket", &address]);
     until("the built-in image is only in the bucket", WITHIN, || match (local_blobs(&cell), service.objects().len()) {

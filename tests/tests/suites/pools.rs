@@ -224,6 +224,7 @@ fn volumes_in_a_pool_outlive_hosts_and_have_one_writer() {
     storage.delete("snapshot", &snapshot);
     storage.delete("volume", &volume);
     storage.delete("backup", &backup);
+    rig.purge_bin();
     let left = [ceph.images(), ceph.trash()].concat();
     assert!(left.is_empty(), "nothing is left in the pool: {left:?}");
 }

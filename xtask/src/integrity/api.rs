@@ -122,10 +122,14 @@ impl Api {
 
     /// Deletes one, and waits until it is gone.
     pub(super) fn delete(&self, kind: &str, id: &str) -> anyhow::Result<()> {
-        let path = format!("/volume/v3/{kind}s/{id}");
-        self.request("DELETE", &path, None)?;
-        wait_for(&format!("{kind} {id} is deleted"), || {
-            let answer = self.send("GET", &path, None)?;
+        self.delete_at(&format!("/volume/v3/{kind}s/{id}"))
+    }
+
+    /// The same for any resource.
+    pub(super) fn delete_at(&self, path: &str) -> anyhow::Result<()> {
+        self.request("DELETE", path, None)?;
+        wait_for(&format!("{path} is deleted"), || {
+            let answer = self.send("GET", path, None)?;
             ensure!(answer.status == 404, answer.body);
             Ok(())
         })

@@ -6,6 +6,7 @@ mod faults;
 mod server_steps;
 mod step;
 mod tenant;
+mod undo_steps;
 mod volume_steps;
 
 use std::sync::RwLock;
@@ -23,6 +24,8 @@ use super::tally::Category;
 
 /// A step that is skipped this often in a row fails the run, which would otherwise pass without testing it.
 const ATTEMPTS_MAX: usize = 8;
+/// Long enough for an undo, and so short that expiries erase disks beside the other operations.
+const RETENTION_SECONDS: &str = "60";
 
 pub(super) struct Plan<'a> {
     pub(super) seed: u64,
@@ -46,6 +49,7 @@ pub(super) fn run(site: &mut Site, plan: &Plan<'_>) -> anyhow::Result<()> {
     site.configure("image.bucket", &bucket.url)?;
     site.configure("image.replicas", "1")?;
     site.add_pools()?;
+    site.configure("bin.retention_seconds", RETENTION_SECONDS)?;
     let steps = if plan.steps.is_empty() { Step::value_variants() } else { plan.steps };
     let plan = Plan { steps, ..*plan };
     let mut seeds = SeededRng::new(plan.seed);
@@ -63,6 +67,8 @@ pub(super) fn run(site: &mut Site, plan: &Plan<'_>) -> anyhow::Result<()> {
         anyhow::Ok(())
     })?;
     ensure!(!runner.has_finding.load(Ordering::Relaxed), "see the lines with FINDING above");
+    site.await_clean_audit()?;
+    site.cell.purge_bin();
     site.await_clean_audit()
 }
 

@@ -133,6 +133,11 @@ impl<'a> Guest<'a> {
     /// Attaches a volume, verifies it, and starts to write to it.
     pub(super) fn attach(&self, disk: &Arc<Disk>) -> anyhow::Result<()> {
         self.server.attach(&disk.id)?;
+        self.resume_writes(disk)
+    }
+
+    /// Verifies an attached volume, and starts to write to it.
+    pub(super) fn resume_writes(&self, disk: &Arc<Disk>) -> anyhow::Result<()> {
         let mut session = self.lock();
         session.verify(disk)?;
         session.disks.push(Arc::clone(disk));

@@ -37,6 +37,7 @@ pub(super) mod sso;
 pub(super) mod takeover;
 pub(super) mod tempest;
 pub(super) mod terraform;
+pub(super) mod undo;
 mod walk;
 
 use crate::python;

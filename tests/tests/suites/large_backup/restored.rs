@@ -44,6 +44,7 @@ fn restore_of_10_gib_has_an_equal_checksum() {
     assert!(stored >= (mib << 20) / 4, "it has the random data");
     site.storage.detach(&server, &volume);
     site.storage.delete("volume", &volume);
+    site.cell.purge_bin();
     site.report(&server, "detached");
 
     let created = site.storage.post(&format!("backups/{backup}/restore"), &json!({ "restore": {} }));

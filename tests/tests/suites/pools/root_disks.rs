@@ -91,6 +91,8 @@ fn root_disk_is_migrated_in_place_and_evacuated_with_its_data() {
 
     tenant.admin.delete(&format!("/compute/v2.1/servers/{server}")).is(204);
     tenant.admin.vanishes(&server);
+    assert_eq!(ceph.images(), images, "the recycle bin retains the root disk");
+    rig.purge_bin();
     until("the root disk is deleted", WITHIN, || {
         let left = ceph.images();
         if left.is_empty() { Ok(()) } else { Err(format!("{left:?}")) }

@@ -27,6 +27,9 @@ pub(in crate::integrity) enum Step {
     Suspend,
     Shelve,
     Reboot,
+    UndoServer,
+    UndoVolume,
+    UndoCopies,
     KillExporter,
     KillCopyTool,
     KillDestination,
@@ -49,9 +52,11 @@ impl Step {
     /// Steps that boot a guest are rare, because a boot takes as much CPU time as dozens of other operations.
     pub(super) fn weight(self) -> usize {
         match self {
-            Step::ColdMigration | Step::Drain | Step::ServerBackup | Step::Shelve | Step::Reboot => 1,
+            Step::ColdMigration | Step::Drain | Step::ServerBackup | Step::Shelve | Step::Reboot | Step::UndoServer => {
+                1
+            }
             Step::Suspend | Step::FailColdFlush | Step::LoseObject | Step::FlipObject => 2,
-            Step::KillDestination | Step::FailMirror => 3,
+            Step::KillDestination | Step::FailMirror | Step::UndoVolume | Step::UndoCopies => 3,
             Step::WriteEio | Step::WriteEnospc | Step::WriteEdquot => 4,
             Step::KillExporter | Step::KillCopyTool | Step::FailRetype => 5,
             Step::Reattach | Step::CloneVolume | Step::CloneSnapshot | Step::FullBackup | Step::Restore => 5,
@@ -85,6 +90,9 @@ impl Step {
             Step::Suspend => tenant.suspend(),
             Step::Shelve => tenant.shelve(),
             Step::Reboot => tenant.reboot(),
+            Step::UndoServer => tenant.undo_server(),
+            Step::UndoVolume => tenant.undo_volume(disk),
+            Step::UndoCopies => tenant.undo_copies(disk),
             Step::KillExporter => tenant.kill_exporter(),
             Step::KillCopyTool => tenant.kill_copy_tool(disk),
             Step::KillDestination => tenant.kill_destination(),

@@ -175,10 +175,15 @@ impl Tenant<'_> {
         Ok(())
     }
 
-    pub(super) fn delete_volume(&mut self, disk: &Disk) -> anyhow::Result<()> {
+    pub(super) fn delete_snapshots_of(&mut self, disk: &Disk) -> anyhow::Result<()> {
         for snapshot in self.snapshots.clone().iter().filter(|snapshot| snapshot.volume == disk.id) {
             self.delete_snapshot(snapshot)?;
         }
+        Ok(())
+    }
+
+    pub(super) fn delete_volume(&mut self, disk: &Disk) -> anyhow::Result<()> {
+        self.delete_snapshots_of(disk)?;
         self.guest.lock().verify(disk)?;
         self.detach(disk)?;
         self.api.delete("volume", &disk.id)?;

@@ -230,6 +230,7 @@ fn end(walk: &mut Walk) -> anyhow::Result<()> {
     os.done("keypair delete key")?;
     let ports = os.json("port list")?;
     anyhow::ensure!(ports == Value::Array(Vec::new()), "ports are left: {ports}");
+    walk.cell.purge_bin();
     walk.cell.settles_empty()?;
     wait_for("nothing of the cell's guests to be on this machine", STATE_WITHIN, || {
         let left = left_on_this_machine(&walk.cell)?;

@@ -87,6 +87,13 @@ pub(super) const SUITES: &[Suite] = &[
         run: client::takeover::suite,
     },
     Suite {
+        name: "undo",
+        description: "a project with real guests and Ceph that Terraform destroys and one undo restores",
+        files: &["xtask/src/test/client"],
+        prepare: client::undo::prepare,
+        run: client::undo::suite,
+    },
+    Suite {
         name: "octavia",
         description: "the API tests of Octavia's Tempest plugin, and its TLS scenarios with real guests",
         files: &["xtask/src/test/client"],

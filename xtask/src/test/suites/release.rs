@@ -9,7 +9,7 @@ use crate::test::client;
 use crate::{build, integrity, outages, packages, programs, qemu, run, upgrade};
 
 /// The cases of the sweep: one workflow each of servers, volumes and migration.
-const SWEEP_CASES: &str = "boot,attach,resize";
+const SWEEP_CASES: &str = "boot,attach,resize,undo-purge";
 
 /// The checks, in the order of a first run.
 pub(super) const CHECKS: &[Suite] = &[

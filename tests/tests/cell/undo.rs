@@ -1,0 +1,8 @@
+//! Deleted resources return from the recycle bin.
+
+mod balancers;
+mod bin;
+mod commands;
+mod networks;
+mod servers;
+mod storage;

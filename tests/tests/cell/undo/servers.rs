@@ -1,0 +1,211 @@
+//! Servers return from the recycle bin with their state, NICs and volumes.
+
+use std::time::Duration;
+
+use cell_tests::{Cell, Client, until};
+use serde_json::{Value, json};
+
+const SERVERS: &str = "/compute/v2.1/servers";
+const WITHIN: Duration = Duration::from_secs(120);
+
+fn send(client: &Client, method: &str, path: &str, body: Option<&Value>) -> Value {
+    let body = body.map(Value::to_string);
+    let version = [("openstack-api-version", "compute 2.89")];
+    let answer = client.send(method, path, &version, body.as_deref().map(str::as_bytes)).expect("a response");
+    assert!(answer.status < 300, "{path}: {}", answer.body);
+    answer.body
+}
+
+fn boot(client: &Client, request: &Value) -> String {
+    let id = send(client, "POST", SERVERS, Some(request))["server"]["id"].as_str().expect("an id").to_owned();
+    client.reaches(&id, "ACTIVE");
+    id
+}
+
+/// A request for a server that boots from a volume, and has `further` volumes. All are deleted with it.
+fn request_volume_backed(client: &Client, further: usize) -> Value {
+    let mut request = client.server("database");
+    let blank = json!({ "source_type": "blank", "destination_type": "volume", "volume_size": 1, "delete_on_termination": true });
+    let mut mappings = vec![blank; further + 1];
+    mappings[0]["source_type"] = json!("image");
+    mappings[0]["boot_index"] = json!(0);
+    mappings[0]["uuid"] = std::mem::replace(&mut request["server"]["imageRef"], json!(""));
+    request["server"]["block_device_mapping_v2"] = json!(mappings);
+    request
+}
+
+fn delete(client: &Client, server: &str) {
+    client.delete(&format!("{SERVERS}/{server}")).is(204);
+    client.vanishes(server);
+}
+
+/// The API's view of a server, its volumes and its ports.
+fn describe(client: &Client, server: &str) -> Value {
+    let get = |part: &str| send(client, "GET", &format!("{SERVERS}/{server}{part}"), None);
+    let mut shown = get("")["server"].take();
+    shown["updated"].take();
+    shown["attachments"] = get("/os-volume_attachments")["volumeAttachments"].take();
+    let interfaces = get("/os-interface")["interfaceAttachments"].take();
+    shown["ports"] =
+        interfaces.as_array().expect("a list").iter().map(|it| json!([it["port_id"], it["tag"]])).collect();
+    shown
+}
+
+/// Runs an undo, and returns its problems.
+fn undo(client: &Client, selection: Value) -> Value {
+    let id = client.post("/recycle-bin/v1/undos", &json!({ "undo": selection })).is(202).text("/undo/id");
+    until("the undo ends", WITHIN, || {
+        let mut run = client.get(&format!("/recycle-bin/v1/undos/{id}")).is(200).body["undo"].take();
+        if run["status"] == "running" { Err(run.to_string()) } else { Ok(run["problems"].take()) }
+    })
+}
+
+fn list_entries(client: &Client) -> Vec<Value> {
+    client.get("/recycle-bin/v1/entries").is(200).body["entries"].as_array().expect("a list").clone()
+}
+
+fn operate(cell: &Cell, args: &[&str]) {
+    let (is_done, output) = cell.operator_text(args);
+    assert!(is_done, "{output}");
+}
+
+#[test]
+fn servers_return_in_their_states() {
+    let cell = Cell::start(2);
+    let admin = cell.admin();
+    admin.lift_quotas();
+    let group = json!({ "server_group": { "name": "tier", "policy": "soft-affinity" } });
+    let group = send(&admin, "POST", "/compute/v2.1/os-server-groups", Some(&group))["server_group"]["id"].take();
+    let mut request = admin.server("web");
+    request["server"]["user_data"] = json!("aGVsbG8=");
+    request["os:scheduler_hints"] = json!({ "group": group });
+    let cases = [
+        (json!({ "reboot": { "type": "HARD" } }), "ACTIVE", "ACTIVE"),
+        (json!({ "os-stop": null }), "SHUTOFF", "SHUTOFF"),
+        (json!({ "pause": null }), "PAUSED", "PAUSED"),
+        (json!({ "suspend": null }), "SUSPENDED", "SHUTOFF"),
+        (json!({ "rescue": {} }), "RESCUE", "ACTIVE"),
+        (json!({ "migrate": null }), "VERIFY_RESIZE", "ACTIVE"),
+        (json!({ "shelve": null }), "SHELVED_OFFLOADED", "SHELVED_OFFLOADED"),
+    ];
+    let deleted = cases.map(|(action, before, after)| {
+        let server = boot(&admin, &request);
+        send(&admin, "POST", &format!("{SERVERS}/{server}/action"), Some(&action));
+        admin.reaches(&server, before);
+        (describe(&admin, &server), server, after)
+    });
+    deleted.iter().for_each(|(_, server, _)| delete(&admin, server));
+    admin.delete(&format!("/compute/v2.1/os-server-groups/{}", group.as_str().unwrap())).is(204);
+    admin.delete("/compute/v2.1/flavors/1").is(202);
+    cell.audits_clean(WITHIN);
+
+    assert_eq!(undo(&admin, json!({ "since": "1h" })), json!([]));
+    for (before, server, status) in &deleted {
+        let after = describe(&admin, server);
+        assert_eq!(after["status"], *status);
+        assert_eq!(after["ports"], before["ports"]);
+        assert!(before["status"] != *status || after == *before, "{before}\n{after}");
+    }
+    assert!(list_entries(&admin).is_empty());
+    let [.., (_, shelved, _)] = &deleted;
+    admin.server_action(shelved, &json!({ "unshelve": null }));
+    admin.reaches(shelved, "ACTIVE");
+    cell.audits_clean(WITHIN);
+}
+
+#[test]
+fn detached_devices_return_to_their_positions() {
+    let cell = Cell::start(2);
+    let admin = cell.admin();
+    admin.lift_quotas();
+    // Its deletion takes two commands, several commits for volumes, and several for ports.
+    let image = format!("/image/v2/images/{}", admin.server("")["server"]["imageRef"].as_str().unwrap());
+    let patch = json!([{ "op": "add", "path": "/hw_qemu_guest_agent", "value": "yes" }]).to_string();
+    let headers = [("content-type", "application/openstack-images-v2.1-json-patch")];
+    admin.send("PATCH", &image, &headers, Some(patch.as_bytes())).unwrap().is(200);
+    let mut request = request_volume_backed(&admin, 11);
+    let network = request["server"]["networks"][0]["uuid"].clone();
+    request["server"]["networks"] = (0..16).map(|nic| json!({ "uuid": network, "tag": format!("nic{nic}") })).collect();
+    let server = boot(&admin, &request);
+    let before = describe(&admin, &server);
+    let port = before["ports"][1][0].as_str().unwrap();
+    let volume = before["attachments"][1]["volumeId"].as_str().unwrap();
+    for is_deleted in [false, true] {
+        for path in [format!("os-interface/{port}"), format!("os-volume_attachments/{volume}")] {
+            let path = format!("{SERVERS}/{server}/{path}");
+            admin.delete(&path).is(202);
+            until("it is detached", WITHIN, || if admin.get(&path).status == 404 { Ok(()) } else { Err(path.clone()) });
+        }
+        if is_deleted {
+            delete(&admin, &server);
+        }
+        cell.audits_clean(WITHIN);
+        assert_eq!(undo(&admin, json!({ "since": "1h" })), json!([]));
+        assert_eq!(describe(&admin, &server), before);
+        assert!(list_entries(&admin).is_empty());
+    }
+
+    delete(&admin, &server);
+    let host = before["OS-EXT-SRV-ATTR:host"].as_str().unwrap();
+    let service = admin.get(&format!("/compute/v2.1/os-services?host={host}")).is(200).body["services"][0].take();
+    let disable = json!({ "host": host, "binary": service["binary"] });
+    admin.ask("PUT", "/compute/v2.1/os-services/disable", Some(&disable)).unwrap().is(200);
+    assert_eq!(undo(&admin, json!({ "resources": [server] })), json!([]));
+    let after = describe(&admin, &server);
+    assert_ne!(after["OS-EXT-SRV-ATTR:host"], host);
+    assert_eq!(after["attachments"], before["attachments"]);
+    delete(&admin, &server);
+    cell.audits_clean(WITHIN);
+}
+
+#[test]
+fn failed_restore_returns_to_the_bin() {
+    let cell = Cell::start(1);
+    let admin = cell.admin();
+    let local = boot(&admin, &admin.server("local"));
+    let volume_backed = boot(&admin, &request_volume_backed(&admin, 1));
+    for key in ["volume.pools", "server.root_disk_pool"] {
+        operate(&cell, &["config", "set", key, "shared"]);
+    }
+    let servers = [local, volume_backed, boot(&admin, &admin.server("pooled"))];
+    let before = servers.each_ref().map(|server| describe(&admin, server));
+    servers.iter().for_each(|server| delete(&admin, server));
+
+    let broken = cell.home().join("agents/node-1/fake/broken-node-1");
+    std::fs::write(&broken, "no KVM").unwrap();
+    let problems = undo(&admin, json!({ "since": "1h" })).to_string();
+    assert_eq!(problems.matches("is still in the recycle bin").count(), 3, "{problems}");
+    assert!(admin.servers().is_empty());
+    let await_exclusion = |is_expected| {
+        until("the scheduler knows the result of the self-check", WITHIN, || {
+            let (_, fit) = cell.operator_text(&["what-if", "--flavor", "1"]);
+            if fit.contains("self-check failed") == is_expected { Ok(()) } else { Err(fit) }
+        });
+    };
+    await_exclusion(true);
+    std::fs::remove_file(broken).unwrap();
+    await_exclusion(false);
+    assert_eq!(undo(&admin, json!({ "since": "1h" })), json!([]));
+    assert_eq!(servers.each_ref().map(|server| describe(&admin, server)), before);
+    cell.audits_clean(WITHIN);
+
+    servers.iter().for_each(|server| delete(&admin, server));
+    let ports = admin.get("/network/v2.0/ports").is(200).body.to_string();
+    assert!(before.iter().all(|it| !ports.contains(it["ports"][0][0].as_str().unwrap())), "{ports}");
+    cell.purge_bin();
+    // It would name the disks that remain without an entry.
+    cell.audits_clean(WITHIN);
+}
+
+#[test]
+fn stop_before_deletion_is_undone_within_the_period() {
+    let cell = Cell::start(1);
+    let admin = cell.admin();
+    let server = boot(&admin, &admin.server("web"));
+    let stop = admin.server_action(&server, &json!({ "os-stop": null })).request_id;
+    admin.reaches(&server, "SHUTOFF");
+    let action = admin.get(&format!("{SERVERS}/{server}/os-instance-actions/{stop}")).is(200);
+    delete(&admin, &server);
+    assert_eq!(undo(&admin, json!({ "since": action.text("/instanceAction/start_time") })), json!([]));
+    assert_eq!(admin.show(&server).text("/server/status"), "ACTIVE");
+}

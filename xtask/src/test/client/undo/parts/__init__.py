@@ -1,0 +1,1 @@
+"""Each part deletes resources in a new cell with one real node."""
