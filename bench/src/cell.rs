@@ -166,6 +166,15 @@ impl Cell {
         Ok(output.stdout)
     }
 
+    /// Makes deletions erase at once.
+    pub async fn disable_bin(&self) -> anyhow::Result<()> {
+        // A binary under comparison may be older than the recycle bin.
+        if self.run(&["bin", "--help"]).await.is_ok() {
+            self.run(&["bin", "retention", "off"]).await?;
+        }
+        Ok(())
+    }
+
     /// The PID of the control process.
     pub fn control(&self) -> anyhow::Result<u32> {
         ensure!(self.inner.is_started(), "the cell does not run");

@@ -32,6 +32,7 @@ pub mod scale;
 mod scheduler;
 mod store;
 mod tokens;
+mod undo;
 pub mod volumes;
 
 use std::time::Duration;
@@ -105,6 +106,8 @@ pub enum Figure {
     Audit,
     /// The takeover of ten thousand servers with their ports and disks, without a source cloud.
     Import,
+    /// The undo of a hundred servers with volumes, and the cost of the recycle bin for creates and deletes.
+    Undo,
 }
 
 /// Pause between two benchmarks, so that the writeback of one does not burden the next.
@@ -182,6 +185,7 @@ async fn one(figure: Figure, settings: &Settings) -> anyhow::Result<Vec<Row>> {
         Figure::Guests => guests::measure(settings).await,
         Figure::Audit => audit::measure(settings).await,
         Figure::Import => import::measure(settings).await,
+        Figure::Undo => undo::measure(settings).await,
         Figure::Lists => lists::measure().await,
     }
 }

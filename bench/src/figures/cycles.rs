@@ -20,7 +20,7 @@ use crate::load;
 use crate::table::{Aim, Row};
 
 /// Number of servers per round.
-const ROUND: usize = 500;
+pub(super) const ROUND: usize = 500;
 const POINTS: usize = 10;
 const EMPTY_WITHIN: Duration = Duration::from_secs(120);
 /// The archive takes entries from the store in batches, at a shorter interval than this.
@@ -34,8 +34,10 @@ struct Point {
 }
 
 pub async fn measure(settings: &Settings) -> anyhow::Result<Vec<Row>> {
-    let mut cell = Cell::settled(settings, Plan::fake(settings.nodes())).await?;
-    let (points, seconds) = points(&mut cell, settings).await?;
+    let cell = Cell::settled(settings, Plan::fake(settings.nodes())).await?;
+    // Retained deletions would hide a leak. The benchmark `undo` measures their cost.
+    cell.disable_bin().await?;
+    let (points, seconds) = points(&cell, settings).await?;
     cell.end().await?;
     let (first, last) = points.first().zip(points.last()).context("nothing was measured")?;
     let cycles = (last.cycles - first.cycles).max(1) as f64;
@@ -54,21 +56,43 @@ pub async fn measure(settings: &Settings) -> anyhow::Result<Vec<Row>> {
     ])
 }
 
-async fn points(cell: &mut Cell, settings: &Settings) -> anyhow::Result<(Vec<Point>, f64)> {
-    let mut admin = Admin::of(cell).await?;
-    admin.lift_quotas().await?;
-    let network = admin.large_network().await?;
-    let body = admin.server(&network);
+/// The clients that create and delete servers in one cell.
+pub(super) struct CycleClient<'a> {
+    cell: &'a Cell,
+    pub(super) admin: Admin,
+    /// The request for a server.
+    pub(super) body: Bytes,
+    clients: usize,
+}
+
+impl<'a> CycleClient<'a> {
+    pub(super) async fn connect(cell: &'a Cell, settings: &Settings) -> anyhow::Result<CycleClient<'a>> {
+        let mut admin = Admin::of(cell).await?;
+        admin.lift_quotas().await?;
+        let network = admin.large_network().await?;
+        Ok(CycleClient { cell, body: admin.server(&network), admin, clients: settings.clients })
+    }
+
+    /// Creates `count` servers until ACTIVE, deletes them, and returns the time until they are gone.
+    pub(super) async fn run_round(&mut self, count: usize) -> anyhow::Result<Duration> {
+        // The API closes connections that were idle since the last round.
+        self.admin = Admin::of(self.cell).await?;
+        let mut connections = load::connect(&self.admin.endpoint, Some(&self.admin.token), self.clients).await?;
+        let begun = Instant::now();
+        let ids = load::create_many(&mut connections, count, &self.body).await?;
+        creates::drain(&mut self.admin).await?;
+        delete(&mut connections, ids).await?;
+        empty(self.cell, &mut self.admin).await?;
+        Ok(begun.elapsed())
+    }
+}
+
+async fn points(cell: &Cell, settings: &Settings) -> anyhow::Result<(Vec<Point>, f64)> {
+    let mut client = CycleClient::connect(cell, settings).await?;
     let rounds = settings.cycles.div_ceil(ROUND).max(POINTS);
-    let mut connections = load::connect(&admin.endpoint, Some(&admin.token), settings.clients).await?;
     let (mut points, mut spent) = (Vec::new(), Duration::ZERO);
     for round in 1..=rounds {
-        let begun = Instant::now();
-        let ids = load::create_many(&mut connections, ROUND, &body).await?;
-        creates::drain(&mut admin).await?;
-        delete(&mut connections, ids).await?;
-        empty(cell, &mut admin).await?;
-        spent += begun.elapsed();
+        spent += client.run_round(ROUND).await?;
         if round * POINTS / rounds > (round - 1) * POINTS / rounds {
             let stored_bytes = stored_bytes(cell).await?;
             points.push(Point { cycles: round * ROUND, stored_bytes, files: cell.store_bytes() });
@@ -90,7 +114,7 @@ async fn delete(connections: &mut [Connection], ids: Vec<String>) -> anyhow::Res
 }
 
 /// Waits until no server and no operation is left.
-async fn empty(cell: &Cell, admin: &mut Admin) -> anyhow::Result<()> {
+pub(super) async fn empty(cell: &Cell, admin: &mut Admin) -> anyhow::Result<()> {
     let begun = Instant::now();
     loop {
         let servers = admin.get("/compute/v2.1/servers?limit=1").await?;

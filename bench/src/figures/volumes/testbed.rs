@@ -43,6 +43,8 @@ impl Testbed {
         let mut agent = Fleet::new(&settings.binary, cell.home(), &cell.rpc_address()?);
         agent.real_agent(NODE, &["--disk-gib", &DISK_GIB.to_string()], variable).await?;
         cell.connected(1).await?;
+        // Each repetition needs the space of the previous one.
+        cell.disable_bin().await?;
         if ceph.is_some() {
             for key in ["volume.pools", "volume.pool"] {
                 cell.run(&["config", "set", key, POOL]).await?;
