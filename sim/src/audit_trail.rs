@@ -29,8 +29,8 @@ struct Trail {
     requests: u64,
     /// Whether the cell's format level has an audit log.
     is_enabled: bool,
-    /// The request that has tried to create each key.
-    attempts: BTreeMap<Key, String>,
+    /// The requests that have tried to create each key. Undos can compete for one.
+    attempts: BTreeMap<Key, BTreeSet<String>>,
     /// The keys whose creation an entry records.
     recorded: BTreeSet<Key>,
     first: Option<String>,
@@ -84,12 +84,13 @@ impl AuditTrail {
             }
         }
         for (key, _) in created() {
-            let Some(request) = trail.attempts.remove(key).filter(|_| trail.is_enabled) else { continue };
-            let count = entries.iter().filter(|entry| entry.request_id == request).count();
+            let Some(requests) = trail.attempts.remove(key).filter(|_| trail.is_enabled) else { continue };
+            let count = entries.iter().filter(|entry| requests.contains(&entry.request_id)).count();
             // An entry names only the first operation of its commit.
             if count != 1 || !(is_in(key, Operation::TABLE) || trail.recorded.contains(key)) {
-                complaints
-                    .push(format!("{request} has created {key} in a commit with {count} audit log entries for it"));
+                complaints.push(format!(
+                    "one of {requests:?} has created {key} in a commit with {count} audit log entries for it"
+                ));
             }
         }
         if let Some((_, mark)) = written().find(|(key, _)| **key == Mark::KEY) {
@@ -149,7 +150,9 @@ impl store::double::Double for Witness {
             let is_new = |key: &Key| txn.preconditions.contains(&Precondition::Absent(key.clone()));
             let keys = txn.ops.iter().filter(|op| matches!(op, Op::Put(..))).map(Op::key);
             let created = keys.filter(|key| TABLES.iter().any(|table| is_in(key, table)) && is_new(key));
-            self.trail.0.lock().attempts.extend(created.map(|key| (key.clone(), origin.request_id.clone())));
+            for key in created {
+                self.trail.0.lock().attempts.entry(key.clone()).or_default().insert(origin.request_id.clone());
+            }
         }
         self.store.commit(txn).await
     }

@@ -75,7 +75,14 @@ const FULL: usize = 8;
 impl Script {
     /// Whether it tests deletions that erase at once. The other cases have the recycle bin of a new cell.
     pub(super) fn has_no_bin(self) -> bool {
-        matches!(self, Script::Delete | Script::DeleteVolume | Script::DeleteWithVolume | Script::RemovedNode(_))
+        matches!(
+            self,
+            Script::Delete
+                | Script::DeleteVolume
+                | Script::DeleteWithVolume
+                | Script::RemovedNode(_)
+                | Script::Streamed(StreamedCase::Deleted)
+        )
     }
 
     /// Creates the preconditions.
