@@ -172,10 +172,8 @@ pub enum Command {
     /// Restore a cell from a backup. Later changes are lost, but nodes keep their guests.
     Restore(Restore),
     /// Restore a project's deleted resources, with their ids, addresses and data. Exits with 1 if any has a conflict or fails.
-    #[command(alias = "undelete")]
     Undo(undo::UndoArgs),
     /// List and purge the recycle bin, and set its retention.
-    #[command(aliases = ["recycle-bin", "trash"])]
     Bin(undo::BinArgs),
     /// Migrate a stopped cell to another store.
     Store(StoreArgs),

@@ -24,6 +24,8 @@ const SYNONYMS: &[&[&str]] = &[
     &["events", "event"],
     &["operation", "operations"],
     &["reservation", "reservations"],
+    &["undo", "undelete"],
+    &["bin", "recycle-bin", "trash"],
 ];
 
 /// The first words of commands of the `openstack` client.

@@ -60,7 +60,8 @@ fn describe(page: &mut String, before: &str, command: &clap::Command) {
     let about = command.get_long_about().or_else(|| command.get_about()).map(ToString::to_string).unwrap_or_default();
     let parts: Vec<_> =
         command.get_subcommands().filter(|part| part.get_name() != "help" && !part.is_hide_set()).collect();
-    let positional: String = command.get_positionals().map(|arg| format!(" {arg}")).collect();
+    let positional: String =
+        command.get_positionals().filter(|it| !it.is_hide_set()).map(|arg| format!(" {arg}")).collect();
     let is_top_level = before == "mainstay";
     if is_top_level || parts.is_empty() || command.get_arguments().any(|arg| !is_common(arg)) {
         let _infallible = write!(page, "\n### {name}{positional}\n\n{}\n", sentence(&about));

@@ -13,7 +13,7 @@ use proto::undo::v1 as wire;
 use crate::catalog::{self, Candidate, Catalog};
 use crate::error::UndoError;
 use crate::run::{self, ITEMS_MAX};
-use crate::select::{Selected, Selection, Verdict, select};
+use crate::select::{SelectedItems, Selection, Verdict, select};
 
 /// After this many checks, a plan lets the other tasks of its thread run.
 const CHECKS_PER_PAUSE: usize = 64;
@@ -40,7 +40,7 @@ impl Plan {
         let authority = Authority { since: selection.since, ..authority.clone() };
         let mut catalog = Catalog::read(&services.view, &authority).await?;
         catalog.damaged.retain(|(entry, _)| selection.since.is_some_and(|since| !entry.deleted.is_before(since)));
-        let Selected { verdicts, named } = select(&catalog.candidates, selection)?;
+        let SelectedItems { verdicts, named } = select(&catalog.candidates, selection)?;
         let retention = services.view.peek(|reader| recycle_bin::retention(reader, &authority.project));
         let mut plan =
             Plan { authority, catalog, verdicts, effects: BTreeMap::new(), present: BTreeSet::new(), retention };

@@ -125,14 +125,14 @@ pub(crate) enum Verdict {
 
 /// The selected items, by their positions.
 #[derive(Debug)]
-pub(crate) struct Selected {
+pub(crate) struct SelectedItems {
     pub(crate) verdicts: BTreeMap<usize, Verdict>,
     /// Those that the request names.
     pub(crate) named: BTreeSet<usize>,
 }
 
 /// Applies `selection` to `candidates`, which are in the order of their deletion.
-pub(crate) fn select(candidates: &[Candidate], selection: &Selection) -> Result<Selected, UndoError> {
+pub(crate) fn select(candidates: &[Candidate], selection: &Selection) -> Result<SelectedItems, UndoError> {
     let named = selection.resources.iter().map(|text| Reference::parse(text).resolve(candidates));
     let named = named.collect::<Result<BTreeSet<_>, _>>()?;
     let named: BTreeSet<usize> = (0..candidates.len()).filter(|at| named.contains(&candidates[*at].entry.id)).collect();
@@ -145,7 +145,7 @@ pub(crate) fn select(candidates: &[Candidate], selection: &Selection) -> Result<
         }
     }
     selector.resolve_rivals(&named);
-    Ok(Selected { verdicts: selector.verdicts, named })
+    Ok(SelectedItems { verdicts: selector.verdicts, named })
 }
 
 struct Selector<'a> {
