@@ -38,7 +38,8 @@ fn create_on_a_full_node_displaces_the_newest_deletion() {
     let [older, newer] = [(); 2].map(|()| create_and_delete_volume(&storage, &server, gib));
     assert_eq!(cell.operator(&["status"])["bin"]["data_bytes"], (2 * gib) << 30);
 
-    storage.attach(&server, &storage.create(&json!({ "size": gib })));
+    // On another server, so that the device of the older attachment stays free.
+    storage.attach(&create_server(&admin, "web"), &storage.create(&json!({ "size": gib })));
     until("the release is in the audit log", WITHIN, || {
         let (_, log) = cell.operator_text(&["audit", "log", "--json", "--resource", &newer]);
         if log.contains("recycle bin release") && log.contains("is short of space") { Ok(()) } else { Err(log) }
