@@ -8,19 +8,16 @@
 //! one calls [`need`], so that a concurrent deletion either sees it or commits first.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
 use bytes::Bytes;
 use disk_format::DiskFormat;
 use store::{Key, Reader, Record, Revision, Txn};
 use world::Wall;
 
-use crate::error::ImageError;
 use crate::image::{ContainerFormat, Image, ImageId, Project, Status, Visibility};
 use crate::layout::Layout;
 use crate::list::{ImageList, Part};
-use crate::rules::{ChangeError, Viewer};
-use crate::service::Images;
+use crate::rules::ChangeError;
 
 /// The index from an image's id to the records that need its data. The crates that own those records define it.
 pub const NEEDED: &str = "image needed by";
@@ -77,22 +74,6 @@ pub fn disowned(image: Image, now: Wall) -> Image {
 /// Whether an image is retained for other resources.
 pub fn is_retained(image: &Image) -> bool {
     image.owner.as_str() == RETAINED_OWNER
-}
-
-impl Images {
-    /// Deletes the retained images that are no longer needed.
-    pub(crate) async fn drop_unneeded(self: &Arc<Self>) -> Result<(), ImageError> {
-        for id in self.read(unneeded).await? {
-            match self.delete(&Viewer::CLOUD, id).await {
-                // Another process does the same.
-                Ok(()) | Err(ImageError::NotFound) => {
-                    tracing::info!(image = %id, "deleted a retained image that is no longer needed")
-                }
-                Err(error) => return Err(error),
-            }
-        }
-        Ok(())
-    }
 }
 
 fn retained() -> ImageList {

@@ -148,6 +148,20 @@ impl Images {
         settles.into_iter().chain(retries).chain(stale).min()
     }
 
+    /// Deletes the retained images that are no longer needed.
+    async fn drop_unneeded(self: &Arc<Self>) -> Result<(), ImageError> {
+        for id in self.read(unneeded).await? {
+            match self.delete(&Viewer::CLOUD, id).await {
+                // Another process does the same.
+                Ok(()) | Err(ImageError::NotFound) => {
+                    tracing::info!(image = %id, "deleted a retained image that is no longer needed")
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(())
+    }
+
     /// Requeues images whose staged data has expired. Returns the time of the next expiry.
     async fn release_stale(&self, index: &ReplicaIndex) -> Result<Option<Mono>, ImageError> {
         let time = self.world.time();
