@@ -118,6 +118,8 @@ fn detached_devices_return_to_their_positions() {
     let cell = Cell::start(2);
     let admin = cell.admin();
     admin.lift_quotas();
+    let quota = json!({ "quota_set": { "volumes": 12 } });
+    admin.ask("PUT", &format!("/volume/v3/os-quota-sets/{}", admin.project), Some(&quota)).unwrap().is(200);
     // Its deletion takes two commands, several commits for volumes, and several for ports.
     let image = format!("/image/v2/images/{}", admin.server("")["server"]["imageRef"].as_str().unwrap());
     let patch = json!([{ "op": "add", "path": "/hw_qemu_guest_agent", "value": "yes" }]).to_string();
@@ -198,7 +200,7 @@ fn failed_restore_returns_to_the_bin() {
 }
 
 #[test]
-fn stop_before_deletion_is_undone_within_the_period() {
+fn stop_that_prepared_the_deletion_is_undone() {
     let cell = Cell::start(1);
     let admin = cell.admin();
     let server = boot(&admin, &admin.server("web"));
@@ -207,5 +209,12 @@ fn stop_before_deletion_is_undone_within_the_period() {
     let action = admin.get(&format!("{SERVERS}/{server}/os-instance-actions/{stop}")).is(200);
     delete(&admin, &server);
     assert_eq!(undo(&admin, json!({ "since": action.text("/instanceAction/start_time") })), json!([]));
+    assert_eq!(admin.show(&server).text("/server/status"), "ACTIVE");
+
+    admin.server_action(&server, &json!({ "os-stop": null }));
+    admin.reaches(&server, "SHUTOFF");
+    admin.send("DELETE", &format!("{SERVERS}/{server}"), &[("user-agent", "Terraform/1.9.0")], None).unwrap().is(204);
+    admin.vanishes(&server);
+    assert_eq!(undo(&admin, json!({ "resources": [server] })), json!([]));
     assert_eq!(admin.show(&server).text("/server/status"), "ACTIVE");
 }

@@ -8,7 +8,7 @@
 //! A deletion with a retention erases nothing. Its first commit that releases a resource also writes the server's entry in the
 //! recycle bin ([`crate::recycle`]).
 
-mod accept;
+pub(crate) mod accept;
 mod retain;
 
 use async_trait::async_trait;

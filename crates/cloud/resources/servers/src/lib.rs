@@ -96,6 +96,7 @@ pub use action::{Action, ActionStep, BY_REQUEST};
 pub use boot::nics::NICS_MAX;
 pub use boot::request::{DiskRequest, NewServer, NicRequest, VolumeRequest, VolumeSource};
 pub use change::accept::{Rebuild, ServerChange};
+pub use delete::accept::DeletionSource;
 pub use deleted::{DeletedServer, visible_tombstone};
 pub use fence::Fence;
 pub use flavor::Flavor;

@@ -222,7 +222,7 @@ pub(crate) async fn run_action(
         Action { reboot: Some(Reboot { way: RebootType::Hard }), .. } => {
             at.power_action("reboot --hard", ServerAction::Reboot { hard: true }).await
         }
-        Action { force_delete: Some(()), .. } => at.force_delete().await,
+        Action { force_delete: Some(()), .. } => at.force_delete(&headers).await,
         Action { create_image: Some(request), .. } => at.create_image(request, key.map(ImageId::from_uuid)).await,
         Action { console: Some(request), .. } => at.console(request).await,
         Action { vnc_console: Some(of), .. } | Action { serial_console: Some(of), .. } => {
@@ -329,10 +329,11 @@ impl ActionContext<'_> {
         Ok(Json(json!({ "console": { "type": kind.word(), "url": url } })).into_response())
     }
 
-    async fn force_delete(&self) -> Result<Response, Fault> {
+    async fn force_delete(&self, headers: &HeaderMap) -> Result<Response, Fault> {
         common::member(self.caller)?;
         let (call, mut span) = self.cloud.open(self.cx, "forceDelete", Some(self.id));
-        span.note(self.cloud.servers.delete(&call, self.caller, self.id).await).map_err(fault::accept)?;
+        let source = super::records::identify_source(headers);
+        span.note(self.cloud.servers.delete_as(&call, self.caller, self.id, source).await).map_err(fault::accept)?;
         Ok(StatusCode::ACCEPTED.into_response())
     }
 

@@ -4,7 +4,7 @@ use api::body::{Name, Nullable, OrNull, Text};
 use api::{Body, Caller, Fault, Json, Microversion, One, Path, RequestCx};
 use axum::extract::State;
 use axum::response::{IntoResponse, Response};
-use http::StatusCode;
+use http::{HeaderMap, StatusCode};
 use serde::{Serialize, Serializer};
 use servers::{AcceptError, Access, Server};
 use store::Reader;
@@ -168,15 +168,22 @@ pub(crate) async fn update(
     Ok(Json(ServerBody(ServerJson(&renderer, &shown))).into_response())
 }
 
+/// The sender of a deletion. The provider names Terraform under OpenTofu too.
+pub(super) fn identify_source(headers: &HeaderMap) -> servers::DeletionSource {
+    let agent = headers.get("user-agent").and_then(|value| value.to_str().ok()).unwrap_or_default();
+    if agent.contains("Terraform") { servers::DeletionSource::Terraform } else { servers::DeletionSource::Client }
+}
+
 /// `DELETE /servers/{id}`
 pub(crate) async fn delete(
     State(cloud): Cloud,
     cx: RequestCx,
     caller: Caller,
     Path(id): Path<String>,
+    headers: HeaderMap,
 ) -> Result<StatusCode, Fault> {
     common::member(&caller)?;
     let (call, mut span) = cloud.open(&cx, "DELETE /servers/{id}", Some(&id));
-    span.note(cloud.servers.delete(&call, &caller, &id).await).map_err(fault::accept)?;
+    span.note(cloud.servers.delete_as(&call, &caller, &id, identify_source(&headers)).await).map_err(fault::accept)?;
     Ok(StatusCode::NO_CONTENT)
 }

@@ -20,6 +20,7 @@ use crate::accept::reservations::{self, NewReservation};
 use crate::accept::update::check_bytes;
 use crate::accept::{Servers, limits, note_action};
 use crate::bounds::Bounds;
+use crate::delete::accept::DeletionSource;
 use crate::flavor::Flavor;
 use crate::location::GroupPlacement;
 use crate::needs;
@@ -196,7 +197,8 @@ impl Servers {
                 }
                 Err(error) => {
                     for server in created {
-                        Box::pin(self.begin_deletion(cx, caller, &server.id.to_string(), false)).await?;
+                        Box::pin(self.delete_as(cx, caller, &server.id.to_string(), DeletionSource::FailedCreate))
+                            .await?;
                     }
                     return Err(error);
                 }

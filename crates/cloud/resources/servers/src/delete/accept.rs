@@ -16,22 +16,33 @@ use crate::accept::{Servers, note_action};
 use crate::action::requested_action;
 use crate::deleted::record_requested_deletion;
 use crate::operation::{BOOT, DELETE};
-use crate::recycle::retention;
+use crate::recycle::{retention, saved};
 use crate::server::{Task, VmState};
+
+/// The sender of a request to delete a server.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DeletionSource {
+    /// Any other client.
+    Client,
+    /// Terraform or OpenTofu, which logs in once per run. So a stop after that login is a part of the deletion.
+    Terraform,
+    /// A create request that has failed. Its tenant has never received the server, which does not enter the recycle bin.
+    FailedCreate,
+}
 
 impl Servers {
     /// Accepts a request to delete a server, and aborts any other operation on it.
     pub async fn delete(&self, cx: &Cx, caller: &Caller, id: &str) -> Result<(), AcceptError> {
-        self.begin_deletion(cx, caller, id, true).await
+        self.delete_as(cx, caller, id, DeletionSource::Client).await
     }
 
-    /// The same. A server that its tenant has never received may not enter the recycle bin.
-    pub(crate) async fn begin_deletion(
+    /// The same for a known `source`.
+    pub async fn delete_as(
         &self,
         cx: &Cx,
         caller: &Caller,
         id: &str,
-        may_retain: bool,
+        source: DeletionSource,
     ) -> Result<(), AcceptError> {
         let existed = AtomicBool::new(false);
         self.decide(cx, |reader, txn| {
@@ -48,10 +59,15 @@ impl Servers {
                 return Err(AcceptError::Conflict(text));
             }
             let running = coordinator::record::running(reader, &subject);
+            let may_retain = source != DeletionSource::FailedCreate;
             let retention_seconds = if may_retain { retention::decide(cx.world(), reader, &server)? } else { 0 };
+            let runs = source == DeletionSource::Terraform
+                && saved::find_recent_stop(reader, &server, cx.world().wall())
+                    .is_some_and(|stop| !stop.is_before(caller.issued));
             let input = ServerOperation {
                 action: "delete".into(),
                 hard: true,
+                runs,
                 retention_seconds,
                 ..ServerOperation::default()
             };

@@ -114,7 +114,7 @@ impl<'a> Retention<'a> {
     pub(crate) fn save_server(&self, reader: &Reader<'_>, id: ServerId) -> Result<Option<ServerEntry>, StepError> {
         /// The most bytes of an entry that leave a transaction enough for the release of ports.
         const SHARED_BYTES_MAX: usize = 32 * 1024;
-        let Some((server, revision)) = reader.get::<Server>(&id)? else { return Ok(None) };
+        let Some((mut server, revision)) = reader.get::<Server>(&id)? else { return Ok(None) };
         if server.node.is_none() && server.state != VmState::Shelved {
             return Ok(None);
         }
@@ -132,6 +132,10 @@ impl<'a> Retention<'a> {
             }
             recycle_bin::abort_restore(&mut txn, &restoring, entry_revision);
             return Ok(Some(ServerEntry { txn, owned_keys: restoring.owned_keys, may_share_commit: false }));
+        }
+        if server.state == VmState::Stopped && step::input(self.cx)?.runs {
+            // Its stop was a part of the deletion.
+            server.state = VmState::Active;
         }
         saved::save_server(reader, &mut entry, &server)?;
         if !recycle_bin::insert(&mut txn, &entry) {

@@ -211,7 +211,8 @@ pub(super) fn save_with_ports(
     Ok(())
 }
 
-fn find_recent_stop(reader: &Reader<'_>, server: &Server, now: Wall) -> Option<Wall> {
+/// The time of a requested stop that may have prepared the deletion.
+pub(crate) fn find_recent_stop(reader: &Reader<'_>, server: &Server, now: Wall) -> Option<Wall> {
     if server.state != VmState::Stopped {
         return None;
     }
