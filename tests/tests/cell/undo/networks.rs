@@ -136,7 +136,8 @@ impl Project {
 
     fn list_retained(&self) -> Vec<Value> {
         let page = self.client.get("/recycle-bin/v1/entries").is(200).body;
-        page["entries"].as_array().expect("a list").iter().map(|entry| entry["resource_id"].clone()).collect()
+        let entries = page["entries"].as_array().expect("a list").iter();
+        entries.filter(|entry| entry["state"] == "retained").map(|entry| entry["resource_id"].clone()).collect()
     }
 }
 

@@ -10,6 +10,7 @@ use crate::error::NetError;
 use crate::network::MTU_DEFAULT;
 use crate::picks::Picks;
 use crate::plan::{Plan, Requester};
+use crate::restore::RestoreQueues;
 
 /// The service for networks and related resources. One per process; clone to share.
 #[derive(Clone)]
@@ -17,6 +18,7 @@ pub struct Networks {
     world: World,
     view: Writer,
     picks: Picks,
+    restore_queues: Arc<RestoreQueues>,
     default_mtu: Arc<dyn Fn() -> u16 + Send + Sync>,
 }
 
@@ -24,7 +26,13 @@ impl Networks {
     /// Creates it on this view, which must have the indexes of [`crate::indexes`].
     pub fn new(world: &World, view: Arc<View>) -> Networks {
         let default_mtu = Arc::new(|| MTU_DEFAULT);
-        Networks { world: world.clone(), view: Writer::new(&view), picks: Picks::default(), default_mtu }
+        Networks {
+            world: world.clone(),
+            view: Writer::new(&view),
+            picks: Picks::default(),
+            restore_queues: Arc::default(),
+            default_mtu,
+        }
     }
 
     /// Sets the default MTU of new tenant networks.
@@ -45,6 +53,11 @@ impl Networks {
     /// This process's pending allocations, shared with plans for other commits.
     pub fn picks(&self) -> &Picks {
         &self.picks
+    }
+
+    /// This process's pending restores.
+    pub fn restore_queues(&self) -> &RestoreQueues {
+        &self.restore_queues
     }
 
     /// Reads a state that is at least as new as this call.

@@ -6,6 +6,7 @@
 
 mod connection;
 mod forecast;
+mod queue;
 mod resource;
 mod rights;
 
@@ -17,32 +18,33 @@ use crate::error::NetError;
 use crate::picks::Picks;
 use crate::plan::{GivenValues, Plan, Requester};
 
-pub use resource::{Adjusted, adjust};
+pub use queue::RestoreQueues;
+pub use resource::{AdjustedResource, adjust};
 
 /// The subject of a restore.
 #[derive(Clone, Debug)]
-pub enum Deleted {
+pub enum RestoreSubject {
     /// A resource.
     Resource(Box<DeletedResource>),
     /// A connection.
     Connection(Box<Connection>),
 }
 
-impl Deleted {
+impl RestoreSubject {
     /// The subjects of `entry`. Entries of other services have none.
-    pub fn decode_all(entry: &BinEntry) -> Result<Vec<Deleted>, NetError> {
+    pub fn decode_all(entry: &BinEntry) -> Result<Vec<RestoreSubject>, NetError> {
         if let Some(resource) = DeletedResource::decode(entry)? {
-            return Ok(vec![Deleted::Resource(Box::new(resource))]);
+            return Ok(vec![RestoreSubject::Resource(Box::new(resource))]);
         }
         let connections = Connection::decode_all(entry.id.kind, &entry.records)?;
-        Ok(connections.into_iter().map(Box::new).map(Deleted::Connection).collect())
+        Ok(connections.into_iter().map(Box::new).map(RestoreSubject::Connection).collect())
     }
 
     /// Whether it exists again. For a connection, an equivalent one suffices.
     pub fn exists(&self, reader: &Reader<'_>) -> Result<bool, NetError> {
         match self {
-            Deleted::Resource(resource) => Ok(resource.blueprint.read_stored(reader)?.is_some()),
-            Deleted::Connection(removed) => connection::exists(reader, &removed.link),
+            RestoreSubject::Resource(resource) => Ok(resource.blueprint.read_stored(reader)?.is_some()),
+            RestoreSubject::Connection(removed) => connection::exists(reader, &removed.link),
         }
     }
 
@@ -50,15 +52,15 @@ impl Deleted {
     pub fn permit(&self, reader: &Reader<'_>, requester: &Requester) -> Result<(), NetError> {
         let rights = rights::TenantRights { reader, requester };
         match self {
-            Deleted::Resource(_) | Deleted::Connection(_) if requester.admin => Ok(()),
-            Deleted::Resource(resource) => rights.permit_resource(resource),
-            Deleted::Connection(removed) => rights.permit_link(&removed.link),
+            RestoreSubject::Resource(_) | RestoreSubject::Connection(_) if requester.admin => Ok(()),
+            RestoreSubject::Resource(resource) => rights.permit_resource(resource),
+            RestoreSubject::Connection(removed) => rights.permit_link(&removed.link),
         }
     }
 }
 
 /// Restores a subject of the requester's entry `id`, unless it exists.
-pub fn restore(plan: &mut Plan<'_>, id: &EntryId, deleted: &Deleted) -> Result<(), NetError> {
+pub fn restore(plan: &mut Plan<'_>, id: &EntryId, deleted: &RestoreSubject) -> Result<(), NetError> {
     if deleted.exists(plan.reader)? {
         return Ok(());
     }
@@ -69,8 +71,8 @@ pub fn restore(plan: &mut Plan<'_>, id: &EntryId, deleted: &Deleted) -> Result<(
     privileged.given = Some(GivenValues { is_restore: true, ..GivenValues::default() });
     consume(&mut privileged, id, deleted)?;
     match deleted {
-        Deleted::Resource(resource) => resource::create(&mut privileged, resource)?,
-        Deleted::Connection(removed) => connection::create(&mut privileged, &removed.link)?,
+        RestoreSubject::Resource(resource) => resource::create(&mut privileged, resource)?,
+        RestoreSubject::Connection(removed) => connection::create(&mut privileged, &removed.link)?,
     }
     plan.bypass_bin();
     plan.merge(privileged.finish().0);
@@ -78,12 +80,12 @@ pub fn restore(plan: &mut Plan<'_>, id: &EntryId, deleted: &Deleted) -> Result<(
 }
 
 /// Removes `deleted` from its entry, and the entry with its last subject.
-fn consume(plan: &mut Plan<'_>, id: &EntryId, deleted: &Deleted) -> Result<(), NetError> {
+fn consume(plan: &mut Plan<'_>, id: &EntryId, deleted: &RestoreSubject) -> Result<(), NetError> {
     let released = || NetError::Invalid("it has left the recycle bin, and can no longer be restored".into());
     let is_available = |entry: &BinEntry| entry.is_retained() && entry.project == plan.requester.project;
     let found = plan.reader.get::<BinEntry>(id)?.filter(|(entry, _)| is_available(entry));
     let (mut entry, revision) = found.ok_or_else(released)?;
-    if let Deleted::Connection(removed) = deleted {
+    if let RestoreSubject::Connection(removed) = deleted {
         if !removed.remove_from(&mut entry) {
             return Err(released());
         }

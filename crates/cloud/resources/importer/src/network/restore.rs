@@ -7,7 +7,7 @@ use async_trait::async_trait;
 use networks::deleted::{Connection, DeletedResource, Link, describe_rule};
 use networks::import::Blueprint;
 use networks::quota::{self, Resource};
-use networks::restore::{self, Deleted};
+use networks::restore::{self, RestoreSubject};
 use networks::trunk::NewSubport;
 use networks::{
     AddressGroup, AddressScope, FloatingIp, GroupId, NetError, Network, Picks, Plan, Port, QosPolicy, Requester,
@@ -44,7 +44,7 @@ const TABLES: [(ItemKind, &str); 11] = [
 struct DeletedItem {
     entry: EntryId,
     deleted_at: Wall,
-    subject: Deleted,
+    subject: RestoreSubject,
     requester: Requester,
 }
 
@@ -56,7 +56,7 @@ pub(crate) fn list_restorable(
         let requester = Requester { project: authority.project.clone(), admin: authority.is_admin };
         Arc::new(DeletedItem { entry: entry.id.clone(), deleted_at: entry.deleted, subject, requester })
     };
-    Ok(Deleted::decode_all(entry)?.into_iter().map(to_item).collect())
+    Ok(RestoreSubject::decode_all(entry)?.into_iter().map(to_item).collect())
 }
 
 fn exists(reader: &Reader<'_>, key: &Key) -> bool {
@@ -78,7 +78,7 @@ fn explain(error: NetError) -> ImportError {
 impl DeletedItem {
     fn restore(&self, plan: &mut Plan<'_>) -> Result<(), NetError> {
         restore::restore(plan, &self.entry, &self.subject)?;
-        if let Deleted::Connection(connection) = &self.subject
+        if let RestoreSubject::Connection(connection) = &self.subject
             && let Link::Subport(port, subport) = connection.link
         {
             servers::trunks::require_support(
@@ -93,11 +93,11 @@ impl DeletedItem {
     /// Its needs that do not exist, without the optional ones that are gone for good.
     fn list_absent(&self, reader: &Reader<'_>) -> Vec<Key> {
         let relations = match &self.subject {
-            Deleted::Resource(resource) => {
+            RestoreSubject::Resource(resource) => {
                 let blueprint = restore::adjust(reader, &resource.blueprint).blueprint;
                 relations::relate_resource(&DeletedResource { blueprint, vni: None, port: resource.port.clone() })
             }
-            Deleted::Connection(connection) => relations::relate_link(&connection.link),
+            RestoreSubject::Connection(connection) => relations::relate_link(&connection.link),
         };
         relations.needs.into_iter().filter(|key| !exists(reader, key)).collect()
     }
@@ -126,15 +126,15 @@ impl DeletedItem {
 impl Restorable for DeletedItem {
     fn key(&self) -> Key {
         match &self.subject {
-            Deleted::Resource(resource) => dependencies::to_key(&resource.blueprint),
-            Deleted::Connection(connection) => relations::to_link_key(&connection.link),
+            RestoreSubject::Resource(resource) => dependencies::to_key(&resource.blueprint),
+            RestoreSubject::Connection(connection) => relations::to_link_key(&connection.link),
         }
     }
 
     fn relations(&self) -> Relations {
         let connection = match &self.subject {
-            Deleted::Resource(resource) => return relations::relate_resource(resource),
-            Deleted::Connection(connection) => connection,
+            RestoreSubject::Resource(resource) => return relations::relate_resource(resource),
+            RestoreSubject::Connection(connection) => connection,
         };
         let mut relations = relations::relate_link(&connection.link);
         relations.is_transient = connection.setup_end.is_some_and(|end| self.deleted_at.is_before(end));
@@ -169,8 +169,8 @@ impl Restorable for DeletedItem {
     fn describe(&self, _services: &Services, reader: &Reader<'_>) -> Result<Effects, ImportError> {
         let mut forecast = Forecast { reader, requester: &self.requester, effects: Effects::default() };
         match &self.subject {
-            Deleted::Resource(resource) => forecast.add_resource(&resource.blueprint)?,
-            Deleted::Connection(connection) => forecast.add_connection(connection)?,
+            RestoreSubject::Resource(resource) => forecast.add_resource(&resource.blueprint)?,
+            RestoreSubject::Connection(connection) => forecast.add_connection(connection)?,
         }
         // An administrator should know about the rights that the project could not take by itself.
         let tenant = Requester { admin: false, ..self.requester.clone() };
@@ -179,8 +179,9 @@ impl Restorable for DeletedItem {
     }
 
     async fn create(&self, services: &Services, _cx: &Cx) -> Result<(), ImportError> {
+        let _guard = services.networks.restore_queues().enter(&self.subject).await;
         services.networks.decide(&self.requester, |plan| self.restore(plan)).await.map_err(explain)?;
-        if let Deleted::Resource(resource) = &self.subject
+        if let RestoreSubject::Resource(resource) = &self.subject
             && let Blueprint::Subnet(restored) = &resource.blueprint
             && restored.derives_addresses()
         {

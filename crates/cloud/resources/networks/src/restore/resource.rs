@@ -30,7 +30,7 @@ const REMOTE_GROUPS_MAX: usize = 32;
 
 /// A deleted resource, as it can return now.
 #[derive(Clone, Debug)]
-pub struct Adjusted {
+pub struct AdjustedResource {
     /// Its record.
     pub blueprint: Blueprint,
     /// Its differences from the original.
@@ -100,7 +100,7 @@ impl Adjuster<'_> {
 
 /// Omits the optional references to resources that are gone for good. Otherwise another project's deletion of a shared
 /// group would block a port, and thus the disks of its server.
-pub fn adjust(reader: &Reader<'_>, original: &Blueprint) -> Adjusted {
+pub fn adjust(reader: &Reader<'_>, original: &Blueprint) -> AdjustedResource {
     let project = &original.standard().project;
     let mut adjuster = Adjuster { reader, project, notes: BTreeSet::new() };
     let mut blueprint = original.clone();
@@ -129,7 +129,7 @@ pub fn adjust(reader: &Reader<'_>, original: &Blueprint) -> Adjusted {
         | Blueprint::Router { .. }
         | Blueprint::Routes(_) => {}
     }
-    Adjusted { blueprint, notes: adjuster.notes }
+    AdjustedResource { blueprint, notes: adjuster.notes }
 }
 
 pub(super) fn create(plan: &mut Plan<'_>, resource: &DeletedResource) -> Result<(), NetError> {
