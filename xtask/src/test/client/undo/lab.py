@@ -82,8 +82,11 @@ class Lab(CellLab):
         return disks | {image["image"]: image["id"] for image in images if image["image"].startswith("volume-")}
 
     def assert_healthy(self) -> None:
+        def passes(check: str) -> bool:
+            return attempt(self.binary, check, "--home", self.cell.home).returncode == 0
+
         try:
-            wait_for("a healthy cell", lambda: attempt(self.binary, "status", "--home", self.cell.home).returncode == 0)
+            wait_for("a healthy cell", lambda: passes("status") and passes("audit"))
         finally:
             self.cell.mainstay("status")
-        self.cell.mainstay("audit")
+            self.cell.mainstay("audit")

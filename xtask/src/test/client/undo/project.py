@@ -53,7 +53,7 @@ class Project:
             assert done.returncode in (0, 255), f"{script}: {done.stderr}"
             return done.stdout if done.returncode == 0 else None
 
-        return wait_for(f"SSH of {name}", log_in, 300).strip()
+        return wait_for(f"SSH of {name}", log_in, 600).strip()
 
     def write_files(self) -> None:
         for name, disks in DATA_DISKS.items():

@@ -16,18 +16,19 @@ def create_server(lab: Lab, image: str) -> str:
 
 
 def check(lab: Lab) -> None:
-    # The node's capacity has space for all claims, so only its free space can cause a release.
-    run("mount", "-t", "tmpfs", "-o", "size=20g", "home", lab.dir)
+    home = lab.dir / "cell"
+    run("mount", "--mkdir", "-t", "tmpfs", "-o", "size=20g,mode=700", "home", home)
     lab.start()
     (lab.dir / "large.raw").write_bytes(os.urandom(MIB) * 400)
     large = lab.openstack_json(lab.openrc, "image", "create", "--file", "large.raw", "large")["id"]
     [tiny] = lab.member.get("image/v2/images?name=tiny")
     older, newer = (create_server(lab, tiny["id"]) for _ in range(2))
-    for server in (older, newer):
+    # With these sizes the node's capacity suffices for three claims, so only its free space can cause a release.
+    for server, size in {older: "2200M", newer: "450M"}.items():
         lab.member.delete(f"compute/servers/{server}")
-    run("qemu-io", "-c", "write 500M 450M", lab.node_dir / "retained" / newer / "disk.qcow2")
+        run("fallocate", "--keep-size", "--length", size, lab.node_dir / "retained" / server / "disk.qcow2")
     # More than the node reserves, but too little for the image.
-    run("mount", "-o", f"remount,size={shutil.disk_usage(lab.dir).used + 600 * MIB}", lab.dir)
+    run("mount", "-o", f"remount,size={shutil.disk_usage(home).used + 600 * MIB}", home)
     assert {older, newer} <= lab.list_bin()
 
     create_server(lab, large)

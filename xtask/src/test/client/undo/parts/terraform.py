@@ -28,18 +28,18 @@ def check(lab: Lab) -> None:
     disks = lab.identify_disks()
     assert len(disks) == 7, disks
 
+    since = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime())
     project.destroy()
     for path in ("compute/servers", "volumev3/volumes", "network/v2.0/floatingips", "network/v2.0/routers"):
         assert not lab.member.get(path), path
     kill_agent(lab)
     lab.assert_healthy()
 
-    plan = lab.undo("--since", "1h", "--plan")
-    print(plan)
-    assert project.read_address("web") in plan
+    plan = lab.undo("--since", since, "--plan")
+    assert project.read_address("web") in plan, plan
     assert not lab.member.get("compute/servers"), "a plan changes nothing"
     started = time.monotonic()
-    lab.undo("--since", "1h", "--yes")
+    lab.undo("--since", since, "--yes")
     print(f"the undo took {time.monotonic() - started:.1f} s")
     project.assert_intact()
     assert lab.identify_disks() == disks, "no disk is copied"
