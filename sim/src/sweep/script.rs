@@ -81,6 +81,7 @@ impl Script {
                 | Script::DeleteVolume
                 | Script::DeleteWithVolume
                 | Script::RemovedNode(_)
+                | Script::Data(Data::DeleteDuringClone)
                 | Script::Streamed(StreamedCase::Deleted)
         )
     }

@@ -52,7 +52,10 @@ fn sizes_follow_live_resources_and_retention() {
 async fn run(cell: Arc<Cell>) -> Vec<Sizes> {
     let cloud = Cloud::start(&cell).await;
     let resident = Tenant::arrive(&cloud, "resident".to_owned()).await;
+    // Otherwise its expiry would queue a second operation behind the stuck one.
+    cloud.configure("bin.retention_seconds", "0").await;
     resident.delete_server_on_lost_host(&cloud, LOST_AGENT).await;
+    cloud.configure("bin.retention_seconds", "86400").await;
     let mut present: Vec<Tenant> = Vec::new();
     let mut years = Vec::new();
     for year in 0..YEARS {

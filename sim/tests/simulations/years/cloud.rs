@@ -65,8 +65,7 @@ impl Cloud {
             control,
         };
         for (key, value) in LIMITS {
-            let request = ChangeRequest::Set(Slot { key: key.into(), scope: Scope::Cell }, value.into());
-            cloud.send(config::change(&world, &view, "operator", &request)).await;
+            cloud.configure(key, value).await;
         }
         let role = Role {
             id: cloud.role.clone(),
@@ -80,6 +79,11 @@ impl Cloud {
         cloud.send(cloud.identity.create_role(role)).await;
         cloud.create_account("default", "admin").await;
         cloud
+    }
+
+    pub(super) async fn configure(&self, key: &str, value: &str) {
+        let request = ChangeRequest::Set(Slot { key: key.into(), scope: Scope::Cell }, value.into());
+        self.send(config::change(self.control.ring.world(), self.view(), "operator", &request)).await;
     }
 
     pub(super) fn view(&self) -> &Arc<View> {
