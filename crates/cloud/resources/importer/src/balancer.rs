@@ -105,13 +105,17 @@ impl Item {
         let mut missing: Vec<Key> =
             self.deleted.list_needs().iter().filter(|it| !existing.contains(it)).map(to_key).collect();
         missing.extend(self.find_vip_port().filter(|_| reader.entry_of::<Port>(&self.balancer().vip_port).is_none()));
-        let subnets = self.list_member_subnets().into_iter().filter(|id| reader.entry_of::<Subnet>(id).is_none());
-        missing.extend(subnets.map(|id| Key::new(ItemKind::Subnet, id)));
+        let mut plan = Plan::new(reader, &services.world, &Picks::default(), &self.requester);
+        for subnet in self.list_member_subnets() {
+            match reader.entry_of::<Subnet>(&subnet) {
+                Some(_) => restore::check_member_subnet(&plan, self.balancer(), subnet)?,
+                None => missing.push(Key::new(ItemKind::Subnet, subnet)),
+            }
+        }
         if let Some(lost) = missing.iter().find(|key| !planned.contains(key)) {
             return Err(BalancerError::Conflict(format!("it needs {lost}, which is no longer in the recycle bin")));
         }
         if missing.is_empty() {
-            let mut plan = Plan::new(reader, &services.world, &Picks::default(), &self.requester);
             restore::decide(&mut plan, &self.deleted, tree.as_ref())?;
         } else if let Some(tree) = self.find_parent_tree(reader)? {
             self.deleted.merge_into(tree)?;

@@ -3,10 +3,10 @@
 //! One commit restores the objects and consumes the entry. Only if their TLS files exceed that commit do others precede it: the
 //! balancer without objects, which owns the files, and then batches of files.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use networks::balancer::{attach_vip, member_network_of};
-use networks::{Plan, Port, SubnetId};
+use networks::{NetError, Plan, Port, SubnetId};
 use recycle_bin::BinEntry;
 use store::{Record, Revision, Txn};
 
@@ -95,16 +95,25 @@ pub fn decide(
         check_vips(plan, saved)?;
         attach_vip(plan, saved.id, saved.vip_port, deleted.vip_role)?;
     }
-    let subnets: BTreeSet<SubnetId> = deleted.tree.required_subnets().into_values().flatten().collect();
-    for subnet in subnets {
-        // Its network may no longer be shared with the project.
-        member_network_of(plan, &saved.project, subnet)?;
+    for subnet in deleted.tree.required_subnets().into_values().flatten() {
+        check_member_subnet(plan, saved, subnet)?;
     }
     let tree = deleted.merge_into(before.cloned().unwrap_or_else(|| deleted.to_empty_balancer()))?;
     check_count("pools", tree.count(ObjectKind::Pool), POOLS_MAX)?;
     validate::check(&tree)?;
     validate::check_subnets(plan.reader(), &tree, before)?;
     Ok(tree)
+}
+
+/// Refuses members on a subnet that the balancer's project can no longer use.
+pub fn check_member_subnet(plan: &Plan<'_>, balancer: &Balancer, subnet: SubnetId) -> Result<(), BalancerError> {
+    match member_network_of(plan, &balancer.project, subnet) {
+        Ok(_) => Ok(()),
+        Err(NetError::NotFound { .. }) => Err(BalancerError::Conflict(format!(
+            "Subnet {subnet} of its members is deleted or no longer shared. Ask its owner to restore or share it."
+        ))),
+        Err(error) => Err(error.into()),
+    }
 }
 
 /// Refuses a restore until the deletion of the balancer has released its ports.

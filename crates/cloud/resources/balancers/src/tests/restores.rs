@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use recycle_bin::BinEntry;
+use recycle_bin::{BinEntry, ProjectRetention};
 
 use super::*;
 use crate::deleted::DeletedObjects;
@@ -13,9 +13,12 @@ use crate::tls_file::TlsFile;
 impl Cell {
     async fn with_bin() -> Cell {
         let cell = Cell::new().await;
-        let project = requester("blue").project;
-        let hour = Some(Duration::from_secs(3600));
-        assert!(cell.commit(|reader, txn| recycle_bin::set_retention(reader, txn, &project, hour).unwrap()).await);
+        let setting = ProjectRetention { project: requester("blue").project, retention: Duration::from_secs(3600) };
+        let enable = cell.commit(|reader, txn| {
+            store_format::mark::raise(reader, txn, cell.world.wall()).unwrap();
+            txn.create(setting.key(), setting.encode());
+        });
+        assert!(enable.await);
         cell
     }
 
