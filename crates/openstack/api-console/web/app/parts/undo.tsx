@@ -45,9 +45,10 @@ function Group({ title, tone, lines }: { title: string; tone: Tone; lines: VNode
   );
 }
 
+/** The direction controls of a name would also reverse the ports and addresses that follow it. */
 const showText = (text: string, at: number) => (
   <bdi key={at}>
-    <Message text={capital(text)} />
+    <Message text={capital(text.replace(/\p{Bidi_Control}/gu, ""))} />
   </bdi>
 );
 
