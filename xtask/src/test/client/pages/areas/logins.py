@@ -17,6 +17,7 @@ HARMLESS = (
     "Hour",
     "Day",
     "Check ",
+    "Choose project",
     "Download ",
     "Export",
     "Show ",
