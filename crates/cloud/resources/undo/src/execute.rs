@@ -30,6 +30,8 @@ const ACTIVATING_MAX: usize = 256;
 /// The longest wait for one item while the store is available. A creation delays all activations.
 const CREATE_TIMEOUT: Duration = Duration::from_secs(120);
 const ACTIVATE_TIMEOUT: Duration = Duration::from_secs(600);
+/// The time for one more attempt after a timeout.
+const LAST_ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY_PAUSE_MIN: Duration = Duration::from_millis(20);
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(2);
 /// The failures that a run stores, and the length of each one's reason.
@@ -174,6 +176,7 @@ impl Executor {
         let timeout = if phase == Phase::Create { CREATE_TIMEOUT } else { ACTIVATE_TIMEOUT };
         let mut deadline = world.now() + timeout;
         let mut pause = RETRY_PAUSE_MIN;
+        let mut is_last_attempt = false;
         loop {
             let cx = Cx::root(&self.ring, Some(run.requester.request_id.as_str().into()), deadline);
             let attempt = match phase {
@@ -187,9 +190,14 @@ impl Executor {
             };
             if view.read(|_| ()).await.is_err() {
                 deadline = world.now() + timeout;
-            } else if world.now() + pause >= deadline {
+                is_last_attempt = false;
+            } else if is_last_attempt {
                 let cause = cause.trim_end_matches('.');
                 return Err(ImportError::Failed(format!("its restore has timed out: {cause}. Repeat the undo later")));
+            } else if world.now() + pause >= deadline {
+                // This process may have been paused after the item's commit. An item that counts as failed is not activated.
+                is_last_attempt = true;
+                deadline = world.now() + pause + LAST_ATTEMPT_TIMEOUT;
             }
             world.sleep(pause).await;
             pause = (pause * 2).min(RETRY_PAUSE_MAX);
