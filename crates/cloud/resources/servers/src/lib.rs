@@ -75,6 +75,7 @@ mod rescue_device;
 pub mod reservation;
 mod resource_specs;
 pub mod restart_policy;
+pub mod restore;
 pub mod server;
 pub mod step;
 pub mod summary;

@@ -3,13 +3,13 @@
 use coordinator::Workflow;
 
 pub use crate::step::Context;
-use crate::{boot, change, delete, port, power, recycle, refusal, volume};
+use crate::{boot, change, delete, port, power, recycle, refusal, restore, volume};
 
 /// All workflows on servers and volumes, except migrations.
 pub fn all(context: &Context) -> Vec<Workflow> {
     let single = [
         delete::workflow,
-        recycle::undelete::workflow,
+        restore::undelete::workflow,
         recycle::erase::workflow,
         power::workflow,
         power::snapshot::workflow,

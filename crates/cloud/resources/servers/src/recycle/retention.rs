@@ -31,7 +31,7 @@ pub(crate) fn decide(world: &World, reader: &Reader<'_>, server: &Server) -> Res
 }
 
 /// The entry from which `server` is being restored.
-pub(super) fn find_restoring(
+pub(crate) fn find_restoring(
     reader: &Reader<'_>,
     server: &Server,
 ) -> Result<Option<(BinEntry, Revision)>, DecodeError> {

@@ -24,7 +24,7 @@ const NIC_INDEXES: &str = "nic_indexes";
 /// The note with the time of a stop that has preceded the deletion, in microseconds.
 const STOPPED: &str = "stopped_us";
 /// The note with the reason why the last restore has failed, worded for tenants.
-pub(super) const FAILURE: &str = "failure";
+pub(crate) const FAILURE: &str = "failure";
 /// The longest time between a stop and the deletion that it prepares, as with Terraform's `stop_before_destroy`.
 const STOP_LEAD_MAX: Duration = Duration::from_secs(300);
 /// The most bytes of a server with its user data. Larger user data stays in its table.
@@ -35,9 +35,9 @@ const SAVED_BYTES_MAX: usize = 128 * 1024;
 pub struct SavedNic {
     /// The port.
     pub port: PortId,
-    pub(super) nic: Nic,
+    pub(crate) nic: Nic,
     /// Orders the server's NICs.
-    pub(super) index: u32,
+    pub(crate) index: u32,
 }
 
 /// A deleted server.
@@ -48,7 +48,7 @@ pub struct SavedServer {
     /// Its NICs, in the guest's order.
     pub nics: Vec<SavedNic>,
     /// The attachment of its boot volume, or of its root disk in a pool.
-    pub(super) root: Option<Attachment>,
+    pub(crate) root: Option<Attachment>,
     stopped: Option<Wall>,
 }
 
@@ -151,13 +151,13 @@ pub(crate) fn find_data_node(server: &Server) -> Option<&str> {
     server.node.as_deref().filter(|_| has_disks || Security::of(&server.content.hardware).tpm.is_some())
 }
 
-pub(super) fn describe_server(server: &Server) -> Deletion<'_> {
+pub(crate) fn describe_server(server: &Server) -> Deletion<'_> {
     let Server { project, id, name, created, .. } = server;
     Deletion { project, kind: EntryKind::Server, resource: id, name, created: *created }
 }
 
 /// The space that the server occupies on its node.
-pub(super) fn find_holding(server: &Server) -> Option<Holding> {
+pub(crate) fn find_holding(server: &Server) -> Option<Holding> {
     let location = Location::Node(find_data_node(server)?.to_owned());
     let claimed = Holding::from_gib(location, server.resources().get(DISK_GB).copied().unwrap_or_default());
     // A flavor without a disk size claims nothing.
@@ -166,7 +166,7 @@ pub(super) fn find_holding(server: &Server) -> Option<Holding> {
 }
 
 /// Fills the new entry of a server that still has its ports and volumes.
-pub(super) fn save_server(reader: &Reader<'_>, entry: &mut BinEntry, server: &Server) -> Result<(), DecodeError> {
+pub(crate) fn save_server(reader: &Reader<'_>, entry: &mut BinEntry, server: &Server) -> Result<(), DecodeError> {
     save_with_ports(reader, entry, server.clone())?;
     entry.holdings.extend(find_holding(server));
     let user_data = UserData::key_of(&server.id);
@@ -196,7 +196,7 @@ pub(super) fn save_server(reader: &Reader<'_>, entry: &mut BinEntry, server: &Se
 }
 
 /// Saves `server` in place of an earlier copy, with the ports that it has now.
-pub(super) fn save_with_ports(
+pub(crate) fn save_with_ports(
     reader: &Reader<'_>,
     entry: &mut BinEntry,
     mut server: Server,

@@ -16,7 +16,6 @@ use telemetry::Cx;
 use volumes::operation::VOLUME_ATTACH;
 use volumes::{Attachment, AttachmentId, Phase, VolumeId, VolumeRecord};
 
-use super::saved::{Device, SavedAttachment, SavedNic};
 use crate::accept::Servers;
 use crate::accept::access::{changeable, require_committed};
 use crate::accept::error::AcceptError;
@@ -24,6 +23,7 @@ use crate::boot::nics::NICS_MAX;
 use crate::fields::bytes;
 use crate::operation::PORT_ATTACH;
 use crate::port::accept::backfill_ports;
+use crate::recycle::saved::{Device, SavedAttachment, SavedNic};
 use crate::server::{Nic, Server, Task, VmState};
 use crate::volume::accept::{require_hotpluggable, visible_attachments};
 use crate::volume::bus::{BusRequest, VolumeSlots, needs_stopped_guest};

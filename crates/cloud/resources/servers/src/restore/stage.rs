@@ -13,8 +13,6 @@ use volumes::VolumeRecord;
 use world::Wall;
 
 use super::reattach::{add_attachment, add_nic, check_port, check_volume, note_action};
-use super::retention::find_restoring;
-use super::saved::{SavedServer, find_data_node};
 use super::undelete::claim_capacity;
 use crate::accept::Servers;
 use crate::accept::access::require_attachments_idle;
@@ -24,6 +22,8 @@ use crate::deleted::DeletedServer;
 use crate::flavor::Flavor;
 use crate::location::GroupPlacement;
 use crate::operation::{UNDELETE, own_boot_budget};
+use crate::recycle::retention::find_restoring;
+use crate::recycle::saved::{SavedServer, find_data_node};
 use crate::server::{Server, Task, VmState};
 use crate::user_data::UserData;
 

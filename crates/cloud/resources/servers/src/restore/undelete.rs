@@ -21,11 +21,11 @@ use store::{DecodeError, Reader, Record, Txn};
 use volumes::allocation::{self, KeySource};
 use volumes::{Attachment, VolumeRecord};
 
-use super::retention::find_restoring;
 use crate::fields::bytes;
 use crate::host_capabilities::list_excluded_nodes;
 use crate::migration::Migration;
 use crate::operation::{DELETE, UNDELETE};
+use crate::recycle::retention::find_restoring;
 use crate::server::{Fault, Hints, Server, Task, VmState};
 use crate::step::scheduling::{self, CANDIDATES, NODES_TRIED_MAX, PlacementError, UNSUITABLE_MAX};
 use crate::step::{self, Context, disks};
