@@ -87,5 +87,8 @@ fn full_store_refuses_creates_until_deletes() {
 
     images.iter().for_each(|id| drop(admin.delete(&format!("/image/v2/images/{id}")).is(204)));
     admin.reaches(&admin.create("three"), "ACTIVE");
-    assert_eq!(cell.operator(&["status"])["store"]["low"], false);
+    until("the recycle bin has released enough entries", WITHIN, || {
+        let status = cell.try_operator(&["status"])?;
+        if status["store"]["low"] == false { Ok(()) } else { Err(status["store"].to_string()) }
+    });
 }

@@ -13,8 +13,8 @@ use super::pressure::Pressure;
 
 /// The most concurrent releases.
 pub(super) const BATCH_MAX: usize = 64;
-/// The bin shrinks when the store has reached this share of its limit. `mainstay status` warns earlier.
-const STORE_PERCENT_MAX: u64 = 90;
+/// The bin shrinks when the store has reached this share of its limit. It is below the warning of `mainstay status`.
+const STORE_PERCENT_MAX: u64 = 70;
 /// An entry is from the future if its retention starts later than this, which exceeds the usual skew between hosts.
 const CLOCK_SKEW_MAX: Duration = Duration::from_secs(60);
 
