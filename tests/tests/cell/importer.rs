@@ -72,10 +72,9 @@ fn import_on_etcd_continues_on_another_control_host() {
     let _etcd = start_etcd(&hosts, &etcd_address);
     hosts.first();
     hosts.operator("first", &["config", "set", "volume.openstack_pools", POOL]);
-    for node in ["n1", "n2"] {
-        hosts.join(node, &hosts.token("first", "agent"), node);
-        hosts.agent(node, node);
-    }
+    // One node, because the fake nodes of different hosts share no pool.
+    hosts.join("n1", &hosts.token("first", "agent"), "n1");
+    hosts.agent("n1", "n1");
     hosts.join("second", &hosts.token("first", "control"), "c2");
     hosts.serve("second", &["--rpc-listen", &second_address]);
     let inventory = collect_documents([SourceProject { servers: 2, ..SourceProject::default() }]);

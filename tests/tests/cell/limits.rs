@@ -129,6 +129,8 @@ fn sizes_are_limited(cell: &Cell, member: &Client, server: &str) {
     images[..2].iter().for_each(|id| drop(member.delete(&format!("/image/v2/images/{id}")).is(204)));
     create_large_image(member).is(201);
     let reuse = |id: &String| member.post("/image/v2/images", &json!({ "id": id })).status;
+    assert_eq!(reuse(&images[0]), 409, "the recycle bin reserves its id");
+    cell.purge_bin();
     assert_eq!([reuse(&images[0]), reuse(&images[1])], [201, 409]);
 }
 
@@ -140,6 +142,7 @@ fn ids_of_public_images_are_never_reused(cell: &Cell, admin: &Client) {
         admin.delete(&format!("/image/v2/images/{id}")).is(204);
         id
     });
+    cell.purge_bin();
     assert_eq!(ids.map(|id| admin.post("/image/v2/images", &json!({ "id": id })).status), [409, 201, 409]);
 }
 
