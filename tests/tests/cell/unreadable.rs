@@ -29,6 +29,8 @@ fn restart_with(cell: &mut Cell, key: &str, value: &[u8]) {
 #[test]
 fn unreadable_record_fails_requests_and_pauses_gc() {
     let mut cell = Cell::start(2);
+    // Otherwise the recycle bin would retain the blob in any case.
+    cell.operator(&["bin", "retention", "off"]);
     let storage = Storage(cell.admin());
     let [affected, other] = ["affected", "other"].map(|name| storage.0.create(name));
     storage.0.reaches(&affected, "ACTIVE");
