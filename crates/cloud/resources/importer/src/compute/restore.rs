@@ -173,6 +173,12 @@ impl Restorable for AttachmentRestore {
             Progress::Changing => return Ok(Presence::Absent),
             Progress::Detached => {}
         }
+        if let Device::Volume(attachment) = &self.saved.device
+            && let Some((volume, _)) = reader.get::<VolumeRecord>(&attachment.volume)?
+            && let Some(cause) = volumes::content::loss(reader, &volume)
+        {
+            return Ok(Presence::Conflict(format!("its volume is lost: {cause}. Restore a backup of it")));
+        }
         let [server, device] = list_ends(&self.saved);
         let missing = find_missing::<Server>(reader, planned, &server).or_else(|| match self.saved.device {
             Device::Volume(_) => find_missing::<VolumeRecord>(reader, planned, &device),
