@@ -9,7 +9,8 @@ use harness::{Hosts, Process, free_port, until};
 /// # Panics
 /// If etcd does not start.
 pub fn start_etcd(hosts: &Hosts, address: &str) -> Process {
-    let (home, dir) = (hosts.home("first").display().to_string(), hosts.home("etcd").display().to_string());
+    let home = hosts.home("first").display().to_string();
+    let dir = hosts.home("etcd").display().to_string();
     let run = |args: &[&str]| match hosts.run_binary(&[args, &["--home", &home]].concat()) {
         (true, _) => Ok(()),
         (false, output) => Err(output),
