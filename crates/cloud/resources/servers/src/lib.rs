@@ -12,7 +12,7 @@
 //!    code that workflows share.
 //! 4. Features, each with its requests and its workflows: `volume` and `port` (attach, detach), `boot`, `power` (and
 //!    snapshots), `change` (rebuild, rescue, suspend, shelve), `delete`, [`backup`] (all disks), [`import`],
-//!    [`recycle`] (the recycle bin). [`workflow`] lists them for the coordinator.
+//!    [`recycle`] and [`restore`] (the recycle bin). [`workflow`] lists them for the coordinator.
 //! 5. For nodes: [`password`]: passwords that guests post. [`reports`]: guest state reports. [`blobs`]: image content
 //!    for the nodes of servers. [`reconcile`]: correcting records from a node's inventory. For the API: [`console`]:
 //!    guest consoles. For identity: [`ComputeQuotas`]: quotas as limits. For operators: [`failing_nodes`]: nodes
