@@ -77,6 +77,13 @@ enum Verb {
     /// The process that the suite runner starts for each suite.
     #[command(hide = true)]
     RunSuite { tier: test::suites::Tier, name: String },
+    /// Install the prerequisites of suites without running them, for example before going offline.
+    Prepare {
+        /// The list that has the suites: the long suites, or the release check.
+        tier: test::suites::Tier,
+        /// The suites. The default is the whole list.
+        names: Vec<String>,
+    },
     /// Build the unoptimised binary that all other commands share, and print its path.
     Build,
     /// Apply automatic fixes: formatting and machine-fixable lints.
@@ -217,6 +224,7 @@ fn perform(verb: Verb) -> anyhow::Result<()> {
         Verb::Client => test::suites::run_long(&["client".to_owned()], true),
         Verb::ReleaseCheck(options) => test::suites::check_release(&options),
         Verb::RunSuite { tier, name } => test::suites::run_child(tier, &name),
+        Verb::Prepare { tier, names } => test::suites::prepare(tier, &names),
         Verb::Build => build::mainstay().map(|binary| println!("{}", binary.display())),
         Verb::Fix => test::fix(),
         Verb::Tidy => tidy::tidy(),

@@ -74,6 +74,14 @@ impl Tier {
         }
     }
 
+    /// The named suites, or else the required ones.
+    fn select(self, names: &[String]) -> anyhow::Result<Vec<&'static Suite>> {
+        if names.is_empty() {
+            return Ok(self.required().iter().collect());
+        }
+        names.iter().map(|name| self.find(name)).collect()
+    }
+
     fn find(self, name: &str) -> anyhow::Result<&'static Suite> {
         let optional = if self == Tier::Long { long::OPTIONAL } else { &[] };
         let suites = self.required().iter().chain(optional);
@@ -107,6 +115,21 @@ pub(crate) fn run_long(names: &[String], again: bool) -> anyhow::Result<()> {
     run_tier(Tier::Long, names, again)
 }
 
+/// `cargo xtask prepare`.
+pub(crate) fn prepare(tier: Tier, names: &[String]) -> anyhow::Result<()> {
+    let suites = tier.select(names)?;
+    packages::for_tests()?;
+    build::guest_image()?;
+    install_prerequisites(&suites)
+}
+
+fn install_prerequisites(suites: &[&Suite]) -> anyhow::Result<()> {
+    for suite in suites {
+        (suite.prepare)().with_context(|| format!("cannot install the prerequisites of `{}`", suite.name))?;
+    }
+    Ok(())
+}
+
 /// The body of the process that the runner starts for each suite.
 pub(crate) fn run_child(tier: Tier, name: &str) -> anyhow::Result<()> {
     ensure!(std::env::var_os(build::PREBUILT_VARIABLE).is_some(), "only the suite runner uses this command");
@@ -120,10 +143,7 @@ pub(crate) fn read_seed() -> anyhow::Result<u64> {
 }
 
 fn run_tier(tier: Tier, names: &[String], again: bool) -> anyhow::Result<()> {
-    let mut suites = names.iter().map(|name| tier.find(name)).collect::<anyhow::Result<Vec<_>>>()?;
-    if names.is_empty() {
-        suites.extend(tier.required());
-    }
+    let suites = tier.select(names)?;
     let seed = read_seed()?;
     let dir = paths::target().join("suites");
     fs::create_dir_all(dir.join("logs"))?;
@@ -144,9 +164,7 @@ fn run_tier(tier: Tier, names: &[String], again: bool) -> anyhow::Result<()> {
         pending.retain(|suite| !results.has_passed(suite.name, &inputs.fingerprint(suite, &binary)));
     }
     pending.sort_by_key(|suite| results.last_outcome(suite.name));
-    for suite in &pending {
-        (suite.prepare)().with_context(|| format!("cannot install the prerequisites of `{}`", suite.name))?;
-    }
+    install_prerequisites(&pending)?;
     for (number, suite) in (1..).zip(&pending) {
         println!("=== {number} of {}, {}: {}", pending.len(), suite.name, suite.description);
         let mut result = SuiteResult {
