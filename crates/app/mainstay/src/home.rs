@@ -378,9 +378,10 @@ impl Home {
         write_private(&self.dir.join("bootstrap.json"), serde_json::to_string_pretty(&raised)?.as_bytes())
     }
 
-    /// Records the endpoint of a control process, for operator commands.
-    pub fn note_process(&self, process: &rpc::Target) -> anyhow::Result<()> {
-        let note = ProcessFile { endpoint: process.endpoint.clone(), pid: std::process::id() };
+    /// Records the endpoint and the roles of a control process, for operator commands.
+    pub fn note_process(&self, process: &rpc::Target, roles: impl IntoIterator<Item = Role>) -> anyhow::Result<()> {
+        let roles = Some(roles.into_iter().map(|role| role.to_string()).collect());
+        let note = ProcessFile { endpoint: process.endpoint.clone(), pid: std::process::id(), roles };
         let file = self.dir.join("run").join(format!("{}-{}.json", process.role, process.name));
         write_private(&file, serde_json::to_string(&note)?.as_bytes())
     }
@@ -394,13 +395,24 @@ impl Home {
 
     /// Records the pid of an agent process, for operators and tests.
     pub fn note_agent(&self, first_node: &str, pid: u32) -> anyhow::Result<()> {
-        let note = ProcessFile { endpoint: String::new(), pid };
+        let note = ProcessFile { endpoint: String::new(), pid, roles: None };
         let file = self.dir.join("run").join(format!("agent-{first_node}.json"));
         write_private(&file, serde_json::to_string(&note)?.as_bytes())
     }
 
     /// The running control processes.
     pub fn processes(&self) -> anyhow::Result<Vec<rpc::Target>> {
+        self.select_processes(|_| true)
+    }
+
+    /// A running process with `role`. It makes no call, so it also works while the cell is failing.
+    pub fn find_process(&self, role: Role) -> Option<rpc::Target> {
+        let has_role = |roles: &Vec<String>| roles.iter().any(|name| name == role.as_str());
+        let found = self.select_processes(|note| note.roles.as_ref().is_none_or(has_role)).ok()?;
+        found.into_iter().find(|process| [Role::Control, role].contains(&process.role))
+    }
+
+    fn select_processes(&self, is_wanted: impl Fn(&ProcessFile) -> bool) -> anyhow::Result<Vec<rpc::Target>> {
         let mut found = Vec::new();
         let run = self.dir.join("run");
         let entries = fs::read_dir(&run).with_context(|| format!("nothing has run yet: no {}", run.display()))?;
@@ -411,7 +423,7 @@ impl Home {
             let Ok(role) = role.parse::<Role>() else { continue };
             let Ok(note) = serde_json::from_slice::<ProcessFile>(&fs::read(&path)?) else { continue };
             // A killed process leaves its file behind.
-            if role != Role::Agent && Path::new("/proc").join(note.pid.to_string()).exists() {
+            if role != Role::Agent && is_wanted(&note) && Path::new("/proc").join(note.pid.to_string()).exists() {
                 found.push(rpc::Target { role, name: name.to_owned(), endpoint: note.endpoint });
             }
         }
@@ -425,6 +437,8 @@ impl Home {
 struct ProcessFile {
     endpoint: String,
     pid: u32,
+    /// A control process has any set of roles. Earlier releases did not record them.
+    roles: Option<Vec<String>>,
 }
 
 /// Creates a directory that only its owner may enter. Missing parents are created with default permissions.
@@ -513,6 +527,22 @@ mod tests {
         let first = make();
         fs::remove_file(first.path("cell.json")).unwrap();
         assert_ne!(operator(first), operator(make()), "the CA was recreated");
+    }
+
+    #[tokio::test]
+    async fn control_process_is_found_only_for_its_roles() {
+        let dir = tempfile::tempdir().unwrap();
+        let world = OsHost::world(tokio::runtime::Handle::current(), dir.path());
+        let home = Home::open_or_create(&world, &dir.path().join("home"), &HomeOptions::default()).unwrap();
+        make_dir(&home.path("run")).unwrap();
+        let process = rpc::Target { role: Role::Control, name: "main".into(), endpoint: "127.0.0.1:5000".into() };
+        home.note_process(&process, [Role::Api, Role::Liveness]).unwrap();
+        assert_eq!(home.find_process(Role::Api), Some(process.clone()));
+        assert_eq!(home.find_process(Role::Coordinator), None);
+
+        let released = serde_json::json!({ "endpoint": process.endpoint, "pid": std::process::id() });
+        fs::write(home.path("run/control-main.json"), released.to_string()).unwrap();
+        assert_eq!(home.find_process(Role::Coordinator), Some(process));
     }
 
     #[tokio::test]

@@ -135,16 +135,7 @@ impl Connection {
             Cell::Local(home) => home,
             Cell::Remote(session) => return Ok(self.address(gateway::address_any(session, role))),
         };
-        let here = home.processes().unwrap_or_default();
-        if let Some(found) = here.into_iter().find(|process| [Role::Control, role].contains(&process.role)) {
-            // A control process has any set of several roles. If none is listed, the call itself reports the cause.
-            if role == Role::Api && found.role == Role::Control {
-                let listed = Box::pin(self.list_processes(role)).await.unwrap_or_default();
-                let is_listed = listed.iter().any(|it| it.target.role == found.role && it.target.name == found.name);
-                if !is_listed && let Some(other) = listed.into_iter().next() {
-                    return Ok(other);
-                }
-            }
+        if let Some(found) = home.find_process(role) {
             return Ok(self.address(found));
         }
         let elsewhere = self.list_processes(role).await.with_context(|| {

@@ -261,7 +261,7 @@ impl Base {
 
     /// Advertises that this process accepts calls. `api` is the URL of its public API, if any.
     pub(super) fn announce(&self, api: Option<&str>) -> anyhow::Result<()> {
-        self.plan.home.note_process(&self.target)?;
+        self.plan.home.note_process(&self.target, self.plan.parts())?;
         self.health.serving();
         let metrics = Some((Listing::METRICS, self.metrics_at.clone()));
         let https = api.and_then(|url| url.strip_prefix("https://")).map(|at| (Listing::HTTPS, at.to_owned()));
