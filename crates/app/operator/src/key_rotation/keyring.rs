@@ -5,6 +5,7 @@
 //! Operations refer to them by id, and contain no copies.
 
 use std::collections::BTreeSet;
+use std::fmt::Display;
 
 use balancers::tls_file::{self, TlsFile};
 use bytes::Bytes;
@@ -15,9 +16,9 @@ use key_manager::EncryptedPayload;
 use members::host::{self, Host};
 use records::saved_secrets;
 use recycle_bin::BinEntry;
-use secrets::{SecretsKey, SecretsKeys, Subject, Vault};
+use secrets::{SecretsKey, SecretsKeys, Subject, Vault, VaultError};
 use servers::firmware_state::{self, FirmwareStateRecord};
-use store::{Key, Reader, Record, Txn, View};
+use store::{DecodeError, Key, Reader, Record, Txn, View};
 use volumes::{BY_SECRETS_KEY, VolumeRecord};
 use world::World;
 
@@ -101,13 +102,13 @@ pub(crate) async fn reencrypt(
             let Some(entry) = reader.entry(key).filter(|_| bytes < BATCH_BYTES) else { break };
             let value = entry.record().cloned().unwrap_or_default();
             let mut change = Txn::new();
-            match reencrypt_record(world, vault, (reader, &mut change), key, &value) {
+            match reencrypt_record(world, vault, reader, &mut change, key, &value) {
                 Ok(fresh) => {
                     txn.merge(change).replace(key.clone(), entry.modified, fresh);
                     batch.reencrypted += 1;
                     bytes += value.len();
                 }
-                Err(reason) => batch.skipped.push(reason),
+                Err(error) => batch.skipped.push(error.to_string()),
             }
             batch.last = Some(key.clone());
         }
@@ -116,77 +117,92 @@ pub(crate) async fn reencrypt(
     Ok(decided.await?.value)
 }
 
-/// The record with its secret under the active key, on which `txn` then depends. The error names the resource.
+/// The reason why a record is skipped.
+#[derive(Debug, thiserror::Error)]
+enum ReencryptError {
+    #[error(transparent)]
+    Damaged(#[from] DecodeError),
+    #[error("{kind} {id}: {}", cause.0)]
+    Vault { kind: &'static str, id: String, cause: VaultError },
+    #[error("deleted {0}")]
+    InBin(Box<ReencryptError>),
+}
+
+/// Adds the owner of a secret to an error of the vault.
+fn name_owner(kind: &'static str, id: &impl Display) -> impl FnOnce(VaultError) -> ReencryptError {
+    move |cause| ReencryptError::Vault { kind, id: id.to_string(), cause }
+}
+
+/// The record with its secret under the active key, on which `txn` then depends.
 fn reencrypt_record(
     world: &World,
     vault: &Vault,
-    (reader, txn): (&Reader<'_>, &mut Txn),
+    reader: &Reader<'_>,
+    txn: &mut Txn,
     key: &Key,
     value: &[u8],
-) -> Result<Bytes, String> {
+) -> Result<Bytes, ReencryptError> {
     let record = if key.as_bytes().starts_with(UserCredential::TABLE.as_bytes()) {
-        let mut credential = UserCredential::decode(value).map_err(|error| error.to_string())?;
+        let mut credential = UserCredential::decode(value)?;
         let fresh = vault.reencrypt(world, (reader, txn), Subject::Credential(&credential.id), &credential.encrypted);
-        credential.encrypted = fresh.map_err(|error| format!("credential {}: {}", credential.id, error.0))?;
+        credential.encrypted = fresh.map_err(name_owner("credential", &credential.id))?;
         credential.encode()
     } else if key.as_bytes().starts_with(FirmwareStateRecord::TABLE.as_bytes()) {
-        let mut state = FirmwareStateRecord::decode(value).map_err(|error| error.to_string())?;
+        let mut state = FirmwareStateRecord::decode(value)?;
         let server = state.key_subject();
         let fresh = vault.reencrypt(world, (reader, txn), Subject::FirmwareState(&server), &state.key);
-        state.key = fresh.map_err(|error| format!("server {server}: {}", error.0))?;
+        state.key = fresh.map_err(name_owner("server", &server))?;
         state.encode()
     } else if key.as_bytes().starts_with(IdentityProvider::TABLE.as_bytes()) {
-        let mut provider = IdentityProvider::decode(value).map_err(|error| error.to_string())?;
+        let mut provider = IdentityProvider::decode(value)?;
         if let Some(oidc) = &mut provider.oidc {
             let subject = Subject::ClientSecret(&provider.id);
             let fresh = vault.reencrypt(world, (reader, txn), subject, &oidc.encrypted_secret);
-            oidc.encrypted_secret = fresh.map_err(|error| format!("identity provider {}: {}", provider.id, error.0))?;
+            oidc.encrypted_secret = fresh.map_err(name_owner("identity provider", &provider.id))?;
         }
         provider.encode()
     } else if key.as_bytes().starts_with(EncryptedPayload::TABLE.as_bytes()) {
-        let mut payload = EncryptedPayload::decode(value).map_err(|error| error.to_string())?;
-        payload
-            .reencrypt(world, vault, reader, txn)
-            .map_err(|error| format!("secret {}: {}", payload.secret, error.0))?;
+        let mut payload = EncryptedPayload::decode(value)?;
+        payload.reencrypt(world, vault, reader, txn).map_err(name_owner("secret", &payload.secret))?;
         payload.encode()
     } else if key.as_bytes().starts_with(Chunk::TABLE.as_bytes()) {
-        let mut chunk = Chunk::decode(value).map_err(|error| error.to_string())?;
+        let mut chunk = Chunk::decode(value)?;
         let fresh = vault.reencrypt(world, (reader, txn), Subject::TakeoverChunk(&chunk.id), &chunk.encrypted);
-        chunk.encrypted = fresh.map_err(|error| format!("takeover documents {}: {}", chunk.id, error.0))?;
+        chunk.encrypted = fresh.map_err(name_owner("takeover documents", &chunk.id))?;
         chunk.encode()
     } else if key.as_bytes().starts_with(DomainConfig::TABLE.as_bytes()) {
-        let mut config = DomainConfig::decode(value).map_err(|error| error.to_string())?;
+        let mut config = DomainConfig::decode(value)?;
         if let Some(password) = &mut config.encrypted_password {
             let fresh = vault.reencrypt(world, (reader, txn), Subject::BindPassword(config.domain.as_str()), password);
-            *password = fresh.map_err(|error| format!("directory of domain {}: {}", config.domain, error.0))?;
+            *password = fresh.map_err(name_owner("directory of domain", &config.domain))?;
         }
         config.encode()
     } else if key.as_bytes().starts_with(Host::TABLE.as_bytes()) {
-        let mut host = Host::decode(value).map_err(|error| error.to_string())?;
+        let mut host = Host::decode(value)?;
         if let Some(saved) = &mut host.settings {
             let fresh = vault.reencrypt(world, (reader, txn), Subject::HostSettings(&host.name), &saved.encrypted);
-            saved.encrypted = fresh.map_err(|error| format!("host {}: {}", host.name, error.0))?;
+            saved.encrypted = fresh.map_err(name_owner("host", &host.name))?;
         }
         host.encode()
     } else if key.as_bytes().starts_with(TlsFile::TABLE.as_bytes()) {
-        let mut file = TlsFile::decode(value).map_err(|error| error.to_string())?;
+        let mut file = TlsFile::decode(value)?;
         if let Some(encrypted) = &mut file.encrypted_key {
             let fresh = vault.reencrypt(world, (reader, txn), Subject::BalancerKey(&file.id.to_string()), encrypted);
-            *encrypted = fresh.map_err(|error| format!("load balancer {}: {}", file.balancer, error.0))?;
+            *encrypted = fresh.map_err(name_owner("load balancer", &file.balancer))?;
         }
         file.encode()
     } else if key.as_bytes().starts_with(BinEntry::TABLE.as_bytes()) {
-        let mut entry = BinEntry::decode(value).map_err(|error| error.to_string())?;
+        let mut entry = BinEntry::decode(value)?;
         for saved in entry.records.iter_mut().filter(|saved| saved_secrets::find_key_id(saved).is_some()) {
-            let fresh = reencrypt_record(world, vault, (reader, txn), &saved.key, &saved.value);
-            saved.value = fresh.map_err(|reason| format!("deleted {reason}"))?;
+            let fresh = reencrypt_record(world, vault, reader, txn, &saved.key, &saved.value);
+            saved.value = fresh.map_err(|error| ReencryptError::InBin(Box::new(error)))?;
         }
         entry.encode()
     } else {
-        let mut volume = VolumeRecord::decode(value).map_err(|error| error.to_string())?;
+        let mut volume = VolumeRecord::decode(value)?;
         if let Some(encryption) = &mut volume.encryption {
             let fresh = vault.reencrypt(world, (reader, txn), Subject::VolumeKey, &encryption.key);
-            encryption.key = fresh.map_err(|error| format!("volume {}: {}", volume.id, error.0))?;
+            encryption.key = fresh.map_err(name_owner("volume", &volume.id))?;
         }
         volume.encode()
     };
