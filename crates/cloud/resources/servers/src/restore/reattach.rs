@@ -183,8 +183,11 @@ pub(super) fn note_action(cx: &Cx, caller: &Caller, server: &Server, action: &st
 
 /// Rejects an existing volume that a server of `project` cannot get.
 pub(super) fn check_volume(reader: &Reader<'_>, project: &ProjectId, id: VolumeId) -> Result<(), AcceptError> {
-    let text = if reader.get::<VolumeRecord>(&id)?.is_some_and(|(volume, _)| volume.project != *project) {
+    let Some((volume, _)) = reader.get::<VolumeRecord>(&id)? else { return Ok(()) };
+    let text = if volume.project != *project {
         format!("its volume {id} belongs to another project. Transfer it back")
+    } else if let Some(cause) = volumes::content::loss(reader, &volume) {
+        format!("its volume {id} is lost: {cause}. Restore a backup of it")
     } else if let Some((other, _)) = reader.get::<Attachment>(&id)? {
         format!("its volume {id} is attached to the server {}. Detach it", other.server)
     } else {
