@@ -18,8 +18,9 @@ use crate::guest::guests::Guests;
 use crate::guest::hardware::HardwareRecord;
 use crate::layout::{GuestDir, GuestRecord};
 
-/// A guest can delay its deletion by at most these times: without a responding guest agent, and with one.
-const PING_TIMEOUT: Duration = Duration::from_millis(500);
+/// A guest can delay its deletion by at most these times: without a responding guest agent, and with one. A busy
+/// guest responds late, and has the most unwritten data.
+const PING_TIMEOUT: Duration = Duration::from_secs(2);
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Destroys a guest, except for its lasting files. It writes no file, so it succeeds on a full disk.
@@ -115,6 +116,7 @@ mod tests {
             guests.prepare(&spec, &image).await.unwrap();
             guests.run(&spec, Run(1)).await.unwrap();
             inode = read_inode(&guests);
+            assert_eq!(guests.has_unused_disks(), Ok(false));
             std::fs::write(guests.layout.guest(spec.id).pre_resize_disk(), "outdated").unwrap();
             retain(&guests, spec.id).await.unwrap();
         });
@@ -123,6 +125,7 @@ mod tests {
             guests.remove(spec.id).await.unwrap();
             let inventory = guests.inventory().await.unwrap();
             assert_eq!((inventory.guests.len(), inventory.retained), (0, vec![spec.id]));
+            assert_eq!(guests.has_unused_disks(), Ok(true));
             assert_eq!(guests.storage.ensure_free_space(u64::MAX), Ok(false));
             assert!(guests.layout.storage.base(&spec.image).exists(), "its base image is not evicted");
 
