@@ -210,6 +210,9 @@ async fn delete(
     common::check_known_params::<ShowParameters>(&pairs, cx.microversion, 75)?;
     let user = owner(&caller, cx.microversion, common::last(&pairs, "user_id"))?;
     let (call, mut span) = cloud.open(&cx, "DELETE /os-keypairs/{name}", None);
-    span.note(cloud.key_pairs.delete(&call, &user, &name).await).map_err(fault::key_pair)?;
+    let deleted = cloud.key_pairs.delete(&call, &user, &name, |reader, pair, txn| {
+        servers::recycle::retain_key_pair(call.world(), reader, &caller, pair, txn);
+    });
+    span.note(deleted.await).map_err(fault::key_pair)?;
     Ok(if cx.microversion.at_least(2, 2) { StatusCode::NO_CONTENT } else { StatusCode::ACCEPTED })
 }

@@ -1,10 +1,14 @@
-//! Servers return from the recycle bin with their state, NICs and volumes.
+//! Servers return from the recycle bin with their state, NICs, volumes and key pairs.
 
 use std::time::Duration;
 
-use cell_tests::{Cell, Client, until};
+use cell_tests::{Cell, Client, Hosts, until};
 use serde_json::{Value, json};
 
+use crate::tenant::member;
+
+const KEY_PAIRS: &str = "/compute/v2.1/os-keypairs";
+const PUBLIC_KEY: &str = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIAEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEB";
 const SERVERS: &str = "/compute/v2.1/servers";
 const WITHIN: Duration = Duration::from_secs(120);
 
@@ -217,4 +221,112 @@ fn stop_that_prepared_the_deletion_is_undone() {
     admin.vanishes(&server);
     assert_eq!(undo(&admin, json!({ "resources": [server] })), json!([]));
     assert_eq!(admin.show(&server).text("/server/status"), "ACTIVE");
+}
+
+/// The planned items of one kind.
+fn plan(client: &Client, selection: Value, kind: &str) -> Vec<Value> {
+    let planned = client.post("/recycle-bin/v1/plans", &json!({ "undo": selection })).is(200).body;
+    planned["plan"]["items"].as_array().expect("a list").iter().filter(|item| item["kind"] == kind).cloned().collect()
+}
+
+#[test]
+fn lost_boot_volume_is_a_conflict() {
+    let mut hosts = Hosts::init();
+    hosts.join("node", &hosts.token("first", "agent"), "n1");
+    hosts.agent("node", "n1");
+    let admin = hosts.admin("first");
+    let mut request = request_volume_backed(&admin, 0);
+    request["server"]["block_device_mapping_v2"][0]["delete_on_termination"] = json!(false);
+    let server = boot(&admin, &request);
+    delete(&admin, &server);
+    let plan_server = || plan(&admin, json!({ "resources": [server] }), "server").remove(0);
+    assert_eq!(plan_server()["status"], "restore");
+
+    hosts.kill("node");
+    hosts.operator("first", &["node", "remove", "n1", "--force"]);
+    let item = plan_server();
+    assert_eq!(item["status"], "conflict");
+    assert!(item["reason"].to_string().contains("is lost: its host was removed"), "{item}");
+}
+
+fn import_key(client: &Client, name: &str, public_key: &str) {
+    client.post(KEY_PAIRS, &json!({ "keypair": { "name": name, "public_key": public_key } })).is(200);
+}
+
+fn delete_key(client: &Client, name: &str) {
+    client.delete(&format!("{KEY_PAIRS}/{name}")).is(202);
+}
+
+/// Imports a key pair, and creates a server with it.
+fn boot_with_key(client: &Client, name: &str) -> String {
+    import_key(client, name, PUBLIC_KEY);
+    let image = client.get("/image/v2/images?name=tiny").is(200).text("/images/0/id");
+    let server = json!({ "name": "web", "flavorRef": "1", "imageRef": image, "networks": "none", "key_name": name });
+    boot(client, &json!({ "server": server }))
+}
+
+#[test]
+fn key_pair_returns_only_with_its_server() {
+    let cell = Cell::start(1);
+    let ann = member(&cell.admin());
+    let long_name = "k".repeat(255);
+    let names = ["early", long_name.as_str(), "revoked"];
+    let [early, late, _running] = names.map(|name| boot_with_key(&ann, name));
+    let show_keys = || names.map(|name| ann.get(&format!("{KEY_PAIRS}/{name}")).body["keypair"].clone());
+    let mut expected = show_keys();
+    import_key(&ann, "unused", PUBLIC_KEY);
+    delete_key(&ann, "unused");
+    assert!(list_entries(&ann).is_empty());
+    delete_key(&ann, "revoked");
+    delete_key(&ann, "early");
+    delete(&ann, &early);
+    delete(&ann, &late);
+    delete_key(&ann, &long_name);
+
+    assert_eq!(plan(&ann, json!({ "resources": ["early"] }), "key pair")[0]["status"], "skipped");
+    let planned = plan(&ann, json!({ "since": "1h" }), "key pair");
+    assert_eq!(Vec::from_iter(planned.iter().map(|item| item["status"].clone())), ["restore", "restore", "skipped"]);
+    assert_eq!(undo(&ann, json!({ "resources": [early] })), json!([]));
+    assert_eq!(show_keys().map(|pair| pair.is_object()), [true, false, false]);
+    operate(&cell, &["undo", "--project", &ann.project, "--since", "1h", "--yes"]);
+    expected[2] = Value::Null;
+    assert_eq!(show_keys(), expected);
+    assert_eq!(list_entries(&ann).len(), 1);
+    cell.audits_clean(WITHIN);
+}
+
+#[test]
+fn key_pair_restore_obeys_rights_quota_and_newer_keys() {
+    let cell = Cell::start(1);
+    let admin = cell.admin();
+    let ann = member(&admin);
+    let user = json!({ "user": { "name": "bob", "password": "Secret-1" } });
+    let user = admin.post("/identity/v3/users", &user).is(201).text("/user/id");
+    let role = admin.get("/identity/v3/roles?name=member").is(200).text("/roles/0/id");
+    send(&admin, "PUT", &format!("/identity/v3/projects/{}/users/{user}/roles/{role}", ann.project), None);
+    let bob = admin.login("bob", "Secret-1", "blue");
+    let server = boot_with_key(&bob, "key");
+    delete(&bob, &server);
+    delete_key(&bob, "key");
+    let selection = json!({ "since": "1h", "project_id": bob.project });
+    let plan_key = |client: &Client| plan(client, selection.clone(), "key pair")[0]["status"].clone();
+    assert_eq!([&bob, &admin, &ann].map(plan_key), ["restore", "restore", "skipped"]);
+
+    let quotas = format!("/compute/v2.1/os-quota-sets/{}", bob.project);
+    for (quota, status) in [("instances", "skipped"), ("key_pairs", "conflict")] {
+        send(&admin, "PUT", &quotas, Some(&json!({ "quota_set": { quota: 0 } })));
+        assert_eq!(plan_key(&bob), status, "{quota}");
+        send(&admin, "PUT", &quotas, Some(&json!({ "quota_set": { quota: 1 } })));
+    }
+
+    let newer = PUBLIC_KEY.replace("AQEB", "BwcH");
+    import_key(&bob, "key", &newer);
+    assert_eq!(plan_key(&bob), "conflict");
+    assert_eq!(undo(&bob, selection.clone()), json!([]));
+    assert_eq!(bob.get(&format!("{KEY_PAIRS}/key")).is(200).text("/keypair/public_key"), newer);
+
+    delete(&bob, &server);
+    admin.delete(&format!("/identity/v3/users/{user}")).is(204);
+    assert_eq!(plan_key(&admin), "conflict");
+    cell.audits_clean(WITHIN);
 }

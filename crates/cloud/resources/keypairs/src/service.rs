@@ -65,12 +65,19 @@ impl KeyPairs {
         Ok(generated)
     }
 
-    /// Deletes a key pair. Servers created with it retain the key.
-    pub async fn delete(&self, cx: &Cx, user: &UserId, name: &str) -> Result<(), KeyPairError> {
+    /// Deletes a key pair. Servers created with it retain the key. `retain` may add its entry in the recycle bin.
+    pub async fn delete(
+        &self,
+        cx: &Cx,
+        user: &UserId,
+        name: &str,
+        retain: impl Fn(&Reader<'_>, &KeyPair, &mut Txn),
+    ) -> Result<(), KeyPairError> {
         self.commit(cx, |reader, txn| {
             let (pair, revision) = required(reader, user, name)?;
             txn.remove(pair.key(), revision);
             quota::refund(user.as_str(), KEY_PAIRS, 1, txn);
+            retain(reader, &pair, txn);
             Ok(())
         })
         .await

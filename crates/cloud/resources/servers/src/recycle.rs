@@ -1,4 +1,4 @@
-//! Servers, their attachments and their groups in the recycle bin.
+//! Servers, their attachments, their groups and their key pairs in the recycle bin.
 //!
 //! | transition | module | the server's record | its entry |
 //! | --- | --- | --- | --- |
@@ -9,8 +9,10 @@
 //! | `server.erase` | `erase` | | removed |
 
 pub(crate) mod erase;
+mod key_pair;
 pub(crate) mod retention;
 pub(crate) mod saved;
 
 pub use erase::begin_erase;
+pub use key_pair::{is_key_pair_in_use, retain_key_pair};
 pub use saved::{Device, SavedAttachment, SavedNic, SavedServer, find_restore_failure};

@@ -53,6 +53,7 @@ kinds! {
     resources {
         Server: "server", "server";
         ServerGroup: "server_group", "server group";
+        KeyPair: "key_pair", "key pair";
         Volume: "volume", "volume";
         Snapshot: "snapshot", "snapshot";
         Backup: "backup", "volume backup";

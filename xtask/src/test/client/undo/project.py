@@ -24,9 +24,6 @@ class Project:
         (self.dir / "shop.tf").symlink_to(Path(__file__).with_name("shop.tf"))
         (self.dir / "tiny.qcow2").symlink_to(self.lab.tools.parent / "guest/tiny.qcow2")
         run("ssh-keygen", "-t", "ed25519", "-N", "", "-f", self.dir / "key")
-        # Key pairs are credentials, which no undo restores. So Terraform must not own this one.
-        key = {"name": "key", "public_key": (self.dir / "key.pub").read_text()}
-        self.lab.member.call("POST", "compute/os-keypairs", {"keypair": key})
         self.run_terraform("apply", "-auto-approve")
 
     def destroy(self) -> None:

@@ -71,6 +71,11 @@ resource "openstack_networking_port_v2" "web" {
   security_group_ids = [openstack_networking_secgroup_v2.web.id]
 }
 
+resource "openstack_compute_keypair_v2" "key" {
+  name       = "key"
+  public_key = file("key.pub")
+}
+
 resource "openstack_compute_servergroup_v2" "apart" {
   name     = "apart"
   policies = ["soft-anti-affinity"]
@@ -80,7 +85,7 @@ resource "openstack_compute_instance_v2" "web" {
   name        = "web"
   flavor_name = "tpm"
   image_id    = openstack_images_image_v2.own.id
-  key_pair    = "key"
+  key_pair    = openstack_compute_keypair_v2.key.name
   user_data   = local.user_data
   metadata    = { role = "web" }
   network {
@@ -107,7 +112,7 @@ resource "openstack_compute_volume_attach_v2" "data" {
 resource "openstack_compute_instance_v2" "db" {
   name                = "db"
   flavor_name         = "small"
-  key_pair            = "key"
+  key_pair            = openstack_compute_keypair_v2.key.id
   user_data           = local.user_data
   config_drive        = true
   security_groups     = [openstack_networking_secgroup_v2.web.name]

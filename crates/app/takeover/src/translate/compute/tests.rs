@@ -229,7 +229,8 @@ fn repeated_import_retains_local_changes() {
         .cell
         .block_on(services.servers.set_limits(&fixture.cx, "shop", &[("cores".to_owned(), 9)].into(), false))
         .unwrap();
-    fixture.cell.block_on(services.key_pairs.delete(&fixture.cx, &"ann".parse().unwrap(), "key")).unwrap();
+    let ann = "ann".parse().unwrap();
+    fixture.cell.block_on(services.key_pairs.delete(&fixture.cx, &ann, "key", |_, _, _| ())).unwrap();
     fixture.create(quota(2));
     fixture.create(pair);
     assert_eq!(json!(fixture.list::<placement::quota::Limits>()[0].limits), json!({ "cores": 9, "ram": 2 }));

@@ -1,4 +1,6 @@
-//! The items that restore servers, their attachments and server groups through [`servers::recycle`].
+//! The items that restore servers, their attachments, server groups and key pairs through [`servers::recycle`].
+
+mod key_pair;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -19,6 +21,7 @@ use store::{Reader, Record};
 use telemetry::Cx;
 use volumes::VolumeRecord;
 
+use self::key_pair::KeyPairRestore;
 use crate::action::Presence;
 use crate::error::ImportError;
 use crate::key::{ItemKind, Key};
@@ -39,6 +42,8 @@ pub(crate) fn list_restorable(
         Arc::new(AttachmentRestore { entry: id, project: entry.project.clone(), saved, caller: authority.to_caller() })
     } else if id.kind == EntryKind::ServerGroup {
         Arc::new(GroupRestore { entry: id, group: entry.saved()? })
+    } else if id.kind == EntryKind::KeyPair {
+        Arc::new(KeyPairRestore { entry: id, project: entry.project.clone(), pair: entry.saved()? })
     } else {
         return Ok(Vec::new());
     };
@@ -57,7 +62,9 @@ impl Restorable for ServerRestore {
         let group = Vec::from_iter(self.saved.server.group.iter().map(|id| Key::new(ItemKind::ServerGroup, id)));
         // Attachments use another phrase, so that none of them can displace a server.
         let claims = needs.iter().map(|key| format!("use of {key}")).collect();
-        Relations { needs, claims, follows: group.clone(), includes: group, ..Relations::default() }
+        let mut includes = group.clone();
+        includes.extend(key_pair::find_included(&self.saved.server, &self.caller));
+        Relations { needs, claims, follows: group, includes, ..Relations::default() }
     }
 
     fn check(&self, _: &Services, reader: &Reader<'_>, planned: &BTreeSet<Key>) -> Result<Presence, ImportError> {
@@ -83,6 +90,7 @@ impl Restorable for ServerRestore {
         let server = &self.saved.server;
         let mut effects = Effects::default();
         if !is_staged(reader, &self.entry)? {
+            effects.host_demands = self.list_host_demands(reader)?;
             for (resource, amount) in server.charges() {
                 effects.demands.push(describe_demand(reader, &server.project, resource, amount)?);
             }
@@ -172,12 +180,6 @@ impl Restorable for AttachmentRestore {
             Progress::Attached => return Ok(Presence::Present),
             Progress::Changing => return Ok(Presence::Absent),
             Progress::Detached => {}
-        }
-        if let Device::Volume(attachment) = &self.saved.device
-            && let Some((volume, _)) = reader.get::<VolumeRecord>(&attachment.volume)?
-            && let Some(cause) = volumes::content::loss(reader, &volume)
-        {
-            return Ok(Presence::Conflict(format!("its volume is lost: {cause}. Restore a backup of it")));
         }
         let [server, device] = list_ends(&self.saved);
         let missing = find_missing::<Server>(reader, planned, &server).or_else(|| match self.saved.device {

@@ -169,6 +169,7 @@ pub(crate) fn find_holding(server: &Server) -> Option<Holding> {
 pub(crate) fn save_server(reader: &Reader<'_>, entry: &mut BinEntry, server: &Server) -> Result<(), DecodeError> {
     save_with_ports(reader, entry, server.clone())?;
     entry.holdings.extend(find_holding(server));
+    super::key_pair::add_reference(entry, server);
     let user_data = UserData::key_of(&server.id);
     if let Some(value) = reader.entry(&user_data).and_then(store::Entry::record) {
         let saved: usize = entry.records.iter().map(|record| record.value.len()).sum();

@@ -32,6 +32,7 @@ def check(lab: Lab) -> None:
     project.destroy()
     for path in ("compute/servers", "volumev3/volumes", "network/v2.0/floatingips", "network/v2.0/routers"):
         assert not lab.member.get(path), path
+    assert not lab.member.call("GET", "compute/os-keypairs")["keypairs"]
     kill_agent(lab)
     lab.assert_healthy()
 
