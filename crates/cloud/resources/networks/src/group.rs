@@ -246,25 +246,42 @@ pub fn delete(plan: &mut Plan<'_>, id: GroupId) -> Result<(), NetError> {
 /// Deletes some referring rules and RBAC policies of a group that [`delete`] accepts, but cannot delete in one transaction.
 /// Returns true once it can. The revision number stays, so a conditional deletion still applies afterwards.
 pub fn delete_reference_batch(plan: &mut Plan<'_>, id: GroupId) -> Result<bool, NetError> {
-    if plan.fits(|plan| delete(plan, id))? {
-        return Ok(true);
-    }
+    let fits = plan.fits(|plan| delete(plan, id))?;
     let (group, revision) = plan::owned::<SecurityGroup>(plan.reader, plan.requester, &id)?;
+    let mut referrers = find_referrers(plan.reader, id)?;
+    // The recycle bin's copies of the group and of the removed rules need space too.
+    let mut bytes = group.encode().len();
+    let first_excess = referrers.iter().position(|(referrer, _)| {
+        bytes += estimate_removal_bytes(referrer, id);
+        !plan.has_space(bytes)
+    });
+    match first_excess {
+        Some(position) => referrers.truncate(position.max(1)),
+        None if fits => return Ok(true),
+        None => {}
+    }
     // A port that joins concurrently changes this counter.
     plan.require_unchanged(Resource::Port.use_key(&group.standard.project));
-    let referrers = find_referrers(plan.reader, id)?;
     if referrers.is_empty() {
         plan.txn.replace(group.key(), revision, group.encode());
         policy::delete_batch(plan, Object::SecurityGroup(id))?;
     }
     for (referrer, revision) in referrers {
         // The record, its revision, and its project's quota.
-        if !plan.has_capacity(3) || !plan.has_space(referrer.encode().len()) {
+        if !plan.has_capacity(3) {
             break;
         }
         remove_references(plan, referrer, revision, id);
     }
     Ok(false)
+}
+
+/// The most bytes that [`remove_references`] writes: each rule is then either in the record or in the recycle bin.
+fn estimate_removal_bytes(referrer: &SecurityGroup, remote: GroupId) -> usize {
+    /// The key, ids and times of the group, which the bin saves with each rule.
+    const SAVED_GROUP_BYTES: usize = 256;
+    let removed = referrer.rules.iter().filter(|rule| rule.remote == Remote::Group(remote)).count();
+    referrer.encode().len() + removed * (SAVED_GROUP_BYTES + referrer.standard.name.len())
 }
 
 /// The other groups with a rule whose remote group is `id`.
