@@ -51,12 +51,16 @@ impl Stack<'_> {
     }
 
     fn undo(&self, selection: &Value) {
+        let run = self.try_undo(selection);
+        assert_eq!(run["undo"]["status"], "done", "{run}");
+    }
+
+    fn try_undo(&self, selection: &Value) -> Value {
         let id = self.client.post("/recycle-bin/v1/undos", &json!({ "undo": selection })).is(202).text("/undo/id");
-        let run = until("the undo has ended", WITHIN, || {
+        until("the undo has ended", WITHIN, || {
             let run = self.client.get(&format!("/recycle-bin/v1/undos/{id}")).is(200).body;
             if run["undo"]["status"] == "running" { Err(run.to_string()) } else { Ok(run) }
-        });
-        assert_eq!(run["undo"]["status"], "done", "{run}");
+        })
     }
 }
 
@@ -115,4 +119,25 @@ fn balancer_returns_whole_however_it_was_deleted() {
     assert_eq!(plan["items"][0]["status"], "conflict", "{plan}");
     assert!(plan["items"][0]["reason"].to_string().contains(&successor), "{plan}");
     cell.audits_clean(WITHIN);
+}
+
+#[test]
+fn balancer_that_returns_in_error_is_reported() {
+    let cell = Cell::start(1);
+    let admin = cell.admin();
+    let (network, _) = routed_network(&cell, &admin, &admin);
+    let mut stack = Stack { client: &admin, paths: Vec::new() };
+    let balancer =
+        stack.create(&format!("{LBAAS}/loadbalancers"), "loadbalancer", json!({ "vip_network_id": network }));
+    let http = json!({ "loadbalancer_id": balancer, "protocol": "HTTP", "protocol_port": 80 });
+    stack.create(&format!("{LBAAS}/listeners"), "listener", http);
+    let before = stack.show();
+    stack.paths.iter().rev().for_each(|path| stack.delete(path, ""));
+
+    cell.operator(&["node", "disable", "node-1", "--reason", "repair"]);
+    let run = stack.try_undo(&json!({ "since": "1h" }));
+    assert_eq!(run["undo"]["status"], "incomplete", "{run}");
+    assert!(run["undo"]["problems"].to_string().contains(&format!("{balancer} is in ERROR")), "{run}");
+    cell.operator(&["node", "enable", "node-1"]);
+    assert_eq!(stack.show(), before);
 }

@@ -228,11 +228,18 @@ impl Restorable for Item {
 
     async fn activate(&self, services: &Services, cx: &Cx) -> Result<(), ImportError> {
         services.balancers.restore(cx, &self.requester, &self.entry, &self.deleted).await?;
-        // A balancer in ERROR is restored too: its objects must follow, and it starts by itself when a node is available.
-        let is_pending = |it: &Balancer| it.applied_generation < it.generation && it.failure.is_none() && !it.deleting;
+        let id = self.balancer().id;
         let settled = services.wait_for(&[Balancer::TABLE], |reader| {
-            let found = reader.shared::<Balancer>(&self.balancer().id)?;
-            Ok(found.is_none_or(|(balancer, _)| !is_pending(&balancer)).then_some(()))
+            let found = reader.shared::<Balancer>(&id)?.filter(|(balancer, _)| !balancer.deleting);
+            let Some((balancer, _)) = found else { return Ok(Some(())) };
+            if balancer.failure.is_some() {
+                // Its objects still follow, since a failed activation blocks nothing. The stored cause can name hosts.
+                return Err(ImportError::Failed(format!(
+                    "it exists again and needs no further undo, but load balancer {id} is in ERROR. Its attribute \
+                     `fault` has the cause"
+                )));
+            }
+            Ok((balancer.applied_generation >= balancer.generation).then_some(()))
         });
         settled.await
     }
