@@ -1,9 +1,9 @@
-//! `mainstay undo`, `mainstay bin` and the tenants' routes: rights, plans, quota, and a crash during a run.
+//! `mainstay undo`, `mainstay bin` and the tenants' routes: rights, plans, quota, capacity, etcd, and a crash during a run.
 
 use std::process::Command;
 use std::time::Duration;
 
-use cell_tests::{Cell, Client, SplitCell, Storage, until};
+use cell_tests::{Cell, Client, Hosts, SplitCell, Storage, free_port, start_etcd, until};
 use serde_json::{Value, json};
 
 use crate::tenant::member;
@@ -18,6 +18,17 @@ fn create_and_delete_network(client: &Client, name: &str) -> String {
     let id = client.post(NETWORKS, &json!({ "network": { "name": name } })).is(201).text("/network/id");
     client.delete(&format!("{NETWORKS}/{id}")).is(204);
     id
+}
+
+fn delete_server(client: &Client, server: &str) {
+    client.delete(&format!("/compute/v2.1/servers/{server}")).is(204);
+    client.vanishes(server);
+}
+
+/// The conflicts of an undo of the deletions `since` that time.
+fn list_conflicts(client: &Client, since: &str) -> Vec<Value> {
+    let plan = client.post(PLANS, &json!({ "undo": { "since": since } })).is(200).body;
+    plan["plan"]["items"].as_array().expect("a list").iter().filter(|it| it["status"] == "conflict").cloned().collect()
 }
 
 fn list_names(client: &Client, query: &str) -> Vec<Value> {
@@ -142,8 +153,7 @@ fn restarted_api_process_completes_an_undo() {
     let volume = storage.create(&json!({ "size": 1 }));
     storage.attach(&server, &volume);
     storage.detach(&server, &volume);
-    admin.delete(&format!("/compute/v2.1/servers/{server}")).is(204);
-    admin.vanishes(&server);
+    delete_server(&admin, &server);
     storage.delete("volume", &volume);
 
     // The run cannot end without a coordinator.
@@ -159,4 +169,82 @@ fn restarted_api_process_completes_an_undo() {
     storage.becomes("volume", &volume, "in-use");
     assert!(list_names(&admin, "").is_empty());
     cell.audits_clean(WITHIN);
+}
+
+#[test]
+fn quota_goes_to_resources_of_the_chosen_time() {
+    let cell = Cell::start(1);
+    let admin = cell.admin();
+    let ann = member(&admin);
+    let old = ann.post(NETWORKS, &json!({ "network": { "name": "old" } })).is(201).text("/network/id");
+    let since = ann.post(PLANS, &json!({ "undo": { "since": "now" } })).is(200).text("/plan/since");
+    create_and_delete_network(&ann, "before");
+    ann.delete(&format!("{NETWORKS}/{old}")).is(204);
+    create_and_delete_network(&ann, "after");
+    let quota = json!({ "quota": { "network": 1 } });
+    admin.ask("PUT", &format!("/network/v2.0/quotas/{}", ann.project), Some(&quota)).unwrap().is(200);
+    let excluded: Vec<Value> = list_conflicts(&ann, &since).iter().map(|item| item["name"].clone()).collect();
+    assert_eq!(excluded, ["after", "before"]);
+}
+
+#[test]
+fn plan_sums_the_capacity_of_a_host() {
+    let cell = Cell::start(1);
+    let admin = cell.admin();
+    let ann = member(&admin);
+    let unlimited = json!({ "quota_set": { "ram": -1 } });
+    admin.ask("PUT", &format!("/compute/v2.1/os-quota-sets/{}", ann.project), Some(&unlimited)).unwrap().is(200);
+    let provider = admin.get("/placement/resource_providers").is(200).text("/resource_providers/0/uuid");
+    let memory = admin.get(&format!("/placement/resource_providers/{provider}/inventories/MEMORY_MB")).is(200).body;
+    let flavor = json!({ "name": "large", "vcpus": 1, "disk": 1, "ram": memory["total"].as_u64().unwrap() * 3 / 5 });
+    let flavor = admin.post("/compute/v2.1/flavors", &json!({ "flavor": flavor })).is(200).text("/flavor/id");
+    for name in ["first", "second"] {
+        let mut request = ann.server(name);
+        request["server"]["flavorRef"] = json!(flavor);
+        let server = ann.post("/compute/v2.1/servers", &request).is(202).text("/server/id");
+        ann.reaches(&server, "ACTIVE");
+        delete_server(&ann, &server);
+    }
+    cell.audits_clean(WITHIN);
+    let conflicts = list_conflicts(&ann, "1h");
+    assert_eq!(conflicts.len(), 1, "{conflicts:?}");
+    assert!(conflicts[0]["reason"].to_string().contains("the host with its disks lacks capacity"), "{conflicts:?}");
+    let output = run(&cell, "undo --project blue --since 1h --yes", false);
+    assert!(output.contains("node-1 with its disks lacks capacity") && !output.contains("Failed"), "{output}");
+    assert_eq!(ann.servers().iter().map(|server| server["name"].clone()).collect::<Vec<_>>(), ["second"]);
+}
+
+#[test]
+fn undo_on_etcd_names_and_then_restores_a_slow_deletion() {
+    let address = format!("127.0.0.1:{}", free_port());
+    let mut hosts = Hosts::create(&["--store", &format!("etcd:https://{address}")]);
+    let _etcd = start_etcd(&hosts, &address);
+    hosts.first();
+    hosts.join("n1", &hosts.token("first", "agent"), "n1");
+    hosts.agent("n1", "n1");
+    let admin = hosts.admin("first");
+    let storage = Storage(admin.clone());
+    let server = admin.create("web");
+    let addresses = admin.reaches(&server, "ACTIVE")["addresses"].clone();
+    let volume = storage.create(&json!({ "size": 1 }));
+    storage.attach(&server, &volume);
+    let network = create_and_delete_network(&admin, "inner");
+
+    hosts.kill("n1");
+    admin.delete(&format!("/compute/v2.1/servers/{server}")).is(204);
+    let conflicts = json!(list_conflicts(&admin, "1h")).to_string();
+    assert!(conflicts.contains(&server) && conflicts.contains("its deletion has not finished"), "{conflicts}");
+    hosts.agent("n1", "n1");
+    admin.vanishes(&server);
+    storage.becomes("volume", &volume, "available");
+    storage.delete("volume", &volume);
+    until("the host has confirmed the deletion", WITHIN, || {
+        list_conflicts(&admin, "1h").first().map_or(Ok(()), |conflict| Err(conflict.to_string()))
+    });
+
+    hosts.operator("first", &["undo", "--project", &admin.project, "--since", "1h", "--yes"]);
+    assert_eq!(admin.reaches(&server, "ACTIVE")["addresses"], addresses);
+    storage.becomes("volume", &volume, "in-use");
+    admin.get(&format!("{NETWORKS}/{network}")).is(200);
+    assert!(list_names(&admin, "").is_empty());
 }

@@ -417,3 +417,73 @@ fn retained_floating_ips_are_allocated_last() {
     assert_eq!(ann.get("floatingips").as_array().unwrap().len(), 3);
     cell.audits_clean(WITHIN);
 }
+
+#[test]
+fn only_administrators_restore_provider_or_shared_networks() {
+    let Lab { cell, mut admin, mut ann, .. } = start_lab();
+    cell.operator(&["config", "set", "network.physnets", "physnet1:br-ex"]);
+    let project = ann.client.project.clone();
+    let provider = json!({ "network": {
+        "project_id": project, "provider:network_type": "flat", "provider:physical_network": "physnet1",
+    }});
+    let provider = until("the API knows the physical network", WITHIN, || {
+        let answer = admin.client.post("/network/v2.0/networks", &provider);
+        if answer.status == 201 { Ok(answer.text("/network/id")) } else { Err(answer.body.to_string()) }
+    });
+    let shared = admin.create("networks", json!({ "project_id": project, "shared": true }));
+    let external = admin.create("networks", json!({ "project_id": project, "router:external": true }));
+    ann.create_subnet(&provider, "198.51.100.0/24");
+    ann.create("ports", json!({ "network_id": provider, "fixed_ips": [{ "ip_address": "198.51.100.9" }] }));
+    let before = ann.list_all();
+    ann.destroy();
+    for (network, cause) in [(provider, "a provider network"), (shared, "every project"), (external, "every project")] {
+        admin.delete(&format!("networks/{network}"));
+        ann.assert_conflict(&select(&network), &format!("{cause}, so only an administrator"));
+    }
+    ann.client.post("/recycle-bin/v1/undos", &json!({ "undo": select_recent() })).is(409);
+
+    let selection = json!({ "since": "1h", "project_id": project });
+    let plan = admin.plan(&selection);
+    assert!(plan["public_addresses"].to_string().contains("198.51.100.9"), "{plan}");
+    admin.undo(&selection);
+    ann.assert_shows(&before);
+    cell.audits_clean(WITHIN);
+}
+
+#[test]
+fn router_regains_one_of_two_subnets_with_one_range() {
+    let Lab { cell, mut ann, .. } = start_lab();
+    let router = ann.create("routers", json!({}));
+    let subnets = [(); 2].map(|()| {
+        ann.teardown.clear();
+        let network = ann.create("networks", json!({}));
+        let subnet = ann.create_subnet(&network, "10.3.0.0/24");
+        ann.add(&format!("routers/{router}"), "router_interface", json!({ "subnet_id": subnet }));
+        ann.destroy();
+        subnet
+    });
+    ann.undo(&select_recent());
+    assert_eq!(ann.get(&format!("ports?device_id={router}"))[0]["fixed_ips"][0]["subnet_id"], subnets[1]);
+    cell.audits_clean(WITHIN);
+}
+
+#[test]
+fn rules_that_refer_to_a_group_return_to_large_groups() {
+    let Lab { cell, admin, mut ann, .. } = start_lab();
+    admin.put(&format!("quotas/{}", ann.client.project), &json!({ "quota": { "security_group_rule": -1 } }));
+    let hub = ann.create("security-groups", json!({ "name": "hub" }));
+    // Their records nearly fill one transaction.
+    for _ in 0..4 {
+        let group = ann.create("security-groups", json!({ "name": "large" }));
+        let rules = (1..=400).map(|port| {
+            json!({ "security_group_id": group, "direction": "ingress", "protocol": "tcp", "description": "x".repeat(250),
+                "port_range_min": port, "port_range_max": port, "remote_group_id": (port <= 20).then_some(&hub) })
+        });
+        let body = json!({ "security_group_rules": rules.collect::<Vec<_>>() });
+        ann.client.post("/network/v2.0/security-group-rules", &body).is(201);
+    }
+    ann.delete(&format!("security-groups/{hub}"));
+    ann.undo(&select(&hub));
+    assert_eq!(ann.get(&format!("security-group-rules?remote_group_id={hub}")).as_array().unwrap().len(), 80);
+    cell.audits_clean(WITHIN);
+}

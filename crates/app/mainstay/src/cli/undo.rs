@@ -105,6 +105,7 @@ fn describe_plan(plan: &wire::Plan) -> String {
     }
     if plan.items.is_empty() {
         text += &explain_retention(plan.retention_seconds);
+        text += "`mainstay bin list` shows any earlier deletions, with their times in UTC\n";
     }
     let explain =
         |item: &wire::PlanItem, text: &str| format!("{}: {text}", name_item(&item.kind, &item.id, &item.name));

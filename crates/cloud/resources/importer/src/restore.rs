@@ -9,6 +9,7 @@ use std::fmt::Debug;
 
 use async_trait::async_trait;
 use auth::{Caller, ProjectId, UserId};
+use servers::restore::HostDemand;
 use store::Reader;
 use telemetry::Cx;
 use world::Wall;
@@ -91,6 +92,8 @@ pub enum Exposure {
 pub struct Effects {
     /// The quota that it has yet to claim.
     pub demands: Vec<Demand>,
+    /// The capacity that it has yet to claim on the host with its disks.
+    pub host_demands: Vec<HostDemand>,
     /// The access that returns.
     pub exposures: Vec<Exposure>,
     /// Differences from the original, such as "its server group no longer exists".

@@ -10,4 +10,4 @@ mod stage;
 pub(crate) mod undelete;
 
 pub use reattach::{AttachmentRestore, Progress};
-pub use stage::ServerRestore;
+pub use stage::{HostDemand, ServerRestore};

@@ -1,4 +1,4 @@
-//! Compares the selected items with the cell: conflicts, summed quota, and the access that would return.
+//! Compares the selected items with the cell: conflicts, summed quota and capacity, and the access that would return.
 //!
 //! A plan is a forecast. Each commit of the run verifies its own preconditions again.
 
@@ -7,13 +7,17 @@ use std::time::Duration;
 
 use audit_archive::json::timestamp;
 use importer::restore::{Authority, Demand, Effects, Exposure};
-use importer::{ImportError, Key, Presence, Services};
+use importer::{ImportError, ItemKind, Key, Presence, Services};
 use proto::undo::v1 as wire;
+use servers::Task;
+use servers::list::{self, Existence, ListScope};
+use servers::restore::HostDemand;
+use store::Reader;
 
 use crate::catalog::{self, Candidate, Catalog};
 use crate::error::UndoError;
 use crate::run::{self, ITEMS_MAX};
-use crate::select::{SelectedItems, Selection, Verdict, select};
+use crate::select::{Precedence, SelectedItems, Selection, Verdict, select, skip_unused_key_pairs};
 
 /// After this many checks, a plan lets the other tasks of its thread run.
 const CHECKS_PER_PAUSE: usize = 64;
@@ -28,6 +32,8 @@ pub struct Plan {
     effects: BTreeMap<usize, Effects>,
     /// The keys of the items that exist again, and so still satisfy their dependents.
     present: BTreeSet<Key>,
+    /// The selected deletions that have no entry yet.
+    unfinished: Vec<wire::PlanItem>,
     retention: Option<Duration>,
 }
 
@@ -38,16 +44,27 @@ impl Plan {
         selection: &Selection,
     ) -> Result<Plan, UndoError> {
         let authority = Authority { since: selection.since, ..authority.clone() };
+        // Before the entries, so that a deletion which ends in between is in one of the two.
+        let mut unfinished = services.view.read(|reader| list_unfinished(reader, &authority, selection)).await??;
         let mut catalog = Catalog::read(&services.view, &authority).await?;
+        unfinished.retain(|item| catalog.candidates.iter().all(|candidate| candidate.key.id != item.id));
         catalog.damaged.retain(|(entry, _)| selection.since.is_some_and(|since| !entry.deleted.is_before(since)));
         let SelectedItems { verdicts, named } = select(&catalog.candidates, selection)?;
         let retention = services.view.peek(|reader| recycle_bin::retention(reader, &authority.project));
-        let mut plan =
-            Plan { authority, catalog, verdicts, effects: BTreeMap::new(), present: BTreeSet::new(), retention };
+        let mut plan = Plan {
+            authority,
+            catalog,
+            verdicts,
+            effects: BTreeMap::new(),
+            present: BTreeSet::new(),
+            unfinished,
+            retention,
+        };
         plan.exclude_running(services)?;
         // An item's check depends on the others, so each exclusion calls for another round.
         loop {
             plan.exclude_dependents();
+            skip_unused_key_pairs(&plan.catalog.candidates, &mut plan.verdicts);
             if !plan.exclude_conflicts(services).await && !plan.exclude_excess() {
                 break;
             }
@@ -138,7 +155,7 @@ impl Plan {
         })
     }
 
-    /// Excludes the items that exceed a quota or the size of a run, in the order of the run. Returns whether any do.
+    /// Excludes the items that exceed a quota, the capacity of a host, or the size of a run. Returns whether any do.
     fn exclude_excess(&mut self) -> bool {
         let positions = self.list_positions();
         let mut schedule = self.catalog.schedule(&positions);
@@ -146,10 +163,16 @@ impl Plan {
         for demand in positions.iter().flat_map(|position| &self.effects[position].demands) {
             *budget.wanted.entry(&demand.quota).or_default() += demand.amount;
         }
-        while let Some(wave) = schedule.next_wave().or_else(|| schedule.break_cycle()) {
-            for index in wave {
-                schedule.record(index, budget.grant(&self.effects[&positions[index]].demands));
+        // One item at a time: by waves, short-lived resources with few needs would use the quota of older ones.
+        let mut ready = BTreeMap::new();
+        loop {
+            let wave = schedule.next_wave().or_else(|| if ready.is_empty() { schedule.break_cycle() } else { None });
+            for index in wave.unwrap_or_default() {
+                let entry = &self.catalog.candidates[positions[index]].entry;
+                ready.insert(Precedence::of(entry, positions[index], self.authority.since), index);
             }
+            let Some((_, index)) = ready.pop_first() else { break };
+            schedule.record(index, budget.grant(&self.effects[&positions[index]]));
         }
         let mut has_excluded = false;
         for (position, result) in positions.into_iter().zip(schedule.finish()) {
@@ -175,6 +198,7 @@ impl Plan {
             project_id: self.authority.project.to_string(),
             since: self.authority.since.map(|since| timestamp(since.as_micros())).unwrap_or_default(),
             retention_seconds: self.retention.unwrap_or_default().as_secs(),
+            items: self.unfinished.clone(),
             ..wire::Plan::default()
         };
         // The reverse order of a teardown is that of a construction.
@@ -202,6 +226,35 @@ impl Plan {
     }
 }
 
+/// A conflict for each server whose deletion awaits its host. Without them, an early undo would look complete.
+fn list_unfinished(
+    reader: &Reader<'_>,
+    authority: &Authority,
+    selection: &Selection,
+) -> Result<Vec<wire::PlanItem>, UndoError> {
+    let mut items = Vec::new();
+    let is_retained = recycle_bin::retention(reader, &authority.project).is_some();
+    let Some(since) = selection.since.filter(|_| is_retained && selection.resources.is_empty()) else {
+        return Ok(items);
+    };
+    let scope = ListScope::Project(authority.project.as_str());
+    for server in list::in_order(reader, Existence::Present, scope, None, since, |_| true) {
+        let server = server?;
+        if server.task == Some(Task::Deleting) && !server.updated.is_before(since) {
+            items.push(wire::PlanItem {
+                kind: ItemKind::Server.to_string(),
+                id: server.id.to_string(),
+                name: server.name.clone(),
+                deleted_at: timestamp(server.updated.as_micros()),
+                status: "conflict".to_owned(),
+                reason: "its deletion has not finished. Repeat the undo when its host has confirmed that".to_owned(),
+                ..wire::PlanItem::default()
+            });
+        }
+    }
+    Ok(items)
+}
+
 fn describe_item(entry: &recycle_bin::BinEntry, verdict: Verdict) -> wire::PlanItem {
     let item = wire::PlanItem {
         kind: entry.id.kind.to_string(),
@@ -217,22 +270,23 @@ fn describe_item(entry: &recycle_bin::BinEntry, verdict: Verdict) -> wire::PlanI
     }
 }
 
-/// The sums of a plan's demands, by quota.
+/// The sums of a plan's demands, by quota and by counter of a host.
 #[derive(Default)]
 struct Budget<'a> {
     wanted: BTreeMap<&'a str, u64>,
     granted: BTreeMap<&'a str, u64>,
+    claimed: BTreeMap<&'a store::Key, u64>,
     items: usize,
 }
 
 impl<'a> Budget<'a> {
     /// Grants all demands of one item, or none.
-    fn grant(&mut self, demands: &'a [Demand]) -> Result<(), ImportError> {
+    fn grant(&mut self, effects: &'a Effects) -> Result<(), ImportError> {
         if self.items == ITEMS_MAX {
             return Err(ImportError::Refused(format!("one undo restores at most {ITEMS_MAX} items. Repeat it")));
         }
         let mut granted = self.granted.clone();
-        for Demand { quota, amount, used, limit } in demands.iter().filter(|demand| demand.amount > 0) {
+        for Demand { quota, amount, used, limit } in effects.demands.iter().filter(|demand| demand.amount > 0) {
             let sum = granted.entry(quota).or_default();
             *sum += amount;
             if let Some(limit) = limit.filter(|limit| used + *sum > *limit) {
@@ -243,6 +297,14 @@ impl<'a> Budget<'a> {
                     used + wanted
                 )));
             }
+        }
+        for HostDemand { counter, amount, free, refusal } in &effects.host_demands {
+            if self.claimed.get(counter).copied().unwrap_or_default() + amount > *free {
+                return Err(ImportError::Refused(refusal.clone()));
+            }
+        }
+        for demand in &effects.host_demands {
+            *self.claimed.entry(&demand.counter).or_default() += demand.amount;
         }
         self.granted = granted;
         self.items += 1;

@@ -83,14 +83,23 @@ impl<'a> Reference<'a> {
         !self.text.is_empty() && entry.name == self.text
     }
 
-    /// The latest deletion of the one resource that it names.
-    fn resolve<'c>(&self, candidates: &'c [Candidate]) -> Result<&'c EntryId, UndoError> {
-        let text = self.text;
+    /// The positions of the items of the latest deletion that it names.
+    fn resolve(&self, candidates: &[Candidate]) -> Result<Vec<usize>, UndoError> {
         let mut found: Vec<&Candidate> = candidates.iter().filter(|it| self.is_id_of(&it.entry)).collect();
         if found.is_empty() {
-            // A plan shows the ids of items, which can differ from those of their entries.
-            found.extend(candidates.iter().filter(|it| it.key.id == self.resource || self.is_name_of(&it.entry)));
+            // One of the connections that share an entry, or an object that was deleted with its load balancer.
+            if let Some(position) = candidates.iter().rposition(|it| it.keys().any(|key| key.id == self.resource)) {
+                return Ok(vec![position]);
+            }
+            found.extend(candidates.iter().filter(|it| self.is_name_of(&it.entry)));
         }
+        let entry = self.choose_latest(found)?;
+        Ok((0..candidates.len()).filter(|position| candidates[*position].entry.id == *entry).collect())
+    }
+
+    /// The latest entry of `found`, which must all be deletions of one resource.
+    fn choose_latest<'c>(&self, mut found: Vec<&'c Candidate>) -> Result<&'c EntryId, UndoError> {
+        let text = self.text;
         // A connection can have the id or the name of its resource.
         if found.iter().any(|it| !it.entry.id.kind.is_connection()) {
             found.retain(|it| !it.entry.id.kind.is_connection());
@@ -106,8 +115,8 @@ impl<'a> Reference<'a> {
         }
         latest.into_values().next().ok_or_else(|| {
             UndoError::NotFound(format!(
-                "{text:?} is not in the project's recycle bin: it still exists, was not retained, or has been erased. \
-                 List the bin to find its id"
+                "{text:?} is not in the project's recycle bin: it exists, is still being deleted, was not retained, or \
+                 has been erased. List the bin to find its id"
             ))
         })
     }
@@ -123,6 +132,26 @@ pub(crate) enum Verdict {
     Conflict(String),
 }
 
+/// The order in which items receive an address, quota or capacity that does not suffice for all. The least comes first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Precedence {
+    /// It existed at the time to return to. The true age of a connection can be unknown, and then the first removal after
+    /// that time shows the state at it.
+    Existed(usize),
+    /// Any other item, the latest deletion first.
+    Other(Reverse<usize>),
+}
+
+impl Precedence {
+    pub(crate) fn of(entry: &BinEntry, position: usize, since: Option<Wall>) -> Precedence {
+        if since.is_some_and(|since| !since.is_before(entry.created) && !entry.deleted.is_before(since)) {
+            Precedence::Existed(position)
+        } else {
+            Precedence::Other(Reverse(position))
+        }
+    }
+}
+
 /// The selected items, by their positions.
 #[derive(Debug)]
 pub(crate) struct SelectedItems {
@@ -133,9 +162,10 @@ pub(crate) struct SelectedItems {
 
 /// Applies `selection` to `candidates`, which are in the order of their deletion.
 pub(crate) fn select(candidates: &[Candidate], selection: &Selection) -> Result<SelectedItems, UndoError> {
-    let named = selection.resources.iter().map(|text| Reference::parse(text).resolve(candidates));
-    let named = named.collect::<Result<BTreeSet<_>, _>>()?;
-    let named: BTreeSet<usize> = (0..candidates.len()).filter(|at| named.contains(&candidates[*at].entry.id)).collect();
+    let mut named = BTreeSet::new();
+    for text in &selection.resources {
+        named.extend(Reference::parse(text).resolve(candidates)?);
+    }
     let mut selector = Selector::new(candidates, selection.since);
     match selection.since.filter(|_| named.is_empty()) {
         Some(since) => selector.add_since(since),
@@ -144,8 +174,35 @@ pub(crate) fn select(candidates: &[Candidate], selection: &Selection) -> Result<
             while selector.add_parts() {}
         }
     }
+    // First, so that a key pair which cannot return does not displace another with its name.
+    skip_unused_key_pairs(candidates, &mut selector.verdicts);
     selector.resolve_rivals(&named);
     Ok(SelectedItems { verdicts: selector.verdicts, named })
+}
+
+/// Skips each key pair, unless a server that is restored includes it, and both were deleted in one teardown. Any other
+/// deletion may have revoked the key.
+pub(crate) fn skip_unused_key_pairs(candidates: &[Candidate], verdicts: &mut BTreeMap<usize, Verdict>) {
+    const REASON: &str = "a key pair returns only with a server that was deleted with it, and only if its user or an \
+                          administrator runs the undo. Import it again if it is needed";
+    let mut server_deletions: BTreeMap<&Key, Vec<Wall>> = BTreeMap::new();
+    let mut key_pairs = Vec::new();
+    for (position, verdict) in verdicts.iter_mut().filter(|(_, verdict)| **verdict == Verdict::Restore) {
+        let candidate = &candidates[*position];
+        if candidate.key.kind == ItemKind::KeyPair {
+            key_pairs.push((candidate, verdict));
+        }
+        for key in candidate.relations.includes.iter().filter(|key| key.kind == ItemKind::KeyPair) {
+            server_deletions.entry(key).or_default().push(candidate.entry.deleted);
+        }
+    }
+    for (pair, verdict) in key_pairs {
+        let deleted = pair.entry.deleted;
+        let mut times = pair.keys().filter_map(|key| server_deletions.get(key)).flatten();
+        if !times.any(|time| time.apparent_since(deleted).max(deleted.apparent_since(*time)) <= TEARDOWN_MAX) {
+            *verdict = Verdict::Skipped(REASON.to_owned());
+        }
+    }
 }
 
 struct Selector<'a> {
@@ -168,10 +225,15 @@ impl<'a> Selector<'a> {
     fn add_since(&mut self, since: Wall) {
         let mut wanted = Vec::new();
         for (position, candidate) in self.candidates.iter().enumerate() {
-            if is_undone_by(candidate, since) {
+            if candidate.entry.is_rotated() && is_undone_by(candidate, since) {
+                // Routine deletions would return with every undo, and fill the quota that the next backup needs.
+                let reason = "a backup policy or `--rotate` has deleted it. Name its id to restore it";
+                self.verdicts.insert(position, Verdict::Skipped(reason.to_owned()));
+            } else if is_undone_by(candidate, since) {
                 wanted.push(position);
             } else if !candidate.entry.deleted.is_before(since) {
-                let reason = "it was created and then replaced or discarded after that time. Name its id to restore it";
+                let reason = "it did not exist at that time, and was removed as a default rule of a new group or as a \
+                              replaced member. Name its id to restore it";
                 self.verdicts.insert(position, Verdict::Skipped(reason.to_owned()));
             }
         }
@@ -233,11 +295,7 @@ impl<'a> Selector<'a> {
         let wanted = self.verdicts.iter().filter(|(_, verdict)| **verdict == Verdict::Restore);
         let mut ranking: Vec<usize> = wanted.map(|(position, _)| *position).collect();
         ranking.sort_by_key(|position| {
-            let entry = &candidates[*position].entry;
-            let existed =
-                self.since.is_some_and(|since| !since.is_before(entry.created) && !entry.deleted.is_before(since));
-            // The true age of a connection can be unknown. Then the first removal after that time shows the state at it.
-            (!named.contains(position), if existed { *position } else { usize::MAX }, Reverse(*position))
+            (!named.contains(position), Precedence::of(&candidates[*position].entry, *position, self.since))
         });
         // A connection of a resource that has lost must not displace that of the winner.
         let doomed = self.find_dependents(&ranking, &self.find_losers(&ranking, named));

@@ -67,7 +67,8 @@ fn find_selected_project(reader: &Reader<'_>, selection: &wire::Selection) -> Re
         }
     }
     Err(UndoError::NotFound(format!(
-        "the recycle bin has no resource with the id {text:?}. See `mainstay bin list`; a name needs --project"
+        "the recycle bin has no entry with the id {text:?}. See `mainstay bin list`; a name, or a part of an entry, \
+         needs --project"
     )))
 }
 

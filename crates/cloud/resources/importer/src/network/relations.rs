@@ -163,6 +163,9 @@ pub(super) fn relate_link(link: &Link) -> Relations {
         },
         Link::Interface(router, port) => {
             let mut relations = connect(list_subnets(port).chain([Key::new(ItemKind::Router, router)]));
+            // A subnet that was created again has another id, but the router takes only one with that range.
+            let claims = port.fixed_ips.iter().map(|it| format!("the address {} on router {router}", it.address));
+            relations.claims.extend(claims);
             relations.aliases.extend(port.fixed_ips.iter().skip(1).map(|it| to_interface_key(*router, it.subnet)));
             add_addresses(&mut relations, port);
             relations

@@ -13,7 +13,7 @@ use networks::{
     AddressGroup, AddressScope, FloatingIp, GroupId, NetError, Network, Picks, Plan, Port, QosPolicy, Requester,
     Router, RoutingError, SecurityGroup, Subnet, SubnetId, SubnetPool, Trunk, subnet,
 };
-use recycle_bin::{BinEntry, EntryId};
+use recycle_bin::{BinEntry, EntryId, EntryKind};
 use store::{Reader, Record};
 use telemetry::Cx;
 use world::Wall;
@@ -77,6 +77,9 @@ fn explain(error: NetError) -> ImportError {
 
 impl DeletedItem {
     fn restore(&self, plan: &mut Plan<'_>) -> Result<(), NetError> {
+        if let RestoreSubject::Resource(resource) = &self.subject {
+            super::refuse_returned(plan, &resource.blueprint)?;
+        }
         restore::restore(plan, &self.entry, &self.subject)?;
         if let RestoreSubject::Connection(connection) = &self.subject
             && let Link::Subport(port, subport) = connection.link
@@ -270,9 +273,17 @@ impl Forecast<'_> {
 
     /// Whether the addresses of a subnet can be reached from outside the cell.
     fn is_public(&self, id: &SubnetId) -> Result<bool, NetError> {
-        let Some((subnet, _)) = self.reader.shared::<Subnet>(id)? else { return Ok(false) };
-        let network = self.reader.shared::<Network>(&subnet.network)?;
-        Ok(network.is_some_and(|(network, _)| network.external || network.provider.is_some()))
+        let Some(subnet) = self.find_record::<Subnet>(EntryKind::Subnet, &id.to_string())? else { return Ok(false) };
+        let network = self.find_record::<Network>(EntryKind::Network, &subnet.network.to_string())?;
+        Ok(network.is_some_and(|network| network.external || network.provider.is_some()))
+    }
+
+    /// The record of a need, which may still be in the bin.
+    fn find_record<R: Record>(&self, kind: EntryKind, id: &str) -> Result<Option<R>, NetError> {
+        if let Some((record, _)) = self.reader.get_by_text::<R>(id)? {
+            return Ok(Some(record));
+        }
+        Ok(recycle_bin::find_latest(self.reader, kind, id)?.map(|(entry, _)| entry.saved()).transpose()?)
     }
 
     fn add_port(&mut self, port: &Port) -> Result<(), NetError> {

@@ -4,10 +4,11 @@ use auth::Caller;
 use coordinator::record::busy_key;
 use dispatch::OperationRequest;
 use networks::Port;
-use placement::{Claim, HolderId, Node, quota};
+use placement::provider::used_key;
+use placement::{Claim, HolderId, Node, Provider, quota};
 use proto::compute::state::v1::UndeleteOperation;
 use recycle_bin::{BinEntry, EntryId, EntryKind, EntryState, StateError};
-use store::{Reader, Record, Txn};
+use store::{Key, Reader, Record, Txn};
 use telemetry::Cx;
 use volumes::VolumeRecord;
 use world::Wall;
@@ -41,6 +42,19 @@ pub struct ServerRestore {
     pub caller: Caller,
     /// The time to which the undo returns.
     pub since: Option<Wall>,
+}
+
+/// An amount of one resource class that a server needs on the host with its disks. A plan sums them.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct HostDemand {
+    /// The host's counter for the class.
+    pub counter: Key,
+    /// The amount.
+    pub amount: u64,
+    /// The host's unclaimed amount.
+    pub free: u64,
+    /// The conflict if the sum exceeds that. It names the host only to administrators.
+    pub refusal: String,
 }
 
 impl ServerRestore {
@@ -91,6 +105,31 @@ impl ServerRestore {
             }
             Err(_) => refuse(&format!("{named} lacks capacity. Ask an operator to migrate other servers from it")),
         }
+    }
+
+    /// Its demands on the root provider of the host with its disks. A server that can return to any host has none.
+    pub fn list_host_demands(&self, reader: &Reader<'_>) -> Result<Vec<HostDemand>, AcceptError> {
+        let mut demands = Vec::new();
+        let Some(host) = find_data_node(&self.saved.server) else { return Ok(demands) };
+        let Some((node, _)) = reader.get::<Node>(host)? else { return Ok(demands) };
+        let Some((provider, _)) = reader.shared::<Provider>(&node.provider)? else { return Ok(demands) };
+        for (class, amount) in self.saved.server.resources() {
+            let Some(inventory) = provider.inventories.get(&class) else { continue };
+            let counter = used_key(provider.id, &class);
+            let free = inventory.capacity().saturating_sub(reader.counter(&counter));
+            let refusal = if self.caller.is_admin() {
+                format!(
+                    "the node {host} with its disks lacks capacity for all servers of the undo: it has {free} {class} \
+                     left. Migrate other servers from it"
+                )
+            } else {
+                "the host with its disks lacks capacity for all servers of the undo. Ask an operator to migrate other \
+                 servers from it"
+                    .to_owned()
+            };
+            demands.push(HostDemand { counter, amount, free, refusal });
+        }
+        Ok(demands)
     }
 
     /// Creates the server's record with its quota, ports and root volume, and protects its entry from release.

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use importer::ItemKind::{Port, SecurityGroup, SecurityGroupRule, Server, Volume, VolumeAttachment};
+use importer::ItemKind::{KeyPair, Port, SecurityGroup, SecurityGroupRule, Server, Volume, VolumeAttachment};
 use importer::restore::Relations;
 use recycle_bin::{EntryKind, EntryState};
 
@@ -71,6 +71,21 @@ fn server_brings_its_volumes_but_not_the_reverse() {
 }
 
 #[test]
+fn key_pair_returns_only_from_the_teardown_of_its_server() {
+    for (minute, expected) in [(84, "web"), (85, "key web"), (115, "web key"), (116, "web")] {
+        let mut history = History::default();
+        history.delete(KeyPair, "key", 0..minute);
+        history.delete(Server, "web", 0..100).includes = vec![Key::new(KeyPair, "key")];
+        history.delete(KeyPair, "unused", 0..101);
+        history.0.sort_by_key(|candidate| candidate.entry.id.sequence);
+        assert_eq!(history.restore(Some(1), &[]).unwrap(), expected);
+        assert_eq!(history.restore(None, &["web"]).unwrap(), expected);
+        assert_eq!(history.restore(None, &["key"]).unwrap(), "");
+        assert_eq!(history.restore(Some(90), &[]).unwrap(), expected.trim_start_matches("key "));
+    }
+}
+
+#[test]
 fn address_returns_to_its_holder_at_that_time() {
     let mut history = History::default();
     for (id, minutes) in [("first", 10..20), ("second", 21..30), ("third", 31..40)] {
@@ -118,4 +133,18 @@ fn references_are_ids_in_any_form_or_unique_names() {
     }
     assert!(history.restore(None, &["my volume"]).unwrap_err().to_string().contains("volume one, volume two"));
     assert!(matches!(history.restore(Some(0), &[""]), Err(UndoError::NotFound(_))));
+}
+
+#[test]
+fn id_inside_an_entry_selects_only_its_item() {
+    let mut history = History::default();
+    for rule in ["http", "ssh", "smtp"] {
+        history.delete(SecurityGroupRule, rule, 0..1);
+    }
+    let shared = Arc::clone(&history.0[0].entry);
+    history.0.iter_mut().for_each(|candidate| candidate.entry = Arc::clone(&shared));
+    history.delete(ItemKind::Pool, "pool", 0..2).aliases = vec![Key::new(ItemKind::Member, "member")];
+    assert_eq!(history.restore(None, &["ssh"]).unwrap(), "ssh");
+    assert_eq!(history.restore(None, &[&shared.id.to_string()]).unwrap(), "http ssh smtp");
+    assert_eq!(history.restore(None, &["member"]).unwrap(), "pool");
 }
