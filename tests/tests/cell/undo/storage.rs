@@ -83,6 +83,42 @@ fn create_server(client: &Client) -> String {
     server
 }
 
+fn back_up_server(client: &Client, server: &str, rotation: u32) -> String {
+    let request = json!({ "createBackup": { "name": "b", "backup_type": "daily", "rotation": rotation } });
+    let image = client.begin_image(server, &request);
+    client.await_image(&image).expect("it is complete");
+    image
+}
+
+fn await_deletion(client: &Client, path: &str) {
+    until(&format!("{path} is deleted"), WITHIN, || {
+        let shown = client.get(path);
+        if shown.status == 404 { Ok(()) } else { Err(shown.body.to_string()) }
+    });
+}
+
+fn list_backups(client: &Client) -> BTreeSet<String> {
+    let listed = client.get("/volume/v3/backups").is(200).body;
+    let backups = listed["backups"].as_array().expect("a list");
+    backups.iter().map(|backup| backup["id"].as_str().expect("an id").to_owned()).collect()
+}
+
+/// Waits until the bin has `count` entries whose kind contains `kind`, and returns them, the newest first.
+fn await_entries(client: &Client, kind: &str, count: usize) -> Vec<Value> {
+    until(&format!("the bin has {count} of the kind {kind}"), WITHIN, || {
+        let listed = client.get("/recycle-bin/v1/entries").is(200).body;
+        let mut entries = listed["entries"].as_array().cloned().expect("a list");
+        entries.retain(|entry| entry["kind"].to_string().contains(kind));
+        if entries.len() >= count { Ok(entries) } else { Err(listed.to_string()) }
+    })
+}
+
+/// Metadata items that take 2,024 bytes each in a record.
+fn build_padding(numbers: std::ops::Range<usize>) -> BTreeMap<String, String> {
+    let wide = "\u{1d11e}";
+    numbers.map(|number| (format!("{number:03}{}", wide.repeat(248)), wide.repeat(255))).collect()
+}
+
 fn upload_image(client: &Client, attributes: &Value) -> String {
     let mut body = attributes.clone();
     body["disk_format"] = json!("raw");
@@ -183,12 +219,7 @@ fn server_backup_returns_whole_and_rotates_by_its_age() {
     let storage = Storage(admin.clone());
     let server = create_server(&admin);
     storage.attach(&server, &storage.create(&json!({ "size": 1 })));
-    let back_up = || {
-        let request = json!({ "createBackup": { "name": "b", "backup_type": "daily", "rotation": 2 } });
-        let image = admin.begin_image(&server, &request);
-        admin.await_image(&image).expect("it is complete");
-        image
-    };
+    let back_up = || back_up_server(&admin, &server, 2);
     let monday = back_up();
     let tuesday = back_up();
     let before = describe_project(&admin);
@@ -203,11 +234,122 @@ fn server_backup_returns_whole_and_rotates_by_its_age() {
     admin.reaches(&admin.post("/compute/v2.1/servers", &request).is(202).text("/server/id"), "ACTIVE");
 
     back_up();
-    until("the oldest backup is deleted", WITHIN, || {
-        let shown = admin.get(&path);
-        if shown.status == 404 { Ok(()) } else { Err(shown.body.to_string()) }
-    });
+    await_deletion(&admin, &path);
     admin.get(&format!("/image/v2/images/{tuesday}")).is(200);
+    cell.audits_clean(WITHIN);
+}
+
+#[test]
+fn rotated_backups_return_only_when_named() {
+    let cell = Cell::start(1);
+    let admin = cell.admin();
+    let storage = Storage(admin.clone());
+    let server = create_server(&admin);
+    let blobs = count_blobs(&cell);
+    let volume = storage.create(&json!({ "size": 1 }));
+    storage.attach(&server, &volume);
+    let monday = back_up_server(&admin, &server, 7);
+    let path = format!("/image/v2/images/{monday}");
+    let mappings = admin.get(&path).is(200).text("/block_device_mapping");
+    let parts = list_backups(&admin);
+    let tuesday = back_up_server(&admin, &server, 1);
+    await_deletion(&admin, &path);
+    assert_eq!(await_entries(&admin, "image", 1)[0]["deleted_by"], "admin");
+    cell.audits_clean(WITHIN);
+
+    admin.delete(&format!("/image/v2/images/{tuesday}")).is(204);
+    undo(&admin, &json!({ "since": "1h" }));
+    admin.get(&path).is(404);
+    assert!(list_backups(&admin).is_disjoint(&parts));
+
+    undo(&admin, &json!({ "resources": [monday] }));
+    assert_eq!(admin.get(&path).is(200).text("/block_device_mapping"), mappings);
+    assert!(list_backups(&admin).is_superset(&parts));
+    cell.audits_clean(WITHIN);
+
+    let wednesday = back_up_server(&admin, &server, 2);
+    await_deletion(&admin, &path);
+    for image in [tuesday, wednesday] {
+        admin.delete(&format!("/image/v2/images/{image}")).is(204);
+    }
+    storage.detach(&server, &volume);
+    storage.delete("volume", &volume);
+    purge(&cell, &["--all"]);
+    await_erasure(&cell, blobs);
+}
+
+#[test]
+fn expired_backups_return_and_leave_their_policy() {
+    let cell = Cell::start(1);
+    cell.operator(&["config", "set", "volume.backup_interval_min_seconds", "1"]);
+    let admin = cell.admin();
+    let storage = Storage(admin.clone());
+    let server = create_server(&admin);
+    let volume = storage.create(&json!({ "size": 1 }));
+    storage.attach(&server, &volume);
+    storage.detach(&server, &volume);
+    let policy = json!({ "metadata": { "mainstay:backup": "every 2 seconds, keep 1" } });
+    admin.post(&format!("/volume/v3/volumes/{volume}/metadata"), &policy).is(200);
+    admin.post(&format!("/compute/v2.1/servers/{server}/metadata"), &policy).is(200);
+
+    let kinds = ["backup", "image"];
+    let [backup, image] =
+        kinds.map(|kind| await_entries(&admin, kind, 1)[0]["resource_id"].as_str().expect("an id").to_owned());
+    let planned = admin.post("/recycle-bin/v1/plans", &json!({ "undo": { "since": "1h" } })).is(200).body;
+    for id in [&backup, &image] {
+        let item = planned["plan"]["items"].as_array().into_iter().flatten().find(|item| item["id"] == *id);
+        assert_eq!(item.expect("its item")["status"], "skipped");
+    }
+    undo(&admin, &json!({ "resources": [backup, image] }));
+
+    // A policy deletes its oldest backup first.
+    for kind in kinds {
+        let count = await_entries(&admin, kind, 0).len();
+        await_entries(&admin, kind, count + 1);
+    }
+    storage.attach(&create_server(&admin), &storage.restore(&backup, Some(&storage.create(&json!({ "size": 1 })))));
+    let request = json!({ "server": { "name": "copy", "imageRef": image } });
+    admin.reaches(&admin.post("/compute/v2.1/servers", &request).is(202).text("/server/id"), "ACTIVE");
+}
+
+#[test]
+fn snapshot_with_the_largest_metadata_is_retained() {
+    let cell = Cell::start(1);
+    let admin = cell.admin();
+    let storage = Storage(admin.clone());
+    let snapshot = storage.snapshot(&storage.create(&json!({ "size": 1 })));
+    // The record then fits the store, but not an entry.
+    for first in (0..128).step_by(32) {
+        let request = json!({ "metadata": build_padding(first..first + 32) });
+        admin.post(&format!("/volume/v3/snapshots/{snapshot}/metadata"), &request).is(200);
+    }
+    storage.delete("snapshot", &snapshot);
+    assert!(plan(&admin, &snapshot)["items"][0]["notes"].to_string().contains("metadata was too large"));
+    undo(&admin, &json!({ "resources": [snapshot] }));
+    assert_eq!(storage.becomes("snapshot", &snapshot, "available")["metadata"], json!({}));
+}
+
+#[test]
+fn server_backup_larger_than_a_transaction_returns_whole() {
+    let cell = Cell::start(1);
+    let admin = cell.admin();
+    let storage = Storage(admin.clone());
+    let server = create_server(&admin);
+    for _ in 0..6 {
+        storage.attach(&server, &storage.create(&json!({ "size": 1 })));
+    }
+    let image = back_up_server(&admin, &server, 1);
+    let parts = list_backups(&admin);
+    let version = [("OpenStack-API-Version", "volume 3.60")];
+    let request = json!({ "backup": { "metadata": build_padding(0..50) } }).to_string();
+    for part in &parts {
+        let path = format!("/volume/v3/backups/{part}");
+        admin.send("PUT", &path, &version, Some(request.as_bytes())).expect("an answer").is(200);
+    }
+    admin.delete(&format!("/image/v2/images/{image}")).is(204);
+    assert_eq!(list_backups(&admin), BTreeSet::new());
+    undo(&admin, &json!({ "resources": [image] }));
+    assert_eq!(list_backups(&admin), parts);
     cell.audits_clean(WITHIN);
 }
 

@@ -8,6 +8,7 @@ use images::{Image, ImageId};
 use servers::{AcceptError, Action, Server};
 use store::{DecodeError, Reader, Record, Revision, Txn};
 use telemetry::Cx;
+use volumes::deleted::DeletionCause;
 use volumes::{FailedAction, MessageId, UserMessage, VolumeId, VolumeRecord, VolumeStatus};
 use world::Wall;
 use world::ids::uuid::Uuid;
@@ -208,14 +209,15 @@ pub(crate) fn deletion(
     let mut txn = Txn::new();
     match subject {
         Subject::Server(_) => {
-            if let Some(image) = reader.get::<Image>(&ImageId::from_uuid(backup))?.filter(|(image, _)| !image.protected)
+            if let Some((image, revision)) = reader.get::<Image>(&ImageId::from_uuid(backup))?
+                && !image.protected
             {
-                servers::backup::delete(reader, &mut txn, image, cx.world().wall())?;
+                servers::backup::delete(cx.world(), reader, &mut txn, &image, revision, DeletionCause::Policy)?;
             }
         }
         Subject::Volume(_) => {
             if let Some((backup, revision)) = reader.get::<VolumeRecord>(&VolumeId::from_uuid(backup))? {
-                volumes.add_deletion(cx, reader, &mut txn, &backup, revision, volumes::deleted::Disposal::Erase)?;
+                volumes.add_deletion(cx, reader, &mut txn, &backup, revision, DeletionCause::Policy)?;
             }
         }
     }

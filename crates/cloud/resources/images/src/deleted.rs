@@ -3,7 +3,7 @@
 //! An entry saves the image's record, which [holds](crate::held) its data. So does the entry of a resource whose only data
 //! is an image, such as a backup: that image can be deleted as usual, and returns with the resource.
 
-use recycle_bin::{BinEntry, Deletion, EntryKind, Holding, Location};
+use recycle_bin::{BinEntry, Deletion, DeletionCause, EntryKind, Holding, Location};
 use store::{DecodeError, Reader, Record, Txn};
 use world::World;
 
@@ -20,14 +20,21 @@ const MEMBER_STATUS: &str = "status";
 pub struct Retention<'a> {
     /// The clock, for parts that get entries of their own.
     pub world: &'a World,
+    /// The cause, for those entries.
+    pub cause: DeletionCause<'a>,
     /// The image's entry. Further records that are saved in it return with the image.
     pub entry: BinEntry,
 }
 
 impl<'a> Retention<'a> {
-    /// Prepares the entry of `image`, if it can be restored and its project has a retention.
-    pub(crate) fn prepare(world: &'a World, reader: &Reader<'_>, image: &Image) -> Option<Retention<'a>> {
-        if needed::is_retained(image) {
+    /// Prepares the entry of `image`, if it is complete and its project has a retention.
+    pub fn prepare(
+        world: &'a World,
+        reader: &Reader<'_>,
+        image: &Image,
+        cause: DeletionCause<'a>,
+    ) -> Option<Retention<'a>> {
+        if needed::is_retained(image) || is_incomplete(image) {
             return None;
         }
         let deletion = Deletion {
@@ -37,18 +44,41 @@ impl<'a> Retention<'a> {
             name: image.name.as_deref().unwrap_or_default(),
             created: image.created,
         };
-        let mut entry = recycle_bin::new_entry(world, reader, deletion).filter(|_| is_restorable(reader, image))?;
+        let mut entry = recycle_bin::new_entry(world, reader, deletion)?;
+        entry.set_cause(cause);
         save(reader, &mut entry, image);
-        Some(Retention { world, entry })
+        Some(Retention { world, cause, entry })
+    }
+
+    /// Adds the entry to `txn`, which deletes `image`.
+    pub fn finish(mut self, reader: &Reader<'_>, txn: &mut Txn, image: &Image) {
+        // Not checked earlier: a server backup whose root disk is lost can have intact volume backups.
+        if image.blobs().iter().all(|blob| has_holder(reader, blob.hash)) {
+            self.entry.trim(image.clone(), shrink);
+            recycle_bin::retain(reader, txn, &self.entry);
+        }
     }
 }
 
-fn is_restorable(reader: &Reader<'_>, image: &Image) -> bool {
+/// Removes the tags and members of `image`, or else its largest property. Returns whether it had any.
+fn shrink(image: &mut Image) -> bool {
+    if !image.tags.is_empty() || !image.members.is_empty() {
+        image.tags.clear();
+        image.members.clear();
+        return true;
+    }
+    let largest = image.properties.iter().max_by_key(|(name, value)| name.len() + value.len());
+    let Some(name) = largest.map(|(name, _)| name.clone()) else { return false };
+    image.properties.remove(&name);
+    true
+}
+
+/// Whether the deletion cancels an upload, an import or the snapshot of a server. The image would never get its data.
+fn is_incomplete(image: &Image) -> bool {
     match image.status {
-        Status::Active(_) | Status::Deactivated(_) => image.blobs().iter().all(|blob| has_holder(reader, blob.hash)),
-        // The deletion cancels an import or the snapshot of a server, and the image would never get its data.
-        Status::Queued => image.importing().is_none() && !image.properties.contains_key("instance_uuid"),
-        Status::Saving(_) | Status::StagedData(_) => false,
+        Status::Active(_) | Status::Deactivated(_) => false,
+        Status::Queued => image.importing().is_some() || image.properties.contains_key("instance_uuid"),
+        Status::Saving(_) | Status::StagedData(_) => true,
     }
 }
 
@@ -122,11 +152,15 @@ pub fn restore(reader: &Reader<'_>, txn: &mut Txn, viewer: &Viewer, entry: &BinE
     authorize(viewer, &image)?;
     quota::charge_restored(reader, txn, &image)?;
     match reader.get::<Image>(&image.id)? {
-        // A restored volume has reinstated its data.
+        // A restored volume has reinstated its data, or a rotation has left that to the reconciler.
         Some((data, revision)) if needed::is_retained(&data) => txn.replace(image.key(), revision, image.encode()),
         Some(_) => return Err(ImageError::Exists),
         None => txn.create(image.key(), image.encode()),
     };
+    // The mark for `was_restored`. That of a rotated backup is not the project's, so other projects would displace it.
+    if reader.entry(&tombstone::key(image.id)).is_none_or(|stored| !tombstone::is_permanent(stored)) {
+        tombstone::add(&image, entry.deleted, txn);
+    }
     for part in entry.records.iter().filter(|saved| saved.key != image.key()) {
         txn.create(part.key.clone(), part.value.clone());
     }

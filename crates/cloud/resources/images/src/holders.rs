@@ -241,13 +241,32 @@ fn readable<R: Record>(found: Result<(R, store::Revision), store::DecodeError>) 
 /// The tables behind [`ReplicaIndex`].
 pub(crate) const TABLES: [&str; 5] = [Image::TABLE, PackPage::TABLE, Replica::TABLE, Holder::TABLE, Object::TABLE];
 
-/// A fingerprint of the records in [`TABLES`] and of the bin's images: equal as long as none of them has changed.
-pub(crate) fn fingerprint(reader: &Reader<'_>) -> [(usize, u64); 6] {
-    let add = |(count, newest): (usize, u64), entry: &store::Entry| (count + 1, newest.max(entry.modified.as_u64()));
-    std::array::from_fn(|position| match TABLES.get(position) {
-        Some(table) => reader.range(KeyRange::prefix(table.as_bytes())).map(|(_, entry)| entry).fold((0, 0), add),
-        None => crate::held::list_entries(reader).fold((0, 0), add),
-    })
+/// A summary of some records that differs after each change: a write raises `newest`, and a removal lowers `count`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Fingerprint {
+    count: usize,
+    newest: Revision,
+}
+
+impl Fingerprint {
+    /// The fingerprint of the records in [`TABLES`], and of the bin's entries that hold images.
+    pub(crate) fn read(reader: &Reader<'_>) -> Fingerprint {
+        let mut fingerprint = Fingerprint { count: 0, newest: Revision::ZERO };
+        for table in TABLES {
+            for (_, record) in reader.range(KeyRange::prefix(table.as_bytes())) {
+                fingerprint.add(record);
+            }
+        }
+        for record in crate::held::list_entries(reader) {
+            fingerprint.add(record);
+        }
+        fingerprint
+    }
+
+    fn add(&mut self, record: &store::Entry) {
+        self.count += 1;
+        self.newest = self.newest.max(record.modified);
+    }
 }
 
 /// Removes the records of an image service that has left the cell. If it starts again, it records its files again.

@@ -21,13 +21,13 @@ use store::{Reader, Record, View};
 use world::{Mono, Wall, World};
 
 use crate::error::ImageError;
-use crate::holders::{Object, ObjectState, Replica, ReplicaIndex, TABLES, fingerprint};
+use crate::holders::{Fingerprint, Object, ObjectState, Replica, ReplicaIndex, TABLES};
 use crate::image::{Image, ImageId, Status, Upload};
-use crate::needed::{has_retained, unneeded};
+use crate::needed::{has_retained, is_retained, unneeded};
 use crate::replica::{ReplicaError, unconfirmed};
 use crate::replication::{Membership, is_bucket};
 use crate::rules::Viewer;
-use crate::service::Images;
+use crate::service::{Deletion, DeletionHook, Images};
 use crate::state::{BlobPin, PULLS_MAX};
 
 /// The longest wait before a failed task is repeated.
@@ -58,7 +58,7 @@ pub(crate) async fn run(images: Weak<Images>) {
         let (world, view, among) = (service.world.clone(), Arc::clone(&service.view), service.context.clone());
         let wakeup = Arc::clone(&service.state.wakeup);
         let (peer_changes, configured) = (among.peers.changes(), among.settings.revision());
-        let seen = view.peek(input_fingerprint);
+        let seen = view.peek(Inputs::read);
         let due = service.reconcile(&mut missed).await;
         // A sleeping reconciler must not keep an unused service alive.
         drop(service);
@@ -78,19 +78,30 @@ pub(crate) async fn run(images: Weak<Images>) {
     }
 }
 
-/// A fingerprint of a pass's inputs: equal as long as no relevant record has changed and all retained images are still
+/// A summary of a pass's inputs: equal as long as no relevant record has changed and all retained images are still
 /// needed.
-type Fingerprint = ([(usize, u64); 6], usize, bool);
-
-fn input_fingerprint(reader: &Reader<'_>) -> Fingerprint {
-    (fingerprint(reader), unneeded(reader).len(), reader.has_unreadable())
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Inputs {
+    records: Fingerprint,
+    unneeded_images: usize,
+    has_unreadable: bool,
 }
 
-async fn records_changed(world: &World, view: &View, seen: Fingerprint) {
+impl Inputs {
+    fn read(reader: &Reader<'_>) -> Inputs {
+        Inputs {
+            records: Fingerprint::read(reader),
+            unneeded_images: unneeded(reader).len(),
+            has_unreadable: reader.has_unreadable(),
+        }
+    }
+}
+
+async fn records_changed(world: &World, view: &View, seen: Inputs) {
     loop {
         let (revision, now, depends_on_others) = view.peek(|reader| {
             let has_held = crate::held::list_entries(reader).next().is_some();
-            (reader.revision(), input_fingerprint(reader), has_held || has_retained(reader) || reader.has_unreadable())
+            (reader.revision(), Inputs::read(reader), has_held || has_retained(reader) || reader.has_unreadable())
         });
         if now != seen {
             return;
@@ -150,12 +161,14 @@ impl Images {
 
     /// Deletes the retained images that are no longer needed.
     async fn drop_unneeded(self: &Arc<Self>) -> Result<(), ImageError> {
+        // An undo may return an image to its owner after the list was read.
+        let require_retained: DeletionHook =
+            |_, _, image, _| if is_retained(image) { Ok(Deletion::Complete) } else { Err(ImageError::NotFound) };
         for id in self.read(unneeded).await? {
-            match self.delete(&Viewer::CLOUD, id).await {
-                // Another process does the same.
-                Ok(()) | Err(ImageError::NotFound) => {
-                    tracing::info!(image = %id, "deleted a retained image that is no longer needed")
-                }
+            match self.delete_with(&Viewer::CLOUD, id, require_retained).await {
+                Ok(()) => tracing::info!(image = %id, "deleted a retained image that is no longer needed"),
+                // It was restored, or another process has deleted it.
+                Err(ImageError::NotFound) => {}
                 Err(error) => return Err(error),
             }
         }

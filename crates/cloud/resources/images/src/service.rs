@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use blobstore::blobs::Blobs;
-use recycle_bin::BinEntry;
+use recycle_bin::{BinEntry, DeletionCause};
 use store::{CommitHook, DecideError, Hookable, Index, ReadError, Reader, Record, Revision, Txn, Writer};
 use tokio::sync::Mutex;
 use world::World;
@@ -260,7 +260,8 @@ impl Images {
                     return Err(ImageError::Protected);
                 }
                 needed::release(reader, &image, txn)?;
-                let mut retention = retires_id.then(|| Retention::prepare(&self.world, reader, &image)).flatten();
+                let mut retention =
+                    Retention::prepare(&self.world, reader, &image, DeletionCause::Request).filter(|_| retires_id);
                 if also(reader, txn, &image, retention.as_mut())? == Deletion::Partial {
                     txn.unchanged(image.key(), revision);
                     return Ok(None);
@@ -271,7 +272,7 @@ impl Images {
                     tombstone::add(&image, self.world.time().latest(), txn);
                 }
                 if let Some(retention) = retention {
-                    recycle_bin::retain(reader, txn, &retention.entry);
+                    retention.finish(reader, txn, &image);
                 }
                 Ok(Some(image))
             });

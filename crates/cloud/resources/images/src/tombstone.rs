@@ -56,6 +56,11 @@ pub(crate) fn add(image: &Image, now: Wall, txn: &mut Txn) {
     );
 }
 
+/// Whether a stored tombstone is retained for ever.
+pub(crate) fn is_permanent(stored: &store::Entry) -> bool {
+    stored.record().is_some_and(|value| owner_in(value).is_none())
+}
+
 /// The first owner of tombstones after `previous`, which is empty at the start.
 pub fn find_next_owner<'r>(reader: &'r Reader<'_>, previous: &str) -> Option<&'r str> {
     // It sorts after every hexadecimal time.

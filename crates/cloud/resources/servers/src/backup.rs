@@ -18,10 +18,12 @@ mod step;
 
 use auth::ProjectId;
 use coordinator::Workflow;
+use images::assembled::BLOCK_DEVICE_MAPPING;
 use images::deleted::Retention;
 use images::{ChangeError, Deletion, Image, ImageError, ImageId, ImageList, Part, SortOrder, Visibility, needed};
+use recycle_bin::DeletionCause;
 use store::{DecodeError, Reader, Record, Revision, Txn};
-use world::Wall;
+use world::World;
 
 pub use self::accept::{NewBackup, NewImage, accept, is_supported};
 use crate::accept::error::AcceptError;
@@ -88,17 +90,27 @@ pub fn of_server(
 }
 
 /// Adds to `txn` the deletion of a complete server backup, with its volume backups, or else of the next batch of those.
+/// They enter the recycle bin, or a tenant could erase backups by lowering their number.
 pub fn delete(
+    world: &World,
     reader: &Reader<'_>,
     txn: &mut Txn,
-    (image, revision): (Image, Revision),
-    now: Wall,
+    image: &Image,
+    revision: Revision,
+    cause: DeletionCause<'_>,
 ) -> Result<(), AcceptError> {
-    if delete_parts(reader, txn, &image, None).map_err(accept::image_error)? == Deletion::Partial {
+    let mut retention = Retention::prepare(world, reader, image, cause);
+    if delete_parts(reader, txn, image, retention.as_mut()).map_err(accept::image_error)? == Deletion::Partial {
         txn.unchanged(image.key(), revision);
         return Ok(());
     }
-    txn.replace(image.key(), revision, needed::disowned(Image { protected: false, ..image }, now).encode());
+    let mut data = needed::disowned(Image { protected: false, ..image.clone() }, world.wall());
+    // It names deleted backups, and can be too large to share a transaction with the entry.
+    data.properties.remove(BLOCK_DEVICE_MAPPING);
+    txn.replace(data.key(), revision, data.encode());
+    if let Some(retention) = retention {
+        retention.finish(reader, txn, image);
+    }
     Ok(())
 }
 

@@ -11,6 +11,7 @@ use placement::claim::Manifest;
 use placement::{ClaimError, Node, quota};
 use prost::Message;
 use proto::volume::state::v1::VolumeOperation;
+pub use recycle_bin::DeletionCause;
 use recycle_bin::{BinEntry, Deletion, EntryId, EntryKind, Holding, Location, StateError};
 use store::{DecodeError, Reader, Record, Revision, Txn};
 use telemetry::Cx;
@@ -27,15 +28,6 @@ use crate::{charge, claim, content};
 
 /// The note of a volume that has no key yet, and whose type would encrypt it.
 const AWAITS_ENCRYPTION: &str = "awaits encryption";
-
-/// The treatment of a deleted resource's data.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Disposal {
-    /// It enters the bin, if that retains it.
-    Retain,
-    /// It is erased at once, as a backup is when its policy expires it.
-    Erase,
-}
 
 /// The subject of the entry of `volume`.
 pub fn describe(volume: &VolumeRecord) -> Deletion<'_> {
@@ -59,7 +51,23 @@ pub fn save(reader: &Reader<'_>, entry: &mut BinEntry, volume: &VolumeRecord) ->
     let running = coordinator::record::running(reader, &volume.id.to_string());
     let extension = running.filter(|(operation, _)| operation.kind == VOLUME_EXTEND);
     let previous = extension.and_then(|(operation, _)| VolumeOperation::decode(operation.input).ok());
-    entry.save(&VolumeRecord { gib: previous.map_or(volume.gib, |input| input.gib), ..volume.clone() });
+    let saved = VolumeRecord { gib: previous.map_or(volume.gib, |input| input.gib), ..volume.clone() };
+    entry.save(&saved);
+    hold_data(reader, entry, volume)?;
+    entry.trim(saved, shrink);
+    Ok(())
+}
+
+/// Removes the metadata of `volume`, or else its owner's changes to the image metadata. Returns whether it had any.
+fn shrink(volume: &mut VolumeRecord) -> bool {
+    if volume.metadata.is_empty() {
+        return volume.properties.take().is_some();
+    }
+    volume.metadata.clear();
+    true
+}
+
+fn hold_data(reader: &Reader<'_>, entry: &mut BinEntry, volume: &VolumeRecord) -> Result<(), DecodeError> {
     if let Some(node) = &volume.node {
         let location = volume.pool.clone().map_or_else(|| Location::Node(node.clone()), Location::Pool);
         entry.holdings.push(Holding::from_gib(location, volume.gib));
@@ -91,9 +99,11 @@ pub fn retain(
     txn: &mut Txn,
     volume: &VolumeRecord,
     revision: Revision,
+    cause: DeletionCause<'_>,
 ) -> Result<bool, DecodeError> {
     let new = recycle_bin::new_entry(world, reader, describe(volume));
     let Some(mut entry) = new.filter(|_| is_restorable(reader, volume)) else { return Ok(false) };
+    entry.set_cause(cause);
     save(reader, &mut entry, volume)?;
     let mut extended = txn.clone();
     remove(reader, &mut extended, volume, revision)?;

@@ -5,7 +5,7 @@ use images::assembled::BLOCK_DEVICE_MAPPING;
 use images::deleted::Retention;
 use images::{ChangeError, Deletion, Image, ImageError, ImageId};
 use node_spec::VolumeId;
-use store::{DecodeError, Reader, Record, Revision, Txn};
+use store::{DecodeError, Op, Reader, Record, Revision, Txn};
 use world::Wall;
 
 use crate::attachment::Attachment;
@@ -19,6 +19,9 @@ use crate::{content, volume_type};
 
 /// The volume backups that one transaction deletes.
 const DELETED_AT_ONCE: usize = 24;
+/// A transaction beyond these sizes may lack the space for the next entry of the recycle bin, whose deletion would be final.
+const BATCH_OPERATIONS_MAX: usize = 64;
+const BATCH_BYTES_MAX: usize = 96 << 10;
 
 /// Adds to `txn`, which deletes `image`, the deletion of its volume backups. Those in progress are left to the
 /// operation that assembles the image.
@@ -39,15 +42,25 @@ pub fn delete_parts(
     }
     parts.retain(|(part, _)| coordinator::record::running(reader, &part.id.to_string()).is_none());
     for (part, revision) in parts.iter().take(DELETED_AT_ONCE) {
-        if let Some(retention) = retention
-            && crate::deleted::retain(retention.world, reader, txn, part, *revision)?
-        {
-            continue;
+        let is_retained = match retention {
+            Some(retention) => crate::deleted::retain(retention.world, reader, txn, part, *revision, retention.cause)?,
+            None => false,
+        };
+        if !is_retained {
+            txn.remove(part.key(), *revision);
+            refund(part, txn);
         }
-        txn.remove(part.key(), *revision);
-        refund(part, txn);
+        // Also after the last part, since the image's entry follows.
+        if is_full(txn) {
+            return Ok(Deletion::Partial);
+        }
     }
     Ok(if parts.len() > DELETED_AT_ONCE { Deletion::Partial } else { Deletion::Complete })
+}
+
+fn is_full(txn: &Txn) -> bool {
+    let written: usize = txn.ops.iter().map(|op| if let Op::Put(_, value) = op { value.len() } else { 0 }).sum();
+    txn.operations() > BATCH_OPERATIONS_MAX || written > BATCH_BYTES_MAX
 }
 
 /// Whether `image` and `backup` have one owner. An id does not prove that: another project may reuse that of a deleted image.

@@ -18,6 +18,10 @@ const RESERVED_OPERATIONS: usize = 8;
 const RESERVED_BYTES: usize = 32 << 10;
 /// An entry grows a little when its state changes, or its secrets are encrypted again.
 const ENTRY_BYTES_MAX: usize = LIMITS.value_bytes - 4096;
+/// The part of an entry for its saved records. Its name and its other fields need the rest.
+const RECORDS_BYTES_MAX: usize = ENTRY_BYTES_MAX - 4096;
+/// The note of an entry that lacks some of its resource's metadata.
+const TRIMMED: &str = "trimmed";
 
 /// The configured limits of one account, in its unit.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -97,6 +101,30 @@ pub fn shed_entries(txn: &mut Txn, operations_max: usize) {
             log_refusal(&entry, "its transaction is full");
             txn.ops.remove(position);
         }
+    }
+}
+
+impl BinEntry {
+    /// Shrinks its copy of `record` until the entry can be stored. Each call of `shrink` removes some metadata, and returns
+    /// whether there was any. Otherwise a tenant could make a deletion final by padding the resource.
+    pub fn trim<R: Record>(&mut self, mut record: R, shrink: impl Fn(&mut R) -> bool) {
+        while self.is_oversized() && shrink(&mut record) {
+            if let Some(saved) = self.records.iter_mut().find(|saved| saved.key == record.key()) {
+                saved.value = record.encode();
+            }
+            self.notes.insert(TRIMMED.to_owned(), String::new());
+        }
+    }
+
+    /// The note for a plan, if the entry was [trimmed](BinEntry::trim).
+    pub fn describe_trimming(&self) -> Option<String> {
+        let text = "its metadata was too large for the recycle bin, and does not return completely";
+        self.notes.contains_key(TRIMMED).then(|| text.to_owned())
+    }
+
+    fn is_oversized(&self) -> bool {
+        let bytes: usize = self.records.iter().map(|saved| saved.key.as_bytes().len() + saved.value.len()).sum();
+        bytes > RECORDS_BYTES_MAX
     }
 }
 

@@ -11,7 +11,7 @@
 //! Each transition requires the entry's revision, and only a releasing entry is erased. So no erase command ever exists for
 //! data that can be restored.
 //!
-//! - [`entry`], [`kind`], [`stored`]: the record. [`index`]: its lookups. [`transition`]: its changes.
+//! - [`entry`], [`kind`], [`cause`], [`stored`]: the record. [`index`]: its lookups. [`transition`]: its changes.
 //! - [`retention`](mod@retention), [`admission`]: whether a deletion is retained, and for how long.
 //! - [`account`], [`ledger`]: the bin's use of each limited resource, and the order in which entries are released early.
 //!
@@ -19,6 +19,7 @@
 
 mod account;
 mod admission;
+mod cause;
 mod entry;
 mod index;
 mod kind;
@@ -31,6 +32,7 @@ mod transition;
 
 pub use account::{Account, Usage};
 pub use admission::{Limit, admits, insert, retain, shed_entries};
+pub use cause::DeletionCause;
 pub use entry::{BinEntry, Deletion, EntryId, EntryState, GIB, Holding, Location, ReleaseReason, SavedRecord};
 pub use index::{
     BY_PROJECT, BY_REFERENCE, find_all, find_latest, indexes, is_referenced, list_project, list_referrers,

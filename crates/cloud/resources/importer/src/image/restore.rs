@@ -134,6 +134,12 @@ impl Restorable for DeletedImage {
                 effects.notes.push(format!("it maps the {} {}, which the project no longer has", copy.item, copy.id));
             }
         }
+        effects.notes.extend(self.entry.describe_trimming());
+        if self.entry.is_rotated() {
+            effects
+                .notes
+                .push("a later `--rotate` of its backup type can delete it again, unless you protect it".into());
+        }
         Ok(effects)
     }
 

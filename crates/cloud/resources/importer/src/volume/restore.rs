@@ -100,6 +100,7 @@ impl Restorable for DeletedVolume {
         if restored.volume_type != self.record.volume_type {
             effects.notes.push(format!("its volume type no longer exists, so it gets the type {}", volume_type.name));
         }
+        effects.notes.extend(self.entry.describe_trimming());
         Ok(effects)
     }
 

@@ -10,6 +10,7 @@ use images::{Content, Image, Layout, Status, needed};
 use node_spec::Failure;
 use proto::compute::state::v1::ServerImageState;
 use proto::volume::state::v1::VolumeOperation;
+use recycle_bin::DeletionCause;
 use store::{Reader, Record, Txn};
 use volumes::VolumeRecord;
 use volumes::content::restore_from;
@@ -138,14 +139,16 @@ impl Step<ServerImageState> for Rotate {
     const EFFECT: Effect = Effect::Store;
 
     async fn run(&self, cx: &StepCx, _state: &mut ServerImageState) -> Result<Advance, StepError> {
-        let (input, now) = (Input::of(cx)?, cx.cx.world().wall());
+        let input = Input::of(cx)?;
         let Some(keep) = input.stored.keep else { return Ok(Advance::nothing()) };
+        let request_id = cx.cx.request().map_or("", |request| &request[..]);
+        let cause = DeletionCause::Rotation { user: &input.stored.user, request_id };
         let deleted = cx.view.read(|reader| {
             let mut surplus = replaced(reader, input.image, keep as usize)?.into_iter().rev();
             Ok::<_, StepError>(surplus.find_map(|(image, revision)| {
                 let mut txn = Txn::new();
-                let is_deleted =
-                    !needed::is_retained(&image) && super::delete(reader, &mut txn, (image, revision), now).is_ok();
+                let is_deleted = !needed::is_retained(&image)
+                    && super::delete(cx.cx.world(), reader, &mut txn, &image, revision, cause).is_ok();
                 is_deleted.then_some(txn)
             }))
         });

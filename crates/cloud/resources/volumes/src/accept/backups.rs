@@ -21,7 +21,7 @@ use crate::access::changeable;
 use crate::backup_history::{image_of, latest, require_no_backup, require_none_running, streaming_operation};
 use crate::charge::insert;
 use crate::check::{require_available, require_complete, require_detached_or_forced};
-use crate::deleted::Disposal;
+use crate::deleted::DeletionCause;
 use crate::fields::bytes;
 use crate::operation::{self, VOLUME_BACKUP, VOLUME_DELETE, VOLUME_RESTORE};
 use crate::resource::{Backup, BackupLocation, Resource, ResourceKind};
@@ -99,7 +99,7 @@ impl Volumes {
         self.decide(cx, |reader, txn| {
             let (backup, revision) = changeable(reader, caller, named)?;
             let Some(running) = streaming_operation(reader, backup.id) else {
-                return self.add_deletion(cx, reader, txn, &backup, revision, Disposal::Retain);
+                return self.add_deletion(cx, reader, txn, &backup, revision, DeletionCause::Request);
             };
             if coordinator::record::waits(reader, &backup.id.to_string()) {
                 return Ok(());

@@ -12,7 +12,7 @@ use crate::access::changeable;
 use crate::backup_history::require_no_backup;
 use crate::charge::{check_size, refund};
 use crate::check::{busy, require_available, require_committed, require_data, require_no_operation, snapshots_of};
-use crate::deleted::{self, Disposal};
+use crate::deleted::{self, DeletionCause};
 use crate::operation::{self, VOLUME_DELETE, VOLUME_EXTEND};
 use crate::{Attachment, Phase, ResourceKind, Transfer, VolumeError, Volumes, content};
 
@@ -45,7 +45,7 @@ impl Volumes {
     ) -> Result<(), VolumeError> {
         self.decide(cx, |reader, txn| {
             let (volume, revision) = changeable(reader, caller, named)?;
-            self.add_deletion(cx, reader, txn, &volume, revision, Disposal::Retain)
+            self.add_deletion(cx, reader, txn, &volume, revision, DeletionCause::Request)
         })
         .await
     }
@@ -58,7 +58,7 @@ impl Volumes {
         txn: &mut store::Txn,
         volume: &crate::VolumeRecord,
         revision: store::Revision,
-        disposal: Disposal,
+        cause: DeletionCause<'_>,
     ) -> Result<(), VolumeError> {
         if coordinator::record::running(reader, &volume.id.to_string())
             .is_some_and(|(operation, _)| operation.kind == VOLUME_DELETE)
@@ -87,7 +87,7 @@ impl Volumes {
                 volume.id
             )));
         }
-        if disposal == Disposal::Retain && deleted::retain(cx.world(), reader, txn, volume, revision)? {
+        if deleted::retain(cx.world(), reader, txn, volume, revision, cause)? {
             // The requests that create these do not write the volume, and no operation of this deletion excludes them.
             txn.absent(coordinator::record::busy_key(&volume.id.to_string()));
             txn.absent(Attachment::key_of(&volume.id)).absent(Transfer::key_of(&volume.id));
