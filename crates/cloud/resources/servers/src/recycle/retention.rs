@@ -25,9 +25,28 @@ pub(crate) fn decide(world: &World, reader: &Reader<'_>, server: &Server) -> Res
     }
     let Some(mut entry) = recycle_bin::new_entry(world, reader, saved::describe_server(server)) else { return Ok(0) };
     entry.holdings.extend(saved::find_holding(server));
+    let mut deleted_volumes = Vec::new();
+    for (attachment, _) in step::attached(reader, server.id)? {
+        let Some((volume, _)) = reader.shared::<VolumeRecord>(&attachment.volume)? else { continue };
+        if volume.is_server_disk() {
+            volumes::deleted::save(reader, &mut entry, &volume)?;
+        } else if attachment.delete_on_termination {
+            deleted_volumes.push(volume);
+        }
+    }
+    if server.shelved_image.is_some() || recycle_bin::admits(reader, &entry) {
+        return Ok(entry.retention.as_secs());
+    }
     // Each volume competes by its own age, so a new server cannot be used to erase an old volume.
-    let has_other_data = server.shelved_image.is_some() || !step::attached(reader, server.id)?.is_empty();
-    Ok(if has_other_data || recycle_bin::admits(reader, &entry) { entry.retention.as_secs() } else { 0 })
+    for volume in deleted_volumes {
+        let mut volume_entry = BinEntry::new(world, reader, volumes::deleted::describe(&volume), entry.retention);
+        volumes::deleted::save(reader, &mut volume_entry, &volume)?;
+        if recycle_bin::admits(reader, &volume_entry) {
+            return Ok(entry.retention.as_secs());
+        }
+    }
+    // Entries would be released at once, at the cost of an erase operation for each disk.
+    Ok(0)
 }
 
 /// The entry from which `server` is being restored.
