@@ -15,7 +15,7 @@ use world::{CLOCK_CHECK_INTERVAL, World};
 
 use super::Releaser;
 use super::pressure::NODE_LAG;
-use super::rules::{Planner, Rule};
+use super::rules::{BATCH_MAX, Planner, Rule};
 
 /// The pause after a pass. It grows with the locations that a pass visits, so that its share of the CPU does not.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -62,8 +62,14 @@ impl Reconciler {
                 self.planner.observe(reader, self.world.time(), self.world.now());
                 Ledger::of(reader).locations().count()
             });
+            let mut is_overfull = false;
             for rule in Rule::ALL {
-                self.apply(rule).await;
+                let released = self.apply(rule).await;
+                is_overfull |= released == BATCH_MAX && matches!(rule, Rule::Limits | Rule::StoreSize);
+            }
+            // Deletions can be faster than one batch per pause, and the bin would then grow without a bound.
+            if is_overfull {
+                continue;
             }
             let due = self.world.now() + view.peek(|reader| self.find_wait(reader));
             self.world.sleep(PAUSE + PAUSE_PER_LOCATION * u32::try_from(locations).unwrap_or(u32::MAX)).await;
@@ -72,27 +78,30 @@ impl Reconciler {
         }
     }
 
-    /// Releases one batch. Its commits start the next pass.
-    async fn apply(&mut self, rule: Rule) {
+    /// Releases one batch, and returns its number of releases. Its commits start the next pass.
+    async fn apply(&mut self, rule: Rule) -> usize {
         let view = &self.releaser.view;
         let find_due = |reader: &Reader<'_>| self.planner.find_due(reader, rule, self.world.time(), self.world.now());
         if view.peek(find_due).is_empty() {
-            return;
+            return 0;
         }
         let live = self.releaser.owners.live();
         let rank = rendezvous::rank(OperationId::from_uuid(Uuid::nil()), &self.own, live.iter().map(String::as_str));
         self.world.sleep(STAGGER * rank).await;
         // A release is irreversible, so a view that may be stale does not decide it.
         let Ok(due) = view.read_skipping_unreadable(find_due).await else {
-            return self.world.sleep(RETRY_PAUSE).await;
+            self.world.sleep(RETRY_PAUSE).await;
+            return 0;
         };
         let results = self.releaser.release_all(&due).await;
+        let released = results.iter().filter(|result| matches!(result, Ok(true))).count();
         for (release, result) in due.into_iter().zip(results) {
             if let Err(error) = result {
                 tracing::warn!(entry = %release.key, %error, "cannot release an entry of the recycle bin; retrying");
                 self.planner.postponed.insert(release.key, self.world.now() + RETRY_PAUSE);
             }
         }
+        released
     }
 
     /// The time until an entry may become due without a commit.
