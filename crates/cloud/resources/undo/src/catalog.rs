@@ -89,6 +89,6 @@ impl Catalog {
     }
 }
 
-pub(crate) fn read_entries(reader: &Reader<'_>, project: &ProjectId) -> Result<Vec<Arc<BinEntry>>, DecodeError> {
+fn read_entries(reader: &Reader<'_>, project: &ProjectId) -> Result<Vec<Arc<BinEntry>>, DecodeError> {
     reader.shared_by::<BinEntry>(recycle_bin::BY_PROJECT, project.as_str()).map(|found| Ok(found?.0)).collect()
 }

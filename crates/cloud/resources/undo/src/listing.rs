@@ -1,16 +1,13 @@
-//! Pages of the bin's entries, the newest deletion first. The bin's limits bound the cost of a page.
-
-use std::sync::Arc;
+//! Pages of the bin's entries, the newest deletion first. A page sorts the keys, and decodes only until it is full.
 
 use audit_archive::json::timestamp;
 use auth::ProjectId;
 use identity::record::User;
 use proto::undo::v1 as wire;
 use recycle_bin::{BinEntry, EntryId, Location};
-use store::{DecodeError, Reader, Record, View};
+use store::{DecodeError, Entry, Key, Reader, Record, View};
 use world::Wall;
 
-use crate::catalog;
 use crate::error::UndoError;
 use crate::select::{Reference, parse_since};
 
@@ -29,15 +26,25 @@ pub(crate) async fn read_page(
         return Err(UndoError::Invalid(format!("the marker {:?} is invalid. Use `next_marker`", request.marker)));
     }
     let node = Location::Node(request.node.clone());
-    let mut entries = view.read(|reader| read_entries(reader, project)).await??;
-    entries.retain(|entry| {
+    let is_selected = |entry: &BinEntry| {
         since.is_none_or(|since| !entry.deleted.is_before(since))
             && (request.resource.is_empty() || reference.is_id_of(entry) || reference.is_name_of(entry))
             && (request.node.is_empty() || entry.holdings.iter().any(|holding| holding.location == node))
-            && marker.as_ref().is_none_or(|marker| to_sort_key(&entry.id) < to_sort_key(marker))
-    });
-    entries.sort_by(|left, right| to_sort_key(&right.id).cmp(&to_sort_key(&left.id)));
+    };
     let limit = if request.limit == 0 { PAGE_ENTRIES_MAX } else { PAGE_ENTRIES_MAX.min(request.limit as usize) };
+    // Commits wait for the view's lock, so nothing is decoded under it.
+    let stored = view.read(|reader| copy_stored(reader, project)).await?;
+    let mut entries = Vec::new();
+    for (_, stored) in sort_after(stored, marker.as_ref())? {
+        let (entry, _) = BinEntry::decode_entry(&stored)?;
+        if is_selected(&entry) {
+            entries.push(entry);
+        }
+        // One more entry shows that a further page exists.
+        if entries.len() > limit {
+            break;
+        }
+    }
     let next_marker = if entries.len() > limit { entries[limit - 1].id.to_string() } else { String::new() };
     Ok(view.peek(|reader| {
         let retention = match project {
@@ -56,11 +63,26 @@ fn to_sort_key(id: &EntryId) -> (u64, &EntryId) {
     (id.sequence, id)
 }
 
-fn read_entries(reader: &Reader<'_>, project: Option<&ProjectId>) -> Result<Vec<Arc<BinEntry>>, DecodeError> {
-    match project {
-        Some(project) => catalog::read_entries(reader, project),
-        None => reader.range(BinEntry::all()).map(|(_, it)| Ok(Arc::new(BinEntry::decode_entry(it)?.0))).collect(),
+fn copy_stored(reader: &Reader<'_>, project: Option<&ProjectId>) -> Vec<(Key, Entry)> {
+    let Some(project) = project else {
+        return reader.range(BinEntry::all()).map(|(key, stored)| (key.clone(), stored.clone())).collect();
+    };
+    let keys = reader.keys_by(recycle_bin::BY_PROJECT, project.as_str());
+    keys.filter_map(|key| Some((key.clone(), reader.entry(key)?.clone()))).collect()
+}
+
+/// The entries that follow `marker`, the newest first.
+fn sort_after(entries: Vec<(Key, Entry)>, marker: Option<&EntryId>) -> Result<Vec<(EntryId, Entry)>, DecodeError> {
+    let mut following = Vec::new();
+    for (key, stored) in entries {
+        let damaged = || DecodeError::Damaged { table: BinEntry::TABLE, reason: format!("the key {key} is invalid") };
+        let id = EntryId::from_key(&key).ok_or_else(damaged)?;
+        if marker.is_none_or(|marker| to_sort_key(&id) < to_sort_key(marker)) {
+            following.push((id, stored));
+        }
     }
+    following.sort_unstable_by(|(left, _), (right, _)| to_sort_key(right).cmp(&to_sort_key(left)));
+    Ok(following)
 }
 
 fn describe_entry(reader: &Reader<'_>, entry: &BinEntry) -> wire::Entry {

@@ -26,6 +26,11 @@ pub struct EntryId {
 }
 
 impl EntryId {
+    /// The id of the entry with this key.
+    pub fn from_key(key: &Key) -> Option<EntryId> {
+        EntryId::parse(key.to_text().strip_prefix(BinEntry::TABLE)?)
+    }
+
     /// The inverse of its `Display`.
     pub fn parse(text: &str) -> Option<EntryId> {
         let (kind, rest) = text.split_once('/')?;

@@ -154,7 +154,7 @@ fn find_unclaimed_bytes(reader: &Reader<'_>, node: &Node) -> Option<u64> {
 /// node final.
 fn sum_still_claimed(reader: &Reader<'_>, location: &Location) -> u64 {
     let claimed = Ledger::of(reader).victims(&Account::Location(location.clone())).filter_map(|key| {
-        let id = EntryId::parse(key.to_text().strip_prefix(BinEntry::TABLE)?)?;
+        let id = EntryId::from_key(key)?;
         reader.entry(&Claim::key_of_text(&id.resource))?;
         Some(reader.get::<BinEntry>(&id).ok()??.0.holdings)
     });
