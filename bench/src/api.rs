@@ -61,6 +61,12 @@ impl Admin {
         Ok(Admin { endpoint, token, connection, project, image })
     }
 
+    /// Replaces its connection, which the API closes when it is idle. A new login would cost a password hash.
+    pub async fn reconnect(&mut self) -> anyhow::Result<()> {
+        self.connection = self.connect().await?;
+        Ok(())
+    }
+
     /// Opens a separate connection with the token.
     pub async fn connect(&self) -> anyhow::Result<Connection> {
         self.endpoint.connect(Some(&self.token)).await

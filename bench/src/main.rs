@@ -107,7 +107,7 @@ pub struct Settings {
     /// Number of servers for the measurements of a full cell, and for `import`.
     #[arg(long, default_value_t = 10_000)]
     servers: usize,
-    /// Number of servers to create and delete when measuring residue.
+    /// Number of servers to create and delete when measuring residue. A small number also shortens `undo`.
     #[arg(long, default_value_t = 10_000)]
     cycles: usize,
     /// Number of servers in the store when measuring start-up.

@@ -7,7 +7,7 @@ use std::cell::RefCell;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, bail};
+use anyhow::{Context, ensure};
 use bytes::Bytes;
 use http::Method;
 
@@ -23,6 +23,9 @@ use crate::table::{Aim, Row};
 pub(super) const ROUND: usize = 500;
 const POINTS: usize = 10;
 const EMPTY_WITHIN: Duration = Duration::from_secs(120);
+/// Below a hundredth of a round.
+const DELETION_POLL: Duration = Duration::from_millis(3);
+const OPERATION_POLL: Duration = Duration::from_millis(100);
 /// The archive takes entries from the store in batches, at a shorter interval than this.
 const ARCHIVED_WITHIN: Duration = Duration::from_secs(3);
 
@@ -58,7 +61,7 @@ pub async fn measure(settings: &Settings) -> anyhow::Result<Vec<Row>> {
 
 /// The clients that create and delete servers in one cell.
 pub(super) struct CycleClient<'a> {
-    cell: &'a Cell,
+    pub(super) cell: &'a Cell,
     pub(super) admin: Admin,
     /// The request for a server.
     pub(super) body: Bytes,
@@ -75,15 +78,17 @@ impl<'a> CycleClient<'a> {
 
     /// Creates `count` servers until ACTIVE, deletes them, and returns the time until they are gone.
     pub(super) async fn run_round(&mut self, count: usize) -> anyhow::Result<Duration> {
-        // The API closes connections that were idle since the last round.
-        self.admin = Admin::of(self.cell).await?;
+        self.admin.reconnect().await?;
         let mut connections = load::connect(&self.admin.endpoint, Some(&self.admin.token), self.clients).await?;
         let begun = Instant::now();
         let ids = load::create_many(&mut connections, count, &self.body).await?;
         creates::drain(&mut self.admin).await?;
         delete(&mut connections, ids).await?;
-        empty(self.cell, &mut self.admin).await?;
-        Ok(begun.elapsed())
+        wait_for_deletions(&mut self.admin).await?;
+        let took = begun.elapsed();
+        // Not timed, because it starts a process.
+        wait_for_operations(self.cell).await?;
+        Ok(took)
     }
 }
 
@@ -113,22 +118,26 @@ async fn delete(connections: &mut [Connection], ids: Vec<String>) -> anyhow::Res
     Ok(())
 }
 
-/// Waits until no server and no operation is left.
-pub(super) async fn empty(cell: &Cell, admin: &mut Admin) -> anyhow::Result<()> {
+async fn wait_for_deletions(admin: &mut Admin) -> anyhow::Result<()> {
     let begun = Instant::now();
     loop {
         let servers = admin.get("/compute/v2.1/servers?limit=1").await?;
         if servers["servers"].as_array().is_some_and(Vec::is_empty) {
-            let operations = cell.operator(&["work", "list"]).await?;
-            if operations.as_array().is_some_and(Vec::is_empty) {
-                return Ok(());
-            }
+            return Ok(());
         }
-        if begun.elapsed() > EMPTY_WITHIN {
-            bail!("servers or operations remain {EMPTY_WITHIN:?} after the deletes: {servers}");
-        }
-        tokio::time::sleep(Duration::from_millis(20)).await;
+        ensure!(begun.elapsed() < EMPTY_WITHIN, "servers remain {EMPTY_WITHIN:?} after the deletes: {servers}");
+        tokio::time::sleep(DELETION_POLL).await;
     }
+}
+
+/// Waits until no operation is left.
+pub(super) async fn wait_for_operations(cell: &Cell) -> anyhow::Result<()> {
+    let begun = Instant::now();
+    while !cell.operator(&["work", "list"]).await?.as_array().is_some_and(Vec::is_empty) {
+        ensure!(begun.elapsed() < EMPTY_WITHIN, "operations remain after {EMPTY_WITHIN:?}");
+        tokio::time::sleep(OPERATION_POLL).await;
+    }
+    Ok(())
 }
 
 /// The size of the store's contents, once the audit log's entries have moved into segments.
