@@ -27,7 +27,9 @@ use crate::recycling;
 use crate::sweep::trial;
 
 /// More than the failures of two lasting faults.
-const ATTEMPTS_MAX: usize = 20;
+const ATTEMPTS_MAX: u32 = 20;
+/// The pause after an attempt grows by this much, so that the last attempts follow the sweep's pause of the store.
+const BACKOFF_STEP: Duration = Duration::from_secs(10);
 /// Longer than the rest of a preparation.
 const RETENTION_SHORT: Duration = Duration::from_secs(120);
 /// An undo that is requested this long before the expiry wins, unless a fault delays it.
@@ -223,7 +225,7 @@ fn expect_return(cell: &Cell, oracle: &Mutex<Oracle>) {
 
 /// Repeats the undo until the bin is empty, or until it is refused.
 async fn repeat_undo(cell: &Cell, oracle: &Mutex<Oracle>) {
-    for _ in 0..ATTEMPTS_MAX {
+    for attempt in 1..=ATTEMPTS_MAX {
         if trial::wait_idle(cell).await.is_err() {
             return;
         }
@@ -238,7 +240,7 @@ async fn repeat_undo(cell: &Cell, oracle: &Mutex<Oracle>) {
             return;
         }
         // A node that has failed repeatedly takes no guests for a while.
-        cell.outside.sleep(Duration::from_secs(10)).await;
+        cell.outside.sleep(BACKOFF_STEP * attempt).await;
     }
     oracle.lock().complaints.push(format!("{ATTEMPTS_MAX} undos have left {:?}", recycling::list_entries(cell)));
 }
