@@ -1,7 +1,8 @@
 //! The cost of a request depends on the request, not on the cell. Costs are counts, so they are the same on any machine.
 //!
 //! Each request is measured in a small simulated cell, and in one with ten times the nodes, projects, networks, routers
-//! and servers. The requester's own network has ten times the ports there, on the same three nodes.
+//! and servers. The requester's own network has ten times the ports there, on the same three nodes, and its recycle bin
+//! has ten times the entries.
 
 mod gateways;
 mod tenants;
@@ -22,11 +23,13 @@ const COUNTS: [&str; 5] = ["commits", "bytes stored", "bytes sent to nodes", "al
 type Cost = [u64; COUNTS.len()];
 
 /// The most that each request may cost in the small cell. Raise a figure only for a reason that its commit states.
-const BUDGETS: [(Request, Cost); 4] = [
+const BUDGETS: [(Request, Cost); 6] = [
     (Request::Create, [3, 3_500, 4_000, 3_100, 600_000]),
     (Request::AttachVolume, [3, 3_050, 620, 2_350, 275_000]),
     (Request::AttachNic, [2, 2_750, 5_500, 3_700, 640_000]),
     (Request::FloatingIp, [1, 1_400, 2_100, 1_650, 225_000]),
+    (Request::Delete, [2, 3_800, 2_000, 3_100, 500_000]),
+    (Request::FinalDelete, [2, 2_600, 2_000, 2_800, 450_000]),
 ];
 /// How much more a request may cost in the large cell, in percent: trees are deeper, and numbers longer.
 const GROWTH_MAX: u64 = 20;
@@ -81,6 +84,7 @@ async fn measure(cell: Arc<Cell>, factor: usize) -> Vec<Cost> {
     let idle = median(&cell, &mut tenants, None).await;
     let mut costs = Vec::new();
     for (request, _) in BUDGETS {
+        tenants.prepare(&cell, request, factor, SAMPLES).await;
         costs.push(minus(median(&cell, &mut tenants, Some(request)).await, idle));
     }
     tenants.assert_done(&cell).await;

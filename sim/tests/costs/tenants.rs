@@ -12,6 +12,7 @@ use networks::router::{self, GatewayRequest, Interface, NewRouter};
 use networks::subnet::{self, NewSubnet, Range};
 use networks::{NetError, NetworkId, Networks, Plan, PortRequest, Provider, Requester, SubnetId};
 use placement::quota::Limits;
+use recycle_bin::BinEntry;
 use servers::{NewAttachment, NewNic, NewServer, Nic, NicRequest, Server, ServerId, VmState};
 use sim::cell::{Answer, Cell, Control, member_of};
 use sim::churn::requests::plain_server;
@@ -27,6 +28,8 @@ const OWN_NODES: usize = 3;
 const OWN_SERVERS: usize = 9;
 const OTHER_PROJECTS: usize = 2;
 const OTHER_SERVERS: usize = 3;
+/// In the small cell: its servers in the recycle bin, before a deletion is measured.
+const RETAINED_SERVERS: usize = 3;
 const DEADLINE: Duration = Duration::from_secs(30);
 
 /// A measured request.
@@ -38,6 +41,10 @@ pub(crate) enum Request {
     AttachNic,
     /// A new floating IP for a server's port.
     FloatingIp,
+    /// A server with one port enters the recycle bin.
+    Delete,
+    /// The same server is erased, because the cell has no retention.
+    FinalDelete,
 }
 
 /// The resources that the measured requests use.
@@ -46,6 +53,8 @@ pub(crate) struct Tenants {
     network: NetworkId,
     servers: Vec<ServerId>,
     volumes: Vec<VolumeId>,
+    /// The number of servers that were deleted with a retention.
+    retained: usize,
 }
 
 impl Tenants {
@@ -60,7 +69,7 @@ impl Tenants {
             }
         }
         let network = routed_network(cell, OWN, external).await;
-        let mut tenants = Tenants { external, network, servers: Vec::new(), volumes: Vec::new() };
+        let mut tenants = Tenants { external, network, servers: Vec::new(), volumes: Vec::new(), retained: 0 };
         for number in 0..OWN_SERVERS * factor {
             tenants.send(cell, Request::Create, number).await;
         }
@@ -70,6 +79,26 @@ impl Tenants {
             tenants.volumes.push(volume.await.id);
         }
         tenants
+    }
+
+    /// Creates the servers for `samples` deletions, and fills or disables the recycle bin.
+    pub(crate) async fn prepare(&mut self, cell: &Cell, request: Request, factor: usize, samples: usize) {
+        let retained = match request {
+            Request::Create | Request::AttachVolume | Request::AttachNic | Request::FloatingIp => return,
+            Request::Delete => RETAINED_SERVERS * factor,
+            Request::FinalDelete => {
+                configure(cell, "bin.retention_seconds", "0").await;
+                0
+            }
+        };
+        for number in 0..samples + retained {
+            self.send(cell, Request::Create, number).await;
+        }
+        cell.outside.sleep(DEADLINE).await;
+        for number in 0..retained {
+            self.send(cell, Request::Delete, number).await;
+        }
+        cell.outside.sleep(DEADLINE).await;
     }
 
     /// Sends the request with this number, and waits until it is accepted.
@@ -96,6 +125,15 @@ impl Tenants {
                 })
                 .await;
             }
+            Request::Delete | Request::FinalDelete => {
+                self.retained += usize::from(matches!(request, Request::Delete));
+                let id = self.servers.pop().expect("the deletion was prepared").to_string();
+                ask(
+                    cell,
+                    move |control| async move { control.servers.delete(&cx(&control), &member_of(OWN), &id).await },
+                )
+                .await;
+            }
             Request::FloatingIp => {
                 let id = self.servers[number];
                 decide(cell, OWN, move |plan| {
@@ -117,11 +155,12 @@ impl Tenants {
                 let inactive = servers.iter().filter(|server| server.state != VmState::Active).count();
                 let with_two_nics = servers.iter().filter(|server| server.ports.len() == 2).count();
                 let operations = reader.all::<coordinator::Operation>().count();
-                (inactive, operations, with_two_nics, reader.all::<Attachment>().count())
+                (inactive, operations, with_two_nics, reader.all::<Attachment>().count(), reader.count(BinEntry::all()))
             });
             counts.await
         });
-        assert_eq!(counts.await, (0, 0, self.volumes.len(), self.volumes.len()));
+        // A server and its port have an entry each.
+        assert_eq!(counts.await, (0, 0, self.volumes.len(), self.volumes.len(), 2 * self.retained));
     }
 }
 
@@ -161,12 +200,16 @@ pub(crate) async fn server(cell: &Cell, project: &str, network: NetworkId, node:
     ask(cell, move |control| async move { control.servers.create(&cx(&control), &caller, &new).await }).await[0].id
 }
 
-pub(crate) async fn external_network(cell: &Cell) -> NetworkId {
+async fn configure(cell: &Cell, key: &str, value: &str) {
+    let set = ChangeRequest::Set(Slot { key: key.into(), scope: Scope::Cell }, value.into());
     ask(cell, |control| async move {
-        let set = ChangeRequest::Set(Slot { key: "network.physnets".into(), scope: Scope::Cell }, "outer:br-ex".into());
         config::change(control.ring.world(), control.servers.view(), "operator", &set).await.map(drop)
     })
     .await;
+}
+
+pub(crate) async fn external_network(cell: &Cell) -> NetworkId {
+    configure(cell, "network.physnets", "outer:br-ex").await;
     let provider = Some(Provider { physical: "outer".into(), vlan: None });
     let new = NewNetwork { external: true, provider, ..NewNetwork::default() };
     let network = decide(cell, "admin", move |plan| network::create(plan, new.clone())).await.id;
