@@ -71,7 +71,10 @@ impl RetainedDisks {
             let is_required = entry.is_retained() && !is_busy(reader, &entry);
             let is_node = matches!(location, Location::Node(_));
             if entry.id.kind == EntryKind::Server && is_node {
-                disks.guests.extend(entry.id.resource.parse::<GuestId>().ok().map(|guest| (guest, is_required)));
+                // Deleting a lost server accepts its loss. Its node may have been replaced, and then retains nothing.
+                let was_lost = entry.saved::<Server>().is_ok_and(|server| server.is_lost());
+                let guest = entry.id.resource.parse::<GuestId>().ok();
+                disks.guests.extend(guest.map(|guest| (guest, is_required && !was_lost)));
             }
             for volume in entry.saved_all::<VolumeRecord>() {
                 let volume = volume?;
