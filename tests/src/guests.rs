@@ -103,6 +103,7 @@ impl Guests {
             self.admin.servers().iter().filter_map(|server| server["id"].as_str()).map(str::to_owned).collect();
         all.iter().for_each(|id| drop(self.admin.delete(&format!("/compute/v2.1/servers/{id}")).is(204)));
         all.iter().for_each(|id| self.admin.vanishes(id));
+        self.cell.purge_bin();
         self.leaves_nothing();
         assert_eq!(self.limits(), [0, 0, 0], "servers, cores and memory of the quota");
     }

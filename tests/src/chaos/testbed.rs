@@ -109,6 +109,7 @@ impl<'a> Testbed<'a> {
     /// Returns the stored records while there are no servers, then restarts the cell with a bystander guest.
     pub(super) fn at_rest(&mut self) -> Records {
         self.cell.settles_empty(SETTLES_WITHIN);
+        self.cell.purge_bin();
         let before = self.stopped();
         self.start();
         if let Some(machine) = self.machine() {
@@ -336,6 +337,7 @@ impl<'a> Testbed<'a> {
     /// Waits until nothing of any server is left.
     pub(super) fn is_empty(&self) {
         self.cell.settles_empty(SETTLES_WITHIN);
+        self.cell.purge_bin();
         if let Some(machine) = self.machine() {
             until("nothing is left on this machine", SETTLES_WITHIN, || {
                 let left = machine.left(&[]);

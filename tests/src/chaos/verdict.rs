@@ -15,7 +15,7 @@ use crate::workload::Tenant;
 /// Longer than one attempt of an operation (60 s) plus the longest backoff (30 s on a node).
 const SETTLES_WITHIN: Duration = Duration::from_secs(150);
 /// Tables that must have no records of deleted servers.
-const TABLES: [&str; 5] = ["w/", "p/claim/", "port/", "srv/server/", "srv/user-data/"];
+const TABLES: [&str; 6] = ["bin/entry/", "w/", "p/claim/", "port/", "srv/server/", "srv/user-data/"];
 
 /// Heals the cell, waits until it is idle, and checks it against the tenants' records. Returns server counts by state.
 pub(super) fn verify(testbed: &mut Testbed<'_>, tenants: &Tenants, event_log: &EventLog) -> BTreeMap<String, usize> {

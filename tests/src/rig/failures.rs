@@ -57,6 +57,8 @@ pub fn all(rig: &mut Rig, schedule: FaultSchedule) -> Tally {
     });
     let calls = load.tally();
     wait_idle(rig, &clients[0]);
+    rig.purge_bin();
+    wait_idle(rig, &clients[0]);
     load.assert_no_violations();
     for kind in ["create", "list", "show", "delete"] {
         assert!(calls.accepted(kind) > 0, "no {kind} call succeeded: {calls:?}");
@@ -64,7 +66,7 @@ pub fn all(rig: &mut Rig, schedule: FaultSchedule) -> Tally {
     calls
 }
 
-/// Waits until every operation has finished and nothing is left of the deleted servers.
+/// Waits until every operation has finished and only the recycle bin has anything of the deleted servers.
 pub(super) fn wait_idle(rig: &Rig, admin: &Client) {
     let first = rig.control()[0].clone();
     until("every operation finishes and every server is gone", SETTLES_WITHIN, || {

@@ -129,4 +129,6 @@ fn volume_on_one_host_serves_another_and_has_one_writer() {
     });
     storage.delete("backup", &backup);
     settled(&rig);
+    rig.purge_bin();
+    settled(&rig);
 }

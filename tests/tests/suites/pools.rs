@@ -71,6 +71,7 @@ fn volumes_in_a_pool_outlive_hosts_and_have_one_writer() {
         storage.detach(&b, &copy);
         storage.delete("volume", &copy);
     }
+    rig.purge_bin();
     println!("another host has read it, and its copies");
 
     let volume_action = |body: Value| {
@@ -222,6 +223,8 @@ fn volumes_in_a_pool_outlive_hosts_and_have_one_writer() {
     }
     storage.becomes("volume", &volume, "available");
     storage.delete("snapshot", &snapshot);
+    // An image that is erased at the same time as its clone can stay in Ceph's trash until the next cleanup.
+    rig.purge_bin();
     storage.delete("volume", &volume);
     storage.delete("backup", &backup);
     rig.purge_bin();

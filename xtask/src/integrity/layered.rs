@@ -40,6 +40,7 @@ pub(super) fn run(site: &Site, seed: u64) -> anyhow::Result<()> {
         site.tally.record(Category::Operation, "live migration", "");
         guest.lock().verify_all()?;
         site.api.delete("snapshot", &snapshot)?;
+        site.cell.purge_bin();
     }
     site.await_clean_audit()
 }

@@ -51,6 +51,7 @@ fn volume_data_is_restored_from_backups() {
     storage.delete("backup", &backup);
     let larger = storage.create(&json!({ "size": 2, "backup_id": second }));
     storage.delete("backup", &second);
+    guests.cell.purge_bin();
     storage.attach(&server, &larger);
     assert_eq!(ssh(&sum), changed, "from a deleted backup of a deleted volume");
     assert_eq!(ssh("cat /sys/block/${disk#/dev/}/size"), (2_u64 << 21).to_string(), "sectors");

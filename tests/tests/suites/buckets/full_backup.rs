@@ -42,6 +42,8 @@ fn cell_is_restored_from_snapshots_in_a_bucket() {
     let first = back_up(&to).unwrap();
     assert!(first["copied_bytes"].as_u64() > Some(content.len() as u64), "{first}");
     admin.delete(&format!("/image/v2/images/{deleted}")).is(204);
+    // A backup includes the content of the recycle bin.
+    cell.purge_bin();
     let second = back_up(&to).unwrap();
     assert!(second["copied_bytes"].as_u64() < Some(1_000_000), "{second}");
     assert!(second["pruned"]["freed_bytes"].as_u64() > Some(1_600_000), "{second}");

@@ -83,6 +83,7 @@ fn volume_on_nfs_migrates_and_survives_a_hung_server() {
     storage.detach(&id, &volume);
     storage.delete("snapshot", &snapshot);
     storage.delete("volume", &volume);
+    guests.cell.purge_bin();
     let restored = storage.create(&json!({ "size": 1, "backup_id": incremental }));
     storage.becomes("volume", &restored, "available");
     for (copy, content) in [(&clone, &checksum), (&restored, &changed)] {
@@ -105,6 +106,7 @@ fn volume_on_nfs_migrates_and_survives_a_hung_server() {
     for volume in &from_image {
         storage.delete("volume", volume);
     }
+    guests.cell.purge_bin();
     assert_eq!(shell("ls -A /srv/share/volumes"), "");
     guests.end_empty();
 }

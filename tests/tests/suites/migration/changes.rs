@@ -76,5 +76,6 @@ fn server_keeps_its_state_through_every_action() {
     admin.delete(&format!("/compute/v2.1/servers/{}", it.id)).is(204);
     admin.vanishes(&it.id);
     storage.delete("volume", &volume);
+    cell.purge_bin();
     cell.audits_clean(Duration::from_secs(60));
 }

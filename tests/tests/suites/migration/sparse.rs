@@ -82,6 +82,7 @@ fn large_volumes_arrive_sparse_and_equal() {
         for volume in &volumes {
             storage.delete("snapshot", &storage.snapshot(volume));
         }
+        cell.purge_bin();
         if status == "ACTIVE" {
             // The next QEMU starts with the layers, and then gets another one.
             it.run_action(&json!({ "reboot": { "type": "HARD" } }), "ACTIVE");
@@ -89,6 +90,7 @@ fn large_volumes_arrive_sparse_and_equal() {
             for volume in &volumes {
                 storage.delete("snapshot", &storage.snapshot(volume));
             }
+            cell.purge_bin();
         }
         let source = it.host();
         it.run_action(&action, status);

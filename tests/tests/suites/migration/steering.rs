@@ -61,6 +61,7 @@ fn live_migration_is_aborted_or_forced() {
     }
     admin.delete(&format!("/compute/v2.1/servers/{}", it.id)).is(204);
     admin.vanishes(&it.id);
+    cell.purge_bin();
     cell.audits_clean(SOON);
 }
 

@@ -66,6 +66,7 @@ fn sealed_secret_follows_its_server() {
 
     admin.delete(&format!("/compute/v2.1/servers/{}", it.id)).is(204);
     admin.vanishes(&it.id);
+    cell.purge_bin();
     // Its user data seals nothing, so the secret can only come from the backup.
     let restored = Witness::start(&admin, "restored", &[("imageRef", json!(backup)), ("flavorRef", flavor)]);
     unseals(&restored);

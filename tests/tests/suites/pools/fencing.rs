@@ -33,6 +33,7 @@ fn silent_writers_are_fenced_with_or_without_the_lock() {
     tenant.wait_report(&migrated, "last: m ");
     // A snapshot inherits the metadata of its volume, and must not fence that volume's writer.
     storage.delete("snapshot", &storage.snapshot(&unlocked));
+    rig.purge_bin();
     tenant.admin.server_action(&migrated, &json!({ "pause": null })).is(202);
     tenant.admin.reaches(&migrated, "PAUSED");
     let live = json!({ "host": n1.name(), "block_migration": true, "disk_over_commit": false });
