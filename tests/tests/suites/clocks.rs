@@ -14,7 +14,7 @@ const ALL: [&str; 3] = ["first", "second", "n1"];
 /// Longer than the interval of every task that watches the clock.
 const WRONG_FOR: Duration = Duration::from_secs(35);
 
-/// Two control hosts and a node, with a backup policy and a revoked token.
+/// Two control hosts and a node, with a backup policy, a deleted network and a revoked token.
 struct Cell {
     hosts: Hosts,
     admin: Client,
@@ -38,6 +38,9 @@ impl Cell {
             .is(204);
         let volume = json!({ "size": 1, "metadata": { "mainstay:backup": "every 20 seconds, keep 100" } });
         admin.post("/volume/v3/volumes", &json!({ "volume": volume })).is(202);
+        let network = json!({ "network": { "name": "deleted" } });
+        let network = admin.post("/network/v2.0/networks", &network).is(201).text("/network/id");
+        admin.delete(&format!("/network/v2.0/networks/{network}")).is(204);
         let cell = Cell { hosts, admin, revoked };
         cell.wait_until_healthy();
         cell
@@ -86,6 +89,8 @@ impl Cell {
             self.admin.delete(&format!("/compute/v2.1/servers/{server}")).is(204);
         }
         self.revoked.get("/compute/v2.1/servers").is(401);
+        let bin = self.admin.get("/recycle-bin/v1/entries?resource_id=deleted").is(200).body;
+        assert_eq!(bin["entries"][0]["state"], "retained", "a wrong clock has ended a retention: {bin}");
         let retained = self.list_backups();
         assert!(retained.is_superset(&backups));
         until("backups resume", WITHIN, || {
