@@ -53,10 +53,10 @@ pub fn collect_documents(projects: impl IntoIterator<Item = SourceProject>) -> I
     documents.map(|document| serde_json::from_value::<Document>(document).expect("a document")).collect()
 }
 
-/// Begins a run of the cell's only journal, `shop`.
+/// Begins a run of the cell's only journal, `shop`, for the first [`SourceProject`].
 pub fn begin(cell: &RpcCell, phase: Phase) -> Result<Run, CellError> {
     let epoch = cell.list_journals()?.pop().map_or(0, |journal| journal.epoch);
-    let projects = vec!["shop".to_owned()];
+    let projects = vec![SourceProject::default().id()];
     let begin = Begin { journal: "shop".into(), source: "old".into(), projects, phase, epoch, options: "{}".into() };
     Ok(cell.begin(&begin)?.run())
 }

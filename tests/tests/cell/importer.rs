@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use cell_tests::importing::{begin, collect_documents, connect, connect_to};
-use cell_tests::source_project::{POOL, SourceProject};
+use cell_tests::source_project::{PHYSICAL_NETWORK, POOL, SourceProject};
 use cell_tests::{Cell, Hosts, free_port, start_etcd};
 use importer::{Action, ItemKind, Presence};
 use serde_json::json;
@@ -132,5 +132,59 @@ fn committed_server_is_migrated_resized_and_backed_up() {
     assert_eq!(admin.reaches(server, "ACTIVE")["flavor"]["id"], "larger");
     let backup = json!({ "createBackup": { "name": "b", "backup_type": "daily", "rotation": 1 } });
     admin.await_image(&admin.begin_image(server, &backup)).expect("it is complete");
+    cell.audits_clean(Duration::from_secs(60));
+}
+
+#[test]
+fn undo_restores_nothing_that_a_rollback_has_returned() {
+    let cell = Cell::start(1);
+    cell.operator(&["config", "set", "volume.openstack_pools", POOL]);
+    cell.operator(&["config", "set", "network.physnets", &format!("{PHYSICAL_NETWORK}:br-lan")]);
+    let project = SourceProject { servers: 1, has_gateway: true, ..SourceProject::default() };
+    let inventory = collect_documents([project]);
+    let options = Options::default();
+    let manifest = Manifest::new(&inventory, &options);
+    let client = connect(&cell.home());
+    let admin = cell.admin();
+    let cut_over = || {
+        let run = begin(&client, Phase::Cutover).unwrap();
+        for action in [Action::Create, Action::Verify, Action::Adopt, Action::Activate] {
+            assert_eq!(manifest.apply(&client, &run, action, &|_, _| {}), Ok(Vec::new()), "{action:?}");
+        }
+        client.record(&run, &Progress { is_finished: true, ..Progress::default() }).unwrap();
+    };
+    let plan_undo = |id: &str| {
+        let request = json!({ "undo": { "project_id": project.id(), "resources": [id] } });
+        let plan = admin.post("/recycle-bin/v1/plans", &request).is(200).body;
+        plan["plan"]["items"].as_array().unwrap().iter().find(|item| item["id"] == id).unwrap().clone()
+    };
+    let router = inventory.of_kind(ItemKind::Router).next().unwrap().id.as_str();
+    let floating_ip = inventory.of_kind(ItemKind::FloatingIp).next().unwrap().id.as_str();
+    let interface = inventory.of_kind(ItemKind::Port).find(|port| port.body["device_id"] == router).unwrap();
+
+    cut_over();
+    admin.delete(&format!("/network/v2.0/floatingips/{floating_ip}")).is(204);
+    let path = format!("/network/v2.0/routers/{router}");
+    let removal = json!({ "port_id": interface.id });
+    admin.ask("PUT", &format!("{path}/remove_router_interface"), Some(&removal)).unwrap().is(200);
+    admin.delete(&path).is(204);
+    assert_eq!(plan_undo(router)["status"], "restore");
+
+    let run = begin(&client, Phase::Rollback).unwrap();
+    assert_eq!(plan_undo(router)["status"], "conflict");
+    assert_eq!(manifest.apply(&client, &run, Action::Withdraw, &|_, _| {}), Ok(Vec::new()));
+    client.close(&run).unwrap();
+    for id in [router, floating_ip] {
+        let item = plan_undo(id);
+        assert!(item["reason"].to_string().contains("belongs to the source cloud"), "{item}");
+    }
+
+    // The entries neither block the ids and addresses of the next cutover, nor remove anything of it.
+    cut_over();
+    let (is_purged, output) = cell.operator_text(&["bin", "purge", "--project", &project.id(), "--yes"]);
+    assert!(is_purged, "{output}");
+    for (entry, presence) in manifest.check(&client).unwrap() {
+        assert_eq!(presence, Presence::Present, "{}", entry.key);
+    }
     cell.audits_clean(Duration::from_secs(60));
 }

@@ -15,7 +15,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use proto::release::Format;
 use secrets::{Subject, Vault};
-use store::{CommitError, CommitHook, KeyRange, Reader, Record, Revision, Store, Txn, View};
+use store::{CommitError, CommitHook, DecodeError, KeyRange, Reader, Record, Revision, Store, Txn, View};
 use world::World;
 
 pub use self::record::{BY_SECRETS_KEY, Chunk, DocumentSet, Journal, Phase, Progress, RUN_KEYS, Run, TABLES, indexes};
@@ -229,6 +229,25 @@ fn claim_projects(reader: &Reader<'_>, txn: &mut Txn, journal: &Journal) -> Resu
     require_unchanged(reader, txn, key.clone());
     txn.put(key, journal.id.clone());
     Ok(())
+}
+
+/// Whether a takeover has returned `project` to the source, or is transferring it. If not, `txn` commits only before a
+/// rollback begins.
+pub(crate) fn may_run_in_source(reader: &Reader<'_>, project: &str, txn: &mut Txn) -> Result<bool, DecodeError> {
+    let mut has_journal = false;
+    // After a rollback, the project may have been cut over with another group.
+    for stored in reader.all::<Journal>() {
+        let (journal, revision) = stored?;
+        if !journal.projects.iter().any(|id| id == project) {
+            continue;
+        }
+        if journal.phase == Phase::Commit || (journal.phase == Phase::Cutover && journal.progress.is_finished) {
+            txn.unchanged(journal.key(), revision);
+            return Ok(false);
+        }
+        has_journal = true;
+    }
+    Ok(has_journal)
 }
 
 fn select_chunks(prefix: &str) -> KeyRange {

@@ -18,11 +18,12 @@ use networks::{
     AddressGroup, AddressScope, FloatingIp, ImportState, NetError, Network, OwnedResource, Picks, Plan, Policy,
     PoolError, Port, QosPolicy, Requester, Router, RoutingError, SecurityGroup, Subnet, SubnetId, SubnetPool, Trunk,
 };
-use store::{Reader, Record};
+use store::{Reader, Record, Txn};
 use telemetry::Cx;
 
 use crate::action::{Action, Presence};
 use crate::error::ImportError;
+use crate::journal;
 use crate::key::{ItemKind, Key};
 use crate::services::Services;
 
@@ -177,6 +178,22 @@ fn to_requester(project: &ProjectId) -> Requester {
 
 fn is_enabled(reader: &Reader<'_>, project: &ProjectId) -> Result<bool, NetError> {
     Ok(reader.get_by_text::<Project>(project.as_str())?.is_some_and(|(project, _)| project.enabled))
+}
+
+/// Refuses the restore of an imported resource whose original may be live again. Its addresses and its VLAN would have two
+/// owners, and the next cutover would take the outdated record for its own.
+fn refuse_returned(plan: &mut Plan<'_>, deleted: &Blueprint) -> Result<(), NetError> {
+    let standard = deleted.standard();
+    if standard.import != Some(ImportState::Active) {
+        return Ok(());
+    }
+    let mut txn = Txn::new();
+    if journal::may_run_in_source(plan.reader(), standard.project.as_str(), &mut txn)? {
+        let cause = "it was imported, and its original belongs to the source cloud again. A cutover imports that";
+        return Err(NetError::Invalid(cause.into()));
+    }
+    plan.merge(txn);
+    Ok(())
 }
 
 pub(crate) fn check(services: &Services, reader: &Reader<'_>, item: &Item) -> Result<Presence, ImportError> {
