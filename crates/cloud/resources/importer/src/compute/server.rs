@@ -4,9 +4,10 @@
 
 use coordinator::Operation;
 use coordinator::record::busy_key;
+use placement::Claim;
 use servers::import::{self, ImportLifecycle, ImportedPower, ImportedServer, PowerStep};
 use servers::server::ImportStage;
-use servers::{Server, VmState};
+use servers::{Fence, Server, VmState};
 use store::{Reader, Record};
 use telemetry::Cx;
 
@@ -112,11 +113,29 @@ impl ServerImport<'_> {
         Box::pin(self.deactivate()).await?;
         self.lifecycle().begin_withdrawal().await?;
         // The deletion outlasts the record until the node has confirmed it.
+        self.services.view.read(|reader| self.refuse_fenced_node(reader)).await??;
         match self.await_idle().await? {
             None => Ok(()),
             Some(server) if server.import.is_none() => Err(ImportError::Refused("its import is committed".to_owned())),
             Some(_) => Err(ImportError::Failed("its deletion has failed. See `mainstay status`".to_owned())),
         }
+    }
+
+    /// Fails if the deletion waits for a node that is known to be off.
+    fn refuse_fenced_node(&self, reader: &Reader<'_>) -> Result<(), ImportError> {
+        let id = self.imported.id;
+        let is_deleting = reader.entry(&busy_key(&id.to_string())).is_some();
+        if is_deleting
+            && let Some((claim, _)) = reader.get::<Claim>(&id.consumer())?
+            && let Some(node) = claim.node(reader)?.filter(|node| !node.is_retired())
+            && Fence::of(reader, &node.name)?.is_some()
+        {
+            return Err(ImportError::Failed(format!(
+                "its deletion here waits for the fenced node {}. Start or remove that node, and repeat the command",
+                node.name
+            )));
+        }
+        Ok(())
     }
 
     async fn commit(&self) -> Result<(), ImportError> {

@@ -2,6 +2,7 @@
 
 use coordinator::STEP_OPS_MAX;
 use node_spec::Failure;
+use placement::Node;
 use proto::compute::state::v1::ServerOperation;
 use store::{Reader, Record, Txn};
 use telemetry::Cx;
@@ -13,6 +14,7 @@ use crate::accept::Servers;
 use crate::accept::error::AcceptError;
 use crate::action::{Action, note_own_action};
 use crate::fence::Fence;
+use crate::migration::Migration;
 use crate::operation::{DELETE, POWER};
 use crate::power::PREPARE;
 use crate::recovery::is_busy;
@@ -91,9 +93,13 @@ impl ImportLifecycle<'_> {
             if !server.is_lost() {
                 server.outage = None;
             }
-            if stage == ImportStage::Deactivating && confirm_off(reader, server, txn)? {
-                server.import = Some(ImportStage::Staged);
-                return Ok(());
+            if stage == ImportStage::Deactivating {
+                // No migration begins in this stage, so the result still holds when the stop completes.
+                require_no_stale_guest(reader, server.id, txn)?;
+                if confirm_off(reader, server, txn)? {
+                    server.import = Some(ImportStage::Staged);
+                    return Ok(());
+                }
             }
             server.task = Some(task);
             let own = note_own_action(self.cx, server, action, txn);
@@ -189,6 +195,20 @@ fn require_idle(reader: &Reader<'_>, server: &Server) -> Result<(), AcceptError>
     } else {
         Ok(())
     }
+}
+
+/// Fails while a placement or a migration may have left a guest on another node, with the server's disks and ports.
+fn require_no_stale_guest(reader: &Reader<'_>, id: ServerId, txn: &mut Txn) -> Result<(), AcceptError> {
+    for copy in Migration::of(reader, id)?.into_iter().filter_map(|(migration, _)| migration.stale_copy) {
+        let is_member = reader.get::<Node>(copy.node.as_str())?.is_some_and(|(node, _)| !node.is_retired());
+        if is_member && !Fence::require(reader, &copy.node, txn)? {
+            return Err(AcceptError::Busy(format!(
+                "the node {} may still have a copy of its guest. Reconnect or fence that node, and repeat the command",
+                copy.node
+            )));
+        }
+    }
+    Ok(())
 }
 
 /// Whether the guest is known to be off without an answer of its node.
