@@ -43,7 +43,7 @@ use crate::linear::servers::Histories;
 use crate::rng::Rng;
 use crate::{content, recycling};
 
-pub use oracle::{Acceptance, Oracle};
+pub use oracle::{Acceptance, FaultScope, Oracle};
 
 /// Concurrent clients.
 const CLIENTS: usize = 4;

@@ -24,6 +24,18 @@ pub struct TrackedServer {
     pub delete: Acceptance,
 }
 
+/// The boundaries at which a sweep injects faults.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum FaultScope {
+    /// Every boundary.
+    #[default]
+    All,
+    /// Those at which a fault can delay a call or an action until a later part of the script.
+    Delays,
+    /// No boundary, because another case sweeps this part.
+    None,
+}
+
 /// The known outcomes of all requests.
 #[derive(Debug, Default)]
 pub struct Oracle {
@@ -33,6 +45,8 @@ pub struct Oracle {
     pub servers: BTreeMap<String, TrackedServer>,
     /// The volumes that belong to another cloud at present.
     pub foreign_volumes: Vec<node_spec::VolumeId>,
+    /// The scope of the current part of a takeover's script.
+    pub fault_scope: FaultScope,
     /// Whether an undo was requested, so that deleted servers may exist again.
     pub has_undo: bool,
     /// The records that must exist once the recycle bin has no resource.

@@ -147,7 +147,8 @@ impl<'a> ImportCommand<'a> {
             *done += 1;
         }
         let closes = matches!(actions.last(), Some(Action::Withdraw | Action::Commit));
-        let progress = Progress { is_finished: phase == Phase::Prepare || actions == CUTOVER, ..Progress::default() };
+        let is_finished = phase == Phase::Prepare || actions.last() == CUTOVER.last();
+        let progress = Progress { is_finished, ..Progress::default() };
         self.call(move |control| async move {
             let journals = control.journals();
             if closes { journals.close(&run).await } else { journals.record(&run, progress, 1).await }

@@ -389,6 +389,9 @@ fn hook(script: Script, cell: &Arc<Cell>, progress: &Arc<Mutex<Progress>>, oracl
         if matches!(script, Script::Takeover(_) | Script::Undo(_)) && detail == "Get" {
             return None;
         }
+        if matches!(script, Script::Takeover(case) if !case.is_swept(&cell, &oracle, boundary, detail)) {
+            return None;
+        }
         let who = cell.daemon_of(process)?;
         let injection = {
             let progress = &mut *progress.lock();

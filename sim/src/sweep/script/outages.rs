@@ -144,7 +144,7 @@ fn find(cell: &Cell) -> Option<Server> {
     disks::all::<Server>(cell).into_iter().find(|server| server.name == "it")
 }
 
-fn host_of(cell: &Cell, node: &String) -> usize {
+pub(super) fn host_of(cell: &Cell, node: &String) -> usize {
     (0..cell.size.agents)
         .find(|number| cell.nodes_of(Daemon::Agent(*number)).contains(node))
         .expect("a node has a host")
