@@ -1,10 +1,13 @@
 //! Copies images and disks from the mock source to a scratch cell.
 
+use std::io::{self, Read};
+
 use images::{Image, ImageId, MemberStatus, Viewer};
 use md5::{Digest, Md5};
 use serde_json::Value;
 
 use super::*;
+use crate::cell::CellError;
 use crate::mock::exports::{DATA, add_image};
 use crate::mock::sample::{LAB, SERVER, VOLUME};
 use crate::mock::{Fault, MockSource, Response};
@@ -126,6 +129,37 @@ fn damaged_image_stays_queued_and_blocks_no_other() {
     let failures = clouds.prepare();
     assert!(failures.len() == 1 && failures[0].contains("MD5"), "{failures:?}");
     assert_eq!(ids.map(|id| clouds.find_image(id).unwrap().content().is_some()), [false, true]);
+}
+
+struct BrokenConnection;
+
+impl Read for BrokenConnection {
+    fn read(&mut self, _: &mut [u8]) -> io::Result<usize> {
+        Err(io::ErrorKind::ConnectionReset.into())
+    }
+}
+
+#[test]
+fn interrupted_upload_stores_nothing_and_can_be_repeated() {
+    // More than one message, so that the cell has received data when the call breaks.
+    const BYTES: u64 = 3 << 19;
+    let clouds = Clouds::start();
+    let id = clouds.add_image("", json!({"status": "saving"}));
+    assert_eq!(clouds.prepare(), [""; 0]);
+    // Without a size or a hash, only the last message distinguishes complete data.
+    let expected = OriginalData::default();
+    let upload =
+        |data: Box<dyn Read + Send>| clouds.scratch.cell().upload_image(&clouds.run, &id.to_string(), &expected, data);
+
+    let interrupted = upload(Box::new(io::repeat(1).take(BYTES).chain(BrokenConnection)));
+    assert!(matches!(interrupted, Err(CellError::Unavailable(_))), "{interrupted:?}");
+    assert!(clouds.find_image(id).unwrap().content().is_none());
+
+    assert_eq!(upload(Box::new(io::repeat(2).take(BYTES))), Ok(()));
+    // A repetition after a lost response changes nothing.
+    assert_eq!(upload(Box::new(io::repeat(3).take(BYTES))), Ok(()));
+    let stored = clouds.find_image(id).unwrap().content().unwrap().md5;
+    assert_eq!(hex::encode(stored), hex::encode(Md5::digest(vec![2_u8; usize::try_from(BYTES).unwrap()])));
 }
 
 #[test]

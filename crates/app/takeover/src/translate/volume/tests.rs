@@ -1,9 +1,11 @@
 //! Cinder's documents, from their translation to their records in a cell without nodes.
 
 use importer::{Action, Presence};
+use placement::{Node, ProviderId};
 use serde_json::{Value, json};
 use store::{Record, Txn};
 use telemetry::{Cx, Ring};
+use volumes::content::NOT_ON_HOST;
 use volumes::import::ImportState;
 use volumes::{NewCopy, NewSnapshot, ResourceKind, VolumeType};
 
@@ -64,6 +66,17 @@ impl Import {
         self.scratch.block_on(read).unwrap().unwrap().map(|(record, _)| record)
     }
 
+    fn put(&self, record: &impl Record) {
+        let view = &self.scratch.services().view;
+        let stored = view.read(|reader| reader.entry(&record.key()).map(|entry| entry.modified));
+        let mut txn = Txn::new();
+        match self.scratch.block_on(stored).unwrap() {
+            Some(revision) => txn.replace(record.key(), revision, record.encode()),
+            None => txn.create(record.key(), record.encode()),
+        };
+        self.scratch.block_on(view.store().commit(txn)).unwrap();
+    }
+
     fn used_gib(&self) -> u64 {
         let key = placement::quota::used_key("shop", "gigabytes");
         self.scratch.block_on(self.scratch.services().volumes.read(|reader| reader.counter(&key))).unwrap()
@@ -101,6 +114,35 @@ fn other_volume_with_the_id_is_neither_used_nor_removed() {
     let manifest = Manifest::new(&other, &options);
     let checked = manifest.check(import.scratch.cell()).unwrap();
     assert!(matches!(&checked[0].1, Presence::Conflict(fix) if fix.contains("volume.openstack_pools volumes")));
+}
+
+#[test]
+fn active_copy_without_its_data_is_a_conflict() {
+    let import = Import::stage();
+    let mut copied = inventory().select(|document| document.kind == ItemKind::Volume);
+    copied.body_mut(ItemKind::Volume, VOLUME).unwrap()[RBD] = Value::Null;
+    let options = Options::default();
+    let manifest = Manifest::new(&copied, &options);
+    let check = || manifest.check(import.scratch.cell()).unwrap().remove(0).1;
+    let provider = ProviderId::random(&import.scratch.services().world);
+    let node = Node { endpoint: "127.0.0.1:1".into(), ..Node::new("n1", provider) };
+    let mut volume = VolumeRecord { node: Some(node.name.clone()), pool: None, ..import.find(VOLUME).unwrap() };
+    volume.import.as_mut().unwrap().state = ImportState::Active;
+    import.put(&node);
+    import.put(&volume);
+    assert_eq!(check(), Presence::Present);
+
+    import.put(&VolumeRecord { fault: Some(NOT_ON_HOST.into()), ..volume.clone() });
+    assert_eq!(check(), Presence::Conflict(format!("{NOT_ON_HOST}. Roll the project back")));
+
+    import.put(&volume);
+    import.put(&Node { endpoint: String::new(), ..node });
+    assert!(matches!(check(), Presence::Conflict(cause) if cause.contains("its host was removed")));
+
+    // A rollback has deactivated it, and needs no data.
+    volume.import.as_mut().unwrap().state = ImportState::Adopted;
+    import.put(&volume);
+    assert_eq!(check(), Presence::Present);
 }
 
 #[test]

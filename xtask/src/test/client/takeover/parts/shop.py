@@ -162,6 +162,9 @@ class Walk:
 
         volumes = [volume["id"] for volume in member.get("volumev3/volumes")]
         project.run_terraform("destroy", "-auto-approve")
+        assert any("mainstay-" in name for name in list_images(self.volume)), "the recycle bin retains adopted disks"
+        self.lab.assert_healthy()
+        self.lab.cell.mainstay("bin", "purge", "--project", member.project_id, "--yes")
         # The commit leaves an empty image for Cinder to delete, whose volume the operator had deleted already.
         placeholder = f"volumes/volume-{self.volume}"
         wait_for("erased images", lambda: [name for volume in volumes for name in list_images(volume)] == [placeholder])
