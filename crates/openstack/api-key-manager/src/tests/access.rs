@@ -1,6 +1,8 @@
 //! Roles, ACLs and access rules.
 
+use key_manager::Secret;
 use serde_json::{Value, json};
+use store::{Record, Txn};
 
 use super::{ADMIN, Cloud, OWNER, describe_consumer};
 
@@ -53,6 +55,33 @@ fn rights_follow_the_default_policy_and_the_acl() {
             assert_eq!(list_permitted(&cloud, &json!({}), line, &body).await, by_default, "{line}");
             assert_eq!(list_permitted(&cloud, &private, line, &body).await, if_private, "{line}");
         }
+    });
+}
+
+#[test]
+fn list_of_shared_secrets_is_refused_above_its_limit() {
+    world_sim::run(async {
+        let cloud = Cloud::start().await;
+        let url = cloud.store_text("a").await;
+        cloud.check(OWNER, &format!("PUT {url}/acl"), json!({ "read": { "users": ["emil"] } }), 200).await;
+        let (original, _) = cloud.view.read(|reader| reader.all::<Secret>().next()).await.unwrap().unwrap().unwrap();
+        for batch in 0..400 {
+            let mut txn = Txn::new();
+            for number in 0..25 {
+                let id = format!("{batch:08}-0000-4000-8000-{number:012}").parse().unwrap();
+                let copy = Secret { id, ..original.clone() };
+                txn.create(copy.key(), copy.encode());
+            }
+            cloud.view.store().commit(txn).await.unwrap();
+        }
+        let refusal = cloud.check(GUEST, "GET secrets?acl_only=true", Value::Null, 400).await;
+        assert!(refusal.to_string().contains("too many ACLs"), "{refusal}");
+        cloud.check(GUEST, &format!("GET {url}"), Value::Null, 200).await;
+        assert_eq!(cloud.check(GUEST, "GET containers?acl_only=true", Value::Null, 200).await["total"], 0);
+        assert_eq!(cloud.get("secrets").await["total"], 10_001);
+
+        cloud.check(OWNER, &format!("DELETE {url}/acl"), Value::Null, 200).await;
+        assert_eq!(cloud.check(GUEST, "GET secrets?acl_only=true", Value::Null, 200).await["total"], 10_000);
     });
 }
 
