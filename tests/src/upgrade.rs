@@ -3,13 +3,14 @@
 //! The previous release creates the cell. One *flip* restarts every member with the other release, in random order,
 //! while the [`workload`] runs. After each flip the workload is suspended for a checkpoint: the API must list exactly
 //! the acknowledged resources, and the running release's own audit must be clean. [`fence`] then finishes the upgrade
-//! and checks that the previous release is locked out.
+//! and checks that the previous release is locked out. The rest of the run uses the [`recycle_bin`].
 //!
 //! Durations are printed and never asserted. Packages and real guests are tested by the suite `installed`.
 
 mod deployment;
 mod fence;
 mod inventory;
+mod recycle_bin;
 mod report;
 mod scenarios;
 mod tenant;
@@ -27,6 +28,7 @@ use deployment::{Deployment, Release, Role};
 use report::Problem;
 pub use report::Report;
 pub use scenarios::Scenario;
+use tenant::undo::OldStack;
 use workload::Workload;
 
 const TENANTS: u64 = 6;
@@ -111,10 +113,27 @@ impl Run<'_> {
                 self.checkpoint();
             }
             self.add_single_roles(scenario);
-            fence::check(self);
+            self.finish_and_undo();
         }
         self.workload.delete_everything(TENANTS);
         self.checkpoint();
+        if options.finish {
+            recycle_bin::purge(self.deployment);
+            self.checkpoint();
+        }
+    }
+
+    /// Upgrades for the last time, enables the recycle bin, and undoes the deletion of resources of the previous release.
+    fn finish_and_undo(&mut self) {
+        let stack = OldStack::create(self.workload).expect("the previous release creates a stack");
+        fence::check(self);
+        recycle_bin::assert_off(self.deployment);
+        fence::passed("the recycle bin is off after finish");
+        recycle_bin::enable(self.deployment);
+        stack.delete_and_undo(self.deployment).expect("the stack is restored");
+        self.checkpoint();
+        stack.delete().expect("the restored stack is usable");
+        fence::passed("with a retention, an undo restores resources of the previous release");
     }
 
     /// Adds processes with a single role, which join under the previous release. On the embedded store they use the store of

@@ -12,7 +12,7 @@ use store_admin::copy::backup::Reader;
 
 use super::deployment::{Deployment, Release, Role, stdout};
 use super::inventory::PREFIX;
-use super::{Run, SETTLES_WITHIN, STEPS_PER_FLIP};
+use super::{Run, SETTLES_WITHIN, STEPS_PER_FLIP, recycle_bin};
 use crate::{Client, Process, Signal, pause, signal, until};
 
 /// How long a resumed process of the previous release is observed, unless it exits.
@@ -37,6 +37,8 @@ pub(super) fn check(run: &mut Run<'_>) {
     }
     finish_is_refused(run.deployment, &[&api, &agent]);
     passed("finish is refused while processes of the previous release are connected");
+    recycle_bin::check_before_finish(run);
+    passed("no retention takes effect before finish");
 
     let suspended = run.workload.suspend();
     offline_members_block_finish(run.deployment, &[&api, &agent]);
@@ -88,7 +90,7 @@ pub(super) fn check(run: &mut Run<'_>) {
     run.checkpoint();
 }
 
-fn passed(check: &str) {
+pub(super) fn passed(check: &str) {
     println!("ok: {check}");
 }
 

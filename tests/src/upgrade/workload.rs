@@ -24,6 +24,7 @@ const PROGRESS_WITHIN: Duration = Duration::from_secs(600);
 const VERSIONS: (&str, &str) = ("openstack-api-version", "compute 2.91, volume 3.60");
 
 /// The tenant has to stop: a problem was recorded, or the run is over.
+#[derive(Debug)]
 pub(super) struct Stop;
 
 pub(super) struct Workload {

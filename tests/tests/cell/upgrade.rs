@@ -43,6 +43,36 @@ fn format_3_stays_until_finish() {
 }
 
 #[test]
+fn upgraded_cell_has_no_bin_until_a_retention_is_set() {
+    let mut cell = ReleasedHome::find("7a24ff1").unpack();
+    cell.run();
+    cell.all_nodes_up();
+    let admin = cell.admin();
+    let assert_off = || {
+        let network = admin.post("/network/v2.0/networks", &json!({ "network": {} })).is(201).text("/network/id");
+        admin.delete(&format!("/network/v2.0/networks/{network}")).is(204);
+        assert_eq!(cell.operator(&["bin", "list"]), json!({ "entries": [], "retention_seconds": 0 }));
+    };
+    let (is_set, output) = cell.operator_text(&["bin", "retention", "24h", "--project", "admin"]);
+    assert!(!is_set && output.contains("mainstay upgrade finish"), "{output}");
+    let (is_set, output) = cell.operator_text(&["bin", "retention", "24h"]);
+    assert!(is_set && output.contains("mainstay upgrade finish"), "{output}");
+    assert_off();
+    cell.operator(&["config", "unset", "bin.retention_seconds"]);
+    cell.operator(&["upgrade", "finish", "--ignore", "agent/shed"]);
+    assert_off();
+
+    assert_eq!(cell.operator(&["bin", "retention", "24h"])["cell_seconds"], 86_400);
+    let server = admin.get("/compute/v2.1/servers?all_tenants=1&name=asleep").is(200).text("/servers/0/id");
+    let before = admin.reaches(&server, "SHUTOFF");
+    admin.delete(&format!("/compute/v2.1/servers/{server}")).is(204);
+    admin.vanishes(&server);
+    let (is_restored, output) = cell.operator_text(&["undo", "--resource", &server, "--yes"]);
+    assert!(is_restored, "{output}");
+    assert_eq!(admin.reaches(&server, "SHUTOFF")["addresses"], before["addresses"]);
+}
+
+#[test]
 fn format_2_stays_until_finish() {
     let mut cell = ReleasedHome::find("c1c52ec").unpack();
     cell.run();
