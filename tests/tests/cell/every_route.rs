@@ -241,7 +241,8 @@ fn bad_headers_methods_and_versions_are_rejected() {
             findings.refusal(route, &answer, "a huge head");
         }
         let service = match route.dialect.as_str() {
-            "Nova" if route.path != "/compute" => "compute",
+            // The recycle bin has Nova's error format, and no microversions.
+            "Nova" if route.path.starts_with("/compute/") => "compute",
             "Barbican" => "key-manager",
             "Placement" => "placement",
             _ => continue,
