@@ -32,6 +32,11 @@ const PARTS_MAX: u64 = 10_000;
 const PART_BYTES_MIN: u64 = 8 << 20;
 /// The maximum number of parts of one blob in flight.
 const PARTS_AT_ONCE: usize = 2;
+/// S3 has no standard error for a full bucket. These are parts of the codes of Ceph and MinIO, and the status 507.
+const FULL_BUCKET_ERRORS: [&str; 4] = ["QuotaExceeded", "InsufficientCapacity", "StorageFull", "Insufficient Storage"];
+/// How often one upload releases its size from the recycle bin. Concurrent uploads may use that space first, but a service
+/// that counts its usage late must not empty the bin.
+const RELEASES_MAX: usize = 3;
 
 impl Images {
     /// Returns when `holder`, a service or a bucket, holds a blob. The caller sets the timeout; an upload to a bucket
@@ -62,12 +67,24 @@ impl Images {
             let _pin = BlobPin::new(&images.state, request.hash);
             let message =
                 |error| if let ReplicaError::Bucket { reason, .. } = error { reason } else { error.to_string() };
-            let done = images.upload_to_bucket(&bucket, &request).await.map_err(message);
+            let done = images.upload_with_space(&bucket, &request).await.map_err(message);
             images.state.bucket_uploads.lock().remove(&(request.hash, bucket));
             // All waiters may be gone.
             let _gone = reply.send(done);
         });
         answer.boxed().shared()
+    }
+
+    /// Repeats an upload to a full bucket after the recycle bin has released space there.
+    async fn upload_with_space(self: &Arc<Self>, bucket: &str, request: &ReplicaRequest) -> Result<(), ReplicaError> {
+        let blob = BlobRef { hash: request.hash, size_bytes: request.size_bytes };
+        for _ in 0..RELEASES_MAX {
+            let Err(error) = self.upload_to_bucket(bucket, request).await else { return Ok(()) };
+            if !is_full_bucket(&error) || !Box::pin(crate::reclaim::release_in_bucket(self, bucket, blob)).await {
+                return Err(error);
+            }
+        }
+        self.upload_to_bucket(bucket, request).await
     }
 
     async fn upload_to_bucket(self: &Arc<Self>, bucket: &str, request: &ReplicaRequest) -> Result<(), ReplicaError> {
@@ -265,6 +282,11 @@ impl Images {
 /// The size of the parts of a blob's upload.
 fn part_bytes(size_bytes: u64) -> usize {
     size_bytes.div_ceil(PARTS_MAX).max(PART_BYTES_MIN) as usize
+}
+
+/// The S3 client exposes the body of an error response only as text.
+fn is_full_bucket(error: &ReplicaError) -> bool {
+    matches!(error, ReplicaError::Bucket { reason, .. } if FULL_BUCKET_ERRORS.iter().any(|code| reason.contains(code)))
 }
 
 fn unusable(bucket: &str, error: &object_store::Error) -> ReplicaError {

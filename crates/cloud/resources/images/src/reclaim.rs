@@ -1,28 +1,42 @@
-//! Releases entries of the recycle bin when this service's directory lacks the space for a new blob.
+//! Releases entries of the recycle bin when this service's directory or a bucket lacks the space for a new blob.
 //!
 //! Only data that arrives displaces an entry. If an announced size did, one request without a body could empty the bin.
 
-use blobstore::Sha256;
+use std::time::Duration;
+
 use blobstore::blobs::{BlobError, ReceivedBlob, Receiver, UnpackedBlob};
+use blobstore::{BlobRef, Sha256};
 use recycle_bin::{Account, BinEntry, Ledger, Location, ReleaseReason};
 use store::{Hookable, Reader, Record, Revision};
 use unpack::UnpackError;
 
 use crate::error::ImageError;
-use crate::holders::{BY_BLOB, Replica};
+use crate::holders::{BY_BLOB, Object, Replica};
+use crate::replica::may_be_named;
 use crate::service::Images;
 use crate::{held, pack_page};
 
 /// The space beyond a write that must be free, for the buffers of this upload and of concurrent ones.
 const MARGIN_BYTES: u64 = 16 << 20;
 
+/// How long an upload waits for the removal of released objects from its bucket.
+const REMOVAL_TIMEOUT: Duration = Duration::from_secs(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
 const IMAGE_STORE: Account = Account::Location(Location::ImageStore);
 
-/// An entry whose release can free space here.
+/// The storage that lacks space.
+#[derive(Clone, Copy)]
+enum Storage<'a> {
+    Directory,
+    Bucket(&'a str),
+}
+
+/// An entry whose release can free space there.
 struct Victim {
     entry: BinEntry,
     revision: Revision,
-    blobs: Vec<Sha256>,
+    blobs: Vec<BlobRef>,
 }
 
 /// Refuses a blob that would not fit even with an empty bin.
@@ -39,8 +53,8 @@ fn find_ledger<'r>(reader: &'r Reader<'_>) -> Option<&'r Ledger> {
 /// Appends to a new blob, after releasing as many entries as that needs.
 pub(crate) async fn write(images: &Images, receiver: &mut Receiver, bytes: &[u8]) -> Result<(), BlobError> {
     let needed = bytes.len() as u64 + MARGIN_BYTES;
-    while images.blobs.check_space(needed).is_err() && images.view.peek(|reader| find_victim(images, reader)).is_some()
-    {
+    let has_victim = || images.view.peek(|reader| find_victim(images, reader, Storage::Directory)).is_some();
+    while images.blobs.check_space(needed).is_err() && has_victim() {
         let _blob_lock = images.blob_lock.lock().await;
         // Another upload may have freed the space meanwhile.
         if images.blobs.check_space(needed).is_ok() || !release_next(images).await {
@@ -84,17 +98,59 @@ pub(crate) async fn release_next(images: &Images) -> bool {
     })
 }
 
-async fn release_victim(images: &Images) -> Result<bool, ImageError> {
+/// Releases as much of a full bucket as `blob` needs. Returns whether objects were removed from it.
+pub(crate) async fn release_in_bucket(images: &Images, bucket: &str, blob: BlobRef) -> bool {
+    // A replica of deleted data is not worth other deleted data.
+    if images.view.peek(|reader| is_only_in_bin(reader, blob.hash)) {
+        return false;
+    }
+    let images = images.with_commit_hook(None);
+    let mut released: Vec<BlobRef> = Vec::new();
+    while released.iter().map(|blob| blob.size_bytes).sum::<u64>() < blob.size_bytes {
+        match begin_release(&images, Storage::Bucket(bucket)).await {
+            Ok(Some(blobs)) => released.extend(blobs),
+            Ok(None) => break,
+            Err(error) => {
+                tracing::warn!(%error, bucket, "cannot release deleted images to free space");
+                break;
+            }
+        }
+    }
+    // Each object is removed by the reconciler of the service that is responsible for it.
+    let has_objects = |reader: &Reader<'_>| {
+        released.iter().any(|blob| Object::of(reader, blob.hash).any(|(object, _)| object.bucket == bucket))
+    };
+    let deadline = images.world.now() + REMOVAL_TIMEOUT;
+    while images.view.peek(has_objects) {
+        if images.world.now() >= deadline {
+            return false;
+        }
+        images.world.sleep(POLL_INTERVAL).await;
+    }
+    !released.is_empty()
+}
+
+/// Releases the next victim, and returns the blobs in `storage` that have become unreferenced.
+async fn begin_release(images: &Images, storage: Storage<'_>) -> Result<Option<Vec<BlobRef>>, ImageError> {
     let released = images.view.decide(|reader, txn| {
-        let Some(Victim { entry, revision, blobs }) = find_victim(images, reader) else { return Ok(None) };
+        let Some(Victim { entry, revision, blobs }) = find_victim(images, reader, storage) else { return Ok(None) };
         // The bin's reconciler removes the entry, and logs its release.
         let begun = recycle_bin::begin_release(txn, &entry, revision, ReleaseReason::SpaceNeeded);
         Ok::<_, ImageError>(begun.is_ok().then_some(blobs))
     });
-    let Some(blobs) = released.await?.value else { return Ok(false) };
+    let Some(blobs) = released.await?.value else { return Ok(None) };
     images.collect_pages().await?;
-    for hash in blobs {
-        if !images.remove_if_unnamed(hash).await {
+    // Further entries may hold the same data.
+    let list_unnamed = |reader: &Reader<'_>| -> Vec<BlobRef> {
+        blobs.iter().copied().filter(|blob| !may_be_named(reader, blob.hash)).collect()
+    };
+    Ok(Some(images.view.read(list_unnamed).await?))
+}
+
+async fn release_victim(images: &Images) -> Result<bool, ImageError> {
+    let Some(blobs) = begin_release(images, Storage::Directory).await? else { return Ok(false) };
+    for blob in blobs {
+        if !images.remove_if_unnamed(blob.hash).await {
             // Further releases would free nothing either.
             return Ok(false);
         }
@@ -102,16 +158,32 @@ async fn release_victim(images: &Images) -> Result<bool, ImageError> {
     Ok(true)
 }
 
-fn find_victim(images: &Images, reader: &Reader<'_>) -> Option<Victim> {
-    let is_removable = |hash: &Sha256| {
-        let is_local = reader.entry(&Replica::new(*hash, &images.context.name).key()).is_some();
-        is_local && reader.keys_by(BY_BLOB, &hash.to_string()).all(|key| held::parse_id(key).is_none())
+/// Whether an entry of the bin references a blob and no image does, directly or through a page of packs.
+fn is_only_in_bin(reader: &Reader<'_>, hash: Sha256) -> bool {
+    let hash = hash.to_string();
+    let mut owners = Vec::new();
+    for key in reader.keys_by(BY_BLOB, &hash) {
+        match pack_page::id_in(key) {
+            Some(page) => owners.extend(reader.keys_by(pack_page::BY_PAGE, page)),
+            None => owners.push(key),
+        }
+    }
+    !owners.is_empty() && owners.into_iter().all(|key| held::parse_id(key).is_none())
+}
+
+fn find_victim(images: &Images, reader: &Reader<'_>, storage: Storage<'_>) -> Option<Victim> {
+    let is_removable = |blob: &BlobRef| {
+        let is_stored = match storage {
+            Storage::Directory => reader.entry(&Replica::new(blob.hash, &images.context.name).key()).is_some(),
+            Storage::Bucket(bucket) => Object::find_complete(reader, blob.hash, bucket).is_some(),
+        };
+        is_stored && is_only_in_bin(reader, blob.hash)
     };
     find_ledger(reader)?.victims(&IMAGE_STORE).find_map(|key| {
         let (entry, revision) = BinEntry::decode_entry(reader.entry(key)?).ok()?;
         let deleted = held::list_in(&entry).filter(|image| reader.entry(&image.key()).is_none());
-        let hashes = deleted.flat_map(|image| pack_page::blobs(reader, &image)).map(|blob| blob.hash);
-        let blobs: Vec<Sha256> = hashes.filter(is_removable).collect();
+        let blobs: Vec<BlobRef> =
+            deleted.flat_map(|image| pack_page::blobs(reader, &image)).filter(is_removable).collect();
         // This service cannot begin the operation that erases a disk.
         (!blobs.is_empty() && !entry.needs_erase()).then_some(Victim { entry, revision, blobs })
     })
