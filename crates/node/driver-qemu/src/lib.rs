@@ -44,7 +44,7 @@ use driver::{
     Hypervisor, ImageFormat, ImageSource, Inventory, MigrationControl, MigrationPorts, Nic, OutgoingMigration, Power,
     Progress, Run, Storage, Volume, VolumeExport, VolumeId, VolumeLocation, Watcher,
 };
-use node_storage::Ceph;
+use node_storage::{Ceph, PoolWrite};
 use qemu::accel::Acceleration;
 use qemu::files::remove_synced;
 use qemu::tools::Tools;
@@ -277,7 +277,8 @@ impl Hypervisor for QemuDriver {
     }
 
     async fn ensure_prepared(&self, guest: &GuestSpec, images: &dyn ImageSource) -> Result<()> {
-        self.guests.storage.pressure.retry_with_space(|| self.guests.prepare(guest, images)).await
+        let writes: Vec<_> = guest.volumes.iter().filter_map(PoolWrite::of).collect();
+        self.guests.retry_with_space(&writes, || self.guests.prepare(guest, images)).await
     }
 
     async fn ensure_running(&self, guest: &GuestSpec, run: Run) -> Result<()> {
@@ -297,11 +298,12 @@ impl Hypervisor for QemuDriver {
     }
 
     async fn ensure_suspended(&self, guest: GuestId) -> Result<()> {
-        self.guests.storage.pressure.retry_with_space(|| self.guests.suspend(guest)).await
+        self.guests.retry_with_space(&[], || self.guests.suspend(guest)).await
     }
 
     async fn ensure_reconfigured(&self, guest: &GuestSpec, disk: &DiskChange, images: &dyn ImageSource) -> Result<()> {
-        self.guests.reconfigure(guest, disk, images).await
+        let writes: Vec<_> = guest.volumes.iter().filter_map(PoolWrite::of).collect();
+        self.guests.retry_with_space(&writes, || self.guests.reconfigure(guest, disk, images)).await
     }
 
     async fn ensure_firmware_state(&self, guest: &GuestSpec, key: &str, stored: &FirmwareState) -> Result<()> {
@@ -379,7 +381,8 @@ impl Hypervisor for QemuDriver {
     }
 
     async fn ensure_attached(&self, guest: &GuestSpec, volume: &Volume, images: &dyn ImageSource) -> Result<()> {
-        self.guests.storage.pressure.retry_with_space(|| self.guests.attach(guest, volume, images)).await
+        let write = PoolWrite::of(volume);
+        self.guests.retry_with_space(write.as_slice(), || self.guests.attach(guest, volume, images)).await
     }
 
     async fn ensure_detached(&self, guest: GuestId, volume: VolumeId, grace: Option<Duration>) -> Result<()> {
@@ -403,7 +406,7 @@ impl Hypervisor for QemuDriver {
     }
 
     async fn export_disk(&self, guest: GuestId, into: &Path) -> Result<()> {
-        self.guests.storage.pressure.retry_with_space(|| self.guests.export(guest, into)).await
+        self.guests.retry_with_space(&[], || self.guests.export(guest, into)).await
     }
 }
 
@@ -417,13 +420,15 @@ impl Storage for QemuDriver {
     }
 
     async fn ensure_size(&self, guest: Option<GuestId>, volume: &VolumeLocation, gib: u64) -> Result<()> {
-        self.guests.grow(guest, volume, gib).await
+        let write = volume.pool.as_deref().map(|pool| PoolWrite { pool, gib });
+        self.guests.retry_with_space(write.as_slice(), || self.guests.grow(guest, volume, gib)).await
     }
 
     async fn ensure_copied(&self, guest: Option<GuestId>, from: &VolumeLocation, to: &Volume) -> Result<()> {
         node_storage::remove_outdated_copy(&self.guests.storage, from, to).await?;
         let backend = self.guests.storage.backend(to);
-        self.guests.storage.pressure.retry_with_space(|| backend.copy(self.guests.writer(guest), from, to)).await
+        let write = PoolWrite::of(to);
+        self.guests.retry_with_space(write.as_slice(), || backend.copy(self.guests.writer(guest), from, to)).await
     }
 
     async fn export_volume(
@@ -435,7 +440,7 @@ impl Storage for QemuDriver {
     ) -> Result<()> {
         let backend = self.guests.storage.at(volume);
         let export = || backend.export(self.guests.writer(guest), volume.volume, format, into);
-        self.guests.storage.pressure.retry_with_space(export).await
+        self.guests.retry_with_space(&[], export).await
     }
 
     async fn export_unallocated(
@@ -471,7 +476,9 @@ impl Storage for QemuDriver {
         to: &Volume,
         images: &dyn ImageSource,
     ) -> Result<()> {
-        AttachedVolume::new(&self.guests, guest, from).relocate(to, images).await
+        let volume = AttachedVolume::new(&self.guests, guest, from);
+        let write = PoolWrite::of(to);
+        self.guests.storage.pools.measure_during(write.as_slice(), Box::pin(volume.relocate(to, images))).await
     }
 
     async fn ensure_no_copy(&self, guest: GuestId, current: &Volume, unused: &VolumeLocation) -> Result<()> {
@@ -494,7 +501,7 @@ impl Storage for QemuDriver {
         self.guests.storage.backups.stop_readers(volume.volume).await;
         self.guests.storage.at(volume).remove(volume.volume).await?;
         match &volume.pool {
-            Some(pool) => self.guests.storage.pools.note_erasure(pool),
+            Some(pool) => self.guests.storage.pools.report_erasure(pool).await,
             None => self.guests.storage.pressure.note_erasure(),
         }
         Ok(())

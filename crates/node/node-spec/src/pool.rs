@@ -122,9 +122,16 @@ pub struct PoolReport {
     pub error: Option<String>,
     /// A version with a known bug that an OSD of a Ceph pool runs.
     pub bad_version: Option<Version>,
+    /// The free space that a refused call on the node waits for; 0: none waits. Format 4.
+    pub demand_bytes: u64,
 }
 
 impl PoolReport {
+    /// The bytes that the recycle bin should release, for the pool's reserve or for a waiting call.
+    pub fn shortfall_bytes(&self) -> u64 {
+        self.space.map_or(0, |space| space.shortfall_bytes().max(self.demand_bytes.saturating_sub(space.free_bytes)))
+    }
+
     /// The report about `pool` in a node's facts.
     pub fn of(facts: &BTreeMap<String, String>, pool: &str) -> Option<PoolReport> {
         facts.get(&format!("{FACT_PREFIX}{pool}")).map(|text| PoolReport::parse(text))
@@ -140,6 +147,9 @@ impl PoolReport {
         let mut text = format!("at={}", self.measured_us);
         if let Some(PoolSpace { total_bytes, free_bytes }) = self.space {
             write!(text, " total={total_bytes} free={free_bytes}").expect("writing to a String does not fail");
+        }
+        if self.demand_bytes > 0 {
+            write!(text, " demand={}", self.demand_bytes).expect("writing to a String does not fail");
         }
         let bad_version = self.bad_version.map(|version| version.to_string());
         for (name, value) in [(" marker=", &self.marker), (" bad_version=", &bad_version), (" error=", &self.error)] {
@@ -162,6 +172,7 @@ impl PoolReport {
             marker: field("marker=").filter(|marker| is_marker(marker)).map(str::to_owned),
             error: error.map(one_line),
             bad_version: field("bad_version=").and_then(Version::find_in),
+            demand_bytes: number("demand=").unwrap_or(0),
         }
     }
 }
@@ -204,6 +215,7 @@ mod tests {
             marker: Some("1-a".into()),
             error: None,
             bad_version: Some(Version(18, 2, 6)),
+            demand_bytes: 9,
         };
         let failed = PoolReport { space: None, error: Some("no total=1 free=1 error=x".into()), ..measured.clone() };
         for report in [measured, failed] {

@@ -49,7 +49,7 @@ pub use exports::{free_port, listen};
 pub use images::{FREE_BYTES_MIN, space_needed};
 pub use layers::{Chain, Clusters, Holders, Layers, NFS_IO, Qcow2, disk_bytes};
 pub use layout::Layout;
-pub use pools::{PoolConfig, Pools};
+pub use pools::{PoolConfig, PoolWrite, Pools};
 pub use pressure::DiskPressure;
 pub use qemu_img::{commit_file, is_overlay, overlay_bytes};
 pub use relocation::{Relocation, remove_outdated_copy};

@@ -2,6 +2,10 @@
 //!
 //! Each pool is measured periodically by its own task. A report changes only significantly, since each change is a write
 //! to the store. Reports are also stored locally, so that a restarted agent still knows the marker of each share.
+//!
+//! `waiting` has the calls that wait for space in a pool.
+
+mod waiting;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -11,7 +15,7 @@ use std::time::Duration;
 
 use driver::VolumeId;
 use driver::known_bugs::Version;
-use driver::pool::{PoolReport, PoolSpace, display_name, is_nfs};
+use driver::pool::{PoolReport, PoolSpace, display_name, is_nfs, is_shared_with_openstack};
 use parking_lot::Mutex;
 use qemu::files::{self, off_thread};
 use qemu::{Result, failed, refused};
@@ -19,6 +23,7 @@ use tokio::sync::watch;
 use world::World;
 use world::blocking;
 
+pub use self::waiting::PoolWrite;
 use crate::ceph::Ceph;
 use crate::layout::Layout;
 use crate::nfs::Share;
@@ -29,7 +34,7 @@ const NFS_INTERVAL: Duration = Duration::from_secs(15);
 const CEPH_INTERVAL: Duration = Duration::from_secs(60);
 /// The interval for a pool that cannot be used, as when its hosts boot later than this one.
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
-/// The interval for a pool in which the recycle bin is releasing volumes.
+/// The interval for a pool in which the recycle bin is releasing volumes, or a call is waiting.
 const SHORTFALL_INTERVAL: Duration = Duration::from_secs(5);
 /// How often the versions of the OSDs are read.
 const VERSION_INTERVAL: Duration = Duration::from_secs(900);
@@ -60,6 +65,8 @@ struct State {
     hung: BTreeSet<String>,
     /// The pools in which this node has erased a volume since their last measurement.
     erased: BTreeSet<String>,
+    /// The pools in which a call has waited since their last measurement, each with the largest demand for free space.
+    awaited: BTreeMap<String, u64>,
     on_change: Option<Arc<dyn Fn() + Send + Sync>>,
 }
 
@@ -102,11 +109,6 @@ impl Pools {
     /// The reports, as facts of the node.
     pub fn facts(&self) -> BTreeMap<String, String> {
         self.state.lock().facts()
-    }
-
-    /// Records that a volume in `pool` was erased.
-    pub fn note_erasure(&self, pool: &str) {
-        self.state.lock().erased.insert(pool.to_owned());
     }
 
     /// The volumes in an NFS pool.
@@ -178,13 +180,17 @@ impl Pools {
                 // The recycle bin acts on each report once, and a thin volume may have freed almost nothing.
                 before.space = None;
             }
+            let demand_bytes = state.awaited.remove(pool).unwrap_or(0);
+            if demand_bytes > 0 || before.demand_bytes > 0 {
+                // Only the latest report of all nodes counts, so a demand is repeated until it is withdrawn.
+                before.space = None;
+            }
             if let Some(report) = next_report(&before, measured, is_nfs(pool)).filter(|_| self.is_configured(pool)) {
                 if let Some(error) = &report.error {
                     tracing::warn!(pool, error, "this node cannot use a pool");
                 }
-                state
-                    .reports
-                    .insert(pool.to_owned(), PoolReport { measured_us: self.world.wall().as_micros(), ..report });
+                let measured_us = self.world.wall().as_micros();
+                state.reports.insert(pool.to_owned(), PoolReport { measured_us, demand_bytes, ..report });
             }
         });
     }
@@ -225,7 +231,7 @@ impl State {
 }
 
 fn is_short(report: &PoolReport) -> bool {
-    report.space.is_some_and(|space| space.shortfall_bytes() > 0)
+    report.shortfall_bytes() > 0 || report.demand_bytes > 0
 }
 
 /// The report that replaces `before`, without its time; `None` if the difference is insignificant. Ceph's errors contain
@@ -252,10 +258,12 @@ fn next_report(before: &PoolReport, measured: Result<Measurement>, is_stable: bo
 }
 
 /// Measures a pool as long as it is configured.
-async fn monitor(pools: Weak<Pools>, pool: String, ceph: Option<Ceph>) {
+async fn monitor(weak: Weak<Pools>, pool: String, ceph: Option<Ceph>) {
     let mut bad_version = None;
     let mut versions_read = None;
-    while let Some(pools) = pools.upgrade() {
+    // Merely configuring a pool of OpenStack must not change it.
+    let mut needs_trash = !is_shared_with_openstack(&pool);
+    while let Some(pools) = weak.upgrade() {
         let (world, mut config) = (pools.world.clone(), pools.config.subscribe());
         if !pools.stays_monitored(&pool) {
             return;
@@ -269,7 +277,11 @@ async fn monitor(pools: Weak<Pools>, pool: String, ceph: Option<Ceph>) {
                 versions_read = Some(world.now());
                 bad_version = ceph.find_bad_osd_version().await.unwrap_or(bad_version);
             }
+            let has_space = matches!(&measured, Ok(Some(space)) if !space.is_full());
             pools.record(&pool, measured.map(|space| Measurement { space, marker: None, bad_version }));
+            if needs_trash && has_space {
+                needs_trash = ceph.ensure_trash(&pool).await.is_err();
+            }
         }
         let report = pools.state.lock().reports.get(&pool).cloned().unwrap_or_default();
         drop(pools);
@@ -282,7 +294,12 @@ async fn monitor(pools: Weak<Pools>, pool: String, ceph: Option<Ceph>) {
         } else {
             CEPH_INTERVAL
         };
-        let _either_way = world.timeout(interval, config.changed()).await;
+        let due = world.now() + interval;
+        while world.timeout(SHORTFALL_INTERVAL, config.changed()).await.is_err() {
+            if world.now() >= due || weak.upgrade().is_none_or(|pools| pools.state.lock().awaited.contains_key(&pool)) {
+                break;
+            }
+        }
     }
 }
 

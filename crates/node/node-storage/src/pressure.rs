@@ -16,7 +16,7 @@ use crate::images::FREE_BYTES_MIN;
 
 /// The interval between measurements.
 const MEASURE_INTERVAL: Duration = Duration::from_secs(5);
-/// How long a refused call waits for the next erasure. The node does not know whether the bin has anything to release.
+/// How long a refused call waits for the next erasure. The node does not know which of its volumes are in the bin.
 const ERASURE_TIMEOUT: Duration = Duration::from_secs(8);
 const WAIT_MAX: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -100,12 +100,19 @@ impl DiskPressure {
     }
 
     /// Makes an idempotent call. If it is refused for lack of space, asks the cell for that space and repeats the call.
-    pub async fn retry_with_space<F: Future<Output = Result<()>>>(&self, call: impl Fn() -> F) -> Result<()> {
+    /// `may_release` returns whether the node has any disk that can be in the recycle bin.
+    pub async fn retry_with_space<F>(&self, may_release: impl Fn() -> bool, call: impl Fn() -> F) -> Result<()>
+    where
+        F: Future<Output = Result<()>>,
+    {
         let mut deadline = None;
         loop {
             let Err(error) = Box::pin(call()).await else { return Ok(()) };
             let deadline = *deadline.get_or_insert(self.world.now() + WAIT_MAX);
-            if error.failure().code() != FailureCode::NoSpace || !self.wait_for_space(deadline).await? {
+            if error.failure().code() != FailureCode::NoSpace
+                || !may_release()
+                || !self.wait_for_space(deadline).await?
+            {
                 return Err(error);
             }
         }

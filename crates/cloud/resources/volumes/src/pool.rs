@@ -5,6 +5,7 @@
 use node_spec::known_bugs::Version;
 use node_spec::pool::{PoolReport, PoolSpace, display_name};
 use placement::Node;
+use recycle_bin::{Account, Ledger, Location};
 use store::{Index, Key, Reader, Record, Terms};
 
 use crate::error::VolumeError;
@@ -41,8 +42,14 @@ pub fn marker(reader: &Reader<'_>, pool: &str) -> Option<String> {
 
 /// The latest measurement of a pool, by a node that can use it.
 pub fn space(reader: &Reader<'_>, pool: &str) -> Option<PoolSpace> {
+    find_latest_report(reader, pool)?.space
+}
+
+/// The report with that measurement.
+pub fn find_latest_report(reader: &Reader<'_>, pool: &str) -> Option<PoolReport> {
     let prefix = format!("{pool}/{}/", marker(reader, pool).unwrap_or_default());
-    reader.terms_under(BY_REPORT, &prefix, (None, None)).rev().find_map(|(_, key)| report(reader, key, pool)?.space)
+    let newest_first = reader.terms_under(BY_REPORT, &prefix, (None, None)).rev();
+    newest_first.filter_map(|(_, key)| report(reader, key, pool)).find(|report| report.space.is_some())
 }
 
 /// The version with a known bug that an OSD of a Ceph pool runs, according to the latest measurement.
@@ -71,9 +78,18 @@ pub fn fault(report: PoolReport, marker: Option<&str>) -> Option<String> {
     report.error.or_else(|| (report.marker.as_deref() != marker).then(other_share))
 }
 
-/// Refuses new data in a full pool.
+/// Whether the recycle bin has disks in a pool that it can release, or is erasing.
+fn has_reclaimable_space(reader: &Reader<'_>, pool: &str) -> bool {
+    let ledger = Ledger::of(reader);
+    let account = Account::Location(Location::Pool(pool.to_owned()));
+    ledger.usage(&account).releasing > 0 || ledger.victims(&account).next().is_some()
+}
+
+/// Refuses new data in a full pool, unless the recycle bin is about to free space, for which the node then waits.
 pub fn require_space(reader: &Reader<'_>, pool: Option<&str>) -> Result<(), VolumeError> {
-    match pool.filter(|pool| space(reader, pool).is_some_and(PoolSpace::is_full)) {
+    match pool
+        .filter(|pool| space(reader, pool).is_some_and(PoolSpace::is_full) && !has_reclaimable_space(reader, pool))
+    {
         Some(pool) => Err(VolumeError::Conflict(format!(
             "Backend {} is full. Delete volumes or snapshots, choose another volume type, or contact your operator.",
             display_name(pool)

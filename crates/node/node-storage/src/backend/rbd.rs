@@ -85,10 +85,14 @@ impl Backend for Rbd<'_> {
     async fn remove(&self, volume: VolumeId) -> Result<()> {
         let (ceph, image) = self.image(volume)?;
         let info = ceph.info(&image).await?;
-        if info.is_some() {
+        if info.is_none() {
+            ceph.remove(&image).await?;
+        } else if self.blocks_writes().await? {
+            ceph.remove_from_full_pool(&image).await?;
+        } else {
             ceph.acquire(&image, u64::MAX).await?;
+            ceph.remove(&image).await?;
         }
-        ceph.remove(&image).await?;
         if let Some(info) = info {
             ceph.release_cinder_snapshot(volume, &info).await?;
         }
@@ -197,6 +201,10 @@ impl Backend for Rbd<'_> {
     async fn unregister(&self, guest_dir: &Path, volume: VolumeId) -> Result<()> {
         let Some(name) = files::read::<String>(&guest_dir.join(COPY_NAME))? else { return Ok(()) };
         let (ceph, image) = self.image(volume)?;
+        if self.blocks_writes().await? {
+            // The attempt would delay the deletion of a server until its timeout.
+            return Err(refused!(NoSpace, "no space left in the pool {}", self.pool));
+        }
         ceph.unregister(&image, &name).await
     }
 }
@@ -208,6 +216,12 @@ impl<'a> Rbd<'a> {
 
     fn image(&self, volume: VolumeId) -> Result<(&Ceph, String)> {
         Ok((self.storage.ceph()?, image_of(&self.pool, volume)))
+    }
+
+    /// Whether Ceph has marked the pool as full. The node's report saves that query in a pool with space.
+    async fn blocks_writes(&self) -> Result<bool> {
+        let name = driver::pool::display_name(&self.pool);
+        Ok(self.storage.pools.is_full(&self.pool) && self.storage.ceph()?.full_pools().await?.contains(name))
     }
 
     fn missing(&self, volume: VolumeId) -> DriverError {

@@ -178,21 +178,43 @@ impl Ceph {
 
     /// Removes an image with its snapshots. One that has clones moves to the trash, and Ceph removes it with the last.
     pub(crate) async fn remove(&self, image: &str) -> Result<()> {
+        self.remove_image(image, true).await
+    }
+
+    /// The same in a pool that blocks writes, where only the commands that remove something can open an image. Its
+    /// metadata is unreadable there, so only the clients that Ceph knows are fenced.
+    pub(crate) async fn remove_from_full_pool(&self, image: &str) -> Result<()> {
+        let (watchers, lock_holders) = try_join(self.watchers(image), self.lock_holders(image)).await?;
+        self.blocklist(image, &(&watchers | &lock_holders)).await?;
+        self.remove_image(image, false).await
+    }
+
+    async fn remove_image(&self, image: &str, can_shrink: bool) -> Result<()> {
         let cannot = "cannot remove the volume";
-        if let Some(info) = self.info(image).await?.filter(|info| info.snapshot_count > 0) {
+        let info = self.info(image).await?;
+        let existed = info.is_some();
+        if let Some(info) = info.filter(|info| info.snapshot_count > 0) {
             if !self.unprotect_snapshots(image).await? {
                 return self.retain_parent(image, &info).await;
             }
             self.ensure(cannot, NOT_FOUND, &["snap", "purge", "--no-progress", image]).await?;
             // Frees the data that is newer than the clones. Shrinking a clone would copy its parent's data instead.
-            if info.has_feature("clone-parent") && info.parent.is_none() && info.bytes > 0 {
+            if can_shrink && info.has_feature("clone-parent") && info.parent.is_none() && info.bytes > 0 {
                 let shrink = ["resize", "--no-progress", "--allow-shrink", "--size", "0", image];
                 self.ensure(cannot, NOT_FOUND, &shrink).await?;
             }
         }
         // This also completes an interrupted removal, whose image cannot be opened any more.
         let remove = ["rm", "--no-progress", "--rbd-move-parent-to-trash-on-remove", "true", image];
-        self.ensure(cannot, NOT_FOUND, &remove).await
+        let is_missing = self.unless(cannot, NOT_FOUND, &remove).await?.is_none();
+        // Ceph 16 also reports a missing image if it cannot create the trash.
+        if is_missing && existed && self.info(image).await?.is_some() {
+            return Err(failed!(
+                StorageBackendFailed,
+                "{cannot} {image}: its pool is full. Raise the quota or add capacity"
+            ));
+        }
+        Ok(())
     }
 
     /// The image of a volume, as QEMU opens it.

@@ -6,7 +6,7 @@ use driver::pool::PoolSpace;
 use qemu::Result;
 use serde::Deserialize;
 
-use super::{Ceph, read};
+use super::{Ceph, read, run};
 
 #[derive(Deserialize)]
 struct PoolFlags {
@@ -50,6 +50,17 @@ impl Ceph {
     pub async fn capacity(&self, pool: &str) -> Result<Option<PoolSpace>> {
         let listed = self.monitor_command("cannot measure the pool", &["df", "detail", "--format", "json"]).await?;
         space_in(&listed, driver::pool::display_name(pool))
+    }
+
+    /// Creates the object that lists a pool's trash. `rbd rm` passes each image through the trash, and cannot create that
+    /// object once the pool is full.
+    pub(crate) async fn ensure_trash(&self, pool: &str) -> Result<()> {
+        let create = ["--pool", driver::pool::display_name(pool), "create", "rbd_trash"];
+        match run(&mut self.client_command("rados", &create)).await? {
+            // The tool exits with 1 after every error, also if the object exists.
+            Err(error) if !error.text.contains("(17) ") => Err(error.into_driver_error("cannot prepare the pool")),
+            Ok(_) | Err(_) => Ok(()),
+        }
     }
 
     /// The pools that accept no writes, because of their quota or full disks.

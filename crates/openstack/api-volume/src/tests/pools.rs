@@ -21,7 +21,7 @@ impl Cloud {
     async fn report(&self, name: &str, marker: &str, measured_us: u64, free_gib: [u64; 2]) -> Node {
         let fact = |(pool, free): (&str, u64)| {
             let space = Some(PoolSpace { total_bytes: 100 << 30, free_bytes: free << 30 });
-            PoolReport { measured_us, space, marker: Some(marker.into()), error: None, bad_version: None }.to_fact(pool)
+            PoolReport { measured_us, space, marker: Some(marker.into()), ..PoolReport::default() }.to_fact(pool)
         };
         let facts = ["nfs:one", "nfs:two"].into_iter().zip(free_gib).map(fact).collect();
         let node = Node { endpoint: "at:1".into(), facts, ..Node::new(name, ProviderId::random(&self.world)) };

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use node_spec::pool::DiskShortfall;
+use node_spec::pool::{DiskShortfall, PoolSpace};
 use placement::Node;
 use recycle_bin::{Ledger, Location, Usage};
 use store::Reader;
@@ -31,9 +31,14 @@ struct Shortfall {
     /// Identifies the report of a node. A pool has many reporters.
     measurement: Option<u64>,
     lag: Duration,
+    /// Whether writes wait for slow rounds. Each then releases twice as much as the last, to get past many empty disks.
+    is_urgent: bool,
 }
 
+#[derive(Clone, Copy)]
 struct Round {
+    /// The bytes that the bin held at the start.
+    held: u64,
     allowance: u64,
     measurement: Option<u64>,
     begun: Mono,
@@ -47,8 +52,10 @@ impl Pressure {
         let mut previous = std::mem::take(&mut self.rounds);
         for (location, usage) in Ledger::of(reader).locations() {
             let Some(shortfall) = find_shortfall(reader, location) else { continue };
-            let continued = previous.remove(location).and_then(|round| round.advance(shortfall, usage, now));
-            self.rounds.insert(location.clone(), continued.unwrap_or_else(|| Round::begin(shortfall, usage, now)));
+            let last = previous.remove(location);
+            let continued = last.and_then(|round| round.advance(shortfall, usage, now));
+            let round = continued.unwrap_or_else(|| Round::begin(last, shortfall, usage, now));
+            self.rounds.insert(location.clone(), round);
         }
     }
 
@@ -64,10 +71,12 @@ impl Pressure {
 }
 
 impl Round {
-    fn begin(shortfall: Shortfall, usage: Usage, now: Mono) -> Round {
+    fn begin(last: Option<Round>, shortfall: Shortfall, usage: Usage, now: Mono) -> Round {
         // Unfinished erases count towards the shortfall, so the old report of an unreachable node releases nothing more.
-        let allowance = usage.retained.saturating_add(usage.releasing).saturating_sub(shortfall.bytes);
-        Round { allowance, measurement: shortfall.measurement, begun: now, usage, changed: now }
+        let held = usage.retained.saturating_add(usage.releasing);
+        let erased = last.filter(|_| shortfall.is_urgent).map_or(0, |round| round.held.saturating_sub(held));
+        let allowance = held.saturating_sub(shortfall.bytes.max(erased.saturating_mul(2)));
+        Round { held, allowance, measurement: shortfall.measurement, begun: now, usage, changed: now }
     }
 
     /// `None`: the round is over, and `shortfall` includes its effect.
@@ -88,10 +97,12 @@ fn find_shortfall(reader: &Reader<'_>, location: &Location) -> Option<Shortfall>
         Location::Node(name) => {
             let (node, _) = reader.shared::<Node>(name).ok()??;
             let report = DiskShortfall::of(&node.facts)?;
-            Shortfall { bytes: report.bytes, measurement: Some(report.measured_us), lag: NODE_LAG }
+            Shortfall { bytes: report.bytes, measurement: Some(report.measured_us), lag: NODE_LAG, is_urgent: false }
         }
         Location::Pool(pool) => {
-            Shortfall { bytes: volumes::pool::space(reader, pool)?.shortfall_bytes(), measurement: None, lag: POOL_LAG }
+            let report = volumes::pool::find_latest_report(reader, pool)?;
+            let is_urgent = report.demand_bytes > 0 || report.space.is_some_and(PoolSpace::is_full);
+            Shortfall { bytes: report.shortfall_bytes(), measurement: None, lag: POOL_LAG, is_urgent }
         }
         Location::ImageStore | Location::Network(_) => return None,
     };

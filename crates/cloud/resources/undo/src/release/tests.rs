@@ -151,6 +151,17 @@ fn claims_and_limits_release_only_the_excess() {
 }
 
 #[test]
+fn large_excess_is_released_without_pauses() {
+    world_sim::run(async {
+        let cell = Cell::start(world_sim::world()).await;
+        cell.delete("a", Location::ImageStore).await;
+        cell.delete(&"b".repeat(40 * BATCH_MAX), Location::ImageStore).await;
+        cell.configure("bin.project_entries", "1").await;
+        assert_eq!(cell.list_retained().await, "a");
+    });
+}
+
+#[test]
 fn each_report_of_a_node_releases_once() {
     world_sim::run(async {
         let cell = Cell::start(world_sim::world()).await;
@@ -178,6 +189,37 @@ fn lagging_pool_report_does_not_empty_the_bin() {
         }
         cell.world.sleep(HOUR / 6).await;
         assert_eq!(cell.list_retained().await, "ab", "the next round waits for its erase");
+    });
+}
+
+#[test]
+fn full_pool_accepts_creates_while_its_releases_double() {
+    world_sim::run(async {
+        let cell = Cell::start(world_sim::world()).await;
+        let accepts = || cell.view.peek(|reader| volumes::pool::require_space(reader, Some("ceph")).is_ok());
+        cell.configure("volume.pools", "ceph").await;
+        cell.delete("abcdefgh", Location::Pool("ceph".to_owned())).await;
+        let space = Some(PoolSpace { total_bytes: 100 * GIB, free_bytes: 0 });
+        cell.report(Some(PoolReport { space, ..PoolReport::default() }.to_fact("ceph"))).await;
+        for retained in ["abcdefg", "abcde", "a", ""] {
+            cell.world.sleep(HOUR / 60).await;
+            assert_eq!(cell.list_retained().await, retained);
+            assert!(accepts());
+            cell.finish_erases().await;
+        }
+        assert!(!accepts());
+    });
+}
+
+#[test]
+fn waiting_call_releases_the_space_that_it_lacks() {
+    world_sim::run(async {
+        let cell = Cell::start(world_sim::world()).await;
+        cell.configure("volume.pools", "ceph").await;
+        cell.delete("abcd", Location::Pool("ceph".to_owned())).await;
+        let space = Some(PoolSpace { total_bytes: 100 * GIB, free_bytes: 30 * GIB });
+        cell.report(Some(PoolReport { space, demand_bytes: 45 * GIB, ..PoolReport::default() }.to_fact("ceph"))).await;
+        assert_eq!(cell.list_retained().await, "ab");
     });
 }
 
