@@ -147,7 +147,7 @@ pub(crate) fn for_takeover() -> anyhow::Result<()> {
 
 /// Installs Ceph, and the packages for a project with a load balancer and a TPM.
 pub(crate) fn for_undo() -> anyhow::Result<()> {
-    install(CEPH.iter().copied().chain(["ceph-mgr", "curl", "haproxy", "openssl", "swtpm"]).collect())
+    install(CEPH.iter().copied().chain(["ceph-mgr", "curl", "haproxy", "openssl", "radosgw", "swtpm"]).collect())
 }
 
 /// Installs Ceph with radosgw, and the servers that Designate needs.
