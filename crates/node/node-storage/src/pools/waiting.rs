@@ -5,6 +5,7 @@
 //!
 //! Any node may erase the released disks. A call therefore waits as long as the free space grows.
 
+use std::collections::BTreeMap;
 use std::pin::pin;
 use std::time::Duration;
 
@@ -67,9 +68,10 @@ impl Pools {
         F: Future<Output = Result<()>> + Send,
     {
         let mut waits = 0;
+        let mut tried = BTreeMap::new();
         loop {
             let Err(error) = self.measure_during(writes, Box::pin(call())).await else { return Ok(()) };
-            if waits == WAITS_MAX || !self.wait_for_space(writes, &error).await {
+            if waits == WAITS_MAX || !self.wait_for_space(writes, &error, &mut tried).await {
                 return Err(error);
             }
             waits += 1;
@@ -104,16 +106,27 @@ impl Pools {
         self.find_reported_space(pool).is_some_and(PoolSpace::is_full)
     }
 
-    /// Returns whether a pool has caused `error`, and has more space now.
-    async fn wait_for_space(&self, writes: &[PoolWrite<'_>], error: &DriverError) -> bool {
+    /// Returns whether a pool has caused `error`, and has more space now. `tried` has the free bytes of each pool at the
+    /// start of the latest repetition.
+    async fn wait_for_space(
+        &self,
+        writes: &[PoolWrite<'_>],
+        error: &DriverError,
+        tried: &mut BTreeMap<String, u64>,
+    ) -> bool {
         for write in writes {
             // Measuring a share could hang after another error.
             if is_nfs(write.pool) && error.failure().code() != FailureCode::NoSpace {
                 continue;
             }
-            let Some(before) = self.read_space(write.pool) else { continue };
+            let Some(mut before) = self.read_space(write.pool) else { continue };
+            if is_nfs(write.pool) {
+                // The space of the unfinished copy returns late, and must not count as growth again.
+                before.free_bytes = before.free_bytes.max(tried.get(write.pool).copied().unwrap_or(0));
+            }
             let Some(demand) = write.find_demand(error, before) else { continue };
             let free_bytes = self.wait_for_growth(write.pool, before.free_bytes, demand).await;
+            tried.insert(write.pool.to_owned(), free_bytes);
             // The demand is an estimate, so a significant part of it is worth an attempt.
             return free_bytes >= demand.min(before.free_bytes + before.reserve_bytes() + 1);
         }
