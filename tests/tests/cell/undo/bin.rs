@@ -50,6 +50,55 @@ fn create_on_a_full_node_displaces_the_newest_deletion() {
     admin.get(&format!("/volume/v3/volumes/{older}")).is(200);
 }
 
+/// Creates a server with a volume of 1 GiB, and deletes both. Returns the server.
+fn create_and_delete_server(client: &Client) -> String {
+    let mut request = client.server("job");
+    request["server"]["block_device_mapping_v2"] = json!([{
+        "source_type": "blank", "destination_type": "volume", "volume_size": 1, "delete_on_termination": true,
+    }]);
+    let server = client.post("/compute/v2.1/servers", &request).is(202).text("/server/id");
+    client.reaches(&server, "ACTIVE");
+    client.delete(&format!("/compute/v2.1/servers/{server}")).is(204);
+    client.vanishes(&server);
+    server
+}
+
+#[test]
+fn server_with_a_volume_bypasses_a_full_bin() {
+    let cell = Cell::start(1);
+    let admin = cell.admin();
+    cell.operator(&["config", "set", "bin.project_entries", "2"]);
+    create_and_delete_server(&admin);
+    let full = cell.operator(&["bin", "list"]);
+    assert_eq!(full["entries"].as_array().map(Vec::len), Some(4), "{full}");
+
+    let server = create_and_delete_server(&admin);
+    assert_eq!(cell.operator(&["bin", "list"]), full);
+    cell.audits_clean(WITHIN);
+    let (_, log) = cell.operator_text(&["audit", "log", "--json", "--resource", &server]);
+    assert!(log.contains("DELETE") && !log.contains("recycle bin release"), "{log}");
+}
+
+#[test]
+fn pages_list_each_entry_once_and_the_newest_first() {
+    let cell = Cell::start(1);
+    let admin = cell.admin();
+    let [older, newer] = [(); 2].map(|()| create_and_delete_server(&admin));
+    let mut paged = Vec::new();
+    let mut marker = String::new();
+    for expected in [3, 3, 2] {
+        let page = admin.get(&format!("/recycle-bin/v1/entries?limit=3&marker={marker}")).is(200).body;
+        let entries = page["entries"].as_array().expect("a list");
+        assert_eq!(entries.len(), expected, "{page}");
+        paged.extend(entries.iter().cloned());
+        page["next_marker"].as_str().unwrap_or_default().clone_into(&mut marker);
+    }
+    assert_eq!(marker, "");
+    assert_eq!(json!(paged), admin.get("/recycle-bin/v1/entries").is(200).body["entries"]);
+    let servers: Vec<_> = paged.iter().filter(|it| it["kind"] == "server").map(|it| &it["resource_id"]).collect();
+    assert_eq!(json!(servers), json!([newer, older]));
+}
+
 #[test]
 fn bin_survives_a_cell_restore_and_guards_its_node() {
     let mut hosts = Hosts::init();
@@ -101,4 +150,33 @@ fn bin_survives_a_cell_restore_and_guards_its_node() {
         let bin = &hosts.operator("first", &["status"])["bin"];
         if bin["data_bytes"] == 0 && bin["releasing_bytes"] == 0 { Ok(()) } else { Err(bin.to_string()) }
     });
+}
+
+#[test]
+fn deleting_a_server_of_a_replaced_node_clears_the_audit() {
+    let mut hosts = Hosts::init();
+    hosts.join("node", &hosts.token("first", "agent"), "n1");
+    hosts.agent("node", "n1");
+    let admin = hosts.admin("first");
+    let server = create_server(&admin, "db");
+    hosts.kill("node");
+    hosts.operator("first", &["node", "remove", "n1", "--force"]);
+    admin.reaches(&server, "ERROR");
+    hosts.join("successor", &hosts.token("first", "agent"), "n1");
+    hosts.agent("successor", "n1");
+    create_server(&admin, "web");
+
+    admin.delete(&format!("/compute/v2.1/servers/{server}")).is(204);
+    admin.vanishes(&server);
+    let await_clean_audit = || {
+        until("the audit is clean", WITHIN, || {
+            let (is_clean, report) = hosts.run_on("first", &["audit"]);
+            if is_clean { Ok(()) } else { Err(report) }
+        });
+    };
+    await_clean_audit();
+    let (is_restored, output) = hosts.run_on("first", &["undo", "--resource", &server, "--yes"]);
+    assert!(!is_restored, "the server has returned without its disk: {output}");
+    admin.vanishes(&server);
+    await_clean_audit();
 }
