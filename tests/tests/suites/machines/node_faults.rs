@@ -60,7 +60,10 @@ fn node_fault_is_named_and_leaks_nothing() {
     // The image is cached, and the disk has no free space left.
     guests.cell.disk().shrink();
     std::fs::write(guests.machine.node().join("filler"), vec![1; 8 << 20]).expect_err("the disk is full");
-    fails(&mut guests, "no disk fits", &["node's disk", "full"]);
+    let fault = fails(&mut guests, "no disk fits", &[]);
+    // The agent's log lacks the space, or the guest's files do, once the node has evicted the cached image.
+    let causes = ["the node's disk is full", "no space left on the node's disk"];
+    assert!(causes.iter().any(|cause| fault.contains(cause)), "{fault}");
     wait_for_self_check(&guests, Some("space"));
     std::fs::remove_file(guests.machine.node().join("filler")).expect("the test's own file");
     guests.cell.disk().resize(DISK_MIB);
@@ -95,8 +98,8 @@ fn wait_for_disk_capacity(guests: &Guests) {
     });
 }
 
-/// Creates a server that must fail with all these words in its fault, and hold nothing but its quota.
-fn fails(guests: &mut Guests, name: &str, words: &[&str]) {
+/// Creates a server that must fail with all these words in its fault, and hold nothing but its quota. Returns the fault.
+fn fails(guests: &mut Guests, name: &str, words: &[&str]) -> String {
     let (id, status, fault) = guests.try_create(name);
     println!("{name}: {status}: {fault}");
     assert_eq!(status, "ERROR", "{name}");
@@ -106,6 +109,7 @@ fn fails(guests: &mut Guests, name: &str, words: &[&str]) {
     assert_eq!((guests.usages(), guests.limits()[0]), ([0, 0, 0], 1), "{name}");
     guests.delete(&id);
     assert_eq!(guests.limits(), [0, 0, 0], "{name}");
+    fault
 }
 
 /// Installs a QEMU wrapper that fails to start while the returned file exists.
