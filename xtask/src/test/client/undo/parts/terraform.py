@@ -48,5 +48,6 @@ def check(lab: Lab) -> None:
 
     project.destroy()
     lab.cell.mainstay("bin", "purge", "--project", PROJECT, "--yes")
-    wait_for("the erasure of all disks", lambda: not lab.identify_disks() and not lab.list_bin())
+    # The bin is first, because `rbd ls --long` fails while an image is being removed.
+    wait_for("the erasure of all disks", lambda: not lab.list_bin() and not lab.identify_disks())
     lab.assert_healthy()
