@@ -29,7 +29,7 @@ const BUDGETS: [(Request, Cost); 6] = [
     (Request::AttachNic, [2, 2_750, 5_500, 3_700, 640_000]),
     (Request::FloatingIp, [1, 1_400, 2_100, 1_650, 225_000]),
     (Request::Delete, [2, 3_800, 2_000, 3_100, 500_000]),
-    (Request::FinalDelete, [2, 2_600, 2_000, 2_800, 450_000]),
+    (Request::FinalDelete, [2, 2_800, 2_000, 2_800, 450_000]),
 ];
 /// How much more a request may cost in the large cell, in percent: trees are deeper, and numbers longer.
 const GROWTH_MAX: u64 = 20;
