@@ -27,7 +27,7 @@ pub(super) const SUITES: &[Suite] = &[
         name: "client",
         description: "the unmodified openstack client, and OpenStack's placement service beside ours",
         files: &["xtask/src/test/client"],
-        prepare: || install_python(&["openstack", "placement"]),
+        prepare: || install_python(&["openstack", "placement", "policy"]),
         run: client::client,
     },
     Suite {
