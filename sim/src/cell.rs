@@ -402,6 +402,12 @@ impl Cell {
         true
     }
 
+    /// Whether the current process of `daemon` is paused.
+    pub(crate) fn is_paused(&self, daemon: Daemon) -> bool {
+        let process = self.table.lock().processes.get(&daemon).copied();
+        process.is_some_and(|process| self.exec.is_paused(process))
+    }
+
     /// Resumes the paused processes whose names were taken over.
     pub fn wake_strays(&self) {
         let strays = self.table.lock().strays.clone();

@@ -20,7 +20,7 @@ use volumes::{Attachment, VolumeRecord};
 use super::create::{ServerVariant, create_with};
 use super::disks::{self, VolumeAction};
 use super::{cx, delete, firmware};
-use crate::cell::{Answer, Cell, PROJECT, caller};
+use crate::cell::{Answer, Cell, Daemon, PROJECT, caller};
 use crate::churn::{Oracle, balancing};
 use crate::content::records;
 use crate::recycling;
@@ -230,7 +230,8 @@ async fn repeat_undo(cell: &Cell, oracle: &Mutex<Oracle>) {
             return;
         }
         let entries = recycling::list_entries(cell);
-        if entries.is_empty() {
+        // A paused store may still commit a deletion whose request has timed out.
+        if entries.is_empty() && !cell.is_paused(Daemon::Store) {
             return;
         }
         let answer = recycling::request_undo(cell, oracle, None).await;
