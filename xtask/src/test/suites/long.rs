@@ -377,6 +377,7 @@ pub(super) fn install_terraform() -> anyhow::Result<()> {
 
 pub(super) fn install_browser() -> anyhow::Result<()> {
     packages::for_browsers()?;
+    crate::scripts::install_node_modules()?;
     install_python(&["openstack", "browser"])
 }
 
