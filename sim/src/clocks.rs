@@ -15,7 +15,7 @@ use audit_log::Entry;
 use backup_schedule::Schedule;
 use bytes::Bytes;
 use identity::Identity;
-use recycle_bin::BinEntry;
+use recycle_bin::{BinEntry, EntryKind};
 use servers::{NewReservation, Reservation};
 use telemetry::Cx;
 use tokio::sync::mpsc::UnboundedReceiver;
@@ -166,7 +166,7 @@ impl Run {
         self.isolate_node(MINUTE * 2).await;
         ensure!(self.find_named_clocks().is_empty(), "one confirmation does not suffice");
         ensure!(records::<Reservation>(&self.cell).is_empty(), "the reservation does not expire");
-        ensure!(records::<BinEntry>(&self.cell).is_empty(), "the deleted volume does not expire");
+        ensure!(!self.has_deleted_volume(), "the deleted volume does not expire");
         for log in self.read_logs().await? {
             ensure!(log.iter().any(is_fence), "a silent node is not fenced");
             ensure!(
@@ -220,8 +220,13 @@ impl Run {
             self.logged = ids;
         }
         ensure!(!records::<Reservation>(&self.cell).is_empty(), "the reservation has expired early");
-        ensure!(!records::<BinEntry>(&self.cell).is_empty(), "the deleted volume has expired early");
+        ensure!(self.has_deleted_volume(), "the deleted volume has expired early");
         Ok(())
+    }
+
+    /// The bin also has the backups that the policy has deleted, which expire at other times.
+    fn has_deleted_volume(&self) -> bool {
+        records::<BinEntry>(&self.cell).iter().any(|entry| entry.id.kind == EntryKind::Volume)
     }
 
     /// Checks that an overdue backup is taken within `wait`.
