@@ -8,9 +8,13 @@ use world_sim::disk::SimDisk;
 use super::cloud::Cloud;
 
 const HEAP: &str = "heap";
+/// A recorder reuses a bounded number of buffers, each of which can double once. That takes years here, and would look like a
+/// leak of the heap.
+const RECORDER_BUFFERS: &str = "recorder: buffers";
 /// The heap may grow by this much for each tenant. Some bounded caches do not fill in five years: the scheduler's decisions,
-/// decoded records, signatures, and the ids of ended operations.
-const HEAP_BYTES_PER_TENANT: usize = 4096;
+/// decoded records, signatures, and the ids of ended operations. The tables of the last two double in the fifth year, which
+/// accounts for 1,400 bytes.
+const HEAP_BYTES_PER_TENANT: usize = 5120;
 /// The spans that fill the ring of a process.
 const RING_SPANS: usize = 32_768;
 
@@ -70,6 +74,7 @@ pub(super) async fn measure(cloud: &Cloud) -> Sizes {
     for recorder in &cloud.recorders {
         let (recordings, _) = recorder.recordings(&recording::Query::default(), usize::MAX).await;
         recordings.iter().for_each(|recording| sizes.add("recordings", prost::Message::encoded_len(recording)));
+        sizes.add(RECORDER_BUFFERS, recorder.retained_bytes());
     }
     let on_disks = sizes.add_disk("agent", &cell.disk(0)) + sizes.add_disk("control", &cloud.audit_disk);
     // A ring that is still filling would look like a leak.
@@ -78,7 +83,8 @@ pub(super) async fn measure(cloud: &Cloud) -> Sizes {
         (0..RING_SPANS).for_each(|_| drop(cx.span("filler")));
     }
     cell.forget_history();
-    sizes.add(HEAP, usize::try_from(sim::allocator::live_bytes()).expect("it is in memory") - on_disks);
+    let heap = usize::try_from(sim::allocator::live_bytes()).expect("it is in memory");
+    sizes.add(HEAP, heap - on_disks - sizes.get(RECORDER_BUFFERS).bytes);
     sizes
 }
 

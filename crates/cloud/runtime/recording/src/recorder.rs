@@ -133,6 +133,12 @@ impl Recorder {
         self.is_enabled.store(is_enabled, Ordering::Relaxed);
     }
 
+    /// The memory of recent recordings and of spare event logs, with their unused capacity.
+    pub fn retained_bytes(&self) -> usize {
+        let spare: usize = self.spare_logs.lock().iter().map(EventLog::bytes).sum();
+        spare + self.memory.lock().recent_bytes
+    }
+
     /// Begins a recording, unless recording is off or has no memory left.
     pub fn begin(
         self: &Arc<Self>,
