@@ -120,7 +120,7 @@ impl QemuDriver {
         let net = net::open(&world, &config)?;
         let opened = Guests::open(world, config, net, version.unwrap_or_default());
         let mut guests = opened.context("cannot open the state directory")?;
-        guests.storage.ceph = Ceph::find(&guests.tools).await;
+        guests.storage.ceph = Ceph::find(&guests.world, &guests.tools).await;
         guests.kvm.check()?;
         if let Err(error) = guests.remove_old_probes().await {
             tracing::warn!(%error, "the guest of an interrupted self-check is removed by the next one");

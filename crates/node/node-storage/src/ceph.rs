@@ -1,4 +1,4 @@
-//! Ceph, through its command-line tools.
+//! Ceph, through its command-line tools and its Python bindings.
 //!
 //! The cluster is the one that the host's other Ceph clients use, as configured in `/etc/ceph/ceph.conf` or the file
 //! named by `CEPH_CONF`. The user is `client.mainstay`, with the capabilities of Ceph's `rbd` profile. A volume is an
@@ -7,6 +7,7 @@
 //! This file runs the tools. `image` has the operations on one image, `fencing` its attachment epoch, `clones` its
 //! snapshots and clones, and `diff` its extents. `cleanup` removes unused hidden images, and `space` measures pools.
 //! `adoption` takes images over from OpenStack, and `protected` removes the snapshots that they bring along.
+//! `session` makes the many small requests of fencing over one connection.
 
 pub(crate) mod adoption;
 pub(crate) mod cleanup;
@@ -15,6 +16,7 @@ mod diff;
 pub(crate) mod fencing;
 pub(crate) mod image;
 mod protected;
+mod session;
 pub(crate) mod space;
 #[cfg(test)]
 mod tests;
@@ -29,6 +31,9 @@ use qemu::tools::{Tools, run_tool};
 use qemu::{Result, failed, refused};
 use serde::Deserialize;
 use tokio::process::Command;
+use world::World;
+
+use self::session::Sessions;
 
 const USER: &str = "mainstay";
 const CONF: &str = "/etc/ceph/ceph.conf";
@@ -51,11 +56,12 @@ pub struct Ceph {
     conf: String,
     /// The release of the Ceph tools on this node.
     pub release: String,
-    /// A shell script that replaces `rbd` and `ceph`.
+    /// A shell script that replaces all programs.
     #[cfg(test)]
     script: Option<PathBuf>,
     key: Arc<parking_lot::Mutex<Option<CachedKey>>>,
     fsid: Arc<tokio::sync::Mutex<Option<CachedFsid>>>,
+    sessions: Arc<Sessions>,
 }
 
 /// The user's key, which is valid while the files from which it was read are unchanged.
@@ -87,12 +93,12 @@ struct ToolError {
 
 impl Ceph {
     /// Detects Ceph: requires its tools and QEMU's RBD driver.
-    pub async fn find(tools: &Tools) -> Option<Ceph> {
-        Ceph::find_with(tools, std::env::var(CONF_VARIABLE).unwrap_or_else(|_| CONF.to_owned())).await
+    pub async fn find(world: &World, tools: &Tools) -> Option<Ceph> {
+        Ceph::find_with(world, tools, std::env::var(CONF_VARIABLE).unwrap_or_else(|_| CONF.to_owned())).await
     }
 
     /// The same for the cluster in the configuration file `conf`.
-    pub async fn find_with(tools: &Tools, conf: String) -> Option<Ceph> {
+    pub async fn find_with(world: &World, tools: &Tools, conf: String) -> Option<Ceph> {
         let output = Command::new("rbd").arg("--version").stdin(Stdio::null()).output().await.ok()?;
         let output = String::from_utf8_lossy(&output.stdout).into_owned();
         let formats = Command::new(&tools.qemu_img).arg("--help").stdin(Stdio::null()).output();
@@ -105,6 +111,7 @@ impl Ceph {
             script: None,
             key: Arc::default(),
             fsid: Arc::default(),
+            sessions: Arc::new(Sessions::new(world)),
         })
     }
 

@@ -58,7 +58,7 @@ impl Node {
         let in_use = Box::new(|| Ok(<_>::default()));
         let mut storage =
             NodeStorage::open(&world, &layout, &tools, &Cgroups::detect(None), false, in_use).expect("it is empty");
-        storage.ceph = node_storage::Ceph::find_with(&tools, ceph.conf_anywhere().display().to_string()).await;
+        storage.ceph = node_storage::Ceph::find_with(&world, &tools, ceph.conf_anywhere().display().to_string()).await;
         storage.layers.enable_when(move || is_format_3);
         Node { world, storage, images: Sevens::default() }
     }

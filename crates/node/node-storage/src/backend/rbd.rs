@@ -22,7 +22,7 @@ use std::sync::OnceLock;
 
 use async_trait::async_trait;
 use driver::{CaptureId, DriverError, FailureCode, ImageFormat, ImageSource, Volume, VolumeId, VolumeLocation};
-use futures_util::future::{join, try_join};
+use futures_util::future::try_join;
 use qemu::commands::BlockResize;
 use qemu::{AttachState, Context, Drive, Result, Running, VolumeData, files, refused};
 
@@ -148,13 +148,10 @@ impl Backend for Rbd<'_> {
         ceph.acquire(&image, volume.attachment_epoch).await
     }
 
-    /// Each query starts a process, so they overlap. The image is extended last: that would wait for an unfenced writer.
+    /// The image is extended last: that would wait for an unfenced writer.
     async fn prepare_attach(&self, volume: &Volume, images: &dyn ImageSource) -> Result<bool> {
         let (ceph, image) = self.image(volume.id)?;
-        let ownership = if !volume.fresh {
-            let (exists, ownership) = join(self.ensure_image(volume, images), ceph.ownership(&image)).await;
-            exists.and(ownership)?
-        } else if self.ensure_image(volume, images).await? {
+        let ownership = if self.ensure_image(volume, images).await? {
             Ownership::default()
         } else {
             ceph.ownership(&image).await?
@@ -237,8 +234,8 @@ impl<'a> Rbd<'a> {
         let is_new_and_empty = volume.fresh && is_blank && ceph.create(&image, volume.gib).await?;
         let bytes = if is_new_and_empty {
             bytes_of(volume.gib)?
-        } else if let Some(info) = ceph.info(&image).await? {
-            info.bytes
+        } else if let Some(bytes) = ceph.read_size(&image).await? {
+            bytes
         } else if volume.fresh && !is_blank {
             self.schedule_cleanup()?;
             match volume.copy_of {

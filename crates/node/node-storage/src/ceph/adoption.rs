@@ -123,7 +123,8 @@ impl<'a> Adopter<'a> {
             (None, Some(info)) => self.check_image(info).map(|()| &self.foreign)?,
             (None, None) => return Err(self.missing()),
         };
-        let (metadata, lock_holders) = try_join(self.ceph.list_metadata(image), self.ceph.lock_holders(image)).await?;
+        let metadata = self.ceph.list_metadata(image).await?;
+        let lock_holders = self.ceph.lock_holders(image).await?;
         if metadata.contains_key(&self.returned_key()) {
             return Err(refused!(VolumeInUse, "the image {} has since been handed back", self.foreign));
         }

@@ -3,16 +3,14 @@
 //! The image's metadata stores the latest attachment epoch. An attachment with a higher epoch first stores it, then
 //! blocklists every other client of the image, and opens the image last. An existing attachment opens the image first
 //! and checks the epoch afterwards. So of two concurrent attachments, at least one sees the other.
-//!
-//! `rbd image-meta` watches the image while it runs. So a list of watchers that overlaps it counts only if it is empty.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use futures_util::future::{try_join, try_join_all, try_join3};
+use futures_util::future::try_join_all;
 use qemu::{Result, refused};
-use serde::Deserialize;
 
-use super::{BLOCKLIST_SECONDS, Ceph, NOT_FOUND, read};
+use super::session::Request;
+use super::{BLOCKLIST_SECONDS, Ceph};
 
 /// The image metadata key of the attachment epoch.
 pub(super) const EPOCH_KEY: &str = "mainstay.turn"; // Named for compatibility.
@@ -41,17 +39,6 @@ struct Metadata {
 pub(crate) struct Ownership {
     metadata: Metadata,
     lock_holders: BTreeSet<String>,
-}
-
-/// A watcher or lock holder of an image.
-#[derive(Deserialize)]
-struct Client {
-    address: String,
-}
-
-#[derive(Deserialize)]
-struct Status {
-    watchers: Vec<Client>,
 }
 
 /// The metadata key of a registered client. It names the image, because copies inherit metadata and must not fence the
@@ -87,7 +74,8 @@ impl Ceph {
     }
 
     pub(crate) async fn ownership(&self, image: &str) -> Result<Ownership> {
-        let (metadata, lock_holders) = try_join(self.metadata(image, image), self.lock_holders(image)).await?;
+        let metadata = self.metadata(image, image).await?;
+        let lock_holders = self.lock_holders(image).await?;
         Ok(Ownership { metadata, lock_holders })
     }
 
@@ -102,13 +90,12 @@ impl Ceph {
         self.blocklist(image, &fenced).await?;
         self.store_epoch(image, &format!("{number}{FENCING}")).await?;
         // Then every client that may have opened the image before it could see the new epoch.
-        let (watchers, mut clients, after) =
-            try_join3(self.watchers(image), self.lock_holders(image), self.metadata(image, image)).await?;
+        let mut clients = self.watchers(image).await?;
+        clients.extend(self.lock_holders(image).await?);
+        // Read last, so that no listed client belongs to a later attachment.
+        let after = self.metadata(image, image).await?;
         if after.epoch.number > number {
             return Ok(false);
-        }
-        if !watchers.is_empty() {
-            clients.extend(self.watchers(image).await?);
         }
         clients.extend(after.addresses());
         // The write has broken a dead holder's lock, and thereby shortened its blocklist entry to Ceph's default. With
@@ -139,8 +126,8 @@ impl Ceph {
     pub(crate) async fn register(&self, image: &str, name: &str) -> Result<()> {
         let addresses = Vec::from_iter(self.watchers(image).await?).join(" ");
         let key = client_key(image, name);
-        let set = ["image-meta", "set", image, &key, &addresses];
-        self.require("cannot register the client of the volume", &set).await.map(drop)
+        let request = Request::SetMetadata { key: &key, value: &addresses };
+        self.request("cannot register the client of the volume", image, request).await
     }
 
     pub(crate) async fn unregister(&self, image: &str, name: &str) -> Result<()> {
@@ -164,32 +151,28 @@ impl Ceph {
         Metadata::parse(self.list_metadata(image).await?, registered_for)
     }
 
+    /// The entries whose keys begin with `mainstay.`.
     pub(super) async fn list_metadata(&self, image: &str) -> Result<BTreeMap<String, String>> {
-        let list = ["image-meta", "list", "--format", "json", image];
-        let listed = self.require("cannot read the attachment epoch of the volume", &list).await?;
-        if listed.trim().is_empty() { Ok(BTreeMap::new()) } else { read(&listed) }
+        self.request("cannot read the attachment epoch of the volume", image, Request::ListMetadata).await
     }
 
     pub(super) async fn remove_metadata(&self, image: &str, key: &str) -> Result<()> {
-        self.ensure("cannot unregister a client of the volume", NOT_FOUND, &["image-meta", "remove", image, key]).await
+        let request = Request::RemoveMetadata { key };
+        self.try_request::<()>("cannot unregister a client of the volume", image, request).await.map(drop)
     }
 
     pub(super) async fn store_epoch(&self, image: &str, epoch: &str) -> Result<()> {
-        let set = ["image-meta", "set", image, EPOCH_KEY, epoch];
-        self.require("cannot store the attachment epoch of the volume", &set).await.map(drop)
+        let request = Request::SetMetadata { key: EPOCH_KEY, value: epoch };
+        self.request("cannot store the attachment epoch of the volume", image, request).await
     }
 
     pub(super) async fn watchers(&self, image: &str) -> Result<BTreeSet<String>> {
-        let listed =
-            self.require("cannot list the watchers of the volume", &["status", "--format", "json", image]).await?;
-        Ok(read::<Status>(&listed)?.watchers.into_iter().map(|client| client.address).collect())
+        self.request("cannot list the watchers of the volume", image, Request::Watchers).await
     }
 
     /// A partitioned client eventually drops out of the watchers, but remains a lock holder.
     pub(super) async fn lock_holders(&self, image: &str) -> Result<BTreeSet<String>> {
-        let list = ["lock", "ls", "--format", "json", image];
-        let listed = self.require("cannot list the locks of the volume", &list).await?;
-        Ok(read::<Vec<Client>>(&listed)?.into_iter().map(|client| client.address).collect())
+        self.request("cannot list the locks of the volume", image, Request::LockHolders).await
     }
 }
 
@@ -204,6 +187,7 @@ fn parse_epoch(text: &str) -> Option<AttachmentEpoch> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::ceph::read;
 
     #[test]
     fn attachment_epoch_is_parsed() {

@@ -8,6 +8,7 @@ use futures_util::future::try_join;
 use qemu::{RbdImage, Result, failed};
 use serde::Deserialize;
 
+use super::session::Request;
 use super::{Ceph, EXISTS, INVALID, NOT_FOUND, USER, read};
 use crate::capture::ToolDisk;
 use crate::qemu_img::{QemuImg, bytes_of};
@@ -102,6 +103,11 @@ impl Ceph {
         self.unless("cannot inspect the volume", NOT_FOUND, &arguments).await?.map(|text| read(&text)).transpose()
     }
 
+    /// The size of an image in bytes; `None` if it does not exist.
+    pub(crate) async fn read_size(&self, image: &str) -> Result<Option<u64>> {
+        self.try_request("cannot inspect the volume", image, Request::Size).await
+    }
+
     /// The names of the images in a pool, without those in its trash.
     pub(crate) async fn names(&self, pool: &str) -> Result<Vec<String>> {
         read(&self.require("cannot list the pool", &["ls", "--format", "json", display_name(pool)]).await?)
@@ -125,8 +131,8 @@ impl Ceph {
 
     /// Ensures that an image has at least this size. Returns whether it exists.
     pub(crate) async fn grow(&self, image: &str, gib: u64) -> Result<bool> {
-        let Some(info) = self.info(image).await? else { return Ok(false) };
-        if info.bytes < bytes_of(gib)? {
+        let Some(bytes) = self.read_size(image).await? else { return Ok(false) };
+        if bytes < bytes_of(gib)? {
             let size = format!("{gib}G");
             self.require("cannot extend the volume", &["resize", "--no-progress", "--size", &size, image]).await?;
         }
@@ -184,7 +190,8 @@ impl Ceph {
     /// The same in a pool that blocks writes, where only the commands that remove something can open an image. Its
     /// metadata is unreadable there, so only the clients that Ceph knows are fenced.
     pub(crate) async fn remove_from_full_pool(&self, image: &str) -> Result<()> {
-        let (watchers, lock_holders) = try_join(self.watchers(image), self.lock_holders(image)).await?;
+        let watchers = self.watchers(image).await?;
+        let lock_holders = self.lock_holders(image).await?;
         self.blocklist(image, &(&watchers | &lock_holders)).await?;
         self.remove_image(image, false).await
     }

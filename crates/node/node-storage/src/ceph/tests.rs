@@ -9,21 +9,33 @@ use super::*;
 use crate::layout::Layout;
 use crate::storage::NodeStorage;
 
-/// Logs each command. The images in the file `images` exist, and each listing of watchers consumes a line of `watchers`.
+/// Logs each command, session and request. The images in the file `images` exist. If the file `last` exists, the next
+/// request is not executed, and its session ends with that output.
 const SCRIPT: &str = r#"
 cd "${0%/*}"
+if [ "$2" = -I ]; then
+  echo session >> log
+  while IFS='"' read -r _ _ _ call _ _ _ key _ _ _ value _; do
+    if [ -e last ]; then mv last used; exec cat used; fi
+    echo $call $value >> log
+    case $call in
+      size) grep -qx "$7" images && result=1073741824 || { echo '"missing_image"'; continue; } ;;
+      set_metadata) echo "\"$key\":\"$value\"" > metadata; result=null ;;
+      list_metadata) result="{$(cat metadata)}" ;;
+      lock_holders) result='[]' ;;
+      watchers) result="[$(cat watchers)]" ;;
+    esac
+    echo "{\"done\":$result}"
+  done
+  exit
+fi
 if [ "$1" = rbd ]; then shift 11; else shift 7; fi
 case "$1" in
-  image-meta) if [ "$2" = set ]; then echo "$1 $2 $5"; else echo "$1 $2"; fi ;;
-  lock | snap) echo "$1 $2" ;;
+  snap) echo "$1 $2" ;;
   osd) echo "$2 $4" ;;
   *) echo "$1" ;;
 esac >> log
-case "$1 $2" in
-  "image-meta set") echo "{\"$4\":\"$5\"}" > metadata ;;
-  "image-meta list") cat metadata ;;
-  "lock ls") echo '[]' ;;
-  status*) echo "{\"watchers\":[$(head -n 1 watchers)]}"; sed -i 1d watchers ;;
+case "$1" in
   info*) grep -qx "$4" images || exit 2; echo '{"size":1073741824,"features":["layering","exclusive-lock"]}' ;;
   ls*) echo "[\"mainstay-image-$(printf %064d 0)-raw.1\"]" ;;
 esac
@@ -58,6 +70,7 @@ impl Node {
             script,
             key: Arc::default(),
             fsid: Arc::default(),
+            sessions: Arc::new(Sessions::new(&world)),
         });
         storage.layers.enable_when(|| true);
         let node = Node { storage, dir };
@@ -106,25 +119,26 @@ impl Node {
     }
 }
 
-const FIRST_ROUND: &[&str] = &["image-meta list", "info", "lock ls"];
-const SECOND_ROUND: &[&str] = &["image-meta list", "lock ls", "status"];
-const PENDING: &[&str] = &["image-meta set 7 taking"]; // Named for compatibility.
-const COMPLETE: &[&str] = &["image-meta set 7"];
+const SESSION: &[&str] = &["session"];
+const FIRST_ROUND: &[&str] = &["list_metadata", "lock_holders", "size"];
+const SECOND_ROUND: &[&str] = &["list_metadata", "lock_holders", "watchers"];
+const PENDING: &[&str] = &["set_metadata 7 taking"]; // Named for compatibility.
+const COMPLETE: &[&str] = &["set_metadata 7"];
 
 #[tokio::test]
 async fn new_empty_volume_skips_only_the_first_round() {
     let node = Node::open();
     assert!(node.attach(&node.fresh()).await);
-    node.assert_ran(&[&["create"], PENDING, SECOND_ROUND, COMPLETE]);
+    node.assert_ran(&[&["create"], SESSION, PENDING, SECOND_ROUND, COMPLETE]);
 }
 
 #[tokio::test]
-async fn only_a_watcher_that_remains_is_fenced() {
+async fn watcher_is_fenced_before_the_epoch_is_complete() {
     let node = Node::open();
     let volume = node.existing();
-    node.write("watchers", "{\"address\":\"tool\"},{\"address\":\"guest\"}\n{\"address\":\"guest\"}\n");
+    node.write("watchers", "\"guest\"");
     assert!(node.attach(&volume).await);
-    node.assert_ran(&[FIRST_ROUND, PENDING, SECOND_ROUND, &["status"], &["blocklist guest"], COMPLETE]);
+    node.assert_ran(&[SESSION, FIRST_ROUND, PENDING, SECOND_ROUND, &["blocklist guest"], COMPLETE]);
 }
 
 #[tokio::test]
@@ -132,7 +146,7 @@ async fn stale_attachment_changes_nothing() {
     let node = Node::open();
     let volume = node.existing();
     assert!(node.attach(&volume).await);
-    node.assert_ran(&[FIRST_ROUND, PENDING, SECOND_ROUND, COMPLETE]);
+    node.assert_ran(&[SESSION, FIRST_ROUND, PENDING, SECOND_ROUND, COMPLETE]);
     assert!(!node.attach(&Volume { attachment_epoch: 6, gib: 2, ..volume }).await);
     node.assert_ran(&[FIRST_ROUND]);
 }
@@ -148,8 +162,8 @@ async fn clone_of_an_image_is_acquired_before_it_is_visible() {
         packed: false,
     };
     assert!(node.attach(&Volume { image: Some(image), ..node.fresh() }).await);
-    let ownership = &["image-meta list", "lock ls"];
-    node.assert_ran(&[&["info"], &["ls"], &["clone"], &["resize"], COMPLETE, &["rename"], ownership]);
+    let ownership = &["list_metadata", "lock_holders"];
+    node.assert_ran(&[SESSION, &["size"], &["ls"], &["clone"], &["resize"], SESSION, COMPLETE, &["rename"], ownership]);
 }
 
 #[tokio::test]
@@ -159,6 +173,24 @@ async fn snapshot_does_not_inspect_its_clone() {
     let no_guest = Box::pin(std::future::ready(Ok(None)));
     node.storage.backend(&to).copy(no_guest, &from.location(), &to).await.unwrap();
     node.assert_ran(&[&["info", "info"], &["snap create"], &["clone"], &["rename", "snap rm"]]);
+}
+
+#[tokio::test]
+async fn only_an_expired_session_is_replaced_without_an_error() {
+    let node = Node::open();
+    let ceph = node.storage.ceph().unwrap();
+    node.write("last", r#""expired""#);
+    assert_eq!(ceph.attachment_epoch("pool/a").await, Ok(0));
+    node.assert_ran(&[SESSION, SESSION, &["list_metadata"]]);
+    for (last, cause) in [("", "without a reply"), (r#"{"failed":"blocklisted"}"#, "blocklisted")] {
+        node.write("last", last);
+        let result = ceph.attachment_epoch("pool/a").await;
+        assert!(matches!(&result, Err(DriverError::Failed(text)) if text.contains(cause)), "{result:?}");
+        assert_eq!(ceph.attachment_epoch("pool/a").await, Ok(0));
+        node.assert_ran(&[SESSION, &["list_metadata"]]);
+    }
+    node.write("last", r#""missing_pool""#);
+    assert!(matches!(ceph.read_size("pool/a").await, Err(DriverError::Refused(_))));
 }
 
 #[test]

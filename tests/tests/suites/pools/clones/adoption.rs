@@ -187,6 +187,8 @@ async fn interrupted_rename_is_completed_in_both_directions() {
             let [listed, spare] = if is_listed_as_adopted { [&new, &old] } else { [&old, &new] };
             site.run(&format!("rbd create --size 1G {POOL}/{listed}"));
             site.run(&format!("rbd image-meta set {POOL}/{listed} mainstay.adoption {}", adoption.id));
+            // An empty value must not shift the values of later keys.
+            site.ceph.tool("rbd", &["image-meta", "set", &format!("{POOL}/{listed}"), "comment", ""]);
             site.run(&format!("rados -p {POOL} cp rbd_id.{listed} rbd_id.{spare}"));
 
             site.execute(&adoption, step).await;
