@@ -86,15 +86,19 @@ impl RecordedWire {
         let framed = body.collect().await?.to_bytes();
         let message = framed.slice(PREFIX_BYTES.min(framed.len())..);
         let method = head.uri.path();
-        let call = wire::Call { target, method: method.to_owned(), request: message, ..<_>::default() };
-        let slot = tape.log().push(&Kind::Call(call));
-        let call = RecordedCall { tape, slot };
-        let recorded = call.tape.script().map(|script| {
+        let recorded = tape.script().map(|script| {
             script.lock().next(method, |kind| {
                 let Kind::Call(recorded) = kind else { return None };
                 (recorded.method == method).then(|| recorded.clone())
             })
         });
+        if matches!(recorded, Some(None)) && tape.was_interrupted() {
+            // The step was interrupted before this call, in a wait that a replay skips: for its signature, for example.
+            return std::future::pending().await;
+        }
+        let call = wire::Call { target, method: method.to_owned(), request: message, ..<_>::default() };
+        let slot = tape.log().push(&Kind::Call(call));
+        let call = RecordedCall { tape, slot };
         let response = match recorded {
             None => channel.call(Request::from_parts(head, Body::new(Full::new(framed)))).await,
             Some(Some(wire::Call { error: Some(error), .. })) => Err(to_status(error)),
