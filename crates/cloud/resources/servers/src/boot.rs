@@ -113,7 +113,7 @@ impl UndoableStep<ServerOperationState> for Claim {
         if state.excluded.len() >= NODES_TRIED_MAX {
             return Err(StepError::refused(step::last_error(state).unwrap_or_default()));
         }
-        let (server, start) = cx.view.read(|reader| self.start(cx, reader, id, state)).await??;
+        let (server, start) = cx.read_own_writes(|reader| self.start(cx, reader, id, state)).await??;
         // Several batches of volumes are released only by an undo. Here, each run would allocate the last one again.
         let has_batches = self.adds_volumes && !state.node.is_empty();
         let leave_node = |reason| StepError::Failed { reason, clean: false, resume: Some(CLAIM_AFTER_VOLUMES) };
@@ -427,7 +427,7 @@ impl UndoableStep<ServerOperationState> for Build {
             return Err(StepError::refused(Failure::new(FailureCode::CloudRestoredDuringBuild, RESTORED)));
         }
         let password = step::input(cx)?.admin_password;
-        let built = cx.view.read(|reader| guest::build(reader, id, &state.node, &password)).await?;
+        let built = cx.read_own_writes(|reader| guest::build(reader, id, &state.node, &password)).await?;
         let mut command: BuildCommand = built.map_err(StepError::fatal)?;
         if command.spec.as_ref().is_some_and(|spec| !spec.volumes.is_empty()) {
             if Box::pin(disks::export_next(&self.context, cx, id, &mut state.exported)).await? {
@@ -472,7 +472,8 @@ impl Step<ServerOperationState> for Activate {
 
     async fn run(&self, cx: &StepCx, state: &mut ServerOperationState) -> Result<Advance, StepError> {
         let id = step::subject(cx)?;
-        let found = cx.view.read(|reader| {
+        // The server, its claim and its attachments are preconditions of the commit.
+        let found = cx.read_own_writes(|reader| {
             let server = reader
                 .get::<Server>(&id)?
                 .ok_or_else(|| StepError::fatal(failure!(ServerNotFound, "the server no longer exists")))?;

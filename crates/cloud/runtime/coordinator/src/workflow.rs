@@ -64,12 +64,23 @@ pub struct StepCx {
     pub signer: Arc<Signer>,
     /// Guards to hold until the outcome of this attempt's transaction is known.
     pub(crate) guards: parking_lot::Mutex<Vec<Box<dyn std::any::Any + Send>>>,
+    /// See [`StepCx::read_own_writes`].
+    pub(crate) read_after: Option<Revision>,
     pub(crate) step_began: Mono,
     pub(crate) participant: Arc<Participant>,
     pub(crate) floor: FloorSource,
 }
 
 impl StepCx {
+    /// Reads a state that includes the operation's last commit, without a request to the store. A retry reads the newest
+    /// state.
+    ///
+    /// Later commits of other writers may be missing. So a step that follows a call or a wait needs a precondition on
+    /// each record that they may have changed.
+    pub fn read_own_writes<T>(&self, read: impl Fn(&Reader<'_>) -> T) -> impl Future<Output = Result<T, ReadError>> {
+        self.view.read_after(self.read_after, read)
+    }
+
     /// The operations that are known to have ended.
     pub fn ended_operations(&self) -> EndedOperations {
         let older = || EndedOperations { floor: self.created.as_u64(), gaps: Vec::new() };
@@ -248,7 +259,8 @@ pub trait Conclusion<S: Send + Sync>: Send + Sync {
         Ok(Txn::new())
     }
 
-    /// Committed with the end of the operation. The store has just been read, so [`RecordedView::read_again`] suffices.
+    /// Committed with the end of the operation. [`RecordedView::read_again`] suffices for the records that the
+    /// operation or its request has written.
     async fn ended(&self, _cx: &StepCx, _state: &S, _outcome: &Outcome, _times: &[StepTime]) -> Result<Txn, StepError> {
         Ok(Txn::new())
     }

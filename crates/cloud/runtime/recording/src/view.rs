@@ -36,13 +36,29 @@ impl RecordedView {
     /// [`RecordedView::read`] without a request to the store: the state is at least as new as that of the previous read.
     /// For the further reads of a step.
     pub async fn read_again<T>(&self, read: impl Fn(&Reader<'_>) -> T) -> Result<T, ReadError> {
-        // Otherwise the read may have to fetch records, or fail. The view of a replay is never loaded.
-        let cannot_fail = |reader: &Reader<'_>| reader.revision() > Revision::ZERO && !reader.has_unreadable();
         if let Some(found) = self.0.peek(|reader| cannot_fail(reader).then(|| RecordedRead::begin().run(reader, &read)))
         {
             return Ok(found);
         }
         self.read(read).await
+    }
+
+    /// [`RecordedView::read`] without a request to the store: the state is at least that of `revision`. Without a
+    /// revision, as in every replay, it is the newest state.
+    pub async fn read_after<T>(
+        &self,
+        revision: Option<Revision>,
+        read: impl Fn(&Reader<'_>) -> T,
+    ) -> Result<T, ReadError> {
+        let Some(revision) = revision else { return self.read(read).await };
+        // Before the wait, so that a step which is interrupted there replays with the same events.
+        let recorded = &RecordedRead::begin();
+        self.0.reach(revision).await.inspect_err(|error| recorded.fail(error))?;
+        if let Some(found) = self.0.peek(|reader| cannot_fail(reader).then(|| recorded.run(reader, &read))) {
+            return Ok(found);
+        }
+        let result = self.0.read(move |reader| recorded.run(reader, &read)).await;
+        result.inspect_err(|error| recorded.fail(error))
     }
 
     /// [`View::peek`].
@@ -81,6 +97,11 @@ impl RecordedView {
     ) -> Result<DecideOutcome<T>, E> {
         self.0.decide(decide).await
     }
+}
+
+/// Whether a peek suffices: a read neither fetches records nor fails. The view of a replay is never loaded.
+fn cannot_fail(reader: &Reader<'_>) -> bool {
+    reader.revision() > Revision::ZERO && !reader.has_unreadable()
 }
 
 /// A read's event on the current tape, if there is one.

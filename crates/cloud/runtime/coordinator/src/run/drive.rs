@@ -99,7 +99,7 @@ async fn load<'a>(
             return None;
         }
     }
-    let OperationRecords { operation, encoded, revision, created, journal, holds_subject } = found;
+    let OperationRecords { operation, encoded, revision, created, journal, holds_subject, read_at } = found;
     let on_refusal = coordinator.workflow(&operation).and_then(|workflow| workflow.on_refusal);
     let admission = coordinator.admitter.admit(id, &operation, revision, on_refusal).await;
     let Admission::Run(signature) = admission else { return None };
@@ -144,6 +144,7 @@ async fn load<'a>(
         signature,
         revision,
         created,
+        read_after: Some(read_at),
         ahead: None,
         failures: 0,
         participant,
@@ -183,6 +184,8 @@ struct OperationRecords {
     created: Revision,
     journal: Result<Vec<JournalEntry>, DecodeError>,
     holds_subject: bool,
+    /// That revision of the store.
+    read_at: Revision,
 }
 
 /// Waits for the store as long as necessary. Returns `None` if the operation has ended, or is unreadable.
@@ -193,7 +196,9 @@ async fn read_operation(coordinator: &Coordinator, id: OperationId) -> Option<Op
         let encoded = entry.record().cloned().unwrap_or_default();
         let holds_subject = reader.entry(&record::busy_key(&operation.subject)).and_then(record::id_in) == Some(id);
         let (created, journal) = (operation.began_at(entry), record::journal(reader, id));
-        Ok::<_, DecodeError>(Some(OperationRecords { operation, encoded, revision, created, journal, holds_subject }))
+        let read_at = reader.revision();
+        let records = OperationRecords { operation, encoded, revision, created, journal, holds_subject, read_at };
+        Ok::<_, DecodeError>(Some(records))
     };
     loop {
         match coordinator.view.read_skipping_unreadable(read).await {
@@ -293,12 +298,14 @@ impl Drive<'_> {
             machine.coordinator.admitter.report(machine.operation.id, &machine.operation, &Refusal::Altered);
         }
         machine.revision = revision;
+        machine.read_after = None;
         Ok(())
     }
 
     /// Backs off before the next attempt; cut short when the operation is changed or a retry is requested.
     async fn pause(&mut self, reason: &str) -> Result<(), StopReason> {
         self.machine.failures += 1;
+        self.machine.read_after = None;
         let Machine { coordinator, participant, changed, failures, .. } = self.machine;
         let id = self.machine.operation.id;
         let backoff = BACKOFF_FIRST.saturating_mul(1 << failures.min(10).saturating_sub(1)).min(BACKOFF_LAST);

@@ -76,6 +76,7 @@ impl Replayer {
             workflow,
             changed: &changed,
             signature: None,
+            read_after: None,
             revision: Revision::from_u64(before.revision),
             created: Revision::from_u64(before.created),
             progress: Progress::from_recorded(workflow.steps.len(), &before).restored(operation.restores),

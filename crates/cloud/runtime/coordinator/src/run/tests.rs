@@ -2,6 +2,7 @@
 //! [`wide`] operations need more than one transaction can do.
 
 mod others;
+mod reads;
 mod retry;
 mod sharing;
 mod signatures;

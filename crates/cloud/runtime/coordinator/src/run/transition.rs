@@ -77,6 +77,9 @@ pub(super) struct Machine<'a> {
     pub(super) signature: Option<Arc<SignedOperation>>,
     pub(super) revision: Revision,
     pub(super) created: Revision,
+    /// The revision of its last commit, or at which it was loaded. `None` after a retry or a change by another process:
+    /// reads then ask the store for its newest revision.
+    pub(super) read_after: Option<Revision>,
     pub(super) progress: Progress,
     /// Steps that are done but not journalled yet: calls, whose end is journalled with the next transaction.
     pub(super) ahead: Option<(usize, Bytes)>,
@@ -174,6 +177,7 @@ impl Machine<'_> {
             failure,
             signature: self.signature.clone(),
             signer: Arc::clone(&coordinator.options.signatures.signer),
+            read_after: self.read_after,
             step_began: Mono::START,
             guards: parking_lot::Mutex::default(),
             participant: Arc::clone(self.participant),
@@ -362,8 +366,9 @@ impl Machine<'_> {
 
     /// Ends the operation, with the last step's change if there is one.
     async fn end(&mut self, txn: Txn, state: Option<Bytes>, outcome: Outcome) -> Continuation {
-        let planned =
-            self.coordinator.recorded.view.read(|it| record::ending(it, &self.operation, self.progress.since));
+        // Only this owner writes the journal, and the operation that waits for the subject is a precondition.
+        let view = &self.coordinator.recorded.view;
+        let planned = view.read_after(self.read_after, |it| record::ending(it, &self.operation, self.progress.since));
         let ending = match planned.await {
             Ok(Ending::End(ending)) => ending,
             Ok(Ending::Shorten(mut shortened)) => {
@@ -449,13 +454,14 @@ impl Machine<'_> {
     }
 
     /// Commits, and repeats a transaction with an unknown outcome until the outcome is known.
-    async fn commit(&self, txn: Txn, entry: Option<&JournalEntry>) -> CommitOutcome {
+    async fn commit(&mut self, txn: Txn, entry: Option<&JournalEntry>) -> CommitOutcome {
         let number = entry.map_or(self.progress.entries, |entry| entry.number);
         let is_own = |key: &Key| *key == self.key || *key == JournalEntry::key_at(self.operation.id, number);
         let (mut unknown, mut is_resent) = (false, false);
         let (_, mut span) = self.trace.span("commit");
         loop {
-            let live = pin!(async {
+            let is_first = !std::mem::replace(&mut is_resent, true);
+            let live = async {
                 let result = span.note(self.coordinator.view.store().commit(txn.clone_for_commit()).await);
                 if let Err(CommitError::Invalid(error)) = &result {
                     tracing::error!(
@@ -463,10 +469,11 @@ impl Machine<'_> {
                         "no store accepts the transaction of this step: the step fails"
                     );
                 }
+                self.read_after = result.as_ref().ok().copied();
                 result
-            });
-            let is_first = !std::mem::replace(&mut is_resent, true);
-            match recording::commit(is_first.then_some(&txn), live).await {
+            };
+            let committed = recording::commit(is_first.then_some(&txn), pin!(live)).await;
+            match committed {
                 Ok(()) => {
                     self.coordinator.store_retries.succeeded();
                     self.coordinator.step_retries.succeeded();
@@ -492,7 +499,8 @@ impl Machine<'_> {
     /// The revision at which the journal entry with this key was written, if it exists.
     async fn written(&self, key: &Key) -> Option<Revision> {
         loop {
-            match self.coordinator.recorded.view.read(|reader| reader.entry(key).map(|entry| entry.modified)).await {
+            let view = &self.coordinator.recorded.view;
+            match view.read_after(self.read_after, |reader| reader.entry(key).map(|entry| entry.modified)).await {
                 Ok(revision) => return revision,
                 Err(error) => self.wait(&error.to_string()).await,
             }
