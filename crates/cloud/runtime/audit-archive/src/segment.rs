@@ -113,8 +113,9 @@ pub(crate) fn size(bytes: usize) -> u32 {
 }
 
 /// The body of a block with these values.
-pub(crate) fn body<'a>(first_sequence: u64, values: impl Iterator<Item = &'a [u8]>) -> Bytes {
-    let mut body = BytesMut::new();
+pub(crate) fn body<'a>(first_sequence: u64, values: impl Iterator<Item = &'a [u8]> + Clone) -> Bytes {
+    // Each growth of a buffer of megabytes would copy it into new pages.
+    let mut body = BytesMut::with_capacity(values.clone().map(|value| RECORD_BYTES + value.len()).sum());
     for (value, sequence) in values.zip(first_sequence..=u64::MAX) {
         body.put_u32_le(size(value.len()));
         body.put_u32_le(checksum(sequence, value));

@@ -4,18 +4,17 @@
 //! of every workflow has exactly one, and none costs a commit. Its actor comes from the operation's signed claims.
 
 use prost::Message;
+use prost::bytes::Bytes;
 use proto::audit::state::v1::{Actor, ActorType, Entry, Outcome, Resource};
 use proto::compute::state::v1::{MigrateOperation, Migration, NodeOperation, Server, ServerOperation};
-use proto::identity::state::v1::User;
 use proto::signing::v1::OperationClaims;
-use proto::work::state::v1::Operation;
 use store::audit::{self, decode, uuid};
 use store::{Key, Op, Txn};
 use world::origin::Origin;
 
 use crate::catalog;
 use crate::entry::{resource, truncated};
-use crate::resources::{Describer, starts_operation};
+use crate::resources::{Describer, build_key, starts_operation};
 
 /// The maximum length of a failure's reason.
 const REASON_BYTES_MAX: usize = 1024;
@@ -24,6 +23,52 @@ const RELATED_MAX: usize = 8;
 /// The tables in which the resources of operations are.
 const SUBJECT_TABLES: [&str; 5] =
     [audit::SERVERS, catalog::VOLUMES, catalog::PORTS, catalog::BALANCERS, catalog::IMAGES];
+
+/// The fields of the stored message `Operation` that its description needs. Most of the record is a certificate.
+#[derive(Clone, PartialEq, Message)]
+struct Operation {
+    #[prost(bytes = "bytes", tag = "1")]
+    id: Bytes,
+    #[prost(string, tag = "2")]
+    kind: String,
+    #[prost(string, tag = "4")]
+    subject: String,
+    #[prost(bytes = "bytes", tag = "5")]
+    input: Bytes,
+    #[prost(string, tag = "8")]
+    request_id: String,
+    #[prost(string, tag = "10")]
+    owner: String,
+    #[prost(string, tag = "12")]
+    abort: String,
+    #[prost(uint64, tag = "13")]
+    accepted_us: u64,
+    #[prost(message, optional, tag = "18")]
+    signature: Option<SignedClaims>,
+}
+
+/// The message `SignedOperation` without the signature, which the coordinator has verified.
+#[derive(Clone, PartialEq, Message)]
+struct SignedClaims {
+    #[prost(bytes = "bytes", tag = "1")]
+    claims: Bytes,
+}
+
+/// The fields that the stored messages `User` and `Project` share.
+#[derive(Clone, PartialEq, Message)]
+struct QualifiedName {
+    #[prost(string, tag = "2")]
+    domain_id: String,
+    #[prost(string, tag = "3")]
+    name: String,
+}
+
+/// The name in the stored message `Domain`.
+#[derive(Clone, PartialEq, Message)]
+struct DomainName {
+    #[prost(string, tag = "2")]
+    name: String,
+}
 
 /// The way in which an operation has ended.
 enum Ending {
@@ -37,8 +82,15 @@ enum Ending {
 /// One description for each operation whose record `txn` deletes.
 pub(crate) fn describe_ended(describer: &Describer<'_>, txn: &Txn, origin: Option<&Origin>) -> Vec<Entry> {
     let deletions = txn.ops.iter().filter(|op| matches!(op, Op::Delete(_)) && is_in(op.key(), catalog::OPERATIONS));
-    let operations = deletions.filter_map(|op| decode::<Operation>(describer.value(op.key())?));
+    let operations = deletions.filter_map(|op| read_fields::<Operation>(describer, op.key()));
     operations.map(|operation| describe(describer, txn, &operation, find_ending(txn, &operation, origin))).collect()
+}
+
+/// Decodes the record under `key` before the commit. Its `bytes` fields share the stored value.
+fn read_fields<M: Message + Default>(describer: &Describer<'_>, key: &Key) -> Option<M> {
+    let value = describer.reader.entry(key)?.record()?;
+    let (_version, message) = value.split_first()?;
+    M::decode(value.slice_ref(message)).ok()
 }
 
 fn is_in(key: &Key, table: &str) -> bool {
@@ -126,15 +178,18 @@ fn find_actor(describer: &Describer<'_>, claims: &OperationClaims) -> Actor {
     let actor_type = if claims.is_user { ActorType::User } else { ActorType::Operator };
     let user_id = truncated(&claims.operator_user_id);
     // A user that was deleted meanwhile has only its id.
-    let key = Key::from(format!("{}{}", audit::USERS, if claims.is_user { &id } else { &user_id }));
-    let user = describer.value(&key).and_then(decode::<User>).unwrap_or_default();
+    let user_key = build_key(audit::USERS, if claims.is_user { &id } else { &user_id });
+    let user: QualifiedName = read_fields(describer, &user_key).unwrap_or_default();
+    let domain: DomainName = read_fields(describer, &build_key(catalog::DOMAINS, &user.domain_id)).unwrap_or_default();
+    let project_key = build_key(audit::PROJECTS, &claims.project);
+    let project: QualifiedName = read_fields(describer, &project_key).unwrap_or_default();
     Actor {
         r#type: actor_type.into(),
         id,
         name: truncated(&user.name),
-        domain: describer.find_or_id(catalog::DOMAINS, &user.domain_id).name,
+        domain: truncated(&domain.name),
         project_id: truncated(&claims.project),
-        project_name: describer.find_or_id(audit::PROJECTS, &claims.project).name,
+        project_name: truncated(&project.name),
         user_id,
         ..Actor::default()
     }
@@ -165,7 +220,7 @@ fn find_resources(describer: &Describer<'_>, operation: &Operation, claims: &Ope
 
 /// A server's record is removed before its deletion ends, if its node is down or the deletion needs several commits.
 fn find_deleted_server(describer: &Describer<'_>, id: &str) -> Option<Resource> {
-    let key = Key::from(format!("{}{id}", catalog::DELETED_SERVERS));
+    let key = build_key(catalog::DELETED_SERVERS, id);
     let server: Server = decode(describer.value(&key)?)?;
     Some(Resource { project_id: truncated(&server.project), ..resource("server", id, &server.name) })
 }

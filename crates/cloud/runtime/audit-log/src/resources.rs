@@ -173,7 +173,7 @@ impl Describer<'_> {
 
     /// The existing resource with this id in the table with this prefix.
     pub(crate) fn find(&self, prefix: &str, id: &str) -> Option<Resource> {
-        let key = Key::from(format!("{prefix}{id}"));
+        let key = build_key(prefix, id);
         let (table, value) = (self.catalog.table_of(key.as_bytes())?, self.value(&key)?);
         (table.audit.class == AuditClass::Resource).then(|| to_resource(table, &key, summarize(table, value)))
     }
@@ -188,6 +188,11 @@ impl Describer<'_> {
     pub(crate) fn find_anywhere(&self, id: &str) -> Option<Resource> {
         self.catalog.named.iter().filter(|_| self.reader.is_complete()).find_map(|table| self.find(table.prefix, id))
     }
+}
+
+/// The key of the record `id` in the table with this prefix.
+pub(crate) fn build_key(prefix: &str, id: &str) -> Key {
+    Key::from([prefix, id].concat())
 }
 
 fn summarize(table: &Table, value: &[u8]) -> AuditSummary {

@@ -6,9 +6,10 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use prost::Message;
-use proto::compute::state::v1::Server;
-use proto::identity::state::v1::{Grant, Project, Role, User};
+use proto::compute::state::v1::{Server, ServerOperation};
+use proto::identity::state::v1::{Domain, Grant, Project, Role, User};
 use proto::release::Format;
+use proto::signing::v1::{OperationClaims, SignedOperation};
 use proto::work::state::v1::Operation;
 use store::double::{ForgetfulStore, LostAnswer};
 use store::port::LIMITS;
@@ -278,6 +279,42 @@ fn each_end_of_an_operation_is_in_its_own_commit() {
         );
         assert_eq!(ended[1].reason, "rolled back");
         assert!(ended.iter().all(|operation| operation.resources[0].name == "web"));
+    });
+}
+
+#[test]
+fn ended_operation_names_its_request_and_actor() {
+    world_sim::run(async {
+        let cell = Cell::new().await;
+        let claims = OperationClaims { actor: "u".into(), is_user: true, project: "p".into(), ..<_>::default() };
+        let operation = Operation {
+            id: vec![7; 16].into(),
+            kind: "server.power".into(),
+            input: ServerOperation { action: "reboot".into(), ..<_>::default() }.encode_to_vec().into(),
+            request_id: "req-1".into(),
+            owner: "c1".into(),
+            accepted_us: 5,
+            signature: Some(SignedOperation { claims: claims.encode_to_vec().into(), signature: None }),
+            ..Operation::default()
+        };
+        let records = [
+            ("domain/d", stored(Domain { name: "staff".into(), ..Domain::default() })),
+            ("project/p", stored(Project { name: "demo".into(), ..Project::default() })),
+            ("user/u", stored(User { name: "alice".into(), domain_id: "d".into(), ..User::default() })),
+            ("w/work/7", stored(operation)),
+        ];
+        cell.write(&records).await;
+        let end = async {
+            world::origin::announce_transition([7; 16]);
+            cell.write(&[("w/work/7", None)]).await;
+        };
+        world::origin::scope(Origin::background("server.power", ""), end).await;
+
+        let ended = cell.entries().await.pop().unwrap().ended_operations.pop().unwrap();
+        assert_eq!([ended.action, ended.request_id, ended.process], ["server.power reboot", "req-1", "c1"]);
+        assert_eq!(ended.started_us, 5);
+        let actor = ended.actor.unwrap();
+        assert_eq!([actor.name, actor.domain, actor.project_name], ["alice", "staff", "demo"]);
     });
 }
 
