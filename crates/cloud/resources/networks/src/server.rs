@@ -83,7 +83,8 @@ pub fn server_ports(
     let existing: BTreeSet<u32> = ports_of(plan.reader, needs.server)?.iter().map(|(port, _)| port.nic()).collect();
     let mut created = Vec::new();
     for (nic, request) in (0..).zip(needs.requests).filter(|(nic, _)| !existing.contains(nic)) {
-        let before = plan.txn.clone();
+        // Without a limit no port is taken back, so the transaction needs no copy.
+        let before = if max_operations == usize::MAX { Txn::new() } else { plan.txn.clone() };
         let port = one_port(plan, needs, request, nic)?;
         // A port that does not fit even alone is left for the store to reject.
         if plan.txn.operations() > max_operations && !before.ops.is_empty() {

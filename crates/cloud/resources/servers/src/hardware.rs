@@ -26,10 +26,17 @@ const RESIZABLE: &[&str] =
 /// # Errors
 /// A message that names the unsupported property.
 pub fn of(properties: &BTreeMap<String, String>, extra_specs: &BTreeMap<String, String>) -> Result<Properties, String> {
+    // Each request asks this several times, and most images and flavors have no keys.
+    if properties.is_empty() && extra_specs.is_empty() {
+        return Ok(Properties::new());
+    }
     let mut selected = resolve::select_hardware(properties, extra_specs).map_err(|error| error.to_string())?;
     security::add((properties, extra_specs), &mut selected)?;
-    let parsed = Hardware::from_properties(&selected).map_err(|why| format!("The image cannot be started: {why}."))?;
-    let mut hardware = parsed.properties();
+    let mut hardware = Properties::new();
+    if !selected.is_empty() {
+        let parsed = Hardware::from_properties(&selected);
+        hardware = parsed.map_err(|why| format!("The image cannot be started: {why}."))?.properties();
+    }
     hardware.extend(crate::numa::retained(properties));
     devices::add(properties, extra_specs, &mut hardware)?;
     Ok(hardware)
@@ -72,6 +79,9 @@ pub(crate) fn effective(record: &Properties, extra_specs: &Properties) -> Proper
 /// The os-traits that a host needs for a server with this hardware. Hosts of earlier releases do not report them, and
 /// would ignore the properties.
 pub fn traits(words: &Properties) -> Vec<String> {
+    if words.is_empty() {
+        return Vec::new();
+    }
     let Ok(wanted) = Hardware::from_properties(words) else { return Vec::new() };
     let usual = Hardware::default();
     let mut traits: Vec<String> = wanted.security.traits().collect();
@@ -129,6 +139,14 @@ mod tests {
         ];
         assert_eq!(words, texts(&wanted));
         assert_eq!(traits(&words), ["COMPUTE_FIRMWARE_UEFI", "COMPUTE_STORAGE_BUS_SCSI"]);
+    }
+
+    #[test]
+    fn default_hardware_has_no_properties_or_traits() {
+        let none = Properties::new();
+        let explicit = texts(&[("hw_disk_bus", "virtio")]);
+        assert_eq!(of(&explicit, &none), of(&none, &none));
+        assert_eq!(traits(&explicit), traits(&none));
     }
 
     #[test]

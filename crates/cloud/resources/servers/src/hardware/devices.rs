@@ -48,6 +48,9 @@ pub(crate) fn admit(
 
 /// Refuses a device or a limit before format 4.
 pub fn check_format(reader: &Reader<'_>, hardware: &Properties, extra_specs: &Properties) -> Result<(), String> {
+    if hardware.is_empty() && extra_specs.is_empty() {
+        return Ok(());
+    }
     match combine(parse_image(hardware)?, extra_specs)?.keys().next() {
         Some(key) if !has_format(reader, Format::V4) => Err(format!(
             "{key} of the image or flavor cannot be met until the operator runs `mainstay upgrade finish`."
@@ -58,6 +61,9 @@ pub fn check_format(reader: &Reader<'_>, hardware: &Properties, extra_specs: &Pr
 
 /// Replaces the image's request in `hardware` with the one that the server's node receives.
 pub(crate) fn describe(extra_specs: &Properties, hardware: &mut Properties) {
+    if hardware.is_empty() && extra_specs.is_empty() {
+        return;
+    }
     // They were validated when the flavor was accepted for this server.
     if let Ok(combined) = parse_image(hardware).and_then(|request| combine(request, extra_specs)) {
         hardware.retain(|key, _| !DeviceRequest::PROPERTIES.contains(&key.as_str()));

@@ -52,6 +52,12 @@ impl<'a> Heading<'a> {
 }
 
 impl Operation {
+    /// Whether the stored operation `record` runs the workflow `kind`. The record is neither decoded nor validated.
+    pub fn has_kind(record: &[u8], kind: &str) -> bool {
+        let message = record.get(1..).unwrap_or_default();
+        fields::values(message, 2).next() == Some(kind.as_bytes())
+    }
+
     /// Its heading.
     pub fn heading(&self) -> Heading<'_> {
         Heading {
@@ -114,6 +120,8 @@ mod tests {
             assert_eq!(heading, operation.heading());
             assert_eq!((heading.project(), heading.is_internal()), (project, is_internal));
             assert_eq!(Heading::of(&cut), None);
+            assert!(Operation::has_kind(&operation.encode(), "boot"));
+            assert!(!Operation::has_kind(&operation.encode(), "one"));
         }
     }
 }
