@@ -1,12 +1,16 @@
 //! The real scheme: Ed25519 keys, certified with the ECDSA key of a TLS certificate.
+//!
+//! Every create needs a signature and a verification. They take 19 and 36 µs with ed25519-dalek, and 27 and 60 µs with ring.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use ed25519_dalek::{Signature, Signer, SigningKey, Verifier, VerifyingKey};
+use parking_lot::Mutex;
 use pki::{Identity, KeyHash};
 use proto::signing::v1::CertifiedKey;
-use ring::signature::{ECDSA_P256_SHA256_ASN1, ED25519, Ed25519KeyPair, KeyPair, UnparsedPublicKey};
+use ring::signature::{ECDSA_P256_SHA256_ASN1, UnparsedPublicKey};
 use rpc::tls::Credentials;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, UnixTime};
@@ -30,15 +34,15 @@ impl KeySource for TlsKey {
     fn generate(&self, seed: [u8; 32], period: u64) -> Result<(CertifiedKey, PrivateKey), SignError> {
         let unusable = || SignError("its key is not an ECDSA key on P-256".into());
         let tls = self.0.signing().ok_or_else(unusable)?;
-        let pair = Ed25519KeyPair::from_seed_unchecked(&seed).map_err(|error| SignError(error.to_string()))?;
+        let pair = SigningKey::from_bytes(&seed);
         let mut key = CertifiedKey {
             certificate: Bytes::copy_from_slice(&tls.certificate),
-            public_key: Bytes::copy_from_slice(pair.public_key().as_ref()),
+            public_key: Bytes::copy_from_slice(pair.verifying_key().as_bytes()),
             period,
             endorsement: Bytes::new(),
         };
         key.endorsement = tls.sign(&endorsed(&key)).ok_or_else(unusable)?.into();
-        Ok((key, Box::new(move |payload: &[u8]| pair.sign(payload).as_ref().to_vec())))
+        Ok((key, Box::new(move |payload: &[u8]| pair.sign(payload).to_bytes().to_vec())))
     }
 
     fn is_current(&self, certificate: &[u8]) -> bool {
@@ -46,8 +50,28 @@ impl KeySource for TlsKey {
     }
 }
 
-/// Checks keys against the CA certificates that the function returns as PEM.
-pub(crate) struct Authorities(pub(crate) Box<dyn Fn() -> String + Send + Sync>);
+/// Checks keys against the cell's CA certificates.
+pub(crate) struct Authorities {
+    read_pem: Box<dyn Fn() -> String + Send + Sync>,
+    /// The key of the latest verification. Decompressing it again would add an eighth to the next one.
+    latest_key: Mutex<Option<VerifyingKey>>,
+}
+
+impl Authorities {
+    /// `read_pem` returns the certificates.
+    pub(crate) fn new(read_pem: impl Fn() -> String + Send + Sync + 'static) -> Authorities {
+        Authorities { read_pem: Box::new(read_pem), latest_key: Mutex::default() }
+    }
+
+    /// `None` if `public_key` is not a point of the curve.
+    fn decompress(&self, public_key: &[u8; 32]) -> Option<VerifyingKey> {
+        let mut latest = self.latest_key.lock();
+        if latest.as_ref().is_none_or(|key| key.as_bytes() != public_key) {
+            *latest = VerifyingKey::from_bytes(public_key).ok();
+        }
+        *latest
+    }
+}
 
 impl KeyCheck for Authorities {
     fn owner(&self, key: &CertifiedKey, earlier: Option<&SignerInfo>) -> Result<SignerInfo, VerifyError> {
@@ -62,7 +86,7 @@ impl KeyCheck for Authorities {
             earlier.is_some_and(|earlier| earlier.authority == sha256(authority))
                 || has_issued(authority, &key.certificate, start)
         };
-        let authority = CertificateDer::pem_slice_iter((self.0)().as_bytes())
+        let authority = CertificateDer::pem_slice_iter((self.read_pem)().as_bytes())
             .filter_map(Result::ok)
             .find(is_issuer)
             .ok_or(VerifyError::UnknownAuthority)?;
@@ -81,7 +105,9 @@ impl KeyCheck for Authorities {
     }
 
     fn matches(&self, public_key: &[u8; 32], payload: &[u8], value: &[u8]) -> bool {
-        UnparsedPublicKey::new(&ED25519, public_key).verify(payload, value).is_ok()
+        let Ok(signature) = Signature::from_slice(value) else { return false };
+        // Not `verify_strict`, which also rejects weak keys: only a key's owner can certify one.
+        self.decompress(public_key).is_some_and(|key| key.verify(payload, &signature).is_ok())
     }
 }
 
@@ -98,15 +124,38 @@ fn has_issued(authority: &CertificateDer<'_>, certificate: &[u8], start_secs: u6
 
 #[cfg(test)]
 mod tests {
+    use ring::signature::{Ed25519KeyPair, KeyPair};
+
     use super::*;
 
     #[test]
     fn signature_of_another_process_is_verified() {
         let pair = Ed25519KeyPair::from_seed_unchecked(&[7; 32]).unwrap();
         let public_key = pair.public_key().as_ref().try_into().unwrap();
-        let (check, value) = (Authorities(Box::new(String::new)), pair.sign(b"payload"));
+        let check = Authorities::new(String::new);
+        let value = pair.sign(b"payload");
         assert!(check.matches(&public_key, b"payload", value.as_ref()));
         assert!(!check.matches(&public_key, b"another", value.as_ref()));
         assert!(!check.matches(&[9; 32], b"payload", value.as_ref()));
+    }
+
+    /// Release 0.2.0 signs and verifies with ring.
+    #[test]
+    fn keys_and_signatures_equal_those_of_ring() {
+        let check = Authorities::new(String::new);
+        for number in 0..32 {
+            let seed = sha256(&[number]);
+            let payload = vec![number; 7 * usize::from(number)];
+            let own = SigningKey::from_bytes(&seed);
+            let other = Ed25519KeyPair::from_seed_unchecked(&seed).unwrap();
+            let public_key = own.verifying_key().to_bytes();
+            let value = own.sign(&payload).to_bytes();
+            assert_eq!(public_key, other.public_key().as_ref());
+            assert_eq!(value, other.sign(&payload).as_ref());
+            assert!(check.matches(&public_key, &payload, &value));
+            assert!(!check.matches(&public_key, &payload, &value[..63]));
+            // About half of these are no point at all. The previous key must not take their place.
+            assert!(!check.matches(&seed, &payload, &value));
+        }
     }
 }

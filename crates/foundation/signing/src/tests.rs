@@ -62,7 +62,7 @@ impl KeyCheck for CountingCheck {
 /// A verifier, and a function that returns its number of verifications since the last call.
 fn counting_verifier(authority: &Authority, own: Option<&Signer>) -> (Arc<Verifier>, impl Fn() -> usize + use<>) {
     let (pem, count) = (authority.certificate_pem.clone(), Arc::new(AtomicUsize::new(0)));
-    let check = CountingCheck(Authorities(Box::new(move || pem.clone())), Arc::clone(&count));
+    let check = CountingCheck(Authorities::new(move || pem.clone()), Arc::clone(&count));
     let verifier = Verifier::with_check(Box::new(check), own.map(|signer| Arc::clone(signer.operations())));
     (verifier, move || count.swap(0, Ordering::Relaxed))
 }

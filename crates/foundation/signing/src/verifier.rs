@@ -41,13 +41,13 @@ struct VerifiedKey {
 impl Verifier {
     /// `authorities` returns the cell's CA certificates as PEM, including retired ones. It is called for each new key.
     pub fn new(authorities: impl Fn() -> String + Send + Sync + 'static) -> Arc<Verifier> {
-        Verifier::with_check(Box::new(Authorities(Box::new(authorities))), None)
+        Verifier::with_check(Box::new(Authorities::new(authorities)), None)
     }
 
     /// As [`Verifier::new`], in the process of `signer`. It recognizes the operations that `signer` has recently signed, and
     /// checks only their keys.
     pub fn for_signer(signer: &Signer, authorities: impl Fn() -> String + Send + Sync + 'static) -> Arc<Verifier> {
-        Verifier::with_check(Box::new(Authorities(Box::new(authorities))), Some(Arc::clone(signer.operations())))
+        Verifier::with_check(Box::new(Authorities::new(authorities)), Some(Arc::clone(signer.operations())))
     }
 
     pub(crate) fn with_check(check: Box<dyn KeyCheck>, own: Option<Arc<RecentSignatures>>) -> Arc<Verifier> {
