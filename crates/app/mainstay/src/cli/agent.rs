@@ -21,7 +21,7 @@ pub fn run(args: &Agent) -> anyhow::Result<()> {
     }
     let dir = home.path("agents").join(args.nodes.first().context("no node is specified")?);
     make_dir(&dir)?;
-    let runtime = crate::process::runtime::start()?;
+    let runtime = crate::process::runtime::start_for_agents()?;
     runtime.block_on(async {
         let world = OsHost::world(tokio::runtime::Handle::current(), &dir);
         let plan = Plan {

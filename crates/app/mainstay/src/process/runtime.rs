@@ -23,6 +23,11 @@ pub fn start() -> std::io::Result<Runtime> {
     Builder::new_multi_thread().event_interval(EVENT_INTERVAL).thread_keep_alive(THREAD_KEEP_ALIVE).enable_all().build()
 }
 
+/// The same for an agent. It serves no public API, so it saves the system calls of a short [`EVENT_INTERVAL`].
+pub fn start_for_agents() -> std::io::Result<Runtime> {
+    Builder::new_multi_thread().thread_keep_alive(THREAD_KEEP_ALIVE).enable_all().build()
+}
+
 /// Starts the foreground runtime. Its tasks use the timers of the main one, so it must be dropped first.
 pub fn start_foreground() -> std::io::Result<Runtime> {
     Builder::new_multi_thread().thread_name("foreground").event_interval(EVENT_INTERVAL).enable_all().build()
