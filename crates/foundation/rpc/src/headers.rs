@@ -36,11 +36,7 @@ pub(crate) fn write(headers: &mut HeaderMap, cx: &Cx) {
     };
     let _infallible = write!(values, "{number}{unit}");
     let timeout = 0..values.len();
-    values.extend_from_slice(b"00-");
-    push_hex(&mut values, &cx.trace().0.to_be_bytes());
-    values.push(b'-');
-    push_hex(&mut values, &cx.span_id().0.to_be_bytes());
-    values.extend_from_slice(b"-01");
+    let _infallible = write!(values, "00-{}-{:016x}-01", cx.trace(), cx.span_id().0);
     let trace = timeout.end..values.len();
     let [request, subject, operation] = [cx.request().map(|id| &**id), cx.subject(), cx.operation()].map(|id| {
         let start = values.len();
@@ -82,11 +78,6 @@ impl IndexedNames {
             }
         }
     }
-}
-
-fn push_hex(text: &mut Vec<u8>, bytes: &[u8]) {
-    let digit = |nibble: u8| b"0123456789abcdef"[usize::from(nibble)];
-    bytes.iter().for_each(|byte| text.extend_from_slice(&[digit(byte >> 4), digit(byte & 0xf)]));
 }
 
 /// The context that came with a call.

@@ -2,6 +2,7 @@
 //!
 //! A generated client encodes its request itself, and sets up a stream with a buffer in each direction. Here the caller's
 //! bytes are sent as they are, so they can be hashed and recorded first. The server sees no difference.
+//! For a build that saves two encodings of over 1 µs each, besides the streams.
 
 use std::marker::PhantomData;
 

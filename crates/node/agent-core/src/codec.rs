@@ -21,6 +21,11 @@ use crate::watermarks::Watermarks;
 #[error("the node's log has a record that this release cannot read: {0}")]
 pub struct CodecError(DecodeError);
 
+/// Encodes `entry` of the node `node`.
+pub fn encode(node: &str, entry: &Entry) -> Bytes {
+    stored::Record { node: node.to_owned(), entry: Some(encode_entry(entry)) }.encode_to_vec().into()
+}
+
 /// Decodes a record into its node and entry.
 ///
 /// # Errors
@@ -202,11 +207,6 @@ fn decode_ended_step(ended: stored::ActionEnded) -> Result<(Step, Outcome)> {
 }
 
 pub(crate) fn encode_begun(begun: &ActionBegun) -> stored::ActionBegun {
-    let port_states = begun.ports.iter().map(Into::into).collect();
-    stored::ActionBegun { port_states, ..encode_begun_without_ports(begun) }
-}
-
-pub(crate) fn encode_begun_without_ports(begun: &ActionBegun) -> stored::ActionBegun {
     let mut record = stored::ActionBegun {
         operation: bytes(begun.operation.as_uuid()),
         epoch: begun.epoch.0,
@@ -216,6 +216,7 @@ pub(crate) fn encode_begun_without_ports(begun: &ActionBegun) -> stored::ActionB
         guest: bytes(begun.subject.id().as_uuid()),
         run: begun.run.0,
         network_states: begun.networks.iter().map(Into::into).collect(),
+        port_states: begun.ports.iter().map(Into::into).collect(),
         ..stored::ActionBegun::default()
     };
     record.action = Some(begun.action.rules().to_log(&mut record));

@@ -41,7 +41,6 @@ mod core;
 mod decide;
 mod described;
 mod effect;
-mod encoder;
 mod entry;
 mod execute;
 mod hand_over;
@@ -69,13 +68,12 @@ pub use action::{
     VolumeAction,
 };
 pub use balancer_table::LoggedBalancer;
-pub use codec::{CodecError, decode};
+pub use codec::{CodecError, decode, encode};
 pub use command::Command;
 pub use compact::rewrite_due;
 pub use core::Core;
 pub use described::Descriptions;
 pub use effect::{AppendId, CallId, Effect, Input, NetworksApplied, Ticket};
-pub use encoder::{encode, encode_signed_command};
 pub use entry::{ActionBegun, Entry};
 pub use ids::{Epoch, Generation, OperationId, Step, Subject, SubjectId};
 pub use remote::{RemoteSnapshot, RemoteUpdate};

@@ -79,7 +79,7 @@ impl SignatureLog {
         for (id, signature) in key_ids.iter_mut().zip(signatures_in(signed)) {
             *id = KeyId::try_from(&signature.key[..]).ok();
         }
-        let record = agent_core::encode_signed_command(node, &*signed);
+        let record = agent_core::encode(node, &Entry::SignedCommand(signed.encode_to_vec().into()));
         self.commands.push_back(LoggedCommand { record, key_ids });
         self.commands.drain(..self.commands.len().saturating_sub(RETAINED.max(self.unwritten)));
     }

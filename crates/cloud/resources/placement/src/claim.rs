@@ -11,7 +11,6 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use node_spec::{Failure, failure};
-use prost::encoding::{DecodeContext, decode_key, skip_field};
 use proto::placement::state::v1 as stored;
 use store::{
     About, AuditRank, AuditSummary, DecodeError, Key, Op, Reader, Record, RecordLimit, Redaction, Txn, WrittenBy,
@@ -435,37 +434,12 @@ pub fn set_holder(
     Ok(Some(Claim { holder, ..claim }))
 }
 
-/// [`set_holder`] to [`Holder::Consumer`], without decoding the claim. Returns whether the claim exists.
+/// [`set_holder`] to [`Holder::Consumer`]. Returns whether the claim exists.
 ///
 /// # Errors
 /// If the claim cannot be read.
 pub fn hand_over(reader: &Reader<'_>, consumer: ConsumerId, txn: &mut Txn) -> Result<bool, DecodeError> {
-    let key = Claim::key_of(&consumer);
-    let Some(entry) = reader.entry(&key) else { return Ok(false) };
-    let Some(record) = entry.record().and_then(|record| without_operation(record)) else {
-        return Ok(set_holder(reader, consumer, Holder::Consumer, txn)?.is_some());
-    };
-    txn.replace(key, entry.modified, record);
-    Ok(true)
-}
-
-/// A stored claim without its `operation` field; `None` if it is damaged or has another version.
-///
-/// Every boot clears this one field, and copying the other bytes avoids decoding and encoding the allocations.
-fn without_operation(record: &[u8]) -> Option<Vec<u8>> {
-    const OPERATION: u32 = 6;
-    let mut rest = record.strip_prefix(&[Claim::VERSION])?;
-    let mut kept = Vec::with_capacity(record.len());
-    kept.push(Claim::VERSION);
-    while !rest.is_empty() {
-        let field = rest;
-        let (number, wire_type) = decode_key(&mut rest).ok()?;
-        skip_field(wire_type, number, &mut rest, DecodeContext::default()).ok()?;
-        if number != OPERATION {
-            kept.extend_from_slice(&field[..field.len() - rest.len()]);
-        }
-    }
-    Some(kept)
+    Ok(set_holder(reader, consumer, Holder::Consumer, txn)?.is_some())
 }
 
 /// Adds to `txn` the transfer of the allocations of `from` to `to`; no counter changes. Returns the previous claim, if
@@ -616,9 +590,6 @@ mod tests {
         for claim in [&held, &handed_over] {
             assert_eq!(Claim::decode(&claim.encode()).as_ref(), Ok(claim));
         }
-        let expected = Claim { holder: Holder::Consumer, ..held.clone() }.encode();
-        assert_eq!(without_operation(&held.encode()), Some(expected.to_vec()));
-        assert_eq!(without_operation(&held.encode()[..5]), None);
         let before = stored::Claim { operation: Bytes::new(), ..held.to_stored() };
         assert_eq!(Claim::from_stored(before).map(|claim| claim.holder), Ok(Holder::Consumer));
     }

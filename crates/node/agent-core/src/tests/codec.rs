@@ -293,8 +293,8 @@ fn every_entry_round_trips() {
             group: group(4),
             since: 9,
             revision: 10,
-            added: vec!["10.0.0.6/32".parse().unwrap(), "10.3.0.0/16".parse().unwrap()],
-            removed: vec!["fd00::1/128".parse().unwrap()],
+            added: ["10.0.0.6/32".parse().unwrap(), "10.3.0.0/16".parse().unwrap()].into_iter().collect(),
+            removed: ["fd00::1/128".parse().unwrap()].into_iter().collect(),
         }),
         Entry::GroupGone(group(4)),
         Entry::Seen { operation, epoch: Epoch(2), created: 1, floor: 1 },
@@ -332,13 +332,11 @@ fn every_entry_round_trips() {
     entries.extend([0, 200, 20_000].map(plain_port).map(Entry::Port));
     entries.push(Entry::Port(port_at(11, 0, "")));
     for entry in entries {
-        let record = Record { node: "node-1".into(), entry: Some(crate::codec::encode_entry(&entry)) };
-        assert_eq!(crate::encode("node-1", &entry), record.encode_to_vec(), "{entry:?}");
         assert_eq!(crate::decode(crate::encode("node-1", &entry)), Ok(("node-1".to_owned(), entry)));
     }
 }
 
-/// The literals name every field, so that a new one fails to compile until the encoder is checked for it.
+/// The literals name every field, so that a new one fails to compile until its conversion is checked for it.
 #[test]
 fn encoder_writes_every_field_of_action_and_port() {
     use node_spec::message::bytes;
@@ -406,13 +404,6 @@ fn encoder_writes_every_field_of_action_and_port() {
     };
     let record = Record { node: "n".into(), entry: Some(stored::record::Entry::Begun(expected)) };
     assert_eq!(crate::encode("n", &Entry::Begun(begun)), record.encode_to_vec());
-}
-
-#[test]
-fn signed_command_is_encoded_like_its_entry() {
-    let signed = Record { node: "s".repeat(200), entry: None };
-    let entry = Entry::SignedCommand(signed.encode_to_vec().into());
-    assert_eq!(crate::encode_signed_command("n", &signed), crate::encode("n", &entry));
 }
 
 #[test]
