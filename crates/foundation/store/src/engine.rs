@@ -7,6 +7,7 @@
 //! Out of scope: threads, files, retries. The creator of an engine chooses where its [`Committer`] runs.
 
 mod committer;
+mod replies;
 mod watch;
 
 #[cfg(test)]
@@ -16,9 +17,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 use async_trait::async_trait;
-use parking_lot::RwLock;
+use parking_lot::{RwLock, RwLockReadGuard};
 use tokio::sync::{Notify, mpsc, oneshot};
 
+use self::replies::{Replies, Reply};
 use crate::core::{Core, Pending, SortedEntries};
 use crate::port::{
     CommitError, Entry, Key, KeyRange, Page, ReadError, Revision, Snapshot, Store, Txn, Watch, WatchError,
@@ -59,7 +61,7 @@ pub enum AppendError {
 /// A request to the committer.
 enum Request {
     /// A transaction that has passed its check, with its size.
-    Commit { txn: Txn, bytes: usize, reply: oneshot::Sender<Result<Revision, CommitError>> },
+    Commit { txn: Txn, bytes: usize, reply: Reply },
     /// Commit everything that is queued, then end. The sender is dropped when the journal is closed.
     Close(oneshot::Sender<()>),
 }
@@ -72,6 +74,7 @@ struct EngineState {
     /// Bytes of transactions in the queue.
     waiting_bytes: AtomicUsize,
     applied: Notify,
+    replies: Replies,
     /// Why the engine ended, once it has.
     closed: RwLock<Option<String>>,
 }
@@ -92,6 +95,7 @@ impl Engine {
             core: RwLock::new(core),
             waiting_bytes: AtomicUsize::new(0),
             applied: Notify::new(),
+            replies: Replies::default(),
             closed: RwLock::new(None),
         });
         (Engine { shared: Arc::clone(&shared), queue: sender }, Committer::new(shared, queue, journal))
@@ -112,6 +116,14 @@ impl Engine {
             None => Ok(()),
             Some(reason) => Err(ReadError { reason: reason.clone() }),
         }
+    }
+
+    /// The newest state, for a read whose result leaves the engine.
+    fn expose_core(&self) -> Result<RwLockReadGuard<'_, Core>, ReadError> {
+        self.readable()?;
+        let core = self.shared.core.read();
+        self.shared.replies.expose(core.revision());
+        Ok(core)
     }
 
     fn enqueue(&self, request: Request, bytes: usize) -> Result<(), CommitError> {
@@ -137,13 +149,11 @@ impl Engine {
 #[async_trait]
 impl Store for Engine {
     async fn get(&self, key: &Key) -> Result<Option<Entry>, ReadError> {
-        self.readable()?;
-        Ok(self.shared.core.read().get(key))
+        Ok(self.expose_core()?.get(key))
     }
 
     async fn range(&self, range: &KeyRange, limit: usize) -> Result<Page, ReadError> {
-        self.readable()?;
-        Ok(self.shared.core.read().range(range, limit))
+        Ok(self.expose_core()?.range(range, limit))
     }
 
     async fn watch(&self, range: &KeyRange, after: Revision) -> Result<Box<dyn Watch>, WatchError> {
@@ -151,8 +161,7 @@ impl Store for Engine {
     }
 
     async fn snapshot(&self) -> Result<Box<dyn Snapshot>, ReadError> {
-        self.readable()?;
-        let core = self.shared.core.read();
+        let core = self.expose_core()?;
         Ok(Box::new(EngineSnapshot { revision: core.revision(), rest: core.snapshot() }))
     }
 
@@ -165,7 +174,9 @@ impl Store for Engine {
 
     async fn head(&self) -> Result<Revision, ReadError> {
         self.readable()?;
-        Ok(Revision::from_u64(self.shared.head.load(Ordering::Acquire)))
+        let head = Revision::from_u64(self.shared.head.load(Ordering::Acquire));
+        self.shared.replies.expose(head);
+        Ok(head)
     }
 
     fn head_now(&self) -> Option<Revision> {

@@ -4,6 +4,7 @@ mod txn;
 
 use std::fmt;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -419,6 +420,33 @@ pub trait Watch: Send {
     /// The next changes in the watched range: at least one batch, in order, each once. May be dropped while it waits, without
     /// losing any.
     async fn next(&mut self) -> Result<Vec<Arc<Batch>>, WatchError>;
+
+    /// Makes the store delay its reply to each commit until this watch has delivered it and [`Watch::next`] is called again,
+    /// or the watch is dropped. The caller must not wait for a commit between two calls.
+    ///
+    /// `None`: the engine does not support that, or already has such a watch.
+    fn make_synchronous(&mut self) -> Option<ExposedRevision> {
+        None
+    }
+}
+
+/// The newest revision that a caller may have seen before a [synchronous watch](Watch::make_synchronous) had applied it.
+#[derive(Clone, Debug, Default)]
+pub struct ExposedRevision(Arc<AtomicU64>);
+
+impl ExposedRevision {
+    pub(crate) fn raise(&self, revision: Revision) {
+        self.0.fetch_max(revision.as_u64(), Ordering::SeqCst);
+    }
+
+    /// The watch has ended, so callers may see any revision.
+    pub(crate) fn invalidate(&self) {
+        self.0.store(u64::MAX, Ordering::SeqCst);
+    }
+
+    pub(crate) fn is_at_most(&self, revision: Revision) -> bool {
+        self.0.load(Ordering::SeqCst) <= revision.as_u64()
+    }
 }
 
 /// The store.
@@ -452,6 +480,7 @@ pub trait Store: Send + Sync {
     }
 
     /// [`Store::head`], if it is known without waiting: the engine is in this process.
+    /// It does not raise the [`ExposedRevision`], so a later read of a view may be older.
     fn head_now(&self) -> Option<Revision> {
         None
     }
@@ -464,4 +493,6 @@ pub trait Snapshot: Send {
     fn revision(&self) -> Revision;
     /// The next entries, in the order of their keys; empty at the end.
     async fn next(&mut self) -> Result<Vec<(Key, Entry)>, ReadError>;
+    /// Permits later pages to omit the entries before `key`, which the caller already has.
+    fn skip_to(&mut self, _key: &Key) {}
 }

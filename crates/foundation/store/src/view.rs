@@ -2,6 +2,7 @@
 //!
 //! A read asks the store for its newest revision and waits until this view has applied it; then it uses only the view.
 //! So a list does not scan the store, and every process sees the writes of the others.
+//! An engine in this process answers a commit only after the view has applied it, so there a read rarely waits.
 //!
 //! The view applies whole commits in order, so a reader never sees half a transaction. When the store no longer has the history
 //! that the view needs next, or its watch has a gap, the view lists everything again and replaces its state at once.
@@ -54,7 +55,7 @@ use self::reload::Reloads;
 use self::schema::{PreparedChange, Schema};
 use crate::about::limit::Limiter;
 use crate::commit_hook::{CommitObserver, ObservedStore};
-use crate::port::{Batch, ReadError, Revision, Store};
+use crate::port::{Batch, ExposedRevision, KeyRange, ReadError, Revision, Store, Watch, WatchError};
 use crate::table::{DecodeError, Record};
 
 pub use compare::{DIFFERENCES_MAX, TableDifference, ViewComparison};
@@ -93,6 +94,8 @@ pub struct View {
     /// The state's revision, and whether it is complete. Written under its lock, and read without.
     revision: AtomicU64,
     is_complete: AtomicBool,
+    /// Set if the view's latest watch is synchronous.
+    exposed: Mutex<Option<ExposedRevision>>,
     changes: Changes,
     reloads: Reloads,
     /// The empty buffer of [`View::apply`]. A new one of that size would cause page faults.
@@ -161,6 +164,7 @@ impl View {
             revision: AtomicU64::new(0),
             is_complete: AtomicBool::new(state.pages.is_none()),
             inner: RwLock::new(state),
+            exposed: Mutex::default(),
             changes: Changes::default(),
             reloads: Reloads::default(),
             prepared: Mutex::default(),
@@ -346,6 +350,24 @@ impl View {
         };
         check_continuity(seen, head)?;
         Ok(head)
+    }
+
+    /// Whether the view is known, without waiting, to have every commit that any caller has seen.
+    fn is_current(&self) -> bool {
+        let applied = self.revision();
+        let has_exposed = || self.exposed.lock().as_ref().is_some_and(|exposed| exposed.is_at_most(applied));
+        // A store that is closed, or behind the view, must fail the read.
+        self.plain.head_now().is_some_and(|head| head == applied || (head > applied && has_exposed()))
+    }
+
+    /// Opens the watch that feeds the view. Commits may wait for it, so it must be polled until it is dropped.
+    async fn open_watch(&self) -> Result<Box<dyn Watch>, WatchError> {
+        let mut watch = self.plain.watch(&KeyRange::all(), self.revision()).await?;
+        // Reads that have to request the head would gain nothing.
+        if self.plain.head_now().is_some() {
+            *self.exposed.lock() = watch.make_synchronous();
+        }
+        Ok(watch)
     }
 
     fn apply(&self, batches: &[Arc<Batch>]) {

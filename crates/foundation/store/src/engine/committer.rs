@@ -9,6 +9,7 @@ use std::sync::atomic::Ordering;
 use planted::Bug;
 use tokio::sync::{mpsc, oneshot};
 
+use super::replies::{Outcomes, Reply};
 use super::{AppendError, EngineState, Journal, Request};
 use crate::core::Pending;
 use crate::port::{CommitError, Revision, Txn};
@@ -17,8 +18,6 @@ use crate::port::{CommitError, Revision, Txn};
 const GROUP_COMMITS_MAX: usize = 512;
 /// The size at which a group is closed. This keeps a single write short, and with it all waiting times.
 const GROUP_BYTES_MAX: usize = 4 * 1024 * 1024;
-
-type Reply = oneshot::Sender<Result<Revision, CommitError>>;
 
 /// The engine's committer. The creator of the engine runs it, on a thread or a task of its own.
 pub struct Committer<J> {
@@ -101,7 +100,9 @@ impl<J: Journal> Committer<J> {
                     drop(core);
                     self.shared.applied.notify_waiters();
                 }
-                decided.into_iter().for_each(|(result, reply)| drop(reply.send(result)));
+                // The head, also for a group of refusals: they reveal the commits before them.
+                let head = Revision::from_u64(self.shared.head.load(Ordering::Acquire));
+                self.shared.replies.send_after(head, decided);
                 match late {
                     Some(group) => journal.append(&group).await,
                     None => Ok(()),
@@ -137,6 +138,6 @@ impl<J> Drop for Committer<J> {
     }
 }
 
-fn refuse(decided: Vec<(Result<Revision, CommitError>, Reply)>, error: &CommitError) {
+fn refuse(decided: Outcomes, error: &CommitError) {
     decided.into_iter().for_each(|(_, reply)| drop(reply.send(Err(error.clone()))));
 }

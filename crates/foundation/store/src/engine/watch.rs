@@ -1,7 +1,7 @@
 //! Watches over the commits that the core still holds.
 //!
 //! A watch is only a position in the history, so a slow watcher delays nothing else. It gets `Compacted` when the
-//! history no longer reaches its position.
+//! history no longer reaches its position. The exception is the one synchronous watch, for which [replies](super::replies) wait.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use async_trait::async_trait;
 use planted::Bug;
 
 use super::EngineState;
-use crate::port::{Batch, KeyRange, Revision, Watch, WatchError};
+use crate::port::{Batch, ExposedRevision, KeyRange, Revision, Watch, WatchError};
 
 /// Commits that a watch scans at once.
 const WATCH_COMMITS_MAX: usize = 1024;
@@ -19,7 +19,9 @@ pub(super) fn open(shared: &Arc<EngineState>, range: &KeyRange, after: Revision)
         return Err(WatchError::Closed { reason: reason.clone() });
     }
     match shared.core.read().since(after, 0) {
-        Some(_) => Ok(Box::new(EngineWatch { shared: Arc::clone(shared), range: range.clone(), after })),
+        Some(_) => {
+            Ok(Box::new(EngineWatch { shared: Arc::clone(shared), range: range.clone(), after, is_synchronous: false }))
+        }
         None => Err(WatchError::Compacted { after }),
     }
 }
@@ -29,12 +31,24 @@ struct EngineWatch {
     range: KeyRange,
     /// Everything up to this commit was delivered, or does not touch the range.
     after: Revision,
+    is_synchronous: bool,
+}
+
+impl Drop for EngineWatch {
+    fn drop(&mut self) {
+        if self.is_synchronous {
+            self.shared.replies.detach();
+        }
+    }
 }
 
 #[async_trait]
 impl Watch for EngineWatch {
     async fn next(&mut self) -> Result<Vec<Arc<Batch>>, WatchError> {
         loop {
+            if self.is_synchronous {
+                self.shared.replies.release(self.after);
+            }
             let mut applied = std::pin::pin!(self.shared.applied.notified());
             // From here on, no commit can go unnoticed between the check below and the wait.
             applied.as_mut().enable();
@@ -47,6 +61,9 @@ impl Watch for EngineWatch {
                     touched.truncate(1);
                 }
                 if !touched.is_empty() {
+                    if !self.is_synchronous {
+                        self.shared.replies.expose(self.after);
+                    }
                     return Ok(touched);
                 }
                 continue;
@@ -56,5 +73,11 @@ impl Watch for EngineWatch {
             }
             applied.await;
         }
+    }
+
+    fn make_synchronous(&mut self) -> Option<ExposedRevision> {
+        let exposed = self.shared.replies.attach(self.after, &self.shared.head)?;
+        self.is_synchronous = true;
+        Some(exposed)
     }
 }

@@ -28,7 +28,7 @@ impl<'a> ReadAttempts<'a> {
         if let Some(missing) = self.missing.take() {
             self.fetches += 1;
             self.is_complete = self.view.load_missing(missing, self.fetches).await?;
-        } else if self.view.plain.head_now() != Some(self.view.revision()) {
+        } else if !self.view.is_current() {
             reach_head(self.view).await?;
         }
         Ok(())
@@ -56,3 +56,6 @@ fn reach_head(view: &View) -> world::BoxFuture<'_, Result<(), ReadError>> {
         if planted::is(Bug::ReadsDoNotWait) { Ok(()) } else { view.reach(head).await }
     })
 }
+
+#[cfg(test)]
+mod tests;
