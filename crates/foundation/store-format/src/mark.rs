@@ -164,7 +164,7 @@ pub async fn precondition(store: &dyn Store, supported: Format) -> Result<(Preco
 
 /// The format level of the cell, and the revision since which it applies ([`Revision::ZERO`] for format 2).
 pub fn level(reader: &Reader<'_>) -> (Format, Revision) {
-    match reader.get::<Mark>(Mark::ID) {
+    match reader.shared::<Mark>(Mark::ID) {
         Ok(Some((mark, revision))) if mark.format >= Format::V3 => (mark.format, revision),
         // A process exits if it cannot read the mark: see `wait_until_unusable`.
         Ok(_) | Err(_) => (Format::V2, Revision::ZERO),
