@@ -74,6 +74,12 @@ impl AdaptiveLimit {
         self.limit.min(self.settings.max).max(1)
     }
 
+    /// Changes the lowest limit. The highest one takes precedence.
+    pub fn set_min(&mut self, min: usize) {
+        self.settings.min = min;
+        self.limit = self.limit.max(min);
+    }
+
     /// Changes the highest limit.
     pub fn set_max(&mut self, max: usize) {
         self.settings.max = max;

@@ -26,6 +26,8 @@ const REPORTED_WAIT_MIN: Duration = Duration::from_millis(250);
 /// creates, so that it takes the same small part of a slow and of a fast machine.
 const PROMPT_REFUSALS: BudgetSettings =
     BudgetSettings { burst: 500, per_second: 50, percent: 50, ..BudgetSettings::DEFAULT };
+/// The reads that run without first yielding to the runtime. So few cannot form a queue there.
+const PROMPT_READS: BudgetSettings = BudgetSettings { burst: 8, per_second: 250, ..BudgetSettings::DEFAULT };
 
 type Queue = Scheduler<oneshot::Sender<Decision>>;
 
@@ -41,6 +43,7 @@ struct AdmissionState {
     /// Whether the timer task runs. It changes only under the scheduler's lock.
     is_ticking: AtomicBool,
     prompt_refusals: RetryBudget,
+    prompt_reads: RetryBudget,
 }
 
 /// An admitted request. Dropping it ends the request.
@@ -61,6 +64,7 @@ impl Admission {
             backlog,
             is_ticking: AtomicBool::new(false),
             prompt_refusals: RetryBudget::new(PROMPT_REFUSALS),
+            prompt_reads: RetryBudget::new(PROMPT_READS),
         });
         for (index, name) in pool::NAMES.into_iter().enumerate() {
             let shared = Arc::downgrade(&shared);
@@ -72,6 +76,11 @@ impl Admission {
     /// Sizes the queue for a server with this many connections.
     pub fn set_connections_max(&self, connections: usize) {
         self.0.scheduler.lock().set_connections_max(connections);
+    }
+
+    /// Sets the fewest slots for changes.
+    pub fn set_changes_min(&self, changes: usize) {
+        self.update(|scheduler, now| scheduler.set_changes_min(now, changes));
     }
 
     /// Waits until the request may start. Dropping the future removes the request from the queue.
@@ -186,6 +195,15 @@ impl Admission {
 }
 
 impl Ticket {
+    /// Decides whether the request must yield to the runtime before it runs. Call it once.
+    ///
+    /// A read may finish without ever waiting. Unless it yields, a flood of them queues in the runtime instead of the fair
+    /// queue. But a yield waits behind all runnable tasks, such as a flood of creates, so infrequent reads are exempt.
+    pub fn must_yield(&self) -> bool {
+        let AdmissionState { world, prompt_reads, .. } = &*self.admission.0;
+        self.class == Class::Read && !prompt_reads.try_retry(world.now())
+    }
+
     /// Frees the slot, because the request now waits for a client or a node. It still counts toward its flow's bound.
     pub fn release_slot(&self) {
         self.admission.update(|scheduler, now| scheduler.release_slot(now, self.id));

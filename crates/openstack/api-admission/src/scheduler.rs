@@ -114,6 +114,11 @@ impl<W> Scheduler<W> {
         self.gate.capacity = (connections / 2).max(CAPACITY_MIN);
     }
 
+    pub(crate) fn set_changes_min(&mut self, now: Mono, changes: usize) {
+        self.pools[CHANGE_POOL].limit.set_min(changes);
+        self.dispatch(now, CHANGE_POOL);
+    }
+
     pub(crate) fn queued(&self) -> usize {
         self.pools.iter().map(|pool| pool.queue.len()).sum()
     }

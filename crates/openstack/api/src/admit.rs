@@ -164,9 +164,7 @@ impl Slot {
         is_released: &AtomicBool,
         mut handler: Pin<&mut F>,
     ) -> F::Output {
-        if self.class == Class::Read {
-            // A read may finish without ever waiting. Unless it yields, a flood of them queues in the runtime instead of
-            // the fair queue, and the runtime rarely polls its sockets.
+        if self.ticket.must_yield() {
             tokio::task::yield_now().await;
         }
         let mut has_slot = true;

@@ -214,10 +214,12 @@ impl Process {
         let Base { membership, plan, .. } = &self.base;
         let directory = Arc::clone(&membership.directory);
         let own = plan.has(Role::Coordinator).then(|| plan.name.clone());
+        let view = Arc::clone(&self.view);
         dispatch::Owners::new(move || {
             let mut known = directory.owners(Role::Coordinator);
-            // Its own listing may not be in the directory yet.
-            if let Some(own) = own.as_ref().filter(|own| !known.contains(own)) {
+            // Its own listing may not be in the directory yet. While its view loads, operations should not wait for it.
+            let is_eligible = view.is_complete() || known.is_empty();
+            if let Some(own) = own.as_ref().filter(|own| is_eligible && !known.contains(own)) {
                 known.push(own.clone());
             }
             known
@@ -564,6 +566,9 @@ fn start_coordinator(
     let coordinator = Coordinator::start(view, ring, peers, directory, workflows, options);
     super::signatures::follow_retired_authorities(&process.base.credentials, &process.base.certificates, &coordinator);
     coordinator.report_to(&process.base.report);
+    if !process.base.plan.home.cell.store.is_embedded() {
+        coordinator.set_turns_min(admission::ETCD_TURNS_MIN);
+    }
     let limited = Arc::clone(&coordinator);
     settings.follow(world, move |settings| limited.set_operations_max(operations_max(settings)));
     let others = CellMembers {

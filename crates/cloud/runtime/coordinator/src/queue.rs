@@ -95,6 +95,10 @@ impl Queues {
         self.turn_awaited.notify_one();
     }
 
+    pub(crate) fn set_turns_min(&self, min: usize) {
+        self.change_turns(|turns, _| turns.set_min(min));
+    }
+
     pub(crate) fn report_to(self: &Arc<Self>, report: &Report) {
         self.report.get_or_init(|| report.clone());
         let gauge = |name, load: fn(&Queues) -> Load| {

@@ -176,6 +176,11 @@ impl Coordinator {
         self.queues.set_ceiling(operations);
     }
 
+    /// Lets this many operations use the store at once, however slow it is, within [`Options::concurrent`].
+    pub fn set_turns_min(&self, turns: usize) {
+        self.queues.set_turns_min(turns);
+    }
+
     /// Records in `report` the load of its queues, and the projects whose operations wait for long.
     pub fn report_to(&self, report: &Report) {
         self.queues.report_to(report);

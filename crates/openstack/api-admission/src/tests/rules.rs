@@ -119,6 +119,35 @@ fn quiet_flow_does_not_wait_for_a_slot() {
 }
 
 #[test]
+fn only_frequent_reads_yield() {
+    world_sim::run(async {
+        let admission = admission(None);
+        let flow = project("a");
+        let must_yield = |class| admission.admit(&flow, class, None).now_or_never().unwrap().unwrap().must_yield();
+        assert!((0..100).all(|_| !must_yield(Class::Create)));
+        assert_eq!((0..100).filter(|_| must_yield(Class::Read)).count(), 92);
+        for _ in 0..100 {
+            world_sim::world().sleep(Duration::from_millis(20)).await;
+            assert!(!must_yield(Class::Read));
+        }
+    });
+}
+
+#[test]
+fn slow_changes_keep_their_minimum_of_slots() {
+    world_sim::run(async {
+        let admission = admission(None);
+        admission.set_changes_min(32);
+        for round in 1..20 {
+            let tickets = take_slots(&admission, &project("a"), Class::Change, false);
+            assert!(tickets.len() >= 32, "{} in round {round}", tickets.len());
+            world_sim::world().sleep(Duration::from_millis(40 * round)).await;
+            tickets.into_iter().for_each(|ticket| ticket.finish(Usage { succeeded: true, ..Usage::default() }));
+        }
+    });
+}
+
+#[test]
 fn logins_that_wait_for_a_provider_delay_no_others() {
     world_sim::run(async {
         let admission = admission(None);

@@ -27,10 +27,19 @@ impl api_admission::Backlog for OperationBacklog {
     }
 }
 
+/// The fewest concurrent changes on etcd. Much of its CPU time is spent per commit, so a limit that follows latency alone
+/// settles at small commits and a low rate.
+const ETCD_CHANGES_MIN: usize = 32;
+/// The same for a coordinator's turns: a boot commits twice for each accepted request.
+pub(super) const ETCD_TURNS_MIN: usize = 2 * ETCD_CHANGES_MIN;
+
 /// Creates the admission control, and sizes its queue for the current limit on connections.
 pub(super) fn start(base: &Base, backlog: &Arc<Backlog>) -> Admission {
     let admission =
         Admission::new(&base.foreground, &base.report, Some(Arc::new(OperationBacklog(Arc::clone(backlog)))));
+    if !base.plan.home.cell.store.is_embedded() {
+        admission.set_changes_min(ETCD_CHANGES_MIN);
+    }
     let sized = admission.clone();
     base.settings.follow(&base.world, move |settings| sized.set_connections_max(connections_max(settings)));
     admission

@@ -82,6 +82,10 @@ impl<W> Turns<W> {
         self.limit.set_max(ceiling);
     }
 
+    pub(super) fn set_min(&mut self, turns: usize) {
+        self.limit.set_min(turns);
+    }
+
     pub(super) fn load(&self) -> Load {
         let (running, queued) = (self.running.len() + self.overdue.len(), self.lanes.iter().map(FairQueue::len));
         Load { limit: self.limit.limit() as u64, running: running as u64, queued: queued.sum::<usize>() as u64 }
@@ -180,6 +184,23 @@ mod tests {
             let (busy, elapsed) = (cpu.iter().sum::<Duration>(), latencies.iter().sum::<Duration>());
             assert!(busy > elapsed * 9 / 10, "{sync_ms} ms, {cpu_us} us: busy for {busy:?} of {elapsed:?}");
             assert!(elapsed / 100 < LIMIT.target.max(2 * syncs) * 5 / 4, "{sync_ms} ms, {cpu_us} us: {elapsed:?}");
+        }
+    }
+
+    #[test]
+    fn slow_turns_keep_the_minimum_within_the_ceiling() {
+        for (ceiling, expected) in [(1024, 64), (10, 10)] {
+            let mut turns = Turns::<()>::new(ceiling);
+            turns.set_min(64);
+            let mut now = Mono::START;
+            let rounds = (1..100).map(|round| {
+                let running: Vec<TurnId> = std::iter::from_fn(|| turns.try_start(now, Lane::Normal)).collect();
+                let count = running.len();
+                now = now + Duration::from_millis(10 * round);
+                running.into_iter().for_each(|id| turns.release(now, id));
+                count
+            });
+            assert_eq!(rounds.min(), Some(expected));
         }
     }
 
