@@ -13,15 +13,17 @@ use crate::cluster::{CallError, Etcd};
 use crate::gap::CommitStamp;
 use crate::keys::{self, Keys};
 use crate::revision::Generation;
-use crate::walk::Walk;
+use crate::walk::{PAGE_MAX, PageKeys, Walk};
 use crate::wire::{self, mvccpb, pb};
 
-/// Entries that are asked for at a time, at first and at most. etcd cannot bound an answer in bytes, so each page is sized by
-/// the one before it.
+/// Entries that are asked for at first. etcd cannot bound an answer in bytes, so each page is sized by the one before it.
 const PAGE_FIRST: usize = 64;
-const PAGE_MAX: usize = 4096;
+/// The most entries that are asked for after an empty page, where another table may begin.
+const PAGE_AFTER_GAP: usize = 512;
+/// The largest factor between the entries of a page and a raised limit.
+const PAGE_GROWTH: usize = 8;
 /// Bytes that a page should have.
-const PAGE_BYTES: usize = 1024 * 1024;
+const PAGE_BYTES: usize = 2 * 1024 * 1024;
 /// A page of a bulk read may take this many call timeouts.
 const BULK_TIMEOUTS: u32 = 4;
 
@@ -78,7 +80,7 @@ impl Reader {
 
     pub(crate) async fn range(&self, range: &KeyRange, limit: usize) -> Result<Page, ReadError> {
         let bounds = self.keys.range(range);
-        let mut pages = Pages::new(self, bounds.clone(), limit > PAGE_MAX);
+        let mut pages = Pages::new(self, bounds.clone().map(Walk::new), limit > PAGE_MAX);
         let unfinished = self.unfinished.lock().take_if(|(walk, _)| bounds.as_ref().is_some_and(|it| walk.is_of(it)));
         if let Some((walk, size)) = unfinished {
             (pages.rest, pages.size) = (Some(walk), size);
@@ -94,18 +96,17 @@ impl Reader {
         }
         let more = entries.len() > limit;
         entries.truncate(limit);
-        if let Some((_, end)) = bounds.filter(|_| more && pages.is_bulk) {
-            let sample = &entries[limit - PAGE_MAX..];
-            let bytes = sample.iter().map(|(key, entry)| key.as_bytes().len() + entry.record().map_or(0, Bytes::len));
-            let size = size_after(PAGE_MAX, bytes.sum());
-            let [first, last] = [limit - size, limit - 1].map(|at| self.keys.data(&entries[at].0));
-            *self.unfinished.lock() = Some((Walk::after(&first, &last, end), size));
+        if let Some((last, _)) = entries.last().filter(|_| more && pages.is_bulk) {
+            // The walk has already passed the entry after the limit.
+            let next = Bytes::from([&self.keys.data(last)[..], b"\0"].concat());
+            let rest = pages.rest.take().and_then(|walk| walk.resume_at(next));
+            *self.unfinished.lock() = rest.map(|walk| (walk, pages.size));
         }
         Ok(Page { entries, more, revision: pages.head })
     }
 
     pub(crate) async fn snapshot(&self) -> Result<Box<dyn Snapshot>, ReadError> {
-        let mut pages = Pages::new(self, self.keys.range(&KeyRange::all()), true);
+        let mut pages = Pages::new(self, self.keys.range(&KeyRange::all()).map(Walk::divided), true);
         let first = pages.next(usize::MAX).await?;
         Ok(Box::new(EtcdSnapshot { pages, ready: first.into() }))
     }
@@ -134,15 +135,8 @@ impl Reader {
 }
 
 impl Pages {
-    fn new(reader: &Reader, rest: Option<(Bytes, Bytes)>, is_bulk: bool) -> Pages {
-        Pages {
-            reader: reader.clone(),
-            rest: rest.map(Walk::new),
-            at: 0,
-            size: PAGE_FIRST,
-            is_bulk,
-            head: Revision::ZERO,
-        }
+    fn new(reader: &Reader, rest: Option<Walk>, is_bulk: bool) -> Pages {
+        Pages { reader: reader.clone(), rest, at: 0, size: PAGE_FIRST, is_bulk, head: Revision::ZERO }
     }
 
     /// The next entries, at most `limit`. Nothing is left when `rest` is empty.
@@ -187,26 +181,23 @@ impl Pages {
                 entries.push((key, keys::entry(kv, self.reader.generation).map_err(damaged)?));
             }
         }
-        // The first short page only ends a prefix within a table. After more of them, another table may begin.
-        let ends_prefix = !page.more && self.rest.as_ref().is_some_and(|rest| !rest.is_widened());
-        self.size =
-            if ends_prefix { self.size.min(fitting(page.kvs.len(), bytes)) } else { size_after(page.kvs.len(), bytes) };
-        let ends = page.kvs.first().zip(page.kvs.last()).map(|(first, last)| (&first.key[..], &last.key[..]));
-        self.rest = self.rest.take().and_then(|rest| rest.advance(ends, page.more));
+        self.size = size_after(self.size, page.kvs.len(), bytes);
+        let found = PageKeys {
+            keys: page.kvs.iter().map(|kv| &kv.key[..]).collect(),
+            has_more: page.more,
+            count: usize::try_from(page.count).unwrap_or(0),
+        };
+        self.rest = self.rest.take().and_then(|rest| rest.advance(&found));
         Ok(entries)
     }
 }
 
-/// The size of the next page, given the last one. It at most doubles: later entries may be larger, and a short or empty
-/// page is a poor sample.
-fn size_after(entries: usize, bytes: usize) -> usize {
-    fitting(entries, bytes).min((2 * entries).clamp(PAGE_FIRST, PAGE_MAX))
-}
-
-/// The number of entries like these that fill a page.
-fn fitting(entries: usize, bytes: usize) -> usize {
-    let average = bytes / entries.max(1);
-    (PAGE_BYTES / average.max(1)).max(1)
+/// The size of the page after one of `size` that held `entries`. It grows gradually: later entries may be larger, and a
+/// short page is a poor sample.
+fn size_after(size: usize, entries: usize, bytes: usize) -> usize {
+    let Some(average) = bytes.checked_div(entries) else { return size.min(PAGE_AFTER_GAP) };
+    let fitting = PAGE_BYTES / average.max(1);
+    size.max(PAGE_GROWTH * entries).min(fitting).clamp(1, PAGE_MAX)
 }
 
 struct EtcdSnapshot {
@@ -227,6 +218,13 @@ impl Snapshot for EtcdSnapshot {
             entries = self.pages.next(usize::MAX).await?;
         }
         Ok(entries)
+    }
+
+    fn skip_to(&mut self, key: &Key) {
+        let start = self.pages.reader.keys.data(key);
+        if let Some(behind) = self.pages.rest.take_if(|walk| walk.page().0 < start) {
+            self.pages.rest = behind.resume_at(start);
+        }
     }
 }
 
@@ -256,10 +254,11 @@ mod tests {
 
     #[test]
     fn a_page_grows_with_what_is_known_of_its_entries() {
-        assert_eq!(size_after(0, 0), PAGE_FIRST, "nothing is known");
-        assert_eq!(size_after(PAGE_FIRST, PAGE_FIRST * 100), 2 * PAGE_FIRST);
-        assert_eq!(size_after(PAGE_MAX, PAGE_MAX * 100), PAGE_MAX);
-        assert_eq!(size_after(PAGE_FIRST, PAGE_FIRST * PAGE_BYTES / 8), 8);
-        assert_eq!(size_after(1, 2 * PAGE_BYTES), 1);
+        assert_eq!(size_after(PAGE_FIRST, 0, 0), PAGE_FIRST, "nothing is known");
+        assert_eq!(size_after(PAGE_MAX, 0, 0), PAGE_AFTER_GAP);
+        assert_eq!(size_after(PAGE_FIRST, PAGE_FIRST, PAGE_FIRST * 100), PAGE_GROWTH * PAGE_FIRST);
+        assert_eq!(size_after(PAGE_MAX, PAGE_MAX, PAGE_MAX * 100), PAGE_MAX);
+        assert_eq!(size_after(PAGE_FIRST, PAGE_FIRST, PAGE_FIRST * PAGE_BYTES / 8), 8);
+        assert_eq!(size_after(PAGE_FIRST, 1, 2 * PAGE_BYTES), 1);
     }
 }

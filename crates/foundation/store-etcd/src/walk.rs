@@ -1,34 +1,64 @@
-//! Bounds the key range of each page of a range read.
+//! Bounds the key range of each page of a range read. Pure.
 //!
 //! etcd scans all keys between the ends of a requested range, however few it returns, and delays writes meanwhile.
-//! Reading a large cell in pages that all extend to its end would take quadratic time. So a page is limited to the
-//! common key prefix of the previous page. When that is exhausted, the prefix is shortened by an exponentially growing
-//! amount. Pure logic.
+//! Scanning four keys costs as much as returning one. So a walk asks for ranges that probably hold one page: it raises one
+//! byte of the current key by some steps, and adapts the byte and the steps to the counts that etcd reports.
+//!
+//! These estimates affect only the cost. Each page begins where the previous one ended.
 
 use bytes::Bytes;
 use store::KeyRange;
+
+/// The most entries of a page.
+pub(crate) const PAGE_MAX: usize = 4096;
+/// A section with at most this many keys is not divided: more requests would cost more than the scan.
+const UNDIVIDED_KEYS_MAX: usize = 2 * PAGE_MAX;
+/// The bytes at which a page can end. Table names and ids consist of them.
+const DIGITS: &[u8] = b"0123456789abcdefghijklmnopqrstuvwxyz";
 
 /// The unread part of a range.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Walk {
     start: Bytes,
     end: Bytes,
-    /// The key prefix of the next page; empty for no limit.
-    common: Bytes,
-    /// The bytes to drop from that prefix if the page is not full.
-    wider: usize,
+    /// The requested ranges that exceeded their page. Each lies within the one before it, and ends after `start`.
+    sections: Vec<Section>,
+}
+
+/// A range from the walk's start that needs several pages.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Section {
+    end: Bytes,
+    /// An estimate of its unread keys.
+    keys: usize,
+    /// The position of the byte that is raised.
+    depth: usize,
+    /// The number of [`DIGITS`] by which it is raised; at least one.
+    steps: usize,
+    /// Whether a key was found since `depth` last changed.
+    has_found: bool,
+}
+
+/// etcd's response to the request for a page.
+pub(crate) struct PageKeys<'a> {
+    /// The returned keys, in order.
+    pub(crate) keys: Vec<&'a [u8]>,
+    /// Whether the limit has cut the page short.
+    pub(crate) has_more: bool,
+    /// The keys in the requested range.
+    pub(crate) count: usize,
 }
 
 impl Walk {
-    /// The range from `start` to the exclusive `end`.
+    /// The range from `start` to the exclusive `end`. If it is small, it takes one request.
     pub(crate) fn new((start, end): (Bytes, Bytes)) -> Walk {
-        Walk { start, end, common: Bytes::new(), wider: 1 }
+        Walk { start, end, sections: Vec::new() }
     }
 
-    /// The range up to `end` that follows a full page with keys from `first` to `last`.
-    pub(crate) fn after(first: &[u8], last: &[u8], end: Bytes) -> Walk {
-        let same = first.iter().zip(last).take_while(|(one, other)| one == other).count();
-        Walk { start: [last, b"\0"].concat().into(), end, common: Bytes::copy_from_slice(&last[..same]), wider: 1 }
+    /// The same for all keys with the prefix `start`, if they are too many to scan for the first page.
+    pub(crate) fn divided((start, end): (Bytes, Bytes)) -> Walk {
+        let all = Section { end: end.clone(), keys: usize::MAX, depth: start.len(), steps: 1, has_found: true };
+        Walk { start, end, sections: vec![all] }
     }
 
     /// Whether its unread part is exactly this range.
@@ -36,78 +66,143 @@ impl Walk {
         self.start == *start && self.end == *end
     }
 
-    /// Whether the previous page was not full.
-    pub(crate) fn is_widened(&self) -> bool {
-        self.wider > 1
-    }
-
     /// The start and the exclusive end of the next page.
     pub(crate) fn page(&self) -> (Bytes, Bytes) {
-        let behind = KeyRange::prefix(&self.common).end.map(|key| Bytes::copy_from_slice(key.as_bytes()));
-        let near = behind.filter(|behind| self.start < *behind && *behind < self.end);
-        (self.start.clone(), near.unwrap_or_else(|| self.end.clone()))
+        let end = self.sections.last().map_or_else(|| self.end.clone(), |section| section.page_end(&self.start));
+        (self.start.clone(), end)
     }
 
-    /// The remainder after that page, which held keys from `first` to `last`; `full`: the page was cut short by its
-    /// limit.
-    pub(crate) fn advance(self, ends: Option<(&[u8], &[u8])>, full: bool) -> Option<Walk> {
-        if let Some((first, last)) = ends.filter(|_| full) {
-            return Some(Walk::after(first, last, self.end));
+    /// The remainder from `start` on.
+    pub(crate) fn resume_at(mut self, start: Bytes) -> Option<Walk> {
+        self.sections.retain(|section| start < section.end);
+        (start < self.end).then_some(Walk { start, ..self })
+    }
+
+    /// The remainder after the next page.
+    pub(crate) fn advance(mut self, page: &PageKeys<'_>) -> Option<Walk> {
+        let (_, end) = self.page();
+        let returned = page.keys.len();
+        for section in &mut self.sections {
+            section.keys = section.keys.saturating_sub(returned);
+            section.has_found |= returned > 0;
         }
-        let (_, start) = self.page();
-        let common = self.common.slice(..self.common.len().saturating_sub(self.wider));
-        (start < self.end).then(|| Walk { start, common, wider: self.wider * 2, ..self })
+        if let Some(section) = self.sections.last_mut() {
+            section.adapt(&end, page.count);
+        }
+        let Some(last) = page.keys.last().copied().filter(|_| page.has_more) else { return self.resume_at(end) };
+        // The first half may belong to another table.
+        let shared = page.keys[returned / 2].iter().zip(last).take_while(|(one, other)| one == other).count();
+        // The keys of a short page share more bytes than those of a full one will.
+        let depth = shared.saturating_sub(usize::from(returned < PAGE_MAX / 8));
+        let keys = page.count.saturating_sub(returned);
+        self.sections.retain(|section| end < section.end);
+        self.sections.push(Section { end, keys, depth, steps: 1, has_found: true });
+        self.resume_at([last, b"\0"].concat().into())
+    }
+}
+
+impl Section {
+    /// A key after `start`, and not after the section's end.
+    fn page_end(&self, start: &[u8]) -> Bytes {
+        if self.keys <= UNDIVIDED_KEYS_MAX {
+            return self.end.clone();
+        }
+        let (prefix, rest) = start.split_at(self.depth.min(start.len()));
+        let mut later = DIGITS.iter().filter(|digit| Some(*digit) > rest.first());
+        let end = match later.nth(self.steps - 1) {
+            Some(digit) => Some(Bytes::from([prefix, &[*digit]].concat())),
+            None => KeyRange::prefix(prefix).end.map(|key| Bytes::copy_from_slice(key.as_bytes())),
+        };
+        end.filter(|end| *end < self.end).unwrap_or_else(|| self.end.clone())
+    }
+
+    /// Adapts to a requested range that ended at `end`, and held `count` keys.
+    fn adapt(&mut self, end: &[u8], count: usize) {
+        let steps = if end.len() <= self.depth {
+            // The prefix is exhausted. A byte without any keys is part of a table's name, as the one before it probably is.
+            self.depth = end.len().saturating_sub(1);
+            if std::mem::take(&mut self.has_found) { 1 } else { DIGITS.len() }
+        } else if count == 0 {
+            self.steps * 4
+        } else if count < PAGE_MAX / 3 {
+            self.steps * 2
+        } else if count > PAGE_MAX {
+            self.steps / 2
+        } else {
+            self.steps
+        };
+        self.steps = steps.clamp(1, DIGITS.len());
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeSet;
-
     use super::*;
 
-    const PAGE: usize = 100;
+    #[derive(Debug, Default)]
+    struct Cost {
+        requests: usize,
+        scanned: usize,
+    }
 
-    /// Reads `keys` as etcd would. Returns the keys read, the number of pages, and the number of keys scanned.
-    fn read(keys: &BTreeSet<Bytes>) -> (Vec<Bytes>, usize, usize) {
-        let mut rest = Some(Walk::new((Bytes::from("/cell/data/"), Bytes::from("/cell/data0"))));
-        let (mut read, mut pages, mut scanned) = (Vec::new(), 0, 0);
+    fn all() -> (Bytes, Bytes) {
+        (Bytes::from("/cell/data/"), Bytes::from("/cell/data0"))
+    }
+
+    /// Reads the sorted `keys` as etcd would, and checks that each is returned once. `report` distorts etcd's counts.
+    fn read(walk: Walk, keys: &[Bytes], limit: usize, report: fn(usize) -> usize) -> Cost {
+        let mut rest = Some(walk);
+        let mut cost = Cost::default();
+        let mut returned = 0;
         while let Some(walk) = rest {
             let (start, end) = walk.page();
-            assert!(start < end, "{walk:?}");
-            let there: Vec<&Bytes> = keys.range(start..end).collect();
-            scanned += there.len();
-            pages += 1;
-            let page = &there[..there.len().min(PAGE)];
-            read.extend(page.iter().copied().cloned());
-            let ends = page.first().zip(page.last()).map(|(first, last)| (&first[..], &last[..]));
-            rest = walk.advance(ends, there.len() > PAGE);
+            assert!(start < end && end <= all().1, "{walk:?}");
+            assert_eq!(keys.partition_point(|key| *key < start), returned, "{walk:?}");
+            let there = &keys[returned..keys.partition_point(|key| *key < end)];
+            let page = Vec::from_iter(there.iter().take(limit).map(|key| &key[..]));
+            returned += page.len();
+            cost.requests += 1;
+            cost.scanned += there.len();
+            rest = walk.advance(&PageKeys { keys: page, has_more: there.len() > limit, count: report(there.len()) });
         }
-        (read, pages, scanned)
+        assert_eq!(returned, keys.len());
+        cost
     }
 
     #[test]
     fn every_key_is_read_once_with_little_scanning() {
-        let mut keys = BTreeSet::new();
-        for table in ["a/", "port/", "srv/action/", "srv/server/"] {
-            for number in 0..20_000u64 {
+        let mut keys = Vec::new();
+        for table in ["addr/", "mac/", "p/claim/", "port/", "srv/action/", "srv/server/"] {
+            for number in 0..50_000u64 {
                 let id = number.wrapping_mul(0x9e37_79b9_7f4a_7c15);
-                keys.insert(Bytes::from(format!("/cell/data/{table}{id:016x}")));
+                keys.push(Bytes::from(format!("/cell/data/{table}{id:016x}")));
             }
         }
         keys.extend((0..50).map(|table| Bytes::from(format!("/cell/data/table-{table}/one"))));
-        let (read, pages, scanned) = self::read(&keys);
-        assert!(read.iter().eq(&keys));
-        assert!(pages < 2 * keys.len() / PAGE, "{pages} pages");
-        assert!(scanned < 20 * keys.len(), "{scanned} for {}", keys.len());
+        keys.sort();
+        let cost = read(Walk::divided(all()), &keys, PAGE_MAX, |count| count);
+        assert!(cost.requests < keys.len() / 1000 && cost.scanned < 4 * keys.len(), "{cost:?}");
     }
 
     #[test]
-    fn odd_keys_are_read_as_well() {
-        let odd: [&[u8]; 6] = [b"", b"\0", b"\0\0", b"\xff", b"\xff\xff", b"\xff\xffa"];
+    fn odd_keys_and_wrong_counts_lose_nothing() {
+        let odd: [&[u8]; 8] = [b"", b"\0", b"\0\0", b"Z", b"z", b"\xff", b"\xff\xff", b"\xff\xffa"];
         let key = |odd: &[u8], number: usize| Bytes::from([b"/cell/data/", odd, &vec![b'\xff'; number]].concat());
-        let keys: BTreeSet<Bytes> = odd.iter().flat_map(|odd| (0..150).map(|number| key(odd, number))).collect();
-        assert!(self::read(&keys).0.iter().eq(&keys));
-        assert_eq!(self::read(&BTreeSet::new()).0.len(), 0);
+        let mut keys = Vec::from_iter(odd.iter().flat_map(|odd| (0..150).map(|number| key(odd, number))));
+        keys.sort();
+        keys.dedup();
+        let reports: [fn(usize) -> usize; 3] = [|count| count, |_| 0, |count| count * 10_000];
+        for report in reports {
+            for limit in [1, 7, 100] {
+                read(Walk::new(all()), &keys, limit, report);
+                read(Walk::divided(all()), &keys, limit, report);
+            }
+        }
+    }
+
+    #[test]
+    fn empty_range_takes_few_requests() {
+        assert_eq!(read(Walk::new(all()), &[], PAGE_MAX, |count| count).requests, 1);
+        assert_eq!(read(Walk::divided(all()), &[], PAGE_MAX, |count| count).requests, 4);
     }
 }

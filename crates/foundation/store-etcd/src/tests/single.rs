@@ -148,10 +148,11 @@ async fn user_logs_in_again_after_an_invalid_token() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn bulk_read_continues_with_a_bounded_page() {
     const LIMIT: usize = 4200;
+    const KEYS: usize = 18_000;
     let etcd = start(1);
     let store = store(&etcd, "bulk");
     let name = |number: usize| format!("table/{number:06}");
-    for first in (0..9000).step_by(90) {
+    for first in (0..KEYS).step_by(90) {
         let mut txn = create(&name(first));
         for number in first + 1..first + 90 {
             txn.put(Key::from(name(number)), "");
@@ -159,8 +160,8 @@ async fn bulk_read_continues_with_a_bounded_page() {
         store.commit(txn).await.unwrap();
     }
     let (mut range, mut read) = (KeyRange::prefix(b"table/"), Vec::new());
-    for has_more in [true, true, false] {
-        let page = store.range(&range, LIMIT).await.unwrap();
+    for (limit, has_more) in [(LIMIT, true), (LIMIT, true), (KEYS, false)] {
+        let page = store.range(&range, limit).await.unwrap();
         range = range.after(&page.entries.last().unwrap().0);
         read.extend(page.entries.iter().map(|(key, _)| key.to_string()));
         let rest = store.reader.keys.range(&range).unwrap();
@@ -168,7 +169,17 @@ async fn bulk_read_continues_with_a_bounded_page() {
         let is_bounded = walk.is_some_and(|(walk, _)| walk.is_of(&rest) && walk.page().1 < rest.1);
         assert_eq!((page.more, is_bounded), (has_more, has_more));
     }
-    assert!(read.into_iter().eq((0..9000).map(name)));
+    assert!(read.into_iter().eq((0..KEYS).map(name)));
+
+    let mut snapshot = store.snapshot().await.unwrap();
+    snapshot.next().await.unwrap();
+    snapshot.skip_to(&Key::from(name(KEYS - 2)));
+    snapshot.skip_to(&Key::from(name(0)));
+    let mut rest = Vec::new();
+    while let page @ [_, ..] = &snapshot.next().await.unwrap()[..] {
+        rest.extend(page.iter().map(|(key, _)| key.to_string()));
+    }
+    assert_eq!(rest, [name(KEYS - 2), name(KEYS - 1)], "a snapshot skips only forwards");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
