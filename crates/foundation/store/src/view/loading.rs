@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use futures_util::future::{Either, OptionFuture, join, select};
 use futures_util::{StreamExt, TryStreamExt, stream};
-use tokio::sync::oneshot;
+use tokio::sync::{mpsc, oneshot};
 use world::World;
 
 use super::cache::Caching;
@@ -19,7 +19,7 @@ use super::pages::{MissingRanges, Pages, RANGE_ENTRIES_MAX};
 use super::schema::{PreparedChange, Schema};
 use super::state::State;
 use super::{CATCH_UP_WAIT_MAX, View, check_continuity};
-use crate::port::{Entry, Key, KeyRange, Page, ReadError, Revision, WatchError};
+use crate::port::{Entry, Key, KeyRange, Page, ReadError, Revision, Snapshot, WatchError};
 
 /// How long to wait after a failure before asking the store again.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
@@ -30,7 +30,7 @@ const ROUNDS_MAX: usize = 24;
 const CONCURRENT_FETCHES_MAX: usize = 32;
 /// The load pauses for this long after a read has fetched something: more reads will come, and their callers wait.
 const LOAD_PAUSE: Duration = Duration::from_millis(5);
-/// The maximum pause per page: the load has to finish, however many reads there are.
+/// The maximum pause per page while a large range is loaded: the load has to finish, however many reads there are.
 const LOAD_PAUSE_MAX: Duration = Duration::from_millis(20);
 /// Entries that one task decodes, and that are inserted under one hold of the lock.
 const CHUNK_ENTRIES: usize = 256;
@@ -38,6 +38,12 @@ const CHUNK_ENTRIES: usize = 256;
 const CONCURRENT_CHUNKS_MAX: usize = 4;
 /// Entries per request for a large range.
 const LARGE_PAGE_ENTRIES: usize = 8192;
+/// Pages of the listing that wait to be decoded. The store is slower for tables of small entries, and this process for the
+/// others, so with a single page each would often wait for the other.
+const PREFETCHED_PAGES_MAX: usize = 16;
+
+/// A page of the listing; empty at its end.
+type ListedPage = Result<Vec<(Key, Entry)>, ReadError>;
 
 impl View {
     /// Fetches the keys that a read lacked. If they are too many, or after the last round, it waits for the whole state instead and
@@ -176,8 +182,7 @@ impl View {
                 decoding.push_back(decoded);
             }
             let Some(decoded) = decoding.pop_front() else { break };
-            let fetched =
-                decoded.await.map_err(|_| ReadError { reason: "a task of the view's load has ended".into() })?;
+            let fetched = decoded.await.map_err(|_| task_ended())?;
             self.inner.write().admit(fetched);
         }
         if let Some(pages) = &mut self.inner.write().pages {
@@ -190,16 +195,14 @@ impl View {
     /// Lets reads that fetch data go first.
     async fn yield_to_reads(&self) {
         let begun = self.world.now();
-        while self.is_read() && self.world.now() < begun + LOAD_PAUSE_MAX {
+        let fetched = *self.fetched.lock();
+        // Only once: in a busy cell some read has always just fetched a key, and builds wait for the load.
+        if fetched.is_some_and(|at| begun < at + LOAD_PAUSE) {
             self.world.sleep(LOAD_PAUSE).await;
         }
-    }
-
-    /// Whether a read has fetched something just now, or waits for a large range.
-    fn is_read(&self) -> bool {
-        let fetched = *self.fetched.lock();
-        fetched.is_some_and(|at| self.world.now() < at + LOAD_PAUSE)
-            || self.ask_pages(Pages::next_large).flatten().is_some()
+        while self.ask_pages(Pages::next_large).flatten().is_some() && self.world.now() < begun + LOAD_PAUSE_MAX {
+            self.world.sleep(LOAD_PAUSE).await;
+        }
     }
 
     /// Lists everything, and replaces the state with it.
@@ -227,7 +230,7 @@ impl View {
     }
 
     /// Adds all other entries to the incomplete state, while the view follows the store.
-    async fn load(&self) -> Result<(), ReadError> {
+    async fn load(self: &Arc<Self>) -> Result<(), ReadError> {
         match self.ask_pages(|pages| pages.unknown_part(&KeyRange::all())).flatten() {
             Some(rest) if rest == KeyRange::all() => self.load_snapshot().await?,
             Some(rest) => self.load_rest(rest).await?,
@@ -253,24 +256,42 @@ impl View {
         Ok(())
     }
 
-    async fn load_snapshot(&self) -> Result<(), ReadError> {
+    async fn load_snapshot(self: &Arc<Self>) -> Result<(), ReadError> {
         let seen = self.revision();
-        let mut snapshot = self.plain.snapshot().await?;
+        let snapshot = self.plain.snapshot().await?;
         let revision = snapshot.revision();
         check_continuity(seen, revision)?;
         self.reach(revision).await?;
         self.loaded_entries.store(0, Ordering::Relaxed);
-        let mut page = snapshot.next().await?;
-        while !page.is_empty() && !self.is_complete() {
+        let (sender, mut pages) = mpsc::channel(PREFETCHED_PAGES_MAX);
+        self.world.spawn("listing for the view", Arc::clone(self).prefetch(snapshot, sender));
+        loop {
+            // Only an empty page proves that nothing is missing. A closed channel does not.
+            let page = pages.recv().await.ok_or_else(task_ended)??;
+            if page.is_empty() || self.is_complete() {
+                return Ok(());
+            }
             self.loaded_entries.fetch_add(page.len(), Ordering::Relaxed);
             let start = KeyRange::all().start;
             let listed = KeyRange { end: end_of(&page, &start), start };
-            let (next, admitted) = join(snapshot.next(), self.admit_range(listed, page, revision)).await;
-            admitted?;
-            page = next?;
+            self.admit_range(listed, page, revision).await?;
             self.yield_to_reads().await;
         }
-        Ok(())
+    }
+
+    /// Sends the pages of `snapshot`, up to its end or its first error. It skips ranges that were loaded for reads.
+    async fn prefetch(self: Arc<Self>, mut snapshot: Box<dyn Snapshot>, pages: mpsc::Sender<ListedPage>) {
+        loop {
+            let page = snapshot.next().await;
+            let last = page.as_ref().ok().and_then(|entries| entries.last());
+            let rest = last.map(|(key, _)| KeyRange::all().after(key));
+            let is_wanted = pages.send(page).await.is_ok();
+            let Some(rest) = rest.filter(|_| is_wanted) else { return };
+            // A known range stays known: only a complete state ever replaces this one.
+            if let Some(unknown) = self.ask_pages(|known| known.unknown_part(&rest)).flatten() {
+                snapshot.skip_to(&unknown.start);
+            }
+        }
     }
 
     /// Starts the view at the newest revision, without any entries.
@@ -279,6 +300,10 @@ impl View {
         self.replace(State::unknown(&self.schema, head));
         Ok(())
     }
+}
+
+fn task_ended() -> ReadError {
+    ReadError { reason: "a task of the view's load has ended".into() }
 }
 
 fn prepare(schema: &Schema, entries: Vec<(Key, Entry)>) -> Vec<PreparedChange> {
@@ -351,7 +376,7 @@ async fn follow_once(view: &Weak<View>) -> Option<(World, bool)> {
     let mut requested = std::pin::pin!(requests.notified());
     let (world, mut watch) = {
         let view = view.upgrade()?;
-        let watch = view.plain.watch(&KeyRange::all(), view.revision()).await;
+        let watch = view.open_watch().await;
         (view.world.clone(), watch)
     };
     loop {

@@ -240,6 +240,54 @@ async fn load_completes_although_every_snapshot_is_compacted() {
     assert_eq!((counts, view.loaded_entries()), (Ok([PETS - 1, 1]), PETS));
 }
 
+/// A store whose snapshots have one entry per page, and skip as far as they may.
+struct SkippingStore(Engine);
+
+struct SkippingSnapshot(Page);
+
+#[async_trait]
+impl crate::double::Double for SkippingStore {
+    fn real(&self) -> &dyn Store {
+        &self.0
+    }
+
+    async fn snapshot(&self) -> Result<Box<dyn Snapshot>, ReadError> {
+        Ok(Box::new(SkippingSnapshot(self.0.range(&KeyRange::all(), 100).await?)))
+    }
+}
+
+#[async_trait]
+impl Snapshot for SkippingSnapshot {
+    fn revision(&self) -> Revision {
+        self.0.revision
+    }
+
+    async fn next(&mut self) -> Result<Vec<(Key, Entry)>, ReadError> {
+        let count = self.0.entries.len().min(1);
+        Ok(self.0.entries.drain(..count).collect())
+    }
+
+    fn skip_to(&mut self, key: &Key) {
+        self.0.entries.retain(|(other, _)| other >= key);
+    }
+}
+
+#[tokio::test]
+async fn listing_skips_a_table_that_a_read_has_loaded() {
+    let world = world();
+    let store = Arc::new(SkippingStore(memory::open(&world)));
+    // `pet0` is the first possible key after the table.
+    let names = ["a", "pet/1", "pet/2", "pet/3", "pet/4", "pet0", "toy/ball"];
+    for name in names {
+        put(&*store, name, "cat").await;
+    }
+    let view = View::opening(&world, Arc::clone(&store) as Arc<dyn Store>, indexes());
+    assert_eq!(view.read(|reader| tagged(reader, "cat").len()).await, Ok(4));
+    view.complete().await;
+    assert_eq!(view.peek(|reader| reader.count(KeyRange::all())), names.len());
+    assert_eq!(view.loaded_entries(), 4, "only the table's first page is transferred again");
+}
+
 #[tokio::test]
 async fn read_of_too_many_keys_waits_for_the_load() {
     let world = world();
