@@ -23,6 +23,8 @@ const SOON: Duration = Duration::from_secs(10);
 struct Lab {
     world: World,
     authority: Authority,
+    /// Of all instances.
+    metrics: Metrics,
 }
 
 /// A simulated process: a runtime of its own, which is dropped to kill it.
@@ -54,7 +56,7 @@ impl Lab {
     fn new() -> Lab {
         let world = OsHost::world(tokio::runtime::Handle::current(), std::path::Path::new("/nonexistent"));
         let authority = Authority::create(&world, "c.mainstay").unwrap();
-        Lab { world, authority }
+        Lab { world, authority, metrics: Metrics::default() }
     }
 
     fn identity(role: Role, name: &str) -> Identity {
@@ -71,6 +73,7 @@ impl Lab {
         let identity = Lab::identity(Role::Liveness, name);
         let credentials = self.credentials(&identity);
         let (name, at, others) = (name.to_owned(), at.to_owned(), others.to_vec());
+        let metrics = self.metrics.clone();
         spawn_process(|world| async move {
             let ring = Ring::new(&world, identity.to_string());
             let at = at.parse().unwrap();
@@ -97,7 +100,7 @@ impl Lab {
             };
             let instance = Instance::start(&world, options);
             let routes = Routes::new(instance.service());
-            let server = Server::new(&ring, &Metrics::default(), Limits::default(), routes.prepare());
+            let server = Server::new(&ring, &metrics, Limits::default(), routes.prepare());
             listener.serve(&world, server, &credentials).unwrap();
             (instance, target)
         })
@@ -383,4 +386,26 @@ async fn instances_that_know_only_a_third_find_each_other() {
     });
     lab.until("two follows three", || seen(&two.thing.0, "three") == Some(Status::Alive)).await;
     lab.until("three follows two", || seen(&three.thing.0, "two") == Some(Status::Alive)).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn instance_does_not_call_itself_for_each_session() {
+    let lab = Lab::new();
+    let own = [lab.instance("one", "127.0.0.1:0", &[]).thing.1.clone()];
+    let begun = lab.world.now();
+    let _instance = lab.instance("one", &own[0].endpoint, &own);
+    let count_calls = || {
+        let text = lab.metrics.render();
+        let counts = text.lines().filter(|line| line.contains("_count{") && line.contains("/Exchange"));
+        counts.map(|line| line.rsplit(' ').next().unwrap().parse::<u64>().unwrap()).sum::<u64>()
+    };
+    lab.until("it has called its own address", || count_calls() > 0).await;
+    let mut agents = Vec::new();
+    for number in 0..10 {
+        agents.push(lab.agent(&format!("n{number}"), &own));
+        agents[number].thing.session.ready(SOON).await.unwrap();
+        lab.world.sleep(Duration::from_millis(100)).await;
+    }
+    let calls = count_calls();
+    assert!(calls <= 1 + lab.world.now().since(begun).as_secs() / 2, "{calls} calls");
 }

@@ -82,7 +82,9 @@ impl Instance {
                 return;
             }
             match self.hear(&target, &mut heard, &mut name).await {
-                Ok(true) => return,
+                // Every change of a session starts this task again, and each response lists all sessions. The address is
+                // not excluded for good, because it may pass to another instance.
+                Ok(true) => return self.world.sleep(PAUSE_MAX).await,
                 Ok(false) => pause = PAUSE_FIRST,
                 Err(error) => {
                     tracing::debug!(
