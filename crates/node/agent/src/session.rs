@@ -32,7 +32,9 @@ pub(crate) const BACKOFF_MAX: Duration = Duration::from_secs(5);
 /// The pause before a session is opened again with a later incarnation.
 const BACKOFF_IMMEDIATE: Duration = Duration::from_millis(2);
 /// The longest pause after a coordinator has begun to serve, which all nodes learn at the same time.
-const START_SPREAD: Duration = Duration::from_millis(500);
+const START_SPREAD: Duration = Duration::from_millis(150);
+/// The longest wait for a liveness session before a coordinator is called without one.
+const DIRECTORY_WAIT_MAX: Duration = Duration::from_secs(1);
 /// The timeout of a call to a coordinator.
 pub(crate) const ANSWER_WAIT_MAX: Duration = Duration::from_secs(10);
 
@@ -94,8 +96,8 @@ impl Node {
                 }
                 Err(error) => tracing::debug!(node = self.name(), %target, %error, "not connected"),
             }
-            let started = coordinator_started(&self.world, &self.config.directory, name, tried);
-            let _started_or_due = self.world.timeout(backoff.pause(&self.world), started).await;
+            let pause = backoff.pause(&self.world);
+            wait_for_attempt(&self.world, &self.config.directory, name, tried, pause).await;
         }
     }
 
@@ -164,6 +166,7 @@ impl Node {
             balancers: Vec::new(),
             release: self.config.release.clone(),
             incarnation: Some(self.incarnation.load(Ordering::Relaxed)),
+            synced_revision: self.synced_revision(None),
             generation: self.generation().0,
             traits: capacity.traits.into_iter().collect(),
             offer,
@@ -296,14 +299,39 @@ fn serving_process(directory: &Directory, name: &str) -> Option<ProcessId> {
     Some((directory.version().instance, listing.session))
 }
 
-/// Completes shortly after another process than `tried` has begun to accept calls as the coordinator `name`.
-async fn coordinator_started(world: &World, directory: &Directory, name: &str, tried: Option<ProcessId>) {
+/// Waits for the next call to the coordinator `name`: until shortly after another process than `tried` has begun to serve
+/// under that name, or for `pause`.
+///
+/// The pause is extended while the call would probably be refused. Each call lists all guests, and those of all nodes
+/// would take as much of a starting coordinator's time as the load of its view.
+async fn wait_for_attempt(world: &World, directory: &Directory, name: &str, tried: Option<ProcessId>, pause: Duration) {
+    // The coordinator has just answered, whatever the directory says.
+    if pause <= BACKOFF_IMMEDIATE {
+        return world.sleep(pause).await;
+    }
+    let begun = world.now();
     loop {
         let seen = directory.control_changes();
         if serving_process(directory, name).is_some_and(|process| Some(process) != tried) {
             return world.sleep(throttle::jitter(world, START_SPREAD)).await;
         }
-        directory.control_changed(seen).await;
+        let due = begun + pause.max(throttle::jitter(world, least_pause(directory, name)));
+        if world.timeout_at(due, directory.control_changed(seen)).await.is_err() {
+            return;
+        }
+    }
+}
+
+/// The pause before a call to the coordinator `name` that the directory suggests. It is finite, since that can be wrong.
+fn least_pause(directory: &Directory, name: &str) -> Duration {
+    let coordinators = directory.of(Role::Coordinator);
+    if directory.complete_from().is_none() {
+        // The liveness session has broken too, most likely because the same process held it.
+        DIRECTORY_WAIT_MAX
+    } else if coordinators.iter().any(|listing| listing.identity.name == name && !listing.serving) {
+        BACKOFF_MAX
+    } else {
+        Duration::ZERO
     }
 }
 
@@ -314,23 +342,46 @@ mod tests {
 
     use super::*;
 
+    fn list(directory: &Directory, instance: u64, serving: bool) {
+        let identity = Identity { cell: "c".into(), role: Role::Control, name: "main".into() };
+        let listing = Listing { serving, ..Listing::new(identity, [Role::Coordinator], "at:1") };
+        directory.replace(Version { instance, number: 1 }, [Arc::new(listing)]);
+    }
+
     #[test]
     fn backoff_ends_when_the_coordinator_begins_to_serve() {
         world_sim::run(async {
             let (world, directory) = (world_sim::world(), Directory::new());
-            let list = |instance, serving| {
-                let identity = Identity { cell: "c".into(), role: Role::Control, name: "main".into() };
-                let listing = Listing { serving, ..Listing::new(identity, [Role::Coordinator], "at:1") };
-                directory.replace(Version { instance, number: 1 }, [Arc::new(listing)]);
-            };
-            list(1, true);
+            list(&directory, 1, true);
             let tried = serving_process(&directory, "main");
-            let mut started = std::pin::pin!(coordinator_started(&world, &directory, "main", tried));
+            let mut started = std::pin::pin!(wait_for_attempt(&world, &directory, "main", tried, 3 * BACKOFF_MAX));
             assert!(world.timeout(BACKOFF_MAX, started.as_mut()).await.is_err(), "this process has refused");
-            list(2, false);
+            list(&directory, 2, false);
             assert!(world.timeout(BACKOFF_MAX, started.as_mut()).await.is_err(), "its successor is starting");
-            list(2, true);
+            list(&directory, 2, true);
             assert!(world.timeout(2 * START_SPREAD, started).await.is_ok());
+        });
+    }
+
+    #[test]
+    fn starting_coordinator_is_called_rarely() {
+        world_sim::run(async {
+            let world = world_sim::world();
+            let directory = Directory::new();
+            for (has_liveness, serving, expected) in
+                [(true, false, 2..=4), (false, true, 10..=20), (true, true, 95..=100)]
+            {
+                list(&directory, 1, serving);
+                directory.vouch(has_liveness.then(|| world.now()));
+                let tried = serving_process(&directory, "main");
+                let end = world.now() + 2 * BACKOFF_MAX;
+                let mut attempts = 0;
+                while world.now() < end {
+                    wait_for_attempt(&world, &directory, "main", tried, BACKOFF_MIN).await;
+                    attempts += 1;
+                }
+                assert!(expected.contains(&attempts), "{attempts} attempts instead of {expected:?}");
+            }
         });
     }
 }
