@@ -30,7 +30,10 @@ use telemetry::{Cx, Ring};
 use volumes::content::NOT_ON_HOST;
 use volumes::volume::BY_HOST;
 use volumes::{Attachment, VolumeRecord};
+use world::Mono;
 use world::ids::uuid::Uuid;
+
+use crate::location::BY_NODE;
 
 /// The backoff before an unfinished comparison is retried. It doubles up to the maximum.
 const RETRY_MIN: Duration = Duration::from_secs(2);
@@ -38,6 +41,24 @@ const RETRY_MAX: Duration = Duration::from_secs(300);
 const ANSWER_WAIT_MAX: Duration = Duration::from_secs(20);
 const INVENTORY_BYTES_MAX: usize = 64 << 20;
 const CONCURRENT_NODES: usize = 8;
+/// The time between two comparisons after a burst. A coordinator's start makes all nodes due, though hardly any has
+/// changed, and each costs a TLS handshake and a decode of its servers while requests are waiting.
+const COMPARISON_INTERVAL: Duration = Duration::from_millis(10);
+const BURST_NODES: u32 = 16;
+
+/// Limits the rate of comparisons.
+struct Pacer {
+    /// When the comparisons so far would have ended, at one per interval.
+    busy_until: Mono,
+}
+
+impl Pacer {
+    /// Counts a comparison, and returns its delay.
+    fn reserve(&mut self, now: Mono) -> Duration {
+        self.busy_until = self.busy_until.max(now) + COMPARISON_INTERVAL;
+        self.busy_until.since(now).saturating_sub(COMPARISON_INTERVAL * BURST_NODES)
+    }
+}
 
 struct Reconciler {
     view: Arc<View>,
@@ -78,6 +99,8 @@ impl Reconciler {
         // The sessions whose comparison has succeeded.
         let mut compared: BTreeMap<String, SessionId> = BTreeMap::new();
         let (mut seen, mut pause) = (0, RETRY_MIN);
+        let world = self.ring.world();
+        let mut pacer = Pacer { busy_until: world.now() };
         loop {
             let (changes, changed) = self.sessions.changes_after(seen);
             seen = changes;
@@ -89,12 +112,18 @@ impl Reconciler {
                 }
             }
             let this = &self;
-            let results = futures_util::stream::iter(std::mem::take(&mut due)).map(|(node, session)| async move {
-                let result = this.compare(&node).await;
-                if let Err(DeferReason(reason)) = &result {
-                    tracing::info!(node, reason, "cannot reconcile a node's inventory yet");
+            let results = futures_util::stream::iter(std::mem::take(&mut due)).map(|(node, session)| {
+                let delay = if this.is_paced(&node) { pacer.reserve(world.now()) } else { Duration::ZERO };
+                async move {
+                    if !delay.is_zero() {
+                        world.sleep(delay).await;
+                    }
+                    let result = this.compare(&node).await;
+                    if let Err(DeferReason(reason)) = &result {
+                        tracing::info!(node, reason, "cannot reconcile a node's inventory yet");
+                    }
+                    (node, session, result.is_ok())
                 }
-                (node, session, result.is_ok())
             });
             let results: Vec<_> = results.buffered(CONCURRENT_NODES).collect().await;
             for (node, session, is_done) in results {
@@ -105,10 +134,15 @@ impl Reconciler {
                 self.sessions.changed(seen).await;
                 pause = RETRY_MIN;
             } else {
-                let _changed_or_due = self.ring.world().timeout(pause, self.sessions.changed(seen)).await;
+                let _changed_or_due = world.timeout(pause, self.sessions.changed(seen)).await;
                 pause = (pause * 2).min(RETRY_MAX);
             }
         }
+    }
+
+    /// The comparison of a node without servers costs next to nothing.
+    fn is_paced(&self, node: &str) -> bool {
+        self.view.peek(|reader| reader.count_by(BY_NODE, node) > 0)
     }
 
     async fn compare(&self, node: &str) -> Result<(), DeferReason> {
@@ -196,4 +230,20 @@ fn require_idle(
         txn.absent(busy_key(&subject));
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn comparisons_after_a_burst_are_paced() {
+        let mut pacer = Pacer { busy_until: Mono::START };
+        // A long pause permits no larger burst.
+        for now in [Mono::START, Mono::START + RETRY_MAX] {
+            let delays = Vec::from_iter((0..500).map(|_| pacer.reserve(now)));
+            assert_eq!(delays.iter().filter(|delay| delay.is_zero()).count(), 16);
+            assert_eq!(delays.iter().filter(|delay| **delay <= Duration::from_secs(1)).count(), 116);
+        }
+    }
 }

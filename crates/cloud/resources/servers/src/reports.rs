@@ -9,6 +9,7 @@ use async_trait::async_trait;
 use coordinator::record::busy_key;
 use node_spec::{Failure, FailureCode, GuestId, failure};
 use nodes::{Guests, PasswordOutcome, UnknownGuest};
+use prost::Message;
 use proto::agent::v1::{GuestReport, GuestState};
 use store::{Reader, Record, Revision, View};
 use telemetry::TraceId;
@@ -90,8 +91,22 @@ fn is_rolled_back(reader: &Reader<'_>, id: ServerId) -> bool {
     // An unreadable record must not delay the node's other guests.
     let entry = reader.entry(&Server::key_of(&id)).or_else(|| reader.entry(&DeletedServer::key_of(&id)));
     entry
+        .filter(|entry| entry.record().is_some_and(|record| has_import_stage(record)))
         .and_then(|entry| Server::decode_entry(entry).ok())
         .is_some_and(|(server, _)| server.import == Some(ImportStage::Staged))
+}
+
+/// A subset of `mainstay.compute.state.v1.Server`.
+#[derive(Message)]
+struct ImportFields {
+    #[prost(int32, tag = "67")]
+    import_stage: i32,
+}
+
+/// Whether a stored server is being imported. It skips the other fields: a coordinator's start checks every server.
+fn has_import_stage(record: &[u8]) -> bool {
+    // The first byte is the record's version.
+    ImportFields::decode(record.get(1..).unwrap_or_default()).is_ok_and(|fields| fields.import_stage != 0)
 }
 
 async fn record(world: &World, view: &View, node: &str, reports: &[GuestReport]) -> Result<Vec<UnknownGuest>, String> {
@@ -236,7 +251,7 @@ fn server_and_claim(reader: &Reader<'_>, id: ServerId) -> Result<ServerAndClaim,
     let is_busy = reader.entry(&busy_key(&id.to_string())).is_some();
     let has_left_a_copy =
         || Ok::<_, store::DecodeError>(Migration::of(reader, id)?.iter().any(|(it, _)| it.stale_copy.is_some()));
-    let claimed = is_busy || has_left_a_copy()? || reader.entry(&placement::Claim::key_of(&id.consumer())).is_some();
+    let claimed = is_busy || reader.entry_of::<placement::Claim>(&id.consumer()).is_some() || has_left_a_copy()?;
     let server = reader.get::<Server>(&id)?.map(|(server, revision)| {
         let placed = location::node_of(reader, &server);
         (server, revision, placed)
@@ -440,6 +455,14 @@ mod tests {
         server.id = vec![1; 16].into();
         server.set_state(state);
         Server { node: Some("n1".into()), ..Server::from_stored(server).unwrap() }
+    }
+
+    #[test]
+    fn import_stage_agrees_with_the_whole_record() {
+        for import in [None, Some(ImportStage::Staged)] {
+            let server = Server { import, ..example(stored::VmState::Active) };
+            assert_eq!(has_import_stage(&server.encode()), import.is_some());
+        }
     }
 
     #[test]
