@@ -6,7 +6,7 @@
 //! safe: its next commit finds the fence missing, is not applied, and creates a new one.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
@@ -18,8 +18,10 @@ use world::{Mono, World};
 
 use crate::cluster::CallError;
 use crate::compaction::Compactor;
+use crate::head_waiters::HeadWaiters;
 use crate::keys;
 use crate::merge::{Answer, KeyState, Lane, NextRequest, Outcome, Reply, ValueKind, ViewState};
+use crate::pacing::{CommitSample, Pacer};
 use crate::read::Reader;
 use crate::wire::{self, pb};
 
@@ -47,8 +49,15 @@ pub(crate) struct Request {
     pub(crate) reply: oneshot::Sender<Result<Revision, CommitError>>,
 }
 
-/// The view of the process, once it has one.
-pub(crate) type SharedView = Arc<OnceLock<Weak<View>>>;
+/// The state that a committer shares with the handles of its store.
+#[derive(Default)]
+pub(crate) struct SharedState {
+    pub(crate) waiting_bytes: AtomicUsize,
+    /// The view of the process, once it has one.
+    pub(crate) view: OnceLock<Weak<View>>,
+    pub(crate) may_nest: AtomicBool,
+    pub(crate) head_waiters: HeadWaiters,
+}
 
 struct Caller {
     bytes: usize,
@@ -60,9 +69,9 @@ pub(crate) struct Committer {
     world: World,
     reader: Reader,
     queue: mpsc::Receiver<Request>,
-    waiting_bytes: Arc<AtomicUsize>,
-    view: SharedView,
+    shared: Arc<SharedState>,
     lane: Lane,
+    pacer: Pacer,
     /// Distinguishes this committer from all others, of this process and of every other.
     id: String,
     callers: BTreeMap<u64, Caller>,
@@ -77,8 +86,7 @@ impl Committer {
         world: &World,
         reader: Reader,
         queue: mpsc::Receiver<Request>,
-        waiting_bytes: Arc<AtomicUsize>,
-        view: SharedView,
+        shared: Arc<SharedState>,
     ) -> Committer {
         Committer {
             id: format!("{:032x}", u128::from_le_bytes(world.random())),
@@ -86,8 +94,8 @@ impl Committer {
             lane: Lane::new(reader.generation),
             reader,
             queue,
-            waiting_bytes,
-            view,
+            shared,
+            pacer: Pacer::default(),
             callers: BTreeMap::new(),
             tickets: 0,
             compactor: Compactor::default(),
@@ -102,18 +110,33 @@ impl Committer {
             self.answer(late);
             let (next, refused) = self.next_request();
             self.answer(refused);
+            let is_commit = matches!(next, NextRequest::Commit { .. });
+            if !is_commit {
+                self.shared.head_waiters.close();
+            }
+            // Before the commit is sent: a later read may have to see a write that follows this commit.
+            let head_waiters = self.shared.head_waiters.take();
             let begun = self.world.now();
             let outcome = self.send(&next).await;
             let outcome = self.check_revision(outcome);
             let took = self.world.now() - begun;
-            let pause = self.pause(&next, &outcome);
+            let mut pause = self.pause(&next, &outcome);
             let done = match &outcome {
-                Outcome::Reply(reply) if reply.succeeded && matches!(next, NextRequest::Commit { .. }) => {
-                    Some(reply.revision)
-                }
+                Outcome::Reply(reply) if reply.succeeded && is_commit => Some(reply.revision),
                 Outcome::Reply(_) | Outcome::NotSent(_) | Outcome::Refused(_) | Outcome::Lost(_) => None,
             };
             let answers = self.lane.handle(&next, outcome);
+            if let Some(revision) = done {
+                pause = self.pace(answers.len(), took);
+                for waiter in head_waiters {
+                    let _gone = waiter.send(self.reader.generation.revision(revision));
+                }
+            } else if is_commit {
+                self.pacer.record_failure();
+                // Reads must not wait for the pauses below.
+                self.shared.head_waiters.close();
+                drop(head_waiters);
+            }
             self.answer(answers);
             if let Some(revision) = done {
                 self.compact(revision);
@@ -129,9 +152,25 @@ impl Committer {
         self.remove_fence().await;
     }
 
+    /// Records a commit of `transactions` whose callers are not answered yet, and returns the pause before the next one.
+    fn pace(&mut self, transactions: usize, took: Duration) -> Option<Duration> {
+        let waiting = self.callers.len().saturating_sub(transactions) + self.queue.len();
+        let sample = CommitSample { transactions, was_full: self.lane.was_full(), took, waiting };
+        let pause = self.pacer.record_success(sample);
+        if self.pacer.is_busy() {
+            self.shared.head_waiters.open();
+        } else {
+            self.shared.head_waiters.close();
+        }
+        pause
+    }
+
     /// The lane's next request, planned with the view if that is loaded.
     fn next_request(&mut self) -> (NextRequest, Vec<Answer>) {
-        let Some(view) = self.view.get().and_then(Weak::upgrade).filter(|view| view.is_complete()) else {
+        if self.shared.may_nest.load(Ordering::Relaxed) {
+            self.lane.allow_nesting();
+        }
+        let Some(view) = self.shared.view.get().and_then(Weak::upgrade).filter(|view| view.is_complete()) else {
             return self.lane.next(None);
         };
         let generation = self.reader.generation;
@@ -152,6 +191,9 @@ impl Committer {
     /// Dequeues the waiting transactions; if there are none, waits for one. False when the queue is closed.
     async fn gather(&mut self) -> bool {
         if self.lane.is_idle() {
+            if self.queue.is_empty() {
+                self.shared.head_waiters.close();
+            }
             let Some(request) = self.queue.recv().await else { return false };
             self.accept(request);
         }
@@ -176,7 +218,7 @@ impl Committer {
     fn answer(&mut self, answers: Vec<Answer>) {
         for (ticket, result) in answers {
             let Some(caller) = self.callers.remove(&ticket) else { continue };
-            self.waiting_bytes.fetch_sub(caller.bytes, Ordering::Relaxed);
+            self.shared.waiting_bytes.fetch_sub(caller.bytes, Ordering::Relaxed);
             // The caller may have given up.
             let _gone = caller.reply.send(result);
         }
@@ -271,7 +313,7 @@ impl Committer {
     }
 
     fn compact(&mut self, revision: u64) {
-        let view = self.view.get().and_then(Weak::upgrade);
+        let view = self.shared.view.get().and_then(Weak::upgrade);
         // The retained history depends on the store's size, which a loading view does not know yet.
         if view.as_ref().is_some_and(|view| !view.is_complete()) {
             return;
@@ -334,8 +376,8 @@ mod tests {
         let reader = Reader { etcd: Arc::new(cluster), keys, generation: Generation(0), unfinished: Arc::default() };
         // This view loads only when a caller waits for it.
         let view = View::opening(&world, Arc::new(store::memory::open(&world)), Vec::new());
-        let shared = Arc::new(OnceLock::from(Arc::downgrade(&view)));
-        let mut committer = Committer::new(&world, reader, mpsc::channel(1).1, Arc::default(), shared);
+        let shared = Arc::new(SharedState { view: OnceLock::from(Arc::downgrade(&view)), ..SharedState::default() });
+        let mut committer = Committer::new(&world, reader, mpsc::channel(1).1, shared);
         // A compaction that the committer has started is not due again.
         let mut compacts_at = |revision: u64| {
             committer.compact(revision);

@@ -8,7 +8,7 @@
 //! - `merge`: the committer's pure logic: which waiting transactions can share an etcd transaction, and how to
 //!   interpret its response.
 //! - `commit`: the I/O around it. `read`, `walk`, `watch`: the rest of the port. `compaction`: when history is removed.
-//!   `gap`: the checks of a watch.
+//!   `gap`: the checks of a watch. `pacing`, `head_waiters`: fewer requests under load.
 //! - `cluster`, `member`, `connection`, `endpoint`: calls with failover between members. `health`: when to fail over.
 //!   `wire`: etcd's messages.
 //! - [`users`]: permissions. `generation`: the generation of the cell. `inspect`, `probe`: the state of members.
@@ -25,6 +25,7 @@ mod discovery;
 mod endpoint;
 mod gap;
 mod generation;
+mod head_waiters;
 mod health;
 mod inspect;
 mod keys;
@@ -32,6 +33,7 @@ mod lock;
 mod member;
 mod merge;
 mod open;
+mod pacing;
 mod probe;
 mod read;
 mod revision;

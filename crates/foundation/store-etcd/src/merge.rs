@@ -3,16 +3,18 @@
 //! - `facts`: the cached state of keys.
 //! - `decide`: evaluates one transaction against that cache.
 //! - `plan`: an etcd transaction under construction.
+//! - `streak`: the comparisons that a sole writer can omit.
 //! - `lane`: the committer's state machine: chooses requests and interprets responses.
 
 mod decide;
 mod facts;
 mod lane;
 mod plan;
+mod streak;
 
 #[cfg(test)]
 mod tests;
 
 pub(crate) use facts::{KeyState, ValueKind, ViewState};
 pub(crate) use lane::{Answer, Lane, NextRequest, Outcome, Reply};
-pub(crate) use plan::{Change, Comparison, Plan};
+pub(crate) use plan::{Change, Comparison, NESTED_LIST_MAX, Plan};

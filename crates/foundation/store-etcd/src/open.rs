@@ -1,7 +1,7 @@
 //! The port over etcd, and how it is opened.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::Ordering;
 
 use async_trait::async_trait;
 use futures_util::FutureExt;
@@ -13,7 +13,7 @@ use tokio::sync::{mpsc, oneshot};
 use world::World;
 
 use crate::cluster::Cluster;
-use crate::commit::{COMMIT_WAIT_MAX, Committer, Request, SharedView};
+use crate::commit::{COMMIT_WAIT_MAX, Committer, Request, SharedState};
 use crate::endpoint::Endpoint;
 use crate::keys::Keys;
 use crate::read::Reader;
@@ -29,8 +29,7 @@ pub struct EtcdStore {
     pub(crate) reader: Reader,
     heads: Arc<Heads>,
     queue: mpsc::Sender<Request>,
-    waiting_bytes: Arc<AtomicUsize>,
-    view: SharedView,
+    pub(crate) shared: Arc<SharedState>,
 }
 
 /// The client for the members in `settings`, and the cell's key names.
@@ -65,23 +64,28 @@ pub fn open(world: &World, settings: Settings) -> Result<EtcdStore, OpenError> {
 pub(crate) fn over(world: &World, cluster: Cluster, keys: Keys, generation: Generation) -> EtcdStore {
     let reader = Reader { etcd: Arc::new(cluster), keys, generation, unfinished: Arc::default() };
     let (queue, requests) = mpsc::channel(WAITING_COMMITS_MAX);
-    let waiting_bytes = Arc::new(AtomicUsize::new(0));
-    let view = SharedView::default();
-    let committer = Committer::new(world, reader.clone(), requests, Arc::clone(&waiting_bytes), Arc::clone(&view));
+    let shared = Arc::new(SharedState::default());
+    let committer = Committer::new(world, reader.clone(), requests, Arc::clone(&shared));
     world.spawn("etcd committer", committer.run());
-    EtcdStore { world: world.clone(), reader, heads: Arc::default(), queue, waiting_bytes, view }
+    EtcdStore { world: world.clone(), reader, heads: Arc::default(), queue, shared }
 }
 
 impl EtcdStore {
     /// Lets the committer take counters and the kinds of keys from `view`, which follows this store, instead of reading
     /// them before a commit. etcd still compares them. Only the first view is accepted.
     pub fn attach(&self, view: &Arc<View>) {
-        let _first_stays = self.view.set(Arc::downgrade(view));
+        let _first_stays = self.shared.view.set(Arc::downgrade(view));
+    }
+
+    /// Permits larger commits, which use nested transactions. Only for a user that may write all keys of the cell: older
+    /// releases of etcd do not check the rights for nested changes.
+    pub fn allow_nesting(&self) {
+        self.shared.may_nest.store(true, Ordering::Relaxed);
     }
 
     fn enqueue(&self, request: Request) -> Result<(), CommitError> {
         let bytes = request.bytes;
-        let waiting = self.waiting_bytes.fetch_add(bytes, Ordering::Relaxed);
+        let waiting = self.shared.waiting_bytes.fetch_add(bytes, Ordering::Relaxed);
         let reason = if waiting > WAITING_BYTES_MAX {
             format!("{waiting} bytes of transactions are already queued")
         } else {
@@ -93,7 +97,7 @@ impl EtcdStore {
                 Err(mpsc::error::TrySendError::Closed(_)) => "this process is exiting".into(),
             }
         };
-        self.waiting_bytes.fetch_sub(bytes, Ordering::Relaxed);
+        self.shared.waiting_bytes.fetch_sub(bytes, Ordering::Relaxed);
         Err(CommitError::NotNow { reason })
     }
 }
@@ -124,6 +128,9 @@ impl Store for EtcdStore {
     }
 
     async fn head(&self) -> Result<Revision, ReadError> {
+        if let Some(revision) = self.shared.head_waiters.wait(&self.world).await {
+            return Ok(revision);
+        }
         let reader = self.reader.clone();
         self.heads.ask(move || async move { reader.head().await }.boxed()).await
     }

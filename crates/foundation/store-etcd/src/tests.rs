@@ -1,5 +1,6 @@
 //! The engine against real etcd, and its logic without one.
 
+mod busy;
 mod conforms;
 mod hanging;
 mod members;

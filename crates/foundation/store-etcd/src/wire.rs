@@ -4,7 +4,7 @@ use bytes::Bytes;
 use store::{Key, Value};
 
 use crate::keys::{self, ForeignValue, Keys};
-use crate::merge::{Change, Comparison, KeyState, NextRequest, Plan, Reply, ValueKind};
+use crate::merge::{Change, Comparison, KeyState, NESTED_LIST_MAX, NextRequest, Plan, Reply, ValueKind};
 
 #[expect(unreachable_pub, clippy::all, reason = "generated code; the .proto files are documented")]
 mod generated {
@@ -40,6 +40,15 @@ pub(crate) fn put(key: Bytes, value: Bytes) -> pb::RequestOp {
 
 pub(crate) fn delete(key: Bytes) -> pb::RequestOp {
     pb::RequestOp { request: Some(Request::RequestDeleteRange(pb::DeleteRangeRequest { key })) }
+}
+
+/// Groups `changes` into unconditional transactions, which etcd applies in the revision of the enclosing one.
+fn nest(mut changes: impl Iterator<Item = pb::RequestOp>) -> impl Iterator<Item = pb::RequestOp> {
+    std::iter::from_fn(move || {
+        let success = changes.by_ref().take(NESTED_LIST_MAX).collect();
+        let nested = pb::TxnRequest { success, ..pb::TxnRequest::default() };
+        (!nested.success.is_empty()).then_some(pb::RequestOp { request: Some(Request::RequestTxn(nested)) })
+    })
 }
 
 fn compare(key: Bytes, result: CompareResult, target: CompareTarget, with: TargetUnion) -> pb::Compare {
@@ -103,14 +112,21 @@ pub(crate) fn question(next: &NextRequest, plan: &Plan, keys: &Keys, fence: &Byt
         NextRequest::Commit { expect, write } => {
             held = plan.asks().map(|(key, value)| (key.clone(), value)).collect();
             failed = plan.reads().into_iter().map(|(key, value)| (key.clone(), value)).collect();
-            request.compare = plan.comparisons().map(|(key, what)| comparison(keys.data(key), what)).collect();
+            request.compare.extend(plan.head().map(|head| comparison(keys.head(), Comparison::Modified(head))));
+            request.compare.extend(plan.comparisons().map(|(key, what)| comparison(keys.data(key), what)));
             request.compare.push(is_value(fence.clone(), number(*expect)));
             request.success = held.iter().map(|asked| ask(keys, asked)).collect();
-            request.success.extend(plan.changes().map(|(key, change)| match change {
+            let changes = plan.changes().map(|(key, change)| match change {
                 Change::Put(value) => put(keys.data(key), keys::record(value)),
                 Change::Delete => delete(keys.data(key)),
                 Change::Sum(sum) => put(keys.data(key), keys::counter(*sum)),
-            }));
+            });
+            if plan.is_nested() {
+                request.success.extend(nest(changes));
+            } else {
+                request.success.extend(changes);
+            }
+            // Never nested: every release of etcd checks the user's rights and its own quota for these two.
             request.success.push(put(keys.head(), number(plan.events_min() as u64)));
             request.success.push(put(fence.clone(), number(*write)));
             request.failure = failed.iter().map(|asked| ask(keys, asked)).collect();

@@ -10,13 +10,13 @@ use anyhow::Context;
 use driver::known_bugs::{ETCD_LOSES_COMMITS, Version};
 use pki::{IssuedCertificate, Role};
 use proto::release::Format;
-use store::Generation;
+use store::{Generation, KeyRange};
 use store_etcd::EtcdStore;
 use store_etcd::admin::Admin;
 use world::World;
 
 use super::certificates::Certificates;
-use super::{etcd_voters, expiry, missing_quorum, renew};
+use super::{etcd_voters, expiry, missing_quorum, renew, write_rights};
 use crate::home::{EtcdUser, Home, StoredAt};
 
 /// How often a member without the authority's key checks whether it has received the certificate for this release's user.
@@ -82,6 +82,9 @@ pub async fn open_following(
     }
     let generation = generation.context("the store on etcd cannot be read")?;
     let store = opened(world, store_etcd::Settings { generation: number(generation), ..settings })?;
+    if write_rights::ranges(role, Format::CURRENT) == [KeyRange::all()] {
+        store.allow_nesting();
+    }
     if follows {
         etcd_voters::follow(world, home, &store);
     }

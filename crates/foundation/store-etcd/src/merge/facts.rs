@@ -7,14 +7,15 @@
 //! The process's view knows every key, also as other committers have changed it. With it, a commit needs no read before
 //! it, and fails only in a real race.
 
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 
 use store::Key;
 
-/// The cache size in keys. The most recently read are retained: hot counters are in every response.
-const FACTS_MAX: usize = 4096;
-/// Facts read within this many requests are not evicted.
-const RECENT: u64 = 8;
+/// The cache size in keys. The most recently read are retained: hot counters are in every response. It holds
+/// the keys of about a thousand server creates, so that a [streak](super::streak) covers their later steps.
+const FACTS_MAX: usize = 24_000;
+/// Facts read within this many requests are not evicted. Even the largest requests must leave the cache below its size.
+const RECENT: u64 = 32;
 
 /// The state of a key in etcd.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -53,7 +54,7 @@ pub(crate) struct ViewState<'a> {
 /// The cached key states.
 #[derive(Default)]
 pub(crate) struct Facts {
-    known: BTreeMap<Key, Fact>,
+    known: HashMap<Key, Fact>,
 }
 
 impl Facts {
@@ -62,6 +63,11 @@ impl Facts {
         let fact = self.known.get(key);
         let newer = view.filter(|view| fact.is_none_or(|fact| fact.as_of < view.as_of));
         newer.and_then(|view| (view.state_of)(key)).or(fact.map(|fact| fact.state))
+    }
+
+    /// The cached state of `key`, if it was true at the etcd revision `revision` or later.
+    pub(super) fn since(&self, key: &Key, revision: u64) -> Option<KeyState> {
+        self.known.get(key).filter(|fact| fact.as_of >= revision).map(|fact| fact.state)
     }
 
     /// Caches a state of the etcd revision `as_of`, from the response to request number `asked`.

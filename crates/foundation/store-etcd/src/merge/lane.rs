@@ -4,7 +4,7 @@
 //! Only one etcd transaction is in flight at a time. It contains as many of ours as fit; the others wait, and are
 //! decided with the state from its response. If its comparisons fail, the response contains the current values. That
 //! identifies the conflicting transactions, and the others are resent with fresh values. A first attempt that is
-//! planned with the view returns only counters.
+//! planned with the view returns less: see [`Strategy`].
 //!
 //! Every commit compares and rewrites the committer's own key, the *fence*, which holds the number of the commit that
 //! wrote it last. The outcome of a commit whose response was lost is resolved by another commit, which compares the old
@@ -18,7 +18,8 @@ use world::Mono;
 
 use super::decide::{Verdict, decide};
 use super::facts::{Facts, KeyState, ValueKind, ViewState};
-use super::plan::{Change, Plan};
+use super::plan::{Change, Plan, Strategy};
+use super::streak::Streak;
 use crate::revision::Generation;
 
 /// Transactions examined for one commit: more would hardly fit.
@@ -102,6 +103,8 @@ struct Flight {
     number: u64,
     /// Whether it was planned with the view.
     has_view: bool,
+    /// Whether another transaction did not fit.
+    is_full: bool,
 }
 
 /// The state of a committer.
@@ -109,6 +112,8 @@ pub(crate) struct Lane {
     generation: Generation,
     waiting: VecDeque<PendingTxn>,
     facts: Facts,
+    streak: Option<Streak>,
+    may_nest: bool,
     fence: Fence,
     /// The number of fences that others have removed so far. Each new one has a key of its own, so that a late commit never
     /// finds its old number again.
@@ -130,6 +135,8 @@ impl Lane {
             generation,
             waiting: VecDeque::new(),
             facts: Facts::default(),
+            streak: None,
+            may_nest: false,
             fence: Fence::Missing,
             incarnation: 0,
             flight: Flight::default(),
@@ -138,6 +145,16 @@ impl Lane {
             lost_races: 0,
             last_error: String::new(),
         }
+    }
+
+    /// Permits commits with more changes than one of etcd's lists holds.
+    pub(crate) fn allow_nesting(&mut self) {
+        self.may_nest = true;
+    }
+
+    /// Whether a transaction did not fit into the last plan.
+    pub(crate) fn was_full(&self) -> bool {
+        self.flight.is_full
     }
 
     /// Adds a transaction whose caller waits.
@@ -208,7 +225,13 @@ impl Lane {
         let mut full = false;
         // The cause of the failure is known for the delayed transactions. Newcomers might cause another one.
         let careful = self.waiting.iter().take(EXAMINED_MAX).any(|one| one.delayed);
-        let mut plan = Plan::new(view.is_some() && !careful);
+        let streak = self.streak.filter(|streak| !careful && view.is_some_and(|view| streak.is_reliable(view.as_of)));
+        let strategy = match streak {
+            Some(streak) => Strategy::SoleWriter { head: streak.last },
+            None if view.is_some() && !careful => Strategy::Optimistic,
+            None => Strategy::Careful,
+        };
+        let mut plan = Plan::new(strategy, self.may_nest);
         for _ in 0..EXAMINED_MAX {
             let Some(one) = self.waiting.pop_front() else { break };
             if careful && !one.delayed {
@@ -218,6 +241,9 @@ impl Lane {
             match decide(&one.txn, one.arrived_at, (&self.facts, view), &plan, self.generation) {
                 Verdict::Join(mut part) => {
                     part.bytes = one.bytes;
+                    if let Some(streak) = streak {
+                        streak.reduce(&mut part, &self.facts);
+                    }
                     full = !plan.join(part);
                     if full { rest.push_back(one) } else { members.push(one) }
                 }
@@ -241,7 +267,7 @@ impl Lane {
         } else {
             NextRequest::Idle
         };
-        self.flight = Flight { members, plan, number: self.numbers, has_view: view.is_some() };
+        self.flight = Flight { members, plan, number: self.numbers, has_view: view.is_some(), is_full: full };
         self.asked += 1;
         (next, answers)
     }
@@ -304,10 +330,13 @@ impl Lane {
             return self.done(reply.revision);
         }
         self.learn(reply.seen, reply.revision);
-        self.flight.members.iter_mut().for_each(|one| one.delayed = true);
+        self.streak = None;
+        // Any commit changes the head, so that failure is no sign of a conflict. The next attempt counts as the first.
+        let is_conflict = self.flight.plan.head().is_none();
+        self.flight.members.iter_mut().for_each(|one| one.delayed |= is_conflict);
         self.requeue();
         if reply.fence.is_some_and(|(number, _)| number == expect) {
-            self.lost_races += 1;
+            self.lost_races += u32::from(is_conflict);
         } else {
             self.cleared();
         }
@@ -316,6 +345,8 @@ impl Lane {
 
     /// The flight's commit was applied at `number`.
     fn done(&mut self, number: u64) -> Vec<Answer> {
+        // The streak relies on the loop below to update or forget every changed key.
+        self.streak = Some(Streak::extend(self.streak, number));
         for (key, change) in self.flight.plan.changes() {
             let state = match change {
                 Change::Sum(sum) => KeyState::Present { modified: number, kind: ValueKind::Counter(*sum) },

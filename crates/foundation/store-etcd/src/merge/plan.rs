@@ -5,8 +5,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use store::Key;
 
+use super::facts::{KeyState, ValueKind};
+
 /// etcd's default limit of operations in each of a transaction's three lists.
 const LIST_MAX: usize = 128;
+/// The changes in one nested transaction. etcd subtracts them from the limit of the outer lists, so they are few.
+pub(crate) const NESTED_LIST_MAX: usize = 8;
+/// The changes of a commit with nested transactions. More would save little, and delay other processes.
+const NESTED_CHANGES_MAX: usize = 512;
 /// Operations that every commit needs for itself: the head and the fence.
 const OWN: usize = 2;
 /// Bytes of keys and values after which no more transactions are merged. etcd takes 1.5 MiB, and each key is in up to three
@@ -29,6 +35,18 @@ pub(crate) enum Comparison {
 }
 
 impl Comparison {
+    /// Whether it is certainly true of a key in `state`.
+    pub(super) fn holds_for(self, state: KeyState) -> bool {
+        let KeyState::Present { modified, kind } = state else { return self == Comparison::Absent };
+        match self {
+            Comparison::Absent => false,
+            Comparison::Exist => true,
+            Comparison::Record => kind == ValueKind::Record,
+            Comparison::Modified(revision) => modified == revision,
+            Comparison::Counter(number) => kind == ValueKind::Counter(number),
+        }
+    }
+
     /// Whether both can be true of one key.
     fn agrees(self, other: Comparison) -> bool {
         match (self, other) {
@@ -58,7 +76,30 @@ pub(crate) enum Change {
 pub(super) struct Part {
     pub(super) comparisons: Vec<(Key, Comparison)>,
     pub(super) changes: Vec<(Key, Change)>,
+    /// Deleted keys that are known to exist without a comparison.
+    pub(super) existing: Vec<Key>,
     pub(super) bytes: usize,
+}
+
+/// What a plan assumes. etcd logs and authorizes the reads of a failure also when the commit succeeds, so a plan has only
+/// those that it will probably need.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Strategy {
+    /// Any comparison may fail. A failure returns all compared keys.
+    #[default]
+    Careful,
+    /// Only a race for a counter is expected. A failure returns the counters.
+    Optimistic,
+    /// The head is still at this etcd revision, which is compared. A failure returns no compared key.
+    SoleWriter { head: u64 },
+}
+
+/// The lengths of a plan's lists, without the head and the fence.
+struct Lengths {
+    comparisons: usize,
+    changes: usize,
+    asks: usize,
+    failure_reads: usize,
 }
 
 /// A transaction for etcd.
@@ -69,15 +110,35 @@ pub(crate) struct Plan {
     /// Keys that callers ask for, and whether with their values.
     asks: BTreeMap<Key, bool>,
     bytes: usize,
-    /// Whether a failure returns only counters and requested keys.
-    is_optimistic: bool,
+    comparison_count: usize,
+    /// See [`Part::existing`].
+    existing: BTreeSet<Key>,
+    strategy: Strategy,
+    may_nest: bool,
 }
 
 impl Plan {
-    /// An empty plan. An optimistic one is expected to fail only in a race for a counter. etcd logs and authorizes the
-    /// reads of a failure also when the commit succeeds, so it omits the other compared keys.
-    pub(super) fn new(is_optimistic: bool) -> Plan {
-        Plan { is_optimistic, ..Plan::default() }
+    pub(super) fn new(strategy: Strategy, may_nest: bool) -> Plan {
+        Plan { strategy, may_nest, ..Plan::default() }
+    }
+
+    /// The etcd revision at which the head must be.
+    pub(crate) fn head(&self) -> Option<u64> {
+        match self.strategy {
+            Strategy::SoleWriter { head } => Some(head),
+            Strategy::Careful | Strategy::Optimistic => None,
+        }
+    }
+
+    /// Whether the changes fit only in nested transactions.
+    pub(crate) fn is_nested(&self) -> bool {
+        self.changes.len() + self.asks.len() + OWN > LIST_MAX
+    }
+
+    fn fits(&self, Lengths { comparisons, changes, asks, failure_reads }: Lengths) -> bool {
+        let longest_with = |writes: usize| comparisons.max(failure_reads).max(asks + writes) + OWN;
+        let fits_nested = longest_with(changes.div_ceil(NESTED_LIST_MAX)) + NESTED_LIST_MAX <= LIST_MAX;
+        longest_with(changes) <= LIST_MAX || (self.may_nest && fits_nested && changes <= NESTED_CHANGES_MAX)
     }
 
     pub(super) fn change(&self, key: &Key) -> Option<&Change> {
@@ -93,20 +154,21 @@ impl Plan {
         let new = |(key, comparison): &&(Key, Comparison)| {
             !self.comparisons.get(key).is_some_and(|existing| existing.contains(comparison))
         };
-        let comparisons =
-            self.comparisons.values().map(BTreeSet::len).sum::<usize>() + part.comparisons.iter().filter(new).count();
+        let comparisons = self.comparison_count + part.comparisons.iter().filter(new).count();
         let fresh = |(key, _): &&(Key, Change)| !self.changes.contains_key(key);
         let changes = self.changes.len() + part.changes.iter().filter(fresh).count();
-        let reads = self.reads_with(part.comparisons.iter().map(|(key, _)| key));
-        let largest = comparisons.max(changes + self.asks.len()).max(reads);
+        let failure_reads = self.reads_with(part.comparisons.iter().map(|(key, _)| key));
+        let lengths = Lengths { comparisons, changes, asks: self.asks.len(), failure_reads };
         let first = self.changes.is_empty() && self.asks.is_empty();
-        if !first && (largest + OWN > LIST_MAX || self.bytes + part.bytes > BYTES_MAX) {
+        if !first && (!self.fits(lengths) || self.bytes + part.bytes > BYTES_MAX) {
             return false;
         }
         for (key, comparison) in part.comparisons {
-            self.comparisons.entry(key).or_default().insert(comparison);
+            let is_new = self.comparisons.entry(key).or_default().insert(comparison);
+            self.comparison_count += usize::from(is_new);
         }
         self.changes.extend(part.changes);
+        self.existing.extend(part.existing);
         self.bytes += part.bytes;
         true
     }
@@ -114,8 +176,9 @@ impl Plan {
     /// Also reads `keys`, whether or not the commit succeeds, if they fit. Returns whether they did.
     pub(super) fn ask(&mut self, keys: BTreeMap<Key, bool>) -> bool {
         let asks = self.asks.len() + keys.keys().filter(|key| !self.asks.contains_key(*key)).count();
-        let largest = (self.changes.len() + asks).max(self.reads_with(keys.keys()));
-        if largest + OWN > LIST_MAX {
+        let failure_reads = self.reads_with(keys.keys());
+        let lengths = Lengths { comparisons: self.comparison_count, changes: self.changes.len(), asks, failure_reads };
+        if !self.fits(lengths) {
             return false;
         }
         for (key, value) in keys {
@@ -155,7 +218,10 @@ impl Plan {
 
     /// The number of events that the commit certainly causes. Deleting an absent key causes none.
     pub(crate) fn events_min(&self) -> usize {
-        let exists = |key: &Key| self.comparisons.get(key).is_some_and(|all| !all.contains(&Comparison::Absent));
+        let exists = |key: &Key| {
+            self.existing.contains(key)
+                || self.comparisons.get(key).is_some_and(|all| !all.contains(&Comparison::Absent))
+        };
         self.changes.iter().filter(|(key, change)| **change != Change::Delete || exists(key)).count()
     }
 
@@ -164,11 +230,16 @@ impl Plan {
         self.asks.iter().map(|(key, value)| (key, *value))
     }
 
-    /// The keys to read on failure: the requested and the compared ones.
+    /// The keys to read on failure: the requested ones, and those of the [`Strategy`].
     pub(crate) fn reads(&self) -> BTreeMap<&Key, bool> {
         let mut reads: BTreeMap<&Key, bool> = self.asks().collect();
         for (key, comparisons) in &self.comparisons {
-            if self.is_optimistic && !matches!(self.changes.get(key), Some(Change::Sum(_))) {
+            let is_read = match self.strategy {
+                Strategy::Careful => true,
+                Strategy::Optimistic => matches!(self.changes.get(key), Some(Change::Sum(_))),
+                Strategy::SoleWriter { .. } => false,
+            };
+            if !is_read {
                 continue;
             }
             let of_value = |comparison: &Comparison| matches!(comparison, Comparison::Record | Comparison::Counter(_));

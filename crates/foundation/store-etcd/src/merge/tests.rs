@@ -1,6 +1,7 @@
 //! The committer's logic, against a minimal model of etcd.
 
 mod model;
+mod streaks;
 
 use std::time::Duration;
 

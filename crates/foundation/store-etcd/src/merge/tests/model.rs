@@ -26,6 +26,15 @@ fn cell() -> Keys {
     Keys::new("/c/")
 }
 
+/// The number that etcd limits: the longest list, plus that of the largest nested transaction.
+fn count_operations(request: &pb::TxnRequest) -> usize {
+    let nested = request.success.iter().filter_map(|op| {
+        let Some(Request::RequestTxn(nested)) = &op.request else { return None };
+        Some(count_operations(nested))
+    });
+    request.compare.len().max(request.success.len()).max(request.failure.len()) + nested.max().unwrap_or(0)
+}
+
 impl Model {
     /// The request that `next` sends.
     pub(super) fn prepared(&self, name: &'static str, next: &NextRequest, plan: &Plan) -> EtcdTxn {
@@ -64,8 +73,7 @@ impl Model {
     }
 
     fn txn(&mut self, request: &pb::TxnRequest) -> pb::TxnResponse {
-        let lists = [request.compare.len(), request.success.len(), request.failure.len()];
-        self.largest_list = self.largest_list.max(lists.into_iter().max().unwrap());
+        self.largest_list = self.largest_list.max(count_operations(request));
         self.largest_bytes = self.largest_bytes.max(request.encoded_len());
         let succeeded = request.compare.iter().all(|compare| self.holds(compare));
         let ops = if succeeded { &request.success } else { &request.failure };
@@ -114,6 +122,14 @@ impl Model {
                 let kv = mvccpb::KeyValue { key, create_revision, mod_revision: now, version, value };
                 self.state.insert(put.key, kv);
                 Response::ResponsePut(pb::PutResponse {})
+            }
+            Request::RequestTxn(nested) => {
+                assert!(nested.compare.is_empty());
+                for op in &nested.success {
+                    self.op(op);
+                }
+                // The client does not decode this kind of response.
+                return pb::ResponseOp { response: None };
             }
             Request::RequestDeleteRange(delete) => {
                 self.state.remove(&delete.key);
