@@ -73,7 +73,8 @@ impl Lease {
                 mac: port.mac,
                 address: *address,
                 gateway,
-                has_site_gateway: matches!(plan.gateway(subnet), Some(Gateway::Site)),
+                // Finding the gateway's owner may read all ports.
+                has_site_gateway: plan.spec.uplink.is_some() && matches!(plan.gateway(subnet), Some(Gateway::Site)),
                 dns,
                 routes: on_link.chain(routes).collect(),
                 mtu: plan.spec.mtu,

@@ -9,6 +9,7 @@
 //! - [`hosts`]: several hosts on one L2 segment, each with an agent
 //! - [`topology`]: networks on several hosts, joined by a router
 //! - [`physical`]: the external network and the internet behind it
+//! - [`populated`]: a network with thousands of ports
 //! - [`provider`]: a provider network on that physical network
 //! - [`samples`]: sample network descriptions
 //! - [`services`]: DHCP, DNS and metadata for one port, without sockets and without root
@@ -23,6 +24,7 @@ pub mod flow;
 pub mod guest;
 pub mod hosts;
 pub mod physical;
+pub mod populated;
 pub mod provider;
 pub mod samples;
 pub mod services;

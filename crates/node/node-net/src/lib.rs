@@ -12,8 +12,8 @@
 //! restart the caller ensures each network again.
 //!
 //! Calls use rtnetlink, run `nft`, and block for tens of milliseconds, so they belong on a blocking thread. Calls for
-//! different networks may run concurrently. The most frequent change is the location of remote ports: if nothing else
-//! changed, only the difference is sent to the kernel and no program is run (`node/remote.rs`).
+//! different networks may run concurrently. Ports, groups and other nodes change most often: only their differences are
+//! sent to the kernel, and usually no program is run (`node/changes.rs`).
 //!
 //! A network can span nodes: its bridge has a VXLAN device (`overlay.rs`), and the host accepts only the traffic that
 //! those nodes may send (`guard.rs`). Routers are distributed too (`router.rs`). A port's tracked connections migrate

@@ -1,6 +1,7 @@
 //! The I/O shell: applies a plan in an order that is safe to interrupt at any point.
 
 mod balancers;
+mod changes;
 mod connections;
 mod flow_cache;
 mod port_fencing;
@@ -27,10 +28,10 @@ use crate::overlay::Fdb;
 use crate::plan::{Index, Plan, PlannedPort, number_ports};
 use crate::router::{Agent, Routers, neighbours};
 use crate::rtnetlink::{self, RouteFilter, Vxlan};
-use crate::rules::members::Members;
+use crate::rules::Ruleset;
 use crate::service::{Answers, CurrentAnswers, Listener, PortAnswers, Services, Sockets};
 use crate::zone::Zones;
-use crate::{Config, FoundNetwork, advert, devices, dhcpv6, host, netns, nft, rules, shaping, subports, tunnel};
+use crate::{Config, FoundNetwork, advert, devices, dhcpv6, host, netns, nft, shaping, subports, tunnel};
 
 /// The host's resolver configuration.
 const RESOLVERS: &str = "/etc/resolv.conf";
@@ -61,14 +62,14 @@ struct Network {
     is_repairing: bool,
     /// Whether its uplink was connected since the last inspection.
     has_new_uplink: bool,
+    /// Whether a port that is described already has got a disconnected tap, which no difference would reveal.
+    has_standby_tap: bool,
     /// The ports whose tap a guest had open when it was last seen.
     open_taps: BTreeSet<PortId>,
     numbers: BTreeMap<PortId, Index>,
     next_number: Index,
-    /// The rules as they were last applied.
-    rules: Option<String>,
-    /// The contents of their security group sets.
-    members: Members,
+    /// Its active rules, if known.
+    rules: Option<Ruleset>,
     /// The table of its flow cache, as it was last installed.
     flow_cache: String,
     /// The FDB of its overlay, if known.
@@ -138,7 +139,7 @@ impl NodeNet {
 
     /// Applies the network description and starts its services. A description older than the last one is ignored.
     ///
-    /// Updates that concern only other nodes are by far the most frequent, and are applied incrementally.
+    /// Changes of ports, groups and other nodes are applied incrementally.
     pub fn ensure(&self, state: &NetworkState) -> Result<(), NetError> {
         let network = self.networks.of(&state.spec.id);
         let waiting = {
@@ -162,15 +163,23 @@ impl NodeNet {
         }
         // The kernel state counts as unknown until the call has succeeded.
         let mut is_known = std::mem::take(&mut network.is_synced);
-        if let Some(before) = network.state.take_if(|before| is_known && remote::differs_only_remotely(before, state)) {
-            let Err(error) = self.apply_remote_changes(network, &before, state) else {
-                network.is_synced = true;
-                network.state = Some(state.clone());
-                return Ok(BTreeSet::new());
-            };
-            tracing::warn!(network = %state.spec.id, %error, "incremental update failed, resyncing the whole network");
-            network.state = Some(before);
-            is_known = false;
+        let before = network.state.clone().filter(|_| is_known);
+        if before.as_ref().is_none_or(|before| before.spec != state.spec) {
+            network.rules = None;
+        }
+        if let Some(before) = before.filter(|before| changes::is_incremental(before, state)) {
+            match self.apply_changes(network, &before, state) {
+                Ok(true) => {
+                    network.is_synced = true;
+                    network.state = Some(state.clone());
+                    return Ok(BTreeSet::new());
+                }
+                Ok(false) => {}
+                Err(error) => {
+                    tracing::warn!(network = %state.spec.id, %error, "incremental update failed, resyncing the network");
+                    is_known = false;
+                }
+            }
         }
         let mut next = network.next_number;
         let numbers = number_ports(&network.numbers, &mut next, &state.ports);
@@ -186,6 +195,7 @@ impl NodeNet {
         network.is_synced = true;
         network.state = Some(state.clone());
         network.numbers = numbers;
+        network.has_standby_tap = false;
         Ok(waiting)
     }
 
@@ -212,12 +222,11 @@ impl NodeNet {
             current.set(Answers { zones, ..answers(plan) });
         }
         netns::settings(&namespace, &settings(plan))?;
-        let rules = rules::network_ruleset(plan);
-        if network.rules.as_ref() != Some(&rules) {
+        if network.rules.is_none() {
+            let rules = Ruleset::of(plan);
             // If this fails, or the process dies meanwhile, the old rules remain intact.
-            nft::apply(Some(&namespace), &rules)?;
+            nft::apply(Some(&namespace), &rules.format(plan))?;
             network.rules = Some(rules);
-            network.members = Members::of(plan);
             self.clear_flow_cache(network, plan)?;
         }
         // After the rules, which load the kernel module.
@@ -299,6 +308,13 @@ impl NodeNet {
         Ok(all)
     }
 
+    /// The complete rules of an applied description, computed from scratch.
+    #[cfg(test)]
+    pub(crate) fn format_rules(&self, state: &NetworkState) -> String {
+        let plan = Plan::of(state, &self.networks.of(&state.spec.id).lock().numbers).unwrap();
+        Ruleset::of(&plan).format(&plan)
+    }
+
     fn agent(&self) -> Agent<'_> {
         Agent { tag: &self.tag, guard: &self.guard, services: &self.services }
     }
@@ -328,20 +344,20 @@ fn settings(plan: &Plan<'_>) -> Vec<(&'static str, &'static str)> {
     ]
 }
 
+fn build_port_answers(plan: &Plan<'_>, port: &PlannedPort<'_>) -> Arc<PortAnswers> {
+    let floating_ip = port.state.floating.first().map(|floating| floating.address);
+    Arc::new(PortAnswers {
+        guest: port.state.guest,
+        project: port.state.project.clone(),
+        lease: Lease::of(plan, port),
+        leased: dhcpv6::leased(plan, port.state),
+        dhcpv6_options: port.state.dhcpv6_options.clone(),
+        metadata: Tree::new(&port.state.metadata).with_floating_ip(floating_ip),
+    })
+}
+
 pub(crate) fn answers(plan: &Plan<'_>) -> Answers {
-    let of_port = |port: &PlannedPort<'_>| {
-        let floating_ip = port.state.floating.first().map(|floating| floating.address);
-        let answers = PortAnswers {
-            guest: port.state.guest,
-            project: port.state.project.clone(),
-            lease: Lease::of(plan, port),
-            leased: dhcpv6::leased(plan, port.state),
-            dhcpv6_options: port.state.dhcpv6_options.clone(),
-            metadata: Tree::new(&port.state.metadata).with_floating_ip(floating_ip),
-        };
-        (port.index, Arc::new(answers))
-    };
-    let ports = plan.ports.iter().map(of_port).collect();
+    let ports = plan.ports.iter().map(|port| (port.index, build_port_answers(plan, port))).collect();
     let settings = dhcpv6::Settings::of(plan);
     let (adverts, gateways) = (advert::adverts(plan), advert::gateways(plan));
     Answers { ports, adverts, gateways, settings, zones: Arc::new(Zones::of(plan)) }

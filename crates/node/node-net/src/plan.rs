@@ -39,6 +39,7 @@ pub(crate) struct Plan<'a> {
     /// The local ports, as described.
     pub(crate) described_ports: &'a SharedVec<Arc<PortState>>,
     pub(crate) bridge_mac: Mac,
+    /// The local ports that it was computed for, by number.
     pub(crate) ports: Vec<PlannedPort<'a>>,
     pub(crate) interfaces: Vec<Interface>,
 }
@@ -49,6 +50,18 @@ pub(crate) struct PlannedPort<'a> {
     pub(crate) tap: String,
     pub(crate) mac: Mac,
     pub(crate) state: &'a PortState,
+}
+
+impl PlannedPort<'_> {
+    /// Its fixed IPs, and its link-local address.
+    pub(crate) fn list_addresses(&self) -> impl Iterator<Item = IpAddr> {
+        self.state.addresses.iter().map(IpNet::addr).chain([IpAddr::V6(self.mac.link_local())])
+    }
+
+    /// The MAC addresses that its allowed address pairs name.
+    pub(crate) fn list_pair_macs(&self) -> impl Iterator<Item = Mac> {
+        self.state.allowed_pairs.iter().filter_map(|pair| Mac::parse(pair.mac.as_deref()?))
+    }
 }
 
 /// One device that joins a router to the network; it may have an address in several subnets.
@@ -76,10 +89,19 @@ pub(crate) enum Gateway<'p> {
 impl<'a> Plan<'a> {
     /// Validates `state` and computes the plan. `indices` has a number for each of its ports.
     pub(crate) fn of(state: &'a NetworkState, indices: &BTreeMap<PortId, Index>) -> Result<Plan<'a>, NetError> {
+        Plan::with_ports(state, state.ports.iter(), indices)
+    }
+
+    /// The plan for some of the local ports.
+    pub(crate) fn with_ports(
+        state: &'a NetworkState,
+        selected: impl Iterator<Item = &'a Arc<PortState>>,
+        indices: &BTreeMap<PortId, Index>,
+    ) -> Result<Plan<'a>, NetError> {
         let plan = Plan::without_ports(state)?;
         let bad = |reason: String| NetError::Description { network: state.spec.id, reason };
-        let mut ports = Vec::with_capacity(state.ports.len());
-        for port in &state.ports {
+        let mut ports = Vec::new();
+        for port in selected {
             let mac = Mac::parse(&port.mac)
                 .ok_or_else(|| bad(format!("port {} has the invalid MAC address {:?}", port.id, port.mac)))?;
             let index = *indices.get(&port.id).ok_or_else(|| bad(format!("port {} has no number", port.id)))?;
@@ -131,7 +153,7 @@ impl<'a> Plan<'a> {
         let address = subnet.gateway?;
         let is_it = |own: &IpNet| own.addr() == address;
         let interface = self.interfaces.iter().find(|interface| interface.addresses.iter().any(is_it));
-        let has_guest = || self.ports.iter().any(|port| port.state.addresses.iter().any(is_it));
+        let has_guest = || self.described_ports.iter().any(|port| port.addresses.iter().any(is_it));
         Some(match interface {
             Some(interface) => Gateway::Interface(address, interface),
             None if has_guest() => Gateway::Guest,
@@ -217,23 +239,27 @@ pub(crate) fn number_ports(
     ids.sort_unstable();
     let mut numbers: BTreeMap<PortId, Index> =
         ids.iter().filter_map(|id| before.get(id).map(|index| (*id, *index))).collect();
-    let mut taken: BTreeSet<Index> = numbers.values().copied().collect();
     for id in ids {
-        if numbers.contains_key(&id) {
-            continue;
-        }
-        // A node never has 65,000 ports of one network. If it did, the excess ports would get no number and the plan
-        // would be rejected.
-        for _ in 0..=Index::MAX {
-            let candidate = (*next).max(PORTS);
-            *next = candidate.checked_add(1).unwrap_or(PORTS);
-            if taken.insert(candidate) {
-                numbers.insert(id, candidate);
-                break;
-            }
-        }
+        assign_number(&mut numbers, next, id);
     }
     numbers
+}
+
+/// Assigns a port the next free number, unless it has one.
+pub(crate) fn assign_number(numbers: &mut BTreeMap<PortId, Index>, next: &mut Index, id: PortId) {
+    if numbers.contains_key(&id) {
+        return;
+    }
+    // A bridge has at most 1,023 ports. If all numbers were taken, the port would get none and the plan would be
+    // rejected.
+    for _ in 0..=Index::MAX {
+        let candidate = (*next).max(PORTS);
+        *next = candidate.checked_add(1).unwrap_or(PORTS);
+        if numbers.values().all(|taken| *taken != candidate) {
+            numbers.insert(id, candidate);
+            return;
+        }
+    }
 }
 
 /// The address, if it is IPv4.

@@ -157,11 +157,15 @@ impl Routers {
         Ok(())
     }
 
-    /// Updates the routers with the locations of remote ports. Returns false if they need a full `ensure`.
-    pub(crate) fn update_locations(&self, agent: &Agent<'_>, plan: &Plan<'_>) -> Result<bool, NetError> {
+    /// Updates the routers with their ports and nodes. Returns false if they need a full `ensure`.
+    pub(crate) fn update(&self, agent: &Agent<'_>, plan: &Plan<'_>) -> Result<bool, NetError> {
         for id in joined(plan) {
-            let Some(desired) = plan.remote.routers.get(id) else { continue };
-            if !self.with(id, |known| sync::update_locations(agent, known, desired, &plan.remote.underlay))? {
+            let is_updated = self.with(id, |known| {
+                known.announcer.set_ports(plan.id(), plan.described_ports);
+                let Some(desired) = plan.remote.routers.get(id) else { return Ok(true) };
+                sync::update(agent, known, desired, &plan.remote.underlay)
+            })?;
+            if !is_updated {
                 return Ok(false);
             }
         }

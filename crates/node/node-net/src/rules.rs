@@ -1,4 +1,4 @@
-//! The firewall of one network's namespace, as text for `nft`: a pure function of its [`Plan`].
+//! The firewall of one network's namespace: a pure function of its plan.
 //!
 //! Each frame is inspected twice. The **bridge** table sees it as it arrives from a tap. It drops traffic that the port
 //! may never send (a spoofed MAC or IP address, replies that only the node may send). It also marks the packet with the
@@ -10,8 +10,10 @@
 //! Replies pass by conntrack state. Packets in a connection's original direction are checked every time, so removing a
 //! rule also stops its connections, while other connections continue. A [`stateless`] port's rules see every packet.
 //!
-//! The whole text is one transaction: it replaces both tables or changes nothing. Devices are matched by name, so rules
-//! can be installed before their devices, and always are.
+//! The chains depend on the network, and look its ports up in [`sets`]. Each port contributes [`parts`]: elements, and
+//! chains that it shares with similar ports. A [`Ruleset`] replaces both tables, or only the parts that have changed.
+//! Either takes effect in one transaction. Devices are matched by name, so rules can be installed before their devices,
+//! and always are.
 //!
 //! For compatibility, chain names say `leg` for a router interface and `afar` for other nodes.
 //!
@@ -26,29 +28,25 @@ mod bridge;
 mod discovery;
 mod filter;
 pub(crate) mod flow_cache;
-pub(crate) mod members;
+mod members;
 mod owners;
+mod parts;
 mod remote;
+mod ruleset;
+mod sets;
+mod sources;
 mod stateless;
 mod uplink;
 
 use std::fmt::Write;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-use crate::plan::{Index, Plan};
+pub(crate) use ruleset::Ruleset;
 
-/// The complete rules of a network's namespace.
-pub(crate) fn network_ruleset(plan: &Plan<'_>) -> String {
-    let mut text = String::new();
-    for family in ["bridge", "inet"] {
-        // Adding it first lets the deletion succeed if it does not exist yet.
-        push_line!(&mut text, "table {family} mainstay");
-        push_line!(&mut text, "delete table {family} mainstay");
-    }
-    bridge::table(&mut text, plan);
-    filter::table(&mut text, plan);
-    text
-}
+use crate::plan::Index;
+
+/// The half of a mark that has the sender's number.
+const SENDER_MASK: u32 = 0xffff_0000;
 
 /// The rules of every router namespace: it forwards, and itself answers only pings, ARP and neighbour discovery.
 pub(crate) fn router_ruleset() -> &'static str {

@@ -95,6 +95,20 @@ impl CurrentAnswers {
         }
     }
 
+    /// Replaces the data of some ports, in one step.
+    pub(crate) fn replace_ports(
+        &self,
+        removed: impl Iterator<Item = Index>,
+        added: impl Iterator<Item = (Index, Arc<PortAnswers>)>,
+    ) {
+        let mut answers = self.answers.write();
+        let ports = &mut Arc::make_mut(&mut *answers).ports;
+        for index in removed {
+            ports.remove(&index);
+        }
+        ports.extend(added);
+    }
+
     pub(crate) fn get(&self) -> Arc<Answers> {
         self.answers.read().clone()
     }

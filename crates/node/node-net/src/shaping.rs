@@ -129,7 +129,13 @@ pub(crate) fn plug(namespace: &str, port: &PortState) -> Result<(), NetError> {
     }
     let name = names::tap(port.id);
     let Some(tap) = rtnetlink::link(Some(namespace), &name)? else { return Ok(()) };
-    apply(namespace, port, &tap, rtnetlink::link(Some(namespace), &ifb_of(&name))?.as_ref())
+    update(namespace, port, &tap)
+}
+
+/// Applies or removes the limits of a port with this tap.
+pub(crate) fn update(namespace: &str, port: &PortState, tap: &Link) -> Result<(), NetError> {
+    let ifb = rtnetlink::link(Some(namespace), &ifb_of(&names::tap(port.id)))?;
+    apply(namespace, port, tap, ifb.as_ref())
 }
 
 /// Removes the IFB device of a deleted tap, if any.

@@ -19,6 +19,7 @@ mod lifecycle;
 mod migration;
 mod outside;
 mod physical;
+mod port_changes;
 mod provider;
 mod qos;
 mod reach;

@@ -10,39 +10,27 @@ use crate::overlay::Fdb;
 use crate::plan::Plan;
 use crate::{guard, overlay, rtnetlink};
 
-/// Whether a description differs from the last one only in remote state.
-pub(super) fn differs_only_remotely(before: &NetworkState, now: &NetworkState) -> bool {
-    before.spec == now.spec && before.ports == now.ports && (before.remote != now.remote || before.groups != now.groups)
-}
-
 impl NodeNet {
-    /// Applies changes in remote state, when everything else is unchanged.
+    /// Applies the changes in remote state. Returns false if they need [`NodeNet::sync_overlay_and_routers`].
     pub(super) fn apply_remote_changes(
         &self,
         network: &mut Network,
         before: &NetworkState,
-        state: &NetworkState,
-    ) -> Result<(), NetError> {
-        let plan = Plan::without_ports(state)?;
-        let namespace = self.tag.network(plan.id());
-        if let Some(current) = &network.current {
-            current.get().zones.set(&plan);
+        plan: &Plan<'_>,
+    ) -> Result<bool, NetError> {
+        if !overlay::same_transport(&before.remote.underlay, &plan.remote.underlay) {
+            return Ok(false);
         }
-        let change = network.members.update(&before.groups, &state.groups);
-        if !change.is_empty() {
-            // The rules also list the members, so the cached text no longer matches the active rules.
-            network.rules = None;
-            change.apply(&namespace)?;
-            self.clear_flow_cache(network, &plan)?;
-        }
-        if overlay::same_transport(&before.remote.underlay, &plan.remote.underlay) {
-            self.tunnel.ensure(&self.tag, &plan.remote.underlay)?;
-            self.sync_fdb(&mut network.fdb, &plan, &namespace)?;
-            if self.routers.update_locations(&self.agent(), &plan)? {
-                return Ok(());
-            }
-        }
-        let (plan, found) = (Plan::of(state, &network.numbers)?, rtnetlink::links(Some(&namespace))?);
+        self.tunnel.ensure(&self.tag, &plan.remote.underlay)?;
+        self.sync_fdb(&mut network.fdb, plan, &self.tag.network(plan.id()))?;
+        self.routers.update(&self.agent(), plan)
+    }
+
+    /// Compares the network's overlay and routers with the kernel.
+    pub(super) fn sync_overlay_and_routers(&self, network: &mut Network, state: &NetworkState) -> Result<(), NetError> {
+        let namespace = self.tag.network(state.spec.id);
+        let plan = Plan::of(state, &network.numbers)?;
+        let found = rtnetlink::links(Some(&namespace))?;
         self.ensure_overlay(&mut network.fdb, &plan, &namespace, &found)?;
         self.routers.ensure(&self.agent(), &namespace, &plan, &found)
     }

@@ -33,7 +33,10 @@ impl NodeNet {
     /// with the port.
     pub fn stand_by(&self, id: NetworkId, port: PortId, queues: u8) -> Result<Vec<OwnedFd>, NetError> {
         let network = self.networks.of(&id);
-        let network = network.lock();
+        let mut network = network.lock();
+        if network.numbers.contains_key(&port) {
+            network.has_standby_tap = true;
+        }
         if let Some(state) = &network.state {
             // The guest is still connected on its source.
             self.check_uplink(&state.spec)?;
@@ -69,8 +72,9 @@ impl NodeNet {
             let network = self.networks.of(&id);
             let network = network.lock();
             let state = network.state.as_ref().ok_or_else(unknown)?;
-            let plan = Plan::of(state, &network.numbers)?;
-            let planned = plan.ports.iter().find(|planned| planned.state.id == port).ok_or_else(unknown)?;
+            let selected = state.ports.iter().filter(|described| described.id == port);
+            let plan = Plan::with_ports(state, selected, &network.numbers)?;
+            let planned = plan.ports.first().ok_or_else(unknown)?;
             self.check_trunk(planned.state)?;
             let waiting: BTreeSet<_> = planned.state.subports().iter().map(|subport| subport.network).collect();
             let plugged = action(&self.tag.network(id), planned, plan.device_mtu())?;

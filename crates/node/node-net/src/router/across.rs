@@ -82,7 +82,19 @@ pub(super) fn ensure(agent: &Agent<'_>, router: &Router<'_>, peers: &[Peer]) -> 
     }
     // The host accepts a peer's traffic before sending to it, so that replies pass.
     agent.guard.allow(agent.tag, at, vxlan.id, peers.iter().map(|peer| (peer.at.ip(), Some(peer.mac))))?;
-    program_peers(namespace, vxlan.local.port(), peers)
+    let found = Entries {
+        fdb: rtnetlink::fdb(namespace, DEVICE, vxlan.local.port())?,
+        neighbours: rtnetlink::neighbours(namespace, DEVICE)?,
+    };
+    program_peers(namespace, &found, &Entries::of(peers))
+}
+
+/// Changes the peers of the existing device from `had` to `peers`.
+pub(super) fn update(agent: &Agent<'_>, router: &Router<'_>, had: &[Peer], peers: &[Peer]) -> Result<(), NetError> {
+    let at = guard::vxlan_endpoint(agent.tag, router.underlay);
+    let Some(((vxlan, _), at)) = wanted(router).zip(at) else { return Ok(()) };
+    agent.guard.allow(agent.tag, at, vxlan.id, peers.iter().map(|peer| (peer.at.ip(), Some(peer.mac))))?;
+    program_peers(router.namespace, &Entries::of(had), &Entries::of(peers))
 }
 
 /// Stops accepting traffic for a deleted device.
@@ -91,21 +103,32 @@ pub(super) fn close(agent: &Agent<'_>, vxlan: Option<Vxlan>) -> Result<(), NetEr
     agent.guard.close(agent.tag, vxlan.local.is_ipv6(), vxlan.id)
 }
 
-/// Programs the FDB and neighbour entries of the peers.
-fn program_peers(namespace: &str, port: u16, peers: &[Peer]) -> Result<(), NetError> {
-    let wanted: BTreeSet<(Mac, SocketAddr)> = peers.iter().map(|peer| (peer.mac, peer.at)).collect();
-    let found = rtnetlink::fdb(namespace, DEVICE, port)?;
-    let gone = found.difference(&wanted).map(|(mac, at)| Change::VxlanFdb(Verb::Delete, DEVICE, *mac, *at));
-    let new = wanted.difference(&found).map(|(mac, at)| Change::VxlanFdb(Verb::Replace, DEVICE, *mac, *at));
+/// The device's entries for its peers.
+struct Entries {
+    fdb: BTreeSet<(Mac, SocketAddr)>,
+    neighbours: BTreeSet<(IpAddr, Mac)>,
+}
+
+impl Entries {
+    fn of(peers: &[Peer]) -> Entries {
+        let ipv6 = has_ipv6();
+        let both = peers.iter().flat_map(|peer| [false, true].map(|v6| (link_address(peer.node_index, v6), peer.mac)));
+        Entries {
+            fdb: peers.iter().map(|peer| (peer.mac, peer.at)).collect(),
+            neighbours: both.filter(|(address, _)| ipv6 || address.is_ipv4()).collect(),
+        }
+    }
+}
+
+fn program_peers(namespace: &str, found: &Entries, wanted: &Entries) -> Result<(), NetError> {
+    let gone = found.fdb.difference(&wanted.fdb).map(|(mac, at)| Change::VxlanFdb(Verb::Delete, DEVICE, *mac, *at));
+    let new = wanted.fdb.difference(&found.fdb).map(|(mac, at)| Change::VxlanFdb(Verb::Replace, DEVICE, *mac, *at));
     rtnetlink::apply(Some(namespace), &gone.chain(new).collect::<Vec<_>>())?;
 
-    let ipv6 = has_ipv6();
-    let both = peers.iter().flat_map(|peer| [false, true].map(|v6| (link_address(peer.node_index, v6), peer.mac)));
-    let wanted: BTreeSet<(IpAddr, Mac)> = both.filter(|(address, _)| ipv6 || address.is_ipv4()).collect();
-    let found = rtnetlink::neighbours(namespace, DEVICE)?;
-    let addresses: BTreeSet<&IpAddr> = wanted.iter().map(|(address, _)| address).collect();
-    let gone = found.iter().filter(|(address, _)| !addresses.contains(address));
+    let addresses: BTreeSet<&IpAddr> = wanted.neighbours.iter().map(|(address, _)| address).collect();
+    let gone = found.neighbours.iter().filter(|(address, _)| !addresses.contains(address));
     let gone = gone.map(|(address, mac)| Change::Neighbour(Verb::Delete, DEVICE, *address, *mac));
-    let new = wanted.difference(&found).map(|(address, mac)| Change::Neighbour(Verb::Replace, DEVICE, *address, *mac));
+    let new = wanted.neighbours.difference(&found.neighbours);
+    let new = new.map(|(address, mac)| Change::Neighbour(Verb::Replace, DEVICE, *address, *mac));
     rtnetlink::apply(Some(namespace), &gone.chain(new).collect::<Vec<_>>())
 }

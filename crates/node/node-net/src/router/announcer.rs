@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use socket2::Socket;
 
 use super::Router;
-use super::blocks::{Blocks, has_block};
+use super::blocks::Blocks;
 use super::outside::Uplink;
 use super::redirects::{WITHDRAW, announcement, ttl_for};
 use crate::names::{Mac, ROUTER_OVERLAY, router_node_mac};
@@ -51,7 +51,6 @@ impl Scope {
     pub(super) fn of(router: &Router<'_>, outside: Option<&Uplink<'_>>) -> Option<Scope> {
         let outside = outside.filter(|outside| outside.has_redirects)?;
         let gateway_node = outside.gateway.gateway_node;
-        let steers = |node_index: &u16| has_block(*node_index) || Some(*node_index) == gateway_node;
         Some(Scope {
             namespace: router.namespace.to_owned(),
             router: router.state.id.clone(),
@@ -59,7 +58,7 @@ impl Scope {
             blocks: outside.blocks,
             node_index: outside.node_index?,
             gateway_node,
-            peers: outside.others.iter().copied().filter(steers).collect(),
+            peers: outside.list_steering_nodes(),
         })
     }
 

@@ -12,7 +12,7 @@ use driver::Gateway;
 use ipnet::IpNet;
 
 use super::across::Peer;
-use super::blocks::Blocks;
+use super::blocks::{Blocks, has_block};
 use super::tables::{Table, Tables};
 use super::{Agent, Router, RouterRecord, fencing};
 use crate::error::NetError;
@@ -39,6 +39,12 @@ impl Uplink<'_> {
     /// Whether this node is the router's gateway node.
     pub(super) fn is_gateway_node(&self) -> bool {
         self.is_direct && self.node_index.is_some() && self.gateway.gateway_node == self.node_index
+    }
+
+    /// The reachable nodes that rules name: those with SNAT ports, and the gateway node.
+    pub(super) fn list_steering_nodes(&self) -> BTreeSet<u16> {
+        let steers = |node_index: &u16| has_block(*node_index) || Some(*node_index) == self.gateway.gateway_node;
+        self.others.iter().copied().filter(steers).collect()
     }
 
     /// Whether an address is on the physical network.

@@ -122,7 +122,8 @@ fn next_hop(router: &Router<'_>, routes: &Routes, by: IpAddr) -> Hop {
 
 /// Syncs the namespace's routes to `wanted`.
 pub(super) fn ensure(namespace: &str, wanted: &Routes) -> Result<(), NetError> {
-    update(namespace, &read_routes(namespace, wanted)?, wanted)
+    ensure_policy_rules(namespace, wanted)?;
+    update(namespace, &read_routes(namespace)?, wanted)
 }
 
 /// Updates the namespace's routes from `had` to `wanted`.
@@ -142,14 +143,20 @@ pub(super) fn update(namespace: &str, had: &Routes, wanted: &Routes) -> Result<(
     rtnetlink::apply_batch(namespace, "change the routes", &changes)
 }
 
-/// Reads the existing routes, and adds the policy rules that the wanted tables need.
-fn read_routes(namespace: &str, wanted: &Routes) -> Result<Routes, NetError> {
+fn read_routes(namespace: &str) -> Result<Routes, NetError> {
     let mut all = Routes::new();
     for ipv6 in [false, true] {
         for route in rtnetlink::routes(Some(namespace), ipv6, RouteFilter::Static)? {
             let hop = route.device.map_or(Hop::Unreachable, |device| Hop::Via(route.gateway, device));
             all.insert((Table(route.table), route.to), hop);
         }
+    }
+    Ok(all)
+}
+
+/// Adds the policy rules that the wanted tables need.
+pub(super) fn ensure_policy_rules(namespace: &str, wanted: &Routes) -> Result<(), NetError> {
+    for ipv6 in [false, true] {
         if wanted.keys().any(|(table, to)| *table != INSIDE && matches!(to, IpNet::V6(_)) == ipv6) {
             let found = rtnetlink::rule_priorities(namespace, ipv6)?;
             let missing = POLICY_RULES.into_iter().filter(|(priority, ..)| !found.contains(priority));
@@ -157,5 +164,5 @@ fn read_routes(namespace: &str, wanted: &Routes) -> Result<Routes, NetError> {
             rtnetlink::apply(Some(namespace), &rules.collect::<Vec<_>>())?;
         }
     }
-    Ok(all)
+    Ok(())
 }

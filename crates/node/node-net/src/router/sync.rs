@@ -1,13 +1,13 @@
 //! Applies a router's desired state, apart from its interfaces.
 //!
-//! Remote port locations change constantly and are applied incrementally. Other changes are rare and trigger a full
-//! sync against the kernel.
+//! Remote ports and the router's other nodes change constantly, and are applied incrementally. Other changes are rare
+//! and trigger a full sync against the kernel.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use driver::{PortLocation, PortTable, RemoteRouter, Underlay};
+use driver::{PortLocation, PortTable, RemoteRouter, RouterState, Underlay};
 
 use super::across::{self, Peer};
 use super::announcer::Scope;
@@ -94,7 +94,7 @@ pub(super) fn ensure(
     let peers = across::peers(&router);
     let is_direct = outside::ensure(agent, &router)?;
     let has_same_devices = known.applied.as_ref().is_some_and(|it| it.is_direct == is_direct && it.links == links);
-    if has_same_devices && update_locations(agent, known, desired, underlay)? {
+    if has_same_devices && update(agent, known, desired, underlay)? {
         return Ok(());
     }
     known.applied = None;
@@ -137,8 +137,8 @@ pub(super) fn ensure(
     Ok(())
 }
 
-/// Applies changed port locations. Returns false if more has changed, or the previous state is unknown.
-pub(super) fn update_locations(
+/// Applies changed port locations and nodes. Returns false if more has changed, or the previous state is unknown.
+pub(super) fn update(
     agent: &Agent<'_>,
     known: &mut RouterRecord,
     desired: &RemoteRouter,
@@ -147,43 +147,107 @@ pub(super) fn update_locations(
     if desired.state.revision < known.revision {
         return Ok(true);
     }
+    if known.applied.as_ref().is_some_and(|it| Arc::ptr_eq(&it.underlay, underlay) && it.desired == *desired) {
+        return Ok(true);
+    }
     // The state counts as unknown until the update completes.
     let Some(mut before) = known.applied.take() else { return Ok(false) };
-    if before.desired.locations.as_ref().map(Vec::len) != desired.locations.as_ref().map(Vec::len) {
+    if before.desired.locations.as_ref().map(Vec::len) != desired.locations.as_ref().map(Vec::len)
+        || !same_transport(&before.underlay, underlay)
+    {
         return Ok(false);
     }
-    if before.desired.nodes != desired.nodes && before.nodes != desired.peers() {
+    let has_same_state = before.desired.state == desired.state;
+    let new_nodes = (!has_same_state || before.desired.nodes != desired.nodes).then(|| desired.peers());
+    let new_nodes = new_nodes.filter(|nodes| *nodes != before.nodes);
+    let namespace = agent.tag.router(&desired.state.value.id);
+    let had = Router {
+        namespace: &namespace,
+        state: &before.desired.state.value,
+        nodes: &before.nodes,
+        underlay: &before.underlay,
+        locations: &[],
+        links: &before.links,
+    };
+    let now = Router { state: &desired.state.value, nodes: new_nodes.as_ref().unwrap_or(had.nodes), underlay, ..had };
+    let peers = across::peers(&now);
+    // Only a router with peers has the table of claims.
+    if before.peers.is_empty() != peers.is_empty() || !(has_same_state || differs_only_in_nodes(had.state, now.state)) {
         return Ok(false);
     }
-    let (state, nodes) = (&*desired.state.value, &before.nodes);
-    let namespace = agent.tag.router(&state.id);
-    let router = Router { namespace: &namespace, state, nodes, underlay, locations: &[], links: &before.links };
-    let peers = across::peers(&router);
-    if before.desired.state != desired.state || before.peers != peers || !same_transport(&before.underlay, underlay) {
-        return Ok(false);
-    }
-    let (mut removed, mut added) = (Vec::new(), Vec::new());
+    let mut removed = Vec::new();
+    let mut added = Vec::new();
     for (had, now) in before.desired.locations.iter().flatten().zip(desired.locations.iter().flatten()) {
         let diff = now.differences(had);
         removed.extend(diff.removed.into_iter().flat_map(addresses_of));
         added.extend(diff.added.into_iter().flat_map(addresses_of));
     }
     let mut affected: BTreeSet<IpAddr> = removed.iter().chain(&added).map(|(address, _)| *address).collect();
-    if !affected.is_empty() {
+    let has_other_nodes = !has_same_state || new_nodes.is_some() || before.peers != peers;
+    if has_other_nodes {
+        // A node's ports may arrive before its index and its endpoint, or stay longer.
+        let changed = &list_nodes(&had, &before.peers) ^ &list_nodes(&now, &peers);
+        let names: BTreeSet<&str> = changed.iter().map(|node| node.name).collect();
+        let on_changed = before.addresses.keys().filter(|(_, node)| names.contains(&**node));
+        affected.extend(on_changed.map(|(address, _)| *address));
+    }
+    if has_other_nodes || !affected.is_empty() {
         // Static routes depend on the location of their next hops, and yield to host routes.
-        affected.extend(desired.state.value.routes.iter().flat_map(|(to, by)| [to.addr(), *by]));
-        let had = select(&before.addresses, &affected);
+        affected.extend(now.state.routes.iter().flat_map(|(to, by)| [to.addr(), *by]));
+        let former_locations = select(&before.addresses, &affected);
         removed.into_iter().for_each(|address| before.addresses.remove(address));
         added.into_iter().for_each(|address| before.addresses.add(address));
-        let now = select(&before.addresses, &affected);
-        let (had, now) = (Router { locations: &had, ..router }, Router { locations: &now, ..router });
-        if !peers.is_empty() {
-            claims::update(&namespace, &claims::all(&had, &peers), &claims::all(&now, &peers))?;
+        let locations = select(&before.addresses, &affected);
+        let had = Router { locations: &former_locations, ..had };
+        let now = Router { locations: &locations, ..now };
+        let former_uplink = outside::local_uplink(&had, &before.peers, before.is_direct);
+        let uplink = outside::local_uplink(&now, &peers, before.is_direct);
+        // The order is that of a full sync.
+        claims::update(&namespace, &claims::all(&had, &before.peers), &claims::all(&now, &peers))?;
+        if before.peers != peers {
+            across::update(agent, &now, &before.peers, &peers)?;
         }
-        let outside = outside::local_uplink(&now, &peers, before.is_direct);
-        let routes = |router| routes::all(router, across::has_overlay(router), outside.as_ref());
-        routes::update(&namespace, &routes(&had), &routes(&now))?;
+        if let Some((former, uplink)) = former_uplink.as_ref().zip(uplink.as_ref())
+            && (former.blocks != uplink.blocks || former.list_steering_nodes() != uplink.list_steering_nodes())
+        {
+            // No other table depends on the nodes.
+            let mut tables = Tables::read(&namespace)?;
+            tables.ensure(&shared::table(Some(uplink)))?;
+            tables.ensure(&relay::sending_table(&now, Some(uplink))?)?;
+        }
+        let former_routes = routes::all(&had, before.has_overlay, former_uplink.as_ref());
+        let routes = routes::all(&now, before.has_overlay, uplink.as_ref());
+        if has_other_nodes {
+            // The first route through the gateway node needs them.
+            routes::ensure_policy_rules(&namespace, &routes)?;
+        }
+        routes::update(&namespace, &former_routes, &routes)?;
+        known.announcer.set_scope(Scope::of(&now, uplink.as_ref()));
     }
-    known.applied = Some(AppliedState { desired: desired.clone(), underlay: Arc::clone(underlay), ..before });
+    if let Some(nodes) = new_nodes {
+        before.nodes = nodes;
+    }
+    known.revision = desired.state.revision;
+    known.applied = Some(AppliedState { desired: desired.clone(), underlay: Arc::clone(underlay), peers, ..before });
     Ok(true)
+}
+
+/// Whether two states differ, and only in the router's other nodes.
+fn differs_only_in_nodes(before: &RouterState, now: &RouterState) -> bool {
+    let expected = RouterState { peers: now.peers.clone(), finders: now.finders.clone(), ..before.clone() };
+    before != now && expected == *now
+}
+
+/// The facts about another node on which the routes and claims of its ports depend.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+struct Node<'a> {
+    index: u16,
+    name: &'a str,
+    is_reachable: bool,
+}
+
+fn list_nodes<'a>(router: &Router<'a>, peers: &[Peer]) -> BTreeSet<Node<'a>> {
+    let reachable: BTreeSet<u16> = peers.iter().map(|peer| peer.node_index).collect();
+    let nodes = router.nodes.iter();
+    nodes.map(|(index, name)| Node { index: *index, name, is_reachable: reachable.contains(index) }).collect()
 }

@@ -8,12 +8,13 @@
 //!
 //! Claims by other nodes about addresses of local ports are ignored.
 
-use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use super::{braces, end_chain, mark_of, uplink};
+use super::parts::{Field, Parts};
+use super::sets::Set;
+use super::{end_chain, mark_of, uplink};
 use crate::names::{Mac, router_node_mac};
-use crate::plan::{INTERFACES, Interface, Plan, REMOTE};
+use crate::plan::{INTERFACES, Interface, Plan, PlannedPort, REMOTE};
 
 /// Address resolution requests per second, for all router interfaces of a network. A subnet scan must not overload
 /// other nodes.
@@ -21,6 +22,30 @@ const REQUESTS_PER_SECOND: u32 = 200;
 const LEAVING: &str = "leg_leaves"; // Released chain name, for compatibility.
 /// Multicast and broadcast frames.
 const TO_GROUP: &str = "ether daddr & 01:00:00:00:00:00 != 00:00:00:00:00:00";
+
+pub(super) fn is_needed(plan: &Plan<'_>) -> bool {
+    plan.remote_device().is_some() && !plan.interfaces.is_empty()
+}
+
+pub(super) fn add_network(parts: &mut Parts, plan: &Plan<'_>) {
+    add_local_addresses(parts, plan, plan.local_addresses().into_iter());
+}
+
+pub(super) fn add_port(parts: &mut Parts, plan: &Plan<'_>, port: &PlannedPort<'_>) {
+    add_local_addresses(parts, plan, port.list_addresses());
+}
+
+fn add_local_addresses(parts: &mut Parts, plan: &Plan<'_>, addresses: impl Iterator<Item = IpAddr>) {
+    if !is_needed(plan) {
+        return;
+    }
+    for address in addresses {
+        match address {
+            IpAddr::V4(_) => parts.add(Set::LocalV4, [Field::Address(address)]),
+            IpAddr::V6(target) => parts.add(Set::LocalTargets, [Field::Target(target)]),
+        }
+    }
+}
 
 /// The MAC address that an interface uses towards other nodes. Its 16-bit sum equals that of the interface's own
 /// address, so swapping them keeps checksums valid.
@@ -50,10 +75,8 @@ pub(super) fn readdress(text: &mut String, plan: &Plan<'_>) {
 /// there. Traffic for known locations uses the router's own overlay.
 pub(super) fn interface_to_remote(text: &mut String, plan: &Plan<'_>) {
     push_line!(text, "  chain leg_to_afar {{"); // compatibility
-    if !plan.ports.is_empty() {
-        push_line!(text, "    ether daddr {} drop", braces(plan.ports.iter().map(|port| port.mac)));
-    }
-    drop_known(text, plan, ("arp daddr ip", "nd-neighbor-solicit"));
+    push_line!(text, "    ether daddr {} drop", Set::PortMacs);
+    drop_known(text, "arp daddr ip", "nd-neighbor-solicit");
     let burst = format!("{REQUESTS_PER_SECOND}/second burst {REQUESTS_PER_SECOND} packets");
     push_line!(text, "    {TO_GROUP} limit rate over {burst} drop");
     for interface in &plan.interfaces {
@@ -80,27 +103,17 @@ pub(super) fn interface_to_remote(text: &mut String, plan: &Plan<'_>) {
 }
 
 /// The chain for traffic from other nodes to router interfaces: only ARP and neighbour advertisements.
-pub(super) fn remote_to_interface(text: &mut String, plan: &Plan<'_>) {
+pub(super) fn remote_to_interface(text: &mut String) {
     push_line!(text, "  chain afar_to_leg {{"); // compatibility
-    drop_known(text, plan, ("arp saddr ip", "nd-neighbor-advert"));
+    drop_known(text, "arp saddr ip", "nd-neighbor-advert");
     push_line!(text, "    ether type arp return");
     push_line!(text, "    icmpv6 type nd-neighbor-advert return");
     end_chain(text, "drop");
 }
 
 /// Rules that drop address resolution messages about local addresses.
-fn drop_known(text: &mut String, plan: &Plan<'_>, (arp, message): (&str, &str)) {
-    let ports = plan.ports.iter().flat_map(|port| port.state.addresses.iter().map(ipnet::IpNet::addr));
-    let link_local = plan.ports.iter().map(|port| IpAddr::V6(port.mac.link_local()));
-    let known: BTreeSet<IpAddr> = ports.chain(link_local).chain(plan.local_addresses()).collect();
-    let (mut v4, mut v6) = (Vec::new(), Vec::new());
-    for address in known {
-        match address {
-            IpAddr::V4(address) => v4.push(address.to_string()),
-            IpAddr::V6(address) => v6.push(format!("{:#034x}", address.to_bits())),
-        }
-    }
-    push_line!(text, "    {arp} {} drop", braces(v4));
+fn drop_known(text: &mut String, arp: &str, message: &str) {
+    push_line!(text, "    {arp} {} drop", Set::LocalV4);
     // The target address is at offset 8 in the message.
-    push_line!(text, "    icmpv6 type {message} @th,64,128 {} drop", braces(v6));
+    push_line!(text, "    icmpv6 type {message} @th,64,128 {} drop", Set::LocalTargets);
 }

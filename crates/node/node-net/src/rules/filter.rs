@@ -1,76 +1,115 @@
 //! The inet table: security groups, the node's services, and host access.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use driver::{Direction, Protocol, Remote, Rule};
 use ipnet::IpNet;
 
+use super::members::GroupSets;
+use super::parts::{DIGEST, Field, Parts};
+use super::sets::Set;
 use super::stateless::{self, is_stateless};
-use super::{base_chain, braces, end_chain, mark_of, marker_address, marker_address_v6, members, owners, uplink};
+use super::{base_chain, braces, end_chain, mark_of, marker_address, marker_address_v6, owners, uplink};
 use crate::names::{BRIDGE, HOST_LINK, HOST_V4, HOST_V6, METADATA, METADATA_V6};
-use crate::plan::{INTERFACES, Index, PORTS, Plan, PlannedPort, REMOTE};
+use crate::netlink::elements::{Family, Verdict};
+use crate::plan::{INTERFACES, PORTS, Plan, PlannedPort, REMOTE};
 use crate::tracked::MIGRATED_INBOUND;
 
 /// Neighbour and multicast listener discovery, which need no rule.
 const DISCOVERY: &str = "icmpv6 type { nd-neighbor-solicit, nd-neighbor-advert, nd-router-solicit, mld-listener-query, \
     mld-listener-report, mld-listener-done, mld2-listener-report }";
 
-pub(super) fn table(text: &mut String, plan: &Plan<'_>) {
-    push_line!(text, "table inet mainstay {{");
-    members::sets(text, plan);
-    for port in plan.ports.iter().filter(|port| port.state.secured) {
-        group_rules(text, port);
+pub(super) fn add_network(parts: &mut Parts, plan: &Plan<'_>) {
+    // Ingress rules will be applied on the receiving network or node.
+    if !plan.interfaces.is_empty() {
+        parts.add_verdict(Set::Ingress, Field::receiver(INTERFACES), Verdict::Accept);
     }
+    if plan.remote_device().is_some() {
+        parts.add_verdict(Set::Ingress, Field::receiver(REMOTE), Verdict::Accept);
+    }
+}
+
+pub(super) fn add_port(parts: &mut Parts, plan: &Plan<'_>, port: &PlannedPort<'_>) {
+    let mark = || Field::sender(port.index);
+    let mut egress = Verdict::Return;
+    let mut ingress = Verdict::Accept;
+    if is_stateful(port) {
+        egress = Verdict::Goto(add_group_chain(parts, port, Direction::Egress));
+        ingress = Verdict::Goto(add_group_chain(parts, port, Direction::Ingress));
+    }
+    if plan.spec.host_access {
+        for address in port.state.addresses.iter().map(IpNet::addr) {
+            let set = if address.is_ipv6() { Set::HostV6 } else { Set::HostV4 };
+            parts.add_verdict(set, Field::Address(address), ingress.clone());
+        }
+    }
+    parts.add_verdict(Set::Egress, mark(), egress);
+    parts.add_verdict(Set::Ingress, Field::receiver(port.index), ingress);
+    parts.add_value(Set::MarkersV4, [mark()], Field::Address(marker_address(port.index).into()));
+    parts.add_value(Set::MarkersV6, [mark()], Field::Address(marker_address_v6(port.index).into()));
+    parts.add(Set::EqualMarks, [mark(), mark()]);
+}
+
+pub(super) fn write_chains(text: &mut String, plan: &Plan<'_>) {
     uplink::write_service_chain(text, plan);
-    if plan.spec.has_site_addresses() {
-        owners::write_chains(text, plan);
-    }
+    stateless::write_chains(text, plan);
     arriving(text, plan);
     forward(text, plan);
-    input(text, plan);
+    input(text);
     if plan.spec.host_access {
         translate_host(text, plan);
     }
-    push_line!(text, "}}");
 }
 
-/// A port's rules, one chain per direction. Egress returns so that the receiver's rules apply too; ingress gives the
-/// final verdict, unless the port is stateless.
-fn group_rules(text: &mut String, port: &PlannedPort<'_>) {
-    let admit = if is_stateless(port) { "return" } else { "accept" };
-    for (name, direction, verdict) in [("egress", Direction::Egress, "return"), ("ingress", Direction::Ingress, admit)]
-    {
-        push_line!(text, "  chain {name}_{} {{", port.tap);
-        if !is_stateless(port) {
-            push_line!(text, "    ct state invalid drop");
+/// Adds the chain of a port's rules in one direction, and returns its name. Egress returns so that the receiver's rules
+/// apply too; ingress gives the final verdict, unless the port is stateless.
+pub(super) fn add_group_chain(parts: &mut Parts, port: &PlannedPort<'_>, direction: Direction) -> String {
+    let is_egress = direction == Direction::Egress;
+    let name = if is_egress { "egress" } else { "ingress" };
+    let verdict = if is_egress || is_stateless(port) { "return" } else { "accept" };
+    let mut conditions = BTreeSet::new();
+    for rule in port.state.rules.iter().filter(|rule| rule.direction == direction) {
+        conditions.extend(list_conditions(rule));
+        if let Remote::Group(group) = rule.remote {
+            parts.groups.insert(GroupSets { group, ipv6: rule.ipv6 });
         }
-        let rules = port.state.rules.iter().filter(|rule| rule.direction == direction);
-        for matches in rules.filter_map(matches_of).collect::<BTreeSet<String>>() {
-            push_line!(text, "    {matches} {verdict}");
-        }
-        end_chain(text, "drop");
     }
+    let mut text = format!("  chain {name}_{DIGEST} {{\n");
+    if !is_stateless(port) {
+        push_line!(&mut text, "    ct state invalid drop");
+    }
+    for condition in conditions {
+        push_line!(&mut text, "    {condition} {verdict}");
+    }
+    end_chain(&mut text, "drop");
+    format!("{name}_{}", parts.share_chains(Family::Inet, &text))
 }
 
-/// The conditions of a rule; `None`: it matches nothing.
-fn matches_of(rule: &Rule) -> Option<String> {
-    let mut parts = vec![format!("meta nfproto {}", if rule.ipv6 { "ipv6" } else { "ipv4" })];
+/// A rule matches the packets that meet any of these conditions.
+fn list_conditions(rule: &Rule) -> Vec<String> {
     let family = if rule.ipv6 { "ip6" } else { "ip" };
     let side = match rule.direction {
         Direction::Ingress => "saddr",
         Direction::Egress => "daddr",
     };
+    let condition = |remote: Option<String>| {
+        let mut matches = vec![format!("meta nfproto {}", if rule.ipv6 { "ipv6" } else { "ipv4" })];
+        matches.extend(remote.map(|remote| format!("{family} {side} {remote}")));
+        matches.extend(protocol(rule));
+        matches.join(" ")
+    };
     match rule.remote {
-        Remote::Any => {}
-        Remote::Prefix(range) if matches!(range, IpNet::V6(_)) == rule.ipv6 => {
-            parts.push(format!("{family} {side} {}", range.trunc()));
+        Remote::Any => vec![condition(None)],
+        Remote::Prefix(range) if range.addr().is_ipv6() == rule.ipv6 => {
+            vec![condition(Some(range.trunc().to_string()))]
         }
-        Remote::Prefix(_) => return None,
-        Remote::Group(group) => parts.push(format!("{family} {side} @{}", members::set_name(group, rule.ipv6))),
+        Remote::Prefix(_) => Vec::new(),
+        Remote::Group(group) => {
+            let sets = GroupSets { group, ipv6: rule.ipv6 };
+            sets.names().map(|set| condition(Some(format!("@{set}")))).into()
+        }
     }
-    parts.extend(protocol(rule));
-    Some(parts.join(" "))
 }
 
 fn protocol(rule: &Rule) -> Vec<String> {
@@ -99,7 +138,9 @@ fn protocol(rule: &Rule) -> Vec<String> {
 fn arriving(text: &mut String, plan: &Plan<'_>) {
     base_chain(text, "arriving", "filter hook prerouting priority raw; policy drop");
     stateless::skip_tracking(text, plan);
-    push_line!(text, "    iifname {} accept", braces([BRIDGE, HOST_LINK, "lo"]));
+    for device in [BRIDGE, HOST_LINK, "lo"] {
+        push_line!(text, "    iifname {device} accept");
+    }
     push_line!(text, "  }}");
 }
 
@@ -108,7 +149,7 @@ fn forward(text: &mut String, plan: &Plan<'_>) {
     uplink::check_services(text, plan);
     stateless::check_packets(text, plan, DISCOVERY);
     if plan.spec.has_site_addresses() {
-        owners::accept_replies(text, plan);
+        owners::accept_replies(text);
     } else {
         accept_replies(text);
     }
@@ -117,29 +158,15 @@ fn forward(text: &mut String, plan: &Plan<'_>) {
     if plan.spec.host_access {
         push_line!(text, "    iifname {HOST_LINK} oifname {BRIDGE} goto from_host");
     }
-    let verdict = |port: &PlannedPort<'_>, secured: String, open: &str| {
-        if is_stateful(port) { secured } else { open.to_string() }
-    };
-    // Egress rules were applied on the sending node, and ingress rules will be applied on the receiving node.
-    let others = [(INTERFACES, !plan.interfaces.is_empty()), (REMOTE, plan.remote_device().is_some())];
-    let others: Vec<Index> = others.into_iter().filter(|(_, exists)| *exists).map(|(index, _)| index).collect();
-    let senders = plan.ports.iter().map(|port| {
-        format!("{:#010x} : {}", mark_of(port.index), verdict(port, format!("jump egress_{}", port.tap), "continue"))
-    });
-    let receivers = plan.ports.iter().map(|port| {
-        format!("{:#010x} : {}", port.index, verdict(port, format!("goto ingress_{}", port.tap), "accept"))
-    });
-    let others_send = others.iter().map(|index| format!("{:#010x} : continue", mark_of(*index)));
-    let senders: Vec<String> = senders.chain(others_send).collect();
-    let others_receive = others.iter().map(|index| format!("{index:#010x} : accept"));
-    let receivers: Vec<String> = receivers.chain(others_receive).collect();
-    if !senders.is_empty() {
-        push_line!(text, "    meta mark & 0xffff0000 vmap {}", braces(senders));
-        push_line!(text, "    meta mark & 0x0000ffff vmap {}", braces(receivers));
-    }
-    push_line!(text, "  }}");
+    // The egress rules of other senders were applied on their own network or node.
+    push_line!(text, "    meta mark >= {:#010x} jump check_sender", mark_of(PORTS));
+    end_chain(text, &format!("meta mark & 0x0000ffff vmap {}", Set::Ingress));
+    // A chain of its own, so that a packet is dropped if its sender's element is missing.
+    push_line!(text, "  chain check_sender {{");
+    push_line!(text, "    meta mark & 0xffff0000 vmap {}", Set::Egress);
+    end_chain(text, "drop");
     if plan.spec.host_access {
-        from_host(text, plan);
+        from_host(text);
     }
 }
 
@@ -156,27 +183,15 @@ fn is_stateful(port: &PlannedPort<'_>) -> bool {
 }
 
 /// Host traffic is routed, not bridged, so the receiving port is identified by its address.
-fn from_host(text: &mut String, plan: &Plan<'_>) {
-    let mut receivers: BTreeMap<IpAddr, String> = BTreeMap::new();
-    for port in &plan.ports {
-        let verdict = if is_stateful(port) { format!("goto ingress_{}", port.tap) } else { "accept".to_string() };
-        for address in &port.state.addresses {
-            receivers.entry(address.addr()).or_insert_with(|| verdict.clone());
-        }
-    }
+fn from_host(text: &mut String) {
     push_line!(text, "  chain from_host {{");
-    for (family, v6, host) in [("ip", false, IpAddr::V4(HOST_V4)), ("ip6", true, IpAddr::V6(HOST_V6))] {
-        let of_family = receivers.iter().filter(|(address, _)| address.is_ipv6() == v6);
-        let all: Vec<String> = of_family.map(|(address, verdict)| format!("{address} : {verdict}")).collect();
-        if !all.is_empty() {
-            push_line!(text, "    {family} saddr {host} {family} daddr vmap {}", braces(all));
-        }
-    }
+    push_line!(text, "    ip saddr {HOST_V4} ip daddr vmap {}", Set::HostV4);
+    push_line!(text, "    ip6 saddr {HOST_V6} ip6 daddr vmap {}", Set::HostV6);
     end_chain(text, "drop");
 }
 
 /// The node's own services: DHCP, DNS and metadata for ports; neighbour discovery and ping for all local senders.
-fn input(text: &mut String, plan: &Plan<'_>) {
+fn input(text: &mut String) {
     let lowest = mark_of(PORTS);
     base_chain(text, "input", "filter hook input priority filter; policy drop");
     let ours = format!("iifname {BRIDGE} meta mark >= {lowest:#010x}");
@@ -192,24 +207,18 @@ fn input(text: &mut String, plan: &Plan<'_>) {
     push_line!(text, "    ct state related accept");
     push_line!(text, "  }}");
     // The services identify a port by the rewritten destination address of its datagrams.
-    datagrams(text, plan, ("datagrams", "ip"), |index| marker_address(index).into());
-    datagrams(text, plan, ("datagrams_v6", "ip6"), |index| marker_address_v6(index).into());
+    datagrams(text, "datagrams", "ip", Set::MarkersV4);
+    datagrams(text, "datagrams_v6", "ip6", Set::MarkersV6);
     // A connection is bound to the tap that opened it, so another guest cannot inject packets.
     push_line!(text, "  chain metadata {{");
-    if !plan.ports.is_empty() {
-        push_line!(text, "    ct mark 0 ct mark set meta mark");
-        let same = plan.ports.iter().map(|port| format!("{0:#010x} . {0:#010x}", mark_of(port.index)));
-        push_line!(text, "    ct mark . meta mark {} accept", braces(same));
-    }
+    push_line!(text, "    ct mark 0 ct mark set meta mark");
+    push_line!(text, "    ct mark . meta mark {} accept", Set::EqualMarks);
     end_chain(text, "drop");
 }
 
-fn datagrams(text: &mut String, plan: &Plan<'_>, (name, family): (&str, &str), to: fn(Index) -> IpAddr) {
+fn datagrams(text: &mut String, name: &str, family: &str, markers: Set) {
     push_line!(text, "  chain {name} {{");
-    if !plan.ports.is_empty() {
-        let known = plan.ports.iter().map(|port| format!("{:#010x} : {}", mark_of(port.index), to(port.index)));
-        push_line!(text, "    {family} daddr set meta mark map {} accept", braces(known));
-    }
+    push_line!(text, "    {family} daddr set meta mark map {markers} accept");
     end_chain(text, "drop");
 }
 

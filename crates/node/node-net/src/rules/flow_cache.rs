@@ -6,9 +6,11 @@
 //!
 //! The netdev table names devices that must exist, so it is installed separately (`node/flow_cache.rs`).
 
+use super::parts::{Field, Parts};
+use super::sets::Set;
 use super::{base_chain, braces, end_chain, mark_of};
-use crate::names::{Mac, UPLINK};
-use crate::plan::{Plan, REMOTE};
+use crate::names::UPLINK;
+use crate::plan::{Plan, PlannedPort, REMOTE};
 use crate::rtnetlink::Links;
 
 /// The name of the netdev table.
@@ -60,23 +62,22 @@ pub(crate) fn list_sets() -> impl Iterator<Item = String> {
     VERSIONS.iter().flat_map(|headers| [SENT, RECEIVED].map(|direction| format!("{direction}_{}", headers.name)))
 }
 
-/// Writes the chain of the bridge table that marks frames whose treatment depends only on their key.
-pub(super) fn write_mark_chain(text: &mut String, plan: &Plan<'_>) {
-    if plan.spec.uplink.is_none() || plan.ports.is_empty() {
+pub(super) fn add_port(parts: &mut Parts, plan: &Plan<'_>, port: &PlannedPort<'_>) {
+    if plan.spec.uplink.is_none() {
         return;
     }
-    let mut local = Vec::new();
-    let mut senders = Vec::new();
-    let mut receivers = Vec::new();
-    for port in &plan.ports {
-        local.push(port.mac);
-        local.extend(port.state.allowed_pairs.iter().filter_map(|pair| Mac::parse(pair.mac.as_deref()?)));
-        // Only a port's own MAC address is cached: any other may move to another port at any time.
-        receivers.push(format!("{:#010x} . {}", mark_of(REMOTE) | u32::from(port.index), port.mac));
-        // The cache does not rewrite packets.
-        if port.state.qos.as_ref().is_none_or(|qos| qos.dscp.is_none()) {
-            senders.push(format!("{:#010x} . {}", mark_of(port.index) | u32::from(REMOTE), port.mac));
-        }
+    // Only a port's own MAC address is cached: any other may move to another port at any time.
+    parts.add(Set::CachedReceivers, [Field::Mark(mark_of(REMOTE) | u32::from(port.index)), Field::Mac(port.mac)]);
+    // The cache does not rewrite packets.
+    if port.state.qos.as_ref().is_none_or(|qos| qos.dscp.is_none()) {
+        parts.add(Set::CachedSenders, [Field::Mark(mark_of(port.index) | u32::from(REMOTE)), Field::Mac(port.mac)]);
+    }
+}
+
+/// Writes the chain of the bridge table that marks frames whose treatment depends only on their key.
+pub(super) fn write_mark_chain(text: &mut String, plan: &Plan<'_>) {
+    if plan.spec.uplink.is_none() {
+        return;
     }
     let record = format!("meta mark set {RECORD_MARK:#x}");
     base_chain(text, "caching", &format!("filter hook forward priority {MARK_PRIORITY}"));
@@ -86,11 +87,10 @@ pub(super) fn write_mark_chain(text: &mut String, plan: &Plan<'_>) {
     push_line!(text, "    {TCP_CONTROL} accept");
     // DHCP is limited by rate, and filtered by content.
     push_line!(text, "    udp dport {{ 67, 68, 546, 547 }} accept");
-    if !senders.is_empty() {
-        // The bridge also floods the frames for a silent local port to the uplink.
-        push_line!(text, "    meta mark . ether saddr {} ether daddr != {} {record}", braces(senders), braces(local));
-    }
-    end_chain(text, &format!("meta mark . ether daddr {} {record}", braces(receivers)));
+    // The bridge also floods the frames for a silent local port to the uplink.
+    let to_site = format!("ether daddr != {} ether daddr != {}", Set::PortMacs, Set::PairMacs);
+    push_line!(text, "    meta mark . ether saddr {} {to_site} {record}", Set::CachedSenders);
+    end_chain(text, &format!("meta mark . ether daddr {} {record}", Set::CachedReceivers));
 }
 
 /// The sets and chains of the netdev table for the devices in `found`. Empty without an uplink or a tap.

@@ -3,30 +3,39 @@
 //! Each node serves its own guests: DHCP, DNS, router advertisements and the gateway's MAC address. Requests for these
 //! do not cross the overlay, and neither do frames that spoof a local MAC address.
 
-use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use ipnet::IpNet;
 
+use super::parts::{Field, Parts};
+use super::sets::Set;
 use super::{braces, discovery, end_chain, mark_of, uplink};
-use crate::names::Mac;
-use crate::plan::{INTERFACES, Plan, REMOTE};
+use crate::plan::{INTERFACES, Plan, PlannedPort, REMOTE};
+
+pub(super) fn add_network(parts: &mut Parts, plan: &Plan<'_>) {
+    for mac in plan.interfaces.iter().map(|interface| interface.mac).chain([plan.bridge_mac]) {
+        parts.add(Set::LocalMacs, [Field::Mac(mac)]);
+    }
+}
+
+pub(super) fn add_port(parts: &mut Parts, plan: &Plan<'_>, port: &PlannedPort<'_>) {
+    parts.add(Set::PortMacs, [Field::Mac(port.mac)]);
+    port.list_pair_macs().for_each(|mac| parts.add(Set::PairMacs, [Field::Mac(mac)]));
+    // Over an uplink the bridge follows a port like a switch: the source of a migration describes it until its
+    // stale copy is deleted.
+    if plan.spec.uplink.is_none() {
+        parts.add(Set::LocalMacs, [Field::Mac(port.mac)]);
+    }
+}
 
 pub(super) fn from_remote(text: &mut String, plan: &Plan<'_>) {
     if plan.remote_device().is_none() {
         return;
     }
-    let pairs = plan.ports.iter().flat_map(|port| &port.state.allowed_pairs);
-    let virtual_macs: BTreeSet<Mac> = pairs.filter_map(|pair| Mac::parse(pair.mac.as_deref()?)).collect();
-    // Over an uplink the bridge follows a port like a switch: the source of a migration describes it until its
-    // stale copy is deleted.
-    let ports = plan.ports.iter().map(|port| port.mac).filter(|_| plan.spec.uplink.is_none());
-    let interfaces = plan.interfaces.iter().map(|interface| interface.mac);
-    let local: BTreeSet<Mac> =
-        ports.chain(interfaces).chain([plan.bridge_mac]).filter(|mac| !virtual_macs.contains(mac)).collect();
     push_line!(text, "  chain from_afar {{"); // compatibility
     push_line!(text, "    meta mark set {:#010x}", mark_of(REMOTE));
-    push_line!(text, "    ether saddr {} drop", braces(local));
+    // A virtual MAC address may be on any node.
+    push_line!(text, "    ether saddr {} ether saddr != {} drop", Set::LocalMacs, Set::PairMacs);
     uplink::check_frame(text, plan);
     discovery::readdress(text, plan);
     end_chain(text, "accept");

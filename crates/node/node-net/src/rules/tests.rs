@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use driver::{Direction, GroupId, Protocol, Remote, Rule};
 
 use super::*;
+use crate::plan::Plan;
 use crate::tests::samples;
 
 #[test]
@@ -36,7 +37,8 @@ fn the_whole_ruleset() {
     samples::edit(&mut state, 1).secured = false;
     let numbers = state.ports.iter().map(|port| port.id).zip([3, 4]).collect::<BTreeMap<_, _>>();
     let plan = Plan::of(&state, &numbers).unwrap();
-    let text = network_ruleset(&plan).replace(&plan.ports[0].tap, "TAP_A").replace(&plan.ports[1].tap, "TAP_B");
+    let text =
+        Ruleset::of(&plan).format(&plan).replace(&plan.ports[0].tap, "TAP_A").replace(&plan.ports[1].tap, "TAP_B");
     let text = text.replace(&plan.interfaces[0].outside, "INTERFACE");
     let golden = include_str!("golden.nft");
     assert!(text == golden, "the rules differ from golden.nft; they are now:\n{text}");

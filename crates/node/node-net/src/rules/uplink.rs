@@ -8,11 +8,13 @@ use std::net::IpAddr;
 
 use driver::Subnet;
 
+use super::parts::Parts;
+use super::sets::Set;
 use super::{braces, end_chain, mark_of};
 use crate::dhcp::Lease;
 use crate::dhcpv6;
 use crate::names::UPLINK;
-use crate::plan::{Gateway, Index, Plan, PlannedPort, REMOTE};
+use crate::plan::{Gateway, Plan, PlannedPort, REMOTE};
 use crate::router::fencing::HARDWARE_TYPE;
 
 /// The EtherTypes of 802.1Q, 802.1ad and its two predecessors, flow control, LACP, 802.1X and LLDP.
@@ -28,10 +30,46 @@ struct Dhcp {
     server_port: u16,
     /// The first byte of a server's message to a relay agent.
     relayed_reply: u8,
+    served: Set,
+    unserved: Set,
 }
 
-const DHCP_V4: Dhcp = Dhcp { family: "ipv4", client_port: 68, server_port: 67, relayed_reply: 2 };
-const DHCP_V6: Dhcp = Dhcp { family: "ipv6", client_port: 546, server_port: 547, relayed_reply: 13 };
+const DHCP_V4: Dhcp = Dhcp {
+    family: "ipv4",
+    client_port: 68,
+    server_port: 67,
+    relayed_reply: 2,
+    served: Set::ServedV4,
+    unserved: Set::UnservedV4,
+};
+const DHCP_V6: Dhcp = Dhcp {
+    family: "ipv6",
+    client_port: 546,
+    server_port: 547,
+    relayed_reply: 13,
+    served: Set::ServedV6,
+    unserved: Set::UnservedV6,
+};
+
+pub(super) fn add_network(parts: &mut Parts, plan: &Plan<'_>) {
+    if plan.spec.uplink.is_some() {
+        parts.add_marks(Set::DhcpServers, REMOTE);
+        parts.add_marks(Set::DhcpPeers, REMOTE);
+    }
+}
+
+pub(super) fn add_port(parts: &mut Parts, plan: &Plan<'_>, port: &PlannedPort<'_>) {
+    if plan.spec.uplink.is_none() {
+        return;
+    }
+    // The site's server may be a guest, on any node.
+    let role = if port.state.secured { Set::SecuredPorts } else { Set::DhcpServers };
+    let v4 = if Lease::of(plan, port).is_some() { Set::ServedV4 } else { Set::UnservedV4 };
+    let v6 = if dhcpv6::Settings::of(plan).is_some() { Set::ServedV6 } else { Set::UnservedV6 };
+    for set in [Set::DhcpPeers, role, v4, v6] {
+        parts.add_marks(set, port.index);
+    }
+}
 
 /// Writes the chains of the bridge table that [`check_frame`] calls. They are split by protocol, so that an ordinary
 /// packet passes three rules.
@@ -101,8 +139,8 @@ pub(super) fn check_services(text: &mut String, plan: &Plan<'_>) {
         push_line!(text, "    {advert} accept");
     } else {
         // The guest would prefer addresses that its port cannot use, or leave the router that it was given.
-        let secured = select_ports(plan, |port| port.state.secured);
-        write_rule(text, advert, &[REMOTE], &secured, "drop");
+        let from_site = format!("meta mark & 0xffff0000 == {:#010x}", mark_of(REMOTE));
+        push_line!(text, "    {advert} {from_site} meta mark & 0x0000ffff {} drop", Set::SecuredPorts);
     }
 }
 
@@ -111,46 +149,28 @@ pub(super) fn write_service_chain(text: &mut String, plan: &Plan<'_>) {
     if plan.spec.uplink.is_none() {
         return;
     }
-    let has_dhcpv6 = dhcpv6::Settings::of(plan).is_some();
     push_line!(text, "  chain site_dhcp {{");
-    write_dhcp_rules(text, plan, &DHCP_V4, |port| Lease::of(plan, port).is_some());
-    write_dhcp_rules(text, plan, &DHCP_V6, |_| has_dhcpv6);
+    write_dhcp_rules(text, &DHCP_V4);
+    write_dhcp_rules(text, &DHCP_V6);
     push_line!(text, "  }}");
 }
 
-fn write_dhcp_rules(text: &mut String, plan: &Plan<'_>, dhcp: &Dhcp, is_served: impl Fn(&PlannedPort<'_>) -> bool) {
-    let Dhcp { family, client_port, server_port, relayed_reply } = dhcp;
+fn write_dhcp_rules(text: &mut String, dhcp: &Dhcp) {
+    let Dhcp { family, client_port, server_port, relayed_reply, served, unserved } = *dhcp;
     let to_client = format!("meta nfproto {family} udp dport {client_port}");
     let to_server = format!("meta nfproto {family} udp dport {server_port}");
     let request = format!("{to_server} udp sport {client_port}");
-    let served = select_ports(plan, &is_served);
-    let unserved = select_ports(plan, |port| !is_served(port));
-    let secured = select_ports(plan, |port| port.state.secured);
-    // The site's server may be a guest, on any node.
-    let mut servers = select_ports(plan, |port| !port.state.secured);
-    servers.push(REMOTE);
-    let all = [secured.as_slice(), &servers].concat();
 
     // The bridge table checks only the source port, which clients and relay agents may ignore.
-    write_rule(text, &to_client, &secured, &all, "drop");
-    write_rule(text, &format!("{to_server} @th,64,8 {relayed_reply}"), &secured, &all, "drop");
-    write_rule(text, &request, &served, &servers, "drop");
-    write_rule(text, &to_client, &servers, &served, "drop");
-    write_rule(text, &request, &unserved, &servers, "accept");
-    write_rule(text, &format!("{to_client} udp sport {server_port}"), &servers, &unserved, "accept");
-}
-
-fn select_ports(plan: &Plan<'_>, is_selected: impl Fn(&PlannedPort<'_>) -> bool) -> Vec<Index> {
-    plan.ports.iter().filter(|port| is_selected(port)).map(|port| port.index).collect()
+    write_rule(text, &to_client, Set::SecuredPorts, Set::DhcpPeers, "drop");
+    write_rule(text, &format!("{to_server} @th,64,8 {relayed_reply}"), Set::SecuredPorts, Set::DhcpPeers, "drop");
+    write_rule(text, &request, served, Set::DhcpServers, "drop");
+    write_rule(text, &to_client, Set::DhcpServers, served, "drop");
+    write_rule(text, &request, unserved, Set::DhcpServers, "accept");
+    write_rule(text, &format!("{to_client} udp sport {server_port}"), Set::DhcpServers, unserved, "accept");
 }
 
 /// Writes a rule for packets from any of `senders` to any of `receivers`.
-fn write_rule(text: &mut String, matches: &str, senders: &[Index], receivers: &[Index], verdict: &str) {
-    // nft rejects an empty set.
-    if senders.is_empty() || receivers.is_empty() {
-        return;
-    }
-    let senders = braces(senders.iter().map(|index| format!("{:#010x}", mark_of(*index))));
-    let receivers = braces(receivers);
+fn write_rule(text: &mut String, matches: &str, senders: Set, receivers: Set, verdict: &str) {
     push_line!(text, "    {matches} meta mark & 0xffff0000 {senders} meta mark & 0x0000ffff {receivers} {verdict}");
 }

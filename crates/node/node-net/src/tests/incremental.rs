@@ -1,12 +1,12 @@
-//! Incremental updates of remote ports.
+//! Incremental updates of remote ports and nodes.
 
 use std::sync::Arc;
 
 use driver::{Direction, Protocol, Rule};
 
 use super::INCREMENTAL_ONLY;
-use super::hosts::{Hosts, reaches};
-use super::lab::{await_that, ip};
+use super::hosts::{Hosts, reaches, underlay};
+use super::lab::{await_that, ip, list_rules};
 use super::physical::{Physical, gateway};
 use super::samples;
 use super::topology::Topology;
@@ -17,19 +17,20 @@ const TAG: &str = "qx";
 
 /// The first host's kernel state as sorted text: rules and their sets, FDB entries and routes.
 fn kernel_state(hosts: &Hosts, topology: &Topology) -> Vec<String> {
-    let tag = Tag::parse(TAG, None).unwrap();
+    let tag = hosts.first.net.tag();
     let networks = topology.networks.iter().map(|(network, _)| (tag.network(network.spec.id), OVERLAY));
     let all = networks.chain([(tag.router(&topology.router.id), ROUTER_OVERLAY), (hosts.host(0), "eth0")]);
     let mut found = Vec::new();
     for (namespace, device) in all {
         let run = |words: &[&str]| programs::run(Some(&namespace), words[0], &words[1..], "").unwrap();
-        let rules = run(&["nft", "list", "ruleset"]);
-        found.extend(rules.split(['\n', ',', '{', '}']).map(|part| format!("{namespace}: {}", part.trim())));
+        found.extend(list_rules(&namespace).iter().map(|object| format!("{namespace}: {object}")));
         let mut lines = run(&["bridge", "fdb", "show", "dev", device]);
         // The device's own MAC address differs each time.
         lines = lines.lines().filter(|line| !line.contains("master br0 permanent")).collect::<Vec<_>>().join("\n");
         for family in ["-4", "-6"] {
             lines += &run(&["ip", family, "route", "show", "table", "all", "proto", "static"]);
+            lines += &run(&["ip", family, "neighbour", "show", "nud", "permanent"]);
+            lines += &run(&["ip", family, "rule"]);
         }
         found.extend(lines.lines().map(|line| format!("{namespace}: {line}")));
     }
@@ -94,6 +95,39 @@ fn incremental_updates_match_full_sync() {
     hosts.first.restart();
     topology.ensure(&hosts);
     assert_eq!(kernel_state(&hosts, &topology), updated);
+}
+
+#[test]
+fn joining_and_leaving_nodes_match_full_sync() {
+    let mut hosts = Hosts::new("qz", &["node-2", "node-3"]);
+    let _world = Physical::new(&hosts, &[0]);
+    let mut topology = Topology::new(126, &[&[0, 1], &[0, 1]], 3);
+    topology.router.has_network_peers = true;
+    gateway(&mut topology, "10", 2);
+    topology.router.routes.push(("10.9.0.0/16".parse().unwrap(), "198.19.127.6".parse().unwrap()));
+    topology.ensure(&hosts);
+    let router = hosts.first.net.tag().router(&topology.router.id);
+    // The third host joins before its endpoint is known, replaces the second, and leaves.
+    for (locations, reachable) in [([1, 2], 2), ([1, 2], 3), ([2, 2], 3), ([1, 1], 3), ([1, 2], 3)] {
+        topology.revision += u64::from(topology.networks.iter().map(|(_, at)| at[1]).ne(locations));
+        for ((_, at), host) in topology.networks.iter_mut().zip(locations) {
+            at[1] = host;
+        }
+        let ensure = |hosts: &Hosts| {
+            for mut state in topology.on(0) {
+                state.remote.underlay = underlay(0, reachable);
+                hosts.ensure(0, &state).unwrap();
+            }
+        };
+        // A full sync would delete this route.
+        ip(Some(&router), "route add unreachable 10.8.0.0/16 proto static");
+        ensure(&hosts);
+        ip(Some(&router), "route delete unreachable 10.8.0.0/16");
+        let updated = kernel_state(&hosts, &topology);
+        hosts.first.restart();
+        ensure(&hosts);
+        assert_eq!(kernel_state(&hosts, &topology), updated, "{locations:?}");
+    }
 }
 
 #[test]

@@ -7,7 +7,7 @@ use std::time::Duration;
 pub(super) use crate::lab::clients::{await_that, http};
 pub(super) use crate::lab::guest::{connect, echoes};
 pub(super) use crate::lab::{Guest, Lab, SILENCE, TIMEOUT, ip, resolvers};
-use crate::{names, netns, rtnetlink};
+use crate::{names, netns, programs, rtnetlink};
 
 impl Lab {
     /// Ensures the network, and starts a guest at each of its first ports.
@@ -24,6 +24,22 @@ impl Lab {
         names.extend(rtnetlink::links(None).unwrap().into_keys().filter(|name| tag.owns_link(name)));
         names
     }
+}
+
+/// The chains and sets of a namespace, without the order of their creation and the buckets of rate limits.
+pub(super) fn list_rules(namespace: &str) -> Vec<String> {
+    let listed = programs::run(Some(namespace), "nft", &["list", "ruleset"], "").unwrap();
+    let mut objects = Vec::new();
+    for (table, body) in listed.split("\n}\n").filter_map(|table| table.split_once('\n')) {
+        for object in body.split("\n\t}").map(str::trim).filter(|object| !object.starts_with("set rate_")) {
+            let (definition, elements) = object.split_once("elements = {").unwrap_or((object, ""));
+            let mut elements: Vec<&str> = elements.split([',', '}']).map(str::trim).collect();
+            elements.sort_unstable();
+            objects.push(format!("{table} {definition} {}", elements.join(", ")));
+        }
+    }
+    objects.sort_unstable();
+    objects
 }
 
 /// The environment variable that makes a test act as the process to be killed.

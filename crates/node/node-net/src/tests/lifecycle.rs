@@ -10,13 +10,12 @@ use std::time::{Duration, Instant};
 use driver::NetworkState;
 
 use super::frames;
-use super::lab::{Lab, VICTIM, echoes, ip, kill_during};
+use super::lab::{Lab, VICTIM, echoes, ip, kill_during, list_rules};
 use super::samples::{self, join};
 use crate::{Config, NetError, NodeNet, names, netns, programs, rtnetlink};
 
-fn rules_and_addresses(namespace: &str) -> (String, String) {
-    let run = |name, arguments: &[&str]| programs::run(Some(namespace), name, arguments, "").unwrap();
-    (run("nft", &["list", "ruleset"]), run("ip", &["-o", "address", "show"]))
+fn rules_and_addresses(namespace: &str) -> (Vec<String>, String) {
+    (list_rules(namespace), programs::run(Some(namespace), "ip", &["-o", "address", "show"], "").unwrap())
 }
 
 #[test]
