@@ -5,6 +5,7 @@
 //! has ten times the entries.
 
 mod gateways;
+mod resync;
 mod tenants;
 mod uplinks;
 
@@ -24,7 +25,7 @@ type Cost = [u64; COUNTS.len()];
 
 /// The most that each request may cost in the small cell. Raise a figure only for a reason that its commit states.
 const BUDGETS: [(Request, Cost); 6] = [
-    (Request::Create, [3, 3_500, 4_000, 3_100, 600_000]),
+    (Request::Create, [3, 3_500, 3_500, 2_950, 560_000]),
     (Request::AttachVolume, [3, 3_050, 620, 2_350, 275_000]),
     (Request::AttachNic, [2, 2_750, 5_500, 3_700, 640_000]),
     (Request::FloatingIp, [1, 1_400, 2_100, 1_650, 225_000]),

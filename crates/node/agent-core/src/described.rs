@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use driver::trunk::TrunkPeer;
 use driver::{GroupId, GroupState, GuestId, GuestSpec, NetworkId, NetworkSpec, NetworkState, Nic, PortId, PortState};
+use node_spec::summary::{GroupSummary, PortSummary};
 use node_spec::{GroupChange, RouterState, VersionedState};
 
 use crate::entry::Entry;
@@ -25,6 +26,10 @@ pub struct Descriptions {
     pub networks: Vec<VersionedState<NetworkSpec>>,
     /// Ports of guests of this node.
     pub ports: Vec<VersionedState<PortState>>,
+    /// Further ports, which the node probably has.
+    pub port_summaries: Vec<PortSummary>,
+    /// Groups whose members it probably has.
+    pub group_summaries: Vec<GroupSummary>,
     /// All members of groups.
     pub groups: Vec<VersionedState<GroupState>>,
     /// Differences in the members of groups.
@@ -52,12 +57,21 @@ impl Descriptions {
             .chain(ports)
             .chain(groups)
             .chain(changes)
+            .chain(self.port_summaries.iter().map(|summary| summary.span.revision))
+            .chain(self.group_summaries.iter().map(|summary| summary.span.revision))
             .chain(gone)
             .chain(routers)
             .chain(others)
             .max()
             .map(Generation::of)
     }
+}
+
+/// The resources that do not match their summaries.
+#[derive(Default)]
+pub(crate) struct Mismatches {
+    pub(crate) ports: Vec<PortId>,
+    pub(crate) groups: Vec<GroupId>,
 }
 
 /// The handling of a [`GroupChange`].
@@ -91,6 +105,11 @@ fn update_if_newer<T>(known: &mut VersionedState<T>, update: &VersionedState<T>)
     }
 }
 
+/// The content of `copy` as a description of `revision`. An even newer copy retains its own.
+fn confirm<T>(copy: &VersionedState<T>, revision: u64) -> VersionedState<T> {
+    VersionedState { revision: revision.max(copy.revision), value: Arc::clone(&copy.value) }
+}
+
 /// The logged network state.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct NetworkStore {
@@ -108,6 +127,25 @@ pub(crate) struct NetworkStore {
 }
 
 impl NetworkStore {
+    /// Replaces the matching summaries in `update` by the descriptions that they stand for. These then supersede late
+    /// commands and entries that are being logged, as if they had been sent.
+    pub(crate) fn expand_summaries(&self, update: &mut Descriptions) -> Mismatches {
+        let mut mismatches = Mismatches::default();
+        for summary in std::mem::take(&mut update.port_summaries) {
+            match self.ports.get(summary.network, summary.port).filter(|copy| summary.matches(copy)) {
+                Some(copy) => update.ports.push(confirm(copy, summary.span.revision)),
+                None => mismatches.ports.push(summary.port),
+            }
+        }
+        for summary in std::mem::take(&mut update.group_summaries) {
+            match self.groups.get(&summary.group).filter(|copy| summary.matches(copy)) {
+                Some(copy) => update.groups.push(confirm(copy, summary.span.revision)),
+                None => mismatches.groups.push(summary.group),
+            }
+        }
+        mismatches
+    }
+
     pub(crate) fn network_changed(&mut self, update: &VersionedState<NetworkSpec>) -> bool {
         is_change(self.networks.get_mut(&update.value.id), update)
     }

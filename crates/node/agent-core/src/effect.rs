@@ -36,6 +36,8 @@ pub struct NetworksApplied {
     pub networks_behind: Vec<NetworkId>,
     /// The same for the members of groups.
     pub groups_behind: Vec<GroupId>,
+    /// Ports that do not match their summaries.
+    pub ports_behind: Vec<PortId>,
 }
 
 impl NetworksApplied {

@@ -150,17 +150,23 @@ impl Core {
     }
 
     /// Handles network descriptions sent without a guest command.
-    pub(crate) fn describe(&mut self, ticket: Ticket, update: Descriptions, out: &mut Vec<Effect>) {
+    pub(crate) fn describe(&mut self, ticket: Ticket, mut update: Descriptions, out: &mut Vec<Effect>) {
         if let Some(refusal) = update.generation().and_then(|generation| self.check_generation(generation)) {
             return out.push(Effect::ReplyNetworks(ticket, Err(refusal)));
         }
+        let mismatches = self.state.described.expand_summaries(&mut update);
         let of_ports = update.ports.iter().map(|port| port.value.network);
         let (touched, networks_behind) = self.apply_remote_update(update.remote, out);
         let mut networks: BTreeSet<_> =
             update.networks.iter().map(|network| network.value.id).chain(of_ports).collect();
         let (ports, ports_unknown) = self.accepted_ports(&update.ports, &update.networks);
         networks.extend(ports.iter().flat_map(|port| self.state.described.networks_changed_by(&port.value)));
-        let mut skipped = NetworksApplied { ports_unknown, networks_behind, groups_behind: Vec::new() };
+        let mut skipped = NetworksApplied {
+            ports_unknown,
+            networks_behind,
+            groups_behind: mismatches.groups,
+            ports_behind: mismatches.ports,
+        };
 
         // A network without guests would never be removed again: the description may have overtaken a removal.
         let mut joined: BTreeSet<_> =

@@ -37,6 +37,13 @@ struct RemotePorts {
 }
 
 impl RemotePorts {
+    /// Whether the difference `update`, which starts at `since`, makes this copy current.
+    fn is_base_of(&self, update: &LocationUpdate, since: u64) -> bool {
+        !self.lacks_routers
+            && self.revision >= since
+            && update.summary().is_none_or(|summary| summary.matches(self.revision, self.table.ports(), &self.routers))
+    }
+
     /// Returns whether anything changed.
     fn update_routers(&mut self, routers: &RouterUpdates) -> bool {
         self.lacks_routers = *routers == RouterUpdates::Absent;
@@ -131,12 +138,12 @@ impl RemoteCache {
         for update in locations {
             update.peers.iter().for_each(|peer| self.peers.describe(peer));
             let known = self.networks.get(&update.network);
-            let (cached, lacks_routers) = (known.map(|it| it.revision), known.is_some_and(|it| it.lacks_routers));
+            let cached = known.map(|known| known.revision);
             match (update.base, cached) {
                 (UpdateBase::Since(_), Some(cached)) if cached >= update.revision => continue,
                 (UpdateBase::Complete | UpdateBase::Any, Some(cached)) if cached > update.revision => continue,
                 (UpdateBase::Any, None) => continue,
-                (UpdateBase::Since(since), cached) if lacks_routers || cached.is_none_or(|cached| cached < since) => {
+                (UpdateBase::Since(since), _) if known.is_none_or(|known| !known.is_base_of(update, since)) => {
                     changes.behind.push(update.network);
                     continue;
                 }

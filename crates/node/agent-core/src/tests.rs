@@ -2,6 +2,7 @@
 
 mod balancers;
 mod codec;
+mod driver_changes;
 mod groups;
 mod model;
 mod network_removal;

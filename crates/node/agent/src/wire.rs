@@ -127,6 +127,8 @@ pub(crate) fn descriptions(request: sent::ApplyNetworksRequest, shared: SharedUp
     Ok(Descriptions {
         networks: all(request.networks)?,
         ports: all(request.ports)?,
+        port_summaries: all(request.port_summaries)?,
+        group_summaries: all(request.group_summaries)?,
         groups,
         group_changes,
         groups_gone: request.groups_gone.iter().map(gone).collect::<Result<_>>()?,

@@ -6,10 +6,10 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use ipnet::IpNet;
 use proto::agent::v1 as message;
 
+use crate::VersionedState;
 use crate::ids::GroupId;
-use crate::message::{DecodeError, Result, bytes, id};
+use crate::message::{DecodeError, Result, bytes, decode_error, id, parse};
 use crate::sorted_set::SortedSet;
-use crate::{VersionedState, packed};
 
 /// The source addresses of a group's members across the cell.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -46,6 +46,11 @@ impl MemberSet {
     /// IPv4 hosts, IPv6 hosts, then ranges, each in order.
     pub fn iter(&self) -> impl Iterator<Item = IpNet> {
         joined(self.hosts_v4.iter(), self.hosts_v6.iter(), self.ranges.iter())
+    }
+
+    /// The number of members.
+    pub fn count(&self) -> usize {
+        self.hosts_v4.count() + self.hosts_v6.count() + self.ranges.count()
     }
 
     /// The members that are more than one address.
@@ -110,6 +115,34 @@ impl Extend<IpNet> for MemberSet {
     }
 }
 
+// Every node decodes and logs every member, so hosts are converted as arrays, without an `IpNet` for each.
+impl From<&MemberSet> for message::AddressSet {
+    fn from(members: &MemberSet) -> message::AddressSet {
+        let hosts_v4: Vec<_> = members.hosts_v4.to_vec().into_iter().map(u32::to_be_bytes).collect();
+        let hosts_v6: Vec<_> = members.hosts_v6.to_vec().into_iter().map(u128::to_be_bytes).collect();
+        message::AddressSet {
+            hosts_v4: hosts_v4.into_flattened().into(),
+            hosts_v6: hosts_v6.into_flattened().into(),
+            ranges: members.ranges().map(|range| range.to_string()).collect(),
+        }
+    }
+}
+
+impl TryFrom<&message::AddressSet> for MemberSet {
+    type Error = DecodeError;
+    fn try_from(set: &message::AddressSet) -> Result<MemberSet> {
+        let (hosts_v4, rest_v4) = set.hosts_v4.as_chunks::<4>();
+        let (hosts_v6, rest_v6) = set.hosts_v6.as_chunks::<16>();
+        if !rest_v4.is_empty() || !rest_v6.is_empty() {
+            return Err(decode_error("group members that are not valid addresses"));
+        }
+        let mut members = set.ranges.iter().map(|range| parse::<IpNet>(range)).collect::<Result<MemberSet>>()?;
+        members.hosts_v4.insert_all(hosts_v4.iter().copied().map(u32::from_be_bytes).collect());
+        members.hosts_v6.insert_all(hosts_v6.iter().copied().map(u128::from_be_bytes).collect());
+        Ok(members)
+    }
+}
+
 impl PartialEq for MemberSet {
     fn eq(&self, other: &MemberSet) -> bool {
         self.difference(other).chain(other.difference(self)).next().is_none()
@@ -134,34 +167,36 @@ pub struct GroupChange {
     /// The revision of the group afterwards.
     pub revision: u64,
     /// Members, some of which may be known already.
-    pub added: Vec<IpNet>,
+    pub added: MemberSet,
     /// Addresses that are not members.
-    pub removed: Vec<IpNet>,
+    pub removed: MemberSet,
 }
 
 impl GroupChange {
     /// Whether `members` already reflect it.
     pub fn is_reflected_in(&self, members: &MemberSet) -> bool {
-        self.added.iter().all(|member| members.contains(*member))
-            && !self.removed.iter().any(|member| members.contains(*member))
+        self.added.iter().all(|member| members.contains(member))
+            && !self.removed.iter().any(|member| members.contains(member))
     }
 
     /// Applies it to `members`.
     pub fn apply_to(&self, members: &mut MemberSet) {
-        self.removed.iter().for_each(|member| members.remove(*member));
-        members.extend(self.added.iter().copied());
+        self.removed.iter().for_each(|member| members.remove(member));
+        members.hosts_v4.insert_all(self.added.hosts_v4.to_vec());
+        members.hosts_v6.insert_all(self.added.hosts_v6.to_vec());
+        members.ranges.insert_all(self.added.ranges.to_vec());
     }
 
     /// The whole group, if this lists all members.
     pub fn as_complete(&self) -> Option<VersionedState<GroupState>> {
-        let group = || GroupState { id: self.group, members: self.added.iter().copied().collect() };
+        let group = || GroupState { id: self.group, members: self.added.clone() };
         (self.since == 0).then(|| VersionedState::new(self.revision, group()))
     }
 }
 
 impl From<&GroupChange> for message::MemberUpdate {
     fn from(change: &GroupChange) -> message::MemberUpdate {
-        let set = |members: &[IpNet]| (!members.is_empty()).then(|| packed::address_set(members.iter().copied()));
+        let set = |members: &MemberSet| (members.count() > 0).then(|| members.into());
         message::MemberUpdate {
             group: bytes(change.group.as_uuid()),
             since: change.since,
@@ -179,15 +214,15 @@ impl TryFrom<message::MemberUpdate> for GroupChange {
             group: GroupId::from_uuid(id(&update.group)?),
             since: update.since,
             revision: update.revision,
-            added: packed::addresses(&update.added.unwrap_or_default())?,
-            removed: packed::addresses(&update.removed.unwrap_or_default())?,
+            added: MemberSet::try_from(&update.added.unwrap_or_default())?,
+            removed: MemberSet::try_from(&update.removed.unwrap_or_default())?,
         })
     }
 }
 
 impl From<&VersionedState<GroupState>> for message::GroupState {
     fn from(group: &VersionedState<GroupState>) -> message::GroupState {
-        let message::AddressSet { hosts_v4, hosts_v6, ranges } = packed::address_set(group.value.members.iter());
+        let message::AddressSet { hosts_v4, hosts_v6, ranges } = (&group.value.members).into();
         let id = bytes(group.value.id.as_uuid());
         message::GroupState { id, revision: group.revision, hosts_v4, hosts_v6, ranges }
     }
@@ -197,7 +232,7 @@ impl TryFrom<message::GroupState> for VersionedState<GroupState> {
     type Error = DecodeError;
     fn try_from(group: message::GroupState) -> Result<VersionedState<GroupState>> {
         let set = message::AddressSet { hosts_v4: group.hosts_v4, hosts_v6: group.hosts_v6, ranges: group.ranges };
-        let members = packed::addresses(&set)?.into_iter().collect();
+        let members = MemberSet::try_from(&set)?;
         Ok(VersionedState::new(group.revision, GroupState { id: GroupId::from_uuid(id(&group.id)?), members }))
     }
 }

@@ -61,6 +61,7 @@ pub mod rule;
 pub mod security;
 pub mod shared_vec;
 mod sorted_set;
+pub mod summary;
 #[cfg(test)]
 mod tests;
 pub mod trunk;

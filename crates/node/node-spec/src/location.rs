@@ -4,6 +4,7 @@
 //! applies each [`LocationUpdate`] in place. Drivers get its content as a [`PortTable`], which is cheap to copy, and
 //! find the changes by comparing that with the one that they applied last.
 
+mod batch;
 mod block;
 mod hints;
 mod ports;
@@ -12,6 +13,7 @@ mod table;
 mod tests;
 mod update;
 
+pub use batch::batch_ports;
 pub use block::PortLocation;
 pub use ports::{LocationDiff, PortTable};
 pub use table::{LocationTable, PortCount};

@@ -8,7 +8,7 @@ use proto::agent::v1 as message;
 use world::ids::uuid::Uuid;
 
 use crate::ids::{NetworkId, PortId};
-use crate::message::{Result, bytes, decode_error, parse};
+use crate::message::{Result, bytes, decode_error};
 
 /// A list of addresses, each a byte with its length followed by its octets.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -204,21 +204,6 @@ pub fn address_set(members: impl IntoIterator<Item = IpNet>) -> message::Address
     message::AddressSet { hosts_v4: hosts_v4.into(), hosts_v6: hosts_v6.into(), ranges }
 }
 
-/// Unpacks group members: IPv4 hosts, IPv6 hosts, then ranges.
-pub fn addresses(set: &message::AddressSet) -> Result<Vec<IpNet>> {
-    let (v4, rest_v4) = set.hosts_v4.as_chunks::<4>();
-    let (v6, rest_v6) = set.hosts_v6.as_chunks::<16>();
-    if !rest_v4.is_empty() || !rest_v6.is_empty() {
-        return Err(decode_error("group members that are not valid addresses"));
-    }
-    let hosts = v4.iter().map(|octets| IpAddr::from(*octets)).chain(v6.iter().map(|octets| IpAddr::from(*octets)));
-    let mut members: Vec<IpNet> = hosts.map(IpNet::from).collect();
-    for range in &set.ranges {
-        members.push(parse(range)?);
-    }
-    Ok(members)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -252,6 +237,8 @@ mod tests {
     #[test]
     fn members_survive_packing() {
         let members: [IpNet; 3] = ["10.0.0.5/32", "fd00::5/128", "10.1.0.0/16"].map(|text| text.parse().unwrap());
-        assert_eq!(addresses(&address_set(members)).unwrap(), members);
+        let decoded = crate::MemberSet::try_from(&address_set(members)).unwrap();
+        assert_eq!(decoded.iter().collect::<Vec<_>>(), members);
+        assert_eq!(message::AddressSet::from(&decoded), address_set(members));
     }
 }

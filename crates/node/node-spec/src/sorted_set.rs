@@ -49,6 +49,16 @@ impl<T: Copy + Ord> SortedSet<T> {
         self.chunks.iter().flat_map(|(_, chunk)| chunk.iter().copied())
     }
 
+    pub(crate) fn to_vec(&self) -> Vec<T> {
+        let mut values = Vec::with_capacity(self.count());
+        self.chunks.iter().for_each(|(_, chunk)| values.extend_from_slice(chunk));
+        values
+    }
+
+    pub(crate) fn count(&self) -> usize {
+        self.chunks.iter().map(|(_, chunk)| chunk.len()).sum()
+    }
+
     /// The chunk that `value` belongs to, and the result of searching it. `None`: the set is empty.
     fn search(&self, value: T) -> Option<(usize, Result<usize, usize>)> {
         let index = self.chunks.partition_point(|(first, _)| *first <= value).saturating_sub(1);

@@ -17,9 +17,11 @@ mod changes;
 mod dedicated_gateways;
 mod forwardings;
 mod history;
+mod load;
 mod maps;
 mod node_plan;
 mod qos;
+mod summaries;
 mod topics;
 mod tracked;
 mod trunks;
@@ -28,14 +30,12 @@ mod uplinks;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
-use bytes::Bytes;
 use ipnet::IpNet;
 use proto::agent::v1 as wire;
-use store::{Batch, Event, Key, KeyRange, Reader, Record, Revision};
+use store::{Batch, Event, Key, Record};
 use world::ids::uuid::Uuid;
 
 use crate::address_group::AddressGroup;
-use crate::error::NetError;
 use crate::floating::FloatingIp;
 use crate::group::{Remote, SecurityGroup};
 use crate::name::{AddressGroupId, FloatingIpId, GroupId, NetworkId, PortId, QosPolicyId, RouterId, SubnetId};
@@ -52,6 +52,7 @@ pub use activation::ResourcesByNode;
 use assignment::{Assignment, ChangedPage};
 use associations::Associations;
 pub use changes::{ChangeMark, ChangeSet, NodeChanges, NodeName, Topic, Urgency};
+pub use load::TrackedRecords;
 use maps::{decrease_in, increase, remove};
 pub use node_plan::NodePlan;
 use qos::QosUsers;
@@ -59,41 +60,6 @@ use topics::{Subject, Topics};
 use tracked::{Profiles, TrackedPort};
 use trunks::Subports;
 use uplinks::Uplinks;
-
-/// The undecoded records that a [`Tracker`] starts from. Copying them blocks a view far shorter than decoding them.
-#[derive(Debug)]
-pub struct TrackedRecords {
-    revision: u64,
-    groups: Vec<Bytes>,
-    address_groups: Vec<Bytes>,
-    networks: Vec<Bytes>,
-    subnets: Vec<Bytes>,
-    ports: Vec<Bytes>,
-    floating_ips: Vec<Bytes>,
-    routers: Vec<Bytes>,
-    qos_policies: Vec<Bytes>,
-    router_nodes: Vec<(Bytes, Revision)>,
-}
-
-impl TrackedRecords {
-    /// Copies them from this state.
-    pub fn read(reader: &Reader<'_>) -> TrackedRecords {
-        let all = |table: KeyRange| reader.range(table).filter_map(|(_, entry)| entry.record().cloned()).collect();
-        let pages = reader.range(RouterNodes::all());
-        TrackedRecords {
-            revision: reader.revision().as_u64(),
-            groups: all(SecurityGroup::all()),
-            address_groups: all(AddressGroup::all()),
-            networks: all(Network::all()),
-            subnets: all(Subnet::all()),
-            ports: all(Port::all()),
-            floating_ips: all(FloatingIp::all()),
-            routers: all(Router::all()),
-            qos_policies: all(QosPolicy::all()),
-            router_nodes: pages.filter_map(|(_, entry)| Some((entry.record()?.clone(), entry.modified))).collect(),
-        }
-    }
-}
 
 /// Tracks the locations and group memberships of ports.
 #[derive(Debug, Default)]
@@ -123,64 +89,6 @@ pub struct Tracker {
 }
 
 impl Tracker {
-    /// Builds a tracker from this state.
-    pub fn open(reader: &Reader<'_>) -> Result<Tracker, NetError> {
-        Tracker::load(TrackedRecords::read(reader))
-    }
-
-    /// Builds a tracker from these records.
-    pub fn load(records: TrackedRecords) -> Result<Tracker, NetError> {
-        let (revision, ports) = (records.revision, HashMap::with_capacity(records.ports.len()));
-        let mut tracker = Tracker { revision, ports, ..Tracker::default() };
-        let ignored = || ChangeSet { revision, ..ChangeSet::default() };
-        for bytes in records.groups {
-            let group = SecurityGroup::decode(&bytes)?;
-            tracker.group(group.id, Some(&group), &mut ignored());
-        }
-        for bytes in records.address_groups {
-            let group = AddressGroup::decode(&bytes)?;
-            tracker.topics.set_addresses(group.id.on_nodes(), &group.addresses, &mut ignored());
-        }
-        for network in records.networks.iter().filter_map(|bytes| Network::decode(bytes).ok()) {
-            tracker.qos.networks.note(network.id, network.qos_policy);
-            tracker.uplinks.network(network.id, Some(network), &mut ignored());
-        }
-        for bytes in records.subnets {
-            let subnet = Subnet::decode(&bytes)?;
-            tracker.uplinks.subnet(subnet.id, Some(&subnet), &mut ignored());
-        }
-        for bytes in records.ports {
-            let port = Port::decode(&bytes)?;
-            tracker.qos.ports.note(port.id, port.qos_policy);
-            tracker.subports.note(port.id, port.subport());
-            let (id, tracked) = (port.id, tracker.track(port));
-            tracker.count_port(id, None, Some(&tracked), &mut ignored());
-            tracker.ports.insert(id, tracked);
-            tracker.follow_parent(id, &mut ignored());
-        }
-        for bytes in records.floating_ips {
-            let ip = FloatingIp::decode(&bytes)?;
-            tracker.qos.note_floating_ip(ip.id, Some(&ip));
-            tracker.forwarding.extend(ip.forwarding_router().map(|router| (ip.id, router)));
-            tracker.floating.note(ip.id, ip.live_target().map(|to| (to.port, to.router)));
-        }
-        for router in records.routers.iter().filter_map(|bytes| Router::decode(bytes).ok()) {
-            tracker.qos.note_router(router.id, Some(&router));
-        }
-        for policy in records.qos_policies.iter().filter_map(|bytes| QosPolicy::decode(bytes).ok()) {
-            tracker.qos.note_policy(policy.id, Some(&policy));
-        }
-        for (bytes, modified) in records.router_nodes {
-            let page = RouterNodes::decode(&bytes)?;
-            tracker.assign(page.router, &[(page.page, Some((page, modified)))], &mut ignored());
-            // The complete state, which each node receives first, confirms them.
-            tracker.take_activated();
-        }
-        tracker.take_activated();
-        tracker.forget_changes(revision);
-        Ok(tracker)
-    }
-
     /// Adds to `out` those of `networks` that `node` has, with their ports.
     pub fn resend_networks(&self, node: &NodeName, networks: &BTreeSet<NetworkId>, out: &mut ChangeSet) {
         for (id, port) in self.ports_on(node).filter(|(_, port)| networks.contains(&port.profile.network)) {

@@ -52,6 +52,7 @@ pub enum NodeList {
 
 struct CachedNetwork {
     network: Arc<Network>,
+    modified: Revision,
     subnets: Vec<(Arc<Subnet>, Revision)>,
 }
 
@@ -70,7 +71,7 @@ impl<'a> Describer<'a> {
         bridge: impl FnOnce(&str) -> Option<String>,
     ) -> Result<Option<NetworkSpec>, NetError> {
         let reader = self.reader;
-        let Some(CachedNetwork { network, subnets }) = self.cached(id)? else { return Ok(None) };
+        let Some(CachedNetwork { network, subnets, .. }) = self.cached(id)? else { return Ok(None) };
         let uplink = network.provider.as_ref().and_then(|provider| {
             Some(Uplink { bridge: bridge(&provider.physical)?, vlan: provider.vlan, node: node.to_owned() })
         });
@@ -161,7 +162,7 @@ impl<'a> Describer<'a> {
             return Ok(None);
         }
         let Some((wanted, port)) = router.gateway.zip(gateway_port(reader, router.id)?) else { return Ok(None) };
-        let Some(CachedNetwork { network, subnets }) = self.cached(wanted.network)? else { return Ok(None) };
+        let Some(CachedNetwork { network, subnets, .. }) = self.cached(wanted.network)? else { return Ok(None) };
         let subnet_of = |fixed: &FixedIp| subnets.iter().find(|(subnet, _)| subnet.id == fixed.subnet);
         let bridge_of = |node: &str| network.provider.as_ref().and_then(|provider| bridge(node, &provider.physical));
         Ok(Some(Gateway {
@@ -181,12 +182,14 @@ impl<'a> Describer<'a> {
 
     /// The description of a port for its guest's node. `None` if it has no tap. The caller supplies the metadata
     /// documents. A load balancer's port names the load balancer as its guest, and a subport its parent's server.
+    ///
+    /// [`Describer::find_last_write`] must account for every record that this reads.
     pub fn port(&mut self, port: &Port, metadata: Documents) -> Result<Option<PortState>, NetError> {
         let balancer = port.balancer().map(|(balancer, _)| GuestId::from_uuid(*balancer.as_uuid()));
         let parent = trunk::parent_of(self.reader, port)?;
         let server = parent.as_deref().unwrap_or(port).server();
         let Some(guest) = server.filter(|_| !port.is_direct).or(balancer) else { return Ok(None) };
-        let Some(CachedNetwork { network, subnets }) = self.cached(port.network)? else { return Ok(None) };
+        let Some(CachedNetwork { network, subnets, .. }) = self.cached(port.network)? else { return Ok(None) };
         // A port that is down passes nothing: filtering is on, with no rules.
         let up = port.admin_state_up && network.admin_state_up && !port.standard.is_staged();
         let qos_policy = port.qos_policy.or(network.qos_policy);
@@ -212,9 +215,33 @@ impl<'a> Describer<'a> {
         Ok(Some(described))
     }
 
+    /// The last write among the records whose changes cause a push of `port`. Its own was `modified`. `None`: the port
+    /// has no summary, because its description depends on further records or on the configuration.
+    pub fn find_last_write(&mut self, port: &Port, modified: Revision) -> Result<Option<Revision>, NetError> {
+        let reader = self.reader;
+        let Some(cached) = self.cached(port.network)? else { return Ok(None) };
+        let has_further_sources = port.server().is_none()
+            || port.is_direct
+            || port.trunk.is_some()
+            || port.qos_policy.or(cached.network.qos_policy).is_some()
+            || cached.network.provider.is_some()
+            || !floating::list_to_port(reader, port.id)?.is_empty();
+        if has_further_sources {
+            return Ok(None);
+        }
+        // Deleting a subnet writes its network.
+        let subnets = cached.subnets.iter().map(|(_, revision)| *revision);
+        let mut last = subnets.fold(modified.max(cached.modified), Revision::max);
+        for group in &port.groups {
+            let Some(entry) = reader.entry_of::<SecurityGroup>(group) else { return Ok(None) };
+            last = last.max(entry.modified);
+        }
+        Ok(Some(last))
+    }
+
     /// The MTU and the subnets of a network. A deleted one has the default MTU and no subnets.
     pub fn mtu_and_subnets(&mut self, id: NetworkId) -> Result<(u16, Vec<Arc<Subnet>>), NetError> {
-        let Some(CachedNetwork { network, subnets }) = self.cached(id)? else {
+        let Some(CachedNetwork { network, subnets, .. }) = self.cached(id)? else {
             return Ok((crate::network::MTU_DEFAULT, Vec::new()));
         };
         Ok((network.mtu, subnets.iter().map(|(subnet, _)| Arc::clone(subnet)).collect()))
@@ -235,7 +262,9 @@ impl<'a> Describer<'a> {
         if !self.networks.contains_key(&id) {
             let found = self.reader.shared::<Network>(&id)?;
             let known = match found {
-                Some((network, _)) => Some(CachedNetwork { network, subnets: plan::cached_subnets(self.reader, id)? }),
+                Some((network, modified)) => {
+                    Some(CachedNetwork { network, modified, subnets: plan::cached_subnets(self.reader, id)? })
+                }
                 None => None,
             };
             self.networks.insert(id, known);

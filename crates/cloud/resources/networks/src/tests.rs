@@ -12,6 +12,7 @@ mod policies;
 mod pools;
 mod qos;
 mod slaac;
+mod summaries;
 mod trunks;
 mod virtual_ip;
 mod wide;

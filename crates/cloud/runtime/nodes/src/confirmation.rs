@@ -1,7 +1,7 @@
 //! The network state that nodes have confirmed to this coordinator, and the stream that carries it to API processes.
 //!
 //! A confirmation lists exceptions, so it is almost empty for a node that is in sync. It is in memory only: each session
-//! starts with a push of the node's complete state, whose success confirms everything again.
+//! starts with a push that covers the node's whole state, whose success confirms everything again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;

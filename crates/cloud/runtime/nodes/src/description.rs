@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use config::Settings;
 use networks::node::{Describer, NodeList};
 use networks::{NetError, NetworkId, Port, PortId, RouterId, trunk};
+use node_spec::message::bytes;
 use node_spec::{Documents, VersionedState};
 use prost::Message;
 use proto::agent::v1 as wire;
@@ -74,11 +75,20 @@ pub(crate) fn routers(
     described.map(|router| Ok((&VersionedState::new(reader.revision().as_u64(), router?)).into())).collect()
 }
 
+/// A port in a push.
+#[derive(Clone, Copy)]
+pub(crate) struct PushedPort {
+    pub(crate) id: PortId,
+    /// Whether the node probably has it, so that a summary suffices.
+    pub(crate) allows_summary: bool,
+}
+
 /// The networks and ports of one message.
 #[derive(Default)]
 pub(crate) struct NodeDescriptions {
     pub(crate) networks: Vec<wire::NetworkState>,
     pub(crate) ports: Vec<wire::PortState>,
+    pub(crate) port_summaries: Vec<wire::PortSummary>,
     /// How many of the requested ports are described or omitted. The others need a further message.
     pub(crate) ports_handled: usize,
 }
@@ -89,18 +99,30 @@ pub(crate) fn on_node(
     reader: &Reader<'_>,
     node: &str,
     networks: &BTreeSet<NetworkId>,
-    ports: &[PortId],
+    ports: &[PushedPort],
     metadata: MetadataOf,
 ) -> Result<NodeDescriptions, NetError> {
     let mut describer = Describer::new(reader);
     let mut networks = networks.clone();
-    let (mut described, mut ports_handled, mut bytes) = (Vec::with_capacity(ports.len()), 0_usize, 0_usize);
-    while bytes < PORT_BYTES_AT_ONCE
-        && let Some(id) = ports.get(ports_handled)
+    let mut described = Vec::with_capacity(ports.len());
+    let mut port_summaries = Vec::new();
+    let mut ports_handled = 0;
+    let mut port_bytes = 0;
+    while port_bytes < PORT_BYTES_AT_ONCE
+        && let Some(PushedPort { id, allows_summary }) = ports.get(ports_handled)
     {
         ports_handled += 1;
-        let Some((found, _)) = reader.shared::<Port>(id)? else { continue };
+        let Some((found, modified)) = reader.shared::<Port>(id)? else { continue };
         if trunk::node_of(reader, &found)?.as_deref() != Some(node) {
+            continue;
+        }
+        if *allows_summary && let Some(since) = describer.find_last_write(&found, modified)? {
+            port_summaries.push(wire::PortSummary {
+                port: bytes(id.as_uuid()),
+                network: bytes(found.network.as_uuid()),
+                since: since.as_u64(),
+                revision: reader.revision().as_u64(),
+            });
             continue;
         }
         // No command may have described the network of a subport. One that was in flight while the node's mapping changed
@@ -109,11 +131,11 @@ pub(crate) fn on_node(
             networks.insert(found.network);
         }
         if let Some(state) = port(reader, &mut describer, &found, metadata(reader, &found))? {
-            bytes += state.encoded_len();
+            port_bytes += state.encoded_len();
             described.push(state);
         }
     }
     let networks = networks.iter().map(|id| network(reader, &mut describer, node, *id));
     let networks = networks.filter_map(Result::transpose).collect::<Result<Vec<_>, _>>()?;
-    Ok(NodeDescriptions { networks, ports: described, ports_handled })
+    Ok(NodeDescriptions { networks, ports: described, port_summaries, ports_handled })
 }

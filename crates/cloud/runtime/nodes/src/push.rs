@@ -1,8 +1,10 @@
 //! The reconciler that keeps the nodes' network state in sync with the records.
 //!
 //! Each commit yields the descriptions that it may have changed, which are rebuilt and pushed in rounds. A node that
-//! reconnects gets its full state. Port locations and group members are sent as differences, and complete to a node that
-//! reports a gap. `push_schedule.rs` decides when a node gets a push, and from which coordinator.
+//! reconnects gets summaries of its state, or all of it after an agent restart. Port locations and group members are sent as
+//! differences, and complete to a node that reports a gap or a mismatch.
+//!
+//! `push_schedule.rs` decides when a node gets a push, and from which coordinator.
 //!
 //! A push that outlasts its round continues in the background, and delays only the further pushes to its node.
 //!
@@ -172,7 +174,8 @@ impl<'a> Pusher<'a> {
         let (records, endpoints, seen) = caller.view.read(read).await.map_err(|error| error.to_string())?;
         let endpoints = endpoints.map_err(|error| error.to_string())?;
         let feed = Feed::start(world, &caller.view, seen).await;
-        let tracker = Tracker::load(records).map_err(|error| error.to_string())?;
+        // This takes seconds in a large cell, during which sessions and requests need the thread.
+        let tracker = world::blocking::call(|| Tracker::load(records)).map_err(|error| error.to_string())?;
         let settles = Some(world.now() + SETTLES_WITHIN);
         reconciler.assign_vnis().await.map_err(|error| error.to_string())?;
         reconciler.assign_missing(&tracker, &endpoints).await;
@@ -313,7 +316,7 @@ impl<'a> Pusher<'a> {
             let name = NodeName::from(node.as_str());
             self.running.remove(&name);
             self.large.remove(&name);
-            self.state.set_session(&name, session, now);
+            self.state.set_session(&name, session, self.configured.format, now);
             if known.is_none() || session.is_none() {
                 changed.push(node);
             }
@@ -355,7 +358,9 @@ impl<'a> Pusher<'a> {
         self.large.retain(|_, (started, _)| start.since(*started) < LARGE_WAIT_MAX);
         let (mut updates, mut active) = (Updates::new(self.configured.format), 0_usize);
         loop {
-            while active < NODES_AT_ONCE
+            // Calls that start together share one signature, so ended ones are not replaced singly.
+            let limit = if active <= NODES_AT_ONCE / 2 { NODES_AT_ONCE } else { active };
+            while active < limit
                 && self.large.values().map(|(_, bytes)| bytes).sum::<usize>() < LARGE_BYTES_MAX
                 && let Some(due) = self.state.schedule.take(start)
             {
@@ -366,7 +371,6 @@ impl<'a> Pusher<'a> {
                 return;
             }
             let Ok(Some(first)) = self.world.timeout_at(ends, self.ended.recv()).await else { return };
-            // The calls that replace these share one signature.
             let mut next = Some(first);
             while let Some(ended) = next {
                 active -= usize::from(ended.1 > earlier_calls);

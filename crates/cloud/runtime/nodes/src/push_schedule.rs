@@ -4,6 +4,9 @@
 //! over all nodes that have any, and the pause after a sweep grows with its number of calls. So a quiet cell delays
 //! nothing, and a busy one makes a bounded number of calls per second, however fast servers are created.
 //!
+//! Nodes that reconnect with their state are resynchronized one after another, because all of them do so when a
+//! coordinator restarts.
+//!
 //! All coordinators watch the same records, and one push is enough. The first in the node's rendezvous order pushes,
 //! along with the revision that the node is then current to. Each further one waits longer than the previous, then queries
 //! the node, and pushes only if it has made no progress.
@@ -25,6 +28,12 @@ const CALLS_PER_SECOND: u32 = 100;
 const PAUSE_MAX: Duration = Duration::from_secs(10);
 /// The part of a pause that is waived, so that occasional changes never wait.
 const CREDIT: Duration = Duration::from_secs(2);
+/// The part of a resynchronization's delay that is waived, so that a small cell never waits.
+const RESYNC_CREDIT: Duration = Duration::from_millis(200);
+/// The longest such delay. 5,000 nodes with 100 networks each stay below it.
+const RESYNC_DELAY_MAX: Duration = Duration::from_secs(60);
+/// A resynchronization delays the next by the pause of one call, and of another for this many networks.
+const RESYNC_NETWORKS_PER_CALL: u32 = 50;
 /// How often pending changes are left to another coordinator that makes progress. This bounds their size.
 const DEFERRALS_MAX: u32 = 12;
 
@@ -45,7 +54,7 @@ pub(crate) struct Backlog {
     pub(crate) parts: NodeChanges,
     /// The revision from which its differences start.
     pub(crate) after: u64,
-    /// The start of the wait.
+    /// The start of the wait. It is in the future while a resynchronization is delayed.
     since: Mono,
     /// Whether it is not left to other coordinators.
     is_own: bool,
@@ -125,6 +134,8 @@ pub(crate) struct PushSchedule {
     swept: Option<Mono>,
     /// The end of the pause that the batched calls so far have earned.
     paid_until: Mono,
+    /// The same for resynchronizations.
+    resyncs_paid_until: Mono,
 }
 
 impl PushSchedule {
@@ -153,7 +164,7 @@ impl PushSchedule {
         self.nodes.insert(Arc::clone(node), NodeQueue { rank, ..NodeQueue::default() });
     }
 
-    /// Forgets `node`, which gets its complete state when it returns.
+    /// Forgets `node`, which is resynchronized when it returns.
     pub(crate) fn disconnect(&mut self, node: &NodeName) {
         if let Some((urgency, due)) = self.nodes.remove(node).and_then(|queue| queue.slot) {
             self.lanes.lane(urgency).remove(&(due, Arc::clone(node)));
@@ -172,7 +183,16 @@ impl PushSchedule {
 
     /// Adds changes that are newer than revision `after`, if `node` is connected.
     pub(crate) fn add(&mut self, node: &NodeName, now: Mono, after: u64, change: impl FnOnce(&mut NodeChanges)) {
-        self.update(node, |queue| change(&mut queue.backlog.get_or_insert_with(|| Backlog::new(now, after)).parts));
+        self.update(node, |queue| {
+            let backlog = queue.backlog.get_or_insert_with(|| Backlog::new(now, after));
+            // The mark is set aside, to see the urgency of this change alone.
+            let earlier = std::mem::take(&mut backlog.parts.mark);
+            change(&mut backlog.parts);
+            if backlog.parts.mark.urgency == Urgency::Prompt {
+                backlog.since = backlog.since.min(now);
+            }
+            backlog.parts.mark.merge(earlier);
+        });
     }
 
     /// The same for state that only this coordinator knows the node to lack. It is due at once.
@@ -182,6 +202,25 @@ impl PushSchedule {
             change(&mut backlog.parts);
             backlog.parts.mark = ChangeMark { revision: FORCE_PUSH, urgency: Urgency::Prompt };
             backlog.is_own = true;
+        });
+    }
+
+    /// Adds the first push of a session to a node that probably lacks nothing. A prompt change ends its delay.
+    pub(crate) fn add_resync(&mut self, node: &NodeName, now: Mono, after: u64, parts: NodeChanges) {
+        // The limit applies if sessions flap: those that have ended retain their share of the delay.
+        let delay = self.resyncs_paid_until.max(now).since(now).min(RESYNC_DELAY_MAX);
+        let pause = self.pause_after(1) + self.pause_after(parts.networks.len()) / RESYNC_NETWORKS_PER_CALL;
+        self.resyncs_paid_until = now + delay + pause;
+        let since = now + delay.saturating_sub(RESYNC_CREDIT);
+        self.update(node, |queue| queue.backlog = Some(Backlog { parts, ..Backlog::new(since, after) }));
+    }
+
+    /// Ends the delay of a node's resynchronization.
+    pub(crate) fn expedite(&mut self, node: &NodeName, now: Mono) {
+        self.update(node, |queue| {
+            if let Some(backlog) = &mut queue.backlog {
+                backlog.since = backlog.since.min(now);
+            }
         });
     }
 
@@ -341,6 +380,25 @@ mod tests {
         let call = schedule.take(next).unwrap();
         assert_eq!((&call.node, call.backlog.after), (&nodes[7], 5), "it carries the batched changes");
         assert!(schedule.take(next).is_none());
+    }
+
+    #[test]
+    fn resyncs_are_spread_and_yield_to_prompt_changes() {
+        let (mut schedule, nodes) = with_nodes(1000);
+        let start = Mono::START;
+        for node in &nodes {
+            let mark = ChangeMark { revision: 4, urgency: Urgency::Prompt };
+            schedule.add_resync(node, start, 4, NodeChanges { mark, ..NodeChanges::default() });
+            change(&mut schedule, node, start, 5, Urgency::Batched);
+        }
+        assert_eq!(drain(&mut schedule, start), 41);
+        change(&mut schedule, &nodes[998], start, 6, Urgency::Prompt);
+        schedule.expedite(&nodes[999], start);
+        assert_eq!(drain(&mut schedule, start), 2);
+        for round in 1..25 {
+            assert!(drain(&mut schedule, start + ROUND * round) <= 40);
+        }
+        assert!(schedule.is_empty());
     }
 
     #[test]

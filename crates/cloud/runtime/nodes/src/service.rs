@@ -133,7 +133,12 @@ impl NodesService for Service {
         let mut all: Vec<GuestId> = all.map(GuestId::from_uuid).collect();
         all.sort_unstable();
         let balancers = hello.balancers.iter().filter_map(|id| world::ids::uuid::Uuid::from_slice(id).ok());
-        let initial_guests = InitialGuests { all, unknown, balancers: balancers.map(BalancerId::from_uuid).collect() };
+        let initial_guests = InitialGuests {
+            all,
+            unknown,
+            balancers: balancers.map(BalancerId::from_uuid).collect(),
+            synced_revision: hello.synced_revision,
+        };
         let number = sessions.arrived(&node, &hello.endpoint, hello.incarnation, initial_guests);
         if settings.revision() != configured {
             // The configuration watcher may have handled the change before this node was connected.

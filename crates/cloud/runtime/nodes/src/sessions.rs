@@ -53,7 +53,11 @@ impl Nodes {
 
     fn session(&self, node: &str) -> Option<SessionId> {
         let (number, stream) = self.connected.get(node)?.last_key_value()?;
-        Some(SessionId { number: *number, incarnation: stream.incarnation })
+        Some(SessionId {
+            number: *number,
+            incarnation: stream.incarnation,
+            synced_revision: stream.guests.synced_revision,
+        })
     }
 
     /// Counts a connect or disconnect of `node`, and returns its number.
@@ -74,6 +78,8 @@ pub struct SessionId {
     number: u64,
     /// The agent's incarnation, if it reports one.
     pub(crate) incarnation: Option<u64>,
+    /// See [`InitialGuests::synced_revision`].
+    pub(crate) synced_revision: u64,
 }
 
 /// The stream of a connected agent.
@@ -91,6 +97,8 @@ pub(crate) struct InitialGuests {
     pub(crate) all: Vec<GuestId>,
     pub(crate) unknown: Vec<UnknownGuest>,
     pub(crate) balancers: BTreeSet<BalancerId>,
+    /// The revision up to which the agent had their complete network state; 0: none, or it does not say.
+    pub(crate) synced_revision: u64,
 }
 
 impl NodeSessions {

@@ -8,6 +8,7 @@ use proto::agent::v1::agent_service_client::AgentServiceClient;
 use proto::agent::v1::perform_request::Action;
 use proto::agent::v1::shared_update::Subject;
 use proto::agent::v1::{ApplyNetworksRequest, ApplyNetworksResponse, Rule, SharedUpdate, rule};
+use proto::agent::v1::{GroupSummary, LocationSummary, PortSummary};
 use world::ids::uuid::Uuid;
 
 use super::cell::{Cell, Process, build, id};
@@ -93,4 +94,34 @@ fn location_differences_need_a_copy_and_their_digest() {
     assert_eq!(nodes(), ["n2", "n3"]);
     assert!(apply(&process, later()).unwrap().networks_behind.is_empty());
     assert_eq!(nodes(), ["n3", "n4"]);
+}
+
+/// Summaries of the locations, the group and the port 11.
+fn summaries(revision: u64, size: u64) -> ApplyNetworksRequest {
+    let mut update = LocationUpdate::new(network(), UpdateBase::Since(4), revision, &[], &[]).into_message();
+    update.summary = Some(LocationSummary { remote_ports: size, router_bytes: 0 });
+    ApplyNetworksRequest {
+        group_summaries: vec![GroupSummary { group: id(4), since: 4, revision, members: size }],
+        port_summaries: vec![PortSummary { port: id(11), network: id(1), since: 0, revision }],
+        ..request(Subject::Locations(update))
+    }
+}
+
+#[test]
+fn summaries_advance_only_matching_copies() {
+    let cell = Cell::new();
+    let process = start(&cell);
+    let count_behind = |request| {
+        let response = apply(&process, request).unwrap();
+        [response.networks_behind.len(), response.groups_behind.len(), response.ports_behind.len()]
+    };
+    assert_eq!(count_behind(summaries(4, 0)), [1, 1, 0], "it has no copies");
+    apply(&process, locations(UpdateBase::Complete, 5, &[(11, "n1"), (12, "n2"), (13, "n3")])).unwrap();
+    apply(&process, members(0, 5, &[1, 2], &[])).unwrap();
+    assert_eq!(count_behind(summaries(20, 1)), [1, 1, 0], "it has missed a deletion");
+    assert_eq!(count_behind(summaries(20, 2)), [0; 3]);
+    assert_eq!(count_behind(locations(UpdateBase::Since(20), 21, &[(12, "n4")])), [0; 3]);
+    assert_eq!(count_behind(members(20, 21, &[3], &[1])), [0; 3]);
+    let restored = 1 << node_spec::GENERATION_SHIFT;
+    assert_eq!(count_behind(summaries(restored, 2)), [1; 3]);
 }

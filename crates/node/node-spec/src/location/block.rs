@@ -1,8 +1,8 @@
 //! The form of port locations in memory: immutable blocks of a few ports, about 30 bytes for each.
 //!
 //! Ports that arrive together are alike, so a block stores the common prefix of each field once. It consists of the
-//! number of its ports, their ids, the prefix and width of each field, and then the rests of each port's fields. Blocks
-//! never leave the process.
+//! number of its ports, their ids, the prefix and width of each field, and then the rests of each port's fields. Coordinators
+//! also send blocks (`PortBatch`), so their layout is part of the protocol.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use std::sync::Arc;
 use world::ids::uuid::Uuid;
 
 use crate::ids::PortId;
-use crate::packed::{PackedAddresses, put_varint, put_with_length, take_varint, take_with_length};
+use crate::packed::{PackedAddresses, PackedPort, put_varint, put_with_length, take_varint, take_with_length};
 
 /// The most ports in a block: one for each bit of [`Block::live`].
 pub(super) const BLOCK_PORTS: usize = 32;
@@ -73,6 +73,19 @@ impl<'a> Record<'a> {
         Record { port, mac: mac.try_into().unwrap_or_default(), node, addresses, host_name, domain, project }
     }
 
+    /// A port of an update that has these `names`.
+    pub(super) fn from_packed(port: &PackedPort<'a>, names: &'a [String]) -> Record<'a> {
+        Record {
+            port: port.port,
+            mac: port.mac,
+            node: names[port.node].as_bytes(),
+            addresses: port.addresses.as_bytes(),
+            host_name: port.host_name.as_bytes(),
+            domain: names[port.domain].as_bytes(),
+            project: names[port.project].as_bytes(),
+        }
+    }
+
     fn fields(&self) -> [&[u8]; FIELDS] {
         [&self.mac, self.node, self.addresses, self.host_name, self.domain, self.project]
     }
@@ -90,8 +103,19 @@ impl<'a> Record<'a> {
     }
 }
 
+/// The common prefix of a field, and the length of its rests if they all have the same.
+type Column<'a> = (&'a [u8], Option<usize>);
+
+fn take_columns<'a>(rest: &mut &'a [u8]) -> Option<[Column<'a>; FIELDS]> {
+    let mut columns: [Column<'a>; FIELDS] = Default::default();
+    for column in &mut columns {
+        *column = (take_with_length(rest)?, take_varint(rest)?.checked_sub(1));
+    }
+    Some(columns)
+}
+
 /// Some ports of a network.
-#[derive(Clone, Default)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Block {
     pub(super) bytes: Arc<[u8]>,
     /// A bit for each port that has not been removed.
@@ -134,6 +158,20 @@ impl Block {
         Block { bytes: buffer.as_slice().into(), live: u32::MAX >> (BLOCK_PORTS - records.len()) }
     }
 
+    /// Validates the layout of a received block.
+    pub(super) fn decode(bytes: &[u8]) -> Option<Block> {
+        let count = usize::from(*bytes.first()?);
+        let mut rest = bytes.get(1 + count * 16..).filter(|_| (1..=BLOCK_PORTS).contains(&count))?;
+        let columns = take_columns(&mut rest)?;
+        for _ in 0..count {
+            for (_, width) in &columns {
+                let width = width.or_else(|| take_varint(&mut rest))?;
+                rest = rest.get(width..)?;
+            }
+        }
+        rest.is_empty().then(|| Block { bytes: bytes.into(), live: u32::MAX >> (BLOCK_PORTS - count) })
+    }
+
     /// The ids and the fields.
     fn parts(&self) -> (&[[u8; 16]], &[u8]) {
         let Some((count, rest)) = self.bytes.split_first() else { return (&[], &[]) };
@@ -151,16 +189,13 @@ impl Block {
     /// Calls `visit` with the bit and the record of each port in the mask `wanted`.
     pub(super) fn read(&self, wanted: u32, visit: impl FnMut(u32, Record<'_>)) {
         if wanted != 0 {
-            self.try_read(wanted, visit).expect("the bytes are those of `Block::of`");
+            self.try_read(wanted, visit).expect("a block was encoded or validated here");
         }
     }
 
     fn try_read(&self, wanted: u32, mut visit: impl FnMut(u32, Record<'_>)) -> Option<()> {
         let (ids, mut rest) = self.parts();
-        let mut columns: [(&[u8], Option<usize>); FIELDS] = Default::default();
-        for column in &mut columns {
-            *column = (take_with_length(&mut rest)?, take_varint(&mut rest)?.checked_sub(1));
-        }
+        let columns = take_columns(&mut rest)?;
         let mut fields = columns.map(|(prefix, _)| prefix.to_vec());
         for (index, id) in ids.iter().enumerate().take_while(|(index, _)| wanted >> index != 0) {
             for (field, (prefix, width)) in fields.iter_mut().zip(columns) {

@@ -45,6 +45,11 @@ impl PortTable {
         self.blocks.iter().flat_map(|block| locations(block, block.live))
     }
 
+    /// The number of blocks that [`PortTable::differences`] compares.
+    pub fn count_unshared(&self, before: &PortTable) -> usize {
+        self.blocks.unshared(&before.blocks).len()
+    }
+
     /// The changes since `before`. If both are copies from one table, the cost depends only on the changes.
     pub fn differences(&self, before: &PortTable) -> LocationDiff {
         let (mut removed, mut added, none) = (BTreeMap::new(), Vec::new(), Block::default());

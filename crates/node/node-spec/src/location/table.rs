@@ -7,6 +7,7 @@ use std::fmt;
 
 use world::ids::uuid::Uuid;
 
+use super::batch::PortBatch;
 use super::block::{BLOCK_PORTS, Block, PortLocation, Record, RecordBuffer, text};
 use super::hints::Hints;
 use super::ports::PortTable;
@@ -64,15 +65,20 @@ impl LocationTable {
     }
 
     /// Applies `update` regardless of its revision, and calls `counted` with changes that add up to those in each
-    /// node's number of ports. Returns whether anything changed.
+    /// node's number of ports. Returns whether anything changed; the ports of a batch always count as changed.
     pub fn apply(&mut self, update: &LocationUpdate, mut counted: impl FnMut(&str, PortCount)) -> bool {
         let Content { mut records, removed, nodes } = update.content();
         // All count as new, and each known port is subtracted when it is found.
         nodes.into_iter().for_each(|(node, ports)| counted(node, PortCount::Raised(ports)));
+        for (node, ports) in update.batch.list_remote_nodes() {
+            counted(text(node), PortCount::Raised(ports as u32));
+        }
         let mut affected: Vec<(usize, u32)> = match update.base {
             UpdateBase::Complete => self.ports.blocks.iter().map(|block| block.live).enumerate().collect(),
             UpdateBase::Since(_) | UpdateBase::Any => {
-                records.iter().map(|record| record.port).chain(removed).filter_map(|port| self.find(port)).collect()
+                // The ports of a batch are removed, and then added with their blocks.
+                let named = records.iter().map(|record| record.port).chain(removed).chain(update.batch.list_ports());
+                named.filter_map(|port| self.find(port)).collect()
             }
         };
         affected.sort_unstable();
@@ -105,7 +111,23 @@ impl LocationTable {
         } else if !records.is_empty() || !sparse.is_empty() {
             self.append(sparse, &records);
         }
-        has_removed || !records.is_empty()
+        let adopted = self.adopt(&update.batch);
+        has_removed || !records.is_empty() || adopted > 0
+    }
+
+    /// Stores the blocks of `batch`, whose ports must be absent. Returns their number of ports.
+    fn adopt(&mut self, batch: &PortBatch) -> usize {
+        let mut positions = Vec::new();
+        let mut count = 0;
+        for block in batch.list_remote_blocks() {
+            count += block.live.count_ones() as usize;
+            positions.push(self.store(block));
+        }
+        if count > 0 {
+            self.ports.len += count;
+            self.index(&positions, 0, count);
+        }
+        count
     }
 
     /// Writes the ports of the open block and of the blocks at `sparse`, and then `added`, into new blocks.

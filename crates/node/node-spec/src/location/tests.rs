@@ -7,7 +7,7 @@ use proptest::prelude::*;
 use proto::agent::v1 as message;
 use world::ids::uuid::Uuid;
 
-use super::{LocationTable, LocationUpdate, PortCount, PortLocation, PortTable, UpdateBase};
+use super::{LocationTable, LocationUpdate, PortCount, PortLocation, PortTable, UpdateBase, batch_ports};
 use crate::{NetworkId, PortId};
 
 fn port(number: u32) -> PortId {
@@ -143,4 +143,60 @@ fn table_survives_both_formats_and_damage_is_refused() {
     }
     let truncated = message::LocationUpdate { ports: packed.ports.slice(..packed.ports.len() - 1), ..packed };
     assert!(LocationUpdate::decode(truncated, "other").is_err());
+}
+
+#[test]
+fn batches_have_the_effect_of_single_ports() {
+    let mut tables: [(LocationTable, BTreeMap<String, u32>); 2] = Default::default();
+    for step in 0..60_u32 {
+        // Small and large updates overlap, and migrate ports to and from the receiver.
+        let first = step * 131 % 500;
+        let end = first + step * 37 % 170;
+        let ports: Vec<_> = (first..end).map(|number| unusual(number, (number + step) % (step % 5 + 1))).collect();
+        let removed: Vec<_> = (end..end + step * 17 % 300).map(port).collect();
+        let single = update(UpdateBase::Since(1), &ports, &removed).into_message();
+        let mut batched = single.clone();
+        batch_ports(&mut batched);
+        assert_eq!(batched.batch.is_some(), ports.len() >= 64);
+        let [expected, found] = &mut tables;
+        let results = [(expected, single), (found, batched)].map(|((table, counts), sent)| {
+            let before = table.ports().clone();
+            let receiver = format!("node-{}", step / 20);
+            let has_changed =
+                table.apply(&LocationUpdate::decode(sent, &receiver).unwrap(), |node, change| match change {
+                    PortCount::Raised(ports) => *counts.entry(node.to_owned()).or_default() += ports,
+                    PortCount::Lowered => *counts.get_mut(node).unwrap() -= 1,
+                });
+            assert!(has_changed || *table.ports() == before);
+            let diff = table.ports().differences(&before);
+            let located: Vec<_> = (0..700).map(|number| table.get(port(number))).collect();
+            (table.ports().len(), counts.clone(), located, by_port(diff.added), diff.removed)
+        });
+        assert!(results[0] == results[1], "step {step}");
+    }
+}
+
+#[test]
+fn batch_is_smaller_and_damage_never_panics() {
+    let ports: Vec<_> = (0..64).map(|number| location(number, number % 16)).collect();
+    let mut sent = update(UpdateBase::Since(1), &ports, &[]).into_message();
+    let single_bytes = prost::Message::encoded_len(&sent);
+    batch_ports(&mut sent);
+    assert!(prost::Message::encoded_len(&sent) * 4 < single_bytes * 3);
+
+    let whole = sent.batch.clone().unwrap();
+    let decode = |blocks: &[u8]| {
+        let batch = Some(message::PortBatch { blocks: blocks.to_vec().into(), ..whole.clone() });
+        LocationUpdate::decode(message::LocationUpdate { batch, ..sent.clone() }, "other")
+    };
+    for position in 0..whole.blocks.len() {
+        assert!(decode(&whole.blocks[..position]).is_err());
+        let mut damaged = whole.blocks.to_vec();
+        damaged[position] ^= 0xa1;
+        if let Ok(accepted) = decode(&damaged) {
+            let mut table = LocationTable::default();
+            table.apply(&accepted, |_, _| {});
+            assert_eq!(table.ports().iter().count(), ports.len());
+        }
+    }
 }

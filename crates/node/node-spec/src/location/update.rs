@@ -6,12 +6,14 @@ use std::net::IpAddr;
 use bytes::Bytes;
 use proto::agent::v1 as message;
 
+use super::batch::PortBatch;
 use super::block::{PortLocation, Record, text};
 use super::ports::PortTable;
 use crate::ids::{NetworkId, PortId};
 use crate::message::{DecodeError, Result, all, bytes, decode_error, id};
 use crate::packed::{self, LocationWriter, PackedAddresses, PackedPort};
 use crate::router_nodes::RouterNodeUpdate;
+use crate::summary::LocationSummary;
 use crate::underlay::{PeerRecord, decode_peers};
 
 /// The state that an update applies to.
@@ -53,6 +55,8 @@ pub struct LocationUpdate {
     receiver: Vec<usize>,
     /// Whether the ports are known to be ordered by id, without duplicates.
     is_ordered: bool,
+    /// The ports that arrived as blocks. They are not in its [`Content`].
+    pub(super) batch: PortBatch,
     packed: message::LocationUpdate,
 }
 
@@ -116,6 +120,7 @@ impl Packer {
             routers,
             receiver: Vec::new(),
             is_ordered: false,
+            batch: PortBatch::default(),
             packed,
         }
     }
@@ -163,6 +168,12 @@ impl LocationUpdate {
             is_ordered &= std::mem::replace(&mut previous, id) < id;
         }
         packed::removed(&packed).map(|_| ())?;
+        let batch = match &packed.batch {
+            None => Some(PortBatch::default()),
+            // A port in both forms would be stored twice.
+            Some(batch) => PortBatch::decode(batch, receiver).filter(|_| packed.ports.is_empty()),
+        };
+        let batch = batch.ok_or_else(|| decode_error("a malformed batch of ports"))?;
         let routers = all(std::mem::take(&mut packed.routers))?;
         let is_all = std::mem::take(&mut packed.has_all_routers);
         let names = packed.names.iter().enumerate();
@@ -174,8 +185,14 @@ impl LocationUpdate {
             routers: if is_all { RouterUpdates::Complete(routers) } else { RouterUpdates::Changed(routers) },
             receiver: names.filter(|(_, name)| *name == receiver).map(|(position, _)| position).collect(),
             is_ordered,
+            batch,
             packed,
         })
+    }
+
+    /// The summary that a copy must match, if the update does not list removals.
+    pub fn summary(&self) -> Option<LocationSummary> {
+        LocationSummary::find_in(&self.packed)
     }
 
     /// Its message of format 3.
@@ -201,7 +218,6 @@ impl LocationUpdate {
     }
 
     fn content_of<'a>(&'a self, ordered: impl Iterator<Item = PackedPort<'a>>) -> Content<'a> {
-        let name = |position: usize| self.packed.names[position].as_bytes();
         let mut nodes: Vec<(&str, u32)> = self.packed.names.iter().map(|name| (name.as_str(), 0)).collect();
         let mut removed: Vec<PortId> = packed::removed(&self.packed).into_iter().flatten().collect();
         // A packed port has at least 32 bytes, if it has an address.
@@ -212,15 +228,7 @@ impl LocationUpdate {
                 continue;
             }
             nodes[port.node].1 += 1;
-            records.push(Record {
-                port: port.port,
-                mac: port.mac,
-                node: name(port.node),
-                addresses: port.addresses.as_bytes(),
-                host_name: port.host_name.as_bytes(),
-                domain: name(port.domain),
-                project: name(port.project),
-            });
+            records.push(Record::from_packed(&port, &self.packed.names));
         }
         removed.sort_unstable();
         removed.dedup();

@@ -57,7 +57,11 @@ pub struct NodeChanges {
     pub released: BTreeSet<RouterId>,
     /// Topics whose complete state it needs.
     pub complete: BTreeSet<Topic>,
-    /// Topics for which a difference suffices, unless they are also in `complete`.
+    /// Ports that it probably has. A summary suffices, unless they are also in `ports`.
+    pub summarized_ports: BTreeSet<PortId>,
+    /// Topics that it probably has. A summary suffices, unless they are also in `complete`.
+    pub summarized: BTreeSet<Topic>,
+    /// Topics for which a difference suffices, unless they are also in `complete` or `summarized`.
     pub differences: BTreeSet<Topic>,
     /// Groups that its rules no longer reference.
     pub unreferenced: BTreeSet<GroupId>,
@@ -76,6 +80,8 @@ impl NodeChanges {
         self.released.extend(later.released);
         later.unreferenced.into_iter().for_each(|group| self.forget_group(group));
         later.complete.into_iter().for_each(|topic| self.add_complete(topic));
+        self.summarized_ports.extend(later.summarized_ports);
+        self.summarized.extend(later.summarized);
         self.differences.extend(later.differences);
         self.underlay |= later.underlay;
         self.mark.merge(later.mark);
@@ -91,6 +97,7 @@ impl NodeChanges {
 
     pub(super) fn forget_group(&mut self, group: GroupId) {
         self.complete.remove(&Topic::Group(group));
+        self.summarized.remove(&Topic::Group(group));
         self.differences.remove(&Topic::Group(group));
         self.unreferenced.insert(group);
     }

@@ -11,16 +11,19 @@ pub(super) struct History<K> {
     /// Every later change has an entry.
     start: u64,
     entries: VecDeque<(u64, K)>,
+    /// No key was added or changed after this revision. If it precedes `start`, keys may have been removed in between.
+    pub(super) last_write: u64,
 }
 
 impl<K: Ord> History<K> {
     /// The history of a topic that is tracked from `revision` on.
     pub(super) fn new(revision: u64) -> History<K> {
-        History { start: revision, entries: VecDeque::new() }
+        History { start: revision, entries: VecDeque::new(), last_write: revision }
     }
 
     /// Adds a change to a topic with `size` keys. A difference that would exceed the complete state is not retained.
     pub(super) fn record(&mut self, revision: u64, key: K, size: usize) {
+        self.last_write = self.last_write.max(revision);
         if revision > self.start {
             self.entries.push_back((revision, key));
         }

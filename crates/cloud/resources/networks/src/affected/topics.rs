@@ -186,6 +186,36 @@ impl Topics {
         });
     }
 
+    /// Sets the last write of a topic that was just loaded.
+    pub(super) fn backdate(&mut self, topic: Topic, revision: u64) {
+        let last_write = match topic {
+            Topic::Network(id) => self.networks.get_mut(&id).map(|tracked| &mut tracked.history.last_write),
+            Topic::Group(id) => self.groups.get_mut(&id).map(|tracked| &mut tracked.history.last_write),
+        };
+        if let Some(last_write) = last_write {
+            *last_write = revision;
+        }
+    }
+
+    /// The revision after which a topic can have changed only by removals; `None`: it is empty.
+    pub(super) fn find_last_write(&self, topic: Topic) -> Option<u64> {
+        let last_write = match topic {
+            Topic::Network(id) => self.networks.get(&id)?.history.last_write,
+            Topic::Group(id) => self.groups.get(&id)?.history.last_write,
+        };
+        // On the wire, 0 would mark a complete update.
+        Some(last_write.max(1))
+    }
+
+    pub(super) fn count_members(&self, group: GroupId) -> usize {
+        self.groups.get(&group).map_or(0, |tracked| tracked.members.len())
+    }
+
+    pub(super) fn count_remote_ports(&self, network: NetworkId, node: &str) -> u64 {
+        let Some(tracked) = self.networks.get(&network) else { return 0 };
+        tracked.ports.len() as u64 - u64::from(tracked.nodes.get(node).copied().unwrap_or(0))
+    }
+
     pub(super) fn base(&self, topic: Topic, revision: u64) -> u64 {
         match topic {
             Topic::Network(id) => self.networks.get(&id).map_or(0, |tracked| tracked.history.base(revision)),

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ipnet::IpNet;
-use node_spec::packed;
+use node_spec::{MemberSet, packed};
 
 use super::*;
 
@@ -39,9 +39,9 @@ impl Replica {
         }
         self.peers.extend(peers);
         self.peers.retain(|peer| self.ports.values().any(|node| node == peer));
-        let removed = packed::addresses(&members.removed.unwrap_or_default()).unwrap();
-        self.members.retain(|member| members.since > 0 && !removed.contains(member));
-        self.members.extend(packed::addresses(&members.added.unwrap()).unwrap());
+        let removed = MemberSet::try_from(&members.removed.unwrap_or_default()).unwrap();
+        self.members.retain(|member| members.since > 0 && !removed.contains(*member));
+        self.members.extend(MemberSet::try_from(&members.added.unwrap()).unwrap().iter());
         self.revision = locations.revision;
         named
     }

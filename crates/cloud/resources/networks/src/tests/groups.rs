@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 
 use ipnet::IpNet;
-use node_spec::packed;
 
 use super::*;
 use crate::address_group::NewAddressGroup;
@@ -81,7 +80,8 @@ async fn address_changes_reach_only_nodes_with_a_rule() {
     let subscribers: BTreeSet<&str> = follower.tracker.subscribers(topic).map(|node| &**node).collect();
     assert_eq!(subscribers, BTreeSet::from(["a"]));
     let update = follower.tracker.member_update(id.on_nodes(), follower.tracker.base(topic, known));
-    let sent = [update.added, update.removed].map(|set| packed::addresses(&set.unwrap()).unwrap());
+    let sent = [update.added, update.removed]
+        .map(|set| node_spec::MemberSet::try_from(&set.unwrap()).unwrap().iter().collect::<Vec<_>>());
     assert_eq!(sent, [added, removed]);
 
     cell.cloud.decide(&me, |plan| address_group::update(plan, id, Some("new".into()), None)).await.unwrap();

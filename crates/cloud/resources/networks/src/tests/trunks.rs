@@ -94,6 +94,8 @@ async fn subport_is_tracked_on_its_parents_node() {
     );
     for tracker in [&follower.tracker, &it.cell.tracker().await] {
         assert_eq!((tracker.all_on("n1").ports.len(), &tracker.all_on("n2").ports), (0, &both));
+        let summary = tracker.summarize_locations(network).unwrap();
+        assert_eq!(summary.since, follower.revision.as_u64(), "the parent's write has changed the subport's location");
     }
     let used = it.cell.cloud.read(|reader| Ok((usage::nodes(reader, network), usage::networks(reader, "n2").len())));
     assert_eq!(used.await.unwrap(), (vec!["n2".to_owned()], 2));

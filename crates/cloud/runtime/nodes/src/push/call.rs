@@ -17,7 +17,7 @@ use store::{Reader, View};
 use telemetry::{Cx, Ring};
 use world::ids::uuid::Uuid;
 
-use crate::description::{self, MetadataOf, NodeDescriptions};
+use crate::description::{self, MetadataOf, NodeDescriptions, PushedPort};
 use crate::sessions::NodeSessions;
 
 /// Timeout after which a call is retried.
@@ -31,7 +31,7 @@ pub(super) struct PreparedPush {
     pub(super) request: wire::ApplyNetworksRequest,
     pub(super) routers: BTreeMap<RouterId, NodeList>,
     pub(super) networks: BTreeSet<NetworkId>,
-    pub(super) ports: Vec<PortId>,
+    pub(super) ports: Vec<PushedPort>,
     /// The node's sync position afterwards, if the push makes it fully current.
     pub(super) known: Option<wire::KnownNetworks>,
 }
@@ -42,13 +42,21 @@ pub(super) enum Answer {
     Known(u64),
     /// It has applied a push.
     Applied {
-        /// The ports whose guest it does not know.
-        unknown: BTreeSet<PortId>,
-        /// The topics for which it needs a complete update.
-        behind: BTreeSet<Topic>,
+        skipped: SkippedParts,
         /// The routers that it runs as their dedicated gateway node.
         dedicated: BTreeSet<RouterId>,
     },
+}
+
+/// The parts of a push that a node has not applied.
+#[derive(Default, PartialEq)]
+pub(super) struct SkippedParts {
+    /// The ports whose guest it does not know.
+    pub(super) unknown: BTreeSet<PortId>,
+    /// The ports that do not match their summaries.
+    pub(super) ports: BTreeSet<PortId>,
+    /// The topics for which it needs a complete update.
+    pub(super) topics: BTreeSet<Topic>,
 }
 
 /// Calls nodes.
@@ -70,7 +78,7 @@ impl NodeCaller {
             return Ok(Answer::Known(self.send(&target, wire::ApplyNetworksRequest::default()).await?.known));
         };
         let mut unsent = ports.as_slice();
-        let (mut unknown, mut behind) = (BTreeSet::new(), BTreeSet::new());
+        let mut skipped = SkippedParts::default();
         loop {
             let chunk = &unsent[..unsent.len().min(PORTS_AT_ONCE)];
             if !(chunk.is_empty() && routers.is_empty() && networks.is_empty()) {
@@ -80,9 +88,10 @@ impl NodeCaller {
                 request.routers.extend(of_routers);
                 request.networks = on_node.networks;
                 request.ports = on_node.ports;
+                request.port_summaries = on_node.port_summaries;
             }
             let is_last = unsent.is_empty();
-            if is_last && unknown.is_empty() && behind.is_empty() {
+            if is_last && skipped == SkippedParts::default() {
                 request.known = known.take();
             }
             // The signature covers the digests of the updates instead of their content.
@@ -90,12 +99,13 @@ impl NodeCaller {
             let signature = self.sessions.sign_batched(node, &request, Basis::Reason("network update")).await;
             (request.updates, request.signature) = (updates, signature);
             let answer = self.send(&target, std::mem::take(&mut request)).await?;
-            unknown.extend(ids(&answer.ports_unknown).map(PortId::from_uuid));
-            behind.extend(ids(&answer.networks_behind).map(NetworkId::from_uuid).map(Topic::Network));
-            behind.extend(ids(&answer.groups_behind).map(GroupId::from_uuid).map(Topic::Group));
+            skipped.ports.extend(ids(&answer.ports_behind).map(PortId::from_uuid));
+            skipped.unknown.extend(ids(&answer.ports_unknown).map(PortId::from_uuid));
+            skipped.topics.extend(ids(&answer.networks_behind).map(NetworkId::from_uuid).map(Topic::Network));
+            skipped.topics.extend(ids(&answer.groups_behind).map(GroupId::from_uuid).map(Topic::Group));
             if is_last {
                 let dedicated = answer.dedicated_routers.iter().filter_map(|id| id.parse().ok()).collect();
-                return Ok(Answer::Applied { unknown, behind, dedicated });
+                return Ok(Answer::Applied { skipped, dedicated });
             }
             routers.clear();
             networks.clear();
@@ -108,7 +118,7 @@ impl NodeCaller {
         node: &str,
         routers: &BTreeMap<RouterId, NodeList>,
         networks: &BTreeSet<NetworkId>,
-        ports: &[PortId],
+        ports: &[PushedPort],
     ) -> (Vec<wire::RouterState>, NodeDescriptions) {
         let routers = description::routers(reader, node, routers, &self.settings)
             .inspect_err(|error| tracing::error!(%node, %error, "a router cannot be described"));

@@ -6,19 +6,21 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use config::Settings;
-use networks::affected::{ChangeMark, ChangeSet, NodeChanges, NodeName, Topic, Tracker, Urgency};
+use networks::affected::{ChangeMark, ChangeSet, NodeChanges, NodeName, Tracker, Urgency};
 use networks::node::NodeList;
 use networks::{GroupId, PortId, RouterId};
 use node_spec::message::bytes;
 use proto::agent::v1 as wire;
+use proto::release::Format;
 use store::{Batch, Revision};
 use world::Mono;
 
-use super::call::{Answer, PreparedPush};
+use super::call::{Answer, PreparedPush, SkippedParts};
 use super::feed::changes_physnets;
 use super::progress::Progress;
 use super::updates::Updates;
 use crate::confirmation::Confirmations;
+use crate::description::PushedPort;
 use crate::push_schedule::{Backlog, PushSchedule};
 use crate::sessions::SessionId;
 use crate::underlay::Endpoints;
@@ -115,6 +117,8 @@ impl PushState {
         self.router_nodes.extend(changes.router_nodes);
         for (node, later) in changes.nodes {
             self.schedule.add(&node, now, after, |parts| parts.merge(later));
+            // A new guest needs its router and its peers, although that change is batched.
+            self.schedule.expedite(&node, now);
         }
         for (topic, mark) in changes.topics {
             for node in self.tracker.subscribers(topic) {
@@ -143,8 +147,8 @@ impl PushState {
         }
     }
 
-    /// Starts or ends a session. A new one gets the full state: an agent's remote state may not survive its restart.
-    pub(super) fn set_session(&mut self, node: &NodeName, session: Option<SessionId>, now: Mono) {
+    /// Starts or ends a session. The first push covers the node's whole state, since it may have missed any change.
+    pub(super) fn set_session(&mut self, node: &NodeName, session: Option<SessionId>, format: Format, now: Mono) {
         self.unknown_ports.remove(node);
         let Some(session) = session else {
             self.connected.remove(node);
@@ -155,8 +159,18 @@ impl PushState {
         self.progress.connected(node);
         self.schedule.connect(node);
         let mark = ChangeMark { revision: self.seen.as_u64(), urgency: Urgency::Prompt };
-        let all = NodeChanges { underlay: true, mark, ..self.tracker.all_on(node) };
-        self.schedule.add(node, now, self.seen.as_u64(), |parts| *parts = all);
+        let mut all = NodeChanges { underlay: true, mark, ..self.tracker.all_on(node) };
+        // A restarted agent lacks its remote state, and after a restore no summary would match.
+        let has_state = session.synced_revision > 0
+            && Revision::from_u64(session.synced_revision).generation() == self.seen.generation();
+        if !has_state {
+            return self.schedule.add(node, now, self.seen.as_u64(), |parts| *parts = all);
+        }
+        if format >= Format::V4 {
+            all.summarized = std::mem::take(&mut all.complete);
+            all.summarized_ports = std::mem::take(&mut all.ports);
+        }
+        self.schedule.add_resync(node, now, self.seen.as_u64(), all);
     }
 
     /// Schedules the unknown ports whose retry is due.
@@ -205,39 +219,50 @@ impl PushState {
             true => NodeList::Own(self.tracker.known_index(router, node)),
             false => NodeList::All,
         };
+        let to_pushed = |id: &PortId| PushedPort { id: *id, allows_summary: !parts.ports.contains(id) };
         PreparedPush {
             request,
             routers: routers.iter().map(|router| (*router, list(*router))).collect(),
             networks,
-            ports: parts.ports.iter().copied().collect(),
+            ports: parts.ports.union(&parts.summarized_ports).map(to_pushed).collect(),
             known: incarnation.map(|incarnation| wire::KnownNetworks { incarnation, revision }),
         }
     }
 
     /// Ends a call whose backlog had all changes up to revision `through`.
     pub(super) fn answered(&mut self, node: &NodeName, backlog: Backlog, through: u64, answer: Answer, now: Mono) {
-        let (unknown, behind) = match answer {
+        let skipped = match answer {
             Answer::Known(known) if known < backlog.parts.mark.revision => {
                 if known > backlog.after {
                     self.progress.applied(node, known);
                 }
                 return self.schedule.behind(node, backlog, now, known);
             }
-            Answer::Known(_) => (BTreeSet::new(), BTreeSet::new()),
-            Answer::Applied { unknown, behind, mut dedicated } => {
+            Answer::Known(_) => SkippedParts::default(),
+            Answer::Applied { skipped, mut dedicated } => {
                 // Those of this push are not repeated, so that a faulty agent cannot cause a loop.
                 dedicated.retain(|router| !backlog.parts.released.contains(router));
                 self.release_outdated_gateways(node, dedicated, now);
-                (unknown, behind)
+                skipped
             }
         };
         self.schedule.succeeded(node);
-        self.progress.applied(node, through);
-        self.note_unknown_ports(node, &backlog.parts.ports, &unknown, now);
-        let is_needed = |topic: &&Topic| self.tracker.is_subscriber(**topic, node);
-        let missing: Vec<Topic> = backlog.parts.differences.intersection(&behind).filter(is_needed).copied().collect();
-        if !missing.is_empty() {
-            self.schedule.force(node, now, self.seen.as_u64(), |parts| parts.complete.extend(missing));
+        let sent = &backlog.parts;
+        self.note_unknown_ports(node, &(&sent.ports | &sent.summarized_ports), &skipped.unknown, now);
+        // Only summaries and differences are repeated, so that a faulty agent cannot cause a loop.
+        let ports = &skipped.ports & &sent.summarized_ports;
+        let mut topics = skipped.topics;
+        topics.retain(|topic| sent.differences.contains(topic) || sent.summarized.contains(topic));
+        topics.retain(|topic| self.tracker.is_subscriber(*topic, node));
+        // After a mismatch, the next push completes the node's state and confirms it.
+        if ports.is_empty() && topics.is_disjoint(&sent.summarized) {
+            self.progress.applied(node, through);
+        }
+        if !ports.is_empty() || !topics.is_empty() {
+            self.schedule.force(node, now, self.seen.as_u64(), |parts| {
+                parts.ports.extend(ports);
+                parts.complete.extend(topics);
+            });
         }
     }
 

@@ -1,11 +1,12 @@
 //! The updates of topics in one round. Each is encoded and hashed once, however many nodes receive it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use bytes::Bytes;
 use networks::affected::{NodeChanges, Topic, Tracker};
 use networks::{GroupId, NetworkId};
+use node_spec::location::batch_ports;
 use node_spec::message::bytes;
 use node_spec::packed::{self, PackedPort};
 use prost::Message;
@@ -21,8 +22,11 @@ pub(super) const PACKED_FORMAT: Format = Format::new(3);
 /// The updates that were built from one state of the tracker, by subject and start revision.
 pub(super) struct Updates {
     pub(super) is_packed: bool,
+    format: Format,
     /// Each with its digest.
     packed: BTreeMap<(Topic, u64), (Bytes, [u8; 32])>,
+    /// The part of each network's summary that is the same for all nodes.
+    summaries: BTreeMap<NetworkId, Option<wire::LocationUpdate>>,
     /// The unpacked forms, for format 2.
     locations: BTreeMap<(NetworkId, u64), wire::NetworkPortLocations>,
     groups: BTreeMap<GroupId, wire::GroupState>,
@@ -31,7 +35,14 @@ pub(super) struct Updates {
 impl Updates {
     pub(super) fn new(format: Format) -> Updates {
         let is_packed = format >= PACKED_FORMAT;
-        Updates { is_packed, packed: BTreeMap::new(), locations: BTreeMap::new(), groups: BTreeMap::new() }
+        Updates {
+            is_packed,
+            format,
+            packed: BTreeMap::new(),
+            summaries: BTreeMap::new(),
+            locations: BTreeMap::new(),
+            groups: BTreeMap::new(),
+        }
     }
 
     /// A request with the topics of `parts`, for a node that has all their changes up to revision `after`.
@@ -43,11 +54,29 @@ impl Updates {
         after: u64,
     ) -> wire::ApplyNetworksRequest {
         let (mut request, mut digests) = (wire::ApplyNetworksRequest::default(), Vec::new());
-        for &topic in parts.complete.union(&parts.differences) {
-            let since = if parts.complete.contains(&topic) { 0 } else { tracker.base(topic, after) };
+        let mut summarized = BTreeSet::new();
+        let mut complete = parts.complete.clone();
+        for &topic in parts.summarized.difference(&parts.complete) {
+            let added = match topic {
+                Topic::Group(group) => {
+                    tracker.summarize_group(group).map(|summary| request.group_summaries.push(summary))
+                }
+                Topic::Network(network) => self.encode_summary(tracker, endpoints, network, node).map(|update| {
+                    digests.extend_from_slice(&signing::sha256(&update));
+                    request.updates.push(update);
+                }),
+            };
+            match added {
+                Some(()) => summarized.insert(topic),
+                None => complete.insert(topic),
+            };
+        }
+        // A difference would add nothing to a summary: a node that lacks its changes does not match.
+        for &topic in complete.union(&parts.differences).filter(|topic| !summarized.contains(*topic)) {
+            let since = if complete.contains(&topic) { 0 } else { tracker.base(topic, after) };
             match topic {
                 Topic::Network(_) | Topic::Group(_) if self.is_packed => {
-                    let build = || encode(tracker, endpoints, topic, since);
+                    let build = || encode(tracker, endpoints, topic, since, self.format);
                     let (update, digest) = self.packed.entry((topic, since)).or_insert_with(build);
                     request.updates.push(update.clone());
                     digests.extend_from_slice(digest.as_slice());
@@ -67,13 +96,40 @@ impl Updates {
         request.update_digests = digests.into();
         request
     }
+
+    /// The encoded summary of `network` for `node`.
+    fn encode_summary(
+        &mut self,
+        tracker: &Tracker,
+        endpoints: &Endpoints,
+        network: NetworkId,
+        node: &str,
+    ) -> Option<Bytes> {
+        let build = || {
+            let update = tracker.summarize_locations(network)?;
+            // A node's record is written for many reasons. Sending it is cheaper than a mismatch of all its networks.
+            let mut peers = Vec::new();
+            for peer in tracker.nodes_with(network).filter(|peer| endpoints.is_newer(peer, update.since)) {
+                endpoints.write_peer(peer, &mut peers);
+            }
+            Some(wire::LocationUpdate { peers: peers.into(), ..update })
+        };
+        let mut update = self.summaries.entry(network).or_insert_with(build).clone()?;
+        update.summary.as_mut()?.remote_ports = tracker.count_remote_ports(network, node);
+        Some(wire::SharedUpdate { subject: Some(Subject::Locations(update)) }.encode_to_vec().into())
+    }
 }
 
-fn encode(tracker: &Tracker, endpoints: &Endpoints, topic: Topic, since: u64) -> (Bytes, [u8; 32]) {
+fn encode(tracker: &Tracker, endpoints: &Endpoints, topic: Topic, since: u64, format: Format) -> (Bytes, [u8; 32]) {
     let subject = match topic {
-        Topic::Network(network) => Subject::Locations(
-            tracker.locations_with_peers(network, since, |node, into| endpoints.write_peer(node, into)),
-        ),
+        Topic::Network(network) => {
+            let mut update =
+                tracker.locations_with_peers(network, since, |node, into| endpoints.write_peer(node, into));
+            if format >= Format::V4 {
+                batch_ports(&mut update);
+            }
+            Subject::Locations(update)
+        }
         Topic::Group(group) => Subject::Members(tracker.member_update(group, since)),
     };
     let encoded = wire::SharedUpdate { subject: Some(subject) }.encode_to_vec();

@@ -51,6 +51,8 @@ struct NodeEndpoint {
     zone: String,
     /// Its packed record.
     record: Vec<u8>,
+    /// The revision in that record.
+    revision: u64,
 }
 
 /// The nodes that can be peers of each other: either all are simulated or none, and with encryption all have keys.
@@ -100,7 +102,8 @@ impl Endpoints {
     fn note(&mut self, node: &Node, revision: Revision, changes: &mut EndpointChanges) {
         let (name, address) = (&node.name, address_of(node));
         let bridges = node.facts.get(BRIDGES).filter(|_| !node.is_retired()).cloned();
-        let fresh = || NodeEndpoint { address: None, bridges: None, zone: node.zone.clone(), record: Vec::new() };
+        let fresh =
+            || NodeEndpoint { address: None, bridges: None, zone: node.zone.clone(), record: Vec::new(), revision: 0 };
         let known = self.nodes.entry(name.clone()).or_insert_with(fresh);
         if known.bridges != bridges || known.zone != node.zone {
             known.bridges = bridges;
@@ -112,6 +115,7 @@ impl Endpoints {
         }
         let before = std::mem::replace(&mut known.address, address);
         known.record.clear();
+        known.revision = revision.as_u64();
         write_peer(name, revision.as_u64(), address.as_ref(), &mut known.record);
         changes.endpoints.push(name.clone());
         changes.own.push(name.clone());
@@ -146,6 +150,11 @@ impl Endpoints {
         if let Some(known) = self.nodes.get(node) {
             into.extend_from_slice(&known.record);
         }
+    }
+
+    /// Whether the address or key of `node` may have changed after `revision`.
+    pub(crate) fn is_newer(&self, node: &str, revision: u64) -> bool {
+        self.nodes.get(node).is_some_and(|known| known.revision > revision)
     }
 
     /// The underlay description for `node` as of `revision`. Unencrypted traffic is allowed only if an operator has

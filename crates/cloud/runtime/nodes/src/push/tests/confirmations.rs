@@ -30,6 +30,12 @@ impl UnaryService<wire::ApplyNetworksRequest> for Agent {
 
     fn call(&mut self, request: tonic::Request<wire::ApplyNetworksRequest>) -> Self::Future {
         let request = request.into_inner();
+        // No summary matches, and so none needs the driver.
+        if !request.port_summaries.is_empty() {
+            let ports_behind = request.port_summaries.iter().map(|summary| summary.port.clone()).collect();
+            let response = wire::ApplyNetworksResponse { ports_behind, ..<_>::default() };
+            return std::future::ready(Ok(tonic::Response::new(response)));
+        }
         let fails =
             self.is_broken.load(Ordering::Relaxed) && !(request.networks.is_empty() && request.ports.is_empty());
         let ports_unknown = Vec::from_iter(self.lacking.lock().map(|port| node_spec::message::bytes(port.as_uuid())));
@@ -78,7 +84,9 @@ fn only_applied_state_is_confirmed() {
         let peers = Arc::new(agent.clone()) as Arc<dyn Peers>;
         let coordinators = Arc::new(|| vec!["c".to_owned()]);
         let others = CellMembers { own: "c".to_owned(), coordinators, directory: Directory::new() };
-        start(&view, &Ring::new(&world, "test"), &peers, &sessions, &Settings::defaults(), no_documents, others);
+        let settings = Settings::defaults();
+        settings.take(config::Document { revision: settings.revision() + 1, format: Format::V4, ..<_>::default() });
+        start(&view, &Ring::new(&world, "test"), &peers, &sessions, &settings, no_documents, others);
         // Whether the port and the router are confirmed, once all pushes and retries are due.
         let confirmed = async || {
             world.sleep(Duration::from_secs(40)).await;
@@ -121,6 +129,12 @@ fn only_applied_state_is_confirmed() {
 
         sessions.left(NODE, session);
         assert_eq!(confirmed().await, None);
+
+        set_broken(true);
+        sessions.arrived(NODE, "", Some(1), InitialGuests { synced_revision: 1, ..InitialGuests::default() });
+        assert_eq!(confirmed().await, Some([false, false]), "a push with a mismatch confirms nothing");
+        set_broken(false);
+        assert_eq!(confirmed().await, Some([true, true]));
     });
 }
 

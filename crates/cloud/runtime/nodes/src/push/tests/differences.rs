@@ -243,3 +243,18 @@ fn large_ports_are_split_across_messages() {
         assert_eq!(ports.len(), 40);
     });
 }
+
+#[test]
+fn large_difference_is_a_batch_from_format_4_on() {
+    for format in [Format::V3, Format::V4] {
+        world_sim::run(async move {
+            let cell = Cell::start(2, format).await;
+            cell.requests().await;
+            for _ in 0..100 {
+                cell.create(0..2).await;
+            }
+            let is_batch = |subject| matches!(subject, Subject::Locations(update) if update.batch.is_some());
+            assert_eq!(cell.requests().await[0].iter().flat_map(subjects).any(is_batch), format == Format::V4);
+        });
+    }
+}

@@ -1,0 +1,168 @@
+//! Builds a [`Tracker`] from the records of one revision.
+
+use std::collections::{BTreeMap, HashMap};
+
+use bytes::Bytes;
+use store::{KeyRange, Reader, Record, Revision};
+
+use super::Tracker;
+use super::changes::{ChangeSet, Topic};
+use crate::address_group::AddressGroup;
+use crate::error::NetError;
+use crate::floating::FloatingIp;
+use crate::group::SecurityGroup;
+use crate::name::{NetworkId, PortId};
+use crate::network::Network;
+use crate::port::{Holder, Port};
+use crate::qos::QosPolicy;
+use crate::router::Router;
+use crate::router_nodes::RouterNodes;
+use crate::subnet::Subnet;
+
+/// The undecoded records that a [`Tracker`] starts from. Copying them blocks a view far shorter than decoding them.
+#[derive(Debug)]
+pub struct TrackedRecords {
+    revision: u64,
+    groups: Vec<Bytes>,
+    address_groups: Vec<(Bytes, Revision)>,
+    networks: Vec<Bytes>,
+    subnets: Vec<Bytes>,
+    ports: Vec<(Bytes, Revision)>,
+    floating_ips: Vec<Bytes>,
+    routers: Vec<Bytes>,
+    qos_policies: Vec<Bytes>,
+    router_nodes: Vec<(Bytes, Revision)>,
+}
+
+impl TrackedRecords {
+    /// Copies them from this state.
+    pub fn read(reader: &Reader<'_>) -> TrackedRecords {
+        let all = |table: KeyRange| reader.range(table).filter_map(|(_, entry)| entry.record().cloned()).collect();
+        let with_revisions = |table: KeyRange| {
+            reader.range(table).filter_map(|(_, entry)| Some((entry.record()?.clone(), entry.modified))).collect()
+        };
+        TrackedRecords {
+            revision: reader.revision().as_u64(),
+            groups: all(SecurityGroup::all()),
+            address_groups: with_revisions(AddressGroup::all()),
+            networks: all(Network::all()),
+            subnets: all(Subnet::all()),
+            ports: with_revisions(Port::all()),
+            floating_ips: all(FloatingIp::all()),
+            routers: all(Router::all()),
+            qos_policies: all(QosPolicy::all()),
+            router_nodes: with_revisions(RouterNodes::all()),
+        }
+    }
+}
+
+/// For each topic, the last write among the records that contribute to it.
+#[derive(Default)]
+struct LastWrites {
+    topics: BTreeMap<Topic, Revision>,
+    /// The last write of each trunk's parent port.
+    parents: BTreeMap<PortId, Revision>,
+    /// The network and the parent of each subport.
+    subports: Vec<(NetworkId, PortId)>,
+}
+
+impl LastWrites {
+    fn note(&mut self, topic: Topic, modified: Revision) {
+        let last = self.topics.entry(topic).or_insert(modified);
+        *last = modified.max(*last);
+    }
+
+    fn note_port(&mut self, port: &Port, modified: Revision) {
+        for group in &port.groups {
+            self.note(Topic::Group(*group), modified);
+        }
+        // An interface adds its router's node indexes to the network.
+        if port.tap_node().is_some() || matches!(port.holder, Holder::Router(_) | Holder::Subport(_)) {
+            self.note(Topic::Network(port.network), modified);
+        }
+        if port.trunk.is_some() {
+            self.parents.insert(port.id, modified);
+        }
+        self.subports.extend(port.subport().map(|subport| (port.network, subport.parent)));
+    }
+
+    /// `loaded` is the revision of all records.
+    fn finish(mut self, loaded: Revision) -> BTreeMap<Topic, Revision> {
+        // A subport migrates by a write of its parent.
+        for (network, parent) in std::mem::take(&mut self.subports) {
+            let modified = self.parents.get(&parent).copied().unwrap_or(loaded);
+            self.note(Topic::Network(network), modified);
+        }
+        self.topics
+    }
+}
+
+impl Tracker {
+    /// Builds a tracker from this state.
+    pub fn open(reader: &Reader<'_>) -> Result<Tracker, NetError> {
+        Tracker::load(TrackedRecords::read(reader))
+    }
+
+    /// Builds a tracker from these records.
+    pub fn load(records: TrackedRecords) -> Result<Tracker, NetError> {
+        let (revision, ports) = (records.revision, HashMap::with_capacity(records.ports.len()));
+        let mut tracker = Tracker { revision, ports, ..Tracker::default() };
+        let ignored = || ChangeSet { revision, ..ChangeSet::default() };
+        let mut writes = LastWrites::default();
+        for bytes in records.groups {
+            let group = SecurityGroup::decode(&bytes)?;
+            tracker.group(group.id, Some(&group), &mut ignored());
+        }
+        for (bytes, modified) in records.address_groups {
+            let group = AddressGroup::decode(&bytes)?;
+            writes.note(Topic::Group(group.id.on_nodes()), modified);
+            tracker.topics.set_addresses(group.id.on_nodes(), &group.addresses, &mut ignored());
+        }
+        for network in records.networks.iter().filter_map(|bytes| Network::decode(bytes).ok()) {
+            tracker.qos.networks.note(network.id, network.qos_policy);
+            tracker.uplinks.network(network.id, Some(network), &mut ignored());
+        }
+        for bytes in records.subnets {
+            let subnet = Subnet::decode(&bytes)?;
+            tracker.uplinks.subnet(subnet.id, Some(&subnet), &mut ignored());
+        }
+        for (bytes, modified) in records.ports {
+            let port = Port::decode(&bytes)?;
+            writes.note_port(&port, modified);
+            tracker.qos.ports.note(port.id, port.qos_policy);
+            tracker.subports.note(port.id, port.subport());
+            let (id, tracked) = (port.id, tracker.track(port));
+            tracker.count_port(id, None, Some(&tracked), &mut ignored());
+            tracker.ports.insert(id, tracked);
+            tracker.follow_parent(id, &mut ignored());
+        }
+        for bytes in records.floating_ips {
+            let ip = FloatingIp::decode(&bytes)?;
+            tracker.qos.note_floating_ip(ip.id, Some(&ip));
+            tracker.forwarding.extend(ip.forwarding_router().map(|router| (ip.id, router)));
+            tracker.floating.note(ip.id, ip.live_target().map(|to| (to.port, to.router)));
+        }
+        for router in records.routers.iter().filter_map(|bytes| Router::decode(bytes).ok()) {
+            tracker.qos.note_router(router.id, Some(&router));
+        }
+        for policy in records.qos_policies.iter().filter_map(|bytes| QosPolicy::decode(bytes).ok()) {
+            tracker.qos.note_policy(policy.id, Some(&policy));
+        }
+        for (bytes, modified) in records.router_nodes {
+            let page = RouterNodes::decode(&bytes)?;
+            let of_placeholder = page.dedicated_gateway.as_ref().map(|gateway| gateway.network);
+            for network in tracker.joined_by(page.router).chain(of_placeholder) {
+                writes.note(Topic::Network(network), modified);
+            }
+            tracker.assign(page.router, &[(page.page, Some((page, modified)))], &mut ignored());
+            // The first push of each session confirms them.
+            tracker.take_activated();
+        }
+        tracker.take_activated();
+        tracker.forget_changes(revision);
+        for (topic, modified) in writes.finish(Revision::from_u64(revision)) {
+            tracker.topics.backdate(topic, modified.as_u64());
+        }
+        Ok(tracker)
+    }
+}
