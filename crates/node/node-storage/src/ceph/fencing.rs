@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::try_join_all;
-use qemu::{Result, refused};
+use qemu::{Result, failed, refused};
 
 use super::session::Request;
 use super::{BLOCKLIST_SECONDS, Ceph};
@@ -125,6 +125,10 @@ impl Ceph {
     /// Stores the addresses of the present watchers of an image under `name`.
     pub(crate) async fn register(&self, image: &str, name: &str) -> Result<()> {
         let addresses = Vec::from_iter(self.watchers(image).await?).join(" ");
+        if addresses.is_empty() {
+            // QEMU has lost its watch. Without its address, a later attachment could miss it.
+            return Err(failed!(StorageBackendFailed, "cannot register the client of the volume: Ceph lists none"));
+        }
         let key = client_key(image, name);
         let request = Request::SetMetadata { key: &key, value: &addresses };
         self.request("cannot register the client of the volume", image, request).await

@@ -193,6 +193,13 @@ async fn only_an_expired_session_is_replaced_without_an_error() {
     assert!(matches!(ceph.read_size("pool/a").await, Err(DriverError::Refused(_))));
 }
 
+#[tokio::test]
+async fn registration_needs_a_watcher() {
+    let node = Node::open();
+    assert!(node.storage.ceph().unwrap().register("pool/a", "copy").await.is_err());
+    node.assert_ran(&[SESSION, &["watchers"]]);
+}
+
 #[test]
 fn missing_image_differs_from_missing_cluster() {
     let error = |text: &str| ToolError { code: Some(NOT_FOUND), text: text.to_owned() };

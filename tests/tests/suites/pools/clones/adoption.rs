@@ -188,7 +188,9 @@ async fn interrupted_rename_is_completed_in_both_directions() {
             site.run(&format!("rbd create --size 1G {POOL}/{listed}"));
             site.run(&format!("rbd image-meta set {POOL}/{listed} mainstay.adoption {}", adoption.id));
             // An empty value must not shift the values of later keys.
-            site.ceph.tool("rbd", &["image-meta", "set", &format!("{POOL}/{listed}"), "comment", ""]);
+            let info = site.run(&format!("rbd info {POOL}/{listed}"));
+            let id = info.lines().find_map(|line| line.trim().strip_prefix("id: ")).unwrap();
+            site.ceph.tool("rados", &["-p", POOL, "setomapval", &format!("rbd_header.{id}"), "metadata_comment", ""]);
             site.run(&format!("rados -p {POOL} cp rbd_id.{listed} rbd_id.{spare}"));
 
             site.execute(&adoption, step).await;
