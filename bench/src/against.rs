@@ -6,7 +6,7 @@ use std::path::Path;
 
 use crate::Settings;
 use crate::stats::{median, ratio};
-use crate::table::Row;
+use crate::table::{Comparison, Row};
 
 /// Runs `measure` with the binary of `settings` and with `other`, and returns the figures of both.
 pub async fn compare(
@@ -19,7 +19,7 @@ pub async fn compare(
     for pair in 0..settings.pairs.get() {
         if pair > 0 {
             eprintln!("  so far: this build, the other, ratio");
-            join(&ours, &theirs).iter().for_each(|row| eprintln!("    {}", row.line()));
+            join(&ours, &theirs).iter().for_each(|row| eprintln!("    {}", tabulate(row).line()));
         }
         let mut turns = [(settings, &mut ours), (&baseline, &mut theirs)];
         if pair % 2 == 1 {
@@ -40,17 +40,34 @@ fn join(ours: &[Vec<Row>], theirs: &[Vec<Row>]) -> Vec<Row> {
     let joined = first.iter().enumerate().map(|(at, row)| {
         // Several rows may have one name.
         let earlier = first[..at].iter().filter(|other| other.what == row.what).count();
-        let value = |run: &Vec<Row>| Some(run.iter().filter(|other| other.what == row.what).nth(earlier)?.measured);
-        let values: Vec<f64> = ours.iter().filter_map(value).collect();
-        let others: Vec<f64> = theirs.iter().filter_map(value).collect();
-        let peer = (!others.is_empty()).then(|| median(&others));
+        let collect = |runs: &[Vec<Row>], field: fn(&Row) -> Option<f64>| -> Vec<f64> {
+            let same = runs.iter().filter_map(|run| run.iter().filter(|other| other.what == row.what).nth(earlier));
+            same.filter_map(field).collect()
+        };
+        let median_if_any = |values: &[f64]| (!values.is_empty()).then(|| median(values));
+        let values = collect(ours, |row| Some(row.measured));
+        let others = collect(theirs, |row| Some(row.measured));
         let is_paired = others.len() == values.len() && others.iter().all(|other| *other != 0.0);
-        let (measured, ratio) = (median(&values), is_paired.then(|| ratio(&values, &others)));
-        let what = if row.unit.is_empty() { row.what.clone() } else { format!("{} ({})", row.what, row.unit) };
-        let columns = vec![("this build", Some(measured)), ("the other", peer), ("ratio", ratio)];
-        Row { what, measured, peer, ratio, columns, ..row.clone() }
+        Row {
+            measured: median(&values),
+            peer: median_if_any(&collect(ours, |row| row.peer)),
+            ratio: median_if_any(&collect(ours, |row| row.ratio)),
+            comparison: Some(Comparison {
+                value: median_if_any(&others),
+                ratio: is_paired.then(|| ratio(&values, &others)),
+            }),
+            ..row.clone()
+        }
     });
     joined.collect()
+}
+
+/// The row for the terminal, where the other binary replaces the bare baseline.
+pub fn tabulate(row: &Row) -> Row {
+    let Some(Comparison { value, ratio }) = row.comparison else { return row.clone() };
+    let what = if row.unit.is_empty() { row.what.clone() } else { format!("{} ({})", row.what, row.unit) };
+    let columns = vec![("this build", Some(row.measured)), ("the other", value), ("ratio", ratio)];
+    Row { what, peer: value, ratio, columns, ..row.clone() }
 }
 
 #[cfg(test)]
@@ -65,6 +82,7 @@ mod tests {
         let mut ours = [run(300.0, 0.0, 4.0), run(150.0, 0.0, 4.0)];
         ours.iter_mut().for_each(|run| run.insert(0, Row::new("new", 1.0, "")));
         let rows = join(&ours, &[run(100.0, 0.0, 2.0), run(50.0, 0.0, 2.0)]);
+        let rows: Vec<_> = rows.iter().map(tabulate).collect();
         let figures: Vec<_> = rows.iter().map(|row| (row.what.as_str(), row.measured, row.peer, row.ratio)).collect();
         let expected = [
             ("new", 1.0, None, None),

@@ -21,6 +21,10 @@ const NODES_WITHIN: Duration = Duration::from_secs(300);
 const ENDS_WITHIN: Duration = Duration::from_secs(30);
 const PAUSE: Duration = Duration::from_millis(2);
 
+/// The guest image that `cargo xtask guest-image` builds, and the variable that names it to a cell.
+const TINY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../target/guest/tiny.qcow2");
+const TINY_VARIABLE: &str = "MAINSTAY_TINY";
+
 /// etcd's backend quota: the default is less than a long benchmark writes between two compactions.
 const QUOTA_BYTES: u64 = 8 << 30;
 
@@ -69,10 +73,14 @@ impl Cell {
     /// The same, with a variable in the environment of its processes.
     pub async fn with(settings: &Settings, plan: Plan, variable: Option<Variable>) -> anyhow::Result<(Cell, Duration)> {
         let mut inner = harness::Cell::create(&settings.binary, &settings.dir, plan.driver, plan.nodes)?;
+        // A binary looks for the image beside its own directory, so that of another revision would find none.
+        if std::env::var_os(TINY_VARIABLE).is_none() && Path::new(TINY).is_file() {
+            inner.set_variable(TINY_VARIABLE, std::ffi::OsStr::new(TINY));
+        }
         if let Some((name, value)) = variable {
             inner.set_variable(name, value.as_os_str());
         }
-        let etcd = (settings.store == StoreBackend::Etcd).then(|| start_etcd(inner.dir()));
+        let etcd = start_etcd(settings.store, inner.dir());
         if let Some(etcd) = &etcd {
             inner.set_options(&["--store", &format!("etcd:{}", etcd.endpoints().join(","))]);
         }
@@ -296,10 +304,15 @@ pub async fn wait_until_ready(process: &mut Process) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Starts a single plaintext member on loopback, which is not reachable from outside.
-fn start_etcd(dir: &Path) -> Etcd {
+/// Starts the members that `store` needs: in plain text on loopback, which is not reachable from outside.
+fn start_etcd(store: StoreBackend, dir: &Path) -> Option<Etcd> {
+    let options = match store {
+        StoreBackend::Embedded => return None,
+        StoreBackend::Etcd => Options::members(1).quota_bytes(QUOTA_BYTES),
+        StoreBackend::Cluster => Options { has_default_flags: true, ..Options::members(3) },
+    };
     let world = OsHost::world(tokio::runtime::Handle::current(), dir);
-    Etcd::start(&world, &Options::members(1).plain().quota_bytes(QUOTA_BYTES))
+    Some(Etcd::start(&world, &options.plain()))
 }
 
 /// Whether a process that is not our child still exists. Its threads may hold its files while its main thread is a zombie.

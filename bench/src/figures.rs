@@ -6,6 +6,7 @@ mod answers;
 mod audit;
 mod balancers;
 mod binary;
+mod cluster;
 mod creates;
 mod cycles;
 mod etcd;
@@ -19,9 +20,12 @@ mod import;
 mod lists;
 mod liveness;
 mod migrations;
+mod mixed;
+mod nodes;
 pub mod overload;
-mod packets;
+pub mod packets;
 mod placement;
+mod plugs;
 mod ports;
 mod reads;
 mod real_server;
@@ -49,6 +53,12 @@ pub enum Figure {
     Creates,
     /// Creates in consecutive rounds: rate, CPU and memory as the cell fills; then a search, and a list after a restart.
     Rounds,
+    /// Creates on three etcd members with 500 nodes: the rate, and CPU, transactions, keys and bytes per create.
+    Cluster,
+    /// The rate of creates with 1,000 nodes, relative to that with 50.
+    Nodes,
+    /// Nine reads to one create: requests per second and their latency.
+    Mixed,
     /// Up to 5,000 nodes and 500,000 servers in 20,000 projects: creates, lists, idle cost and recovery. Only by name.
     Scale,
     /// Twenty times the capacity in creates: goodput, fairness, a quiet tenant's latency, memory and recovery.
@@ -93,6 +103,8 @@ pub enum Figure {
     Packets,
     /// A network with a thousand ports on a hundred nodes: propagation time and cost of one more port.
     Ports,
+    /// One more port on a real node with 500 of a network's 10,000, compared with an empty node; a node joining a router.
+    Plugs,
     /// Load balancers: the first response, changes under load, failover, memory, and throughput compared with bare HAProxy.
     Balancers,
     /// Volumes: creates, writes, attachments, snapshots, images, backups and 10 TB, compared with the bare tools. About an
@@ -110,6 +122,22 @@ pub enum Figure {
     Undo,
 }
 
+impl Figure {
+    /// Whether it starts `--binary`. The others measure the code that is linked into this program.
+    pub fn uses_binary(self) -> bool {
+        !matches!(
+            self,
+            Figure::Rpc
+                | Figure::Store
+                | Figure::Etcd
+                | Figure::Packets
+                | Figure::Plugs
+                | Figure::Lists
+                | Figure::Audit
+        )
+    }
+}
+
 /// Pause between two benchmarks, so that the writeback of one does not burden the next.
 const PAUSE: Duration = Duration::from_secs(1);
 
@@ -124,13 +152,13 @@ pub async fn all(settings: &Settings) -> anyhow::Result<(Vec<Row>, Vec<String>)>
         eprintln!("=== {name}");
         // Boxed: each is a large future, and only one is alive at a time.
         let measure = async |settings: &Settings| crate::load::local(Box::pin(one(*figure, settings))).await;
-        let measured = match &settings.against_binary {
+        let measured = match settings.against_binary.as_ref().filter(|_| figure.uses_binary()) {
             Some(other) => crate::against::compare(settings, other, measure).await,
             None => measure(settings).await,
         };
         match measured {
             Ok(measured) => {
-                measured.iter().for_each(|row| eprintln!("    {}", row.line()));
+                measured.iter().for_each(|row| eprintln!("    {}", crate::against::tabulate(row).line()));
                 rows.extend(measured);
             }
             Err(error) => {
@@ -156,6 +184,9 @@ async fn one(figure: Figure, settings: &Settings) -> anyhow::Result<Vec<Row>> {
     match figure {
         Figure::Creates => creates::measure(settings).await,
         Figure::Rounds => rounds::measure(settings).await,
+        Figure::Cluster => cluster::measure(settings).await,
+        Figure::Nodes => nodes::measure(settings).await,
+        Figure::Mixed => mixed::measure(settings).await,
         Figure::Scale => scale::measure(settings).await,
         Figure::Overload => overload::measure(settings).await,
         Figure::Alone => alone::measure(settings).await,
@@ -178,7 +209,8 @@ async fn one(figure: Figure, settings: &Settings) -> anyhow::Result<Vec<Row>> {
         Figure::First => first::measure(settings).await,
         Figure::Idle => idle::measure(settings).await,
         Figure::Liveness => liveness::measure(settings).await,
-        Figure::Packets => packets::measure().await,
+        Figure::Packets => packets::measure(settings).await,
+        Figure::Plugs => plugs::measure().await,
         Figure::Ports => ports::measure(settings).await,
         Figure::Balancers => balancers::measure(settings).await,
         Figure::Volumes => volumes::measure(settings).await,

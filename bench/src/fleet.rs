@@ -26,6 +26,11 @@ impl Fleet {
         Fleet { binary, home, bootstrap: bootstrap.to_owned(), running: BTreeMap::new() }
     }
 
+    /// Adds a liveness instance for the processes that start from now on.
+    pub fn add_bootstrap(&mut self, address: &str) {
+        self.bootstrap = format!("{},{address}", self.bootstrap);
+    }
+
     /// Starts control roles as the process `name`.
     pub async fn serve(&mut self, name: &str, roles: &str, args: &[&str]) -> anyhow::Result<()> {
         self.spawn_control(name, roles, args)?;

@@ -5,6 +5,7 @@
 //! cargo xtask bench --only creates --seconds 20       one of them, shorter
 //! cargo xtask bench volumes --part backups            one part of one
 //! cargo xtask bench --against HEAD~5                  the ratios to an earlier revision
+//! cargo xtask bench --page                            regenerates the performance page
 //! cargo xtask bench --binary target/profiling/mainstay --only creates,alone
 //! ```
 //!
@@ -36,6 +37,7 @@ mod inside;
 mod load;
 mod many;
 mod metrics;
+mod page;
 mod peers;
 mod probe;
 mod serve;
@@ -54,7 +56,8 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use figures::Figure;
 use figures::overload::Scenario;
-use figures::scale::Layout;
+use figures::packets::Traffic;
+use figures::scale::{Layout, Phase};
 
 /// Benchmark Mainstay cells and their components.
 #[derive(Debug, Clone, Parser)]
@@ -63,8 +66,8 @@ pub struct Settings {
     /// Run only these benchmarks.
     #[arg(long, value_delimiter = ',')]
     only: Vec<Figure>,
-    /// How long to create servers, in seconds [default: 60; 10 for each of `rounds`; 8 for each run of `overload`; until
-    /// the cell is full for each layout of `scale`].
+    /// How long to create servers, in seconds [default: 60; 10 for each round of `rounds`, `cluster`, `nodes` and `mixed`;
+    /// 8 for each run of `overload`; until the cell is full for each layout of `scale`].
     #[arg(long)]
     seconds: Option<u64>,
     /// Run only these scenarios of `overload`.
@@ -95,13 +98,23 @@ pub struct Settings {
     /// Run only these layouts of `scale`.
     #[arg(long, value_delimiter = ',')]
     layout: Vec<Layout>,
+    /// Run only these phases of `scale`, after the cell is filled.
+    #[arg(long, value_delimiter = ',')]
+    phase: Vec<Phase>,
+    /// How often `scale` restarts the control process.
+    #[arg(long, default_value = "3")]
+    restarts: NonZeroUsize,
+    /// Send only this traffic in `packets`.
+    #[arg(long, value_delimiter = ',')]
+    traffic: Vec<Traffic>,
     /// Divide the sizes of `scale` by this number.
     #[arg(long, default_value = "1")]
     shrink: NonZeroUsize,
     /// Number of concurrent clients that create servers.
     #[arg(long, default_value_t = 64)]
     clients: usize,
-    /// Number of fake nodes in the cell in which servers are created [default: 100; 50 for `rounds`].
+    /// Number of fake nodes in the cell in which servers are created [default: 100; 50 for `rounds`; 500 for
+    /// `cluster`; 1,000 for `nodes`].
     #[arg(long)]
     nodes: Option<usize>,
     /// Number of servers for the measurements of a full cell, and for `import`.
@@ -133,6 +146,8 @@ pub struct Settings {
     inside: bool,
     #[command(flatten)]
     volumes: figures::volumes::Options,
+    #[command(flatten)]
+    page: page::PageOptions,
 }
 
 impl Settings {
@@ -154,6 +169,8 @@ pub enum StoreBackend {
     Embedded,
     /// A single-member etcd on this machine.
     Etcd,
+    /// Three etcd members on this machine, with etcd's default flags.
+    Cluster,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -193,12 +210,20 @@ fn run(settings: &Settings) -> anyhow::Result<()> {
         let mut terminate = signal(SignalKind::terminate())?;
         // Dropping a benchmark stops the processes that it started.
         tokio::select! {
-            ended = figures::all(settings) => ended,
+            ended = Box::pin(measure(settings)) => ended,
             _ = terminate.recv() => Err(anyhow::anyhow!("terminated by SIGTERM")),
             _ = tokio::signal::ctrl_c() => Err(anyhow::anyhow!("interrupted")),
         }
     };
-    let (rows, failed) = runtime.block_on(measured)?;
+    runtime.block_on(measured)
+}
+
+async fn measure(settings: &Settings) -> anyhow::Result<()> {
+    if let Some(root) = &settings.page.root {
+        return page::generate(settings, root).await;
+    }
+    let (rows, failed) = figures::all(settings).await?;
+    let rows: Vec<_> = rows.iter().map(against::tabulate).collect();
     match settings.output {
         Output::Table => print!("{}", table::render(&rows)),
         Output::Json => println!("{}", serde_json::to_string_pretty(&rows)?),

@@ -18,6 +18,15 @@ pub enum Aim {
     OfPeer(f64),
 }
 
+/// The same measurement with another binary.
+#[derive(Debug, Clone, Copy)]
+pub struct Comparison {
+    /// The other binary's result, if it has one.
+    pub value: Option<f64>,
+    /// Ours as a share of that.
+    pub ratio: Option<f64>,
+}
+
 /// One measurement.
 #[derive(Debug, Clone, Serialize)]
 pub struct Row {
@@ -33,6 +42,9 @@ pub struct Row {
     pub peer: Option<f64>,
     /// Ours as a share of that.
     pub ratio: Option<f64>,
+    /// Set if two binaries were measured.
+    #[serde(skip)]
+    pub comparison: Option<Comparison>,
     /// The baseline and the measuring method.
     pub against: String,
     /// If not empty, the table shows these headings and values instead, grouped with the rows that have the same
@@ -51,6 +63,7 @@ impl Row {
             unit,
             peer: None,
             ratio: None,
+            comparison: None,
             against: String::new(),
             columns: Vec::new(),
         }
@@ -81,7 +94,7 @@ impl Row {
     }
 
     /// Whether it meets its target, if it has one.
-    fn met(&self) -> Option<bool> {
+    pub fn met(&self) -> Option<bool> {
         match self.aim {
             Aim::Stated => None,
             Aim::AtLeast(bound) => Some(self.measured >= bound),
@@ -148,7 +161,7 @@ impl Row {
 }
 
 /// Formats with three significant digits and thousands separators.
-fn number(value: f64) -> String {
+pub fn number(value: f64) -> String {
     let size = value.abs();
     let digits = match size {
         _ if size == 0.0 || size >= 100.0 => 0,

@@ -19,12 +19,15 @@ pub(crate) fn bench(args: &[OsString]) -> anyhow::Result<()> {
     if let Some((first, rest)) = args.split_first().filter(|(first, _)| *first == "liveness" || *first == "forecast") {
         return sim::optimised(&first.to_string_lossy(), rest);
     }
+    if let Some((_, rest)) = args.split_first().filter(|(first, _)| *first == "--page") {
+        return generate_page(rest);
+    }
     // The name of one benchmark, or of an area with several.
     let args: Vec<OsString> = match args.split_first() {
         Some((first, rest)) if !first.as_encoded_bytes().starts_with(b"-") => {
             let figures = match first.to_str() {
                 Some("placement") => "placement,scheduler".into(),
-                Some("network") => "packets,ports".into(),
+                Some("network") => "packets,ports,plugs".into(),
                 Some(_) | None => first.clone(),
             };
             [OsString::from("--only"), figures].into_iter().chain(rest.iter().cloned()).collect()
@@ -56,6 +59,26 @@ pub(crate) fn bench(args: &[OsString]) -> anyhow::Result<()> {
         guest_image::build(&paths::guest_image(), &mut |line| eprintln!("{line}"))?;
     }
     run::check(&mut command)
+}
+
+/// Measures the release build of `HEAD` beside the previous release, and writes the performance page.
+fn generate_page(args: &[OsString]) -> anyhow::Result<()> {
+    // Pages are exempt, because an interrupted run has changed two of them.
+    let changes = run::output(run::command("git").args(["status", "--porcelain", "--", ":!*.md"]))?;
+    anyhow::ensure!(changes.trim().is_empty(), "the page names a commit, so commit these changes first:\n{changes}");
+    let commit = revision::resolve("HEAD")?;
+    crate::packages::for_tests()?;
+    crate::packages::for_volume_benchmarks()?;
+    guest_image::build(&paths::guest_image(), &mut |line| eprintln!("{line}"))?;
+    let previous = revision::binary(&revision::resolve(crate::upgrade::PREVIOUS_RELEASE)?, true)?;
+    // Built separately, so that the features of the load generator's dependencies do not reach the binary.
+    for mut build in [revision::build_mainstay(true), cargo(["build", "--release", "--package", "bench"])] {
+        run::check(build.env("MAINSTAY_COMMIT", &commit[..8]))?;
+    }
+    let mut command = run::command(paths::target().join("release/bench"));
+    command.arg("--page").arg(paths::root()).arg("--dir").arg(paths::target().join("bench"));
+    command.arg("--binary").arg(paths::target().join("release/mainstay")).arg("--against-binary").arg(previous);
+    run::check(command.args(args))
 }
 
 /// Replaces `--against REV` with the path of that revision's optimised binary, which is built unless it is cached.

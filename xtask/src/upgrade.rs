@@ -14,7 +14,7 @@ use crate::test::suites::read_seed;
 use crate::{build, paths, run};
 
 /// The commit of release 0.2.0.
-const PREVIOUS_RELEASE: &str = "7a24ff1";
+pub(crate) const PREVIOUS_RELEASE: &str = "7a24ff1";
 const FLIPS: u32 = 10;
 
 /// The options of the command.

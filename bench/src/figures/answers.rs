@@ -51,7 +51,7 @@ pub async fn measure(settings: &Settings) -> anyhow::Result<Vec<Row>> {
     }
     let (together, alone) = match settings.store {
         StoreBackend::Embedded => ("all roles in one process, embedded store", "store in another process"),
-        StoreBackend::Etcd => ("all roles in one process, store on etcd", "store on etcd"),
+        StoreBackend::Etcd | StoreBackend::Cluster => ("all roles in one process, store on etcd", "store on etcd"),
     };
     rows.extend(probe.rows(&with, together));
     apart(settings, &cell, &mut probe).await?;
@@ -87,7 +87,7 @@ async fn apart(settings: &Settings, cell: &Cell, probe: &mut StartupProbe) -> an
     fleet.serve("live", "liveness", &["--rpc-listen", &live_at]).await?;
     let rest = match settings.store {
         StoreBackend::Embedded => "store,coordinator,scheduler",
-        StoreBackend::Etcd => "coordinator,scheduler",
+        StoreBackend::Etcd | StoreBackend::Cluster => "coordinator,scheduler",
     };
     fleet.serve("rest", rest, &["--rpc-listen", "127.0.0.1:0"]).await?;
     for _ in 0..STARTS {

@@ -10,8 +10,10 @@ mod traffic;
 
 use std::time::Duration;
 
+use clap::ValueEnum;
 use traffic::TrafficPath;
 
+use crate::Settings;
 use crate::stats::{median, quantile};
 use crate::table::{Aim, Row};
 
@@ -30,6 +32,19 @@ const ADDED_US: f64 = 100.0;
 /// Pause between measurements, so that an interrupt of this run is handled.
 const PAUSE: Duration = Duration::from_millis(20);
 
+/// A kind of traffic.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum Traffic {
+    /// One TCP connection.
+    Stream,
+    /// Several TCP connections.
+    Streams,
+    /// UDP datagrams of 64 bytes.
+    SmallPackets,
+    /// One small message at a time, and its echo.
+    RoundTrips,
+}
+
 /// One of our paths and its baseline.
 struct Pair {
     label: &'static str,
@@ -38,24 +53,27 @@ struct Pair {
     bare: TrafficPath,
 }
 
-pub async fn measure() -> anyhow::Result<Vec<Row>> {
+pub async fn measure(settings: &Settings) -> anyhow::Result<Vec<Row>> {
+    let kinds = if settings.traffic.is_empty() { Traffic::value_variants() } else { &settings.traffic };
     let mut rows = Vec::new();
     let pair = |label, peer, ours, bare| Pair { label, peer, ours, bare };
-    rows.extend(pair("one host", "two namespaces on a bridge", ours::near(), bare::near()).measure().await?);
+    rows.extend(pair("one host", "two namespaces on a bridge", ours::near(), bare::near()).measure(kinds).await?);
     let plain = "VXLAN between two bridges";
-    rows.extend(pair("two hosts", plain, ours::across(MTU), bare::across(MTU)).measure().await?);
-    rows.extend(pair("two hosts, MTU 1,500", plain, ours::across(1500), bare::across(MTU)).measure().await?);
+    rows.extend(pair("two hosts", plain, ours::across(MTU), bare::across(MTU)).measure(kinds).await?);
+    rows.extend(pair("two hosts, MTU 1,500", plain, ours::across(1500), bare::across(MTU)).measure(kinds).await?);
     let routed = "VXLAN and routes";
-    rows.extend(pair("two networks of two hosts", routed, ours::routed(MTU), bare::routed(MTU)).measure().await?);
+    rows.extend(pair("two networks of two hosts", routed, ours::routed(MTU), bare::routed(MTU)).measure(kinds).await?);
     let bridged = "a guest on the host's bridge";
-    rows.extend(pair("provider network", bridged, ours::provider(), bare::provider()).measure().await?);
+    rows.extend(pair("provider network", bridged, ours::provider(), bare::provider()).measure(kinds).await?);
     let outside = "a host that forwards";
-    rows.extend(pair("floating IP, from outside", outside, ours::floating(), bare::from_outside()).measure().await?);
-    rows.extend(pair("SNAT, to outside", outside, ours::snat(), bare::to_outside()).measure().await?);
+    rows.extend(
+        pair("floating IP, from outside", outside, ours::floating(), bare::from_outside()).measure(kinds).await?,
+    );
+    rows.extend(pair("SNAT, to outside", outside, ours::snat(), bare::to_outside()).measure(kinds).await?);
     match bare::encrypted(ENCRYPTED_MTU) {
         Some(bare) => {
             let peer = "VXLAN in WireGuard";
-            rows.extend(pair("two hosts, encrypted", peer, ours::encrypted(ENCRYPTED_MTU), bare).measure().await?);
+            rows.extend(pair("two hosts, encrypted", peer, ours::encrypted(ENCRYPTED_MTU), bare).measure(kinds).await?);
         }
         None => eprintln!("    encrypted paths are not measured: neither the kernel nor `wireguard-go` has WireGuard"),
     }
@@ -82,30 +100,47 @@ impl Samples {
 }
 
 impl Pair {
-    async fn measure(self) -> anyhow::Result<Vec<Row>> {
-        let (mut one, mut several, mut packets) = <(Samples, Samples, Samples)>::default();
-        let (mut half, mut most) = <(Samples, Samples)>::default();
+    async fn measure(self, kinds: &[Traffic]) -> anyhow::Result<Vec<Row>> {
+        let mut rows = Vec::new();
+        for kind in kinds {
+            rows.push(match kind {
+                Traffic::Stream => self.measure_rate("one connection", "Gbit/s", |path| path.stream(1)).await?,
+                Traffic::Streams => {
+                    self.measure_rate(&format!("{SEVERAL} connections"), "Gbit/s", |path| path.stream(SEVERAL)).await?
+                }
+                Traffic::SmallPackets => self.measure_rate("small packets", "/s", TrafficPath::packets).await?,
+                Traffic::RoundTrips => self.measure_round_trips().await?,
+            });
+        }
+        Ok(rows)
+    }
+
+    async fn measure_rate(
+        &self,
+        label: &str,
+        unit: &'static str,
+        send: fn(&TrafficPath) -> anyhow::Result<f64>,
+    ) -> anyhow::Result<Row> {
+        let mut samples = Samples::default();
         for _ in 0..ROUNDS {
-            one.add(self.alternately(|path| path.stream(1)).await?);
-            several.add(self.alternately(|path| path.stream(SEVERAL)).await?);
-            packets.add(self.alternately(TrafficPath::packets).await?);
+            samples.add(self.alternately(send).await?);
+        }
+        let row = Row::new(format!("{}: {label}", self.label), median(&samples.ours), unit);
+        Ok(row.aim(Aim::OfPeer(SHARE)).peer(&samples.ours, &samples.bare).against(self.peer))
+    }
+
+    async fn measure_round_trips(&self) -> anyhow::Result<Row> {
+        let mut half = Samples::default();
+        let mut most = Samples::default();
+        for _ in 0..ROUNDS {
             let [mut ours, mut bare] = self.alternately(TrafficPath::round_trips).await?;
             half.add([quantile(&mut ours, 0.5), quantile(&mut bare, 0.5)]);
             most.add([quantile(&mut ours, 0.99), quantile(&mut bare, 0.99)]);
         }
-        let row = |label: &str, unit, samples: &Samples| {
-            let row = Row::new(format!("{}: {label}", self.label), median(&samples.ours), unit);
-            row.aim(Aim::OfPeer(SHARE)).peer(&samples.ours, &samples.bare).against(self.peer)
-        };
         let added: Vec<f64> = half.ours.iter().zip(&half.bare).map(|(ours, bare)| ours - bare).collect();
-        Ok(vec![
-            row("one connection", "Gbit/s", &one),
-            row(&format!("{SEVERAL} connections"), "Gbit/s", &several),
-            row("small packets", "/s", &packets),
-            Row::new(format!("{}: added to a round trip", self.label), median(&added), "µs")
-                .aim(Aim::AtMost(ADDED_US))
-                .against(format!("median {}, p99 {}", half.beside(), most.beside())),
-        ])
+        Ok(Row::new(format!("{}: added to a round trip", self.label), median(&added), "µs")
+            .aim(Aim::AtMost(ADDED_US))
+            .against(format!("median {}, p99 {}", half.beside(), most.beside())))
     }
 
     /// Measures the bare path and then ours; ours is the first result.

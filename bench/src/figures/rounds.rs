@@ -18,54 +18,116 @@ use crate::stats::median;
 use crate::table::{Aim, Row};
 use crate::{load, probe};
 
-const NODES: usize = 50;
-const ROUND_SECONDS: u64 = 10;
+pub(super) const NODES: usize = 50;
+pub(super) const ROUND_SECONDS: u64 = 10;
 /// Idle time before memory is measured.
 const REST: Duration = Duration::from_secs(3);
 const SEARCHES: usize = 21;
 
-/// The results of one round.
-struct Round {
-    servers: usize,
-    refused: usize,
+/// The results of one round. CPU times are per create.
+pub(super) struct Round {
+    pub(super) servers: usize,
+    pub(super) refused: usize,
     seconds: f64,
-    control_ms: f64,
-    agents_ms: f64,
+    pub(super) control_ms: f64,
+    pub(super) etcd_ms: f64,
+    pub(super) agents_ms: f64,
+    pub(super) clients_ms: f64,
 }
 
 impl Round {
-    fn rate(&self) -> f64 {
+    pub(super) fn rate(&self) -> f64 {
         self.servers as f64 / self.seconds
+    }
+}
+
+/// Clients that create numbered servers in one project and one network.
+pub(super) struct CreateLoad {
+    admin: Admin,
+    connections: Vec<Connection>,
+    template: String,
+    span: Duration,
+    /// The servers of all rounds so far.
+    servers: usize,
+}
+
+impl CreateLoad {
+    pub(super) async fn connect(cell: &Cell, settings: &Settings) -> anyhow::Result<CreateLoad> {
+        let mut admin = Admin::of(cell).await?;
+        admin.lift_quotas().await?;
+        let networks =
+            if settings.no_network { json!("none") } else { json!([{ "uuid": admin.large_network().await? }]) };
+        let template = admin.server_template(&networks);
+        let mut connections = load::connect(&admin.endpoint, Some(&admin.token), settings.clients).await?;
+        if settings.no_network {
+            // The first microversion that accepts "none".
+            let version = http::HeaderValue::from_static("compute 2.37");
+            connections
+                .iter_mut()
+                .for_each(|connection| connection.set_header("openstack-api-version", version.clone()));
+        }
+        let span = Duration::from_secs(settings.seconds.unwrap_or(ROUND_SECONDS));
+        ensure!(!span.is_zero(), "--seconds must be at least 1");
+        Ok(CreateLoad { admin, connections, template, span, servers: 0 })
+    }
+
+    /// Creates servers for the time of a round, and waits until all are ACTIVE.
+    pub(super) async fn run_round(&mut self, cell: &Cell) -> anyhow::Result<Round> {
+        let next = Counter::new(self.servers);
+        let refused = Counter::new(0);
+        let (control_before, agents_before) = cell.used()?;
+        let etcd_before = cell.store_used()?;
+        let begun = Instant::now();
+        let template = &self.template;
+        let create = async |_, connection: &mut Connection| {
+            let body = api::numbered(template, next.replace(next.get() + 1));
+            let refusals = load::create_patiently(connection, &body).await?;
+            refused.set(refused.get() + refusals);
+            Ok(())
+        };
+        let load = load::each(&mut self.connections, self.span, create).await?;
+        drain(&mut self.admin).await?;
+        let seconds = begun.elapsed().as_secs_f64();
+        let (control, agents) = cell.used()?;
+        let servers = next.get() - self.servers;
+        self.servers += servers;
+        Ok(Round {
+            servers,
+            refused: refused.get(),
+            seconds,
+            control_ms: control.since(control_before).cpu_ms / servers as f64,
+            etcd_ms: cell.store_used()?.since(etcd_before).cpu_ms / servers as f64,
+            agents_ms: agents.since(agents_before).cpu_ms / servers as f64,
+            clients_ms: load.own_cpu_ms / servers as f64,
+        })
+    }
+
+    /// Fails unless the API lists as many ACTIVE servers as it has accepted.
+    pub(super) async fn check_all_active(&mut self) -> anyhow::Result<()> {
+        let active = self.admin.servers("ACTIVE").await?.len();
+        ensure!(active == self.servers, "{} servers were accepted, but {active} are ACTIVE", self.servers);
+        Ok(())
     }
 }
 
 pub async fn measure(settings: &Settings) -> anyhow::Result<Vec<Row>> {
     let mut cell = Cell::settled(settings, Plan::fake(settings.nodes.unwrap_or(NODES))).await?;
-    let mut admin = Admin::of(&cell).await?;
-    admin.lift_quotas().await?;
-    let networks = if settings.no_network { json!("none") } else { json!([{ "uuid": admin.large_network().await? }]) };
-    let template = admin.server_template(&networks);
-    let mut connections = load::connect(&admin.endpoint, Some(&admin.token), settings.clients).await?;
-    if settings.no_network {
-        // The first microversion that accepts "none".
-        let version = http::HeaderValue::from_static("compute 2.37");
-        connections.iter_mut().for_each(|connection| connection.set_header("openstack-api-version", version.clone()));
-    }
-    let span = Duration::from_secs(settings.seconds.unwrap_or(ROUND_SECONDS));
+    let mut load = CreateLoad::connect(&cell, settings).await?;
     let empty = probe::memory(cell.control()?)?;
-    let (mut rounds, mut servers) = (Vec::new(), 0);
-    while rounds.len() < settings.rounds.get() || servers < settings.until.unwrap_or_default() {
-        let round = round(&cell, &mut admin, &mut connections, span, (&template, servers)).await?;
-        servers += round.servers;
+    let mut rounds = Vec::new();
+    while rounds.len() < settings.rounds.get() || load.servers < settings.until.unwrap_or_default() {
+        let round = load.run_round(&cell).await?;
+        let servers = load.servers;
         eprintln!(
             "    {:.0}/s up to {servers} servers, {} refusals; control {:.2} ms, agents {:.2} ms",
             round.rate(),
             round.refused,
-            round.control_ms,
+            round.control_ms + round.etcd_ms,
             round.agents_ms
         );
         rounds.push(round);
     }
+    let CreateLoad { mut admin, connections, span, servers, .. } = load;
     drop(connections);
     let mut rows = Vec::new();
     let mut add = |row: Row| rows.push(row.printed());
@@ -74,7 +136,7 @@ pub async fn measure(settings: &Settings) -> anyhow::Result<Vec<Row>> {
     tokio::time::sleep(REST).await;
     let grown = probe::memory(cell.control()?)?.saturating_sub(empty);
     let agents: u64 = cell.agents().iter().map(|pid| probe::memory(*pid)).sum::<anyhow::Result<_>>()?;
-    add(Row::new("memory of the agents", agents as f64 / 1e6, "MB").against("PSS"));
+    add(Row::new("memory of the agents per server", agents as f64 / servers as f64 / 1e3, "kB").against("PSS"));
     let row = Row::new("memory of the control process per server", grown as f64 / servers as f64 / 1e3, "kB");
     add(row.aim(Aim::AtMost(4.0)).against("growth of its PSS, including buffers of fixed size"));
     let name = api::server_name(servers / 2);
@@ -86,35 +148,6 @@ pub async fn measure(settings: &Settings) -> anyhow::Result<Vec<Row>> {
     cell.nodes_up().await?;
     cell.end().await?;
     Ok(rows)
-}
-
-/// Creates servers for `span`, numbered from `first`.
-async fn round(
-    cell: &Cell,
-    admin: &mut Admin,
-    connections: &mut [Connection],
-    span: Duration,
-    (template, first): (&str, usize),
-) -> anyhow::Result<Round> {
-    let (next, refused) = (Counter::new(first), Counter::new(0));
-    let (before, store_before, begun) = (cell.used()?, cell.store_used()?, Instant::now());
-    let create = async |_, connection: &mut Connection| {
-        let body = api::numbered(template, next.replace(next.get() + 1));
-        let refusals = load::create_patiently(connection, &body).await?;
-        refused.set(refused.get() + refusals);
-        Ok(())
-    };
-    load::each(connections, span, create).await?;
-    drain(admin).await?;
-    let (seconds, after, servers) = (begun.elapsed().as_secs_f64(), cell.used()?, next.get() - first);
-    let control_ms = after.0.since(before.0).cpu_ms + cell.store_used()?.since(store_before).cpu_ms;
-    Ok(Round {
-        servers,
-        refused: refused.get(),
-        seconds,
-        control_ms: control_ms / servers as f64,
-        agents_ms: after.1.since(before.1).cpu_ms / servers as f64,
-    })
 }
 
 fn rates(rounds: &[Round], settings: &Settings, span: Duration) -> Vec<Row> {
@@ -133,7 +166,11 @@ fn rates(rounds: &[Round], settings: &Settings, span: Duration) -> Vec<Row> {
         Row::new("last round to first", 100.0 * last.rate() / first.rate(), "%").aim(Aim::AtLeast(90.0)),
     ];
     for (name, round) in [("first", first), ("last", last)] {
-        rows.push(Row::new(format!("{name} round: CPU of control and store per create"), round.control_ms, "ms"));
+        rows.push(Row::new(
+            format!("{name} round: CPU of control and store per create"),
+            round.control_ms + round.etcd_ms,
+            "ms",
+        ));
         rows.push(Row::new(format!("{name} round: CPU of the agents per create"), round.agents_ms, "ms"));
     }
     rows

@@ -1,10 +1,14 @@
 //! A large cell: up to 5,000 fake nodes and 500,000 servers in 20,000 projects, each with a network and a router.
 //!
 //! Everything is created through the API. The filled cell is listed, left idle, and then loses its control process and
-//! all its agents. A run is long, so each figure is printed at once, and a phase that fails does not end the others.
+//! all its agents, and finally one of three control processes. A run is long, so each figure is printed at once, and a
+//! phase that fails does not end the others.
 
+mod failover;
 mod fill;
 mod projects;
+mod restart;
+mod tenant;
 mod testbed;
 
 use std::time::{Duration, Instant};
@@ -12,9 +16,7 @@ use std::time::{Duration, Instant};
 use anyhow::ensure;
 use clap::ValueEnum;
 
-use super::creates::wait_for_builds;
 use crate::api::Admin;
-use crate::http_client::Connection;
 use crate::stats::median;
 use crate::table::{Aim, Row};
 use crate::{Settings, StoreBackend};
@@ -28,6 +30,21 @@ const LISTS: usize = 9;
 /// The time for pushes, compactions and the audit log to finish before the cell counts as idle.
 const SETTLE: Duration = Duration::from_secs(15);
 const IDLE: Duration = Duration::from_secs(15);
+
+/// A measurement of the filled cell.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum Phase {
+    /// The times of lists.
+    Lists,
+    /// CPU, memory and disk space without requests.
+    Idle,
+    /// Restarts of the only control process.
+    Restart,
+    /// A restart of all agents.
+    Agents,
+    /// Tenants' requests while one of three control processes is killed and restarted. It needs etcd.
+    Failover,
+}
 
 /// The size and the control processes of a cell.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -68,10 +85,12 @@ impl Layout {
 pub async fn measure(settings: &Settings) -> anyhow::Result<Vec<Row>> {
     // Children inherit this: if memory runs out, the kernel kills a process of the cell, and no other program.
     let _best_effort = std::fs::write("/proc/self/oom_score_adj", "1000");
-    let (mut rows, mut embedded) = (Vec::new(), None);
+    let mut rows = Vec::new();
+    let mut embedded = None;
+    let mut failed_phases = Vec::new();
     let is_chosen = |layout: &Layout| settings.layout.is_empty() || settings.layout.contains(layout);
     for layout in Layout::value_variants().iter().copied().filter(is_chosen) {
-        let mut report = Report { layout, rows: Vec::new(), has_failed: false };
+        let mut report = Report { layout, rows: Vec::new(), has_failed: false, failed_phases: Vec::new() };
         let measured = Box::pin(one(&Settings { store: layout.store(), ..settings.clone() }, &mut report)).await;
         match (layout, report.check("the setup", measured).flatten(), embedded) {
             (Layout::Embedded, rate, _) => embedded = rate,
@@ -82,7 +101,9 @@ pub async fn measure(settings: &Settings) -> anyhow::Result<Vec<Row>> {
             (Layout::ThreeApis | Layout::Tenth | Layout::Full, _, _) => {}
         }
         rows.extend(report.rows);
+        failed_phases.extend(report.failed_phases);
     }
+    ensure!(failed_phases.is_empty(), "{} failed; the other figures are above", failed_phases.join(" and "));
     Ok(rows)
 }
 
@@ -91,6 +112,7 @@ struct Report {
     layout: Layout,
     rows: Vec<Row>,
     has_failed: bool,
+    failed_phases: Vec<String>,
 }
 
 impl Report {
@@ -105,6 +127,7 @@ impl Report {
 
     /// Adds a row if the phase `what` has failed.
     fn check<T>(&mut self, what: &str, result: anyhow::Result<T>) -> Option<T> {
+        self.failed_phases.extend(result.is_err().then(|| what.to_owned()));
         result.map_err(|error| self.add_failures(what, 1, &format!("{error:#}"))).ok()
     }
 
@@ -131,12 +154,21 @@ async fn one(settings: &Settings, report: &mut Report) -> anyhow::Result<Option<
     let limit = settings.seconds.map(Duration::from_secs);
     let rate = fill::measure(&testbed, &mut admin, &tenants, &mut connections, (servers, limit), report).await;
     let rate = report.check("the creates", rate);
-    let listed = lists(&admin, &tenants, report).await;
-    report.check("the lists", listed);
-    let idled = idle(&testbed, report).await;
-    report.check("the idle phase", idled);
-    let recovered = recoveries(&mut testbed, &mut admin, &tenants, &mut connections[..1], report).await;
-    report.check("the recoveries", recovered);
+    drop(connections);
+    let is_chosen = |phase: &&Phase| settings.phase.is_empty() || settings.phase.contains(phase);
+    for phase in Phase::value_variants().iter().filter(is_chosen) {
+        let measured = match phase {
+            Phase::Lists => lists(&admin, &tenants, report).await,
+            Phase::Idle => idle(&testbed, report).await,
+            Phase::Restart => {
+                Box::pin(restart::measure_control(&mut testbed, &tenants, settings.restarts.get(), report)).await
+            }
+            Phase::Agents => Box::pin(restart::measure_agents(&mut testbed, &tenants, report)).await,
+            Phase::Failover if settings.store == StoreBackend::Embedded => continue,
+            Phase::Failover => Box::pin(failover::measure(&mut testbed, &tenants, report)).await,
+        };
+        report.check(&format!("the phase {phase:?}"), measured);
+    }
     // A dropped testbed retains its logs.
     if !report.has_failed {
         testbed.end().await?;
@@ -185,45 +217,5 @@ async fn idle(testbed: &Testbed, report: &mut Report) -> anyhow::Result<()> {
     if let Some(bytes) = status["store"]["bytes"].as_f64() {
         report.add(Row::new("records of the store", bytes / 1e6, "MB").against("as `store.size_limit_mib` counts"));
     }
-    Ok(())
-}
-
-/// Kills the control process, and later all agents. Each recovery ends with a new ACTIVE server.
-async fn recoveries(
-    testbed: &mut Testbed,
-    admin: &mut Admin,
-    tenants: &Projects,
-    connections: &mut [Connection],
-    report: &mut Report,
-) -> anyhow::Result<()> {
-    let failed = admin.servers("ERROR").await?.len();
-    let begun = testbed.restart_control()?;
-    admin.first_page().await?;
-    report.seconds("control restart: first list", begun);
-    testbed.wait_for_all_nodes().await?;
-    report.seconds("control restart: all nodes up", begun);
-    one_more_server(admin, tenants, connections, failed).await?;
-    report.seconds("control restart: a new server is ACTIVE", begun);
-
-    let begun = testbed.restart_agents().await?;
-    testbed.wait_for_all_nodes().await?;
-    report.seconds("restart of all agents: all nodes up", begun);
-    one_more_server(admin, tenants, connections, failed).await?;
-    report.seconds("restart of all agents: a new server is ACTIVE", begun);
-    Ok(())
-}
-
-/// Creates a server, and waits until it is ACTIVE. The cell has `failed` servers in ERROR so far.
-async fn one_more_server(
-    admin: &mut Admin,
-    tenants: &Projects,
-    connections: &mut [Connection],
-    failed: usize,
-) -> anyhow::Result<()> {
-    let (end, accepted) = (tenants.requested() + 1, tenants.accepted());
-    tenants.create_servers(connections, || end).await?;
-    ensure!(tenants.accepted() > accepted, "the request for a server failed");
-    wait_for_builds(admin).await?;
-    ensure!(admin.servers("ERROR").await?.len() == failed, "a server failed: {}", admin.fault().await?);
     Ok(())
 }

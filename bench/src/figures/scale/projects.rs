@@ -28,10 +28,12 @@ const PASSWORD: &str = "password of the tenants";
 /// The fractional part of the golden ratio, whose multiples are spread evenly between 0 and 1.
 const STRIDE: f64 = 0.618_033_988_749_895;
 
-struct Project {
-    token: String,
+/// A project with a network.
+pub struct Project {
+    /// The token of a member.
+    pub token: String,
     /// The request for one of its servers.
-    template: String,
+    pub template: String,
 }
 
 /// The projects, from the largest to the smallest.
@@ -123,6 +125,12 @@ impl Projects {
     /// The number of servers that the API has accepted.
     pub fn accepted(&self) -> usize {
         self.accepted.get()
+    }
+
+    /// One of the projects from the median size downwards.
+    pub fn pick_typical(&self, number: usize) -> &Project {
+        let smaller = &self.all[self.all.len() / 2..];
+        &smaller[number % smaller.len()]
     }
 
     /// The token of the largest project.

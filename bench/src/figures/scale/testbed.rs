@@ -20,6 +20,10 @@ const NODES_WITHIN: Duration = Duration::from_secs(900);
 const POLL_RATIO: u32 = 5;
 const POLL_PAUSE_MAX: Duration = Duration::from_secs(3);
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
+/// A cell has settled when it uses less than this share of one CPU. An idle cell of the full size uses about half of it.
+const SETTLED_CPU_SHARE: f64 = 0.4;
+const SETTLED_FOR: Duration = Duration::from_secs(2);
+const SETTLES_WITHIN: Duration = Duration::from_secs(120);
 /// Tokens must outlast the run. Of the size limit, etcd's quota leaves 3.2 GiB.
 const LIMITS: [(&str, &str); 2] = [("identity.token_hours", "24"), ("store.size_limit_mib", "4096")];
 
@@ -65,14 +69,49 @@ impl Testbed {
         &self.cell
     }
 
+    /// The API of each process that has one. The first is that of the process that is restarted.
+    pub fn endpoints(&self) -> anyhow::Result<Vec<Endpoint>> {
+        let authority = std::fs::read(self.cell.home().join("pki/authority.crt"))?;
+        self.apis.iter().map(|address| Endpoint::new(*address, &authority)).collect()
+    }
+
     /// Opens connections without a token, spread over the API processes.
     pub async fn connect(&self, clients: usize) -> anyhow::Result<Vec<Connection>> {
-        let authority = std::fs::read(self.cell.home().join("pki/authority.crt"))?;
         let mut connections = Vec::new();
-        for address in self.apis.iter().cycle().take(clients) {
-            connections.push(Endpoint::new(*address, &authority)?.connect(None).await?);
+        for endpoint in self.endpoints()?.iter().cycle().take(clients) {
+            connections.push(endpoint.connect(None).await?);
         }
         Ok(connections)
+    }
+
+    /// Starts a further process with all control roles.
+    pub async fn add_control(&mut self) -> anyhow::Result<()> {
+        let api = cell::free_address();
+        let rpc = cell::free_address().to_string();
+        let name = format!("control-{}", self.apis.len());
+        self.fleet.add_bootstrap(&rpc);
+        self.fleet.serve(&name, "control", &["--rpc-listen", &rpc, "--listen", &api.to_string()]).await?;
+        self.apis.push(api);
+        Ok(())
+    }
+
+    /// Waits until the cell's processes are nearly idle, so that one phase does not burden the next.
+    pub async fn settle(&self) -> anyhow::Result<()> {
+        let begun = Instant::now();
+        while begun.elapsed() < SETTLES_WITHIN {
+            let before = self.total_cpu_seconds()?;
+            tokio::time::sleep(SETTLED_FOR).await;
+            if self.total_cpu_seconds()? - before < SETTLED_CPU_SHARE * SETTLED_FOR.as_secs_f64() {
+                return Ok(());
+            }
+        }
+        eprintln!("        the cell is still busy after {} s", SETTLES_WITHIN.as_secs());
+        Ok(())
+    }
+
+    /// The CPU time of all running processes so far.
+    pub fn total_cpu_seconds(&self) -> anyhow::Result<f64> {
+        Ok(self.cpu_ms()?.iter().map(|(_, ms)| ms / 1e3).sum())
     }
 
     /// Starts the agents of new nodes, and waits until all are up.
@@ -87,6 +126,12 @@ impl Testbed {
 
     fn spawn_agents(&mut self) -> anyhow::Result<()> {
         self.agents.iter().try_for_each(|(name, nodes)| self.fleet.spawn_agents(name, nodes, "127.0.0.1", None))
+    }
+
+    /// Kills the control process, without waiting for its exit.
+    pub fn kill_control(&self) -> anyhow::Result<()> {
+        harness::signal(self.fleet.pid(CONTROL)?, harness::Signal::KILL);
+        Ok(())
     }
 
     /// Kills the control process and starts another. Returns the time of its start.

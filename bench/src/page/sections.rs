@@ -1,0 +1,311 @@
+//! The content of the performance page: its sections, their methods and their benchmarks.
+//!
+//! The sections are measured in this order, the most important first. Texts describe methods, and never results.
+
+/// The location of the code that a benchmark measures.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Subject {
+    /// The binary.
+    Binary,
+    /// The binary, in turns with that of the previous release.
+    BothBinaries,
+    /// The kernel, as configured by code in the load generator. That must have the binary's commit.
+    KernelPath,
+    /// Code in the load generator, which must have the binary's commit and profile.
+    Library,
+}
+
+/// One command, and its table.
+pub struct Run {
+    /// The arguments of `cargo xtask bench`.
+    pub args: &'static str,
+    pub subject: Subject,
+    /// Parts of the names of rows that the page omits, because they repeat a figure or have another subject.
+    pub omitted: &'static [&'static str],
+}
+
+impl Run {
+    const fn new(args: &'static str, subject: Subject) -> Run {
+        Run { args, subject, omitted: &[] }
+    }
+
+    const fn omit(self, omitted: &'static [&'static str]) -> Run {
+        Run { omitted, ..self }
+    }
+}
+
+pub struct Section {
+    /// The value for `--section`.
+    pub name: &'static str,
+    pub title: &'static str,
+    /// Lines of Markdown.
+    pub method: &'static [&'static str],
+    pub runs: &'static [Run],
+    /// Whether it is measured without `--section`.
+    pub is_default: bool,
+}
+
+/// A figure of the README.
+pub struct Headline {
+    pub label: &'static str,
+    pub run: Run,
+    /// The name of its row.
+    pub measure: &'static str,
+}
+
+pub const CLUSTER: Run = Run::new("cluster --seconds 15 --pairs 2", Subject::BothBinaries);
+const ROUNDS: Run = Run::new("rounds --pairs 1", Subject::BothBinaries);
+const RESTART: Run = Run::new("scale --layout tenth --phase restart --pairs 1", Subject::BothBinaries);
+const MIXED_ON_CLUSTER: Run = Run::new("mixed --store cluster --nodes 500 --pairs 1", Subject::BothBinaries);
+pub const LARGE: Run = Run::new("scale --layout tenth --phase lists,idle,agents,failover", Subject::Binary).omit(&[
+    "enrolment",
+    "setup of",
+    "servers created",
+    "CPU per create",
+]);
+
+pub const HEADLINES: &[Headline] = &[
+    Headline {
+        label: "servers created until `ACTIVE`, on a cluster's store: three etcd members, 500 nodes",
+        run: CLUSTER,
+        measure: "servers created to ACTIVE",
+    },
+    Headline {
+        label: "the same on one host's embedded store, with 50 nodes",
+        run: ROUNDS,
+        measure: "first round: servers created to ACTIVE",
+    },
+    Headline {
+        label: "the same on one etcd member, while filling 500 nodes with 50,000 servers in 2,000 projects",
+        run: RESTART,
+        measure: "tenth: servers created to ACTIVE",
+    },
+    Headline {
+        label: "from a restart of that cell's only control process until a new server is `ACTIVE`",
+        run: RESTART,
+        measure: "tenth: control restart: a new server is ACTIVE",
+    },
+    Headline {
+        label: "longest time without a write, when one of three control processes of such a cell is killed",
+        run: LARGE,
+        measure: "tenth: failover: longest time without a write",
+    },
+    Headline {
+        label: "requests with nine reads to one create, on three etcd members",
+        run: MIXED_ON_CLUSTER,
+        measure: "mixed requests",
+    },
+];
+
+pub const SECTIONS: &[Section] = &[
+    Section {
+        name: "cluster",
+        title: "Creates on a cluster",
+        method: &[
+            "64 clients create servers in one project and one network, in a closed loop. The time runs until the",
+            "last server is `ACTIVE`. The cell has one control process, 500 fake nodes, and three etcd members with",
+            "etcd's default flags and without TLS. Transactions, keys and bytes are from etcd's metrics; concurrent",
+            "creates share transactions.",
+        ],
+        runs: &[CLUSTER],
+        is_default: true,
+    },
+    Section {
+        name: "creates",
+        title: "Creates",
+        method: &[
+            "The same load on the embedded store, which a single control host uses. `rounds` fills one cell in four",
+            "rounds. `nodes` compares the first rounds of two new cells, which shows the cost of [distributing a",
+            "network's state](networking.md#distributing-state).",
+        ],
+        runs: &[ROUNDS, Run::new("nodes --seconds 8 --pairs 1", Subject::BothBinaries)],
+        is_default: true,
+    },
+    Section {
+        name: "restart",
+        title: "Restart of the control process",
+        method: &[
+            "The cell has a tenth of the [full size](#the-full-size): 500 fake nodes and 50,000 servers in 2,000",
+            "projects, each with a network and a router. It is filled through the API, on one etcd member. Its only",
+            "control process is then killed and started again.",
+            "",
+            "From that start, one tenant lists its servers and another requests a new one. Both repeat a failed",
+            "request after 50 ms, and a server in `ERROR` is counted and replaced. The targets are a tenth of those",
+            "for the full size.",
+        ],
+        runs: &[RESTART],
+        is_default: true,
+    },
+    Section {
+        name: "overload",
+        title: "Overload",
+        method: &[
+            "Each scenario has two runs on new cells with 100 fake nodes. First, 64 clients in a closed loop measure",
+            "the *capacity*. Then 1,900 clients demand twenty times that rate; queues and [delayed",
+            "refusals](overload.md) hold the *offered* load far below it. *Goodput* counts their servers that become",
+            "`ACTIVE`. Meanwhile a *quiet* tenant lists ten servers fifty times a second, and creates four servers a",
+            "second. Its latency is *normal* at up to twice that of an idle cell.",
+            "",
+            "Here the flood comes from fifty projects whose clients obey `Retry-After`. `--help` describes the other",
+            "scenarios.",
+        ],
+        runs: &[Run::new("overload --scenario fifty-obey --pairs 1", Subject::BothBinaries)],
+        is_default: true,
+    },
+    Section {
+        name: "ceph",
+        title: "Ceph volumes",
+        method: &[
+            "A real guest reports when its disk appears, and times its own writes. It alternates with a guest of",
+            "bare QEMU for five rounds. The pool has one OSD in memory. An attachment includes",
+            "[fencing](storage.md#fencing-in-ceph), which the baseline lacks.",
+        ],
+        runs: &[Run::new("volumes --part attach --storage ceph --pairs 1", Subject::BothBinaries)
+            .omit(&["sees it, on top"])],
+        is_default: true,
+    },
+    Section {
+        name: "networks",
+        title: "Networks",
+        method: &[
+            "Hosts are network namespaces, which the agent's [network code](networking.md) configures from within",
+            "the load generator. So these figures have no column for another binary. Each path alternates with plain",
+            "bridges, VXLAN and routes that filter nothing. Small packets are UDP datagrams of 64 bytes.",
+            "",
+            "`plugs` adds a port to a node that has 500 of a network's 10,000 ports, and to an empty node as the",
+            "baseline. Both times include that code, in the load generator's profile.",
+        ],
+        runs: &[
+            Run::new("packets --traffic small-packets", Subject::KernelPath),
+            Run::new("plugs", Subject::KernelPath),
+        ],
+        is_default: true,
+    },
+    Section {
+        name: "mixed",
+        title: "Mixed load",
+        method: &[
+            "Nine reads to one write, from eight projects. Each client creates a server, and then reads it five",
+            "times, a detailed list of 20 servers twice, its ports and the flavors. The time runs until all servers",
+            "are `ACTIVE`. The first cell has the embedded store, and the second three etcd members.",
+        ],
+        runs: &[Run::new("mixed --nodes 50 --pairs 1", Subject::BothBinaries), MIXED_ON_CLUSTER],
+        is_default: true,
+    },
+    Section {
+        name: "large",
+        title: "A large cell",
+        method: &[
+            "Another cell with a tenth of the full size. All agents share this machine; in a real cell each has its",
+            "own.",
+            "",
+            "After the restart of all agents, servers end in `ERROR` until the first node is up.",
+            "",
+            "For the *failover*, the cell has three control processes. One is killed, and started again a second",
+            "later. Twelve clients list servers, and twelve create them, with pauses of 0.2 and 0.5 s. As behind a",
+            "TCP load balancer, a refused connection goes to the next process, and the restarted one gets requests",
+            "as soon as it listens. Latencies include repetitions, and a new server is polled every 50 ms.",
+        ],
+        runs: &[LARGE],
+        is_default: true,
+    },
+    Section {
+        name: "requests",
+        title: "Single requests",
+        method: &["Reads, logins and one create at a time, with the embedded store."],
+        runs: &[
+            Run::new("reads", Subject::Binary),
+            Run::new("tokens", Subject::Binary),
+            Run::new("alone", Subject::Binary),
+        ],
+        is_default: true,
+    },
+    Section {
+        name: "streams",
+        title: "TCP throughput and latency",
+        method: &["The paths and baselines are those of the [small packets](#networks)."],
+        runs: &[Run::new("packets --traffic stream,round-trips", Subject::KernelPath)],
+        is_default: true,
+    },
+    Section {
+        name: "migration",
+        title: "Migration",
+        method: &[
+            "An idle guest migrates with its disk between two nodes of one machine, in turns with an encrypted",
+            "migration under plain QEMU. Downtime is the gap between two ticks on its console, and depends on QEMU's",
+            "version.",
+        ],
+        runs: &[Run::new("moves", Subject::Binary).omit(&["endpoint failover"])],
+        is_default: true,
+    },
+    Section {
+        name: "volumes",
+        title: "Volumes",
+        method: &[
+            "The method is that for [Ceph](#ceph-volumes). The times of snapshots end when the API reports the",
+            "result. Without direct I/O, a server's memory limit includes its page cache, which slows sequential",
+            "writes beyond that limit.",
+        ],
+        runs: &[Run::new(
+            "volumes --part attach,snapshots,backups --storage local,exported \
+             --data-mib 256 --backup-mib 1024 --repeats 1",
+            Subject::Binary,
+        )
+        .omit(&["median of 1"])],
+        is_default: true,
+    },
+    Section {
+        name: "guests",
+        title: "Guests",
+        method: &[
+            "Disk and network speed inside a guest, as medians of three rounds. The baseline is plain QEMU with the",
+            "default options of Proxmox.",
+        ],
+        runs: &[Run::new("guests", Subject::Binary)],
+        is_default: true,
+    },
+    Section {
+        name: "balancers",
+        title: "Load balancers",
+        method: &[
+            "Clients and members run in the load generator, so no guest takes CPU time. The baseline is bare HAProxy",
+            "with one thread, on the same path. TLS is version 1.3, with an RSA key of 2,048 bits.",
+        ],
+        runs: &[Run::new("balancers", Subject::Binary)],
+        is_default: true,
+    },
+    Section {
+        name: "undo",
+        title: "Undo and takeover",
+        method: &[
+            "With fake nodes. Cycles of create and delete alternate between a cell with a [recycle bin](undo.md) and",
+            "one without, which is the baseline. `import` writes the records of a takeover, without a source cloud.",
+        ],
+        runs: &[Run::new("undo --cycles 2000", Subject::Binary), Run::new("import", Subject::Binary)],
+        is_default: true,
+    },
+    Section {
+        name: "components",
+        title: "Components",
+        method: &[
+            "The store's engines and the audit log, linked into the load generator, which must therefore be a",
+            "release build too. The audit log has keyed hashes in place of signatures.",
+        ],
+        runs: &[
+            Run::new("store", Subject::Library),
+            Run::new("etcd", Subject::Library),
+            Run::new("audit", Subject::Library),
+        ],
+        is_default: true,
+    },
+    Section {
+        name: "full-size",
+        title: "The full size",
+        method: &[
+            "5,000 fake nodes and 500,000 servers in 20,000 projects need up to an hour and 19 GB of memory. They",
+            "are measured only with `--page --section full-size`.",
+        ],
+        runs: &[Run::new("scale --layout full --phase lists,idle,restart --restarts 1", Subject::Binary)],
+        is_default: false,
+    },
+];
