@@ -4,6 +4,7 @@
 //! has a term of its own, until its schedule agrees.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io::BufRead;
 
 use auth::ProjectId;
 use bytes::Bytes;
@@ -112,9 +113,18 @@ impl Policy {
 
 /// Most resources have no policy, and are not decoded.
 fn decode_with_policy<R: Record>(bytes: &Bytes) -> Option<R> {
+    if contains_policy_key(bytes) { R::decode(bytes).ok() } else { None }
+}
+
+/// Every view searches every server that is loaded or written. `skip_until` compares many bytes at once.
+fn contains_policy_key(mut bytes: &[u8]) -> bool {
     let key = volumes::backup_policy::KEY.as_bytes();
-    let has_key = bytes.windows(key.len()).any(|window| window[0] == key[0] && window == key);
-    if has_key { R::decode(bytes).ok() } else { None }
+    while bytes.skip_until(key[0]).is_ok_and(|skipped| skipped > 0) {
+        if bytes.starts_with(&key[1..]) {
+            return true;
+        }
+    }
+    false
 }
 
 fn server_of(schedule: &Bytes) -> Option<Subject> {
@@ -178,4 +188,19 @@ pub(crate) fn in_state(reader: &Reader<'_>, state: &str) -> Vec<Subject> {
 pub(crate) fn beyond_period(reader: &Reader<'_>, now: Wall) -> Vec<Subject> {
     let first = due_term(now);
     reader.terms_under(BY_PERIOD_START, "", (Some(&first), None)).filter_map(|(_, key)| subject_at(key)).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn policy_key_is_found_at_any_position() {
+        for text in ["mainstay:backup", "mmainstay:backup", "mainstay:mainstay:backup daily"] {
+            assert!(contains_policy_key(text.as_bytes()), "{text}");
+        }
+        for text in ["", "m", "ainstay:backup", "name mainstay:backu"] {
+            assert!(!contains_policy_key(text.as_bytes()), "{text}");
+        }
+    }
 }

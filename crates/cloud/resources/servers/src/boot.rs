@@ -475,7 +475,7 @@ impl Step<ServerOperationState> for Activate {
         // The server, its claim and its attachments are preconditions of the commit.
         let found = cx.read_own_writes(|reader| {
             let server = reader
-                .get::<Server>(&id)?
+                .shared::<Server>(&id)?
                 .ok_or_else(|| StepError::fatal(failure!(ServerNotFound, "the server no longer exists")))?;
             let mut txn = Txn::new();
             if !disks::mark_attached(reader, id, &mut txn)? {
@@ -490,10 +490,12 @@ impl Step<ServerOperationState> for Activate {
                 networks::port_ids_of(reader, id.guest()).map_err(StepError::fatal)?,
             )))
         });
-        let ((mut server, revision), mut txn, ports) = match found.await?? {
+        let ((server, revision), mut txn, ports) = match found.await?? {
             ControlFlow::Continue(found) => found,
             ControlFlow::Break(batch) => return Ok(Advance::Again(batch)),
         };
+        // The earlier steps have decoded it, and a copy is cheaper than decoding it again under the view's lock.
+        let mut server = Arc::unwrap_or_clone(server);
         let now = cx.cx.world().wall();
         // A report about this run may have arrived first: a guest that ended immediately is not shown as running.
         if server.run < state.run || planted::is(Bug::HandsOverTheEnded) {

@@ -11,7 +11,6 @@ use placement::ConsumerId;
 use proto::agent::v1 as wire;
 use proto::release::Format;
 use store::{Reader, Record};
-use volumes::attachment::BY_SERVER;
 use volumes::{Attachment, VolumeRecord, qos};
 
 use crate::metadata::{self, GuestMetadata, GuestNetworks};
@@ -212,12 +211,10 @@ pub(crate) fn plug(reader: &Reader<'_>, port: &Port, node: &str) -> Result<wire:
 
 /// The server's volumes, boot volume first.
 fn disks(reader: &Reader<'_>, server: &Server) -> Result<Vec<node_spec::Volume>, GuestError> {
-    let id = server.id.to_string();
-    let attached = reader.by::<Attachment>(BY_SERVER, &id);
-    let mut attached = attached.map(|found| Ok(found?.0)).collect::<Result<Vec<_>, GuestError>>()?;
-    attached.sort_by_key(|attachment| (!attachment.is_root, attachment.device.len(), attachment.device.clone()));
+    let mut attached = crate::step::attached(reader, server.id)?;
+    attached.sort_by_key(|(attachment, _)| (!attachment.is_root, attachment.device.len(), attachment.device.clone()));
     let mut disks = Vec::with_capacity(attached.len());
-    for attachment in attached {
+    for (attachment, _) in attached {
         let found = reader.get::<VolumeRecord>(&attachment.volume)?;
         if let Some((volume, _)) = found {
             let limits = qos::limits_of(reader, &volume)?;

@@ -25,6 +25,8 @@ pub use network::{GuestNetworks, network_data};
 const VENDOR_DATA: &str = "{}";
 /// The same for `vendor_data2.json`, which has a section per source.
 const VENDOR_DATA_2: &str = r#"{"static": {}}"#;
+/// Enough for a JSON document of a server with one NIC and no key pair.
+const JSON_BYTES_USUAL: usize = 512;
 
 /// The metadata documents of a server's guest.
 pub struct GuestMetadata {
@@ -161,7 +163,9 @@ pub fn meta_data(server: &Server, ports: &[Port], files: &[File]) -> String {
 }
 
 fn to_json(document: &impl Serialize) -> String {
-    serde_json::to_string(document).expect("a document has only strings as keys")
+    let mut json = Vec::with_capacity(JSON_BYTES_USUAL);
+    serde_json::to_writer(&mut json, document).expect("a document has only strings as keys");
+    String::from_utf8(json).expect("JSON is UTF-8")
 }
 
 /// The server's tagged devices. Bus addresses are known only on the node and are omitted: a NIC is identified by its

@@ -259,7 +259,7 @@ pub async fn destroy(cx: &StepCx) -> Result<wire::Destroy, StepError> {
 
 /// The volumes of a server.
 pub fn attached(reader: &Reader<'_>, id: ServerId) -> Result<Vec<(Attachment, Revision)>, DecodeError> {
-    reader.by::<Attachment>(BY_SERVER, &id.to_string()).collect()
+    reader.by::<Attachment>(BY_SERVER, id.as_uuid().hyphenated().encode_lower(&mut [0; 36])).collect()
 }
 
 /// A transaction that marks this operation's action as finished, for the end of the operation.

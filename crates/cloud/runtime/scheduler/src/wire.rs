@@ -38,7 +38,7 @@ pub fn request(message: wire::SelectRequest) -> Request {
         group: GroupPolicy::named(&message.group_policy).map(|policy| Group { policy, hosts: message.group_hosts }),
         different_host: message.apart_hosts,
         same_host: message.beside_hosts.map(|hosts| hosts.names),
-        near: message.near.parse().ok(),
+        near: given(message.near).and_then(|near| near.parse().ok()),
         required: message.required_traits,
         forbidden: message.forbidden_traits,
         member_of: message.member_of.iter().map(any).collect(),

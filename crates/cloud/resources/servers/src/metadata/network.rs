@@ -158,7 +158,7 @@ pub fn network_data(ports: &[Port], guest_networks: &GuestNetworks) -> String {
             vif_id,
         });
     }
-    serde_json::to_string(&data).expect("the document has only strings as keys")
+    super::to_json(&data)
 }
 
 fn kind(subnet: &Subnet) -> &'static str {

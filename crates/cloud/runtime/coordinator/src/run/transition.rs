@@ -462,7 +462,7 @@ impl Machine<'_> {
         loop {
             let is_first = !std::mem::replace(&mut is_resent, true);
             let live = async {
-                let result = span.note(self.coordinator.view.store().commit(txn.clone_for_commit()).await);
+                let result = span.note(self.coordinator.view.store().commit_borrowed(&txn).await);
                 if let Err(CommitError::Invalid(error)) = &result {
                     tracing::error!(
                         operation = %self.operation.id, %error,
