@@ -139,7 +139,8 @@ impl Core {
 
     /// Corrects the opened state by a change that the engine found in its log. Returns the replaced entry.
     pub fn recover(&mut self, key: Key, entry: Option<Entry>) -> Option<Entry> {
-        self.set(self.state.find(key.as_bytes()), key, entry)
+        let hash = self.state.hash(key.as_bytes());
+        self.set(self.state.find_hashed(hash, key.as_bytes()), hash, key, entry)
     }
 
     /// The newest applied commit.
@@ -216,8 +217,8 @@ impl Core {
 
     /// Makes everything prepared in `pending` visible: it is durable now. The state must not have changed since.
     pub fn apply(&mut self, pending: Pending) {
-        for KeyChange { key, after, id, .. } in pending.changes {
-            self.set(id, key, after);
+        for KeyChange { key, after, id, hash, .. } in pending.changes {
+            self.set(id, hash, key, after);
         }
         for batch in pending.batches {
             let bytes = weight(&batch);
@@ -232,12 +233,12 @@ impl Core {
     }
 
     /// Sets the entry of `key`, which has `id` if it exists; `None` removes it. Returns the replaced entry.
-    fn set(&mut self, id: Option<Id>, key: Key, entry: Option<Entry>) -> Option<Entry> {
+    fn set(&mut self, id: Option<Id>, hash: KeyHash, key: Key, entry: Option<Entry>) -> Option<Entry> {
         match (id, entry) {
             (Some(id), Some(entry)) => Some(std::mem::replace(self.state.value_mut(id), entry)),
             (Some(id), None) => self.state.remove(id),
             (None, Some(entry)) => {
-                self.state.insert(key, entry);
+                self.state.insert_hashed(hash, key, entry);
                 None
             }
             (None, None) => None,

@@ -151,7 +151,11 @@ impl<K: Text, V> Dictionary<K, V> {
 
     /// Adds an item whose key is absent.
     pub(crate) fn insert(&mut self, key: K, value: V) -> Id {
-        let hash = self.hash(key.text());
+        self.insert_hashed(self.hash(key.text()), key, value)
+    }
+
+    /// The same, with the key's [hash](Dictionary::hash).
+    pub(crate) fn insert_hashed(&mut self, hash: KeyHash, key: K, value: V) -> Id {
         let (id, group) = (self.vacant.pop().unwrap_or_else(|| self.slots.grow()), group_of::<K>(key.text()));
         *self.slots.slot_mut(id) = Some((key, value));
         self.hashed.insert_unique(hash.spread(), (hash, id), |(hash, _)| hash.spread());

@@ -63,7 +63,8 @@ impl Key {
 
     /// The key as text, for people and for keys that are made of text.
     pub fn to_text(&self) -> std::borrow::Cow<'_, str> {
-        String::from_utf8_lossy(&self.0)
+        // The strict conversion checks a word at a time, the lossy one each byte.
+        str::from_utf8(&self.0).map_or_else(|_| String::from_utf8_lossy(&self.0), std::borrow::Cow::Borrowed)
     }
 }
 

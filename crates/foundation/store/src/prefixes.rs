@@ -35,7 +35,9 @@ impl<T> Prefixes<T> {
         let mut at = self.heads.partition_point(|head| *head <= wanted).checked_sub(1)?;
         loop {
             let item = &self.items[at];
-            if key.starts_with(item.text.as_bytes()) {
+            // The heads decide for most prefixes. The padding of a short key cannot match, as no prefix contains NUL.
+            let equal_bytes = (self.heads[at] ^ wanted).leading_zeros() as usize / 8;
+            if equal_bytes >= item.text.len() || (self.heads[at] == wanted && key.starts_with(item.text.as_bytes())) {
                 return Some(&item.value);
             }
             at = item.fallback?;

@@ -141,8 +141,9 @@ impl Members {
 
 impl IndexPostings {
     fn insert(&mut self, term: &str, id: Id, keys: &impl Texts) {
-        let Some(found) = self.terms.find(term.as_bytes()) else {
-            self.terms.insert(term.into(), Members::One(id));
+        let hash = self.terms.hash(term.as_bytes());
+        let Some(found) = self.terms.find_hashed(hash, term.as_bytes()) else {
+            self.terms.insert_hashed(hash, term.into(), Members::One(id));
             return;
         };
         let members = self.terms.value_mut(found);

@@ -104,11 +104,12 @@ impl State {
             pages.note_deleted(&key);
         }
         let is_removed = entry.is_none();
+        let hash = self.entries.hash(key.as_bytes());
         // A removed entry stays until its terms are gone, which are sorted by its key.
-        let (id, replaced) = match (self.entries.find(key.as_bytes()), entry) {
+        let (id, replaced) = match (self.entries.find_hashed(hash, key.as_bytes()), entry) {
             (Some(id), Some(entry)) => (id, Some(std::mem::replace(self.entries.value_mut(id), entry))),
             (Some(id), None) => (id, None),
-            (None, Some(entry)) => (self.entries.insert(key, entry), None),
+            (None, Some(entry)) => (self.entries.insert_hashed(hash, key, entry), None),
             (None, None) => return,
         };
         let (key, stored) = self.entries.item(id);
@@ -144,15 +145,16 @@ impl State {
         };
         let mut others = Vec::new();
         for (name, joined) in &plan.joins {
-            let terms = |value: &Bytes| {
-                let other = (joined.key)(value);
-                let other_value = other.as_ref().and_then(|other| entries.get(other.as_bytes())?.record());
+            let terms = |value: &Bytes, other: Option<&Key>| {
+                let other_value = other.and_then(|other| entries.get(other.as_bytes())?.record());
                 let terms = (joined.terms)(value, other_value).into_iter();
                 terms.chain(other.map(|other| other.to_text().into_owned())).collect::<Vec<_>>()
             };
-            let [old, new] = values.map(|value| collect(*name, value.map(terms).unwrap_or_default()));
+            let [old_other, new_other] = values.map(|value| value.and_then(joined.key));
+            let old = collect(*name, values[0].map(|value| terms(value, old_other.as_ref())).unwrap_or_default());
+            let new = collect(*name, values[1].map(|value| terms(value, new_other.as_ref())).unwrap_or_default());
             self.postings.change(id, &old, &new, entries);
-            others.extend(values[1].and_then(joined.key));
+            others.extend(new_other);
         }
         if others.is_empty() {
             self.joined.remove(&id);
