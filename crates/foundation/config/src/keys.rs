@@ -328,7 +328,7 @@ pub fn stored_name(key: &str) -> &str {
 
 /// The key with this stored name.
 pub fn find(name: &str) -> Option<&'static Spec> {
-    TABLE.iter().copied().find(|spec| spec.name == name)
+    TABLE.binary_search_by(|spec| spec.name.cmp(name)).ok().map(|position| TABLE[position])
 }
 
 /// The display name of the key that is most like `name`, if any is similar.
