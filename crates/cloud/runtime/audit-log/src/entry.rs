@@ -142,3 +142,9 @@ pub fn resource(kind: &str, id: &str, name: &str) -> Resource {
 pub(crate) fn truncated(text: &str) -> String {
     text[..text.floor_char_boundary(TEXT_BYTES_MAX)].to_owned()
 }
+
+/// [`truncated`] without a copy.
+pub(crate) fn into_truncated(mut text: String) -> String {
+    text.truncate(text.floor_char_boundary(TEXT_BYTES_MAX));
+    text
+}

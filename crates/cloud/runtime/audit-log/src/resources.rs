@@ -8,7 +8,7 @@ use store::{AuditClass, AuditRank, AuditSummary, Key, Op, Precondition, Reader, 
 
 use crate::catalog::{self, Catalog};
 use crate::children;
-use crate::entry::{resource, truncated};
+use crate::entry::{into_truncated, resource, truncated};
 
 /// The details of a resource that the commit creates or deletes.
 pub(crate) const CREATED: &str = "created";
@@ -200,13 +200,13 @@ fn summarize(table: &Table, value: &[u8]) -> AuditSummary {
 }
 
 fn id_in(table: &Table, key: &Key) -> String {
-    String::from_utf8_lossy(&key.as_bytes()[table.prefix.len()..]).into_owned()
+    key.to_text()[table.prefix.len()..].to_owned()
 }
 
 fn to_resource(table: &Table, key: &Key, summary: AuditSummary) -> Resource {
     let id = summary.id.unwrap_or_else(|| id_in(table, key));
-    let named = resource(summary.kind.unwrap_or(table.name), &id, &summary.name);
-    Resource { project_id: truncated(&summary.project), ..named }
+    let [id, name, project_id] = [id, summary.name, summary.project].map(into_truncated);
+    Resource { r#type: summary.kind.unwrap_or(table.name).to_owned(), id, name, project_id, ..Resource::default() }
 }
 
 /// The records that the subject of an operation may be. An operation on a node has the subject `KIND:NODE`.
