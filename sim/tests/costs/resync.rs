@@ -1,15 +1,17 @@
 //! A restarted coordinator sends an unchanged node little, and delivers the changes that were made without it.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use networks::floating::{self, NewFloatingIp, TargetRequest};
 use networks::port::{self, NewPort};
 use networks::{Port, SecurityGroup, group};
-use sim::cell::{Cell, Daemon, Shape, Size};
+use servers::Server;
+use sim::cell::{Cell, Daemon, Shape, Size, member_of};
 use world_sim::exec::Exec;
 
-use super::tenants::{decide, external_network, routed_network, server};
+use super::tenants::{ask, cx, decide, external_network, routed_network, server};
 use super::{LIMITS, WINDOW};
 
 const PROJECT: &str = "own";
@@ -76,6 +78,33 @@ async fn run(cell: Arc<Cell>) {
     .await;
     restart(&cell, COORDINATOR).await;
     assert_eq!(read_port().rules.len(), rules - 1);
+
+    // These are fields of the server, but nodes receive them with its ports.
+    let serves = |text: &str| {
+        let port = read_port();
+        port.metadata.iter().any(|(_, content)| String::from_utf8_lossy(&content).contains(text))
+    };
+    let guest = *read_port().guest.as_uuid();
+    cell.kill(COORDINATOR);
+    ask(&cell, move |control| async move {
+        let change = |items: &mut BTreeMap<String, String>| items.extend([("role".to_owned(), "standby".to_owned())]);
+        control.servers.update_metadata(&cx(&control), &member_of(PROJECT), &guest.to_string(), change).await
+    })
+    .await;
+    restart(&cell, COORDINATOR).await;
+    assert!(serves("standby"));
+
+    ask(&cell, move |control| async move {
+        let change = |server: &mut Server| {
+            server.name = "new name".to_owned();
+            server.host_name = "new-host".to_owned();
+            Ok(())
+        };
+        control.servers.update(&cx(&control), &member_of(PROJECT), &guest.to_string(), change).await
+    })
+    .await;
+    cell.outside.sleep(SETTLES_WITHIN).await;
+    assert!(serves("new name") && serves("new-host"));
 }
 
 /// Kills and starts `daemon`. Returns the bytes that the first node then receives.

@@ -4,14 +4,14 @@
 //! decrypts it. A stored password is not replaced until the owner clears it.
 
 use auth::Caller;
-use networks::Port;
 use nodes::PasswordOutcome;
-use store::{Reader, Record, Txn, View};
+use store::{Record, View};
 use telemetry::Cx;
 
 use crate::accept::error::AcceptError;
 use crate::accept::{self, Servers};
 use crate::location;
+use crate::port::touch_ports;
 use crate::server::{Server, ServerId};
 
 /// Maximum size of a password, as in Nova.
@@ -44,16 +44,6 @@ pub(crate) async fn store_password(
     Ok(decided.await?.value)
 }
 
-/// Rewrites the server's ports unchanged. Their descriptions contain the metadata documents, and a description is
-/// pushed to nodes when the port's record is written.
-fn touch_ports(reader: &Reader<'_>, id: ServerId, txn: &mut Txn) {
-    let ports: Vec<(Port, _)> = networks::ports_of(reader, id.guest()).unwrap_or_default();
-    // A transaction fits only a few ports; the others are pushed with their next change.
-    for (port, revision) in ports.into_iter().take(8) {
-        txn.replace(port.key(), revision, port.encode());
-    }
-}
-
 impl Servers {
     /// Clears the password that the server's guest posted. The guest's password does not change, and it may post
     /// another one.
@@ -76,6 +66,7 @@ mod tests {
     use std::sync::Arc;
 
     use proto::compute::state::v1 as stored;
+    use store::Txn;
 
     use super::*;
 

@@ -12,6 +12,7 @@ use super::access::{check_lock, permit, refuse_handover, visible};
 use super::error::AcceptError;
 use super::limits::{check_metadata, check_policies};
 use super::{Servers, note_done};
+use crate::port::touch_ports;
 use crate::server::Server;
 
 /// Maximum size of a server's record as set by its owner. It leaves space for later additions (ports, node, fault).
@@ -55,12 +56,18 @@ impl Servers {
             permit(caller, &server)?;
             refuse_handover(&server)?;
             let (before, host_name) = (server.encode().len(), server.host_name.clone());
+            let name = server.name.clone();
+            let metadata = server.metadata.clone();
             change(reader, &mut server)?;
             check_size(&server, before)?;
             server.updated = cx.world().wall();
             if server.host_name != host_name {
                 let names = [host_name.as_str(), &server.host_name];
                 txn.merge(networks::rename_ports(reader, server.id.guest(), names, server.updated)?);
+            }
+            // The metadata service shows these to the guest.
+            if server.name != name || server.metadata != metadata || server.host_name != host_name {
+                touch_ports(reader, server.id, txn);
             }
             txn.replace(server.key(), revision, server.encode());
             if let Some(action) = action {
