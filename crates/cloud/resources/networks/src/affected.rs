@@ -98,6 +98,18 @@ impl Tracker {
         }
     }
 
+    /// One NIC of a server on `node` for each of `networks` that has any.
+    pub fn pick_nics(&self, node: &str, mut networks: BTreeSet<NetworkId>) -> BTreeSet<PortId> {
+        let wanted = networks.len();
+        let nics = self.ports_on(node).filter(|(_, port)| port.profile.has_server);
+        nics.filter(|(_, port)| networks.remove(&port.profile.network)).take(wanted).map(|(id, _)| id).collect()
+    }
+
+    /// The network of a port.
+    pub fn find_network(&self, port: PortId) -> Option<NetworkId> {
+        Some(self.ports.get(&port)?.profile.network)
+    }
+
     /// A node's complete state, to be pushed when it reconnects.
     pub fn all_on(&self, node: &str) -> NodeChanges {
         let mut parts = NodeChanges::default();

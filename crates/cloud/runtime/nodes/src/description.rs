@@ -81,6 +81,8 @@ pub(crate) struct PushedPort {
     pub(crate) id: PortId,
     /// Whether the node probably has it, so that a summary suffices.
     pub(crate) allows_summary: bool,
+    /// Whether the node did not know its guest at the last push, and so may have dropped its network too.
+    pub(crate) was_unknown: bool,
 }
 
 /// The networks and ports of one message.
@@ -109,7 +111,7 @@ pub(crate) fn on_node(
     let mut ports_handled = 0;
     let mut port_bytes = 0;
     while port_bytes < PORT_BYTES_AT_ONCE
-        && let Some(PushedPort { id, allows_summary }) = ports.get(ports_handled)
+        && let Some(PushedPort { id, allows_summary, was_unknown }) = ports.get(ports_handled)
     {
         ports_handled += 1;
         let Some((found, modified)) = reader.shared::<Port>(id)? else { continue };
@@ -126,8 +128,8 @@ pub(crate) fn on_node(
             continue;
         }
         // No command may have described the network of a subport. One that was in flight while the node's mapping changed
-        // has an outdated uplink, and only ports are resent until the node knows their guest.
-        if found.subport().is_some() || describer.is_provider(found.network)? {
+        // has an outdated uplink.
+        if *was_unknown || found.subport().is_some() || describer.is_provider(found.network)? {
             networks.insert(found.network);
         }
         if let Some(state) = port(reader, &mut describer, &found, metadata(reader, &found))? {

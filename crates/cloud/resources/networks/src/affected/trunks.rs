@@ -38,9 +38,9 @@ impl Tracker {
         self.subports.links.get(&port).map(|subport| subport.trunk)
     }
 
-    /// Whether a port is a subport whose parent is bound to `node`.
-    pub fn is_subport_on(&self, port: PortId, node: &str) -> bool {
-        self.subports.links.contains_key(&port) && self.node_of(port).is_some_and(|bound| &*bound == node)
+    /// Whether a port is bound to `node`. A subport is bound through its parent.
+    pub fn is_port_on(&self, port: PortId, node: &str) -> bool {
+        self.node_of(port).is_some_and(|bound| &*bound == node)
     }
 
     /// The node of a tracked port.

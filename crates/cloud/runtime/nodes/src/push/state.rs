@@ -219,12 +219,20 @@ impl PushState {
             true => NodeList::Own(self.tracker.known_index(router, node)),
             false => NodeList::All,
         };
-        let to_pushed = |id: &PortId| PushedPort { id: *id, allows_summary: !parts.ports.contains(id) };
+        // A node drops a network whose first guest has not arrived, and that guest's command may predate the change. It
+        // reports only unknown ports, so each changed network is sent with one.
+        let mut ports = self.tracker.pick_nics(node, parts.networks.clone());
+        ports.extend(parts.ports.union(&parts.summarized_ports).copied());
+        let to_pushed = |id: PortId| PushedPort {
+            id,
+            allows_summary: parts.summarized_ports.contains(&id) && !parts.ports.contains(&id),
+            was_unknown: self.unknown_ports.get(node).is_some_and(|unknown| unknown.contains_key(&id)),
+        };
         PreparedPush {
             request,
             routers: routers.iter().map(|router| (*router, list(*router))).collect(),
             networks,
-            ports: parts.ports.union(&parts.summarized_ports).map(to_pushed).collect(),
+            ports: ports.into_iter().map(to_pushed).collect(),
             known: incarnation.map(|incarnation| wire::KnownNetworks { incarnation, revision }),
         }
     }
@@ -260,6 +268,8 @@ impl PushState {
         }
         if !ports.is_empty() || !topics.is_empty() {
             self.schedule.force(node, now, self.seen.as_u64(), |parts| {
+                // The node has dropped the networks of guests that it did not know, and those may have arrived since.
+                parts.networks.extend(ports.iter().filter_map(|port| self.tracker.find_network(*port)));
                 parts.ports.extend(ports);
                 parts.complete.extend(topics);
             });
@@ -283,8 +293,8 @@ impl PushState {
 
     fn note_unknown_ports(&mut self, node: &NodeName, sent: &BTreeSet<PortId>, unknown: &BTreeSet<PortId>, now: Mono) {
         let mut ports = self.unknown_ports.remove(node).unwrap_or_default();
-        // A node also reports the subports that a parent lists and that it lacks.
-        let lacking = unknown.difference(sent).filter(|port| self.tracker.is_subport_on(**port, node));
+        // A node also reports the subports that a parent lists and that it lacks, and ports that accompany a network.
+        let lacking = unknown.difference(sent).filter(|port| self.tracker.is_port_on(**port, node));
         let lacking: Vec<&PortId> = lacking.filter(|port| !ports.contains_key(*port)).collect();
         for port in sent.iter().chain(lacking) {
             let tries = ports.remove(port).map_or(0, |earlier| earlier.tries) + 1;

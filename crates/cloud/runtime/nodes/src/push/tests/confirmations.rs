@@ -18,9 +18,11 @@ const NODE: &str = "n1";
 #[derive(Clone, Default)]
 struct Agent {
     is_broken: Arc<AtomicBool>,
-    /// A subport that it reports as unknown in every answer.
+    /// A port that it reports as unknown.
     lacking: Arc<parking_lot::Mutex<Option<networks::PortId>>>,
-    /// The networks of the last push that had that subport.
+    /// Whether it reports that port only if the push has it, as for a NIC.
+    is_nic: bool,
+    /// The networks of the last push that had that port.
     networks: Arc<parking_lot::Mutex<Vec<bytes::Bytes>>>,
 }
 
@@ -38,9 +40,12 @@ impl UnaryService<wire::ApplyNetworksRequest> for Agent {
         }
         let fails =
             self.is_broken.load(Ordering::Relaxed) && !(request.networks.is_empty() && request.ports.is_empty());
-        let ports_unknown = Vec::from_iter(self.lacking.lock().map(|port| node_spec::message::bytes(port.as_uuid())));
+        let mut ports_unknown =
+            Vec::from_iter(self.lacking.lock().map(|port| node_spec::message::bytes(port.as_uuid())));
         if request.ports.iter().any(|port| ports_unknown.contains(&port.id)) {
             *self.networks.lock() = request.networks.iter().map(|network| network.id.clone()).collect();
+        } else if self.is_nic {
+            ports_unknown.clear();
         }
         let applied = tonic::Response::new(wire::ApplyNetworksResponse { ports_unknown, ..<_>::default() });
         std::future::ready(if fails { Err(Status::unknown("the network is not set up yet")) } else { Ok(applied) })
@@ -135,6 +140,46 @@ fn only_applied_state_is_confirmed() {
         assert_eq!(confirmed().await, Some([false, false]), "a push with a mismatch confirms nothing");
         set_broken(false);
         assert_eq!(confirmed().await, Some([true, true]));
+    });
+}
+
+#[test]
+fn network_change_is_resent_until_its_guest_is_known() {
+    world_sim::run(async {
+        let world = world_sim::world();
+        let view = View::open(&world, Arc::new(store::memory::open(&world)), networks::indexes()).await.unwrap();
+        let cloud = Networks::new(&world, view.clone());
+        let me = Requester { project: "p".parse().unwrap(), admin: true };
+        cloud.bootstrap(&me.project, &[]).await.unwrap();
+        let subnet =
+            cloud.read(|reader| Ok(reader.all::<Subnet>().map(|it| it.unwrap().0).find(|it| it.cidr.addr().is_ipv4())));
+        let subnet = subnet.await.unwrap().unwrap();
+        let requests = [PortRequest::Network { network: subnet.network, fixed_ip: None }];
+        let server = GuestId::random(&world);
+        let needs =
+            ServerNeeds { host_name: "web", node: Some(NODE), zone: "nova", ..ServerNeeds::minimal(server, &requests) };
+        let port = cloud.decide(&me, |plan| networks::server_ports(plan, &needs, usize::MAX)).await.unwrap()[0].id;
+        let router = cloud.decide(&me, |plan| router::create(plan, NewRouter::default())).await.unwrap().id;
+
+        let agent = Agent { is_nic: true, ..Agent::default() };
+        let sessions = NodeSessions::new();
+        let peers = Arc::new(agent.clone()) as Arc<dyn Peers>;
+        let coordinators = Arc::new(|| vec!["c".to_owned()]);
+        let others = CellMembers { own: "c".to_owned(), coordinators, directory: Directory::new() };
+        start(&view, &Ring::new(&world, "test"), &peers, &sessions, &Settings::defaults(), no_documents, others);
+        sessions.arrived(NODE, "", Some(1), InitialGuests::default());
+        let take_networks = async || {
+            world.sleep(Duration::from_secs(40)).await;
+            std::mem::take(&mut *agent.networks.lock())
+        };
+        take_networks().await;
+
+        // The build command is still on its way, and the change concerns none of the guest's ports.
+        *agent.lacking.lock() = Some(port);
+        cloud.decide(&me, |plan| router::add_interface(plan, router, Interface::Subnet(subnet.id))).await.unwrap();
+        let expected = [node_spec::message::bytes(subnet.network.as_uuid())];
+        assert_eq!(take_networks().await, expected);
+        assert_eq!(take_networks().await, expected, "each retry has the network");
     });
 }
 
