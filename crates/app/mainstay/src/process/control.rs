@@ -11,6 +11,7 @@ mod client_files;
 mod clock;
 mod console_bundles;
 mod key_services;
+mod owners;
 mod public;
 mod publish;
 mod seed;
@@ -215,16 +216,8 @@ impl Process {
         let directory = Arc::clone(&membership.directory);
         let own = plan.has(Role::Coordinator).then(|| plan.name.clone());
         let view = Arc::clone(&self.view);
-        dispatch::Owners::new(move || {
-            let mut known = directory.owners(Role::Coordinator);
-            // Its own listing may not be in the directory yet. While its view loads, operations should not wait for it.
-            let is_eligible = view.is_complete() || known.is_empty();
-            if let Some(own) = own.as_ref().filter(|own| is_eligible && !known.contains(own)) {
-                known.push(own.clone());
-            }
-            known
-        })
-        .signed_by(&self.signatures.signer)
+        dispatch::Owners::new(move || owners::list(&directory, own.as_deref(), &view))
+            .signed_by(&self.signatures.signer)
     }
 }
 
