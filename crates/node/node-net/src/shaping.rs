@@ -36,6 +36,11 @@ fn limits(port: &PortState) -> Option<[Option<BandwidthLimit>; 2]> {
     port.qos.as_ref().map(|qos| [qos.ingress, qos.egress]).filter(|limits| *limits != [None, None])
 }
 
+/// Whether a port gets an IFB device with its tap.
+pub(crate) fn has_limits(port: &PortState) -> bool {
+    limits(port).is_some()
+}
+
 fn bytes_in(limit: BandwidthLimit, milliseconds: u64) -> u64 {
     u64::from(limit.kbps.get()) * milliseconds / 8
 }
@@ -124,7 +129,7 @@ pub(crate) fn ensure(namespace: &str, plan: &Plan<'_>, found: &Links) -> Result<
 
 /// Applies a port's limits to a tap that may be new.
 pub(crate) fn plug(namespace: &str, port: &PortState) -> Result<(), NetError> {
-    if limits(port).is_none() {
+    if !has_limits(port) {
         return Ok(());
     }
     let name = names::tap(port.id);

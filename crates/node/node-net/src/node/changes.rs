@@ -80,6 +80,10 @@ impl NodeNet {
             taps.extend(rtnetlink::link(Some(&namespace), &port.tap)?.map(|tap| (port, tap)));
         }
         let removed: Vec<&PortId> = had.keys().filter(|id| !has.contains_key(*id)).collect();
+        if removed.iter().any(|id| shaping::has_limits(had[*id])) {
+            // An IFB device outlives a tap that was not unplugged, such as a load balancer's.
+            return Ok(false);
+        }
         if state.spec.uplink.is_some() && !(taps.is_empty() && removed.is_empty()) {
             // Ports are announced on the physical network, and fenced there.
             return Ok(false);

@@ -49,22 +49,25 @@ const CHANGES: [fn(&mut NetworkState); 17] = [
     |network| drop(network.ports.pop()),
 ];
 
+/// Lists the tables. A replaced one has a new handle.
+fn read_handles(namespace: &str) -> String {
+    programs::run(Some(namespace), "nft", &["-j", "list", "tables"], "").unwrap()
+}
+
 fn assert_changes_match_rewrites(hosts: &Hosts, mut network: NetworkState) {
     let namespace = hosts.first.net.tag().network(network.spec.id);
-    // A replaced table has a new handle.
-    let read_handles = || programs::run(Some(&namespace), "nft", &["-j", "list", "tables"], "").unwrap();
     // The first and the last stateless port replace the tables.
     edit(&mut network, 0).stateless = true;
     hosts.ensure(0, &network).unwrap();
     for (step, change) in CHANGES.iter().enumerate() {
-        let handles = read_handles();
+        let handles = read_handles(&namespace);
         change(&mut network);
         hosts.ensure(0, &network).unwrap();
-        assert_eq!(read_handles(), handles, "step {step} replaced the tables");
+        assert_eq!(read_handles(&namespace), handles, "step {step} replaced the tables");
         let updated = list_rules(&namespace);
         // Behind the agent's back, so that errors in its record of the rules accumulate.
         nft::apply(Some(&namespace), &hosts.first.net.format_rules(&network)).unwrap();
-        assert_ne!(read_handles(), handles);
+        assert_ne!(read_handles(&namespace), handles);
         assert_eq!(updated, list_rules(&namespace), "step {step}");
     }
 }
@@ -83,6 +86,41 @@ fn changes_match_rewrites_on_provider_networks() {
     assert_changes_match_rewrites(&site.hosts, network.clone());
     samples::spec(&mut network).subnets.clear();
     assert_changes_match_rewrites(&site.hosts, network);
+}
+
+#[test]
+fn changes_that_replace_the_tables_match_rewrites() {
+    let changes: [fn(&mut NetworkState); 5] = [
+        |network| edit(network, 1).stateless = true,
+        |network| edit(network, 1).stateless = false,
+        |network| edit(network, 1).addresses = vec!["198.19.134.1/24".parse().unwrap()],
+        |network| drop(network.ports.swap_remove(1)),
+        |network| {
+            // More than one netlink write holds.
+            let members: Vec<String> = (1..8000).map(|host| format!("fd00::{host:x}/128")).collect();
+            admit(network, 0, &members.iter().map(String::as_str).collect::<Vec<_>>());
+        },
+    ];
+    let lab = Lab::new("pcg");
+    let mut network = samples::network(134);
+    let namespace = lab.net.tag().network(network.spec.id);
+    // The rules then name the gateway address, unless a guest has it.
+    samples::spec(&mut network).segment = Some(134);
+    admit(&mut network, 0, &[]);
+    lab.net.ensure(&network).unwrap();
+    for (step, change) in (0..).zip(changes) {
+        let handles = read_handles(&namespace);
+        change(&mut network);
+        lab.net.ensure(&network).unwrap();
+        let replaced = read_handles(&namespace);
+        assert_ne!(replaced, handles, "step {step}");
+        add_port(&mut network, 20 + step);
+        lab.net.ensure(&network).unwrap();
+        assert_eq!(read_handles(&namespace), replaced, "the change after step {step} is incremental");
+        let updated = list_rules(&namespace);
+        nft::apply(Some(&namespace), &lab.net.format_rules(&network)).unwrap();
+        assert_eq!(updated, list_rules(&namespace), "step {step}");
+    }
 }
 
 #[test]

@@ -78,6 +78,23 @@ fn bandwidth_limits_apply_to_their_direction_only() {
     assert_eq!(ifbs(), 0);
 }
 
+#[test]
+fn removed_port_without_tap_leaves_no_ifb_device() {
+    let lab = Lab::new("qifb");
+    let mut network = samples::network(156);
+    let namespace = lab.net.tag().network(network.spec.id);
+    let has_ifb = || rtnetlink::links(Some(&namespace)).unwrap().keys().any(|name| name.starts_with('q'));
+    let [_guest] = lab.start(&network);
+    set(&lab, &mut network, Some(PortQos { egress: BandwidthLimit::new(1000, 0), ..PortQos::default() }));
+    // The devices of a load balancer disappear like this, with its namespace.
+    ip(Some(&namespace), &format!("link delete {}", names::tap(network.ports[0].id)));
+    assert!(has_ifb());
+
+    drop(network.ports.swap_remove(0));
+    lab.net.ensure(&network).unwrap();
+    assert!(!has_ifb());
+}
+
 /// The DSCP mark of a datagram when it arrives.
 fn mark(from: &Guest, to: &Guest, address: IpAddr) -> u8 {
     let (nic, receiver) = (to.nic(), to.run(|| UdpSocket::bind(("::", 0))).unwrap());
