@@ -15,7 +15,7 @@ use store::Key;
 /// the keys of about a thousand server creates, so that a [streak](super::streak) covers their later steps.
 const FACTS_MAX: usize = 24_000;
 /// Facts read within this many requests are not evicted. Even the largest requests must leave the cache below its size.
-const RECENT: u64 = 32;
+const RECENT: u64 = 20;
 
 /// The state of a key in etcd.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -55,6 +55,8 @@ pub(crate) struct ViewState<'a> {
 #[derive(Default)]
 pub(crate) struct Facts {
     known: HashMap<Key, Fact>,
+    /// The newest etcd revision of which a state is no longer cached.
+    dropped_until: u64,
 }
 
 impl Facts {
@@ -75,18 +77,30 @@ impl Facts {
         self.known.insert(key, Fact { state, asked, as_of });
     }
 
-    pub(super) fn forget(&mut self, key: &Key) {
+    /// Whether every state of an etcd revision after `revision` is still cached.
+    pub(super) fn is_complete_after(&self, revision: u64) -> bool {
+        self.dropped_until <= revision
+    }
+
+    /// Drops a key that has changed at the etcd revision `changed`.
+    pub(super) fn forget(&mut self, key: &Key, changed: u64) {
         self.known.remove(key);
+        self.dropped_until = self.dropped_until.max(changed);
+    }
+
+    fn retain(&mut self, is_retained: impl Fn(&Fact) -> bool) {
+        let dropped = self.known.extract_if(|_, fact| !is_retained(fact));
+        self.dropped_until = dropped.map(|(_, fact)| fact.as_of).fold(self.dropped_until, u64::max);
     }
 
     pub(super) fn invalidate_counters(&mut self) {
-        self.known.retain(|_, fact| !matches!(fact.state, KeyState::Present { kind: ValueKind::Counter(_), .. }));
+        self.retain(|fact| !matches!(fact.state, KeyState::Present { kind: ValueKind::Counter(_), .. }));
     }
 
     /// Bounds the cache; `asked` is the newest request.
     pub(super) fn trim(&mut self, asked: u64) {
         if self.known.len() > FACTS_MAX {
-            self.known.retain(|_, fact| fact.asked + RECENT > asked);
+            self.retain(|fact| fact.asked + RECENT > asked);
         }
     }
 

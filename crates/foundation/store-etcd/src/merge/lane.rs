@@ -19,7 +19,7 @@ use world::Mono;
 use super::decide::{Verdict, decide};
 use super::facts::{Facts, KeyState, ValueKind, ViewState};
 use super::plan::{Change, Plan, Strategy};
-use super::streak::Streak;
+use super::streak::{LOADED_TRANSACTIONS, Streak};
 use crate::revision::Generation;
 
 /// Transactions examined for one commit: more would hardly fit.
@@ -231,6 +231,7 @@ impl Lane {
             None if view.is_some() && !careful => Strategy::Optimistic,
             None => Strategy::Careful,
         };
+        let trusted_view = view.filter(|_| self.waiting.len() >= LOADED_TRANSACTIONS);
         let mut plan = Plan::new(strategy, self.may_nest);
         for _ in 0..EXAMINED_MAX {
             let Some(one) = self.waiting.pop_front() else { break };
@@ -242,7 +243,7 @@ impl Lane {
                 Verdict::Join(mut part) => {
                     part.bytes = one.bytes;
                     if let Some(streak) = streak {
-                        streak.reduce(&mut part, &self.facts);
+                        streak.reduce(&mut part, &self.facts, trusted_view);
                     }
                     full = !plan.join(part);
                     if full { rest.push_back(one) } else { members.push(one) }
@@ -352,7 +353,7 @@ impl Lane {
                 Change::Sum(sum) => KeyState::Present { modified: number, kind: ValueKind::Counter(*sum) },
                 // Without a view, nothing would correct it when another committer changes the record.
                 Change::Put(_) | Change::Delete if !self.flight.has_view => {
-                    self.facts.forget(key);
+                    self.facts.forget(key, number);
                     continue;
                 }
                 Change::Put(_) => KeyState::Present { modified: number, kind: ValueKind::Record },

@@ -11,8 +11,8 @@ use super::facts::{KeyState, ValueKind};
 const LIST_MAX: usize = 128;
 /// The changes in one nested transaction. etcd subtracts them from the limit of the outer lists, so they are few.
 pub(crate) const NESTED_LIST_MAX: usize = 8;
-/// The changes of a commit with nested transactions. More would save little, and delay other processes.
-const NESTED_CHANGES_MAX: usize = 512;
+/// The changes of a commit with nested transactions. It leaves the outer list some space for reads.
+const NESTED_CHANGES_MAX: usize = 896;
 /// Operations that every commit needs for itself: the head and the fence.
 const OWN: usize = 2;
 /// Bytes of keys and values after which no more transactions are merged. etcd takes 1.5 MiB, and each key is in up to three

@@ -2,15 +2,20 @@
 //!
 //! If its commits have consecutive revisions, no other write lies between them. Every key state that it has written or read
 //! since the first of them is then current for as long as the head is unchanged. One comparison of the head thus covers them
-//! all. States from the view are still compared one by one, so a faulty view cannot cause a wrong commit.
+//! all.
+//!
+//! States from the view are still compared one by one, as a defence against a faulty view. Only under load is the view
+//! trusted that a key is absent: those comparisons would limit the size of commits, and its watch detects every lost put.
 
 use store::Key;
 
-use super::facts::{Facts, KeyState};
+use super::facts::{Facts, KeyState, ViewState};
 use super::plan::{Change, Part};
 
 /// The length from which a streak is used. Its end may waste a commit, which must be rare among competing processes.
 pub(super) const COMMITS_MIN: u64 = 16;
+/// The number of waiting transactions from which the view's absent keys are not compared.
+pub(super) const LOADED_TRANSACTIONS: usize = 16;
 
 /// The etcd revisions of a committer's latest consecutive commits.
 #[derive(Clone, Copy, Debug)]
@@ -31,9 +36,12 @@ impl Streak {
         self.last - self.first + 1 >= COMMITS_MIN && view_revision <= self.last
     }
 
-    /// Removes the comparisons of `part` that an unchanged head implies.
-    pub(super) fn reduce(self, part: &mut Part, facts: &Facts) {
-        let state_of = |key: &Key| facts.since(key, self.first);
+    /// Removes the comparisons of `part` that an unchanged head implies. `view` is given only under load.
+    pub(super) fn reduce(self, part: &mut Part, facts: &Facts, view: Option<ViewState<'_>>) {
+        // Such a view has all writes of others, and the cache has every own write that it lacks.
+        let view = view.filter(|view| view.as_of >= self.first && facts.is_complete_after(view.as_of));
+        let absence_of = |key: &Key| (view?.state_of)(key).filter(|state| *state == KeyState::Absent);
+        let state_of = |key: &Key| facts.since(key, self.first).or_else(|| absence_of(key));
         part.comparisons.retain(|(key, comparison)| !state_of(key).is_some_and(|state| comparison.holds_for(state)));
         let deleted = part.changes.iter().filter(|(_, change)| *change == Change::Delete).map(|(key, _)| key);
         part.existing =

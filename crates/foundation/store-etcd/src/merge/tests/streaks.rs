@@ -3,7 +3,7 @@
 use store::{Op, Precondition};
 
 use super::*;
-use crate::merge::streak::COMMITS_MIN;
+use crate::merge::streak::{COMMITS_MIN, LOADED_TRANSACTIONS};
 use crate::merge::{KeyState, ValueKind};
 
 /// Commits `txn` with a current view, and returns the number of requests.
@@ -43,6 +43,55 @@ fn sole_writer_compares_only_keys_it_has_not_written() {
     assert_eq!(sent.request.failure.len(), 1, "the fence");
     assert_eq!(one.lane.plan().events_min(), 4, "watches still detect the loss of the deletion");
     assert!(etcd.arrives(&sent).succeeded);
+}
+
+fn submit_load(committer: &mut TestCommitter) {
+    for number in 0..LOADED_TRANSACTIONS {
+        committer.submit(create(&format!("load/{number}")));
+    }
+}
+
+#[test]
+fn loaded_sole_writer_compares_no_absent_key() {
+    let mut etcd = Model::default();
+    let mut one = TestCommitter::ready("one", &mut etcd);
+    build_streak(&mut one, &mut etcd);
+    submit_load(&mut one);
+    let next = one.next();
+    let sent = etcd.prepared("one", &next, one.lane.plan());
+    assert_eq!(sent.request.compare.len(), 2, "the head and the fence");
+    assert!(etcd.arrives(&sent).succeeded);
+}
+
+#[test]
+fn key_that_the_view_lacks_is_not_created_twice() {
+    for case in ["cached", "not cached", "evicted", "by another", "by another before the streak"] {
+        let mut etcd = Model::default();
+        let [mut one, mut two] = ["one", "two"].map(|name| TestCommitter::ready(name, &mut etcd));
+        build_streak(&mut one, &mut etcd);
+        let stale = etcd.clone();
+        let writer = if case.starts_with("by another") { &mut two } else { &mut one };
+        writer.view = (case != "not cached").then(|| stale.clone());
+        writer.submit(create("a"));
+        writer.settle(&mut etcd);
+        if case == "evicted" {
+            for number in 0..25_000 {
+                one.submit(create(&number.to_string()));
+            }
+            while !one.lane.is_idle() {
+                let next = one.next();
+                let reply = etcd.apply("one", &next, one.lane.plan());
+                one.handle(&next, Outcome::Reply(reply));
+            }
+        } else if case == "by another before the streak" {
+            build_streak(&mut one, &mut etcd);
+        }
+        one.view = Some(stale);
+        let second = one.submit(create("a"));
+        submit_load(&mut one);
+        one.settle(&mut etcd);
+        assert_eq!(*one.answer(second), conflict(0, "a"), "{case}");
+    }
 }
 
 #[test]
@@ -88,7 +137,7 @@ fn end_of_a_streak_costs_one_request_unless_seen() {
 #[test]
 fn nesting_merges_more_changes_within_etcd_limits() {
     // With one deletion, the comparisons are the limit.
-    for (may_nest, deletions, expected) in [(false, 9, 20), (true, 9, 5), (false, 1, 4), (true, 1, 3), (true, 0, 2)] {
+    for (may_nest, deletions, expected) in [(false, 9, 20), (true, 9, 3), (false, 1, 4), (true, 1, 3), (true, 0, 2)] {
         let mut etcd = Model::default();
         let mut one = TestCommitter::ready("one", &mut etcd);
         if may_nest {
