@@ -27,10 +27,13 @@ use crate::rows;
 const CHECKPOINT_PAGES: u32 = 4096;
 /// The longest time from the start of one write to the end of the pause after it.
 const GROUP_INTERVAL: Duration = Duration::from_millis(2);
+/// The same from [`BUSY_COMMITS`] on, when the processors have other work during the pause.
+const BUSY_GROUP_INTERVAL: Duration = Duration::from_millis(5);
+const BUSY_COMMITS: usize = 32;
 /// The pause after a write lasts at most this many times as long as the write.
 const PAUSE_WRITES: u32 = 4;
 /// The concurrent commits at which a pause pays. Fewer would only wait, and more already fill their groups.
-const PAUSED_COMMITS: std::ops::Range<usize> = 4..48;
+const PAUSED_COMMITS: std::ops::Range<usize> = 4..200;
 
 /// The SQLite file of an open store.
 pub(crate) struct SqliteJournal {
@@ -138,7 +141,8 @@ fn now() -> Instant {
 ///
 /// On a fast disk, groups stay small, and each one costs a sync, several pages and a wake-up of every watcher.
 pub(crate) fn pause(commits: usize, took: Duration) -> Option<Duration> {
-    let left = GROUP_INTERVAL.checked_sub(took).filter(|_| PAUSED_COMMITS.contains(&commits))?;
+    let interval = if commits < BUSY_COMMITS { GROUP_INTERVAL } else { BUSY_GROUP_INTERVAL };
+    let left = interval.checked_sub(took).filter(|_| PAUSED_COMMITS.contains(&commits))?;
     Some(left.min(took * PAUSE_WRITES))
 }
 
