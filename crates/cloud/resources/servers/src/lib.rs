@@ -52,6 +52,7 @@ pub mod local_disks;
 pub mod location;
 mod lookup;
 pub mod metadata;
+mod metadata_refresh;
 pub mod migration;
 pub mod name_filter;
 pub mod needs;

@@ -11,7 +11,7 @@ use telemetry::Cx;
 use crate::accept::error::AcceptError;
 use crate::accept::{self, Servers};
 use crate::location;
-use crate::port::touch_ports;
+use crate::metadata_refresh::touch_ports;
 use crate::server::{Server, ServerId};
 
 /// Maximum size of a password, as in Nova.

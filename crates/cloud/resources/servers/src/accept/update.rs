@@ -12,7 +12,7 @@ use super::access::{check_lock, permit, refuse_handover, visible};
 use super::error::AcceptError;
 use super::limits::{check_metadata, check_policies};
 use super::{Servers, note_done};
-use crate::port::touch_ports;
+use crate::metadata_refresh::touch_ports;
 use crate::server::Server;
 
 /// Maximum size of a server's record as set by its owner. It leaves space for later additions (ports, node, fault).
