@@ -373,7 +373,7 @@ mod tests {
         let endpoints = vec![format!("http://{}", member.local_addr().unwrap())];
         let settings = Settings { endpoints, tls: None, prefix: "/test/".into(), generation: 0, user: None };
         let (cluster, keys) = crate::open::cluster(&world, settings).unwrap();
-        let reader = Reader { etcd: Arc::new(cluster), keys, generation: Generation(0), unfinished: Arc::default() };
+        let reader = Reader { etcd: Arc::new(cluster), keys, generation: Generation(0), hints: Arc::default() };
         // This view loads only when a caller waits for it.
         let view = View::opening(&world, Arc::new(store::memory::open(&world)), Vec::new());
         let shared = Arc::new(SharedState { view: OnceLock::from(Arc::downgrade(&view)), ..SharedState::default() });

@@ -7,8 +7,9 @@
 //! - `keys`, `revision`: how keys, values and revisions of the port look in etcd.
 //! - `merge`: the committer's pure logic: which waiting transactions can share an etcd transaction, and how to
 //!   interpret its response.
-//! - `commit`: the I/O around it. `read`, `walk`, `watch`: the rest of the port. `compaction`: when history is removed.
+//! - `commit`: the I/O around it. `read`, `snapshot`, `watch`: the rest of the port. `compaction`: when history is removed.
 //!   `gap`: the checks of a watch. `pacing`, `head_waiters`: fewer requests under load.
+//!   `layout`, `walk`: the ranges that large reads request.
 //! - `cluster`, `member`, `connection`, `endpoint`: calls with failover between members. `health`: when to fail over.
 //!   `wire`: etcd's messages.
 //! - [`users`]: permissions. `generation`: the generation of the cell. `inspect`, `probe`: the state of members.
@@ -29,6 +30,7 @@ mod head_waiters;
 mod health;
 mod inspect;
 mod keys;
+mod layout;
 mod lock;
 mod member;
 mod merge;
@@ -38,6 +40,7 @@ mod probe;
 mod read;
 mod revision;
 mod settings;
+mod snapshot;
 mod space;
 mod tls;
 pub mod users;

@@ -1,7 +1,7 @@
 //! The port over etcd, and how it is opened.
 
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, OnceLock};
 
 use async_trait::async_trait;
 use futures_util::FutureExt;
@@ -20,7 +20,7 @@ use crate::read::Reader;
 use crate::revision::{GENERATION_MAX, Generation};
 use crate::settings::{OpenError, Settings};
 use crate::tls::Tls;
-use crate::watch;
+use crate::{snapshot, watch};
 
 /// A cell's store on etcd. Cloning shares its connections and its committer, which ends with the last clone.
 #[derive(Clone)]
@@ -28,6 +28,7 @@ pub struct EtcdStore {
     world: World,
     pub(crate) reader: Reader,
     heads: Arc<Heads>,
+    tables: Arc<OnceLock<Vec<Key>>>,
     queue: mpsc::Sender<Request>,
     pub(crate) shared: Arc<SharedState>,
 }
@@ -62,12 +63,12 @@ pub fn open(world: &World, settings: Settings) -> Result<EtcdStore, OpenError> {
 
 /// The store that uses the client `cluster`.
 pub(crate) fn over(world: &World, cluster: Cluster, keys: Keys, generation: Generation) -> EtcdStore {
-    let reader = Reader { etcd: Arc::new(cluster), keys, generation, unfinished: Arc::default() };
+    let reader = Reader { etcd: Arc::new(cluster), keys, generation, hints: Arc::default() };
     let (queue, requests) = mpsc::channel(WAITING_COMMITS_MAX);
     let shared = Arc::new(SharedState::default());
     let committer = Committer::new(world, reader.clone(), requests, Arc::clone(&shared));
     world.spawn("etcd committer", committer.run());
-    EtcdStore { world: world.clone(), reader, heads: Arc::default(), queue, shared }
+    EtcdStore { world: world.clone(), reader, heads: Arc::default(), tables: Arc::default(), queue, shared }
 }
 
 impl EtcdStore {
@@ -75,6 +76,11 @@ impl EtcdStore {
     /// them before a commit. etcd still compares them. Only the first view is accepted.
     pub fn attach(&self, view: &Arc<View>) {
         let _first_stays = self.shared.view.set(Arc::downgrade(view));
+    }
+
+    /// Names the prefixes of the tables that may be large, which makes reading them cheaper. Only the first call counts.
+    pub fn set_tables(&self, prefixes: impl IntoIterator<Item = &'static str>) {
+        let _first_stays = self.tables.set(prefixes.into_iter().map(Key::from).collect());
     }
 
     /// Permits larger commits, which use nested transactions. Only for a user that may write all keys of the cell: older
@@ -117,7 +123,7 @@ impl Store for EtcdStore {
     }
 
     async fn snapshot(&self) -> Result<Box<dyn Snapshot>, ReadError> {
-        self.reader.snapshot().await
+        snapshot::open(&self.world, &self.reader, self.tables.get().map_or(&[], Vec::as_slice)).await
     }
 
     async fn commit(&self, txn: Txn) -> Result<Revision, CommitError> {

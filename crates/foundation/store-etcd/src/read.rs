@@ -1,17 +1,16 @@
 //! Reads: all of them linearizable, and pages of one state at one revision.
 
-use std::collections::VecDeque;
+use std::ops::Range;
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use parking_lot::Mutex;
-use store::port::Snapshot;
 use store::{Entry, Key, KeyRange, Page, ReadError, Revision, Value};
 
 use crate::cluster::{CallError, Etcd};
 use crate::gap::CommitStamp;
 use crate::keys::{self, Keys};
+use crate::layout::{Layout, PAGE_BYTES, Slice};
 use crate::revision::Generation;
 use crate::walk::{PAGE_MAX, PageKeys, Walk};
 use crate::wire::{self, mvccpb, pb};
@@ -22,8 +21,6 @@ const PAGE_FIRST: usize = 64;
 const PAGE_AFTER_GAP: usize = 512;
 /// The largest factor between the entries of a page and a raised limit.
 const PAGE_GROWTH: usize = 8;
-/// Bytes that a page should have.
-const PAGE_BYTES: usize = 2 * 1024 * 1024;
 /// A page of a bulk read may take this many call timeouts.
 const BULK_TIMEOUTS: u32 = 4;
 
@@ -33,13 +30,22 @@ pub(crate) struct Reader {
     pub(crate) etcd: Etcd,
     pub(crate) keys: Keys,
     pub(crate) generation: Generation,
-    /// The rest of the last bulk read that ended at its limit, and its page size. Without it, each call of a caller that
-    /// reads a table in parts would make etcd scan the rest of that table.
-    pub(crate) unfinished: Arc<Mutex<Option<(Walk, usize)>>>,
+    pub(crate) hints: Arc<Mutex<Hints>>,
 }
 
-/// A range of keys that is read page by page at one etcd revision.
-struct Pages {
+/// What earlier reads have learnt. It affects only the cost of later ones.
+#[derive(Default)]
+pub(crate) struct Hints {
+    /// The layout at the last snapshot.
+    pub(crate) layout: Arc<Layout>,
+    /// The rest of the last bulk read that ended at its limit, and its page size. Without it, each call of a caller that
+    /// reads an undivided table in parts would make etcd scan the rest of that table.
+    pub(crate) unfinished: Option<(Walk, usize)>,
+}
+
+/// A slice that is read page by page. All slices that it begins are read at one etcd revision.
+#[derive(Clone)]
+pub(crate) struct Pages {
     reader: Reader,
     /// The remaining range, and the etcd revision to read it at.
     rest: Option<Walk>,
@@ -79,18 +85,20 @@ impl Reader {
     }
 
     pub(crate) async fn range(&self, range: &KeyRange, limit: usize) -> Result<Page, ReadError> {
-        let bounds = self.keys.range(range);
-        let mut pages = Pages::new(self, bounds.clone().map(Walk::new), limit > PAGE_MAX);
-        let unfinished = self.unfinished.lock().take_if(|(walk, _)| bounds.as_ref().is_some_and(|it| walk.is_of(it)));
-        if let Some((walk, size)) = unfinished {
-            (pages.rest, pages.size) = (Some(walk), size);
-        }
+        let layout = Arc::clone(&self.hints.lock().layout);
+        let mut unread = self.bounds(range);
+        let mut pages = Pages::new(self, limit > PAGE_MAX);
         let mut entries: Vec<(Key, Entry)> = Vec::new();
         // Reading one entry past the limit shows whether there are more.
         loop {
+            if !pages.has_more()
+                && let Some(slice) = layout.take_slice(&mut unread)
+            {
+                pages.resume_or_begin(slice);
+            }
             let wanted = limit.saturating_add(1) - entries.len();
             entries.extend(pages.next(wanted).await?);
-            if pages.rest.is_none() || entries.len() > limit {
+            if (!pages.has_more() && unread.is_empty()) || entries.len() > limit {
                 break;
             }
         }
@@ -100,15 +108,14 @@ impl Reader {
             // The walk has already passed the entry after the limit.
             let next = Bytes::from([&self.keys.data(last)[..], b"\0"].concat());
             let rest = pages.rest.take().and_then(|walk| walk.resume_at(next));
-            *self.unfinished.lock() = rest.map(|walk| (walk, pages.size));
+            self.hints.lock().unfinished = rest.map(|walk| (walk, pages.size));
         }
         Ok(Page { entries, more, revision: pages.head })
     }
 
-    pub(crate) async fn snapshot(&self) -> Result<Box<dyn Snapshot>, ReadError> {
-        let mut pages = Pages::new(self, self.keys.range(&KeyRange::all()).map(Walk::divided), true);
-        let first = pages.next(usize::MAX).await?;
-        Ok(Box::new(EtcdSnapshot { pages, ready: first.into() }))
+    /// `range` in etcd.
+    pub(crate) fn bounds(&self, range: &KeyRange) -> Range<Bytes> {
+        self.keys.range(range).map(|(start, end)| start..end).unwrap_or_default()
     }
 
     fn revision(&self, number: i64) -> Revision {
@@ -120,7 +127,8 @@ impl Reader {
         self.ask_for(ranges, false).await
     }
 
-    async fn ask_for(
+    /// The same, with a longer timeout if `is_bulk`.
+    pub(crate) async fn ask_for(
         &self,
         ranges: Vec<pb::RangeRequest>,
         is_bulk: bool,
@@ -135,12 +143,47 @@ impl Reader {
 }
 
 impl Pages {
-    fn new(reader: &Reader, rest: Option<Walk>, is_bulk: bool) -> Pages {
-        Pages { reader: reader.clone(), rest, at: 0, size: PAGE_FIRST, is_bulk, head: Revision::ZERO }
+    /// Pages without a slice. The first request determines their revision.
+    pub(crate) fn new(reader: &Reader, is_bulk: bool) -> Pages {
+        Pages { reader: reader.clone(), rest: None, at: 0, size: PAGE_FIRST, is_bulk, head: Revision::ZERO }
     }
 
-    /// The next entries, at most `limit`. Nothing is left when `rest` is empty.
-    async fn next(&mut self, limit: usize) -> Result<Vec<(Key, Entry)>, ReadError> {
+    /// Replaces the remaining range with `slice`.
+    pub(crate) fn begin(&mut self, slice: Slice) {
+        self.rest = Some(Walk::new(slice.range));
+        self.size = slice.limit.unwrap_or(PAGE_FIRST);
+    }
+
+    /// Begins a [divided](Walk::divided) walk.
+    pub(crate) fn begin_divided(&mut self, range: Range<Bytes>) {
+        self.rest = Some(Walk::divided(range));
+    }
+
+    fn resume_or_begin(&mut self, slice: Slice) {
+        let is_same = |walk: &Walk| slice.limit.is_none() && walk.is_of(&slice.range);
+        let unfinished = self.reader.hints.lock().unfinished.take_if(|(walk, _)| is_same(walk));
+        let Some((walk, size)) = unfinished else { return self.begin(slice) };
+        self.rest = Some(walk);
+        self.size = size;
+    }
+
+    /// Continues after `known`, if the next page would begin in it.
+    pub(crate) fn skip(&mut self, known: &Range<Bytes>) {
+        if let Some(walk) = self.rest.take_if(|walk| known.contains(&walk.page().0)) {
+            self.rest = walk.resume_at(known.end.clone());
+        }
+    }
+
+    pub(crate) fn has_more(&self) -> bool {
+        self.rest.is_some()
+    }
+
+    pub(crate) fn head(&self) -> Revision {
+        self.head
+    }
+
+    /// The next entries, at most `limit`.
+    pub(crate) async fn next(&mut self, limit: usize) -> Result<Vec<(Key, Entry)>, ReadError> {
         let (at, mut found) = match self.ask(limit).await {
             // The page may have been too large for the call timeout.
             Err(_) if self.size > PAGE_FIRST => {
@@ -198,34 +241,6 @@ fn size_after(size: usize, entries: usize, bytes: usize) -> usize {
     let Some(average) = bytes.checked_div(entries) else { return size.min(PAGE_AFTER_GAP) };
     let fitting = PAGE_BYTES / average.max(1);
     size.max(PAGE_GROWTH * entries).min(fitting).clamp(1, PAGE_MAX)
-}
-
-struct EtcdSnapshot {
-    pages: Pages,
-    /// The page that came with the revision.
-    ready: VecDeque<(Key, Entry)>,
-}
-
-#[async_trait]
-impl Snapshot for EtcdSnapshot {
-    fn revision(&self) -> Revision {
-        self.pages.head
-    }
-
-    async fn next(&mut self) -> Result<Vec<(Key, Entry)>, ReadError> {
-        let mut entries: Vec<_> = std::mem::take(&mut self.ready).into();
-        while entries.is_empty() && self.pages.rest.is_some() {
-            entries = self.pages.next(usize::MAX).await?;
-        }
-        Ok(entries)
-    }
-
-    fn skip_to(&mut self, key: &Key) {
-        let start = self.pages.reader.keys.data(key);
-        if let Some(behind) = self.pages.rest.take_if(|walk| walk.page().0 < start) {
-            self.pages.rest = behind.resume_at(start);
-        }
-    }
 }
 
 fn one(range: pb::RangeResponse) -> Option<mvccpb::KeyValue> {

@@ -1,10 +1,12 @@
-//! Bounds the key range of each page of a range read. Pure.
+//! Bounds the key range of each page where the [layout](crate::layout) of the keys is unknown. Pure.
 //!
 //! etcd scans all keys between the ends of a requested range, however few it returns, and delays writes meanwhile.
 //! Scanning four keys costs as much as returning one. So a walk asks for ranges that probably hold one page: it raises one
 //! byte of the current key by some steps, and adapts the byte and the steps to the counts that etcd reports.
 //!
 //! These estimates affect only the cost. Each page begins where the previous one ended.
+
+use std::ops::Range;
 
 use bytes::Bytes;
 use store::KeyRange;
@@ -51,18 +53,18 @@ pub(crate) struct PageKeys<'a> {
 
 impl Walk {
     /// The range from `start` to the exclusive `end`. If it is small, it takes one request.
-    pub(crate) fn new((start, end): (Bytes, Bytes)) -> Walk {
+    pub(crate) fn new(Range { start, end }: Range<Bytes>) -> Walk {
         Walk { start, end, sections: Vec::new() }
     }
 
     /// The same for all keys with the prefix `start`, if they are too many to scan for the first page.
-    pub(crate) fn divided((start, end): (Bytes, Bytes)) -> Walk {
+    pub(crate) fn divided(Range { start, end }: Range<Bytes>) -> Walk {
         let all = Section { end: end.clone(), keys: usize::MAX, depth: start.len(), steps: 1, has_found: true };
         Walk { start, end, sections: vec![all] }
     }
 
     /// Whether its unread part is exactly this range.
-    pub(crate) fn is_of(&self, (start, end): &(Bytes, Bytes)) -> bool {
+    pub(crate) fn is_of(&self, Range { start, end }: &Range<Bytes>) -> bool {
         self.start == *start && self.end == *end
     }
 
@@ -145,8 +147,8 @@ mod tests {
         scanned: usize,
     }
 
-    fn all() -> (Bytes, Bytes) {
-        (Bytes::from("/cell/data/"), Bytes::from("/cell/data0"))
+    fn all() -> Range<Bytes> {
+        Bytes::from("/cell/data/")..Bytes::from("/cell/data0")
     }
 
     /// Reads the sorted `keys` as etcd would, and checks that each is returned once. `report` distorts etcd's counts.
@@ -156,7 +158,7 @@ mod tests {
         let mut returned = 0;
         while let Some(walk) = rest {
             let (start, end) = walk.page();
-            assert!(start < end && end <= all().1, "{walk:?}");
+            assert!(start < end && end <= all().end, "{walk:?}");
             assert_eq!(keys.partition_point(|key| *key < start), returned, "{walk:?}");
             let there = &keys[returned..keys.partition_point(|key| *key < end)];
             let page = Vec::from_iter(there.iter().take(limit).map(|key| &key[..]));

@@ -494,6 +494,6 @@ pub trait Snapshot: Send {
     fn revision(&self) -> Revision;
     /// The next entries, in the order of their keys; empty at the end.
     async fn next(&mut self) -> Result<Vec<(Key, Entry)>, ReadError>;
-    /// Permits later pages to omit the entries before `key`, which the caller already has.
-    fn skip_to(&mut self, _key: &Key) {}
+    /// Permits later pages to omit the entries of `range`, which the caller already has.
+    fn skip(&mut self, _range: &KeyRange) {}
 }

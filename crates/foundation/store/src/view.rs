@@ -46,7 +46,7 @@ use futures_util::future::select;
 use parking_lot::{Mutex, RwLock};
 use throttle::RetryBudget;
 use tokio::sync::Notify;
-use world::{Mono, Wall, World};
+use world::{Wall, World};
 
 use self::attempts::ReadAttempts;
 use self::cache::Caching;
@@ -108,8 +108,6 @@ pub struct View {
     range_requested: Arc<Notify>,
     /// Entries loaded so far.
     loaded_entries: AtomicUsize,
-    /// When a read last fetched something.
-    fetched: Mutex<Option<Mono>>,
     /// When the view was last known to be current, in microseconds of the wall clock.
     confirmed: AtomicU64,
 }
@@ -173,7 +171,6 @@ impl View {
             load_requested: Arc::default(),
             range_requested: Arc::default(),
             loaded_entries: AtomicUsize::new(0),
-            fetched: Mutex::default(),
             confirmed: AtomicU64::new(0),
         })
     }

@@ -256,6 +256,9 @@ async fn start_with_store(base: Base) -> anyhow::Result<RunningControl> {
     let guarded = store_format::Guard::new(Arc::clone(&recorder) as Arc<dyn store::Store>, records::required_format);
     let space = store_admin::space::Monitor::new(world, backend, &base.report);
     let guarded = store_admin::space::Guard::new(Arc::new(guarded), &space);
+    if let Some(etcd) = &etcd {
+        etcd.set_tables(records::list_prefixes());
+    }
     let view = View::opening(&base.foreground, Arc::new(guarded), records::indexes());
     base.diagnostics.add(Arc::new(bundle::RecordFiles { world: world.clone(), view: Arc::clone(&view) }));
     let limits = records::limits::RecordLimits::install(world, &view, base.report.clone());

@@ -6,7 +6,7 @@
 //! Out of scope: tenants' resources, which outlive their project as they do in OpenStack. Secrets are the exception:
 //! only a token of their project lists them.
 
-mod rules;
+pub(crate) mod rules;
 #[cfg(test)]
 mod tests;
 

@@ -59,6 +59,13 @@ pub fn tables() -> impl Iterator<Item = &'static Table> {
     CRATES.iter().copied().flatten()
 }
 
+/// The prefixes of all tables and claims, and of the counters that each project has.
+pub fn list_prefixes() -> impl Iterator<Item = &'static str> {
+    let claims = redaction::CLAIMS.iter().copied().flatten().copied();
+    let counters = [collector::rules::NETWORK_COUNTERS, collector::rules::QUOTA_COUNTERS];
+    tables().map(|table| table.prefix).chain(claims).chain(counters)
+}
+
 /// The table that a key belongs to; other keys are counters and claims.
 pub fn table_of(key: &[u8]) -> Option<&'static Table> {
     static BY_PREFIX: LazyLock<Prefixes<&'static Table>> =

@@ -9,7 +9,7 @@ use crate::table_of;
 pub static REDACTOR: Redactor = Redactor::with_tables(&proto::SCHEMA, table_class);
 
 /// The prefixes of each crate's keys that hold only a mark or an id.
-const CLAIMS: &[&[&str]] = &[
+pub(crate) const CLAIMS: &[&[&str]] = &[
     coordinator::CLAIMS,
     images::CLAIMS,
     networks::CLAIMS,

@@ -164,22 +164,66 @@ async fn bulk_read_continues_with_a_bounded_page() {
         let page = store.range(&range, limit).await.unwrap();
         range = range.after(&page.entries.last().unwrap().0);
         read.extend(page.entries.iter().map(|(key, _)| key.to_string()));
-        let rest = store.reader.keys.range(&range).unwrap();
-        let walk = store.reader.unfinished.lock().clone();
-        let is_bounded = walk.is_some_and(|(walk, _)| walk.is_of(&rest) && walk.page().1 < rest.1);
+        let rest = store.reader.bounds(&range);
+        let walk = store.reader.hints.lock().unfinished.clone();
+        let is_bounded = walk.is_some_and(|(walk, _)| walk.is_of(&rest) && walk.page().1 < rest.end);
         assert_eq!((page.more, is_bounded), (has_more, has_more));
     }
     assert!(read.into_iter().eq((0..KEYS).map(name)));
 
     let mut snapshot = store.snapshot().await.unwrap();
     snapshot.next().await.unwrap();
-    snapshot.skip_to(&Key::from(name(KEYS - 2)));
-    snapshot.skip_to(&Key::from(name(0)));
+    snapshot.skip(&KeyRange::all().between(None, Some(&Key::from(name(KEYS - 2)))));
+    snapshot.skip(&KeyRange::all().between(None, Some(&Key::from(name(0)))));
     let mut rest = Vec::new();
     while let page @ [_, ..] = &snapshot.next().await.unwrap()[..] {
         rest.extend(page.iter().map(|(key, _)| key.to_string()));
     }
     assert_eq!(rest, [name(KEYS - 2), name(KEYS - 1)], "a snapshot skips only forwards");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn divided_table_is_read_completely_at_one_revision() {
+    let etcd = start(1);
+    let store = store(&etcd, "slices");
+    store.set_tables(["empty/", "ids/"]);
+    let ids = (0..3000_u64).map(|number| number.wrapping_mul(0x9e37_79b9_7f4a_7c15));
+    let mut keys = Vec::from_iter(ids.map(|id| Key::from(format!("ids/{id:016x}"))));
+    // These exceed the limit of their slice.
+    keys.extend((0..1000).map(|number| Key::from(format!("ids/5555/{number}"))));
+    keys.extend(["a", "ids/", "ids/8000", "ids/z", "ids0", "z"].map(Key::from));
+    keys.sort();
+    for chunk in keys.chunks(90) {
+        let mut txn = create(&chunk[0].to_string());
+        for key in &chunk[1..] {
+            txn.put(key.clone(), vec![0; 4000]);
+        }
+        store.commit(txn).await.unwrap();
+    }
+    let mut whole = store.snapshot().await.unwrap();
+    let mut skipping = store.snapshot().await.unwrap();
+    let known = KeyRange { start: Key::from("ids/"), end: Some(Key::from("ids/c")) };
+    skipping.skip(&known);
+    for limit in [1, 1500, keys.len() - 1, keys.len()] {
+        let page = store.range(&KeyRange::all(), limit).await.unwrap();
+        assert!(page.entries.iter().map(|(key, _)| key).eq(&keys[..limit]));
+        assert_eq!(page.more, limit < keys.len());
+    }
+    store.commit(create("ids/f-later")).await.unwrap();
+
+    let pages = read_pages(&mut *whole).await;
+    assert!((8..=12).contains(&pages.len()), "{} pages", pages.len());
+    assert_eq!(pages.concat(), keys);
+    keys.retain(|key| !known.contains(key));
+    assert_eq!(read_pages(&mut *skipping).await.concat(), keys);
+}
+
+async fn read_pages(snapshot: &mut dyn store::port::Snapshot) -> Vec<Vec<Key>> {
+    let mut pages = Vec::new();
+    while let page @ [_, ..] = &snapshot.next().await.unwrap()[..] {
+        pages.push(page.iter().map(|(key, _)| key.clone()).collect());
+    }
+    pages
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -1,7 +1,7 @@
 //! A set of ids that is read in the order of their texts, and is sorted only while it has readers. Pure.
 //!
-//! An insertion into a large [`Order`] misses the cache many times, and most large sets are rarely read. So a set that
-//! has changed much since its last read becomes a hash set, and the next read sorts it. Those changes amortize the sort.
+//! An insertion into an [`Order`] misses the cache many times, and most sets are rarely read. So a set is unsorted until
+//! its first read, and again when it has changed much since its last. Those changes amortize the next sort.
 
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -14,19 +14,22 @@ use super::spread;
 /// A set remains sorted for this many changes after a read, plus half its size.
 const UNREAD_CHANGES_MIN: u32 = 256;
 
+#[derive(Default)]
 pub(crate) struct IdSet {
     /// The ids, if they are sorted.
     sorted: OnceLock<Order>,
     /// The ids otherwise. After a sort, the next change frees it.
-    unsorted: HashTable<Id>,
+    unsorted: UnsortedIds,
     len: u32,
     unread_changes: AtomicU32,
 }
 
-impl Default for IdSet {
-    fn default() -> IdSet {
-        IdSet { sorted: Order::default().into(), unsorted: HashTable::new(), len: 0, unread_changes: AtomicU32::new(0) }
-    }
+/// Ids without the order of their texts.
+enum UnsortedIds {
+    /// In ascending order of the ids themselves. A load assigns them in that order, so it only appends.
+    Ascending(Vec<Id>),
+    /// The form after any other change.
+    Hashed(HashTable<Id>),
 }
 
 impl IdSet {
@@ -43,11 +46,7 @@ impl IdSet {
         self.count_change();
         let is_new = match self.sorted.get_mut() {
             Some(order) => order.insert(id, texts),
-            None if self.unsorted.find(spread(id), |other| *other == id).is_some() => false,
-            None => {
-                self.unsorted.insert_unique(spread(id), id, |other| spread(*other));
-                true
-            }
+            None => self.unsorted.insert(id),
         };
         self.len += u32::from(is_new);
     }
@@ -57,12 +56,9 @@ impl IdSet {
         self.count_change();
         let was_present = match self.sorted.get_mut() {
             Some(order) => order.remove(id, texts),
-            None => self.unsorted.find_entry(spread(id), |other| *other == id).map(|found| found.remove().0).is_ok(),
+            None => self.unsorted.remove(id),
         };
         self.len -= u32::from(was_present);
-        if self.len() < self.unsorted.capacity() / 8 {
-            self.unsorted.shrink_to(2 * self.len(), |other| spread(*other));
-        }
     }
 
     /// The ids in order.
@@ -71,12 +67,8 @@ impl IdSet {
         if self.unread_changes.load(Ordering::Relaxed) > 0 {
             self.unread_changes.store(0, Ordering::Relaxed);
         }
-        self.sorted.get_or_init(|| {
-            // Texts with adjacent ids tend to be adjacent in memory.
-            let mut ids = Vec::from_iter(self.unsorted.iter().copied());
-            ids.sort_unstable();
-            Order::of(ids, texts)
-        })
+        // Texts with adjacent ids tend to be adjacent in memory.
+        self.sorted.get_or_init(|| Order::of(self.unsorted.to_ascending(), texts))
     }
 
     #[cfg(test)]
@@ -90,13 +82,76 @@ impl IdSet {
         let changes = self.unread_changes.get_mut();
         *changes += 1;
         if *changes > UNREAD_CHANGES_MIN + self.len / 2 {
-            self.unsorted = HashTable::with_capacity(self.len as usize);
-            for id in order.skipping(0) {
-                self.unsorted.insert_unique(spread(id), id, |other| spread(*other));
-            }
+            self.unsorted = UnsortedIds::hash(order.skipping(0), self.len as usize);
             self.sorted = OnceLock::new();
-        } else if self.unsorted.capacity() > 0 {
-            self.unsorted = HashTable::new();
+        } else {
+            self.unsorted = UnsortedIds::default();
+        }
+    }
+}
+
+impl Default for UnsortedIds {
+    fn default() -> UnsortedIds {
+        UnsortedIds::Ascending(Vec::new())
+    }
+}
+
+impl UnsortedIds {
+    /// Hashes `count` different ids.
+    fn hash(ids: impl Iterator<Item = Id>, count: usize) -> UnsortedIds {
+        let mut table = HashTable::with_capacity(count);
+        for id in ids {
+            table.insert_unique(spread(id), id, |other| spread(*other));
+        }
+        UnsortedIds::Hashed(table)
+    }
+
+    /// Adds `id`. Returns whether it was absent.
+    fn insert(&mut self, id: Id) -> bool {
+        match self {
+            UnsortedIds::Ascending(ids) if ids.last().is_none_or(|last| *last < id) => {
+                ids.push(id);
+                true
+            }
+            UnsortedIds::Ascending(ids) if ids.last() == Some(&id) => false,
+            UnsortedIds::Ascending(ids) => {
+                *self = UnsortedIds::hash(ids.iter().copied(), ids.len());
+                self.insert(id)
+            }
+            UnsortedIds::Hashed(table) if table.find(spread(id), |other| *other == id).is_some() => false,
+            UnsortedIds::Hashed(table) => {
+                table.insert_unique(spread(id), id, |other| spread(*other));
+                true
+            }
+        }
+    }
+
+    /// Removes `id`. Returns whether it was present.
+    fn remove(&mut self, id: Id) -> bool {
+        match self {
+            UnsortedIds::Ascending(ids) => {
+                *self = UnsortedIds::hash(ids.iter().copied(), ids.len());
+                self.remove(id)
+            }
+            UnsortedIds::Hashed(table) => {
+                let Ok(found) = table.find_entry(spread(id), |other| *other == id) else { return false };
+                found.remove();
+                if table.len() < table.capacity() / 8 {
+                    table.shrink_to(2 * table.len(), |other| spread(*other));
+                }
+                true
+            }
+        }
+    }
+
+    fn to_ascending(&self) -> Vec<Id> {
+        match self {
+            UnsortedIds::Ascending(ids) => ids.clone(),
+            UnsortedIds::Hashed(table) => {
+                let mut ids = Vec::from_iter(table.iter().copied());
+                ids.sort_unstable();
+                ids
+            }
         }
     }
 }

@@ -1,6 +1,6 @@
 //! A dictionary against a sorted map, and the reads that cause a sort.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::*;
 
@@ -75,4 +75,36 @@ fn only_tables_that_are_read_stay_sorted() {
     assert_eq!(is_sorted(&dictionary), [false, true], "a sort is repeated only after the table has doubled");
     fill(&mut dictionary, 4000..5000);
     assert_eq!(is_sorted(&dictionary), [false, false]);
+}
+
+#[test]
+fn id_set_agrees_with_a_sorted_set_in_all_short_histories() {
+    const STEPS: u32 = 5;
+    // An insertion or a removal of one of three ids, or a read.
+    const ACTIONS: u32 = 7;
+    let mut texts = Dictionary::<Key, ()>::default();
+    let ids = ["b", "c", "a"].map(|text| texts.insert(text.into(), ()));
+    for history in 0..ACTIONS.pow(STEPS) {
+        let mut set = IdSet::default();
+        let mut model = BTreeSet::new();
+        let actions = (0..STEPS).map(|step| history / ACTIONS.pow(step) % ACTIONS);
+        for action in actions.chain([ACTIONS - 1]) {
+            let id = ids[action as usize % ids.len()];
+            match action {
+                0..3 => {
+                    set.insert(id, &texts);
+                    model.insert(texts.text(id));
+                }
+                3..6 => {
+                    set.remove(id, &texts);
+                    model.remove(texts.text(id));
+                }
+                _ => {
+                    let found = set.order(&texts).skipping(0).map(|id| texts.text(id));
+                    assert!(found.eq(model.iter().copied()), "history {history}");
+                }
+            }
+            assert_eq!(set.len(), model.len(), "history {history}");
+        }
+    }
 }

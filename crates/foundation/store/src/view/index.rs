@@ -128,6 +128,10 @@ impl Terms {
         self.ends == other.ends && self.text == other.text
     }
 
+    pub(super) fn len(&self) -> usize {
+        self.ends.len()
+    }
+
     pub(super) fn is_empty(&self) -> bool {
         self.ends.is_empty()
     }

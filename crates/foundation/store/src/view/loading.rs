@@ -28,8 +28,6 @@ const RETRY_PAUSE: Duration = Duration::from_millis(100);
 const ROUNDS_MAX: usize = 24;
 /// Ranges that are fetched at the same time.
 const CONCURRENT_FETCHES_MAX: usize = 32;
-/// The load pauses for this long after a read has fetched something: more reads will come, and their callers wait.
-const LOAD_PAUSE: Duration = Duration::from_millis(5);
 /// The maximum pause per page while a large range is loaded: the load has to finish, however many reads there are.
 const LOAD_PAUSE_MAX: Duration = Duration::from_millis(20);
 /// Entries that one task decodes, and that are inserted under one hold of the lock.
@@ -82,7 +80,6 @@ impl View {
     }
 
     async fn fetch(&self, ranges: &[KeyRange]) -> Result<(), ReadError> {
-        *self.fetched.lock() = Some(self.world.now());
         let small = self.ask_pages(|pages| Vec::from_iter(ranges.iter().filter(|it| !pages.is_large(it)).cloned()));
         let asked = small.unwrap_or_default().into_iter().map(|range| async move {
             let page = self.plain.range(&range, RANGE_ENTRIES_MAX).await?;
@@ -92,7 +89,6 @@ impl View {
         let newest = pages.iter().map(|(_, page)| page.revision).max().unwrap_or_default();
         self.reach(newest).await?;
         pages.into_iter().for_each(|(range, page)| self.admit_fetched(range, page));
-        *self.fetched.lock() = Some(self.world.now());
         Ok(())
     }
 
@@ -117,11 +113,15 @@ impl View {
 
     /// Completes when the large ones of `ranges` are loaded.
     async fn large_loaded(&self, ranges: &[KeyRange]) {
+        self.wait_while(|pages| ranges.iter().any(|it| pages.is_large(it) && !pages.knows(it))).await;
+    }
+
+    /// Waits while the state is incomplete and `condition` holds for its known part.
+    async fn wait_while(&self, condition: impl Fn(&Pages) -> bool) {
         loop {
             let mut advanced = std::pin::pin!(self.advanced.notified());
             advanced.as_mut().enable();
-            let is_missing = self.ask_pages(|pages| ranges.iter().any(|it| pages.is_large(it) && !pages.knows(it)));
-            if is_missing != Some(true) {
+            if self.ask_pages(&condition) != Some(true) {
                 return;
             }
             advanced.await;
@@ -131,10 +131,12 @@ impl View {
     /// Loads the large ranges that reads have asked for.
     async fn load_large(&self) -> Result<(), ReadError> {
         while let Some(rest) = self.ask_pages(Pages::next_large).flatten() {
+            let end = rest.end.clone();
             let mut page = Some(self.page_of(rest).await?);
             while let Some(current) = page {
-                page = self.admit_page(current).await?;
-                *self.fetched.lock() = Some(self.world.now());
+                // The listing may have reached this range meanwhile.
+                let is_next = |pages: &Pages| pages.next_large().is_some_and(|next| next.end == end);
+                page = self.admit_page(current, is_next).await?;
             }
         }
         Ok(())
@@ -147,10 +149,15 @@ impl View {
         Ok((range, page))
     }
 
-    /// Adds the first page of `range`. Meanwhile it fetches the next one that is unknown.
-    async fn admit_page(&self, (range, page): (KeyRange, Page)) -> Result<Option<(KeyRange, Page)>, ReadError> {
+    /// Adds the first page of `range`. Meanwhile it fetches the next one that is unknown, if `should_continue`.
+    async fn admit_page(
+        &self,
+        (range, page): (KeyRange, Page),
+        should_continue: impl Fn(&Pages) -> bool,
+    ) -> Result<Option<(KeyRange, Page)>, ReadError> {
         let end = if page.more { end_of(&page.entries, &range.start) } else { range.end.clone() };
         let rest = end.clone().map(|start| KeyRange { start, end: range.end });
+        let rest = rest.filter(|_| self.ask_pages(should_continue) == Some(true));
         let rest = rest.and_then(|rest| self.ask_pages(|pages| pages.unknown_part(&rest)).flatten());
         let admitting = self.admit_range(KeyRange { start: range.start, end }, page.entries, page.revision);
         let (admitted, next) = join(admitting, OptionFuture::from(rest.map(|rest| self.page_of(rest)))).await;
@@ -161,7 +168,7 @@ impl View {
     async fn admit_range(
         &self,
         range: KeyRange,
-        mut entries: Vec<(Key, Entry)>,
+        entries: Vec<(Key, Entry)>,
         revision: Revision,
     ) -> Result<(), ReadError> {
         {
@@ -171,12 +178,14 @@ impl View {
                     format!("the store has answered with revision {revision}, which is older than this process");
                 return Err(ReadError { reason });
             }
-            entries.retain(|(key, _)| inner.lacks(key));
         }
         let (mut rest, mut decoding) = (entries.into_iter(), VecDeque::new());
         loop {
             while decoding.len() < CONCURRENT_CHUNKS_MAX && rest.len() > 0 {
                 let chunk = Vec::from_iter(rest.by_ref().take(CHUNK_ENTRIES));
+                if self.knows_all(&chunk) {
+                    continue;
+                }
                 let (schema, (done, decoded)) = (Arc::clone(&self.schema), oneshot::channel());
                 self.world.spawn("decoding for the view", async move { drop(done.send(prepare(&schema, chunk))) });
                 decoding.push_back(decoded);
@@ -192,17 +201,23 @@ impl View {
         Ok(())
     }
 
-    /// Lets reads that fetch data go first.
-    async fn yield_to_reads(&self) {
-        let begun = self.world.now();
-        let fetched = *self.fetched.lock();
-        // Only once: in a busy cell some read has always just fetched a key, and builds wait for the load.
-        if fetched.is_some_and(|at| begun < at + LOAD_PAUSE) {
-            self.world.sleep(LOAD_PAUSE).await;
+    /// Whether these entries, which are in order, lie in one known range.
+    fn knows_all(&self, entries: &[(Key, Entry)]) -> bool {
+        let Some((first, _)) = entries.first() else { return true };
+        let range = KeyRange { start: first.clone(), end: end_of(entries, first) };
+        self.ask_pages(|pages| pages.knows(&range)) != Some(false)
+    }
+
+    fn note_listed_to(&self, key: &Key) {
+        if let Some(pages) = &mut self.inner.write().pages {
+            pages.note_listed_to(key.clone());
         }
-        while self.ask_pages(Pages::next_large).flatten().is_some() && self.world.now() < begun + LOAD_PAUSE_MAX {
-            self.world.sleep(LOAD_PAUSE).await;
-        }
+    }
+
+    /// Delays the listing's next request while the store sends a large range, for which a read waits.
+    async fn yield_to_large_ranges(&self) {
+        let loaded = self.wait_while(|pages| pages.next_large().is_some());
+        let _continues_either_way = self.world.timeout(LOAD_PAUSE_MAX, loaded).await;
     }
 
     /// Lists everything, and replaces the state with it.
@@ -250,8 +265,9 @@ impl View {
         let mut page = Some(self.page_of(rest).await?);
         while let Some(current) = page {
             self.loaded_entries.fetch_add(current.1.entries.len(), Ordering::Relaxed);
-            page = self.admit_page(current).await?;
-            self.yield_to_reads().await;
+            self.note_listed_to(&current.0.start);
+            page = self.admit_page(current, |_| true).await?;
+            self.yield_to_large_ranges().await;
         }
         Ok(())
     }
@@ -275,7 +291,6 @@ impl View {
             let start = KeyRange::all().start;
             let listed = KeyRange { end: end_of(&page, &start), start };
             self.admit_range(listed, page, revision).await?;
-            self.yield_to_reads().await;
         }
     }
 
@@ -287,9 +302,11 @@ impl View {
             let rest = last.map(|(key, _)| KeyRange::all().after(key));
             let is_wanted = pages.send(page).await.is_ok();
             let Some(rest) = rest.filter(|_| is_wanted) else { return };
+            self.note_listed_to(&rest.start);
+            self.yield_to_large_ranges().await;
             // A known range stays known: only a complete state ever replaces this one.
-            if let Some(unknown) = self.ask_pages(|known| known.unknown_part(&rest)).flatten() {
-                snapshot.skip_to(&unknown.start);
+            for known in self.ask_pages(|known| known.list_skippable(&rest.start)).unwrap_or_default() {
+                snapshot.skip(&known);
             }
         }
     }

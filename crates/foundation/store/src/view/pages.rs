@@ -24,6 +24,8 @@ pub(super) struct Pages {
     known: BTreeMap<Key, Option<Key>>,
     /// Ranges that reads need, and that hold too many entries for one fetch.
     large: Vec<KeyRange>,
+    /// The key at which the listing of all entries continues. The entries before it may still wait to be decoded.
+    listed_to: Option<Key>,
 }
 
 /// The keys and ranges that a read looked for and that are not known.
@@ -58,7 +60,7 @@ impl MissingRanges {
 impl Pages {
     /// A state at `revision` of which nothing is known yet.
     pub(super) fn new(revision: Revision) -> Pages {
-        Pages { from: revision, deleted: BTreeSet::new(), known: BTreeMap::new(), large: Vec::new() }
+        Pages { from: revision, deleted: BTreeSet::new(), known: BTreeMap::new(), large: Vec::new(), listed_to: None }
     }
 
     pub(super) fn note_deleted(&mut self, key: &Key) {
@@ -84,9 +86,15 @@ impl Pages {
         self.large.contains(range)
     }
 
-    /// The unknown part of the large range that was needed first.
+    pub(super) fn note_listed_to(&mut self, key: Key) {
+        self.listed_to = Some(key);
+    }
+
+    /// The unknown part of the large range that was needed first. Ranges that the listing has reached are left to it,
+    /// so that the store does not send them twice.
     pub(super) fn next_large(&self) -> Option<KeyRange> {
-        self.large.iter().find_map(|range| self.unknown_part(range))
+        let is_ahead = |range: &&KeyRange| self.listed_to.as_ref().is_none_or(|listed_to| *listed_to < range.start);
+        self.large.iter().filter(is_ahead).find_map(|range| self.unknown_part(range))
     }
 
     /// Notes that the state has all entries of `range`.
@@ -114,6 +122,13 @@ impl Pages {
         let start = self.around(&range.start).map_or(Some(&range.start), |(_, end)| end.as_ref())?;
         let is_open = range.end.as_ref().is_none_or(|end| start < end);
         is_open.then(|| KeyRange { start: start.clone(), end: range.end.clone() })
+    }
+
+    /// The known ranges that are worth skipping for a listing at `position`: the one there, and those of large ranges.
+    pub(super) fn list_skippable(&self, position: &Key) -> Vec<KeyRange> {
+        let starts = self.large.iter().map(|range| &range.start).chain([position]);
+        let known = starts.filter_map(|start| self.around(start));
+        known.map(|(start, end)| KeyRange { start: start.clone(), end: end.clone() }).collect()
     }
 
     /// The known range that contains `key` or ends at it.

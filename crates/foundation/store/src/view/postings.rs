@@ -6,7 +6,7 @@ use std::ops::Bound;
 use foldhash::fast::FixedState;
 
 use super::index::Terms;
-use crate::dictionary::{Dictionary, Id, IdSet, Ids, Texts};
+use crate::dictionary::{Dictionary, Id, IdSet, Ids, KeyHash, Texts};
 use crate::port::Key;
 
 /// By the number of the index's name.
@@ -24,6 +24,16 @@ struct IndexPostings {
 enum Members {
     One(Id),
     Many(Box<IdSet>),
+}
+
+/// A term of a new entry.
+struct NewTerm<'t> {
+    entry: Id,
+    name: usize,
+    text: &'t str,
+    hash: KeyHash,
+    /// The id of the term, if the index already has it.
+    existing: Option<Id>,
 }
 
 impl Postings {
@@ -49,6 +59,30 @@ impl Postings {
             }
             for (name, term) in new.iter().filter(|term| old.binary_search(term).is_err()) {
                 self.0[*name].insert(term, id, keys);
+            }
+        }
+    }
+
+    /// Adds the terms of new entries.
+    pub(super) fn add_all(&mut self, entries: &[(Id, Terms)], keys: &impl Texts) {
+        let mut all = Vec::with_capacity(entries.iter().map(|(_, terms)| terms.len()).sum());
+        for (entry, terms) in entries {
+            terms.filters.iter().for_each(|(name, bits)| self.0[*name].set_filter(*entry, *bits));
+            for (name, text) in terms.all() {
+                let hash = self.0[name].terms.hash(text.as_bytes());
+                all.push(NewTerm { entry: *entry, name, text, hash, existing: None });
+            }
+        }
+        // Most lookups miss the cache. In a loop of their own, the processor overlaps those misses.
+        for term in &mut all {
+            term.existing = self.0[term.name].terms.find_hashed(term.hash, term.text.as_bytes());
+        }
+        for term in all {
+            let index = &mut self.0[term.name];
+            match term.existing {
+                Some(existing) => index.terms.value_mut(existing).insert(term.entry, keys),
+                // This looks again, because an earlier one of these entries may have added the term.
+                None => index.insert_hashed(term.hash, term.text, term.entry, keys),
             }
         }
     }
@@ -131,6 +165,19 @@ fn halves(bits: u128) -> [u64; 2] {
 }
 
 impl Members {
+    fn insert(&mut self, id: Id, keys: &impl Texts) {
+        match self {
+            Members::Many(ids) => ids.insert(id, keys),
+            Members::One(only) if *only == id => {}
+            Members::One(only) => {
+                let mut ids = Box::<IdSet>::default();
+                ids.insert(*only, keys);
+                ids.insert(id, keys);
+                *self = Members::Many(ids);
+            }
+        }
+    }
+
     fn skipping(&self, passed: usize, keys: &impl Texts) -> MemberIds<'_> {
         match self {
             Members::One(id) => member_ids((passed == 0).then_some(*id), Ids::default()),
@@ -141,21 +188,14 @@ impl Members {
 
 impl IndexPostings {
     fn insert(&mut self, term: &str, id: Id, keys: &impl Texts) {
-        let hash = self.terms.hash(term.as_bytes());
-        let Some(found) = self.terms.find_hashed(hash, term.as_bytes()) else {
+        self.insert_hashed(self.terms.hash(term.as_bytes()), term, id, keys);
+    }
+
+    fn insert_hashed(&mut self, hash: KeyHash, term: &str, id: Id, keys: &impl Texts) {
+        if let Some(found) = self.terms.find_hashed(hash, term.as_bytes()) {
+            self.terms.value_mut(found).insert(id, keys);
+        } else {
             self.terms.insert_hashed(hash, term.into(), Members::One(id));
-            return;
-        };
-        let members = self.terms.value_mut(found);
-        match members {
-            Members::Many(ids) => ids.insert(id, keys),
-            Members::One(only) if *only == id => {}
-            Members::One(only) => {
-                let mut ids = Box::<IdSet>::default();
-                ids.insert(*only, keys);
-                ids.insert(id, keys);
-                *members = Members::Many(ids);
-            }
         }
     }
 

@@ -19,7 +19,9 @@ pub(super) struct Schema {
     /// The indexes of each name.
     pub(super) named: Vec<Vec<Index>>,
     pub(super) derived: Vec<(&'static str, MakeDerived)>,
-    plans: Prefixes<Plan>,
+    pub(super) plans: Vec<Plan>,
+    /// Positions in `plans`.
+    plan_positions: Prefixes<usize>,
     pub(super) table_of: Option<TableOf>,
     pub(super) cache: RecordCache,
 }
@@ -44,7 +46,10 @@ pub(super) struct PreparedChange {
     pub(super) key: Key,
     pub(super) entry: Option<Entry>,
     pub(super) table: Option<&'static Table>,
-    pub(super) unreadable: Option<UnreadableRecord>,
+    /// The position of its plan in [`Schema::plans`].
+    pub(super) plan: Option<usize>,
+    /// Boxed, because it is rare and changes are moved often.
+    pub(super) unreadable: Option<Box<UnreadableRecord>>,
     /// Without those of joined indexes.
     pub(super) terms: Terms,
 }
@@ -73,30 +78,29 @@ impl Schema {
                 None => named.push(vec![index]),
             }
         }
-        Schema { numbers, named, derived, plans: plans.into_iter().collect(), table_of, cache: RecordCache::default() }
+        let plan_positions = plans.iter().enumerate().map(|(at, (prefix, _))| (*prefix, at)).collect();
+        let plans = plans.into_iter().map(|(_, plan)| plan).collect();
+        Schema { numbers, named, derived, plans, plan_positions, table_of, cache: RecordCache::default() }
     }
 
     pub(super) fn number_of(&self, name: &str) -> Option<usize> {
         self.numbers.get(name).copied()
     }
 
-    pub(super) fn plan_of(&self, key: &Key) -> Option<&Plan> {
-        self.plans.find(key.as_bytes())
-    }
-
     pub(super) fn prepare(&self, key: Key, entry: Option<Entry>, caching: Caching) -> PreparedChange {
         let table = self.table_of.and_then(|table_of| table_of(key.as_bytes()));
         let value = entry.as_ref().and_then(Entry::record);
-        let plan = value.and_then(|_| self.plan_of(&key));
+        let position = self.plan_positions.find(key.as_bytes()).copied();
+        let plan = position.map(|at| &self.plans[at]);
         let record = plan.zip(value).and_then(|(plan, value)| self.decode(plan, value, caching));
         let unproven = table.zip(entry.as_ref()).filter(|_| record.is_none());
-        let unreadable = unproven.and_then(|(table, entry)| UnreadableRecord::examine(table, entry));
+        let unreadable = unproven.and_then(|(table, entry)| UnreadableRecord::examine(table, entry)).map(Box::new);
         let terms = match (plan.zip(value), &unreadable) {
             (None, _) => Terms::default(),
             (Some((plan, value)), None) => plan.terms(&key, value, record),
             (Some((plan, _)), Some(unreadable)) => self.terms_again(plan, &key, unreadable.indexed_as.as_ref()),
         };
-        PreparedChange { key, entry, table, unreadable, terms }
+        PreparedChange { key, entry, table, plan: position, unreadable, terms }
     }
 
     /// The terms of a value that no reader will ask for.

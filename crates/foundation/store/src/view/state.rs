@@ -16,7 +16,7 @@ use super::reader::Reader;
 use super::schema::{Plan, PreparedChange, Schema};
 use super::tally::Tally;
 use super::unreadable::UnreadableRecord;
-use crate::dictionary::{Dictionary, Id};
+use crate::dictionary::{Dictionary, Id, KeyHash};
 use crate::port::{Batch, Entry, Key, Revision};
 
 /// All entries at one revision, with their indexes: the content of a view, also for code that has the entries from elsewhere.
@@ -73,7 +73,9 @@ impl State {
     /// Applies changes in order. Afterwards the state may be read.
     pub(super) fn set_all(&mut self, changes: impl IntoIterator<Item = PreparedChange>) {
         let schema = Arc::clone(&self.schema);
-        changes.into_iter().for_each(|change| self.set(&schema, change));
+        for change in changes {
+            self.set(&schema, self.entries.hash(change.key.as_bytes()), change);
+        }
         self.derived.iter_mut().for_each(|derived| derived.settle());
     }
 
@@ -82,15 +84,28 @@ impl State {
         revision <= self.revision && self.pages.as_ref().is_some_and(|pages| pages.follows_from(revision))
     }
 
-    /// Whether a fetched entry of `key` would be new to an incomplete state.
-    pub(super) fn lacks(&self, key: &Key) -> bool {
-        self.pages.as_ref().is_some_and(|pages| !pages.was_deleted(key)) && self.entries.find(key.as_bytes()).is_none()
-    }
-
     /// Adds fetched entries of a revision that the state [admits](State::admits), except those that a commit has changed.
-    pub(super) fn admit(&mut self, mut fetched: Vec<PreparedChange>) {
-        fetched.retain(|change| self.lacks(&change.key));
-        self.set_all(fetched);
+    /// Their keys differ.
+    pub(super) fn admit(&mut self, fetched: Vec<PreparedChange>) {
+        let Some(pages) = &self.pages else { return };
+        let hashes = Vec::from_iter(fetched.iter().map(|change| self.entries.hash(change.key.as_bytes())));
+        // Most lookups miss the cache. In a loop of their own, the processor overlaps those misses.
+        let new_hashes = Vec::from_iter(fetched.iter().zip(hashes).map(|(change, hash)| {
+            let is_absent = self.entries.find_hashed(hash, change.key.as_bytes()).is_none();
+            (is_absent && !pages.was_deleted(&change.key)).then_some(hash)
+        }));
+        let schema = Arc::clone(&self.schema);
+        let mut added = Vec::with_capacity(fetched.len());
+        for (mut change, hash) in fetched.into_iter().zip(new_hashes) {
+            let Some(hash) = hash else { continue };
+            // A new entry has no terms to replace, so the terms of all can be added together.
+            let terms = std::mem::take(&mut change.terms);
+            if let Some(id) = self.set(&schema, hash, change) {
+                added.push((id, terms));
+            }
+        }
+        self.postings.add_all(&added, &self.entries);
+        self.derived.iter_mut().for_each(|derived| derived.settle());
     }
 
     /// Runs `read` on this state. Unreadable records are the caller's concern.
@@ -98,28 +113,28 @@ impl State {
         read(&Reader::new(self))
     }
 
-    fn set(&mut self, schema: &Schema, change: PreparedChange) {
-        let PreparedChange { key, entry, table, unreadable, terms } = change;
+    /// Applies a change whose key has `hash`. Returns the id of the entry, unless the change removes it.
+    fn set(&mut self, schema: &Schema, hash: KeyHash, change: PreparedChange) -> Option<Id> {
+        let PreparedChange { key, entry, table, plan, unreadable, terms } = change;
         if let (Some(pages), None) = (&mut self.pages, &entry) {
             pages.note_deleted(&key);
         }
         let is_removed = entry.is_none();
-        let hash = self.entries.hash(key.as_bytes());
         // A removed entry stays until its terms are gone, which are sorted by its key.
         let (id, replaced) = match (self.entries.find_hashed(hash, key.as_bytes()), entry) {
             (Some(id), Some(entry)) => (id, Some(std::mem::replace(self.entries.value_mut(id), entry))),
             (Some(id), None) => (id, None),
             (None, Some(entry)) => (self.entries.insert_hashed(hash, key, entry), None),
-            (None, None) => return,
+            (None, None) => return None,
         };
         let (key, stored) = self.entries.item(id);
         let [before, after] = if is_removed { [Some(stored), None] } else { [replaced.as_ref(), Some(stored)] };
         self.tally.replace(table, key, [before, after]);
         let was_unreadable = self.unreadable.remove(key);
         if let Some(unreadable) = unreadable {
-            self.unreadable.insert(key.clone(), unreadable);
+            self.unreadable.insert(key.clone(), *unreadable);
         }
-        if let Some(plan) = schema.plan_of(key) {
+        if let Some(plan) = plan.map(|at| &schema.plans[at]) {
             let values = [before, after].map(|entry| entry.and_then(Entry::record));
             let indexed = was_unreadable.as_ref().map_or(values[0], |it| it.indexed_as.as_ref());
             self.postings.change(id, &schema.terms_again(plan, key, indexed), &terms, &self.entries);
@@ -131,7 +146,9 @@ impl State {
         }
         if is_removed {
             self.entries.remove(id);
+            return None;
         }
+        Some(id)
     }
 
     /// Updates the joined indexes after the value of an entry has changed from the first to the second.

@@ -9,9 +9,9 @@ use store::{Key, KeyRange, OwnerKind, Reader, Record, Txn, Value};
 use world::World;
 
 /// The usage counters of network quotas, by project.
-pub(super) const NETWORK_COUNTERS: &str = "quota-use/";
+pub(crate) const NETWORK_COUNTERS: &str = "quota-use/";
 /// The usage counters of compute and volume quotas, by project, user or server group.
-pub(super) const QUOTA_COUNTERS: &str = "quota/used/";
+pub(crate) const QUOTA_COUNTERS: &str = "quota/used/";
 /// The ids of default security groups, by project.
 const DEFAULT_GROUPS: &str = "sg-default/";
 

@@ -12,7 +12,7 @@ use world::World;
 use super::LARGE_PAGE_ENTRIES;
 use crate::engine::Engine;
 use crate::port::Snapshot;
-use crate::view::pages::RANGES_MAX;
+use crate::view::pages::{RANGE_ENTRIES_MAX, RANGES_MAX};
 use crate::view::{Index, Reader, View};
 use crate::{Entry, Key, KeyRange, Page, ReadError, Revision, Store, Txn, Watch, WatchError, memory};
 
@@ -267,8 +267,8 @@ impl Snapshot for SkippingSnapshot {
         Ok(self.0.entries.drain(..count).collect())
     }
 
-    fn skip_to(&mut self, key: &Key) {
-        self.0.entries.retain(|(other, _)| other >= key);
+    fn skip(&mut self, range: &KeyRange) {
+        self.0.entries.retain(|(key, _)| !range.contains(key));
     }
 }
 
@@ -286,6 +286,74 @@ async fn listing_skips_a_table_that_a_read_has_loaded() {
     view.complete().await;
     assert_eq!(view.peek(|reader| reader.count(KeyRange::all())), names.len());
     assert_eq!(view.loaded_entries(), 4, "only the table's first page is transferred again");
+}
+
+/// A store whose snapshots return one entry for each permit, and that counts the requests for ranges.
+struct GatedStore {
+    store: Engine,
+    permits: Arc<Semaphore>,
+    range_requests: AtomicUsize,
+}
+
+struct GatedSnapshot(SkippingSnapshot, Arc<Semaphore>);
+
+#[async_trait]
+impl crate::double::Double for GatedStore {
+    fn real(&self) -> &dyn Store {
+        &self.store
+    }
+
+    async fn range(&self, range: &KeyRange, limit: usize) -> Result<Page, ReadError> {
+        self.range_requests.fetch_add(1, Ordering::Relaxed);
+        self.store.range(range, limit).await
+    }
+
+    async fn snapshot(&self) -> Result<Box<dyn Snapshot>, ReadError> {
+        let all = self.store.range(&KeyRange::all(), LARGE_PAGE_ENTRIES).await?;
+        Ok(Box::new(GatedSnapshot(SkippingSnapshot(all), Arc::clone(&self.permits))))
+    }
+}
+
+#[async_trait]
+impl Snapshot for GatedSnapshot {
+    fn revision(&self) -> Revision {
+        self.0.revision()
+    }
+
+    async fn next(&mut self) -> Result<Vec<(Key, Entry)>, ReadError> {
+        // The snapshot fails when the semaphore is closed.
+        self.1.acquire().await.map_err(|error| ReadError { reason: error.to_string() })?.forget();
+        self.0.next().await
+    }
+}
+
+#[tokio::test]
+async fn table_that_the_listing_has_reached_is_not_loaded_twice() {
+    const PETS: usize = RANGE_ENTRIES_MAX + 1;
+    for listing_fails in [false, true] {
+        let world = world();
+        let permits = Arc::new(Semaphore::new(1));
+        let store = GatedStore { store: memory::open(&world), permits, range_requests: AtomicUsize::new(0) };
+        let store = Arc::new(store);
+        for number in 0..PETS {
+            put(&*store, &format!("pet/{number}"), "cat tame cat").await;
+        }
+        let view = View::opening(&world, Arc::clone(&store) as Arc<dyn Store>, indexes());
+        assert!(view.complete().now_or_never().is_none());
+        while view.loaded_entries() == 0 {
+            tokio::task::yield_now().await;
+        }
+        let continue_listing = async {
+            while view.ask_pages(|pages| pages.is_large(&KeyRange::prefix(b"pet/"))) == Some(false) {
+                tokio::task::yield_now().await;
+            }
+            if listing_fails { store.permits.close() } else { store.permits.add_permits(PETS) }
+        };
+        let read = view.read(|reader| tagged(reader, "cat").len());
+        assert_eq!(futures_util::future::join(read, continue_listing).await.0, Ok(PETS));
+        // One request finds that the table is large. Another continues a failed listing.
+        assert_eq!(store.range_requests.load(Ordering::Relaxed), 1 + usize::from(listing_fails));
+    }
 }
 
 #[tokio::test]
