@@ -162,6 +162,21 @@ impl Tracker {
         self.follow_dedicated_gateway(router, out);
     }
 
+    /// [`Tracker::assign`] for a new tracker, which needs no changes or activations for each of the nodes.
+    pub(super) fn load_page(&mut self, page: RouterNodes, modified: Revision, out: &mut ChangeSet) {
+        let router = page.router;
+        let gateway_before = self.gateway_node(router).cloned();
+        let mut assignment = self.assignments.remove(&router).unwrap_or_default();
+        let changes = assignment.apply(&[(page.page, Some((page, modified)))], |node| self.node_name(node));
+        self.assignments.insert(router, assignment);
+        for node in changes.iter().flat_map(|(_, left, joined)| left.iter().chain(joined)) {
+            self.compare_node(router, node);
+        }
+        let gateway = self.gateway_node(router).cloned();
+        self.activations.move_gateway(router, (gateway_before.as_ref(), gateway.as_ref()), out);
+        self.follow_dedicated_gateway(router, out);
+    }
+
     /// The effect of an index that `node` has gained or lost.
     fn index_changed(&mut self, router: RouterId, index: u16, node: &NodeName, out: &mut ChangeSet) {
         self.compare_node(router, node);

@@ -1,12 +1,13 @@
 //! Builds a [`Tracker`] from the records of one revision.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 
 use bytes::Bytes;
 use store::{KeyRange, Reader, Record, Revision};
 
 use super::Tracker;
-use super::changes::{ChangeSet, Topic};
+use super::changes::{ChangeSet, NodeName, Topic};
+use super::tracked::TrackedPort;
 use crate::address_group::AddressGroup;
 use crate::error::NetError;
 use crate::floating::FloatingIp;
@@ -105,7 +106,8 @@ impl Tracker {
 
     /// Builds a tracker from these records.
     pub fn load(records: TrackedRecords) -> Result<Tracker, NetError> {
-        let (revision, ports) = (records.revision, HashMap::with_capacity(records.ports.len()));
+        let revision = records.revision;
+        let ports = HashMap::with_capacity(records.ports.len());
         let mut tracker = Tracker { revision, ports, ..Tracker::default() };
         let ignored = || ChangeSet { revision, ..ChangeSet::default() };
         let mut writes = LastWrites::default();
@@ -126,16 +128,7 @@ impl Tracker {
             let subnet = Subnet::decode(&bytes)?;
             tracker.uplinks.subnet(subnet.id, Some(&subnet), &mut ignored());
         }
-        for (bytes, modified) in records.ports {
-            let port = Port::decode(&bytes)?;
-            writes.note_port(&port, modified);
-            tracker.qos.ports.note(port.id, port.qos_policy);
-            tracker.subports.note(port.id, port.subport());
-            let (id, tracked) = (port.id, tracker.track(port));
-            tracker.count_port(id, None, Some(&tracked), &mut ignored());
-            tracker.ports.insert(id, tracked);
-            tracker.follow_parent(id, &mut ignored());
-        }
+        tracker.load_ports(records.ports, &mut writes)?;
         for bytes in records.floating_ips {
             let ip = FloatingIp::decode(&bytes)?;
             tracker.qos.note_floating_ip(ip.id, Some(&ip));
@@ -154,15 +147,52 @@ impl Tracker {
             for network in tracker.joined_by(page.router).chain(of_placeholder) {
                 writes.note(Topic::Network(network), modified);
             }
-            tracker.assign(page.router, &[(page.page, Some((page, modified)))], &mut ignored());
-            // The first push of each session confirms them.
-            tracker.take_activated();
+            tracker.load_page(page, modified, &mut ignored());
         }
+        // The first push of each session confirms them.
         tracker.take_activated();
         tracker.forget_changes(revision);
         for (topic, modified) in writes.finish(Revision::from_u64(revision)) {
             tracker.topics.backdate(topic, modified.as_u64());
         }
         Ok(tracker)
+    }
+
+    fn load_ports(&mut self, records: Vec<(Bytes, Revision)>, writes: &mut LastWrites) -> Result<(), NetError> {
+        let mut names: HashSet<NodeName> = HashSet::new();
+        let mut ports = Vec::with_capacity(records.len());
+        let mut subports = Vec::new();
+        for (bytes, modified) in records {
+            let port = Port::decode(&bytes)?;
+            writes.note_port(&port, modified);
+            self.qos.ports.note(port.id, port.qos_policy);
+            if port.subport().is_some() {
+                subports.push(port);
+                continue;
+            }
+            let node = port.tap_node().map(|node| names.get(node).cloned().unwrap_or_else(|| node.into()));
+            names.extend(node.clone());
+            ports.push((port.id, self.profiles.track(port, node)));
+        }
+        // Any order gives the same result. In this one, the indexes of a network stay in the CPU's cache, and a router
+        // takes all nodes of a network in one pass.
+        ports.sort_by_cached_key(|(_, port)| (port.profile.network, port.profile.router.is_some()));
+        for (id, port) in ports {
+            self.load_port(id, port);
+        }
+        // A subport is on the node of its parent, which is known by now.
+        for port in subports {
+            let id = port.id;
+            self.subports.note(id, port.subport());
+            let tracked = self.track(port);
+            self.load_port(id, tracked);
+        }
+        Ok(())
+    }
+
+    fn load_port(&mut self, id: PortId, port: TrackedPort) {
+        let mut ignored = ChangeSet { revision: self.revision, ..ChangeSet::default() };
+        self.count_port(id, None, Some(&port), &mut ignored);
+        self.ports.insert(id, port);
     }
 }

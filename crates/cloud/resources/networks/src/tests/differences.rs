@@ -170,6 +170,11 @@ async fn wide_router_is_stored_in_several_commits() {
         Ok((sizes, stored.index_of("stays", router_nodes::KnownIndex::default())?, loaded))
     });
     assert_eq!((commits, stored.await.unwrap()), (3, (vec![0, 1], Some(3001), Some("stays".to_owned()))));
+    // The gateway node is named in the first page and listed in a later one.
+    for tracker in [&follower.tracker, &cell.tracker().await] {
+        assert_eq!(Vec::from_iter(tracker.gateways_on("stays")), [*router.as_uuid()]);
+        assert!(!tracker.plan_nodes(router, true).unwrap().write(&mut Txn::new(), Some("stays"), &BTreeMap::new()));
+    }
 }
 
 #[tokio::test]
