@@ -14,6 +14,7 @@ use scheduler_core::{decide, explain, offer};
 use store::{Entry, Key, KeyRange, Record, Revision, View, WatchError};
 use telemetry::Cx;
 use world::World;
+use world::permits::Permits;
 
 use crate::absence::AbsenceTracker;
 use crate::feed::{self, Feed};
@@ -50,6 +51,8 @@ pub struct Context {
 /// A scheduler.
 pub struct Scheduler {
     pub(crate) table: RwLock<Table>,
+    /// Has no permits until the table is loaded.
+    loaded: Permits,
     absent: Mutex<Arc<BTreeMap<String, Absence>>>,
     pub(crate) policies: RwLock<Policies>,
     sizes: Mutex<VecDeque<Amounts>>,
@@ -78,12 +81,13 @@ struct Evaluation {
 }
 
 impl Scheduler {
-    /// Loads the hosts before it returns, then follows the store, the directory and the settings until the process
-    /// ends.
+    /// Loads the hosts in the background, then follows the store, the directory and the settings until the process
+    /// ends. Requests wait for the load.
     pub fn start(context: Context) -> Arc<Scheduler> {
         let Context { world, view, directory, settings, connector } = context;
         let scheduler = Arc::new(Scheduler {
             table: RwLock::default(),
+            loaded: Permits::new(0),
             absent: Mutex::default(),
             policies: RwLock::new(Policies::of(&settings)),
             sizes: Mutex::default(),
@@ -96,18 +100,28 @@ impl Scheduler {
         settings.follow(&world, move |settings| configured.configure(&own, settings, connector.as_ref()));
         let liveness = Arc::clone(&scheduler).follow_liveness(world.clone(), Arc::clone(&view), directory);
         world.spawn("scheduler liveness", liveness);
-        // Load first: a scheduler with an empty table would report that no host fits.
-        let mut seen = scheduler.list(&view);
         let (follower, own) = (Arc::clone(&scheduler), world.clone());
         world.spawn("scheduler", async move {
             loop {
+                let seen = world::blocking::call(|| follower.list(&view));
+                follower.loaded.resize(usize::MAX);
                 let error = follower.follow(&view, seen).await;
                 tracing::info!(%error, "the scheduler missed changes; listing the hosts again");
                 own.sleep(RETRY_PAUSE).await;
-                seen = follower.list(&view);
             }
         });
         scheduler
+    }
+
+    pub(crate) fn is_loaded(&self) -> bool {
+        self.loaded.most() > 0
+    }
+
+    /// Must precede each use of the table: an empty one would report that no host fits.
+    pub(crate) async fn wait_for_load(&self) {
+        if !self.is_loaded() {
+            Box::pin(self.loaded.acquire()).await;
+        }
     }
 
     fn configure(&self, world: &World, settings: &Settings, connector: Option<&ProgramConnector>) {
@@ -209,6 +223,7 @@ impl Scheduler {
     /// Chooses up to `request.limit` hosts for `subject`. Explains rejections if there are none, or if `explains`.
     pub async fn choose(&self, cx: &Cx, subject: &Bytes, request: &Request, explains: bool) -> Arc<DecisionRecord> {
         let (cx, mut span) = cx.span("choose a host");
+        self.wait_for_load().await;
         let named = Arc::clone(self.policies.read().get(request.zone.as_deref()));
         let evaluation = self.evaluate(&cx, &named.policy, subject, request, explains);
         let (choices, program) = match self.program.choose(&cx, subject, request, &evaluation.offer).await {

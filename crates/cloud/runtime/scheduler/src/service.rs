@@ -51,7 +51,7 @@ impl SchedulerService for Service {
 #[async_trait::async_trait]
 impl LocalScheduler for Scheduler {
     fn is_immediate(&self) -> bool {
-        !self.program.is_configured()
+        self.is_loaded() && !self.program.is_configured()
     }
 
     async fn select(&self, cx: &Cx, request: wire::SelectRequest) -> wire::SelectResponse {
@@ -78,6 +78,7 @@ impl ReasonsService for Service {
         &self,
         request: tonic::Request<wire::JudgeRequest>,
     ) -> Result<Response<wire::JudgeResponse>, Status> {
+        self.0.wait_for_load().await;
         let wire::JudgeRequest { request, host } = request.into_inner();
         let request = required_request(request)?;
         let named = Arc::clone(self.0.policies.read().get(request.zone.as_deref()));
@@ -101,6 +102,7 @@ impl ReasonsService for Service {
         request: tonic::Request<wire::SimulateRequest>,
     ) -> Result<Response<wire::SimulateResponse>, Status> {
         let cx = rpc::cx_of(&request)?;
+        self.0.wait_for_load().await;
         let wire::SimulateRequest { request, count } = request.into_inner();
         let request = required_request(request)?;
         let (most, of) =
@@ -147,6 +149,7 @@ impl ReasonsService for Service {
         &self,
         _: tonic::Request<wire::GetPolicyRequest>,
     ) -> Result<Response<wire::GetPolicyResponse>, Status> {
+        self.0.wait_for_load().await;
         let policies = self.0.policies.read().clone();
         let table = self.0.table.read();
         Ok(Response::new(wire::GetPolicyResponse {

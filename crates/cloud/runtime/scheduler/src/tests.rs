@@ -191,7 +191,8 @@ impl Cell {
 #[tokio::test]
 async fn scheduler_follows_store_and_records_decisions() {
     let cell = cell().await;
-    assert_eq!(cell.choose().await, ["n2", "n1"], "it knows the hosts from the start");
+    assert!(!cell.scheduler.is_loaded(), "its start does not wait for the load");
+    assert_eq!(cell.choose().await, ["n2", "n1"], "the first decision does");
     let mut txn = Txn::new();
     let used = |number, amount, txn: &mut Txn| {
         let provider = ProviderId::from_uuid(Uuid::from_u128(number));

@@ -36,6 +36,9 @@ pub(crate) struct Guests {
 
 /// An image id derived from its hash: half of the hash is enough to be unique.
 pub(crate) fn image_id(sha256: &str) -> Id {
+    if let Some(half) = sha256.get(..32).and_then(|half| u128::from_str_radix(half, 16).ok()) {
+        return half.to_be_bytes();
+    }
     let mut id = [0; 16];
     for (byte, pair) in id.iter_mut().zip(sha256.as_bytes().chunks(2)) {
         let text = std::str::from_utf8(pair).unwrap_or_default();
