@@ -31,8 +31,9 @@ pub(crate) const BACKOFF_MIN: Duration = Duration::from_millis(100);
 pub(crate) const BACKOFF_MAX: Duration = Duration::from_secs(5);
 /// The pause before a session is opened again with a later incarnation.
 const BACKOFF_IMMEDIATE: Duration = Duration::from_millis(2);
-/// The longest pause after a coordinator has begun to serve, which all nodes learn at the same time.
-const START_SPREAD: Duration = Duration::from_millis(150);
+/// The longest pause after a coordinator has begun to serve, which all nodes learn at the same time. It is short,
+/// because the coordinator queues the calls and knows which are urgent.
+const START_SPREAD: Duration = Duration::from_millis(50);
 /// The longest wait for a liveness session before a coordinator is called without one.
 const DIRECTORY_WAIT_MAX: Duration = Duration::from_secs(1);
 /// The timeout of a call to a coordinator.

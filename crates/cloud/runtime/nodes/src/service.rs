@@ -1,11 +1,13 @@
 //! The gRPC service that nodes call.
 
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use config::Settings;
 use futures_util::Stream;
+use futures_util::future::{Either, select};
 use node_spec::{BalancerId, GuestId};
 use proto::coordinator::v1 as wire;
 use proto::coordinator::v1::nodes_service_server::{NodesService, NodesServiceServer};
@@ -23,6 +25,10 @@ use crate::{parts, share};
 /// The session requests that are handled at the same time. When all nodes reconnect at once, the first ones thus finish
 /// before their deadline, and a request that waits past its own has cost nothing.
 const CONNECTING_MAX: usize = 128;
+/// Those of them that compete for the CPU. The runtime has no priorities, so each step of an operation queues behind them.
+const TURNS: usize = 16;
+/// A request that takes longer probably waits for commits, and passes its turn on.
+const TURN_MAX: Duration = Duration::from_millis(50);
 
 /// The dependencies of the service.
 #[derive(Clone)]
@@ -54,12 +60,13 @@ fn generation_mismatch(served: u64, own: u64) -> Option<String> {
 
 struct Service {
     context: NodesContext,
+    turns: Semaphore,
     connecting: Semaphore,
 }
 
 /// The service.
 pub fn service(context: &NodesContext) -> NodesServiceServer<impl NodesService> {
-    NodesServiceServer::new(Service { context: context.clone(), connecting: Semaphore::new(CONNECTING_MAX) })
+    NodesServiceServer::new(Service::new(context.clone()))
 }
 
 /// Sends one welcome message and then stays open. Dropping it ends the node's session.
@@ -89,20 +96,21 @@ impl Drop for SessionStream {
     }
 }
 
-#[async_trait::async_trait]
-impl NodesService for Service {
-    type AttendStream = Pin<Box<dyn Stream<Item = Result<wire::SessionResponse, Status>> + Send>>;
+type SessionMessages = Pin<Box<dyn Stream<Item = Result<wire::SessionResponse, Status>> + Send>>;
 
-    async fn attend(&self, request: Request<wire::SessionRequest>) -> Result<Response<Self::AttendStream>, Status> {
-        let node = peer_of(&request)?.name;
-        let hello = request.into_inner();
+impl Service {
+    fn new(context: NodesContext) -> Service {
+        Service { context, turns: Semaphore::new(TURNS), connecting: Semaphore::new(CONNECTING_MAX) }
+    }
+
+    /// Records the node and its guests, and then lists it as connected.
+    async fn open_session(
+        &self,
+        node: String,
+        hello: wire::SessionRequest,
+    ) -> Result<Response<SessionMessages>, Status> {
         let NodesContext { world, view, sessions, coordinator, settings, guests } = &self.context;
         let not_now = |reason: String| Status::from(rpc::Error::not_now(reason));
-        if let Some(reason) = parts::refusal(&hello) {
-            sessions.refused(&node, reason.clone());
-            return Err(rpc::Error::no(reason).into());
-        }
-        let _permit = self.connecting.acquire().await.map_err(|error| not_now(error.to_string()))?;
         let configured = settings.revision();
         let generation = view.read(|reader| reader.revision().generation().as_u64()).await;
         let generation = generation.map_err(|error| not_now(error.to_string()))?;
@@ -153,6 +161,34 @@ impl NodesService for Service {
         });
         let stream = SessionStream { welcome, sessions: Arc::clone(sessions), node, number };
         Ok(Response::new(Box::pin(stream)))
+    }
+}
+
+#[async_trait::async_trait]
+impl NodesService for Service {
+    type AttendStream = SessionMessages;
+
+    async fn attend(&self, request: Request<wire::SessionRequest>) -> Result<Response<Self::AttendStream>, Status> {
+        let node = peer_of(&request)?.name;
+        let hello = request.into_inner();
+        let NodesContext { world, sessions, .. } = &self.context;
+        if let Some(reason) = parts::refusal(&hello) {
+            sessions.refused(&node, reason.clone());
+            return Err(rpc::Error::no(reason).into());
+        }
+        // A node that a command waits for needs no turn, so that the command does not wait for all other nodes.
+        let turn = match select(pin!(self.turns.acquire()), pin!(sessions.wait_until_needed(&node))).await {
+            Either::Left((turn, _)) => turn.ok(),
+            Either::Right(_) => None,
+        };
+        // The turn is held meanwhile, so that a needed node finds a short queue here.
+        let _permit = self.connecting.acquire().await.map_err(|error| rpc::Error::not_now(error.to_string()))?;
+        let mut opening = Box::pin(self.open_session(node, hello));
+        if let Ok(opened) = world.timeout(TURN_MAX, opening.as_mut()).await {
+            return opened;
+        }
+        drop(turn);
+        opening.await
     }
 
     async fn offer(&self, request: Request<wire::OfferRequest>) -> Result<Response<wire::OfferResponse>, Status> {

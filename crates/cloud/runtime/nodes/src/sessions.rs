@@ -38,6 +38,8 @@ struct Nodes {
     refused: BTreeMap<String, String>,
     /// The nodes that commands have waited for. Each semaphore is closed when its node connects.
     awaited: BTreeMap<String, Arc<Semaphore>>,
+    /// The nodes whose session requests have queued. Each semaphore is closed when a command waits for its node.
+    queued: BTreeMap<String, Arc<Semaphore>>,
     /// The number of connects and disconnects so far.
     changes: u64,
     /// The number of each node's last change, and the reverse.
@@ -156,6 +158,9 @@ impl NodeSessions {
                     if let Some(stream) = nodes.newest(node) {
                         return stream.endpoint.clone();
                     }
+                    if let Some(queued) = nodes.queued.remove(node) {
+                        queued.close();
+                    }
                     Arc::clone(nodes.awaited.entry(node.to_owned()).or_insert_with(|| Arc::new(Semaphore::new(0))))
                 };
                 let _closed = connected.acquire().await;
@@ -163,6 +168,18 @@ impl NodeSessions {
         });
         let endpoint = endpoint.await;
         Target { role: Role::Agent, name: node.to_owned(), endpoint }
+    }
+
+    /// Completes once a command has waited for `node` to connect.
+    pub(crate) async fn wait_until_needed(&self, node: &str) {
+        let needed = {
+            let mut nodes = self.nodes.lock();
+            if nodes.awaited.contains_key(node) {
+                return;
+            }
+            Arc::clone(nodes.queued.entry(node.to_owned()).or_insert_with(|| Arc::new(Semaphore::new(0))))
+        };
+        let _closed = needed.acquire().await;
     }
 
     /// All connected nodes.
@@ -236,6 +253,7 @@ impl NodeSessions {
     pub(crate) fn arrived(&self, node: &str, endpoint: &str, incarnation: Option<u64>, guests: InitialGuests) -> u64 {
         let mut nodes = self.nodes.lock();
         nodes.refused.remove(node);
+        nodes.queued.remove(node);
         let number = nodes.note_change(node);
         nodes.by_number.insert(number, node.to_owned());
         nodes.by_guest.extend(guests.all.iter().map(|guest| (*guest, number)));

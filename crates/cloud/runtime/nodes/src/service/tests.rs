@@ -33,26 +33,32 @@ impl Guests for BlockingGuests {
     }
 }
 
+async fn start_service(world: &World, guests: &Arc<BlockingGuests>) -> Service {
+    let context = NodesContext {
+        world: world.clone(),
+        view: View::open(world, Arc::new(store::memory::open(world)), placement::indexes()).await.unwrap(),
+        sessions: NodeSessions::new(),
+        coordinator: "c".into(),
+        settings: Settings::defaults(),
+        guests: Arc::clone(guests) as Arc<dyn Guests>,
+    };
+    Service::new(context)
+}
+
+fn build_request(number: usize) -> Request<wire::SessionRequest> {
+    let mut request = Request::new(wire::SessionRequest { incarnation: Some(1), ..Default::default() });
+    let node = Identity { cell: "cell".into(), role: Role::Agent, name: format!("n{number}") };
+    request.extensions_mut().insert(rpc::Peer(node));
+    request
+}
+
 #[test]
 fn session_requests_above_the_limit_wait() {
     world_sim::run(async {
         let (world, nodes) = (world_sim::world(), CONNECTING_MAX + 20);
         let guests = Arc::new(BlockingGuests { begun: AtomicUsize::new(0), permits: Semaphore::new(0) });
-        let context = NodesContext {
-            world: world.clone(),
-            view: View::open(&world, Arc::new(store::memory::open(&world)), placement::indexes()).await.unwrap(),
-            sessions: NodeSessions::new(),
-            coordinator: "c".into(),
-            settings: Settings::defaults(),
-            guests: Arc::clone(&guests) as Arc<dyn Guests>,
-        };
-        let service = Service { context, connecting: Semaphore::new(CONNECTING_MAX) };
-        let connect = |number| {
-            let mut request = Request::new(wire::SessionRequest { incarnation: Some(1), ..Default::default() });
-            let node = Identity { cell: "cell".into(), role: Role::Agent, name: format!("n{number}") };
-            request.extensions_mut().insert(rpc::Peer(node));
-            service.attend(request)
-        };
+        let service = start_service(&world, &guests).await;
+        let connect = |number| service.attend(build_request(number));
         let observe = async {
             // An open session does not count against the limit.
             for (finished, begun) in [(0, CONNECTING_MAX), (5, CONNECTING_MAX + 5), (nodes, nodes)] {
@@ -63,5 +69,29 @@ fn session_requests_above_the_limit_wait() {
         };
         let (sessions, ()) = join(join_all((0..nodes).map(connect)), observe).await;
         assert!(sessions.iter().all(Result::is_ok));
+    });
+}
+
+#[test]
+fn node_that_a_command_waits_for_skips_the_queue() {
+    world_sim::run(async {
+        let world = world_sim::world();
+        let guests = Arc::new(BlockingGuests { begun: AtomicUsize::new(0), permits: Semaphore::new(3) });
+        let service = start_service(&world, &guests).await;
+        let sessions = &service.context.sessions;
+        let pause = Duration::from_secs(5);
+        let turns = service.turns.acquire_many(TURNS.try_into().unwrap()).await.unwrap();
+        // One node is needed before its request, and one while its request is queued.
+        assert!(world.timeout(pause, sessions.arrival("n1")).await.is_err());
+        let observe = async {
+            world.sleep(pause).await;
+            assert_eq!(sessions.all(), ["n1"]);
+            world.timeout(pause, sessions.arrival("n2")).await.unwrap();
+            assert_eq!(sessions.all(), ["n1", "n2"]);
+            drop(turns);
+        };
+        let requests = (0..3).map(|number| service.attend(build_request(number)));
+        let _streams = join(join_all(requests), observe).await;
+        assert_eq!(sessions.all(), ["n0", "n1", "n2"]);
     });
 }
