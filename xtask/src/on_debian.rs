@@ -5,7 +5,7 @@
 use std::path::Path;
 
 use crate::debian_vm::{DebianVm, Recipe};
-use crate::run;
+use crate::{packages, run};
 
 const RECIPE: Recipe = Recipe {
     name: "on-debian",
@@ -20,6 +20,12 @@ chmod +x /tmp/program
 /tmp/program \"$@\"
 ",
 };
+
+/// Builds the VM, which needs the network.
+pub(crate) fn prepare() -> anyhow::Result<()> {
+    packages::for_debian()?;
+    DebianVm::ensure_built(&RECIPE).map(drop)
+}
 
 /// Runs the program in the VM, and fails if it fails.
 pub(crate) fn run(program: &Path, args: &[String]) -> anyhow::Result<()> {
