@@ -205,7 +205,8 @@ fn run_tier(tier: Tier, names: &[String], again: bool) -> anyhow::Result<()> {
 /// Builds the executables that suites use, and copies them to `dir`. `MAINSTAY_BIN` replaces the binary.
 fn copy_build(dir: &Path) -> anyhow::Result<()> {
     copy_executable(&std::env::current_exe()?, &dir.join("xtask"))?;
-    let mut options = vec!["--bin=mainstay", "--bin=cell-lab", "--bin=sim"];
+    // The suite `slow-cells` runs tests of the gate's target `cell`.
+    let mut options = vec!["--bin=mainstay", "--bin=cell-lab", "--bin=sim", "--test=cell"];
     options.extend(LONG_TARGETS.iter().flat_map(|target| ["--test", target]));
     for executable in build::targets(&options)? {
         copy_executable(&executable.path, &dir.join(executable.name))?;
