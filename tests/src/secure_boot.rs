@@ -24,7 +24,6 @@ pub enum Kernel {
 }
 
 /// Builds an image from `tiny`, and uploads it with `hw_firmware_type=uefi` and `properties`. Returns its id.
-/// Downloads two packages with apt.
 pub fn upload(admin: &Client, kernel: Kernel, properties: &Value) -> String {
     let name = match kernel {
         Kernel::Signed => "signed",

@@ -3,8 +3,8 @@
 # one has no signature.
 set -eu
 cd "$2"
-apt-get -qq download shim-signed grub-efi-amd64-signed
-for package in ./*.deb; do dpkg-deb -x "$package" root; done
+# `cargo xtask prepare long migration` unpacks them.
+loaders=$(dirname "$1")/boot-loaders
 qemu-img convert -f qcow2 -O raw "$1" disk
 boot=disk@@1M
 options=$(mtype -i $boot ::/syslinux.cfg | sed -n 's/^ *APPEND //p')
@@ -18,8 +18,8 @@ echo the kernel was rejected
 sleep 3600
 END
 mmd -i $boot ::/EFI ::/EFI/BOOT ::/EFI/debian
-mcopy -i $boot root/usr/lib/shim/shimx64.efi.signed ::/EFI/BOOT/BOOTX64.EFI
-mcopy -i $boot root/usr/lib/grub/x86_64-efi-signed/grubx64.efi.signed ::/EFI/BOOT/grubx64.efi
+mcopy -i $boot "$loaders"/usr/lib/shim/shimx64.efi.signed ::/EFI/BOOT/BOOTX64.EFI
+mcopy -i $boot "$loaders"/usr/lib/grub/x86_64-efi-signed/grubx64.efi.signed ::/EFI/BOOT/grubx64.efi
 mcopy -i $boot grub.cfg ::/EFI/debian/grub.cfg
 qemu-img convert -f raw -O qcow2 disk signed.qcow2
 
@@ -29,4 +29,4 @@ header=$(od -An -tu4 -j60 -N4 vmlinuz)
 dd if=/dev/zero of=vmlinuz bs=1 seek=$((header + 168)) count=8 conv=notrunc status=none
 mcopy -o -i $boot vmlinuz ::/vmlinuz
 qemu-img convert -f raw -O qcow2 disk unsigned.qcow2
-rm -r disk root vmlinuz grub.cfg ./*.deb
+rm disk vmlinuz grub.cfg

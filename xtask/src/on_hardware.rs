@@ -8,7 +8,7 @@ use std::fs;
 use std::path::Path;
 
 use crate::debian_vm::{self, DebianVm, Recipe};
-use crate::{paths, qemu, run};
+use crate::{packages, paths, qemu, run};
 
 const RECIPE: Recipe = Recipe {
     name: "on-hardware",
@@ -68,8 +68,15 @@ fn add_images(content: &Path) -> anyhow::Result<()> {
     guest_image::build_generic(&generic, &mut |line| println!("{line}"))?;
     fs::copy(&tiny, content.join("tiny.qcow2"))?;
     fs::copy(generic, content.join("generic.qcow2"))?;
+    packages::unpack_boot_loaders()?;
     let script = include_str!("../../tests/src/secure_boot.sh");
     run::check(run::command("sh").args(["-c", script, "secure_boot.sh"]).arg(tiny).arg(content))
+}
+
+/// Builds both hosts, which needs the network.
+pub(crate) fn prepare() -> anyhow::Result<()> {
+    packages::for_debian()?;
+    [RECIPE, DEBIAN_12].iter().try_for_each(|recipe| DebianVm::ensure_built(recipe).map(drop))
 }
 
 /// Runs the program on the host, and fails if it fails.

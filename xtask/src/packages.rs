@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 use std::io::IsTerminal as _;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use anyhow::{Context, bail};
@@ -127,7 +127,7 @@ pub(crate) fn for_heat() -> anyhow::Result<()> {
 
 /// Masks the services of a package that is about to be installed, because they would listen on all addresses.
 fn mask_services(package: &str, services: &[&str]) -> anyhow::Result<()> {
-    if !installed(package) && std::path::Path::new("/run/systemd/system").exists() {
+    if !installed(package) && Path::new("/run/systemd/system").exists() {
         run::check(as_root("systemctl")?.arg("mask").args(services))?;
     }
     Ok(())
@@ -183,14 +183,30 @@ pub(crate) fn for_acme() -> anyhow::Result<()> {
 /// a server on all addresses.
 pub(crate) fn unpack_prometheus() -> anyhow::Result<PathBuf> {
     let dir = paths::target().join("debian-prometheus");
-    if dir.exists() {
-        std::fs::remove_dir_all(&dir)?;
-    }
-    std::fs::create_dir_all(&dir)?;
-    run::check(run::command("apt-get").current_dir(&dir).args(["-qq", "download", "prometheus"]))?;
-    let package = std::fs::read_dir(&dir)?.next().context("apt-get has downloaded no package")??.path();
-    run::check(run::command("dpkg-deb").arg("--extract").arg(package).arg(&dir))?;
+    unpack(&["prometheus"], &dir)?;
     Ok(dir.join("usr/bin"))
+}
+
+/// Unpacks Debian's signed shim and GRUB beside the guest image, for `tests/src/secure_boot.sh`. Installing them could
+/// change how this machine boots.
+pub(crate) fn unpack_boot_loaders() -> anyhow::Result<()> {
+    unpack(&["grub-efi-amd64-signed", "shim-signed"], &paths::guest_image().with_file_name("boot-loaders"))
+}
+
+/// Downloads packages and extracts them to `dir`, unless that exists.
+fn unpack(names: &[&str], dir: &Path) -> anyhow::Result<()> {
+    if dir.exists() {
+        return Ok(());
+    }
+    let downloads = tempfile::tempdir_in(paths::target())?;
+    run::check(run::command("apt-get").current_dir(downloads.path()).args(["-qq", "download"]).args(names))?;
+    let files = std::fs::read_dir(downloads.path())?.collect::<Result<Vec<_>, _>>()?;
+    // It is renamed at the end, so that an interruption leaves no incomplete `dir`.
+    let root = downloads.path().join("root");
+    for file in files {
+        run::check(run::command("dpkg-deb").arg("--extract").arg(file.path()).arg(&root))?;
+    }
+    std::fs::rename(root, dir).with_context(|| format!("cannot create {}", dir.display()))
 }
 
 /// Installs libFuzzer, and the C++ library that it needs.

@@ -69,7 +69,7 @@ pub(super) const SUITES: &[Suite] = &[
         name: "heat",
         description: "a stack that Heat creates, updates and deletes",
         files: &["xtask/src/test/client", "docs/operator/heat.md"],
-        prepare: || install_python(&["heat"]),
+        prepare: || packages::for_heat().and_then(|()| install_python(&["heat"])),
         run: client::heat::suite,
     },
     Suite {
@@ -118,7 +118,7 @@ pub(super) const SUITES: &[Suite] = &[
         name: "horizon",
         description: "every page of OpenStack's dashboard, and typical tasks in it, in a browser",
         files: &["xtask/src/test/client"],
-        prepare: || install_python(&["horizon"]),
+        prepare: || packages::for_browsers().and_then(|()| install_python(&["horizon"])),
         run: client::horizon::suite,
     },
     Suite {
@@ -146,7 +146,7 @@ pub(super) const SUITES: &[Suite] = &[
         name: "acme",
         description: "the API with a certificate that an ACME client gets and renews",
         files: &["xtask/src/test/acme"],
-        prepare: || Ok(()),
+        prepare: packages::for_acme,
         run: acme::suite,
     },
     Suite {
@@ -308,14 +308,14 @@ pub(super) const SUITES: &[Suite] = &[
         name: "kernel",
         description: "networks on Debian's kernel, with its WireGuard and its VLANs",
         files: &[],
-        prepare: packages::for_debian,
+        prepare: crate::on_debian::prepare,
         run: || Tests::select_in("kernel", &[""])?.in_vm(&["on-debian"])?.run(),
     },
     Suite {
         name: "hardware",
         description: "guests under KVM on an emulated host with vhost, an IOMMU and NUMA nodes",
         files: &["tests/tests/suites/hardware"],
-        prepare: || packages::for_debian().and_then(|()| install_for_migrations()),
+        prepare: || crate::on_hardware::prepare().and_then(|()| install_for_migrations()),
         run: test_hardware,
     },
     Suite {
@@ -366,6 +366,7 @@ pub(super) fn install_for_migrations() -> anyhow::Result<()> {
     // The cloud kernel of `tiny` lacks the drivers of emulated disk controllers.
     let generic = crate::paths::guest_image().with_file_name("generic.qcow2");
     guest_image::build_generic(&generic, &mut |line| println!("{line}"))?;
+    packages::unpack_boot_loaders()?;
     qemu::later().map(drop)
 }
 
