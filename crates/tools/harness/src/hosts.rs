@@ -185,6 +185,11 @@ impl Hosts {
         Client::admin(&format!("https://{}", self.apis[host]), &self.home(host))
     }
 
+    /// A client of the API on `host` that has not logged in.
+    pub fn anonymous(&self, host: &str) -> Client {
+        Client::anonymous(&format!("https://{}", self.apis[host]), &crate::home::authority(&self.home(host)))
+    }
+
     /// The liveness status of a process, as seen by the operator on `host`.
     pub fn status(&self, host: &str, process: &str) -> String {
         let names = self.operator(host, &["names", "list"]);

@@ -60,6 +60,8 @@ fn wait_for_problems(hosts: &Hosts, kind: &str, subjects: &[&str]) {
 
 /// Boots a server, through a client that verifies the API at the real time.
 fn boot_server(hosts: &Hosts) {
+    // The API notices a corrected clock at its next tick, which can be after the nodes have rejoined.
+    until("the API's certificate is valid", WITHIN, || hosts.anonymous("first").ask("GET", "/identity/v3", None));
     let admin = hosts.admin("first");
     admin.reaches(&admin.create("proof"), "ACTIVE");
 }
