@@ -65,6 +65,37 @@ fn copy_images(from: &Path, to: &Path) {
     }
 }
 
+/// The session request names a guest that has neither a record nor any resource, as when a deletion overtakes it.
+#[test]
+fn guest_that_has_left_its_node_is_not_shown_as_unknown() {
+    let mut cell = Cell::start(1);
+    let old = cell.home();
+    let file = cell.dir().join("backup");
+    succeeds(&["backup", "--home", text(&old), "--to", text(&file)]);
+    let admin = cell.admin();
+    let [present, absent] = ["present", "absent"].map(|name| admin.create(name));
+    for id in [&present, &absent] {
+        admin.reaches(id, "ACTIVE");
+        admin.server_action(id, &json!({ "os-stop": null })).is(202);
+        admin.reaches(id, "SHUTOFF");
+    }
+    cell.stop();
+    cell.wait_agents_exit();
+    // The agent's log still has the guest.
+    let machine = old.join("agents/node-1/fake/guests");
+    let guests = std::fs::read_to_string(&machine).unwrap();
+    std::fs::write(&machine, format!("{guests}node-1 {absent} absent 0\n")).unwrap();
+
+    let mut homes = Homes::start(&cell, 1);
+    homes.kill();
+    let new = homes.beside("new");
+    let restore = ["restore", "--from", text(&file), "--home", text(&new), "--keys-from", text(&old)];
+    succeeds(&[&restore[..], &["--yes-new-generation"]].concat());
+    homes.run(&new);
+    let unknown_guests = unknown(&new, 1);
+    assert!(unknown_guests[0].starts_with(&present), "{unknown_guests:?}");
+}
+
 #[test]
 fn nodes_serve_a_restored_cell_and_refuse_the_old_one() {
     let mut cell = Cell::start(2);

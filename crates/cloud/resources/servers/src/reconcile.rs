@@ -2,6 +2,7 @@
 //!
 //! - A server whose guest or root disk is missing, or whose host was removed, goes into error until they return.
 //! - A volume whose data is missing on its host gets a fault, so that its owner sees `error`. The fault ends if the data returns.
+//! - An unknown guest that the node no longer has is removed from its session.
 //! - In a cell that was restored from a backup, the records follow servers and volumes that migrated after that backup. The
 //!   evidence is that one node has the guest or the data, and the node on record does not. Claims on PCI devices and
 //!   NUMA cells follow the node's log.
@@ -149,7 +150,24 @@ impl Reconciler {
         let is_restored = self.view.revision().generation() > Generation::FIRST;
         let followed = if is_restored { self.follow(node).await } else { Ok(()) };
         let volumes = self.mark_missing_volumes(node).await;
-        self.mark_lost_servers(node).await.and(volumes).and(followed)
+        let servers = self.mark_lost_servers(node).await;
+        let unknown = self.forget_absent_guests(node).await;
+        servers.and(volumes).and(followed).and(unknown)
+    }
+
+    /// A deletion can finish between a node's session request and its handling. That guest then has no record, and
+    /// would be shown as unknown for the whole session.
+    async fn forget_absent_guests(&self, node: &str) -> Result<(), DeferReason> {
+        // Before the inventory, which says nothing about the guests that a later session adds.
+        let unknown = self.sessions.unknown_guests(node);
+        if unknown.is_empty() {
+            return Ok(());
+        }
+        let inventory = self.inventory(node).await?;
+        let is_absent = |guest: &String| Uuid::parse_str(guest).is_ok_and(|id| !inventory.guests.contains_key(&id));
+        let absent: BTreeSet<String> = unknown.into_iter().map(|it| it.guest).filter(is_absent).collect();
+        self.sessions.recognize(node, |guest| absent.contains(guest));
+        Ok(())
     }
 
     async fn mark_missing_volumes(&self, node: &str) -> Result<(), DeferReason> {
