@@ -73,6 +73,12 @@ pub(crate) fn prepare() -> anyhow::Result<()> {
     revision::binary(&revision::resolve(PREVIOUS_RELEASE)?, false).map(drop)
 }
 
+/// The same, and the hosts of the scenario `packages`.
+pub(crate) fn prepare_suite() -> anyhow::Result<()> {
+    prepare()?;
+    packages::prepare()
+}
+
 /// Runs the chosen scenarios. A failing one does not stop the others.
 pub(crate) fn upgrade(options: &Options) -> anyhow::Result<()> {
     crate::packages::for_tests()?;
