@@ -202,7 +202,7 @@ pub(super) const SUITES: &[Suite] = &[
         name: "upgrade",
         description: "rolling upgrades from the previous release and rollbacks, under load",
         files: &["tests/tests/suites/installed", "docs/"],
-        prepare: upgrade::prepare,
+        prepare: upgrade::prepare_suite,
         run: upgrade::suite,
     },
     Suite {
