@@ -43,6 +43,12 @@ const PREFETCHED_PAGES_MAX: usize = 16;
 /// A page of the listing; empty at its end.
 type ListedPage = Result<Vec<(Key, Entry)>, ReadError>;
 
+/// The store's response to a request for `range`.
+struct FirstPage {
+    range: KeyRange,
+    page: Page,
+}
+
 impl View {
     /// Fetches the keys that a read lacked. If they are too many, or after the last round, it waits for the whole state instead and
     /// returns true. Boxed, so that it is compiled once.
@@ -143,18 +149,18 @@ impl View {
     }
 
     /// The first page of `range`, at a revision that the view has reached.
-    async fn page_of(&self, range: KeyRange) -> Result<(KeyRange, Page), ReadError> {
+    async fn page_of(&self, range: KeyRange) -> Result<FirstPage, ReadError> {
         let page = self.plain.range(&range, LARGE_PAGE_ENTRIES).await?;
         self.reach(page.revision).await?;
-        Ok((range, page))
+        Ok(FirstPage { range, page })
     }
 
     /// Adds the first page of `range`. Meanwhile it fetches the next one that is unknown, if `should_continue`.
     async fn admit_page(
         &self,
-        (range, page): (KeyRange, Page),
+        FirstPage { range, page }: FirstPage,
         should_continue: impl Fn(&Pages) -> bool,
-    ) -> Result<Option<(KeyRange, Page)>, ReadError> {
+    ) -> Result<Option<FirstPage>, ReadError> {
         let end = if page.more { end_of(&page.entries, &range.start) } else { range.end.clone() };
         let rest = end.clone().map(|start| KeyRange { start, end: range.end });
         let rest = rest.filter(|_| self.ask_pages(should_continue) == Some(true));
@@ -264,8 +270,8 @@ impl View {
     async fn load_rest(&self, rest: KeyRange) -> Result<(), ReadError> {
         let mut page = Some(self.page_of(rest).await?);
         while let Some(current) = page {
-            self.loaded_entries.fetch_add(current.1.entries.len(), Ordering::Relaxed);
-            self.note_listed_to(&current.0.start);
+            self.loaded_entries.fetch_add(current.page.entries.len(), Ordering::Relaxed);
+            self.note_listed_to(&current.range.start);
             page = self.admit_page(current, |_| true).await?;
             self.yield_to_large_ranges().await;
         }
