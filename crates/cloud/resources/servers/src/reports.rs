@@ -143,7 +143,7 @@ async fn record(world: &World, view: &View, node: &str, reports: &[GuestReport])
         let ids = reports.iter().map(id).collect::<Result<Vec<_>, _>>().map_err(|error| error.to_string())?;
         // A node that connects reports all its guests, and nearly none needs a commit.
         let settled = view.read(|reader| {
-            let settle = |(id, report): (&ServerId, &GuestReport)| {
+            let settle = |id: &ServerId, report: &GuestReport| {
                 let encoded = reader.entry_of::<Server>(id).and_then(|entry| entry.record());
                 if encoded.is_some_and(|record| is_running_as_recorded(record, node, report)) {
                     return Some(true);
@@ -153,7 +153,7 @@ async fn record(world: &World, view: &View, node: &str, reports: &[GuestReport])
                     Plan::Unreadable | Plan::Migration { .. } | Plan::Reset { .. } | Plan::Server { .. } => None,
                 }
             };
-            ids.iter().zip(reports).map(settle).collect::<Vec<_>>()
+            ids.iter().zip(reports).map(|(id, report)| settle(id, report)).collect::<Vec<_>>()
         });
         // After a failed read, each report is handled by itself.
         let settled = settled.await.unwrap_or_else(|_| vec![None; ids.len()]);
