@@ -92,14 +92,17 @@ impl Reconnector {
         if !self.home.depends_on_issuer(*role, name) {
             return obstacles;
         }
+        // One host's refusal is no obstacle if another grants the request.
+        let mut refusals = Vec::new();
         for answer in &answers {
             // If the clocks differ, the certificate may be fine.
             if answer.accepts_certificate || answer.skew() >= pki::CLOCK_SKEW_MAX {
                 continue;
             }
-            let Err(error) = self.rejoin(&answer.endpoint).await else { break };
-            obstacles.insert(format!("{error:#}"));
+            let Err(error) = self.rejoin(&answer.endpoint).await else { return obstacles };
+            refusals.push(format!("{error:#}"));
         }
+        obstacles.extend(refusals);
         obstacles
     }
 
