@@ -22,6 +22,8 @@ mod schedules;
 mod server_backups;
 mod streamed;
 mod takeovers;
+#[cfg(test)]
+mod tests;
 mod trunks;
 mod undos;
 mod wide;

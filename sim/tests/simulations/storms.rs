@@ -88,5 +88,5 @@ fn recovery_does_not_grow_with_the_cell() {
 fn server_with_250_volumes_migrates_and_is_deleted() {
     use sim::sweep::script::{ManyVolumes, Script};
     let trial = sim::sweep::trial::run(Script::ManyVolumes(ManyVolumes::Lifetime), 1, &[]);
-    assert_eq!((trial.violations, trial.stuck), (Vec::new(), Vec::new()));
+    assert_eq!((trial.violations, trial.stuck), (Vec::new(), Vec::new()), "{}", trial.lines.join("\n"));
 }

@@ -1,6 +1,8 @@
 //! Placing a server: asks the scheduler for nodes, and rechecks the server's constraints in the commit that claims one. The
 //! scheduler decided on an earlier state, and other servers may have been placed since.
 
+use std::time::Duration;
+
 use async_trait::async_trait;
 use coordinator::{StepCx, StepError};
 use node_spec::{Failure, failure};
@@ -24,6 +26,8 @@ pub const UNSUITABLE_MAX: usize = 64;
 pub const NODES_TRIED_MAX: usize = 3;
 /// Maximum number of child providers from the Placement API whose traits are preconditions of a claim.
 const GUARDED_PARTS_MAX: usize = 8;
+/// How long a step repeats a request that a scheduler has refused on an outdated state.
+const SCHEDULER_LAG_MAX: Duration = Duration::from_secs(10);
 
 /// The method by which a scheduler is asked for nodes.
 pub const SELECT: &str = "/mainstay.scheduler.v1.SchedulerService/Select";
@@ -72,7 +76,14 @@ pub async fn select(context: &Context, cx: &StepCx, request: SelectRequest) -> R
     };
     let response = recording::call(&context.scheduler, SELECT, request, send).await;
     // Scheduling is read-only, so every error can be retried.
-    response.map_err(|status| StepError::Retry { reason: rpc::Error::from(status).to_string().into(), unknown: false })
+    let retry = |reason: Failure| StepError::Retry { reason, unknown: false };
+    let response = response.map_err(|status| retry(rpc::Error::from(status).to_string().into()))?;
+    // A claim checks a proposal, but nothing checks a refusal. Capacity that was freed before the request must count.
+    let is_outdated = response.hosts.is_empty() && response.revision < cx.created.as_u64();
+    if is_outdated && cx.time_in_step() < SCHEDULER_LAG_MAX {
+        return Err(retry(no_valid_host(&response.refusals, None)));
+    }
+    Ok(response)
 }
 
 /// Rejects `node` if it violates a constraint of `server`, and adds the constraints to `txn` as preconditions.
