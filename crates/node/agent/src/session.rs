@@ -108,6 +108,7 @@ impl Node {
         let mut client = NodesServiceClient::new(self.config.peers.channel(target, &cx));
         let request = self.connect_request();
         let listed: BTreeSet<Bytes> = request.balancers.iter().cloned().collect();
+        let incarnation = request.incarnation.unwrap_or_default();
         let mut stream = client.attend(request).await?.into_inner();
         let mut reporting = None;
         while let Some(welcome) = stream.message().await? {
@@ -120,6 +121,7 @@ impl Node {
                 continue;
             }
             backoff.reset();
+            self.recorded_incarnation.fetch_max(incarnation, Ordering::Relaxed);
             self.feed(Input::PlacedElsewhere(
                 welcome.elsewhere.iter().filter_map(|guest| wire::guest(guest).ok()).collect(),
             ));
@@ -186,7 +188,10 @@ impl Node {
                 named = self.config.directory.changed(named).await;
                 continue;
             };
-            let node = self.offered();
+            // If this process dies before its incarnation is recorded, the next one takes the same. A delayed offer with
+            // that incarnation would replace the next one's description. An offer with 0 is refused, and repeated.
+            let incarnation = Some(self.recorded_incarnation.load(Ordering::Relaxed));
+            let node = SessionRequest { incarnation, ..self.offered() };
             let number = node.offer;
             let cx = Cx::root(&self.config.ring, None, self.world.now() + ANSWER_WAIT_MAX);
             let mut client = NodesServiceClient::new(self.config.peers.channel(target, &cx));

@@ -152,6 +152,26 @@ fn changed_offer_is_sent_until_acknowledged() {
 }
 
 #[test]
+fn offer_names_only_a_recorded_incarnation() {
+    let cell = Cell::new();
+    cell.control_plane.set_known_incarnation(Some(4));
+    let process = cell.start(&["n1"]);
+    cell.until(|| cell.control_plane.last_connect_request().incarnation == Some(5), "it takes the next incarnation");
+    let send_offer = |name: &str| {
+        cell.machine.set_traits("n1", &[name]);
+        let find = || cell.control_plane.offers().into_iter().find(|offer| offer.traits == [name]);
+        cell.until(|| find().is_some(), "the offer is sent");
+        find().unwrap()
+    };
+    assert_eq!(send_offer("HW_CPU_X86_AVX").incarnation, Some(0));
+
+    cell.control_plane.set_known_incarnation(None);
+    let recorded = &process.node(0).recorded_incarnation;
+    cell.until(|| recorded.load(std::sync::atomic::Ordering::Relaxed) > 0, "its session is accepted");
+    assert_eq!(send_offer("HW_CPU_X86_AVX2").incarnation, Some(5));
+}
+
+#[test]
 fn a_log_that_grows_is_rewritten_and_loses_nothing() {
     let cell = Cell::new();
     let process = cell.start(&["n1", "n2"]);

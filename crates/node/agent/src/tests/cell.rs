@@ -249,6 +249,7 @@ pub(super) struct FakeControlPlane(Mutex<Recording>);
 struct Recording {
     connections: BTreeMap<String, usize>,
     last: SessionRequest,
+    known_incarnation: Option<u64>,
     streams: Vec<mpsc::Sender<Result<SessionResponse, Status>>>,
     reports: Vec<GuestReport>,
     offers: Vec<SessionRequest>,
@@ -278,6 +279,11 @@ impl FakeControlPlane {
     /// Ends all streams.
     pub(super) fn hang_up(&self) {
         self.0.lock().streams.clear();
+    }
+
+    /// While it is set, each session is rejected with this incarnation.
+    pub(super) fn set_known_incarnation(&self, known: Option<u64>) {
+        self.0.lock().known_incarnation = known;
     }
 
     pub(super) fn refuse_reports(&self, count: usize) {
@@ -322,11 +328,15 @@ impl NodesService for FakeControlPlane {
     async fn attend(&self, request: Request<SessionRequest>) -> Result<Response<Self::AttendStream>, Status> {
         let node = rpc::peer_of(&request)?.name;
         let (sender, receiver) = mpsc::channel(1);
-        sender.try_send(Ok(SessionResponse { coordinator: "c1".into(), ..Default::default() })).unwrap();
         let mut recording = self.0.lock();
+        let known_incarnation = recording.known_incarnation;
+        let response = SessionResponse { coordinator: "c1".into(), known_incarnation, ..Default::default() };
+        sender.try_send(Ok(response)).unwrap();
         *recording.connections.entry(node).or_default() += 1;
         recording.last = request.into_inner();
-        recording.streams.push(sender);
+        if known_incarnation.is_none() {
+            recording.streams.push(sender);
+        }
         let stream = futures_util::stream::unfold(receiver, async |mut receiver| {
             receiver.recv().await.map(|item| (item, receiver))
         });
