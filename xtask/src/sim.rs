@@ -4,6 +4,8 @@
 
 use std::ffi::OsString;
 
+use anyhow::Context as _;
+
 use crate::test::suites::read_seed;
 use crate::{build, paths, run};
 
@@ -24,7 +26,10 @@ pub(crate) fn by_hand(verb: &str, args: &[OsString]) -> anyhow::Result<()> {
 
 /// Runs one of the simulator's commands, optimised.
 pub(crate) fn optimised(verb: &str, args: &[OsString]) -> anyhow::Result<()> {
-    run::check(run::cargo(["run", "--quiet", "--package", "sim", "--profile", PROFILE, "--", verb]).args(args))
+    // The whole workspace has the features that the gate compiles, and that reproduce a finding without optimisation.
+    let built = build::targets(&["--profile", PROFILE, "--bin", "sim"])?;
+    let program = built.first().context("cargo has built no `sim`")?;
+    run::check(run::command(&program.path).arg(verb).args(args))
 }
 
 /// Runs the suite's seeds in every scenario.

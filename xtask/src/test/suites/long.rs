@@ -486,6 +486,6 @@ fn test_simulation() -> anyhow::Result<()> {
 
 /// Runs tests of the simulator, optimised because they compute for minutes.
 fn run_simulations(modules: &[&str]) -> anyhow::Result<()> {
-    let mut cargo = run::cargo(["test", "--package=sim", "--profile", sim::PROFILE, "--locked", "--test=simulations"]);
+    let mut cargo = run::cargo(["test", "--workspace", "--profile", sim::PROFILE, "--locked", "--test=simulations"]);
     count::libtest(cargo.args(["--", "--nocapture"]).args(modules)).map(drop)
 }
