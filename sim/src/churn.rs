@@ -59,8 +59,9 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const SETTLING: Duration = Duration::from_secs(30);
 /// Afterwards nothing may be written for this long: longer than the delay of any message.
 const IDLE: Duration = Duration::from_secs(4 * 24 * 3600);
-/// Within this time the scrub records the replicas from before the upgrade was finished.
-const FIRST_SCRUB: Duration = Duration::from_secs(660);
+/// Within this time the scrub records the replicas from before the upgrade was finished. It needs two searches
+/// for a replica that the first one has replaced.
+const FIRST_SCRUB: Duration = Duration::from_secs(1260);
 /// The configured number of replicas of a blob, if there are enough locations.
 const COPIES: usize = 2;
 /// One in this many storms is slow, so that long-running activities finish within it.
@@ -253,7 +254,7 @@ async fn start_undo_clients(storm: &Arc<Storm>) {
 /// Waits until the recycle bin has emptied by itself.
 async fn await_expiry(storm: &Storm) {
     let world = &storm.cell.outside;
-    let deadline = world.now() + undoing::RETENTION_LONG + CLOCKS_DIFFER_MAX;
+    let deadline = world.now() + undoing::RETENTION_LONG + CLOCKS_DIFFER_MAX + storm.cell.guards.expiry_delay_max();
     while let Some(entry) = recycling::list_entries(&storm.cell).pop() {
         if world.now() > deadline {
             return storm.complain(format!("{entry} does not leave the recycle bin"));

@@ -14,6 +14,8 @@ use crate::rng::Rng;
 /// The largest jumps of each class, in seconds: from ten seconds to ten years.
 const JUMPS_MAX: [u64; 6] = [10, 240, 7200, 2 * 86_400, 400 * 86_400, 3650 * 86_400];
 const DRIFT_PPM_MAX: u64 = 200;
+/// The documented time after which a guard accepts any jump.
+const UNCONFIRMED_MAX: Duration = Duration::from_secs(30 * 86_400);
 
 /// An error of a wall clock, in microseconds.
 pub(crate) fn draw_error(rng: &mut Rng) -> i64 {
@@ -54,6 +56,13 @@ impl Guards {
 
     pub(crate) fn get(&self, daemon: Daemon) -> Option<ClockGuard> {
         self.running.lock().get(&daemon).cloned()
+    }
+
+    /// How long unconfirmed clocks may delay an expiry: it is set by the later time, and ends by the earlier one.
+    pub(crate) fn expiry_delay_max(&self) -> Duration {
+        let running = self.running.lock();
+        let readings = running.values().map(|guard| guard.world().time());
+        readings.map(|time| time.wait_for(time.latest())).max().unwrap_or_default().min(UNCONFIRMED_MAX)
     }
 
     /// Makes the next start of `daemon` one after a boot.
