@@ -51,10 +51,11 @@ pub const MIRROR_MISSES_WRITES: KnownBug = KnownBug {
     is_harmless: false,
 };
 
-/// The cleanup of a cancelled multifd migration races with the setup of its channels.
+/// The cleanup of a cancelled multifd migration races with the setup of its channels. In 10.0 and 10.1, it ends their
+/// TLS sessions while other threads still write to them.
 pub const MULTIFD_CRASHES: KnownBug = KnownBug {
     program: "QEMU",
-    versions: &[Version(0, 0, 0)..Version(9, 0, 0)],
+    versions: &[Version(0, 0, 0)..Version(9, 0, 0), Version(10, 0, 0)..Version(10, 2, 0)],
     effect: "can crash when a multifd migration is aborted",
     response: "live migrations use one connection",
     is_harmless: true,
@@ -131,6 +132,12 @@ mod tests {
         let versions = [Version(7, 2, 22), Version(10, 0, 2), Version(10, 0, 13), Version(10, 1, 0), Version(11, 0, 0)];
         assert_eq!(versions.map(|version| MIRROR_MISSES_WRITES.affects(version)), [false, true, false, true, false]);
         assert!(MIRROR_MISSES_WRITES.describe(Version(10, 1, 0)).unwrap().ends_with("10.1.5 has the fix"));
+    }
+
+    #[test]
+    fn multifd_crashes_in_two_ranges_of_versions() {
+        let versions = [Version(7, 2, 22), Version(9, 2, 4), Version(10, 0, 13), Version(10, 1, 5), Version(10, 2, 0)];
+        assert_eq!(versions.map(|version| MULTIFD_CRASHES.affects(version)), [true, false, true, true, false]);
     }
 
     #[test]

@@ -149,7 +149,8 @@ impl Guests {
         let own_version = running.version().await.map_err(cannot)?;
         // Release 0.2.0 does not report the version of the source.
         let source_version = described[QEMU].as_str().and_then(Version::find_in);
-        let has_multifd = source_version.is_some_and(|version| !MULTIFD_CRASHES.affects(version.min(own_version)));
+        let is_safe = |version: Version| !MULTIFD_CRASHES.affects(version);
+        let has_multifd = is_safe(own_version) && source_version.is_some_and(is_safe);
         let channels = if negotiates && is_live && has_multifd { settings.multifd_channels() } else { 0 };
         let transferred = || spec.volumes.iter().filter(|volume| incoming.volumes.contains(&volume.id));
         let write_record = |disks, memory| {
