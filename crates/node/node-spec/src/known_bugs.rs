@@ -106,7 +106,11 @@ impl KnownBug {
     /// The bug, the cell's response and the fix; `None` if this version is not affected.
     pub fn describe(&self, version: Version) -> Option<String> {
         let fixed = self.versions.iter().find(|range| range.contains(&version))?.end;
-        Some(format!("{} {version} {}, so {}; {fixed} has the fix", self.program, self.effect, self.response))
+        let text = format!("{} {version} {}, so {}; {fixed} has the fix", self.program, self.effect, self.response);
+        // Without these, an operator could upgrade past the fix to another affected version.
+        let later = self.versions.iter().filter(|range| range.start > fixed);
+        let later: Vec<String> = later.map(|range| format!("from {} before {}", range.start, range.end)).collect();
+        Some(if later.is_empty() { text } else { format!("{text} (also affected: {})", later.join(", ")) })
     }
 }
 
@@ -131,7 +135,14 @@ mod tests {
     fn each_stable_branch_has_its_own_fix() {
         let versions = [Version(7, 2, 22), Version(10, 0, 2), Version(10, 0, 13), Version(10, 1, 0), Version(11, 0, 0)];
         assert_eq!(versions.map(|version| MIRROR_MISSES_WRITES.affects(version)), [false, true, false, true, false]);
-        assert!(MIRROR_MISSES_WRITES.describe(Version(10, 1, 0)).unwrap().ends_with("10.1.5 has the fix"));
+        assert!(MIRROR_MISSES_WRITES.describe(Version(10, 1, 0)).unwrap().contains("10.1.5 has the fix"));
+    }
+
+    #[test]
+    fn description_names_later_affected_versions() {
+        let describe = |version| MULTIFD_CRASHES.describe(version).unwrap();
+        assert!(describe(Version(7, 2, 22)).ends_with("9.0.0 has the fix (also affected: from 10.0.0 before 10.2.0)"));
+        assert!(describe(Version(10, 0, 13)).ends_with("10.2.0 has the fix"));
     }
 
     #[test]
