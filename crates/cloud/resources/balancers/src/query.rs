@@ -26,7 +26,7 @@ const NODES: &str = "balancers by node";
 const STATUSES: &str = "balancers by status";
 /// Balancers by name, unless that is empty.
 const NAMES: &str = "balancers by name";
-/// The [summaries](list_index) of balancers.
+/// The [summaries](store::list_index) of balancers.
 const SUMMARIES: &str = "balancer summaries";
 /// The column of a balancer's VIP in its summary.
 pub const VIP_COLUMN: Column = Column::DETAILS[0];

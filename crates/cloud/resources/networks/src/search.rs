@@ -1,5 +1,5 @@
-//! Finds resources by a [`Search`] without decoding the others: by name and id in their [summaries](list_index), and by
-//! address in the index of the ports' addresses.
+//! Finds resources by a [`Search`] without decoding the others: by name and id in their
+//! [summaries](store::list_index), and by address in the index of the ports' addresses.
 //!
 //! The results are those of all projects. The caller checks their visibility.
 

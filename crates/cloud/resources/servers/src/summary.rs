@@ -1,4 +1,4 @@
-//! The [summaries](list_index) of existing servers, by which long lists are sorted and searched.
+//! The [summaries](store::list_index) of existing servers, by which long lists are sorted and searched.
 
 use store::list_index::{Column, summary_term};
 

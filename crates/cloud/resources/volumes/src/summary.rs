@@ -1,4 +1,4 @@
-//! The [summaries](list_index) of volumes, snapshots and backups, by which long lists are sorted and searched.
+//! The [summaries](store::list_index) of volumes, snapshots and backups, by which long lists are sorted and searched.
 //!
 //! A status is not in the summary, because it depends on other records. [`StatusCache`] finds it with few decodes.
 
