@@ -19,6 +19,7 @@ use crate::overload::SMALLEST_SEED;
 use crate::run::{self, Scenario};
 use crate::store::StoreDisk;
 use crate::sweep::sample::survives_crashes;
+use crate::sweep::script::OutageCase;
 use crate::sweep::trial::{self, FaultKind, Injection};
 use crate::sweep::{DedicatedCase, Script, Wide};
 
@@ -53,6 +54,14 @@ fn servers_return_after_outages() {
         assert_eq!((trial.violations, trial.stuck), (Vec::new(), Vec::new()), "{}", script.name());
     }
     assert_eq!(run::scenario(Scenario::Outages, 1, None, false).complaints, Vec::<String>::new());
+}
+
+#[test]
+fn purge_clears_the_entry_of_a_server_whose_loss_was_unnoticed() {
+    let deletion = Injection { at: 0, fault: FaultKind::Delete };
+    let trial = trial::run(Script::Outage(OutageCase::RebuildLost), 1, &[deletion]);
+    assert!(trial.lines.iter().any(|line| line.contains("purge")), "{:?}", trial.lines);
+    assert_eq!((trial.violations, trial.stuck), (Vec::new(), Vec::new()));
 }
 
 #[test]

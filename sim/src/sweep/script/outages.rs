@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use driver::{Hypervisor, StopCause};
 use parking_lot::Mutex;
+use recycle_bin::BinEntry;
 use servers::recovery::shutdown::ShutdownPlan;
 use servers::{Rebuild, Server, ServerAction, ServerChange, ServerId, VmState};
 
@@ -14,6 +15,7 @@ use super::create::{ServerVariant, create, create_with};
 use super::{ask, cx, disks, outcome_of};
 use crate::cell::{Cell, Daemon, IMAGE, caller};
 use crate::churn::Oracle;
+use crate::recycling;
 use crate::sweep::trial;
 
 /// Enough for a node to connect and to report.
@@ -97,9 +99,17 @@ impl OutageCase {
             cell.switch_on(host);
         }
         cell.outside.sleep(REPORTING).await;
+        let mut is_loss_unnoticed = matches!(self, OutageCase::RebuildLost | OutageCase::StartLost);
         // A fault can lose the request or delay the report, and the audit would find the server that remains lost.
         for _ in 0..REPAIRS_MAX {
             let _checked_at_the_end = trial::wait_idle(cell).await;
+            is_loss_unnoticed &= !find(cell).is_some_and(|server| server.is_lost());
+            if is_loss_unnoticed && let Some(entry) = find_entry_with_disks(cell) {
+                // The deletion came before the cell noticed the loss. The audit reports such an entry until its purge.
+                recycling::purge(cell, vec![entry.id]).await;
+                cell.outside.sleep(REPORTING).await;
+                continue;
+            }
             let is_missing = |node: String| !cell.machine.guests(&node).contains_key(&id.guest());
             if !find(cell).and_then(|server| server.node).is_some_and(is_missing) {
                 return;
@@ -142,6 +152,12 @@ impl OutageCase {
 
 fn find(cell: &Cell) -> Option<Server> {
     disks::all::<Server>(cell).into_iter().find(|server| server.name == "it")
+}
+
+/// The deleted server's entry, if the cell believes that its disks are retained.
+fn find_entry_with_disks(cell: &Cell) -> Option<BinEntry> {
+    let has_disks = |entry: &BinEntry| entry.saved::<Server>().is_ok_and(|it| it.name == "it" && !it.is_lost());
+    disks::all::<BinEntry>(cell).into_iter().find(|entry| entry.is_retained() && has_disks(entry))
 }
 
 pub(super) fn host_of(cell: &Cell, node: &String) -> usize {
