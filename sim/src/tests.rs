@@ -65,6 +65,17 @@ fn purge_clears_the_entry_of_a_server_whose_loss_was_unnoticed() {
 }
 
 #[test]
+fn undo_does_not_plan_a_lost_server() {
+    let script = Script::Outage(OutageCase::RebuildLost);
+    let points = trial::run(script, 1, &[]).points;
+    let inventory = points.iter().position(|point| point.detail == "TakeStock").unwrap();
+    // A run ends with an undo if its fault is at an even boundary.
+    let deletion = Injection { at: (inventory + 4).next_multiple_of(2), fault: FaultKind::Delete };
+    let trial = trial::run(script, 1, &[deletion]);
+    assert_eq!((trial.violations, trial.stuck), (Vec::new(), Vec::new()));
+}
+
+#[test]
 fn every_change_script_reaches_its_result() {
     for script in Script::all().filter(|script| matches!(script, Script::Change(_))) {
         let trial = trial::run(script, 1, &[]);

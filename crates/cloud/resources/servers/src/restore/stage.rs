@@ -90,6 +90,10 @@ impl ServerRestore {
         let Some((node, _)) = reader.get::<Node>(host)?.filter(|(node, _)| !node.is_retired()) else {
             return refuse(&format!("{named} was removed. Create a server from a backup"));
         };
+        // An administrator may try: the disk can have returned, as after a late mount of the host's file system.
+        if !is_admin && server.is_lost() && server.has_local_root() {
+            return refuse("its host had lost it before its deletion. Create a server from a backup");
+        }
         if !is_admin && (node.disabled.is_some() || node.is_spare) {
             return refuse(&format!("{named} is out of service. Ask an operator to restore it"));
         }
