@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use cell_tests::{Cell, Client, Hosts, until};
+use cell_tests::{Cell, Client, Guests, Hosts, Signal, signal, until};
 use serde_json::{Value, json};
 
 use crate::tenant::member;
@@ -247,6 +247,31 @@ fn lost_boot_volume_is_a_conflict() {
     let item = plan_server();
     assert_eq!(item["status"], "conflict");
     assert!(item["reason"].to_string().contains("is lost: its host was removed"), "{item}");
+}
+
+#[test]
+fn lost_root_disk_is_a_conflict_for_tenants_only() {
+    let guests = Guests::start(Cell::of_guests());
+    let ann = member(&guests.admin);
+    let server = boot_with_key(&ann, "laptop");
+    let node = guests.cell.path("agents/node-1");
+    let disk = node.join("guests").join(&server).join("disk.qcow2");
+    let moved = guests.cell.path("moved.qcow2");
+    let process = guests.machine.process(&server);
+    std::fs::rename(disk, &moved).unwrap();
+    // The automatic restart detects the loss.
+    signal(process, Signal::KILL);
+    ann.reaches(&server, "ERROR");
+    delete(&ann, &server);
+
+    let selection = json!({ "resources": [server], "project_id": ann.project });
+    let item = plan(&ann, selection.clone(), "server").remove(0);
+    assert_eq!(item["status"], "conflict");
+    assert!(item["reason"].to_string().contains("had lost its root disk"), "{item}");
+
+    std::fs::rename(moved, node.join("retained").join(&server).join("disk.qcow2")).unwrap();
+    assert_eq!(undo(&guests.admin, selection), json!([]));
+    ann.reaches(&server, "ACTIVE");
 }
 
 fn import_key(client: &Client, name: &str, public_key: &str) {

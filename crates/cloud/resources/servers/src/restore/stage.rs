@@ -4,6 +4,7 @@ use auth::Caller;
 use coordinator::record::busy_key;
 use dispatch::OperationRequest;
 use networks::Port;
+use node_spec::FailureCode;
 use placement::provider::used_key;
 use placement::{Claim, HolderId, Node, Provider, quota};
 use proto::compute::state::v1::UndeleteOperation;
@@ -25,7 +26,7 @@ use crate::location::GroupPlacement;
 use crate::operation::{UNDELETE, own_boot_budget};
 use crate::recycle::retention::find_restoring;
 use crate::recycle::saved::{SavedServer, find_data_node};
-use crate::server::{Server, Task, VmState};
+use crate::server::{OutageStage, Server, Task, VmState};
 use crate::user_data::UserData;
 
 /// Nova's name of the action.
@@ -91,8 +92,8 @@ impl ServerRestore {
             return refuse(&format!("{named} was removed. Create a server from a backup"));
         };
         // An administrator may try: the disk can have returned, as after a late mount of the host's file system.
-        if !is_admin && server.is_lost() && server.has_local_root() {
-            return refuse("its host had lost it before its deletion. Create a server from a backup");
+        if !is_admin && has_lost_local_root(server) {
+            return refuse("its host had lost its root disk before its deletion. Create a server from a backup");
         }
         if !is_admin && (node.disabled.is_some() || node.is_spare) {
             return refuse(&format!("{named} is out of service. Ask an operator to restore it"));
@@ -232,6 +233,12 @@ impl ServerRestore {
         });
         begun.await
     }
+}
+
+/// A server is also lost if only its guest is missing. Its restore builds a new guest on the retained disks.
+fn has_lost_local_root(server: &Server) -> bool {
+    let loss = server.outage_in(OutageStage::Lost);
+    server.has_local_root() && loss.is_some_and(|loss| loss.is_caused_by(FailureCode::RootDiskLost))
 }
 
 fn refuse(text: &str) -> Result<(), AcceptError> {
