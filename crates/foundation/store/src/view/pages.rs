@@ -68,7 +68,7 @@ impl Pages {
     }
 
     pub(super) fn was_deleted(&self, key: &Key) -> bool {
-        self.deleted.contains(key)
+        self.deleted.contains(key) && !planted::is(planted::Bug::LoadRevivesDeleted)
     }
 
     /// Whether the state has applied all commits after `revision`.
