@@ -13,8 +13,8 @@ use crate::revision::{self, build_mainstay};
 use crate::test::suites::read_seed;
 use crate::{build, paths, run};
 
-/// The commit of release 0.2.0.
-pub(crate) const PREVIOUS_RELEASE: &str = "7a24ff1";
+/// The commit of release 0.3.0.
+pub(crate) const PREVIOUS_RELEASE: &str = "8d38a6ba";
 const FLIPS: u32 = 10;
 
 /// The options of the command.

@@ -38,7 +38,7 @@ fn format_3_stays_until_finish() {
     let refused = admin.ask("PUT", &format!("/network/v2.0/floatingips/{ip}"), Some(&change)).unwrap().is(400);
     assert!(refused.text("/NeutronError/message").contains("mainstay upgrade finish"), "{refused:?}");
     assert_eq!(cell.operator(&["upgrade", "status"])["format"], 3);
-    assert_eq!(cell.operator(&["upgrade", "finish", "--ignore", "agent/shed"])["format"], 4);
+    assert_eq!(cell.operator(&["upgrade", "finish", "--ignore", "agent/shed"])["format"], 5);
     admin.reaches(&admin.create("after the upgrade"), "ACTIVE");
 }
 
@@ -99,7 +99,7 @@ fn format_2_stays_until_finish() {
     assert!(cell.try_operator(&["upgrade", "finish"]).unwrap_err().contains("agent/shed is offline"));
     let status = cell.operator(&["upgrade", "finish", "--ignore", "agent/shed"]);
     let processes = status["processes"].as_array().unwrap().iter();
-    assert_eq!(processes.filter(|process| process["enforced_format"] == 4).count(), 3, "{status}");
+    assert_eq!(processes.filter(|process| process["enforced_format"] == 5).count(), 3, "{status}");
     until("the catalog has load balancers", Duration::from_secs(60), || {
         if announced()[0]["name"] == "octavia" { Ok(()) } else { Err(announced().to_string()) }
     });
@@ -111,7 +111,7 @@ fn format_2_stays_until_finish() {
     assert_eq!(mark_version(&cell), Some(2));
     let log = std::fs::read(cell.path("agents/node-1/agent.wal")).unwrap();
     let mut entries = world::frames::parse(&log).0.into_iter().map(|record| agent_core::decode(record).unwrap().1);
-    assert!(entries.any(|entry| matches!(entry, agent_core::Entry::Format(format) if format.number() == 4)));
+    assert!(entries.any(|entry| matches!(entry, agent_core::Entry::Format(format) if format.number() == 5)));
 
     cell.run();
     cell.all_nodes_up();

@@ -2,8 +2,8 @@
 //!
 //! An addition declares its level in its comment, or in that of the new message, enum or service around it:
 //!
-//! - `Format 4.`: it is written and sent only after `mainstay upgrade finish`.
-//! - `Format 3: REASON`: the previous release may ignore or drop it without harm.
+//! - `Format 5.`: it is written and sent only after `mainstay upgrade finish`.
+//! - `Format 4: REASON`: the previous release may ignore or drop it without harm.
 //!
 //! An undeclared addition fails the build. Declarations for older releases, as above `package`, do not cover it.
 

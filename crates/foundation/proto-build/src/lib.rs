@@ -16,7 +16,7 @@ use protox::prost_reflect::prost_types::FileDescriptorSet;
 use crate::declared::Additions;
 
 /// The releases in `proto/released` with their format levels, newest first.
-const RELEASES: &[(&str, u32)] = &[("0.2.0", 3), ("0.1.0", 2)];
+const RELEASES: &[(&str, u32)] = &[("0.3.0", 4), ("0.2.0", 3), ("0.1.0", 2)];
 
 /// Files that only define options. No message contains their types, so they need neither code nor a format level.
 const OPTION_FILES: [&str; 2] = ["google/protobuf/descriptor.proto", "mainstay/redaction.proto"];

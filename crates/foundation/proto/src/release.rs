@@ -25,11 +25,13 @@ impl Format {
     pub const V3: Format = Format(3);
     /// The level of release 0.3.0.
     pub const V4: Format = Format(4);
+    /// The level of release 0.4.0.
+    pub const V5: Format = Format(5);
 
     /// The level of the release that can run beside this one. It changes with releases, so it must not gate a feature.
-    pub const PREVIOUS: Format = Format::V3;
+    pub const PREVIOUS: Format = Format::V4;
     /// The newest level that this release supports. It changes with releases, so it must not gate a feature.
-    pub const CURRENT: Format = Format::V4;
+    pub const CURRENT: Format = Format::V5;
 
     /// The level that a message states. Older releases leave the number out or send a lower one.
     pub const fn new(number: u32) -> Format {
@@ -74,7 +76,7 @@ mod tests {
             assert_eq!(Format::from_text(text), Format::V2, "{text:?}");
         }
         assert!(Format::from_text(Some("99")) > Format::CURRENT);
-        for format in [Format::V2, Format::V3, Format::V4] {
+        for format in [Format::V2, Format::V3, Format::V4, Format::V5] {
             assert_eq!(Format::new(format.to_field()), format);
         }
     }

@@ -147,7 +147,7 @@ mod tests {
             server.require_format(Format::CURRENT);
             server.require_format(Format::PREVIOUS);
             let refused = check(Arc::new(OldCaller(caller(Role::Coordinator)))).await.unwrap_err();
-            assert!(refused.verdict == Verdict::NotNow && refused.reason.contains("format 4"), "{refused}");
+            assert!(refused.verdict == Verdict::NotNow && refused.reason.contains("format 5"), "{refused}");
             check(Arc::new(OldCaller(caller(Role::Operator)))).await.unwrap();
             check(caller(Role::Coordinator)).await.unwrap();
         });

@@ -33,9 +33,9 @@ const RELEASED_TARGETS: [&str; 11] = [
     "troubleshooting.md#metrics-are-missing",
 ];
 
-const OLD_RELEASES: [&str; 2] = ["0.1.0", "0.2.0"];
+const OLD_RELEASES: [&str; 3] = ["0.1.0", "0.2.0", "0.3.0"];
 /// The internals may use these phrases, because they explain how upgrades work.
-const UPGRADE_PHRASES: [&str; 8] = [
+const UPGRADE_PHRASES: [&str; 9] = [
     "upgrade finish",
     "upgraded cell",
     "earlier release",
@@ -44,6 +44,7 @@ const UPGRADE_PHRASES: [&str; 8] = [
     "format 2",
     "format 3",
     "format 4",
+    "format 5",
 ];
 /// Marks the pages that repeat the program's help, which includes the upgrade's commands.
 const GENERATED: &str = "<!-- Made by `cargo xtask docs`. -->";

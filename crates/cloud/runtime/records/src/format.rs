@@ -76,6 +76,22 @@ const RELEASES: &[Release] = &[
             ("volume.restore", 2),
         ],
     },
+    Release {
+        format: Format::V4,
+        records: &[],
+        workflows: &[
+            ("cell.rebalance", 1),
+            ("server.boot", 5),
+            ("server.erase", 1),
+            ("server.place", 1),
+            ("server.restore", 1),
+            ("server.undelete", 1),
+            ("trunk.add_subports", 1),
+            ("trunk.remove_subports", 1),
+            ("volume.erase", 1),
+            ("volume.import", 1),
+        ],
+    },
 ];
 
 /// The oldest format level at which `value` may be stored under `key`.
@@ -131,6 +147,7 @@ mod tests {
     #[test]
     fn workflow_needs_the_format_that_added_it() {
         assert_eq!(workflow_format("server.boot", 4), Format::V2);
+        assert_eq!(workflow_format("server.boot", 5), Format::V4);
         let backups = [1, 2, 3].map(|version| workflow_format("volume.backup", version));
         assert_eq!(backups, [Format::V2, Format::V3, Format::CURRENT]);
         assert_eq!(workflow_format("server.teleport", 1), Format::CURRENT);
