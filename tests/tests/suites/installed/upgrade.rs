@@ -33,8 +33,6 @@ fn guests_survive_upgrade_rollback_and_finish() {
     let created_by_new = site.server("created by the new release");
 
     cluster.follow("Roll back");
-    // No installed binary has `--wait` now.
-    c1.must("cd; dpkg-deb --extract new/*.deb unpacked; unpacked/usr/bin/mainstay status --wait");
     cluster.check("rolled back", &[]);
     created_by_new.ssh_output(site.host(&created_by_new.host), "true");
     created_by_new.delete();
@@ -121,7 +119,7 @@ struct Cluster {
 }
 
 impl Cluster {
-    /// Installs the previous release as its manual says, and starts a guest on each host.
+    /// Installs the previous release by hand, as the manual of 0.2.0 says, and starts a guest on each host.
     fn install() -> Cluster {
         let site = Site::new(33, Release::BookwormNode, &HOSTS);
         site.form_released_cluster(&Package::Previous.file());
