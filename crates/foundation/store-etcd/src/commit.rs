@@ -18,6 +18,7 @@ use world::{Mono, World};
 
 use crate::cluster::CallError;
 use crate::compaction::Compactor;
+use crate::events::{EngineEvent, EventCounts};
 use crate::head_waiters::HeadWaiters;
 use crate::keys;
 use crate::merge::{Answer, KeyState, Lane, NextRequest, Outcome, Reply, ValueKind, ViewState};
@@ -57,6 +58,7 @@ pub(crate) struct SharedState {
     pub(crate) view: OnceLock<Weak<View>>,
     pub(crate) may_nest: AtomicBool,
     pub(crate) head_waiters: HeadWaiters,
+    pub(crate) events: EventCounts,
 }
 
 struct Caller {
@@ -91,7 +93,7 @@ impl Committer {
         Committer {
             id: format!("{:032x}", u128::from_le_bytes(world.random())),
             world: world.clone(),
-            lane: Lane::new(reader.generation),
+            lane: Lane::new(reader.generation).with_events(shared.events.clone()),
             reader,
             queue,
             shared,
@@ -129,7 +131,8 @@ impl Committer {
             if let Some(revision) = done {
                 pause = self.pace(answers.len(), took);
                 for waiter in head_waiters {
-                    let _gone = waiter.send(self.reader.generation.revision(revision));
+                    let is_answered = waiter.send(self.reader.generation.revision(revision)).is_ok();
+                    self.shared.events.count_if(EngineEvent::ReadByCommit, is_answered);
                 }
             } else if is_commit {
                 self.pacer.record_failure();
@@ -145,6 +148,7 @@ impl Committer {
                 self.world.sleep(pause).await;
             }
             if self.lane.should_back_off() {
+                self.shared.events.count(EngineEvent::BackOff);
                 self.world.sleep(self.race_pause(took)).await;
                 self.lane.invalidate_counters();
             }
@@ -157,6 +161,7 @@ impl Committer {
         let waiting = self.callers.len().saturating_sub(transactions) + self.queue.len();
         let sample = CommitSample { transactions, was_full: self.lane.was_full(), took, waiting };
         let pause = self.pacer.record_success(sample);
+        self.shared.events.count_if(EngineEvent::Paced, pause.is_some());
         if self.pacer.is_busy() {
             self.shared.head_waiters.open();
         } else {
@@ -242,6 +247,7 @@ impl Committer {
                 Err(damaged) => Outcome::Lost(damaged.to_string()),
             },
             Err(CallError::Full) if let NextRequest::Commit { write, .. } = next => {
+                self.shared.events.count(EngineEvent::NoSpace);
                 self.resolve_when_full(*write, fence).await
             }
             Err(error) => outcome(error),

@@ -9,7 +9,7 @@
 //!   interpret its response.
 //! - `commit`: the I/O around it. `read`, `snapshot`, `watch`: the rest of the port. `compaction`: when history is removed.
 //!   `gap`: the checks of a watch. `pacing`, `head_waiters`: fewer requests under load.
-//!   `layout`, `walk`: the ranges that large reads request.
+//!   `layout`, `walk`: the ranges that large reads request. `events`: counts of the shortcuts.
 //! - `cluster`, `member`, `connection`, `endpoint`: calls with failover between members. `health`: when to fail over.
 //!   `wire`: etcd's messages.
 //! - [`users`]: permissions. `generation`: the generation of the cell. `inspect`, `probe`: the state of members.
@@ -24,6 +24,7 @@ mod compaction;
 mod connection;
 mod discovery;
 mod endpoint;
+mod events;
 mod gap;
 mod generation;
 mod head_waiters;
@@ -52,6 +53,7 @@ mod wire;
 mod tests;
 
 pub use discovery::Membership;
+pub use events::{EngineEvent, EventCounts};
 pub use generation::{GenerationError, generation, raise};
 pub use inspect::{MemberState, member_state, member_urls};
 pub use lock::Lock;

@@ -15,6 +15,7 @@ use world::World;
 use crate::cluster::Cluster;
 use crate::commit::{COMMIT_WAIT_MAX, Committer, Request, SharedState};
 use crate::endpoint::Endpoint;
+use crate::events::EventCounts;
 use crate::keys::Keys;
 use crate::read::Reader;
 use crate::revision::{GENERATION_MAX, Generation};
@@ -87,6 +88,11 @@ impl EtcdStore {
     /// releases of etcd do not check the rights for nested changes.
     pub fn allow_nesting(&self) {
         self.shared.may_nest.store(true, Ordering::Relaxed);
+    }
+
+    /// The counts of the committer's shortcuts and recoveries.
+    pub fn events(&self) -> EventCounts {
+        self.shared.events.clone()
     }
 
     fn enqueue(&self, request: Request) -> Result<(), CommitError> {

@@ -265,6 +265,7 @@ async fn start_with_store(base: Base) -> anyhow::Result<RunningControl> {
     super::space::enforce(world, &space, &view, &base.settings, &limits);
     if let Some(etcd) = &etcd {
         etcd.attach(&view);
+        metrics::count_engine_events(&base.metrics, etcd.events());
     }
     let audit = recorder.attach(&view);
     audit_calls::report(&base.server, &audit);

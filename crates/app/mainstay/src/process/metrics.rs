@@ -141,6 +141,13 @@ impl store_embedded::Observer for StoreWrites {
     }
 }
 
+/// The shortcuts and retries of the process's commits to etcd.
+pub fn count_engine_events(metrics: &Metrics, counts: store_etcd::EventCounts) {
+    metrics.read(&table::ETCD_ENGINE_EVENTS, move || {
+        store_etcd::EngineEvent::ALL.map(|event| (vec![event.name().to_owned()], counts.get(event) as f64)).to_vec()
+    });
+}
+
 /// The revision of the process's view. If two processes differ for long, one is not following the store.
 pub fn count_view(metrics: &Metrics, view: &Arc<View>) {
     let reloaded = Arc::clone(view);

@@ -20,6 +20,7 @@ use super::decide::{Verdict, decide};
 use super::facts::{Facts, KeyState, ValueKind, ViewState};
 use super::plan::{Change, Plan, Strategy};
 use super::streak::{LOADED_TRANSACTIONS, Streak};
+use crate::events::{EngineEvent, EventCounts};
 use crate::revision::Generation;
 
 /// Transactions examined for one commit: more would hardly fit.
@@ -127,6 +128,7 @@ pub(crate) struct Lane {
     lost_races: u32,
     /// The last reason why etcd was unavailable.
     last_error: String,
+    events: EventCounts,
 }
 
 impl Lane {
@@ -144,7 +146,13 @@ impl Lane {
             numbers: 0,
             lost_races: 0,
             last_error: String::new(),
+            events: EventCounts::default(),
         }
+    }
+
+    /// Counts its events in `events`.
+    pub(crate) fn with_events(self, events: EventCounts) -> Lane {
+        Lane { events, ..self }
     }
 
     /// Permits commits with more changes than one of etcd's lists holds.
@@ -338,14 +346,26 @@ impl Lane {
         self.requeue();
         if reply.fence.is_some_and(|(number, _)| number == expect) {
             self.lost_races += u32::from(is_conflict);
+            self.events.count(if is_conflict { EngineEvent::LostRace } else { EngineEvent::StreakBroken });
         } else {
             self.cleared();
         }
         Vec::new()
     }
 
+    fn count_applied_commit(&self) {
+        let Flight { members, plan, has_view, .. } = &self.flight;
+        self.events.count(EngineEvent::Commit);
+        self.events.count_if(EngineEvent::Merged, members.len() > 1);
+        self.events.count_if(EngineEvent::Nested, plan.is_nested());
+        self.events.count_if(EngineEvent::PlannedWithView, *has_view);
+        self.events.count_if(EngineEvent::ElidedCached, plan.elisions.has_cached);
+        self.events.count_if(EngineEvent::ElidedAbsent, plan.elisions.has_absent);
+    }
+
     /// The flight's commit was applied at `number`.
     fn done(&mut self, number: u64) -> Vec<Answer> {
+        self.count_applied_commit();
         // The streak relies on the loop below to update or forget every changed key.
         self.streak = Some(Streak::extend(self.streak, number));
         for (key, change) in self.flight.plan.changes() {
@@ -369,6 +389,7 @@ impl Lane {
         let lost = self.flight.number;
         match reply.fence {
             _ if reply.succeeded => {
+                self.events.count(EngineEvent::FenceCancelled);
                 self.fence = Fence::At(write);
                 self.requeue();
                 Vec::new()
@@ -376,9 +397,11 @@ impl Lane {
             Some((number, modified)) => {
                 self.fence = Fence::At(number);
                 if number == lost {
+                    self.events.count(EngineEvent::FenceApplied);
                     return self.done(modified);
                 }
                 // An earlier attempt settled it, and its response was lost too.
+                self.events.count(EngineEvent::FenceCancelled);
                 self.requeue();
                 Vec::new()
             }

@@ -78,7 +78,15 @@ pub(super) struct Part {
     pub(super) changes: Vec<(Key, Change)>,
     /// Deleted keys that are known to exist without a comparison.
     pub(super) existing: Vec<Key>,
+    pub(super) elisions: Elisions,
     pub(super) bytes: usize,
+}
+
+/// The kinds of comparisons that a [streak](super::streak) has removed.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Elisions {
+    pub(super) has_cached: bool,
+    pub(super) has_absent: bool,
 }
 
 /// What a plan assumes. etcd logs and authorizes the reads of a failure also when the commit succeeds, so a plan has only
@@ -113,6 +121,7 @@ pub(crate) struct Plan {
     comparison_count: usize,
     /// See [`Part::existing`].
     existing: BTreeSet<Key>,
+    pub(super) elisions: Elisions,
     strategy: Strategy,
     may_nest: bool,
 }
@@ -169,6 +178,8 @@ impl Plan {
         }
         self.changes.extend(part.changes);
         self.existing.extend(part.existing);
+        self.elisions.has_cached |= part.elisions.has_cached;
+        self.elisions.has_absent |= part.elisions.has_absent;
         self.bytes += part.bytes;
         true
     }

@@ -42,7 +42,13 @@ impl Streak {
         let view = view.filter(|view| view.as_of >= self.first && facts.is_complete_after(view.as_of));
         let absence_of = |key: &Key| (view?.state_of)(key).filter(|state| *state == KeyState::Absent);
         let state_of = |key: &Key| facts.since(key, self.first).or_else(|| absence_of(key));
-        part.comparisons.retain(|(key, comparison)| !state_of(key).is_some_and(|state| comparison.holds_for(state)));
+        part.comparisons.retain(|(key, comparison)| {
+            let is_implied = state_of(key).is_some_and(|state| comparison.holds_for(state));
+            let is_cached = facts.since(key, self.first).is_some();
+            part.elisions.has_cached |= is_implied && is_cached;
+            part.elisions.has_absent |= is_implied && !is_cached;
+            !is_implied
+        });
         let deleted = part.changes.iter().filter(|(_, change)| *change == Change::Delete).map(|(key, _)| key);
         part.existing =
             deleted.filter(|key| matches!(state_of(key), Some(KeyState::Present { .. }))).cloned().collect();

@@ -38,6 +38,8 @@ table! {
     CERTIFICATE_EXPIRY = "mainstay_certificate_expiry_timestamp_seconds", Gauge ["holder", "certificate"];
     /// The least by which the clock of a process is ahead of the control hosts' clocks.
     CLOCK_SKEW = "mainstay_clock_skew_seconds", Gauge ["peer"];
+    /// Commits of this process to etcd, and their shortcuts and retries, by event. Many of lost_race show contention.
+    ETCD_ENGINE_EVENTS = "mainstay_etcd_engine_events_total", Counter ["event"];
     /// The size of the largest database file of etcd's members, including free pages.
     ETCD_FILE = "mainstay_etcd_file_bytes", Gauge [];
     /// The part of etcd's database that holds records and history.
