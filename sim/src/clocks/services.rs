@@ -74,7 +74,7 @@ impl Services {
             return routes;
         }
         let fencing = AutomaticFencing {
-            programs: FencePrograms::new(&world, self.fence_devices.path().to_owned()),
+            programs: FencePrograms::new(&world, &settings, self.fence_devices.path().to_owned()),
             migrations: migration::Migrations::new(&view, &owners),
             ring: Arc::clone(&ring),
             directory: Arc::clone(&directory),

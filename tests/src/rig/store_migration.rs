@@ -41,6 +41,9 @@ pub fn migrate_and_restore(rig: &mut Rig) {
     output(rig.program(first, &restore));
     copy(rig, first, &format!("embedded:{restored}"), &quorum);
     start_and_verify(rig, &control, &server);
+    // The move to etcd has not confirmed the restore.
+    is_refused(rig, first, &["backup", "--home", &home, "--to", &backup], "restored copy");
+    output(rig.program(first, &["config", "set", "cell.replaces_original", "true", "--home", &home]));
 
     let admin = rig.admin(first);
     admin.delete(&format!("/compute/v2.1/servers/{server}")).is(204);

@@ -1,5 +1,6 @@
 //! Snapshots in a directory, and the recovery of a cell from them after the loss of all control hosts.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -27,6 +28,27 @@ fn files_below(dir: &Path) -> Vec<PathBuf> {
 fn has_problem(hosts: &Hosts, kind: &str) -> bool {
     let status = hosts.operator("first", &["status"]);
     status["problems"].as_array().expect("a list").iter().any(|problem| problem["kind"] == kind)
+}
+
+/// Takes backups of a restored cell, whose original has two snapshots in `to`.
+fn check_copy_spares_the_destination(hosts: &Hosts, to: &Path) {
+    let confirm = ["config", "set", "cell.replaces_original", "true"];
+    let command = confirm.join(" ");
+    let home = hosts.home("first");
+    let back_up = ["backup", "--home", text(&home), "--to", text(to), "--keep", "1"];
+    let original = BTreeSet::from_iter(files_below(to));
+    says(hosts.run_binary(&back_up), false, &[&command]);
+    says(hosts.run_binary(&["backup", "--home", text(&home), "--to", text(&to.join("records"))]), false, &[&command]);
+    assert_eq!(BTreeSet::from_iter(files_below(to)), original);
+    says(hosts.run_binary(&["status", "--check", "--home", text(&home)]), false, &["restore-unconfirmed", &command]);
+
+    hosts.operator("first", &confirm);
+    assert!(!has_problem(hosts, "restore-unconfirmed"));
+    for deleted in ["deleted 0 old", "deleted 1 old"] {
+        says(hosts.run_binary(&back_up), true, &[deleted, "retained 2 snapshots of other generations"]);
+    }
+    assert!(original.iter().all(|file| file.exists()));
+    says(hosts.run_binary(&["backup", "prune", text(to), "--keep", "1"]), true, &["deleted 2 old"]);
 }
 
 #[test]
@@ -114,6 +136,7 @@ fn cell_is_recovered_from_a_directory_and_an_unlock_key() {
     let (intact, report) = hosts.run_binary(&["audit", "log", "verify", "--home", text(&first)]);
     assert!(intact && !report.contains("absent"), "{report}");
     says(hosts.run_binary(&["audit", "log", "--home", text(&first)]), true, &["SetConfig"]);
+    check_copy_spares_the_destination(&hosts, &to);
 
     // An empty host does not know the first restore, but the destination does.
     let elsewhere = hosts.home("elsewhere");

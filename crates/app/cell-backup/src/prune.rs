@@ -6,6 +6,7 @@ use std::num::NonZeroUsize;
 use anyhow::bail;
 use futures_util::future::try_join_all;
 use serde::Serialize;
+use store::Generation;
 
 use crate::lock::Lock;
 use crate::repository::{DATA, Repository, SNAPSHOTS, chunk_path, snapshot_path};
@@ -13,26 +14,41 @@ use crate::repository::{DATA, Repository, SNAPSHOTS, chunk_path, snapshot_path};
 /// Chunks that are deleted at once.
 const DELETIONS_AT_ONCE: usize = 16;
 
+/// The snapshots that a prune retains.
+#[derive(Clone, Copy, Debug)]
+pub struct Retention {
+    /// The number of newest snapshots.
+    pub keep: NonZeroUsize,
+    /// The only generation that is counted and deleted; `None`: all. Another one may be a cell that still runs, or have the
+    /// changes that a restore has lost.
+    pub generation: Option<Generation>,
+}
+
 /// The result of a prune.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub struct PruneSummary {
     /// The snapshots that were deleted.
     pub deleted_snapshots: u64,
+    /// The snapshots that were left alone because of their generation.
+    pub other_generation_snapshots: u64,
     /// The size of the deleted chunks; `None` if another run was in progress, so that they remain for the next prune.
     pub freed_bytes: Option<u64>,
 }
 
-/// Deletes all but the `keep` newest snapshots and the newest complete one. `owner` names the caller, which runs one backup or
+/// Deletes all but the snapshots of `retention` and the newest complete one. `owner` names the caller, which runs one backup or
 /// prune at a time.
 ///
 /// # Errors
 /// If the destination fails, or a manifest cannot be read. The remaining snapshots are intact.
-pub async fn prune(repository: &Repository, keep: NonZeroUsize, owner: &str) -> anyhow::Result<PruneSummary> {
+pub async fn prune(repository: &Repository, retention: Retention, owner: &str) -> anyhow::Result<PruneSummary> {
     let mut deleted_snapshots = 0;
-    let snapshots = repository.snapshots().await?.snapshots;
+    let mut snapshots = repository.snapshots().await?.snapshots;
+    let total = snapshots.len();
+    snapshots.retain(|snapshot| retention.generation.is_none_or(|own| snapshot.manifest.generation() == own));
+    let other_generation_snapshots = (total - snapshots.len()) as u64;
     // It may have the only copy of the files or the blocks of the audit log that later snapshots lack.
     let newest_complete = snapshots.iter().position(|snapshot| snapshot.manifest.is_complete());
-    for (index, snapshot) in snapshots.iter().enumerate().skip(keep.get()) {
+    for (index, snapshot) in snapshots.iter().enumerate().skip(retention.keep.get()) {
         if Some(index) == newest_complete {
             continue;
         }
@@ -40,11 +56,11 @@ pub async fn prune(repository: &Repository, keep: NonZeroUsize, owner: &str) -> 
         deleted_snapshots += 1;
     }
     let Some(mut lock) = Lock::for_prune(&repository.destination, owner).await? else {
-        return Ok(PruneSummary { deleted_snapshots, freed_bytes: None });
+        return Ok(PruneSummary { deleted_snapshots, other_generation_snapshots, freed_bytes: None });
     };
     let freed_bytes = delete_unused_chunks(repository, &mut lock).await;
     lock.release().await;
-    Ok(PruneSummary { deleted_snapshots, freed_bytes: Some(freed_bytes?) })
+    Ok(PruneSummary { deleted_snapshots, other_generation_snapshots, freed_bytes: Some(freed_bytes?) })
 }
 
 async fn delete_unused_chunks(repository: &Repository, lock: &mut Lock<'_>) -> anyhow::Result<u64> {

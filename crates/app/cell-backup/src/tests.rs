@@ -16,12 +16,12 @@ use store::{Generation, Key, Revision};
 use crate::create::create;
 use crate::destination::{Location, without_response_body};
 use crate::extract;
-use crate::prune::prune;
+use crate::prune::{Retention, prune};
 use crate::repository::{Repository, chunk_path, snapshot_path};
 use crate::upload::CHUNK_BYTES;
 use fixtures::{FakeCell, open};
 
-const ONE: NonZeroUsize = NonZeroUsize::MIN;
+const ONE: Retention = Retention { keep: NonZeroUsize::MIN, generation: None };
 
 async fn setup() -> (Arc<InMemory>, Repository, FakeCell) {
     let files = Arc::new(InMemory::new());

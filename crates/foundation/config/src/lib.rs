@@ -11,7 +11,7 @@
 //! - [`plan`]: turns a change request and the current state into one transaction, or a refusal that lists the allowed
 //!   values. Pure. [`mod@change`]: commits it. [`stored`]: the tables, and the history of changes.
 //! - [`source`]: the document and its changes, for the processes that distribute it. [`wire`]: its form between processes.
-//! - [`settings`]: the configuration that a process uses.
+//! - [`settings`]: the configuration that a process uses. [`restored`]: the value that marks a copy of a cell.
 //!
 //! Deliberately absent: files, environment variables, the transport of the document, and the effect of values.
 
@@ -24,6 +24,7 @@ pub mod keys;
 pub mod networks;
 pub mod plan;
 pub mod pools;
+pub mod restored;
 pub mod scope;
 pub mod settings;
 pub mod source;

@@ -273,7 +273,8 @@ fn earlier(reader: &Reader<'_>, mut values: Values, wanted: u64) -> Result<Resul
     }
     let later = source::history(reader)?.into_iter().filter(|(_, revision)| revision.as_u64() > wanted);
     let lines: Vec<Line> = later.flat_map(|(change, _)| change.lines).collect();
-    for line in lines.into_iter().rev() {
+    // The history may be that of the original cell. A rollback neither confirms a restore nor withdraws that.
+    for line in lines.into_iter().rev().filter(|line| line.slot.key != keys::REPLACES_ORIGINAL.spec().name) {
         match line.old {
             Some(configured) => drop(values.insert(line.slot, configured)),
             None => drop(values.remove(&line.slot)),

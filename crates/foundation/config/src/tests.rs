@@ -85,6 +85,19 @@ fn refused(result: Result<u64, Error>, parts: &[&str]) {
 }
 
 #[test]
+fn rollback_never_changes_the_confirmation_of_a_restore() {
+    world_sim::run(async {
+        let cell = cell().await;
+        for text in ["false", "true"] {
+            cell.set("cell.replaces_original", "cell", text).await.unwrap();
+            cell.set("rpc.calls_max", "cell", "100").await.unwrap();
+            cell.back(0).await.unwrap();
+            assert_eq!(cell.shown(), [format!("cell.replaces_original@cell={text}")]);
+        }
+    });
+}
+
+#[test]
 fn refusal_lists_allowed_values_and_changes_nothing() {
     world_sim::run(async {
         let cell = cell().await;

@@ -72,6 +72,8 @@ fn cell_is_restored_from_snapshots_in_a_bucket() {
     storage.attach(&server, &storage.restore(&volume_backup, None));
 
     let images = format!("http://127.0.0.1:{}/images/cell-1", service.port);
+    assert!(back_up(&to).unwrap_err().contains("restored copy"));
+    cell.operator(&["config", "set", "cell.replaces_original", "true"]);
     cell.operator(&["config", "set", "image.replicas", "1"]);
     cell.operator(&["config", "set", "image.bucket", &images]);
     until("all blobs are only in the bucket", WITHIN, || {

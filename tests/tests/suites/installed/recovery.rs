@@ -10,6 +10,8 @@ use super::site::{CONTROL, SETTLES_WITHIN, Server, Session, Site};
 const BACKUP: &str = "operator/backup.md";
 const RECOVERY: &str = "operator/recovery.md";
 const NODES: &str = "operator/nodes.md";
+/// The step that the manuals of earlier releases lack. `restore` and `status` name its command.
+const CONFIRM: &str = "Replace the original";
 const HOSTS: [&str; 4] = ["c1", "c2", "c3", "n1"];
 
 /// Makes the guest's volumes writable for its users.
@@ -158,6 +160,13 @@ fn cluster_recovers_from_each_loss() {
     site.host("c1").must("rm -r /mnt/backup/mainstay; scp -rq c3:/mnt/backup/mainstay /mnt/backup");
     CONTROL.iter().for_each(|host| drop(site.host(host).must(LOSE_CONTROL_HOST)));
     operator.follow(&page, "Restore the cell");
+    // The first night of a rehearsal.
+    let list_files = || site.host("c1").must("find /mnt/backup -type f | sort");
+    let original = list_files();
+    assert!(site.host("c1").run("systemctl start mainstay-backup").is_err());
+    assert_eq!(list_files(), original);
+    operator.follow(&page, CONFIRM);
+    site.host("c1").must("systemctl start mainstay-backup");
     operator.follow(&page, "Join the other control hosts");
     // The node that joined after the backup is up too.
     site.await_nodes(4);
@@ -178,7 +187,7 @@ fn cluster_recovers_from_each_loss() {
     for name in ["c1", "c2"] {
         site.host(name).must("systemctl stop mainstay-etcd; rm -r /var/lib/mainstay-etcd/member");
     }
-    for heading in ["Recover from the loss of etcd", "Restore the cell", "Join the other control hosts"] {
+    for heading in ["Recover from the loss of etcd", "Restore the cell", CONFIRM, "Join the other control hosts"] {
         operator.follow(&page, heading);
     }
     site.await_cluster();
@@ -206,6 +215,7 @@ fn cluster_is_restored_on_new_machines() {
     site.host("c2").must("base64 --decode ~/archive | tar -C / -x");
     let page = Page::read(RECOVERY);
     site.run_manual_block_on("c2", &page.find_commands("Restore the cell"));
+    site.run_manual_block_on("c2", &page.find_commands(CONFIRM));
     let join = page.find_commands("Join the other control hosts").replace(" --control-only", "");
     site.run_manual_block(&join.replace("c1", "RESTORED").replace("c2", "c1").replace("RESTORED", "c2"));
 
@@ -242,6 +252,7 @@ fn released_cluster_commands_still_work() {
     ] {
         operator.follow(&page, heading);
     }
+    site.follow(RECOVERY, CONFIRM);
     site.await_nodes(4);
     operator.follow(&page, "Join a node again");
     operator.follow(&nodes, "Remove a host");
@@ -258,6 +269,7 @@ fn released_cluster_commands_still_work() {
 
     operator.set_up_daily_backups();
     operator.follow(&page, "Recover from the loss of etcd");
+    site.follow(RECOVERY, CONFIRM);
     operator.check_cell();
     tenant.assert_unharmed();
     operator.assert_executed(&page, &["Recover a cell on one host"]);
@@ -282,6 +294,7 @@ pub(crate) fn recover_one_host(site: &Site, server: &Server) {
         assert_eq!(state, "failed", "it does not loop");
         host.must("rm -r /etc/mainstay");
         site.run_manual_block(&block);
+        site.follow(RECOVERY, CONFIRM);
         operator.check_cell();
         assert_eq!(server.incarnation(host), incarnation);
         assert_eq!(host.must("cat /etc/mainstay/backup.env"), "KEEP=5");

@@ -85,6 +85,7 @@ async fn back_up(world: &World, args: &Backup) -> anyhow::Result<()> {
 
 /// Writes a temporary file, reads it back, and renames it.
 async fn write_file(world: &World, home: &Home, to: &Path) -> anyhow::Result<Inventory> {
+    Box::pin(source::refuse_copy(world, home)).await?;
     let records = source::RecordStream::open(world, home).await?;
     let part = temp_path(to);
     let unwritten = || format!("cannot write {}", part.display());

@@ -84,11 +84,13 @@ async fn restore_file(world: &World, args: &Restore) -> anyhow::Result<()> {
     };
     let (lacking, dir) =
         (report::lines("not included: ", &report::not_in_file(&inventory, Some(&home))), home.path(""));
-    let text = format!("{lacking}the cell is in {}, generation {generation}\nnext: {next}\n", dir.display());
+    let next = [next, records::describe_confirmation()];
+    let steps = report::lines("next: ", &next);
+    let text = format!("{lacking}the cell is in {}, generation {generation}\n{steps}", dir.display());
     let (_, mut value) = report::of_file(&inventory, Some(&home));
     value["home"] = dir.display().to_string().into();
     value["restored_generation"] = generation.as_u64().into();
-    value["next"] = json!([next]);
+    value["next"] = json!(next);
     stdout::print(output, &text, &value)?;
     Ok(())
 }

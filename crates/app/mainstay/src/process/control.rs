@@ -528,7 +528,7 @@ fn start_scheduler(process: &Process) -> Arc<Scheduler> {
 }
 
 fn fence_programs(process: &Process) -> FencePrograms {
-    FencePrograms::new(&process.base.world, process.base.plan.home.path("fence"))
+    FencePrograms::new(&process.base.world, &process.base.settings, process.base.plan.home.path("fence"))
 }
 
 fn start_coordinator(

@@ -128,7 +128,9 @@ impl AutomaticFencing {
                     problems.push((ProblemKind::FenceWithheld, text));
                 }
             }
-            let span = self.settings.get(&keys::FENCE_SPAN);
+            // To a restored copy, the original's healthy nodes look silent.
+            let is_original = self.settings.get(&keys::REPLACES_ORIGINAL);
+            let span = if is_original { self.settings.get(&keys::FENCE_SPAN) } else { Duration::ZERO };
             *reported.lock() = if span.is_zero() { Vec::new() } else { problems };
             for name in timers.find_overdue(span, world.now()) {
                 self.fence(name).await;

@@ -3,8 +3,11 @@
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
+use std::sync::Arc;
 use std::time::Duration;
 
+use config::Settings;
+use config::restored::check_confirmed;
 use futures_util::future::join_all;
 use migration::Fencer;
 use tokio::io::AsyncWriteExt;
@@ -23,13 +26,14 @@ const COPY_SUFFIXES: [&str; 6] = ["~", ".bak", ".old", ".orig", ".save", ".disab
 #[derive(Clone)]
 pub struct FencePrograms {
     pub(super) world: World,
+    settings: Arc<Settings>,
     directory: PathBuf,
 }
 
 impl FencePrograms {
     /// The programs configured in `directory`.
-    pub fn new(world: &World, directory: PathBuf) -> FencePrograms {
-        FencePrograms { world: world.clone(), directory }
+    pub fn new(world: &World, settings: &Arc<Settings>, directory: PathBuf) -> FencePrograms {
+        FencePrograms { world: world.clone(), settings: Arc::clone(settings), directory }
     }
 
     /// The file that configures the programs of `node`.
@@ -77,6 +81,7 @@ impl FencePrograms {
 
     /// Fails unless the programs of some level of `node` can be run.
     pub(crate) fn ensure_usable(&self, node: &str) -> Result<(), String> {
+        check_confirmed(&self.settings).map_err(|error| error.to_string())?;
         let levels = self.load(node)?.levels;
         match levels.iter().any(|level| level.iter().all(|device| is_installed(&device.program))) {
             true => Ok(()),
@@ -117,6 +122,8 @@ impl FencePrograms {
 #[async_trait::async_trait]
 impl Fencer for FencePrograms {
     async fn power_off(&self, node: &str) -> Result<(), String> {
+        // The backup may contain a fence that the original has accepted.
+        check_confirmed(&self.settings).map_err(|error| error.to_string())?;
         let mut failures = Vec::new();
         for level in self.load(node)?.levels {
             let earlier = failures.len();
@@ -164,7 +171,7 @@ mod tests {
         }
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         let world = OsHost::world(runtime.handle().clone(), dir.path());
-        runtime.block_on(test(FencePrograms::new(&world, dir.path().to_owned())));
+        runtime.block_on(test(FencePrograms::new(&world, &Settings::defaults(), dir.path().to_owned())));
     }
 
     #[test]
@@ -176,6 +183,19 @@ mod tests {
             let error = programs.power_off("n2").await.unwrap_err();
             assert!(error.contains("false [bmc] has failed") && error.contains("false [b] has failed"), "{error}");
             assert_eq!(programs.check("n1").0, ["false [bmc]", "true [a] and true [b]"]);
+        });
+    }
+
+    #[test]
+    fn restored_copy_runs_no_fence_program() {
+        with_files(&[("n1", "agent=true")], async |programs| {
+            for (revision, is_confirmed) in [(1, false), (2, true)] {
+                let slot = config::Slot { key: "cell.replaces_original".into(), scope: config::Scope::Cell };
+                let values = [(slot, config::StoredValue { schema: 1, text: is_confirmed.to_string() })].into();
+                programs.settings.take(config::Document { revision, values, ..config::Document::default() });
+                assert_eq!(programs.ensure_usable("n1").is_ok(), is_confirmed);
+                assert_eq!(programs.power_off("n1").await.is_ok(), is_confirmed);
+            }
         });
     }
 

@@ -56,6 +56,8 @@ impl<'a> FenceConditions<'a> {
         let programs = &self.context.fence_programs;
         if !self.control_hosts.is_empty() && self.count_control_hosts(lost) == self.control_hosts.len() {
             Some(Obstacle { cause: "control-plane", why: "no control host is left to evacuate it".to_owned() })
+        } else if let Err(copy) = config::restored::check_confirmed(&self.context.settings) {
+            Some(Obstacle { cause: "fencing-off", why: copy.to_string() })
         } else if programs.ensure_usable(name).is_err() {
             let why = format!("{name} has no usable fence device: it needs `mainstay node fence {name} --powered-off`");
             Some(Obstacle { cause: "no-fence-device", why })

@@ -1,7 +1,8 @@
-//! Settings that cannot work with the cell's nodes, or that leave servers off.
+//! Settings that cannot work with the cell's nodes, or that turn a protection off.
 
 use std::collections::BTreeSet;
 
+use config::restored::UnconfirmedRestore;
 use config::{ConfigLocation, Settings, keys};
 use driver::pool::display_name;
 use pki::Role;
@@ -11,6 +12,11 @@ use telemetry::problems::{Problem, ProblemKind};
 
 pub(super) fn all(reader: &Reader<'_>, settings: &Settings, nodes: &[Node]) -> Vec<Problem> {
     let mut problems = Vec::new();
+    if !config::source::value_at(reader, &keys::REPLACES_ORIGINAL, &ConfigLocation::default()) {
+        let message =
+            format!("cell backups, fencing, audit exports and writes to buckets are off: {UnconfirmedRestore}");
+        problems.push(Problem::new(ProblemKind::RestoreUnconfirmed, "cell", message));
+    }
     if !config::source::restarts_servers(reader) {
         let message = "servers stay off after a power loss or a crash. Recommended: `mainstay config set server.auto_restart true`";
         problems.push(Problem::new(ProblemKind::AutoRestartOff, "cell", message));

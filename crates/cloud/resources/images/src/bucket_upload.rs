@@ -88,7 +88,7 @@ impl Images {
     }
 
     async fn upload_to_bucket(self: &Arc<Self>, bucket: &str, request: &ReplicaRequest) -> Result<(), ReplicaError> {
-        let files = self.bucket(bucket)?;
+        let files = self.open_bucket_to_write(bucket)?;
         if let Some((object, _)) = self.view.read(|reader| Object::find_complete(reader, request.hash, bucket)).await? {
             match files.head(&object.path()).await {
                 Ok(meta) if meta.size == request.size_bytes => return Ok(()),
@@ -235,11 +235,12 @@ impl Images {
 
     /// Deletes an object and its record, if the record still equals `object`.
     pub(crate) async fn delete_object(&self, object: &Object) -> Result<(), ReplicaError> {
+        let files = self.open_bucket_to_write(&object.bucket)?;
         let deleting = Object { state: ObjectState::Deleting, ..object.clone() };
         if *object != deleting {
             self.set_object_state(object, Some(ObjectState::Deleting)).await?;
         }
-        match self.bucket(&object.bucket)?.delete(&object.path()).await {
+        match files.delete(&object.path()).await {
             Ok(()) | Err(object_store::Error::NotFound { .. }) => self.set_object_state(&deleting, None).await,
             Err(error) => Err(unusable(&object.bucket, &error)),
         }
@@ -270,6 +271,12 @@ impl Images {
             Ok(())
         });
         updated.await.map(drop)
+    }
+
+    fn open_bucket_to_write(&self, address: &str) -> Result<Arc<dyn ObjectStore>, ReplicaError> {
+        config::restored::check_confirmed(&self.context.settings)
+            .map_err(|error| ReplicaError::Bucket { address: address.to_owned(), reason: error.to_string() })?;
+        self.bucket(address)
     }
 
     pub(crate) fn bucket(&self, address: &str) -> Result<Arc<dyn ObjectStore>, ReplicaError> {

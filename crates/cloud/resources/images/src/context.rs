@@ -38,6 +38,11 @@ impl ServiceContext {
         }
     }
 
+    /// Whether the cell may change its buckets. A restored copy only reads them: they are the original's.
+    pub(crate) fn owns_buckets(&self) -> bool {
+        self.settings.get(&keys::REPLACES_ORIGINAL)
+    }
+
     /// The bucket that should have every blob.
     pub(crate) fn bucket(&self) -> Option<String> {
         self.buckets.as_ref().and_then(|_| self.settings.get(&keys::IMAGE_BUCKET)).map(|bucket| bucket.to_string())

@@ -512,7 +512,8 @@ impl Images {
 
     /// The holders that could replicate a local blob, best first, and how many of them should.
     pub(crate) fn replica_targets(&self, hash: Sha256) -> (Vec<String>, usize) {
-        let membership = self.current_membership();
+        let mut membership = self.current_membership();
+        membership.bucket.take_if(|_| !self.context.owns_buckets());
         let mut holders = self.recorded_holders(hash);
         holders.insert(self.context.name.clone());
         let targets = membership.reachable.len() + usize::from(membership.bucket.is_some());

@@ -309,6 +309,14 @@ impl Images {
                 tasks.entry(object.hash).or_insert_with(|| Task::Clear(object.clone(), retainers));
             }
         }
+        if !self.context.owns_buckets() {
+            // The original may delete any object, so no local replica is surplus either.
+            tasks.retain(|_, task| match task {
+                Task::Pull => true,
+                Task::Drop(retainers) => !retainers.iter().any(|holder| is_bucket(holder)),
+                Task::Upload(_) | Task::Clear(..) => false,
+            });
+        }
         tasks
     }
 

@@ -83,7 +83,8 @@ pub(crate) async fn run(archive: Arc<Archive>, sink: Sink) {
                 (settings.get(&keys::AUDIT_SYSLOG).map(|it| it.to_string()), "audit.syslog", &archive.wake_syslog)
             }
         };
-        let Some(destination) = destination else {
+        // A restored copy would mix its entries into the original's log. The cursor waits, so none is skipped.
+        let Some(destination) = destination.filter(|_| settings.get(&keys::REPLACES_ORIGINAL)) else {
             archive.problems.set(topic.clone(), None);
             settings.changed(configuration).await;
             continue;

@@ -94,7 +94,8 @@ pub struct FillSummary {
 }
 
 /// Fills `target` from `source`, reads it back and marks it complete: for a source that need not be abandoned.
-/// `arriving` names the source and the target's generation. May be rerun after a crash.
+/// `arriving` names the source and the target's generation. `last_writes` are part of the commit that completes it.
+/// May be rerun after a crash.
 ///
 /// # Errors
 /// See [`CopyError`]; the target is then not a cell, or does not belong to this copy.
@@ -103,9 +104,10 @@ pub async fn fill<S: Source + ?Sized>(
     target: &dyn Store,
     arriving: &Mark,
     transform: Transform<'_>,
+    last_writes: Txn,
 ) -> Result<FillSummary, CopyError> {
     let filled = fill_and_compare(source, target, arriving, transform).await?;
-    complete(target, arriving, &filled).await?;
+    complete(target, arriving, &filled, last_writes).await?;
     Ok(filled)
 }
 
@@ -142,10 +144,14 @@ pub(crate) async fn fill_and_compare<S: Source + ?Sized>(
     Ok(FillSummary { entries, revision, mark })
 }
 
-/// Declares `target` complete: the commit that makes it a cell.
-pub(crate) async fn complete(target: &dyn Store, arriving: &Mark, filled: &FillSummary) -> Result<(), CopyError> {
+/// Declares `target` complete with `txn`: the commit that makes it a cell.
+pub(crate) async fn complete(
+    target: &dyn Store,
+    arriving: &Mark,
+    filled: &FillSummary,
+    mut txn: Txn,
+) -> Result<(), CopyError> {
     let here = Mark { state: State::Complete, ..arriving.clone() };
-    let mut txn = Txn::new();
     txn.replace(Mark::KEY, filled.mark, here.encode());
     match commit(target, txn).await {
         Ok(_) => Ok(()),

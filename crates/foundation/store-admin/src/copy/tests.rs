@@ -278,9 +278,9 @@ fn complete_restore_starts_the_next_generation() {
             format: proto::release::Format::CURRENT,
         };
         let cut = File(file[..file.len() - 1].to_vec());
-        fill(&cut, &target, &arriving, &transform).await.unwrap_err();
+        fill(&cut, &target, &arriving, &transform, Txn::new()).await.unwrap_err();
         assert!(matches!(check(&target).await, Err(NotACell::Incomplete { .. })));
-        fill(&File(file), &target, &arriving, &transform).await.unwrap();
+        fill(&File(file), &target, &arriving, &transform, Txn::new()).await.unwrap();
         check(&target).await.unwrap();
         assert_eq!(
             contents(&target).await,

@@ -72,7 +72,7 @@ pub async fn copy(
     if left.is_none() {
         abandon(source, ends, &arriving, filled.revision).await?;
     }
-    fill::complete(target, &arriving, &filled).await?;
+    fill::complete(target, &arriving, &filled, Txn::new()).await?;
     Ok(filled)
 }
 

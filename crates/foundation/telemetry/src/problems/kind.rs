@@ -130,6 +130,7 @@ kinds! {
     PolicyProgramFailing "policy-program-failing" Warning "The scheduler's policy program fails."
     NatsUnreachable "nats-unreachable" Warning "A NATS server accepts no connection."
     DirectoryFailing "directory-failing" Warning "An LDAP directory is not synchronized, or only in part."
+    RestoreUnconfirmed "restore-unconfirmed" Warning "The cell is a restored copy, so it takes no backups and fences no node."
     BackupOverdue "backup-overdue" Warning "The cell has no recent backup."
     BackupFailed "backup-failed" Warning "The last backup of the cell has failed."
     ScheduledBackupFailed "scheduled-backup-failed" Warning "The scheduled backup of a server or a volume has failed, or was missed."

@@ -22,7 +22,7 @@ pub struct Backup {
     /// hosts. Any other path is a file for the records alone; an existing one is replaced once the new one is complete.
     #[arg(long, value_name = "DESTINATION")]
     pub to: Option<PathBuf>,
-    /// Afterwards delete all but this many of the destination's newest snapshots [default: delete none].
+    /// Afterwards delete all but this many of the newest snapshots of the cell's generation [default: delete none].
     #[arg(long, value_name = "COUNT")]
     pub keep: Option<NonZeroUsize>,
     /// A further file or directory of this host for the snapshot. May be repeated.
@@ -53,7 +53,7 @@ pub enum BackupCommand {
         /// The directory or bucket.
         destination: PathBuf,
     },
-    /// Delete old snapshots, and the data that only they need.
+    /// Delete old snapshots of all generations, and the data that only they need.
     Prune {
         /// The directory or bucket.
         destination: PathBuf,

@@ -9,14 +9,14 @@ use cell_backup::destination::Location;
 use cell_backup::extract;
 use cell_backup::files::ArchiveKind;
 use cell_backup::manifest::{Snapshot, checksum};
-use cell_backup::prune::PruneSummary;
+use cell_backup::prune::{PruneSummary, Retention};
 use cell_backup::repository::Repository;
 use cell_backup::schedule::{self, BackupStatus};
 use cell_backup::text::{count, size, time};
 use serde_json::{Value, json};
 use world::World;
 
-use super::source::RunningCell;
+use super::source::{RunningCell, refuse_copy};
 use super::{host_files, report};
 use crate::cli::args::{Backup, Output};
 use crate::cli::stdout;
@@ -84,6 +84,7 @@ async fn write_snapshot(
     }
     // A missing unlock key should not show only after all data was copied.
     home.check_authority()?;
+    Box::pin(refuse_copy(world, home)).await?;
     let repository = Repository::open_or_create(world, &location, &home.cell_id()).await?;
     let this_home = format!("{} {} {:?}", membership::machine(), home.path("").display(), home.cell.joined);
     let owner = format!("{}-{}", host_files::host_name(home).replace('/', "-"), &checksum(this_home.as_bytes())[..8]);
@@ -93,8 +94,9 @@ async fn write_snapshot(
     let (mut text, mut value) = report::of_snapshot(&repository, &created.snapshot);
     text.push_str(&format!("written to {location}: {} of new data\n", size(created.copied_bytes)));
     value["copied_bytes"] = created.copied_bytes.into();
+    let generation = Some(created.snapshot.manifest.generation());
     let pruned = match args.keep {
-        Some(keep) => cell_backup::prune::prune(&repository, keep, &owner).await.map(Some),
+        Some(keep) => cell_backup::prune::prune(&repository, Retention { keep, generation }, &owner).await.map(Some),
         None => Ok(None),
     };
     if let Ok(Some(summary)) = &pruned {
@@ -113,10 +115,15 @@ async fn write_snapshot(
 
 fn describe_prune(summary: &PruneSummary) -> String {
     let snapshots = count(summary.deleted_snapshots, "old snapshot");
-    match summary.freed_bytes {
+    let mut text = match summary.freed_bytes {
         Some(bytes) => format!("deleted {snapshots} and {} of data\n", size(bytes)),
         None => format!("deleted {snapshots}; another backup is running, so the next prune deletes their data\n"),
+    };
+    if summary.other_generation_snapshots > 0 {
+        let others = count(summary.other_generation_snapshots, "snapshot");
+        text.push_str(&format!("retained {others} of other generations, which only `mainstay backup prune` deletes\n"));
     }
+    text
 }
 
 /// `mainstay backup prune`.
@@ -128,7 +135,7 @@ pub(super) async fn prune(
 ) -> anyhow::Result<()> {
     let repository = Repository::open(world, location).await?;
     let owner = format!("command-{}", hex::encode(world.random::<8>()));
-    let summary = cell_backup::prune::prune(&repository, keep, &owner).await?;
+    let summary = cell_backup::prune::prune(&repository, Retention { keep, generation: None }, &owner).await?;
     stdout::print(output, &describe_prune(&summary), &json!(summary))?;
     Ok(())
 }

@@ -12,6 +12,8 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use cell_backup::create::{BlobStream, BlobUnavailable, Source};
 use cell_backup::files::EncryptedFiles;
+use config::keys::REPLACES_ORIGINAL;
+use config::restored::UnconfirmedRestore;
 use futures_util::StreamExt;
 use images::BlobRef;
 use parking_lot::Mutex;
@@ -21,7 +23,7 @@ use proto::audit::v1::log_service_client::LogServiceClient;
 use proto::image::v1::ReadRequest;
 use proto::image::v1::copies_service_client::CopiesServiceClient;
 use proto::operator::v1::operator_service_client::OperatorServiceClient;
-use proto::operator::v1::{BackupRequest, BackupResponse};
+use proto::operator::v1::{BackupRequest, BackupResponse, GetConfigRequest};
 use rpc::Target;
 use tonic::{Code, Status, Streaming};
 use world::World;
@@ -35,6 +37,18 @@ const ANSWER_WAIT_MAX: Duration = Duration::from_secs(10);
 /// Timeout for each further part of it.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
 const MESSAGE_BYTES_MAX: usize = 64 << 20;
+
+/// Refuses the backup of a restored copy, whose destination may be that of the original.
+pub(super) async fn refuse_copy(world: &World, home: &Home) -> anyhow::Result<()> {
+    let coordinator = Connection::open(world, home.into())?.coordinator().await?;
+    let mut client = OperatorServiceClient::new(coordinator.channel(ANSWER_WAIT_MAX));
+    // All values: the previous release refuses a request for a key that it does not know.
+    let values = coordinator.reply(client.get_config(GetConfigRequest::default()).await)?.values;
+    if values.iter().any(|it| it.key == REPLACES_ORIGINAL.spec().name && it.value != "true") {
+        return Err(UnconfirmedRestore).context("no backup was written");
+    }
+    Ok(())
+}
 
 /// A backup file of the store that a coordinator is sending.
 pub(super) struct RecordStream {

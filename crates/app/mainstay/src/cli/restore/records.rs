@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use anyhow::Context;
 use async_trait::async_trait;
 use cell_backup::inventory::Inventory;
+use config::restored::CONFIRM_COMMAND;
 use coordinator::CarryMode;
 use store::port::Snapshot;
 use store::{Generation, ReadError};
@@ -25,6 +26,11 @@ pub(super) fn unconfirmed(generation: Generation) -> anyhow::Error {
          keep their guests, and `mainstay status` lists those that the cell does not know. No other control plane of the \
          cell may run afterwards: nodes refuse it. To continue, add --yes-new-generation"
     )
+}
+
+/// The step that follows the start of a restored cell.
+pub(super) fn describe_confirmation() -> String {
+    format!("unless this is a rehearsal, resume backups, fencing and writes to buckets: {CONFIRM_COMMAND}")
 }
 
 /// The command that starts the control process of `home`.
@@ -94,7 +100,10 @@ impl RecordsFile<'_> {
             at: world.wall(),
             format: header.cell_format,
         };
-        let filled = store_admin::copy::fill(self, &*target.store, &arriving, &carry(CarryMode::Restored)).await;
+        // In the last commit, so that no crash leaves a cell that takes itself for the original.
+        let as_copy = config::restored::mark_as_copy();
+        let filled =
+            store_admin::copy::fill(self, &*target.store, &arriving, &carry(CarryMode::Restored), as_copy).await;
         let filled = filled.with_context(|| format!("the restore of revision {} did not complete", header.revision));
         target.close().await;
         filled.map(|_| generation)

@@ -126,7 +126,7 @@ fn next_steps(home: &Home, inventory: &Inventory) -> Vec<String> {
     });
     let start = format!("start this host: {}", records::start_command(home));
     let check = "nodes reconnect by themselves; check with `mainstay status` and `mainstay audit`".to_owned();
-    [start].into_iter().chain(rejoin).chain([check]).collect()
+    [start, records::describe_confirmation()].into_iter().chain(rejoin).chain([check]).collect()
 }
 
 struct RestoredData {

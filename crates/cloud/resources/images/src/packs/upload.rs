@@ -159,7 +159,7 @@ impl Images {
     /// remote replica, so that packs cannot accumulate on a small local disk.
     async fn replicate_pack(self: &Arc<Self>, blob: BlobRef) -> Result<(), PackError> {
         let (targets, needed) = self.replica_targets(blob.hash);
-        let mut missing = needed.max(usize::from(self.context.bucket().is_some()));
+        let mut missing = needed.max(usize::from(self.context.bucket().is_some() && self.context.owns_buckets()));
         let from = vec![self.context.name.clone()];
         let request = ReplicaRequest { hash: blob.hash, size_bytes: blob.size_bytes, from };
         let (mut targets, mut refusals) = (targets.iter(), Vec::new());

@@ -68,3 +68,18 @@ fn export_skips_a_lost_block_only_after_an_hour() {
         assert_eq!(exported(&cluster).await, [0, 1, 2, 3, 4, 10, 11, 12, 13, 14]);
     });
 }
+
+#[test]
+fn restored_copy_exports_only_after_its_confirmation() {
+    world_sim::run(async {
+        let mut cluster = Cluster::start(1).await;
+        cluster.configure("cell.replaces_original", "false");
+        cluster.configure("audit.bucket", "s3://audit");
+        cluster.write(5).await;
+        pass(120).await;
+        assert_eq!(exported(&cluster).await, numbers(0));
+        cluster.configure("cell.replaces_original", "true");
+        pass(120).await;
+        assert_eq!(exported(&cluster).await, numbers(5));
+    });
+}

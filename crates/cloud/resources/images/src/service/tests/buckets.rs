@@ -72,6 +72,32 @@ async fn one_copy_in_the_bucket_is_enough_if_one_is_wanted() {
 }
 
 #[tokio::test]
+async fn restored_copy_only_reads_its_bucket() {
+    let hub = Hub::new();
+    hub.buckets.create(BUCKET);
+    hub.configure(&[("image.bucket", BUCKET), ("image.copies", "1")]);
+    let images = hub.start("a").await;
+    let (id, hash) = active(&images).await;
+    until("the only copy is in the bucket", || hub.holders_on_disk(hash).is_empty()).await;
+    let original = hub.buckets.content(BUCKET);
+
+    hub.configure(&[("image.bucket", BUCKET), ("cell.replaces_original", "false")]);
+    until("it is read from the bucket", || !hub.holders_on_disk(hash).is_empty()).await;
+    assert_eq!(content(&images, hash, None).await, BYTES);
+    images.delete(&owner(), id).await.unwrap();
+    let added = queued(&images).await.id;
+    upload(&images, added, b"another image").await.unwrap();
+    until("the deleted blob is collected", || hub.holders_on_disk(hash).is_empty()).await;
+    let refusal = images.delete_object(&objects(&images).await[0]).await.unwrap_err().to_string();
+    assert!(refusal.contains("restored copy"), "{refusal}");
+    assert_eq!(hub.buckets.content(BUCKET), original);
+
+    hub.configure(&[("image.bucket", BUCKET)]);
+    let has_only_added = || matches!(&hub.buckets.content(BUCKET)[..], [name] if *name != original[0]);
+    until("the bucket has caught up", has_only_added).await;
+}
+
+#[tokio::test]
 async fn unreachable_bucket_is_replaced_by_a_replica() {
     let hub = Hub::new();
     hub.configure(&[("image.bucket", BUCKET)]);

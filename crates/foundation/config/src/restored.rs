@@ -1,0 +1,40 @@
+//! A restored cell is a copy until an operator confirms that it replaces the original, which may still run.
+//!
+//! The state is the value of [`REPLACES_ORIGINAL`], so it reaches every process, survives a move to another store, and has
+//! a history. Code that changes a system outside the cell calls [`check_confirmed`] first.
+
+use store::{Record, Txn};
+
+use crate::document::{Slot, StoredValue};
+use crate::keys::REPLACES_ORIGINAL;
+use crate::scope::Scope;
+use crate::settings::Settings;
+use crate::stored::ValueRecord;
+
+/// The command that confirms a restore.
+pub const CONFIRM_COMMAND: &str = "mainstay config set cell.replaces_original true";
+
+/// The cell must not change the resources of its original.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("this cell is a restored copy. If it replaces the original, and is no rehearsal, run `{CONFIRM_COMMAND}`")]
+pub struct UnconfirmedRestore;
+
+/// Checks that the cell owns the outside systems that its configuration names.
+///
+/// # Errors
+/// If it is a copy.
+pub fn check_confirmed(settings: &Settings) -> Result<(), UnconfirmedRestore> {
+    if settings.get(&REPLACES_ORIGINAL) { Ok(()) } else { Err(UnconfirmedRestore) }
+}
+
+/// The write that marks a store as a copy, for the commit that completes a restore.
+pub fn mark_as_copy() -> Txn {
+    let spec = REPLACES_ORIGINAL.spec();
+    let record = ValueRecord {
+        slot: Slot { key: spec.name.to_owned(), scope: Scope::Cell },
+        configured: StoredValue { schema: spec.schema, text: false.to_string() },
+    };
+    let mut txn = Txn::new();
+    txn.put(record.key(), record.encode());
+    txn
+}
