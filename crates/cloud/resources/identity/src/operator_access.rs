@@ -17,10 +17,15 @@ pub(crate) fn find_role_key(reader: &Reader<'_>, holder: &Actor) -> Option<Key> 
     Some(OperatorRole::key_for(holder)).filter(|key| reader.entry(key).is_some())
 }
 
+/// Whether the role is assigned to any user or group.
+pub(crate) fn has_any_role(reader: &Reader<'_>) -> bool {
+    reader.range(OperatorRole::all()).next().is_some()
+}
+
 /// The roles of `user` and of its groups.
 pub(crate) fn find_roles(reader: &Reader<'_>, user: &UserId) -> Result<Vec<OperatorRole>, DecodeError> {
     // This runs for every new token, and a user can have a thousand groups.
-    if reader.range(OperatorRole::all()).next().is_none() {
+    if !has_any_role(reader) {
         return Ok(Vec::new());
     }
     rights::actors_of(reader, user)?.iter().filter_map(|actor| find_role(reader, actor).transpose()).collect()

@@ -1,4 +1,4 @@
-//! Protects the records that decide who logs in as an operator.
+//! Protects the records that decide who logs in as an operator, and where clients send an operator's token.
 //!
 //! It examines every transaction of this crate, and not the routes, so a new route or a cascading deletion cannot miss it.
 //! It restricts only requests with a token. Logins, changes by the old password, RPCs and background work have their own proof.
@@ -9,10 +9,11 @@ use world::origin::ActorType;
 
 use crate::error::Error;
 use crate::index::MEMBERS_BY_GROUP;
-use crate::operator_access::{find_role, find_roles};
+use crate::operator_access::{find_role, find_roles, has_any_role};
 use crate::record::credential::TOTP;
 use crate::record::{
-    Actor, Domain, DomainConfig, Group, IdentityProvider, Mapping, Membership, OperatorRole, User, UserCredential,
+    Actor, Domain, DomainConfig, Endpoint, Group, IdentityProvider, Mapping, Membership, OperatorRole, Service, User,
+    UserCredential,
 };
 
 /// The sender of a request whose token is not a full operator's.
@@ -96,6 +97,10 @@ impl Requester {
             "an identity provider that logs operators in"
         } else if Change::<Mapping>::decode(reader, op)?.touches(|mapping| maps_operators(reader, &mapping.id))? {
             "the mapping of an identity provider that logs operators in"
+        } else if adds_token_recipient(reader, &Change::decode(reader, op)?)? {
+            "the URLs in the catalog, to which clients send operators' tokens"
+        } else if redirects_service(reader, &Change::decode(reader, op)?)? {
+            "the type or the state of a service whose endpoints would receive operators' tokens"
         } else {
             return Ok(None);
         };
@@ -130,6 +135,41 @@ fn changes_protected_link(reader: &Reader<'_>, change: &Change<User>) -> Result<
         return Ok(false);
     }
     change.touches(|user| try_any(&user.federated, |link| is_listed(reader, &link.provider)))
+}
+
+/// Whether clients would get a URL that the service does not offer yet. Deletions, regions and filters only select among
+/// existing URLs, and so are free.
+///
+/// The whole URL counts, not its host: a path can name an uploaded image or object, whose links a client would follow.
+fn adds_token_recipient(reader: &Reader<'_>, change: &Change<Endpoint>) -> Result<bool, DecodeError> {
+    let Some(after) = change.after.as_ref().filter(|_| has_any_role(reader)) else { return Ok(false) };
+    let is_offered = has_endpoint(reader, &after.service, |known| {
+        // An operator may have disabled it because its host is no longer trusted.
+        let is_revived = after.enabled && !known.enabled && known.is_external();
+        // The clients of another interface would send their tokens unencrypted over another network.
+        let is_exposed = after.interface != known.interface && known.url.starts_with("http:");
+        known.url == after.url && !is_revived && !is_exposed
+    })?;
+    Ok(!is_offered)
+}
+
+/// Whether existing endpoints would get the clients of another type, or return to the catalog.
+fn redirects_service(reader: &Reader<'_>, change: &Change<Service>) -> Result<bool, DecodeError> {
+    let Change { before: Some(before), after: Some(after) } = change else { return Ok(false) };
+    let is_revived = after.enabled && !before.enabled;
+    let is_redirected = |endpoint: &Endpoint| before.kind != after.kind || (is_revived && endpoint.is_external());
+    Ok(has_any_role(reader) && has_endpoint(reader, &after.id, is_redirected)?)
+}
+
+fn has_endpoint(
+    reader: &Reader<'_>,
+    service: &str,
+    condition: impl Fn(&Endpoint) -> bool,
+) -> Result<bool, DecodeError> {
+    try_any(reader.all::<Endpoint>(), |found| {
+        let (endpoint, _) = found?;
+        Ok(endpoint.service == service && condition(&endpoint))
+    })
 }
 
 fn has_role(reader: &Reader<'_>, group: &GroupId) -> Result<bool, DecodeError> {

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use auth::OperatorAccess::{self, Full, ReadOnly};
 use identity::federation::{Assertion, Federation};
-use identity::operators::{HolderName, Operators, RoleRequest};
+use identity::operators::{HolderName, Operators, RoleNote, RoleRequest};
 use identity::record::IdentityProvider;
 use serde_json::{Value, json};
 
@@ -39,10 +39,10 @@ impl Fixture {
         Fixture { cloud, admin, project, group, user }
     }
 
-    async fn assign(&self, access: OperatorAccess, providers: &[&str]) {
+    async fn assign(&self, access: OperatorAccess, providers: &[&str]) -> Vec<RoleNote> {
         let holder = HolderName { name: "ops".to_owned(), is_group: true, ..HolderName::default() };
         let providers = providers.iter().map(ToString::to_string).collect();
-        Operators::new(&self.cloud.identity).add_named(&RoleRequest { holder, access, providers }).await.unwrap();
+        Operators::new(&self.cloud.identity).add_named(&RoleRequest { holder, access, providers }).await.unwrap().notes
     }
 
     async fn read_access(&self, token: &str) -> Option<OperatorAccess> {
@@ -122,6 +122,50 @@ async fn admin_cannot_change_how_an_operator_logs_in() {
     cloud.check(&own, &format!("DELETE /groups/{group}"), Value::Null, 204).await;
     assert_eq!(Operators::new(&cloud.identity).list().await.unwrap(), []);
     assert_eq!(fixture.read_access(&own).await, None);
+}
+
+#[tokio::test]
+async fn admin_cannot_redirect_an_operators_token() {
+    const URL: &str = "http://swift.test/v1";
+    let fixture = Fixture::create().await;
+    let Fixture { cloud, admin, .. } = &fixture;
+    let describe = |service: &str, url: &str| json!({ "service_id": service, "interface": "internal", "url": url });
+    let listed = cloud.check(admin, "GET /endpoints", Value::Null, 200).await;
+    let built_in = listed["endpoints"][0]["id"].as_str().unwrap();
+    let swift = cloud.create(admin, "/services", "service", json!({ "type": "object-store" })).await;
+    let external = cloud.create(admin, "/endpoints", "endpoint", describe(&swift, URL)).await;
+    assert!(fixture.assign(Full, &[]).await.contains(&RoleNote::ExternalEndpoints));
+
+    let rival = cloud.create(admin, "/services", "service", json!({ "type": "dns" })).await;
+    for (kind, id, patch, status) in [
+        ("endpoint", built_in, json!({ "url": "https://thief.test" }), 403),
+        ("endpoint", built_in, json!({ "url": "https://thief.test", "enabled": false }), 403),
+        ("endpoint", built_in, json!({ "url": "$(public_endpoint)s@thief.test" }), 403),
+        ("endpoint", built_in, json!({ "url": "$(public_endpoint)s/image/v2/images/1/file?" }), 403),
+        ("endpoint", built_in, json!({ "enabled": false }), 200),
+        ("endpoint", built_in, json!({ "enabled": true, "url": listed["endpoints"][0]["url"] }), 200),
+        ("service", &rival, json!({ "type": "compute" }), 200),
+        ("endpoint", &external, json!({ "service_id": rival }), 403),
+        ("endpoint", &external, json!({ "interface": "public" }), 403),
+        ("endpoint", &external, json!({ "region_id": "south", "enabled": false }), 200),
+        ("endpoint", &external, json!({ "enabled": true }), 403),
+        ("service", &swift, json!({ "type": "compute" }), 403),
+        ("service", &swift, json!({ "name": "swift", "enabled": false }), 200),
+        ("service", &swift, json!({ "enabled": true }), 403),
+    ] {
+        cloud.check(admin, &format!("PATCH /{kind}s/{id}"), json!({ kind: patch }), status).await;
+    }
+    for endpoint in [describe(&rival, "https://thief.test"), describe(&rival, URL), describe(&swift, URL)] {
+        fixture.assert_refused(admin, "POST /endpoints", json!({ "endpoint": endpoint })).await;
+    }
+
+    let operator = cloud.token("olga", "Secret-1", "tools").await;
+    for token in [&operator, admin] {
+        cloud.create(token, "/endpoints", "endpoint", describe(&swift, "https://new.test")).await;
+    }
+    for call in [format!("DELETE /endpoints/{external}"), format!("DELETE /services/{swift}")] {
+        cloud.check(admin, &call, Value::Null, 204).await;
+    }
 }
 
 #[tokio::test]

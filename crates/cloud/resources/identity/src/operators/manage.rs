@@ -10,10 +10,12 @@ use super::holder::{Assignment, HolderName};
 use crate::commit::{Decision, require};
 use crate::error::Error;
 use crate::index::MEMBERS_BY_GROUP;
-use crate::operator_access::{find_role, find_roles};
+use crate::operator_access::{find_role, find_roles, has_any_role};
 use crate::ops::depend_on;
 use crate::privilege::bootstrap_project;
-use crate::record::{Actor, DEFAULT_DOMAIN, Domain, Group, IdentityProvider, OperatorRole, Project, Source, User};
+use crate::record::{
+    Actor, DEFAULT_DOMAIN, Domain, Endpoint, Group, IdentityProvider, OperatorRole, Project, Source, User,
+};
 use crate::service::Identity;
 
 /// A request for an assignment.
@@ -47,6 +49,8 @@ pub enum RoleNote {
     NoProvider,
     /// The user also has the role through this group.
     Inherited(Assignment),
+    /// The catalog, which was unprotected until this first assignment, has URLs outside the cell.
+    ExternalEndpoints,
 }
 
 impl fmt::Display for RoleNote {
@@ -59,6 +63,9 @@ impl fmt::Display for RoleNote {
             RoleNote::NoProvider => {
                 f.write_str("single sign-on cannot be used for this role. To allow it, add --provider NAME")
             }
+            RoleNote::ExternalEndpoints => f.write_str(
+                "clients will send operators' tokens to URLs outside the cell: check `openstack endpoint list`",
+            ),
             RoleNote::Inherited(group) => {
                 write!(f, "the user is a {} operator through the group {:?}", group.role.access.as_str(), group.name)
             }
@@ -221,6 +228,9 @@ fn collect_notes(reader: &Reader<'_>, role: &OperatorRole) -> Result<Vec<RoleNot
     }
     if role.providers.is_empty() && reader.all::<IdentityProvider>().next().is_some() {
         notes.push(RoleNote::NoProvider);
+    }
+    if !has_any_role(reader) && reader.all::<Endpoint>().flatten().any(|(endpoint, _)| endpoint.is_external()) {
+        notes.push(RoleNote::ExternalEndpoints);
     }
     Ok(notes)
 }

@@ -167,6 +167,11 @@ pub struct Endpoint {
 pub const PUBLIC_ENDPOINT: &str = "$(public_endpoint)s";
 
 impl Endpoint {
+    /// Whether the URL may be outside this cell. Without a slash, the text after the placeholder can name another host.
+    pub(crate) fn is_external(&self) -> bool {
+        !self.url.strip_prefix(PUBLIC_ENDPOINT).is_some_and(|path| path.starts_with('/'))
+    }
+
     /// The URL for a client that reaches the API at `public`.
     pub fn url_at(&self, public: &str) -> String {
         self.url.replace(PUBLIC_ENDPOINT, public)

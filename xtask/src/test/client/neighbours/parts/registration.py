@@ -55,6 +55,8 @@ def check_page(lab: Lab, cell: Cell) -> None:
 
 
 def check_adoption(lab: Lab, cell: Cell) -> None:
+    # The cell has operators, so the role `admin` alone adds no URL to the catalog.
+    cell.mainstay("operator", "add", "admin")
     lab.run_script(BY_HAND, cell.read_openrc())
     cell.mainstay("config", "set", "identity.domain_grantable_roles", "clerk")
     token = token_of(cell.log_in("heat", "first", scope=SCOPE))
