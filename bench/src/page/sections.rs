@@ -66,7 +66,7 @@ pub const LARGE: Run = Run::new("scale --layout tenth --phase lists,idle,agents,
 
 pub const HEADLINES: &[Headline] = &[
     Headline {
-        label: "servers created until `ACTIVE`, on a cluster's store: three etcd members, 500 nodes",
+        label: "servers created until `ACTIVE`, by one control process on three etcd members without TLS, with 500 nodes",
         run: CLUSTER,
         measure: "servers created to ACTIVE",
     },
@@ -91,7 +91,7 @@ pub const HEADLINES: &[Headline] = &[
         measure: "tenth: failover: longest time without a write",
     },
     Headline {
-        label: "requests with nine reads to one create, on three etcd members",
+        label: "requests with nine reads to one create, by one control process on three etcd members",
         run: MIXED_ON_CLUSTER,
         measure: "mixed requests",
     },

@@ -16,6 +16,27 @@ const COMMANDS: [(&str, &str); 2] = [
 ];
 const ETCD: &str = include_str!("../../../../../../packaging/systemd/mainstay-etcd.service");
 
+/// The traffic that no option of its own describes.
+const BETWEEN_HOSTS: &str = "## Between hosts
+
+| port | protocol | purpose |
+| --- | --- | --- |
+| 5010 | UDP | VXLAN of tenant networks, on the port number of the agent's `--rpc-listen` |
+| 5011 | UDP | WireGuard, on the next port, unless `network.encryption` is off |
+| 10809 to 14808 | TCP | NBD exports of volumes, and migrations, on all addresses of a node |
+| none | ICMP, ICMPv6 | probes of the paths between nodes |
+| none | IP protocol 112 | VRRP between control hosts, for a virtual IP |
+
+## Host firewalls
+
+`mainstay status` does not detect a firewall that breaks these rules.
+
+- Accept input on the WireGuard device, `msw*`. VXLAN arrives there from IPv6 addresses outside the hosts' subnet.
+- If `br_netfilter` is loaded, as by Docker, accept forwarding on the bridges of physical networks.
+- Restart the agent after `nft flush ruleset`, which `nftables.service` runs. It removes the table that restricts VXLAN's senders.
+
+";
+
 pub(super) fn page() -> String {
     let mut page = format!(
         "# Ports\n\n{NOTE}The services of the Debian package listen on these ports. Options in `/etc/mainstay` [change them](../operator/configuration.md#services). \
@@ -46,7 +67,7 @@ pub(super) fn page() -> String {
          | server | port | clients |\n| --- | --- | --- |\n\
          | etcd | {clients} | control processes |\n| etcd | {peers} | other members of etcd |\n\
          | NATS | {NATS} | control processes and subscribers |\n| NATS | {NATS_PEERS} | other servers of NATS |\n\n\
-         ## For guests\n\nAgents answer the guests of their nodes: DHCP on UDP ports 67 and 547, DNS on port 53 over UDP and TCP, and metadata on TCP port \
+         {BETWEEN_HOSTS}## For guests\n\nAgents answer the guests of their nodes: DHCP on UDP ports 67 and 547, DNS on port 53 over UDP and TCP, and metadata on TCP port \
          80. These ports are open only inside the guests' networks.\n"
     );
     page
