@@ -438,6 +438,7 @@ pub(crate) async fn judge(cell: &Cell, oracle: &Mutex<Oracle>, restarted: bool) 
     };
     let (images, bucket) = (cell.blobs.content().await, cell.blobs.in_bucket().await);
     let files = Files { images, bucket, exports: cell.scratch.names(), restarted, damage: cell.damage.lock().clone() };
+    let view = view.complete().await;
     let oracle = oracle.lock();
     view.peek(|reader| match Scene::new(reader, &cell.machine, cell.nodes(), &oracle, files) {
         Ok(scene) => invariants::check(&scene).into_iter().chain(cell.offers.violation(reader)).collect(),

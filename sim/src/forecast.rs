@@ -58,7 +58,7 @@ impl Scene {
         let up = BTreeSet::from_iter(self.cell.nodes());
         let lost = BTreeSet::from([node.clone()]);
         let (each, planned) = ask(&self.cell, |control, cx| async move {
-            let view = control.migrations.view();
+            let view = &control.migrations.view().complete().await;
             let each = migration::forecast::lose_each(cx.world(), view, &up).await?;
             Ok((each, migration::forecast::lose(cx.world(), view, &up, &lost).await?))
         })
@@ -99,8 +99,8 @@ impl Scene {
         let up = BTreeSet::from_iter(self.cell.nodes());
         let name = node.clone();
         let planned = ask(&self.cell, |control, cx| async move {
-            let view = control.migrations.view();
-            let mut planner = Planner::load(view, &up).await;
+            let view = &control.migrations.view().complete().await;
+            let mut planner = Planner::load(view, &up);
             let mut planned =
                 view.peek(|reader| planner.describe(reader, &name, Reason::Drain, reader.revision().as_u64()))?;
             planner.assign(&mut planned);
@@ -118,7 +118,9 @@ impl Scene {
         let up = BTreeSet::from_iter(self.cell.nodes());
         let limit = 1 + self.rng.index(6);
         let planned = ask(&self.cell, |control, cx| async move {
-            let proposal = migration::rebalance::propose(cx.world(), control.migrations.view(), &up, limit).await?;
+            let proposal =
+                migration::rebalance::propose(cx.world(), &control.migrations.view().complete().await, &up, limit)
+                    .await?;
             control.migrations.rebalance(&cx, &proposal, 2).await?;
             Ok([proposal.from_spares, proposal.from_full_nodes].concat())
         })

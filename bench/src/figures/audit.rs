@@ -43,7 +43,7 @@ pub async fn measure(settings: &Settings) -> anyhow::Result<Vec<Row>> {
     let own = Identity { cell: "bench".into(), role: Role::Coordinator, name: "main".into() };
     let archive = audit_archive::start(Context {
         folder: dir.path().join("audit"),
-        view: Arc::clone(&view),
+        view: view.complete().await,
         ring: Ring::new(&world, own.to_string()),
         peers: Arc::new(NoPeers),
         directory: names::Directory::new(),
@@ -110,7 +110,7 @@ fn entry(world: &World, number: u64) -> Entry {
 }
 
 /// Commits all entries, and waits until they have left the store.
-async fn fill(world: &World, view: &View) -> anyhow::Result<()> {
+async fn fill(world: &World, view: &Arc<View>) -> anyhow::Result<()> {
     for first in (0..ENTRIES).step_by(PER_COMMIT as usize) {
         let mut txn = Txn::new();
         for entry in (first..first + PER_COMMIT).map(|number| StoredEntry(entry(world, number))) {
@@ -120,7 +120,7 @@ async fn fill(world: &World, view: &View) -> anyhow::Result<()> {
         if (first + PER_COMMIT).is_multiple_of(WAVE) {
             view.reach(revision).await?;
             let deadline = world.now() + Duration::from_secs(120);
-            while view.peek(|reader| reader.range(StoredEntry::all()).next().is_some()) {
+            while view.complete().await.peek(|reader| reader.range(StoredEntry::all()).next().is_some()) {
                 ensure!(world.now() < deadline, "the entries stay in the store");
                 world.sleep(Duration::from_millis(20)).await;
             }

@@ -188,13 +188,14 @@ impl ControlProcess {
         let recorded = Arc::clone(&recorder) as Arc<dyn Store>;
         let store: Arc<dyn Store> = Arc::new(store_format::Guard::new(recorded, records::required_format));
         let view = View::open(world, Arc::clone(&store), indexes()).await.map_err(|error| error.to_string())?;
+        let view = view.complete().await;
         recorder.attach(&view);
         routes = routes.add_service(store_remote::views::service(&view));
         let mut local_scheduler = None;
         if self.plays(Role::Scheduler) {
             let scheduler = Scheduler::start(scheduler::Context {
                 world: world.clone(),
-                view: Arc::clone(&view),
+                view: view.clone(),
                 directory: Arc::clone(directory),
                 settings: config::Settings::defaults(),
                 connector: None,

@@ -39,7 +39,7 @@ impl Control {
         let view = self.servers.view();
         loop {
             let seen = view.revision();
-            if view.peek(|reader| reader.count(UndoRun::all())) > 0 {
+            if view.complete().await.peek(|reader| reader.count(UndoRun::all())) > 0 {
                 return self.undos().start();
             }
             view.changed(&[UndoRun::TABLE], seen).await;
@@ -51,7 +51,7 @@ impl Control {
             let world = self.ring.world();
             let view = self.servers.view();
             let settings = config::Settings::defaults();
-            settings.take(view.peek(config::source::document));
+            settings.take(view.try_complete().expect("the process has started").peek(config::source::document));
             follow_configuration(world, view, &settings);
             let statuses = Statuses::new(&self.directory, &settings);
             statuses.follow(&self.ring, &self.importer.peers);

@@ -73,7 +73,9 @@ impl Services {
             self.identities.lock().insert(daemon, identity);
             return routes;
         }
+        let view = view.try_complete().expect("coordinators start after the load");
         let fencing = AutomaticFencing {
+            view: view.clone(),
             programs: FencePrograms::new(&world, &settings, self.fence_devices.path().to_owned()),
             migrations: migration::Migrations::new(&view, &owners),
             ring: Arc::clone(&ring),

@@ -12,7 +12,7 @@ use node_spec::VolumeId;
 use placement::provider::{MEMORY_MB, VCPU, used_key};
 use placement::{Inventory, Node, Provider, ProviderId};
 use servers::{Server, ServerGroup, ServerGroupId, ServerId};
-use store::{KeyRange, Record, Store, Txn, View};
+use store::{CompleteView, KeyRange, Record, Store, Txn, View};
 use volumes::{Attachment, VolumeRecord};
 use world::World;
 use world::ids::uuid::Uuid;
@@ -41,7 +41,7 @@ pub struct LargeCell {
     /// The simulated world.
     pub world: World,
     /// The view.
-    pub view: Arc<View>,
+    pub view: CompleteView,
     /// The names of the nodes.
     pub nodes: BTreeSet<String>,
 }
@@ -97,7 +97,7 @@ async fn build(small: &Cell, template: &Template, scale: Scale) -> anyhow::Resul
         store.commit(txn).await?;
         nodes.insert(node.name);
     }
-    Ok(LargeCell { view: View::open(&world, store, indexes()).await?, world, nodes })
+    Ok(LargeCell { view: View::open(&world, store, indexes()).await?.complete().await, world, nodes })
 }
 
 /// The records of one server and its node.

@@ -15,7 +15,7 @@ use proto::diagnostics::v1::{FindSubjectsRequest, FindSubjectsResponse};
 use serde_json::{Value, json};
 use servers::list::{self, Existence, ListEntry, ListScope};
 use servers::{Migration, Server, ServerId};
-use store::{Entry, Key, KeyRange, Reader, Record, View};
+use store::{CompleteView, Entry, Key, KeyRange, Reader, Record, View};
 use world::{Wall, World};
 
 use self::related::{StoreEntry, copy_range, render};
@@ -59,14 +59,19 @@ impl Provider for RecordFiles {
 
     async fn find_subjects(&self, request: &FindSubjectsRequest) -> FindSubjectsResponse {
         let now = self.world.wall();
-        self.view.peek(|reader| find(reader, request, now))
+        // `collect` reports a view that is still loading.
+        self.view.complete_soon().await.map(|view| view.peek(|reader| find(reader, request, now))).unwrap_or_default()
     }
 
     async fn collect(&self, request: &Request, part: &mut Part) {
         if !request.includes_records {
             return;
         }
-        if let ((), Some(stale)) = self.view.read_or_peek(|_| ()).await {
+        let view = match self.view.complete_soon().await {
+            Ok(view) => view,
+            Err(error) => return part.omit(format_args!("the records are missing: {error}")),
+        };
+        if let ((), Some(stale)) = view.read_or_peek(|_| ()).await {
             let as_of = diagnostics::timestamp(stale.as_of);
             part.omit(format_args!(
                 "the records are as of {as_of}, because the store does not answer: {}",
@@ -76,7 +81,7 @@ impl Provider for RecordFiles {
         let mut subjects = request.subjects.clone();
         if !request.only_subjects {
             let now = self.world.wall();
-            let (newest, count) = self.view.peek(|reader| {
+            let (newest, count) = view.peek(|reader| {
                 reader.skip_unreadable();
                 let newest = list::in_order(reader, Existence::All, ListScope::All, None, now, |_| true).flatten();
                 let newest: Vec<String> = newest.take(SUBJECTS_MAX).map(|server| server.id.to_string()).collect();
@@ -90,13 +95,13 @@ impl Provider for RecordFiles {
                 ));
             }
         }
-        let records = related::records(&self.view, &subjects, part).await;
+        let records = related::records(&view, &subjects, part).await;
         part.add_lines("cell/records.jsonl", &records, Value::clone).await;
-        self.add_operations(request, part).await;
+        add_operations(&view, request, part).await;
         let mut inventory = Vec::new();
         for table in INVENTORY {
             let range = KeyRange::prefix(table.as_bytes());
-            let entries = self.view.peek(|reader| copy_range(reader, range, ENTRIES_PER_TABLE_MAX));
+            let entries = view.peek(|reader| copy_range(reader, range, ENTRIES_PER_TABLE_MAX));
             if entries.len() == ENTRIES_PER_TABLE_MAX {
                 part.omit(format_args!(
                     "cell/inventory.jsonl has only the first {ENTRIES_PER_TABLE_MAX} keys of {table}"
@@ -108,28 +113,25 @@ impl Provider for RecordFiles {
     }
 }
 
-impl RecordFiles {
-    async fn add_operations(&self, request: &Request, part: &mut Part) {
-        let entries: Vec<StoreEntry> = self.view.peek(|reader| match request.only_subjects {
-            true => request.subjects.iter().flat_map(|subject| operations_of(reader, subject)).collect(),
-            false => copy_range(reader, Operation::all(), OPERATIONS_MAX),
-        });
-        if entries.len() == OPERATIONS_MAX {
-            part.omit(format_args!("cell/operations.jsonl is limited to {OPERATIONS_MAX} running operations"));
-        }
-        part.add_lines("cell/operations.jsonl", &entries, |(key, entry)| self.with_journal(key, entry)).await;
+async fn add_operations(view: &CompleteView, request: &Request, part: &mut Part) {
+    let entries: Vec<StoreEntry> = view.peek(|reader| match request.only_subjects {
+        true => request.subjects.iter().flat_map(|subject| operations_of(reader, subject)).collect(),
+        false => copy_range(reader, Operation::all(), OPERATIONS_MAX),
+    });
+    if entries.len() == OPERATIONS_MAX {
+        part.omit(format_args!("cell/operations.jsonl is limited to {OPERATIONS_MAX} running operations"));
     }
+    part.add_lines("cell/operations.jsonl", &entries, |(key, entry)| with_journal(view, key, entry)).await;
+}
 
-    fn with_journal(&self, key: &Key, entry: &Entry) -> Value {
-        let mut line = render(key, entry, None);
-        if let Ok((operation, _)) = Operation::decode_entry(entry) {
-            let journal =
-                self.view.peek(|reader| copy_range(reader, JournalEntry::of(operation.id), JOURNAL_ENTRIES_MAX));
-            let journal: Vec<Value> = journal.iter().map(|(key, entry)| render(key, entry, Some(&operation))).collect();
-            line["journal"] = json!(journal);
-        }
-        line
+fn with_journal(view: &CompleteView, key: &Key, entry: &Entry) -> Value {
+    let mut line = render(key, entry, None);
+    if let Ok((operation, _)) = Operation::decode_entry(entry) {
+        let journal = view.peek(|reader| copy_range(reader, JournalEntry::of(operation.id), JOURNAL_ENTRIES_MAX));
+        let journal: Vec<Value> = journal.iter().map(|(key, entry)| render(key, entry, Some(&operation))).collect();
+        line["journal"] = json!(journal);
     }
+    line
 }
 
 /// The running and the queued operation of `subject`.

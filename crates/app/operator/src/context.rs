@@ -13,7 +13,7 @@ use pki::Identity;
 use proto::agent::v1::agent_service_client::AgentServiceClient;
 use proto::operator::v1::LastAudit;
 use rpc::{Channel, Health, Peers, Target};
-use store::View;
+use store::CompleteView;
 use telemetry::{Cx, Ring};
 use tonic::Status;
 
@@ -38,7 +38,7 @@ pub struct Context {
     /// The identity of this process.
     pub own: Identity,
     /// The view of the store.
-    pub view: Arc<View>,
+    pub view: CompleteView,
     /// The size of the store, and its limits.
     pub space: Arc<store_admin::space::Monitor>,
     /// The recent spans of this process.

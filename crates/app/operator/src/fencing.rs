@@ -8,10 +8,8 @@ mod evidence;
 mod file;
 mod programs;
 
-use std::sync::Arc;
-
 use placement::Node;
-use store::View;
+use store::CompleteView;
 use telemetry::problems::ProblemKind;
 
 pub use automatic::AutomaticFencing;
@@ -20,8 +18,8 @@ pub use programs::FencePrograms;
 
 impl FencePrograms {
     /// Adds the problems of the fence files to the health report of the process.
-    pub fn report_problems(self, view: &Arc<View>, health: &rpc::Health) {
-        let view = Arc::clone(view);
+    pub fn report_problems(self, view: &CompleteView, health: &rpc::Health) {
+        let view = view.clone();
         health.add_problem_source(ProblemKind::FenceFileInvalid, move || {
             self.problems(|name| view.peek(|reader| !matches!(reader.get::<Node>(name), Ok(None))))
         });

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use migration::forecast::{NodeForecast, lose_each};
 use parking_lot::Mutex;
-use store::{Revision, View};
+use store::{CompleteView, Revision};
 use world::{Mono, World};
 
 /// A computation is followed by a pause of this many times its duration, which limits it to a tenth of a core.
@@ -45,7 +45,7 @@ impl ForecastCache {
     /// A current forecast if one is ready within `wait_max`, or else the latest.
     pub(crate) async fn get(
         &self,
-        view: &Arc<View>,
+        view: &CompleteView,
         world: &World,
         up: &BTreeSet<String>,
         wait_max: Duration,
@@ -56,7 +56,7 @@ impl ForecastCache {
         }
         let now = world.now();
         let start = previous.as_ref().map_or(now, |forecast| forecast.pause_end().max(now));
-        self.refresh(Arc::clone(view), world.clone(), up.clone(), start);
+        self.refresh(view.clone(), world.clone(), up.clone(), start);
         if previous.is_none_or(|forecast| start + forecast.duration <= now + wait_max) {
             drop(world.timeout(wait_max, self.computing.lock()).await);
         }
@@ -64,13 +64,12 @@ impl ForecastCache {
     }
 
     /// Computes a forecast from `start` on, unless a computation is pending.
-    fn refresh(&self, view: Arc<View>, world: World, up: BTreeSet<String>, start: Mono) {
+    fn refresh(&self, view: CompleteView, world: World, up: BTreeSet<String>, start: Mono) {
         let Ok(computing) = Arc::clone(&self.computing).try_lock_owned() else { return };
         let latest = Arc::clone(&self.latest);
         world.clone().spawn("forecast", async move {
             world.sleep_until(start).await;
             // The time to load the view must not lengthen the pause.
-            view.complete().await;
             let began = world.now();
             let revision = view.revision();
             match lose_each(&world, &view, &up).await {
@@ -89,7 +88,7 @@ impl ForecastCache {
 #[cfg(test)]
 mod tests {
     use placement::{Node, ProviderId};
-    use store::{Record, Txn};
+    use store::{Record, Txn, View};
 
     use super::*;
 
@@ -98,6 +97,7 @@ mod tests {
         world_sim::run(async {
             let world = world_sim::world();
             let view = View::open(&world, Arc::new(store::memory::open(&world)), records::indexes()).await.unwrap();
+            let view = view.complete().await;
             let cache = ForecastCache::default();
             let up = BTreeSet::from(["n1".to_owned()]);
             let wait = Duration::from_secs(60);

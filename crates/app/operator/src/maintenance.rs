@@ -162,8 +162,8 @@ fn check_concurrency(concurrency: u32) -> Result<u32, Status> {
 impl Service {
     /// The servers of `node`, with the destinations that a drain or a fence would choose now.
     async fn plan_destinations(&self, node: &str, reason: Reason) -> Result<Vec<wire::PlannedServer>, DecodeError> {
-        let view = self.migrations.view();
-        let mut planner = Planner::load(view, &nodes_up(&self.directory)).await;
+        let view = &self.migrations.view().complete().await;
+        let mut planner = Planner::load(view, &nodes_up(&self.directory));
         let mut servers = view.peek(|reader| planner.describe(reader, node, reason, reader.revision().as_u64()))?;
         planner.assign(&mut servers);
         let to_wire = |it: PlannedServer| {
@@ -260,7 +260,7 @@ impl MaintenanceService for Service {
         let params = request.into_inner();
         let concurrency = check_concurrency(params.concurrency)?;
         let limit = rebalance::check_limit(params.migrations_max)?;
-        let view = self.migrations.view();
+        let view = &self.migrations.view().complete().await;
         let revision = view.read(|reader| reader.revision()).await.map_err(unavailable)?;
         let up = nodes_up(&self.directory);
         let proposal = migration::rebalance::propose(cx.world(), view, &up, limit).await.map_err(damaged)?;

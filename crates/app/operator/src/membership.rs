@@ -7,7 +7,7 @@ use members::Member;
 use names::{Listing, Status};
 use pki::Role;
 use placement::Node;
-use store::{Reader, View};
+use store::{CompleteView, Reader};
 
 /// The processes that belong to the cell.
 pub(crate) fn list_expected(reader: &Reader<'_>) -> BTreeSet<(Role, String)> {
@@ -23,7 +23,7 @@ pub(crate) fn list_expected(reader: &Reader<'_>) -> BTreeSet<(Role, String)> {
 }
 
 /// Drops the listings of removed processes.
-pub(crate) fn omit_removed(view: &View, mut listings: Vec<Arc<Listing>>) -> Vec<Arc<Listing>> {
+pub(crate) fn omit_removed(view: &CompleteView, mut listings: Vec<Arc<Listing>>) -> Vec<Arc<Listing>> {
     if listings.iter().any(|listing| listing.status != Status::Alive) {
         let expected = view.peek(list_expected);
         listings.retain(|listing| {

@@ -17,7 +17,7 @@ use proto::scheduler::v1::reasons_service_client::ReasonsServiceClient;
 use rpc::{Channel, Target};
 use servers::group::POLICIES;
 use servers::{Flavor, Needs, ReservationId, Server, ServerGroup, needs};
-use store::{Batch, DecodeError, Reader, Record, View, Watch, WatchError};
+use store::{Batch, CompleteView, DecodeError, Reader, Record, Watch, WatchError};
 use telemetry::Cx;
 use tonic::{Request, Response, Status};
 use world::{BoxFuture, World};
@@ -267,7 +267,7 @@ fn wanted(reader: &Reader<'_>, asked: &wire::SimulatePlacementRequest) -> Result
 type PlacementStream = Pin<Box<dyn Stream<Item = Result<wire::WatchPlacementsResponse, Status>> + Send>>;
 
 /// Streams the servers that currently have a claim, then each one that is added or removed.
-async fn watch(world: &World, view: &Arc<View>) -> Result<PlacementStream, Status> {
+async fn watch(world: &World, view: &CompleteView) -> Result<PlacementStream, Status> {
     let current = view.read(|reader| {
         let claims = reader.all::<Claim>().filter_map(Result::ok).map(|(claim, _)| claim);
         (reader.revision(), claims.filter_map(|claim| placed(reader, &claim)).collect())
@@ -276,8 +276,8 @@ async fn watch(world: &World, view: &Arc<View>) -> Result<PlacementStream, Statu
     let watch_result = |error: WatchError| unavailable(error);
     let claims = view.store().watch(&Claim::all(), revision).await.map_err(watch_result)?;
     let first = wire::WatchPlacementsResponse { at_us: world.wall().as_micros(), came: added, went: Vec::new() };
-    let state = (world.clone(), Arc::clone(view), claims);
-    let later = stream::unfold(state, |(world, view, mut claims): (World, Arc<View>, Box<dyn Watch>)| async move {
+    let state = (world.clone(), view.clone(), claims);
+    let later = stream::unfold(state, |(world, view, mut claims): (World, CompleteView, Box<dyn Watch>)| async move {
         let watch_result = claims.next().await.ok()?;
         let change = view.peek(|reader| changes(reader, &watch_result));
         Some((Ok(wire::WatchPlacementsResponse { at_us: world.wall().as_micros(), ..change }), (world, view, claims)))

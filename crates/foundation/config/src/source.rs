@@ -134,14 +134,15 @@ impl Source {
     /// Returns the present configuration the first time, then each newer one; if there were several meanwhile, only the newest.
     /// May be dropped while it waits, without losing any.
     pub async fn next(&mut self) -> Document {
+        let view = self.view.complete().await;
         loop {
-            let (seen, now) = self.view.peek(|reader| (reader.revision(), revision(reader)));
+            let (seen, now) = view.peek(|reader| (reader.revision(), revision(reader)));
             if self.last_returned.is_none_or(|last_returned| now > last_returned) {
-                let document = self.view.peek(document);
+                let document = view.peek(document);
                 self.last_returned = Some(Revision::from_u64(document.revision));
                 return document;
             }
-            self.view.changed(SOURCES, seen).await;
+            view.changed(SOURCES, seen).await;
         }
     }
 }

@@ -53,7 +53,7 @@ impl Cell {
     }
 
     fn document(&self) -> Document {
-        self.view.peek(source::document)
+        self.view.try_complete().unwrap().peek(source::document)
     }
 
     /// All values, as `key@scope=value`.
@@ -62,7 +62,7 @@ impl Cell {
     }
 
     fn history(&self) -> Vec<(Change, u64)> {
-        let history = self.view.peek(source::history).unwrap();
+        let history = self.view.try_complete().unwrap().peek(source::history).unwrap();
         history.into_iter().map(|(change, revision)| (change, revision.as_u64())).collect()
     }
 

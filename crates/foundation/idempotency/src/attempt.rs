@@ -14,7 +14,7 @@
 use async_trait::async_trait;
 use bytes::Bytes;
 use parking_lot::Mutex;
-use store::{CommitError, CommitHook, Op, Precondition, Record, Revision, Store, Txn};
+use store::{CommitError, CommitHook, Op, Precondition, ReadError, Record, Revision, Store, Txn};
 
 use crate::Once;
 use crate::name::Name;
@@ -62,13 +62,13 @@ enum State {
 impl Attempt {
     /// An attempt at the request with this digest. The deciding transaction is the one that creates a record in
     /// `deciding_table`; if `None`, the first one.
-    pub fn new(
+    pub async fn new(
         once: &Once,
         name: &Name,
         digest: &[u8],
         request_id: &str,
         deciding_table: Option<&'static str>,
-    ) -> Attempt {
+    ) -> Result<Attempt, ReadError> {
         let world = &once.world;
         let blank = IdempotencyRecord {
             name: name.to_string(),
@@ -80,14 +80,14 @@ impl Attempt {
             answer: Bytes::new(),
             charge: 0,
         };
-        Attempt {
+        Ok(Attempt {
             name: name.to_string(),
             counter: name.counter(),
-            limit_kib: once.limit_kib(name),
+            limit_kib: once.limit_kib(name).await?,
             deciding_table,
             blank,
             state: Mutex::new(State::Open),
-        }
+        })
     }
 
     /// Continues a request that has partly happened: everything else that is created is added to its record.

@@ -76,13 +76,13 @@ impl Once {
 
     /// The limit on the records of the owner of `name`, in KiB; most take one. At the limit, new requests with a key are
     /// refused until the oldest records expire: removing them earlier would silently break idempotency.
-    pub fn limit_kib(&self, name: &Name) -> u64 {
-        self.view.peek(|reader| {
+    pub async fn limit_kib(&self, name: &Name) -> Result<u64, ReadError> {
+        Ok(self.view.complete_soon().await?.peek(|reader| {
             let max = config::source::cell_integer(reader, config::keys::LIMIT_IDEMPOTENCY_KIB.spec());
             let domain = reader.tally().map(|tally| tally.domain_account(OwnerKind::Project, &name.owner));
             let domain_kib = domain.map_or(0, |domain| domain.in_table(IdempotencyRecord::TABLE).bytes / 1024);
             if domain_kib < max * OWNERS_PER_DOMAIN { max } else { max.min(RESERVED_RECORDS) }
-        })
+        }))
     }
 
     /// The record of `name`, and the revision at which it was written. Linearizable.
@@ -133,7 +133,8 @@ impl Once {
         // After a whole retention, the records from before this process are old by any clock. Waiting for a confirmation
         // would let the later ones fill their owners' limits.
         let now = if self.world.now().since(Mono::START) > RETENTION { time.estimate() } else { time.earliest() };
-        let mut oldest = self.view.peek(|reader| oldest(reader, owner, now));
+        // During the load, they are left to a later request.
+        let mut oldest = self.view.try_peek(|reader| oldest(reader, owner, now)).unwrap_or_default();
         let mut drawn = Vec::new();
         while !oldest.is_empty() && drawn.len() < REMOVED_AT_ONCE {
             let at = self.world.random_below(oldest.len() as u64);

@@ -65,8 +65,8 @@ fn thing(name: &str) -> Txn {
 }
 
 impl Cell {
-    fn attempt(&self, key: &str) -> Arc<Attempt> {
-        Arc::new(Attempt::new(&self.once, &name(key), b"digest", "req-1", Some("thing/")))
+    async fn attempt(&self, key: &str) -> Arc<Attempt> {
+        Arc::new(Attempt::new(&self.once, &name(key), b"digest", "req-1", Some("thing/")).await.unwrap())
     }
 
     async fn commit(&self, attempt: &Arc<Attempt>, txn: Txn) -> Result<Revision, CommitError> {
@@ -86,7 +86,7 @@ impl Cell {
 fn only_one_of_two_attempts_commits() {
     world_sim::run(async {
         let cell = cell().await;
-        let (first, second) = (cell.attempt("key"), cell.attempt("key"));
+        let (first, second) = (cell.attempt("key").await, cell.attempt("key").await);
         let mut besides = Txn::new();
         besides.create(Key::from("other/1"), Bytes::new());
         cell.commit(&first, besides).await.unwrap();
@@ -98,7 +98,7 @@ fn only_one_of_two_attempts_commits() {
         assert_eq!(cell.things().await, 1);
         // Another caller's key is another key.
         let name = Name::new("blue", "another user", b"key").unwrap();
-        let third = Arc::new(Attempt::new(&cell.once, &name, b"digest", "req-2", Some("thing/")));
+        let third = Arc::new(Attempt::new(&cell.once, &name, b"digest", "req-2", Some("thing/")).await.unwrap());
         cell.commit(&third, thing("c")).await.unwrap();
         // Later creations are recorded as well.
         cell.commit(&first, thing("d")).await.unwrap();
@@ -113,7 +113,7 @@ fn an_unknown_outcome_is_decided_by_the_next_commit() {
     world_sim::run(async {
         let cell = cell().await;
         // If it is sent again unchanged, it is found to have happened.
-        let attempt = cell.attempt("again");
+        let attempt = cell.attempt("again").await;
         cell.lossy.armed.store(true, Ordering::Relaxed);
         assert!(matches!(cell.commit(&attempt, thing("a")).await, Err(CommitError::Unknown { .. })));
         assert_eq!(attempt.outcome(), Outcome::Unsure);
@@ -121,21 +121,21 @@ fn an_unknown_outcome_is_decided_by_the_next_commit() {
         assert!(matches!(attempt.outcome(), Outcome::Happened(..)));
         // A recomputed transaction would create another thing: it is not committed, and the handler's answer is not
         // used.
-        let attempt = cell.attempt("recomputed");
+        let attempt = cell.attempt("recomputed").await;
         cell.lossy.armed.store(true, Ordering::Relaxed);
         assert!(matches!(cell.commit(&attempt, thing("b")).await, Err(CommitError::Unknown { .. })));
         assert!(cell.commit(&attempt, thing("c")).await.is_err());
         assert_eq!(attempt.outcome(), Outcome::HappenedUnnoticed);
         // A commit that did not happen is not mistaken for one that did.
-        let attempt = cell.attempt("not");
-        cell.commit(&cell.attempt("other"), thing("d")).await.unwrap();
+        let attempt = cell.attempt("not").await;
+        cell.commit(&cell.attempt("other").await, thing("d")).await.unwrap();
         cell.lossy.armed.store(true, Ordering::Relaxed);
         assert!(matches!(cell.commit(&attempt, thing("d")).await, Err(CommitError::Unknown { .. })));
         assert!(matches!(cell.commit(&attempt, thing("d")).await, Err(CommitError::Conflict { .. })));
         assert_eq!(attempt.outcome(), Outcome::Nothing);
         assert_eq!((cell.things().await, cell.count().await), (3, 3));
         // The same for something that is created later.
-        let attempt = cell.attempt("more");
+        let attempt = cell.attempt("more").await;
         cell.commit(&attempt, thing("e")).await.unwrap();
         cell.lossy.armed.store(true, Ordering::Relaxed);
         assert!(matches!(cell.commit(&attempt, thing("f")).await, Err(CommitError::Unknown { .. })));
@@ -149,7 +149,7 @@ fn an_unknown_outcome_is_decided_by_the_next_commit() {
 fn answer_is_readable_only_with_its_key() {
     world_sim::run(async {
         let cell = cell().await;
-        let attempt = cell.attempt("key");
+        let attempt = cell.attempt("key").await;
         cell.commit(&attempt, thing("a")).await.unwrap();
         let Outcome::Happened(record, revision) = attempt.outcome() else { panic!("it happened") };
         let body = Bytes::from_static(b"{\"adminPass\": \"a-password\"}");
@@ -161,7 +161,7 @@ fn answer_is_readable_only_with_its_key() {
         let stored = record.encode();
         assert!(!stored.windows(10).any(|window| window == b"a-password"), "{stored:?}");
         // An answer that is too large is not stored, but the request is recorded.
-        let attempt = cell.attempt("large");
+        let attempt = cell.attempt("large").await;
         cell.commit(&attempt, thing("b")).await.unwrap();
         let Outcome::Happened(record, revision) = attempt.outcome() else { panic!("it happened") };
         let large = Answer { body: vec![0; crate::ANSWER_BYTES_MAX + 1].into(), ..answer };
@@ -186,7 +186,7 @@ fn new_answers_remove_only_expired_records() {
         }
         cell.view.read(|_| ()).await.unwrap();
         assert_eq!(cell.count().await, 8);
-        let attempt = cell.attempt("key");
+        let attempt = cell.attempt("key").await;
         cell.commit(&attempt, thing("a")).await.unwrap();
         let Outcome::Happened(happened, revision) = attempt.outcome() else { panic!("it happened") };
         let answer = Answer { status: 200, headers: Vec::new(), body: Bytes::new() };
@@ -204,7 +204,7 @@ fn new_answers_remove_only_expired_records() {
 fn record_is_charged_by_size_and_refunded() {
     world_sim::run(async {
         let cell = cell().await;
-        let attempt = cell.attempt("key");
+        let attempt = cell.attempt("key").await;
         cell.commit(&attempt, thing("a")).await.unwrap();
         assert_eq!(cell.count().await, 1);
         let Outcome::Happened(record, revision) = attempt.outcome() else { panic!("it happened") };
@@ -219,7 +219,7 @@ fn record_is_charged_by_size_and_refunded() {
             None,
         );
         cell.view.store().commit(txn).await.unwrap();
-        let refused = cell.attempt("one more");
+        let refused = cell.attempt("one more").await;
         assert!(cell.commit(&refused, thing("b")).await.is_err());
         assert_eq!(refused.outcome(), Outcome::LimitReached);
         let (record, revision) = cell.once.find(&name("key")).await.unwrap().unwrap();

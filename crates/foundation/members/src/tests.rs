@@ -181,15 +181,15 @@ fn removed_key_is_refused_but_its_name_is_free() {
         cell.join(token, Role::Agent, "n1", 1).await.unwrap();
         let renew = async |key: u8| cell.registry.renew(&cell.renewal("n1", key)).await.map_err(why);
         assert_eq!((renew(1).await, renew(2).await), (Ok(()), Err(Refusal::OtherKey("agent/n1".into()))));
-        assert_eq!(cell.view.peek(refused_revision).as_u64(), 0);
+        assert_eq!(cell.view.try_complete().unwrap().peek(refused_revision).as_u64(), 0);
 
         let servers = Refusal::HasServers { node: "n1".into(), servers: vec!["s1".into(), "s2".into()] };
         assert_eq!(cell.remove("n1", &["s1", "s2"], false).await, Err(servers));
         assert_eq!(cell.remove("n1", &["s1", "s2"], true).await, Ok(KeyHash([1; 32])));
-        assert_eq!(cell.view.peek(refused), [KeyHash([1; 32])].into());
-        let revision = cell.view.peek(refused_revision);
+        assert_eq!(cell.view.try_complete().unwrap().peek(refused), [KeyHash([1; 32])].into());
+        let revision = cell.view.try_complete().unwrap().peek(refused_revision);
         assert_eq!(cell.remove("n1", &[], false).await, Ok(KeyHash([1; 32])), "asking again is no error");
-        assert_eq!(cell.view.peek(refused_revision), revision);
+        assert_eq!(cell.view.try_complete().unwrap().peek(refused_revision), revision);
 
         assert_eq!(renew(1).await, Err(Refusal::NoMember("agent/n1".into())));
         assert_eq!(cell.join(token, Role::Agent, "n1", 1).await, Err(Refusal::KeyRemoved));
@@ -200,7 +200,7 @@ fn removed_key_is_refused_but_its_name_is_free() {
         // Its certificates seem to have expired, but the clock may be wrong.
         cell.clock.1.store(92 * 86_400, Ordering::Relaxed);
         assert_eq!(cell.remove("n1", &[], false).await, Ok(KeyHash([2; 32])));
-        assert_eq!(cell.view.peek(refused), [KeyHash([1; 32]), KeyHash([2; 32])].into());
+        assert_eq!(cell.view.try_complete().unwrap().peek(refused), [KeyHash([1; 32]), KeyHash([2; 32])].into());
         assert_eq!(cell.join(token, Role::Agent, "n1", 1).await, Err(Refusal::KeyRemoved), "a token is valid once");
     });
 }

@@ -175,7 +175,8 @@ impl Committer {
         if self.shared.may_nest.load(Ordering::Relaxed) {
             self.lane.allow_nesting();
         }
-        let Some(view) = self.shared.view.get().and_then(Weak::upgrade).filter(|view| view.is_complete()) else {
+        let Some(view) = self.shared.view.get().and_then(Weak::upgrade).and_then(|view| view.try_complete().ok())
+        else {
             return self.lane.next(None);
         };
         let generation = self.reader.generation;
@@ -324,7 +325,9 @@ impl Committer {
         if view.as_ref().is_some_and(|view| !view.is_complete()) {
             return;
         }
-        let stored = view.and_then(|view| view.peek(|reader| reader.tally().map(Tally::total))).unwrap_or_default();
+        let stored = view
+            .and_then(|view| view.try_complete().ok()?.peek(|reader| reader.tally().map(Tally::total)))
+            .unwrap_or_default();
         let Some(before) = self.compactor.committed(revision, self.lane.plan().bytes(), stored) else { return };
         let etcd = Arc::clone(&self.reader.etcd);
         self.world.spawn("etcd compaction", async move {

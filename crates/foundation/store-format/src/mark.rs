@@ -10,8 +10,8 @@
 use proto::release::Format;
 use proto::store::state::v1 as stored;
 use store::{
-    About, DecodeError, Generation, Key, Precondition, ReadError, Reader, Record, RecordLimit, Redaction, Revision,
-    Store, Txn, View, WrittenBy,
+    About, CompleteView, DecodeError, Generation, Key, Precondition, ReadError, Reader, Record, RecordLimit, Redaction,
+    Revision, Store, Txn, WrittenBy,
 };
 use world::Wall;
 
@@ -192,7 +192,7 @@ pub fn raise(reader: &Reader<'_>, txn: &mut Txn, now: Wall) -> Result<(), Decode
 
 /// Completes with the reason once the store that `view` follows may no longer be used. This stops a process that was
 /// left running during a copy or an upgrade.
-pub async fn wait_until_unusable(view: &View) -> NotACell {
+pub async fn wait_until_unusable(view: &CompleteView) -> NotACell {
     loop {
         let (seen, mark) = view.peek(|reader| (reader.revision(), reader.get::<Mark>(Mark::ID)));
         if let Err(why) = mark.map_err(NotACell::from).and_then(|mark| check_mark(mark.as_ref(), Format::CURRENT)) {

@@ -229,6 +229,6 @@ async fn missing_commit_is_a_gap() {
     remote.commit(create("next")).await.unwrap();
     assert_eq!(watch.next().await, Err(WatchError::Compacted { after }));
     view.advanced(after).await;
-    assert_eq!(view.peek(|reader| reader.range(KeyRange::all()).count()), 3);
+    assert_eq!(view.try_complete().unwrap().peek(|reader| reader.range(KeyRange::all()).count()), 3);
     assert_eq!(view.reload_count(store::view::ReloadCause::Gap), 1);
 }

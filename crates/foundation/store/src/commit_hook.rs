@@ -13,7 +13,7 @@ use async_trait::async_trait;
 use crate::port::{
     CommitError, Entry, Key, KeyRange, Page, ReadError, Revision, Snapshot, Store, Txn, Watch, WatchError,
 };
-use crate::view::{Relay, watch};
+use crate::view::{Reader, Relay, watch};
 
 /// Intercepts each transaction between services and the store.
 #[async_trait]
@@ -42,6 +42,9 @@ impl Hookable for () {
 
 /// Sees every transaction that is committed through a view, and learns which of them were applied.
 pub trait CommitObserver: Send + Sync {
+    /// Reads the records that [`before_commit`](Self::before_commit) needs, so that a loading view fetches them.
+    fn read_inputs(&self, _reader: &Reader<'_>, _txn: &Txn) {}
+
     /// Called before `txn` is committed. The returned function runs once it is applied; it does not run if the outcome
     /// is unknown, or was resolved in another way. Both must be short, and must not block.
     fn before_commit(&self, txn: &Txn) -> Option<Box<dyn FnOnce(Revision) + Send>>;

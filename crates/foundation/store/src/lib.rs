@@ -42,6 +42,6 @@ pub use port::{
 pub use prefixes::Prefixes;
 pub use table::{DecodeError, IdText, Record};
 pub use view::{
-    DECIDE_TIMEOUT, DecideError, DecideOutcome, Derived, Index, IndexJoin, ReadSet, Reader, Source, Staleness, State,
-    Terms, View, Writer, merged, tally,
+    CompleteView, DECIDE_TIMEOUT, DecideError, DecideOutcome, Derived, Index, IndexJoin, ReadSet, Reader, Source,
+    Staleness, State, Terms, View, Writer, merged, tally,
 };

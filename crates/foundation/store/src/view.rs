@@ -22,6 +22,7 @@ mod attempts;
 mod cache;
 mod changes;
 mod compare;
+mod complete;
 mod decide;
 mod index;
 mod loading;
@@ -46,7 +47,7 @@ use futures_util::future::select;
 use parking_lot::{Mutex, RwLock};
 use throttle::RetryBudget;
 use tokio::sync::Notify;
-use world::{Wall, World};
+use world::World;
 
 use self::attempts::ReadAttempts;
 use self::cache::Caching;
@@ -59,6 +60,7 @@ use crate::port::{Batch, ExposedRevision, KeyRange, ReadError, Revision, Store, 
 use crate::table::{DecodeError, Record};
 
 pub use compare::{DIFFERENCES_MAX, TableDifference, ViewComparison};
+pub use complete::{CompleteView, Staleness};
 pub use decide::{DECIDE_TIMEOUT, DecideError, DecideOutcome, Writer};
 pub use index::{Derived, Index, IndexJoin, Terms};
 pub use read_set::ReadSet;
@@ -71,9 +73,6 @@ pub use walk::{Source, merged};
 
 /// How long a read waits for the view to catch up before it fails.
 const CATCH_UP_WAIT_MAX: Duration = Duration::from_secs(10);
-
-/// How long a read that accepts an older state waits for the newest.
-const ANY_STATE_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// The most changes for which a view keeps a buffer between commits.
 const BUFFERED_CHANGES_MAX: usize = 1024;
@@ -110,15 +109,6 @@ pub struct View {
     loaded_entries: AtomicUsize,
     /// When the view was last known to be current, in microseconds of the wall clock.
     confirmed: AtomicU64,
-}
-
-/// Why an answer may be outdated.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Staleness {
-    /// When its state was last known to be the newest.
-    pub as_of: Wall,
-    /// Why the newest state was not available.
-    pub reason: String,
 }
 
 impl View {
@@ -185,13 +175,13 @@ impl View {
         self.loaded_entries.load(Ordering::Relaxed)
     }
 
-    /// Completes when everything is loaded.
-    pub async fn complete(&self) {
+    /// Starts the load, and waits for its end.
+    async fn request_load(&self) {
         self.load_requested.notify_one();
         self.loaded().await;
     }
 
-    /// [`View::complete`], without requesting the load.
+    /// Waits for the end of the load, without starting it.
     async fn loaded(&self) {
         loop {
             let mut advanced = std::pin::pin!(self.advanced.notified());
@@ -227,35 +217,8 @@ impl View {
         self.read(skipping_unreadable(read)).await
     }
 
-    /// As [`View::read_skipping_unreadable`]. If the store does not answer within a second, it runs on the state that the view has, and returns how
-    /// old that may be. For code that must continue without the store, and can report old data as such. (Before it is loaded, a
-    /// view has the state before the first commit.)
-    pub async fn read_or_peek<T>(&self, read: impl Fn(&Reader<'_>) -> T + Sync) -> (T, Option<Staleness>) {
-        let newest = self.read(skipping_unreadable(&read));
-        let reason = match self.world.timeout(ANY_STATE_WAIT_MAX, newest).await {
-            Ok(Ok(found)) => return (found, None),
-            Ok(Err(ReadError { reason })) => reason,
-            Err(_) => format!("the store has not answered within {} s", ANY_STATE_WAIT_MAX.as_secs()),
-        };
-        let as_of = Wall::from_micros(self.confirmed.load(Ordering::Relaxed));
-        (self.peek(read), Some(Staleness { as_of, reason }))
-    }
-
     fn confirm(&self) {
         self.confirmed.store(self.world.wall().as_micros(), Ordering::Relaxed);
-    }
-
-    /// Runs `read` on the view's current state (before it is loaded, the one before the first commit): for decisions
-    /// that a commit checks again.
-    ///
-    /// `read` runs under the view's lock, here and in [`View::read`]. It must be short, and must use the view only through its
-    /// [`Reader`], or it may deadlock.
-    pub fn peek<T>(&self, read: impl FnOnce(&Reader<'_>) -> T) -> T {
-        let inner = self.inner.read();
-        match &inner.pages {
-            None => inner.read(read),
-            Some(_) => State::empty(&self.schema, Revision::ZERO).read(read),
-        }
     }
 
     /// The newest revision that the view has applied.
@@ -306,8 +269,7 @@ impl View {
 
     /// [`View::advanced`] for commits that change a key under one of `prefixes`. It may also return after other commits.
     ///
-    /// The end of the load counts as a change. After a [peek](View::peek), pass the revision of its reader, which is zero
-    /// until then.
+    /// The end of the load counts as a change.
     pub async fn changed(&self, prefixes: &'static [&'static str], seen: Revision) -> Revision {
         let subscription = self.changes.subscribe(prefixes, || self.revision());
         if self.is_complete() {

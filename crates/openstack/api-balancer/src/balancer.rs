@@ -157,11 +157,13 @@ async fn create(call: Call, Body(body): Body<One<BalancerCreate>>) -> Result<Cre
         pools: each(body.pools.as_deref(), NestedPool::to_new)?,
     };
     let accepted = call.submit(Request::CreateBalancer(new)).await?;
-    let full = call.render_accepted(&accepted, |context| {
-        let listeners = context.balancer.listeners.iter().map(|listener| listener::full(context, listener));
-        let pools = context.balancer.pools.iter().map(|pool| pool::full(context, pool));
-        entry(context).with("listeners", objects(listeners)).with("pools", objects(pools))
-    })?;
+    let full = call
+        .render_accepted(&accepted, |context| {
+            let listeners = context.balancer.listeners.iter().map(|listener| listener::full(context, listener));
+            let pools = context.balancer.pools.iter().map(|pool| pool::full(context, pool));
+            entry(context).with("listeners", objects(listeners)).with("pools", objects(pools))
+        })
+        .await?;
     Ok((StatusCode::CREATED, Json(json!({ BALANCERS.one: full.into_value(&[]) }))))
 }
 

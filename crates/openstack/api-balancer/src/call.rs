@@ -126,13 +126,13 @@ impl Call {
         Ok(render(&Context { reader, tree, balancer: &tree.balancer, statuses, is_admin: self.requester.admin }))
     }
 
-    /// The same for a change that was just committed. It needs no further request to the store, which could fail.
-    pub(crate) fn render_accepted<T>(
+    /// The same for a change that was just committed. A loaded view needs no further request to the store, which could fail.
+    pub(crate) async fn render_accepted<T>(
         &self,
         accepted: &AcceptedChange,
         render: impl Fn(&Context<'_>) -> T,
     ) -> Result<T, Fault> {
-        self.service().view().peek(|reader| self.render(reader, &accepted.tree, &render)).map_err(fault)
+        self.service().view().peek_or_fetch(|reader| self.render(reader, &accepted.tree, &render)).await?.map_err(fault)
     }
 
     /// Makes a new object's id depend on the idempotency key, so that a replay finds it.

@@ -73,7 +73,7 @@ impl Collection {
     pub(crate) async fn change(&self, call: &Call, request: Request) -> Result<Json<Value>, Fault> {
         let accepted = call.submit(request).await?;
         let selector = Selector { parent: None, id: Some(accepted.object) };
-        let entry = call.render_accepted(&accepted, |context| (self.select)(context, selector).pop())?;
+        let entry = call.render_accepted(&accepted, |context| (self.select)(context, selector).pop()).await?;
         let entry = entry.ok_or_else(|| Fault::internal("an accepted change lacks its object"))?;
         Ok(Json(json!({ self.one: entry.into_value(&[]) })))
     }

@@ -56,7 +56,7 @@ impl Subscription {
                 }
                 Ok(Either::Right((batches, _))) => {
                     for batch in batches.ok()? {
-                        servers.view().peek(|reader| {
+                        servers.view().try_complete().ok()?.peek(|reader| {
                             notification.add_changes(&self.audience, reader, &batch);
                             if may_have_events(&self.audience, &batch) {
                                 let events = records::events::of_batch(reader, &batch, world.wall());

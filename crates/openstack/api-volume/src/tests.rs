@@ -135,7 +135,7 @@ impl Cloud {
     /// Changes a record as a node's operation would.
     async fn change(&self, id: &str, change: impl Fn(&mut VolumeRecord)) {
         let mut txn = Txn::new();
-        self.view.peek(|reader| {
+        self.view.try_complete().unwrap().peek(|reader| {
             let (mut volume, revision) = reader.get_by_text::<VolumeRecord>(&id).unwrap().unwrap();
             change(&mut volume);
             txn.replace(volume.key(), revision, volume.encode());

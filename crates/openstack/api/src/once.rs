@@ -164,13 +164,10 @@ impl KeyedRequest<'_> {
             return self.replay(record, revision, false).await;
         }
         let deciding_table = self.route.repeatable.repeat.deciding_table;
-        let attempt = Arc::new(Attempt::new(
-            &self.cx.platform.replays.once,
-            &self.name,
-            &self.digest,
-            &self.cx.request_id,
-            deciding_table,
-        ));
+        let attempt = Arc::new(
+            Attempt::new(&self.cx.platform.replays.once, &self.name, &self.digest, &self.cx.request_id, deciding_table)
+                .await?,
+        );
         let mut request = Request::from_parts(self.parts.clone(), Body::from(self.body.clone()));
         request.extensions_mut().insert(IdempotentId(Some(self.name.id())));
         let commit_hook = Arc::clone(&attempt) as Arc<dyn CommitHook>;
@@ -294,12 +291,15 @@ impl KeyedRequest<'_> {
     /// The error for a key that exceeds the project's storage limit.
     async fn storage_full(&self) -> Fault {
         crate::serve::report_refusal("limits.idempotency_kib");
+        let limit_kib = match self.cx.platform.replays.once.limit_kib(&self.name).await {
+            Ok(limit_kib) => limit_kib,
+            Err(error) => return error.into(),
+        };
         let soon = self.cx.platform.replays.once.remove_expired(&self.name).await > 0;
         let text = format!(
-            "This project's requests with an {KEY} of the last day fill the {} KiB reserved for them, and no \
+            "This project's requests with an {KEY} of the last day fill the {limit_kib} KiB reserved for them, and no \
              more can be recorded. Nothing was done; retry without a key, or later. The operator can raise the limit with \
              `mainstay config set limits.idempotency_kib NUMBER`.",
-            self.cx.platform.replays.once.limit_kib(&self.name)
         );
         let wait = HeaderValue::from_static(if soon { "1" } else { "600" });
         Fault::new(StatusCode::TOO_MANY_REQUESTS, text).header(RETRY_AFTER, wait)

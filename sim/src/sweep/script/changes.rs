@@ -347,7 +347,8 @@ async fn send(cell: &Cell, oracle: &Mutex<Oracle>, request: Request) {
                 }
                 Request::Spare => control.migrations.set_spare(&cx, &node, true).await,
                 Request::Rebalance => {
-                    let proposal = migration::rebalance::propose(cx.world(), servers.view(), &up, 10).await?;
+                    let proposal =
+                        migration::rebalance::propose(cx.world(), &servers.view().complete().await, &up, 10).await?;
                     control.migrations.rebalance(&cx, &proposal, 2).await
                 }
                 Request::Drain => control.migrations.drain(&cx, &node, 2).await,

@@ -55,7 +55,7 @@ impl Cloud {
         let world = control.ring.world().clone();
         let view = Arc::clone(control.servers.view());
         records::limits::RecordLimits::install(&world, &view, throttle::Report::default());
-        usage::inventory::start(&world, &view, "control/store");
+        usage::inventory::start(&world, &view.complete().await, "control/store");
         let cloud = Cloud {
             cell: Arc::clone(cell),
             identity: start_identity(&control),
@@ -103,7 +103,10 @@ impl Cloud {
     }
 
     pub(super) fn list<R: Record>(&self) -> Vec<R> {
-        self.view().peek(|reader| reader.all::<R>().map(|found| found.expect("it is readable").0).collect())
+        self.view()
+            .try_complete()
+            .expect("it is loaded")
+            .peek(|reader| reader.all::<R>().map(|found| found.expect("it is readable").0).collect())
     }
 
     pub(super) async fn wait_until(&self, goal: &str, is_reached: impl Fn() -> bool) {
@@ -120,7 +123,10 @@ impl Cloud {
     /// Waits until no operation is left but the stuck one, which exists while a host is off.
     pub(super) async fn settle(&self) {
         let stuck = usize::from(self.cell.running_nodes().len() < self.cell.nodes().len());
-        self.wait_until("operations end", || self.view().peek(|reader| reader.count(Operation::all())) == stuck).await;
+        self.wait_until("operations end", || {
+            self.view().try_complete().expect("it is loaded").peek(|reader| reader.count(Operation::all())) == stuck
+        })
+        .await;
     }
 
     pub(super) async fn skip(&self, idle: Duration) {

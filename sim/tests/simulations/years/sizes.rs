@@ -56,7 +56,7 @@ impl Sizes {
 pub(super) async fn measure(cloud: &Cloud) -> Sizes {
     let cell = &cloud.cell;
     let mut sizes = Sizes::default();
-    cloud.view().peek(|reader| {
+    cloud.view().try_complete().expect("it is loaded").peek(|reader| {
         for (key, entry) in reader.range(KeyRange::all()) {
             let bytes = key.as_bytes().len() + entry.record().map_or(size_of::<u64>(), |record| record.len());
             sizes.add(format!("store: {}", find_prefix(key)), bytes);

@@ -80,7 +80,14 @@ impl Client {
         let new = NewServer { nics: NicRequest::Nics(vec![nic]), user_data: vec![b'#'; USER_DATA_BYTES].into(), ..new };
         let id = cloud.send(cloud.control.servers.create(&cloud.cx(), &self.caller, &new)).await[0].id;
         cloud.settle().await;
-        let (server, _) = cloud.view().peek(|reader| reader.get::<Server>(&id)).ok().flatten().expect("it exists");
+        let (server, _) = cloud
+            .view()
+            .try_complete()
+            .expect("it is loaded")
+            .peek(|reader| reader.get::<Server>(&id))
+            .ok()
+            .flatten()
+            .expect("it exists");
         assert_eq!(server.state, VmState::Active, "{:?}", server.fault);
         server
     }

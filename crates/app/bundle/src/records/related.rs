@@ -7,7 +7,7 @@ use diagnostics::Part;
 use networks::keys::{FLOATING, FloatingTerm, PORTS, PortTerm};
 use serde_json::{Value, json};
 use servers::{Action, Migration, ServerId};
-use store::{Entry, Key, KeyRange, Reader, Record, View};
+use store::{CompleteView, Entry, Key, KeyRange, Reader, Record};
 
 pub(super) type StoreEntry = (Key, Entry);
 
@@ -101,7 +101,7 @@ fn ids_in(value: &Value, ids: &mut Vec<String>) {
 }
 
 /// The rendered records of `subjects`, and then those that they refer to.
-pub(super) async fn records(view: &View, subjects: &[String], part: &mut Part) -> Vec<Value> {
+pub(super) async fn records(view: &CompleteView, subjects: &[String], part: &mut Part) -> Vec<Value> {
     let mut pending: VecDeque<(String, u32)> = subjects.iter().map(|id| (id.clone(), 0)).collect();
     let (mut seen, mut records, mut bytes) = (BTreeSet::new(), Vec::new(), 0);
     while let Some((id, depth)) = pending.pop_front() {

@@ -46,7 +46,7 @@ use scheduler::Scheduler;
 use servers::console::{self, ConsoleContext};
 use servers::reports::GuestRecords;
 use servers::{Servers, workflow};
-use store::{KeyRange, Record, View};
+use store::{CompleteView, KeyRange, Record, View};
 use tonic::service::Routes;
 use world::World;
 
@@ -293,8 +293,8 @@ async fn start_with_store(base: Base) -> anyhow::Result<RunningControl> {
     // The public API is served from here on. Everything else waits for the view, because it acts on the absence of
     // records.
     let public = if plan.has(Role::Api) { Some(Public::start(&process, Arc::clone(&stop)).await?) } else { None };
-    view.complete().await;
-    let followed = Arc::clone(view);
+    let view = &view.complete().await;
+    let followed = view.clone();
     world.spawn("mark of the store", async move {
         exit_store_abandoned(&store_format::mark::wait_until_unusable(&followed).await)
     });
@@ -311,7 +311,7 @@ async fn start_with_store(base: Base) -> anyhow::Result<RunningControl> {
         let disk = Box::new(move || super::space::disk_space(&file));
         routes = routes.add_service(store_remote::restricted_service(world, Arc::clone(&store), rights, disk));
     }
-    let scheduler = plan.has(Role::Scheduler).then(|| start_scheduler(&process));
+    let scheduler = plan.has(Role::Scheduler).then(|| start_scheduler(&process, view));
     if let Some(scheduler) = &scheduler {
         routes = routes.add_service(scheduler::service(scheduler)).add_service(scheduler::reasons(scheduler));
     }
@@ -345,7 +345,7 @@ async fn start_with_store(base: Base) -> anyhow::Result<RunningControl> {
         cell: plan.home.cell.name.clone(),
         release: RELEASE,
         own: membership.own.clone(),
-        view: Arc::clone(view),
+        view: view.clone(),
         space: Arc::clone(&space),
         ring: Arc::clone(ring),
         peers: Arc::clone(&membership.peers),
@@ -384,7 +384,7 @@ async fn start_with_store(base: Base) -> anyhow::Result<RunningControl> {
     process.base.serve_here();
     if plan.has(Role::Coordinator) {
         // Take over operations only once this process can reach its own roles.
-        let coordinator = start_coordinator(&process, &sessions, scheduler)?;
+        let coordinator = start_coordinator(&process, view, &sessions, scheduler)?;
         metrics::count_operations(&process.base.metrics, view, &coordinator);
         let named = Arc::clone(&coordinator);
         world.spawn("name of the coordinator", async move {
@@ -510,13 +510,13 @@ fn add_node_services(process: &Process, sessions: &Arc<NodeSessions>, routes: Ro
     routes.add_service(nodes::service(&context)).add_service(console::service(&consoles))
 }
 
-fn start_scheduler(process: &Process) -> Arc<Scheduler> {
-    let Process { base: Base { world, membership, settings, health, .. }, view, .. } = process;
+fn start_scheduler(process: &Process, view: &CompleteView) -> Arc<Scheduler> {
+    let Process { base: Base { world, membership, settings, health, .. }, .. } = process;
     let outside = world.clone();
     let reach: scheduler::ProgramConnector = Arc::new(move |address| Arc::new(rpc::Plain::new(&outside, address)));
     let scheduler = Scheduler::start(scheduler::Context {
         world: world.clone(),
-        view: Arc::clone(view),
+        view: view.clone(),
         directory: Arc::clone(&membership.directory),
         settings: Arc::clone(settings),
         connector: Some(reach),
@@ -533,6 +533,7 @@ fn fence_programs(process: &Process) -> FencePrograms {
 
 fn start_coordinator(
     process: &Process,
+    view: &CompleteView,
     sessions: &Arc<NodeSessions>,
     scheduler: Option<Arc<Scheduler>>,
 ) -> anyhow::Result<Arc<Coordinator>> {
@@ -556,7 +557,7 @@ fn start_coordinator(
     let fencer: Arc<dyn Fencer> = Arc::new(fence_programs(process));
     let mut workflows = workflow::all(&context);
     workflows.extend(migration::workflows(&context, &fencer));
-    let Process { base: Base { world, ring, membership, settings, .. }, view, .. } = process;
+    let Process { base: Base { world, ring, membership, settings, .. }, .. } = process;
     let Membership { peers, directory, .. } = membership;
     let balancing = balancer_workflows::Context::new(sessions, directory, settings, &context.picks, &context.vault);
     workflows.extend(balancer_workflows::workflows(&balancing));
@@ -584,6 +585,7 @@ fn start_coordinator(
     balancer_workflows::start(ring, view, &balancing, &process.base.plan.name, &process.owners());
     fence_programs(process).report_problems(view, &process.base.health);
     let fencing = operator::AutomaticFencing {
+        view: view.clone(),
         programs: fence_programs(process),
         migrations: process.migrations(),
         ring: Arc::clone(ring),

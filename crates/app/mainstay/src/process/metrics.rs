@@ -12,8 +12,8 @@ use monitoring::https::Endpoint;
 use monitoring::{Scraper, ServerTls};
 use names::Listing;
 use rpc::tls::Credentials;
-use store::View;
 use store::view::ReloadCause;
+use store::{CompleteView, View};
 use telemetry::metrics::{Counter, Histogram, Metric, Metrics, Sample, table};
 use tokio::net::TcpListener;
 use world::{Mono, World};
@@ -159,8 +159,9 @@ pub fn count_view(metrics: &Metrics, view: &Arc<View>) {
 }
 
 /// Operations in progress, by workflow and state.
-pub fn count_operations(metrics: &Metrics, view: &Arc<View>, coordinator: &Arc<Coordinator>) {
-    let (view, coordinator) = (Arc::clone(view), Arc::clone(coordinator));
+pub fn count_operations(metrics: &Metrics, view: &CompleteView, coordinator: &Arc<Coordinator>) {
+    let view = view.clone();
+    let coordinator = Arc::clone(coordinator);
     metrics.read(&table::OPERATIONS, move || {
         let operations = view.peek(|reader| {
             let operations = reader.all::<Operation>().filter_map(Result::ok).map(|(operation, _)| {

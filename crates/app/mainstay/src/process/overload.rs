@@ -98,6 +98,7 @@ pub fn publish_store_size(monitor: &Arc<Monitor>, view: &Arc<View>, metrics: &Me
     }
     let view = Arc::clone(view);
     metrics.read(&table::STORE_PROJECTS, move || {
+        let Ok(view) = view.try_complete() else { return Vec::new() };
         let largest = view.peek(|reader| reader.tally().map(|tally| tally.largest(OwnerKind::Project, PROJECTS_MAX)));
         let largest = largest.into_iter().flatten();
         largest.map(|(project, usage)| (vec![project.to_string()], store_admin::space::size_of(usage) as f64)).collect()

@@ -18,6 +18,7 @@ use placement::Node;
 use rpc::{Peers, Prober};
 use servers::Fence;
 use servers::recovery::shutdown::is_shut_down;
+use store::CompleteView;
 use telemetry::problems::ProblemKind;
 use telemetry::{Cx, Ring};
 use world::Mono;
@@ -36,6 +37,8 @@ const NODES_NAMED_MAX: usize = 10;
 
 /// The parts of a coordinator that automatic fencing uses.
 pub struct AutomaticFencing {
+    /// The records of the cell.
+    pub view: CompleteView,
     /// The fence devices.
     pub programs: FencePrograms,
     /// Accepts fences.
@@ -143,7 +146,7 @@ impl AutomaticFencing {
     }
 
     fn find_unfenced(&self, name: &str) -> Option<Node> {
-        self.migrations.view().peek(|reader| {
+        self.view.peek(|reader| {
             let node = reader.get::<Node>(name).ok()??.0;
             (!node.is_retired() && matches!(Fence::of(reader, name), Ok(None)) && !is_shut_down(reader, &node))
                 .then_some(node)
@@ -163,7 +166,7 @@ impl AutomaticFencing {
         if state == HostState::Running {
             return Err(Objection::AgentRuns);
         }
-        let recorded = self.migrations.view().peek(upgrade::control_processes);
+        let recorded = self.view.peek(upgrade::control_processes);
         let witnesses = evidence::find_witnesses(&recorded, &self.directory, &self.own);
         let cx = Cx::root(&self.ring, None, self.ring.world().now() + REQUEST_TIMEOUT);
         evidence::confirm(&*self.peers, &cx, &witnesses, &node.endpoint, state).await
@@ -182,7 +185,7 @@ impl AutomaticFencing {
     }
 
     async fn fence(&self, node: &str) {
-        let is_running = self.migrations.view().peek(|reader| running(reader, &on_node(NODE_FENCE, node)).is_some());
+        let is_running = self.view.peek(|reader| running(reader, &on_node(NODE_FENCE, node)).is_some());
         // The probes of other hosts take time.
         let is_back = self.directory.get(Role::Agent, node).is_some_and(|listing| listing.status == Status::Alive);
         if is_running || is_back || !self.programs.has(node) {

@@ -32,7 +32,7 @@ pub(crate) async fn rotate(cx: &Cx, view: &View, peers: &dyn Peers, agent: &rpc:
     };
     let stored = async {
         let mut seen = view.revision();
-        while !view.peek(is_stored) {
+        while view.peek_or_fetch(is_stored).await != Ok(true) {
             seen = view.changed(&[Node::TABLE], seen).await;
         }
     };

@@ -49,7 +49,7 @@ fn balancer_is_found_by_name_and_needs_a_listener() {
             bind.await.unwrap();
         }
 
-        view.peek(|reader| {
+        view.try_complete().unwrap().peek(|reader| {
             let [from, to] = ["front", "back"].map(|name| Endpoint::find(reader, name).unwrap());
             let ask = |traffic| {
                 let apart = |_: &str, _: &str| None;

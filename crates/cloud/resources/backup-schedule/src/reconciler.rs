@@ -12,7 +12,7 @@ use dispatch::Owners;
 use images::Image;
 use proto::release::Format;
 use servers::{AcceptError, Server, ServerRecords};
-use store::{Reader, Record, View};
+use store::{CompleteView, Reader, Record};
 use store_format::Mark;
 use telemetry::{Cx, Ring};
 use volumes::{VolumeRecord, Volumes};
@@ -43,14 +43,14 @@ pub(crate) const PATIENCE_MAX: Duration = Duration::from_secs(3600);
 const CATCH_UP_SPREAD: Duration = Duration::from_secs(150);
 
 /// Runs backup policies for the lifetime of the process, which is the coordinator `own` among `owners`. `view` is complete.
-pub fn start(ring: &Arc<Ring>, view: &Arc<View>, own: &str, owners: &Owners) {
+pub fn start(ring: &Arc<Ring>, view: &CompleteView, own: &str, owners: &Owners) {
     let world = ring.world().clone();
     let reconciler = Reconciler {
         started: world.now(),
         volumes: Volumes::new(&world, view, owners, Arc::new(ServerRecords)),
         world,
         ring: Arc::clone(ring),
-        view: Arc::clone(view),
+        view: view.clone(),
         own: own.to_owned(),
         owners: owners.clone(),
     };
@@ -60,7 +60,7 @@ pub fn start(ring: &Arc<Ring>, view: &Arc<View>, own: &str, owners: &Owners) {
 struct Reconciler {
     world: World,
     ring: Arc<Ring>,
-    view: Arc<View>,
+    view: CompleteView,
     volumes: Volumes,
     own: String,
     owners: Owners,

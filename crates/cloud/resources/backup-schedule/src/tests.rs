@@ -64,14 +64,14 @@ impl Cell {
     async fn start(&self, name: &str) -> impl FnOnce() + use<> {
         let (exec, process, world) = world_sim::process(name);
         let owners = Owners::new(|| NAMES.map(str::to_owned).to_vec());
-        crate::start(&Ring::new(&world, "test"), &open(&world, &self.store).await, name, &owners);
+        crate::start(&Ring::new(&world, "test"), &open(&world, &self.store).await.complete().await, name, &owners);
         move || {
             exec.kill(process);
         }
     }
 
     fn all<R: Record>(&self) -> Vec<R> {
-        self.view.peek(|reader| reader.all::<R>().map(|found| found.unwrap().0).collect())
+        self.view.try_complete().unwrap().peek(|reader| reader.all::<R>().map(|found| found.unwrap().0).collect())
     }
 
     fn schedule(&self) -> Schedule {
@@ -87,7 +87,7 @@ impl Cell {
     }
 
     fn problems(&self) -> Vec<String> {
-        let problems = self.view.peek(|reader| crate::problems(reader, self.world.time()));
+        let problems = self.view.try_complete().unwrap().peek(|reader| crate::problems(reader, self.world.time()));
         problems.into_iter().map(|problem| problem.message).collect()
     }
 

@@ -23,7 +23,7 @@ use names::Status;
 use pki::Role;
 use placement::Node;
 use servers::fence::Fence;
-use store::{Reader, Record, Revision, Txn, View};
+use store::{CompleteView, Reader, Record, Revision, Txn};
 use telemetry::{Cx, Ring};
 use world::origin::Origin;
 use world::{Mono, World};
@@ -54,11 +54,11 @@ const ALL_TABLES: &[&str] =
     &[Balancer::TABLE, StaleInstance::TABLE, Node::TABLE, Fence::TABLE, config::source::VALUES_TABLE];
 
 /// Runs for the lifetime of the process, which is the coordinator `own` among `owners`. `view` is complete.
-pub fn start(ring: &Arc<Ring>, view: &Arc<View>, context: &Context, own: &str, owners: &Owners) {
+pub fn start(ring: &Arc<Ring>, view: &CompleteView, context: &Context, own: &str, owners: &Owners) {
     let reconciler = Reconciler {
         world: ring.world().clone(),
         ring: Arc::clone(ring),
-        view: Arc::clone(view),
+        view: view.clone(),
         context: context.clone(),
         own: own.to_owned(),
         owners: owners.clone(),
@@ -81,7 +81,7 @@ struct Pending {
 struct Reconciler {
     world: World,
     ring: Arc<Ring>,
-    view: Arc<View>,
+    view: CompleteView,
     context: Context,
     own: String,
     owners: Owners,
@@ -93,7 +93,7 @@ struct Reconciler {
 
 impl Reconciler {
     async fn run(mut self) {
-        let (view, mut sessions_seen) = (Arc::clone(&self.view), 0);
+        let (view, mut sessions_seen) = (self.view.clone(), 0);
         loop {
             let directory_seen = self.context.directory.changes();
             let (seen, changed) = self.context.sessions.changes_after(sessions_seen);

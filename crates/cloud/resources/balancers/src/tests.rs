@@ -295,7 +295,10 @@ fn objects_are_found_only_by_their_project() {
         let list = |project: Option<&str>, name: &str, from: Option<usize>, back: bool| -> Vec<Uuid> {
             let (project, from) = (project.map(|it| requester(it).project), from.map(|at| positions[at]));
             let scope = query::Scope { kind: ObjectKind::Listener, project: project.as_ref(), name };
-            cell.view.peek(|reader| query::list(reader, scope, from, back).map(|entry| entry.unwrap().1).collect())
+            cell.view
+                .try_complete()
+                .unwrap()
+                .peek(|reader| query::list(reader, scope, from, back).map(|entry| entry.unwrap().1).collect())
         };
         assert_eq!([list(None, "", None, false), list(Some("blue"), "", None, false)], [ids.clone(), ids.clone()]);
         assert_eq!(list(Some("blue"), "", Some(0), false), [ids[1], ids[2]]);

@@ -61,7 +61,7 @@ impl Identity {
         Box::pin(async move {
             let is_due = |reader: &Reader<'_>| self.plan_clock(reader).is_ok_and(|plan| !plan.txn.ops.is_empty());
             let is_paused = self.clock_history.lock().retry_at.is_some_and(|at| self.world.now() < at);
-            if is_paused || (self.view.is_complete() && !self.view.peek(is_due)) {
+            if is_paused || self.view.try_peek(is_due).is_ok_and(|is_due| !is_due) {
                 return;
             }
             let outcome = self.world.timeout(COMMIT_WAIT, self.record_clock()).await;
@@ -93,7 +93,8 @@ impl Identity {
     /// Ends the credentials that this process has seen for longer than they can last.
     pub(crate) async fn end_overdue(&self, seen: &mut FirstSeen, now: Mono) -> Result<(), Error> {
         let changes = Committer::without_sweep(&self.world, &self.view);
-        let tickets = self.view.peek(|reader| {
+        let view = self.view.try_complete()?;
+        let tickets = view.peek(|reader| {
             let passes = reader.all::<OperatorPass>().filter_map(Result::ok);
             passes.filter(|(pass, _)| pass.is_ticket()).map(|(pass, _)| pass.key()).collect()
         });
@@ -102,7 +103,7 @@ impl Identity {
             changes.change(|reader| plan_removal(reader, &tickets)).await?;
         }
         // The owner of such a key is down or still ahead. A key that still signs keeps changing, and is never overdue.
-        let ahead = self.view.peek(|reader| keys::find_future(reader, self.world.time()))?;
+        let ahead = view.peek(|reader| keys::find_future(reader, self.world.time()))?;
         let ahead = find_overdue(&mut seen.keys, ahead, keys::RETENTION, now);
         if !ahead.is_empty() {
             changes.change(|reader| keys::plan_future_removal(reader, &ahead, self.world.time())).await?;

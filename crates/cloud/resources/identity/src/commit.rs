@@ -135,7 +135,9 @@ impl Committer {
         let then = now.before(SWEEP_DELAY);
         let end = RevokedToken::key_of_text(&format_args!("{:010}", then.as_secs()));
         let tokens = KeyRange { start: RevokedToken::all().start, end: Some(end) };
-        self.view.peek(|reader| {
+        // During the load, they are left to a later change.
+        let Ok(view) = self.view.try_complete() else { return ExpiredRecords::default() };
+        view.peek(|reader| {
             let tokens = reader.range(tokens).filter_map(|(_, entry)| RevokedToken::decode_entry(entry).ok());
             let tokens: Vec<_> = tokens.map(|(token, _)| token).take(SWEEP_CANDIDATES).collect();
             let trusts = reader.terms_under(TRUSTS, TRUST_ENDS, (None, Some(&TrustTerm::End(then).text())));

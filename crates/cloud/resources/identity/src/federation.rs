@@ -167,7 +167,7 @@ impl<'a> Federation<'a> {
         identity.check_clock().await;
         let now = identity.world.time().latest();
         if let Some(key) = identity.signer.current()
-            && identity.view.peek(|reader| keys::signs_at(reader, &key, now))?
+            && identity.view.peek_or_fetch(|reader| keys::signs_at(reader, &key, now)).await??
         {
             return Ok(key.id);
         }

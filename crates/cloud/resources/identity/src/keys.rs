@@ -289,7 +289,7 @@ mod tests {
         let store: Arc<dyn store::Store> = Arc::new(store::memory::open(&world));
         let view = View::open(&world, Arc::clone(&store), crate::indexes()).await.unwrap();
         // A rotation that voids tokens decides on the state before another process publishes, and must not miss its key.
-        let read = || view.peek(|reader| KeySet::read(reader, world.time()).unwrap().txn());
+        let read = || view.try_complete().unwrap().peek(|reader| KeySet::read(reader, world.time()).unwrap().txn());
         for _ in 0..2 {
             let (rotation, publication) = (read(), read());
             let revision = store.commit(publication).await.unwrap();

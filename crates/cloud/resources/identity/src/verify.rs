@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use auth::{AuthError, Caller, DomainId, GroupId, ProjectScope, RoleId, UserId};
-use store::{DecodeError, Reader, Record, Revision};
+use store::{CompleteView, DecodeError, Reader, Record, Revision};
 use world::Wall;
 
 use crate::authorization::{ExpiryCheck, Lease, find_provider};
@@ -111,13 +111,17 @@ impl Identity {
         let digest = digest(token);
         let now = self.world.time().latest();
         // An incomplete view cannot be trusted: the epoch record may still be missing.
-        let loaded = self.view.is_complete();
-        if loaded && token::is_plausible(token) {
-            self.sync_view().await;
+        let loaded = self.view.try_complete().ok();
+        if let Some(view) = &loaded
+            && token::is_plausible(token)
+        {
+            self.sync_view(view).await;
         }
-        if let Some(cached) = self.cache.get(&digest).filter(|_| loaded) {
+        if let Some(view) = &loaded
+            && let Some(cached) = self.cache.get(&digest)
+        {
             let check = ExpiryCheck { settings: &self.settings, now };
-            let is_current = self.view.peek(|reader| {
+            let is_current = view.peek(|reader| {
                 cached.epoch == self.epoch_in(reader)
                     && cached.incarnation == reader.incarnation()
                     && cached.leases.iter().all(|lease| lease.is_current(reader, check))
@@ -128,8 +132,7 @@ impl Identity {
             }
         }
         let refused = Err(ClaimsError::Refused("it is not known yet"));
-        let local =
-            if loaded { self.view.peek(|reader| self.verify(reader, token, now, Duration::ZERO)) } else { refused };
+        let local = loaded.map_or(refused, |view| view.peek(|reader| self.verify(reader, token, now, Duration::ZERO)));
         let verified = match local {
             Ok(verified) => verified,
             // The token may be newer than this process's view.
@@ -153,11 +156,11 @@ impl Identity {
 
     /// Catches up with revocations made elsewhere, even if the process was stalled or its watch is slow. If the store
     /// is unavailable, tokens are verified against the cached view.
-    async fn sync_view(&self) {
+    async fn sync_view(&self, view: &CompleteView) {
         let now = self.world.now();
         let is_due = self.compared.lock().is_none_or(|compared| compared + SYNC_INTERVAL <= now);
         if is_due {
-            let ((), stale) = self.view.read_or_peek(|_| ()).await;
+            let ((), stale) = view.read_or_peek(|_| ()).await;
             // While the store is unresponsive, avoid making every request wait for it.
             let compared = if stale.is_some() { self.world.now() } else { now };
             *self.compared.lock() = Some(compared);

@@ -227,7 +227,7 @@ impl Images {
 
     /// Makes room for the replacement of a bad object. Release 0.2.0 cannot retain it meanwhile.
     pub(crate) async fn retire_object(&self, object: &Object) -> Result<(), ReplicaError> {
-        match self.records_verifications() {
+        match self.records_verifications().await? {
             true => self.set_object_state(object, Some(ObjectState::Damaged)).await,
             false => self.delete_object(object).await,
         }

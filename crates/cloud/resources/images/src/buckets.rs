@@ -66,7 +66,8 @@ impl PeerServices for WithBuckets {
         if !is_bucket(peer) {
             return self.peers.read(peer, hash, range).await;
         }
-        let object = self.view.peek(|reader| Object::find_complete(reader, hash, peer));
+        let object = self.view.peek_or_fetch(|reader| Object::find_complete(reader, hash, peer)).await;
+        let object = object.map_err(|error| PeerError { peer: peer.to_owned(), reason: error.reason })?;
         let (object, _) = object.ok_or_else(|| unknown(peer))?;
         let peer = peer.to_owned();
         let refused = move |reason: String| PeerError { peer: peer.clone(), reason };

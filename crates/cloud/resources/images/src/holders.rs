@@ -270,7 +270,7 @@ impl Fingerprint {
 }
 
 /// Removes the records of an image service that has left the cell. If it starts again, it records its files again.
-pub async fn forget(view: &store::View, holder: &str) -> Result<(), store::DecideError> {
+pub async fn forget(view: &store::CompleteView, holder: &str) -> Result<(), store::DecideError> {
     /// Each removal is a precondition and an operation.
     const REMOVALS_PER_COMMIT: usize = 40;
     let keys: Vec<store::Key> = view.peek(|reader| {

@@ -514,7 +514,7 @@ impl Images {
     pub(crate) fn replica_targets(&self, hash: Sha256) -> (Vec<String>, usize) {
         let mut membership = self.current_membership();
         membership.bucket.take_if(|_| !self.context.owns_buckets());
-        let mut holders = self.recorded_holders(hash);
+        let mut holders = self.known_holders(hash);
         holders.insert(self.context.name.clone());
         let targets = membership.reachable.len() + usize::from(membership.bucket.is_some());
         let needed = membership.copies.min(targets).saturating_sub(1);

@@ -155,7 +155,7 @@ mod tests {
             let (image, deletes) = decide(deleting).await;
             let found = view.read(|reader| reader.get::<Image>(&image).unwrap().unwrap()).await.unwrap();
             let mut needs = Txn::new();
-            view.peek(|reader| needing(reader, &found.0, found.1, &mut needs));
+            view.try_complete().unwrap().peek(|reader| needing(reader, &found.0, found.1, &mut needs));
             view.store().commit(needs).await.unwrap();
             let late = view.store().commit(deletes).await;
             assert!(matches!(late, Err(CommitError::Conflict { .. })), "{late:?}");

@@ -41,7 +41,8 @@ struct Victim {
 
 /// Refuses a blob that would not fit even with an empty bin.
 pub(crate) fn check_space(images: &Images, bytes: u64) -> Result<(), BlobError> {
-    let reclaimable = images.view.peek(|reader| Some(find_ledger(reader)?.usage(&IMAGE_STORE).retained));
+    let Ok(view) = images.view.try_complete() else { return images.blobs.check_space(bytes) };
+    let reclaimable = view.peek(|reader| Some(find_ledger(reader)?.usage(&IMAGE_STORE).retained));
     images.blobs.check_space(bytes.saturating_sub(reclaimable.unwrap_or_default()))
 }
 
@@ -53,7 +54,8 @@ fn find_ledger<'r>(reader: &'r Reader<'_>) -> Option<&'r Ledger> {
 /// Appends to a new blob, after releasing as many entries as that needs.
 pub(crate) async fn write(images: &Images, receiver: &mut Receiver, bytes: &[u8]) -> Result<(), BlobError> {
     let needed = bytes.len() as u64 + MARGIN_BYTES;
-    let has_victim = || images.view.peek(|reader| find_victim(images, reader, Storage::Directory)).is_some();
+    let has_victim =
+        || matches!(images.view.try_peek(|reader| find_victim(images, reader, Storage::Directory)), Ok(Some(_)));
     while images.blobs.check_space(needed).is_err() && has_victim() {
         let _blob_lock = images.blob_lock.lock().await;
         // Another upload may have freed the space meanwhile.
@@ -100,8 +102,9 @@ pub(crate) async fn release_next(images: &Images) -> bool {
 
 /// Releases as much of a full bucket as `blob` needs. Returns whether objects were removed from it.
 pub(crate) async fn release_in_bucket(images: &Images, bucket: &str, blob: BlobRef) -> bool {
+    let Ok(view) = images.view.try_complete() else { return false };
     // A replica of deleted data is not worth other deleted data.
-    if images.view.peek(|reader| is_only_in_bin(reader, blob.hash)) {
+    if view.peek(|reader| is_only_in_bin(reader, blob.hash)) {
         return false;
     }
     let images = images.with_commit_hook(None);
@@ -121,7 +124,7 @@ pub(crate) async fn release_in_bucket(images: &Images, bucket: &str, blob: BlobR
         released.iter().any(|blob| Object::of(reader, blob.hash).any(|(object, _)| object.bucket == bucket))
     };
     let deadline = images.world.now() + REMOVAL_TIMEOUT;
-    while images.view.peek(has_objects) {
+    while view.peek(has_objects) {
         if images.world.now() >= deadline {
             return false;
         }

@@ -17,7 +17,7 @@ use blobstore::Sha256;
 use blobstore::peers::ReplicaRequest;
 use config::keys;
 use futures_util::future::select;
-use store::{Reader, Record, View};
+use store::{CompleteView, Reader, Record};
 use world::{Mono, Wall, World};
 
 use crate::error::ImageError;
@@ -55,7 +55,9 @@ pub(crate) async fn run(images: Weak<Images>) {
     let mut missed = BTreeMap::new();
     loop {
         let Some(service) = images.upgrade() else { return };
-        let (world, view, among) = (service.world.clone(), Arc::clone(&service.view), service.context.clone());
+        let world = service.world.clone();
+        let view = service.view.complete().await;
+        let among = service.context.clone();
         let wakeup = Arc::clone(&service.state.wakeup);
         let (peer_changes, configured) = (among.peers.changes(), among.settings.revision());
         let seen = view.peek(Inputs::read);
@@ -97,7 +99,7 @@ impl Inputs {
     }
 }
 
-async fn records_changed(world: &World, view: &View, seen: Inputs) {
+async fn records_changed(world: &World, view: &CompleteView, seen: Inputs) {
     loop {
         let (revision, now, depends_on_others) = view.peek(|reader| {
             let has_held = crate::held::list_entries(reader).next().is_some();

@@ -102,7 +102,7 @@ impl Images {
                 | BlobError::Unreachable { .. }
                 | BlobError::Full
                 | BlobError::Failed(_)),
-            ) => match self.in_chunks(hash) {
+            ) => match self.in_chunks(hash).await? {
                 Some(image) => self.open_chunked(hash, image, range).await,
                 None => Err(error),
             },
@@ -120,7 +120,7 @@ impl Images {
                 | BlobError::Full
                 | BlobError::Failed(_)),
             ) => {
-                let sources = self.sources(hash, &[]);
+                let sources = self.sources(hash, &[]).await?;
                 if sources.is_empty() {
                     return Err(error);
                 }
@@ -135,7 +135,8 @@ impl Images {
         range: Option<Range<u64>>,
         sources: &[String],
     ) -> Result<Blob, BlobError> {
-        let size_bytes = self.recorded_size(hash).ok_or(BlobError::Missing { hash })?;
+        let blob = self.read_records(hash, |reader| find_blob(reader, hash)).await?;
+        let size_bytes = blob.ok_or(BlobError::Missing { hash })?.size_bytes;
         let range = range.map_or(0..size_bytes, |range| range.start..range.end.min(size_bytes));
         if range.is_empty() && size_bytes > 0 {
             return Err(BlobError::Range { size_bytes });
@@ -217,7 +218,7 @@ impl Images {
 
     /// Fetches the blob from peers. The result is durable but not yet published.
     pub(crate) async fn pull(&self, request: &ReplicaRequest) -> Result<ReceivedBlob, ReplicaError> {
-        let sources = self.sources(request.hash, &request.from);
+        let sources = self.sources(request.hash, &request.from).await?;
         let mut pulled = self.pull_from(request, &sources).await;
         if sources.len() > 1 && matches!(pulled, Err(ReplicaError::Corrupt { .. })) {
             // One damaged replica must not hide the good ones.
@@ -254,23 +255,29 @@ impl Images {
     }
 
     /// The services that may have the blob, most likely first: live ones, then the others.
-    pub(crate) fn sources(&self, hash: Sha256, also: &[String]) -> Vec<String> {
+    pub(crate) async fn sources(&self, hash: Sha256, also: &[String]) -> Result<Vec<String>, BlobError> {
         let reachable = self.context.peers.reachable();
-        let mut sources: BTreeSet<String> = self.recorded_holders(hash);
+        let mut sources = self.read_records(hash, |reader| holders_of(reader, hash)).await?;
         sources.extend(also.iter().cloned());
         sources.remove(&self.context.name);
         let mut sources: Vec<String> = sources.into_iter().collect();
         // Services are nearer than buckets.
         sources.sort_by_key(|peer| (!reachable.contains_key(peer), !is_bucket(peer)));
-        sources
+        Ok(sources)
     }
 
-    pub(crate) fn recorded_holders(&self, hash: Sha256) -> BTreeSet<String> {
-        self.view.peek(|reader| holders_of(reader, hash))
+    /// Reads records about a blob. If they are unknown, the blob is unreachable and not missing.
+    pub(crate) async fn read_records<T>(
+        &self,
+        hash: Sha256,
+        read: impl Fn(&store::Reader<'_>) -> T,
+    ) -> Result<T, BlobError> {
+        self.view.peek_or_fetch(read).await.map_err(|error| BlobError::Unreachable { hash, reason: error.reason })
     }
 
-    fn recorded_size(&self, hash: Sha256) -> Option<u64> {
-        self.view.peek(|reader| find_blob(reader, hash)).map(|blob| blob.size_bytes)
+    /// The holders of a blob, as far as they are loaded. Omitting one must cost the caller no more than a transfer.
+    pub(crate) fn known_holders(&self, hash: Sha256) -> BTreeSet<String> {
+        self.view.try_peek(|reader| holders_of(reader, hash)).unwrap_or_default()
     }
 
     /// Commits this service's replica of a blob that is in place. The caller holds the blob lock.

@@ -62,7 +62,7 @@ impl Scrub {
         let settings = Arc::clone(&service.context.settings);
         let view = Arc::clone(&service.view);
         drop(service);
-        view.complete().await;
+        let view = view.complete().await;
         let Some(service) = images.upgrade() else { return };
         let due = view.peek(|reader| find_due(&service, reader, settings.get(&keys::IMAGE_SCRUB_INTERVAL)));
         let is_behind = due.into_iter().any(|replica| replica.verified.is_some());
@@ -79,7 +79,7 @@ impl Scrub {
                 continue;
             }
             let Some(service) = images.upgrade() else { return };
-            if service.view.is_complete() && service.records_verifications() {
+            if service.records_verifications().await == Ok(true) {
                 self.verify_due(&service).await;
             }
             searched = world.now();
@@ -89,6 +89,7 @@ impl Scrub {
 
     /// Verifies the replicas that are due now, and returns their number.
     pub(crate) async fn verify_due(&self, images: &Arc<Images>) -> usize {
+        let view = images.view.complete().await;
         let settings = &images.context.settings;
         let interval = settings.get(&keys::IMAGE_SCRUB_INTERVAL);
         let started = images.world.now();
@@ -97,8 +98,7 @@ impl Scrub {
         let damaged_interval =
             if interval > SEARCH_INTERVAL_MAX { DAMAGED_INTERVAL_MAX.min(interval) } else { Duration::ZERO };
         let reads_damaged = self.damaged_read.lock().is_none_or(|time| started.since(time) >= damaged_interval);
-        for DueReplica { hash, holder, is_damaged, .. } in images.view.peek(|reader| find_due(images, reader, interval))
-        {
+        for DueReplica { hash, holder, is_damaged, .. } in view.peek(|reader| find_due(images, reader, interval)) {
             if is_damaged {
                 if !reads_damaged {
                     continue;
@@ -106,7 +106,7 @@ impl Scrub {
                 *self.damaged_read.lock() = Some(started);
             }
             let rate = settings.get(&keys::IMAGE_SCRUB_RATE) << 20;
-            let blob: Option<BlobRef> = images.view.peek(|reader| find_blob(reader, hash));
+            let blob: Option<BlobRef> = view.peek(|reader| find_blob(reader, hash));
             let Some(blob) = blob.filter(|_| rate > 0) else { continue };
             // The reconciler replaces a replica that is found damaged, and `status` names data that is lost.
             if let Err(reason) = images.verify_at(&holder, blob, rate).await {

@@ -102,7 +102,7 @@ impl Images {
     ) -> Result<Option<IngestedData>, BlobError> {
         let earlier = self.table_of(base).await?;
         // An earlier release may have removed some blobs, not knowing that this data needs them.
-        let available = earlier.blobs.iter().filter(|part| !self.recorded_holders(part.hash).is_empty());
+        let available = earlier.blobs.iter().filter(|part| !self.known_holders(part.hash).is_empty());
         let available: BTreeSet<BlobRef> = available.copied().collect();
         let compare = move || Plan::over(&earlier, |part| available.contains(part), blob.size_bytes, hashes);
         let plan = run_blocking(compare).await.map_err(|error| BlobError::from(failure(error)))?;
@@ -189,7 +189,7 @@ impl Images {
         let (size, unreadable) = (range.end - range.start, |error: BlobError| format!("cannot be read: {error}"));
         let nearest = self.open_single(hash, Some(range.clone())).await.map_err(unreadable)?;
         let mut found = collect_bytes(nearest.bytes, size).await;
-        for peer in self.sources(hash, &[]).into_iter().map(Some).chain([None]) {
+        for peer in self.sources(hash, &[]).await.map_err(unreadable)?.into_iter().map(Some).chain([None]) {
             if let Ok(bytes) = &found {
                 let (bytes, is_valid) = (bytes.clone(), is_valid.clone());
                 if run_blocking(move || is_valid(&bytes)).await.map_err(|error| error.to_string())? {
@@ -204,10 +204,10 @@ impl Images {
     }
 
     /// An image that stores this data in chunks.
-    pub(crate) fn in_chunks(&self, hash: Sha256) -> Option<Image> {
-        self.view
-            .peek(|reader| reader.by::<Image>(IN_CHUNKS, &hash.to_string()).find_map(Result::ok))
-            .map(|found| found.0)
+    pub(crate) async fn in_chunks(&self, hash: Sha256) -> Result<Option<Image>, BlobError> {
+        let found =
+            self.read_records(hash, |reader| reader.by::<Image>(IN_CHUNKS, &hash.to_string()).find_map(Result::ok));
+        Ok(found.await?.map(|(image, _)| image))
     }
 
     /// Opens the chunked data of an image: all of it, or a range.

@@ -29,7 +29,7 @@ impl UploadBase {
         let base = image.layout.base.as_ref()?;
         let table = images.table(base.table?).await.ok()?;
         // A transfer from the node costs less than a download from a bucket.
-        let is_in_cell = |hash: Sha256| images.recorded_holders(hash).iter().any(|holder| !is_bucket(holder));
+        let is_in_cell = |hash: Sha256| images.known_holders(hash).iter().any(|holder| !is_bucket(holder));
         let is_usable = table.blobs.iter().all(|blob| is_in_cell(blob.hash));
         is_usable.then(|| UploadBase { images: Arc::clone(images), hash: base.content.hash, table: Arc::new(table) })
     }

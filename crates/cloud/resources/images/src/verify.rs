@@ -18,7 +18,7 @@ use bytes::Bytes;
 use futures_util::stream::BoxStream;
 use futures_util::{StreamExt, TryStreamExt};
 use proto::release::Format;
-use store::{Reader, Record};
+use store::{ReadError, Reader, Record};
 
 pub use crate::holders::Condition;
 use crate::holders::{BY_BLOB, Object, ObjectState, Replica, has_holder};
@@ -124,13 +124,13 @@ impl Images {
     }
 
     /// Whether the cell's format has times of verifications, and damaged objects.
-    pub(crate) fn records_verifications(&self) -> bool {
-        self.view.peek(|reader| store_format::mark::has_format(reader, Format::V4))
+    pub(crate) async fn records_verifications(&self) -> Result<bool, ReadError> {
+        self.view.peek_or_fetch(|reader| store_format::mark::has_format(reader, Format::V4)).await
     }
 
     /// Records that this service's replica is intact now.
     async fn record_verification(&self, hash: Sha256) -> Result<(), ReplicaError> {
-        if !self.records_verifications() {
+        if !self.records_verifications().await? {
             return Ok(());
         }
         let replica = Replica { verified: Some(self.world.wall()), ..self.replica(hash) };

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use placement::Node;
 use servers::Server;
-use store::{DecodeError, Reader, View};
+use store::{CompleteView, DecodeError, Reader};
 use volumes::volume::BY_HOST;
 use volumes::{Attachment, VolumeRecord};
 use world::World;
@@ -28,8 +28,12 @@ pub struct NodeForecast {
 }
 
 /// The forecast for the loss of each single node in `up`, by name.
-pub async fn lose_each(world: &World, view: &View, up: &BTreeSet<String>) -> Result<Vec<NodeForecast>, DecodeError> {
-    let mut planner = Planner::load(view, up).await;
+pub async fn lose_each(
+    world: &World,
+    view: &CompleteView,
+    up: &BTreeSet<String>,
+) -> Result<Vec<NodeForecast>, DecodeError> {
+    let mut planner = Planner::load(view, up);
     let mut nodes: Vec<Node> = planner.nodes().cloned().collect();
     nodes.sort_by(|one, other| one.name.cmp(&other.name));
     let mut forecasts = Vec::new();
@@ -53,11 +57,11 @@ pub async fn lose_each(world: &World, view: &View, up: &BTreeSet<String>) -> Res
 /// that lose a volume.
 pub async fn lose(
     world: &World,
-    view: &View,
+    view: &CompleteView,
     up: &BTreeSet<String>,
     lost: &BTreeSet<String>,
 ) -> Result<Vec<PlannedServer>, DecodeError> {
-    let mut planner = Planner::load(view, &(up - lost)).await;
+    let mut planner = Planner::load(view, &(up - lost));
     let mut affected = Vec::new();
     let mut importers = Vec::new();
     for node in lost {
@@ -70,7 +74,7 @@ pub async fn lose(
     Ok(affected)
 }
 
-fn evacuate(planner: &mut Planner, view: &View, node: &str) -> Result<Vec<PlannedServer>, DecodeError> {
+fn evacuate(planner: &mut Planner, view: &CompleteView, node: &str) -> Result<Vec<PlannedServer>, DecodeError> {
     let reason = Reason::Fence { rebuild: false };
     let mut servers = view.peek(|reader| planner.describe(reader, node, reason, reader.revision().as_u64()))?;
     planner.assign(&mut servers);

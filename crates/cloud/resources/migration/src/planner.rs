@@ -20,7 +20,7 @@ use scheduler_core::{Absence, GroupPolicy, HostNo};
 use servers::location::GroupPlacement;
 use servers::migration::MigrationType;
 use servers::{Server, ServerId};
-use store::{DecodeError, Reader, View};
+use store::{CompleteView, DecodeError, Reader};
 use volumes::VolumeRecord;
 use world::World;
 
@@ -81,8 +81,7 @@ pub struct Planner {
 
 impl Planner {
     /// A planner on the current state of `view`, in which only the nodes in `up` run.
-    pub async fn load(view: &View, up: &BTreeSet<String>) -> Planner {
-        view.complete().await;
+    pub fn load(view: &CompleteView, up: &BTreeSet<String>) -> Planner {
         Planner::new(view.peek(HostRecords::read), up)
     }
 

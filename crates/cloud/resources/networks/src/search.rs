@@ -149,7 +149,7 @@ pub fn matches<R: Searchable>(reader: &Reader<'_>, record: &R, search: &Search) 
 /// The ids of the resources that match. `None`: there are more than `max`, or the indexes cannot find them.
 pub fn find<R: Searchable>(reader: &Reader<'_>, search: &Search, max: usize) -> Option<Vec<String>> {
     // An unreadable match in another project must not fail the list.
-    let index = R::SUMMARIES.filter(|_| !reader.has_unreadable())?;
+    let index = R::SUMMARIES.filter(|_| !reader.has_loaded_unreadable())?;
     let has_ip = |summary: Summary<'_>| ADDRESS_COLUMNS.iter().any(|column| search.matches_ip(summary.get(*column)));
     let found =
         summaries(reader, index, None).filter(|it| search.matches_summary(*it) || (search.is_address() && has_ip(*it)));

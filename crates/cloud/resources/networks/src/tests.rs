@@ -654,7 +654,8 @@ async fn unknown_commit_outcome_is_resolved_before_reply() {
     for _ in 0..4 {
         ports.push(cell.port(&me, network.id).await.unwrap().id);
     }
-    let used = |resource| cell.cloud.view().peek(|reader| quota::used(reader, &me.project, resource));
+    let used =
+        |resource| cell.cloud.view().try_complete().unwrap().peek(|reader| quota::used(reader, &me.project, resource));
     cell.left().await;
     assert_eq!((used(Resource::Network), used(Resource::Subnet), used(Resource::Port)), (1, 1, 4));
     let rename = port::Change { name: Some("x".into()), ..port::Change::default() };

@@ -126,7 +126,7 @@ impl Service {
 
     async fn open_base(&self, id: ImageId) -> Option<UploadBase> {
         // The upload may reach another service, and the previous release would ignore its references.
-        if !self.view.peek(|reader| has_format(reader, Format::V4)) {
+        if !self.view.peek_or_fetch(|reader| has_format(reader, Format::V4)).await.ok()? {
             return None;
         }
         let image = self.images.get(&Viewer::CLOUD, id).await.ok()?;

@@ -498,7 +498,8 @@ mod tests {
                     break;
                 }
             }
-            let (DeletedServer(_, actions), _) = view.peek(|reader| reader.get(&id)).unwrap().unwrap();
+            let (DeletedServer(_, actions), _) =
+                view.try_complete().unwrap().peek(|reader| reader.get(&id)).unwrap().unwrap();
             assert_eq!(actions[0].request_id, "req-149", "the tombstone has the newest actions");
             let mut after = everything().await;
             assert!(after.remove(&DeletedServer::key_of(&id).to_text().into_owned()).is_some(), "it has a tombstone");

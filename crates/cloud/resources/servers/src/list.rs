@@ -159,7 +159,7 @@ pub fn with_status<'r>(
 /// [`in_order`] is the cheaper way to the matches.
 pub fn named(reader: &Reader<'_>, bits: u128, project: Option<&str>, after: Option<&Server>) -> Option<Vec<Server>> {
     // An unreadable candidate of another project must not fail this list.
-    if bits == 0 || reader.has_unreadable() {
+    if bits == 0 || reader.has_loaded_unreadable() {
         return None;
     }
     reader.terms_under(BY_AGE, &format!("{}/", project.unwrap_or(ALL)), (None, None)).nth(FEW_SERVERS)?;

@@ -26,7 +26,7 @@ use placement::Node;
 use proto::agent::v1::agent_service_client::AgentServiceClient;
 use proto::agent::v1::{InventoryGuest, TakeStockRequest};
 use rpc::Peers;
-use store::{Generation, Reader, Record, Revision, Txn, View};
+use store::{CompleteView, Generation, Reader, Record, Revision, Txn};
 use telemetry::{Cx, Ring};
 use volumes::content::NOT_ON_HOST;
 use volumes::volume::BY_HOST;
@@ -62,7 +62,7 @@ impl Pacer {
 }
 
 struct Reconciler {
-    view: Arc<View>,
+    view: CompleteView,
     ring: Arc<Ring>,
     peers: Arc<dyn Peers>,
     sessions: Arc<NodeSessions>,
@@ -86,15 +86,14 @@ struct Inventory {
 }
 
 /// Starts the reconciler of a coordinator.
-pub fn start(view: &Arc<View>, ring: &Arc<Ring>, peers: &Arc<dyn Peers>, sessions: &Arc<NodeSessions>) {
-    ring.world().spawn("servers of removed nodes", lost::follow_removals(ring.world().clone(), Arc::clone(view)));
-    let (view, peers, sessions) = (Arc::clone(view), Arc::clone(peers), Arc::clone(sessions));
+pub fn start(view: &CompleteView, ring: &Arc<Ring>, peers: &Arc<dyn Peers>, sessions: &Arc<NodeSessions>) {
+    ring.world().spawn("servers of removed nodes", lost::follow_removals(ring.world().clone(), view.clone()));
+    let (view, peers, sessions) = (view.clone(), Arc::clone(peers), Arc::clone(sessions));
     ring.world().spawn("inventory reconciler", Reconciler { view, ring: Arc::clone(ring), peers, sessions }.run());
 }
 
 impl Reconciler {
     async fn run(self) {
-        self.view.complete().await;
         // The nodes that were not compared in their current session.
         let mut due: BTreeMap<String, SessionId> = BTreeMap::new();
         // The sessions whose comparison has succeeded.

@@ -56,8 +56,7 @@ pub(crate) struct Executor {
 impl Executor {
     /// Starts the runs that fall to this process, for its lifetime.
     pub(crate) async fn watch(self: Arc<Self>) {
-        let view = &self.services.view;
-        view.complete().await;
+        let view = self.services.view.complete().await;
         let mut started = BTreeSet::new();
         loop {
             let revision = view.revision();
@@ -104,7 +103,8 @@ impl Executor {
         let catalog = Catalog::read(&self.services.view, &run.authority).await?;
         let mut positions: Vec<usize> = (0..catalog.items.len()).collect();
         positions.retain(|position| run.items.contains(&catalog.candidates[*position].fingerprint()));
-        let mut problems = if positions.len() < run.items.len() { self.find_lost(run, &catalog) } else { Vec::new() };
+        let mut problems =
+            if positions.len() < run.items.len() { self.find_lost(run, &catalog).await } else { Vec::new() };
         let mut blocked = Vec::new();
         for phase in [Phase::Create, Phase::Activate] {
             let results = self.run_phase(run, &catalog, &positions, phase).await;
@@ -123,8 +123,9 @@ impl Executor {
     }
 
     /// An item whose entry is gone was either restored before an interruption, or released. This finds the latter.
-    fn find_lost(&self, run: &UndoRun, catalog: &Catalog) -> Vec<Problem> {
-        let Ok(owned) = self.services.view.peek(|reader| importer::list_owned(reader, &run.authority.project)) else {
+    async fn find_lost(&self, run: &UndoRun, catalog: &Catalog) -> Vec<Problem> {
+        let view = self.services.view.complete().await;
+        let Ok(owned) = view.peek(|reader| importer::list_owned(reader, &run.authority.project)) else {
             return Vec::new();
         };
         let in_bin = catalog.candidates.iter().map(|candidate| &candidate.key);

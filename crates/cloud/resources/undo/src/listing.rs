@@ -46,17 +46,19 @@ pub(crate) async fn read_page(
         }
     }
     let next_marker = if entries.len() > limit { entries[limit - 1].id.to_string() } else { String::new() };
-    Ok(view.peek(|reader| {
-        let retention = match project {
-            Some(project) => recycle_bin::retention(reader, project),
-            None => recycle_bin::cell_retention(reader),
-        };
-        wire::ListEntriesResponse {
-            entries: entries.iter().take(limit).map(|entry| describe_entry(reader, entry)).collect(),
-            next_marker,
-            retention_seconds: retention.unwrap_or_default().as_secs(),
-        }
-    }))
+    Ok(view
+        .peek_or_fetch(|reader| {
+            let retention = match project {
+                Some(project) => recycle_bin::retention(reader, project),
+                None => recycle_bin::cell_retention(reader),
+            };
+            wire::ListEntriesResponse {
+                entries: entries.iter().take(limit).map(|entry| describe_entry(reader, entry)).collect(),
+                next_marker: next_marker.clone(),
+                retention_seconds: retention.unwrap_or_default().as_secs(),
+            }
+        })
+        .await?)
 }
 
 fn to_sort_key(id: &EntryId) -> (u64, &EntryId) {

@@ -12,7 +12,7 @@ use proto::undo::v1 as wire;
 use servers::Task;
 use servers::list::{self, Existence, ListScope};
 use servers::restore::HostDemand;
-use store::Reader;
+use store::{CompleteView, Reader};
 
 use crate::catalog::{self, Candidate, Catalog};
 use crate::error::UndoError;
@@ -46,11 +46,12 @@ impl Plan {
         let authority = Authority { since: selection.since, ..authority.clone() };
         // Before the entries, so that a deletion which ends in between is in one of the two.
         let mut unfinished = services.view.read(|reader| list_unfinished(reader, &authority, selection)).await??;
-        let mut catalog = Catalog::read(&services.view, &authority).await?;
+        let view = services.view.complete_soon().await?;
+        let mut catalog = Catalog::read(&view, &authority).await?;
         unfinished.retain(|item| catalog.candidates.iter().all(|candidate| candidate.key.id != item.id));
         catalog.damaged.retain(|(entry, _)| selection.since.is_some_and(|since| !entry.deleted.is_before(since)));
         let SelectedItems { verdicts, named } = select(&catalog.candidates, selection)?;
-        let retention = services.view.peek(|reader| recycle_bin::retention(reader, &authority.project));
+        let retention = view.peek(|reader| recycle_bin::retention(reader, &authority.project));
         let mut plan = Plan {
             authority,
             catalog,
@@ -60,12 +61,12 @@ impl Plan {
             unfinished,
             retention,
         };
-        plan.exclude_running(services)?;
+        plan.exclude_running(&view)?;
         // An item's check depends on the others, so each exclusion calls for another round.
         loop {
             plan.exclude_dependents();
             skip_unused_key_pairs(&plan.catalog.candidates, &mut plan.verdicts);
-            if !plan.exclude_conflicts(services).await && !plan.exclude_excess() {
+            if !plan.exclude_conflicts(services, &view).await && !plan.exclude_excess() {
                 break;
             }
         }
@@ -87,8 +88,8 @@ impl Plan {
     }
 
     /// A second run could start a server before the first one has attached its volumes.
-    fn exclude_running(&mut self, services: &Services) -> Result<(), UndoError> {
-        let runs = services.view.peek(|reader| run::list_of_project(reader, &self.authority.project))?;
+    fn exclude_running(&mut self, view: &CompleteView) -> Result<(), UndoError> {
+        let runs = view.peek(|reader| run::list_of_project(reader, &self.authority.project))?;
         for run in runs.iter().filter(|run| run.is_running()) {
             for position in self.list_positions() {
                 if run.items.contains(&self.catalog.candidates[position].fingerprint()) {
@@ -125,26 +126,33 @@ impl Plan {
     }
 
     /// Checks each item, and records its effects. Returns whether any was excluded.
-    async fn exclude_conflicts(&mut self, services: &Services) -> bool {
+    async fn exclude_conflicts(&mut self, services: &Services, view: &CompleteView) -> bool {
         let planned: BTreeSet<Key> = self.list_restored().flat_map(Candidate::keys).cloned().collect();
         let mut has_excluded = false;
         for (index, position) in self.list_positions().into_iter().enumerate() {
             if (index + 1).is_multiple_of(CHECKS_PER_PAUSE) {
                 services.world.sleep(PAUSE).await;
             }
-            let verdict =
-                self.check(services, position, &planned).unwrap_or_else(|error| Verdict::Conflict(error.to_string()));
+            let verdict = self
+                .check(services, view, position, &planned)
+                .unwrap_or_else(|error| Verdict::Conflict(error.to_string()));
             has_excluded |= verdict != Verdict::Restore;
             self.verdicts.insert(position, verdict);
         }
         has_excluded
     }
 
-    fn check(&mut self, services: &Services, position: usize, planned: &BTreeSet<Key>) -> Result<Verdict, ImportError> {
+    fn check(
+        &mut self,
+        services: &Services,
+        view: &CompleteView,
+        position: usize,
+        planned: &BTreeSet<Key>,
+    ) -> Result<Verdict, ImportError> {
         let item = &self.catalog.items[position];
-        Ok(match services.view.peek(|reader| item.check(services, reader, planned))? {
+        Ok(match view.peek(|reader| item.check(services, reader, planned))? {
             Presence::Absent => {
-                self.effects.insert(position, services.view.peek(|reader| item.describe(services, reader))?);
+                self.effects.insert(position, view.peek(|reader| item.describe(services, reader))?);
                 Verdict::Restore
             }
             Presence::Present | Presence::Changed(_) => {

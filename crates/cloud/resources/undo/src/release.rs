@@ -19,7 +19,7 @@ use std::sync::{Arc, OnceLock};
 use dispatch::{NoCoordinator, Owners};
 use futures_util::future::join_all;
 use recycle_bin::{Account, BinEntry, EntryId, EntryKind, EntryState, Ledger, ReleaseReason, StateError};
-use store::{DECIDE_TIMEOUT, DecideError, DecodeError, Reader, Record, Txn, View};
+use store::{CompleteView, DECIDE_TIMEOUT, DecideError, DecodeError, Reader, Record, Txn};
 use store_admin::space::Monitor;
 use telemetry::metrics::{Counter, Metrics, table};
 use telemetry::{Cx, Ring};
@@ -49,7 +49,7 @@ pub enum ReleaseError {
 #[derive(Clone)]
 pub struct Releaser {
     ring: Arc<Ring>,
-    view: Arc<View>,
+    view: CompleteView,
     owners: Owners,
     metrics: Metrics,
     releases: Counter,
@@ -57,10 +57,10 @@ pub struct Releaser {
 
 impl Releaser {
     /// Releases the entries of `view`, and assigns their erase operations to `owners`.
-    pub fn new(ring: &Arc<Ring>, view: &Arc<View>, owners: &Owners, metrics: &Metrics) -> Releaser {
+    pub fn new(ring: &Arc<Ring>, view: &CompleteView, owners: &Owners, metrics: &Metrics) -> Releaser {
         Releaser {
             ring: Arc::clone(ring),
-            view: Arc::clone(view),
+            view: view.clone(),
             owners: owners.clone(),
             metrics: metrics.clone(),
             releases: metrics.counter(&table::BIN_RELEASES),
@@ -70,11 +70,11 @@ impl Releaser {
     /// Releases due entries and publishes the bin's metrics for the lifetime of the process, which is the coordinator
     /// `own`. `store_space` knows the store's size limit, if there is one.
     pub fn start(&self, own: &str, store_space: Option<Arc<Monitor>>) {
-        let view = Arc::clone(&self.view);
+        let view = self.view.clone();
         self.metrics.read(&table::BIN_ENTRIES, move || {
             vec![(Vec::new(), view.peek(|reader| Ledger::of(reader).usage(&Account::Store)).entries as f64)]
         });
-        let view = Arc::clone(&self.view);
+        let view = self.view.clone();
         self.metrics.read(&table::BIN_BYTES, move || {
             let data = view.peek(|reader| Ledger::of(reader).usage(&Account::Data));
             let states = [("retained", data.retained), ("releasing", data.releasing)];

@@ -221,7 +221,7 @@ mod tests {
             let (view, image, part) = damaged_backup().await;
             for (owner, is_deleted) in [("blue", true), ("red", false)] {
                 let (image, mut txn) = (Image { owner: Project::new(owner), ..image.clone() }, Txn::new());
-                view.peek(|reader| delete_parts(reader, &mut txn, &image, None)).unwrap();
+                view.try_complete().unwrap().peek(|reader| delete_parts(reader, &mut txn, &image, None)).unwrap();
                 assert_eq!(txn.ops.iter().any(|op| *op.key() == part.key()), is_deleted, "{owner}");
             }
         });
@@ -231,7 +231,10 @@ mod tests {
     fn server_backup_is_lost_with_any_part() {
         world_sim::run(async {
             let (view, image, _) = damaged_backup().await;
-            assert_eq!(view.peek(|reader| loss(reader, image.id)), Ok(Some(content::CONTENT_LOST)));
+            assert_eq!(
+                view.try_complete().unwrap().peek(|reader| loss(reader, image.id)),
+                Ok(Some(content::CONTENT_LOST))
+            );
         });
     }
 }

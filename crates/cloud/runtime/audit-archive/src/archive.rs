@@ -12,7 +12,7 @@ use names::{Directory, Listing};
 use parking_lot::Mutex;
 use pki::Identity;
 use signing::{Signer, Verifier};
-use store::{Reader, Record, Revision, View};
+use store::{CompleteView, Reader, Record, Revision};
 use telemetry::Ring;
 use tokio::sync::Notify;
 use world::{DiskError, World};
@@ -35,7 +35,7 @@ pub struct Context {
     /// The folder of the segment files.
     pub folder: PathBuf,
     /// The view of the store.
-    pub view: Arc<View>,
+    pub view: CompleteView,
     /// The spans and the world of this process.
     pub ring: Arc<Ring>,
     /// Channels to other processes.
@@ -75,7 +75,7 @@ impl Archive {
             ring: Arc::clone(ring),
             channels: Arc::clone(peers),
             directory: Arc::clone(directory),
-            view: Arc::clone(&context.view),
+            view: context.view.clone(),
         };
         Archive {
             replica: Replica::new(ring.world(), folder.clone()),

@@ -58,7 +58,7 @@ fn head_revision(reader: &Reader<'_>) -> Option<Revision> {
 }
 
 pub(crate) async fn run(archive: Arc<Archive>) {
-    let (view, world) = (Arc::clone(&archive.context.view), archive.world().clone());
+    let (view, world) = (archive.context.view.clone(), archive.world().clone());
     let mut archiver = Archiver { archive, finished: None, own: None, waiting: None };
     loop {
         let seen = view.revision();

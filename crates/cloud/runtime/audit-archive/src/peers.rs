@@ -9,6 +9,7 @@ use names::{Directory, Listing, Status};
 use pki::{Identity, Role};
 use proto::audit::v1 as wire;
 use proto::audit::v1::log_service_client::LogServiceClient;
+use store::CompleteView;
 use telemetry::{Cx, Ring};
 
 /// How long a replica may take to store a block.
@@ -20,7 +21,7 @@ pub(crate) struct Peers {
     pub(crate) ring: Arc<Ring>,
     pub(crate) channels: Arc<dyn rpc::Peers>,
     pub(crate) directory: Arc<Directory>,
-    pub(crate) view: Arc<store::View>,
+    pub(crate) view: CompleteView,
 }
 
 impl Peers {

@@ -74,7 +74,12 @@ impl AuditLog {
         if !login.refusal.is_empty() {
             login.refusal.clone_into(&mut event.reason);
         }
-        self.0.view.peek(|reader| {
+        let Ok(view) = self.0.view.try_complete() else {
+            // The entry must not wait for the load, so it has ids without names.
+            event.resources = Vec::from_iter(origin.subject.get().map(|id| resource("", id, "")));
+            return self.submit(event);
+        };
+        view.peek(|reader| {
             let describer = Describer { reader, catalog: &self.0.catalog };
             let subject =
                 origin.subject.get().map(|id| describer.find_anywhere(id).unwrap_or_else(|| resource("", id, "")));

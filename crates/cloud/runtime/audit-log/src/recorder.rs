@@ -95,7 +95,7 @@ impl Recorder {
         let not_now = |reason: String| CommitError::NotNow { reason };
         let view = self.view.get().and_then(Weak::upgrade).ok_or_else(|| not_now("the process has no view".into()))?;
         let draft = |reader: &Reader<'_>| self.draft_on(reader, txn, origin, level);
-        if view.is_complete() {
+        if let Ok(view) = view.try_complete() {
             return Ok(view.peek(draft));
         }
         Box::pin(view.read_skipping_unreadable(draft)).await.map_err(|error| not_now(error.reason))

@@ -27,7 +27,7 @@ use planted::Bug;
 use recording::{RecordedView, Recorder};
 use rpc::Peers;
 use signing::Signatures;
-use store::{CommitError, Key, KeyRange, Reader, Record, Revision, Txn, View, WatchError};
+use store::{CommitError, CompleteView, Key, KeyRange, Reader, Record, Revision, Txn, WatchError};
 use telemetry::Ring;
 use throttle::{BudgetSettings, Report, RetryBudget};
 use tokio::sync::{Notify, Semaphore};
@@ -94,7 +94,7 @@ struct RecordedContext {
 
 /// Runs the operations of one owner.
 pub struct Coordinator {
-    view: Arc<View>,
+    view: CompleteView,
     ring: Arc<Ring>,
     recorded: RecordedContext,
     directory: Arc<Directory>,
@@ -123,7 +123,7 @@ impl Coordinator {
     /// Takes over the operations of earlier incarnations, and those of coordinators that `directory` reports as dead, and runs
     /// until the process ends.
     pub fn start(
-        view: &Arc<View>,
+        view: &CompleteView,
         ring: &Arc<Ring>,
         peers: &Arc<dyn Peers>,
         directory: &Arc<Directory>,
@@ -137,7 +137,7 @@ impl Coordinator {
     }
 
     fn new(
-        view: &Arc<View>,
+        view: &CompleteView,
         ring: &Arc<Ring>,
         peers: &Arc<dyn Peers>,
         directory: &Arc<Directory>,
@@ -146,7 +146,7 @@ impl Coordinator {
     ) -> Arc<Coordinator> {
         let (world, peers) = (recording::world_of(ring.world()), recording::peers(peers));
         Arc::new(Coordinator {
-            view: Arc::clone(view),
+            view: view.clone(),
             ring: Arc::clone(ring),
             recorded: RecordedContext { world, view: RecordedView::new(view), peers },
             directory: Arc::clone(directory),

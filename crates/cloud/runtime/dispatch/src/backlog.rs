@@ -15,7 +15,7 @@ use std::time::Duration;
 use coordinator::record::{Heading, PREFIX};
 use coordinator::{JournalEntry, Operation, OperationId};
 use parking_lot::Mutex;
-use store::{Entry, Event, Key, KeyRange, Reader, Record, Revision, View, WatchError};
+use store::{CompleteView, Entry, Event, Key, KeyRange, Reader, Record, Revision, View, WatchError};
 use throttle::{Load, Report, Subject};
 use tokio::sync::{Notify, watch};
 use world::{Mono, World};
@@ -120,7 +120,7 @@ impl Backlog {
     }
 
     async fn follow(self: Arc<Self>, view: Arc<View>) {
-        view.complete().await;
+        let view = view.complete().await;
         let mut seen = self.load(&view);
         loop {
             let error = self.watch(&view, &mut seen).await;
@@ -132,7 +132,7 @@ impl Backlog {
     }
 
     /// Replaces the ledger's operations with those in the view. Returns their revision.
-    fn load(&self, view: &View) -> Revision {
+    fn load(&self, view: &CompleteView) -> Revision {
         let (entries, revision) = view.peek(|reader| {
             let entries = reader.range(Operation::all()).map(|(key, entry)| (key.clone(), entry.clone()));
             (entries.collect::<Vec<_>>(), reader.revision())

@@ -29,7 +29,7 @@ use networks::affected::{ChangeMark, ChangeSet, NodeName, TrackedRecords, Tracke
 use prost::Message;
 use proto::release::Format;
 use rpc::Peers;
-use store::{Reader, View};
+use store::{CompleteView, Reader};
 use telemetry::Ring;
 use throttle::RetryBudget;
 use tokio::sync::{mpsc, oneshot};
@@ -67,7 +67,7 @@ const SETTLES_WITHIN: Duration = Duration::from_secs(10);
 
 /// Pushes until the process exits. `metadata` supplies the metadata documents of ports.
 pub fn start(
-    view: &Arc<View>,
+    view: &CompleteView,
     ring: &Arc<Ring>,
     peers: &Arc<dyn Peers>,
     sessions: &Arc<NodeSessions>,
@@ -78,13 +78,13 @@ pub fn start(
     let world = ring.world().clone();
     let reconciler = RouterReconciler {
         world: world.clone(),
-        view: Arc::clone(view),
+        view: view.clone(),
         settings: Arc::clone(settings),
         others,
         without_gateway: parking_lot::Mutex::default(),
     };
     let caller = Arc::new(NodeCaller {
-        view: Arc::clone(view),
+        view: view.clone(),
         ring: Arc::clone(ring),
         peers: Arc::clone(peers),
         sessions: Arc::clone(sessions),

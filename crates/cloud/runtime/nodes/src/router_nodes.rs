@@ -24,7 +24,7 @@ use parking_lot::Mutex;
 use pki::Role;
 use placement::Node;
 use proto::release::Format;
-use store::{DecideError, Reader, Record, Txn, View};
+use store::{CompleteView, DecideError, Reader, Record, Txn};
 use world::ids::uuid::Uuid;
 use world::{Mono, World};
 
@@ -68,7 +68,7 @@ impl CellMembers {
 /// One coordinator's reconciler for router node assignments.
 pub(crate) struct RouterReconciler {
     pub(crate) world: World,
-    pub(crate) view: Arc<View>,
+    pub(crate) view: CompleteView,
     pub(crate) settings: Arc<Settings>,
     pub(crate) others: CellMembers,
     /// The routers that need a dedicated gateway node and have found none. Any node that changes may become theirs.

@@ -140,7 +140,7 @@ mod tests {
         }
 
         fn shown(&self, node: &str) -> (Node, Revision, [u64; 2], u64) {
-            self.view.peek(|reader| {
+            self.view.try_complete().unwrap().peek(|reader| {
                 let (node, revision) = reader.get::<Node>(node).unwrap().expect("the node");
                 let (provider, _) = reader.get::<Provider>(&node.provider).unwrap().expect("its provider");
                 let of = |class: &str| provider.inventories[class].clone();

@@ -4,21 +4,21 @@ use std::sync::Arc;
 
 use proto::recording::v1 as wire;
 use proto::recording::v1::event::Kind;
-use store::{DecideError, DecideOutcome, ReadError, Reader, Revision, State, Txn, View};
+use store::{CompleteView, DecideError, DecideOutcome, ReadError, Reader, Revision, State, Txn};
 
 use crate::tape::Tape;
 
-/// The part of a [`View`] that can be recorded. Cloning is cheap.
+/// The part of a [`store::View`] that can be recorded. Cloning is cheap.
 #[derive(Clone)]
-pub struct RecordedView(Arc<View>);
+pub struct RecordedView(CompleteView);
 
 impl RecordedView {
     /// Over `view`.
-    pub fn new(view: &Arc<View>) -> RecordedView {
-        RecordedView(Arc::clone(view))
+    pub fn new(view: &CompleteView) -> RecordedView {
+        RecordedView(view.clone())
     }
 
-    /// [`View::read`].
+    /// [`store::View::read`].
     pub async fn read<T>(&self, read: impl Fn(&Reader<'_>) -> T) -> Result<T, ReadError> {
         let recorded = RecordedRead::begin();
         if let Some(script) = recorded.tape.as_ref().and_then(|tape| tape.script()) {
@@ -61,7 +61,7 @@ impl RecordedView {
         result.inspect_err(|error| recorded.fail(error))
     }
 
-    /// [`View::peek`].
+    /// [`CompleteView::peek`].
     pub fn peek<T>(&self, read: impl FnOnce(&Reader<'_>) -> T) -> T {
         let recorded = RecordedRead::begin();
         let state = recorded.tape.as_ref().and_then(|tape| tape.script()).map(|script| script.lock().next_state());
@@ -72,7 +72,7 @@ impl RecordedView {
         }
     }
 
-    /// [`View::advanced`], for a step that repeats its latest read until the result is final. The recording retains only
+    /// [`store::View::advanced`], for a step that repeats its latest read until the result is final. The recording retains only
     /// the last of these reads.
     pub async fn advanced(&self, seen: Revision) -> Revision {
         let revision = self.0.advanced(seen).await;
@@ -90,7 +90,7 @@ impl RecordedView {
         }
     }
 
-    /// [`View::decide`]. It is not recorded, so it belongs in [`world::inputs::unrecorded`].
+    /// [`store::View::decide`]. It is not recorded, so it belongs in [`world::inputs::unrecorded`].
     pub async fn decide<T, E: From<DecideError>>(
         &self,
         decide: impl Fn(&Reader<'_>, &mut Txn) -> Result<T, E>,
@@ -99,7 +99,7 @@ impl RecordedView {
     }
 }
 
-/// Whether a peek suffices: a read neither fetches records nor fails. The view of a replay is never loaded.
+/// Whether a peek suffices: a read would not fail. The view of a replay stays at revision zero.
 fn cannot_fail(reader: &Reader<'_>) -> bool {
     reader.revision() > Revision::ZERO && !reader.has_unreadable()
 }

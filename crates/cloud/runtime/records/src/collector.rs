@@ -10,13 +10,12 @@ pub(crate) mod rules;
 #[cfg(test)]
 mod tests;
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use identity::record::{Project, User};
 use key_manager::cleanup::EXPIRY_REASON;
 use servers::DeletedServer;
-use store::{DecideError, Reader, Record, View};
+use store::{CompleteView, DecideError, Reader, Record};
 use world::World;
 use world::origin::{self, Origin};
 
@@ -70,14 +69,14 @@ const DELETED_OWNERS: Pass = Pass {
 };
 
 /// Collects for as long as the process runs. The view must be complete, and have all [indexes](crate::indexes).
-pub fn start(world: &World, view: &Arc<View>) {
+pub fn start(world: &World, view: &CompleteView) {
     for pass in [TOMBSTONES, DELETED_OWNERS] {
-        world.spawn("record collector", pass.repeat(world.clone(), Arc::clone(view)));
+        world.spawn("record collector", pass.repeat(world.clone(), view.clone()));
     }
 }
 
 impl Pass {
-    async fn repeat(self, world: World, view: Arc<View>) {
+    async fn repeat(self, world: World, view: CompleteView) {
         loop {
             world.sleep(self.delay).await;
             let seen = view.revision();
@@ -92,7 +91,7 @@ impl Pass {
     }
 
     /// Returns the number of visits.
-    async fn run(&self, world: &World, view: &View) -> Result<u32, DecideError> {
+    async fn run(&self, world: &World, view: &CompleteView) -> Result<u32, DecideError> {
         let mut visits: u32 = 0;
         for rule in self.rules {
             let mut cursor = String::new();
@@ -113,7 +112,7 @@ impl Pass {
 }
 
 /// Decides the visit again on the newest state. Returns whether it has deleted anything.
-async fn commit_visit(world: &World, view: &View, rule: Rule, cursor: &str) -> Result<bool, DecideError> {
+async fn commit_visit(world: &World, view: &CompleteView, rule: Rule, cursor: &str) -> Result<bool, DecideError> {
     let decided = view.decide(|reader: &Reader<'_>, txn| {
         if let Some(visit) = rule.visit_next(reader, world, cursor) {
             *txn = visit.txn;

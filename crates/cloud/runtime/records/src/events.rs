@@ -90,6 +90,10 @@ impl Publisher {
 }
 
 impl CommitObserver for Publisher {
+    fn read_inputs(&self, reader: &Reader<'_>, txn: &Txn) {
+        of(reader, txn, self.world.wall());
+    }
+
     fn before_commit(&self, txn: &Txn) -> Option<Box<dyn FnOnce(Revision) + Send>> {
         if !self.bus.has_receivers() {
             let events = Some(count(txn) as u64).filter(|events| *events > 0)?;
@@ -99,7 +103,9 @@ impl CommitObserver for Publisher {
         let view = self.view.upgrade()?;
         let now = self.world.wall();
         // Read removed records before the commit: afterwards they are gone.
-        let drafts = view.peek(|reader| of(reader, txn, now));
+        let drafts = view.try_peek(|reader| of(reader, txn, now));
+        let drafts =
+            drafts.inspect_err(|error| tracing::warn!(%error, "the events of a commit are not published")).ok()?;
         if drafts.is_empty() {
             return None;
         }

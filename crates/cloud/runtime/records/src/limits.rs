@@ -73,17 +73,25 @@ impl RecordLimits {
 impl Limiter for RecordLimits {
     fn enforce(&self, reader: &Reader<'_>, txn: &mut Txn) -> Result<(), String> {
         recycle_bin::shed_entries(txn, LIMITS.operations - HOOK_OPERATIONS);
-        let Some(tally) = reader.tally() else { return Ok(()) };
         let origin = world::origin::current();
         let caller = origin.as_deref().and_then(limited_caller);
-        let check = Check { reader, tally, changes: reader.usage_changes(txn), caller };
+        // An import can be larger than the store.
+        let is_import = origin.as_deref().is_some_and(|origin| origin.action == importer::Action::Create.audit_name());
+        let is_limited = caller.is_some() || is_import;
+        let changes = reader.usage_changes(txn);
+        let Some(tally) = reader.tally() else {
+            // The usage is unknown during the load, so a decision that a limit could refuse is made again afterwards.
+            if changes.iter().any(|change| check::may_exceed_limit(change, is_limited)) {
+                reader.require_complete();
+            }
+            return Ok(());
+        };
+        let check = Check { reader, tally, changes, caller };
         if let Some(refusal) = check.refusal() {
             self.report(&refusal, origin.as_deref());
             return Err(refusal.to_string());
         }
-        // An import can be larger than the store.
-        let is_import = origin.as_deref().is_some_and(|origin| origin.action == importer::Action::Create.audit_name());
-        if (caller.is_some() || is_import)
+        if is_limited
             && check.enlarges_resources()
             && let Some(text) = self.space.get().and_then(|space| space.refusal(subtract_bin(reader, tally.total())))
         {

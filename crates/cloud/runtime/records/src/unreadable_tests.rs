@@ -47,11 +47,11 @@ fn damaged_record_fails_lookups_until_it_is_removed() {
     world_sim::run(async {
         let (view, key) = view_with(|bytes| *bytes = vec![1, 0xff]).await;
         assert!(view.read(count("good")).await.is_err());
-        assert_eq!(view.peek(|reader| reader.unreadable().len()), 1);
+        assert_eq!(view.try_complete().unwrap().peek(|reader| reader.unreadable().len()), 1);
         let mut txn = Txn::new();
         txn.exists(key.clone()).delete(key);
         view.store().commit(txn).await.unwrap();
         assert_eq!(view.read(count("good")).await, Ok(1));
-        assert!(!view.peek(|reader| reader.has_unreadable()));
+        assert!(!view.try_complete().unwrap().peek(|reader| reader.has_unreadable()));
     });
 }

@@ -11,7 +11,7 @@ use parking_lot::{Mutex, RwLock};
 use placement::Node;
 use scheduler_core::{Absence, Amounts, Decision, Hosts, Offer, Policy, Refusals, Request};
 use scheduler_core::{decide, explain, offer};
-use store::{Entry, Key, KeyRange, Record, Revision, View, WatchError};
+use store::{CompleteView, Entry, Key, KeyRange, Record, Revision, WatchError};
 use telemetry::Cx;
 use world::World;
 use world::permits::Permits;
@@ -39,7 +39,7 @@ pub struct Context {
     /// The runtime environment.
     pub world: World,
     /// A fully loaded view of the store.
-    pub view: Arc<View>,
+    pub view: CompleteView,
     /// The processes of the cell.
     pub directory: Arc<Directory>,
     /// The configuration.
@@ -98,7 +98,7 @@ impl Scheduler {
         });
         let (configured, own) = (Arc::clone(&scheduler), world.clone());
         settings.follow(&world, move |settings| configured.configure(&own, settings, connector.as_ref()));
-        let liveness = Arc::clone(&scheduler).follow_liveness(world.clone(), Arc::clone(&view), directory);
+        let liveness = Arc::clone(&scheduler).follow_liveness(world.clone(), view.clone(), directory);
         world.spawn("scheduler liveness", liveness);
         let (follower, own) = (Arc::clone(&scheduler), world.clone());
         world.spawn("scheduler", async move {
@@ -137,7 +137,7 @@ impl Scheduler {
     }
 
     /// A node has a listing before it has a record, so a new record needs no pass.
-    async fn follow_liveness(self: Arc<Self>, world: World, view: Arc<View>, directory: Arc<Directory>) {
+    async fn follow_liveness(self: Arc<Self>, world: World, view: CompleteView, directory: Arc<Directory>) {
         let mut tracker = AbsenceTracker::default();
         loop {
             let seen = directory.changes();
@@ -165,7 +165,7 @@ impl Scheduler {
         }
     }
 
-    async fn follow(&self, view: &View, mut seen: Revision) -> WatchError {
+    async fn follow(&self, view: &CompleteView, mut seen: Revision) -> WatchError {
         loop {
             let mut watch = match view.store().watch(&KeyRange::all(), seen).await {
                 Ok(watch) => watch,
@@ -191,7 +191,7 @@ impl Scheduler {
     }
 
     /// Reads all relevant records; returns the revision to watch from.
-    fn list(&self, view: &View) -> Revision {
+    fn list(&self, view: &CompleteView) -> Revision {
         let mut hosts = Hosts::default();
         let mut feed = Feed::default();
         let mut oldest = None;

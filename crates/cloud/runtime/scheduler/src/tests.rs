@@ -156,7 +156,7 @@ async fn cell() -> Cell {
     let directory = Directory::new();
     let scheduler = Scheduler::start(Context {
         world: world.clone(),
-        view: Arc::clone(&view),
+        view: view.complete().await,
         directory: Arc::clone(&directory),
         settings: Arc::clone(&settings),
         connector: Some(connector),
@@ -218,7 +218,11 @@ async fn node_is_avoided_while_its_disk_is_retained() {
     let cell = cell().await;
     let project = &"p".parse().unwrap();
     let deletion = Deletion { project, kind: EntryKind::Volume, resource: &"v", name: "", created: cell.world.wall() };
-    let mut entry = cell.view.peek(|reader| BinEntry::new(&cell.world, reader, deletion, Duration::from_secs(60)));
+    let mut entry = cell
+        .view
+        .try_complete()
+        .unwrap()
+        .peek(|reader| BinEntry::new(&cell.world, reader, deletion, Duration::from_secs(60)));
     entry.holdings.push(Holding::from_gib(Location::Node("n2".into()), 150));
     let request = Request { resources: [("DISK_GB".into(), 11)].into(), limit: 1, ..Request::default() };
     let retained = Some(EntryState::Retained);

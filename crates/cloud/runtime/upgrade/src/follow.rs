@@ -11,7 +11,7 @@ use images::Holder;
 use names::{Directory, Listing};
 use pki::Role;
 use proto::release::Format;
-use store::{DecodeError, Reader, Record, Revision, Txn, View};
+use store::{CompleteView, DecodeError, Reader, Record, Revision, Txn};
 use world::World;
 
 use crate::record::{ProcessRelease, incarnation, removed};
@@ -21,8 +21,8 @@ const BATCH_DELAY: Duration = Duration::from_millis(100);
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 /// Keeps the records up to date as long as the process runs.
-pub fn follow(world: &World, view: &Arc<View>, directory: &Arc<Directory>) {
-    let (own, view, directory) = (world.clone(), Arc::clone(view), Arc::clone(directory));
+pub fn follow(world: &World, view: &CompleteView, directory: &Arc<Directory>) {
+    let (own, view, directory) = (world.clone(), view.clone(), Arc::clone(directory));
     world.spawn("releases of processes", async move {
         loop {
             let (listed, revision) = (directory.control_changes(), view.revision());
@@ -42,7 +42,7 @@ pub fn follow(world: &World, view: &Arc<View>, directory: &Arc<Directory>) {
 }
 
 /// Writes one difference, and returns whether there was one.
-pub(crate) async fn record(view: &View, directory: &Directory) -> Result<bool, String> {
+pub(crate) async fn record(view: &CompleteView, directory: &Directory) -> Result<bool, String> {
     // Most changes of a listing, such as its load, must not cause reads of the store.
     if view.peek(|reader| plan(reader, directory).is_ok_and(|txn| txn.ops.is_empty())) {
         return Ok(false);
@@ -82,7 +82,7 @@ fn plan(reader: &Reader<'_>, directory: &Directory) -> Result<Txn, DecodeError> 
 }
 
 /// Completes when a coordinator or an image service has stored a start after `revision`, or may have.
-async fn process_started(view: &View, revision: Revision) {
+async fn process_started(view: &CompleteView, revision: Revision) {
     let changed = [Owner::all(), Holder::all()].map(|table| {
         Box::pin(async move {
             if let Ok(mut watch) = view.store().watch(&table, revision).await {

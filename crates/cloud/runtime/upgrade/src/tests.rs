@@ -38,7 +38,7 @@ impl Cell {
     /// Lists these processes, and records their releases as a coordinator does.
     async fn connected(&self, listings: impl IntoIterator<Item = Listing>) {
         self.directory.replace(Version::default(), listings.into_iter().map(Arc::new));
-        while follow::record(&self.view, &self.directory).await.unwrap() {}
+        while follow::record(&self.view.complete().await, &self.directory).await.unwrap() {}
     }
 
     async fn put(&self, record: &impl Record) {

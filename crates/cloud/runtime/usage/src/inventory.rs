@@ -4,7 +4,6 @@
 //! work on it, any may die, and each batch is written once. Batches are read from different states; every item has its
 //! record's revision, which orders it among the resource's changes. A cell without billable resources writes no entry.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use audit_log::{Actor, ActorType, Entry, Outcome, StoredEntry, Usage};
@@ -12,7 +11,7 @@ use prost::Message;
 use proto::audit::state::v1::InventoryBatch;
 use proto::release::Format;
 use proto::usage::state::v1::InventoryProgress;
-use store::{About, Key, KeyRange, Reader, Record, RecordLimit, Redaction, Txn, View, WrittenBy};
+use store::{About, CompleteView, Key, KeyRange, Reader, Record, RecordLimit, Redaction, Txn, WrittenBy};
 use store_format::Mark;
 use world::{TimeBounds, Wall, World};
 
@@ -67,12 +66,12 @@ impl Record for Progress {
 }
 
 /// Writes inventories from the coordinator `process`, whose `view` is complete. Between them it reads only that view.
-pub fn start(world: &World, view: &Arc<View>, process: &str) {
-    let (own_world, view, process) = (world.clone(), Arc::clone(view), process.to_owned());
+pub fn start(world: &World, view: &CompleteView, process: &str) {
+    let (own_world, view, process) = (world.clone(), view.clone(), process.to_owned());
     world.spawn("usage inventory", async move { run(&own_world, &view, &process).await });
 }
 
-async fn run(world: &World, view: &View, process: &str) {
+async fn run(world: &World, view: &CompleteView, process: &str) {
     while let Some(seen) = view.peek(|reader| (!has_log(reader)).then(|| reader.revision())) {
         view.changed(&[Mark::TABLE], seen).await;
     }

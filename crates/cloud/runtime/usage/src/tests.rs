@@ -380,7 +380,7 @@ fn lagging_view_does_not_hide_a_deletion() {
         let mut txn = Txn::new();
         let ahead = cell.view.read(|reader| reader.revision().next()).await.unwrap();
         txn.remove(server(1, VmState::Active, 1).key(), ahead);
-        let changed = cell.view.peek(|reader| changes(reader, &txn));
+        let changed = cell.view.try_complete().unwrap().peek(|reader| changes(reader, &txn));
         assert_eq!(changed.iter().map(|it| (it.ended, it.revision)).collect::<Vec<_>>(), [(true, ahead.as_u64())]);
     });
 }
@@ -389,7 +389,7 @@ fn lagging_view_does_not_hide_a_deletion() {
 fn partly_covered_month_says_so() {
     run(|world| async move {
         let mut cell = Cell::without_log(world).await;
-        inventory::start(&cell.world, &cell.view, "c1");
+        inventory::start(&cell.world, &cell.view.complete().await, "c1");
         cell.put(&server(1, VmState::Active, 1)).await;
         let before = cell.end_month().await;
         assert!(cell.report(before, "").await.unwrap_err().contains("mainstay upgrade finish"));
@@ -437,7 +437,8 @@ fn coordinators_write_one_inventory_a_month() {
         assert!(cell.add_batch().await);
         for name in ["c2", "c3"] {
             let forgetful = store::double::ForgetfulStore::new(Arc::clone(&store) as _);
-            inventory::start(&world, &View::open(&world, Arc::new(forgetful), Vec::new()).await.unwrap(), name);
+            let view = View::open(&world, Arc::new(forgetful), Vec::new()).await.unwrap();
+            inventory::start(&world, &view.complete().await, name);
         }
         for inventories in 1..=2 {
             world.sleep(Duration::from_secs(60)).await;
@@ -456,7 +457,17 @@ fn empty_cell_writes_no_inventory_entry() {
     run(|world| async move {
         let cell = Cell::new(world).await;
         assert!(!cell.add_batch().await && cell.entries().await.is_empty());
-        assert!(cell.view.peek(|reader| reader.get::<Progress>(Progress::ID)).unwrap().unwrap().0.0.is_complete);
+        assert!(
+            cell.view
+                .try_complete()
+                .unwrap()
+                .peek(|reader| reader.get::<Progress>(Progress::ID))
+                .unwrap()
+                .unwrap()
+                .0
+                .0
+                .is_complete
+        );
         assert!(ResourceType::TABLES.map(ResourceType::prefix).is_sorted(), "the cursor needs the key order");
     });
 }

@@ -177,6 +177,7 @@ fn view_learns_that_its_store_was_abandoned() {
         let (source, target) = (cell(&world).await, memory::open_at(&world, Generation::new(1).unwrap()));
         let view = View::open(&world, Arc::clone(&source), Vec::new()).await.unwrap();
         let ends = ends();
+        let view = view.complete().await;
         let (why, copied) = tokio::join!(wait_until_unusable(&view), copy(&*source, &target, &ends, &transform));
         copied.unwrap();
         assert!(matches!(why, NotACell::Abandoned { .. }), "{why}");

@@ -213,7 +213,8 @@ impl Monitor {
     /// The size of all records; zero until the view is loaded. The state must not be locked: the view's lock comes first.
     fn size(&self) -> u64 {
         let view = self.view.get().and_then(Weak::upgrade);
-        view.and_then(|view| view.peek(|reader| reader.tally().map(|tally| tally.total()))).map_or(0, size_of)
+        view.and_then(|view| view.try_complete().ok()?.peek(|reader| reader.tally().map(|tally| tally.total())))
+            .map_or(0, size_of)
     }
 
     fn count_refusal(&self, limit: &'static str) {

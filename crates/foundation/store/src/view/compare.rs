@@ -54,7 +54,7 @@ impl ViewComparison {
 impl View {
     /// Compares this view with the store, and reloads it if it differs or has stopped following.
     pub async fn compare(&self) -> Result<ViewComparison, ReadError> {
-        self.complete().await;
+        self.request_load().await;
         let mut comparer = Comparer { view: self, result: ViewComparison::default() };
         let compared = comparer.compare_all().await;
         let result = comparer.result;

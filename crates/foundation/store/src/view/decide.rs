@@ -322,6 +322,11 @@ impl<'a> Decision<'a> {
     fn check(&mut self, reader: Reader<'_>, is_accepted: bool) -> Result<bool, DecideError> {
         // The limiter reads too, so its result counts only if the state was sufficient.
         let within_limits = if is_accepted { self.view.enforce_limits(&reader, &mut self.txn) } else { Ok(()) };
+        if !reader.is_complete()
+            && let Some(observer) = self.view.observed.observer.get()
+        {
+            observer.read_inputs(&reader, &self.txn);
+        }
         self.seen = reader.revision();
         if !self.read.check(reader).map_err(|error| self.qualify(error.into()))? {
             return Ok(false);

@@ -68,12 +68,12 @@ impl View {
                     return Ok(false);
                 }
             }
-            self.world.timeout(CATCH_UP_WAIT_MAX, self.complete()).await.map_err(|_| self.still_loading())?;
+            self.world.timeout(CATCH_UP_WAIT_MAX, self.request_load()).await.map_err(|_| self.still_loading())?;
             Ok(true)
         })
     }
 
-    fn still_loading(&self) -> ReadError {
+    pub(super) fn still_loading(&self) -> ReadError {
         let loaded = self.loaded_entries();
         ReadError {
             reason: format!("this process is still loading its views ({loaded} entries so far); try again soon"),

@@ -46,6 +46,11 @@ impl MissingRanges {
         }
     }
 
+    /// Notes that only a complete state can answer.
+    pub(super) fn add_everything(&mut self) {
+        self.too_much = true;
+    }
+
     /// Whether it is empty.
     pub(super) fn is_empty(&self) -> bool {
         self.ranges.is_empty() && !self.too_much

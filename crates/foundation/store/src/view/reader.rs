@@ -101,14 +101,20 @@ impl<'a> Reader<'a> {
         Some(entry)
     }
 
-    /// The records that this process cannot decode, each with the cause. Garbage collection must not run while there are any:
+    /// The loaded records that this process cannot decode, each with the cause. Garbage collection must not run while there are any:
     /// their references are unknown.
     pub fn unreadable(&self) -> impl ExactSizeIterator<Item = (&Key, &str)> {
         self.state.unreadable.iter().map(|(key, unreadable)| (key, unreadable.cause.as_str()))
     }
 
-    /// Whether there are [unreadable](Reader::unreadable) records.
+    /// Whether there are [unreadable](Reader::unreadable) records in the store. The read waits for the whole load.
     pub fn has_unreadable(&self) -> bool {
+        self.require_complete();
+        self.has_loaded_unreadable()
+    }
+
+    /// [`Reader::has_unreadable`] among the records that are loaded, which include all that this read uses.
+    pub fn has_loaded_unreadable(&self) -> bool {
         !self.state.unreadable.is_empty()
     }
 
@@ -127,6 +133,13 @@ impl<'a> Reader<'a> {
     /// Whether the view is fully loaded. Until then, unnecessary reads delay the reader.
     pub fn is_complete(&self) -> bool {
         self.state.pages.is_none()
+    }
+
+    /// Discards the result of this read unless the view is fully loaded. The read then waits for the load, or fails.
+    pub fn require_complete(&self) {
+        if !self.is_complete() {
+            self.wanted.borrow_mut().add_everything();
+        }
     }
 
     /// The usage of all owners; `None`: the view is not loaded yet, or does not know the tables.
@@ -202,7 +215,7 @@ impl<'a> Reader<'a> {
 
     /// The number of entries in `range`. It reads none of them, unless the read is observed or some are unreadable.
     pub fn count(&self, range: KeyRange) -> usize {
-        if self.has_unreadable() || self.observations.borrow().is_some() {
+        if self.has_loaded_unreadable() || self.observations.borrow().is_some() {
             return self.range(range).count();
         }
         self.need(|| range.clone());
@@ -317,7 +330,7 @@ impl<'a> Reader<'a> {
             for table in [index.table].into_iter().chain(index.join().map(|joined| joined.table)) {
                 self.need(|| KeyRange::prefix(table.as_bytes()));
                 self.observe(|observations| observations.add_table(table));
-                if self.has_unreadable() {
+                if self.has_loaded_unreadable() {
                     let has_terms = matches!(index.kind, IndexKind::Typed(..) | IndexKind::Terms(_));
                     let is_indexed = |it: &UnreadableRecord| has_terms && it.indexed_as.is_some();
                     let missing = unreadable::in_table(&self.state.unreadable, table).find(|(_, it)| !is_indexed(it));

@@ -66,7 +66,7 @@ async fn counts_equal_the_lengths_of_lists() {
         put(&*store, &name(number), if number == 5 { "cat" } else { "dog" }).await;
     }
     let view = View::open(&world, store, indexes()).await.unwrap();
-    view.peek(|reader| {
+    view.try_complete().unwrap().peek(|reader| {
         assert_eq!(["dog", "cat", "eel"].map(|tag| reader.count_by("tag", tag)), [699, 1, 0]);
         for from in [0, 1, 127, 128, 129, 256, 699, 700] {
             for to in [0, 128, 129, 400, 700] {
@@ -83,7 +83,7 @@ async fn end_of_the_load_counts_as_a_change() {
     let revision = put(&*store, "pet/rex", "dog").await;
     let view = View::opening(&world, store, indexes());
     view.reach(revision).await.unwrap();
-    let seen = [view.peek(|reader| reader.revision()), view.revision()];
+    let seen = [Revision::ZERO, view.revision()];
     let mut waiting = seen.map(|seen| Box::pin(view.changed(&["pet/"], seen)));
     assert_eq!(waiting.each_mut().map(FutureExt::now_or_never), [None, None]);
     view.complete().await;
@@ -125,7 +125,9 @@ async fn an_index_is_read_in_order_and_from_anywhere() {
     let view = View::open(&world, Arc::clone(&store) as Arc<dyn Store>, indexes()).await.unwrap();
     let under = |prefix: &str, between: (Option<&str>, Option<&str>)| {
         let text = |(_, key): (&str, &Key)| key.to_text().into_owned();
-        view.peek(|reader| reader.terms_under("tag", prefix, between).map(text).collect::<Vec<_>>())
+        view.try_complete()
+            .unwrap()
+            .peek(|reader| reader.terms_under("tag", prefix, between).map(text).collect::<Vec<_>>())
     };
     assert_eq!(under("d/", (None, None)), ["pet/b", "pet/c", "pet/d", "pet/a"]);
     assert_eq!(under("d/", (Some("d/1"), None)), ["pet/c", "pet/d", "pet/a"]);
@@ -202,7 +204,7 @@ async fn ranges_of_a_reader_have_edges_too() {
     let view = View::open(&world, store, indexes()).await.unwrap();
     let count = |start: &str, end: Option<&str>| {
         let range = KeyRange { start: Key::from(start), end: end.map(Key::from) };
-        view.peek(|reader| reader.range(range).count())
+        view.try_complete().unwrap().peek(|reader| reader.range(range).count())
     };
     assert_eq!([count("", None), count("a", Some("b")), count("b", Some("a")), count("b", Some("b"))], [2, 1, 0, 0]);
 }
@@ -319,7 +321,7 @@ async fn catches_up(error: WatchError) -> usize {
     flaky.broken.notify_waiters();
     check(&view, "dog", &["pet/new"]).await;
     check(&view, "cat", &["pet/rex"]).await;
-    assert_eq!(view.peek(|reader| reader.range(KeyRange::all()).count()), 2);
+    assert_eq!(view.try_complete().unwrap().peek(|reader| reader.range(KeyRange::all()).count()), 2);
     // The view keeps following.
     put(&*store, "pet/eve", "cat").await;
     check(&view, "cat", &["pet/eve", "pet/rex"]).await;
@@ -343,12 +345,12 @@ async fn read_without_the_store_reports_staleness() {
     let (world, store) = (world(), memory::open(&world()));
     put(&store, "pet/rex", "dog").await;
     let view = View::open(&world, Arc::new(store.clone()), indexes()).await.unwrap();
-    let (found, stale) = view.read_or_peek(|reader| tagged(reader, "dog")).await;
+    let (found, stale) = view.complete().await.read_or_peek(|reader| tagged(reader, "dog")).await;
     assert_eq!((found, stale), (vec!["pet/rex".to_owned()], None), "the store answers");
 
     store.close().await;
     assert!(view.read(|_| ()).await.is_err(), "a linearizable read fails without the store");
-    let (found, stale) = view.read_or_peek(|reader| tagged(reader, "dog")).await;
+    let (found, stale) = view.complete().await.read_or_peek(|reader| tagged(reader, "dog")).await;
     assert_eq!(found, ["pet/rex"]);
     let stale = stale.expect("the state may be outdated");
     assert!(!world.wall().is_before(stale.as_of) && stale.as_of.as_secs() > 0 && !stale.reason.is_empty(), "{stale:?}");
@@ -366,7 +368,7 @@ async fn emptied_store_is_refused() {
     put(&*store, "pet/eve", "dog").await;
     let refused = view.read(|reader| tagged(reader, "dog")).await.unwrap_err();
     assert!(refused.reason.contains("emptied or set back"), "{refused}");
-    let (found, stale) = view.read_or_peek(|reader| tagged(reader, "dog")).await;
+    let (found, stale) = view.complete().await.read_or_peek(|reader| tagged(reader, "dog")).await;
     assert_eq!((found.len(), stale.is_some()), (2, true));
     assert!(view.list().await.is_err(), "listing again fails too");
 }

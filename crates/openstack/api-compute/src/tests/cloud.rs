@@ -231,7 +231,7 @@ impl Cloud {
     /// Simulates a boot: the server is active on the node, and its operation has finished.
     pub(super) async fn build(&self, id: &str) {
         let mut txn = Txn::new();
-        self.view.peek(|reader| {
+        self.view.try_complete().unwrap().peek(|reader| {
             let (mut server, revision) = reader.get_by_text::<Server>(&id).unwrap().unwrap();
             (server.state, server.task, server.node) = (VmState::Active, None, Some("node-1".into()));
             server.launched = Some(server.created);
@@ -299,7 +299,8 @@ impl Cloud {
     /// Attaches a NIC to a server, on a network of its project.
     pub(super) async fn plug(&self, id: &str) {
         let networks = Networks::new(&self.world, Arc::clone(&self.view));
-        let server = self.view.peek(|reader| reader.get_by_text::<Server>(&id).unwrap().unwrap().0);
+        let server =
+            self.view.try_complete().unwrap().peek(|reader| reader.get_by_text::<Server>(&id).unwrap().unwrap().0);
         let requester = networks::Requester { project: server.project.clone(), admin: false };
         let new = networks::network::NewNetwork::default();
         let network =
@@ -313,7 +314,7 @@ impl Cloud {
         };
         let ports = networks.decide(&requester, |plan| networks::server_ports(plan, &needs, usize::MAX)).await.unwrap();
         let mut txn = Txn::new();
-        self.view.peek(|reader| {
+        self.view.try_complete().unwrap().peek(|reader| {
             let (server, revision) = reader.get_by_text::<Server>(&id).unwrap().unwrap();
             let ports = ports.iter().map(|port| port.id).collect();
             txn.replace(server.key(), revision, Server { ports, ..server }.encode());
@@ -324,7 +325,7 @@ impl Cloud {
     /// Replaces a server with its deleted record, dated this many seconds after its creation.
     pub(super) async fn mark_deleted(&self, id: &str, after_secs: u64) {
         let mut txn = Txn::new();
-        self.view.peek(|reader| {
+        self.view.try_complete().unwrap().peek(|reader| {
             let (server, revision) = reader.get_by_text::<Server>(&id).unwrap().unwrap();
             let end = Wall::from_micros(server.created.as_micros() + after_secs * 1_000_000);
             txn.remove(server.key(), revision);
@@ -343,12 +344,15 @@ impl Cloud {
 
     /// The number of unfinished operations.
     pub(super) fn operations(&self) -> usize {
-        self.view.peek(|reader| reader.range(KeyRange::prefix(b"w/work/")).count())
+        self.view.try_complete().unwrap().peek(|reader| reader.range(KeyRange::prefix(b"w/work/")).count())
     }
 
     /// Records and counters whose keys name `id`.
     pub(super) fn keys_with(&self, id: &str) -> usize {
-        self.view.peek(|reader| reader.range(KeyRange::all()).filter(|(key, _)| key.to_text().contains(id)).count())
+        self.view
+            .try_complete()
+            .unwrap()
+            .peek(|reader| reader.range(KeyRange::all()).filter(|(key, _)| key.to_text().contains(id)).count())
     }
 
     /// The number of servers that are not being deleted.

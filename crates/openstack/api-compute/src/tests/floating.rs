@@ -37,8 +37,16 @@ impl Cloud {
         let public = NewNetwork { name: "public".into(), external: true, provider, ..NewNetwork::default() };
         let public = networks.decide(&admin, |plan| network::create(plan, public.clone())).await.unwrap().id;
         self.create_subnet(&admin, public, "203.0.113.0/24").await;
-        let server = self.view.peek(|reader| reader.get_by_text::<::servers::Server>(&id).unwrap().unwrap().0);
-        let nic = self.view.peek(|reader| ::networks::ports_of(reader, server.id.guest()).unwrap().remove(0).0);
+        let server = self
+            .view
+            .try_complete()
+            .unwrap()
+            .peek(|reader| reader.get_by_text::<::servers::Server>(&id).unwrap().unwrap().0);
+        let nic = self
+            .view
+            .try_complete()
+            .unwrap()
+            .peek(|reader| ::networks::ports_of(reader, server.id.guest()).unwrap().remove(0).0);
         let inner = self.create_subnet(&blue, nic.network, "10.1.0.0/24").await;
         let wanted = port::IpRequest { subnet: Some(inner), address: None };
         let change = port::Change { fixed_ips: Some(vec![wanted]), ..Default::default() };

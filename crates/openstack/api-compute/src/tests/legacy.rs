@@ -15,7 +15,7 @@ use super::{ADMIN, BLUE};
 #[tokio::test]
 async fn hypervisor_id_is_provider_id() {
     let cloud = Cloud::new().await;
-    let (node, _) = cloud.view.peek(|reader| reader.get::<Node>("node-1").unwrap().unwrap());
+    let (node, _) = cloud.view.try_complete().unwrap().peek(|reader| reader.get::<Node>("node-1").unwrap().unwrap());
     let all = cloud.get(ADMIN, "2.53", "/os-hypervisors/detail?with_servers=true").await.is(200);
     let shown = &all["hypervisors"][0];
     assert_eq!(shown["id"], node.provider.to_string());

@@ -50,7 +50,7 @@ async fn server_record_reserves_space_for_growth() {
 async fn deactivated_image_cannot_be_booted() {
     let cloud = Cloud::new().await;
     let mut txn = Txn::new();
-    cloud.view.peek(|reader| {
+    cloud.view.try_complete().unwrap().peek(|reader| {
         let (mut image, revision) = reader.get_by_text::<Image>(&cloud.image).unwrap().unwrap();
         image.status = Status::Deactivated(image.content().unwrap().clone());
         txn.replace(image.key(), revision, image.encode());

@@ -29,8 +29,8 @@ pub(super) async fn requester(console: &Console, ticket: &ConsoleTicket) -> Resu
 
 /// Completes when the ticket's user has lost access to the server. It reads only this process's view.
 pub(super) async fn lost(console: &Console, ticket: &ConsoleTicket) {
-    let (world, view) = (&console.world, console.servers.view());
-    view.complete().await;
+    let world = &console.world;
+    let view = console.servers.view().complete().await;
     loop {
         let (seen, checked) = view.peek(|reader| (reader.revision(), check(console, reader, ticket)));
         if matches!(checked, Err(AuthError::Invalid(_))) {

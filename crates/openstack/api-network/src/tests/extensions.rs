@@ -13,7 +13,12 @@ pub(super) struct Handle {
 impl Site {
     pub(super) async fn raise_format(&self) {
         let mut txn = store::Txn::new();
-        self.cloud.view().peek(|reader| store_format::mark::raise(reader, &mut txn, self.world.wall())).unwrap();
+        self.cloud
+            .view()
+            .try_complete()
+            .unwrap()
+            .peek(|reader| store_format::mark::raise(reader, &mut txn, self.world.wall()))
+            .unwrap();
         self.cloud.view().store().commit(txn).await.unwrap();
     }
 

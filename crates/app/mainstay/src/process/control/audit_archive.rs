@@ -5,16 +5,16 @@ use std::sync::Arc;
 use audit_archive::{Archive, Context};
 use identity::record::Project;
 use signing::Signatures;
-use store::{Reader, View};
+use store::{CompleteView, Reader};
 
 use super::base::Base;
 
 /// Starts the archive, whose problems appear in `mainstay status`.
-pub(super) fn start(base: &Base, view: &Arc<View>, signatures: &Signatures) -> Arc<Archive> {
+pub(super) fn start(base: &Base, view: &CompleteView, signatures: &Signatures) -> Arc<Archive> {
     let archive = audit_archive::start(Context {
         own: base.membership.own.clone(),
         folder: base.plan.home.path("audit"),
-        view: Arc::clone(view),
+        view: view.clone(),
         ring: Arc::clone(&base.ring),
         peers: Arc::clone(&base.membership.peers),
         directory: Arc::clone(&base.membership.directory),

@@ -10,7 +10,7 @@ use pki::Role;
 use placement::provider::used_key;
 use placement::{Node, Provider};
 use proto::operator::v1::Amount;
-use store::{Reader, Record, View};
+use store::{CompleteView, Reader, Record};
 use telemetry::metrics::table;
 
 use super::base::Base;
@@ -19,10 +19,10 @@ use super::base::Base;
 const LAST_BACKUP: &str = "run/last-backup";
 
 /// Publishes the metrics of the whole cell, and serves discovery. Neither needs the store to respond.
-pub(super) fn start(base: &Base, view: &Arc<View>, operator: &Operator) {
-    let (surveyor, view, directory) = (operator.clone(), Arc::clone(view), Arc::clone(&base.membership.directory));
+pub(super) fn start(base: &Base, view: &CompleteView, operator: &Operator) {
+    let (surveyor, view, directory) = (operator.clone(), view.clone(), Arc::clone(&base.membership.directory));
     monitoring::cell::publish(&base.world, &base.metrics, move || {
-        Box::pin(survey(surveyor.clone(), Arc::clone(&view), Arc::clone(&directory)))
+        Box::pin(survey(surveyor.clone(), view.clone(), Arc::clone(&directory)))
     });
 
     let file = base.plan.home.path(LAST_BACKUP);
@@ -41,7 +41,7 @@ pub(super) fn start(base: &Base, view: &Arc<View>, operator: &Operator) {
     });
 }
 
-async fn survey(operator: Operator, view: Arc<View>, directory: Arc<Directory>) -> CellState {
+async fn survey(operator: Operator, view: CompleteView, directory: Arc<Directory>) -> CellState {
     let survey = operator.survey().await;
     let nodes: Vec<Node> = view.peek(|reader| reader.all::<Node>().flatten().map(|(node, _)| node).collect());
     // One read for each node, so that a large cell does not delay updates of the view.

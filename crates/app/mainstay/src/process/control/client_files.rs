@@ -5,13 +5,13 @@ use std::sync::Arc;
 
 use config::Settings;
 use networks::keys::{EXTERNAL, NETWORKS};
-use store::{Record, View};
+use store::{CompleteView, Record};
 
 use super::Process;
 use super::virtual_ip::ClientUrl;
 use crate::home::ClientSettings;
 
-fn read_settings(view: &View, settings: &Settings, url: &ClientUrl) -> ClientSettings {
+fn read_settings(view: &CompleteView, settings: &Settings, url: &ClientUrl) -> ClientSettings {
     ClientSettings {
         public_url: url.resolve(settings),
         region: settings.get(&config::keys::REGION_NAME).to_string(),
@@ -21,7 +21,7 @@ fn read_settings(view: &View, settings: &Settings, url: &ClientUrl) -> ClientSet
 
 /// Writes the files, and rewrites them when their content changes.
 pub(super) fn maintain(process: &Process, url: ClientUrl, cacert: PathBuf) -> anyhow::Result<()> {
-    let view = Arc::clone(&process.view);
+    let view = process.view.try_complete()?;
     let settings = Arc::clone(&process.base.settings);
     let home = process.base.plan.home.clone();
     let mut seen_networks = view.revision();

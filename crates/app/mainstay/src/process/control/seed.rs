@@ -38,7 +38,7 @@ pub(super) async fn seed(
     images: &Arc<Images>,
 ) -> anyhow::Result<()> {
     // Such a cell is not new, and its records must not be taken for missing.
-    if process.view.peek(|reader| reader.has_unreadable()) {
+    if process.view.peek_or_fetch(|reader| reader.has_unreadable()).await? {
         return Ok(());
     }
     let home = &process.base.plan.home;
@@ -79,8 +79,8 @@ async fn announce_services(process: &Process, identity: &Arc<Identity>) -> Resul
 
 /// Publishes the services that the cell's format level permits. Returns whether these are all.
 async fn publish_supported(view: &View, identity: &Identity) -> Result<bool, identity::Error> {
-    let is_complete = view.peek(|reader| has_format(reader, Format::V4));
-    if view.peek(|reader| has_format(reader, Format::V3)) {
+    let is_complete = view.peek_or_fetch(|reader| has_format(reader, Format::V4)).await?;
+    if view.peek_or_fetch(|reader| has_format(reader, Format::V3)).await? {
         identity.publish_load_balancers(REGION).await?;
     }
     if is_complete {

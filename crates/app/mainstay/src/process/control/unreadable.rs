@@ -1,21 +1,19 @@
 //! Reports the records that this process cannot decode: in `mainstay status`, in a metric and in its log.
 
-use std::sync::Arc;
-
 use rpc::Health;
-use store::{Reader, View};
+use store::{CompleteView, Reader};
 use telemetry::metrics::{Metrics, table};
 use telemetry::problems::ProblemKind;
 
 /// Records that a report names.
 const NAMED_MAX: usize = 5;
 
-/// Reports undecodable records for as long as the process runs. `view` must be loaded.
-pub(super) fn report(view: &Arc<View>, health: &Health, metrics: &Metrics) {
+/// Reports undecodable records for as long as the process runs.
+pub(super) fn report(view: &CompleteView, health: &Health, metrics: &Metrics) {
     if let Some(problem) = view.peek(problem) {
         tracing::error!("{problem}");
     }
-    let (reported, counted) = (Arc::clone(view), Arc::clone(view));
+    let (reported, counted) = (view.clone(), view.clone());
     health.add_problem_source(ProblemKind::UnreadableRecords, move || Vec::from_iter(reported.peek(problem)));
     metrics.read(&table::UNREADABLE_RECORDS, move || {
         vec![(Vec::new(), counted.peek(|reader| reader.unreadable().len()) as f64)]

@@ -218,7 +218,7 @@ impl Candidate {
         let file: &Path =
             self.request_file.as_deref().context("this process was not started by mainstay-control.service")?;
         // A removed host may still reach etcd, but its tokens are invalid.
-        ensure!(!self.view.peek(members::refused).contains(&self.own_key), "this host was removed from the cell");
+        ensure!(!self.view.try_peek(members::refused)?.contains(&self.own_key), "this host was removed from the cell");
         let text = address.to_string();
         let peers = self.membership.directory.of(Role::Api);
         let store_answered = *self.store_answered.lock();

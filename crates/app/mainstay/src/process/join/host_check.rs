@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use members::host::{Host, HostState};
 use proto::join::v1::CheckHostRequest;
-use store::View;
+use store::CompleteView;
 use tokio::net::TcpStream;
 use tonic::Status;
 use world::World;
@@ -24,7 +24,7 @@ pub const ETCD_PORTS: [u16; 2] = [2379, 2380];
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Returns the requested ports that accept no connection. The caller has shown a valid token.
-pub(super) async fn check(world: &World, view: &View, request: &CheckHostRequest) -> Result<Vec<u32>, Status> {
+pub(super) async fn check(world: &World, view: &CompleteView, request: &CheckHostRequest) -> Result<Vec<u32>, Status> {
     let address: IpAddr =
         request.address.parse().map_err(|_| Status::invalid_argument("the host's address is invalid"))?;
     let conflict = view.peek(|reader| {

@@ -19,7 +19,7 @@ use proto::join::v1::members_service_server::{MembersService, MembersServiceServ
 use proto::release::Format;
 use rpc::tls::{Credentials, Listener, PresentedCertificate};
 use rpc::{Server, Target, UnauthenticatedPeer, peer_of};
-use store::{Reader, Record, View};
+use store::{CompleteView, Reader, Record};
 use telemetry::Ring;
 use telemetry::metrics::Metrics;
 use tonic::service::Routes;
@@ -42,7 +42,7 @@ struct Inner {
     world: World,
     home: Home,
     desk: MemberRegistry,
-    view: Arc<View>,
+    view: CompleteView,
     directory: Arc<Directory>,
     /// The RPC address at which this process serves members.
     own: Target,
@@ -70,13 +70,13 @@ impl JoinServer {
     pub fn new(
         world: &World,
         home: &Home,
-        view: &Arc<View>,
+        view: &CompleteView,
         directory: &Arc<Directory>,
         own: &Target,
         token_keys: TokenKeys,
         settings: &Arc<config::Settings>,
     ) -> JoinServer {
-        let (desk, view) = (MemberRegistry::new(world, view), Arc::clone(view));
+        let (desk, view) = (MemberRegistry::new(world, view), view.clone());
         let (world, home, directory, own) = (world.clone(), home.clone(), Arc::clone(directory), own.clone());
         JoinServer(Arc::new(Inner {
             world,

@@ -107,7 +107,11 @@ fn explanation_names_the_obstacle() {
         cell.confirm(id).await;
         let tree = cell.tree(id).await;
         let check = |source: &str, traffic: Traffic, is_served: bool, words: &str| {
-            let found = cell.view.peek(|reader| reach::verdict(reader, &tree, source.parse().unwrap(), traffic));
+            let found = cell
+                .view
+                .try_complete()
+                .unwrap()
+                .peek(|reader| reach::verdict(reader, &tree, source.parse().unwrap(), traffic));
             let verdict = found.unwrap().unwrap();
             assert!(verdict.is_served == is_served && verdict.reason.contains(words), "{words}: {verdict:?}");
         };

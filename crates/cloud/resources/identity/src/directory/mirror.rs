@@ -102,9 +102,8 @@ impl ConfigWatch {
         if let Some(seen) = self.seen {
             self.view.changed(&[DomainConfig::TABLE], seen).await;
         }
-        self.view.complete().await;
-        self.view.peek(|reader| {
-            self.seen = reader.is_complete().then(|| reader.revision());
+        self.view.complete().await.peek(|reader| {
+            self.seen = Some(reader.revision());
             // An unreadable record is a problem of its own in `status`, and its users are refused.
             reader.all::<DomainConfig>().flatten().map(|(config, _)| config).filter(DomainConfig::is_active).collect()
         })
@@ -159,7 +158,10 @@ impl Mirror {
     /// Whether another pass has committed since this mirror was opened.
     pub fn is_superseded(&self) -> bool {
         let key = DirectoryState::key_of(&self.domain.id);
-        self.view.peek(|reader| reader.entry(&key).is_some_and(|entry| entry.modified > self.started))
+        // `open` has loaded this key. If the view has lost it since, the pass must begin again.
+        self.view
+            .try_peek(|reader| reader.entry(&key).is_some_and(|entry| entry.modified > self.started))
+            .unwrap_or(true)
     }
 
     /// All records of the domain. Its duration grows with their number.
@@ -184,13 +186,14 @@ impl Mirror {
     fn scan<R: Record>(&self, index: &'static str, term: &str) -> Result<Vec<R>, MirrorError> {
         let mut records = Vec::new();
         let mut last: Option<Key> = None;
+        let view = self.view.try_complete().map_err(Error::from)?;
         loop {
-            let entries: Option<Vec<Entry>> = self.view.peek(|reader| {
+            let entries: Vec<Entry> = view.peek(|reader| {
                 let keys: Vec<_> = reader.keys_between(index, term, (last.as_ref(), None)).take(SCAN_RECORDS).collect();
                 last = keys.last().copied().cloned();
-                reader.is_complete().then(|| keys.into_iter().filter_map(|key| reader.entry(key)).cloned().collect())
+                keys.into_iter().filter_map(|key| reader.entry(key)).cloned().collect()
             });
-            for entry in entries.ok_or(MirrorError::Superseded)? {
+            for entry in entries {
                 records.push(R::decode_entry(&entry)?.0);
             }
             if last.is_none() {

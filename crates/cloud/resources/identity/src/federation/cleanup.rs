@@ -31,10 +31,8 @@ const REMOVED_PER_LOGIN: usize = 2;
 /// Before a user's first login, deletes some idle users of its provider.
 pub(super) async fn remove_idle(resolver: Resolver<'_>) -> Result<(), FederationError> {
     // A view that is still loading may lack any record.
-    if !resolver.identity.view.is_complete() {
-        return Ok(());
-    }
-    for user in resolver.identity.view.peek(|reader| find_idle(reader, resolver))? {
+    let Ok(view) = resolver.identity.view.try_complete() else { return Ok(()) };
+    for user in view.peek(|reader| find_idle(reader, resolver))? {
         // An idle user has no valid token, so no cached one is affected.
         let mut identity = resolver.identity.with_commit_hook(None);
         identity.changes = identity.changes.without_epoch();

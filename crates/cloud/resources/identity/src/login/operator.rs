@@ -87,7 +87,7 @@ impl Identity {
         let key = OperatorPass::key_for(first, caller.expires.as_secs());
         let now = self.world.time().latest();
         // Fall back to the cached view: operators need access most when the store is unavailable.
-        let (found, _) = self.view.read_or_peek(|reader| pass_at(reader, &key, now)).await;
+        let (found, _) = self.view.try_read_or_peek(|reader| pass_at(reader, &key, now)).await?;
         Ok(found?.map(|(pass, _)| pass))
     }
 }

@@ -39,7 +39,7 @@ impl Identity {
     /// The project of the EC2 credential with access key `access`, unless it has not signed `signed`. It reads only this
     /// process's view, so it serves for accounting and never for authentication.
     pub fn peek_key_project(&self, access: &str, signed: Option<&SignedPayload>) -> Option<ProjectId> {
-        let credential = self.view.peek(|reader| reader.get::<UserCredential>(&ec2_id(access))).ok()??.0;
+        let credential = self.view.try_peek(|reader| reader.get::<UserCredential>(&ec2_id(access))).ok()?.ok()??.0;
         let is_signer = signed.is_none_or(|signed| self.check_signature(&credential, signed).is_ok());
         credential.project.filter(|_| is_signer)
     }

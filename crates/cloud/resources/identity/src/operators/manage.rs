@@ -87,7 +87,7 @@ impl<'a> Operators<'a> {
         let read = |reader: &Reader<'_>| -> Result<Vec<Assignment>, DecodeError> {
             reader.all::<OperatorRole>().map(|role| Assignment::describe(reader, role?.0)).collect()
         };
-        let mut all = self.0.view.read_or_peek(read).await.0?;
+        let mut all = self.0.view.try_read_or_peek(read).await?.0?;
         all.sort_by(|one, other| (&one.domain, &one.name).cmp(&(&other.domain, &other.name)));
         Ok(all)
     }
@@ -150,12 +150,12 @@ impl<'a> Operators<'a> {
 
     /// The project `admin`, in which an operator without a project works. It reads only this process's view.
     pub fn find_default_project(&self) -> Result<Option<ProjectScope>, Error> {
-        self.0.view.peek(|reader| {
+        self.0.view.try_peek(|reader| {
             let Some(id) = bootstrap_project(reader)? else { return Ok(None) };
             let (project, _) = require::<Project>(reader, "project", &id)?;
             let (domain, _) = require::<Domain>(reader, "domain", &project.domain)?;
             Ok(Some(ProjectScope { id, name: project.name, domain: (domain.id, domain.name) }))
-        })
+        })?
     }
 }
 

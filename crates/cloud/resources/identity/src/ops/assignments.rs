@@ -8,7 +8,7 @@ mod rules;
 use std::collections::{BTreeMap, BTreeSet};
 
 use auth::{GroupId, ProjectId, RoleId, UserId};
-use store::{DecodeError, Record};
+use store::Record;
 
 use self::rules::RoleGraph;
 use crate::error::Error;
@@ -117,17 +117,18 @@ impl Identity {
             follow.retain(|role| filter.role.as_ref().is_none_or(|wanted| wanted == role));
             follow
         })?;
-        Ok(self.without_lapsed(assignments)?)
+        self.without_lapsed(assignments).await
     }
 
     /// Omits the users whose authorization has ended: none of their roles has an effect.
-    fn without_lapsed(&self, mut assignments: Vec<Assignment>) -> Result<Vec<Assignment>, DecodeError> {
+    async fn without_lapsed(&self, mut assignments: Vec<Assignment>) -> Result<Vec<Assignment>, Error> {
         let check = self.expiry_check();
         let mut lapsed = BTreeSet::new();
-        for of_user in assignments.chunk_by(|one, next| one.grant.actor == next.grant.actor) {
+        let actors: BTreeSet<&Actor> = assignments.iter().map(|assignment| &assignment.grant.actor).collect();
+        for actor in actors {
             // The view is current, since the assignments were just read. It is released after each user.
-            if let Actor::User(user) = &of_user[0].grant.actor
-                && self.view.peek(|reader| check.has_lapsed(reader, user))?
+            if let Actor::User(user) = actor
+                && self.view.peek_or_fetch(|reader| check.has_lapsed(reader, user)).await??
             {
                 lapsed.insert(Actor::User(user.clone()));
             }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use auth::Caller;
-use store::{ReadError, Reader, Record, Staleness, Txn};
+use store::{Reader, Record, Staleness, Txn};
 
 use super::filters::endpoints_for;
 use super::key_manager::find_hidden;
@@ -104,13 +104,8 @@ impl Identity {
     /// The catalog for `caller`: enabled services with their enabled endpoints, or with those associated with its
     /// project. If the store is unavailable, it uses the cached view and reports its staleness.
     pub async fn catalog(&self, caller: &Caller) -> Result<(Catalog, Option<Staleness>), Error> {
-        let loaded = self.view.is_complete();
-        let (catalog, stale) = self.view.read_or_peek(|reader| catalog(reader, caller, &self.region())).await;
-        match stale {
-            // There is no cached state either.
-            Some(Staleness { reason, .. }) if !loaded => Err(ReadError { reason }.into()),
-            stale => Ok((catalog?, stale)),
-        }
+        let (catalog, stale) = self.view.try_read_or_peek(|reader| catalog(reader, caller, &self.region())).await?;
+        Ok((catalog?, stale))
     }
 
     /// A new region.

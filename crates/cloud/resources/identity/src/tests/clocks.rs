@@ -241,7 +241,14 @@ fn revocation_outlasts_a_sweep_at_a_wrong_time() {
         for host in [&right, &wrong] {
             host.assert_rejected(&token, "it was revoked").await;
             assert!(host.identity.inspect_expired(&token).await.is_err());
-            assert!(host.identity.view.peek(|reader| reference::resolve(&host.identity, reader, &reference)).is_err());
+            assert!(
+                host.identity
+                    .view
+                    .try_complete()
+                    .unwrap()
+                    .peek(|reader| reference::resolve(&host.identity, reader, &reference))
+                    .is_err()
+            );
             right.assert_valid(&host.admin().await).await;
         }
     });

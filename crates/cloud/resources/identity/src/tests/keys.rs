@@ -128,7 +128,11 @@ async fn rotation_keeps_old_tokens_and_retires_old_keys() {
     clock.ahead_secs.store(7200, Ordering::Relaxed);
     three.assert_valid(&endless).await;
     clock.ahead_secs.store(late.as_secs(), Ordering::Relaxed);
-    two.identity.view.peek(|reader| assert!(reader.entry(&TokenKey::key_of(&hex::encode(oldest.id))).is_some()));
+    two.identity
+        .view
+        .try_complete()
+        .unwrap()
+        .peek(|reader| assert!(reader.entry(&TokenKey::key_of(&hex::encode(oldest.id))).is_some()));
     two.assert_rejected(&endless, "its key is invalid after its last token expires, removed or not").await;
     assert_eq!(three.rotate(false).await, (2, 2), "the latest keys are retained, those with expired tokens removed");
     // A clock that was set back does not expire a key early.
@@ -254,7 +258,8 @@ async fn upgrade_removes_the_old_seed_and_keeps_tokens_valid() {
     one.assert_valid(&token).await;
     let two = cell.process("control/two", &Arc::new(MemoryKeyStore::default())).await;
     two.identity.bootstrap(&params()).await.unwrap();
-    let bytes = two.identity.view.peek(|reader| reader.entry(&key).unwrap().record().unwrap().clone());
+    let bytes =
+        two.identity.view.try_complete().unwrap().peek(|reader| reader.entry(&key).unwrap().record().unwrap().clone());
     assert!(!bytes.windows(8).any(|window| window == &seed[..8]), "{bytes:?}");
     two.assert_valid(&token).await;
     one.assert_valid(&token).await;

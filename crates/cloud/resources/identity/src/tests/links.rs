@@ -93,7 +93,14 @@ async fn blocking_references_advance_the_link_epoch() {
     let cloud = cloud().await;
     cloud.identity.create_service(service()).await.unwrap();
     let above = cloud.project("above").await;
-    let links = || cloud.identity.view.peek(|reader| reader.entry(&Epoch::key_of_links()).map(|entry| entry.modified));
+    let links = || {
+        cloud
+            .identity
+            .view
+            .try_complete()
+            .unwrap()
+            .peek(|reader| reader.entry(&Epoch::key_of_links()).map(|entry| entry.modified))
+    };
     let mut last: Option<Revision> = links();
     let mut is_linked = |label: &str| {
         let now = links();

@@ -40,7 +40,7 @@ impl Cloud {
     fn rewrite(&self, device: &UserCredential) -> Txn {
         let read = |reader: &store::Reader<'_>| reader.entry(&device.key()).unwrap().modified;
         let mut txn = Txn::new();
-        txn.replace(device.key(), self.identity.view.peek(read), device.encode());
+        txn.replace(device.key(), self.identity.view.try_complete().unwrap().peek(read), device.encode());
         txn
     }
 

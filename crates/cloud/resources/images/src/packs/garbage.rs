@@ -38,7 +38,7 @@ fn remove_garbage(reader: &Reader<'_>, txn: &mut Txn) -> Result<(), DecodeError>
 impl Images {
     /// Removes all garbage pages.
     pub(crate) async fn collect_pages(&self) -> Result<(), ImageError> {
-        if self.view.peek(|reader| reader.count(PackPage::all())) == 0 {
+        if self.view.peek_or_fetch(|reader| reader.count(PackPage::all())).await? == 0 {
             return Ok(());
         }
         loop {

@@ -13,7 +13,7 @@ use servers::fields::{bytes, uuid};
 use servers::operation::MIGRATE;
 use servers::step::Context;
 use servers::{Migration, Server, ServerId};
-use store::{Reader, Revision};
+use store::Reader;
 
 use crate::node_plan::Reason;
 use crate::planner::{PlannedServer, Planner};
@@ -31,8 +31,6 @@ pub(super) async fn plan(
     reason: Reason,
 ) -> Result<Vec<PlannedMigration>, StepError> {
     let compute = async {
-        // The view has the revision zero until it is loaded.
-        cx.view.until(&[], |reader| reader.revision() > Revision::ZERO).await;
         // The operator's policy program chooses every host, so each migration asks the scheduler.
         let programs = cx.view.peek(|reader| config::source::values_anywhere(reader, &config::keys::POLICY_PROGRAM));
         if programs.iter().any(|address| !address.is_empty()) {

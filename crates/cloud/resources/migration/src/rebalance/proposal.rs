@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use store::{DecodeError, View};
+use store::{CompleteView, DecodeError};
 use world::World;
 
 use crate::node_plan::Reason;
@@ -25,8 +25,13 @@ pub struct Proposal {
 }
 
 /// Plans at most `limit` migrations among the nodes in `up`.
-pub async fn propose(world: &World, view: &View, up: &BTreeSet<String>, limit: usize) -> Result<Proposal, DecodeError> {
-    let mut planner = Planner::load(view, up).await;
+pub async fn propose(
+    world: &World,
+    view: &CompleteView,
+    up: &BTreeSet<String>,
+    limit: usize,
+) -> Result<Proposal, DecodeError> {
+    let mut planner = Planner::load(view, up);
     planner.may_use_spare = false;
     let mut proposal = Proposal::default();
     let spares: Vec<String> = planner.nodes().filter(|node| node.is_spare).map(|node| node.name.clone()).collect();
@@ -60,14 +65,14 @@ pub async fn propose(world: &World, view: &View, up: &BTreeSet<String>, limit: u
     Ok(proposal)
 }
 
-fn describe(planner: &mut Planner, view: &View, node: &str) -> Result<Vec<PlannedServer>, DecodeError> {
+fn describe(planner: &mut Planner, view: &CompleteView, node: &str) -> Result<Vec<PlannedServer>, DecodeError> {
     view.peek(|reader| planner.describe(reader, node, Reason::Drain, reader.revision().as_u64()))
 }
 
 /// The best further migration from `node`, if any helps.
 fn relieve(
     planner: &mut Planner,
-    view: &View,
+    view: &CompleteView,
     node: &str,
     chosen: &[PlannedServer],
 ) -> Result<Option<PlannedServer>, DecodeError> {

@@ -129,7 +129,10 @@ impl Servers {
             )));
         }
         let (flavor, _) = self.view().read(|reader| flavors::required(reader, &new.flavor)).await??;
-        let excluded = self.view().peek(|reader| crate::host_capabilities::list_mismatched_nodes(reader, &flavor));
+        let excluded = self
+            .view()
+            .peek_or_fetch(|reader| crate::host_capabilities::list_mismatched_nodes(reader, &flavor))
+            .await?;
         crate::numa::check(&flavor, &new.hardware).map_err(AcceptError::Invalid)?;
         crate::pci::check_classes(&flavor).map_err(AcceptError::Invalid)?;
         let needs = self.view().read(|reader| {

@@ -1,12 +1,11 @@
 //! Finds the servers whose host lacks their guest or root disk, or was removed.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use coordinator::record::busy_key;
 use placement::Node;
 use proto::agent::v1::GuestState;
-use store::{Reader, Record, Revision, Txn, View};
+use store::{CompleteView, Reader, Record, Revision, Txn};
 use volumes::volume::BY_HOST;
 use volumes::{Attachment, VolumeRecord};
 use world::{Wall, World};
@@ -111,8 +110,7 @@ fn has_lost_boot_volume(reader: &Reader<'_>, server: &Server) -> bool {
 }
 
 /// Marks the servers of removed nodes, for the lifetime of the process.
-pub(super) async fn follow_removals(world: World, view: Arc<View>) {
-    view.complete().await;
+pub(super) async fn follow_removals(world: World, view: CompleteView) {
     loop {
         let seen = view.revision();
         let removed: Vec<_> =

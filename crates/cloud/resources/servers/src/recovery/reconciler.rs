@@ -77,8 +77,7 @@ pub fn start(context: Context) {
 impl Context {
     async fn run(self) {
         let world = self.ring.world();
-        let view = self.servers.view();
-        view.complete().await;
+        let view = self.servers.view().complete().await;
         let mut schedule = Schedule::default();
         loop {
             let seen = view.revision();
@@ -106,7 +105,7 @@ impl Context {
 
     /// All servers with an outage, in the order of their starts.
     async fn read_candidates(&self) -> Vec<FoundServer> {
-        let view = self.servers.view();
+        let view = self.servers.view().complete().await;
         let keys: Vec<Key> =
             view.peek(|reader| reader.terms_under(BY_OUTAGE, "", (None, None)).map(|(_, key)| key.clone()).collect());
         let mut first_pending = BTreeMap::new();
@@ -193,6 +192,8 @@ impl Context {
         let interval = self
             .servers
             .view()
+            .complete()
+            .await
             .peek(|reader| config::source::cell_integer(reader, config::keys::RESTART_INTERVAL.spec()));
         let mut next: Option<Mono> = None;
         let mut commits = Vec::new();

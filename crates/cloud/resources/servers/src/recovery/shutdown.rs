@@ -40,7 +40,7 @@ struct PendingServer {
 impl ShutdownPlan {
     /// Finds those servers.
     pub async fn read(servers: &Servers, is_connected: impl Fn(&str) -> bool) -> Result<ShutdownPlan, AcceptError> {
-        let view = servers.view();
+        let view = servers.view().complete_soon().await?;
         let nodes = view.read(|reader| reader.all::<Node>().collect::<Result<Vec<_>, _>>()).await??;
         if !view.peek(|reader| store_format::mark::has_format(reader, Format::V4)) {
             return Err(AcceptError::Conflict(

@@ -43,8 +43,7 @@ impl Reconciler {
     }
 
     pub(super) async fn run(mut self) {
-        let view = Arc::clone(&self.releaser.view);
-        view.complete().await;
+        let view = self.releaser.view.clone();
         loop {
             let revision = view.revision();
             let has_changed = std::mem::replace(&mut self.seen, revision) != revision;

@@ -8,7 +8,7 @@ use node_spec::pool::{DiskShortfall, PoolReport, PoolSpace};
 use placement::provider::{DISK_GB, used_key};
 use placement::{Claim, Inventory, Node, Provider, ProviderId};
 use recycle_bin::{Deletion, GIB, Holding, Location};
-use store::Key;
+use store::{Key, View};
 use world::clock_guard::ClockGuard;
 use world::ids::uuid::Uuid;
 use world::{CLOCK_CHECK_INTERVAL, World};
@@ -34,7 +34,8 @@ impl Cell {
         let indexes = [recycle_bin::indexes(), volumes::indexes()].concat();
         let view = View::open(&world, Arc::new(store::memory::open(&world)), indexes).await.unwrap();
         let owners = Owners::new(|| vec!["c1".to_owned(), "c2".to_owned()]);
-        let build = || Releaser::new(&Ring::new(&world, "test"), &view, &owners, &Metrics::default());
+        let build =
+            || Releaser::new(&Ring::new(&world, "test"), &view.try_complete().unwrap(), &owners, &Metrics::default());
         build().start("c1", None);
         build().start("c2", None);
         let cell = Cell { releaser: build(), world, view };
@@ -74,7 +75,8 @@ impl Cell {
         for name in names.matches(char::is_alphabetic) {
             let created = self.world.wall();
             let deletion = Deletion { project, kind: EntryKind::Volume, resource: &name, name, created };
-            let mut entry = self.view.peek(|reader| BinEntry::new(&self.world, reader, deletion, HOUR));
+            let mut entry =
+                self.view.try_complete().unwrap().peek(|reader| BinEntry::new(&self.world, reader, deletion, HOUR));
             entry.holdings.push(Holding::from_gib(location.clone(), 10));
             self.put(&entry).await;
             last = Some(entry);
@@ -94,7 +96,7 @@ impl Cell {
     /// The names of the retained entries, after the reconcilers have reacted.
     async fn list_retained(&self) -> String {
         self.world.sleep(Duration::from_secs(3)).await;
-        self.view.peek(|reader| {
+        self.view.try_complete().unwrap().peek(|reader| {
             reader.all::<BinEntry>().flatten().filter(|(it, _)| it.is_retained()).map(|(it, _)| it.name).collect()
         })
     }
@@ -110,7 +112,11 @@ fn expiry_begins_one_erase_and_writes_nothing_before() {
         cell.world.sleep(HOUR - Duration::from_secs(1)).await;
         assert_eq!(cell.view.revision(), idle);
         assert_eq!(cell.list_retained().await, "");
-        let counts = cell.view.peek(|reader| [BinEntry::all(), Operation::all()].map(|table| reader.count(table)));
+        let counts = cell
+            .view
+            .try_complete()
+            .unwrap()
+            .peek(|reader| [BinEntry::all(), Operation::all()].map(|table| reader.count(table)));
         assert_eq!(counts, [1, 1], "only the disk waits for its node");
     });
 }
@@ -196,7 +202,9 @@ fn lagging_pool_report_does_not_empty_the_bin() {
 fn full_pool_accepts_creates_while_its_releases_double() {
     world_sim::run(async {
         let cell = Cell::start(world_sim::world()).await;
-        let accepts = || cell.view.peek(|reader| volumes::pool::require_space(reader, Some("ceph")).is_ok());
+        let accepts = || {
+            cell.view.try_complete().unwrap().peek(|reader| volumes::pool::require_space(reader, Some("ceph")).is_ok())
+        };
         cell.configure("volume.pools", "ceph").await;
         cell.delete("abcdefgh", Location::Pool("ceph".to_owned())).await;
         let space = Some(PoolSpace { total_bytes: 100 * GIB, free_bytes: 0 });
@@ -242,6 +250,6 @@ fn only_a_purge_releases_disks_from_a_cell_backup() {
         assert_eq!(cell.releaser.purge(&ids).await.unwrap(), 1);
         assert_eq!(cell.releaser.purge(&ids).await.unwrap(), 0);
         assert_eq!(cell.list_retained().await, "");
-        assert_eq!(cell.view.peek(|reader| reader.count(BinEntry::all())), 2);
+        assert_eq!(cell.view.try_complete().unwrap().peek(|reader| reader.count(BinEntry::all())), 2);
     });
 }

@@ -179,7 +179,7 @@ impl Cluster {
         let archive = crate::start(Context {
             own: own.clone(),
             folder: "audit".into(),
-            view: View::open(&world, Arc::new(store), Vec::new()).await.unwrap(),
+            view: View::open(&world, Arc::new(store), Vec::new()).await.unwrap().complete().await,
             ring: Arc::clone(&ring),
             peers: self.network.clone(),
             directory: Arc::clone(&self.directory),
@@ -260,12 +260,12 @@ impl Cluster {
 
     /// The number of entries in the store.
     pub(super) fn backlog(&self) -> usize {
-        self.view.peek(|reader| reader.range(StoredEntry::all()).count())
+        self.view.try_complete().unwrap().peek(|reader| reader.range(StoredEntry::all()).count())
     }
 
     pub(super) fn backup(&self) -> Vec<(Key, Bytes)> {
         let record = |(key, entry): (&Key, &store::Entry)| (key.clone(), entry.record().unwrap().clone());
-        self.view.peek(|reader| reader.range(KeyRange::all()).map(record).collect())
+        self.view.try_complete().unwrap().peek(|reader| reader.range(KeyRange::all()).map(record).collect())
     }
 
     /// Starts the hosts on a new store with these records.

@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use proto::release::Format;
 use signing::operation::SignedOperation;
 use signing::{Refusal, Signatures, VerifyError};
-use store::{DecideError, Reader, Record, Revision, View};
+use store::{CompleteView, DecideError, Reader, Record, Revision};
 use store_format::Mark;
 use tokio::sync::Notify;
 use world::World;
@@ -36,7 +36,7 @@ pub(super) enum Admission {
 /// The signature checks of one coordinator.
 pub(super) struct Admitter {
     world: World,
-    view: Arc<View>,
+    view: CompleteView,
     signatures: Signatures,
     /// The revision after which operations must be signed. It is read once, so that rewriting the mark exempts nothing.
     required_after: OnceLock<Revision>,
@@ -46,10 +46,10 @@ pub(super) struct Admitter {
 }
 
 impl Admitter {
-    pub(super) fn new(world: &World, view: &Arc<View>, signatures: Signatures) -> Arc<Admitter> {
+    pub(super) fn new(world: &World, view: &CompleteView, signatures: Signatures) -> Arc<Admitter> {
         Arc::new(Admitter {
             world: world.clone(),
-            view: Arc::clone(view),
+            view: view.clone(),
             signatures,
             required_after: OnceLock::new(),
             ended: Mutex::default(),

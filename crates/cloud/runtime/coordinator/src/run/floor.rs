@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use proto::release::Format;
-use store::{Entry, Reader, Record, Revision, View};
+use store::{CompleteView, Entry, Reader, Record, Revision};
 use store_format::Mark;
 
 use crate::floor::{EndedOperations, FloorSource};
@@ -26,8 +26,8 @@ struct Scan {
 }
 
 /// Returns the ended operations as of the latest scan of `view`.
-pub(super) fn source(view: &Arc<View>) -> FloorSource {
-    let view = Arc::clone(view);
+pub(super) fn source(view: &CompleteView) -> FloorSource {
+    let view = view.clone();
     let latest = Mutex::new(Scan::default());
     Arc::new(move || {
         let mut latest = latest.lock();
@@ -74,7 +74,7 @@ fn find_gaps(ages: &[u64]) -> Vec<Range<u64>> {
 
 #[cfg(test)]
 mod tests {
-    use store::{DecideError, Key, Txn};
+    use store::{DecideError, Key, Txn, View};
     use world::inputs::Value;
 
     use super::*;

@@ -13,7 +13,7 @@ use prost::Message;
 use proto::recording::v1 as recorded;
 use proto::work::state::v1 as stored;
 use recording::{Tape, offline};
-use store::{Index, Record, Revision, View};
+use store::{CompleteView, Index, Record, Revision};
 use telemetry::Ring;
 use tokio::sync::Notify;
 use world::Mono;
@@ -40,7 +40,7 @@ impl Replayer {
     /// A replayer of `workflows`, whose steps use `indexes`.
     pub fn new(workflows: Vec<Workflow>, indexes: Vec<Index>) -> Replayer {
         let world = offline::world();
-        let view = View::opening(&world, Arc::new(store::memory::open(&world)), indexes.clone());
+        let view = CompleteView::detached(&world, indexes.clone());
         let identity: Identity = "spiffe://replay/coordinator/replay".parse().expect("this is a valid identity");
         let signatures = signing::simulated::signatures(&world, identity);
         let options = Options { owner: "replay".to_owned(), concurrent: 1024, signatures, recorder: None };

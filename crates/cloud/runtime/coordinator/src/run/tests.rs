@@ -13,7 +13,7 @@ use rpc::{Channel, Target};
 use telemetry::Cx;
 use world::ids::uuid::Uuid;
 
-use store::Store;
+use store::{Store, View};
 
 use super::*;
 use crate::name;
@@ -69,7 +69,7 @@ fn only_the_later_incarnation_drives_operations() {
             let step = RecordingStep { by, ran: Arc::clone(&ran) };
             let options = options(&world, NAME);
             let workflows = vec![Workflow::builder("test", 1).step(step).build(NoConclusion)];
-            Coordinator::start(&view, &ring, &peers, &Directory::new(), workflows, options)
+            Coordinator::start(&view.try_complete().unwrap(), &ring, &peers, &Directory::new(), workflows, options)
         };
         let until = async |expectation: &str, holds: &(dyn Fn(&store::Reader<'_>) -> bool + Sync)| {
             let holds = async {
@@ -105,12 +105,12 @@ fn only_the_later_incarnation_drives_operations() {
         };
         let first = start("first");
         until("the first takes the name", &|reader| name::present(reader, NAME) != Incarnation::default()).await;
-        let early = view.peek(|reader| name::present(reader, NAME));
-        let runs = |version| view.peek(|reader| name::runs(reader, NAME, "test", version));
+        let early = view.try_complete().unwrap().peek(|reader| name::present(reader, NAME));
+        let runs = |version| view.try_complete().unwrap().peek(|reader| name::runs(reader, NAME, "test", version));
         assert_eq!((runs(1), runs(2)), (true, false), "it lists the workflows that it can run");
         let second = start("second");
         until("the second takes it over", &|reader| name::present(reader, NAME) != early).await;
-        let late = view.peek(|reader| name::present(reader, NAME));
+        let late = view.try_complete().unwrap().peek(|reader| name::present(reader, NAME));
 
         // The first does not know yet that it was replaced: it fails to take operations that were not assigned to it.
         for number in 1..=20 {

@@ -13,7 +13,7 @@ use proto::agent::v1 as wire;
 use proto::agent::v1::agent_service_client::AgentServiceClient;
 use rpc::{Peers, Target};
 use signing::command::Basis;
-use store::{Reader, View};
+use store::{CompleteView, Reader};
 use telemetry::{Cx, Ring};
 use world::ids::uuid::Uuid;
 
@@ -61,7 +61,7 @@ pub(super) struct SkippedParts {
 
 /// Calls nodes.
 pub(super) struct NodeCaller {
-    pub(super) view: Arc<View>,
+    pub(super) view: CompleteView,
     pub(super) ring: Arc<Ring>,
     pub(super) peers: Arc<dyn Peers>,
     pub(super) sessions: Arc<NodeSessions>,

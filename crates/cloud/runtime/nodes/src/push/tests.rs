@@ -11,6 +11,7 @@ use node_spec::Documents;
 use parking_lot::Mutex;
 use proto::agent::v1 as wire;
 use rpc::{Channel, Target, Wire};
+use store::View;
 use telemetry::Cx;
 use tonic::Status;
 use tonic::body::Body;
@@ -75,7 +76,15 @@ fn hanging_node_delays_only_its_own_pushes() {
         };
         sessions.arrived(HANGING, "", Some(1), InitialGuests::default());
         sessions.arrived(FAILING, "", Some(1), InitialGuests::default());
-        start(&view, &Ring::new(&world, "test"), &peers, &sessions, &Settings::defaults(), no_documents, others);
+        start(
+            &view.complete().await,
+            &Ring::new(&world, "test"),
+            &peers,
+            &sessions,
+            &Settings::defaults(),
+            no_documents,
+            others,
+        );
 
         world.sleep(Duration::from_secs(5)).await;
         assert_eq!(recorded.calls(HANGING), 1, "a node has one push at a time");

@@ -1,5 +1,7 @@
 //! Two collectors over a store in memory.
 
+use std::sync::Arc;
+
 use config::{ChangeRequest, Scope, Slot};
 use key_manager::{ContainerType, ContentType, KeyManager, NewContainer, NewSecret, Payload};
 use networks::group::{self, NewRule};
@@ -8,7 +10,7 @@ use networks::{GroupId, NetError, Networks, Plan, Remote, Requester, RuleDirecti
 use proto::compute::state::v1 as stored;
 use recycle_bin::ProjectRetention;
 use servers::Server;
-use store::{Key, KeyRange, Txn};
+use store::{Key, KeyRange, Txn, View};
 
 use super::*;
 
@@ -23,8 +25,8 @@ impl Cell {
     async fn start() -> Cell {
         let world = world_sim::world();
         let view = View::open(&world, Arc::new(store::memory::open(&world)), crate::indexes()).await.unwrap();
-        start(&world, &view);
-        start(&world, &view);
+        start(&world, &view.complete().await);
+        start(&world, &view.complete().await);
         Cell { world, view }
     }
 

@@ -47,7 +47,7 @@ fn only_committed_transactions_publish_events() {
         // A failed transaction produces no event.
         let mut txn = Txn::new();
         txn.exists(store::Key::from("nothing")).create(network.key(), network.encode());
-        assert_eq!(view.peek(|reader| of(reader, &txn, world.wall())).len(), 1);
+        assert_eq!(view.try_complete().unwrap().peek(|reader| of(reader, &txn, world.wall())).len(), 1);
         view.store().commit(txn).await.unwrap_err();
         assert!(recorder.0.lock().is_empty());
     });

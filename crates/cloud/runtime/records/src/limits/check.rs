@@ -159,3 +159,12 @@ impl<'a> Check<'a> {
 fn added<'a>(change: &UsageChange<'a>) -> Option<Share<'a>> {
     change.after.filter(|after| change.before.is_none_or(|before| before.owner != after.owner))
 }
+
+/// Whether some usage exists at which `change` is refused. `is_limited`: the counts and bytes of its request are limited.
+pub(crate) fn may_exceed_limit(change: &UsageChange<'_>, is_limited: bool) -> bool {
+    if matches!(change.table.limit, RecordLimit::Expiring { .. }) {
+        return added(change).is_some();
+    }
+    let measure = |share: Option<Share<'_>>| share.map_or(0, |share| share.usage.bytes);
+    is_limited && (added(change).is_some() || measure(change.after) > measure(change.before))
+}

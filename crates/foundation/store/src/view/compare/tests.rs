@@ -36,14 +36,14 @@ async fn open_view(store: Arc<dyn Store>) -> Arc<View> {
 }
 
 /// Lets a view miss one change of each kind, and checks that a comparison finds and repairs exactly those.
-async fn check_repair(view: &View) {
+async fn check_repair(view: &Arc<View>) {
     commit(&**view.store(), "lost/1", &["-role/admin", "+role/reader", "-zone/1"]).await;
     let head = commit(&**view.store(), "later", &[]).await;
     view.reach(head).await.unwrap();
     let mut watch = view.store().watch(&KeyRange::all(), head).await.unwrap();
     let mut changed = Box::pin(view.changed(&["role/"], head));
     assert_eq!(changed.as_mut().now_or_never(), None);
-    let incarnation = view.peek(|reader| reader.incarnation());
+    let incarnation = view.try_complete().unwrap().peek(|reader| reader.incarnation());
 
     let tables = BTreeMap::from([
         ("lost/".to_owned(), TableDifference { missing: 1, extra: 0, outdated: 0 }),
@@ -53,7 +53,7 @@ async fn check_repair(view: &View) {
     assert_eq!(view.compare().await, Ok(ViewComparison { revision: head, entries: 4, tables }));
     assert_eq!(watch.next().await, Err(WatchError::Compacted { after: head }), "watchers must list again");
     assert_eq!(changed.await, head);
-    assert_eq!(view.peek(|reader| reader.incarnation()), incarnation + 1);
+    assert_eq!(view.try_complete().unwrap().peek(|reader| reader.incarnation()), incarnation + 1);
     assert_eq!(view.compare().await.unwrap().tables, BTreeMap::new());
     assert_eq!(ReloadCause::ALL.map(|cause| view.reload_count(cause)), [0, 1]);
     view.reach(commit(&**view.store(), "last", &[]).await).await.unwrap();

@@ -144,23 +144,23 @@ async fn fetched_keys_stay_up_to_date() {
     put(&*store, "pet/tom", "dog").await;
     assert_eq!(view.read(|reader| chain(reader, "a")).await.unwrap(), ["b", "d", "new"]);
     assert_eq!(view.read(|reader| tagged(reader, "dog")).await.unwrap(), ["pet/rex", "pet/tom"]);
-    let (shown, stale) = view.read_or_peek(|reader| text(reader, "d")).await;
+    let (shown, stale) = view.try_read_or_peek(|reader| text(reader, "d")).await.unwrap();
     assert_eq!((shown.as_deref(), stale), (Some("new"), None));
 
     assert!(!view.is_complete());
-    assert_eq!(
-        view.peek(|reader| (text(reader, "a"), reader.revision())),
-        (None, Revision::ZERO),
-        "a partial state is not visible to a peek"
-    );
+    assert!(view.try_complete().is_err());
+    assert_eq!(view.try_peek(|reader| text(reader, "a")).unwrap().as_deref(), Some("b"));
+    assert!(view.try_peek(|reader| text(reader, "never read")).is_err(), "an unknown key is not absent");
+    assert_eq!(view.peek_or_fetch(|reader| text(reader, "never read")).await, Ok(None));
+    assert!(view.try_peek(|reader| reader.has_unreadable()).is_err(), "that depends on all records");
     store.listings.add_permits(1);
     view.complete().await;
     assert_eq!(
-        view.peek(|reader| chain(reader, "a")),
+        view.try_complete().unwrap().peek(|reader| chain(reader, "a")),
         ["b", "d", "new"],
         "it includes the commits made after its listing began"
     );
-    assert_eq!(view.peek(|reader| tagged(reader, "dog")), ["pet/rex", "pet/tom"]);
+    assert_eq!(view.try_complete().unwrap().peek(|reader| tagged(reader, "dog")), ["pet/rex", "pet/tom"]);
     put(&*store, "d", "newer").await;
     assert_eq!(view.read(|reader| text(reader, "d")).await.unwrap().as_deref(), Some("newer"));
 }
@@ -190,7 +190,7 @@ async fn large_table_is_loaded_ahead_of_the_listing() {
     assert_eq!(view.read(dogs).await, Ok(7));
     store.listings.add_permits(1);
     view.complete().await;
-    assert_eq!(view.peek(|reader| (dogs(reader), text(reader, "toy/ball"))), (7, None));
+    assert_eq!(view.try_complete().unwrap().peek(|reader| (dogs(reader), text(reader, "toy/ball"))), (7, None));
 }
 
 /// A store whose snapshots fail after their first page.
@@ -284,7 +284,7 @@ async fn listing_skips_a_table_that_a_read_has_loaded() {
     let view = View::opening(&world, Arc::clone(&store) as Arc<dyn Store>, indexes());
     assert_eq!(view.read(|reader| tagged(reader, "cat").len()).await, Ok(4));
     view.complete().await;
-    assert_eq!(view.peek(|reader| reader.count(KeyRange::all())), names.len());
+    assert_eq!(view.try_complete().unwrap().peek(|reader| reader.count(KeyRange::all())), names.len());
     assert_eq!(view.loaded_entries(), 4, "only the table's first page is transferred again");
 }
 
@@ -420,6 +420,6 @@ async fn separately_fetched_ranges_are_consistent() {
         assert_eq!(view.read(|reader| (together(reader), one_by_one(reader))).await.unwrap(), (TOKENS, TOKENS));
         store.listings.add_permits(1);
         view.complete().await;
-        assert_eq!(view.peek(together), TOKENS, "the listing is consistent with the watch");
+        assert_eq!(view.try_complete().unwrap().peek(together), TOKENS, "the listing is consistent with the watch");
     }
 }

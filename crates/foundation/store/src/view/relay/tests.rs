@@ -65,7 +65,7 @@ async fn watches_of_a_process_share_one_and_match_the_view() {
     create(view.store().as_ref(), &["b/2"]).await;
 
     assert_eq!(keys_of(&of_a.next().await.unwrap()), ["a/1"]);
-    assert!(view.peek(|reader| reader.entry(&Key::from("a/1")).is_some()), "the view has it");
+    assert!(view.try_complete().unwrap().peek(|reader| reader.entry(&Key::from("a/1")).is_some()), "the view has it");
     assert!(of_a.next().now_or_never().is_none(), "nothing else is in this range");
     let mut all = Vec::new();
     while all.len() < 3 {

@@ -29,7 +29,7 @@ pub(super) fn save_gateway(home: &Home) -> anyhow::Result<()> {
     let gateway = runtime.block_on(async {
         let opened = StoreLocation::Embedded(home.path("")).open(&world, home).await?;
         let view = View::open(&world, opened.store.clone(), networks::indexes()).await?;
-        let found = view.peek(|reader| find_gateway(reader, bridge.name()));
+        let found = view.complete().await.peek(|reader| find_gateway(reader, bridge.name()));
         opened.close().await;
         anyhow::Ok(found?)
     })?;

@@ -205,7 +205,14 @@ fn expiry_ends_all_access_without_a_write() {
         assert_eq!(host.use_all(&delegations).await.len(), 0);
         assert!(host.identity.inspect_expired(&tokens[0]).await.is_err());
         let stream = reference::to(&tokens[0]).unwrap();
-        assert!(host.identity.view.peek(|reader| reference::resolve(&host.identity, reader, &stream)).is_err());
+        assert!(
+            host.identity
+                .view
+                .try_complete()
+                .unwrap()
+                .peek(|reader| reference::resolve(&host.identity, reader, &stream))
+                .is_err()
+        );
         assert_eq!(host.identity.groups_of(anna.id.as_str()).await.unwrap(), []);
         assert_eq!(host.identity.members(team.group.id.as_str()).await.unwrap(), []);
         let filter = AssignmentFilter { actor: Some(actor), ..AssignmentFilter::default() };

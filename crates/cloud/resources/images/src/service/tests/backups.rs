@@ -254,7 +254,10 @@ async fn killed_service_leaves_whole_backups_and_nothing_else() {
                 futures_util::future::Either::Right(((), _)) => deaths += 1,
             }
             let images = home.open(inner, Limits::default()).await;
-            until("unneeded images are deleted", || images.view.peek(needed::unneeded).is_empty()).await;
+            until("unneeded images are deleted", || {
+                images.view.try_complete().unwrap().peek(needed::unneeded).is_empty()
+            })
+            .await;
             let mut all = images.list(|_| true).await.unwrap();
             all.sort_by_key(|image| image.created.sort_key());
             for image in &mut all {
@@ -273,7 +276,7 @@ async fn killed_service_leaves_whole_backups_and_nothing_else() {
                         .map(|recorded| recorded.unwrap().0.hash.to_string())
                         .collect::<BTreeSet<_>>()
                 };
-                images.view.peek(names)
+                images.view.try_complete().unwrap().peek(names)
             };
             until("nothing else is left", || on_disk() == expected && recorded() == expected).await;
             assert!(home.files("incoming").is_empty(), "{last} {done}");

@@ -202,7 +202,11 @@ async fn node_accesses_only_the_packs_of_its_operations() {
     let readable = |node: &str, restored: &str| {
         let restored = hash(restored).to_string();
         let is_allowed = |pack: &&str| {
-            images.view.peek(|reader| may_read(reader, node, hash(pack), |is_wanted| is_wanted(&restored)))
+            images
+                .view
+                .try_complete()
+                .unwrap()
+                .peek(|reader| may_read(reader, node, hash(pack), |is_wanted| is_wanted(&restored)))
         };
         ["own", "inherited", "foreign"].into_iter().filter(is_allowed).collect::<Vec<_>>()
     };

@@ -27,11 +27,14 @@ async fn corrupt_replica_is_repaired_from_the_good_one() {
     hub.configure(&[("image.copies", "3")]);
     let (a, _b, c) = (hub.start("a").await, hub.start("b").await, hub.start("c").await);
     let (_, hash) = active(&a).await;
-    until("three replicas", || a.recorded_holders(hash).len() == 3).await;
+    until("three replicas", || a.known_holders(hash).len() == 3).await;
     let good = content(&c, hash, None).await;
     let blob = corrupt(&hub, "a", hash);
     corrupt(&hub, "b", hash);
-    assert_eq!(a.view.peek(|reader| [next_blob(reader, None), next_blob(reader, Some(hash))]), [Some(blob), None]);
+    assert_eq!(
+        a.view.try_complete().unwrap().peek(|reader| [next_blob(reader, None), next_blob(reader, Some(hash))]),
+        [Some(blob), None]
+    );
 
     let replicas: Vec<_> = a.verify_blob(blob, UNLIMITED).await.unwrap().into_values().collect();
     assert_eq!(replicas, [Ok(Health::Repaired), Ok(Health::Repaired), Ok(Health::Intact)]);

@@ -7,13 +7,12 @@
 //! The same timer undoes a reservation whose creator has stopped between two batches, and finishes an interrupted release.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 use std::time::Duration;
 
 use coordinator::{OperationId, rendezvous};
 use dispatch::Owners;
 use futures_util::future::{Either, select};
-use store::{DecideError, DecideOutcome, DecodeError, Record, Revision, View, WatchError};
+use store::{CompleteView, DecideError, DecideOutcome, DecodeError, Record, Revision, WatchError};
 use world::{CLOCK_CHECK_INTERVAL, Mono, Wall, World};
 
 use super::batches;
@@ -25,9 +24,9 @@ const STAGGER: Duration = Duration::from_secs(1);
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
 /// Expires reservations for the lifetime of the process, which is the coordinator `own` among `owners`.
-pub fn spawn_expiry(world: &World, view: &Arc<View>, own: &str, owners: &Owners) {
+pub fn spawn_expiry(world: &World, view: &CompleteView, own: &str, owners: &Owners) {
     let reconciler =
-        ExpiryReconciler { world: world.clone(), view: Arc::clone(view), own: own.to_owned(), owners: owners.clone() };
+        ExpiryReconciler { world: world.clone(), view: view.clone(), own: own.to_owned(), owners: owners.clone() };
     world.spawn("reservations", async move {
         let mut timers = Timers::new();
         loop {
@@ -51,7 +50,7 @@ type Timers = BTreeMap<ReservationId, Timer>;
 
 struct ExpiryReconciler {
     world: World,
-    view: Arc<View>,
+    view: CompleteView,
     own: String,
     owners: Owners,
 }

@@ -122,7 +122,7 @@ impl Cell {
         };
         let reached = async {
             loop {
-                let (seen, found) = self.view.peek(|reader| (reader.revision(), find(reader)));
+                let (seen, found) = self.view.try_complete().unwrap().peek(|reader| (reader.revision(), find(reader)));
                 if let Some(found) = found {
                     return found;
                 }
@@ -251,7 +251,7 @@ fn reservation_expires_without_its_coordinator() {
         cell.servers.extend_reservation(&cell.cx, &extended.id.to_string(), cell.world.wall() + ENOUGH).await.unwrap();
         // One of the two coordinators does nothing, and it may be ranked first.
         let owners = Owners::new(|| vec!["c".to_owned(), "silent".to_owned()]);
-        spawn_expiry(&cell.world, &cell.view, "c", &owners);
+        spawn_expiry(&cell.world, &cell.view.complete().await, "c", &owners);
         let ends = async {
             while cell.used_vcpus().await != 1 {
                 cell.view.advanced(cell.view.revision()).await;
@@ -321,7 +321,7 @@ fn lost_capacity_is_replaced_or_the_claim_is_undone() {
 fn incomplete_reservation_is_unusable_and_is_undone() {
     world_sim::run(async {
         let cell = wide_cell(200, 1).await.upgraded().await;
-        spawn_expiry(&cell.world, &cell.view, "c", &cell.owners);
+        spawn_expiry(&cell.world, &cell.view.complete().await, "c", &cell.owners);
         let new = new_reservation(200, DURATION_MAX);
         let is_rejected = async |id: ReservationId| {
             let (id, now, operation) = (id.to_string(), cell.world.wall(), HolderId::random(&cell.world));

@@ -94,7 +94,18 @@ impl Lab {
             let view = View::open(&own, store, Vec::new()).await.unwrap();
             let (ring, peers) = (Ring::new(&own, by), Arc::new(NoPeers) as Arc<dyn Peers>);
             let options = options(&own, by);
-            assert!(sender.send(Coordinator::start(&view, &ring, &peers, &known, vec![workflow], options)).is_ok());
+            assert!(
+                sender
+                    .send(Coordinator::start(
+                        &view.try_complete().unwrap(),
+                        &ring,
+                        &peers,
+                        &known,
+                        vec![workflow],
+                        options
+                    ))
+                    .is_ok()
+            );
         });
         let coordinator = begun.await.unwrap();
         self.until("it has its name", |reader| name::present(reader, by) != Incarnation::default()).await;
@@ -117,7 +128,7 @@ impl Lab {
     /// Assigns a new operation to `owner`.
     async fn accept(&self, number: u128, owner: &str) -> OperationId {
         let id = OperationId::from_uuid(Uuid::from_u128(number));
-        let incarnation = self.view.peek(|reader| name::present(reader, owner));
+        let incarnation = self.view.try_complete().unwrap().peek(|reader| name::present(reader, owner));
         let (subject, input, owner) = (number.to_string(), bytes::Bytes::new(), owner.to_owned());
         let generation = store::Generation::FIRST;
         let accept = NewOperation {
@@ -178,7 +189,7 @@ fn killed_owners_operation_resumes_at_the_same_step() {
         lab.accept(2, "one").await;
         two.permits.add_permits(3);
         lab.until("that one ends too", |reader| reader.all::<Operation>().count() == 0).await;
-        let left = lab.view.peek(|reader| reader.range(JournalEntry::of(operation)).count());
+        let left = lab.view.try_complete().unwrap().peek(|reader| reader.range(JournalEntry::of(operation)).count());
         assert_eq!((lab.ran.lock().len(), left), (7, 0));
     });
 }

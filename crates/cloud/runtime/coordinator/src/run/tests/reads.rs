@@ -81,7 +81,14 @@ async fn count_heads(has_competitor: bool) -> usize {
     let seen = Arc::new(Mutex::new(Vec::new()));
     let step = Count { seen: Arc::clone(&seen), competitor: has_competitor.then(|| Arc::clone(&real)) };
     let workflows = vec![Workflow::builder("test", 1).step(step).build(NoConclusion)];
-    let coordinator = Coordinator::start(&view, &ring, &peers, &Directory::new(), workflows, options(&world, NAME));
+    let coordinator = Coordinator::start(
+        &view.try_complete().unwrap(),
+        &ring,
+        &peers,
+        &Directory::new(),
+        workflows,
+        options(&world, NAME),
+    );
     world.sleep(BOUND).await;
 
     let operation = NewOperation {
@@ -103,7 +110,10 @@ async fn count_heads(has_competitor: bool) -> usize {
     world.sleep(BOUND).await;
 
     assert_eq!(*seen.lock(), [0, 1, 2]);
-    assert_eq!(view.peek(|reader| reader.count(Operation::all()) + reader.count(JournalEntry::all())), 0);
+    assert_eq!(
+        view.try_complete().unwrap().peek(|reader| reader.count(Operation::all()) + reader.count(JournalEntry::all())),
+        0
+    );
     lagging.heads.load(Ordering::SeqCst)
 }
 

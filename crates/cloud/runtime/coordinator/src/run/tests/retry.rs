@@ -24,7 +24,8 @@ fn retry_ends_the_pause_between_two_attempts() {
         let (ring, peers) = (Ring::new(&world, "test"), Arc::new(NoPeers) as Arc<dyn Peers>);
         let workflows = vec![Workflow::builder("test", 1).step(Failing).build(NoConclusion)];
         let options = options(&world, NAME);
-        let coordinator = Coordinator::start(&view, &ring, &peers, &Directory::new(), workflows, options);
+        let coordinator =
+            Coordinator::start(&view.try_complete().unwrap(), &ring, &peers, &Directory::new(), workflows, options);
         world.sleep(BOUND).await;
 
         let (id, incarnation) =

@@ -106,7 +106,8 @@ impl Cell {
         ];
         let (peers, options) = (Arc::new(NoPeers) as Arc<dyn Peers>, options(&self.world, NAME));
         let options = Options { concurrent, ..options };
-        let coordinator = Coordinator::start(&self.view, &self.ring, &peers, directory, workflows, options);
+        let coordinator =
+            Coordinator::start(&self.view.try_complete().unwrap(), &self.ring, &peers, directory, workflows, options);
         while coordinator.incarnation().is_none() {
             self.world.sleep(STEP_COST).await;
         }
@@ -130,7 +131,7 @@ impl Cell {
                 input: Bytes::from_static(node.as_bytes()),
                 budget: SLOW_BUILD_TIME / 2,
                 owner: owner.to_owned(),
-                incarnation: self.view.peek(|reader| name::present(reader, owner)),
+                incarnation: self.view.try_complete().unwrap().peek(|reader| name::present(reader, owner)),
                 generation: store::Generation::FIRST,
                 signature: Some(Arc::clone(&signature)),
             };
@@ -161,7 +162,9 @@ fn backlog_does_not_delay_another_project() {
         assert_eq!(cell.succeeded("quiet"), 1);
 
         // Operations that are accepted together queue in any order.
-        let running = |number: usize| cell.view.peek(|reader| record::running(reader, &format!("busy/boot/{number}")));
+        let running = |number: usize| {
+            cell.view.try_complete().unwrap().peek(|reader| record::running(reader, &format!("busy/boot/{number}")))
+        };
         let awaits_first_turn = |id| coordinator.attempt(id).is_some_and(|it| it.queued && it.step.is_empty());
         let (last, revision) = (0..800).filter_map(running).find(|found| awaits_first_turn(found.0.id)).unwrap();
         let limited: Vec<String> = report.recent(cell.world.now(), 9).iter().map(|it| it.who.to_string()).collect();

@@ -56,7 +56,14 @@ impl Cell {
             vec![Workflow::builder("test", 1).step(step).build(NoConclusion).with_refusal_handler(mark_refused)];
         let options = Options { signatures: self.signatures.clone(), ..options(&self.world, NAME) };
         let peers: Arc<dyn Peers> = Arc::new(NoPeers);
-        let coordinator = Coordinator::start(&self.view, &self.ring, &peers, &Directory::new(), workflows, options);
+        let coordinator = Coordinator::start(
+            &self.view.try_complete().unwrap(),
+            &self.ring,
+            &peers,
+            &Directory::new(),
+            workflows,
+            options,
+        );
         self.world.sleep(SETTLE).await;
         coordinator
     }
@@ -64,7 +71,7 @@ impl Cell {
     /// A signer with a key of the current period.
     fn signer(&self, role: &str) -> Arc<Signer> {
         let signer = simulated::signer(&self.world, format!("spiffe://c/{role}/one").parse().unwrap());
-        signer.enter_period(self.view.peek(period::current).0);
+        signer.enter_period(self.view.try_complete().unwrap().peek(period::current).0);
         signer
     }
 
@@ -88,7 +95,7 @@ impl Cell {
             input,
             budget: BOUND,
             owner: NAME.to_owned(),
-            incarnation: self.view.peek(|reader| name::present(reader, NAME)),
+            incarnation: self.view.try_complete().unwrap().peek(|reader| name::present(reader, NAME)),
             generation: store::Generation::FIRST,
             signature: signer.map(|signer| Arc::new(signing::operation::sign(signer, &claims))),
         }
@@ -107,7 +114,8 @@ impl Cell {
     /// Asserts that `runs` operations ran, that none is left, and that the latest refusal contains `refusal`.
     #[track_caller]
     fn expect(&self, runs: usize, refusal: Option<&str>) {
-        let left = self.view.peek(|reader| reader.range(KeyRange::prefix(PREFIX.as_bytes())).count());
+        let left =
+            self.view.try_complete().unwrap().peek(|reader| reader.range(KeyRange::prefix(PREFIX.as_bytes())).count());
         assert_eq!((self.ran.lock().len(), left), (runs, 0));
         let problem = self.signatures.refusals.problem();
         let is_expected = match (&problem, refusal) {
@@ -227,7 +235,8 @@ fn altered_subject_is_freed_and_a_long_journal_removed() {
         let operation = cell.operation(Some(&cell.signer("api")));
         let id = operation.id;
         cell.write(operation).await;
-        let (stored, revision) = cell.view.peek(|reader| reader.get::<Operation>(&id)).unwrap().unwrap();
+        let (stored, revision) =
+            cell.view.try_complete().unwrap().peek(|reader| reader.get::<Operation>(&id)).unwrap().unwrap();
         let mut txn = Txn::new();
         txn.replace(stored.key(), revision, Operation { subject: "another".into(), ..stored }.encode());
         cell.commit(txn).await;
@@ -240,7 +249,7 @@ fn altered_subject_is_freed_and_a_long_journal_removed() {
         cell.expect(0, Some("it differs from its signature"));
         let is_marked = |subject: &str| {
             let key = Key::from(format!("refused/{subject}"));
-            cell.view.peek(|reader| reader.entry(&key).is_some())
+            cell.view.try_complete().unwrap().peek(|reader| reader.entry(&key).is_some())
         };
         assert!(is_marked(&id.to_string()) && !is_marked("another"));
     });

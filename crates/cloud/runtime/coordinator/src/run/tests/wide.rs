@@ -121,7 +121,8 @@ async fn ends(steps: Vec<Writes>, journal: u32) -> (Outcome, usize) {
     let workflow = steps.into_iter().fold(Workflow::builder("test", 1), WorkflowBuilder::undoable);
     let workflow = workflow.build(OutcomeLog(Arc::clone(&outcomes)));
     let options = options(&world, NAME);
-    let _coordinator = Coordinator::start(&view, &ring, &peers, &Directory::new(), vec![workflow], options);
+    let _coordinator =
+        Coordinator::start(&view.try_complete().unwrap(), &ring, &peers, &Directory::new(), vec![workflow], options);
     let ended = async {
         loop {
             let seen = view.revision();
@@ -132,7 +133,7 @@ async fn ends(steps: Vec<Writes>, journal: u32) -> (Outcome, usize) {
         }
     };
     world.timeout(BOUND, ended).await.expect("the operation ends");
-    let left = view.peek(|reader| reader.range(test_keys()).count());
+    let left = view.try_complete().unwrap().peek(|reader| reader.range(test_keys()).count());
     let outcome = outcomes.lock().last().cloned().unwrap();
     (outcome, left)
 }

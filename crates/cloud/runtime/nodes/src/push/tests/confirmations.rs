@@ -91,7 +91,7 @@ fn only_applied_state_is_confirmed() {
         let others = CellMembers { own: "c".to_owned(), coordinators, directory: Directory::new() };
         let settings = Settings::defaults();
         settings.take(config::Document { revision: settings.revision() + 1, format: Format::V4, ..<_>::default() });
-        start(&view, &Ring::new(&world, "test"), &peers, &sessions, &settings, no_documents, others);
+        start(&view.complete().await, &Ring::new(&world, "test"), &peers, &sessions, &settings, no_documents, others);
         // Whether the port and the router are confirmed, once all pushes and retries are due.
         let confirmed = async || {
             world.sleep(Duration::from_secs(40)).await;
@@ -166,7 +166,15 @@ fn network_change_is_resent_until_its_guest_is_known() {
         let peers = Arc::new(agent.clone()) as Arc<dyn Peers>;
         let coordinators = Arc::new(|| vec!["c".to_owned()]);
         let others = CellMembers { own: "c".to_owned(), coordinators, directory: Directory::new() };
-        start(&view, &Ring::new(&world, "test"), &peers, &sessions, &Settings::defaults(), no_documents, others);
+        start(
+            &view.complete().await,
+            &Ring::new(&world, "test"),
+            &peers,
+            &sessions,
+            &Settings::defaults(),
+            no_documents,
+            others,
+        );
         sessions.arrived(NODE, "", Some(1), InitialGuests::default());
         let take_networks = async || {
             world.sleep(Duration::from_secs(40)).await;
@@ -207,7 +215,15 @@ fn lacking_subport_is_resent_with_its_network() {
         let peers = Arc::new(agent.clone()) as Arc<dyn Peers>;
         let coordinators = Arc::new(|| vec!["c".to_owned()]);
         let others = CellMembers { own: "c".to_owned(), coordinators, directory: Directory::new() };
-        start(&view, &Ring::new(&world, "test"), &peers, &sessions, &Settings::defaults(), no_documents, others);
+        start(
+            &view.complete().await,
+            &Ring::new(&world, "test"),
+            &peers,
+            &sessions,
+            &Settings::defaults(),
+            no_documents,
+            others,
+        );
         sessions.arrived(NODE, "", Some(1), InitialGuests::default());
         let confirmed = async || {
             world.sleep(Duration::from_secs(3)).await;

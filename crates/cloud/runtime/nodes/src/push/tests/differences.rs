@@ -114,7 +114,7 @@ impl Cell {
         let coordinators = Arc::new(|| vec!["c".to_owned()]);
         let others = CellMembers { own: "c".to_owned(), coordinators, directory: Directory::new() };
         let (ring, peers) = (Ring::new(&cell.world, "test"), Arc::clone(&cell.agents) as Arc<dyn Peers>);
-        start(&view, &ring, &peers, &cell.sessions, &cell.settings, metadata, others);
+        start(&view.complete().await, &ring, &peers, &cell.sessions, &cell.settings, metadata, others);
         cell
     }
 

@@ -26,7 +26,11 @@ fn with_project(project: &str, groups: &[&str]) -> Value {
 
 impl Host {
     fn read_epoch(&self) -> Option<store::Revision> {
-        self.identity.view.peek(|reader| reader.entry(&Epoch::key_of_rights()).map(|entry| entry.modified))
+        self.identity
+            .view
+            .try_complete()
+            .unwrap()
+            .peek(|reader| reader.entry(&Epoch::key_of_rights()).map(|entry| entry.modified))
     }
 
     async fn provision(&self, claims: &Value) -> User {
