@@ -28,6 +28,7 @@ pub mod list_index;
 pub mod memory;
 pub mod port;
 pub mod prefixes;
+pub mod request;
 pub mod table;
 pub mod view;
 

@@ -6,12 +6,14 @@ use api::audit::{self, Actor};
 use auth::Caller;
 use axum::extract::{MatchedPath, Request, State};
 use axum::middleware::Next;
-use axum::response::Response;
-use http::{Method, header};
+use axum::response::{IntoResponse, Response};
+use http::{Method, StatusCode, header};
 use servers::{ConsoleTicket, ConsoleType};
+use store::request::{REVOKED, RequestState};
 use world::origin::ActorType;
 
 use crate::Console;
+use crate::error::ConsoleError;
 use crate::visitor::{OperatorLogin, Visitor};
 
 /// The header by which a response of an API is recognized.
@@ -32,7 +34,11 @@ pub(crate) async fn layer(State(console): State<Arc<Console>>, request: Request,
         }
         next.run(request).await
     });
-    let response = handled.await;
+    let state = RequestState::begin();
+    let mut response = state.scope(handled).await;
+    if state.is_revoked() {
+        response = ConsoleError(StatusCode::UNAUTHORIZED, REVOKED.to_owned()).into_response();
+    }
     if !is_probe && !response.headers().contains_key(REQUEST_ID) {
         audit::report(&console.audit, &origin, response.status());
     }

@@ -23,7 +23,7 @@ use serde_json::json;
 use crate::Console;
 use crate::error::ConsoleError;
 use crate::streams::{StreamCounts, StreamSlot};
-use crate::visitor::{OperatorLogin, Visitor};
+use crate::visitor::{OperatorLogin, Visitor, confirm_rights};
 
 /// The concurrent calls per user and process. A bundle calls many processes at once.
 const CALLS_MAX: usize = 256;
@@ -96,6 +96,10 @@ async fn relay(console: Arc<Console>, open: StreamCounts, request: Request) -> R
     let message = message.map_err(|_| ConsoleError::bad_request("The request is incomplete, or larger than 1 MiB."))?;
     // A client can send its body slowly, and lose the role meanwhile.
     authenticate(&console, &head.headers).await?.require(required)?;
+    // Read-only calls are exempt: operators must be able to diagnose a cell whose store is down.
+    if required == OperatorAccess::Full {
+        confirm_rights(&console).await?;
+    }
 
     let interruption = match required {
         OperatorAccess::ReadOnly => wait_for_interruption(Arc::clone(&console), visitor).boxed(),

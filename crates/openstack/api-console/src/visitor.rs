@@ -93,7 +93,7 @@ pub(crate) enum OperatorLogin {
 impl Visitor {
     pub(crate) async fn with(console: &Console, token: Option<String>) -> Result<Visitor, ConsoleError> {
         let token = token.ok_or_else(ConsoleError::logged_out)?;
-        let caller = console.identity.authenticate(&token).await?;
+        let caller = Arc::clone(&console.identity.authorize(&token).await?.caller);
         api::serve::identify(&caller);
         let pass = console.identity.find_operator_pass(&caller).await.map_err(ConsoleError::unavailable)?;
         let operator = pass.map(OperatorLogin::Emergency).or(caller.operator.map(OperatorLogin::Named));
@@ -169,6 +169,13 @@ impl FromRequestParts<Arc<Console>> for Visitor {
     }
 }
 
+/// Checks the request's rights in the store's newest state, before another process executes it. That process may reach the
+/// store while this one has an old view. Call it after the body has arrived, which a client can delay.
+pub(crate) async fn confirm_rights(console: &Console) -> Result<(), ConsoleError> {
+    // Every read checks the rights of its request.
+    console.servers.view().read(|_| ()).await.map_err(ConsoleError::unavailable)
+}
+
 /// Any operator, also a read-only one. The role `admin` is not sufficient.
 pub(crate) struct Operator;
 
@@ -187,6 +194,7 @@ impl FromRequestParts<Arc<Console>> for FullOperator {
     type Rejection = ConsoleError;
 
     async fn from_request_parts(parts: &mut Parts, console: &Arc<Console>) -> Result<FullOperator, ConsoleError> {
-        Visitor::from_request_parts(parts, console).await?.require(OperatorAccess::Full).map(|()| FullOperator)
+        Visitor::from_request_parts(parts, console).await?.require(OperatorAccess::Full)?;
+        confirm_rights(console).await.map(|()| FullOperator)
     }
 }

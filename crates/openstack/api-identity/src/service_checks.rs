@@ -22,7 +22,7 @@ pub struct AttributingAuthenticator(pub Arc<Identity>);
 #[async_trait::async_trait]
 impl Authenticator for AttributingAuthenticator {
     async fn authenticate(&self, token: &str) -> Result<Arc<Caller>, AuthError> {
-        Identity::authenticate(&self.0, token).await
+        Ok(Arc::clone(&self.0.authorize(token).await?.caller))
     }
 
     async fn attribute(&self, request: ServiceRequest<'_>) -> Option<Flow> {
@@ -50,7 +50,7 @@ impl Authenticator for AttributingAuthenticator {
 impl AttributingAuthenticator {
     async fn find_token_owner(&self, request: ServiceRequest<'_>) -> Option<Flow> {
         let token = request.head.headers.get(SUBJECT)?.to_str().ok().filter(|token| token.len() <= TOKEN_BYTES_MAX)?;
-        let owner = self.authenticate(token).await.ok()?;
+        let owner = Identity::authenticate(&self.0, token).await.ok()?;
         Some(flow_of(&owner))
     }
 

@@ -20,6 +20,7 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use http::header::ALLOW;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
+use store::request::{REVOKED, RequestState};
 use tower::{Layer, Service, ServiceExt};
 
 use crate::cors::{self, Origins};
@@ -131,8 +132,11 @@ impl Family {
             let response = slot.run(&cx.platform.world, &cx.origin.is_slot_released, handler).await;
             Ok::<_, Fault>(slot.respond(&cx, response))
         });
+        let state = RequestState::begin();
+        let handled = state.scope(handled);
         let response =
             match AssertUnwindSafe(world::origin::scope(Arc::clone(&cx.origin), handled)).catch_unwind().await {
+                Ok(_) if state.is_revoked() => Fault::unauthorized(REVOKED).into_response(),
                 Ok(Ok(response)) => response,
                 Ok(Err(fault)) => fault.into_response(),
                 Err(panic) => {

@@ -32,7 +32,7 @@ pub struct ServiceRequest<'a> {
 /// Verifies tokens. Called once for each request that needs a caller, so it must be fast.
 #[async_trait]
 pub trait Authenticator: Send + Sync {
-    /// The owner of `token`.
+    /// The owner of `token`, with whose rights the current request acts.
     async fn authenticate(&self, token: &str) -> Result<Arc<auth::Caller>, AuthError>;
 
     /// The flow in which `request` waits as a read, if it checks the credentials of one of the service's clients.
@@ -44,7 +44,7 @@ pub trait Authenticator: Send + Sync {
 #[async_trait]
 impl Authenticator for identity::Identity {
     async fn authenticate(&self, token: &str) -> Result<Arc<auth::Caller>, AuthError> {
-        identity::Identity::authenticate(self, token).await
+        Ok(Arc::clone(&self.authorize(token).await?.caller))
     }
 }
 

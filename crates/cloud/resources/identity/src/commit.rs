@@ -117,6 +117,8 @@ impl Committer {
                 if let Some(reason) = reason.or(has_ended_tokens.then_some("tokens have expired")) {
                     txn.put(self.epoch.clone(), Epoch { reason: reason.to_owned() }.encode());
                 }
+                // A delayed commit could otherwise restore the role that its sender has lost meanwhile.
+                store::request::add_preconditions(reader, txn);
             }
             Ok::<_, Error>(())
         });

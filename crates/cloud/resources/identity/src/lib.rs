@@ -57,6 +57,7 @@ pub mod reference;
 pub mod region;
 pub mod relevance;
 mod remove;
+mod request_rights;
 pub mod rights;
 mod service;
 pub mod signature;

@@ -8,7 +8,7 @@ use auth::{DomainId, UserId};
 use config::{Settings, keys};
 use parking_lot::Mutex;
 use secrets::Vault;
-use store::{CommitHook, Hookable, Key, Reader, Record, Txn, View};
+use store::{CommitHook, Hookable, Reader, Record, Txn, View};
 use world::{BoxFuture, Mono, World};
 
 use crate::authorization::ExpiryCheck;
@@ -22,7 +22,7 @@ use crate::password::Passwords;
 use crate::record::Epoch;
 use crate::region::RegionName;
 use crate::signing::Signer;
-use crate::verify::VerifiedToken;
+use crate::verify::{VerifiedToken, Verifier};
 
 /// Identity. Share it in an [`Arc`].
 #[derive(Clone)]
@@ -34,7 +34,7 @@ pub struct Identity {
     /// When the view was last synchronized with the store to verify a token.
     pub(crate) compared: Arc<Mutex<Option<Mono>>>,
     pub(crate) clock_history: Arc<Mutex<ClockHistory>>,
-    pub(crate) epoch: Key,
+    pub(crate) verifier: Verifier,
     pub(crate) settings: Arc<Settings>,
     pub(crate) changes: Committer,
     pub(crate) signer: Arc<Signer>,
@@ -88,7 +88,8 @@ impl Identity {
         user_cleanups: &'static [UserCleanup],
         settings: &Arc<Settings>,
     ) -> Arc<Identity> {
-        let (changes, epoch) = (Committer::new(world, &view), Epoch::key_of_rights());
+        let changes = Committer::new(world, &view);
+        let verifier = Verifier { world: world.clone(), settings: Arc::clone(settings), epoch: Epoch::key_of_rights() };
         let (world, cache, settings) = (world.clone(), Arc::new(Cache::new()), Arc::clone(settings));
         let (signer, compared, passcode_limiter, ledgers) = (Arc::new(signer), Arc::default(), Arc::default(), &[]);
         Arc::new(Identity {
@@ -98,7 +99,7 @@ impl Identity {
             cache,
             compared,
             clock_history: Arc::default(),
-            epoch,
+            verifier,
             settings,
             changes,
             signer,

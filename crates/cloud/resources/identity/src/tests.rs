@@ -15,6 +15,7 @@ mod lagging_watch;
 mod links;
 mod logins;
 mod randomness;
+mod request_rights;
 mod trusts;
 
 use std::sync::Arc;

@@ -9,8 +9,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use auth::{AuthError, Caller, DomainId, GroupId, ProjectScope, RoleId, UserId};
-use store::{CompleteView, DecodeError, Reader, Record, Revision};
-use world::Wall;
+use config::Settings;
+use store::{CompleteView, DecodeError, Key, Reader, Record, Revision};
+use world::{Wall, World};
 
 use crate::authorization::{ExpiryCheck, Lease, find_provider};
 use crate::cache::digest;
@@ -120,24 +121,20 @@ impl Identity {
         if let Some(view) = &loaded
             && let Some(cached) = self.cache.get(&digest)
         {
-            let check = ExpiryCheck { settings: &self.settings, now };
-            let is_current = view.peek(|reader| {
-                cached.epoch == self.epoch_in(reader)
-                    && cached.incarnation == reader.incarnation()
-                    && cached.leases.iter().all(|lease| lease.is_current(reader, check))
-            });
+            let is_current = view.peek(|reader| self.verifier.is_current(reader, &cached, now));
             let expires = cached.caller.expires;
             if is_current && now.is_before(expires) && !exceeds_lifetime(expires, TOKEN_SPAN_MAX, now) {
                 return Ok(cached);
             }
         }
         let refused = Err(ClaimsError::Refused("it is not known yet"));
-        let local = loaded.map_or(refused, |view| view.peek(|reader| self.verify(reader, token, now, Duration::ZERO)));
+        let local =
+            loaded.map_or(refused, |view| view.peek(|reader| self.verifier.verify(reader, token, now, Duration::ZERO)));
         let verified = match local {
             Ok(verified) => verified,
             // The token may be newer than this process's view.
             Err(ClaimsError::Refused(_) | ClaimsError::Forbidden(_)) if token::is_plausible(token) => {
-                let read = self.view.read(|reader| self.verify(reader, token, now, Duration::ZERO)).await;
+                let read = self.view.read(|reader| self.verifier.verify(reader, token, now, Duration::ZERO)).await;
                 read.map_err(|error| AuthError::Unavailable(error.to_string()))?.map_err(auth_error)?
             }
             Err(error) => return Err(auth_error(error)),
@@ -189,12 +186,41 @@ impl Identity {
     }
 
     async fn inspect_at(&self, token: &str, now: Wall, grace: Duration) -> Result<Arc<VerifiedToken>, AuthError> {
-        let verified = self.view.read(|reader| self.verify(reader, token, now, grace)).await;
+        let verified = self.view.read(|reader| self.verifier.verify(reader, token, now, grace)).await;
         verified.map_err(|error| AuthError::Unavailable(error.to_string()))?.map(Arc::new).map_err(auth_error)
     }
 
+    /// Resolves `claims` against the state: names and roles, or the reason why they do not hold.
+    pub(crate) fn resolve_claims(
+        &self,
+        reader: &Reader<'_>,
+        claims: Claims,
+        now: Wall,
+    ) -> Result<VerifiedToken, ClaimsError> {
+        self.verifier.resolve_with(reader, claims, now, ExpiryCheck { settings: &self.settings, now })
+    }
+}
+
+/// Verifies tokens against a given state. Cloning is cheap.
+#[derive(Clone)]
+pub(crate) struct Verifier {
+    pub(crate) world: World,
+    pub(crate) settings: Arc<Settings>,
+    /// The key of the identity epoch.
+    pub(crate) epoch: Key,
+}
+
+impl Verifier {
+    /// Whether this state gives `verified` the same rights, as far as that is known without a new verification.
+    pub(crate) fn is_current(&self, reader: &Reader<'_>, verified: &VerifiedToken, now: Wall) -> bool {
+        let check = ExpiryCheck { settings: &self.settings, now };
+        verified.epoch == self.epoch_in(reader)
+            && verified.incarnation == reader.incarnation()
+            && verified.leases.iter().all(|lease| lease.is_current(reader, check))
+    }
+
     /// Verifies `token`, which may have expired within `grace`, as may its credential or trust.
-    fn verify(
+    pub(crate) fn verify(
         &self,
         reader: &Reader<'_>,
         token: &str,
@@ -216,16 +242,6 @@ impl Identity {
 
     fn epoch_in(&self, reader: &Reader<'_>) -> Option<Revision> {
         reader.entry(&self.epoch).map(|entry| entry.modified)
-    }
-
-    /// Resolves `claims` against the state: names and roles, or the reason why they do not hold.
-    pub(crate) fn resolve_claims(
-        &self,
-        reader: &Reader<'_>,
-        claims: Claims,
-        now: Wall,
-    ) -> Result<VerifiedToken, ClaimsError> {
-        self.resolve_with(reader, claims, now, ExpiryCheck { settings: &self.settings, now })
     }
 
     fn resolve_with(

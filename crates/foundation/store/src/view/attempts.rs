@@ -7,6 +7,7 @@ use planted::Bug;
 use super::pages::MissingRanges;
 use super::{Reader, View};
 use crate::port::ReadError;
+use crate::request;
 
 /// The progress of a read. Each attempt is [`prepare`](Self::prepare), the caller's function, and [`check`](Self::check).
 pub(super) struct ReadAttempts<'a> {
@@ -16,11 +17,13 @@ pub(super) struct ReadAttempts<'a> {
     fetches: usize,
     /// Whether the read has waited for the whole state, so that its next attempt is the last.
     is_complete: bool,
+    /// Whether the read uses the view without an answer of the store.
+    is_stale: bool,
 }
 
 impl<'a> ReadAttempts<'a> {
     pub(super) fn new(view: &'a View) -> ReadAttempts<'a> {
-        ReadAttempts { view, missing: None, fetches: 0, is_complete: false }
+        ReadAttempts { view, missing: None, fetches: 0, is_complete: false, is_stale: false }
     }
 
     /// Waits for the newest state before the first attempt, and for the missing keys before any other.
@@ -34,8 +37,18 @@ impl<'a> ReadAttempts<'a> {
         Ok(())
     }
 
+    /// Excuses a failure of [`prepare`](Self::prepare) if the current request has committed, and the view shows that commit.
+    /// An error would make its client repeat the change.
+    pub(super) fn excuse(&mut self, error: ReadError) -> Result<(), ReadError> {
+        self.is_stale =
+            self.view.is_complete() && request::find_commit().is_some_and(|commit| commit <= self.view.revision());
+        if self.is_stale { Ok(()) } else { Err(error) }
+    }
+
     /// Whether the result that was computed from `reader` is valid. If not, the read needs another attempt.
     pub(super) fn check(&mut self, reader: Reader<'_>) -> Result<bool, ReadError> {
+        // This reads too, so its result counts only if the state was sufficient.
+        let has_rights = request::has_rights(&reader);
         let (failure, missing) = reader.finish();
         if !missing.is_empty() && !self.is_complete {
             self.missing = Some(missing);
@@ -44,7 +57,12 @@ impl<'a> ReadAttempts<'a> {
         if let Some(failure) = failure {
             return Err(failure);
         }
-        self.view.confirm();
+        if !has_rights {
+            return Err(request::refuse());
+        }
+        if !self.is_stale {
+            self.view.confirm();
+        }
         Ok(true)
     }
 }

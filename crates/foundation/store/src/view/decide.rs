@@ -17,6 +17,7 @@ use super::relay::watch;
 use super::{CATCH_UP_WAIT_MAX, Reader, View};
 use crate::commit_hook::{CommitHook, Hookable};
 use crate::port::{Batch, CommitError, Key, KeyRange, Op, ReadError, Revision, Txn, TxnError};
+use crate::request;
 
 /// The timeout of a decision whose caller has no deadline.
 pub const DECIDE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -218,6 +219,7 @@ impl View {
                 (Err(refusal), None) => return Ok(TxnOutcome::Refused(refusal)),
             };
             if self.world.now() >= deadline {
+                request::note_unknown_outcome();
                 return Err(DecideError::Unknown(unknown));
             }
             doubt = Some(unknown);
@@ -344,8 +346,14 @@ impl<'a> Decision<'a> {
             return Ok(Progress::Done(None));
         }
         match self.view.commit_boxed(self.commit_hook, self.deadline, &self.txn, self.seen).await? {
-            TxnOutcome::Committed(revision) => return Ok(Progress::Done(Some(revision))),
-            TxnOutcome::Unresolved => self.is_unresolved = true,
+            TxnOutcome::Committed(revision) => {
+                request::note_commit(revision);
+                return Ok(Progress::Done(Some(revision)));
+            }
+            TxnOutcome::Unresolved => {
+                request::note_unknown_outcome();
+                self.is_unresolved = true;
+            }
             TxnOutcome::Refused(error @ CommitError::Conflict { .. }) => self.refusal = Some(error),
             // After another read, the counter may be below its limit, or the caller may give a better reason.
             TxnOutcome::Refused(error @ CommitError::OverLimit { .. })

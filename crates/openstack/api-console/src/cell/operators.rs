@@ -13,7 +13,7 @@ use telemetry::Cx;
 
 use super::{Cell, JsonResult, RPC_TIMEOUT, response_of};
 use crate::Console;
-use crate::visitor::{FullOperator, Operator};
+use crate::visitor::{FullOperator, Operator, confirm_rights};
 
 pub(super) fn routes() -> Router<Arc<Console>> {
     Router::new().route("/operators", get(list).post(add)).route("/operators/remove", post(remove))
@@ -34,6 +34,7 @@ async fn add(
     _: FullOperator,
     Json(request): Json<wire::AddOperatorRequest>,
 ) -> JsonResult<wire::AddOperatorResponse> {
+    confirm_rights(&console).await?;
     Ok(Json(response_of(&console, connect(&console).add_operator(request)).await?.into_inner()))
 }
 
@@ -42,5 +43,6 @@ async fn remove(
     _: FullOperator,
     Json(request): Json<wire::RemoveOperatorRequest>,
 ) -> JsonResult<wire::RemoveOperatorResponse> {
+    confirm_rights(&console).await?;
     Ok(Json(response_of(&console, connect(&console).remove_operator(request)).await?.into_inner()))
 }

@@ -111,7 +111,7 @@ impl Identity {
 
     /// An application credential's token can only be exchanged for one bound to the same credential.
     pub(super) async fn by_token(&self, token: &str, requested: &ScopeRequest) -> Result<Authentication, LoginError> {
-        let verified = self.inspect(token).await.map_err(|error| match error {
+        let verified = self.authorize(token).await.map_err(|error| match error {
             AuthError::Invalid(why) => LoginError::Refused(why),
             AuthError::Unavailable(reason) => LoginError::Read(ReadError { reason }),
         })?;

@@ -55,10 +55,13 @@ struct Cell {
     limits: Arc<RecordLimits>,
 }
 
+fn list_indexes() -> Vec<Index> {
+    vec![Index::of_unreadable(|key| TABLES.iter().find(|table| key.starts_with(table.prefix.as_bytes())))]
+}
+
 async fn cell(settings: &[(&str, u64)]) -> Cell {
     let world = world_sim::world();
-    let tables = Index::of_unreadable(|key| TABLES.iter().find(|table| key.starts_with(table.prefix.as_bytes())));
-    let view = View::open(&world, Arc::new(store::memory::open(&world)), vec![tables]).await.unwrap();
+    let view = View::open(&world, Arc::new(store::memory::open(&world)), list_indexes()).await.unwrap();
     let cell = Cell { limits: RecordLimits::install(&world, &view, Report::default()), world, view };
     for (key, value) in settings {
         cell.set(key, *value).await;
@@ -304,5 +307,22 @@ fn full_store_refuses_only_new_and_larger_resources() {
         }
         cell.put(CELL, "server/new", "blue", 100).await.unwrap();
         cell.commit(MEMBER, &[("server/old", None)]).await.unwrap();
+    });
+}
+
+#[test]
+fn limit_applies_while_the_view_loads() {
+    world_sim::run(async {
+        let loaded = cell(&[("limits.images", 10)]).await;
+        for number in 0..10 {
+            loaded.put(MEMBER, &format!("image/{number}"), "blue", 100).await.unwrap();
+        }
+        let world = loaded.world.clone();
+        let view = View::opening(&world, Arc::clone(loaded.view.store()), list_indexes());
+        let loading = Cell { limits: RecordLimits::install(&world, &view, Report::default()), world, view };
+        loading.commit(Some(("DELETE", false)), &[("image/0", None)]).await.unwrap();
+        assert!(!loading.view.is_complete(), "a deletion does not wait for the load");
+        loaded.put(MEMBER, "image/0", "blue", 100).await.unwrap();
+        assert!(loading.put(MEMBER, "image/10", "blue", 100).await.unwrap_err().contains("limits.images"));
     });
 }
