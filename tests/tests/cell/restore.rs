@@ -215,6 +215,44 @@ fn guest_migrated_after_backup_is_not_duplicated() {
 }
 
 #[test]
+fn restored_cell_does_not_repeat_a_revert() {
+    let mut cell = Cell::start(1);
+    cell.stop();
+    cell.wait_agents_exit();
+    let mut homes = Homes::start(&cell, 1);
+    let old = cell.home();
+    let new = homes.beside("new");
+    let file = homes.beside("backup");
+    let storage = Storage(cell.admin());
+    let server = storage.0.create("it");
+    storage.0.reaches(&server, "ACTIVE");
+    let volume = storage.create(&json!({ "size": 1 }));
+    storage.attach(&server, &volume);
+    storage.detach(&server, &volume);
+    let snapshot = storage.snapshot(&volume);
+    signal(homes.agents_pid(), Signal::STOP);
+    storage.post(&format!("volumes/{volume}/action"), &json!({ "revert": { "snapshot_id": snapshot } }));
+    succeeds(&["backup", "--home", text(&old), "--to", text(&file)]);
+    signal(homes.agents_pid(), Signal::CONT);
+    storage.becomes("volume", &volume, "available");
+    homes.kill();
+
+    succeeds(&[
+        "restore",
+        "--from",
+        text(&file),
+        "--home",
+        text(&new),
+        "--keys-from",
+        text(&old),
+        "--yes-new-generation",
+    ]);
+    copy_images(&old, &new);
+    homes.run(&new);
+    Storage(cell.admin()).becomes("volume", &volume, "error");
+}
+
+#[test]
 fn store_copy_keeps_operations_and_runs_commands_once() {
     let mut cell = Cell::start(2);
     cell.stop();

@@ -457,8 +457,13 @@ impl UndoableStep<ServerOperationState> for Build {
     }
 
     async fn undo(&self, cx: &StepCx, state: &mut ServerOperationState) -> Result<Advance, StepError> {
-        let destroy = Action::Destroy(step::destroy(cx).await?);
-        step::send_command(&self.context, cx, &state.node, destroy).await?.done_or_retry()?;
+        let mut destroy = step::destroy(cx).await?;
+        // After a restore of the cell, the guest may have run since the backup. The audit reports its disks.
+        if cx.restored && cx.failure.as_ref().is_none_or(|failure| failure.code() != FailureCode::ServerDeleting) {
+            destroy.set_mode(proto::agent::v1::DestroyMode::Retain);
+            destroy.volumes.clear();
+        }
+        step::send_command(&self.context, cx, &state.node, Action::Destroy(destroy)).await?.done_or_retry()?;
         Ok(Advance::nothing())
     }
 }

@@ -113,7 +113,8 @@ impl UndoableStep<()> for Plug {
         let command = Detach {
             volume: bytes(volume.id.as_uuid()),
             grace_ms: 0,
-            erase: own_attachment.is_fresh,
+            // After a restore of the cell, the guest may have used the volume since the backup.
+            erase: own_attachment.is_fresh && !cx.restored,
             attachment_epoch: 0,
         };
         self.send_command(cx, (&volume, &own_attachment), Action::Detach(command)).await?.done_or_retry()?;

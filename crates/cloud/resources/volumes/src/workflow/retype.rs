@@ -71,6 +71,10 @@ impl UndoableStep<()> for Copy {
     }
 
     async fn undo(&self, cx: &StepCx, _state: &mut ()) -> Result<Advance, StepError> {
+        // After a restore of the cell, the copy may be the volume's only data.
+        if cx.restored {
+            return Ok(Advance::nothing());
+        }
         let ((volume, _), input) = (step::required_volume(cx).await?, step::input(cx)?);
         let command = Action::Erase(wire::Erase { pool: input.pool });
         dispatch::send(&self.0.sessions, cx, &input.node, volume.id, command).await?.done_or_retry()?;
@@ -117,7 +121,8 @@ impl Step<()> for Erase {
 
     async fn run(&self, cx: &StepCx, _state: &mut ()) -> Result<Advance, StepError> {
         let ((volume, _), input) = (step::required_volume(cx).await?, step::input(cx)?);
-        if dispatch::is_member(cx, &input.node).await? {
+        // After a restore of the cell, the volume may be back in that backend.
+        if !cx.restored && dispatch::is_member(cx, &input.node).await? {
             let command = Action::Erase(wire::Erase { pool: input.source_pool });
             dispatch::send(&self.0.sessions, cx, &input.node, volume.id, command).await?.done_or_retry()?;
         }

@@ -7,6 +7,7 @@ use async_trait::async_trait;
 use coordinator::{Advance, Effect, Step, StepCx, StepError, Workflow};
 use dispatch::VERSION;
 use node_spec::commands::Level;
+use node_spec::failure;
 use proto::agent::v1::{self as wire, perform_request::Action};
 
 use super::Context;
@@ -34,6 +35,10 @@ impl Step<()> for Copy {
     const EFFECT: Effect = Effect::Call;
 
     async fn run(&self, cx: &StepCx, _state: &mut ()) -> Result<Advance, StepError> {
+        // The volume may have newer data, which the request was not meant to discard.
+        if cx.restored {
+            return Err(StepError::refused(failure!(CloudRestored, "the cell was restored from a backup meanwhile")));
+        }
         let (volume, revision) = step::required_volume(cx).await?;
         if let Some(reassigned) = step::reassign_node(&self.0, cx, (&volume, revision), false).await? {
             return Ok(reassigned);
