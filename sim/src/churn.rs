@@ -251,8 +251,10 @@ async fn start_undo_clients(storm: &Arc<Storm>) {
     }
 }
 
-/// Waits until the recycle bin has emptied by itself.
+/// Waits until the recycle bin has emptied by itself, apart from the entries that only an operator releases.
 async fn await_expiry(storm: &Storm) {
+    let pinned = content::records::<recycle_bin::BinEntry>(&storm.cell).into_iter().filter(|entry| entry.is_pinned);
+    recycling::purge(&storm.cell, pinned.map(|entry| entry.id).collect()).await;
     let world = &storm.cell.outside;
     let deadline = world.now() + undoing::RETENTION_LONG + CLOCKS_DIFFER_MAX + storm.cell.guards.expiry_delay_max();
     while let Some(entry) = recycling::list_entries(&storm.cell).pop() {
@@ -283,6 +285,9 @@ async fn heal(storm: &Storm) -> Option<String> {
         }
         if cell.outside.now().since(start) > HEALING_MAX {
             return Some(format!("{HEALING_MAX:?} after the last fault this is still pending: {}", pending.join("; ")));
+        }
+        if recycling::awaits_upgrade(cell) {
+            operator::finish_upgrade(storm).await;
         }
         cell.outside.sleep(POLL_INTERVAL).await;
     }

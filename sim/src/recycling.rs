@@ -4,8 +4,11 @@ use std::time::Duration;
 
 use config::{ChangeRequest, Scope, Slot, keys};
 use parking_lot::Mutex;
+use proto::release::Format;
 use recycle_bin::{BinEntry, EntryId};
-use servers::Server;
+use servers::{Migration, Server};
+use store::{KeyRange, Record};
+use store_format::Mark;
 use undo::{Authority, Selection, UndoError, UndoRun};
 use world::Wall;
 
@@ -32,6 +35,13 @@ pub(crate) fn list_entries(cell: &Cell) -> Vec<EntryId> {
     records::<BinEntry>(cell).into_iter().map(|entry| entry.id).collect()
 }
 
+/// Whether the disks of a stale copy may be waiting for `upgrade finish`.
+pub(crate) fn awaits_upgrade(cell: &Cell) -> bool {
+    let marks = cell.store.durable().range(&KeyRange::prefix(Mark::KEY.as_bytes()), 1).entries;
+    marks.iter().flat_map(|(_, entry)| Mark::decode_entry(entry)).all(|(mark, _)| mark.format < Format::V5)
+        && records::<Migration>(cell).iter().any(|it| it.stage.is_over() && it.stale_copy.is_some())
+}
+
 /// Requests the tenant's undo of one entry, or of all.
 pub(crate) async fn request_undo(
     cell: &Cell,
@@ -39,6 +49,8 @@ pub(crate) async fn request_undo(
     only: Option<&EntryId>,
 ) -> Answer<Result<UndoRun, UndoError>> {
     oracle.lock().has_undo = true;
+    let named = records::<BinEntry>(cell).into_iter().filter(|entry| Some(&entry.id) == only && entry.is_replaced());
+    oracle.lock().copies.extend(named.map(|entry| entry.id.resource));
     let since = only.is_none().then(|| Wall::from_micros(0));
     let selection = Selection { since, resources: Vec::from_iter(only.map(ToString::to_string)) };
     let project = PROJECT.parse().expect("a plain word is an id");

@@ -1,6 +1,6 @@
 //! The responses that clients received, and so may rely on.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Whether a request took effect, as far as its client can know.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -53,6 +53,10 @@ pub struct Oracle {
     pub restorable: Vec<store::Key>,
     /// The acknowledged writes to local disks.
     pub root_disks: BTreeMap<node_spec::GuestId, u64>,
+    /// The node and the content of a local disk that a rebuild or an evacuation may have replaced.
+    pub replaced_disk: Option<(String, u64)>,
+    /// The ids of the replaced disks whose undo was requested. They return as further servers.
+    pub copies: BTreeSet<String>,
     /// Violations that were detected during the run.
     pub complaints: Vec<String>,
 }

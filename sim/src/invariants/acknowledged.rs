@@ -12,10 +12,10 @@ use super::Scene;
 use crate::churn::Acceptance;
 
 pub(super) fn check(scene: &Scene<'_>) -> Vec<String> {
-    let by_name: BTreeMap<&str, &Server> =
-        scene.servers.values().map(|server| (server.name.as_str(), server)).collect();
+    let created = || scene.servers.values().filter(|server| !scene.oracle.copies.contains(&server.id.to_string()));
+    let by_name: BTreeMap<&str, &Server> = created().map(|server| (server.name.as_str(), server)).collect();
     let mut complaints = Vec::new();
-    if by_name.len() != scene.servers.len() {
+    if by_name.len() != created().count() {
         complaints.push("one request has created several servers".to_owned());
     }
     for (name, known) in &scene.oracle.servers {

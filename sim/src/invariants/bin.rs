@@ -38,6 +38,13 @@ pub(super) fn check(scene: &Scene<'_>) -> Vec<String> {
     for server in scene.servers.values() {
         complaints.extend(check_root_disk(scene, server, server.node.as_deref().unwrap_or("no node")));
     }
+    if let Some((node, content)) = &scene.oracle.replaced_disk {
+        let retained = entries.iter().filter(|entry| entry.is_retained()).flat_map(BinEntry::saved::<Server>);
+        let mut owners = retained.chain(scene.servers.values().cloned()).filter(|it| it.node.as_ref() == Some(node));
+        if !owners.any(|server| scene.machine.disk_content(node, server.id.guest()) == Some(*content)) {
+            complaints.push(format!("neither a server nor the recycle bin has the replaced disk on {node}"));
+        }
+    }
     // A resource in the bin accounts for its ports and attachments.
     if entries.iter().all(|entry| entry.id.kind.is_connection()) {
         let missing = scene.oracle.restorable.iter().filter(|key| scene.reader.entry(key).is_none());

@@ -349,16 +349,27 @@ async fn empty_bin(cell: &Cell, oracle: &Mutex<Oracle>, restores: bool) -> Vec<S
     oracle.lock().restorable.clear();
     // The nodes have just restarted, and the scheduler may not know of them yet.
     cell.outside.sleep(SETTLING).await;
-    let mut accepted = None;
-    if !restores {
+    let mut accepted = Vec::new();
+    if restores {
+        // Replaced disks return only by their id.
+        let mut replaced = content::records::<recycle_bin::BinEntry>(cell);
+        replaced.retain(|entry| entry.is_replaced() && !servers::recycle::replaced::is_unconfirmed(entry));
+        for only in replaced.iter().map(|entry| Some(&entry.id)).chain([None]) {
+            if let Answer::Received(Ok(run)) = recycling::request_undo(cell, oracle, only).await {
+                accepted.push(run.id);
+            }
+            if only.is_some() {
+                let _checked_below = wait_idle(cell).await;
+            }
+        }
+    } else {
+        oracle.lock().replaced_disk = None;
         recycling::purge(cell, entries).await;
-    } else if let Answer::Received(Ok(run)) = recycling::request_undo(cell, oracle, None).await {
-        accepted = Some(run.id);
     }
     let mut violations = wait_idle(cell).await.err().unwrap_or_default();
     cell.outside.sleep(SETTLING).await;
     violations.extend(churn::judge(cell, oracle, false).await);
-    for run in content::records::<undo::UndoRun>(cell).into_iter().filter(|run| Some(run.id) == accepted) {
+    for run in content::records::<undo::UndoRun>(cell).into_iter().filter(|run| accepted.contains(&run.id)) {
         violations.extend(run.problems.iter().map(|it| format!("{} {} was planned: {}", it.kind, it.id, it.reason)));
     }
     let action = if restores { "undo" } else { "purge" };

@@ -66,7 +66,12 @@ fn drain_follows_its_plan_and_a_spare_stays_free() {
 
     std::fs::create_dir_all(cell.home().join("fence")).expect("the home is writable");
     std::fs::write(cell.home().join("fence/node-1"), "agent=/bin/true\n").expect("the home is writable");
-    assert_eq!(column(&cell.operator(&["what-if", "--lose", "node-1"]), "outcome"), ["rebuilt", "rebuilt"]);
+    let loss = cell.operator(&["what-if", "--lose", "node-1"]);
+    assert_eq!(column(&loss, "outcome"), ["rebuilt", "rebuilt"]);
+    for forecast in [&loss, &cell.operator(&["status"])["forecast"]] {
+        assert_eq!(forecast["recovered"], 0, "{forecast}");
+        assert_eq!(forecast["causes"]["rebuilt-empty"], 2, "{forecast}");
+    }
     let both = cell.operator(&["what-if", "--lose", "node-1", "--lose", "node-2"]);
     assert_eq!(both["causes"], json!({ "capacity": 2, "network-suspected": 1 }));
 

@@ -4,5 +4,6 @@ mod balancers;
 mod bin;
 mod commands;
 mod networks;
+mod replaced;
 mod servers;
 mod storage;

@@ -11,6 +11,7 @@ mod hosts;
 mod local_disks;
 mod pauses;
 mod refusals;
+mod replaced;
 mod sparse;
 mod steering;
 mod storm;

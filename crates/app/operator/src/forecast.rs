@@ -10,12 +10,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use migration::forecast::NodeForecast;
-use migration::node_plan::{Cause, ServerPlan, has_local_data};
+use migration::node_plan::{Cause, ServerPlan};
 use migration::planner::PlannedServer;
 use placement::Node;
 use proto::operator::v1 as wire;
 use proto::operator::v1::forecast_service_server::{ForecastService, ForecastServiceServer};
 use servers::VmState;
+use servers::local_disks::has_local_data;
 use store::Reader;
 use telemetry::problems::Problem;
 use tonic::{Request, Response, Status};
@@ -28,6 +29,8 @@ use crate::maintenance::nodes_up;
 const STATUS_WAIT_MAX: Duration = Duration::from_millis(300);
 /// The same for a request that asks only for the forecast.
 const REQUEST_WAIT_MAX: Duration = Duration::from_secs(7);
+/// The cause for a server that runs again without its data, which is not a recovery.
+const REBUILT_EMPTY: &str = "rebuilt-empty";
 
 impl Operator {
     /// The forecast service.
@@ -87,13 +90,13 @@ async fn list(context: &Context, wait_max: Duration) -> wire::ListForecastsRespo
 }
 
 fn describe_node(forecast: &NodeForecast, fencing: &FenceConditions<'_>) -> wire::NodeForecast {
-    let NodeForecast { node, evacuated, stranded } = forecast;
+    let NodeForecast { node, evacuated, rebuilt, stranded } = forecast;
     let mut described = wire::NodeForecast {
         name: node.name.clone(),
         zone: node.zone.clone(),
         is_spare: node.is_spare,
         servers: evacuated + stranded.values().sum::<u64>(),
-        recovered: *evacuated,
+        recovered: evacuated - rebuilt,
         causes: stranded.iter().map(|(cause, count)| (cause.name().to_owned(), *count)).collect(),
     };
     if *evacuated > 0
@@ -101,6 +104,8 @@ fn describe_node(forecast: &NodeForecast, fencing: &FenceConditions<'_>) -> wire
     {
         described.recovered = 0;
         described.causes.insert(obstacle.cause.to_owned(), *evacuated);
+    } else if *rebuilt > 0 {
+        described.causes.insert(REBUILT_EMPTY.to_owned(), *rebuilt);
     }
     described
 }
@@ -139,7 +144,7 @@ fn describe_server(planned: PlannedServer, obstacles: &BTreeMap<&str, Obstacle>)
         (ServerPlan::Busy(why), _) => ("waits", Cause::State.name(), format!("an operation has to end first: {why}")),
         (ServerPlan::Migrates(_), Some(obstacle)) => ("waits", obstacle.cause, obstacle.why.clone()),
         (ServerPlan::Migrates(_), None) if has_local_data(&server) => {
-            ("rebuilt", "", "it has HA_Enabled, and loses the data on its local disks".to_owned())
+            ("rebuilt", REBUILT_EMPTY, format!("it has HA_Enabled, and starts without the data of its disks on {node}"))
         }
         (ServerPlan::Migrates(_), None) if is_off && !server.should_run() => {
             ("stays-off", "", "it is not running now".to_owned())

@@ -86,7 +86,7 @@ impl Action {
 
     /// The action to execute on the guest `spec`: clearing a copy means destroying the guest, if it is that copy.
     pub(crate) fn resolved(self, spec: Option<&GuestSpec>) -> Action {
-        if let Action::Migration(MigrationStep::Clear { below, only_incoming, networks, volumes }) = &self
+        if let Action::Migration(MigrationStep::Clear { below, only_incoming, networks, volumes, retain_as }) = &self
             && let Some(spec) = spec
             && spec.placement_epoch < *below
             && (!only_incoming || spec.incoming_migration().is_some())
@@ -94,7 +94,7 @@ impl Action {
             return Action::Guest(GuestAction::Destroy {
                 networks: networks.clone(),
                 volumes: volumes.clone(),
-                disks: Disposal::Erase,
+                disks: retain_as.map_or(Disposal::Erase, Disposal::RetainAs),
             });
         }
         self

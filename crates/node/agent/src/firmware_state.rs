@@ -58,14 +58,17 @@ impl StateSync {
     pub(crate) fn for_call(node: &Arc<Node>, op: &Op) -> Option<StateSync> {
         if let Op::Prepare(spec, _)
         | Op::Run(spec, _)
-        | Op::Reconfigure(spec, _)
+        | Op::Reconfigure(spec, ..)
         | Op::Send(spec, _)
         | Op::Activate(spec, _) = op
         {
             return StateSync::new(node, spec);
         }
-        let (Op::Stop(guest, _) | Op::Suspend(guest) | Op::RollBack(guest, _) | Op::Absent(guest) | Op::Retain(guest)) =
-            op
+        let (Op::Stop(guest, _)
+        | Op::Suspend(guest)
+        | Op::RollBack(guest, _)
+        | Op::Absent(guest)
+        | Op::Retain(guest, _)) = op
         else {
             return None;
         };
@@ -85,13 +88,13 @@ impl StateSync {
             is_first_start = self.retried(|target| self.get(target)).await?.state.is_empty();
         } else if matches!(&op, Op::Send(_, to) if to.power == Power::Off) {
             self.save().await?;
-        } else if let Op::Absent(_) | Op::Retain(_) = op {
+        } else if let Op::Absent(_) | Op::Retain(..) = op {
             // The save is refused for a deleted server and for a stale copy.
             self.save_unless_refused().await?;
             self.node.firmware_saves.pacing.lock().forget(self.spec.id);
         }
         // Other reconfigurations must also succeed if the state is too large to be saved.
-        let must_save = is_first_start || matches!(op, Op::Reconfigure(_, DiskChange::Rebuild(_)));
+        let must_save = is_first_start || matches!(op, Op::Reconfigure(_, DiskChange::Rebuild(_), _));
         let stops = matches!(op, Op::Stop(..) | Op::Suspend(_));
         // The rollback of a rebuild restores the previous variables.
         let may_change = matches!(
@@ -99,7 +102,7 @@ impl StateSync {
             Op::Run(..)
                 | Op::Activate(..)
                 | Op::RollBack(..)
-                | Op::Reconfigure(_, DiskChange::Unchanged | DiskChange::RecreateLocal)
+                | Op::Reconfigure(_, DiskChange::Unchanged | DiskChange::RecreateLocal, _)
         );
         ops::call(&self.node.config, &self.node.blobs, caller, op).await?;
         if must_save {

@@ -49,12 +49,22 @@ impl FakeMachine {
         self.attach_all(node, guest, &[])
     }
 
-    pub(crate) fn retain_guest(&self, node: &str, guest: GuestId) -> Result<(), DriverError> {
+    pub(crate) fn retain_guest(&self, node: &str, guest: GuestId, owner: GuestId) -> Result<(), DriverError> {
+        self.retain_disk(node, guest, owner)?;
+        self.remove_guest(node, guest)
+    }
+
+    /// Retains the disk of `guest` under the id `owner`, and leaves the guest an empty one.
+    pub(crate) fn retain_disk(&self, node: &str, guest: GuestId, owner: GuestId) -> Result<(), DriverError> {
+        if owner != guest && self.retained_guests(node).contains(&owner) {
+            return Ok(());
+        }
         if let Some(content) = self.observed(node, guest).and_then(|_| self.disk_content(node, guest)) {
             let disk = RetainedDisk { content, firmware: self.firmware_states.get(node, guest) };
-            self.disks.lock().set_retained(node, guest, Some(disk))?;
+            self.disks.lock().set_retained(node, owner, Some(disk))?;
+            self.disks.lock().node(node).contents.remove(&guest);
         }
-        self.remove_guest(node, guest)
+        Ok(())
     }
 
     pub(crate) fn reuse_disk(&self, node: &str, guest: GuestId) -> Result<(), DriverError> {

@@ -317,6 +317,7 @@ impl Hypervisor for FakeDriver {
         &self,
         guest: &GuestSpec,
         disk: &DiskChange,
+        retain_as: Option<GuestId>,
         images: &dyn ImageSource,
     ) -> Result<(), DriverError> {
         self.call("reconfigure", DriverCall::Reconfigure, async {
@@ -328,7 +329,7 @@ impl Hypervisor for FakeDriver {
             if let DiskChange::Rebuild(Some(root)) = disk {
                 self.content(root, images).await?;
             }
-            Ok(())
+            retain_as.map_or(Ok(()), |owner| self.machine.retain_disk(&self.node, guest.id, owner))
         })
         .await
     }
@@ -402,8 +403,8 @@ impl Hypervisor for FakeDriver {
         self.call("absent", DriverCall::Absent, async { self.machine.remove_guest(&self.node, guest) }).await
     }
 
-    async fn ensure_retained(&self, guest: GuestId) -> Result<(), DriverError> {
-        self.call("retain", DriverCall::Absent, async { self.machine.retain_guest(&self.node, guest) }).await
+    async fn ensure_retained(&self, guest: GuestId, owner: GuestId) -> Result<(), DriverError> {
+        self.call("retain", DriverCall::Absent, async { self.machine.retain_guest(&self.node, guest, owner) }).await
     }
 
     async fn ensure_reused(&self, guest: &GuestSpec) -> Result<(), DriverError> {

@@ -21,7 +21,7 @@
 //! guests/<id>/console.log    its serial output; older output is in console.log.1
 //! guests/<id>/qemu.pipe      QEMU's output, copied to qemu.log and qemu.log.1
 //! guests/<id>/start.json     QEMU's version and command line at its latest start
-//! retained/<id>/             the lasting files of a destroyed guest, while its server is in the recycle bin
+//! retained/<id>/             the lasting files of a destroyed or rebuilt guest, while they are in the recycle bin
 //! failed-starts/<id>         the same for a guest's latest failed start, with QEMU's output; it outlives the guest
 //! probes/<id>/               the guest of a self-check, while that runs
 //! kvm.json                   the result of the KVM test

@@ -301,9 +301,15 @@ impl Hypervisor for QemuDriver {
         self.guests.retry_with_space(&[], || self.guests.suspend(guest)).await
     }
 
-    async fn ensure_reconfigured(&self, guest: &GuestSpec, disk: &DiskChange, images: &dyn ImageSource) -> Result<()> {
+    async fn ensure_reconfigured(
+        &self,
+        guest: &GuestSpec,
+        disk: &DiskChange,
+        retain_as: Option<GuestId>,
+        images: &dyn ImageSource,
+    ) -> Result<()> {
         let writes: Vec<_> = guest.volumes.iter().filter_map(PoolWrite::of).collect();
-        self.guests.retry_with_space(&writes, || self.guests.reconfigure(guest, disk, images)).await
+        self.guests.retry_with_space(&writes, || self.guests.reconfigure(guest, disk, retain_as, images)).await
     }
 
     async fn ensure_firmware_state(&self, guest: &GuestSpec, key: &str, stored: &FirmwareState) -> Result<()> {
@@ -368,8 +374,8 @@ impl Hypervisor for QemuDriver {
         self.guests.remove(guest).await
     }
 
-    async fn ensure_retained(&self, guest: GuestId) -> Result<()> {
-        guest::retained::retain(&self.guests, guest).await
+    async fn ensure_retained(&self, guest: GuestId, owner: GuestId) -> Result<()> {
+        guest::retained::retain(&self.guests, guest, owner).await
     }
 
     async fn ensure_reused(&self, guest: &GuestSpec) -> Result<()> {

@@ -57,13 +57,15 @@ impl Driver {
             Op::Stop(guest, grace) => self.hypervisor.ensure_stopped(guest, grace).await,
             Op::Pause(guest, paused) => self.hypervisor.ensure_paused(guest, paused).await,
             Op::Suspend(guest) => self.hypervisor.ensure_suspended(guest).await,
-            Op::Reconfigure(spec, disk) => self.hypervisor.ensure_reconfigured(&spec, &disk, images).await,
+            Op::Reconfigure(spec, disk, retain_as) => {
+                self.hypervisor.ensure_reconfigured(&spec, &disk, retain_as, images).await
+            }
             Op::Confirm(guest) => self.hypervisor.ensure_confirmed(guest).await,
             Op::Send(spec, outgoing) => self.hypervisor.ensure_sent(&spec, &outgoing).await,
             Op::RollBack(guest, power) => self.hypervisor.ensure_rolled_back(guest, power).await,
             Op::Activate(spec, power) => self.hypervisor.ensure_activated(&spec, power).await,
             Op::Absent(guest) => self.hypervisor.ensure_absent(guest).await,
-            Op::Retain(guest) => self.hypervisor.ensure_retained(guest).await,
+            Op::Retain(guest, owner) => self.hypervisor.ensure_retained(guest, owner).await,
             Op::Reuse(spec) => self.hypervisor.ensure_reused(&spec).await,
             Op::Purge(guest) => {
                 self.hypervisor.ensure_absent(guest).await?;
@@ -155,8 +157,8 @@ pub trait Hypervisor: Send + Sync {
     async fn ensure_absent(&self, guest: GuestId) -> Result<(), DriverError>;
 
     /// Removes a guest as [`Self::ensure_absent`] does, but retains its local disks, hardware and firmware state. From
-    /// then on only [`Inventory::retained`] lists it.
-    async fn ensure_retained(&self, guest: GuestId) -> Result<(), DriverError>;
+    /// then on only [`Inventory::retained`] lists them, under the id `owner`.
+    async fn ensure_retained(&self, guest: GuestId, owner: GuestId) -> Result<(), DriverError>;
 
     /// Makes the retained disks of a guest, if there are any, those of a stopped guest again.
     async fn ensure_reused(&self, guest: &GuestSpec) -> Result<(), DriverError>;
@@ -168,10 +170,12 @@ pub trait Hypervisor: Send + Sync {
     async fn ensure_suspended(&self, guest: GuestId) -> Result<(), DriverError>;
 
     /// Changes the disk of a stopped guest for its new specification. The next start creates any missing parts.
+    /// With `retain_as`, the local disks that it recreates are retained under that id.
     async fn ensure_reconfigured(
         &self,
         guest: &GuestSpec,
         disk: &DiskChange,
+        retain_as: Option<GuestId>,
         images: &dyn ImageSource,
     ) -> Result<(), DriverError>;
 
@@ -446,7 +450,7 @@ pub enum Op {
     /// [`Hypervisor::ensure_suspended`].
     Suspend(GuestId),
     /// [`Hypervisor::ensure_reconfigured`].
-    Reconfigure(Arc<GuestSpec>, DiskChange),
+    Reconfigure(Arc<GuestSpec>, DiskChange, Option<GuestId>),
     /// [`Hypervisor::ensure_confirmed`].
     Confirm(GuestId),
     /// [`Hypervisor::ensure_sent`].
@@ -458,7 +462,7 @@ pub enum Op {
     /// [`Hypervisor::ensure_absent`].
     Absent(GuestId),
     /// [`Hypervisor::ensure_retained`].
-    Retain(GuestId),
+    Retain(GuestId, GuestId),
     /// [`Hypervisor::ensure_reused`].
     Reuse(Arc<GuestSpec>),
     /// [`Hypervisor::ensure_absent`], then [`Hypervisor::ensure_no_retained`].
@@ -519,7 +523,7 @@ impl Op {
             Op::RollBack(..) => "driver.roll_back",
             Op::Activate(..) => "driver.activate",
             Op::Absent(_) => "driver.absent",
-            Op::Retain(_) => "driver.retain",
+            Op::Retain(..) => "driver.retain",
             Op::Reuse(_) => "driver.reuse",
             Op::Purge(_) => "driver.purge",
             Op::Snapshot(..) => "driver.snapshot",

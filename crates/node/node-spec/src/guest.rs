@@ -116,6 +116,9 @@ pub struct GuestSpec {
 pub const NO_HASH: &str = "0000000000000000000000000000000000000000000000000000000000000000";
 
 impl GuestSpec {
+    /// The image hash of a blank disk: the SHA-256 of no bytes.
+    pub const BLANK_HASH: &str = "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855";
+
     /// A guest with one vCPU, 128 MiB of memory, a root disk of 1 GiB, and no other devices.
     pub fn minimal(id: GuestId, name: String, image: ImageRef) -> GuestSpec {
         GuestSpec {
@@ -145,6 +148,11 @@ impl GuestSpec {
     /// Whether it has a local root disk.
     pub fn has_disk(&self) -> bool {
         self.root_volume().is_none() && self.image.sha256 != NO_HASH
+    }
+
+    /// Whether its own disk began empty, without any image.
+    pub fn has_blank_disk(&self) -> bool {
+        self.is_flat && self.image.sha256 == Self::BLANK_HASH
     }
 
     /// Its incoming migration, while it is not yet allowed to run.

@@ -6,6 +6,8 @@ use std::str::FromStr;
 use bytes::Bytes;
 use world::ids::uuid::Uuid;
 
+use crate::ids::GuestId;
+
 /// A message that this release cannot decode.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
@@ -27,6 +29,16 @@ pub fn bytes(id: &Uuid) -> Bytes {
 /// Decodes an id.
 pub fn id(bytes: &[u8]) -> Result<Uuid> {
     Uuid::from_slice(bytes).map_err(|_| decode_error(format!("an id of {} bytes", bytes.len())))
+}
+
+/// Encodes the id of a guest; `None` becomes empty.
+pub fn encode_guest(guest: Option<GuestId>) -> Bytes {
+    guest.map(|guest| bytes(guest.as_uuid())).unwrap_or_default()
+}
+
+/// The inverse of [`encode_guest`].
+pub fn decode_guest(bytes: &[u8]) -> Result<Option<GuestId>> {
+    if bytes.is_empty() { Ok(None) } else { Ok(Some(GuestId::from_uuid(id(bytes)?))) }
 }
 
 pub(crate) fn texts<T: Display>(values: &[T]) -> Vec<String> {

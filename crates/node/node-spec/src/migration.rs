@@ -8,8 +8,8 @@ use std::net::{IpAddr, Ipv6Addr};
 
 use proto::agent::v1 as message;
 
-use crate::ids::{NetworkId, VolumeId};
-use crate::message::{DecodeError, Result, bytes, decode_error, id, to_u16};
+use crate::ids::{GuestId, NetworkId, VolumeId};
+use crate::message::{DecodeError, Result, bytes, decode_error, decode_guest, encode_guest, id, to_u16};
 
 /// A guest's migration state on a node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -117,6 +117,8 @@ pub enum MigrationStep {
         networks: Vec<NetworkId>,
         /// Volumes whose data is deleted with it.
         volumes: Vec<VolumeId>,
+        /// Its local disks are retained as those of this other guest; `None`: they are erased.
+        retain_as: Option<GuestId>,
     },
     /// Confirm a resize: delete the retained pre-resize disk.
     Confirm,
@@ -318,12 +320,15 @@ impl From<&MigrationStep> for message::MigrationStep {
             MigrationStep::Send(outgoing) => Step::Send((&**outgoing).into()),
             MigrationStep::Activate { placement_epoch, power } => Step::Activate(claim(placement_epoch, power)),
             MigrationStep::RollBack { placement_epoch, power } => Step::RollBack(claim(placement_epoch, power)),
-            MigrationStep::Clear { below, only_incoming, networks, volumes } => Step::Clear(message::Clear {
-                below: *below,
-                only_incoming: *only_incoming,
-                networks: networks.iter().map(|network| bytes(network.as_uuid())).collect(),
-                volumes: encode_volume_ids(volumes),
-            }),
+            MigrationStep::Clear { below, only_incoming, networks, volumes, retain_as } => {
+                Step::Clear(message::Clear {
+                    below: *below,
+                    only_incoming: *only_incoming,
+                    networks: networks.iter().map(|network| bytes(network.as_uuid())).collect(),
+                    volumes: encode_volume_ids(volumes),
+                    retain_as: encode_guest(*retain_as),
+                })
+            }
             MigrationStep::Confirm => Step::Confirm(message::Confirm {}),
         };
         message::MigrationStep { step: Some(step) }
@@ -347,6 +352,7 @@ impl TryFrom<message::MigrationStep> for MigrationStep {
                 only_incoming: clear.only_incoming,
                 networks: clear.networks.iter().map(|it| Ok(NetworkId::from_uuid(id(it)?))).collect::<Result<_>>()?,
                 volumes: volumes(&clear.volumes)?,
+                retain_as: decode_guest(&clear.retain_as)?,
             },
             Step::Confirm(message::Confirm {}) => MigrationStep::Confirm,
         })

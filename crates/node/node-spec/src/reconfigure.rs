@@ -6,7 +6,8 @@ use std::time::Duration;
 use proto::agent::v1 as message;
 
 use crate::guest::GuestSpec;
-use crate::message::{DecodeError, Result, decode_error};
+use crate::ids::GuestId;
+use crate::message::{DecodeError, Result, decode_error, decode_guest, encode_guest};
 use crate::volume::Volume;
 
 /// Stop a guest, change its specification, and optionally start it.
@@ -20,6 +21,8 @@ pub struct Reconfigure {
     pub starts: bool,
     /// Timeout for a graceful shutdown; `None`: stop it immediately.
     pub grace: Option<Duration>,
+    /// The local disks that it recreates are retained as those of this other guest; `None`: they are erased.
+    pub retain_as: Option<GuestId>,
 }
 
 /// The change to a guest's own disks.
@@ -53,6 +56,7 @@ impl From<&Reconfigure> for message::Reconfigure {
             root,
             starts: reconfigure.starts,
             grace_ms,
+            retain_as: encode_guest(reconfigure.retain_as),
         }
     }
 }
@@ -72,6 +76,7 @@ impl TryFrom<message::Reconfigure> for Reconfigure {
         };
         let spec = reconfigure.spec.ok_or_else(|| decode_error("a guest without a specification"))?.try_into()?;
         let grace = (reconfigure.grace_ms > 0).then(|| Duration::from_millis(reconfigure.grace_ms.into()));
-        Ok(Reconfigure { spec: Arc::new(spec), disk, starts: reconfigure.starts, grace })
+        let retain_as = decode_guest(&reconfigure.retain_as)?;
+        Ok(Reconfigure { spec: Arc::new(spec), disk, starts: reconfigure.starts, grace, retain_as })
     }
 }

@@ -221,6 +221,11 @@ impl Change {
             firmware::write(cell, test_server(cell), firmware::SECRET);
             cell.outside.sleep(TRANSFER_TIME).await;
         }
+        if matches!(self, Change::Rebuild | Change::Fence | Change::FenceAgain | Change::FenceWithTpm) {
+            let server = test_server(cell).expect("no fault is injected yet");
+            let content = cell.machine.write_disk(server.id.guest()).expect("its guest runs");
+            oracle.lock().replaced_disk = server.node.map(|node| (node, content));
+        }
         if let (Some(before), _) = self.requests() {
             send(cell, oracle, before).await;
         }

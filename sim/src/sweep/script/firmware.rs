@@ -36,7 +36,9 @@ pub(super) const SECRET: &str = "disk key";
 /// Checks that the server has its secret, and that only its first start and that secret were written to the store.
 pub(super) fn missed(cell: &Cell, server: &Server) -> Option<String> {
     let found = cell.machine.firmware_state(server.node.as_deref().unwrap_or_default(), server.id.guest());
-    let versions: Vec<u64> = disks::all::<FirmwareStateRecord>(cell).iter().map(|record| record.version).collect();
+    // Replaced disks have a copy in the recycle bin.
+    let originals = disks::all::<FirmwareStateRecord>(cell).into_iter().filter(|record| record.origin.is_none());
+    let versions: Vec<u64> = originals.map(|record| record.version).collect();
     (found != state(SECRET) || versions != [2])
         .then(|| format!("its TPM has {:?}, after {versions:?} writes", String::from_utf8_lossy(&found.tpm)))
 }

@@ -56,7 +56,7 @@ fn describe(client: &Client, server: &str) -> Value {
 }
 
 /// Runs an undo, and returns its problems.
-fn undo(client: &Client, selection: Value) -> Value {
+pub(super) fn undo(client: &Client, selection: Value) -> Value {
     let id = client.post("/recycle-bin/v1/undos", &json!({ "undo": selection })).is(202).text("/undo/id");
     until("the undo ends", WITHIN, || {
         let mut run = client.get(&format!("/recycle-bin/v1/undos/{id}")).is(200).body["undo"].take();
@@ -64,7 +64,7 @@ fn undo(client: &Client, selection: Value) -> Value {
     })
 }
 
-fn list_entries(client: &Client) -> Vec<Value> {
+pub(super) fn list_entries(client: &Client) -> Vec<Value> {
     client.get("/recycle-bin/v1/entries").is(200).body["entries"].as_array().expect("a list").clone()
 }
 

@@ -1,4 +1,4 @@
-//! A host is drained, rebooted and undrained; then it fails and is fenced.
+//! A host is drained, rebooted and undrained; then it fails and is fenced, and returns with the disks of its servers.
 
 use std::time::Duration;
 
@@ -75,6 +75,8 @@ fn hosts_are_drained_and_fenced_under_their_servers() {
     let described = format!("agent=/usr/sbin/fence_dummy\nstatus_file={}\n", switch.display());
     std::fs::write(programs.join(n1.name()), described).unwrap();
     rig.command(&control, &["config", "set", "node.fence_seconds", "5"]).unwrap();
+    rig.command(&control, &["bin", "retention", "off"]).unwrap();
+    let last = it.next_report();
     rig.power_off(&n1);
     until(
         "the HA server is evacuated",
@@ -94,4 +96,8 @@ fn hosts_are_drained_and_fenced_under_their_servers() {
     rig.power_on(&n1);
     rig.all_nodes_up(&control);
     until("the host has removed the evacuated guests", SETTLED_WITHIN, || rig.operator(&control, &["audit"]));
+
+    let previous = Witness::restore(&admin, "it-before-evacuation");
+    previous.run_action(&json!({ "os-start": null }), "ACTIVE");
+    previous.assert_disk_intact(&last);
 }

@@ -1,4 +1,4 @@
-//! The ephemeral disk keeps its data through migrations, and a rebuild empties it.
+//! The ephemeral disk keeps its data through migrations, and a rebuild moves that into the recycle bin.
 
 use std::time::Duration;
 
@@ -63,4 +63,8 @@ fn ephemeral_disk_migrates_and_is_emptied_by_rebuild() {
     it.run_action(&json!({ "confirmResize": null }), "ACTIVE");
     it.run_action(&json!({ "rebuild": { "imageRef": admin.server("")["server"]["imageRef"] } }), "ACTIVE");
     assert_ne!(next_token(&it), token);
+    let previous = Witness::restore(&admin, "it-before-rebuild");
+    previous.run_action(&json!({ "os-start": null }), "ACTIVE");
+    assert_eq!(next_token(&previous), token);
+    cell.audits_clean(WITHIN);
 }

@@ -64,6 +64,11 @@ fn sealed_secret_follows_its_server() {
     );
     unseals(&it);
 
+    it.run_action(&json!({ "rebuild": { "imageRef": image } }), "ACTIVE");
+    let previous = Witness::restore(&admin, "it-before-rebuild");
+    previous.run_action(&json!({ "os-start": null }), "ACTIVE");
+    unseals(&previous);
+
     admin.delete(&format!("/compute/v2.1/servers/{}", it.id)).is(204);
     admin.vanishes(&it.id);
     cell.purge_bin();

@@ -50,6 +50,22 @@ impl Witness {
         Witness { admin: admin.clone(), id }
     }
 
+    /// Restores the replaced disks with this name from the recycle bin, as a server that is shut off.
+    pub(crate) fn restore(admin: &Client, name: &str) -> Witness {
+        let request = json!({ "undo": { "resources": [name] } });
+        let id = admin.post("/recycle-bin/v1/plans", &request).is(200).text("/plan/items/0/id");
+        let run = until("the undo is accepted", REPORTED_WITHIN, || {
+            let answer = admin.post("/recycle-bin/v1/undos", &request);
+            if answer.status == 202 { Ok(answer.text("/undo/id")) } else { Err(answer.body.to_string()) }
+        });
+        let ended = until("the undo ends", REPORTED_WITHIN, || {
+            let run = admin.get(&format!("/recycle-bin/v1/undos/{run}")).is(200).body["undo"].take();
+            if run["status"] == "running" { Err(run.to_string()) } else { Ok(run) }
+        });
+        assert_eq!(ended["status"], "done", "{ended}");
+        Witness { admin: admin.clone(), id }
+    }
+
     pub(crate) fn post_action(&self, action: &Value) -> cell_tests::Answer {
         self.admin.post(&format!("/compute/v2.1/servers/{}/action", self.id), action)
     }

@@ -53,8 +53,8 @@ pub(super) fn find_problems(reader: &Reader<'_>) -> Vec<Problem> {
 
 fn describe_pinned(count: u64) -> Option<Problem> {
     let message = format!(
-        "deleted servers and volumes from the restored backup ({count}) do not expire, because a later undo may have put \
-         their disks in use. Check `mainstay bin list`, then run `mainstay undo` or `mainstay bin purge`"
+        "servers and volumes in the recycle bin ({count}) do not expire: an evacuation or a repair has replaced their \
+         disks, or they are from a restored backup. Check `mainstay bin list`, then run `mainstay undo` or `mainstay bin purge`"
     );
     (count > 0).then(|| Problem::new(ProblemKind::BinPinned, "cell", message))
 }

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use placement::Node;
 use servers::Server;
+use servers::local_disks::has_local_data;
 use store::{CompleteView, DecodeError, Reader};
 use volumes::volume::BY_HOST;
 use volumes::{Attachment, VolumeRecord};
@@ -23,7 +24,9 @@ pub struct NodeForecast {
     pub node: Node,
     /// The number of its servers that are evacuated.
     pub evacuated: u64,
-    /// The number of the others, by cause.
+    /// The number of those that start without the data of their local disks.
+    pub rebuilt: u64,
+    /// The number of the servers that stay, by cause.
     pub stranded: BTreeMap<Cause, u64>,
 }
 
@@ -38,10 +41,13 @@ pub async fn lose_each(
     nodes.sort_by(|one, other| one.name.cmp(&other.name));
     let mut forecasts = Vec::new();
     for node in nodes {
-        let mut forecast = NodeForecast { node, evacuated: 0, stranded: BTreeMap::new() };
+        let mut forecast = NodeForecast { node, evacuated: 0, rebuilt: 0, stranded: BTreeMap::new() };
         for planned in evacuate(&mut planner, view, &forecast.node.name)? {
             match planned.plan {
-                ServerPlan::Migrates(_) => forecast.evacuated += 1,
+                ServerPlan::Migrates(_) => {
+                    forecast.evacuated += 1;
+                    forecast.rebuilt += u64::from(has_local_data(&planned.server));
+                }
                 ServerPlan::Busy(_) => *forecast.stranded.entry(Cause::State).or_default() += 1,
                 ServerPlan::Stays(cause, _) => *forecast.stranded.entry(cause).or_default() += 1,
             }

@@ -1,6 +1,7 @@
 //! Decides whether and how each server of a drained or fenced node migrates. Pure: the same plan is shown to the
 //! operator and executed. [`crate::planner`] adds the destinations.
 
+use servers::local_disks::has_local_data;
 use servers::location::{BY_NODE, GroupPlacement};
 use servers::migration::{BY_SOURCE, Migration, MigrationStage, MigrationType};
 use servers::server::{Server, VmState};
@@ -8,7 +9,7 @@ use store::{DecodeError, Reader, Revision};
 
 use crate::migrate::accept::migration_blocker;
 
-/// The metadata key with which an owner requests priority evacuation, even if the server's disk is lost. Masakari uses
+/// The metadata key with which an owner requests priority evacuation, even without the server's local disks. Masakari uses
 /// the same key.
 pub const HA_KEY: &str = "HA_Enabled";
 
@@ -162,9 +163,4 @@ pub(crate) fn server_plan(
         }
     }
     Ok(migration_blocker(reader, server, migration_type)?.unwrap_or(ServerPlan::Migrates(migration_type)))
-}
-
-/// Whether an evacuation loses data of the server.
-pub fn has_local_data(server: &Server) -> bool {
-    server.has_local_root() || servers::local_disks::has_ephemeral(server)
 }

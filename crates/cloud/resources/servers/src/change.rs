@@ -1,7 +1,8 @@
 //! Rebuilds, rescues, suspends or resumes a server, or confirms its resize: one command to its node, one record of the
 //! result.
 //!
-//! `Change` (call): the command. `RollBack` (call): restores the guest's previous configuration if the change failed.
+//! `Change` (call): the command. `RollBack` (call): restores the guest's previous configuration if the change failed, and
+//! puts the local disks that a rebuild has replaced into the recycle bin.
 //! `RecordState` (store). The server goes into error only if the rollback fails too, as after a rebuild that had
 //! already replaced the disk.
 
@@ -13,6 +14,7 @@ pub(crate) mod shelve;
 use async_trait::async_trait;
 use coordinator::{Advance, Conclusion, Effect, Outcome, Step, StepCx, StepError, StepTime, Workflow};
 use dispatch::{CommandOutcome, VERSION};
+use node_spec::message::encode_guest;
 use node_spec::{Failure, failure};
 use proto::agent::v1::perform_request::Action;
 use proto::agent::v1::{DiskChange, GuestState, Reconfigure, Start, Suspend};
@@ -24,6 +26,7 @@ use crate::change::accept::root_volume;
 use crate::migration::{Migration, MigrationStage};
 use crate::operation::CHANGE;
 use crate::power::ActionConclusion;
+use crate::recycle::replaced::ReplacedDisks;
 use crate::server::{Content, Fault, Server, Task, VmState};
 use crate::step::{self, Context};
 
@@ -114,9 +117,10 @@ impl Step<ServerOperationState> for Change {
     async fn run(&self, cx: &StepCx, state: &mut ServerOperationState) -> Result<Advance, StepError> {
         let ((server, node), input) = (step::placed_server(cx).await?, step::input(cx)?);
         let kind = ChangeKind::of(&input)?;
+        let retain_as = encode_guest(ReplacedDisks::of_operation(cx, &server)?.map(|disks| disks.id.guest()));
         let (next, restart) = (
             kind.next(&server, &input),
-            Reconfigure { starts: true, grace_ms: step::grace_ms(), ..Reconfigure::default() },
+            Reconfigure { starts: true, grace_ms: step::grace_ms(), retain_as, ..Reconfigure::default() },
         );
         let send = async |action| step::send_unless_fenced(&self.0, cx, &node, action).await;
         let reconfigure =
@@ -138,12 +142,12 @@ impl Step<ServerOperationState> for Change {
                     disk.encryption.iter_mut().for_each(|options| options.encrypts_source = true);
                     Ok::<_, StepError>(Some((&disk).into()))
                 });
-                // Its own disk is discarded anyway, but writes to volumes need a graceful shutdown.
+                // Its own disk is left as by a deletion, but writes to volumes need a graceful shutdown.
                 let attached = cx.view.read(|reader| step::attached(reader, server.id)).await??;
                 let has_volumes = attached.len() > usize::from(server.content.is_in_pool);
                 let grace_ms = if has_volumes { restart.grace_ms } else { 0 };
                 let disk = DiskChange::Rebuild.into();
-                reconfigure(Reconfigure { disk, root: root.await??, starts: input.runs, grace_ms, spec: None }).await?
+                reconfigure(Reconfigure { disk, root: root.await??, starts: input.runs, grace_ms, ..restart }).await?
             }
             ChangeKind::Rebuild => {
                 let has_local_disks = !server.flavor.local_disks.is_empty();
@@ -179,16 +183,20 @@ impl Step<ServerOperationState> for RollBack {
     const EFFECT: Effect = Effect::Call;
 
     async fn run(&self, cx: &StepCx, state: &mut ServerOperationState) -> Result<Advance, StepError> {
-        if state.last_error.is_empty() {
+        if state.last_error.is_empty() && step::input(cx)?.retention_seconds == 0 {
             return Ok(Advance::nothing());
         }
         let (server, node) = step::placed_server(cx).await?;
-        let options = Reconfigure { starts: step::input(cx)?.runs, ..Reconfigure::default() };
-        let outcome = step::reconfigure(&self.0, cx, &node, (&server, ""), options).await?;
-        if let Ok(response) = step::unless_fenced(cx, &node, outcome).await?.answered()? {
-            step::record_response(state, &response);
+        if !state.last_error.is_empty() {
+            let options = Reconfigure { starts: step::input(cx)?.runs, ..Reconfigure::default() };
+            let outcome = step::reconfigure(&self.0, cx, &node, (&server, ""), options).await?;
+            if let Ok(response) = step::unless_fenced(cx, &node, outcome).await?.answered()? {
+                step::record_response(state, &response);
+            }
         }
-        Ok(Advance::nothing())
+        // A rebuild can also fail after it has replaced the disks.
+        let Some(disks) = ReplacedDisks::of_operation(cx, &server)? else { return Ok(Advance::nothing()) };
+        Ok(Advance::Done(disks.record(&self.0, cx, &node).await?))
     }
 }
 
@@ -247,7 +255,16 @@ struct ChangeConclusion;
 #[async_trait]
 impl Conclusion<ServerOperationState> for ChangeConclusion {
     async fn failing(&self, cx: &StepCx, state: &mut ServerOperationState, reason: &Failure) -> Result<Txn, StepError> {
-        ActionConclusion.failing(cx, state, reason).await
+        let mut txn = ActionConclusion.failing(cx, state, reason).await?;
+        // A deletion or a timeout ends a rebuild without its node's response.
+        if cx.maybe_sent
+            && step::input(cx)?.retention_seconds > 0
+            && let Some((server, _)) = step::server(cx).await?
+            && let Some(disks) = ReplacedDisks::of_operation(cx, &server)?
+        {
+            txn.merge(cx.view.read(|reader| disks.record_unconfirmed(cx, reader)).await??);
+        }
+        Ok(txn)
     }
 
     async fn ended(

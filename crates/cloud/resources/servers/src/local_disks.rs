@@ -61,6 +61,11 @@ pub(crate) fn root_disk_pool(reader: &Reader<'_>) -> Option<String> {
     config::pools::root_disk_pool(reader).filter(|_| store_format::mark::has_format(reader, Format::V3))
 }
 
+/// Whether the server has a root disk or an ephemeral disk on its host.
+pub fn has_local_data(server: &Server) -> bool {
+    server.has_local_root() || has_ephemeral(server)
+}
+
 /// Whether the server has local data besides its root disk.
 pub fn has_ephemeral(server: &Server) -> bool {
     server.flavor.local_disks.iter().any(|disk| !disk.is_swap())

@@ -257,7 +257,13 @@ impl Migration {
         ConsumerId::from_uuid(*self.id.as_uuid())
     }
 
-    /// The same for a volume that migrates with it.
+    /// The id under which the recycle bin has the disks of its stale copy. It is also the subject of the cleanup, so an undo
+    /// or an erasure of those disks waits for that.
+    pub fn retained_id(&self) -> ServerId {
+        ServerId::from_uuid(*self.id.as_uuid())
+    }
+
+    /// The consumer for a volume that migrates with it.
     pub fn consumer_for(&self, volume: VolumeId) -> ConsumerId {
         ConsumerId::from_uuid(world::ids::uuid::Uuid::from_u128(
             self.id.as_uuid().as_u128() ^ volume.as_uuid().as_u128(),

@@ -10,6 +10,7 @@
 
 pub(crate) mod erase;
 mod key_pair;
+pub mod replaced;
 pub(crate) mod retention;
 pub(crate) mod saved;
 

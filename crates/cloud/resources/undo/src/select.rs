@@ -229,6 +229,11 @@ impl<'a> Selector<'a> {
                 // Routine deletions would return with every undo, and fill the quota that the next backup needs.
                 let reason = "a backup policy or `--rotate` has deleted it. Name its id to restore it";
                 self.verdicts.insert(position, Verdict::Skipped(reason.to_owned()));
+            } else if candidate.entry.is_replaced() && is_undone_by(candidate, since) {
+                // It did not exist at that time, and would compete for the quota of those that did.
+                let reason =
+                    "it has the data that a rebuild, rollback or repair has replaced. Name its id to restore it";
+                self.verdicts.insert(position, Verdict::Skipped(reason.to_owned()));
             } else if is_undone_by(candidate, since) {
                 wanted.push(position);
             } else if !candidate.entry.deleted.is_before(since) {

@@ -95,7 +95,8 @@ pub struct BinEntry {
     pub owned_keys: Vec<Key>,
     /// Its state.
     pub state: EntryState,
-    /// Whether only a purge releases it. It comes from a backup of the cell, and a later undo may have put its disks in use.
+    /// Whether only a purge releases it. Either a repair has displaced its disks without a request, or it comes from a
+    /// backup of the cell, and a later undo may have put them in use.
     pub is_pinned: bool,
 }
 

@@ -69,7 +69,7 @@ kinds! {
     GuestPanicked "guest-panicked" Notice "The kernel of a guest has panicked."
     AutoRestartOff "auto-restart-off" Notice "Servers stay off after a failure."
     BinFull "bin-full" Notice "The recycle bin is at a limit, so some deletions cannot be undone."
-    BinPinned "bin-pinned" Notice "Deleted disks from a restored backup of the cell do not expire."
+    BinPinned "bin-pinned" Notice "Disks in the recycle bin await an undo or a purge, and do not expire."
     FencingSuspended "fencing-suspended" Critical "So many nodes are unreachable that none is fenced automatically."
     FenceWithheld "fence-withheld" Warning "An unreachable node is not fenced, because it may be healthy."
     SettingInvalid "setting-invalid" Warning "A setting or a network names a pool or a physical network that no node has."

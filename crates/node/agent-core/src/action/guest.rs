@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use driver::{
-    DiskChange, DriverError, GuestSpec, ImageId, MigrationState, MissingDisks, NetworkId, Nic, Op, Reconfigure, Volume,
-    VolumeId, VolumeLocation, failure,
+    DiskChange, DriverError, GuestId, GuestSpec, ImageId, MigrationState, MissingDisks, NetworkId, Nic, Op,
+    Reconfigure, Volume, VolumeId, VolumeLocation, failure,
 };
 use node_spec::message::{self, bytes, decode_error, id};
 use proto::agent::state::v1::{self as stored, Unit, action_begun::Action as Log};
@@ -68,13 +68,18 @@ pub enum Disposal {
     Erase,
     /// They stay on the node.
     Retain,
+    /// They stay on the node as those of this other guest, because the server continues with new disks.
+    RetainAs(GuestId),
     /// They are erased, even if they are retained.
     Purge,
 }
 
 impl Disposal {
     /// An unknown mode is an error, because the default would erase.
-    fn decode(mode: i32) -> message::Result<Disposal> {
+    fn decode(mode: i32, retain_as: &[u8]) -> message::Result<Disposal> {
+        if let Some(other) = message::decode_guest(retain_as)? {
+            return Ok(Disposal::RetainAs(other));
+        }
         match DestroyMode::try_from(mode) {
             Ok(DestroyMode::Unspecified) => Ok(Disposal::Erase),
             Ok(DestroyMode::Retain) => Ok(Disposal::Retain),
@@ -86,7 +91,7 @@ impl Disposal {
     fn encode(self) -> DestroyMode {
         match self {
             Disposal::Erase => DestroyMode::Unspecified,
-            Disposal::Retain => DestroyMode::Retain,
+            Disposal::Retain | Disposal::RetainAs(_) => DestroyMode::Retain,
             Disposal::Purge => DestroyMode::Purge,
         }
     }
@@ -207,19 +212,20 @@ impl Rules for GuestAction {
         Ok(Some(match self {
             Self::Restore(_, options) => match (options.reuse_disks, undoing) {
                 (true, false) => Op::Reuse(context.spec()?),
-                (true, true) => Op::Retain(guest),
+                (true, true) => Op::Retain(guest, guest),
                 (false, false) => return Ok(None),
                 (false, true) => Op::Absent(guest),
             },
             // A build has this stage only in its undo.
             Self::Build(_) | Self::Destroy { disks: Disposal::Erase, .. } => Op::Absent(guest),
-            Self::Destroy { disks: Disposal::Retain, .. } => Op::Retain(guest),
+            Self::Destroy { disks: Disposal::Retain, .. } => Op::Retain(guest, guest),
+            Self::Destroy { disks: Disposal::RetainAs(other), .. } => Op::Retain(guest, *other),
             Self::Destroy { disks: Disposal::Purge, .. } => Op::Purge(guest),
             Self::Pause => Op::Pause(guest, true),
             Self::Unpause => Op::Pause(guest, false),
             Self::Suspend => Op::Suspend(guest),
             Self::Snapshot(image) => Op::Snapshot(guest, *image),
-            Self::Reconfigure(to) => Op::Reconfigure(context.spec()?, to.disk.clone()),
+            Self::Reconfigure(to) => Op::Reconfigure(context.spec()?, to.disk.clone(), to.retain_as),
             Self::Start | Self::Stop(_) | Self::Reboot(_) => return Ok(None),
         }))
     }
@@ -271,6 +277,9 @@ impl Rules for GuestAction {
             }
             Self::Destroy { networks, volumes, disks } => {
                 record.destroy_mode = disks.encode().into();
+                if let Disposal::RetainAs(other) = disks {
+                    record.retain_as = bytes(other.as_uuid());
+                }
                 record.volumes = volumes.iter().map(|volume| bytes(volume.as_uuid())).collect();
                 Log::Destroy(stored::NetworkIds { ids: networks.iter().map(|it| bytes(it.as_uuid())).collect() })
             }
@@ -301,7 +310,9 @@ impl GuestAction {
                 let options = RestoreOptions { reuse_disks: build.reuse_disks, stay_stopped: build.stay_stopped };
                 Self::build(required(build.spec, "a guest")?, options)
             }
-            Some(Wire::Destroy(destroy)) => Self::destroy(&destroy.networks, &destroy.volumes, destroy.mode)?,
+            Some(Wire::Destroy(destroy)) => {
+                Self::destroy(&destroy.networks, &destroy.volumes, Disposal::decode(destroy.mode, &destroy.retain_as)?)?
+            }
             Some(Wire::Start(_)) => Self::Start,
             Some(Wire::Stop(stop)) => Self::Stop(grace(stop.grace_ms)),
             Some(Wire::Reboot(reboot)) => Self::Reboot(grace(reboot.grace_ms).filter(|_| !reboot.hard)),
@@ -324,7 +335,11 @@ impl GuestAction {
                 Self::build(spec.try_into()?, options)
             }
             Some(Log::Build(spec)) => Self::Build(Arc::new(legacy::guest(spec).try_into()?)),
-            Some(Log::Destroy(networks)) => Self::destroy(&networks.ids, &record.volumes, record.destroy_mode)?,
+            Some(Log::Destroy(networks)) => Self::destroy(
+                &networks.ids,
+                &record.volumes,
+                Disposal::decode(record.destroy_mode, &record.retain_as)?,
+            )?,
             Some(Log::Start(_)) => Self::Start,
             Some(Log::StopGraceMs(millis)) => Self::Stop(grace(millis)),
             Some(Log::RebootHard(_)) => Self::Reboot(None),
@@ -346,11 +361,11 @@ impl GuestAction {
         if options == RestoreOptions::default() { Self::Build(spec) } else { Self::Restore(spec, options) }
     }
 
-    fn destroy(networks: &[bytes::Bytes], volumes: &[bytes::Bytes], mode: i32) -> message::Result<Self> {
+    fn destroy(networks: &[bytes::Bytes], volumes: &[bytes::Bytes], disks: Disposal) -> message::Result<Self> {
         Ok(Self::Destroy {
             networks: ids(networks, NetworkId::from_uuid)?,
             volumes: ids(volumes, VolumeId::from_uuid)?,
-            disks: Disposal::decode(mode)?,
+            disks,
         })
     }
 }

@@ -114,11 +114,11 @@ fn arguments(op: &Op) -> String {
             format!("load balancer {id}, placement epoch {epoch}, generation {}, ports {ports}", instance.generation)
         }
         Op::NoBalancer(balancer) => format!("load balancer {balancer}"),
-        Op::Prepare(spec, _) | Op::Reconfigure(spec, _) | Op::Reuse(spec) => guest(spec),
+        Op::Prepare(spec, _) | Op::Reconfigure(spec, ..) | Op::Reuse(spec) => guest(spec),
         Op::Run(spec, run) => format!("guest {}, run {}", spec.id, run.0),
         Op::Stop(guest, timeout) => format!("guest {guest}, {}", grace(*timeout)),
         Op::Pause(guest, paused) => format!("guest {guest}, {}", if *paused { "pause" } else { "resume" }),
-        Op::Suspend(guest) | Op::Confirm(guest) | Op::Absent(guest) | Op::Retain(guest) | Op::Purge(guest) => {
+        Op::Suspend(guest) | Op::Confirm(guest) | Op::Absent(guest) | Op::Retain(guest, _) | Op::Purge(guest) => {
             format!("guest {guest}")
         }
         Op::Send(spec, outgoing) => format!("guest {}, to {}", spec.id, outgoing.node),

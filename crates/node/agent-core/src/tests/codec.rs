@@ -205,6 +205,11 @@ fn every_entry_round_trips() {
     let actions = [
         Action::Guest(GuestAction::Build(spec(11))),
         Action::Guest(GuestAction::Destroy {
+            networks: Vec::new(),
+            volumes: Vec::new(),
+            disks: crate::Disposal::RetainAs(guest(9)),
+        }),
+        Action::Guest(GuestAction::Destroy {
             networks: vec![network(1), network(2)],
             volumes: vec![volume(7), volume(8)],
             disks: crate::Disposal::Retain,
@@ -401,6 +406,7 @@ fn encoder_writes_every_field_of_action_and_port() {
         destroy_mode: 0,
         reuse_disks: false,
         stay_stopped: false,
+        retain_as: bytes::Bytes::new(),
     };
     let record = Record { node: "n".into(), entry: Some(stored::record::Entry::Begun(expected)) };
     assert_eq!(crate::encode("n", &Entry::Begun(begun)), record.encode_to_vec());

@@ -219,9 +219,11 @@ impl Machine {
                     self.guests.insert(spec.id, ObservedState::Stopped);
                 }
             }
-            Op::Absent(id) | Op::Retain(id) | Op::Purge(id) => {
-                if self.guests.remove(id).is_some() && matches!(op, Op::Retain(_)) {
-                    self.retained.insert(*id);
+            Op::Absent(id) | Op::Retain(id, _) | Op::Purge(id) => {
+                if self.guests.remove(id).is_some()
+                    && let Op::Retain(_, owner) = op
+                {
+                    self.retained.insert(*owner);
                 } else if matches!(op, Op::Purge(_)) {
                     self.retained.remove(id);
                 }
@@ -254,7 +256,7 @@ impl Machine {
             Op::UploadUnallocated(..) | Op::BackUp(_) => self.uploads += 1,
             Op::Capture(guest, VolumeLocation { volume, .. }, _) => self.check_reader(*guest, *volume)?,
             Op::RetainCapture(..) | Op::Adopt(_) => {}
-            Op::Reconfigure(spec, _) => {
+            Op::Reconfigure(spec, ..) => {
                 assert_eq!(self.guests.get(&spec.id), Some(&ObservedState::Stopped), "its disk is not in use");
             }
             Op::Suspend(_)

@@ -54,7 +54,13 @@ fn resize_replaces_the_limit_of_an_unchanged_port() {
     let network = nic(GUEST).network;
     for (operation, kilobytes, expected) in [(2, 200, Some(1600)), (3, 0, None), (4, 100, Some(800))] {
         let version = world.core.version_of(network);
-        let to = Reconfigure { spec: spec_with(kilobytes), disk: DiskChange::Grow, starts: true, grace: None };
+        let to = Reconfigure {
+            spec: spec_with(kilobytes),
+            disk: DiskChange::Grow,
+            starts: true,
+            grace: None,
+            retain_as: None,
+        };
         let resize = command(operation, 1, 1, GUEST, Action::Guest(GuestAction::Reconfigure(Arc::new(to))));
         perform(&mut world, Command { ports: vec![port_at(GUEST, 1, "")], ..resize });
         assert_eq!(egress_kbps(&world, GUEST), expected);

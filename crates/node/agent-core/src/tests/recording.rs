@@ -142,8 +142,13 @@ fn recording_has_no_key_and_no_data_of_a_tenant() {
         })
     };
     let disk = DiskChange::Rebuild(Some(Box::new((*remote).clone())));
-    let reconfigure =
-        Reconfigure { spec: guest(MigrationState::Departed(outgoing.clone())), disk, starts: true, grace: None };
+    let reconfigure = Reconfigure {
+        spec: guest(MigrationState::Departed(outgoing.clone())),
+        disk,
+        starts: true,
+        grace: None,
+        retain_as: None,
+    };
     let (image, unallocated) = (ImageId::from_uuid(Uuid::from_u128(5)), Some(Arc::clone(&remote)));
     let actions = [
         Action::Guest(GuestAction::Build(guest(MigrationState::Incoming(incoming.into())))),

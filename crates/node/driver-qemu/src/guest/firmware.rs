@@ -99,6 +99,22 @@ pub(crate) fn discard_unchanged(dir: &GuestDir, before: &Stamps) -> Result<()> {
     Ok(())
 }
 
+/// Copies the UEFI variables and the TPM state of a stopped guest.
+pub(crate) fn copy_state(from: &GuestDir, to: &GuestDir) -> Result<()> {
+    rebuild::copy(&from.nvram(), &to.nvram())?;
+    let source = state_dir(from);
+    let target = state_dir(to);
+    if !source.exists() {
+        return Ok(());
+    }
+    std::fs::create_dir_all(&target).context("cannot copy the guest's firmware state")?;
+    for name in [key_change::FINGERPRINT, VARIABLES] {
+        rebuild::copy(&source.join(name), &target.join(name))?;
+    }
+    // A damaged TPM must not prevent a rebuild. The store has its last good state.
+    tpm::ensure_state(&target, &tpm::read_state(&source).unwrap_or_default())
+}
+
 fn has_secure_boot() -> bool {
     UefiFirmware::find(UefiVariant::SecureBoot).is_some()
 }

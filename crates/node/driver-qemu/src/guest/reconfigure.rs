@@ -2,20 +2,21 @@
 
 use std::sync::Arc;
 
-use driver::{DiskChange, GuestSpec, ImageSource, Volume};
+use driver::{DiskChange, GuestId, GuestSpec, ImageSource, Volume};
 use node_storage::{commit_file, overlay_bytes};
 use qemu::files::{remove_synced, rename_synced};
 use qemu::{Context, Result};
 
-use crate::guest::disk_header;
 use crate::guest::guests::Guests;
 use crate::guest::local_disks::LocalDisks;
+use crate::guest::{disk_header, retained};
 
 impl Guests {
     pub(crate) async fn reconfigure(
         self: &Arc<Self>,
         spec: &GuestSpec,
         change: &DiskChange,
+        retain_as: Option<GuestId>,
         images: &dyn ImageSource,
     ) -> Result<()> {
         let dir = self.layout.guest(spec.id);
@@ -28,8 +29,14 @@ impl Guests {
         let local = LocalDisks { storage: &self.storage, dir: &dir };
         match change {
             DiskChange::Unchanged => self.firmware.roll_back_variables(spec),
-            DiskChange::Rebuild(root) => self.rebuild(spec, root.as_deref(), images).await,
-            DiskChange::RecreateLocal => local.remove().and_then(|()| self.firmware.roll_back_variables(spec)),
+            DiskChange::Rebuild(root) => self.rebuild(spec, root.as_deref(), retain_as, images).await,
+            DiskChange::RecreateLocal => {
+                if let Some(owner) = retain_as {
+                    retained::set_aside(self, spec.id, owner)?;
+                }
+                local.remove()?;
+                self.firmware.roll_back_variables(spec)
+            }
             DiskChange::Grow => {
                 local.resize(spec).await?;
                 match spec.root_volume().filter(|root| root.is_server_disk) {
@@ -52,6 +59,7 @@ impl Guests {
         self: &Arc<Self>,
         spec: &GuestSpec,
         root: Option<&Volume>,
+        retain_as: Option<GuestId>,
         images: &dyn ImageSource,
     ) -> Result<()> {
         // Remove nothing before its replacement is on this node.
@@ -63,6 +71,9 @@ impl Guests {
         if let Some(root) = root {
             self.storage.at(&root.location()).remove(root.id).await?;
             self.storage.backend(root).ensure(root, images).await?;
+        }
+        if let Some(owner) = retain_as {
+            retained::set_aside(self, spec.id, owner)?;
         }
         let dir = self.layout.guest(spec.id);
         LocalDisks { storage: &self.storage, dir: &dir }.remove()?;

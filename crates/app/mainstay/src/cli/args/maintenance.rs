@@ -41,8 +41,8 @@ pub enum Maintenance {
         /// twice.
         #[arg(long, alias = "is-off")]
         powered_off: bool,
-        /// Also evacuate servers with a local disk: they are rebuilt from their images, and the data on that disk is
-        /// lost.
+        /// Also evacuate servers with a local disk: they are rebuilt from their images, and that disk enters the
+        /// recycle bin.
         #[arg(long, alias = "anew")]
         rebuild: bool,
     },

@@ -107,6 +107,9 @@ impl Restorable for ServerRestore {
                 effects.notes.push(format!("it returns without the port {}, which has left the recycle bin", nic.port));
             }
         }
+        if reader.get::<BinEntry>(&self.entry)?.is_some_and(|(entry, _)| entry.is_replaced()) {
+            effects.notes.push("it is a separate server with the replaced disks, and has no NIC or volume".to_owned());
+        }
         let runs = self.saved.choose_state(self.since) == VmState::Active;
         let note = match server.state {
             VmState::Stopped if runs && !server.should_run() => {

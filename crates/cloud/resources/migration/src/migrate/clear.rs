@@ -3,17 +3,21 @@
 //!
 //! `Clear` (call): the node deletes the guest, if it is that copy. `Release` (store): releases the migration's claims
 //! there.
+//!
+//! Local disks with data that the server lacks, as after an evacuation, stay on the node, and are in the recycle bin.
 
 use async_trait::async_trait;
 use coordinator::{Advance, Effect, NoConclusion, Step, StepCx, StepError, Workflow};
 use dispatch::{VERSION, is_member};
-use node_spec::MigrationStep;
+use node_spec::{GuestId, MigrationStep};
 use proto::agent::v1::perform_request::Action;
-use servers::migration::{Migration, StaleCopy};
+use servers::local_disks::has_local_data;
+use servers::migration::{Migration, MigrationType, StaleCopy};
 use servers::operation::CLEAR;
+use servers::recycle::replaced::{self, ReplacedDisks};
 use servers::server::Server;
 use servers::step::{self, Context};
-use store::{Record, Txn};
+use store::{Reader, Record, Txn};
 
 pub(crate) fn workflow(context: &Context) -> Workflow {
     Workflow::builder(CLEAR, VERSION).no_return().step(Clear(context.clone())).step(Release).build(NoConclusion)
@@ -21,10 +25,37 @@ pub(crate) fn workflow(context: &Context) -> Workflow {
 
 /// The command that deletes the copy. The node knows the networks of its guest.
 pub(crate) fn command(stale_copy: &StaleCopy, only_arriving: bool) -> Action {
-    let (below, volumes) = (stale_copy.below, stale_copy.volumes.clone());
-    Action::Migration(
-        (&MigrationStep::Clear { below, only_incoming: only_arriving, networks: Vec::new(), volumes }).into(),
-    )
+    build_command(stale_copy, only_arriving, None)
+}
+
+fn build_command(stale_copy: &StaleCopy, only_incoming: bool, retain_as: Option<GuestId>) -> Action {
+    let StaleCopy { below, volumes, .. } = stale_copy.clone();
+    Action::Migration((&MigrationStep::Clear { below, only_incoming, networks: Vec::new(), volumes, retain_as }).into())
+}
+
+/// The transaction that puts the local disks of a stale copy, which `copy` describes, into the recycle bin.
+pub(super) fn retain_disks(
+    cx: &StepCx,
+    reader: &Reader<'_>,
+    migration: &Migration,
+    copy: &Server,
+) -> Result<Txn, StepError> {
+    if !has_local_data(copy) {
+        return Ok(Txn::new());
+    }
+    let is_evacuation = migration.migration_type == MigrationType::Evacuation;
+    let suffix = if is_evacuation { "before-evacuation" } else { "failed-migration" };
+    ReplacedDisks { server: copy, id: migration.retained_id(), suffix, retention: None }.record_unconfirmed(cx, reader)
+}
+
+/// Describes the stale copy on `node`, if an evacuation has left data there.
+fn find_evacuated(reader: &Reader<'_>, migration: &Migration, node: &str) -> Result<Option<Server>, StepError> {
+    if migration.migration_type != MigrationType::Evacuation || migration.source.as_deref() != Some(node) {
+        return Ok(None);
+    }
+    let Some((server, _)) = reader.get::<Server>(&migration.server)? else { return Ok(None) };
+    let copy = Server { node: Some(node.to_owned()), flavor: migration.old_flavor.clone(), ..server };
+    Ok(has_local_data(&copy).then_some(copy))
 }
 
 struct Clear(Context);
@@ -36,14 +67,25 @@ impl Step<()> for Clear {
 
     async fn run(&self, cx: &StepCx, _state: &mut ()) -> Result<Advance, StepError> {
         let (migration, _) = super::migration(cx).await?;
-        if let Some(stale_copy) = &migration.stale_copy
-            && is_member(cx, &stale_copy.node).await?
-        {
-            step::send_command_for(&self.0, cx, &stale_copy.node, migration.server, command(stale_copy, false))
-                .await?
-                .done_or_retry()?;
+        let Some(stale_copy) = &migration.stale_copy else { return Ok(Advance::nothing()) };
+        let node = &stale_copy.node;
+        let id = migration.retained_id();
+        let is_retained = cx.view.read(|reader| replaced::is_in_bin(reader, id)).await??;
+        if is_member(cx, node).await? {
+            if is_retained {
+                replaced::require_support(cx).await?;
+            } else if let Some(copy) = cx.view.read(|reader| find_evacuated(reader, &migration, node)).await?? {
+                // The previous release has committed the evacuation, and wrote no entry.
+                replaced::require_support(cx).await?;
+                return Ok(Advance::Again(cx.view.read(|reader| retain_disks(cx, reader, &migration, &copy)).await??));
+            }
+            let clear = build_command(stale_copy, false, is_retained.then_some(id.guest()));
+            step::send_command_for(&self.0, cx, node, migration.server, clear).await?.done_or_retry()?;
         }
-        Ok(Advance::nothing())
+        if !is_retained {
+            return Ok(Advance::nothing());
+        }
+        Ok(Advance::Done(replaced::confirm(&self.0, cx, node, id).await?))
     }
 }
 

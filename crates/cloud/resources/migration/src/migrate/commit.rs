@@ -18,10 +18,10 @@ use world::Wall;
 
 use super::claim::restore_volumes;
 use super::outcome::{MigrationOutcome, StoredOutcome};
-use super::{MigrationRecords, migrated_volumes};
+use super::{MigrationRecords, clear, migrated_volumes};
 
 /// Transaction operations besides those for ports.
-const OVERHEAD_OPS: usize = 16;
+const OVERHEAD_OPS: usize = 20;
 /// Transaction operations for one volume.
 const VOLUME_OPERATIONS: usize = 8;
 
@@ -55,6 +55,9 @@ impl Step<MigrateOperationState> for Commit {
             );
             let mut txn = ports.map_err(StepError::fatal)?;
             if !state.is_committed {
+                if records.migration.migration_type == MigrationType::Evacuation {
+                    txn.merge(clear::retain_disks(cx, reader, &records.migration, &records.server)?);
+                }
                 commit_server(reader, records, state, now, &mut txn)?;
             } else if txn.operations() == 0 {
                 commit_volumes(reader, &records, state, &mut txn)?;
@@ -195,6 +198,11 @@ impl Conclusion<MigrateOperationState> for MigrateConclusion {
         let ended = cx.view.read(|reader| {
             let (mut txn, records) = (Txn::new(), MigrationRecords::of(cx, reader)?);
             let is_revert = records.is_revert();
+            if state.is_outdated && abort_reason.is_some() {
+                // The guest may have run on the destination, and written to its disks there.
+                let copy = Server { node: Some(state.to.clone()), ..records.with_disk(state) };
+                txn.merge(clear::retain_disks(cx, reader, &records.migration, &copy)?);
+            }
             let MigrationRecords { mut server, server_revision, migration, revision, .. } = records;
             if abort_reason.is_some() && migration.migration_type.has_source() {
                 let before = server.clone();
@@ -217,12 +225,13 @@ impl Conclusion<MigrateOperationState> for MigrateConclusion {
                 (false, false) => MigrationStage::Completed,
             };
             let subject = migration.id.to_string();
-            // The resize's cleanup may still be waiting for its node.
-            if migration.stale_copy.is_some() && coordinator::record::running(reader, &subject).is_none() {
+            // The resize's cleanup may still be waiting for its node. A purge of the retained disks has this subject too.
+            let is_clearing = coordinator::record::running(reader, &subject).is_some_and(|(it, _)| it.kind == CLEAR);
+            if migration.stale_copy.is_some() && !is_clearing {
                 OperationRequest::new(CLEAR, subject, &super::input(cx)?)
                     .covering(migration.server.as_uuid())
                     .follow_up(cx, reader)?
-                    .begin(&cx.cx, &mut txn);
+                    .enqueue(&cx.cx, reader, &mut txn);
             }
             Migration { stage, reason: abort_reason.as_ref().map(Failure::to_string), ..migration }.write(
                 reader,

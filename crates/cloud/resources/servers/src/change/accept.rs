@@ -22,6 +22,7 @@ use crate::boot::resolve::{self, USER_DATA_BYTES_MAX};
 use crate::fields::bytes;
 use crate::flavor::Flavor;
 use crate::operation::{CHANGE, RESTORE, SHELVE};
+use crate::recycle::replaced;
 use crate::server::{Access, Content, Server, Task, VmState};
 use crate::user_data::{File, UserData};
 use crate::volume::accept::attached_to;
@@ -133,6 +134,9 @@ impl Servers {
             require_attachments_idle(reader, &server, txn)?;
             let runs = matches!(server.state, VmState::Active | VmState::Paused | VmState::Error);
             let mut input = ServerOperation { action: name.to_owned(), runs, ..ServerOperation::default() };
+            if task == Task::Rebuilding {
+                input.retention_seconds = replaced::decide_retention(reader, &server);
+            }
             let mut content = None;
 let mut kind = if *change == ServerChange::Shelve { SHELVE } else { CHANGE };
 match change {

@@ -15,8 +15,10 @@ use proto::agent::v1::perform_request::Action;
 use proto::compute::state::v1::ServerOperationState;
 use store::{Record, Txn};
 
+use crate::fields::bytes;
 use crate::firmware_state::FirmwareStateRecord;
 use crate::operation::SHELVE;
+use crate::recycle::replaced::{self, ReplacedDisks};
 use crate::server::{Server, Task, VmState};
 use crate::step::{self, Context};
 
@@ -121,12 +123,20 @@ impl Step<ServerOperationState> for Destroy {
     const EFFECT: Effect = Effect::Call;
 
     async fn run(&self, cx: &StepCx, _state: &mut ServerOperationState) -> Result<Advance, StepError> {
-        let destroy = wire::Destroy { volumes: Vec::new(), ..step::destroy(cx).await? };
-        let Some(node) = step::required_server(cx).await?.0.node else { return Ok(Advance::nothing()) };
-        if dispatch::is_member(cx, &node).await? {
-            step::send_command(&self.0, cx, &node, Action::Destroy(destroy)).await?.done_or_retry()?;
+        let mut destroy = wire::Destroy { volumes: Vec::new(), ..step::destroy(cx).await? };
+        let (server, _) = step::required_server(cx).await?;
+        let Some(node) = &server.node else { return Ok(Advance::nothing()) };
+        if !dispatch::is_member(cx, node).await? {
+            return Ok(Advance::nothing());
         }
-        Ok(Advance::nothing())
+        let disks = ReplacedDisks::of_operation(cx, &server)?;
+        if let Some(disks) = &disks {
+            replaced::require_support(cx).await?;
+            destroy.retain_as = bytes(disks.id.as_uuid());
+        }
+        step::send_command(&self.0, cx, node, Action::Destroy(destroy)).await?.done_or_retry()?;
+        let Some(disks) = disks else { return Ok(Advance::nothing()) };
+        Ok(Advance::Done(disks.record(&self.0, cx, node).await?))
     }
 }
 

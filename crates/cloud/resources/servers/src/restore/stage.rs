@@ -24,6 +24,7 @@ use crate::deleted::DeletedServer;
 use crate::flavor::Flavor;
 use crate::location::GroupPlacement;
 use crate::operation::{UNDELETE, own_boot_budget};
+use crate::recycle::replaced::is_unconfirmed;
 use crate::recycle::retention::find_restoring;
 use crate::recycle::saved::{SavedServer, find_data_node};
 use crate::server::{OutageStage, Server, Task, VmState};
@@ -63,6 +64,11 @@ impl ServerRestore {
     pub fn check(&self, reader: &Reader<'_>) -> Result<(), AcceptError> {
         let server = &self.saved.server;
         if [server.key(), Claim::key_of(&server.id.consumer())].iter().any(|key| reader.entry(key).is_some()) {
+            if reader.get::<BinEntry>(&self.entry)?.is_some_and(|(entry, _)| is_unconfirmed(&entry)) {
+                return refuse(
+                    "the host with its disks has not reported them yet. Repeat the undo when that host is back",
+                );
+            }
             return refuse("its deletion has not finished. Repeat the undo when its host has confirmed that");
         }
         if !self.caller.is_admin() {

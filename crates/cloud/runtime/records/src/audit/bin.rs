@@ -9,6 +9,7 @@ use coordinator::record::{busy_key, next_key};
 use node_spec::{GuestId, VolumeId};
 use recycle_bin::{BinEntry, EntryKind, EntryState, Location};
 use servers::Server;
+use servers::recycle::replaced::is_unconfirmed;
 use store::{DecodeError, Reader, Record};
 use volumes::VolumeRecord;
 
@@ -74,7 +75,7 @@ impl RetainedDisks {
                 // Deleting a lost server accepts its loss. Its node may have been replaced, and then retains nothing.
                 let was_lost = entry.saved::<Server>().is_ok_and(|server| server.is_lost());
                 let guest = entry.id.resource.parse::<GuestId>().ok();
-                disks.guests.extend(guest.map(|guest| (guest, is_required && !was_lost)));
+                disks.guests.extend(guest.map(|guest| (guest, is_required && !was_lost && !is_unconfirmed(&entry))));
             }
             for volume in entry.saved_all::<VolumeRecord>() {
                 let volume = volume?;

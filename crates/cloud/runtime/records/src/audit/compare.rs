@@ -13,6 +13,7 @@ use node_spec::{GuestId, Inventory, ObservedState, PortId, VolumeId};
 use placement::{Claim, Holder as ClaimHolder};
 use recycle_bin::Location;
 use servers::migration::StaleCopy;
+use servers::recycle::replaced::is_being_retained;
 use servers::{Migration, Server};
 use store::{DecodeError, Reader, Record};
 use volumes::{Attachment, VolumeRecord};
@@ -138,7 +139,7 @@ impl Comparer<'_> {
     /// Checks that exactly the deleted guests that the recycle bin has here are `present`.
     fn check_retained(&mut self, present: &[GuestId]) {
         for guest in present {
-            if !self.retained.guests.contains_key(guest) {
+            if !self.retained.guests.contains_key(guest) && !is_being_retained(self.reader, (*guest).into()) {
                 let text = "its disks are retained here, and it is not in the recycle bin".to_owned();
                 self.differs(*guest, FindingKind::Leftover, format!("guest {guest}"), text);
             }

@@ -10,7 +10,7 @@ use ring::digest::{SHA256, digest};
 
 use super::read_if_exists;
 
-const FINGERPRINT: &str = "fingerprint";
+pub(super) const FINGERPRINT: &str = "fingerprint";
 
 fn fingerprint(key: &str) -> String {
     hex::encode(digest(&SHA256, format!("firmware state key {key}").as_bytes()))

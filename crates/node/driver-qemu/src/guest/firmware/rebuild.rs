@@ -51,7 +51,7 @@ pub(super) fn roll_back(state_dir: &Path, target: &str) -> Result<()> {
 }
 
 /// Copies a file atomically, or its absence.
-fn copy(from: &Path, to: &Path) -> Result<()> {
+pub(super) fn copy(from: &Path, to: &Path) -> Result<()> {
     match read_if_exists(from)? {
         Some(content) => write_atomic(to, &content).context("cannot copy the guest's UEFI variables"),
         None => remove_synced(to),

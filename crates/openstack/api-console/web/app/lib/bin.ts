@@ -17,6 +17,7 @@ export interface Entry {
   name: string;
   deleted_at: string;
   expires_at: string;
+  is_pinned: boolean;
   state: "retained" | "restoring";
   size_bytes: number;
 }

@@ -120,7 +120,7 @@ function ProjectBin({ project }: { project: string | undefined }) {
             name: "Retained until",
             kind: "number wide",
             sort: "expires_at",
-            cell: (it) => dateTime(micros(it.expires_at)),
+            cell: (it) => (it.is_pinned ? "No expiry" : dateTime(micros(it.expires_at))),
           },
         ]}
       />

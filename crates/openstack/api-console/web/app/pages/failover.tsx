@@ -41,7 +41,7 @@ interface Loss {
 }
 
 const TOPICS = [...NODE_TOPICS, "server"];
-const TONES: Record<string, Tone> = { restarts: "good", "stays-off": "idle", down: "bad" };
+const TONES: Record<string, Tone> = { restarts: "good", "stays-off": "idle", rebuilt: "bad", down: "bad" };
 
 const SERVER_COLUMNS: Columns<ServerForecast> = [
   nameColumn("server"),
@@ -79,7 +79,7 @@ const NODE_COLUMNS: Columns<NodeForecast> = [
   { name: "Servers", kind: "number wide", sort: "servers", cell: (it) => number(it.servers) },
   { name: "Recover", kind: "number", sort: "recovered", cell: (it) => number(it.recovered) },
   {
-    name: "Stay down",
+    name: "Not recovered",
     kind: "text",
     sort: (it) => it.recovered - it.servers,
     cell: (it) =>

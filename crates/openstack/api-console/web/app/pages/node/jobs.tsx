@@ -106,7 +106,7 @@ export function nodeJobs(node: CellNode, isDraining = false): Offers {
           name: "rebuild",
           label: "Rebuild servers with local disks",
           kind: "checkbox",
-          hint: "They are rebuilt from their images. The data on those disks is lost.",
+          hint: "They are rebuilt from their images. Those disks can be restored only if this host returns.",
         },
         CONCURRENCY,
       ]),
