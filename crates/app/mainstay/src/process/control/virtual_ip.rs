@@ -29,7 +29,7 @@ use crate::process::virtual_ip::messages::{HelperState, Request, VirtualRouter};
 /// The variable in which the unit names the request file. A cell outside the package never changes its host's addresses.
 const REQUEST_VARIABLE: &str = "MAINSTAY_VIRTUAL_IP_FILE";
 const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(250);
-/// A process that has had no answer from the store for this long yields to one that has.
+/// A process that has completed no read for this long yields to one that has.
 const STORE_SILENCE_MAX: Duration = Duration::from_secs(2);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The helper needs less to start, or to change the address.
@@ -201,11 +201,11 @@ impl Candidate {
         }
     }
 
-    /// Probes overlap, so a slow store still answers often. They bypass the view, which lags under load.
+    /// Probes overlap, so they still succeed often with a slow store, or with a view that lags under load.
     fn probe_store(self: &Arc<Self>) {
         let candidate = Arc::clone(self);
         self.world.spawn("store probe", async move {
-            if let Ok(Ok(_)) = candidate.world.timeout(PROBE_TIMEOUT, candidate.view.store().head()).await {
+            if can_read(&candidate.world, &candidate.view).await {
                 *candidate.store_answered.lock() = candidate.world.now();
             }
         });
@@ -249,6 +249,11 @@ impl Candidate {
     }
 }
 
+/// Whether a request could read now: the store answers, and the view follows it.
+async fn can_read(world: &World, view: &View) -> bool {
+    matches!(world.timeout(PROBE_TIMEOUT, view.read(|_| ())).await, Ok(Ok(())))
+}
+
 fn check_helper(address: IpAddr) -> anyhow::Result<()> {
     let state = HelperState::read(address)
         .context("keepalived does not run: check `systemctl status 'mainstay-virtual-ip.*'`")?;
@@ -260,7 +265,24 @@ fn check_helper(address: IpAddr) -> anyhow::Result<()> {
 
 #[cfg(test)]
 mod tests {
+    use store::double::LossyWatches;
+    use store::{Key, Txn};
+
     use super::*;
+
+    #[test]
+    fn probe_fails_if_the_view_does_not_follow() {
+        world_sim::run(async {
+            let world = world_sim::world();
+            let store = LossyWatches::losing(Arc::new(store::memory::open(&world)), Key::from("missed"));
+            let view = View::open(&world, Arc::new(store), Vec::new()).await.unwrap();
+            assert!(can_read(&world, &view).await);
+            let mut txn = Txn::new();
+            txn.create(Key::from("missed"), "");
+            view.store().commit(txn).await.unwrap();
+            assert!(!can_read(&world, &view).await);
+        });
+    }
 
     #[test]
     fn wildcard_socket_covers_the_families_that_it_accepts() {
