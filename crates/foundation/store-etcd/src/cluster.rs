@@ -14,7 +14,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::{Either, select};
-use futures_util::{FutureExt, StreamExt, stream};
+use futures_util::stream::BoxStream;
+use futures_util::{FutureExt, StreamExt, TryStreamExt, stream};
 use parking_lot::Mutex;
 use throttle::RetryBudget;
 use tokio::sync::Notify;
@@ -25,6 +26,8 @@ use crate::User;
 use crate::connection::{Connection, is_unsent, unsent};
 use crate::endpoint::Endpoint;
 use crate::health::{Attempt, Failover, Health};
+use crate::history::History;
+use crate::keys::Keys;
 use crate::member::{Member, Purpose};
 use crate::wire::pb::auth_client::AuthClient;
 use crate::wire::pb::kv_client::KvClient;
@@ -92,6 +95,7 @@ pub(crate) struct Cluster {
     /// The identity that is used first.
     identity: AtomicUsize,
     health: Arc<Mutex<Health>>,
+    pub(crate) history: Arc<History>,
     /// Notified when the preferred member changes.
     switched: Notify,
     /// Notified when a member fails a call.
@@ -120,7 +124,7 @@ struct Job<'a, T> {
 }
 
 impl Cluster {
-    pub(crate) fn new(world: &World, by_identity: Vec<Vec<Endpoint>>, probe_key: Bytes, user: Option<User>) -> Cluster {
+    pub(crate) fn new(world: &World, by_identity: Vec<Vec<Endpoint>>, keys: &Keys, user: Option<User>) -> Cluster {
         let count = by_identity.first().map_or(1, Vec::len);
         // Spreads the processes of a cell over the members.
         let preferred = usize::try_from(world.random_below(count as u64)).unwrap_or(0);
@@ -132,7 +136,8 @@ impl Cluster {
             health: Arc::new(Mutex::new(Health::new(count, preferred))),
             switched: Notify::new(),
             failed: Notify::new(),
-            probe_key,
+            history: Arc::new(History::new(keys.clone())),
+            probe_key: keys.head(),
             read_budget: RetryBudget::default(),
             write_budget: RetryBudget::default(),
             call_wait_max: CALL_WAIT_MAX,
@@ -145,7 +150,7 @@ impl Cluster {
 
     /// A transaction that changes something.
     pub(crate) async fn change(&self, request: pb::TxnRequest) -> Result<pb::TxnResponse, CallError> {
-        let call_fn = |call| txn(call, request.clone());
+        let call_fn = |call| Arc::clone(&self.history).run_txn(call, request.clone()).boxed();
         let (purpose, wait_max) = (Purpose::Calls, self.call_wait_max);
         let mut job = Job { purpose, call_fn: &call_fn, is_idempotent: false, wait_max, is_exhausted: false };
         let (_, response) = self.round(&mut job).await?;
@@ -164,7 +169,7 @@ impl Cluster {
         request: pb::TxnRequest,
         timeouts: u32,
     ) -> Result<pb::TxnResponse, CallError> {
-        let call_fn = |call| txn(call, request.clone());
+        let call_fn = |call| Arc::clone(&self.history).run_txn(call, request.clone()).boxed();
         let (_, response) = self.with_retries(Purpose::Calls, &call_fn, self.call_wait_max * timeouts).await?;
         self.health.lock().observe_term(term(&response));
         Ok(response)
@@ -191,17 +196,21 @@ impl Cluster {
     }
 
     /// Opens the watch `create` on any member that has a leader, and returns that member too.
-    pub(crate) async fn watch(
-        &self,
-        create: pb::WatchCreateRequest,
-    ) -> Result<(usize, Streaming<pb::WatchResponse>), CallError> {
+    pub(crate) async fn watch(&self, create: pb::WatchCreateRequest) -> Result<(usize, WatchStream), CallError> {
         let watch = |call: Call| {
             let request = pb::watch_request::RequestUnion::CreateRequest(create.clone());
             let create = pb::WatchRequest { request_union: Some(request) };
             // The request stream stays open: closing it would end the watch.
             let requests = stream::iter([create]).chain(stream::pending());
             let mut client = WatchClient::new(call.connection.clone()).max_decoding_message_size(usize::MAX);
-            async move { created(client.watch(call.with(requests)?).await?.into_inner()).await }.boxed()
+            let history = Arc::clone(&self.history);
+            let open = async move {
+                history.admit(&call).await?;
+                let responses = created(client.watch(call.with(requests)?).await?.into_inner()).await?;
+                let accepted = responses.and_then(move |it| Arc::clone(&history).accept_events(call.clone(), it));
+                Ok::<WatchStream, Status>(accepted.boxed())
+            };
+            open.boxed()
         };
         self.with_retries(Purpose::Watches, &watch, self.call_wait_max).await
     }
@@ -299,6 +308,9 @@ impl Cluster {
 
     /// Asks the members with one identity, and with the other if etcd denies the call.
     async fn round<T: Send>(&self, job: &mut Job<'_, T>) -> Result<(usize, T), CallError> {
+        if let Some(fault) = self.history.fault() {
+            return Err(CallError::Refused(fault.to_string()));
+        }
         let first = self.identity.load(Ordering::Relaxed);
         let other = (first + 1) % self.by_identity.lock().len();
         let mut identity = first;
@@ -510,7 +522,11 @@ impl Cluster {
 /// A call that can be made on any member.
 pub(crate) type CallFn<'a, T> = dyn Fn(Call) -> BoxFuture<'static, Result<T, Status>> + Send + Sync + 'a;
 
+/// The responses of a watch.
+pub(crate) type WatchStream = BoxStream<'static, Result<pb::WatchResponse, Status>>;
+
 /// Everything that a call needs.
+#[derive(Clone)]
 pub(crate) struct Call {
     pub(crate) connection: Connection,
     token: Option<String>,

@@ -6,6 +6,7 @@
 use std::error::Error;
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -59,6 +60,8 @@ pub(crate) struct Connection {
     abort: Arc<Notify>,
     /// The member's certificate (DER).
     certificate: Option<Arc<[u8]>>,
+    /// The last epoch in which its [history](crate::history) was verified.
+    pub(crate) epoch: Arc<AtomicU64>,
 }
 
 impl Connection {
@@ -105,7 +108,7 @@ impl Connection {
             // The calls on the connection receive its error.
             let _ended_or_cut = select(pin!(connection), pin!(aborted.notified())).await;
         });
-        Ok(Connection { sender, endpoint: endpoint.clone(), abort, certificate: None })
+        Ok(Connection { sender, endpoint: endpoint.clone(), abort, certificate: None, epoch: Arc::default() })
     }
 
     /// The certificate (DER) that the member presented.

@@ -35,7 +35,7 @@ impl CommitStamp {
         CommitStamp {
             revision: keys::number(head.mod_revision),
             sequence: keys::number(head.version),
-            events_min: head.value[..].try_into().map_or(0, u64::from_be_bytes),
+            events_min: head.value.first_chunk().copied().map_or(0, u64::from_be_bytes),
         }
     }
 

@@ -3,7 +3,7 @@
 //! All keys of a cell begin with its prefix, so that cells and other applications can share an etcd. Below it are
 //! `committer/ID/INCARNATION`, the fences; `data/KEY`, the port's entries; and `head`, which every commit writes. They
 //! sort in that order, so that data and head form one range for a watch. The head's value is the least number of events
-//! of its commit; releases before 0.3.0 leave it empty, and ignore it.
+//! of its commit, followed by its [`Author`]. Release 0.3.0 writes only the number, and takes a longer value for zero.
 //!
 //! The first byte of a value in `data/` is its kind, so that records and counters do not mix and etcd can compare kinds.
 
@@ -26,6 +26,14 @@ pub(crate) const ABOVE_RECORDS: &[u8] = &[COUNTER];
 #[derive(Debug, thiserror::Error)]
 #[error("etcd holds something under {0} that this store did not write; is the prefix shared with something else?")]
 pub(crate) struct ForeignValue(String);
+
+/// Identifies a commit among those of all histories of a cell.
+pub(crate) struct Author {
+    /// The key of its committer's fence.
+    pub(crate) fence: Bytes,
+    /// The number that it wrote there.
+    pub(crate) number: u64,
+}
 
 /// The names of one cell's keys.
 #[derive(Clone, Debug)]
@@ -56,6 +64,19 @@ impl Keys {
 
     pub(crate) fn is_head(&self, key: &[u8]) -> bool {
         key.strip_prefix(&self.prefix[..]) == Some(HEAD)
+    }
+
+    /// The head's value for a commit with at least `events_min` events.
+    pub(crate) fn encode_head(&self, events_min: u64, author: &Author) -> Bytes {
+        let fence = author.fence.strip_prefix(&self.prefix[..]).unwrap_or_default();
+        [&events_min.to_be_bytes()[..], &author.number.to_be_bytes()[..], fence].concat().into()
+    }
+
+    /// The author in a value of the head, if it names one.
+    pub(crate) fn parse_author(&self, head: &[u8]) -> Option<Author> {
+        let (_events_min, rest) = head.split_first_chunk::<8>()?;
+        let (number, fence) = rest.split_first_chunk::<8>()?;
+        Some(Author { fence: self.join(fence, b""), number: u64::from_be_bytes(*number) })
     }
 
     /// Sorts before the watched range.

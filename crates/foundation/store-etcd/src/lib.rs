@@ -11,7 +11,7 @@
 //!   `gap`: the checks of a watch. `pacing`, `head_waiters`: fewer requests under load.
 //!   `layout`, `walk`: the ranges that large reads request. `events`: counts of the shortcuts.
 //! - `cluster`, `member`, `connection`, `endpoint`: calls with failover between members. `health`: when to fail over.
-//!   `wire`: etcd's messages.
+//!   `wire`: etcd's messages. `history`: refuses an etcd that was set back.
 //! - [`users`]: permissions. `generation`: the generation of the cell. `inspect`, `probe`: the state of members.
 //! - [`admin`]: membership and maintenance. `lock`: one such change at a time. `discovery`: finds the current voters.
 //!
@@ -29,6 +29,7 @@ mod gap;
 mod generation;
 mod head_waiters;
 mod health;
+mod history;
 mod inspect;
 mod keys;
 mod layout;
@@ -55,6 +56,7 @@ mod tests;
 pub use discovery::Membership;
 pub use events::{EngineEvent, EventCounts};
 pub use generation::{GenerationError, generation, raise};
+pub use history::HistoryBreak;
 pub use inspect::{MemberState, member_state, member_urls};
 pub use lock::Lock;
 pub use open::{EtcdStore, open};

@@ -16,6 +16,7 @@ use crate::cluster::Cluster;
 use crate::commit::{COMMIT_WAIT_MAX, Committer, Request, SharedState};
 use crate::endpoint::Endpoint;
 use crate::events::EventCounts;
+use crate::history::HistoryBreak;
 use crate::keys::Keys;
 use crate::read::Reader;
 use crate::revision::{GENERATION_MAX, Generation};
@@ -52,7 +53,7 @@ pub(crate) fn cluster(world: &World, settings: Settings) -> Result<(Cluster, Key
     let fallback = settings.tls.as_ref().and_then(Tls::fallback).map(Some);
     let by_identity = [settings.tls.as_ref()].into_iter().chain(fallback).map(endpoints).collect::<Result<_, _>>()?;
     let keys = Keys::new(&settings.prefix);
-    Ok((Cluster::new(world, by_identity, keys.head(), settings.user), keys))
+    Ok((Cluster::new(world, by_identity, &keys, settings.user), keys))
 }
 
 /// Opens the store. Connects on the first call; calls fail until a member is reachable.
@@ -93,6 +94,11 @@ impl EtcdStore {
     /// The counts of the committer's shortcuts and recoveries.
     pub fn events(&self) -> EventCounts {
         self.shared.events.clone()
+    }
+
+    /// Completes when etcd does not continue the history that this store has read. All calls fail from then on.
+    pub async fn wait_for_history_break(&self) -> HistoryBreak {
+        self.reader.etcd.history.wait_for_break().await
     }
 
     fn enqueue(&self, request: Request) -> Result<(), CommitError> {

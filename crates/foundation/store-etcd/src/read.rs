@@ -67,7 +67,13 @@ impl Reader {
                 modified: self.revision(kv.mod_revision),
             }));
         }
-        let kv = self.ask(vec![wire::range(self.keys.data(key))]).await?.1.pop().and_then(one);
+        // With the head, so that the client's history includes the commit that wrote the entry.
+        let kv = self
+            .ask(vec![wire::range(self.keys.head()), wire::range(self.keys.data(key))])
+            .await?
+            .1
+            .pop()
+            .and_then(one);
         kv.map(|kv| keys::entry(&kv, self.generation).map_err(damaged)).transpose()
     }
 

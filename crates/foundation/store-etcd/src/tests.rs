@@ -4,6 +4,7 @@ mod busy;
 mod conforms;
 mod hanging;
 mod members;
+mod restored;
 mod single;
 mod users;
 

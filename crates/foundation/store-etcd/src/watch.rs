@@ -272,7 +272,8 @@ async fn follow(world: World, reader: Reader, mut position: WatchPosition, sende
 /// the watcher would list an unchanged cell, and fail at the same history again.
 async fn skip_compacted(reader: &Reader, position: &mut WatchPosition, compacted: u64) -> StreamEnd {
     match reader.last_commit(Some(compacted)).await {
-        Ok(last) if last.revision < position.start => {
+        // A last commit before the last delivered revision is not one that the watcher can continue from.
+        Ok(last) if last.revision < position.start && reader.generation.revision(last.revision) >= position.after => {
             position.start = compacted + 1;
             StreamEnd::Broken
         }

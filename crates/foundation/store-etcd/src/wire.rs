@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use store::{Key, Value};
 
-use crate::keys::{self, ForeignValue, Keys};
+use crate::keys::{self, Author, ForeignValue, Keys};
 use crate::merge::{Change, Comparison, KeyState, NESTED_LIST_MAX, NextRequest, Plan, Reply, ValueKind};
 
 #[expect(unreachable_pub, clippy::all, reason = "generated code; the .proto files are documented")]
@@ -126,8 +126,9 @@ pub(crate) fn question(next: &NextRequest, plan: &Plan, keys: &Keys, fence: &Byt
             } else {
                 request.success.extend(changes);
             }
+            let author = Author { fence: fence.clone(), number: *write };
             // Never nested: every release of etcd checks the user's rights and its own quota for these two.
-            request.success.push(put(keys.head(), number(plan.events_min() as u64)));
+            request.success.push(put(keys.head(), keys.encode_head(plan.events_min() as u64, &author)));
             request.success.push(put(fence.clone(), number(*write)));
             request.failure = failed.iter().map(|asked| ask(keys, asked)).collect();
             request.failure.push(read(range(fence.clone())));

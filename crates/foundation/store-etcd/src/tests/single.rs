@@ -294,7 +294,7 @@ async fn emptied_etcd_gets_no_commits_from_old_clients() {
         }
     };
     assert!(refused.contains("emptied or set back"), "{refused}");
-    assert!(store.range(&KeyRange::all(), 1).await.unwrap().entries.is_empty());
+    assert!(super::store(&etcd, "emptied").range(&KeyRange::all(), 1).await.unwrap().entries.is_empty());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -55,7 +55,7 @@ async fn listen_without(world: &World, store: &EtcdStore, revision: u64, suffix:
     loop {
         let (member, mut stream) = reader.etcd.watch(create_request(reader, position.start)).await.unwrap();
         // All commits are in the history, which etcd sends in one response.
-        let Ok(Some(mut response)) = stream.message().await else { continue };
+        let Some(Ok(mut response)) = stream.next().await else { continue };
         response.events.retain(|event| {
             let kv = event.kv.as_ref().unwrap();
             keys::number(kv.mod_revision) != revision || !kv.key.ends_with(suffix.as_bytes())

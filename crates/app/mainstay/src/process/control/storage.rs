@@ -10,6 +10,7 @@ use rpc::Target;
 use store::Store;
 use store::engine::Engine;
 use store_admin::space::Backend;
+use store_etcd::HistoryBreak;
 
 use super::base::Base;
 use crate::home::StoredAt;
@@ -74,6 +75,9 @@ pub(super) async fn open(base: &Base) -> anyhow::Result<OpenStore> {
         StoredAt::Etcd(members) => {
             let (role, process) = (plan.certificate_role(), Some((&base.certificates, &base.health)));
             let store = etcd_store::open_following(world, &plan.home, members, role, process).await?;
+            let guarded = store.clone();
+            world
+                .spawn("history of etcd", async move { exit_on_history_break(guarded.wait_for_history_break().await) });
             // On etcd, only coordinators change the configuration.
             let publishes = plan.has(Role::Coordinator);
             let backend = Arc::new(EtcdBackend::new(world, &store));
@@ -103,6 +107,23 @@ async fn wait_for_clocks(base: &Base, store: &dyn Store) {
             None => polls_left -= 1,
         }
         base.world.sleep(CLOCK_POLL).await;
+    }
+}
+
+/// Exits because the view, and everything derived from it, may be of another history than the store.
+fn exit_on_history_break(fault: HistoryBreak) {
+    match fault {
+        // A restart would serve the older state, with rights that were removed since. That is the operator's decision.
+        HistoryBreak::SetBack(_) | HistoryBreak::OtherCluster => {
+            logs::fatal(&format!(
+                "{fault}. This process stops: see docs/operator/recovery.md#recover-from-the-loss-of-etcd"
+            ));
+            std::process::exit(super::NO_RESTART);
+        }
+        HistoryBreak::Unproven(_) => {
+            logs::fatal(&format!("{fault}; the process ends, start it again"));
+            std::process::exit(70);
+        }
     }
 }
 

@@ -82,7 +82,7 @@ impl Model {
             self.revision += 1;
         }
         let responses = ops.iter().map(|op| self.op(op)).collect();
-        let header = Some(pb::ResponseHeader { revision: self.revision.cast_signed(), raft_term: 1 });
+        let header = Some(pb::ResponseHeader { revision: self.revision.cast_signed(), raft_term: 1, cluster_id: 1 });
         pb::TxnResponse { header, succeeded, responses }
     }
 
