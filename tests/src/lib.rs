@@ -24,7 +24,7 @@ mod watcher;
 mod workstation;
 
 pub use certificates::{authority, issue, issue_on, token_key};
-pub use etcd_member::start_etcd;
+pub use etcd_member::{start_etcd, start_etcd_with};
 pub use guests::{Guests, base64};
 pub use harness::*;
 pub use node_check::node_check;

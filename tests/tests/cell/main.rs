@@ -21,6 +21,7 @@ mod data_safety;
 mod dedicated;
 mod disks;
 mod down;
+mod etcd_faults;
 mod events;
 mod every_role_apart;
 mod every_route;

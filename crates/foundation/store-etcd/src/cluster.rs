@@ -47,7 +47,7 @@ const ROUND_PAUSE: Duration = Duration::from_millis(50);
 
 /// etcd's error while the alarm `CORRUPT` is raised.
 const CORRUPT: &str = "corrupt cluster";
-const NO_SPACE: &str = "etcd is out of space: run `mainstay quorum defrag`, which includes etcdctl's `alarm disarm`; or raise \
+const NO_SPACE: &str = "etcd is out of space (alarm NOSPACE): run `mainstay quorum defrag`, which includes etcdctl's `alarm disarm`; or raise \
      ETCD_QUOTA_BACKEND_BYTES on all members";
 
 /// A call failed.
@@ -108,6 +108,8 @@ pub(crate) struct Cluster {
     call_wait_max: Duration,
     #[cfg(test)]
     failovers: AtomicUsize,
+    /// The writes that etcd has refused for lack of space.
+    pub(crate) space_refusals: AtomicUsize,
     user: Option<User>,
     token: Mutex<Option<String>>,
 }
@@ -143,6 +145,7 @@ impl Cluster {
             call_wait_max: CALL_WAIT_MAX,
             #[cfg(test)]
             failovers: AtomicUsize::new(0),
+            space_refusals: AtomicUsize::new(0),
             user,
             token: Mutex::default(),
         }
@@ -502,6 +505,7 @@ impl Cluster {
             return CallError::Compacted;
         }
         if message.contains("database space exceeded") {
+            self.space_refusals.fetch_add(1, Ordering::Relaxed);
             return CallError::Full;
         }
         let certain = [

@@ -2,6 +2,7 @@
 //!
 //! Before 3.6, a member reports its quota only among its Prometheus metrics. They are costly to render, so they are read rarely.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::FutureExt;
@@ -53,6 +54,11 @@ pub struct MemberSpace {
 }
 
 impl EtcdStore {
+    /// How many of this store's writes etcd has refused for lack of space. Some releases show their alarms only to root.
+    pub fn count_space_refusals(&self) -> usize {
+        self.reader.etcd.space_refusals.load(Ordering::Relaxed)
+    }
+
     /// Measures one member. `None` if etcd cannot be queried: some releases answer only root.
     pub async fn space(&self) -> Option<EtcdSpace> {
         let ask = |call: Call| -> BoxFuture<'static, Result<StatusResponse, Status>> {

@@ -353,7 +353,11 @@ async fn start_with_store(base: Base) -> anyhow::Result<RunningControl> {
         sessions: Arc::clone(&sessions),
         settings: Arc::clone(&process.base.settings),
         health: health.clone(),
-        status: operator::StatusSources::new(etcd, publish::probe(&process.base)?, process.base.rejoin.clocks.clone()),
+        status: operator::StatusSources::new(
+            etcd.clone(),
+            publish::probe(&process.base)?,
+            process.base.rejoin.clocks.clone(),
+        ),
         bus,
         coordinator: Default::default(),
         fence_programs: fence_programs(&process),
@@ -403,7 +407,7 @@ async fn start_with_store(base: Base) -> anyhow::Result<RunningControl> {
     }
     let (api, api_ended) = match public {
         Some(public) => {
-            public.seed_defaults(&process).await?;
+            public.seed_defaults(&process, etcd.as_ref()).await?;
             (Some(public.url), Some(public.ended))
         }
         None => (None, None),

@@ -105,6 +105,7 @@ impl Images {
         url: &str,
         by: Requester,
     ) -> Result<Task, ImportError> {
+        self.register().await.map_err(ImageError::from)?;
         let permit = self.admit(url, &by.project)?;
         let import = Import { created_image: true, ..self.new_import(Source::Web(url.to_owned()), by) };
         let (upload, live) = self.new_upload(Purpose::Import);

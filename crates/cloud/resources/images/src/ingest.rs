@@ -299,6 +299,7 @@ impl Images {
         (purpose, announced): (Purpose, Option<u64>),
         also: impl Fn(Image) -> Image,
     ) -> Result<UploadClaim, IngestError> {
+        self.register().await.map_err(ImageError::from)?;
         let ((upload, live), now) = (self.new_upload(purpose), self.world.wall());
         let take = |image: &Image| {
             viewer.may_change(image).map_err(ImageError::Change)?;

@@ -118,8 +118,8 @@ pub struct Images {
     pub(crate) pack_slots: Arc<UploadSlots>,
     /// This service's identity and peers.
     pub(crate) context: ServiceContext,
-    /// The revision at which this process registered its name.
-    pub(crate) registration: Revision,
+    /// The revision at which this process registered its name; empty while the store refuses that.
+    pub(crate) registration: Arc<tokio::sync::OnceCell<Revision>>,
     /// The blob lock: held while a blob is published and recorded, and from the last check for references until its
     /// removal.
     pub(crate) blob_lock: Arc<Mutex<()>>,

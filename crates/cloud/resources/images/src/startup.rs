@@ -13,7 +13,7 @@ use std::time::Duration;
 use blobstore::Sha256;
 use blobstore::blobs::{BlobError, Blobs};
 use blobstore::directory::ImageDirectory;
-use store::{DecideError, Key, ReadError, Record, Revision, Txn, View, Writer};
+use store::{CommitError, DecideError, Key, ReadError, Record, Revision, Txn, View, Writer};
 use world::World;
 
 use crate::buckets::WithBuckets;
@@ -93,9 +93,6 @@ impl Images {
             context.peers = Arc::new(WithBuckets { peers: context.peers, buckets, view: Arc::clone(&view) });
         }
         let run = world::ids::random_uuid(world).simple().to_string();
-        let disk = blobs.disks().first().cloned().unwrap_or_default();
-        let registration =
-            register_holder(&view, &Holder { name: context.name.clone(), run: run.clone(), disk }).await?;
         let images = Arc::new(Images {
             world: world.clone(),
             view: Writer::new(&view),
@@ -103,14 +100,21 @@ impl Images {
             limits,
             run,
             context,
-            registration,
+            registration: Arc::default(),
             upload_slots: Arc::new(crate::upload_slots::UploadSlots::new(limits.uploads_max)),
             pack_slots: Arc::new(crate::upload_slots::UploadSlots::new(crate::packs::UPLOADS_MAX)),
             blob_lock: Arc::default(),
             state: Arc::default(),
             imports: Arc::default(),
         });
-        if images.view.is_complete() {
+        match images.register().await {
+            // A store that is out of space still serves reads, and so must this process.
+            Err(error @ DecideError::Refused(CommitError::NotNow { .. })) => {
+                tracing::warn!(%error, "images are read-only until the store accepts writes");
+            }
+            registered => registered?,
+        }
+        if images.registration.initialized() && images.view.is_complete() {
             images.recover().await?;
             world.spawn("copies of images", reconciler::run(Arc::downgrade(&images)));
         } else {
@@ -120,7 +124,20 @@ impl Images {
         Ok(images)
     }
 
+    /// Registers this run under its name, unless that is done. Other services abort the uploads of an unknown run.
+    pub(crate) async fn register(&self) -> Result<(), DecideError> {
+        let write = || {
+            let disk = self.blobs.disks().first().cloned().unwrap_or_default();
+            Box::pin(register_holder(
+                &self.view,
+                Holder { name: self.context.name.clone(), run: self.run.clone(), disk },
+            ))
+        };
+        self.registration.get_or_try_init(write).await.map(drop)
+    }
+
     async fn recover(self: &Arc<Self>) -> Result<(), OpenError> {
+        self.register().await?;
         for (id, upload) in &self.view.read(ReplicaIndex::read).await?.uploads {
             // A release that did not record the receiver had a single service, and this is its successor.
             if upload.run != self.run && (upload.holder == self.context.name || upload.holder.is_empty()) {
@@ -180,15 +197,16 @@ impl Images {
         Ok(holds)
     }
 
-    /// Whether another process has taken over this one's name.
+    /// Whether another process has taken over this one's name, or an earlier run still has it.
     pub(crate) fn is_superseded(&self, reader: &store::Reader<'_>) -> bool {
         let entry = reader.entry(&Holder::key_of(&self.context.name));
-        entry.is_none_or(|entry| entry.modified != self.registration)
+        entry.is_none_or(|entry| self.registration.get() != Some(&entry.modified))
     }
 
     /// Adds to a transaction about this service's replicas a precondition that it still owns its name.
     pub(crate) fn as_holder(&self, txn: &mut Txn) {
-        txn.unchanged(Holder::key_of(&self.context.name), self.registration);
+        // No record has the revision zero.
+        txn.unchanged(Holder::key_of(&self.context.name), self.registration.get().copied().unwrap_or_default());
     }
 
     pub(crate) fn replica(&self, hash: Sha256) -> Replica {
@@ -197,13 +215,13 @@ impl Images {
 }
 
 /// Writes the record of a starting service, and returns its revision.
-async fn register_holder(view: &View, holder: &Holder) -> Result<Revision, OpenError> {
+async fn register_holder(view: &View, holder: Holder) -> Result<Revision, DecideError> {
     let taken = view.decide(|reader, txn| {
         match reader.entry(&holder.key()) {
             Some(entry) => txn.replace(holder.key(), entry.modified, holder.encode()),
             None => txn.create(holder.key(), holder.encode()),
         };
-        Ok::<_, ImageError>(())
+        Ok::<_, DecideError>(())
     });
     Ok(taken.await?.revision.expect("a record is always written"))
 }

@@ -3,6 +3,7 @@
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::Context;
 use api::serve::{Listeners, ProxyHeader, TrustedProxies};
@@ -18,6 +19,7 @@ use proto::operator::v1::neighbour_service_server::NeighbourServiceServer;
 use proto::undo::v1::undo_service_server::UndoServiceServer;
 use rpc::Target;
 use store::Record;
+use store_etcd::EtcdStore;
 use takeover::service::Takeover;
 use telemetry::problems::ProblemKind;
 use tonic::service::Routes;
@@ -32,6 +34,8 @@ use crate::process::request_metrics::Observer;
 
 /// Threads that hash passwords.
 const PASSWORD_THREADS: usize = 2;
+/// The pause between attempts to create the default resources in a full etcd.
+const SEED_RETRY: Duration = Duration::from_secs(2);
 
 /// The running public API.
 pub(super) struct Public {
@@ -76,8 +80,20 @@ impl Public {
     }
 
     /// Creates the cell's default resources and client files, and applies for the virtual IP, once the view is loaded.
-    pub(super) async fn seed_defaults(&self, process: &Process) -> anyhow::Result<()> {
-        seed::seed(process, &self.identity, &process.networks, &self.images).await?;
+    pub(super) async fn seed_defaults(&self, process: &Process, etcd: Option<&EtcdStore>) -> anyhow::Result<()> {
+        let count_refusals = || etcd.map_or(0, EtcdStore::count_space_refusals);
+        loop {
+            let refusals = count_refusals();
+            match seed::seed(process, &self.identity, &process.networks, &self.images).await {
+                Ok(()) => break,
+                // The API serves reads meanwhile, which an exit would end.
+                Err(error) if count_refusals() > refusals => {
+                    tracing::error!("{error:#}; waiting for `mainstay quorum defrag` to clear etcd's alarm NOSPACE");
+                }
+                Err(error) => return Err(error),
+            }
+            process.base.world.sleep(SEED_RETRY).await;
+        }
         client_files::maintain(process, self.client_url.clone(), self.client_trust.clone())?;
         self.candidate.start();
         Ok(())
