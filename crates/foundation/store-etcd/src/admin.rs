@@ -17,6 +17,7 @@ use crate::open::EtcdStore;
 use crate::probe::MemberReport;
 use crate::wire::pb::alarm_request::AlarmAction;
 use crate::wire::pb::cluster_client::ClusterClient;
+use crate::wire::pb::kv_client::KvClient;
 use crate::wire::pb::maintenance_client::MaintenanceClient;
 use crate::wire::{self, pb};
 
@@ -124,6 +125,16 @@ impl Admin {
         let request = pb::MoveLeaderRequest { target_id };
         let send = move |to: Connection| async move { MaintenanceClient::new(to).move_leader(request).await }.boxed();
         self.call(leader, CHANGE_WAIT_MAX, send).await.map(drop)
+    }
+
+    /// Compacts the history before `revision` on all members, and waits until `voter` has freed its pages.
+    pub async fn compact(&self, voter: &MemberReport, revision: u64) -> Result<(), AdminError> {
+        let request = pb::CompactionRequest { revision: revision.cast_signed(), physical: true };
+        let send = move |to: Connection| async move { KvClient::new(to).compact(request).await }.boxed();
+        match self.call(voter, SCAN_WAIT_MAX, send).await {
+            Err(AdminError::Member { reason, .. }) if reason.ends_with("has been compacted") => Ok(()),
+            compacted => compacted.map(drop),
+        }
     }
 
     /// Rewrites the database of a voter, which serves nothing meanwhile. It continues if this call is abandoned.

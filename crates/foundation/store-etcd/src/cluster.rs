@@ -180,7 +180,7 @@ impl Cluster {
 
     /// Compacts the history before `revision`.
     pub(crate) async fn compact(&self, revision: u64) -> Result<(), CallError> {
-        let request = pb::CompactionRequest { revision: revision.cast_signed() };
+        let request = pb::CompactionRequest { revision: revision.cast_signed(), physical: false };
         let compact = |call: Call| {
             let mut client = KvClient::new(call.connection.clone());
             async move { client.compact(call.with(request)?).await.map(drop) }.boxed()

@@ -62,5 +62,5 @@ pub use lock::Lock;
 pub use open::{EtcdStore, open};
 pub use probe::MemberReport;
 pub use settings::{OpenError, Settings, User};
-pub use space::{EtcdSpace, MemberSpace};
+pub use space::{CompactionError, EtcdSpace, MemberSpace};
 pub use tls::Tls;

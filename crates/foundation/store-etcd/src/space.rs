@@ -53,6 +53,17 @@ pub struct MemberSpace {
     pub quota: u64,
 }
 
+/// etcd's history was not compacted.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum CompactionError {
+    /// The store was opened as another user than root, which newer releases refuse.
+    #[error("etcd permits only its root user to compact")]
+    Denied,
+    /// The call has failed, and may be repeated.
+    #[error("{0}")]
+    Failed(String),
+}
+
 impl EtcdStore {
     /// How many of this store's writes etcd has refused for lack of space. Some releases show their alarms only to root.
     pub fn count_space_refusals(&self) -> usize {
@@ -83,15 +94,20 @@ impl EtcdStore {
         join_all(members).await
     }
 
-    /// Compacts all history that exists now, after a `delay` in which watches can deliver it.
-    pub async fn compact_after(&self, world: &World, delay: Duration) {
-        let Some(revision) = self.head().await.ok().and_then(|head| self.reader.generation.of_etcd(head)) else {
-            return;
-        };
+    /// The etcd revision of the newest commit, after a `delay` in which watches can deliver it. `None`: there is none, or etcd
+    /// does not answer.
+    pub async fn find_compactable(&self, world: &World, delay: Duration) -> Option<u64> {
+        let revision = self.reader.generation.of_etcd(self.head().await.ok()?)?;
         world.sleep(delay).await;
+        Some(revision)
+    }
+
+    /// Compacts the history before the etcd revision `revision`.
+    pub async fn compact(&self, revision: u64) -> Result<(), CompactionError> {
         match self.reader.etcd.compact(revision).await {
-            Ok(()) | Err(CallError::Compacted) => {}
-            Err(error) => tracing::warn!(%error, "etcd is short of space, and its history was not compacted"),
+            Ok(()) | Err(CallError::Compacted) => Ok(()),
+            Err(error) if error.is_denial() => Err(CompactionError::Denied),
+            Err(error) => Err(CompactionError::Failed(error.to_string())),
         }
     }
 }

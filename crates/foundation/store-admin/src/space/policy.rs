@@ -89,6 +89,8 @@ pub struct Quota {
     pub in_use: u64,
     /// The alarms that etcd has raised.
     pub alarms: Vec<String>,
+    /// Whether etcd has denied the last early compaction of this process.
+    pub is_compaction_denied: bool,
 }
 
 impl Quota {
@@ -210,7 +212,13 @@ mod tests {
     #[test]
     fn etcd_refuses_large_writes_then_creates_then_all() {
         let refused = |in_use: u64, file: u64| {
-            let quota = Quota { limit: 100 * MIB, file: file * MIB, in_use: in_use * MIB, alarms: Vec::new() };
+            let quota = Quota {
+                limit: 100 * MIB,
+                file: file * MIB,
+                in_use: in_use * MIB,
+                alarms: Vec::new(),
+                is_compaction_denied: false,
+            };
             let (large, small) =
                 (quota.refuses_write(MIB, WriteTotals::default()), quota.refuses_write(1000, WriteTotals::default()));
             [large, Capacity::Quota(quota).is_full(MIB, u64::MAX), small]

@@ -53,6 +53,11 @@ impl Assessment {
             ))
         } else if quota.is_fragmented() {
             Some(format!("{} including free pages, so large writes are refused: run {DEFRAGMENT}", uses(quota.file)))
+        } else if quota.is_compaction_denied && quota.refuses_large_writes() {
+            let uses = uses(quota.in_use);
+            Some(format!(
+                "{uses} and denies compaction, so large writes are refused: run {DEFRAGMENT} on a control host"
+            ))
         } else if quota.refuses_large_writes() {
             Some(format!(
                 "{} for {} MiB of records, so large writes are refused until its history is compacted: if this lasts, run \
@@ -80,7 +85,13 @@ mod tests {
 
     fn etcd(in_use: u64, file: u64, alarms: &[&str]) -> Capacity {
         let alarms = alarms.iter().map(|alarm| (*alarm).to_owned()).collect();
-        Capacity::Quota(Quota { limit: 2048 * MIB, file: file * MIB, in_use: in_use * MIB, alarms })
+        Capacity::Quota(Quota {
+            limit: 2048 * MIB,
+            file: file * MIB,
+            in_use: in_use * MIB,
+            alarms,
+            is_compaction_denied: false,
+        })
     }
 
     #[test]
@@ -98,6 +109,16 @@ mod tests {
         ] {
             assert!(text.contains(state) && text.contains(fix), "{text}");
         }
+    }
+
+    #[test]
+    fn denied_compaction_is_reported_while_space_is_short() {
+        let denied = |in_use: u64| {
+            let quota = etcd(in_use, 1300, &[]).quota().unwrap().clone();
+            problems(100, Capacity::Quota(Quota { is_compaction_denied: true, ..quota }))
+        };
+        assert!(denied(1200).contains("denies compaction"));
+        assert_eq!(denied(200), "");
     }
 
     #[test]

@@ -38,7 +38,13 @@ impl Backend for Etcd {
         }
         let mut model = self.1.lock();
         model.measurements += 1;
-        Some(Capacity::Quota(Quota { limit: QUOTA, file: model.file, in_use: model.history, alarms: Vec::new() }))
+        Some(Capacity::Quota(Quota {
+            limit: QUOTA,
+            file: model.file,
+            in_use: model.history,
+            alarms: Vec::new(),
+            is_compaction_denied: false,
+        }))
     }
 
     async fn compact(&self) {

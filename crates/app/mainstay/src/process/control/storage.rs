@@ -80,7 +80,7 @@ pub(super) async fn open(base: &Base) -> anyhow::Result<OpenStore> {
                 .spawn("history of etcd", async move { exit_on_history_break(guarded.wait_for_history_break().await) });
             // On etcd, only coordinators change the configuration.
             let publishes = plan.has(Role::Coordinator);
-            let backend = Arc::new(EtcdBackend::new(world, &store));
+            let backend = Arc::new(EtcdBackend::new(world, &plan.home, &store));
             Ok(OpenStore { store: Arc::new(store.clone()), engine: None, etcd: Some(store), backend, publishes })
         }
     }

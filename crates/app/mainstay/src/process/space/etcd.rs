@@ -8,8 +8,11 @@ use std::time::Duration;
 use async_trait::async_trait;
 use parking_lot::Mutex;
 use store_admin::space::{Backend, Capacity, Quota};
-use store_etcd::{EtcdSpace, EtcdStore, MemberSpace};
+use store_etcd::{CompactionError, EtcdSpace, EtcdStore, MemberSpace};
 use world::{Mono, World};
+
+use crate::home::{Home, StoredAt};
+use crate::process::{etcd_store, etcd_voters};
 
 /// etcd's default quota, which is assumed until a member has reported its own.
 const DEFAULT_QUOTA_BYTES: u64 = 2 << 30;
@@ -24,6 +27,7 @@ const COMPACTION_DELAY: Duration = Duration::from_secs(5);
 /// The store on etcd.
 pub struct EtcdBackend {
     world: World,
+    home: Home,
     store: EtcdStore,
     members: Arc<Mutex<Members>>,
 }
@@ -33,6 +37,7 @@ struct Members {
     asked: Option<Mono>,
     /// The last answer of each member that has given one.
     spaces: Vec<Option<MemberSpace>>,
+    is_compaction_denied: bool,
 }
 
 impl Members {
@@ -53,6 +58,7 @@ impl Members {
             file: all().map(|member| member.file).chain(one.map(|one| one.file)).max()?,
             in_use,
             alarms: one.map(|one| one.alarms.clone()).unwrap_or_default(),
+            is_compaction_denied: self.is_compaction_denied,
         })
     }
 
@@ -73,8 +79,15 @@ impl Members {
 
 impl EtcdBackend {
     /// Measures the members of `store`.
-    pub fn new(world: &World, store: &EtcdStore) -> EtcdBackend {
-        EtcdBackend { world: world.clone(), store: store.clone(), members: Arc::default() }
+    pub fn new(world: &World, home: &Home, store: &EtcdStore) -> EtcdBackend {
+        EtcdBackend { world: world.clone(), home: home.clone(), store: store.clone(), members: Arc::default() }
+    }
+
+    /// A client of etcd's root user, if this home has the key of etcd's CA.
+    fn open_as_root(&self) -> Option<EtcdStore> {
+        let StoredAt::Etcd(members) = etcd_voters::read_location(&self.home) else { return None };
+        let admin = etcd_store::open_admin_at(&self.world, &self.home, &members);
+        Some(admin.inspect_err(|error| tracing::warn!("cannot act as etcd's root user: {error:#}")).ok()?.store)
     }
 }
 
@@ -103,7 +116,17 @@ impl Backend for EtcdBackend {
     }
 
     async fn compact(&self) {
-        self.store.compact_after(&self.world, COMPACTION_DELAY).await;
+        let Some(revision) = self.store.find_compactable(&self.world, COMPACTION_DELAY).await else { return };
+        let mut compacted = self.store.compact(revision).await;
+        if compacted == Err(CompactionError::Denied)
+            && let Some(root) = self.open_as_root()
+        {
+            compacted = root.compact(revision).await;
+        }
+        self.members.lock().is_compaction_denied = compacted == Err(CompactionError::Denied);
+        if let Err(error) = compacted {
+            tracing::warn!(%error, "etcd is short of space, and its history was not compacted");
+        }
     }
 }
 

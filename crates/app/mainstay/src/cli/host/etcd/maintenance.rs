@@ -1,5 +1,7 @@
 //! Defragments the voters of etcd, and compares their data. etcd allows neither on a learner.
 
+use std::time::Duration;
+
 use anyhow::{Context, ensure};
 use futures_util::future::try_join_all;
 use serde::Serialize;
@@ -16,10 +18,13 @@ const FREE_BYTES_MIN: u64 = 256 << 20;
 const PAUSING_BYTES_MAX: u64 = 128 << 20;
 /// A compaction during a comparison makes the checksums incomparable.
 const COMPARISONS_MAX: usize = 5;
+/// A process whose watch lags further behind a requested compaction must reload its view.
+const COMPACTION_DELAY: Duration = Duration::from_secs(1);
 
 /// The members to defragment.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Selection {
+    /// All voters, after their history is compacted.
     All,
     /// Those whose file is mostly free pages.
     Worthwhile,
@@ -69,12 +74,19 @@ pub(super) async fn defragment_each(
         !is_corrupt,
         "etcd has the alarm CORRUPT, which a defragmentation does not repair: run `mainstay quorum check`"
     );
+    let compactable = match selection {
+        Selection::All => session.admin.store.find_compactable(&session.admin.world, COMPACTION_DELAY).await,
+        Selection::Worthwhile => None,
+    };
     let mut done = Vec::new();
     let mut results = Vec::new();
     while let Some(next) = select_next(&members, &done, selection).cloned() {
         let stopped = || format!("the defragmentation stopped at {}", next.label());
         report(&format!("defragmenting {}", next.label()));
         session.lock.confirm().await?;
+        if let Some(revision) = compactable {
+            session.admin.compact(&next, revision).await.with_context(stopped)?;
+        }
         session.admin.defragment(&next).await.with_context(stopped)?;
         members = session.wait_for(|member| !member.is_learner).await.with_context(stopped)?;
         let after_bytes = members.iter().find(|member| member.id == next.id).map_or(0, |member| member.file);

@@ -279,3 +279,17 @@ async fn conversion_completes_or_leaves_the_embedded_store() {
     let copy = wait_until(async || Box::pin(target.open(&world, &home)).await.ok()).await;
     assert!(wait_until(async || copy.store.get(&Key::from("record")).await.ok()).await.is_some());
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn defragmentation_frees_the_history() {
+    const RECORD_BYTES: usize = 200 << 10;
+    let member = TestMember::start_cluster().await;
+    let admin = member.connect();
+    for number in 0..20 {
+        let mut txn = Txn::new();
+        txn.create(Key::from(format!("once/{number}")), "").put(Key::from("record"), vec![0; RECORD_BYTES]);
+        admin.store.commit(txn).await.unwrap();
+    }
+    let done = maintenance::defragment(&admin, Selection::All).await.unwrap();
+    assert!(done[0].after_bytes < 10 * RECORD_BYTES as u64, "{done:?}");
+}
