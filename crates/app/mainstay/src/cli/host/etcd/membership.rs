@@ -5,6 +5,7 @@
 //! or take time comes before.
 
 use anyhow::{Context, ensure};
+use driver::known_bugs::Version;
 use store_etcd::MemberReport;
 
 use super::rules::{self, VOTERS_MAX};
@@ -15,6 +16,7 @@ use crate::cli::host::local::report;
 pub trait LocalMember {
     fn name(&self) -> &str;
     fn peer_url(&self) -> String;
+    fn read_version(&self) -> anyhow::Result<Version>;
     fn has_data(&self) -> bool;
     /// Starts it with its data, unless it runs. Does not wait.
     fn resume(&mut self) -> anyhow::Result<()>;
@@ -54,6 +56,7 @@ pub async fn join(
         Some(_) | None => false,
     };
     if !is_retained {
+        rules::check_version(&members, &peer_url, local.read_version()?)?;
         for member in &members {
             let is_predecessor = member.name == local.name() && !member.responds;
             // Its join no longer holds the lock, and adds it again when it is repeated.

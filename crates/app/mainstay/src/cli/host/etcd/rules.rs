@@ -5,6 +5,7 @@
 
 use std::fmt;
 
+use driver::known_bugs::Version;
 use store_etcd::MemberReport;
 
 /// More voters only slow down each commit.
@@ -21,6 +22,8 @@ pub enum Refusal {
     WouldLoseQuorum(String),
     /// Names the only voter.
     LastVoter(String),
+    /// The joining host's etcd cannot run beside the oldest member.
+    IncompatibleVersion { own: Version, oldest: Version },
 }
 
 impl fmt::Display for Refusal {
@@ -38,6 +41,11 @@ impl fmt::Display for Refusal {
             Refusal::WouldLoseQuorum(failed) => {
                 write!(f, "etcd would lose its quorum, because another member has failed: {failed}. {FIX}")
             }
+            Refusal::IncompatibleVersion { own, oldest: Version(major, minor, _) } => write!(
+                f,
+                "this host has etcd {own}, which cannot join a cluster of version {major}.{minor}: install etcd \
+                 {major}.{minor} here, and repeat this command"
+            ),
             Refusal::LastVoter(name) => {
                 write!(
                     f,
@@ -77,6 +85,23 @@ fn describe_failed<'a>(members: impl IntoIterator<Item = &'a MemberReport>) -> O
     let failed: Vec<_> =
         failed.map(|it| format!("{} ({})", it.label(), it.error.as_deref().unwrap_or_default())).collect();
     (!failed.is_empty()).then(|| failed.join(", "))
+}
+
+/// Checks that a new member at `peer_url` can run with the version `own`. A cluster has the minor version of its oldest member.
+/// An older etcd exits at its start, and etcd supports only the next one beside it.
+pub fn check_version(members: &[MemberReport], peer_url: &str, own: Version) -> Result<(), Refusal> {
+    let others: Vec<_> = members.iter().filter(|it| it.peer_url != peer_url && it.responds).cloned().collect();
+    let Some(oldest) = others.iter().filter_map(|member| Version::find_in(&member.version)).min() else {
+        return Ok(());
+    };
+    let Version(major, minor, _) = oldest;
+    let is_compatible = (Version(major, minor, 0)..Version(major, minor + 2, 0)).contains(&own);
+    // With enough voters, the host gets no member.
+    if is_compatible || count_voters(&others) >= VOTERS_MAX {
+        Ok(())
+    } else {
+        Err(Refusal::IncompatibleVersion { own, oldest })
+    }
 }
 
 /// Checks the removal of `leaving`, and returns the learner to promote before it. A further live voter never costs the quorum.
@@ -154,6 +179,19 @@ mod tests {
                 "{states}"
             );
         }
+    }
+
+    #[test]
+    fn new_member_has_the_oldest_minor_version_or_the_next() {
+        let mut members = parse("VVV");
+        for (member, version) in members.iter_mut().zip(["3.6.1", "3.5.16", "3.4.23"]) {
+            member.version = version.to_owned();
+            member.responds = true;
+        }
+        let accepts =
+            |peer_url: &str| [4, 5, 6, 7].map(|minor| check_version(&members, peer_url, Version(3, minor, 9)).is_ok());
+        assert_eq!(accepts("u4"), [true, true, false, false]);
+        assert_eq!(accepts("u3"), [false, true, true, false], "the replaced member does not count");
     }
 
     #[test]

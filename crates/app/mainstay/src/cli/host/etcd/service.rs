@@ -34,13 +34,17 @@ pub fn peer_url(address: IpAddr) -> String {
     format!("https://{}", SocketAddr::new(address, PEER_PORT))
 }
 
-/// Checks that a usable etcd is installed.
-pub fn check_program() -> anyhow::Result<()> {
+fn read_version() -> anyhow::Result<Version> {
     let output = Command::new(PROGRAM).arg("--version").env_clear().output();
     let output =
         output.with_context(|| format!("cannot run {PROGRAM}: install it with `apt-get install etcd-server`"))?;
     let version = Version::find_in(&String::from_utf8_lossy(&output.stdout));
-    let version = version.with_context(|| format!("{PROGRAM} does not report its version: reinstall etcd-server"))?;
+    version.with_context(|| format!("{PROGRAM} does not report its version: reinstall etcd-server"))
+}
+
+/// Checks that a usable etcd is installed.
+pub fn check_program() -> anyhow::Result<()> {
+    let version = read_version()?;
     ensure!(version >= VERSION_MIN, "etcd {version} has no learners: install {VERSION_MIN} or newer");
     if let Some(bug) = ETCD_LOSES_COMMITS.describe(version) {
         bail!("{bug}");
@@ -156,6 +160,10 @@ impl LocalMember for Service<'_> {
 
     fn peer_url(&self) -> String {
         peer_url(self.host.address)
+    }
+
+    fn read_version(&self) -> anyhow::Result<Version> {
+        read_version()
     }
 
     fn has_data(&self) -> bool {

@@ -4,6 +4,7 @@ use std::fs;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
+use driver::known_bugs::Version;
 use futures_util::future::join_all;
 use harness::{Process, free_port_on};
 use store::{Generation, Key, Store, Txn};
@@ -29,6 +30,7 @@ struct TestMember {
     name: String,
     client_url: String,
     peer_url: String,
+    version: Version,
     dir: TempDir,
 }
 
@@ -37,7 +39,9 @@ impl TestMember {
         let address = Ipv4Addr::LOCALHOST.into();
         let pick_url = || format!("http://{}", SocketAddr::new(address, free_port_on(address)));
         let dir = tempfile::tempdir().unwrap();
-        TestMember { process: None, name: name.to_owned(), client_url: pick_url(), peer_url: pick_url(), dir }
+        let output = std::process::Command::new("etcd").arg("--version").output().unwrap();
+        let version = Version::find_in(&String::from_utf8_lossy(&output.stdout)).unwrap();
+        TestMember { process: None, name: name.to_owned(), client_url: pick_url(), peer_url: pick_url(), version, dir }
     }
 
     /// The only member of a new cluster, once it leads.
@@ -93,6 +97,10 @@ impl LocalMember for TestMember {
 
     fn peer_url(&self) -> String {
         self.peer_url.clone()
+    }
+
+    fn read_version(&self) -> anyhow::Result<Version> {
+        Ok(self.version)
     }
 
     fn has_data(&self) -> bool {
@@ -179,6 +187,12 @@ async fn second_member_has_no_vote_until_the_first_leaves() {
     let for_rotation =
         wait_until(async || store_etcd::member_state(&world(), settings.clone(), &second.client_url).await.ok());
     assert!(!for_rotation.await.is_leader);
+
+    let mut outdated = TestMember { version: Version(3, 3, 0), ..TestMember::new("c4") };
+    let session = begin(&admin).await;
+    let refused = Box::pin(membership::join(&session, &mut outdated, ExistingMember::RetainIfLive)).await;
+    assert!(session.end(refused).await.unwrap_err().to_string().contains("has etcd 3.3.0"));
+    assert_eq!(list_roles(&admin).await, "vl", "no learner is promoted for a member that cannot start");
 
     second.kill();
     write(&client, "without the learner").await;
