@@ -372,7 +372,7 @@ pub const UNWRITABLE: &str = "The cell cannot write to its store now, so nothing
 pub const CONTENDED: &str = "others keep changing the same thing; try again";
 /// Fault text for tenants if it is unknown whether the change was written.
 pub const UNDECIDED: &str = "The store of the cell does not answer, so it is not known yet whether this has happened. Running \
-                             servers are not affected. Ask again in a moment.";
+                             servers are not affected. Check the resource before you repeat the request.";
 
 /// A read failed; it may be repeated.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

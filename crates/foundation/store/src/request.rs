@@ -20,6 +20,10 @@ tokio::task_local! {
 /// The client's message if [`RequestState::is_revoked`].
 pub const REVOKED: &str = "The token has lost a right while this request waited. Nothing was changed. Log in again.";
 
+/// The client's message if a request fails for a temporary reason after a commit.
+const INCOMPLETE: &str = "This request has taken effect, at least in part, but the cell cannot finish its response now. \
+                          Check the resource before you repeat the request.";
+
 /// The rights with which a request was admitted. Its methods run under the view's lock.
 pub trait Rights: Send + Sync {
     /// Whether the caller has all of them in this state.
@@ -52,6 +56,12 @@ impl RequestState {
     /// Runs the request's handler. Tasks that it spawns are not checked.
     pub fn scope<F: Future>(&self, handler: F) -> impl Future<Output = F::Output> + use<F> {
         CURRENT.scope(self.clone(), handler)
+    }
+
+    /// The client's message for a temporary failure, if the request has or may have changed something.
+    pub fn describe_effect(&self) -> Option<&'static str> {
+        let progress = self.0.lock();
+        if progress.has_unknown_outcome { Some(crate::UNDECIDED) } else { progress.committed.map(|_| INCOMPLETE) }
     }
 
     /// Whether a read has found a right missing, and nothing was changed. The handler's response must then be discarded.

@@ -27,6 +27,7 @@ pub(crate) async fn layer(State(console): State<Arc<Console>>, request: Request,
     let origin = Arc::new(audit::origin_of(&request, route, request_id));
     // Every visit begins with this request, whether or not it has a login.
     let is_probe = route == "/console/session" && request.method() == Method::GET;
+    let is_change = !request.method().is_safe();
     let is_guest_socket = route == "/console" && request.headers().contains_key(header::UPGRADE);
     let handled = world::origin::scope(Arc::clone(&origin), async {
         if is_guest_socket {
@@ -38,6 +39,11 @@ pub(crate) async fn layer(State(console): State<Arc<Console>>, request: Request,
     let mut response = state.scope(handled).await;
     if state.is_revoked() {
         response = ConsoleError(StatusCode::UNAUTHORIZED, REVOKED.to_owned()).into_response();
+    } else if is_change
+        && response.status() == StatusCode::SERVICE_UNAVAILABLE
+        && let Some(effect) = state.describe_effect()
+    {
+        response = ConsoleError(StatusCode::SERVICE_UNAVAILABLE, effect.to_owned()).into_response();
     }
     if !is_probe && !response.headers().contains_key(REQUEST_ID) {
         audit::report(&console.audit, &origin, response.status());

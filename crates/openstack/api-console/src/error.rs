@@ -53,7 +53,12 @@ impl From<rpc::Error> for ConsoleError {
         }
         match error.verdict {
             rpc::Verdict::No => ConsoleError(StatusCode::UNPROCESSABLE_ENTITY, error.reason),
-            rpc::Verdict::NotNow | rpc::Verdict::Unknown => ConsoleError::unavailable(error.reason),
+            rpc::Verdict::NotNow => ConsoleError::unavailable(error.reason),
+            rpc::Verdict::Unknown => {
+                let text =
+                    format!("The cell is unavailable ({}). A requested change may have taken effect.", error.reason);
+                ConsoleError(StatusCode::SERVICE_UNAVAILABLE, text)
+            }
         }
     }
 }

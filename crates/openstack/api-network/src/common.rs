@@ -9,8 +9,9 @@ use api::{Caller, Fault, Json, Path, RequestCx};
 use axum::extract::{FromRequestParts, RawQuery, State};
 use http::request::Parts;
 use network_status::Statuses;
-use networks::{Networks, Requester, keys};
+use networks::{NetError, Networks, Requester, keys};
 use serde_json::{Value, json};
+use store::Reader;
 
 use crate::Networking;
 use crate::fault::{fault, missing};
@@ -152,12 +153,19 @@ pub(crate) async fn answer<R: ApiObject>(
     requester: &Requester,
     shown: BodyItems<R>,
 ) -> Result<Json<Value>, Fault> {
-    let objects = cloud.read(|reader| {
+    let render = |reader: &Reader<'_>| {
         let context = RenderContext::new(reader, requester, statuses);
         let objects = shown.all.iter().map(|record| record.object(&context, &[]));
         objects.collect::<Result<Vec<_>, _>>()
-    });
-    let mut objects = objects.await.map_err(fault)?;
+    };
+    let rendered = match cloud.read(&render).await {
+        // The records come from the decision, and the view is at least as new as the state that it has read.
+        Err(error @ NetError::Busy(_)) if !R::needs_committed_state(requester) => {
+            cloud.view().try_peek(render).unwrap_or(Err(error))
+        }
+        rendered => rendered,
+    };
+    let mut objects = rendered.map_err(fault)?;
     Ok(Json(if shown.listed { json!({ R::MANY: objects }) } else { json!({ R::ONE: objects.pop() }) }))
 }
 

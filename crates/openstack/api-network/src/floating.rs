@@ -71,6 +71,11 @@ impl ApiObject for FloatingIp {
         ],
         &nameless(),
     ];
+
+    /// Its status compares its revision with a node's confirmation.
+    fn needs_committed_state(_requester: &Requester) -> bool {
+        true
+    }
 }
 
 fn details(context: &RenderContext<'_>, ip: &FloatingIp) -> Result<Value, NetError> {

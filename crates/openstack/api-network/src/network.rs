@@ -53,6 +53,11 @@ impl ApiObject for Network {
         &provider::FIELDS,
         &standard(),
     ];
+
+    /// Its VNI is a record of its own.
+    fn needs_committed_state(requester: &Requester) -> bool {
+        requester.admin
+    }
 }
 
 impl Resource for Network {

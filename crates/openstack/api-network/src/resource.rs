@@ -103,6 +103,11 @@ pub(crate) trait ApiObject: Sized + 'static {
     /// Its attributes.
     const FIELDS: &'static [&'static [Field<Self>]];
 
+    /// Whether its attributes depend on other records that a change of it writes, or on that commit's revision.
+    fn needs_committed_state(_requester: &Requester) -> bool {
+        false
+    }
+
     /// The attributes that `requester` may see.
     fn fields(requester: &Requester) -> impl Iterator<Item = &'static Field<Self>> {
         Self::FIELDS.iter().copied().flatten().filter(|field| requester.admin || !field.for_admins)

@@ -54,6 +54,11 @@ impl ApiObject for Router {
         ],
         &standard(),
     ];
+
+    /// Its gateway is a port.
+    fn needs_committed_state(_requester: &Requester) -> bool {
+        true
+    }
 }
 
 impl Resource for Router {

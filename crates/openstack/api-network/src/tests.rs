@@ -1,5 +1,6 @@
 //! End-to-end requests against this API, on a memory store.
 
+mod after_commit;
 mod cell;
 mod clients;
 mod cost;
@@ -41,9 +42,11 @@ struct Site {
 async fn site() -> Site {
     let world = world::os::OsHost::world(tokio::runtime::Handle::current(), std::path::Path::new("/nonexistent"));
     let engine = store::memory::open(&world);
-    let view = store::View::open(&world, Arc::new(engine), [networks::indexes(), placement::indexes()].concat())
-        .await
-        .unwrap();
+    site_over(world, Arc::new(engine)).await
+}
+
+async fn site_over(world: World, store: Arc<dyn store::Store>) -> Site {
+    let view = store::View::open(&world, store, [networks::indexes(), placement::indexes()].concat()).await.unwrap();
     let cloud = Networks::new(&world, view);
     let directory = Directory::new();
     let statuses = network_status::Statuses::new(&directory, &config::Settings::defaults());

@@ -51,6 +51,11 @@ impl ApiObject for Trunk {
         ],
         &standard(),
     ];
+
+    /// Its subports are ports.
+    fn needs_committed_state(_requester: &Requester) -> bool {
+        true
+    }
 }
 
 impl Resource for Trunk {

@@ -29,7 +29,7 @@ use crate::legacy_compute::LegacyPath;
 use crate::microversion::{Microversion, Negotiation};
 use crate::repeat::{RepeatableRoute, WithCommitHook};
 use crate::request::{RequestCx, RequestScope, check_head};
-use crate::{admit, audit, once};
+use crate::{admit, after_commit, audit, once};
 
 const REQUEST_ID: HeaderName = HeaderName::from_static("x-openstack-request-id");
 const COMPUTE_REQUEST_ID: HeaderName = HeaderName::from_static("x-compute-request-id");
@@ -147,6 +147,9 @@ impl Family {
                     fault.into_response()
                 }
             };
+        // A read or a login may commit on the side, and remains safe to repeat.
+        let is_change = !method.is_safe() && cx.origin.login.lock().is_none();
+        let response = if is_change { after_commit::withdraw_retry(&state, response) } else { response };
         let mut response = self.finish(&cx, version, response);
         if let Some(origin) = origin {
             cors::allow_origin(response.headers_mut(), origin);

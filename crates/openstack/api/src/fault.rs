@@ -16,6 +16,9 @@ use serde_json::Value;
 
 use crate::accept;
 
+/// The message of a change that has lost all its races.
+pub(crate) const CONTENDED: &str = "Something else changed this at the same moment. Try again.";
+
 /// The error format of an API family.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Dialect {
@@ -200,6 +203,10 @@ impl Fault {
     pub fn unavailable(message: impl Into<String>) -> Fault {
         Fault::new(StatusCode::SERVICE_UNAVAILABLE, message).header(RETRY_AFTER, HeaderValue::from_static("1"))
     }
+    /// 503 without `Retry-After`: the request has or may have taken effect, so a repetition could duplicate it.
+    pub fn incomplete(message: impl Into<String>) -> Fault {
+        Fault::new(StatusCode::SERVICE_UNAVAILABLE, message)
+    }
     /// 501.
     pub fn not_implemented(message: impl Into<String>) -> Fault {
         Fault::new(StatusCode::NOT_IMPLEMENTED, message)
@@ -256,9 +263,7 @@ impl From<store::DecodeError> for Fault {
 impl From<store::CommitError> for Fault {
     fn from(error: store::CommitError) -> Fault {
         match error {
-            store::CommitError::Conflict { .. } => {
-                Fault::conflict("Something else changed this at the same moment. Try again.")
-            }
+            store::CommitError::Conflict { .. } => Fault::conflict(CONTENDED),
             store::CommitError::OverLimit { .. } => Fault::over_quota("A quota or limit would be exceeded."),
             store::CommitError::NotNow { .. } => {
                 tracing::warn!(%error, "a request could not be committed");
@@ -266,7 +271,7 @@ impl From<store::CommitError> for Fault {
             }
             store::CommitError::Unknown { .. } => {
                 tracing::warn!(%error, "the outcome of a request's commit is unknown");
-                Fault::unavailable(store::UNDECIDED)
+                Fault::incomplete(store::UNDECIDED)
             }
             store::CommitError::Invalid(reason @ store::TxnError::NeedsFormat { .. }) => {
                 Fault::bad_request(reason.refusal())

@@ -9,6 +9,7 @@
 
 pub mod accept;
 pub mod admit;
+mod after_commit;
 pub mod audit;
 pub mod body;
 pub mod browser;

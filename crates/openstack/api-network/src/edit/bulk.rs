@@ -55,6 +55,11 @@ pub(crate) async fn create_in_batches<R: Editable>(
         // After a transient failure the batch may be committed, or a retry may be continuing the request.
         if !matches!(error, NetError::Busy(_)) {
             roll_back(cloud, requester, &mut created).await;
+        } else if !created.is_empty() {
+            return Err(Fault::incomplete(format!(
+                "The cell cannot finish this request now. At least the first {} items were created.",
+                created.len()
+            )));
         }
         let mut refusal = fault(error);
         if !created.is_empty() {

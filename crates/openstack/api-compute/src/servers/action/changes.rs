@@ -174,7 +174,11 @@ impl ActionContext<'_> {
             let reason = reason_for(self.caller, &Failure::from_details(error.reason, &error.details), "");
             match error.verdict {
                 Verdict::No => Fault::conflict(format!("The password of {} was not changed: {reason}", server.id)),
-                Verdict::NotNow | Verdict::Unknown => Fault::unavailable(reason),
+                Verdict::NotNow => Fault::unavailable(reason),
+                Verdict::Unknown => Fault::incomplete(format!(
+                    "It is not known whether the password of {} was changed: its host has not answered.",
+                    server.id
+                )),
             }
         })?;
         Ok(StatusCode::ACCEPTED.into_response())
