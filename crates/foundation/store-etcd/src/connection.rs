@@ -13,7 +13,6 @@ use std::time::Duration;
 use futures_util::future::select;
 use http::uri::{Scheme, Uri};
 use http::{Request, Response};
-use hyper::body::Incoming;
 use hyper::client::conn::http2::{Builder, SendRequest};
 use hyper::rt::{Read, Write};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
@@ -26,6 +25,7 @@ use tower_service::Service;
 use world::{BoxFuture, World};
 
 use crate::endpoint::Endpoint;
+use crate::transport::Transport;
 
 /// etcd treats more frequent pings as an attack and closes the connection.
 const KEEPALIVE_EVERY: Duration = Duration::from_secs(6);
@@ -55,9 +55,7 @@ pub(crate) fn is_unsent(status: &Status) -> bool {
 /// A connection. Cloning shares it.
 #[derive(Clone)]
 pub(crate) struct Connection {
-    sender: SendRequest<Body>,
-    endpoint: Endpoint,
-    abort: Arc<Notify>,
+    transport: Arc<dyn Transport>,
     /// The member's certificate (DER).
     certificate: Option<Arc<[u8]>>,
     /// The last epoch in which its [history](crate::history) was verified.
@@ -65,6 +63,10 @@ pub(crate) struct Connection {
 }
 
 impl Connection {
+    fn new(transport: Arc<dyn Transport>) -> Connection {
+        Connection { transport, certificate: None, epoch: Arc::default() }
+    }
+
     /// Connects to `endpoint`, for calls.
     pub(crate) async fn connect(world: &World, endpoint: &Endpoint) -> Result<Connection, Status> {
         Connection::open(world, endpoint, SILENCE_MAX).await
@@ -77,6 +79,9 @@ impl Connection {
 
     async fn open(world: &World, endpoint: &Endpoint, silence_max: Duration) -> Result<Connection, Status> {
         let failed = |why: &dyn Error| unsent(format!("cannot connect to {endpoint}: {}", chain(why)));
+        if let Some(dialer) = &endpoint.dialer {
+            return dialer.dial(endpoint.authority().host()).map(Connection::new).map_err(|error| failed(&error));
+        }
         let socket = TcpStream::connect(endpoint.address()).await.map_err(|error| failed(&error))?;
         tune(&socket, silence_max).map_err(|error| failed(&error))?;
         match endpoint.tls() {
@@ -108,7 +113,7 @@ impl Connection {
             // The calls on the connection receive its error.
             let _ended_or_cut = select(pin!(connection), pin!(aborted.notified())).await;
         });
-        Ok(Connection { sender, endpoint: endpoint.clone(), abort, certificate: None, epoch: Arc::default() })
+        Ok(Connection::new(Arc::new(Http2 { sender, endpoint: endpoint.clone(), abort })))
     }
 
     /// The certificate (DER) that the member presented.
@@ -118,38 +123,60 @@ impl Connection {
 
     /// Whether it has broken.
     pub(crate) fn is_closed(&self) -> bool {
-        self.sender.is_closed()
+        self.transport.is_closed()
     }
 
     /// Whether both are the same connection.
     pub(crate) fn is(&self, other: &Connection) -> bool {
-        Arc::ptr_eq(&self.abort, &other.abort)
+        Arc::ptr_eq(&self.transport, &other.transport)
     }
 
     /// Aborts the connection and all calls on it.
     pub(crate) fn abort(&self) {
-        self.abort.notify_one();
+        self.transport.abort();
     }
 }
 
 impl Service<Request<Body>> for Connection {
-    type Response = Response<Incoming>;
+    type Response = Response<Body>;
     type Error = Status;
-    type Future = BoxFuture<'static, Result<Response<Incoming>, Status>>;
+    type Future = BoxFuture<'static, Result<Response<Body>, Status>>;
 
     fn poll_ready(&mut self, _cx: &mut Context<'_>) -> Poll<Result<(), Status>> {
         Poll::Ready(Ok(()))
     }
 
-    fn call(&mut self, mut request: Request<Body>) -> Self::Future {
-        let (mut sender, endpoint) = (self.sender.clone(), self.endpoint.clone());
+    fn call(&mut self, request: Request<Body>) -> Self::Future {
+        Arc::clone(&self.transport).send(request)
+    }
+}
+
+/// The transport to a real member.
+struct Http2 {
+    sender: SendRequest<Body>,
+    endpoint: Endpoint,
+    abort: Arc<Notify>,
+}
+
+impl Transport for Http2 {
+    fn is_closed(&self) -> bool {
+        self.sender.is_closed()
+    }
+
+    fn abort(&self) {
+        self.abort.notify_one();
+    }
+
+    fn send(self: Arc<Self>, mut request: Request<Body>) -> BoxFuture<'static, Result<Response<Body>, Status>> {
         Box::pin(async move {
+            let mut sender = self.sender.clone();
+            let endpoint = &self.endpoint;
             let mut parts = std::mem::take(request.uri_mut()).into_parts();
             parts.scheme = Some(if endpoint.tls().is_some() { Scheme::HTTPS } else { Scheme::HTTP });
             parts.authority = Some(endpoint.authority().clone());
             *request.uri_mut() = Uri::from_parts(parts).map_err(|error| unsent(error.to_string()))?;
             let mut failed = match sender.try_send_request(request).await {
-                Ok(response) => return Ok(response),
+                Ok(response) => return Ok(response.map(Body::new)),
                 Err(failed) => failed,
             };
             let unused = failed.take_message().is_some();

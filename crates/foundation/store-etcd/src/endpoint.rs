@@ -10,12 +10,15 @@ use rustls::pki_types::ServerName;
 use tokio_rustls::TlsConnector;
 
 use crate::OpenError;
+use crate::transport::Dialer;
 
 /// A member's address.
 #[derive(Clone)]
 pub(crate) struct Endpoint {
     authority: Authority,
     tls: Option<(TlsConnector, ServerName<'static>)>,
+    /// `None`: TCP.
+    pub(crate) dialer: Option<Arc<dyn Dialer>>,
 }
 
 impl Endpoint {
@@ -39,7 +42,11 @@ impl Endpoint {
             }
             (Some(_) | None, _) => return Err(bad()),
         };
-        Ok(Endpoint { authority, tls })
+        Ok(Endpoint { authority, tls, dialer: None })
+    }
+
+    pub(crate) fn with_dialer(self, dialer: Option<Arc<dyn Dialer>>) -> Endpoint {
+        Endpoint { dialer, ..self }
     }
 
     /// Another member of the same cluster. `None` if `url` is invalid, or has another scheme.
@@ -47,7 +54,11 @@ impl Endpoint {
         let uri: Uri = url.parse().ok().filter(|uri: &Uri| uri.scheme_str() == Some(self.scheme()))?;
         let authority = uri.authority()?.clone();
         let name = ServerName::try_from(authority.host().trim_matches(['[', ']']).to_owned()).ok()?;
-        Some(Endpoint { authority, tls: self.tls().map(|(connector, _)| (connector, name)) })
+        Some(Endpoint {
+            authority,
+            tls: self.tls().map(|(connector, _)| (connector, name)),
+            dialer: self.dialer.clone(),
+        })
     }
 
     pub(crate) fn url(&self) -> String {

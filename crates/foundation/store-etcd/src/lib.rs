@@ -14,6 +14,7 @@
 //!   `wire`: etcd's messages. `history`: refuses an etcd that was set back.
 //! - [`users`]: permissions. `generation`: the generation of the cell. `inspect`, `probe`: the state of members.
 //! - [`admin`]: membership and maintenance. `lock`: one such change at a time. `discovery`: finds the current voters.
+//! - `transport`, [`model`]: the simulator's replacements for connections and for etcd.
 //!
 //! Not used: etcd's leases, locks and progress notifications. The port needs none of them.
 
@@ -36,6 +37,7 @@ mod layout;
 mod lock;
 mod member;
 mod merge;
+pub mod model;
 mod open;
 mod pacing;
 mod probe;
@@ -45,6 +47,7 @@ mod settings;
 mod snapshot;
 mod space;
 mod tls;
+mod transport;
 pub mod users;
 mod walk;
 mod watch;
@@ -59,8 +62,9 @@ pub use generation::{GenerationError, generation, raise};
 pub use history::HistoryBreak;
 pub use inspect::{MemberState, member_state, member_urls};
 pub use lock::Lock;
-pub use open::{EtcdStore, open};
+pub use open::{EtcdStore, open, open_with};
 pub use probe::MemberReport;
 pub use settings::{OpenError, Settings, User};
 pub use space::{CompactionError, EtcdSpace, MemberSpace};
 pub use tls::Tls;
+pub use transport::{Dialer, Transport};

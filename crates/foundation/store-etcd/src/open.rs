@@ -22,6 +22,7 @@ use crate::read::Reader;
 use crate::revision::{GENERATION_MAX, Generation};
 use crate::settings::{OpenError, Settings};
 use crate::tls::Tls;
+use crate::transport::Dialer;
 use crate::{snapshot, watch};
 
 /// A cell's store on etcd. Cloning shares its connections and its committer, which ends with the last clone.
@@ -37,6 +38,14 @@ pub struct EtcdStore {
 
 /// The client for the members in `settings`, and the cell's key names.
 pub(crate) fn cluster(world: &World, settings: Settings) -> Result<(Cluster, Keys), OpenError> {
+    create_client(world, settings, None)
+}
+
+fn create_client(
+    world: &World,
+    settings: Settings,
+    dialer: Option<Arc<dyn Dialer>>,
+) -> Result<(Cluster, Keys), OpenError> {
     if !settings.prefix.ends_with('/') {
         return Err(OpenError::Prefix(settings.prefix));
     }
@@ -48,7 +57,8 @@ pub(crate) fn cluster(world: &World, settings: Settings) -> Result<(Cluster, Key
     }
     let endpoints = |tls: Option<&Tls>| {
         let tls = tls.map(Tls::config).transpose()?;
-        settings.endpoints.iter().map(|text| Endpoint::parse(text, tls.as_ref())).collect::<Result<Vec<_>, _>>()
+        let parsed = settings.endpoints.iter().map(|text| Endpoint::parse(text, tls.as_ref()));
+        parsed.map(|endpoint| Ok(endpoint?.with_dialer(dialer.clone()))).collect::<Result<Vec<_>, OpenError>>()
     };
     let fallback = settings.tls.as_ref().and_then(Tls::fallback).map(Some);
     let by_identity = [settings.tls.as_ref()].into_iter().chain(fallback).map(endpoints).collect::<Result<_, _>>()?;
@@ -60,6 +70,13 @@ pub(crate) fn cluster(world: &World, settings: Settings) -> Result<(Cluster, Key
 pub fn open(world: &World, settings: Settings) -> Result<EtcdStore, OpenError> {
     let generation = Generation(settings.generation);
     let (cluster, keys) = cluster(world, settings)?;
+    Ok(over(world, cluster, keys, generation))
+}
+
+/// [`open()`], with the connections of `dialer`.
+pub fn open_with(world: &World, settings: Settings, dialer: Arc<dyn Dialer>) -> Result<EtcdStore, OpenError> {
+    let generation = Generation(settings.generation);
+    let (cluster, keys) = create_client(world, settings, Some(dialer))?;
     Ok(over(world, cluster, keys, generation))
 }
 

@@ -7,6 +7,7 @@
 //! States from the view are still compared one by one, as a defence against a faulty view. Only under load is the view
 //! trusted that a key is absent: those comparisons would limit the size of commits, and its watch detects every lost put.
 
+use planted::Bug;
 use store::Key;
 
 use super::facts::{Facts, KeyState, ViewState};
@@ -39,7 +40,8 @@ impl Streak {
     /// Removes the comparisons of `part` that an unchanged head implies. `view` is given only under load.
     pub(super) fn reduce(self, part: &mut Part, facts: &Facts, view: Option<ViewState<'_>>) {
         // Such a view has all writes of others, and the cache has every own write that it lacks.
-        let view = view.filter(|view| view.as_of >= self.first && facts.is_complete_after(view.as_of));
+        let view = view.filter(|view| view.as_of >= self.first || planted::is(Bug::TrustsLaggingView));
+        let view = view.filter(|view| facts.is_complete_after(view.as_of));
         let absence_of = |key: &Key| (view?.state_of)(key).filter(|state| *state == KeyState::Absent);
         let state_of = |key: &Key| facts.since(key, self.first).or_else(|| absence_of(key));
         part.comparisons.retain(|(key, comparison)| {
