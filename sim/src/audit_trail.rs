@@ -29,6 +29,8 @@ struct Trail {
     requests: u64,
     /// Whether the cell's format level has an audit log.
     is_enabled: bool,
+    /// Whether a commit can hold several transactions.
+    is_merging: bool,
     /// The requests that have tried to create each key. Undos can compete for one.
     attempts: BTreeMap<Key, BTreeSet<String>>,
     /// The keys whose creation an entry records.
@@ -63,6 +65,11 @@ impl AuditTrail {
         Recorder::new(world, witness, process, records::tables().collect(), usage::changes)
     }
 
+    /// Commits can hold several transactions from now on, as on etcd.
+    pub(crate) fn expect_merging(&self) {
+        self.0.lock().is_merging = true;
+    }
+
     /// Processes one durable commit.
     pub(crate) fn follow(&self, batch: &Batch) {
         let trail = &mut *self.0.lock();
@@ -85,7 +92,12 @@ impl AuditTrail {
         }
         for (key, _) in created() {
             let Some(requests) = trail.attempts.remove(key).filter(|_| trail.is_enabled) else { continue };
-            let count = entries.iter().filter(|entry| requests.contains(&entry.request_id)).count();
+            let of_requests = || entries.iter().filter(|entry| requests.contains(&entry.request_id));
+            let mut count = of_requests().count();
+            // Concurrent transactions of one request, such as an import, each add an entry to the merged commit.
+            if trail.is_merging && count > 1 {
+                count = of_requests().filter(|entry| creations(entry).contains(key)).count().max(1);
+            }
             // An entry names only the first operation of its commit.
             if count != 1 || !(is_in(key, Operation::TABLE) || trail.recorded.contains(key)) {
                 complaints.push(format!(

@@ -14,6 +14,7 @@ mod control;
 pub(crate) mod extension;
 mod faulty_driver;
 mod importing;
+mod latencies;
 mod layout;
 mod member;
 mod node;
@@ -27,7 +28,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use driver::StopCause;
-use driver_fake::{DriverCall, FakeMachine, Latency};
+use driver_fake::FakeMachine;
 use nodes::NodeSessions;
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
@@ -39,6 +40,8 @@ use crate::exec::{Exec, Process};
 use crate::net::{KEEPALIVE_NANOS, Net};
 use crate::rng::Rng;
 use crate::store::StoreDisk;
+use crate::store::etcd::SimEtcd;
+use crate::store::paths::PathCounts;
 use crate::store::unsure::Doubts;
 
 use bootstrap::IMAGE_BYTES;
@@ -90,6 +93,10 @@ struct ProcessTable {
     off: BTreeSet<Daemon>,
     /// Stale processes, whose names were taken over while they were unresponsive.
     strays: Vec<(Daemon, Process)>,
+    /// The control processes that have not finished their start.
+    starting: BTreeSet<Process>,
+    /// Whether the cell has its initial records.
+    is_seeded: bool,
     /// The API frontends.
     fronts: BTreeMap<Daemon, Control>,
     /// The node sessions of each coordinator.
@@ -133,6 +140,9 @@ pub struct Cell {
     pub blobs: ImageDirs,
     /// The store's disk.
     pub store: Arc<StoreDisk>,
+    /// The store of a cluster.
+    pub(crate) etcd: Option<Arc<SimEtcd>>,
+    pub(crate) paths: Arc<PathCounts>,
     /// Controls the fate of commits with an unknown outcome.
     pub doubts: Arc<Doubts>,
     /// The faults and checks of views.
@@ -149,34 +159,12 @@ pub struct Cell {
     exits: mpsc::UnboundedSender<Daemon>,
 }
 
-fn slow(machine: &FakeMachine) {
-    let latency = |least, most| Latency {
-        min: std::time::Duration::from_millis(least),
-        spread: std::time::Duration::from_millis(most - least),
-    };
-    machine.faults(|faults| {
-        faults.latency = BTreeMap::from([
-            (DriverCall::Find, latency(1, 50)),
-            (DriverCall::Network, latency(1, 10)),
-            (DriverCall::NoNetwork, latency(1, 10)),
-            (DriverCall::Prepare, latency(5, 80)),
-            (DriverCall::Start, latency(5, 150)),
-            (DriverCall::Stop, latency(5, 100)),
-            (DriverCall::Pause, latency(1, 10)),
-            (DriverCall::Absent, latency(5, 80)),
-            (DriverCall::Export, latency(5, 150)),
-            (DriverCall::Balancer, latency(5, 80)),
-            (DriverCall::NoBalancer, latency(1, 20)),
-        ]);
-    });
-}
-
 impl Cell {
     /// A cell in which nothing runs yet. Processes that exit by themselves are sent to the receiver.
     pub fn new(exec: &Exec, size: Size) -> (Arc<Cell>, mpsc::UnboundedReceiver<Daemon>) {
         let (outside_process, outside) = exec.process("outside", &SimDisk::new(exec.seed(), "outside"));
         let machine = FakeMachine::new(&outside);
-        slow(&machine);
+        latencies::apply(&machine);
         let scratch = Scratch::new(exec.seed());
         let exports = Arc::clone(&scratch);
         machine.export_with(Arc::new(move |path: &std::path::Path, content: Vec<u8>| {
@@ -193,12 +181,22 @@ impl Cell {
         });
         let (exits, exited) = mpsc::unbounded_channel();
         let first = size.control.players(pki::Role::Api).swap_remove(0);
+        let net = Net::new(exec, outside_process);
+        let store = StoreDisk::new(exec);
+        let doubts = Arc::default();
+        let etcd = (size.control == Shape::Cluster).then(|| {
+            store.audit_trail().expect_merging();
+            let store = Arc::clone(&store);
+            SimEtcd::new(exec, &net, &doubts, Box::new(move |batch| store.mirror(batch)))
+        });
         let cell = Cell {
-            net: Net::new(exec, outside_process),
+            net,
             scratch,
             blobs: ImageDirs::new(exec.seed(), (first, &sha256(IMAGE_BYTES).to_string(), IMAGE_BYTES), size.bucket),
-            store: StoreDisk::new(exec),
-            doubts: Arc::default(),
+            store,
+            etcd,
+            paths: Arc::default(),
+            doubts,
             views: views::Views::default(),
             start_times: StartTimes::default(),
             machines: Mutex::new(machines.collect()),
@@ -261,12 +259,8 @@ impl Cell {
     }
 
     pub(crate) fn nodes_of(&self, daemon: Daemon) -> Vec<String> {
-        match daemon {
-            Daemon::Agent(number) => self.machines.lock()[number].nodes.clone(),
-            Daemon::Store | Daemon::Api(_) | Daemon::Coordinator(_) | Daemon::Scheduler | Daemon::Liveness(_) => {
-                Vec::new()
-            }
-        }
+        let Daemon::Agent(number) = daemon else { return Vec::new() };
+        self.machines.lock()[number].nodes.clone()
     }
 
     /// Starts `daemon`, unless it runs, is permanently down, or has no power.
@@ -281,7 +275,12 @@ impl Cell {
         self.exec.note(&name, "start", "");
         let cell = Arc::clone(self);
         let (process, main): (Process, BoxFuture<'static, String>) = match daemon {
-            Daemon::Store | Daemon::Api(_) | Daemon::Coordinator(_) | Daemon::Scheduler | Daemon::Liveness(_) => {
+            Daemon::Store
+            | Daemon::Control(_)
+            | Daemon::Api(_)
+            | Daemon::Coordinator(_)
+            | Daemon::Scheduler
+            | Daemon::Liveness(_) => {
                 let disk = Arc::clone(
                     self.table.lock().disks.entry(daemon).or_insert_with(|| SimDisk::new(self.exec.seed(), &name)),
                 );
@@ -351,7 +350,7 @@ impl Cell {
         match daemon {
             Daemon::Store => self.store.crash(),
             Daemon::Agent(number) => self.disk(number).crash(),
-            Daemon::Api(_) | Daemon::Coordinator(_) | Daemon::Scheduler | Daemon::Liveness(_) => {}
+            Daemon::Control(_) | Daemon::Api(_) | Daemon::Coordinator(_) | Daemon::Scheduler | Daemon::Liveness(_) => {}
         }
         self.exec.drop_tasks(process);
         drop(handles);
@@ -472,6 +471,7 @@ impl Cell {
             Daemon::Agent(number) if self.disk(number).is_busy() => activities.push("log sync".into()),
             Daemon::Store
             | Daemon::Agent(_)
+            | Daemon::Control(_)
             | Daemon::Api(_)
             | Daemon::Coordinator(_)
             | Daemon::Scheduler
@@ -550,6 +550,7 @@ impl Cell {
         present.into_iter().for_each(|(daemon, process)| self.resume(daemon, process));
         self.net.heal();
         self.store.heal();
+        self.etcd.iter().for_each(|etcd| etcd.heal());
         self.doubts.heal();
         self.blobs.heal();
         self.machines.lock().iter().for_each(|machine| machine.disk.heal());
@@ -567,13 +568,13 @@ impl Cell {
         (!fronts.is_empty()).then(|| (*self.rng.lock().pick(&fronts)).clone())
     }
 
-    /// Control processes that are down, and nodes that are not connected to every coordinator.
+    /// Control processes that are down or starting, and nodes that are not connected to every coordinator.
     pub fn absent(&self) -> Vec<String> {
         let table = self.table.lock();
         let mut absent = Vec::new();
         let there = |daemon: &Daemon| !table.gone.contains(daemon);
         for daemon in self.size.control.processes().into_iter().filter(there) {
-            if !table.processes.contains_key(&daemon) {
+            if table.processes.get(&daemon).is_none_or(|process| table.starting.contains(process)) {
                 absent.push(format!("{daemon} does not run"));
             }
         }
@@ -623,6 +624,7 @@ impl Cell {
             return Answer::Down;
         };
         let process = control.process;
+        let view = Arc::clone(control.servers.view());
         let request = world::origin::scope(self.store.audit_trail().next_origin(), request(control));
         let (reply, answer) = tokio::sync::oneshot::channel();
         self.exec.spawn(process, Box::pin(async move { drop(reply.send(request.await)) }));
@@ -630,6 +632,7 @@ impl Cell {
             self.travel().await;
             return Answer::Broken;
         };
+        self.paths.note_answer(&view);
         self.travel().await;
         // The answer may have been lost with its sender.
         if !self.exec.is_alive(process) && self.rng.lock().chance(1, 2) {

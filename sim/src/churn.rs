@@ -59,6 +59,8 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const SETTLING: Duration = Duration::from_secs(30);
 /// Afterwards nothing may be written for this long: longer than the delay of any message.
 const IDLE: Duration = Duration::from_secs(4 * 24 * 3600);
+/// The same on etcd, where idle time is costly to simulate: each quiet watch reads the head every five seconds.
+const IDLE_ON_ETCD: Duration = Duration::from_secs(900);
 /// Within this time the scrub records the replicas from before the upgrade was finished. It needs two searches
 /// for a replica that the first one has replaced.
 const FIRST_SCRUB: Duration = Duration::from_secs(1260);
@@ -189,10 +191,11 @@ pub async fn run(
     await_expiry(&storm).await;
     world.sleep(FIRST_SCRUB).await;
     let before = cell.store.revision();
-    world.sleep(IDLE).await;
+    let idle = if cell.etcd.is_some() { IDLE_ON_ETCD } else { IDLE };
+    world.sleep(idle).await;
     let after = cell.store.revision();
     if before != after {
-        let text = format!("an idle cell wrote {} commits in {IDLE:?}", after.as_u64() - before.as_u64());
+        let text = format!("an idle cell wrote {} commits in {idle:?}", after.as_u64() - before.as_u64());
         storm.complain(text);
     }
     // All delayed messages have arrived, and must have changed nothing.

@@ -48,6 +48,9 @@ pub fn hunt(bug: Bug) -> Option<Detection> {
     if matches!(bug, Bug::ExpiresByWallClock | Bug::ScheduleStaysAhead | Bug::SweepRevocationsByWallClock) {
         return by_storm(bug, Scenario::Clocks, FEW.start..MORE.end);
     }
+    if matches!(bug, Bug::TrustsLaggingView | Bug::LoadRevivesDeleted) {
+        return by_storm(bug, Scenario::Merging, FEW.start..MORE.end);
+    }
     if let Some(found) = only_in(bug).and_then(single) {
         return Some(found);
     }

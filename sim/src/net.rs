@@ -63,7 +63,7 @@ struct NetState {
 pub struct Net {
     exec: Exec,
     /// The process of the network itself: messages in transit outlive their sender.
-    process: Process,
+    pub(crate) process: Process,
     inside: Mutex<NetState>,
     rng: Mutex<Rng>,
 }
@@ -190,7 +190,8 @@ impl Net {
         drop(state);
     }
 
-    fn delay(&self, from: &str, to: &str) -> u64 {
+    /// The nanoseconds that a message takes if it is sent now.
+    pub(crate) fn delay(&self, from: &str, to: &str) -> u64 {
         let is_lossless = self.inside.lock().is_lossless;
         let drawn = {
             let mut rng = self.rng.lock();

@@ -69,7 +69,7 @@ pub(crate) async fn request_undo(
 
 /// Requests the release of `entries` as the operator.
 pub(crate) async fn purge(cell: &Cell, entries: Vec<EntryId>) {
-    let answer = cell.ask(move |control| Box::pin(async move { control.releaser.purge(&entries).await })).await;
+    let answer = cell.ask(move |control| Box::pin(async move { control.releaser().await.purge(&entries).await })).await;
     cell.exec.note("operator", "purge", &format!("{answer:?}"));
 }
 

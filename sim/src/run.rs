@@ -20,6 +20,10 @@ pub enum Scenario {
     /// The same where each control role has processes of its own: two with the API, two coordinators, two liveness
     /// instances. Coordinators also die permanently or are partitioned, so that the other has to take over.
     Apart,
+    /// The same with three equal control processes on etcd, which fails too. Their views load slowly.
+    Cluster,
+    /// The etcd engine and loading views without a cell, under a load that reaches their shortcuts.
+    Merging,
     /// Deletion, expiry, pressure and undo race under the same faults.
     Undo,
     /// Wall clocks drift and jump, on running and on booting hosts, and the cell is off for over a year.
@@ -39,15 +43,17 @@ pub enum Scenario {
 
 impl Scenario {
     /// Those in which faults are drawn at random.
-    pub const STORMS: [Scenario; 2] = [Scenario::Churn, Scenario::Apart];
+    pub const STORMS: [Scenario; 3] = [Scenario::Churn, Scenario::Apart, Scenario::Cluster];
 
     /// All that must pass.
-    pub const ALL: [Scenario; 8] = [
+    pub const ALL: [Scenario; 10] = [
         Scenario::Clocks,
         Scenario::Forecast,
         Scenario::Outages,
         Scenario::Churn,
         Scenario::Apart,
+        Scenario::Cluster,
+        Scenario::Merging,
         Scenario::Undo,
         Scenario::LostLog,
         Scenario::Overload,
@@ -58,6 +64,8 @@ impl Scenario {
         match self {
             Scenario::Churn => "churn",
             Scenario::Apart => "apart",
+            Scenario::Cluster => "cluster",
+            Scenario::Merging => "merging",
             Scenario::Undo => "undo",
             Scenario::LostLog => "lost-log",
             Scenario::Clocks => "clocks",
@@ -77,7 +85,8 @@ impl Scenario {
                 let agents = 3 + (seed % 4) as usize;
                 return Size { control: Shape::Together, agents, nodes: 1, bucket: false, upgraded: true, large };
             }
-            Scenario::Churn | Scenario::LostLog => Shape::Together,
+            Scenario::Churn | Scenario::LostLog | Scenario::Merging => Shape::Together,
+            Scenario::Cluster => Shape::Cluster,
             Scenario::Overload | Scenario::Unprotected if seed.is_multiple_of(2) => Shape::Together,
             Scenario::Apart
             | Scenario::Undo
@@ -115,6 +124,8 @@ pub struct Report {
     pub counts: Counts,
     /// The activities that kills interrupted.
     pub interrupted: BTreeMap<String, u64>,
+    /// How often each [rare path](crate::store::paths) of the store was reached.
+    pub paths: BTreeMap<&'static str, u64>,
     /// The event log.
     pub lines: Vec<String>,
     /// Polls of tasks.
@@ -139,7 +150,8 @@ pub fn scenario(kind: Scenario, seed: u64, bug: Option<Bug>, echo: bool) -> Repo
     let again = std::sync::Arc::clone(&cell);
     let scenario = async move {
         match kind {
-            Scenario::Churn | Scenario::Apart => churn::run(again, exited, Workload::General).await,
+            Scenario::Merging => crate::merging::run(again).await,
+            Scenario::Churn | Scenario::Apart | Scenario::Cluster => churn::run(again, exited, Workload::General).await,
             Scenario::Undo => churn::run(again, exited, Workload::Undo).await,
             Scenario::Outages => crate::sweep::script::outages::random::run(again, exited).await,
             Scenario::Clocks => crate::clocks::run(again, exited).await,
@@ -162,6 +174,7 @@ pub fn scenario(kind: Scenario, seed: u64, bug: Option<Bug>, echo: bool) -> Repo
         complaints,
         counts,
         interrupted: cell.interrupted(),
+        paths: cell.paths.sum(),
         lines: exec.lines(),
         steps: exec.steps(),
         seconds: exec.now() / 1_000_000_000,

@@ -4,9 +4,13 @@
 //! answered only then. A crash keeps any prefix of the writes in progress; a write can be refused or slow, or its
 //! outcome be unknown to the engine, which then ends as it does on a real disk; and the disk can fail to be read.
 //!
-//! [`unsure`] simulates the faults between a client and a remote store.
+//! [`unsure`] simulates the faults between a client and a remote store. A cluster runs on `etcd` instead, whose commits are
+//! mirrored here for the same checks. `slow_load` prolongs the load of a view.
 
+pub(crate) mod etcd;
 mod operations;
+pub mod paths;
+pub(crate) mod slow_load;
 pub mod unsure;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -217,6 +221,33 @@ impl StoreDisk {
     pub fn stale(&self) -> Option<String> {
         self.inside.lock().epochs.first.clone()
     }
+
+    /// Records and checks a commit of etcd.
+    pub(crate) fn mirror(&self, batch: &Batch) {
+        self.inside.lock().apply(batch);
+        self.note(batch);
+    }
+
+    fn note(&self, batch: &Batch) {
+        let named = batch.events.iter().take(KEYS_NAMED_MAX).map(|event| {
+            let sign = if event.entry.is_some() { '+' } else { '-' };
+            format!("{sign}{}", event.key)
+        });
+        let mut text = format!("r{} ", batch.revision);
+        text.push_str(&named.collect::<Vec<_>>().join(" "));
+        if batch.events.len() > KEYS_NAMED_MAX {
+            text.push_str(&format!(" and {} more", batch.events.len() - KEYS_NAMED_MAX));
+        }
+        self.exec.note("store", "commit", &text);
+        let operations = batch.events.iter().filter(|event| event.key.to_text().starts_with(Operation::TABLE));
+        let operations = operations.filter_map(|event| Operation::decode_entry(event.entry.as_ref()?).ok());
+        for (operation, _) in operations {
+            if let Some(from) = &operation.taken_from {
+                let (to, epoch) = (&operation.owner, operation.epoch.as_u64());
+                self.exec.note("store", "taken over", &format!("{} from {from} by {to}, epoch {epoch}", operation.id));
+            }
+        }
+    }
 }
 
 impl DiskState {
@@ -287,7 +318,7 @@ impl Journal for SimJournal {
         };
         exec.sleep(self.process, at - exec.now()).await;
         self.disk.inside.lock().settle(exec.now());
-        group.batches().iter().for_each(|batch| self.note(batch));
+        group.batches().iter().for_each(|batch| self.disk.note(batch));
         let _the_far_side_does_not_fail = exec.reach(self.process, Boundary::CommitDurable, &tables).await;
         Ok(())
     }
@@ -334,31 +365,6 @@ impl SimJournal {
                 let kept = inside.rng.index(group.batches().len() + 1);
                 group.batches()[..kept].iter().for_each(|batch| inside.apply(batch));
                 AppendError::Unknown("simulated: the sync failed".into())
-            }
-        }
-    }
-
-    fn note(&self, batch: &Batch) {
-        let named = batch.events.iter().take(KEYS_NAMED_MAX).map(|event| {
-            let sign = if event.entry.is_some() { '+' } else { '-' };
-            format!("{sign}{}", event.key)
-        });
-        let mut text = format!("r{} ", batch.revision);
-        text.push_str(&named.collect::<Vec<_>>().join(" "));
-        if batch.events.len() > KEYS_NAMED_MAX {
-            text.push_str(&format!(" and {} more", batch.events.len() - KEYS_NAMED_MAX));
-        }
-        self.disk.exec.note("store", "commit", &text);
-        let operations = batch.events.iter().filter(|event| event.key.to_text().starts_with(Operation::TABLE));
-        let operations = operations.filter_map(|event| Operation::decode_entry(event.entry.as_ref()?).ok());
-        for (operation, _) in operations {
-            if let Some(from) = &operation.taken_from {
-                let (to, epoch) = (&operation.owner, operation.epoch.as_u64());
-                self.disk.exec.note(
-                    "store",
-                    "taken over",
-                    &format!("{} from {from} by {to}, epoch {epoch}", operation.id),
-                );
             }
         }
     }

@@ -1,6 +1,9 @@
 //! A control process: its roles over a store, as the binary puts them together.
+//!
+//! The order is that of the binary too: the API serves while the view loads, and all other roles wait for it.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use balancer_workflows::Balancers;
 use coordinator::{Coordinator, Options};
@@ -20,6 +23,7 @@ use servers::reports::GuestRecords;
 use servers::{AcceptError, ServerAction, Servers, workflow};
 use store::engine::Engine;
 use store::{Store, View};
+use store_etcd::EtcdStore;
 use store_remote::RemoteStore;
 use telemetry::metrics::Metrics;
 use telemetry::{Cx, Ring};
@@ -36,12 +40,15 @@ use super::views::Auditor;
 use super::web::ProcessWeb;
 use super::{Cell, Daemon, admission, bootstrap};
 use crate::exec::Process;
+use crate::store::slow_load::SlowLoad;
 use crate::store::unsure::LossyStore;
 
 /// Concurrent operations: few, so that they also wait for each other.
 const OPERATIONS_MAX: usize = 64;
 /// The same in a large cell: the product's default.
 const OPERATIONS_MAX_LARGE: usize = 1024;
+/// In a cluster, the longest delay of a slow page of the load.
+const PAGE_PAUSE_MAX: Duration = Duration::from_millis(300);
 
 /// The services behind the API, in a process that runs them.
 #[derive(Clone)]
@@ -64,10 +71,16 @@ pub struct Control {
     pub directory: Arc<Directory>,
     /// The spans of the process.
     pub ring: Arc<Ring>,
-    /// Purges entries of the recycle bin.
-    pub(crate) releaser: Releaser,
+    owners: dispatch::Owners,
     /// Imports the resources of another cloud.
     pub(super) importer: Arc<LazyImporter>,
+}
+
+impl Control {
+    /// Purges entries of the recycle bin. Like every service for operators, it waits for the load.
+    pub(crate) async fn releaser(&self) -> Releaser {
+        Releaser::new(&self.ring, &self.servers.view().complete().await, &self.owners, &Metrics::default())
+    }
 }
 
 /// Every workflow of the product.
@@ -106,10 +119,15 @@ pub(super) async fn run(cell: Arc<Cell>, daemon: Daemon, process: Process, world
         control.member.serving();
         return std::future::pending().await;
     }
+    cell.table.lock().starting.insert(process);
     if !shape.plays(daemon, Role::Store) {
+        let etcd = cell.etcd.as_ref().map(|etcd| etcd.open(process, &control.world, &cell.paths));
         let peers = Arc::clone(&control.member.peers);
-        let store: Arc<dyn Store> = Arc::new(RemoteStore::new(peers, Target::any(Role::Store), &control.ring));
-        return match control.roles(store, false, &server, first).await {
+        let store: Arc<dyn Store> = match etcd.clone() {
+            Some(etcd) => Arc::new(SlowLoad::new(&control.world, Arc::new(etcd), PAGE_PAUSE_MAX, &cell.paths)),
+            None => Arc::new(RemoteStore::new(peers, Target::any(Role::Store), &control.ring)),
+        };
+        return match control.roles(store, etcd, &server, first).await {
             Ok(()) => control.ends().await,
             Err(reason) => reason,
         };
@@ -121,11 +139,14 @@ pub(super) async fn run(cell: Arc<Cell>, daemon: Daemon, process: Process, world
     let (engine, committer) = Engine::new(core, journal);
     let (ended, end) = tokio::sync::oneshot::channel();
     control.world.spawn("store committer", async move { drop(ended.send(committer.run().await)) });
-    if let Err(reason) = control.roles(Arc::new(engine), true, &server, first).await {
-        return reason;
-    }
-    let (store, name) = (std::pin::pin!(end), std::pin::pin!(control.ends()));
-    let store = match futures_util::future::select(store, name).await {
+    // The store can fail during the start too, and a load would then retry for ever.
+    let roles = Box::pin(async {
+        match control.roles(Arc::new(engine), None, &server, first).await {
+            Ok(()) => control.ends().await,
+            Err(reason) => reason,
+        }
+    });
+    let store = match futures_util::future::select(end, roles).await {
         futures_util::future::Either::Left((end, _)) => end,
         futures_util::future::Either::Right((reason, _)) => return reason,
     };
@@ -166,30 +187,60 @@ impl ControlProcess {
         self.cell.size.control.plays(self.daemon, role)
     }
 
+    /// Opens the view, which has loaded nothing yet. `etcd` is the engine under `store`, if any.
+    fn open_view(&self, mut store: Arc<dyn Store>, etcd: Option<&EtcdStore>) -> Arc<View> {
+        let ControlProcess { cell, daemon, world, .. } = self;
+        match etcd {
+            // Its responses are lost below the engine.
+            Some(etcd) => etcd.set_tables(records::list_prefixes()),
+            None => store = Arc::new(LossyStore::new(store, &cell.doubts, &cell.exec, cell.outside_process)),
+        }
+        let recorder = cell.store.audit_trail().recorder(world, store, &daemon.to_string());
+        let guarded = store_format::Guard::new(Arc::clone(&recorder) as Arc<dyn Store>, records::required_format);
+        let view = View::opening(world, Arc::new(guarded), indexes());
+        if let Some(etcd) = etcd {
+            etcd.attach(&view);
+        }
+        recorder.attach(&view);
+        view
+    }
+
     async fn roles(
         &self,
         store: Arc<dyn Store>,
-        holds_it: bool,
+        etcd: Option<EtcdStore>,
         server: &Server,
         mut routes: Routes,
     ) -> Result<(), String> {
         let ControlProcess { cell, daemon, process, world, ring, member, .. } = self;
         let Member { peers, directory, .. } = member;
         let name = daemon.to_string();
-        if holds_it {
-            if cell.size.upgraded {
-                bootstrap::mark(world, &*store).await?;
-            }
+        if cell.size.upgraded && (self.plays(Role::Store) || etcd.is_some()) {
+            bootstrap::mark(world, &*store).await?;
+        }
+        if self.plays(Role::Store) {
             routes = routes.add_service(store_remote::service(world, cell.views.wrap(&cell.exec, &store)));
         }
-        let in_transit = cell.outside_process;
-        let store: Arc<dyn Store> = Arc::new(LossyStore::new(store, &cell.doubts, &cell.exec, in_transit));
-        let recorder = cell.store.audit_trail().recorder(world, store, &name);
-        let recorded = Arc::clone(&recorder) as Arc<dyn Store>;
-        let store: Arc<dyn Store> = Arc::new(store_format::Guard::new(recorded, records::required_format));
-        let view = View::open(world, Arc::clone(&store), indexes()).await.map_err(|error| error.to_string())?;
+        let view = self.open_view(store, etcd.as_ref());
+        let networks = Networks::new(world, Arc::clone(&view));
+        let signatures = signing::simulated::signatures(world, cell.size.control.identity(*daemon));
+        let (sessions, owners) = (NodeSessions::signed_by(&signatures.signer), owners(directory, &signatures.signer));
+        let settings = config::Settings::defaults();
+        settings.take(view.read(config::source::document).await.map_err(|error| error.to_string())?);
+        // Earlier than in the binary: the first image's file exists already, and would be collected without its record.
+        let is_new = !cell.table.lock().is_seeded;
+        if is_new && self.plays(Role::Api) {
+            let view = view.complete().await;
+            bootstrap::seed(world, &view, &networks).await?;
+            cell.table.lock().is_seeded = true;
+        }
+        let images = if self.plays(Role::Api) { Some(self.images(&view).await?) } else { None };
+        let api = images.map(|images| self.start_api(&view, images, &networks, &owners, &settings));
+        if let Some(api) = &api {
+            cell.register_frontend(*daemon, api.clone());
+        }
+
         let view = view.complete().await;
-        recorder.attach(&view);
         routes = routes.add_service(store_remote::views::service(&view));
         let mut local_scheduler = None;
         if self.plays(Role::Scheduler) {
@@ -203,8 +254,6 @@ impl ControlProcess {
             routes = routes.add_service(scheduler::service(&scheduler));
             local_scheduler = Some(scheduler as _);
         }
-        let signatures = signing::simulated::signatures(world, cell.size.control.identity(*daemon));
-        let (sessions, owners) = (NodeSessions::signed_by(&signatures.signer), owners(directory, &signatures.signer));
         if self.plays(Role::Coordinator) {
             let context = NodesContext {
                 world: world.clone(),
@@ -220,12 +269,7 @@ impl ControlProcess {
             routes = routes.add_service(balancer_workflows::stats_service(&sessions, peers));
             routes = routes.add_service(servers::firmware_state::service(world, &view, &vault()));
         }
-        let networks = Networks::new(world, Arc::clone(&view));
-        if self.plays(Role::Api) {
-            bootstrap::seed(world, &view, &networks).await?;
-        }
-        let images = if self.plays(Role::Api) { Some(self.images(&view).await?) } else { None };
-        if let Some(images) = &images {
+        if let Some(Control { images, .. }) = &api {
             routes = routes.add_service(servers::blobs::service(images, &view));
             routes = routes.add_service(servers::blobs::pack_service(images));
             routes = routes.add_service(images::exchange::service(images));
@@ -258,7 +302,6 @@ impl ControlProcess {
             let recorder = recording::Recorder::start(world, None, replay::subject_name, &records::REDACTOR);
             cell.table.lock().recorders.push(Arc::clone(&recorder));
             let options = Options { owner: name, concurrent, signatures, recorder: Some(recorder) };
-            let settings = config::Settings::defaults();
             let balancing =
                 balancer_workflows::Context::new(&sessions, directory, &settings, &context.picks, &context.vault);
             let coordinator =
@@ -287,28 +330,39 @@ impl ControlProcess {
             *cell.views.auditor.lock() = Some(auditor);
             cell.register_sessions(*daemon, *process, sessions);
         }
-        if let Some(images) = images {
-            let scheduler = servers::Scheduler { peers: Arc::clone(peers), target: Target::any(Role::Scheduler) };
-            let (admission, backlog) = admission::start(world, &view);
-            let servers = Servers::new(&view, &owners).scheduled_by(scheduler).bounded_by(&backlog);
-            let control = Control {
-                process: *process,
-                admission,
-                servers,
-                importer: LazyImporter::new(daemon.to_string(), peers),
-                releaser,
-                migrations: migration::Migrations::new(&view, &owners),
-                balancers: Balancers::new(&view, networks.picks(), &owners, vault()).connected(peers, directory),
-                volumes: volumes::Volumes::new(world, &view, &owners, Arc::new(servers::ServerRecords)),
-                images,
-                directory: Arc::clone(directory),
-                ring: Arc::clone(ring),
-            };
-            world.spawn("undos", control.clone().execute_undos());
-            cell.register_frontend(*daemon, control);
+        if let Some(api) = api {
+            world.spawn("undos", api.execute_undos());
         }
+        cell.table.lock().starting.remove(process);
         member.serving();
         Ok(())
+    }
+
+    fn start_api(
+        &self,
+        view: &Arc<View>,
+        images: Arc<Images>,
+        networks: &Networks,
+        owners: &dispatch::Owners,
+        settings: &Arc<config::Settings>,
+    ) -> Control {
+        let ControlProcess { daemon, process, world, ring, member: Member { peers, directory, .. }, .. } = self;
+        let scheduler = servers::Scheduler { peers: Arc::clone(peers), target: Target::any(Role::Scheduler) };
+        let (admission, backlog) = admission::start(world, view);
+        let servers = Servers::new(view, owners).scheduled_by(scheduler).bounded_by(&backlog);
+        Control {
+            process: *process,
+            admission,
+            servers,
+            importer: LazyImporter::new(daemon.to_string(), peers, settings),
+            owners: owners.clone(),
+            migrations: migration::Migrations::new(view, owners),
+            balancers: Balancers::new(view, networks.picks(), owners, vault()).connected(peers, directory),
+            volumes: volumes::Volumes::new(world, view, owners, Arc::new(servers::ServerRecords)),
+            images,
+            directory: Arc::clone(directory),
+            ring: Arc::clone(ring),
+        }
     }
 
     async fn images(&self, view: &Arc<View>) -> Result<Arc<Images>, String> {

@@ -16,12 +16,19 @@ use super::control::{Control, follow_configuration, vault};
 pub(super) struct LazyImporter {
     process: String,
     peers: Arc<dyn Peers>,
+    /// Read at the start of the process.
+    settings: Arc<config::Settings>,
     services: OnceLock<Services>,
 }
 
 impl LazyImporter {
-    pub(super) fn new(process: String, peers: &Arc<dyn Peers>) -> Arc<LazyImporter> {
-        Arc::new(LazyImporter { process, peers: Arc::clone(peers), services: OnceLock::new() })
+    pub(super) fn new(process: String, peers: &Arc<dyn Peers>, settings: &Arc<config::Settings>) -> Arc<LazyImporter> {
+        Arc::new(LazyImporter {
+            process,
+            peers: Arc::clone(peers),
+            settings: Arc::clone(settings),
+            services: OnceLock::new(),
+        })
     }
 }
 
@@ -50,8 +57,10 @@ impl Control {
         self.importer.services.get_or_init(|| {
             let world = self.ring.world();
             let view = self.servers.view();
-            let settings = config::Settings::defaults();
-            settings.take(view.try_complete().expect("the process has started").peek(config::source::document));
+            let settings = Arc::clone(&self.importer.settings);
+            if let Ok(document) = view.try_peek(config::source::document) {
+                settings.take(document);
+            }
             follow_configuration(world, view, &settings);
             let statuses = Statuses::new(&self.directory, &settings);
             statuses.follow(&self.ring, &self.importer.peers);

@@ -25,6 +25,8 @@ pub struct Size {
 pub enum Shape {
     /// One process has them all.
     Together,
+    /// Three processes have them all, over etcd.
+    Cluster,
     /// Each has processes of its own; all but one reach the store over the network.
     Apart {
         /// Processes with the API.
@@ -41,6 +43,8 @@ pub enum Shape {
 pub enum Daemon {
     /// The process that holds the store and, if the roles are together, everything else.
     Store,
+    /// A control process of a cluster.
+    Control(usize),
     /// A process with the API.
     Api(usize),
     /// A coordinator.
@@ -57,6 +61,7 @@ impl std::fmt::Display for Daemon {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Daemon::Store => f.write_str("store"),
+            Daemon::Control(number) => write!(f, "control{number}"),
             Daemon::Api(number) => write!(f, "api{number}"),
             Daemon::Coordinator(number) => write!(f, "coord{number}"),
             Daemon::Scheduler => f.write_str("scheduler"),
@@ -73,7 +78,7 @@ impl Daemon {
         match self {
             Daemon::Api(number) => number != 0,
             Daemon::Coordinator(_) | Daemon::Scheduler | Daemon::Liveness(_) => true,
-            Daemon::Store | Daemon::Agent(_) => false,
+            Daemon::Store | Daemon::Control(_) | Daemon::Agent(_) => false,
         }
     }
 }
@@ -83,6 +88,7 @@ impl Shape {
     pub(crate) fn processes(self) -> Vec<Daemon> {
         match self {
             Shape::Together => vec![Daemon::Store],
+            Shape::Cluster => (0..3).map(Daemon::Control).collect(),
             Shape::Apart { apis, coordinators, instances } => {
                 let others = (0..coordinators).map(Daemon::Coordinator).chain((0..apis).map(Daemon::Api));
                 let instances = (0..instances).map(Daemon::Liveness);
@@ -100,8 +106,10 @@ impl Shape {
     pub(crate) fn plays(self, daemon: Daemon, role: Role) -> bool {
         match (self, daemon) {
             (Shape::Together, Daemon::Store) => !matches!(role, Role::Agent | Role::Operator),
+            (Shape::Cluster, Daemon::Control(_)) => !matches!(role, Role::Store | Role::Agent | Role::Operator),
             (Shape::Together, Daemon::Api(_) | Daemon::Coordinator(_) | Daemon::Scheduler | Daemon::Liveness(_))
-            | (_, Daemon::Agent(_)) => false,
+            | (Shape::Cluster, _)
+            | (_, Daemon::Control(_) | Daemon::Agent(_)) => false,
             (Shape::Apart { .. }, Daemon::Store) => role == Role::Store,
             (Shape::Apart { .. }, Daemon::Api(_)) => role == Role::Api,
             (Shape::Apart { .. }, Daemon::Coordinator(_)) => role == Role::Coordinator,
@@ -127,7 +135,7 @@ impl Shape {
     /// The identity of a control process.
     pub(crate) fn identity(self, daemon: Daemon) -> Identity {
         let role = match (self, daemon) {
-            (Shape::Together, _) => Role::Control,
+            (Shape::Together | Shape::Cluster, _) | (_, Daemon::Control(_)) => Role::Control,
             (Shape::Apart { .. }, Daemon::Store) => Role::Store,
             (Shape::Apart { .. }, Daemon::Api(_)) => Role::Api,
             (Shape::Apart { .. }, Daemon::Coordinator(_)) => Role::Coordinator,

@@ -58,6 +58,10 @@ pub(super) fn join(
     let local = roles.contains(&Role::Liveness);
     let mut listing = Listing::new(own.clone(), roles.clone(), own.name.clone());
     listing.serving = false;
+    if roles.contains(&Role::Api) {
+        // Image services must agree on each other's machines, or each retains its own surplus replica.
+        listing.machine.clone_from(&own.name);
+    }
     let offer = SessionOptions {
         listing,
         watch,

@@ -13,6 +13,7 @@ use crate::cell::clocks;
 use crate::disk::DiskFault;
 use crate::net::faults::Quirk;
 use crate::rng::Rng;
+use crate::store::etcd::EtcdFault;
 use crate::store::unsure::Doubt;
 
 /// Operations of the driver that are made to fail.
@@ -58,8 +59,7 @@ pub(super) async fn run(storm: Arc<Storm>) {
     let mut rng = rng_for(&storm.cell, "faults");
     let control = storm.cell.size.control.processes();
     let agents: Vec<Daemon> = (0..storm.cell.size.agents).map(Daemon::Agent).collect();
-    let coordinators: Vec<Daemon> =
-        control.iter().filter(|daemon| matches!(daemon, Daemon::Coordinator(_))).copied().collect();
+    let coordinators = storm.cell.size.control.players(pki::Role::Coordinator);
     loop {
         let pause = rng.span_nanos(5_000, 1_200_000) * storm.stretch;
         storm.cell.exec.sleep(storm.cell.outside_process, pause).await;
@@ -68,7 +68,8 @@ pub(super) async fn run(storm: Arc<Storm>) {
         }
         if coordinators.len() > 1 && rng.chance(1, OF_COORDINATORS) {
             let daemon = *rng.pick(&coordinators);
-            if rng.chance(1, 3) {
+            // The loss of a whole control host leaves its image replicas to the operator.
+            if rng.chance(1, 3) && storm.cell.size.control.is_apart() {
                 lose(&storm, daemon)
             } else {
                 partition(&storm, &mut rng, daemon)
@@ -78,6 +79,13 @@ pub(super) async fn run(storm: Arc<Storm>) {
         let among = if rng.chance(1, 2) { &control } else { &agents };
         let daemon = *rng.pick(among);
         match rng.below(100) {
+            // In place of some kills, the store's disk, and wrong clocks, which would add idle weeks to the run.
+            30..40 | 53..58 | 94..96 if let Some(etcd) = &storm.cell.etcd => {
+                let fault = *rng.pick(&EtcdFault::ALL);
+                let client = rng.pick(&control).to_string();
+                etcd.inject(fault, &client, &mut rng);
+                storm.count(|counts| counts.faults += 1);
+            }
             0..40 => kill(&storm, &mut rng, daemon),
             40..44 => boot(&storm, &mut rng, agents.len()),
             44..53 => pause_one(&storm, &mut rng, daemon),

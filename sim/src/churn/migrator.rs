@@ -55,7 +55,7 @@ async fn ask(
         control.migrations.migrate_server(&cx, &caller, id, &new).await.map(|()| new.migration_type.as_str())
     };
     let changes = async |change: ServerChange| servers.change(&cx, &caller, id, &change).await.map(|_| change.name());
-    let open = servers.view().complete().await.peek(|reader| Migration::open(reader, server.id))?;
+    let open = servers.view().peek_or_fetch(|reader| Migration::open(reader, server.id)).await??;
     match (server.state, open.filter(|(open, _)| open.migration_type == MigrationType::Live), draw) {
         (_, Some((open, _)), 0..70) => {
             let request_flags = MigrationControl { abort: draw < 50, force: draw >= 50 };

@@ -72,7 +72,7 @@ async fn ask(
     };
     let (id, forced) = (target.id.to_string(), NewSnapshot { force: true, ..NewSnapshot::default() });
     let original = target.snapshot_of().or(target.backup_of()).map(|it| it.to_string()).unwrap_or_default();
-    let attachment = servers.view().complete().await.peek(|reader| reader.get::<Attachment>(&target.id))?;
+    let attachment = servers.view().peek_or_fetch(|reader| reader.get::<Attachment>(&target.id)).await??;
     match (target.resource_kind(), attachment, draw) {
         (kind, _, 90..) => Ok(control.volumes.delete_volume(&cx, &caller, (kind, &id)).await.map(|()| "delete")?),
         // The invariant could not distinguish a volume that was emptied on request from one that lost its content.

@@ -37,6 +37,11 @@ impl Doubts {
         *self.next.lock() = Some(doubt);
     }
 
+    /// Takes the fault, if there is one and the request `is_write`.
+    pub(super) fn take_if(&self, is_write: impl FnOnce() -> bool) -> Option<Doubt> {
+        self.next.lock().take_if(|_| is_write())
+    }
+
     /// Clears the fault.
     pub fn heal(&self) {
         *self.next.lock() = None;

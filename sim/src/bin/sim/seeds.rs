@@ -141,6 +141,7 @@ struct Total {
     seconds: u64,
     kills: u64,
     interrupted: BTreeMap<String, u64>,
+    paths: BTreeMap<&'static str, u64>,
 }
 
 impl Total {
@@ -149,6 +150,9 @@ impl Total {
         self.failed += u64::from(!report.complaints.is_empty());
         self.seconds += report.counts.healed_at.unwrap_or(report.seconds);
         self.kills += report.counts.kills;
+        for (path, count) in &report.paths {
+            *self.paths.entry(path).or_default() += count;
+        }
         for (kind, count) in &report.interrupted {
             *self.interrupted.entry(kind.clone()).or_default() += count;
         }
@@ -156,6 +160,10 @@ impl Total {
 
     fn print(&self, took: Duration) {
         let minutes = took.as_secs_f64() / 60.0;
+        println!("\n   times  path of the store");
+        for (path, count) in &self.paths {
+            println!("{count:>8}  {path}");
+        }
         println!("\n   kills  interrupted");
         for (kind, count) in &self.interrupted {
             println!("{count:>8}  {kind}");

@@ -163,7 +163,15 @@ pub(super) fn make_unreachable(cell: &Arc<Cell>, of: Option<&str>) {
     let is_meant = |who: &Daemon| match (who, &host) {
         (Daemon::Agent(number), Some(host)) => host.starts_with(&format!("n{number}-")),
         (Daemon::Agent(_), None) => of.is_none(),
-        (Daemon::Store | Daemon::Api(_) | Daemon::Coordinator(_) | Daemon::Scheduler | Daemon::Liveness(_), _) => false,
+        (
+            Daemon::Store
+            | Daemon::Control(_)
+            | Daemon::Api(_)
+            | Daemon::Coordinator(_)
+            | Daemon::Scheduler
+            | Daemon::Liveness(_),
+            _,
+        ) => false,
     };
     let agents: Vec<Daemon> = cell.daemons().into_iter().filter(is_meant).filter(|who| cell.kill(*who)).collect();
     let back = Arc::clone(cell);
