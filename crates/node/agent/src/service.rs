@@ -293,9 +293,7 @@ impl AgentService for Agent {
     async fn take_stock(&self, request: Request<TakeStockRequest>) -> Result<Response<TakeStockResponse>, Status> {
         let driver = &self.0.config.driver;
         let on_node = driver.hypervisor.inventory().await.map_err(driver_status)?;
-        let mut inventory = wire::inventory(on_node, |guest| {
-            self.0.described(guest).map(|spec| spec.assignment.parts.clone()).unwrap_or_default()
-        });
+        let mut inventory = wire::inventory(on_node, |guest| self.0.described(guest));
         for pool in request.into_inner().pools {
             let found = driver.storage.volumes_in(&pool).await;
             inventory.pools.push(wire::pool_inventory(pool, found));

@@ -1,10 +1,12 @@
 //! Conversions between wire messages and domain types, except for commands, which `agent_core` decodes.
 
+use std::sync::Arc;
+
 use agent_core::{Descriptions, GuestStatus, PowerState, RemoteUpdate, StatusReport};
 use bytes::Bytes;
-use driver::{ConsoleType, DriverError, FoundGuest, GroupId, GuestId, Inventory, ObservedState, VolumeId};
+use driver::{ConsoleType, DriverError, FoundGuest, GroupId, GuestId, GuestSpec, Inventory, ObservedState, VolumeId};
 use node_spec::message::{Result, all, bytes, decode_error, id};
-use node_spec::{GroupChange, GroupState, LocationUpdate, PartClaim, VersionedState};
+use node_spec::{GroupChange, GroupState, LocationUpdate, VersionedState};
 use prost::Message;
 use proto::agent::v1 as sent;
 use proto::coordinator::v1::NodePart;
@@ -50,15 +52,26 @@ pub(crate) fn part(part: driver::Part) -> NodePart {
     NodePart { name: part.name, resources: part.resources, traits: part.traits.into_iter().collect() }
 }
 
-pub(crate) fn inventory(inventory: Inventory, parts_of: impl Fn(GuestId) -> Vec<PartClaim>) -> sent::TakeStockResponse {
+pub(crate) fn inventory(
+    inventory: Inventory,
+    spec_of: impl Fn(GuestId) -> Option<Arc<GuestSpec>>,
+) -> sent::TakeStockResponse {
     let guest = |found: &FoundGuest| {
         let (state, run) = match found.observed {
             ObservedState::Running(run) => (sent::GuestState::Running, run.0),
             ObservedState::Paused(run) => (sent::GuestState::Paused, run.0),
             ObservedState::Stopped => (sent::GuestState::Stopped, 0),
         };
-        let parts = parts_of(found.guest).into_iter().map(Into::into).collect();
-        sent::InventoryGuest { guest: bytes(found.guest.as_uuid()), state: state.into(), run, parts }
+        let spec = spec_of(found.guest);
+        let parts = spec.iter().flat_map(|spec| spec.assignment.parts.clone()).map(Into::into).collect();
+        let has_unwritten_volumes = spec.is_some_and(|spec| spec.volumes.iter().any(|volume| volume.fresh));
+        sent::InventoryGuest {
+            guest: bytes(found.guest.as_uuid()),
+            state: state.into(),
+            run,
+            parts,
+            has_unwritten_volumes,
+        }
     };
     sent::TakeStockResponse {
         guests: inventory.guests.iter().map(guest).collect(),
