@@ -317,7 +317,7 @@ impl ControlProcess {
             releaser.start(&own_name, None);
             backup_schedule::start(ring, &view, &own_name, &owners);
             balancer_workflows::start(ring, &view, &balancing, &own_name, &owners);
-            servers::reconcile::start(&view, ring, peers, &sessions);
+            servers::reconcile::start(&view, Servers::new(&view, &owners), ring, peers, &sessions);
             servers::recovery::start(servers::recovery::Context {
                 own: own_name,
                 servers: Servers::new(&view, &owners),

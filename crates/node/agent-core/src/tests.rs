@@ -4,7 +4,7 @@ mod balancers;
 mod codec;
 mod driver_changes;
 mod groups;
-mod model;
+pub(crate) mod model;
 mod network_removal;
 mod nic_limits;
 mod recording;

@@ -577,7 +577,7 @@ fn start_coordinator(
         directory: Arc::clone(directory),
     };
     nodes::push::start(view, ring, peers, sessions, settings, servers::guest::documents_of, others);
-    servers::reconcile::start(view, ring, peers, sessions);
+    servers::reconcile::start(view, process.servers(), ring, peers, sessions);
     servers::recovery::start(servers::recovery::Context {
         own: process.base.plan.name.clone(),
         servers: process.servers(),

@@ -8,6 +8,7 @@
 //! | send | transfers disks and memory; the source logs that the guest has left | × | × | | |
 //! | adopt | the destination adopts the guest, or deletes it | × | × | | × |
 //! | resume | the source resumes, if the destination never will | × | × | | |
+//! | [`populate`] | writes the volumes that have no data yet | | | | × |
 //! | start | with its flavor, on its current node | | × | × | × |
 //! | roll back | with its previous flavor, if that has failed | | | × | |
 //! | [`commit`] | updates the records | × | × | × | × |
@@ -22,6 +23,7 @@ pub(crate) mod clear;
 mod commit;
 mod outcome;
 pub(crate) mod place;
+mod populate;
 mod precheck;
 mod receive;
 mod switch;

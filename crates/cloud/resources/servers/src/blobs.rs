@@ -189,7 +189,7 @@ fn needs_content(reader: &Reader<'_>, node: &str, is_wanted: &dyn Fn(&str) -> bo
         {
             return true;
         }
-        // A start populates the volumes that the failed start after a rollback has left without data.
+        // A power action populates the volumes of an import, and those that an earlier release has left without data.
         if ![BOOT, MIGRATE, POWER, UNDELETE].contains(&operation.kind.as_str()) {
             return false;
         }

@@ -22,7 +22,7 @@ use crate::server::{ImportStage, OutageStage, Server, VmState};
 use crate::step::{self, Context};
 use crate::volume::bus::needs_stopped_guest;
 
-/// The action that writes the volumes of an imported server that stays off. An unshelve leaves that to the first start.
+/// The action that writes the volumes of a server that stays off.
 pub(crate) const PREPARE: &str = "prepare";
 
 pub(crate) fn workflow(context: &Context) -> Workflow {

@@ -2,6 +2,7 @@
 //!
 //! - A server whose guest or root disk is missing, or whose host was removed, goes into error until they return.
 //! - A volume whose data is missing on its host gets a fault, so that its owner sees `error`. The fault ends if the data returns.
+//! - The volumes that a node has yet to write for a stopped server are written.
 //! - An unknown guest that the node no longer has is removed from its session.
 //! - In a cell that was restored from a backup, the records follow servers and volumes that migrated after that backup. The
 //!   evidence is that one node has the guest or the data, and the node on record does not. Claims on PCI devices and
@@ -13,6 +14,7 @@
 mod claims;
 mod follow;
 mod lost;
+mod unwritten;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -34,6 +36,7 @@ use volumes::{Attachment, VolumeRecord};
 use world::Mono;
 use world::ids::uuid::Uuid;
 
+use crate::accept::Servers;
 use crate::location::BY_NODE;
 
 /// The backoff before an unfinished comparison is retried. It doubles up to the maximum.
@@ -63,6 +66,7 @@ impl Pacer {
 
 struct Reconciler {
     view: CompleteView,
+    servers: Servers,
     ring: Arc<Ring>,
     peers: Arc<dyn Peers>,
     sessions: Arc<NodeSessions>,
@@ -86,10 +90,17 @@ struct Inventory {
 }
 
 /// Starts the reconciler of a coordinator.
-pub fn start(view: &CompleteView, ring: &Arc<Ring>, peers: &Arc<dyn Peers>, sessions: &Arc<NodeSessions>) {
+pub fn start(
+    view: &CompleteView,
+    servers: Servers,
+    ring: &Arc<Ring>,
+    peers: &Arc<dyn Peers>,
+    sessions: &Arc<NodeSessions>,
+) {
     ring.world().spawn("servers of removed nodes", lost::follow_removals(ring.world().clone(), view.clone()));
     let (view, peers, sessions) = (view.clone(), Arc::clone(peers), Arc::clone(sessions));
-    ring.world().spawn("inventory reconciler", Reconciler { view, ring: Arc::clone(ring), peers, sessions }.run());
+    ring.world()
+        .spawn("inventory reconciler", Reconciler { view, servers, ring: Arc::clone(ring), peers, sessions }.run());
 }
 
 impl Reconciler {

@@ -231,8 +231,15 @@ impl Rules for GuestAction {
     }
 
     fn erased_volumes(&self, context: &Context<'_>) -> Vec<VolumeLocation> {
-        // Fresh volumes are leftovers of an abandoned action, or of the build being undone.
-        let fresh = context.volumes().iter().filter(|volume| volume.fresh).map(Volume::location);
+        // An unshelve abandons an unreachable node, and another node then writes the same volumes in their pools. It
+        // attaches them with its placement epoch.
+        let may_be_abandoned = self.builds().is_none_or(|built| built.incoming_migration().is_some());
+        let placement_epoch =
+            context.spec.map(|spec| spec.placement_epoch).filter(|epoch| may_be_abandoned && *epoch > 0);
+        let may_be_in_use = |volume: &Volume| volume.pool.is_some() && Some(volume.attachment_epoch) == placement_epoch;
+        // Other fresh volumes are leftovers of an abandoned action, or of the build being undone.
+        let fresh =
+            context.volumes().iter().filter(|volume| volume.fresh && !may_be_in_use(volume)).map(Volume::location);
         let listed = if let Self::Destroy { volumes, .. } = self { volumes.as_slice() } else { &[] };
         fresh.chain(listed.iter().map(|volume| context.location(*volume))).collect()
     }
@@ -377,4 +384,29 @@ fn with_volumes(spec: &Arc<GuestSpec>, attached: &[Volume]) -> Arc<GuestSpec> {
     let new = spec.volumes.iter().filter(|volume| retained.iter().all(|old| old.id != volume.id));
     let volumes: Vec<Volume> = retained.iter().copied().chain(new).cloned().collect();
     if volumes == spec.volumes { Arc::clone(spec) } else { Arc::new(GuestSpec { volumes, ..(**spec).clone() }) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tests::model::{disk, spec};
+
+    #[test]
+    fn stale_copy_erases_a_pool_volume_only_by_name() {
+        let local = Volume { attachment_epoch: 5, ..disk(1, true) };
+        let shared = Volume { pool: Some("p".into()), attachment_epoch: 5, ..disk(2, true) };
+        let volumes = vec![local.clone(), shared.clone()];
+        let spec = Arc::new(GuestSpec { placement_epoch: 5, volumes, ..(*spec(11)).clone() });
+        let context = Context {
+            subject: Subject::Guest(spec.id),
+            spec: Some(&spec),
+            power_state: Stopped,
+            is_unknown_guest: false,
+            balancer: None,
+            removed_balancer: None,
+        };
+        let destroy = |volumes| GuestAction::Destroy { networks: Vec::new(), volumes, disks: Disposal::Erase };
+        assert_eq!(destroy(Vec::new()).erased_volumes(&context), [local.location()]);
+        assert_eq!(destroy(vec![shared.id]).erased_volumes(&context), [local.location(), shared.location()]);
+    }
 }

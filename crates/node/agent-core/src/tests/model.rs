@@ -30,7 +30,7 @@ pub(super) fn volume(number: u128) -> VolumeId {
 }
 
 /// Volume `number`, of 1 GiB.
-pub(super) fn disk(number: u128, fresh: bool) -> Volume {
+pub(crate) fn disk(number: u128, fresh: bool) -> Volume {
     Volume { fresh, ..Volume::minimal(volume(number), 1) }
 }
 
@@ -44,7 +44,7 @@ fn mac(number: u128) -> String {
 }
 
 /// Guest `number` on network `number / 10`.
-pub(super) fn spec(number: u128) -> Arc<GuestSpec> {
+pub(crate) fn spec(number: u128) -> Arc<GuestSpec> {
     Arc::new(GuestSpec {
         nics: vec![nic(number)],
         meta_data: "{}".into(),

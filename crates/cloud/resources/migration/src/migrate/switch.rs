@@ -25,7 +25,7 @@ use servers::step::{self, Context};
 use store::{Record, Txn};
 
 use super::outcome::{MigrationOutcome, StoredOutcome};
-use super::{MigrationRecords, clear, migrated_volumes, power};
+use super::{MigrationRecords, clear, migrated_volumes, populate, power};
 
 /// How often the source is polled for progress, and sent abort or force requests.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -109,6 +109,9 @@ impl Step<MigrateOperationState> for Start {
 
     async fn run(&self, cx: &StepCx, state: &mut MigrateOperationState) -> Result<Advance, StepError> {
         let records = MigrationRecords::read(cx).await?;
+        if let Some(written) = Box::pin(populate::write_volumes(&self.0, cx, &records, state)).await? {
+            return Ok(written);
+        }
         start(&self.0, cx, &records, state).await?;
         Ok(Advance::nothing())
     }
@@ -123,6 +126,9 @@ impl Step<MigrateOperationState> for RollBack {
 
     async fn run(&self, cx: &StepCx, state: &mut MigrateOperationState) -> Result<Advance, StepError> {
         let records = MigrationRecords::read(cx).await?;
+        if populate::has_failed(&records, state) {
+            return populate::discard_guest(&self.0, cx, &records, state).await;
+        }
         if state.from == state.to && state.start_failure().is_some() {
             return restore_stopped(&self.0, cx, &records, state).await;
         }

@@ -70,7 +70,8 @@ impl Reconciler {
         let placed = self.view.read_skipping_unreadable(|reader| PlacedServer::all_on(reader, node)).await?;
         let inventory = self.inventory(node).await?;
         let now = self.ring.world().wall();
-        let mut result = Ok(());
+        // First, so that an unwritten boot volume does not count as lost.
+        let mut result = self.write_volumes(node, &inventory).await;
         for found in placed {
             if let Some(next) = self.view.peek(|reader| correct(reader, &found.server, &inventory, now)) {
                 result = result.and(self.commit(|reader, txn| found.replace(reader, &next, txn)).await);
