@@ -318,9 +318,10 @@ impl ControlProcess {
             backup_schedule::start(ring, &view, &own_name, &owners);
             balancer_workflows::start(ring, &view, &balancing, &own_name, &owners);
             servers::reconcile::start(&view, Servers::new(&view, &owners), ring, peers, &sessions);
+            let scheduler = servers::Scheduler { peers: Arc::clone(peers), target: Target::any(Role::Scheduler) };
             servers::recovery::start(servers::recovery::Context {
                 own: own_name,
-                servers: Servers::new(&view, &owners),
+                servers: Servers::new(&view, &owners).scheduled_by(scheduler),
                 sessions: Arc::clone(&sessions),
                 ring: Arc::clone(ring),
             });

@@ -13,9 +13,7 @@ pub(crate) fn pending(cell: &Cell) -> Vec<String> {
     }
     let entries = cell.store.durable().range(&Server::all(), usize::MAX).entries;
     let servers = entries.iter().filter_map(|(_, entry)| Server::decode_entry(entry).ok());
-    // One whose placement has failed is reported, and awaits an unshelve.
-    let placed = servers.filter(|(server, _)| server.node.is_some());
     let down =
-        placed.filter(|(server, _)| server.outage_in(OutageStage::Down).is_some_and(|outage| outage.hold.is_none()));
+        servers.filter(|(server, _)| server.outage_in(OutageStage::Down).is_some_and(|outage| outage.hold.is_none()));
     down.map(|(server, _)| format!("{} is not restarted: {:?}", server.name, server.outage)).collect()
 }

@@ -126,15 +126,10 @@ fn servers_of_a_removed_host_are_rebuilt_or_deleted() {
     admin.delete(&format!("/compute/v2.1/servers/{deleted}")).is(204);
     until("status lists the server without a host", WITHIN, || {
         let first = hosts.try_operator("first", &["status"])?["problems"][0].to_string();
-        if first.contains(&format!("unshelve {rebuilt}")) { Ok(()) } else { Err(first) }
+        if first.contains(&format!("event list {rebuilt}")) { Ok(()) } else { Err(first) }
     });
     hosts.join("n2", &hosts.token("first", "agent"), "n2");
     hosts.agent("n2", "n2");
-    until("a host builds it", WITHIN, || {
-        admin.post(&format!("/compute/v2.1/servers/{rebuilt}/action"), &json!({ "unshelve": null }));
-        let status = admin.get(&format!("/compute/v2.1/servers/{rebuilt}")).text("/server/status");
-        if status == "ACTIVE" { Ok(()) } else { Err(status) }
-    });
     let repaired = admin.reaches(&rebuilt, "ACTIVE");
     assert_eq!(repaired["OS-EXT-SRV-ATTR:host"], "n2");
     assert_eq!(repaired["addresses"], lost["addresses"]);

@@ -34,7 +34,7 @@ pub const CHANGE: &str = "server.change";
 pub const SHELVE: &str = "server.shelve";
 /// Removes a server from its host, and resets its disks to a backup.
 pub const RESTORE: &str = "server.restore";
-/// Starts the placement of that server. Its subject is the id of the restore.
+/// Starts the placement of that server. Its subject is the id of the restore, or a random one for a repetition.
 pub const PLACE: &str = "server.place";
 /// Migrates or resizes a server.
 pub const MIGRATE: &str = "server.move";

@@ -38,6 +38,8 @@ pub(crate) fn settle(server: &mut Server) {
         server.is_off = server.state == VmState::Stopped;
         server.state = state;
     }
+    // A stopped server has only waited for a host.
+    server.outage.take_if(|it| it.stage == OutageStage::Down && it.desired == DesiredPower::Off && it.hold.is_none());
     let is_down = server.is_down();
     let Some(outage) = server.outage.as_deref_mut().filter(|_| !is_down) else { return };
     let is_automatic = outage.stage != OutageStage::Lost && outage.attempts > 0;
@@ -57,10 +59,10 @@ fn prior_state(server: &Server) -> Option<VmState> {
 }
 
 /// The outage of a server that has left its host for a repair or a rollback. It lasts until a host has built the guest.
-pub(crate) fn await_host(server: &Server, now: Wall) -> Box<Outage> {
+pub(crate) fn await_host(server: &Server, desired: DesiredPower, now: Wall) -> Box<Outage> {
     let since = server.outage_in(OutageStage::Lost).map_or(now, |outage| outage.since);
     let cause = "it has no host after its repair or rollback".into();
-    Box::new(Outage::new(OutageStage::Down, cause, DesiredPower::Running, since))
+    Box::new(Outage::new(OutageStage::Down, cause, desired, since))
 }
 
 /// Puts a server into error because its host lacks its guest or its root disk.

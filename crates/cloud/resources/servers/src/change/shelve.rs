@@ -13,13 +13,14 @@ use images::Image;
 use proto::agent::v1 as wire;
 use proto::agent::v1::perform_request::Action;
 use proto::compute::state::v1::ServerOperationState;
+use proto::release::Format;
 use store::{Record, Txn};
 
 use crate::fields::bytes;
 use crate::firmware_state::FirmwareStateRecord;
 use crate::operation::SHELVE;
 use crate::recycle::replaced::{self, ReplacedDisks};
-use crate::server::{Server, Task, VmState};
+use crate::server::{DesiredPower, Server, Task, VmState};
 use crate::step::{self, Context};
 
 /// Operations of the last transaction besides those for ports.
@@ -159,14 +160,18 @@ impl Step<ServerOperationState> for Release {
             placement::claim::release(reader, server.id.consumer(), &mut txn)?;
             // A restore continues after this step.
             let task = server.task.filter(|task| *task != Task::Shelving);
-            let returns = task == Some(Task::Rebuilding) && step::input(cx)?.runs;
+            let runs = step::input(cx)?.runs;
+            let desired = if runs { DesiredPower::Running } else { DesiredPower::Off };
+            // The previous release would start a stopped server that has an outage.
+            let returns =
+                task == Some(Task::Rebuilding) && (runs || store_format::mark::has_format(reader, Format::V5));
             let shelved = Server {
                 state: VmState::Shelved,
                 task,
                 node: None,
                 run: 0,
                 rescue: None,
-                outage: returns.then(|| crate::outage::await_host(&server, now)),
+                outage: returns.then(|| crate::outage::await_host(&server, desired, now)),
                 updated: now,
                 ..server.clone()
             };

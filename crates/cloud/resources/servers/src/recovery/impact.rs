@@ -84,7 +84,7 @@ fn describe_outage(reader: &Reader<'_>, server: &Server, down: &DownNodes) -> Op
     let id = server.id;
     let since = Some(outage.since);
     let Some(node) = server.node.as_deref() else {
-        let fix = format!("Fix the error in its event list, and run `openstack server unshelve {id}`");
+        let fix = format!("Its placement is repeated. Fix the error in `openstack server event list {id}`");
         return server.task.is_none().then(|| describe(server, since, outage.cause.to_string(), fix));
     };
     if outage.stage == OutageStage::Lost {

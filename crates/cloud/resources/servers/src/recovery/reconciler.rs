@@ -18,6 +18,7 @@ use volumes::{Attachment, VolumeRecord};
 use world::Mono;
 use world::origin::{Actor, ActorType, Origin};
 
+use super::hostless::PlacementRequest;
 use super::rules::{self, PowerRequest};
 use super::schedule::{Candidate, NextStep, Schedule};
 use crate::accept::Servers;
@@ -139,6 +140,8 @@ impl Context {
             OutageStage::Lost => return None,
             _ if rules::is_busy(reader, server) => NextStep::Wait,
             OutageStage::Restarted => NextStep::Forget,
+            // It completes the tenant's request, so the restart policy does not apply.
+            OutageStage::Down if server.state == VmState::Shelved => NextStep::Place,
             OutageStage::Down if rules::find_blocker(reader, server, &|node| self.is_connected(node)).is_some() => {
                 NextStep::Wait
             }
@@ -152,7 +155,7 @@ impl Context {
         let policy = RestartPolicy::of(&server.metadata);
         Some(Candidate {
             id: server.id,
-            node: server.node.clone()?,
+            node: server.node.clone().unwrap_or_default(),
             step,
             policy,
             crashes: outage.crashes,
@@ -208,6 +211,8 @@ impl Context {
             if due <= now {
                 if one.candidate.step == NextStep::Start {
                     schedule.record_start(&one.candidate.node, now);
+                } else if one.candidate.step == NextStep::Place {
+                    schedule.postpone(one.candidate.id, now);
                 }
                 commits.push(self.execute(one));
             }
@@ -253,6 +258,10 @@ impl Context {
         let cx = Cx::root(&self.ring, Some(outage.request.as_str().into()), world.now() + COMMIT_TIMEOUT)
             .about(server.id.as_uuid());
         server.outage = Some(outage);
+        if candidate.step == NextStep::Place {
+            let request = PlacementRequest { server, revision, is_connected: &|node| self.is_connected(node) };
+            return world::origin::scope(Arc::new(origin), Box::pin(request.submit(&cx, &self.servers))).await;
+        }
         let request = PowerRequest { server, revision, action };
         let begun = self.servers.decide(&cx, |reader, txn| request.begin(&cx, &self.servers, reader, txn));
         world::origin::scope(Arc::new(origin), begun).await

@@ -17,6 +17,9 @@ const CRASH_BACKOFF_MAX: Duration = Duration::from_secs(300);
 const RETRY_BACKOFF_MIN: Duration = Duration::from_secs(2);
 /// Short, because it delays the start once the storage or the network has returned.
 const RETRY_BACKOFF_MAX: Duration = Duration::from_secs(15);
+const PLACEMENT_BACKOFF_MIN: Duration = Duration::from_secs(5);
+/// Long, because an attempt may write whole volumes before it fails.
+const PLACEMENT_BACKOFF_MAX: Duration = Duration::from_secs(300);
 
 /// The next step for a server with an outage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,6 +27,8 @@ pub(super) enum NextStep {
     /// None, until its operation has ended or its blocker is gone.
     Wait,
     Start,
+    /// It has no host.
+    Place,
     /// It was paused before its outage.
     Pause,
     /// Removes the outage of a server that runs again.
@@ -34,6 +39,7 @@ pub(super) enum NextStep {
 #[derive(Clone, Debug)]
 pub(super) struct Candidate {
     pub(super) id: ServerId,
+    /// Empty if it has none.
     pub(super) node: String,
     pub(super) step: NextStep,
     pub(super) policy: RestartPolicy,
@@ -47,6 +53,9 @@ impl Candidate {
     fn backoff(&self) -> Duration {
         let double = |min: Duration, times: u32| min.saturating_mul(2_u32.saturating_pow(times));
         match (self.attempts, self.crashes) {
+            (attempts, _) if self.step == NextStep::Place => {
+                double(PLACEMENT_BACKOFF_MIN, attempts).min(PLACEMENT_BACKOFF_MAX)
+            }
             (0, 0 | 1) => Duration::ZERO,
             (0, crashes) => double(CRASH_BACKOFF_MIN, crashes - 2).min(CRASH_BACKOFF_MAX),
             (attempts, _) => double(RETRY_BACKOFF_MIN, attempts - 1).min(RETRY_BACKOFF_MAX),
@@ -94,13 +103,20 @@ impl Schedule {
         self.started.insert(node.to_owned(), now);
     }
 
+    /// Begins the backoff of a server again. A search that finds no host leaves no trace in its record.
+    pub(super) fn postpone(&mut self, id: ServerId, now: Mono) {
+        if let Some(timer) = self.timers.get_mut(&id) {
+            timer.since = now;
+        }
+    }
+
     /// When the next step of a server is due. `interval` separates the starts of a node.
     pub(super) fn due(&self, id: ServerId, interval: Duration) -> Option<Mono> {
         let Timer { candidate, since } = self.timers.get(&id)?;
         let wait = match candidate.step {
             NextStep::Wait => return None,
             NextStep::Forget => return Some(*since + STABLE_AFTER),
-            NextStep::Pause => return Some(*since + candidate.backoff()),
+            NextStep::Pause | NextStep::Place => return Some(*since + candidate.backoff()),
             // The order applies to the first start after a host's boot.
             NextStep::Start if candidate.attempts > 0 || candidate.crashes > 0 => candidate.backoff(),
             NextStep::Start if candidate.awaits_earlier => ORDER_WAIT_MAX.max(candidate.policy.delay),
