@@ -12,7 +12,9 @@ use world::ids::uuid::Uuid;
 const DESTROYING: [&str; 6] =
     ["server.boot", "server.delete", "server.erase", "server.restore", "server.shelve", "server.undelete"];
 /// The workflows that erase volumes other than their subject.
-const ERASING: [&str; 2] = ["server.erase", "server.restore"];
+const ERASING: [&str; 3] = ["server.change", "server.erase", "server.restore"];
+/// The workflows that copy the volumes which they replace.
+const REPLACING: [&str; 2] = ["server.change", "server.restore"];
 /// The workflows that place a load balancer on a node.
 const PLACING: [&str; 2] = ["balancer.apply", "balancer.failover"];
 
@@ -39,7 +41,9 @@ pub(crate) fn covers_step(operation: &OperationClaims, request: &PerformRequest)
         Action::Grow(grow) => is_subject(operation, &grow.volume),
         Action::Upload(upload) => covers(&upload.volume),
         Action::Copy(copy) => {
-            covers(&copy.from) && copy.volume.as_ref().is_some_and(|to| is_subject(operation, &to.id))
+            let replaces = REPLACING.contains(&operation.kind.as_str());
+            let may_write = |id: &[u8]| is_subject(operation, id) || (replaces && covers(id));
+            covers(&copy.from) && copy.volume.as_ref().is_some_and(|to| may_write(&to.id))
         }
         Action::CaptureVolume(capture) => covers(&capture.volume),
         Action::BackUpVolume(job) => is_subject(operation, target) && covers(&job.volume),

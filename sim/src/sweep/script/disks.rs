@@ -9,6 +9,7 @@ use images::{Change, ContainerFormat, DiskFormat, Project};
 use node_spec::VolumeId;
 use parking_lot::Mutex;
 use placement::quota;
+use recycle_bin::{BinEntry, EntryKind};
 use servers::{AcceptError, NewAttachment, Server, VolumeRequest, VolumeSource};
 use store::Record;
 use volumes::{Attachment, Phase, ResourceKind, VolumeRecord, VolumeType, VolumeTypeId};
@@ -354,4 +355,9 @@ pub(super) fn has_expected_result(cell: &Cell, ask: VolumeAction) -> bool {
         VolumeAction::Retype => volume.is_some_and(|volume| volume.volume_type.is_some()),
         VolumeAction::Delete => volume.is_none(),
     }
+}
+
+/// The number of volumes in the recycle bin.
+pub(super) fn count_deleted(cell: &Cell) -> usize {
+    all::<BinEntry>(cell).iter().filter(|entry| entry.id.kind == EntryKind::Volume).count()
 }

@@ -1,8 +1,10 @@
 //! Other cases, with a server whose root disk is in a pool, and whose flavors have ephemeral and swap disks.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use config::{ChangeRequest, Scope, Slot, keys};
+use driver_fake::{DriverCall, Latency};
 use parking_lot::Mutex;
 use servers::{Flavor, Server};
 use store::{Record, Txn};
@@ -12,6 +14,8 @@ use super::create::create;
 use super::{Change, delete, disks};
 use crate::cell::{Cell, FLAVOR, LARGER};
 use crate::churn::Oracle;
+
+const SLOW_COPY: Latency = Latency { min: Duration::from_secs(4), spread: Duration::ZERO };
 
 /// A case with such a server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -24,13 +28,21 @@ pub enum RootDiskCase {
     Resize,
     /// It is rebuilt.
     Rebuild,
+    /// It is deleted while its rebuild copies the root disk for the recycle bin.
+    DeleteDuringRebuild,
     /// It is evacuated from a fenced host.
     Fence,
 }
 
 impl RootDiskCase {
-    pub(super) const ALL: [RootDiskCase; 5] =
-        [RootDiskCase::Boot, RootDiskCase::Delete, RootDiskCase::Resize, RootDiskCase::Rebuild, RootDiskCase::Fence];
+    pub(super) const ALL: [RootDiskCase; 6] = [
+        RootDiskCase::Boot,
+        RootDiskCase::Delete,
+        RootDiskCase::Resize,
+        RootDiskCase::Rebuild,
+        RootDiskCase::DeleteDuringRebuild,
+        RootDiskCase::Fence,
+    ];
 
     pub(super) const fn name(self) -> &'static str {
         match self {
@@ -38,13 +50,14 @@ impl RootDiskCase {
             RootDiskCase::Delete => "pool-root-delete",
             RootDiskCase::Resize => "pool-root-resize",
             RootDiskCase::Rebuild => "pool-root-rebuild",
+            RootDiskCase::DeleteDuringRebuild => "pool-root-delete-during-rebuild",
             RootDiskCase::Fence => "pool-root-fence",
         }
     }
 
     const fn change(self) -> Option<Change> {
         match self {
-            RootDiskCase::Boot | RootDiskCase::Delete => None,
+            RootDiskCase::Boot | RootDiskCase::Delete | RootDiskCase::DeleteDuringRebuild => None,
             RootDiskCase::Resize => Some(Change::Resize),
             RootDiskCase::Rebuild => Some(Change::Rebuild),
             RootDiskCase::Fence => Some(Change::Fence),
@@ -73,6 +86,7 @@ impl RootDiskCase {
         match self.change() {
             Some(change) => change.prepare(cell, oracle).await,
             None if self == RootDiskCase::Delete => create(cell, oracle, "it").await,
+            None if self == RootDiskCase::DeleteDuringRebuild => Change::Rebuild.prepare(cell, oracle).await,
             None => {}
         }
     }
@@ -81,6 +95,12 @@ impl RootDiskCase {
         match self.change() {
             Some(change) => change.execute(cell, oracle).await,
             None if self == RootDiskCase::Delete => delete(cell, oracle).await,
+            None if self == RootDiskCase::DeleteDuringRebuild => {
+                cell.machine.faults(|faults| faults.latency.extend([(DriverCall::Copy, SLOW_COPY)]));
+                Change::Rebuild.execute(cell, oracle).await;
+                cell.outside.sleep(SLOW_COPY.min / 2).await;
+                delete(cell, oracle).await;
+            }
             None => create(cell, oracle, "it").await,
         }
     }
@@ -91,7 +111,12 @@ impl RootDiskCase {
         let roots = disks::all::<VolumeRecord>(cell).into_iter().filter(VolumeRecord::is_server_disk);
         let roots: Vec<_> = roots.map(|root| (root.node, root.gib)).collect();
         let has_disks = servers.iter().all(|server| server.flavor.local_disks.len() == 2);
-        let is_expected = roots == expected && has_disks && servers.is_empty() == (self == RootDiskCase::Delete);
+        let is_deleted = matches!(self, RootDiskCase::Delete | RootDiskCase::DeleteDuringRebuild);
+        let retained = disks::count_deleted(cell);
+        if retained != usize::from(self == RootDiskCase::Rebuild) {
+            return Some(format!("the recycle bin has {retained} volumes"));
+        }
+        let is_expected = roots == expected && has_disks && servers.is_empty() == is_deleted;
         let missed = (!is_expected).then(|| format!("the root disks are {roots:?}, and the servers {expected:?}"));
         missed.or_else(|| self.change()?.missed(cell))
     }

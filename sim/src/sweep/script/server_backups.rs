@@ -149,6 +149,7 @@ impl ServerBackupCase {
             Self::DeleteServer | Self::DeleteDuringSnapshot => copies == if is_active(IMAGE) { 2 } else { 0 },
             Self::RollBack => {
                 attached == 2
+                    && disks::count_deleted(cell) == 2
                     && disks::all::<Server>(cell)
                         .iter()
                         .any(|it| it.content.image == EARLIER && it.state == VmState::Active)

@@ -77,6 +77,13 @@ impl Servers {
         input: &ServerOperation,
     ) -> Result<AssignedOperation, AcceptError> {
         let mut request = OperationRequest::new(kind, server.id, input);
+        request.related.extend(input.replaced_volumes.iter().map(|replaced| replaced.copy.clone()));
+        if kind == crate::operation::CHANGE
+            && let Some(root) = input.replaced_volumes.first()
+        {
+            request.version = crate::operation::CHANGE_RETAINING_ROOT;
+            request.related.push(root.volume.clone());
+        }
         if kind == crate::operation::RESTORE {
             // The verification takes as long as the backup is large.
             request.budget = dispatch::FOREVER;

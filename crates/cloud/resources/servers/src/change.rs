@@ -7,6 +7,7 @@
 //! already replaced the disk.
 
 pub(crate) mod accept;
+mod replaced_volumes;
 pub(crate) mod restore;
 mod restore_request;
 pub(crate) mod shelve;
@@ -24,7 +25,7 @@ use volumes::{Origin, VolumeRecord, qos};
 
 use crate::change::accept::root_volume;
 use crate::migration::{Migration, MigrationStage};
-use crate::operation::CHANGE;
+use crate::operation::{CHANGE, CHANGE_RETAINING_ROOT};
 use crate::power::ActionConclusion;
 use crate::recycle::replaced::ReplacedDisks;
 use crate::server::{Content, Fault, Server, Task, VmState};
@@ -37,6 +38,19 @@ pub(crate) fn workflow(context: &Context) -> Workflow {
         .step(RollBack(context.clone()))
         .step(RecordState)
         .build(ChangeConclusion)
+}
+
+/// The rebuild of a server whose root volume enters the recycle bin.
+pub(crate) fn retaining_workflow(context: &Context) -> Workflow {
+    Workflow::builder(CHANGE, CHANGE_RETAINING_ROOT)
+        .undoable(shelve::Stop(context.clone()))
+        .step(restore::Confirm)
+        .undoable(replaced_volumes::RetainRootVolume(context.clone()))
+        .step(Change(context.clone()))
+        .no_return()
+        .step(RollBack(context.clone()))
+        .step(RecordState)
+        .build(RetainingConclusion)
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -165,6 +179,8 @@ impl Step<ServerOperationState> for Change {
             CommandOutcome::Refused(reason)
                 if matches!(kind, ChangeKind::Rebuild | ChangeKind::Rescue | ChangeKind::Unrescue) =>
             {
+                // The response to an earlier stop would hide a rollback that fails.
+                state.guest_state = GuestState::Unspecified as u32;
                 (state.last_error, state.last_cause) = reason.into_fields()
             }
             CommandOutcome::Done(_) | CommandOutcome::Refused(_) | CommandOutcome::Unreachable(_) => {
@@ -250,20 +266,26 @@ impl Step<ServerOperationState> for RecordState {
     }
 }
 
+/// The entry of the local disks that a failing rebuild may have replaced.
+async fn retain_unconfirmed(cx: &StepCx) -> Result<Txn, StepError> {
+    // A deletion or a timeout ends a rebuild without its node's response.
+    if cx.maybe_sent
+        && step::input(cx)?.retention_seconds > 0
+        && let Some((server, _)) = step::server(cx).await?
+        && let Some(disks) = ReplacedDisks::of_operation(cx, &server)?
+    {
+        return cx.view.read(|reader| disks.record_unconfirmed(cx, reader)).await?;
+    }
+    Ok(Txn::new())
+}
+
 struct ChangeConclusion;
 
 #[async_trait]
 impl Conclusion<ServerOperationState> for ChangeConclusion {
     async fn failing(&self, cx: &StepCx, state: &mut ServerOperationState, reason: &Failure) -> Result<Txn, StepError> {
         let mut txn = ActionConclusion.failing(cx, state, reason).await?;
-        // A deletion or a timeout ends a rebuild without its node's response.
-        if cx.maybe_sent
-            && step::input(cx)?.retention_seconds > 0
-            && let Some((server, _)) = step::server(cx).await?
-            && let Some(disks) = ReplacedDisks::of_operation(cx, &server)?
-        {
-            txn.merge(cx.view.read(|reader| disks.record_unconfirmed(cx, reader)).await??);
-        }
+        txn.merge(retain_unconfirmed(cx).await?);
         Ok(txn)
     }
 
@@ -276,5 +298,29 @@ impl Conclusion<ServerOperationState> for ChangeConclusion {
     ) -> Result<Txn, StepError> {
         let failed = step::last_error(state).map(Outcome::Failed);
         step::finish_action(cx, failed.as_ref().unwrap_or(outcome), times).await
+    }
+}
+
+struct RetainingConclusion;
+
+#[async_trait]
+impl Conclusion<ServerOperationState> for RetainingConclusion {
+    async fn failing(&self, cx: &StepCx, state: &mut ServerOperationState, _: &Failure) -> Result<Txn, StepError> {
+        // The rebuild itself follows the copy.
+        if state.retained_volumes == 0 { Ok(Txn::new()) } else { retain_unconfirmed(cx).await }
+    }
+
+    async fn ended(
+        &self,
+        cx: &StepCx,
+        state: &ServerOperationState,
+        outcome: &Outcome,
+        times: &[StepTime],
+    ) -> Result<Txn, StepError> {
+        match outcome {
+            Outcome::Succeeded => ChangeConclusion.ended(cx, state, outcome, times).await,
+            // The undo of the stop has started the guest again.
+            Outcome::Failed(_) => shelve::ShelveConclusion.ended(cx, state, outcome, times).await,
+        }
     }
 }

@@ -56,6 +56,8 @@ pub(crate) const BOOT_WITH_HINTS: u32 = 3;
 pub(crate) const BOOT_WITH_VOLUMES: u32 = 4;
 /// The version of boots with more volumes than one commit adds, or from a backup with a manifest.
 pub(crate) const BOOT_ADDING_VOLUMES: u32 = 5;
+/// The version of rebuilds that first put the root volume into the recycle bin.
+pub(crate) const CHANGE_RETAINING_ROOT: u32 = 2;
 
 /// The number of the step that claims a server's capacity and ports. Further volumes are added before it.
 pub fn claim_step(operation: &coordinator::record::Operation) -> usize {

@@ -14,6 +14,7 @@ pub fn all(context: &Context) -> Vec<Workflow> {
         power::workflow,
         power::snapshot::workflow,
         change::workflow,
+        change::retaining_workflow,
         change::shelve::workflow,
         change::restore::workflow,
     ];

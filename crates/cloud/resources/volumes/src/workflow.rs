@@ -13,6 +13,7 @@ pub mod forget;
 pub mod migrate;
 mod reimage;
 pub mod relocate;
+pub mod replaced;
 mod restore;
 mod retype;
 mod revert;

@@ -178,6 +178,9 @@ kind = RESTORE;
 }
 (server.task, server.updated) = (Some(task), cx.world().wall());
             txn.replace(server.key(), revision, server.encode());
+            if task == Task::Rebuilding {
+                super::replaced_volumes::plan(cx.world(), reader, &server, &mut input)?;
+            }
             self.new_operation(cx, reader, &server, kind, &input)?.begin(cx, txn);
             note_action(cx, caller, &server, name, txn);
             Ok(Server { content: content.unwrap_or(server.content), ..server })

@@ -19,7 +19,7 @@ use volumes::server_backup::reset_to_backup;
 use volumes::workflow::step::has_good_replica;
 use volumes::{VolumeId, VolumeRecord};
 
-use super::shelve;
+use super::{replaced_volumes, shelve};
 use crate::backup_manifest::BackupManifest;
 use crate::fields::{bytes, uuid};
 use crate::firmware_state;
@@ -104,8 +104,8 @@ impl Step<ServerOperationState> for Verify {
     }
 }
 
-/// Journals the point of no return before any command erases data.
-struct Confirm;
+/// Journals the stop before any command copies or erases data.
+pub(super) struct Confirm;
 
 #[async_trait]
 impl Step<ServerOperationState> for Confirm {
@@ -139,7 +139,7 @@ impl Step<ServerOperationState> for ConfirmResize {
     }
 }
 
-/// Erases one volume in each round.
+/// Retains or erases one volume in each round.
 struct ResetVolumes(Context);
 
 #[async_trait]
@@ -148,18 +148,15 @@ impl Step<ServerOperationState> for ResetVolumes {
     const EFFECT: Effect = Effect::Call;
 
     async fn run(&self, cx: &StepCx, state: &mut ServerOperationState) -> Result<Advance, StepError> {
+        if let Some(retained) = Box::pin(replaced_volumes::retain_next(&self.0, cx, state)).await? {
+            return Ok(retained);
+        }
         let position = state.reset_volumes as usize;
         let Some(VolumeReset { id, source }) = cx.view.read(|reader| find_reset(cx, reader, position)).await?? else {
             return Ok(Advance::nothing());
         };
-        let found = cx.view.read(|reader| {
-            if coordinator::record::running(reader, &id.to_string()).is_some() {
-                return Err(StepError::Retry { reason: format!("the volume {id} is busy").into(), unknown: true });
-            }
-            Ok(reader.get::<VolumeRecord>(&id)?)
-        });
-        if let Some((volume, _)) = found.await??
-            && let Some(node) = self.find_eraser(cx, &volume).await?
+        if let Some((volume, _)) = step::disks::read_idle(cx, id).await?
+            && let Some(node) = step::disks::find_data_node(&self.0, cx, &volume).await?
         {
             let erase = Action::Erase(wire::Erase { pool: volume.pool.unwrap_or_default() });
             dispatch::send(&self.0.sessions, cx, &node, id, erase).await?.done_or_retry()?;
@@ -171,18 +168,6 @@ impl Step<ServerOperationState> for ResetVolumes {
         let txn = reset.await??;
         state.reset_volumes += 1;
         Ok(Advance::Again(txn))
-    }
-}
-
-impl ResetVolumes {
-    /// The node that erases the data of `volume`; `None` if it has none.
-    async fn find_eraser(&self, cx: &StepCx, volume: &VolumeRecord) -> Result<Option<String>, StepError> {
-        let Some(node) = &volume.node else { return Ok(None) };
-        if dispatch::is_member(cx, node).await? {
-            return Ok(Some(node.clone()));
-        }
-        let Some(pool) = &volume.pool else { return Ok(None) };
-        step::disks::find_pool_node(&self.0, cx, pool).await.map(Some)
     }
 }
 

@@ -117,7 +117,7 @@ impl<'a> Retention<'a> {
         Ok(Some(retention))
     }
 
-    pub(super) fn create_entry(&self, reader: &Reader<'_>, deletion: Deletion<'_>) -> BinEntry {
+    pub(crate) fn create_entry(&self, reader: &Reader<'_>, deletion: Deletion<'_>) -> BinEntry {
         let mut entry = BinEntry::new(self.cx.cx.world(), reader, deletion, self.duration);
         // A step's origin is its operation.
         entry.deleter.clone_from(&self.deleter);

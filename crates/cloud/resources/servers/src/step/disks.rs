@@ -7,7 +7,7 @@ use proto::agent::v1::Build;
 use store::{DecodeError, Reader, Record, Revision, Txn};
 use volumes::allocation::{self, AllocationError, KeySource};
 use volumes::workflow::forget;
-use volumes::{Attachment, Phase, VolumeRecord, export, refund};
+use volumes::{Attachment, Phase, VolumeId, VolumeRecord, export, refund};
 
 use super::{Context, attached};
 use crate::fields::bytes;
@@ -113,6 +113,31 @@ pub fn preferred_host(reader: &Reader<'_>, id: ServerId) -> Result<Option<String
         }
     }
     Ok(None)
+}
+
+/// The record of a volume. The step is retried while that has an operation.
+pub(crate) async fn read_idle(cx: &StepCx, id: VolumeId) -> Result<Option<(VolumeRecord, Revision)>, StepError> {
+    let found = cx.view.read(|reader| {
+        if coordinator::record::running(reader, &id.to_string()).is_some() {
+            return Err(StepError::Retry { reason: format!("the volume {id} is busy").into(), unknown: true });
+        }
+        Ok(reader.get::<VolumeRecord>(&id)?)
+    });
+    found.await?
+}
+
+/// The node that copies or erases the data of `volume`; `None` if it has none.
+pub(crate) async fn find_data_node(
+    context: &Context,
+    cx: &StepCx,
+    volume: &VolumeRecord,
+) -> Result<Option<String>, StepError> {
+    let Some(node) = &volume.node else { return Ok(None) };
+    if dispatch::is_member(cx, node).await? {
+        return Ok(Some(node.clone()));
+    }
+    let Some(pool) = &volume.pool else { return Ok(None) };
+    find_pool_node(context, cx, pool).await.map(Some)
 }
 
 /// A connected node that reaches `pool`.
