@@ -2,6 +2,7 @@
 
 mod clones;
 mod fencing;
+mod recovery;
 mod root_disks;
 
 use std::path::Path;

@@ -26,16 +26,6 @@ static NEXT_NUMBER: AtomicU64 = AtomicU64::new(block::CORRUPT + 1);
 /// The fsyncs that all guests have reported.
 pub(super) static FSYNCS: AtomicU64 = AtomicU64::new(0);
 
-/// A guest's system call has failed.
-#[derive(Debug)]
-pub(super) struct GuestIoError(String);
-
-impl std::fmt::Display for GuestIoError {
-    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        formatter.write_str(&self.0)
-    }
-}
-
 /// The write of a new block.
 pub(super) struct BlockWrite {
     slot: usize,
@@ -145,7 +135,7 @@ impl GuestSession {
         self.has_restarted |= self.boot_id != boot_id;
         self.boot_id = boot_id.to_owned();
         let Some(numbers) = result.strip_prefix("ok ") else {
-            bail!(GuestIoError(format!("the guest reports for `{commands:.80}` on disk {serial}: {result}")));
+            bail!("the guest reports for `{commands:.80}` on disk {serial}: {result}");
         };
         Ok(numbers.split_whitespace().map(str::parse).collect::<Result<_, _>>()?)
     }

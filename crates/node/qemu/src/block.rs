@@ -19,8 +19,8 @@ use tokio::sync::broadcast::error::RecvError;
 use crate::backing::{self, Backing};
 use crate::commands::{
     AddFd, AddFdToSet, BackupPerf, BlockJobCancel, BlockResize, BlockdevAdd, BlockdevBackup, BlockdevDel,
-    BlockdevReopen, DeviceAdd, DeviceDel, HumanMonitorCommand, ObjectAdd, ObjectDel, PciDeviceInfo, QueryBlock,
-    QueryBlockJobs, QueryFdsets, QueryNamedBlockNodes, QueryPci, RemoveFd, Yank,
+    BlockdevReopen, DeviceAdd, DeviceDel, HumanMonitorCommand, ObjectAdd, ObjectDel, PciDeviceInfo, QomSetString,
+    QueryBlock, QueryBlockJobs, QueryFdsets, QueryNamedBlockNodes, QueryNodeStats, QueryPci, RemoveFd, Yank,
 };
 use crate::drive::{Drive, Filters, KEY, RbdImage, Source};
 use crate::error::{Context, Result, qmp_error};
@@ -86,7 +86,9 @@ impl Running {
         let cannot = |error| qmp_error("cannot query the guest's disks", error);
         let disks = self.execute(QueryBlock).await.map_err(cannot)?;
         let mut inserted = disks.into_iter().filter_map(|disk| disk.inserted);
-        let Some(disk) = inserted.find(|node| node.node_name == drive.top()) else { return Ok(AttachState::Detached) };
+        let Some(disk) = inserted.find(|node| [drive.top(), drive.broken()].contains(&node.node_name)) else {
+            return Ok(AttachState::Detached);
+        };
         if self.nodes().await.map_err(cannot)?.contains(&drive.broken()) {
             return Ok(AttachState::ForceDetached);
         }
@@ -257,10 +259,34 @@ impl Running {
             let _may_be_ignored = self.execute(DeviceDel { id: &drive.device() }).await;
             return Ok(());
         }
-        self.execute(BlockdevReopen { options: [drive.top_over(&drive.broken())] }).await.map_err(cannot)?;
+        if self.attached_nodes().await?.contains(&drive.top()) {
+            self.execute(BlockdevReopen { options: [drive.top_over(&drive.broken())] }).await.map_err(cannot)?;
+        } else {
+            // `bypass_detached_volumes` has left it without a user.
+            let _may_not_be_there = self.execute(BlockdevDel { node_name: &drive.top() }).await;
+        }
         self.remove(drive, &drive.data()).await?;
         // The guest OS may release it at any later time.
         let _may_be_ignored = self.execute(DeviceDel { id: &drive.device() }).await;
+        Ok(())
+    }
+
+    /// Lets a guest continue that a force-detached volume has paused, by switching the disk itself to the failing node.
+    /// That has no sectors, so the device rejects the write, which does not pause.
+    ///
+    /// The top node of a fenced volume cannot be redirected, because a reopen flushes. This switch needs a paused guest,
+    /// and a single caller: its repetition would abort QEMU.
+    pub async fn bypass_detached_volumes(&self) -> Result<(), CommandError> {
+        let nodes = self.nodes().await?;
+        for disk in self.execute(QueryBlock).await? {
+            if let Some(path) = &disk.qdev
+                && let Some(drive) = Drive::of_path(path)
+                && nodes.contains(&drive.broken())
+                && disk.inserted.is_some_and(|node| node.node_name == drive.top())
+            {
+                self.execute(QomSetString { path, property: "drive", value: &drive.broken() }).await?;
+            }
+        }
         Ok(())
     }
 
@@ -324,7 +350,8 @@ impl Running {
 
     /// The names of all block nodes.
     pub async fn nodes(&self) -> Result<BTreeSet<String>, CommandError> {
-        let all = self.execute(QueryNamedBlockNodes { flat: true }).await?;
+        // `query-named-block-nodes` reads from each RBD image, and fails if one is fenced.
+        let all = self.execute(QueryNodeStats { query_nodes: true }).await?;
         Ok(all.into_iter().map(|node| node.node_name).collect())
     }
 

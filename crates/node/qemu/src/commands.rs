@@ -84,6 +84,7 @@ commands! {
     "netdev_del" NetdevDel<'a> { id: &'a str } -> Empty;
     "qom-list" QomList<'a> { path: &'a str } -> Vec<ObjectPropertyInfo>;
     "qom-get" QomGetString<'a> { path: &'a str, property: &'a str } -> String;
+    "qom-set" QomSetString<'a> { path: &'a str, property: &'a str, value: &'a str } -> Empty;
     "qom-get" QomGetStrings<'a> { path: &'a str, property: &'a str } -> Vec<String>;
     "qom-get" QomGetFeatureWords<'a> { path: &'a str, property: &'a str } -> Vec<FeatureWord>;
     "query-cpu-model-expansion" QueryCpuModelExpansion<'a> { r#type: &'a str, model: CpuModel<'a> } -> CpuExpansion;

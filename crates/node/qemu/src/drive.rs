@@ -18,8 +18,8 @@ const INPUT_OUTPUT_ERROR: i32 = 5;
 
 /// The NBD export name of a volume.
 pub const EXPORT_NAME: &str = "volume";
-/// The option of a writable disk device whose data is in a file. By default only `ENOSPC` pauses a guest, but a file system
-/// that is sized by a quota returns `EDQUOT`. Ceph and NBD disks keep the default, because they are fenced by errors.
+/// The option of every writable disk device. By default only `ENOSPC` pauses a guest, but a file system that is sized by a
+/// quota returns `EDQUOT`. It cannot depend on the backend, which changes during the life of the device.
 pub const PAUSE_ON_WRITE_ERROR: &str = ",werror=stop";
 /// Seconds that a guest waits for the node that exports its volume before its disk fails: a host may be unreachable for
 /// a day. A start waits less.
@@ -104,6 +104,11 @@ impl Drive {
         name.strip_prefix(DEVICE)?.parse().ok().map(Drive)
     }
 
+    /// The volume of the device with this id or QOM path.
+    pub(crate) fn of_path(path: &str) -> Option<Drive> {
+        path.split('/').find_map(Drive::of_device)
+    }
+
     /// The block node that the disk refers to.
     pub fn top(self) -> String {
         self.node("top")
@@ -177,6 +182,8 @@ impl Drive {
                 json!({
                     "driver": "rbd", "node-name": file, "pool": pool, "image": image, "conf": conf,
                     "user": user, "key-secret": KEY, "discard": "unmap",
+                    // The cache of librbd reports a lost write to one flush only, and a paused guest repeats that flush.
+                    "cache": {"direct": true},
                 }),
                 json!({"driver": "raw", "node-name": data, "file": file, "discard": "unmap"}),
             ],

@@ -17,7 +17,7 @@ use qemu::tools::Tools;
 use world::World;
 
 /// The clusters of these tests have the same address.
-static ONE_CLUSTER: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
+pub(super) static ONE_CLUSTER: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
 const MIB: u64 = 1 << 20;
 
 /// An image of 1 MiB, in which every byte is 7.

@@ -13,7 +13,7 @@ use serde_json::json;
 
 use super::tenant::{Skip, Tenant};
 use crate::integrity::api::wait_for;
-use crate::integrity::checker::{BlockWrite, GuestIoError};
+use crate::integrity::checker::BlockWrite;
 use crate::integrity::disk::Disk;
 use crate::integrity::file_faults::{Effect, FileFault};
 use crate::integrity::site::{Backend, find_qemus};
@@ -146,17 +146,8 @@ impl Tenant<'_> {
         let placement = self.locate(disk)?;
         let uses_root = placement.backend == Backend::Ceph;
         let disk = Arc::clone(if uses_root { &self.guest.root } else { disk });
-        let mut result = self.write_under_fault(&disk, errno);
-        // A device retains its error policy if its volume migrates from Ceph or from another node while it is attached.
-        if !uses_root && !placement.is_remote && result.as_ref().is_err_and(anyhow::Error::is::<GuestIoError>) {
-            self.while_detached(&disk, |_| Ok(()))?;
-            result = self.write_under_fault(&disk, errno);
-        }
-        let has_hit = match result {
-            // Only a remote volume may pass the error to the guest. Other disks pause it until the write succeeds.
-            Err(error) if placement.is_remote && error.is::<GuestIoError>() => true,
-            result => result?,
-        };
+        // The guest is paused until the write succeeds.
+        let has_hit = self.write_under_fault(&disk, errno)?;
         let location = if uses_root { "root" } else { placement.describe() };
         self.count_hit(has_hit, &format!("{} in a guest's write: {location}", name_error(errno)), &disk)
     }

@@ -158,6 +158,9 @@ impl Guests {
             self.reports.lock().report_stall(guest, running.run, Stall::Disk, why);
         }
         if is_stalled && self.storage.ensure_free_space(RESUME_FREE_BYTES).unwrap_or(false) {
+            if let Err(error) = running.bypass_detached_volumes().await {
+                tracing::warn!(%guest, ?error, "a force-detached volume may pause its guest again");
+            }
             let _retried_soon = running.resume().await;
         }
         is_stalled.then_some(now)

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use driver::hardware::{Bus, ScsiModel};
 use driver::{DriverError, GuestId, GuestSpec, ImageSource, Volume, VolumeId, VolumeLocation};
-use qemu::{AttachOptions, AttachState, Drive, PAUSE_ON_WRITE_ERROR, Result, Running, VolumeData, refused};
+use qemu::{AttachOptions, AttachState, Drive, PAUSE_ON_WRITE_ERROR, Result, Running, refused};
 use world::blocking;
 
 use crate::guest::controllers::{self, PortRequest};
@@ -197,7 +197,7 @@ impl Guests {
         let plugged = async {
             let disk_io = if backend.is_on_nfs() { Some(NFS_IO) } else { self.io.disk_io(&recorded) };
             let is_read_only = self.storage.layout.is_read_only(volume);
-            if matches!(data, VolumeData::File(_) | VolumeData::Layers(..)) && !is_read_only {
+            if !is_read_only {
                 disk.push_str(PAUSE_ON_WRITE_ERROR);
             }
             running

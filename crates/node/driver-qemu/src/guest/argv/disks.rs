@@ -38,7 +38,7 @@ pub(super) fn disks(plan: &Plan<'_>, recorded: &mut HardwareRecord, line: &mut C
                 Bus::Scsi => drive.scsi_options(),
                 Bus::Ide | Bus::Sata | Bus::Usb => drive.short_serial_options(),
             };
-            buses.attach(bus, Medium::Disk, &format!("{options}{boot}{}", error_option(at.0, at.1)), recorded, line);
+            buses.attach(bus, Medium::Disk, &format!("{options}{boot}{}", error_option(at.0)), recorded, line);
         }
     } else {
         root(plan, recorded, &mut buses, line);

@@ -53,9 +53,8 @@ pub(super) fn boot_option(volume: &Volume) -> String {
 }
 
 /// The option with a volume's response to failed writes.
-pub(super) fn error_option(volume: &Volume, stored: &VolumeBackend) -> &'static str {
-    let is_file = matches!(stored, VolumeBackend::File(_) | VolumeBackend::Layers(..));
-    if is_file && !volume.is_read_only { PAUSE_ON_WRITE_ERROR } else { "" }
+pub(super) fn error_option(volume: &Volume) -> &'static str {
+    if volume.is_read_only { "" } else { PAUSE_ON_WRITE_ERROR }
 }
 
 /// Its volumes, each with its backend, key descriptor and fd set.
@@ -114,7 +113,7 @@ pub(super) fn volume(
             Some(port) => controllers::format_disk(drive, *port),
             None => scsi::disk(recorded, volume.id),
         };
-        return line.pair("-device", disk + &boot_option(volume) + error_option(volume, stored));
+        return line.pair("-device", disk + &boot_option(volume) + error_option(volume));
     }
     // Passthrough devices get their slots after the volumes, and need those of the root bus.
     let avoids_root_bus = recorded.has_expansion_bridges && !plan.passthrough.is_empty();
@@ -123,5 +122,5 @@ pub(super) fn volume(
         true => drive.disk(&recorded.root_volume_address(volume.id)),
         false => drive.disk(&recorded.volume_address(volume.id, &reserved)),
     };
-    line.pair("-device", disk + &boot_option(volume) + &recorded.volume_thread() + error_option(volume, stored));
+    line.pair("-device", disk + &boot_option(volume) + &recorded.volume_thread() + error_option(volume));
 }
