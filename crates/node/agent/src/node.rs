@@ -46,6 +46,8 @@ pub struct Node {
     pub(crate) commands: CommandVerifier,
     /// The incarnation under which it connects; 0 until a coordinator has reported the previous one.
     pub(crate) incarnation: AtomicU64,
+    /// Distinguishes this process from a predecessor that has requested the same incarnation. Never 0.
+    pub(crate) process_nonce: u64,
     /// The incarnation of its latest accepted session, which the cell has therefore recorded; 0 before the first.
     pub(crate) recorded_incarnation: AtomicU64,
     /// The revision up to which this process has received the complete network state.
@@ -117,6 +119,7 @@ impl Node {
             self_check: SelfCheck::default(),
             commands: CommandVerifier::new(&config.name, &config.verifier),
             incarnation: AtomicU64::new(0),
+            process_nonce: u64::from_le_bytes(world.random()).max(1),
             recorded_incarnation: AtomicU64::new(0),
             known: AtomicU64::new(0),
             journal: Arc::clone(journal),

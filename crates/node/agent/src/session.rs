@@ -115,8 +115,8 @@ impl Node {
             self.accept_generation(welcome.generation)?;
             if let Some(known) = welcome.known_incarnation {
                 // The session was not accepted: the node requested its last incarnation, or an earlier process of this
-                // node had a later one than this process knew.
-                self.raise_incarnation(known);
+                // node holds the requested one or a later one.
+                self.raise_incarnation(incarnation, known);
                 backoff.reset_to(BACKOFF_IMMEDIATE);
                 continue;
             }
@@ -169,6 +169,7 @@ impl Node {
             balancers: Vec::new(),
             release: self.config.release.clone(),
             incarnation: Some(self.incarnation.load(Ordering::Relaxed)),
+            process_nonce: self.process_nonce,
             synced_revision: self.synced_revision(None),
             generation: self.generation().0,
             traits: capacity.traits.into_iter().collect(),
@@ -188,8 +189,8 @@ impl Node {
                 named = self.config.directory.changed(named).await;
                 continue;
             };
-            // If this process dies before its incarnation is recorded, the next one takes the same. A delayed offer with
-            // that incarnation would replace the next one's description. An offer with 0 is refused, and repeated.
+            // Only a session claims an incarnation, since a coordinator of release 0.3.0 cannot distinguish the offers of
+            // two processes with the same one. An offer with 0 is refused, and repeated.
             let incarnation = Some(self.recorded_incarnation.load(Ordering::Relaxed));
             let node = SessionRequest { incarnation, ..self.offered() };
             let number = node.offer;
@@ -210,9 +211,10 @@ impl Node {
         }
     }
 
-    /// The cell knows the incarnation `known` of this node; this process must use a later one.
-    fn raise_incarnation(&self, known: u64) {
-        let later = |incarnation: u64| (incarnation == 0 || incarnation < known).then_some(known + 1);
+    /// The cell has rejected the incarnation `rejected`, and knows `known`; this process must use a later one.
+    fn raise_incarnation(&self, rejected: u64, known: u64) {
+        // The response of another coordinator may have raised it already. Then `known` can be this process's own.
+        let later = |incarnation: u64| (incarnation == rejected || incarnation < known).then_some(known + 1);
         let _unless_it_is_so_already = self.incarnation.fetch_update(Ordering::Relaxed, Ordering::Relaxed, later);
     }
 

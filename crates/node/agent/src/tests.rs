@@ -172,6 +172,21 @@ fn offer_names_only_a_recorded_incarnation() {
 }
 
 #[test]
+fn agent_skips_an_incarnation_that_its_predecessor_took() {
+    let cell = Cell::new();
+    cell.control_plane.set_known_incarnation(Some(4));
+    let _process = cell.start(&["n1"]);
+    let last = || cell.control_plane.last_connect_request();
+    cell.until(|| last().incarnation == Some(5), "it requests the next incarnation");
+    let nonce = last().process_nonce;
+    assert_ne!(nonce, 0);
+
+    cell.control_plane.set_known_incarnation(Some(5));
+    cell.until(|| last().incarnation == Some(6), "it requests a later one");
+    assert_eq!(last().process_nonce, nonce);
+}
+
+#[test]
 fn a_log_that_grows_is_rewritten_and_loses_nothing() {
     let cell = Cell::new();
     let process = cell.start(&["n1", "n2"]);

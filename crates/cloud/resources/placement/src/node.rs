@@ -67,6 +67,8 @@ pub struct Node {
     pub zone: String,
     /// The highest incarnation of its agent that has connected.
     pub incarnation: u64,
+    /// The nonce of the agent process that holds that incarnation; 0 if it is not recorded.
+    pub process_nonce: u64,
     /// The sequence number of the agent's latest offer in that incarnation.
     pub offer: u64,
     /// The traits that it last reported. Its provider may have more, set by clients.
@@ -97,6 +99,7 @@ impl Node {
             is_spare: false,
             zone: String::new(),
             incarnation: 0,
+            process_nonce: 0,
             offer: 0,
             traits: Vec::new(),
             created: None,
@@ -167,6 +170,7 @@ impl Record for Node {
             spare: self.is_spare,
             zone: self.zone.clone(),
             incarnation: self.incarnation,
+            process_nonce: self.process_nonce,
             offer: self.offer,
             traits: self.traits.clone(),
             created_us: self.created.map_or(0, Wall::as_micros),
@@ -189,6 +193,7 @@ impl Record for Node {
             is_spare: stored.spare,
             zone: stored.zone,
             incarnation: stored.incarnation,
+            process_nonce: stored.process_nonce,
             offer: stored.offer,
             traits: stored.traits,
             created: time(stored.created_us),

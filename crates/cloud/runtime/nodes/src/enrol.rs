@@ -4,6 +4,9 @@
 //! *incarnation*, one above the highest in its node's record. A request from an earlier incarnation is rejected and
 //! changes nothing. A live agent that gets this rejection takes the next incarnation, so it need not persist one.
 //!
+//! If a process dies before its request arrives, its successor requests the same incarnation. The first request gets it,
+//! and the other is rejected by its nonce. Only the live process asks again, so it wins in either order.
+//!
 //! A report that exceeds one transaction is stored in batches: custom names, then parts, and last the node's own capacity
 //! and traits, so a new node gets no servers before it is complete. Each batch is planned from the records and the report,
 //! and rewrites the node's record, which serializes the coordinators and fences older reports. The agent repeats its
@@ -37,7 +40,7 @@ const BATCHES_MAX: usize = 5000;
 pub(crate) enum Enrolment {
     /// It was accepted.
     Yes,
-    /// Its incarnation is unset or stale. This is the highest known one.
+    /// Its incarnation is unset, stale, or held by another process. This is the highest known one.
     StaleIncarnation(u64),
 }
 
@@ -98,7 +101,12 @@ fn plan(
 ) -> Result<EnrolmentPlan, DecodeError> {
     let found = reader.get::<Node>(name)?;
     let known = found.as_ref().map_or(0, |(node, _)| node.incarnation);
-    if request.incarnation.is_some_and(|incarnation| incarnation == 0 || incarnation < known) {
+    let same_incarnation =
+        found.as_ref().map(|(node, _)| node).filter(|_| request.incarnation.is_none_or(|number| number == known));
+    let holder = same_incarnation.map_or(request.process_nonce, |node| node.process_nonce);
+    // Release 0.3.0 neither sends nor stores a nonce, and its agent would repeat a rejected incarnation for ever.
+    let is_taken = holder != request.process_nonce && holder != 0 && request.process_nonce != 0;
+    if is_taken || request.incarnation.is_some_and(|incarnation| incarnation == 0 || incarnation < known) {
         return Ok(EnrolmentPlan::Stale(known));
     }
     if found
@@ -133,15 +141,11 @@ fn plan(
         is_spare: found.as_ref().is_some_and(|(node, _)| node.is_spare),
         zone: found.as_ref().map_or_else(|| DEFAULT_ZONE.to_owned(), |(node, _)| node.zone.clone()),
         incarnation: request.incarnation.unwrap_or(known),
+        process_nonce: holder,
         offer: request.offer,
         traits: request.traits.clone(),
         created: found.as_ref().map_or_else(|| Some(world.wall()), |(node, _)| node.created),
-        started: match &found {
-            Some((node, _)) if request.incarnation.is_none_or(|incarnation| incarnation == node.incarnation) => {
-                node.started
-            }
-            Some(_) | None => Some(world.wall()),
-        },
+        started: same_incarnation.map_or_else(|| Some(world.wall()), |node| node.started),
     };
     let (known_names, new_names): (Vec<_>, Vec<_>) =
         parts::custom_names(request).into_iter().partition(|(kind, name)| kind.is_known(reader, name));

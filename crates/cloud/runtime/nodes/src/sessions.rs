@@ -50,11 +50,16 @@ struct Nodes {
 impl Nodes {
     /// The newest of the streams of `node`.
     fn newest(&self, node: &str) -> Option<&AgentStream> {
-        self.connected.get(node)?.last_key_value().map(|(_, stream)| stream)
+        self.find_newest(node).map(|(_, stream)| stream)
+    }
+
+    /// The same with its connection number. A dead agent's request may complete after that of its successor.
+    fn find_newest(&self, node: &str) -> Option<(&u64, &AgentStream)> {
+        self.connected.get(node)?.iter().max_by_key(|(number, stream)| (stream.incarnation, **number))
     }
 
     fn session(&self, node: &str) -> Option<SessionId> {
-        let (number, stream) = self.connected.get(node)?.last_key_value()?;
+        let (number, stream) = self.find_newest(node)?;
         Some(SessionId {
             number: *number,
             incarnation: stream.incarnation,
@@ -290,10 +295,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn stale_stream_ending_keeps_current_session() {
+    fn stale_stream_never_hides_the_current_session() {
         let sessions = NodeSessions::new();
         let present = sessions.arrived("n1", "present:1", Some(2), InitialGuests::default());
         let late = sessions.arrived("n1", "earlier:1", Some(1), InitialGuests::default());
+        assert_eq!(sessions.target("n1").map(|target| target.endpoint), Some("present:1".into()));
         sessions.left("n1", late);
         assert_eq!(sessions.target("n1").map(|target| target.endpoint), Some("present:1".into()));
         sessions.left("n1", present);

@@ -121,6 +121,30 @@ fn node_reports_change_only_its_own_traits() {
     });
 }
 
+#[test]
+fn incarnation_belongs_to_one_process() {
+    world_sim::run(async {
+        let world = world_sim::world();
+        let view = opened(&world).await;
+        let connect = async |incarnation, process_nonce: u64| {
+            let endpoint = format!("process:{process_nonce}");
+            let request = SessionRequest { incarnation: Some(incarnation), process_nonce, endpoint, ..<_>::default() };
+            let enrolment = enrol(&world, &view, &Settings::defaults(), "n1", &request).await.unwrap();
+            let (node, _) = view.read(|reader| reader.get::<Node>("n1")).await.unwrap().unwrap().unwrap();
+            (enrolment, node.endpoint)
+        };
+        assert_eq!(connect(1, 7).await, (Enrolment::Yes, "process:7".into()));
+        assert_eq!(connect(1, 8).await, (Enrolment::StaleIncarnation(1), "process:7".into()));
+        assert_eq!(connect(1, 7).await, (Enrolment::Yes, "process:7".into()), "the holder reconnects");
+        assert_eq!(connect(2, 8).await, (Enrolment::Yes, "process:8".into()));
+        assert_eq!(connect(1, 7).await, (Enrolment::StaleIncarnation(2), "process:8".into()));
+
+        assert_eq!(connect(2, 0).await.0, Enrolment::Yes, "an agent without a nonce");
+        assert_eq!(connect(3, 0).await.0, Enrolment::Yes);
+        assert_eq!(connect(3, 9).await.0, Enrolment::Yes, "a record without a nonce");
+    });
+}
+
 /// A report with `count` devices, each with a class and a trait of its own.
 fn wide_report(offer: u64, prefix: &str, count: usize) -> SessionRequest {
     let part = |number| NodePart {
