@@ -1,5 +1,7 @@
 //! Sequences of requests whose outcome depends on one delayed link.
 
+mod agent_restarts;
+
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -175,7 +175,7 @@ impl UndoableStep<ServerOperationState> for Claim {
                 return Err(StepError::Retry { reason, unknown: false });
             }
             if decision.doubted > 0 {
-                // A scheduler that suspects hosts are down may be partitioned itself; the operation can wait.
+                // Their agents may be restarting, or the scheduler may be partitioned itself.
                 return Err(StepError::Retry { reason, unknown: false });
             }
             return Err(StepError::refused(reason));
@@ -451,7 +451,8 @@ impl UndoableStep<ServerOperationState> for Build {
             }
             CommandOutcome::Unreachable(reason) if cx.maybe_sent => Err(StepError::Retry { reason, unknown: true }),
             CommandOutcome::Unreachable(reason) => {
-                Err(StepError::Failed { reason, clean: true, resume: Some(self.claim_step) })
+                let try_next_node = StepError::Failed { reason, clean: true, resume: Some(self.claim_step) };
+                Err(dispatch::retry_during_restart(cx, try_next_node))
             }
         }
     }

@@ -41,7 +41,7 @@ pub async fn while_frozen(
 ) -> Result<(), StepError> {
     if let Err(reason) = dispatch::quiesce(&context.sessions, cx, node, request).await? {
         if request.requires_freeze && !cx.maybe_sent {
-            return Err(StepError::refused(reason));
+            return Err(dispatch::retry_during_restart(cx, StepError::refused(reason)));
         }
         // The outcome of an earlier command must be known before the step fails.
         copy.await?;

@@ -67,6 +67,7 @@ pub struct StepCx {
     /// See [`StepCx::read_own_writes`].
     pub(crate) read_after: Option<Revision>,
     pub(crate) step_began: Mono,
+    pub(crate) unreachable_since: Option<Mono>,
     pub(crate) participant: Arc<Participant>,
     pub(crate) floor: FloorSource,
 }
@@ -91,6 +92,13 @@ impl StepCx {
     pub fn time_in_step(&self) -> Duration {
         let elapsed = || u64::try_from(self.cx.world().now().since(self.step_began).as_millis()).unwrap_or(u64::MAX);
         Duration::from_millis(inputs::read("time in step", elapsed))
+    }
+
+    /// For how long this coordinator's attempts at the step have all been retried because a host is unreachable. Unlike
+    /// [`StepCx::time_in_step`], it excludes earlier batches, and outages of the store, during which no agent can connect.
+    pub fn time_unreachable(&self) -> Duration {
+        let elapsed = |since| u64::try_from(self.cx.world().now().since(since).as_millis()).unwrap_or(u64::MAX);
+        Duration::from_millis(inputs::read("time unreachable", || self.unreachable_since.map_or(0, elapsed)))
     }
 
     /// Holds `guard` until the outcome of this attempt's transaction is known: picks of free addresses, for example.

@@ -5,8 +5,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use coordinator::{StepCx, StepError};
 use node_spec::balancer::TlsFile;
-use node_spec::{BalancerId, Failure, GuestId, VolumeId, failure};
-use nodes::NodeSessions;
+use node_spec::{BalancerId, Failure, FailureCode, GuestId, VolumeId, failure};
+use nodes::{NodeSessions, RESTART_GRACE};
 use placement::Node;
 use proto::agent::v1 as wire;
 use proto::agent::v1::perform_request::Action;
@@ -181,7 +181,8 @@ impl CommandOutcome {
         match self {
             CommandOutcome::Done(response) => Ok(response),
             CommandOutcome::Unreachable(reason) if cx.maybe_sent => Err(StepError::Retry { reason, unknown: true }),
-            CommandOutcome::Refused(reason) | CommandOutcome::Unreachable(reason) => Err(StepError::refused(reason)),
+            CommandOutcome::Unreachable(reason) => Err(retry_during_restart(cx, StepError::refused(reason))),
+            CommandOutcome::Refused(reason) => Err(StepError::refused(reason)),
         }
     }
 
@@ -214,6 +215,13 @@ pub async fn agent(sessions: &NodeSessions, cx: &StepCx, node: &str) -> Option<r
     }
     // After an agent or a coordinator restarts, they need a moment to reconnect.
     Box::pin(cx.cx.world().timeout(CONNECT_TIMEOUT, sessions.arrival(node))).await.ok()
+}
+
+/// Replaces `error` with a retry if its cause is an unreachable host whose agent may still be restarting.
+pub fn retry_during_restart(cx: &StepCx, error: StepError) -> StepError {
+    let reason = error.failure();
+    let may_return = reason.code() == FailureCode::HostUnreachable && cx.time_unreachable() < RESTART_GRACE;
+    if may_return { StepError::Retry { reason, unknown: cx.maybe_sent } } else { error }
 }
 
 /// Whether `node` names a node that belongs to the cell.

@@ -18,7 +18,8 @@ mod operation;
 mod quiesce;
 
 pub use command::{
-    COMMAND_TIMEOUT, Command, CommandOutcome, KeyLookup, Subject, agent, host_of, is_member, send, sign,
+    COMMAND_TIMEOUT, Command, CommandOutcome, KeyLookup, Subject, agent, host_of, is_member, retry_during_restart,
+    send, sign,
 };
 pub use operation::{AssignedOperation, FOREVER, NoCoordinator, OperationRequest, Owners, VERSION};
 pub use quiesce::{quiesce, unquiesce};

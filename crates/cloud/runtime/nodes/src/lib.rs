@@ -38,7 +38,7 @@ pub use guests::{Guests, PasswordOutcome, UnknownGuest};
 pub use host::{BY_ID, HasServers, HostError, Hosts, by_id};
 pub use parts::{PART_CLASSES_MAX, PARTS_MAX};
 pub use service::{NodesContext, service};
-pub use sessions::{NodeSessions, SessionId};
+pub use sessions::{NodeSessions, RESTART_GRACE, SessionId};
 
 /// The prefixes of this crate's keys that hold only a mark or an id. Bundles and recordings show them unredacted.
 pub const CLAIMS: &[&str] = &["srv/aggregate-name/"];

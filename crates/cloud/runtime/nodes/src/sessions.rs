@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use node_spec::{BalancerId, GuestId};
 use parking_lot::Mutex;
@@ -14,6 +15,10 @@ use world::inputs;
 
 use crate::confirmation::Confirmations;
 use crate::guests::UnknownGuest;
+
+/// How long an operation waits for an agent that may be restarting or reconnecting, before it gives up on the node. It
+/// covers the agent's start, a session request that times out, and the longest backoff.
+pub const RESTART_GRACE: Duration = Duration::from_secs(30);
 
 /// The nodes connected to this process.
 #[derive(Default)]

@@ -107,6 +107,6 @@ pub struct Server {
 pub struct Absence {
     /// A human-readable reason.
     pub reason: String,
-    /// Whether it may still be alive.
+    /// Whether it may still be alive, or be restarting.
     pub doubtful: bool,
 }

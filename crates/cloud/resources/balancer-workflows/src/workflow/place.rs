@@ -24,8 +24,8 @@ use crate::stale::{StaleInstance, bytes};
 const NODES_MAX: usize = 3;
 /// A new load balancer waits this often, and this long each time, for an eligible node to connect: the node's agent or this
 /// coordinator may just have started.
-const WAITS_MAX: u32 = 40;
-const WAIT: Duration = Duration::from_millis(250);
+const WAITS_MAX: u128 = nodes::RESTART_GRACE.as_millis() / WAIT.as_millis();
+const WAIT: Duration = Duration::from_millis(500);
 
 pub(super) struct ChooseNode(pub(super) Context);
 

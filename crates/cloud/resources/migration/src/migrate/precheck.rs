@@ -30,9 +30,8 @@ async fn check_source(
 ) -> Result<(), StepError> {
     if migration_type != MigrationType::Evacuation {
         let agent = dispatch::agent(&context.sessions, cx, node).await;
-        return agent
-            .map(drop)
-            .ok_or_else(|| StepError::refused(failure!(HostUnreachable, "the node {node} is unreachable")));
+        let unreachable = || StepError::refused(failure!(HostUnreachable, "the node {node} is unreachable"));
+        return agent.map(drop).ok_or_else(|| dispatch::retry_during_restart(cx, unreachable()));
     }
     let retry = |reason: Failure| Err(StepError::Retry { reason, unknown: false });
     let is_fenced = cx.view.read(|reader| Fence::of(reader, node)).await??.is_some();

@@ -28,9 +28,9 @@ impl Receive {
         source: &str,
     ) -> Result<wire::DescribeGuestResponse, StepError> {
         let failed = |reason: Failure| StepError::Failed { reason, clean: !cx.maybe_sent, resume: None };
-        let target = dispatch::agent(&self.0.sessions, cx, source)
-            .await
-            .ok_or_else(|| failed(failure!(HostUnreachable, "the node {source} is unreachable")))?;
+        let target = dispatch::agent(&self.0.sessions, cx, source).await.ok_or_else(|| {
+            dispatch::retry_during_restart(cx, failed(failure!(HostUnreachable, "the node {source} is unreachable")))
+        })?;
         let mut client = AgentServiceClient::new(cx.peers.channel(&target, &cx.cx));
         let response =
             client.describe_guest(wire::DescribeGuestRequest { guest: bytes(records.server.id.as_uuid()) }).await;
@@ -112,8 +112,12 @@ impl UndoableStep<MigrateOperationState> for Receive {
                     state.received_run = response.run;
                     response.migration_ports.unwrap_or_default()
                 }
-                CommandOutcome::Unreachable(reason) if cx.maybe_sent => return Err(StepError::fatal(reason)),
-                CommandOutcome::Refused(reason) | CommandOutcome::Unreachable(reason) => {
+                CommandOutcome::Unreachable(reason) => {
+                    let clean = !cx.maybe_sent;
+                    let error = StepError::Failed { reason, clean, resume: clean.then_some(0) };
+                    return Err(dispatch::retry_during_restart(cx, error));
+                }
+                CommandOutcome::Refused(reason) => {
                     return Err(StepError::Failed { reason, clean: true, resume: Some(0) });
                 }
             };

@@ -79,7 +79,7 @@ impl UndoableStep<ServerImageState> for QuiesceGuest {
             && let Err(reason) = dispatch::quiesce(&self.0.sessions, cx, &node, &request).await?
             && is_essential(&request)
         {
-            return Err(StepError::refused(reason));
+            return Err(dispatch::retry_during_restart(cx, StepError::refused(reason)));
         }
         Ok(Advance::nothing())
     }

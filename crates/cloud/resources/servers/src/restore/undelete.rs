@@ -235,7 +235,8 @@ impl UndoableStep<ServerOperationState> for Build {
                 Ok(Advance::nothing())
             }
             CommandOutcome::Unreachable(reason) if cx.maybe_sent => Err(StepError::Retry { reason, unknown: true }),
-            CommandOutcome::Refused(reason) | CommandOutcome::Unreachable(reason) => Err(try_next_node(reason, true)),
+            CommandOutcome::Unreachable(reason) => Err(dispatch::retry_during_restart(cx, try_next_node(reason, true))),
+            CommandOutcome::Refused(reason) => Err(try_next_node(reason, true)),
         }
     }
 

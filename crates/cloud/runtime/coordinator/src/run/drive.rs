@@ -136,6 +136,7 @@ async fn load<'a>(
         times: times.collect(),
         progress: Progress::replay(workflow.steps.len(), &journal).restored(operation.restores),
         current_step: None,
+        unreachable_since: None,
         give_up_at: coordinator.ring.world().now() + Duration::from_millis(left),
         maybe_sent: has_predecessor,
         coordinator,

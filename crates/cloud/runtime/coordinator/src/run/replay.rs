@@ -83,6 +83,7 @@ impl Replayer {
             ahead: before.ahead_step.map(|step| (step as usize, before.ahead_state.clone())),
             maybe_sent: before.maybe_sent,
             current_step: None,
+            unreachable_since: None,
             give_up_at: Mono::from_nanos(before.give_up_ns),
             failures: before.failures,
             times: Vec::new(),

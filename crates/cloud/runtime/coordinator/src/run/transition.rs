@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::{Either, select};
-use node_spec::Failure;
+use node_spec::{Failure, FailureCode};
 use planted::Bug;
 use proto::recording::v1::event::Kind;
 use proto::recording::v1::{self as recorded, StepOutcome};
@@ -87,6 +87,8 @@ pub(super) struct Machine<'a> {
     pub(super) give_up_at: Mono,
     /// The step of the last attempt, and when its first one began.
     pub(super) current_step: Option<(usize, Mono)>,
+    /// See [`StepCx::time_unreachable`].
+    pub(super) unreachable_since: Option<Mono>,
     pub(super) failures: u32,
     pub(super) times: Vec<StepTime>,
     pub(super) participant: &'a Arc<Participant>,
@@ -179,6 +181,7 @@ impl Machine<'_> {
             signer: Arc::clone(&coordinator.options.signatures.signer),
             read_after: self.read_after,
             step_began: Mono::START,
+            unreachable_since: self.unreachable_since,
             guards: parking_lot::Mutex::default(),
             participant: Arc::clone(self.participant),
         }
@@ -204,6 +207,10 @@ impl Machine<'_> {
         Tape::decision(|| Kind::Step(describe(result.as_ref())));
         let result = result?;
         let took = cx.cx.world().now().since(start.1);
+        let is_unreachable =
+            matches!(&result, Err(StepError::Retry { reason, .. }) if reason.code() == FailureCode::HostUnreachable);
+        // From the end of the first attempt, which may have waited in a queue.
+        self.unreachable_since = is_unreachable.then_some(self.unreachable_since.unwrap_or(start.1 + took));
         let error = result.as_ref().err().map(StepError::failure);
         self.record_time(StepTime { name: listed.name, undo, start: start.0, took, error });
         Some(result)
