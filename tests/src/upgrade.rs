@@ -161,10 +161,11 @@ impl Run<'_> {
         while !remaining.is_empty() {
             let name = remaining.swap_remove(self.rng.below(remaining.len()));
             let coordinates = |name: &String| self.deployment.member(name).role.coordinates();
-            // While the only agent process restarts, creates and migrations rightly fail for lack of a host.
             let has_all_nodes =
                 self.deployment.member(&name).role == Role::Agent && self.deployment.agent_pids().len() == 1;
-            let _suspended = has_all_nodes.then(|| self.workload.suspend());
+            let mut control = self.deployment.members.iter().filter(|member| member.role.coordinates());
+            let waits = control.all(|member| member.release.waits_for_agents());
+            let _suspended = (has_all_nodes && !waits).then(|| self.workload.suspend());
             if coordinates(&name) && !remaining.iter().any(coordinates) {
                 crossed = self.restart_with_operations(&name, release);
             } else {
@@ -198,9 +199,15 @@ impl Run<'_> {
         if self.deployment.member(name).role == Role::Machine {
             // The agents are part of this member and must exit with it. Its store shows the unfinished operations.
             self.deployment.signal(name, Signal::TERM);
-            agents.iter().for_each(|pid| crate::signal(*pid, Signal::TERM));
-            signal_agents(Signal::CONT);
-            self.deployment.wait_for_exit(name);
+            if self.deployment.member(name).release.waits_for_agents() {
+                signal_agents(Signal::TERM);
+                signal_agents(Signal::CONT);
+                self.deployment.wait_for_exit(name);
+            } else {
+                // Its scheduler must not see them leave. They exit when they find their standard input closed.
+                self.deployment.wait_for_exit(name);
+                signal_agents(Signal::CONT);
+            }
             let stored = crate::records::read(&self.deployment.member(name).home).records;
             self.deployment.start(name, release);
             let operations = stored.iter().filter(|(key, _)| key.starts_with(coordinator::Operation::TABLE));

@@ -18,6 +18,11 @@ pub(super) enum Release {
 }
 
 impl Release {
+    /// Whether its creates and migrations survive a restart of all agents. Those of 0.3.0 fail with "No valid host".
+    pub(super) fn waits_for_agents(self) -> bool {
+        self == Release::Current
+    }
+
     pub(super) fn other(self) -> Release {
         match self {
             Release::Previous => Release::Current,
