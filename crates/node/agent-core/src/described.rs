@@ -280,6 +280,18 @@ impl NetworkStore {
         }
     }
 
+    /// The routers that the node has left, and whose descriptions still give it an index.
+    pub(crate) fn list_unreleased_routers(&self) -> impl Iterator<Item = &String> {
+        let unused = self.left_routers.iter().filter(|id| self.interfaces.get(id.as_str()).is_empty());
+        unused.filter(|id| self.routers.get(*id).is_some_and(|router| router.value.node_index.is_some()))
+    }
+
+    /// The networks that `update` removes from its router.
+    pub(crate) fn list_detached_networks(&self, update: &RouterState) -> Vec<NetworkId> {
+        let before = self.routers.get(&update.id).into_iter().flat_map(|router| &router.value.networks);
+        before.filter(|network| !update.networks.contains(network)).copied().collect()
+    }
+
     /// Forgets the routers that the node left longest ago.
     pub(crate) fn forget_left_routers(&mut self) {
         let is_unused =

@@ -1,6 +1,7 @@
 //! The routers that a node has left, so that it can forget the oldest.
 //!
 //! A router cannot be forgotten at once. If the next guest behind it is already placed here, no coordinator sends it again.
+//! Otherwise a coordinator *releases* the node with an empty description, since its index and roles pass to other nodes.
 
 use std::collections::VecDeque;
 
@@ -30,6 +31,10 @@ impl LeftRouters {
         if self.0.iter().any(|left| left == router) {
             self.push(router);
         }
+    }
+
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &String> {
+        self.0.iter()
     }
 
     /// Removes and returns the oldest unused routers beyond the limit.

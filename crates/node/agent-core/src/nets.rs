@@ -198,6 +198,10 @@ impl Core {
         entries.extend(ports.map(Entry::Port));
         let routers = update.routers.into_iter().filter(|router| described.router_changed(router)).collect::<Vec<_>>();
         networks.extend(routers.iter().flat_map(|router| described.joined_by(&router.value.id)));
+        // A release may precede the removal of the last local network, which then no longer finds the router's others.
+        for network in routers.iter().flat_map(|router| described.list_detached_networks(&router.value)) {
+            self.remote.leave(network, |network| described.needs_locations_of(network));
+        }
         entries.extend(routers.into_iter().map(Entry::Router));
         let gone =
             update.groups_gone.into_iter().filter(|(group, revision)| described.group_is_removable(*group, *revision));

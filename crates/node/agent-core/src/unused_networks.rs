@@ -47,9 +47,10 @@ impl Core {
             || self.appends.values().flat_map(|(entries, _)| entries).any(joins)
     }
 
-    /// The ids of the routers whose dedicated gateway node this is.
-    pub fn list_dedicated_routers(&self) -> Vec<String> {
-        self.state.described.gateway_networks.keys().cloned().collect()
+    /// The ids of the routers in which this node has a role or an index without a guest. It may have missed their release.
+    pub fn list_guestless_routers(&self) -> Vec<String> {
+        let described = &self.state.described;
+        described.gateway_networks.keys().chain(described.list_unreleased_routers()).cloned().collect()
     }
 
     /// Unlike [`Core::is_used`], this counts NICs that are being removed: their action removes the network.

@@ -256,8 +256,8 @@ impl Node {
         answer.await.unwrap_or_else(|_| Err(Refusal::Unknown("the agent is shutting down".into())))
     }
 
-    pub(crate) fn list_dedicated_routers(&self) -> Vec<String> {
-        self.inner.lock().core.list_dedicated_routers()
+    pub(crate) fn list_guestless_routers(&self) -> Vec<String> {
+        self.inner.lock().core.list_guestless_routers()
     }
 
     /// The other node that has `port`, as far as this node knows.

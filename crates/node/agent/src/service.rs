@@ -224,7 +224,7 @@ impl AgentService for Agent {
             networks_behind: applied.networks_behind.iter().map(|network| bytes(network.as_uuid())).collect(),
             groups_behind: applied.groups_behind.iter().map(|group| bytes(group.as_uuid())).collect(),
             ports_behind: applied.ports_behind.iter().map(|port| bytes(port.as_uuid())).collect(),
-            dedicated_routers: self.0.list_dedicated_routers(),
+            dedicated_routers: self.0.list_guestless_routers(),
         }))
     }
 

@@ -267,6 +267,13 @@ impl<'a> Pusher<'a> {
                 changes.routers.entry(router).or_default().merge(mark);
             }
         }
+        // An agent retains a router that it has left, and its next guest would revive the old index and gateway role. An
+        // agent of release 0.3.0 would discard the SNAT connections that migrate to a released router.
+        if self.configured.format >= Format::V5 {
+            for (router, node) in std::mem::take(&mut changes.departures) {
+                changes.on(&node, Urgency::Prompt).released.insert(router);
+            }
+        }
         if self.configured.format < PACKED_FORMAT {
             for (router, mark) in std::mem::take(&mut changes.node_lists) {
                 changes.routers.entry(router).or_default().merge(mark);

@@ -41,6 +41,25 @@ fn routers_that_were_left_longest_ago_are_forgotten() {
     assert_eq!(retained[LEFT_ROUTERS_MAX - 1..], ["169", "awaited", "used"]);
 }
 
+#[test]
+fn left_router_is_reported_until_it_is_released() {
+    let mut world = World::new();
+    world.settle();
+    describe(&mut world, "awaited");
+    build_behind(&mut world, 11, "r");
+    assert!(world.core.list_guestless_routers().is_empty());
+    world.send(command(11, 1, 2, 11, destroy(11, &[])));
+    world.settle();
+    assert_eq!(world.core.list_guestless_routers(), ["r"]);
+
+    let mut released = super::codec::router();
+    released.revision += 1;
+    Arc::make_mut(&mut released.value).node_index = None;
+    world.feed(Input::Networks(Ticket(0), Descriptions { routers: vec![released], ..Descriptions::default() }));
+    world.settle();
+    assert!(world.core.list_guestless_routers().is_empty());
+}
+
 /// Describes the router `r` and its network.
 fn describe_gateway(world: &mut World, revision: u64, is_dedicated: bool) {
     let mut router = super::codec::router();
@@ -68,11 +87,11 @@ fn dedicated_gateway_has_its_network_until_released() {
     world.power_cut();
     world.settle();
     assert_eq!(world.machine.networks.len(), 1);
-    assert_eq!(world.core.list_dedicated_routers(), ["r"]);
+    assert_eq!(world.core.list_guestless_routers(), ["r"]);
 
     describe_gateway(&mut world, 12, false);
     assert_eq!(world.machine.networks.len(), 0);
     describe_gateway(&mut world, 11, true);
     assert_eq!(world.machine.networks.len(), 0, "a late description does not restore it");
-    assert!(world.core.list_dedicated_routers().is_empty());
+    assert!(world.core.list_guestless_routers().is_empty());
 }

@@ -187,7 +187,9 @@ fn accepted<'a>(
             continue;
         };
         let Some(router) = routers.get(router).copied() else { continue };
-        let described = state.remote.routers.get(router).map(|router| router.state.value.gateway.as_ref());
+        // A description without networks has released this node after an earlier stay. The current one follows.
+        let described = state.remote.routers.get(router).filter(|router| !router.state.value.networks.is_empty());
+        let described = described.map(|router| router.state.value.gateway.as_ref());
         let mark = match (NatUse::of(port, router, &connection), described) {
             (Some(NatUse::FromFloating(address)), _) => mark_from(address),
             (Some(NatUse::ToFloating(address)), _) => mark_to(address),

@@ -16,6 +16,7 @@ use parking_lot::Mutex;
 use socket2::Socket;
 
 use super::Router;
+use super::across::has_overlay;
 use super::blocks::Blocks;
 use super::outside::Uplink;
 use super::redirects::{WITHDRAW, announcement, ttl_for};
@@ -47,9 +48,9 @@ pub(super) struct Scope {
 }
 
 impl Scope {
-    /// `None` if the router has no redirects.
+    /// `None` if the router has no redirects, or no overlay to announce them on.
     pub(super) fn of(router: &Router<'_>, outside: Option<&Uplink<'_>>) -> Option<Scope> {
-        let outside = outside.filter(|outside| outside.has_redirects)?;
+        let outside = outside.filter(|outside| outside.has_redirects && has_overlay(router))?;
         let gateway_node = outside.gateway.gateway_node;
         Some(Scope {
             namespace: router.namespace.to_owned(),
@@ -142,6 +143,8 @@ fn run(scope: &Scope, shared: &Mutex<SharedState>, stop: &Receiver<()>) {
         match round(scope, shared, stop) {
             Ok(0) => break,
             Ok(_) => {}
+            // It was stopped during the round, and its devices may be deleted already.
+            Err(_) if !continues(stop, Duration::ZERO) => break,
             Err(error) => tracing::warn!(router = scope.router, %error, "cannot announce migrated SNAT connections"),
         }
         if !continues(stop, pause) {

@@ -124,6 +124,7 @@ fn remove_unused(agent: &Agent<'_>, known: &mut RouterRecord, router: &str) -> R
     }
     let links = rtnetlink::links(Some(&namespace))?;
     if inner_ends(&links).next().is_none() {
+        known.announcer.set_scope(None);
         across::close(agent, links.get(ROUTER_OVERLAY).and_then(|link| link.vxlan))?;
         netns::remove(&namespace)?;
         *known = RouterRecord::default();

@@ -107,12 +107,18 @@ fn own_mac(router: &Router<'_>) -> Mac {
     }
 }
 
-/// Sets the device's MAC address. An earlier release gave the gateway node a different one.
-pub(super) fn ensure_mac(router: &Router<'_>) -> Result<(), NetError> {
+/// Sets the device's MAC address. It changes with the node's index.
+pub(super) fn ensure_mac(router: &Router<'_>, tables: &Tables<'_>) -> Result<(), NetError> {
     let mac = own_mac(router);
     let found = rtnetlink::link(Some(router.namespace), DEVICE)?;
-    let change = found.filter(|link| link.mac != Some(mac)).map(|_| Change::SetLink(DEVICE, vec![MacAddress(mac)]));
-    rtnetlink::apply(Some(router.namespace), change.as_slice())
+    let Some(link) = found.filter(|link| link.mac != Some(mac)) else { return Ok(()) };
+    // The kernel announces each address with the new MAC address. One that has passed to another node must be removed
+    // first, or neighbours would send its traffic here until their entries expire.
+    let answered = tables.answered();
+    let is_retained = |address: &IpNet| address.addr() == PLACEHOLDER || answered.contains(&address.addr());
+    let mut changes = devices::addresses(DEVICE, &link.addresses, link.addresses.iter().copied().filter(is_retained));
+    changes.push(Change::SetLink(DEVICE, vec![MacAddress(mac)]));
+    rtnetlink::apply(Some(router.namespace), &changes)
 }
 
 /// Keeps internal addresses out of external ARP requests: without an external address, the sender IP is 0.0.0.0.

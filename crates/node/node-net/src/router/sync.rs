@@ -112,6 +112,8 @@ pub(super) fn ensure(
     if !peers.is_empty() {
         claims::fill(&namespace, &claims::all(&router, &peers))?;
     }
+    // The announcer sends on the overlay, which a change of the index deletes.
+    known.announcer.set_scope(None);
     across::ensure(agent, &router, &peers)?;
     // Rules before routes, so that no internal address leaks outside.
     tables.ensure(&outside::arp_table(outside))?;
@@ -127,7 +129,7 @@ pub(super) fn ensure(
     tables.ensure(&relay::receiving_table(outside))?;
     tables.ensure(&relay::sending_table(&router, outside)?)?;
     if is_direct {
-        outside::ensure_mac(&router)?;
+        outside::ensure_mac(&router, tables)?;
     }
     routes::ensure(&namespace, &routes::all(&router, across::has_overlay(&router), outside))?;
     known.announcer.set_scope(Scope::of(&router, outside));

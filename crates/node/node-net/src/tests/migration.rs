@@ -3,20 +3,21 @@
 use std::collections::BTreeSet;
 use std::io::{Read, Write};
 use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream, UdpSocket};
+use std::sync::Arc;
 use std::time::Duration;
 
 use driver::connection::PortConnection;
-use driver::{Direction, NetworkState, Nic};
+use driver::{Direction, NetworkState, Nic, RouterState};
 
 use super::hosts::{Hosts, parts};
 use super::lab::{Guest, SILENCE, TIMEOUT, await_that, ip};
 use super::physical::{Physical, WORLD, assign_floating_ip, gateway, raw, receive, send};
 use super::samples;
-use super::topology::Topology;
+use super::topology::{Topology, node_index};
 use crate::netlink::conntrack::Conntrack;
 use crate::tracked::tests::connection;
 use crate::tracked::{ICMP, UDP};
-use crate::{names, netns, sys};
+use crate::{names, netns, nft, programs, rtnetlink, sys};
 
 /// The wait for one attempt, while an announcement may be on its way.
 const ATTEMPT: Duration = Duration::from_millis(50);
@@ -33,6 +34,13 @@ fn topology(number: u16, at: &[usize], hosts: &Hosts, gateway_node: usize) -> To
 pub(super) fn first_nic(network: &NetworkState) -> [Nic; 1] {
     let port = &network.ports[0];
     [Nic { port: port.id, network: port.network, mac: port.mac.clone(), mtu: network.spec.mtu }]
+}
+
+/// The first network of `host`, with a changed description of the router.
+fn edit_router(topology: &Topology, host: usize, edit: impl FnOnce(&mut RouterState)) -> NetworkState {
+    let mut network = topology.on(host).swap_remove(0);
+    edit(Arc::make_mut(&mut network.remote.routers.get_mut(&topology.router.id).unwrap().state.value));
+    network
 }
 
 /// Migrates the first port in the order of the agents. A host that gains the router learns of it last, and a host that
@@ -52,6 +60,12 @@ pub(super) fn migrate(hosts: &Hosts, topology: &mut Topology, to: usize) {
     topology.revision += 1;
     if !at.contains(&to) {
         hosts.ensure(to, &without_router(&topology.networks[0].1)).unwrap();
+        // A host that had the router before still has the description that released it.
+        let released = edit_router(topology, to, |router| {
+            *router = RouterState { networks: Vec::new(), node_index: None, gateway: None, ..router.clone() };
+        });
+        hosts.ensure(to, &released).unwrap();
+        topology.revision += 1;
     }
     topology.ensure(hosts);
     if !topology.networks[0].1.contains(&from) {
@@ -127,6 +141,30 @@ fn snat_connections_follow_their_port() {
     opened.assert_open("on the gateway node");
     migrate(&hosts, &mut topology, 0);
     opened.assert_open("on its first node");
+}
+
+#[test]
+fn former_gateway_node_announces_no_lost_address() {
+    let hosts = Hosts::new("mh", &["node-2"]);
+    let world = Physical::new(&hosts, &[0, 1]);
+    let mut topology = topology(140, &[0, 1], &hosts, 0);
+    topology.ensure(&hosts);
+    let rules = "table arp seen {\n set senders { type ether_addr; flags dynamic; }\n chain arriving {
+        type filter hook input priority 0; arp saddr ip 203.0.113.10 add @senders { arp saddr ether }\n }\n}\n";
+    nft::apply(Some(&world.0.namespace), rules).unwrap();
+    let has_announced = |host: usize| {
+        let router = hosts.lab(host).net.tag().router(&topology.router.id);
+        let mac = rtnetlink::link(Some(&router), names::ROUTER_UPLINK).unwrap().unwrap().mac.unwrap();
+        programs::run(Some(&world.0.namespace), "nft", &["list", "ruleset"], "").unwrap().contains(&mac.to_string())
+    };
+
+    // The host loses its role together with its index, and so gets another MAC address.
+    topology.router.gateway.as_mut().unwrap().gateway_node = Some(node_index(1));
+    topology.revision += 1;
+    hosts.ensure(0, &edit_router(&topology, 0, |router| router.node_index = None)).unwrap();
+    hosts.ensure(1, &topology.on(1)[0]).unwrap();
+    await_that("the new gateway node announces the address", || has_announced(1));
+    assert!(!has_announced(0));
 }
 
 #[test]

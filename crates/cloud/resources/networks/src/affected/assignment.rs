@@ -144,6 +144,9 @@ impl Tracker {
             for node in left.iter().chain(joined) {
                 self.index_changed(router, *index, node, out);
             }
+            if let Some(node) = left.as_ref().filter(|node| !self.runs(node, router)) {
+                out.departures.insert((router, Arc::clone(node)));
+            }
             if let Some(node) = joined {
                 self.activations.add(node, router.as_uuid(), out);
             }

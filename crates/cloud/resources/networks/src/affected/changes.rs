@@ -53,7 +53,7 @@ pub struct NodeChanges {
     pub ports: BTreeSet<PortId>,
     /// Routers that join its networks.
     pub routers: BTreeSet<RouterId>,
-    /// Routers whose dedicated gateway node it may no longer be. They may have been deleted.
+    /// Routers that it has left, or whose dedicated gateway node it may no longer be. They may have been deleted.
     pub released: BTreeSet<RouterId>,
     /// Topics whose complete state it needs.
     pub complete: BTreeSet<Topic>,
@@ -117,6 +117,8 @@ pub struct ChangeSet {
     /// Routers with a floating IP that was added to or removed from a port on a node. Their description changes only if
     /// that node has no uplink.
     pub floating: BTreeMap<(RouterId, NodeName), ChangeMark>,
+    /// Routers with a node that has lost its index, and no longer runs them. They are among `node_lists` too.
+    pub departures: BTreeSet<(RouterId, NodeName)>,
     /// Routers whose set of nodes may have changed. This is stored, not pushed.
     pub router_nodes: BTreeSet<RouterId>,
     /// The revision of the commit that is being added.

@@ -276,8 +276,8 @@ impl PushState {
         }
     }
 
-    /// Corrects a node that has missed the end of its role as a dedicated gateway node. It would keep answering for the
-    /// addresses of those routers.
+    /// Corrects a node that has missed the end of its role as a dedicated gateway node, or the loss of its index. It would
+    /// answer for the addresses of those routers.
     fn release_outdated_gateways(&mut self, node: &NodeName, mut routers: BTreeSet<RouterId>, now: Mono) {
         routers.retain(|router| self.tracker.dedicated_gateway(*router).is_none_or(|gateway| *gateway.node != **node));
         if !routers.is_empty() {

@@ -123,6 +123,27 @@ fn nodes_keep_their_index_through_upgrade_and_changes() {
 }
 
 #[test]
+fn node_that_leaves_a_router_is_released_from_it() {
+    world_sim::run(async {
+        for (format, releases) in [(Format::V4, 0), (Format::V5, 1)] {
+            let cell = Cell::start(2, format).await;
+            add_router(&cell).await;
+            cell.requests().await;
+            let receive = async || -> Vec<wire::RouterState> {
+                cell.requests().await.swap_remove(0).into_iter().flat_map(|request| request.routers).collect()
+            };
+            leave(&cell, "n0").await;
+            let received = receive().await;
+            assert_eq!(received.len(), releases);
+            assert!(received.iter().all(|router| router.node_index == 0 && router.networks.is_empty()));
+
+            cell.create(0..1).await;
+            assert_ne!(receive().await.last().unwrap().node_index, 0);
+        }
+    });
+}
+
+#[test]
 fn another_node_is_the_finder_once_one_is_gone() {
     world_sim::run(async {
         let cell = Cell::start(3, PACKED_FORMAT).await;
