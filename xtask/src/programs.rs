@@ -37,6 +37,7 @@ const ETCD_3_6_AND_NATS: &[Program] = &[
 const ETCD_3_7: &[Program] = &[
     Program { name: "etcd", module: "go.etcd.io/etcd/server/v3@v3.7.4", package: "go.etcd.io/etcd/server/v3" },
     Program { name: "etcdctl", module: "go.etcd.io/etcd/etcdctl/v3@v3.7.4", package: "go.etcd.io/etcd/etcdctl/v3" },
+    Program { name: "etcdutl", module: "go.etcd.io/etcd/etcdutl/v3@v3.7.4", package: "go.etcd.io/etcd/etcdutl/v3" },
 ];
 
 const KEYCLOAK: &str = "org.keycloak:keycloak-quarkus-dist:26.7.3:tar.gz";
@@ -95,7 +96,12 @@ pub(crate) fn s3_server() -> anyhow::Result<PathBuf> {
 /// Installs current releases of etcd and NATS, and returns one directory for `PATH` per set that is tested together.
 /// Debian's releases are old, and the changes since then matter to a cell.
 pub(crate) fn current_servers() -> anyhow::Result<Vec<PathBuf>> {
-    Ok(vec![go::build("etcd-3.6-nats", ETCD_3_6_AND_NATS)?, go::build("etcd-3.7", ETCD_3_7)?])
+    Ok(vec![go::build("etcd-3.6-nats", ETCD_3_6_AND_NATS)?, current_etcd()?])
+}
+
+/// Installs the newest release of etcd, and returns its directory for `PATH`.
+pub(crate) fn current_etcd() -> anyhow::Result<PathBuf> {
+    go::build("etcd-3.7", ETCD_3_7)
 }
 
 /// Installs the programs of the tests `networks::kubernetes`, and sets the environment in which `tests` finds them.

@@ -130,6 +130,7 @@ fn check_sources(stages: &mut Stages, changed_files: Option<&[String]>) -> anyho
     }
     stages.run("protocols", proto::check)?;
     stages.run("Python", scripts::check_python)?;
+    stages.run("history checker", client::consistency::test_checker)?;
     stages.run("Lua", scripts::check_lua)?;
     stages.run("TypeScript", scripts::check_typescript)
 }

@@ -14,6 +14,7 @@ pub(super) mod ansible;
 mod balancer;
 mod cell;
 mod compute;
+pub(super) mod consistency;
 pub(super) mod consoles;
 mod extensions;
 mod families;

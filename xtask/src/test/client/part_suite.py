@@ -24,6 +24,13 @@ def name_loopback(*names: str) -> None:
     Path("/etc/hosts").write_text(f"127.0.0.1 localhost {socket.gethostname()} {' '.join(names)}\n")
 
 
+def enable_loopback() -> None:
+    # The servers listen on fixed ports, and have known passwords.
+    if [name for _, name in socket.if_nameindex()] != ["lo"]:
+        sys.exit("this suite needs a network namespace with only loopback: run it with `cargo xtask test --suite`")
+    run("ip", "link", "set", "lo", "up")
+
+
 class PartSuite:
     def __init__(self, parts: ModuleType) -> None:
         known = [module.name for module in pkgutil.iter_modules(parts.__path__)]
@@ -34,10 +41,7 @@ class PartSuite:
         parser.add_argument("parts", nargs="*", default=known, help=", ".join(known))
         self.options = parser.parse_args()
         self.package = parts.__name__
-        # The servers listen on fixed ports, and have known passwords.
-        if [name for _, name in socket.if_nameindex()] != ["lo"]:
-            sys.exit("this suite needs a network namespace with only loopback: run it with `cargo xtask test --suite`")
-        run("ip", "link", "set", "lo", "up")
+        enable_loopback()
         self.options.findings.mkdir()
         self.certificates = Certificates(self.options.findings)
         self.certificates.create()

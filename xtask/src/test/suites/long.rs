@@ -213,6 +213,13 @@ pub(super) const SUITES: &[Suite] = &[
         run: || Tests::select(&["chaos::"])?.run(),
     },
     Suite {
+        name: "consistency",
+        description: "100 faults in a cluster of three on each of two etcd releases, with a history checker",
+        files: &["xtask/src/test/client"],
+        prepare: client::consistency::prepare,
+        run: client::consistency::suite,
+    },
+    Suite {
         name: "hosts",
         description: "a multi-host cell that loses each component",
         files: &["tests/tests/suites/rig"],

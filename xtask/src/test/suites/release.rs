@@ -35,6 +35,13 @@ pub(super) const CHECKS: &[Suite] = &[
         run: || Tests::select(&["chaos::storms_around_real_guests"])?.run(),
     },
     Suite {
+        name: "consistency",
+        description: "each fault once in a cluster of three on etcd, with a history checker",
+        files: &["xtask/src/test/client"],
+        prepare: packages::for_python,
+        run: client::consistency::run_sample,
+    },
+    Suite {
         name: "hosts",
         description: "a multi-host cell that loses each component",
         files: &["tests/tests/suites/rig"],
