@@ -3,7 +3,7 @@
 //! The previous release creates the cell. One *flip* restarts every member with the other release, in random order,
 //! while the [`workload`] runs. After each flip the workload is suspended for a checkpoint: the API must list exactly
 //! the acknowledged resources, and the running release's own audit must be clean. [`fence`] then finishes the upgrade
-//! and checks that the previous release is locked out. The rest of the run uses the [`recycle_bin`].
+//! and checks that the previous release is locked out. The [`recycle_bin`] is on throughout.
 //!
 //! Durations are printed and never asserted. Packages and real guests are tested by the suite `installed`.
 
@@ -123,17 +123,17 @@ impl Run<'_> {
         }
     }
 
-    /// Upgrades for the last time, enables the recycle bin, and undoes the deletion of resources of the previous release.
+    /// Upgrades for the last time, and undoes deletions by the previous release.
     fn finish_and_undo(&mut self) {
         let stack = OldStack::create(self.workload).expect("the previous release creates a stack");
+        let deleted = stack.delete_into_bin().expect("the previous release deletes the stack");
         fence::check(self);
-        recycle_bin::assert_off(self.deployment);
-        fence::passed("the recycle bin is off after finish");
-        recycle_bin::enable(self.deployment);
-        stack.delete_and_undo(self.deployment).expect("the stack is restored");
+        recycle_bin::assert_on(self.deployment);
+        fence::passed("the recycle bin is on after finish");
+        stack.undo(self.deployment, deleted).expect("the stack is restored");
         self.checkpoint();
         stack.delete().expect("the restored stack is usable");
-        fence::passed("with a retention, an undo restores resources of the previous release");
+        fence::passed("an undo restores resources that the previous release has deleted");
     }
 
     /// Adds processes with a single role, which join under the previous release. On the embedded store they use the store of

@@ -37,8 +37,8 @@ pub(super) fn check(run: &mut Run<'_>) {
     }
     finish_is_refused(run.deployment, &[&api, &agent]);
     passed("finish is refused while processes of the previous release are connected");
-    recycle_bin::check_before_finish(run);
-    passed("no retention takes effect before finish");
+    recycle_bin::assert_on(run.deployment);
+    passed("deletions through either release can be undone before finish");
 
     let suspended = run.workload.suspend();
     offline_members_block_finish(run.deployment, &[&api, &agent]);
@@ -223,6 +223,9 @@ fn resumed_process_changes_nothing(deployment: &Deployment, name: &str, mut proc
     let member = deployment.member(name);
     let (_, admin) = deployment.clients().remove(0);
     admin.delete(image).is(204);
+    // The recycle bin would still reference the blob.
+    let (_, id) = image.rsplit_once('/').expect("the path ends with the id");
+    deployment.command(&["bin", "purge", "--yes", "--resource", id]).expect("the image can be purged");
     let url = member.url.as_ref().expect("it serves the API");
     let client = Client::with_timeout(url, &deployment.authority(), ANSWER_WITHIN).with_token(admin.token());
     let before = blobs_with_garbage(&member.home);

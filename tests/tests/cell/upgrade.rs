@@ -18,8 +18,8 @@ fn mark_version(cell: &Cell) -> Option<u8> {
 fn new_cell_starts_at_the_newest_format() {
     let cell = Cell::start(1);
     let status = cell.operator(&["upgrade", "finish"]);
-    assert_eq!((&status["format"], &status["blockers"]), (&json!(4), &json!([])));
-    assert_eq!((&cell.operator(&["status"])["format"], mark_version(&cell)), (&json!(4), Some(2)));
+    assert_eq!((&status["format"], &status["blockers"]), (&json!(5), &json!([])));
+    assert_eq!((&cell.operator(&["status"])["format"], mark_version(&cell)), (&json!(5), Some(2)));
     let (succeeded, output) = cell.operator_text(&["upgrade", "finish", "--ignore", "agent/misspelt"]);
     assert!(!succeeded && output.contains("no process agent/misspelt"), "{output}");
 }
