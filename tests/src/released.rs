@@ -123,7 +123,7 @@ fn tables<'a>(keys: impl Iterator<Item = &'a String>) -> BTreeMap<String, usize>
         let first = parts.next().unwrap_or_default();
         // Some subsystems prefix their tables with a letter or a word.
         let table = match parts.next() {
-            Some(second) if ["p", "w", "srv", "once", "config", "quota", "lb", "vol"].contains(&first) => {
+            Some(second) if ["p", "w", "srv", "once", "config", "quota", "lb", "vol", "bin", "km"].contains(&first) => {
                 format!("{first}/{second}/")
             }
             Some(_) | None => format!("{first}/"),

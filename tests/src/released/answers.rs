@@ -22,6 +22,7 @@ const SKIPPED: &[&str] = &[
     "tenant-usage",
     "/statistics",
     "usage_audit_log",
+    "/recycle-bin/",
     // These change a volume type, although their method is GET.
     "/associate",
     "/disassociate",

@@ -1,6 +1,7 @@
 //! Runs a script of requests against a cell. `tests/released/everything.txt` describes the syntax.
 
 use std::collections::BTreeMap;
+use std::process::Command;
 use std::time::Duration;
 
 use serde_json::{Value, json};
@@ -20,8 +21,9 @@ pub(super) struct ScriptResults {
 }
 
 /// Runs `text` as the administrator, until a `login` statement changes the user.
-pub(super) fn play(cell: &Cell, text: &str) -> ScriptResults {
-    let (mut client, mut key, mut results) = (cell.admin(), None, ScriptResults::default());
+pub(super) fn play(cell: &Cell, text: &str, results: &mut ScriptResults) {
+    let mut client = cell.admin();
+    let mut key = None;
     for line in statements(text) {
         let line = results.fill(&line);
         let (verb, rest) = line.split_once(' ').unwrap_or((&line, ""));
@@ -41,11 +43,22 @@ pub(super) fn play(cell: &Cell, text: &str) -> ScriptResults {
                     Err(body.to_string())
                 }
             }),
+            ("gone", [server]) => client.vanishes(server),
+            ("certificate", [name]) => drop(results.named.insert((*name).to_owned(), store_certificate(&client, name))),
             ("key", [text]) => key = Some((*text).to_owned()),
             _ => results.ask(&client, &line, key.take()),
         }
     }
-    results
+}
+
+/// Stores a new certificate with its key as a secret. It is valid for a century.
+fn store_certificate(client: &Client, name: &str) -> Value {
+    let arguments = "req -x509 -newkey rsa:2048 -nodes -days 36500 -subj /CN=shop.example -keyout /dev/stdout";
+    let output = Command::new("openssl").args(arguments.split(' ')).output().expect("`openssl` is installed");
+    assert!(output.status.success(), "{output:?}");
+    let pem = String::from_utf8_lossy(&output.stdout);
+    let secret = json!({ "name": name, "payload": pem, "payload_content_type": "text/plain" });
+    client.post("/key-manager/v1/secrets", &secret).is(201).body
 }
 
 /// The lines without comments, joined with their continuation lines.
@@ -100,6 +113,9 @@ impl ScriptResults {
 
 /// The id of the resource in a response, or of the first resource in its list.
 pub(super) fn id_of(body: &Value) -> String {
+    if let Some((_, id)) = body["secret_ref"].as_str().and_then(|url| url.rsplit_once('/')) {
+        return id.to_owned();
+    }
     let inner = body.as_object().filter(|all| !all.contains_key("id") && !all.contains_key("uuid"));
     let is_resource =
         |(name, value): &(&String, &Value)| !name.ends_with("links") && (value.is_object() || value.is_array());

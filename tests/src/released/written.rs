@@ -31,6 +31,11 @@ fn everything(to: &Path, progress: &mut dyn FnMut(&str)) {
     keep_boot(&mut cell);
     cell.run();
     cell.all_nodes_up();
+    let requests = std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join(EVERYTHING));
+    let requests = requests.expect("the requests are in the repository");
+    let (before_restore, after_restore) = requests.split_once("\nrestore\n").expect("the script has a restore");
+    let mut played = script::ScriptResults::default();
+    script::play(&cell, before_restore, &mut played);
     progress("a backup, and the cell restored from it");
     restore(&mut cell);
     progress("a host that joins, and one that is removed");
@@ -38,14 +43,19 @@ fn everything(to: &Path, progress: &mut dyn FnMut(&str)) {
     progress("one of everything");
     cell.run();
     cell.all_nodes_up();
-    let requests = std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join(EVERYTHING));
-    let played = script::play(&cell, &requests.expect("the requests are in the repository"));
+    script::play(&cell, after_restore, &mut played);
     roll_back(&cell);
     revoke(&cell.admin());
     progress("API responses");
     let admin = cell.admin();
     let answered = answers::all(&cell, &admin);
-    let operators = [&["config", "history"][..], &["config", "get"], &["node", "members"]];
+    let operators = [
+        &["config", "history"][..],
+        &["config", "get"],
+        &["node", "members"],
+        &["operator", "list"],
+        &["service", "list"],
+    ];
     let operators: Vec<Value> =
         operators.into_iter().map(|args| json!({ "words": args, "said": cell.operator(args) })).collect();
     progress("operations, until some are in flight");
