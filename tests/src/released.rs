@@ -25,7 +25,7 @@ pub use guest::{boot_from, has_started};
 pub use written::write;
 
 /// Every release whose homes are in `tests/released`.
-pub const ALL: &[&str] = &["2d1394b", "c1c52ec", "7a24ff1"];
+pub const ALL: &[&str] = &["2d1394b", "c1c52ec", "7a24ff1", "8d38a6ba"];
 
 /// The highest microversions in the first release that had each API. Later releases must respond identically at these
 /// versions.

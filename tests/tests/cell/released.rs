@@ -45,6 +45,9 @@ fn opens_intact(release: &str) {
         let shelved_disk = OsString::from(SHELVED_DISK);
         assert!(stored.remove(&shelved_disk) && blobs(&cell).contains(&shelved_disk));
     }
+    if !released::ALL[..3].contains(&release) {
+        format_4_resources_are_usable(released, &cell, &admin);
+    }
     // The first release had neither volumes nor these server states.
     if release != released::ALL[0] {
         servers_become_active(released, &admin);
@@ -102,6 +105,34 @@ fn format_3_resources_are_usable(released: &ReleasedHome, cell: &Cell, admin: &C
     assert_eq!(scheduled.text("/volume/metadata/mainstay:backup"), "weekly, keep 4");
     let (is_intact, output) = cell.operator_text(&["audit", "log", "verify"]);
     assert!(is_intact, "{output}");
+}
+
+/// The secret decrypts, the operator is protected, and the cell can be backed up. After the upgrade is finished, deleted disks
+/// return, and a server backup rolls its server back.
+fn format_4_resources_are_usable(released: &ReleasedHome, cell: &Cell, admin: &Client) {
+    let payload = format!("/key-manager/v1/secrets/{}/payload", id(released, "password"));
+    let secret = admin.send("GET", &payload, &[("accept", "text/plain")], None).expect("an answer").is(200);
+    assert_eq!(secret.body, "hunter2");
+    let operator = admin.get("/identity/v3/users?name=olga").is(200).text("/users/0/id");
+    admin.delete(&format!("/identity/v3/users/{operator}")).is(403);
+    // That release has restored this cell, and knew no confirmation.
+    cell.operator(&["backup", "--to", &cell.dir().join("backup").display().to_string()]);
+
+    assert_eq!(cell.operator(&["upgrade", "status"])["format"], 4);
+    assert_eq!(cell.operator(&["upgrade", "finish", "--ignore", "agent/shed"])["format"], 5);
+    let retention = cell.operator(&["bin", "retention"]);
+    assert_eq!(retention["cell_seconds"], 86_400, "{retention}");
+    assert_eq!(retention["projects"][0]["seconds"], 7 * 86_400, "{retention}");
+    let [server, volume] = ["binned_server", "binned_volume"].map(|name| id(released, name));
+    let (is_restored, output) = cell.operator_text(&["undo", "--yes", "--resource", &server, "--resource", &volume]);
+    assert!(is_restored, "{output}");
+    assert_eq!(admin.reaches(&server, "ACTIVE")["metadata"]["holds"], "receipts");
+    Storage(admin.clone()).becomes("volume", &volume, "in-use");
+
+    let server = id(released, "capped");
+    let rollback = json!({ "imageRef": id(released, "monday"), "metadata": { "mainstay:restore": "all-disks" } });
+    admin.server_action(&server, &json!({ "rebuild": rollback }));
+    admin.reaches(&server, "ACTIVE");
 }
 
 /// Attaching a restored volume makes the node download the backup and verify its hash.

@@ -10,22 +10,25 @@ const SETTLES_WITHIN: Duration = Duration::from_secs(60);
 
 #[test]
 fn guests_of_releases_start_from_their_disks() {
-    let restored: Vec<usize> = released::ALL.iter().map(|release| starts_again(&ReleasedHome::find(release))).collect();
-    assert_eq!(restored[..3], [0, 2, 2], "the first release had no backups");
+    let restored: Vec<usize> = released::ALL.iter().map(|release| starts_again(release)).collect();
+    assert_eq!(restored[..4], [0, 2, 2, 2], "the first release had no backups");
 }
 
 /// Returns the number of backups that were restored.
-fn starts_again(released: &ReleasedHome) -> usize {
-    let mut cell = released.unpack_guest();
+fn starts_again(release: &str) -> usize {
+    let mut cell = ReleasedHome::find(release).unpack_guest();
     cell.run();
     cell.all_nodes_up();
     let admin = cell.admin();
     let servers = admin.servers();
     let server = servers[0]["id"].as_str().expect("an id");
-    admin.reaches(server, "SHUTOFF");
-    admin.server_action(server, &json!({ "os-start": null }));
-    admin.reaches(server, "ACTIVE");
+    // Cells of later releases restart their servers by default.
+    if released::ALL[..3].contains(&release) {
+        admin.reaches(server, "SHUTOFF");
+        admin.server_action(server, &json!({ "os-start": null }));
+    }
     has_started(&admin, server, 2);
+    admin.reaches(server, "ACTIVE");
     admin.delete(&format!("/compute/v2.1/servers/{server}")).is(204);
     admin.vanishes(server);
     let restored = boot_backups(&Storage(admin));
