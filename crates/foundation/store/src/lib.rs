@@ -28,7 +28,6 @@ pub mod list_index;
 pub mod memory;
 pub mod port;
 pub mod prefixes;
-pub mod request;
 pub mod table;
 pub mod view;
 
@@ -44,5 +43,5 @@ pub use prefixes::Prefixes;
 pub use table::{DecodeError, IdText, Record};
 pub use view::{
     CompleteView, DECIDE_TIMEOUT, DecideError, DecideOutcome, Derived, Index, IndexJoin, ReadSet, Reader, Source,
-    Staleness, State, Terms, View, Writer, merged, tally,
+    Staleness, State, Terms, View, Writer, merged, request, tally,
 };

@@ -32,6 +32,7 @@ mod read_set;
 mod reader;
 mod relay;
 mod reload;
+pub mod request;
 mod schema;
 mod state;
 pub mod tally;

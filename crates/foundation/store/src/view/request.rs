@@ -10,8 +10,8 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
+use super::reader::Reader;
 use crate::port::{ReadError, Revision, Txn};
-use crate::view::Reader;
 
 tokio::task_local! {
     static CURRENT: RequestState;
