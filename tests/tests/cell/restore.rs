@@ -215,7 +215,7 @@ fn guest_migrated_after_backup_is_not_duplicated() {
 }
 
 #[test]
-fn restored_cell_does_not_repeat_a_revert() {
+fn restored_cell_spares_data_that_is_newer_than_it() {
     let mut cell = Cell::start(1);
     cell.stop();
     cell.wait_agents_exit();
@@ -226,11 +226,23 @@ fn restored_cell_does_not_repeat_a_revert() {
     let storage = Storage(cell.admin());
     let server = storage.0.create("it");
     storage.0.reaches(&server, "ACTIVE");
-    let volume = storage.create(&json!({ "size": 1 }));
-    storage.attach(&server, &volume);
-    storage.detach(&server, &volume);
+    let [volume, restored] = ["reverted", "restored"].map(|name| {
+        let volume = storage.create(&json!({ "size": 1, "name": name }));
+        storage.attach(&server, &volume);
+        storage.detach(&server, &volume);
+        volume
+    });
     let snapshot = storage.snapshot(&volume);
+    let backup = storage.post("backups", &json!({ "backup": { "volume_id": restored } }));
+    let backup = backup["backup"]["id"].as_str().expect("an id");
+    storage.becomes("backup", backup, "available");
+    storage.becomes("volume", &restored, "available");
     signal(homes.agents_pid(), Signal::STOP);
+    storage.post(&format!("backups/{backup}/restore"), &json!({ "restore": { "volume_id": restored } }));
+    until("the restore is past its point of no return", WITHIN, || {
+        let operations = operator(&old, &["operation", "list"])?.to_string();
+        if operations.contains("erase volume data") { Ok(()) } else { Err(operations) }
+    });
     storage.post(&format!("volumes/{volume}/action"), &json!({ "revert": { "snapshot_id": snapshot } }));
     succeeds(&["backup", "--home", text(&old), "--to", text(&file)]);
     signal(homes.agents_pid(), Signal::CONT);
@@ -248,8 +260,15 @@ fn restored_cell_does_not_repeat_a_revert() {
         "--yes-new-generation",
     ]);
     copy_images(&old, &new);
+    let newer_blob = "ab".repeat(32);
+    std::fs::write(new.join("images/blobs").join(&newer_blob), "data").expect("the home is writable");
     homes.run(&new);
-    Storage(cell.admin()).becomes("volume", &volume, "error");
+    for id in [&volume, &restored] {
+        Storage(cell.admin()).becomes("volume", id, "error");
+    }
+    until("the unknown blob is quarantined", WITHIN, || {
+        new.join("images/damaged").join(&newer_blob).metadata().map_err(|error| error.to_string())
+    });
 }
 
 #[test]

@@ -181,8 +181,14 @@ impl Images {
                     tracing::error!(blob = %hash, bytes, expected, "a blob has the wrong size and is ignored");
                 }
                 None if index.complete && !pinned.contains(&hash) => {
-                    tracing::info!(blob = %hash, "removing an unreferenced blob");
-                    self.blobs.remove(hash).await?;
+                    if self.context.owns_buckets() {
+                        tracing::info!(blob = %hash, "removing an unreferenced blob");
+                        self.blobs.remove(hash).await?;
+                    } else {
+                        // It may belong to an image or a backup that is newer than the restored records.
+                        tracing::warn!(blob = %hash, "quarantining a blob that the restored cell does not know");
+                        self.blobs.quarantine(hash).await?;
+                    }
                 }
                 None => drop(holds.insert(hash, bytes)),
             }

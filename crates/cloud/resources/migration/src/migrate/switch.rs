@@ -311,6 +311,13 @@ async fn adopt(
             // never handed over.
             let source = cx.view.read(|reader| Fence::of(reader, &state.from)).await??;
             if is_live && (!is_refused || state.was_offered || source.is_some()) {
+                // As in an evacuation, a fence does not give up local volumes: the bin retains only the server's own disks.
+                if !state.migrated_volumes.is_empty() && dispatch::is_member(cx, &state.to).await? {
+                    let text = format!(
+                        "{reason} and may have the newest data of local volumes: it has to come back, or to be fenced and removed"
+                    );
+                    return Err(StepError::Retry { reason: reason.reworded(text), unknown: true });
+                }
                 let found = cx.view.read(|reader| Fence::of(reader, &state.to)).await??;
                 let waits =
                     reason.reworded(format!("{reason} and may run the guest: it has to come back, or to be fenced"));

@@ -16,7 +16,7 @@ use proto::agent::v1::{self as wire, perform_request::Action};
 use proto::compute::state::v1::{MigrateOperation, ServerOperation, ServerOperationState};
 use store::{Reader, Record, Txn};
 use volumes::server_backup::reset_to_backup;
-use volumes::workflow::step::has_good_replica;
+use volumes::workflow::step::{abandon_refill, has_good_replica};
 use volumes::{VolumeId, VolumeRecord};
 
 use super::{replaced_volumes, shelve};
@@ -155,9 +155,13 @@ impl Step<ServerOperationState> for ResetVolumes {
         let Some(VolumeReset { id, source }) = cx.view.read(|reader| find_reset(cx, reader, position)).await?? else {
             return Ok(Advance::nothing());
         };
-        if let Some((volume, _)) = step::disks::read_idle(cx, id).await?
+        if let Some((volume, revision)) = step::disks::read_idle(cx, id).await?
             && let Some(node) = step::disks::find_data_node(&self.0, cx, &volume).await?
         {
+            if cx.restored {
+                state.reset_volumes += 1;
+                return Ok(Advance::Again(abandon_refill(volume, revision)));
+            }
             let erase = Action::Erase(wire::Erase { pool: volume.pool.unwrap_or_default() });
             dispatch::send(&self.0.sessions, cx, &node, id, erase).await?.done_or_retry()?;
         }

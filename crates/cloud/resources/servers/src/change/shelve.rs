@@ -130,7 +130,11 @@ impl Step<ServerOperationState> for Destroy {
         if !dispatch::is_member(cx, node).await? {
             return Ok(Advance::nothing());
         }
-        let disks = ReplacedDisks::of_operation(cx, &server)?;
+        let disks = if cx.restored {
+            ReplacedDisks::of_resumed_operation(cx, &server)
+        } else {
+            ReplacedDisks::of_operation(cx, &server)?
+        };
         if let Some(disks) = &disks {
             replaced::require_support(cx).await?;
             destroy.retain_as = bytes(disks.id.as_uuid());

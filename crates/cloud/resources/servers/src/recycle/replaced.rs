@@ -105,6 +105,13 @@ impl<'a> ReplacedDisks<'a> {
         Ok(has_local_data(server).then_some(ReplacedDisks { server, id, suffix, retention }))
     }
 
+    /// The disks that a shelve or a restore finds when a restored cell resumes it. They may be newer than its request.
+    pub(crate) fn of_resumed_operation(cx: &StepCx, server: &'a Server) -> Option<ReplacedDisks<'a>> {
+        // Its first execution may have used the usual id.
+        let id = ServerId::from_uuid(Uuid::from_u128(cx.operation.as_uuid().as_u128() ^ 1));
+        has_local_data(server).then_some(ReplacedDisks { server, id, suffix: "before-repair", retention: None })
+    }
+
     /// The transaction that follows the node's command. A node without the disks gets no entry.
     pub(crate) async fn record(&self, context: &Context, cx: &StepCx, node: &str) -> Result<Txn, StepError> {
         // The operation need not wait for a node that has failed since.

@@ -37,6 +37,10 @@ impl<S: Send> Step<S> for Erase {
 
     async fn run(&self, cx: &StepCx, _state: &mut S) -> Result<Advance, StepError> {
         let (volume, revision) = step::required_volume(cx).await?;
+        // The next step abandons the operation.
+        if cx.restored && !self.is_final {
+            return Ok(Advance::nothing());
+        }
         // The id of a withdrawn import returns with the next one.
         let is_final = self.is_final && volume.import.is_none();
         let may_move = match &volume.node {

@@ -71,6 +71,9 @@ impl Step<()> for ResetToImage {
 
     async fn run(&self, cx: &StepCx, _state: &mut ()) -> Result<Advance, StepError> {
         let (volume, revision) = step::required_volume(cx).await?;
+        if cx.restored && volume.node.is_some() {
+            return Ok(Advance::Done(step::abandon_refill(volume, revision)));
+        }
         let (id, now) = (uuid(&step::input(cx)?.image).map_err(StepError::fatal)?, cx.cx.world().wall());
         let decided = cx.view.read(|reader| {
             let found = reader

@@ -99,6 +99,9 @@ impl Step<VolumeOperation> for ResetToBackup {
 
     async fn run(&self, cx: &StepCx, _state: &mut VolumeOperation) -> Result<Advance, StepError> {
         let (volume, revision) = step::required_volume(cx).await?;
+        if cx.restored && volume.node.is_some() {
+            return Ok(Advance::Done(step::abandon_refill(volume, revision)));
+        }
         let backup = step::source(cx)?;
         let now = cx.cx.world().wall();
         let decided = cx.view.read(|reader| {

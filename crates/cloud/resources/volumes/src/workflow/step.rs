@@ -107,6 +107,16 @@ pub(super) async fn journalled(cx: &StepCx) -> Result<Advance, StepError> {
     Ok(Advance::Done(save(&volume, revision)))
 }
 
+/// Puts a volume in error instead of replacing its data. In a restored cell, the operation may have ended after the backup, and
+/// the volume then has newer data.
+pub fn abandon_refill(volume: VolumeRecord, revision: Revision) -> Txn {
+    let reason = failure!(CloudRestored, "the cell was restored from a backup meanwhile");
+    world::origin::announce_operation_failure(&reason);
+    // An earlier fault may record that the data is lost.
+    let fault = volume.fault.clone().or(Some(reason));
+    save(&VolumeRecord { fault, ..volume }, revision)
+}
+
 /// A transaction that replaces the record at `revision`.
 pub(super) fn save(volume: &VolumeRecord, revision: Revision) -> Txn {
     let mut txn = Txn::new();
