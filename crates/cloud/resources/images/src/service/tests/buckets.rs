@@ -109,7 +109,9 @@ async fn unreachable_bucket_is_replaced_by_a_replica() {
     // A failed attempt is retried after a delay, but a new image is uploaded at once.
     let id = queued(&a).await.id;
     let second = upload(&a, id, b"another image").await.unwrap().content().unwrap().sha256;
-    assert_eq!((hub.holders_on_disk(second), hub.buckets.content(BUCKET).len()), (BTreeSet::from(["a"]), 1));
+    // The reconciler may have uploaded the first image too.
+    let uploaded = hub.buckets.content(BUCKET).iter().filter(|name| name.starts_with(&second.to_string())).count();
+    assert_eq!((hub.holders_on_disk(second), uploaded), (BTreeSet::from(["a"]), 1));
 }
 
 #[tokio::test]
