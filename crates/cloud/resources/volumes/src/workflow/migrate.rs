@@ -181,7 +181,15 @@ impl Step<VolumeMigration> for EraseSource {
             // It has returned. The answer also confirms that no earlier command to erase it is pending.
             return end_export(&self.0, cx, &source).await;
         }
+        // The destination can be removed during the wait for the source, so it is checked afterwards.
+        let is_unreachable = !cx.restored
+            && is_member(cx, &source).await?
+            && dispatch::agent(&self.0.sessions, cx, &source).await.is_none();
         if cx.restored || is_member(cx, &destination).await? {
+            if is_unreachable {
+                let reason = failure!(HostUnreachable, "the node {source} is unreachable");
+                return Err(StepError::Retry { reason, unknown: true });
+            }
             return erase(&self.0, cx, &source).await;
         }
         let returned = cx.view.read(|reader| {
