@@ -32,7 +32,7 @@ pub use passed::PassedCases;
 pub use report::{ScriptResult, Table};
 pub use script::{
     Change, Data, DedicatedCase, DeviceCase, NfsCase, RelocationCase, RootDiskCase, Script, ServerBackupCase,
-    StreamedCase, Wide,
+    StoppedRollbackCase, StreamedCase, Wide,
 };
 use trial::{FaultKind, Injection, Trial};
 

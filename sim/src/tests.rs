@@ -84,6 +84,14 @@ fn every_change_script_reaches_its_result() {
 }
 
 #[test]
+fn rollback_ends_with_written_volumes() {
+    for case in crate::sweep::StoppedRollbackCase::ALL {
+        let trial = trial::run(Script::StoppedRollback(case), 1, &[]);
+        assert_eq!((trial.violations, trial.stuck), (Vec::new(), Vec::new()), "{case:?}");
+    }
+}
+
+#[test]
 fn dedicated_servers_hold_exactly_their_claims() {
     for script in Script::all().filter(|script| matches!(script, Script::Dedicated(_))) {
         let trial = trial::run(script, 1, &[]);

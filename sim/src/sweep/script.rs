@@ -20,6 +20,7 @@ mod removed_nodes;
 mod root_disks;
 mod schedules;
 mod server_backups;
+mod stopped_rollbacks;
 mod streamed;
 mod takeovers;
 #[cfg(test)]
@@ -51,6 +52,7 @@ pub use root_disks::RootDiskCase;
 pub use schedules::ScheduleCase;
 pub use server_backups::ServerBackupCase;
 use servers::{AcceptError, Server, ServerAction};
+pub use stopped_rollbacks::StoppedRollbackCase;
 use store::{KeyRange, Record};
 pub use streamed::StreamedCase;
 pub use takeovers::TakeoverCase;
@@ -123,6 +125,7 @@ impl Script {
             Script::Streamed(case) => case.prepare(cell, oracle).await,
             Script::Schedule(case) => case.prepare(cell, oracle).await,
             Script::ServerBackup(case) => case.prepare(cell, oracle).await,
+            Script::StoppedRollback(case) => case.prepare(cell, oracle).await,
             Script::Wide(wide) => wide.prepare(cell),
             Script::DeleteWide => create_wide(cell, oracle).await,
             Script::Delete
@@ -302,6 +305,7 @@ impl Script {
             Script::Streamed(case) => case.missed(cell),
             Script::Schedule(case) => case.missed(cell),
             Script::ServerBackup(case) => case.missed(cell),
+            Script::StoppedRollback(case) => case.missed(cell),
             Script::Wide(wide) => wide.missed(cell),
             Script::Snapshot if !has_own_image(cell) => Some("the disk was not uploaded".to_owned()),
             Script::PostPassword if !has_password(cell) => Some("the password was not stored".to_owned()),
@@ -455,6 +459,7 @@ impl Script {
             Script::Streamed(case) => case.execute(cell, oracle).await,
             Script::Schedule(case) => case.execute(cell).await,
             Script::ServerBackup(case) => case.execute(cell, oracle).await,
+            Script::StoppedRollback(case) => case.execute(cell, oracle).await,
             Script::Wide(wide) => wide.execute(cell).await,
             Script::BootTogether => create_together(cell, oracle).await,
             Script::BootWide => create_wide(cell, oracle).await,

@@ -2,8 +2,8 @@
 
 use super::{
     BalancerCase, Change, Data, DedicatedCase, DeviceCase, ManyVolumes, NfsCase, OutageCase, ProviderCase,
-    RelocationCase, RemovedNodeCase, RootDiskCase, ScheduleCase, ServerBackupCase, StreamedCase, TakeoverCase,
-    TrunkCase, UndoCase, Wide,
+    RelocationCase, RemovedNodeCase, RootDiskCase, ScheduleCase, ServerBackupCase, StoppedRollbackCase, StreamedCase,
+    TakeoverCase, TrunkCase, UndoCase, Wide,
 };
 
 /// A case to sweep.
@@ -155,6 +155,8 @@ pub enum Script {
     ManyVolumes(ManyVolumes),
     /// All disks of a server are copied.
     ServerBackup(ServerBackupCase),
+    /// A stopped server is rolled back to such a copy.
+    StoppedRollback(StoppedRollbackCase),
     /// A backup policy is due.
     Schedule(ScheduleCase),
     /// A load balancer changes, or its node does.
@@ -178,6 +180,7 @@ impl Script {
         let all = all.chain(DedicatedCase::ALL.map(Script::Dedicated));
         let all = all.chain(DeviceCase::ALL.map(Script::Device));
         let all = all.chain(ServerBackupCase::ALL.map(Script::ServerBackup));
+        let all = all.chain(StoppedRollbackCase::ALL.map(Script::StoppedRollback));
         let all = all.chain(ScheduleCase::ALL.map(Script::Schedule));
         let all = all.chain(RootDiskCase::ALL.map(Script::RootDisk));
         let all = all.chain(NfsCase::ALL.map(Script::Nfs));
@@ -275,6 +278,7 @@ impl Script {
             Script::Streamed(case) => case.name(),
             Script::Schedule(case) => case.name(),
             Script::ServerBackup(case) => case.name(),
+            Script::StoppedRollback(case) => case.name(),
             Script::Wide(wide) => wide.name(),
             Script::Boot => "boot",
             Script::BootWithoutCapacity => "boot-without-room",

@@ -1,10 +1,9 @@
 //! Backups and images of whole servers, whose guests write to all volumes whenever they are not quiesced.
 
-use driver_fake::{DriverCall, Fault};
 use images::{Image, ImageId, needed};
 use parking_lot::Mutex;
 use servers::backup::{NewBackup, NewImage};
-use servers::{NewAttachment, NewServer, Rebuild, Server, ServerAction, ServerChange, VmState};
+use servers::{NewAttachment, NewServer, Rebuild, Server, ServerChange, VmState};
 use volumes::{Attachment, Phase, VolumeRecord};
 
 use super::create::{ServerVariant, create_anti_affine, create_with};
@@ -15,7 +14,7 @@ use crate::churn::Oracle;
 use crate::churn::requests::plain_server;
 use crate::sweep::trial;
 
-const EARLIER: &str = "00000000-0000-4000-8000-0000000000b1";
+pub(super) const EARLIER: &str = "00000000-0000-4000-8000-0000000000b1";
 const IMAGE: &str = "00000000-0000-4000-8000-0000000000b2";
 const POOL_VOLUME: &str = "00000000-0000-4000-8000-0000000000b3";
 const WIDE_VOLUMES: usize = 10;
@@ -37,10 +36,6 @@ pub enum ServerBackupCase {
     DeleteDuringSnapshot,
     /// The server of [`Self::BackUp`] is rolled back to its backup.
     RollBack,
-    /// It is stopped first, and its backup is deleted afterwards.
-    RollBackStopped,
-    /// The same, but the first write of its volumes fails.
-    RollBackToFullDisk,
     /// The server is deleted meanwhile.
     DeleteDuringRollBack,
     /// A server with more volumes than one commit creates is restored from its backup.
@@ -48,7 +43,7 @@ pub enum ServerBackupCase {
 }
 
 impl ServerBackupCase {
-    pub(super) const ALL: [ServerBackupCase; 11] = [
+    pub(super) const ALL: [ServerBackupCase; 9] = [
         Self::BackUp,
         Self::DeleteServer,
         Self::DeleteImage,
@@ -56,8 +51,6 @@ impl ServerBackupCase {
         Self::Snapshot,
         Self::DeleteDuringSnapshot,
         Self::RollBack,
-        Self::RollBackStopped,
-        Self::RollBackToFullDisk,
         Self::DeleteDuringRollBack,
         Self::RestoreWide,
     ];
@@ -71,8 +64,6 @@ impl ServerBackupCase {
             Self::Snapshot => "snapshot-server-volumes",
             Self::DeleteDuringSnapshot => "delete-during-volume-snapshots",
             Self::RollBack => "roll-back-server",
-            Self::RollBackStopped => "roll-back-stopped-server",
-            Self::RollBackToFullDisk => "roll-back-to-full-disk",
             Self::DeleteDuringRollBack => "delete-during-roll-back",
             Self::RestoreWide => "restore-wide-server",
         }
@@ -80,13 +71,9 @@ impl ServerBackupCase {
 
     pub(super) async fn prepare(self, cell: &Cell, oracle: &Mutex<Oracle>) {
         match self {
-            Self::BackUp
-            | Self::DeleteServer
-            | Self::DeleteImage
-            | Self::RollBack
-            | Self::RollBackStopped
-            | Self::RollBackToFullDisk
-            | Self::DeleteDuringRollBack => create_with_remote_volumes(cell, oracle).await,
+            Self::BackUp | Self::DeleteServer | Self::DeleteImage | Self::RollBack | Self::DeleteDuringRollBack => {
+                create_with_remote_volumes(cell, oracle).await
+            }
             Self::RestoreWide => create_with_many_volumes(cell, oracle).await,
             Self::Restore | Self::Snapshot | Self::DeleteDuringSnapshot => {
                 create_with(cell, oracle, "it", ServerVariant::OnVolumes).await;
@@ -95,22 +82,12 @@ impl ServerBackupCase {
         idle(cell).await;
         // In the order of the simulator's other writes.
         cell.machine.set_busy_volumes(disks::all::<Attachment>(cell).iter().map(|it| (it.server, it.volume)).collect());
-        let is_stopped = matches!(self, Self::RollBackStopped | Self::RollBackToFullDisk);
-        if is_stopped
-            || matches!(
-                self,
-                Self::BackUp | Self::Restore | Self::RestoreWide | Self::RollBack | Self::DeleteDuringRollBack
-            )
-        {
+        if matches!(
+            self,
+            Self::BackUp | Self::Restore | Self::RestoreWide | Self::RollBack | Self::DeleteDuringRollBack
+        ) {
             back_up(cell, oracle, EARLIER).await;
             idle(cell).await;
-        }
-        if is_stopped {
-            super::ask(cell, oracle, ServerAction::Stop).await;
-        }
-        if self == Self::RollBackToFullDisk {
-            cell.machine
-                .faults(|faults| faults.fail(DriverCall::Reconfigure, Fault::Refused("the disk is full".into()), 1));
         }
     }
 
@@ -119,19 +96,13 @@ impl ServerBackupCase {
             Self::BackUp | Self::DeleteServer | Self::DeleteImage => back_up(cell, oracle, IMAGE).await,
             Self::Snapshot | Self::DeleteDuringSnapshot => snapshot(cell, oracle).await,
             Self::Restore | Self::RestoreWide => restore(cell, oracle).await,
-            Self::RollBack | Self::RollBackStopped | Self::RollBackToFullDisk | Self::DeleteDuringRollBack => {
-                roll_back(cell, oracle).await
-            }
+            Self::RollBack | Self::DeleteDuringRollBack => roll_back(cell, oracle).await,
         }
         match self {
             Self::DeleteServer | Self::DeleteDuringSnapshot | Self::DeleteDuringRollBack => {
                 super::delete(cell, oracle).await
             }
             Self::DeleteImage => delete_image(cell, IMAGE).await,
-            Self::RollBackStopped | Self::RollBackToFullDisk => {
-                idle(cell).await;
-                delete_image(cell, EARLIER).await;
-            }
             Self::BackUp | Self::Restore | Self::Snapshot | Self::RollBack | Self::RestoreWide => {}
         }
     }
@@ -154,11 +125,6 @@ impl ServerBackupCase {
                         .iter()
                         .any(|it| it.content.image == EARLIER && it.state == VmState::Active)
             }
-            Self::RollBackStopped | Self::RollBackToFullDisk => {
-                let is_back =
-                    |it: &Server| it.content.image == EARLIER && it.state == VmState::Stopped && it.outage.is_none();
-                attached == 2 && copies == 0 && disks::all::<Server>(cell).iter().any(is_back)
-            }
             Self::DeleteDuringRollBack => attached == 0 && is_active(EARLIER),
             Self::RestoreWide => attached == 2 * WIDE_VOLUMES,
             Self::Restore => {
@@ -170,7 +136,7 @@ impl ServerBackupCase {
     }
 }
 
-async fn idle(cell: &Cell) {
+pub(super) async fn idle(cell: &Cell) {
     let _checked_at_the_end = trial::wait_idle(cell).await;
 }
 
@@ -211,7 +177,7 @@ async fn create_with_many_volumes(cell: &Cell, oracle: &Mutex<Oracle>) {
     }
 }
 
-async fn roll_back(cell: &Cell, oracle: &Mutex<Oracle>) {
+pub(super) async fn roll_back(cell: &Cell, oracle: &Mutex<Oracle>) {
     let Some(server) = id_of(oracle, "it") else { return };
     let metadata = Some([("mainstay:restore".to_owned(), "all-disks".to_owned())].into());
     let change = ServerChange::Rebuild(Box::new(Rebuild { image: EARLIER.to_owned(), metadata, ..Rebuild::default() }));
@@ -276,7 +242,7 @@ async fn restore(cell: &Cell, oracle: &Mutex<Oracle>) {
     oracle.lock().created("restored", outcome_of(&answer), id);
 }
 
-async fn delete_image(cell: &Cell, image: &'static str) {
+pub(super) async fn delete_image(cell: &Cell, image: &'static str) {
     let answer = cell.ask_images(move |_, images| {
         Box::pin(async move { images.delete_with(&tenant(), image_id(image), servers::backup::delete_parts).await })
     });
