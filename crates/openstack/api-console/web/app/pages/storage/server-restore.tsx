@@ -98,7 +98,7 @@ const rollBack = (backup: Image, manifest: Manifest, server: Server): Job => ({
   confirm: true,
   warning:
     "The server shuts down, and its boot disk and all volumes in the backup are overwritten. " +
-    "All changes to them since the backup will be permanently lost.",
+    "All changes to them since the backup are lost, unless the recycle bin retains them.",
   note: (
     <Facts
       facts={{
