@@ -38,8 +38,8 @@ api::body! {
     }
 }
 
-fn object(cx: &RequestCx, cloud: &Identity, credential: &UserCredential) -> Result<Value, Fault> {
-    let blob = cloud.decrypt_user_credential(credential)?;
+async fn object(cx: &RequestCx, cloud: &Identity, credential: &UserCredential) -> Result<Value, Fault> {
+    let blob = cloud.decrypt_user_credential(credential).await?;
     let text = |name: &str| ec2_text(&blob, name).unwrap_or_default();
     let access = text("access");
     let path: String = form_urlencoded::byte_serialize(access.as_bytes()).collect();
@@ -77,7 +77,10 @@ async fn list(Call { caller, cx, cloud }: Call, Path(user): Path<String>) -> Res
     let reach = CredentialAccess::of(&caller, &cloud).await?;
     let mut credentials = cloud.user_credentials_of(&user).await?;
     credentials.retain(|credential| credential.is(EC2) && reach.covers(credential));
-    let shown = credentials.iter().map(|credential| object(&cx, &cloud, credential)).collect::<Result<Vec<_>, _>>()?;
+    let mut shown = Vec::new();
+    for credential in &credentials {
+        shown.push(object(&cx, &cloud, credential).await?);
+    }
     let links =
         json!({ "self": format!("{}/users/{user}/credentials/OS-EC2", base(&cx)), "next": null, "previous": null });
     Ok(Json(json!({ "credentials": shown, "links": links })))
@@ -100,15 +103,15 @@ async fn create(
         extra: serde_json::Map::new(),
         parent: reach.parent_id(),
     };
-    created_response(&cx, &cloud, &cloud.create_user_credential(new).await?)
+    created_response(&cx, &cloud, &cloud.create_user_credential(new).await?).await
 }
 
-fn created_response(
+async fn created_response(
     cx: &RequestCx,
     cloud: &Identity,
     credential: &UserCredential,
 ) -> Result<(StatusCode, Json<Value>), Fault> {
-    Ok((StatusCode::CREATED, Json(json!({ "credential": object(cx, cloud, credential)? }))))
+    Ok((StatusCode::CREATED, Json(json!({ "credential": object(cx, cloud, credential).await? }))))
 }
 
 /// Replays a completed `POST`: returns the current credential.
@@ -119,7 +122,7 @@ async fn replay_create(
 ) -> Result<(StatusCode, Json<Value>), Fault> {
     policy::member_or_admin(&caller, &user, "ec2_create_credential")?;
     let id = before.ids().next().unwrap_or_default();
-    created_response(&cx, &cloud, &cloud.get::<UserCredential>("credential", id).await?)
+    created_response(&cx, &cloud, &cloud.get::<UserCredential>("credential", id).await?).await
 }
 
 async fn show(
@@ -131,7 +134,7 @@ async fn show(
         api::audit::expect_refusal(&cx, "read of an EC2 secret by a service");
     }
     let credential = own(&caller, &cloud, (&user, &access), "ec2_get_credential").await?;
-    Ok(Json(json!({ "credential": object(&cx, &cloud, &credential)? })))
+    Ok(Json(json!({ "credential": object(&cx, &cloud, &credential).await? })))
 }
 
 async fn delete(

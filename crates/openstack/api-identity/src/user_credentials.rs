@@ -95,9 +95,13 @@ api::body! {
 }
 
 /// The credential as clients see it, with its secret.
-fn credential_response(cx: &RequestCx, cloud: &Identity, credential: &UserCredential) -> Result<Json<Value>, Fault> {
+async fn credential_response(
+    cx: &RequestCx,
+    cloud: &Identity,
+    credential: &UserCredential,
+) -> Result<Json<Value>, Fault> {
     let mut object = object(cx, credential);
-    object.insert("blob".to_owned(), json!(cloud.decrypt_user_credential(credential)?));
+    object.insert("blob".to_owned(), json!(cloud.decrypt_user_credential(credential).await?));
     Ok(Json(json!({ UserCredential::ONE: object })))
 }
 
@@ -110,7 +114,7 @@ async fn with_secrets(cloud: &Identity, objects: Vec<Value>) -> Result<Value, Fa
     let mut entries = Vec::new();
     for (mut object, found) in objects.iter().cloned().zip(found.await?) {
         if let Some((credential, _)) = found {
-            object["blob"] = match cloud.decrypt_user_credential(&credential) {
+            object["blob"] = match cloud.decrypt_user_credential(&credential).await {
                 // An operator's second factor must not make the whole list fail.
                 Err(identity::Error::Refused(_)) => json!(""),
                 blob => json!(blob?),
@@ -161,7 +165,7 @@ async fn list(Call { caller, cx, cloud }: Call, params: QueryParams<Filters>) ->
 }
 
 async fn show(Call { caller, cx, cloud }: Call, Path(id): Path<String>) -> Result<Json<Value>, Fault> {
-    credential_response(&cx, &cloud, &own(&caller, &cloud, &id, "get_credential").await?)
+    credential_response(&cx, &cloud, &own(&caller, &cloud, &id, "get_credential").await?).await
 }
 
 async fn create(
@@ -182,7 +186,7 @@ async fn create(
         parent: access.parent_id(),
     };
     let created = cloud.create_user_credential(credential).await?;
-    Ok((StatusCode::CREATED, credential_response(&cx, &cloud, &created)?))
+    Ok((StatusCode::CREATED, credential_response(&cx, &cloud, &created).await?))
 }
 
 async fn update(
@@ -206,7 +210,7 @@ async fn update(
     let kind = patch.kind.as_deref().unwrap_or(&current.kind);
     let project = patch.project.as_ref().unwrap_or(&current.project);
     CredentialAccess::of(&caller, &cloud).await?.check_new(kind, project.as_ref())?;
-    credential_response(&cx, &cloud, &cloud.update_user_credential(&id, &patch).await?)
+    credential_response(&cx, &cloud, &cloud.update_user_credential(&id, &patch).await?).await
 }
 
 async fn delete(Call { caller, cloud, .. }: Call, Path(id): Path<String>) -> Result<StatusCode, Fault> {

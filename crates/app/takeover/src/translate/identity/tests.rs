@@ -288,7 +288,10 @@ fn credentials_retain_their_secrets_and_limits() {
     assert_eq!(clouds.use_credential("unexported", ""), "");
     assert_eq!(clouds.find::<ApplicationCredential>("job").unwrap().access_rules[0].id, "rule");
     let stored = clouds.find::<UserCredential>("key").unwrap();
-    assert_eq!(clouds.identity().decrypt_user_credential(&stored).unwrap(), key("app_cred_id")["blob"]);
+    assert_eq!(
+        clouds.scratch.block_on(clouds.identity().decrypt_user_credential(&stored)).unwrap(),
+        key("app_cred_id")["blob"]
+    );
     assert_eq!((stored.parent.as_deref(), clouds.find::<UserCredential>("delegated")), (Some("job"), None));
 
     clouds.add_credential("unexported");

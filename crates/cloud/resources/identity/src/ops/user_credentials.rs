@@ -163,9 +163,9 @@ impl Identity {
     }
 
     /// Decrypts a credential's blob for the sender of the current request. An operator's second factor may be refused. That of an enrolled second factor is withheld: a stolen token could clone the device.
-    pub fn decrypt_user_credential(&self, credential: &UserCredential) -> Result<String, Error> {
+    pub async fn decrypt_user_credential(&self, credential: &UserCredential) -> Result<String, Error> {
         if let Some(requester) = Requester::find_restricted() {
-            self.view.try_peek(|reader| requester.check_read(reader, credential))??;
+            self.view.peek_or_fetch(|reader| requester.check_read(reader, credential)).await??;
         }
         if credential.is_enrolled {
             return Ok(String::new());

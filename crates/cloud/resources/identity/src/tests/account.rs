@@ -38,7 +38,7 @@ async fn enrolled_factor_is_enforced_until_reset() {
     assert!(matches!(cloud.identity.login(&replay, &ScopeRequest::Unscoped).await, Err(LoginError::Refused(_))));
 
     let device = cloud.identity.user_credentials_of(user.id.as_str()).await.unwrap().remove(0);
-    assert_eq!(cloud.identity.decrypt_user_credential(&device).unwrap(), "");
+    assert_eq!(cloud.identity.decrypt_user_credential(&device).await.unwrap(), "");
     let disguise = UserCredentialPatch { kind: Some("cert".to_owned()), ..UserCredentialPatch::default() };
     assert!(matches!(cloud.identity.update_user_credential(&device.id, &disguise).await, Err(Error::Refused(_))));
     cloud.identity.delete_user_credential(&device.id).await.unwrap();

@@ -125,7 +125,9 @@ async fn loading_view_withholds_an_operators_second_factor() {
 
     let view = View::opening(&os_world(), Arc::clone(cloud.identity.view.store()), crate::indexes());
     let loading = Identity { view, ..Identity::clone(&cloud.identity) };
-    assert_eq!(loading.decrypt_user_credential(&credential).unwrap(), blob);
+    assert_eq!(loading.decrypt_user_credential(&credential).await.unwrap(), blob);
     let administrator = Arc::new(Origin { operator_access: None.into(), ..Origin::default() });
-    assert!(origin::scope(administrator, async { loading.decrypt_user_credential(&credential) }).await.is_err());
+    let withheld = origin::scope(administrator, loading.decrypt_user_credential(&credential)).await;
+    assert!(matches!(withheld, Err(Error::Refused(_))), "{withheld:?}");
+    assert!(!loading.view.is_complete());
 }
