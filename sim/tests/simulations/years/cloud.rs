@@ -191,7 +191,7 @@ fn start_archive(cell: &Cell, control: &Control) -> Arc<SimDisk> {
     let own = pki::Identity { cell: "cell.sim".into(), role: pki::Role::Control, name: "store".into() };
     audit_archive::start(audit_archive::Context {
         folder: "audit".into(),
-        view: Arc::clone(control.servers.view()),
+        view: control.servers.view().try_complete().expect("it is loaded"),
         ring: Ring::new(&world, "archive"),
         peers: cell.net.peers(process, own.clone()),
         directory: Arc::clone(&control.directory),
