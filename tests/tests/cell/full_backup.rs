@@ -143,3 +143,31 @@ fn cell_is_recovered_from_a_directory_and_an_unlock_key() {
     let again = ["restore", "--home", text(&elsewhere), "--from", text(&to)];
     says(hosts.run_binary(&again), false, &["is generation 2"]);
 }
+
+#[test]
+fn copy_beside_its_original_gets_no_node() {
+    let mut hosts = Hosts::init();
+    hosts.join("node", &hosts.token("first", "agent"), "n1");
+    hosts.agent("node", "n1");
+    let original = hosts.admin("first");
+    let server = original.create("production");
+    original.reaches(&server, "ACTIVE");
+    let destination = hosts.home("backups");
+    fs::create_dir(&destination).expect("a directory");
+    hosts.operator("first", &["backup", "--to", text(&destination)]);
+    let key = hosts.home("first").join("unlock.key");
+    hosts.operator(
+        "copy",
+        &["restore", "--from", text(&destination), "--unlock-key", text(&key), "--yes-new-generation"],
+    );
+    hosts.serve("copy", &[]);
+    hosts.admin("copy").delete(&format!("/compute/v2.1/servers/{server}")).is(204);
+
+    // A starting agent connects to every coordinator that it can find.
+    hosts.kill("node");
+    hosts.agent("node", "n1");
+    original.server_action(&server, &json!({ "os-stop": null })).is(202);
+    original.reaches(&server, "SHUTOFF");
+    assert_eq!(hosts.operator("copy", &["node", "list"])[0]["up"], false);
+    until("the original is intact", WITHIN, || hosts.try_operator("first", &["audit"]));
+}

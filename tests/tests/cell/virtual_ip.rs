@@ -44,6 +44,12 @@ fn address_is_set_changed_and_removed_without_a_restart() {
         assert!(is_reported());
     }
     verify_certificate(&cell, "192.0.2.9").unwrap_err();
+    // A restored copy leaves the address to its original.
+    cell.operator(&["config", "set", "cell.replaces_original", "false"]);
+    wait_for_url(&cell, &cell.url());
+    assert!(!is_reported());
+    cell.operator(&["config", "set", "cell.replaces_original", "true"]);
+    wait_for_url(&cell, "https://[2001:db8::9]");
     cell.operator(&["config", "unset", "api.virtual_ip"]);
     wait_for_url(&cell, &cell.url());
     assert!(!is_reported());

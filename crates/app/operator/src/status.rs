@@ -179,7 +179,7 @@ async fn collect(context: &Context, detail: Detail) -> Findings {
     problems.extend(overload::problems(&space, &store, context.view.peek(bin::measure_records)));
     problems.extend(context.view.peek(|reader| absent::problems(reader, &processes, detail)));
     problems.extend(processes.iter().flat_map(Process::problems));
-    problems.extend(virtual_ip::find_problem(context.settings.get(&config::keys::API_VIRTUAL_IP), &processes));
+    problems.extend(virtual_ip::find_problem(config::restored::find_virtual_ip(&context.settings), &processes));
     let failing_operations = operations.iter().filter(|operation| operation.failures > 0).count();
     problems.extend(operations_failing(failing_operations));
     problems.extend(node_problems::all(context));

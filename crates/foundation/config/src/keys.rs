@@ -79,7 +79,7 @@ table! {
     BIN_RETENTION: Duration = "bin.retention_seconds",
         duration(Unit::Seconds, 0, BIN_RETENTION_DAYS_MAX * 86_400, Duration::from_secs(86_400)), schema 1, CELL;
     /// `mainstay restore` sets it to false. Until it is true, the cell takes no backup of itself, changes no bucket, exports no
-    /// audit log, and runs no fence program. Never set it in a rehearsal.
+    /// audit log, runs no fence program, has no virtual IP, and gives new nodes no pools. Never set it in a rehearsal.
     REPLACES_ORIGINAL: bool = "cell.replaces_original", boolean(true), schema 1, CELL;
     /// How long a guest may take to release a volume or a NIC that is being detached. The request is repeated meanwhile.
     DEVICE_RELEASE: u64 = "compute.device_release_seconds", integer("seconds", 1, 3600, 160), schema 1, CELL;

@@ -3,10 +3,12 @@
 //! The state is the value of [`REPLACES_ORIGINAL`], so it reaches every process, survives a move to another store, and has
 //! a history. Code that changes a system outside the cell calls [`check_confirmed`] first.
 
+use std::net::IpAddr;
+
 use store::{Record, Txn};
 
 use crate::document::{Slot, StoredValue};
-use crate::keys::REPLACES_ORIGINAL;
+use crate::keys::{API_VIRTUAL_IP, REPLACES_ORIGINAL};
 use crate::scope::Scope;
 use crate::settings::Settings;
 use crate::stored::ValueRecord;
@@ -25,6 +27,12 @@ pub struct UnconfirmedRestore;
 /// If it is a copy.
 pub fn check_confirmed(settings: &Settings) -> Result<(), UnconfirmedRestore> {
     if settings.get(&REPLACES_ORIGINAL) { Ok(()) } else { Err(UnconfirmedRestore) }
+}
+
+/// The virtual IP that the cell holds and publishes. A copy has none: it would receive the requests of the original's clients, and
+/// its catalog would send its own clients to the original, which accepts their tokens.
+pub fn find_virtual_ip(settings: &Settings) -> Option<IpAddr> {
+    check_confirmed(settings).ok().and_then(|()| settings.get(&API_VIRTUAL_IP))
 }
 
 /// The write that marks a store as a copy, for the commit that completes a restore.

@@ -162,6 +162,11 @@ impl QemuDriver {
         self.guests.outgoing.follow(settings);
     }
 
+    /// Sets whether the cell is known to own its pools. Otherwise a node that has never used one refuses them all.
+    pub fn set_cell_owns_pools(&self, owns_pools: bool) {
+        self.guests.storage.pools.set_cell_owns_pools(owns_pools);
+    }
+
     /// Uses these pools from now on, and reports their state in the node's facts.
     pub fn set_pools(&self, config: node_storage::PoolConfig) {
         let (storage, guests) = (&self.guests.storage, Arc::downgrade(&self.guests));

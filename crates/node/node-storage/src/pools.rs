@@ -67,6 +67,8 @@ struct State {
     erased: BTreeSet<String>,
     /// The pools in which a call has waited since their last measurement, each with the largest demand for free space.
     awaited: BTreeMap<String, u64>,
+    /// Whether the pools may belong to another cell, of which this node's cell is a restored copy.
+    is_withheld: bool,
     on_change: Option<Arc<dyn Fn() + Send + Sync>>,
 }
 
@@ -85,6 +87,26 @@ impl Pools {
         Pools { world: world.clone(), file, config: watch::Sender::new(None), state }
     }
 
+    /// Sets whether the cell is known to own its pools. It applies to the next [`Pools::configure`].
+    pub fn set_cell_owns_pools(&self, owns_pools: bool) {
+        let mut state = self.state.lock();
+        // A node with reports has served the original, and its running guests need their volumes.
+        state.is_withheld = !owns_pools && state.reports.is_empty();
+    }
+
+    /// Fails if any use of a pool could fence the guests of another cell, or erase their volumes.
+    pub(crate) fn check_permitted(&self) -> Result<()> {
+        if !self.state.lock().is_withheld {
+            return Ok(());
+        }
+        let cannot = "this node cannot use pools";
+        Err(if self.config.borrow().is_none() {
+            failed!(StorageBackendFailed, "{cannot}: it has not received its configuration yet")
+        } else {
+            refused!(StorageBackendFailed, "{cannot}: its cell is a restored copy. See `mainstay status`")
+        })
+    }
+
     /// Uses and measures these pools from now on. `on_change` is called whenever [`Pools::facts`] have changed.
     pub fn configure(
         self: &Arc<Self>,
@@ -92,7 +114,8 @@ impl Pools {
         ceph: Option<&Ceph>,
         on_change: impl Fn() + Send + Sync + 'static,
     ) {
-        config.retain(|pool, _| is_nfs(pool) || ceph.is_some());
+        let is_permitted = self.check_permitted().is_ok();
+        config.retain(|pool, _| is_permitted && (is_nfs(pool) || ceph.is_some()));
         if self.config.borrow().as_ref() == Some(&config) {
             return;
         }
@@ -126,6 +149,7 @@ impl Pools {
 
     /// Opens the share of an NFS pool. Blocks if its server has just begun to hang.
     pub(crate) fn share(&self, pool: &str) -> Result<Share> {
+        self.check_permitted()?;
         let name = display_name(pool);
         let cannot = format!("this node cannot use the pool {name}");
         if self.config.borrow().is_none() {
@@ -305,7 +329,30 @@ async fn monitor(weak: Weak<Pools>, pool: String, ceph: Option<Ceph>) {
 
 #[cfg(test)]
 mod tests {
+    use world::os::OsHost;
+
     use super::*;
+
+    #[tokio::test]
+    async fn restored_copy_gives_pools_only_to_their_former_nodes() {
+        let home = tempfile::tempdir().unwrap();
+        let world = OsHost::world(tokio::runtime::Handle::current(), home.path());
+        let layout = Layout::create(home.path()).unwrap();
+        let pool = driver::pool::nfs_id("shared");
+        let start_node = |owns_pools| {
+            let pools = Arc::new(Pools::open(&world, &layout));
+            pools.set_cell_owns_pools(owns_pools);
+            pools.configure([(pool.clone(), Some(home.path().join("share")))].into(), None, || {});
+            pools
+        };
+        let in_copy = start_node(false);
+        assert!(!in_copy.is_configured(&pool));
+        assert!(in_copy.share(&pool).is_err_and(|error| error.to_string().contains("restored copy")));
+
+        start_node(true).record(&pool, Err(failed!("down")));
+        let survivor = start_node(false);
+        assert!(survivor.is_configured(&pool) && survivor.check_permitted().is_ok());
+    }
 
     #[test]
     fn unchanged_pool_causes_no_report() {

@@ -118,8 +118,9 @@ impl NodeStorage {
         });
     }
 
-    /// The Ceph client, or the error for a node without one.
+    /// The Ceph client, or the error for a node that has none or must not use it.
     pub fn ceph(&self) -> Result<&Ceph> {
+        self.pools.check_permitted()?;
         self.ceph.as_ref().ok_or_else(|| {
             let text = "volumes in pools need the packages ceph-common and qemu-block-extra, which this node lacks";
             DriverError::Refused(Failure::new(FailureCode::StorageBackendFailed, text))

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use config::restored::check_confirmed;
 use config::{Settings, keys};
 use driver::pool::{nfs_id, openstack_id};
 use driver_qemu::QemuDriver;
@@ -10,6 +11,7 @@ use world::World;
 pub fn follow(world: &World, settings: &Arc<Settings>, driver: &QemuDriver) {
     let driver = driver.clone();
     settings.follow(world, move |settings| {
+        driver.set_cell_owns_pools(settings.revision() > 0 && check_confirmed(settings).is_ok());
         // The defaults, which have no pools, would make the node forget its shares.
         if settings.revision() == 0 {
             return;

@@ -13,8 +13,10 @@ use telemetry::problems::{Problem, ProblemKind};
 pub(super) fn all(reader: &Reader<'_>, settings: &Settings, nodes: &[Node]) -> Vec<Problem> {
     let mut problems = Vec::new();
     if !config::source::value_at(reader, &keys::REPLACES_ORIGINAL, &ConfigLocation::default()) {
-        let message =
-            format!("cell backups, fencing, audit exports and writes to buckets are off: {UnconfirmedRestore}");
+        let message = format!(
+            "cell backups, fencing, audit exports, writes to buckets, the virtual IP and the pools of new \
+             nodes are off: {UnconfirmedRestore}"
+        );
         problems.push(Problem::new(ProblemKind::RestoreUnconfirmed, "cell", message));
     }
     if !config::source::restarts_servers(reader) {

@@ -75,7 +75,8 @@ fn check_ready(home: &Home, address: IpAddr) -> anyhow::Result<()> {
     if no_holder.is_none() && helper.is_some_and(|state| state.problem.is_none()) {
         return Ok(());
     }
-    let cause = find(ProblemKind::VirtualIpUnusable).or(no_holder).and_then(|problem| problem["message"].as_str());
+    let cause = find(ProblemKind::RestoreUnconfirmed).or(find(ProblemKind::VirtualIpUnusable)).or(no_holder);
+    let cause = cause.and_then(|problem| problem["message"].as_str());
     bail!("{}", cause.unwrap_or("keepalived has not started on this host"))
 }
 

@@ -9,6 +9,7 @@ use std::time::Duration;
 use anyhow::{Context, bail, ensure};
 use api::PublicUrl;
 use api::serve::VirtualListener;
+use config::restored::find_virtual_ip;
 use config::{Settings, keys};
 use names::Listing;
 use parking_lot::Mutex;
@@ -50,7 +51,7 @@ pub(super) struct ClientUrl {
 
 impl ClientUrl {
     pub(super) fn resolve(&self, settings: &Settings) -> String {
-        match settings.get(&keys::API_VIRTUAL_IP).filter(|_| !self.is_explicit) {
+        match find_virtual_ip(settings).filter(|_| !self.is_explicit) {
             Some(address) => format!("https://{}", SocketAddr::new(address, self.port)),
             None => self.fallback.clone(),
         }
@@ -70,7 +71,7 @@ pub(super) struct Endpoint {
 impl Endpoint {
     /// Applies the configured address. Fails if clients could not use it on this host.
     fn apply(&self, settings: &Settings) -> anyhow::Result<()> {
-        let address = settings.get(&keys::API_VIRTUAL_IP);
+        let address = find_virtual_ip(settings);
         // All hosts publish the same catalog, including one that cannot hold the address.
         self.published_url.replace(&self.url.resolve(settings));
         match address.filter(|address| !covers(self.listens.ip(), *address)) {
@@ -187,7 +188,7 @@ impl Candidate {
         // The configuration has just arrived from the store.
         *self.store_answered.lock() = self.world.now();
         let mut last_success = self.world.now();
-        while let Some(address) = self.settings.get(&keys::API_VIRTUAL_IP) {
+        while let Some(address) = find_virtual_ip(&self.settings) {
             self.probe_store();
             let sent = self.send_request(address).inspect_err(|_| self.withdraw());
             let result = sent.and_then(|()| check_helper(address));
