@@ -260,12 +260,16 @@ fn restored_cell_spares_data_that_is_newer_than_it() {
         "--yes-new-generation",
     ]);
     copy_images(&old, &new);
-    let newer_blob = "ab".repeat(32);
-    std::fs::write(new.join("images/blobs").join(&newer_blob), "data").expect("the home is writable");
     homes.run(&new);
     for id in [&volume, &restored] {
         Storage(cell.admin()).becomes("volume", id, "error");
     }
+    // A host can return with newer blobs after the confirmation.
+    operator(&new, &["config", "set", "cell.replaces_original", "true"]).unwrap();
+    homes.kill();
+    let newer_blob = "ab".repeat(32);
+    std::fs::write(new.join("images/blobs").join(&newer_blob), "data").expect("the home is writable");
+    homes.run(&new);
     until("the unknown blob is quarantined", WITHIN, || {
         new.join("images/damaged").join(&newer_blob).metadata().map_err(|error| error.to_string())
     });

@@ -13,7 +13,7 @@ use std::time::Duration;
 use blobstore::Sha256;
 use blobstore::blobs::{BlobError, Blobs};
 use blobstore::directory::ImageDirectory;
-use store::{CommitError, DecideError, Key, ReadError, Record, Revision, Txn, View, Writer};
+use store::{CommitError, DecideError, Generation, Key, ReadError, Record, Revision, Txn, View, Writer};
 use world::World;
 
 use crate::buckets::WithBuckets;
@@ -173,6 +173,7 @@ impl Images {
         index: &ReplicaIndex,
         pinned: &BTreeSet<Sha256>,
     ) -> Result<BTreeMap<Sha256, u64>, OpenError> {
+        let may_be_restored = self.view.revision().generation() > Generation::FIRST;
         let mut holds = BTreeMap::new();
         for (hash, bytes) in self.blobs.list().await? {
             match index.referenced.get(&hash) {
@@ -181,12 +182,13 @@ impl Images {
                     tracing::error!(blob = %hash, bytes, expected, "a blob has the wrong size and is ignored");
                 }
                 None if index.complete && !pinned.contains(&hash) => {
-                    if self.context.owns_buckets() {
+                    // A replica's record shows that the cell has known the blob, and so has deleted its image.
+                    if !may_be_restored || index.replicas.contains_key(&hash) {
                         tracing::info!(blob = %hash, "removing an unreferenced blob");
                         self.blobs.remove(hash).await?;
                     } else {
                         // It may belong to an image or a backup that is newer than the restored records.
-                        tracing::warn!(blob = %hash, "quarantining a blob that the restored cell does not know");
+                        tracing::warn!(blob = %hash, "quarantining a blob that the cell has no record of");
                         self.blobs.quarantine(hash).await?;
                     }
                 }
