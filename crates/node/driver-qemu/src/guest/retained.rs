@@ -19,6 +19,7 @@ use crate::agent_channel::AgentChannel;
 use crate::guest::firmware;
 use crate::guest::guests::Guests;
 use crate::guest::hardware::HardwareRecord;
+use crate::guest::local_disks::LocalDisks;
 use crate::layout::{GuestDir, GuestRecord, local_disk_files};
 
 /// A guest can delay its deletion by at most these times: without a responding guest agent, and with one. A busy
@@ -122,6 +123,8 @@ pub(crate) async fn reuse(guests: &Guests, spec: &GuestSpec) -> Result<()> {
         }
         guests.storage.img.ensure_flat(&retained.disk(), &spec.image, spec.disk_gib).await?;
     }
+    // An ephemeral disk that the guest had lost must not make its other disks unreachable.
+    LocalDisks { storage: &guests.storage, dir: &retained }.ensure(spec).await?;
     // Its former volumes, ports and uid may belong to other guests by now, and its next removal would release them.
     if let Some(mut hardware) = HardwareRecord::read(&retained)? {
         hardware.retain_volumes(|id| spec.volumes.iter().any(|volume| volume.id == id));
@@ -150,6 +153,7 @@ pub(crate) fn erase(guests: &Guests, guest: GuestId) -> Result<()> {
 mod tests {
     use std::os::unix::fs::MetadataExt;
 
+    use driver::hardware::Bus;
     use driver::{DiskChange, FailureCode, ObservedState, Run};
 
     use super::*;
@@ -171,7 +175,11 @@ mod tests {
                 guests.reconfigure(&spec, &DiskChange::Rebuild(None), Some(copy.id), &image).await.unwrap();
                 guests.prepare(&spec, &image).await.unwrap();
             }
+            // The retained files lack this disk.
+            let lost = LocalDisk { number: 0, mib: 8, file_system: FileSystem::Ext2, bus: Bus::Virtio };
+            let copy = GuestSpec { local_disks: vec![lost], ..copy };
             reuse(&guests, &copy).await.unwrap();
+            guests.check_disks(&copy).unwrap();
             guests.prepare(&copy, &image).await.unwrap();
             assert_eq!(read_inode(copy.id), inode);
             assert_ne!(read_inode(spec.id), inode);
