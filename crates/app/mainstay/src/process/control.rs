@@ -12,6 +12,7 @@ mod clock;
 mod console_bundles;
 mod key_services;
 mod owners;
+mod peer_revisions;
 mod public;
 mod publish;
 mod seed;

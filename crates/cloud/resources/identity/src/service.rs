@@ -8,7 +8,7 @@ use auth::{DomainId, UserId};
 use config::{Settings, keys};
 use parking_lot::Mutex;
 use secrets::Vault;
-use store::{CommitHook, Hookable, Reader, Record, Txn, View};
+use store::{CommitHook, Hookable, Reader, Record, Revision, Txn, View};
 use world::{BoxFuture, Mono, World};
 
 use crate::authorization::ExpiryCheck;
@@ -33,6 +33,9 @@ pub struct Identity {
     pub(crate) cache: Arc<Cache<VerifiedToken>>,
     /// When the view was last synchronized with the store to verify a token.
     pub(crate) compared: Arc<Mutex<Option<Mono>>>,
+    /// The newest revision that another process has reported while this one could not reach the store.
+    pub(crate) known_revision: Arc<Mutex<Revision>>,
+    pub(crate) peer_revisions: Arc<OnceLock<PeerRevisions>>,
     pub(crate) clock_history: Arc<Mutex<ClockHistory>>,
     pub(crate) verifier: Verifier,
     pub(crate) settings: Arc<Settings>,
@@ -49,6 +52,9 @@ pub struct Identity {
 /// Builds a transaction, of at most the given number of operations, that deletes some of another service's records for
 /// a user; `None`: nothing is left. That service knows which counters to adjust.
 pub type UserCleanup = fn(&Reader<'_>, &UserId, usize) -> Option<Txn>;
+
+/// Returns the newest revision among the reachable control processes, within a bounded time.
+pub type PeerRevisions = Box<dyn Fn() -> BoxFuture<'static, Revision> + Send + Sync>;
 
 /// Checks the passwords of a domain that has a directory. It runs outside the password threads, and bounds its own waits.
 pub trait DirectoryLogin: Send + Sync {
@@ -98,6 +104,8 @@ impl Identity {
             passwords,
             cache,
             compared,
+            known_revision: Arc::default(),
+            peer_revisions: Arc::default(),
             clock_history: Arc::default(),
             verifier,
             settings,
@@ -128,6 +136,11 @@ impl Identity {
     /// Sends the password logins of directories to `login`, in all copies. Only the first call has an effect.
     pub fn set_directory_login(&self, login: Arc<dyn DirectoryLogin>) {
         let _first_stays = self.directory_login.set(login);
+    }
+
+    /// Lets all copies distinguish a store that is down from one that only they cannot reach. Only the first call has an effect.
+    pub fn set_peer_revisions(&self, peers: PeerRevisions) {
+        let _first_stays = self.peer_revisions.set(peers);
     }
 
     /// Checks authorizations at the present time.

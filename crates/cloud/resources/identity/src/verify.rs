@@ -118,6 +118,9 @@ impl Identity {
         {
             self.sync_view(view).await;
         }
+        // Nor can a view that is known to lack commits: one of them may revoke this token.
+        let known_revision = *self.known_revision.lock();
+        let loaded = loaded.filter(|view| view.revision() >= known_revision);
         if let Some(view) = &loaded
             && let Some(cached) = self.cache.get(&digest)
         {
@@ -152,12 +155,17 @@ impl Identity {
     }
 
     /// Catches up with revocations made elsewhere, even if the process was stalled or its watch is slow. If the store
-    /// is unavailable, tokens are verified against the cached view.
+    /// is unavailable, tokens are verified against the cached view, unless another process has a newer one.
     async fn sync_view(&self, view: &CompleteView) {
         let now = self.world.now();
         let is_due = self.compared.lock().is_none_or(|compared| compared + SYNC_INTERVAL <= now);
         if is_due {
             let ((), stale) = view.read_or_peek(|_| ()).await;
+            if let Some(ask_peers) = self.peer_revisions.get().filter(|_| stale.is_some()) {
+                let newest = ask_peers().await;
+                let mut known = self.known_revision.lock();
+                *known = newest.max(*known);
+            }
             // While the store is unresponsive, avoid making every request wait for it.
             let compared = if stale.is_some() { self.world.now() } else { now };
             *self.compared.lock() = Some(compared);

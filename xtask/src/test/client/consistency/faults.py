@@ -85,7 +85,8 @@ def revoke_in_partition(lab: Lab) -> None:
             if not assignment.revoke(other):
                 return False
             time.sleep(1)
-            run_together(partial(assignment.reassign, host), partial(assignment.read_users, host), reconnect)
+            uses = [assignment.reassign, assignment.read_users, assignment.validate]
+            run_together(*(partial(use, host) for use in uses), reconnect)
         return True
 
     await_true("an acknowledged revocation", attempt)

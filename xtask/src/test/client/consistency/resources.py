@@ -142,6 +142,11 @@ class Assignment:
     def read_users(self, host: int) -> bool:
         return self.record(host, Request("GET", f"{IDENTITY}/users", self.token), Action.USE).outcome is Outcome.OK
 
+    def validate(self, host: int) -> None:
+        """Checks the token as a service beside the cell does. No handler reads the store for that."""
+        subject = {"X-Subject-Token": self.token}
+        self.record(host, Request("GET", f"{IDENTITY}/auth/tokens?nocatalog", self.token, None, subject), Action.USE)
+
     def reassign(self, host: int) -> None:
         """The user assigns the role again. Only for a revoked assignment: the history does not count it as a grant."""
         self.record(host, Request("PUT", self.path, self.token), Action.USE)

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use auth::AuthError;
 use store::double::{Double, LossyWatches};
 use store::{Batch, KeyRange, ReadError, Revision, Store, View, Watch, WatchError};
 use tokio::sync::watch;
@@ -61,6 +62,44 @@ async fn revocation_applies_despite_lagging_watch() {
     // Simulate that the last synchronization was long ago.
     *other.identity.compared.lock() = None;
     other.assert_rejected(&token, "the role was revoked").await;
+}
+
+/// A store that stops answering, and delivers no events, while its watches are paused.
+struct PartitionedStore(LaggingStore);
+
+#[async_trait]
+impl Double for PartitionedStore {
+    fn real(&self) -> &dyn Store {
+        &self.0
+    }
+
+    async fn head(&self) -> Result<Revision, ReadError> {
+        if *self.0.paused.borrow() {
+            return Err(ReadError { reason: "the link is down".to_owned() });
+        }
+        self.0.inner.head().await
+    }
+}
+
+#[tokio::test]
+async fn old_view_verifies_tokens_only_while_no_peer_is_ahead() {
+    let cloud = cloud().await;
+    let (_, _, grant, token) = cloud.member("member").await;
+    let paused = watch::Sender::new(false);
+    let store = LaggingStore { inner: Arc::clone(cloud.identity.view.store()), paused: paused.clone() };
+    let view = View::open(&os_world(), Arc::new(PartitionedStore(store)), crate::indexes()).await.unwrap();
+    let other = Identity::new(&os_world(), view, Passwords::start(1).unwrap());
+    let peer = Arc::clone(&cloud.identity.view);
+    other.set_peer_revisions(Box::new(move || Box::pin(std::future::ready(peer.revision()))));
+    paused.send_replace(true);
+    other.inspect(&token).await.unwrap();
+
+    cloud.identity.revoke_grant(&grant).await.unwrap();
+    cloud.identity.view.read(|_| ()).await.unwrap();
+    *other.compared.lock() = None;
+    assert!(matches!(other.inspect(&token).await, Err(AuthError::Unavailable(_))));
+    paused.send_replace(false);
+    assert!(matches!(other.inspect(&token).await, Err(AuthError::Invalid(_))));
 }
 
 #[tokio::test]
