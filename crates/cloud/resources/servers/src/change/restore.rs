@@ -10,7 +10,7 @@ use async_trait::async_trait;
 use coordinator::{Advance, Conclusion, Effect, Outcome, Step, StepCx, StepError, StepTime, Workflow};
 use dispatch::{OperationRequest, VERSION};
 use images::{Image, ImageId, needed, packs};
-use node_spec::failure;
+use node_spec::{Failure, FailureCode, failure};
 use prost::Message;
 use proto::agent::v1::{self as wire, perform_request::Action};
 use proto::compute::state::v1::{MigrateOperation, ServerOperation, ServerOperationState};
@@ -235,6 +235,10 @@ impl Step<ServerOperationState> for ResetServer {
         server.shelved_image = server.content.image.parse().ok().filter(|_| server.has_local_root());
         server.is_off = false;
         server.fault = None;
+        if cx.restored && cx.view.read(|reader| find_abandoned_volume(cx, reader)).await??.is_some() {
+            // No placement follows. The conclusion shares this commit, so it cannot write the server too.
+            server.task.take_if(|task| *task != Task::Deleting);
+        }
         let reset = cx.view.read(|reader| {
             let mut txn = Txn::new();
             // If the image of a rebuild was deleted meanwhile, the placement fails with that cause.
@@ -253,6 +257,17 @@ impl Step<ServerOperationState> for ResetServer {
     }
 }
 
+/// The fault of a volume that [`ResetVolumes`] has left unchanged in a restored cell.
+fn find_abandoned_volume(cx: &StepCx, reader: &Reader<'_>) -> Result<Option<Failure>, StepError> {
+    for (attachment, _) in step::attached(reader, step::subject(cx)?)? {
+        let fault = reader.get::<VolumeRecord>(&attachment.volume)?.and_then(|(volume, _)| volume.fault);
+        if let Some(fault) = fault.filter(|fault| fault.code() == FailureCode::CloudRestored) {
+            return Ok(Some(fault));
+        }
+    }
+    Ok(None)
+}
+
 struct StartPlacement;
 
 #[async_trait]
@@ -267,6 +282,12 @@ impl Conclusion<ServerOperationState> for StartPlacement {
         let is_deleted = step::server(cx).await?.is_none_or(|(server, _)| server.task == Some(Task::Deleting));
         if is_deleted || matches!(outcome, Outcome::Failed(_)) {
             return shelve::ShelveConclusion.ended(cx, state, outcome, times).await;
+        }
+        if cx.restored
+            && let Some(fault) = cx.view.read(|reader| find_abandoned_volume(cx, reader)).await??
+        {
+            // The placement would report success. The server's outage brings it back on a host instead.
+            return step::finish_action(cx, &Outcome::Failed(fault), times).await;
         }
         let server = bytes(step::subject(cx)?.as_uuid());
         let request = step::input(cx)?;
