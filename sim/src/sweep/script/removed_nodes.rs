@@ -104,14 +104,14 @@ fn node_of_volume(cell: &Cell) -> Option<String> {
     disks::all::<VolumeRecord>(cell).pop()?.node
 }
 
-fn kill(cell: &Cell, node: &String) -> Daemon {
+pub(super) fn kill(cell: &Cell, node: &String) -> Daemon {
     let agent = cell.daemons().into_iter().find(|it| cell.nodes_of(*it).contains(node)).expect("a node has an agent");
     cell.kill(agent);
     agent
 }
 
 /// Kills the agent of `node`, and removes the node from the cell. It joins again when that agent starts.
-async fn remove(cell: &Cell, node: &String) -> Daemon {
+pub(super) async fn remove(cell: &Cell, node: &String) -> Daemon {
     let (agent, name) = (kill(cell, node), node.clone());
     let answer = cell.ask(|control| Box::pin(async move { nodes::retire(control.servers.view(), &name).await }));
     cell.exec.note("operator", "remove a node", &format!("{:?}", answer.await));

@@ -98,7 +98,7 @@ impl StoppedRollbackCase {
 }
 
 /// Changes all records of a table, despite any fault.
-async fn rewrite_all<R: Record + 'static>(cell: &Cell, change: fn(&mut R)) {
+pub(super) async fn rewrite_all<R: Record + 'static>(cell: &Cell, change: fn(&mut R)) {
     loop {
         let answer = cell.ask(move |control| {
             Box::pin(async move {

@@ -1,6 +1,7 @@
 //! Sequences of requests whose outcome depends on one delayed link.
 
 mod agent_restarts;
+mod last_copies;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,6 +19,33 @@ use crate::sweep::trial::wait_idle;
 const LIMITS: Limits = Limits { steps: 2_000_000, nanos: 3600 * 1_000_000_000 };
 /// Longer than a deletion and a create, and shorter than a keepalive.
 const SCHEDULER_LAG_NANOS: u64 = 5_000_000_000;
+const SIZE: Size = Size {
+    control: Shape::Apart { apis: 1, coordinators: 1, instances: 1 },
+    agents: 1,
+    nodes: 2,
+    bucket: false,
+    upgraded: true,
+    large: false,
+};
+
+/// Runs `scenario` in a cell that has started.
+fn run_in<F: Future<Output = ()> + Send + 'static>(size: Size, scenario: impl FnOnce(Arc<Cell>) -> F) {
+    let exec = Exec::new(1, false);
+    let (cell, exits) = Cell::new(&exec, size);
+    let scenario = scenario(Arc::clone(&cell));
+    let started = Arc::clone(&cell);
+    let whole = async move {
+        started.supervise(exits);
+        started.net.set_lossless(true);
+        started.daemons().into_iter().for_each(|daemon| started.start(daemon));
+        wait_idle(&started).await.unwrap();
+        started.outside.sleep(Duration::from_secs(30)).await;
+        scenario.await;
+    };
+    exec.block_on(cell.outside_process, LIMITS, whole).expect("the run ends");
+    assert_eq!(cell.violations(), Vec::<String>::new());
+    cell.end();
+}
 
 #[test]
 fn freed_capacity_is_used_although_the_scheduler_lags() {

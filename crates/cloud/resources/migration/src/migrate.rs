@@ -26,6 +26,7 @@ pub(crate) mod place;
 mod populate;
 mod precheck;
 mod receive;
+mod replacement;
 mod switch;
 
 use coordinator::{StepCx, StepError, Workflow};

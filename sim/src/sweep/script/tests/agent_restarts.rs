@@ -7,10 +7,8 @@ use parking_lot::Mutex;
 use servers::Server;
 use servers::server::VmState;
 
-use super::LIMITS;
-use crate::cell::{Cell, Daemon, Shape, Size};
+use crate::cell::{Cell, Daemon};
 use crate::churn::Oracle;
-use crate::exec::Exec;
 use crate::sweep::script::{Change, Script, create, disks};
 use crate::sweep::trial::wait_idle;
 
@@ -22,23 +20,7 @@ const DOWNTIME: Duration = Duration::from_secs(20);
 const SECOND: Duration = Duration::from_secs(1);
 
 fn run<F: Future<Output = ()> + Send + 'static>(scenario: impl FnOnce(Arc<Cell>) -> F) {
-    let exec = Exec::new(1, false);
-    let control = Shape::Apart { apis: 1, coordinators: 1, instances: 1 };
-    let size = Size { control, agents: 1, nodes: 2, bucket: false, upgraded: true, large: false };
-    let (cell, exits) = Cell::new(&exec, size);
-    let scenario = scenario(Arc::clone(&cell));
-    let started = Arc::clone(&cell);
-    let whole = async move {
-        started.supervise(exits);
-        started.net.set_lossless(true);
-        started.daemons().into_iter().for_each(|daemon| started.start(daemon));
-        wait_idle(&started).await.unwrap();
-        started.outside.sleep(30 * SECOND).await;
-        scenario.await;
-    };
-    exec.block_on(cell.outside_process, LIMITS, whole).expect("the run ends");
-    assert_eq!(cell.violations(), Vec::<String>::new());
-    cell.end();
+    super::run_in(super::SIZE, scenario);
 }
 
 fn list_states(cell: &Cell) -> Vec<VmState> {

@@ -19,6 +19,8 @@ use servers::server::Server;
 use servers::step::{self, Context};
 use store::{Reader, Record, Txn};
 
+use super::replacement;
+
 pub(crate) fn workflow(context: &Context) -> Workflow {
     Workflow::builder(CLEAR, VERSION).no_return().step(Clear(context.clone())).step(Release).build(NoConclusion)
 }
@@ -43,19 +45,14 @@ pub(super) fn retain_disks(
     if !has_local_data(copy) {
         return Ok(Txn::new());
     }
-    let is_evacuation = migration.migration_type == MigrationType::Evacuation;
-    let suffix = if is_evacuation { "before-evacuation" } else { "failed-migration" };
+    let suffix = if migration.migration_type == MigrationType::Evacuation {
+        "before-evacuation"
+    } else if copy.node == migration.source {
+        "before-migration"
+    } else {
+        "failed-migration"
+    };
     ReplacedDisks { server: copy, id: migration.retained_id(), suffix, retention: None }.record_unconfirmed(cx, reader)
-}
-
-/// Describes the stale copy on `node`, if an evacuation has left data there.
-fn find_evacuated(reader: &Reader<'_>, migration: &Migration, node: &str) -> Result<Option<Server>, StepError> {
-    if migration.migration_type != MigrationType::Evacuation || migration.source.as_deref() != Some(node) {
-        return Ok(None);
-    }
-    let Some((server, _)) = reader.get::<Server>(&migration.server)? else { return Ok(None) };
-    let copy = Server { node: Some(node.to_owned()), flavor: migration.old_flavor.clone(), ..server };
-    Ok(has_local_data(&copy).then_some(copy))
 }
 
 struct Clear(Context);
@@ -72,12 +69,20 @@ impl Step<()> for Clear {
         let id = migration.retained_id();
         let is_retained = cx.view.read(|reader| replaced::is_in_bin(reader, id)).await??;
         if is_member(cx, node).await? {
+            if replacement::is_original(&migration, stale_copy) {
+                // First, so that no wait lies between the verification and the command.
+                replacement::require_connected(&self.0, cx, node).await?;
+                if !is_retained
+                    && let Some(copy) = replacement::find_unreplaced_disks(&self.0, cx, &migration, stale_copy).await?
+                {
+                    replaced::require_support(cx).await?;
+                    let entry = cx.view.read(|reader| retain_disks(cx, reader, &migration, &copy)).await??;
+                    return Ok(Advance::Again(entry));
+                }
+                replacement::require_volumes(&self.0, cx, stale_copy).await?;
+            }
             if is_retained {
                 replaced::require_support(cx).await?;
-            } else if let Some(copy) = cx.view.read(|reader| find_evacuated(reader, &migration, node)).await?? {
-                // The previous release has committed the evacuation, and wrote no entry.
-                replaced::require_support(cx).await?;
-                return Ok(Advance::Again(cx.view.read(|reader| retain_disks(cx, reader, &migration, &copy)).await??));
             }
             let clear = build_command(stale_copy, false, is_retained.then_some(id.guest()));
             step::send_command_for(&self.0, cx, node, migration.server, clear).await?.done_or_retry()?;

@@ -224,7 +224,8 @@ pub async fn confirm(context: &Context, cx: &StepCx, node: &str, id: ServerId) -
     Ok(txn)
 }
 
-async fn has_disks(context: &Context, cx: &StepCx, node: &str, id: ServerId) -> Result<bool, StepError> {
+/// Whether `node` has the root disk or the retained disks `id`. Retries while it is unreachable.
+pub async fn has_disks(context: &Context, cx: &StepCx, node: &str, id: ServerId) -> Result<bool, StepError> {
     let retry = |reason: String| StepError::Retry { reason: reason.into(), unknown: false };
     let target = dispatch::agent(&context.sessions, cx, node).await;
     let target = target.ok_or_else(|| retry(format!("the node {node} is unreachable")))?;
