@@ -243,7 +243,8 @@ impl StoreDisk {
         let operations = operations.filter_map(|event| Operation::decode_entry(event.entry.as_ref()?).ok());
         for (operation, _) in operations {
             if let Some(from) = &operation.taken_from {
-                let (to, epoch) = (&operation.owner, operation.epoch.as_u64());
+                let to = &operation.owner;
+                let epoch = operation.epoch.as_u64();
                 self.exec.note("store", "taken over", &format!("{} from {from} by {to}, epoch {epoch}", operation.id));
             }
         }

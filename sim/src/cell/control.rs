@@ -224,7 +224,8 @@ impl ControlProcess {
         let view = self.open_view(store, etcd.as_ref());
         let networks = Networks::new(world, Arc::clone(&view));
         let signatures = signing::simulated::signatures(world, cell.size.control.identity(*daemon));
-        let (sessions, owners) = (NodeSessions::signed_by(&signatures.signer), owners(directory, &signatures.signer));
+        let sessions = NodeSessions::signed_by(&signatures.signer);
+        let owners = owners(directory, &signatures.signer);
         let settings = config::Settings::defaults();
         settings.take(view.read(config::source::document).await.map_err(|error| error.to_string())?);
         // Earlier than in the binary: the first image's file exists already, and would be collected without its record.

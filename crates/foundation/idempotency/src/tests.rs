@@ -86,7 +86,8 @@ impl Cell {
 fn only_one_of_two_attempts_commits() {
     world_sim::run(async {
         let cell = cell().await;
-        let (first, second) = (cell.attempt("key").await, cell.attempt("key").await);
+        let first = cell.attempt("key").await;
+        let second = cell.attempt("key").await;
         let mut besides = Txn::new();
         besides.create(Key::from("other/1"), Bytes::new());
         cell.commit(&first, besides).await.unwrap();

@@ -93,7 +93,8 @@ struct Reconciler {
 
 impl Reconciler {
     async fn run(mut self) {
-        let (view, mut sessions_seen) = (self.view.clone(), 0);
+        let view = self.view.clone();
+        let mut sessions_seen = 0;
         loop {
             let directory_seen = self.context.directory.changes();
             let (seen, changed) = self.context.sessions.changes_after(sessions_seen);

@@ -98,7 +98,9 @@ pub fn start(
     sessions: &Arc<NodeSessions>,
 ) {
     ring.world().spawn("servers of removed nodes", lost::follow_removals(ring.world().clone(), view.clone()));
-    let (view, peers, sessions) = (view.clone(), Arc::clone(peers), Arc::clone(sessions));
+    let view = view.clone();
+    let peers = Arc::clone(peers);
+    let sessions = Arc::clone(sessions);
     ring.world()
         .spawn("inventory reconciler", Reconciler { view, servers, ring: Arc::clone(ring), peers, sessions }.run());
 }

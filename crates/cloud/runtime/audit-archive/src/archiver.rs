@@ -58,7 +58,8 @@ fn head_revision(reader: &Reader<'_>) -> Option<Revision> {
 }
 
 pub(crate) async fn run(archive: Arc<Archive>) {
-    let (view, world) = (archive.context.view.clone(), archive.world().clone());
+    let view = archive.context.view.clone();
+    let world = archive.world().clone();
     let mut archiver = Archiver { archive, finished: None, own: None, waiting: None };
     loop {
         let seen = view.revision();

@@ -22,7 +22,9 @@ const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 /// Keeps the records up to date as long as the process runs.
 pub fn follow(world: &World, view: &CompleteView, directory: &Arc<Directory>) {
-    let (own, view, directory) = (world.clone(), view.clone(), Arc::clone(directory));
+    let own = world.clone();
+    let view = view.clone();
+    let directory = Arc::clone(directory);
     world.spawn("releases of processes", async move {
         loop {
             let (listed, revision) = (directory.control_changes(), view.revision());

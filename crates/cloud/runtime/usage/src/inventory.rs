@@ -67,7 +67,9 @@ impl Record for Progress {
 
 /// Writes inventories from the coordinator `process`, whose `view` is complete. Between them it reads only that view.
 pub fn start(world: &World, view: &CompleteView, process: &str) {
-    let (own_world, view, process) = (world.clone(), view.clone(), process.to_owned());
+    let own_world = world.clone();
+    let view = view.clone();
+    let process = process.to_owned();
     world.spawn("usage inventory", async move { run(&own_world, &view, &process).await });
 }
 

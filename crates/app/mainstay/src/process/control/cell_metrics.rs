@@ -20,7 +20,9 @@ const LAST_BACKUP: &str = "run/last-backup";
 
 /// Publishes the metrics of the whole cell, and serves discovery. Neither needs the store to respond.
 pub(super) fn start(base: &Base, view: &CompleteView, operator: &Operator) {
-    let (surveyor, view, directory) = (operator.clone(), view.clone(), Arc::clone(&base.membership.directory));
+    let surveyor = operator.clone();
+    let view = view.clone();
+    let directory = Arc::clone(&base.membership.directory);
     monitoring::cell::publish(&base.world, &base.metrics, move || {
         Box::pin(survey(surveyor.clone(), view.clone(), Arc::clone(&directory)))
     });

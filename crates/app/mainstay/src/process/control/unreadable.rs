@@ -13,7 +13,8 @@ pub(super) fn report(view: &CompleteView, health: &Health, metrics: &Metrics) {
     if let Some(problem) = view.peek(problem) {
         tracing::error!("{problem}");
     }
-    let (reported, counted) = (view.clone(), view.clone());
+    let reported = view.clone();
+    let counted = view.clone();
     health.add_problem_source(ProblemKind::UnreadableRecords, move || Vec::from_iter(reported.peek(problem)));
     metrics.read(&table::UNREADABLE_RECORDS, move || {
         vec![(Vec::new(), counted.peek(|reader| reader.unreadable().len()) as f64)]

@@ -76,7 +76,8 @@ impl JoinServer {
         token_keys: TokenKeys,
         settings: &Arc<config::Settings>,
     ) -> JoinServer {
-        let (desk, view) = (MemberRegistry::new(world, view), view.clone());
+        let desk = MemberRegistry::new(world, view);
+        let view = view.clone();
         let (world, home, directory, own) = (world.clone(), home.clone(), Arc::clone(directory), own.clone());
         JoinServer(Arc::new(Inner {
             world,
