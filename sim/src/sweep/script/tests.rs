@@ -1,6 +1,7 @@
 //! Sequences of requests whose outcome depends on one delayed link.
 
 mod agent_restarts;
+mod hard_reboots;
 mod last_copies;
 
 use std::sync::Arc;

@@ -4,6 +4,7 @@
 mod api;
 mod ports;
 mod properties;
+mod server_states;
 
 use std::fmt::Write as _;
 use std::path::Path;
@@ -28,7 +29,7 @@ pub fn write(to: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn pages() -> [(&'static str, String); 7] {
+fn pages() -> [(&'static str, String); 8] {
     [
         ("api.md", api::page()),
         ("commands.md", commands()),
@@ -37,6 +38,7 @@ fn pages() -> [(&'static str, String); 7] {
         ("metrics.md", metrics()),
         ("ports.md", ports::page()),
         ("properties.md", properties::page()),
+        ("server-states.md", server_states::page()),
     ]
 }
 

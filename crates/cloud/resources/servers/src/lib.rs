@@ -81,6 +81,7 @@ pub mod server;
 pub mod step;
 pub mod summary;
 mod ticket;
+pub mod transition;
 pub mod trunk_changes;
 pub mod trunks;
 pub mod uplinks;

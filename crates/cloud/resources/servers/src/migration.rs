@@ -15,6 +15,7 @@ use world::Wall;
 
 use crate::flavor::Flavor;
 use crate::server::ServerId;
+use crate::transition::ActionKind;
 
 world::uuid_id! {
     /// A migration's id, which is also the consumer id of its claim.
@@ -65,12 +66,17 @@ impl MigrationType {
 
     /// Nova's name of the action.
     pub const fn action(self) -> &'static str {
+        self.action_kind().name()
+    }
+
+    /// The action that requests it.
+    pub const fn action_kind(self) -> ActionKind {
         match self {
-            MigrationType::Live => "live-migration",
-            MigrationType::Cold => "migrate",
-            MigrationType::Resize => "resize",
-            MigrationType::Evacuation => "evacuate",
-            MigrationType::Unshelve => "unshelve",
+            MigrationType::Live => ActionKind::LiveMigrate,
+            MigrationType::Cold => ActionKind::Migrate,
+            MigrationType::Resize => ActionKind::Resize,
+            MigrationType::Evacuation => ActionKind::Evacuate,
+            MigrationType::Unshelve => ActionKind::Unshelve,
         }
     }
 

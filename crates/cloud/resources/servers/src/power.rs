@@ -74,7 +74,7 @@ fn command(action: PowerAction, has_new_epochs: bool) -> Option<Action> {
     })
 }
 
-/// Nothing to undo: only a deletion of the server aborts it, and the node executes that command after this one.
+/// Nothing to undo: only a deletion or a hard reboot aborts it, and the node executes that command after this one.
 struct OnNode(Context);
 
 #[async_trait]
@@ -154,7 +154,9 @@ impl Conclusion<ServerOperationState> for ActionConclusion {
         reason: &Failure,
     ) -> Result<Txn, StepError> {
         let mut txn = Txn::new();
-        if let Some((mut server, revision)) = step::server(cx).await? {
+        if let Some((mut server, revision)) = step::server(cx).await?
+            && !is_replaced(cx).await?
+        {
             server.task = server.task.filter(|task| *task == crate::Task::Deleting);
             server.updated = cx.cx.world().wall();
             record_failure(&mut server, reason);
@@ -170,8 +172,16 @@ impl Conclusion<ServerOperationState> for ActionConclusion {
         outcome: &Outcome,
         times: &[StepTime],
     ) -> Result<Txn, StepError> {
-        step::finish_action(cx, outcome, times).await
+        // The hard reboot fulfils the request.
+        let is_fulfilled = matches!(outcome, Outcome::Failed(_)) && is_replaced(cx).await?;
+        step::finish_action(cx, if is_fulfilled { &Outcome::Succeeded } else { outcome }, times).await
     }
+}
+
+/// Whether the operation is a soft reboot, and the server's task is that of the hard one that waits for it.
+async fn is_replaced(cx: &StepCx) -> Result<bool, StepError> {
+    let is_soft_reboot = step::input(cx).is_ok_and(|input| input.action == "reboot" && !input.hard);
+    Ok(is_soft_reboot && step::server(cx).await?.is_some_and(|(it, _)| it.task == Some(crate::Task::RebootingHard)))
 }
 
 /// Updates the outage of a server whose action has failed.

@@ -10,14 +10,13 @@ use node_spec::MigrationControl;
 use node_spec::commands::Level;
 use placement::{Node, quota};
 use proto::compute::state::v1::{MigrateOperation, PlannedMigration};
-use servers::accept::access::{
-    attached_subjects, changeable, in_state, require_attachments_idle, require_committed, visible,
-};
+use servers::accept::access::{attached_subjects, changeable, require_allowed, require_attachments_idle, visible};
 use servers::accept::{note_action, note_done};
 use servers::flavor::Flavor;
 use servers::migration::{Migration, MigrationId, MigrationStage, MigrationType, quota_increase};
 use servers::operation::{MIGRATE, own_boot_budget, restore_budget};
 use servers::server::{Content, Server, Task, VmState};
+use servers::transition::ActionKind;
 use servers::{AcceptError, hardware};
 use store::{DecodeError, Reader, Record, Revision, Txn};
 use telemetry::Cx;
@@ -78,16 +77,7 @@ impl Migrations {
     ) -> Result<(), AcceptError> {
         self.decide(cx, |reader, txn| {
             let (mut server, revision) = changeable(reader, caller, id)?;
-            let allowed: &[VmState] = match new.migration_type {
-                MigrationType::Live => &[VmState::Active, VmState::Paused],
-                MigrationType::Cold | MigrationType::Resize => &[VmState::Active, VmState::Stopped],
-                MigrationType::Evacuation => &VmState::ON_A_HOST,
-                MigrationType::Unshelve => &[VmState::Shelved],
-            };
-            in_state(new.migration_type.action(), &server, allowed)?;
-            if new.flavor.is_some() {
-                require_committed("resize", &server)?;
-            }
+            require_allowed(&server, new.migration_type.action_kind())?;
             match migration_blocker(reader, &server, new.migration_type)? {
                 Some(ServerPlan::Busy(why) | ServerPlan::Stays(_, why)) => {
                     return Err(AcceptError::Conflict(format!(
@@ -116,7 +106,7 @@ impl Migrations {
     pub async fn revert_resize(&self, cx: &Cx, caller: &Caller, id: &str) -> Result<(), AcceptError> {
         self.decide(cx, |reader, txn| {
             let (server, revision) = changeable(reader, caller, id)?;
-            in_state("revertResize", &server, &[VmState::Resized])?;
+            require_allowed(&server, ActionKind::RevertResize)?;
             let not_resized = || AcceptError::Invalid("Instance has not been resized.".into());
             let (migration, migration_revision) = Migration::open(reader, server.id)?.ok_or_else(not_resized)?;
             let input = MigrateOperation { number: migration.number, ..MigrateOperation::default() };

@@ -7,7 +7,8 @@ use volumes::{Attachment, attachment};
 
 use super::Servers;
 use super::error::AcceptError;
-use crate::server::{Server, ServerId, VmState};
+use crate::server::{Server, ServerId};
+use crate::transition::{self, ActionKind, Refusal, ServerState};
 
 impl Servers {
     /// A server that the caller may see.
@@ -33,37 +34,40 @@ pub fn changeable(reader: &Reader<'_>, caller: &Caller, id: &str) -> Result<(Ser
     Ok((server, revision))
 }
 
-/// Rejects `action` while the server has a task in progress, or is in none of these states.
-pub fn in_state(action: &'static str, server: &Server, allowed: &[VmState]) -> Result<(), AcceptError> {
-    refuse_handover(server)?;
-    let (attribute, state) = match server.task {
-        Some(task) => ("task_state", task.as_str()),
-        None if allowed.contains(&server.state) => return Ok(()),
-        None => ("vm_state", server.vm_state()),
-    };
-    Err(AcceptError::WrongState { action, server: server.id, attribute, state })
+/// Rejects an action that the server's state does not allow.
+pub fn require_allowed(server: &Server, action: ActionKind) -> Result<(), AcceptError> {
+    transition::decide(server, action).map_err(|refusal| explain(server, action.name(), refusal))
+}
+
+/// The error for the action with this name.
+pub(crate) fn explain(server: &Server, action: &'static str, refusal: Refusal) -> AcceptError {
+    let id = server.id;
+    let wrong_state = |attribute, state| AcceptError::WrongState { action, server: id, attribute, state };
+    AcceptError::Conflict(match refusal {
+        Refusal::Handover => format!("Instance {id} is being imported. Try again when the operator has finished that."),
+        Refusal::Uncommitted => format!(
+            "Cannot '{action}' instance {id} while its import can be rolled back. Ask the operator to commit the import."
+        ),
+        Refusal::State(ServerState::Lost) => {
+            let cause = server.outage.as_deref().map(|outage| user_error::explain(&outage.cause).to_string());
+            format!("Cannot '{action}' instance {id}. {}", cause.unwrap_or_default())
+        }
+        Refusal::State(ServerState::Unplaced) => {
+            format!("Cannot '{action}' instance {id} while it is in vm_state error: it is not on any host. Delete it.")
+        }
+        Refusal::State(_) => return wrong_state("vm_state", server.vm_state()),
+        Refusal::Task(task) => return wrong_state("task_state", task.as_str()),
+    })
 }
 
 /// Rejects any change of a server that only the importer may act on.
 pub(crate) fn refuse_handover(server: &Server) -> Result<(), AcceptError> {
-    if !server.is_in_handover() {
-        return Ok(());
-    }
-    Err(AcceptError::Conflict(format!(
-        "Instance {} is being imported. Try again when the operator has finished that.",
-        server.id
-    )))
+    if server.is_in_handover() { Err(explain(server, "update", Refusal::Handover)) } else { Ok(()) }
 }
 
-/// Rejects `action`, which a rollback could not reverse, until the server's import is committed.
-pub fn require_committed(action: &str, server: &Server) -> Result<(), AcceptError> {
-    if server.import.is_none() {
-        return Ok(());
-    }
-    Err(AcceptError::Conflict(format!(
-        "Cannot '{action}' instance {} while its import can be rolled back. Ask the operator to commit the import.",
-        server.id
-    )))
+/// Rejects a change of the devices of a server without a guest, until its import is committed.
+pub(crate) fn require_committed(server: &Server, action: ActionKind) -> Result<(), AcceptError> {
+    if server.import.is_some() { Err(explain(server, action.name(), Refusal::Uncommitted)) } else { Ok(()) }
 }
 
 /// Rejects changes to a locked server, except by an administrator.

@@ -10,12 +10,6 @@ use super::error::AcceptError;
 use crate::fence::Fence;
 use crate::server::Server;
 
-/// The refusal of an action that needs the guest.
-pub(crate) fn refuse(server: &Server, action: &str) -> AcceptError {
-    let cause = server.outage.as_deref().map(|outage| user_error::explain(&outage.cause).to_string());
-    AcceptError::Conflict(format!("Cannot '{action}' instance {}. {}", server.id, cause.unwrap_or_default()))
-}
-
 /// Checks that the operation with `input` can place the server again.
 pub(crate) fn check_repair(reader: &Reader<'_>, server: &Server, input: &ServerOperation) -> Result<(), AcceptError> {
     let node = server.node.as_deref().unwrap_or_default();

@@ -17,7 +17,7 @@ use volumes::{Attachment, VolumeId, VolumeRecord};
 use super::step::VolumeCopy;
 use super::{capture, snapshots};
 use crate::accept::Servers;
-use crate::accept::access::{changeable, in_state, require_attachments_idle};
+use crate::accept::access::{changeable, require_allowed, require_attachments_idle};
 use crate::accept::error::AcceptError;
 use crate::accept::limits::require_within_quota;
 use crate::action::Action;
@@ -26,6 +26,7 @@ use crate::boot::disk_requests::BATCH_VOLUMES_MAX;
 use crate::fields::bytes;
 use crate::operation::{BACKUP, SNAPSHOT_VOLUMES};
 use crate::server::{Server, Task, VmState};
+use crate::transition::ActionKind;
 use crate::volume::accept::attached_to;
 use crate::volume::bus::root_device;
 
@@ -128,9 +129,10 @@ fn begin(
     (mut server, revision): (Server, Revision),
     request: Request<'_>,
 ) -> Result<(), AcceptError> {
-    let (kind, action) =
-        if request.backup.is_some() { (BACKUP, CREATE_BACKUP) } else { (SNAPSHOT_VOLUMES, "createImage") };
-    in_state(action, &server, &[VmState::Active, VmState::Stopped, VmState::Paused, VmState::Suspended])?;
+    let kind = if request.backup.is_some() { BACKUP } else { SNAPSHOT_VOLUMES };
+    let action_kind = if request.backup.is_some() { ActionKind::CreateBackup } else { ActionKind::CreateImage };
+    require_allowed(&server, action_kind)?;
+    let action = action_kind.name();
     require_attachments_idle(reader, &server, txn)?;
     let (disks, now, id) = (disks(cx, reader, &server)?, cx.world().wall(), request.image.image);
     if request.backup.is_some() && has_format(reader, Format::V4) {

@@ -12,7 +12,7 @@ use telemetry::Cx;
 use volumes::{VolumeRecord, reach};
 
 use super::restore_request;
-use crate::accept::access::{changeable, in_state, require_attachments_idle, require_committed};
+use crate::accept::access::{changeable, require_allowed, require_attachments_idle};
 use crate::accept::error::AcceptError;
 use crate::accept::lost;
 use crate::accept::update::check_size;
@@ -24,6 +24,7 @@ use crate::flavor::Flavor;
 use crate::operation::{CHANGE, RESTORE, SHELVE};
 use crate::recycle::replaced;
 use crate::server::{Access, Content, Server, Task, VmState};
+use crate::transition::ActionKind;
 use crate::user_data::{File, UserData};
 use crate::volume::accept::attached_to;
 use crate::volume::bus;
@@ -84,28 +85,31 @@ pub struct Rebuild {
 impl ServerChange {
     /// Nova's name of the action.
     pub fn name(&self) -> &'static str {
+        self.kind().name()
+    }
+
+    fn kind(&self) -> ActionKind {
         match self {
-            ServerChange::Rebuild(_) => "rebuild",
-            ServerChange::Rescue { .. } => "rescue",
-            ServerChange::Unrescue => "unrescue",
-            ServerChange::Suspend => "suspend",
-            ServerChange::Resume => "resume",
-            ServerChange::Shelve => "shelve",
-            ServerChange::ConfirmResize => "confirmResize",
+            ServerChange::Rebuild(_) => ActionKind::Rebuild,
+            ServerChange::Rescue { .. } => ActionKind::Rescue,
+            ServerChange::Unrescue => ActionKind::Unrescue,
+            ServerChange::Suspend => ActionKind::Suspend,
+            ServerChange::Resume => ActionKind::Resume,
+            ServerChange::Shelve => ActionKind::Shelve,
+            ServerChange::ConfirmResize => ActionKind::ConfirmResize,
         }
     }
 
-    /// The task state while it runs, and the states in which it may start.
-    fn task_and_states(&self) -> (Task, &'static [VmState]) {
-        use VmState::{Active, Error, Paused, Rescued, Resized, Stopped, Suspended};
+    /// The task state while it runs.
+    fn task(&self) -> Task {
         match self {
-            ServerChange::Rebuild(_) => (Task::Rebuilding, &[Active, Stopped, Error]),
-            ServerChange::Rescue { .. } => (Task::Rescuing, &[Active, Stopped, Error]),
-            ServerChange::Unrescue => (Task::Unrescuing, &[Rescued]),
-            ServerChange::Suspend => (Task::Suspending, &[Active]),
-            ServerChange::Resume => (Task::Resuming, &[Suspended]),
-            ServerChange::Shelve => (Task::Shelving, &[Active, Stopped, Paused, Suspended]),
-            ServerChange::ConfirmResize => (Task::Confirming, &[Resized]),
+            ServerChange::Rebuild(_) => Task::Rebuilding,
+            ServerChange::Rescue { .. } => Task::Rescuing,
+            ServerChange::Unrescue => Task::Unrescuing,
+            ServerChange::Suspend => Task::Suspending,
+            ServerChange::Resume => Task::Resuming,
+            ServerChange::Shelve => Task::Shelving,
+            ServerChange::ConfirmResize => Task::Confirming,
         }
     }
 }
@@ -121,14 +125,10 @@ impl Servers {
     ) -> Result<Server, AcceptError> {
         self.decide(cx, |reader, txn| {
             let (mut server, revision) = changeable(reader, caller, id)?;
-            let ((task, allowed), name) = (change.task_and_states(), change.name());
-            in_state(name, &server, allowed)?;
-            if matches!(change, ServerChange::Rebuild(_) | ServerChange::Shelve | ServerChange::Suspend) {
-                require_committed(name, &server)?;
-            }
-            let nowhere =
-                || AcceptError::Conflict(format!("Cannot '{name}' instance {id}: it is not on any host. Delete it."));
-            let node = server.node.as_deref().ok_or_else(nowhere)?;
+            require_allowed(&server, change.kind())?;
+            let task = change.task();
+            let name = change.name();
+            let node = server.node.as_deref().unwrap_or_default();
             reach::require_level(reader, node, Level::Migrations)
                 .map_err(|reason| AcceptError::Conflict(reach::refusal_for(caller, &reason)))?;
             require_attachments_idle(reader, &server, txn)?;
@@ -138,13 +138,13 @@ impl Servers {
                 input.retention_seconds = replaced::decide_retention(reader, &server);
             }
             let mut content = None;
-let mut kind = if *change == ServerChange::Shelve { SHELVE } else { CHANGE };
-match change {
-ServerChange::Rebuild(rebuild) if let Some(rebuild) = restore_request::parse(rebuild)? => {
-content = Some(restore_request::plan(reader, &server, &rebuild.image, &mut input, txn)?);
-apply_rebuild_attributes(cx, reader, caller, &mut server, &rebuild, txn)?;
-kind = RESTORE;
-}
+            let mut kind = if *change == ServerChange::Shelve { SHELVE } else { CHANGE };
+            match change {
+                ServerChange::Rebuild(rebuild) if let Some(rebuild) = restore_request::parse(rebuild)? => {
+                    content = Some(restore_request::plan(reader, &server, &rebuild.image, &mut input, txn)?);
+                    apply_rebuild_attributes(cx, reader, caller, &mut server, &rebuild, txn)?;
+                    kind = RESTORE;
+                }
                 ServerChange::Rebuild(rebuild) => {
                     content = new_disk(reader, caller, &server, rebuild, &mut input)?;
                     apply_rebuild_attributes(cx, reader, caller, &mut server, rebuild, txn)?;
@@ -152,7 +152,7 @@ kind = RESTORE;
                 }
                 ServerChange::Rescue { image, admin_password } => {
                     let rescue = rescue_content(reader, caller, &server, image.as_deref())?;
-input.content = Some(crate::rescue_device::select(reader, rescue)?.to_stored());
+                    input.content = Some(crate::rescue_device::select(reader, rescue)?.to_stored());
                     input.admin_password.clone_from(admin_password);
                 }
                 ServerChange::Shelve if server.has_local_root() => {
@@ -162,7 +162,8 @@ input.content = Some(crate::rescue_device::select(reader, rescue)?.to_stored());
                 }
                 ServerChange::Suspend if crate::pci::has_devices(reader, &server) => {
                     return Err(AcceptError::Conflict(format!(
-                        "Cannot '{name}' instance {id}: the state of its PCI devices cannot be saved. Stop or shelve it."
+                        "Cannot '{name}' instance {id}: the state of its PCI devices cannot be saved. \
+                         Stop or shelve it."
                     )));
                 }
                 ServerChange::Shelve
@@ -172,11 +173,10 @@ input.content = Some(crate::rescue_device::select(reader, rescue)?.to_stored());
                 | ServerChange::ConfirmResize => {}
             }
             if server.is_lost() {
-if task != Task::Rebuilding { return Err(lost::refuse(&server, name)); }
-lost::check_repair(reader, &server, &input)?;
-kind = RESTORE;
-}
-(server.task, server.updated) = (Some(task), cx.world().wall());
+                lost::check_repair(reader, &server, &input)?;
+                kind = RESTORE;
+            }
+            (server.task, server.updated) = (Some(task), cx.world().wall());
             txn.replace(server.key(), revision, server.encode());
             if task == Task::Rebuilding {
                 super::replaced_volumes::plan(cx.world(), reader, &server, &mut input)?;

@@ -9,7 +9,7 @@ use store::Record;
 use telemetry::Cx;
 
 use super::retain;
-use crate::accept::access::{changeable, require_committed};
+use crate::accept::access::{changeable, explain, require_allowed};
 use crate::accept::charge::{refund, refund_ports};
 use crate::accept::error::AcceptError;
 use crate::accept::{Servers, note_action};
@@ -18,6 +18,7 @@ use crate::deleted::record_requested_deletion;
 use crate::operation::{BOOT, DELETE};
 use crate::recycle::{retention, saved};
 use crate::server::{Task, VmState};
+use crate::transition::{ActionKind, Refusal};
 
 /// The sender of a request to delete a server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,7 +52,7 @@ impl Servers {
                 Err(AcceptError::NotFound { .. }) if existed.load(Ordering::Relaxed) => return Ok(()),
                 found => found?,
             };
-            require_committed("delete", &server)?;
+            require_allowed(&server, ActionKind::Delete)?;
             existed.store(true, Ordering::Relaxed);
             let subject = server.id.to_string();
             if let Some(volume) = volumes::workflow::relocate::migrating_volume(reader, &subject) {
@@ -77,7 +78,11 @@ impl Servers {
             }
             match running {
                 Some((running, _)) if running.kind == DELETE => return Ok(()),
-                Some(_) if coordinator::record::waits(reader, &subject) => return Ok(()),
+                Some(_) if coordinator::record::waits(reader, &subject) => {
+                    // Only one operation can wait, and a hard reboot does so for a moment. Any other is a deletion.
+                    let reboot = server.task.filter(|task| *task == Task::RebootingHard);
+                    return reboot.map_or(Ok(()), |task| Err(explain(&server, "delete", Refusal::Task(task))));
+                }
                 Some(running) => {
                     let failed_boot = running.0.kind == BOOT && server.state == VmState::Error;
                     operation.supersede(cx, &running, failure!(ServerDeleting, "the server is being deleted"), txn);

@@ -10,7 +10,7 @@ use proto::release::Format;
 use store::{Reader, Record};
 use telemetry::Cx;
 
-use crate::accept::access::{changeable, project_of};
+use crate::accept::access::{changeable, project_of, require_allowed, require_committed};
 use crate::accept::error::AcceptError;
 use crate::accept::update::check_size;
 use crate::accept::{Servers, note_action};
@@ -19,7 +19,7 @@ use crate::fields::bytes;
 use crate::operation::{PORT_ATTACH, PORT_DETACH};
 use crate::recycle::saved::retain_nic;
 use crate::server::{Nic, Server, Task, VmState};
-use crate::volume::accept::require_hotpluggable;
+use crate::transition::ActionKind;
 
 /// A request to attach a NIC to a server.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -41,7 +41,7 @@ impl Servers {
     ) -> Result<PortId, AcceptError> {
         self.decide(cx, |reader, txn| {
             let (mut server, revision) = changeable(reader, caller, server)?;
-            require_hotpluggable("attach_interface", &server)?;
+            require_allowed(&server, ActionKind::AttachInterface)?;
             let requester = Requester { project: server.project.clone(), admin: caller.is_admin() };
             let request = match new.port {
                 Some(request) => request,
@@ -106,7 +106,7 @@ impl Servers {
                 return Ok(());
             }
             require_idle(reader, id)?;
-            require_hotpluggable("detach_interface", &server)?;
+            require_allowed(&server, ActionKind::DetachInterface)?;
             backfill_ports(reader, &mut server)?;
             txn.replace(server.key(), revision, server.encode());
             self.on_port(cx, reader, &server, id, PORT_DETACH, false)?.begin(cx, txn);
@@ -136,7 +136,7 @@ impl Servers {
             networks::trunk::refuse_parent(&port)?;
             let Some(server) = port.server().filter(|_| !is_releasing(reader, id)) else { return Ok(()) };
             let (mut server, revision) = changeable(reader, caller, &server.to_string())?;
-            crate::accept::access::require_committed("detach_interface", &server)?;
+            require_committed(&server, ActionKind::DetachInterface)?;
             // A coordinator of release 0.1.0 would only detach the port.
             if !store_format::mark::has_format(reader, Format::V3) {
                 let text = "until `mainstay upgrade finish`, detach it with `openstack server remove port` first";
@@ -146,7 +146,7 @@ impl Servers {
             require_idle(reader, id)?;
             // No node has the NICs of a shelved server.
             if server.state != VmState::Shelved || server.task.is_some() || port.node().is_some() {
-                require_hotpluggable("detach_interface", &server)?;
+                require_allowed(&server, ActionKind::DetachInterface)?;
             }
             backfill_ports(reader, &mut server)?;
             txn.unchanged(port.key(), port_revision);

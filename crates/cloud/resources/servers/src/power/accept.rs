@@ -1,18 +1,21 @@
-//! Power actions and snapshots: the actions on an existing server, and the states that allow them.
+//! Power actions and snapshots of an existing server.
 
 use auth::Caller;
 use bytes::Bytes;
+use coordinator::Operation;
 use proto::compute::state::v1::ServerOperation;
-use store::{Reader, Record};
+use proto::release::Format;
+use store::{Reader, Record, Revision};
 use telemetry::Cx;
 
-use crate::accept::access::{changeable, in_state, require_attachments_idle};
+use crate::accept::access::{changeable, explain, require_allowed, require_attachments_idle};
 use crate::accept::error::AcceptError;
 use crate::accept::lost;
 use crate::accept::{Servers, note_action, note_done};
 use crate::fields::bytes;
 use crate::operation::{POWER, RESTORE, SNAPSHOT};
 use crate::server::{Server, Task, VmState};
+use crate::transition::{ActionKind, Refusal};
 use crate::volume::accept::attached_to;
 
 /// An action on an existing server.
@@ -48,15 +51,7 @@ pub enum ServerAction {
 impl ServerAction {
     /// Nova's name of the action.
     pub fn name(&self) -> &'static str {
-        match self {
-            ServerAction::Start => "start",
-            ServerAction::Stop => "stop",
-            ServerAction::Reboot { .. } => "reboot",
-            ServerAction::Pause => "pause",
-            ServerAction::Unpause => "unpause",
-            ServerAction::Snapshot { .. } => "createImage",
-            ServerAction::Backup { .. } => "createBackup",
-        }
+        self.kind().name()
     }
 
     pub(crate) fn task(&self) -> Task {
@@ -71,15 +66,16 @@ impl ServerAction {
         }
     }
 
-    fn allowed_in(&self) -> &'static [VmState] {
-        use VmState::{Active, Error, Paused, Stopped, Suspended};
+    fn kind(&self) -> ActionKind {
         match self {
-            ServerAction::Start => &[Stopped],
-            ServerAction::Stop => &[Active, Error],
-            ServerAction::Reboot { hard: false } | ServerAction::Pause => &[Active],
-            ServerAction::Reboot { hard: true } => &[Active, Stopped, Paused, Suspended, Error],
-            ServerAction::Unpause => &[Paused],
-            ServerAction::Snapshot { .. } | ServerAction::Backup { .. } => &[Active, Stopped, Paused, Suspended],
+            ServerAction::Start => ActionKind::Start,
+            ServerAction::Stop => ActionKind::Stop,
+            ServerAction::Reboot { hard: false } => ActionKind::SoftReboot,
+            ServerAction::Reboot { hard: true } => ActionKind::HardReboot,
+            ServerAction::Pause => ActionKind::Pause,
+            ServerAction::Unpause => ActionKind::Unpause,
+            ServerAction::Snapshot { .. } => ActionKind::CreateImage,
+            ServerAction::Backup { .. } => ActionKind::CreateBackup,
         }
     }
 }
@@ -103,10 +99,8 @@ impl Servers {
                 note_done(cx, caller, &server, action.name(), txn);
                 return Ok(server);
             }
-            in_state(action.name(), &server, action.allowed_in())?;
-            if server.is_lost() && *action != (ServerAction::Reboot { hard: true }) {
-                return Err(lost::refuse(&server, action.name()));
-            }
+            require_allowed(&server, action.kind())?;
+            let interrupted = find_interrupted(reader, &server)?;
             // With a local disk, the reboot checks whether that has returned.
             if server.is_lost() && !server.has_local_root() {
                 let input =
@@ -145,12 +139,26 @@ impl Servers {
             let keep = if let ServerAction::Backup { keep, .. } = action { Some(*keep) } else { None };
             let input =
                 ServerOperation { action: action.name().to_owned(), hard, image, keep, ..ServerOperation::default() };
-            self.new_operation(cx, reader, &server, kind, &input)?.begin(cx, txn);
+            let operation = self.new_operation(cx, reader, &server, kind, &input)?;
+            match &interrupted {
+                Some(soft_reboot) => operation.supersede(cx, soft_reboot, "a hard reboot has replaced it", txn),
+                None => operation.begin(cx, txn),
+            }
             note_action(cx, caller, &server, action.name(), txn);
             Ok(server)
         })
         .await
     }
+}
+
+/// The soft reboot that a hard one ends. No other task allows a power action.
+fn find_interrupted(reader: &Reader<'_>, server: &Server) -> Result<Option<(Operation, Revision)>, AcceptError> {
+    let Some(task) = server.task else { return Ok(None) };
+    // The previous release takes any queued operation for a deletion.
+    if !store_format::mark::has_format(reader, Format::V5) {
+        return Err(explain(server, ActionKind::HardReboot.name(), Refusal::Task(task)));
+    }
+    Ok(coordinator::record::running(reader, &server.id.to_string()))
 }
 
 /// Clients expect the image of a volume-backed server to include all its volumes, but an image has one disk.

@@ -17,7 +17,7 @@ use volumes::operation::VOLUME_ATTACH;
 use volumes::{Attachment, AttachmentId, Phase, VolumeId, VolumeRecord};
 
 use crate::accept::Servers;
-use crate::accept::access::{changeable, require_committed};
+use crate::accept::access::{changeable, require_allowed, require_committed};
 use crate::accept::error::AcceptError;
 use crate::boot::nics::NICS_MAX;
 use crate::fields::bytes;
@@ -25,7 +25,8 @@ use crate::operation::PORT_ATTACH;
 use crate::port::accept::backfill_ports;
 use crate::recycle::saved::{Device, SavedAttachment, SavedNic};
 use crate::server::{Nic, Server, Task, VmState};
-use crate::volume::accept::{require_hotpluggable, visible_attachments};
+use crate::transition::ActionKind;
+use crate::volume::accept::visible_attachments;
 use crate::volume::bus::{BusRequest, VolumeSlots, needs_stopped_guest};
 
 /// The state of an attachment that is being restored.
@@ -84,9 +85,9 @@ impl AttachmentRestore {
         }
         let (server, _) = changeable(reader, &self.caller, &self.saved.server.to_string())?;
         if server.state == VmState::Shelved && matches!(server.task, None | Some(Task::Restoring)) {
-            require_committed(self.action(), &server)?;
+            require_committed(&server, self.kind())?;
         } else {
-            require_hotpluggable(self.action(), &server)?;
+            require_allowed(&server, self.kind())?;
         }
         match &self.saved.device {
             Device::Volume(saved) => check_slot(reader, &server, saved),
@@ -107,10 +108,10 @@ impl AttachmentRestore {
         servers.decide(cx, |reader, txn| self.advance(cx, reader, Some(&servers.owners), txn)).await
     }
 
-    fn action(&self) -> &'static str {
+    fn kind(&self) -> ActionKind {
         match self.saved.device {
-            Device::Volume(_) => "attach_volume",
-            Device::Nic(_) => "attach_interface",
+            Device::Volume(_) => ActionKind::AttachVolume,
+            Device::Nic(_) => ActionKind::AttachInterface,
         }
     }
 
@@ -164,7 +165,7 @@ impl AttachmentRestore {
             return Ok(Progress::Attached);
         };
         txn.unchanged(entry.key(), entry_revision);
-        let own = note_action(cx, &self.caller, &server, self.action(), txn);
+        let own = note_action(cx, &self.caller, &server, self.kind().name(), txn);
         request.covering(server.id.as_uuid()).assign(&own, reader, owners)?.begin(&own, txn);
         Ok(Progress::Changing)
     }

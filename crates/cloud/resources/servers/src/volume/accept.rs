@@ -14,13 +14,14 @@ use volumes::operation::{VOLUME_ATTACH, VOLUME_DETACH};
 use volumes::{Attachment, AttachmentId, Phase, ResourceKind, VolumeRecord, attachment};
 
 use super::bus::{BusRequest, VolumeSlots, require_detachable};
-use crate::accept::access::{changeable, in_state, require_committed, visible};
+use crate::accept::access::{changeable, require_allowed, visible};
 use crate::accept::error::AcceptError;
 use crate::accept::{Servers, note_action, note_done};
 use crate::fields::bytes;
 use crate::migration::Migration;
 use crate::recycle::saved::save_volume_attachment;
 use crate::server::{Server, VmState};
+use crate::transition::ActionKind;
 
 /// A request to attach a volume to a server.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -53,7 +54,7 @@ impl Servers {
     ) -> Result<Attachment, AcceptError> {
         self.decide(cx, |reader, txn| {
             let (server, revision) = changeable(reader, caller, server)?;
-            require_attachable(reader, "attach_volume", &server)?;
+            require_attachable(reader, ActionKind::AttachVolume, &server)?;
             let (volume, volume_revision) = available_volume(reader, caller, &server, &new.volume)?;
             require_revertible(reader, &server, &volume)?;
             require_hints(reader, &server, &volume)?;
@@ -123,7 +124,7 @@ impl Servers {
             if attachment.phase == Phase::Detaching && !force {
                 return Ok(());
             }
-            require_attachable(reader, "detach_volume", &server)?;
+            require_attachable(reader, ActionKind::DetachVolume, &server)?;
             if attachment.is_root {
                 return Err(AcceptError::Invalid("Cannot detach a root device volume".into()));
             }
@@ -172,7 +173,7 @@ impl Servers {
                 return Err(AcceptError::Conflict(format!("the volume {volume} is being detached")));
             }
             // When a server is deleted, its node is sent the volumes to delete only once.
-            require_attachable(reader, "update_volume", &server)?;
+            require_attachable(reader, ActionKind::UpdateVolume, &server)?;
             txn.unchanged(server.key(), server_revision);
             txn.replace(attachment.key(), revision, Attachment { delete_on_termination: !keep, ..attachment }.encode());
             Ok(())
@@ -242,20 +243,10 @@ fn attachment_of(reader: &Reader<'_>, server: &Server, volume: &str) -> Result<(
     Err(if exists { AcceptError::NotAttached { server: server.id, volume: id } } else { missing(volume) })
 }
 
-/// Rejects a server that has a task, or whose state does not allow attaching devices.
-pub(crate) fn require_hotpluggable(action: &'static str, server: &Server) -> Result<(), AcceptError> {
-    require_committed(action, server)?;
-    in_state(action, server, &[VmState::Active, VmState::Stopped, VmState::Paused])
-}
-
-/// The same for volumes, which can also be attached and detached while the server is shelved, or its resize is unconfirmed.
-fn require_attachable(reader: &Reader<'_>, action: &'static str, server: &Server) -> Result<(), AcceptError> {
-    require_committed(action, server)?;
-    in_state(
-        action,
-        server,
-        &[VmState::Active, VmState::Stopped, VmState::Paused, VmState::Shelved, VmState::Resized],
-    )?;
+/// Rejects a change of the volumes that the server's state does not allow.
+fn require_attachable(reader: &Reader<'_>, kind: ActionKind, server: &Server) -> Result<(), AcceptError> {
+    require_allowed(server, kind)?;
+    let action = kind.name();
     // A coordinator of release 0.1.0 reverts a resize as if the server still had the same volumes.
     if server.state == VmState::Resized && !store_format::mark::has_format(reader, Format::V3) {
         return Err(AcceptError::Conflict(format!(

@@ -10,7 +10,9 @@ use proto::coordinator::v1::SetPasswordRequest;
 use proto::coordinator::v1::servers_service_client::ServersServiceClient;
 use rpc::Verdict;
 use serde_json::{Value, json};
-use servers::{AcceptError, Access, Rebuild, Server, ServerChange, VmState};
+use servers::accept::access::require_allowed;
+use servers::transition::ActionKind;
+use servers::{Access, Rebuild, Server, ServerChange};
 
 use super::{ActionContext, with_password};
 use crate::body_types::{AccessV4, AccessV6, Metadata, OneOf};
@@ -155,10 +157,7 @@ impl ActionContext<'_> {
     pub(super) async fn change_password(&self, request: NewPassword) -> Result<Response, Fault> {
         let server = with_server(self.cloud, self.caller, self.id, |_, server| Ok(server)).await?;
         self.unlocked(&server).map_err(fault::accept)?;
-        if server.state != VmState::Active || server.task.is_some() {
-            let text = format!("Cannot 'changePassword' instance {} while it is {}", server.id, server.status());
-            return Err(fault::accept(AcceptError::Conflict(text)));
-        }
+        require_allowed(&server, ActionKind::ChangePassword).map_err(fault::accept)?;
         let property = |name: &str| server.content.hardware.get(name).map(String::as_str);
         let is_windows = property("os_type").is_some_and(|kind| kind.eq_ignore_ascii_case("windows"));
         let user = self.administrator_of(&server).await?;
