@@ -4,11 +4,12 @@ use driver::{Run, failure};
 use planted::Bug;
 
 use crate::action::rules::Decision;
+use crate::action::{Action, GuestAction};
 use crate::command::Command;
 use crate::core::{Core, QUEUE_MAX, TICKETS_MAX};
 use crate::effect::{Continuation, Effect, Ticket};
 use crate::entry::{ActionBegun, Entry};
-use crate::ids::{Epoch, Generation, SubjectId};
+use crate::ids::{Epoch, Generation, Subject, SubjectId};
 use crate::running::RunningAction;
 use crate::state::State;
 use crate::status::{Answer, GuestStatus, Outcome, PowerState, Refusal};
@@ -124,6 +125,13 @@ impl Core {
             return self.reply(ticket, Err(Refusal::NotNow(reason.into())), out);
         }
         let removes = command.action.rules().plan().removes;
+        if let (Action::Guest(GuestAction::Reboot(None)), Subject::Guest(guest)) = (&command.action, command.subject)
+            && let Some(running) = self.actions.get_mut(&subject)
+            && running.plan.grace.take().is_some()
+        {
+            // A hard reboot is the remedy for a guest that ignores its shutdown.
+            out.push(Effect::EndShutdown(guest));
+        }
         let operation = self.state.operation(command.operation, command.created, command.epoch);
         operation.step = operation.step.max(command.step);
         self.queues.entry(subject).or_default().push_back((command, vec![ticket]));

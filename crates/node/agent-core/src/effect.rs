@@ -93,6 +93,8 @@ pub enum Effect {
     Find,
     /// Query the driver for a guest's state ([`Input::Observed`]).
     Observe(CallId, GuestId),
+    /// End the graceful shutdown of a guest at once. The call that waits for it reports the result.
+    EndShutdown(GuestId),
     /// Answer a command.
     Reply(Ticket, Answer),
     /// Answer a network call.

@@ -380,6 +380,10 @@ impl Node {
                         node.feed(Input::Observed(id, found.map(|all| of(all).map(|found| found.observed))));
                     });
                 }
+                Effect::EndShutdown(guest) => {
+                    let hypervisor = Arc::clone(&self.config.driver.hypervisor);
+                    self.world.spawn("agent end shutdown", async move { hypervisor.end_shutdown(guest).await });
+                }
                 Effect::Reply(ticket, answer) => inner.reply(ticket, answer),
                 Effect::ReplyNetworks(ticket, answer) => {
                     if let Some(sender) = inner.networks.remove(&ticket) {

@@ -298,6 +298,12 @@ impl Hypervisor for QemuDriver {
         self.guests.stop(guest, graceful).await
     }
 
+    async fn end_shutdown(&self, guest: GuestId) {
+        if let Ok(Some(running)) = self.guests.find_running(guest).await {
+            running.end_shutdown().await;
+        }
+    }
+
     async fn ensure_paused(&self, guest: GuestId, paused: bool) -> Result<()> {
         self.guests.pause(guest, paused).await
     }

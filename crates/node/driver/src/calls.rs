@@ -150,6 +150,9 @@ pub trait Hypervisor: Send + Sync {
     /// The saved memory of a suspended guest is discarded.
     async fn ensure_stopped(&self, guest: GuestId, graceful: Option<Duration>) -> Result<(), DriverError>;
 
+    /// Powers off a guest for whose shutdown [`Hypervisor::ensure_stopped`] waits, and leaves any other alone. Best effort.
+    async fn end_shutdown(&self, _guest: GuestId) {}
+
     /// Pauses or resumes the vCPUs of a running guest.
     async fn ensure_paused(&self, guest: GuestId, paused: bool) -> Result<(), DriverError>;
 

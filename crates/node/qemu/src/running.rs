@@ -282,6 +282,13 @@ impl Running {
         killed
     }
 
+    /// Ends a graceful [`Running::stop`] at once. Without one, it does nothing.
+    pub async fn end_shutdown(&self) {
+        if *self.phase.lock() == Phase::Stopping {
+            let _reported_by_the_first_stop = self.stop(None).await;
+        }
+    }
+
     /// Ends the process of a guest whose vCPUs have stopped for good, and reports `cause` as its end.
     pub async fn quit(&self, cause: StopCause) {
         let _best_effort = self.console.pull(&self.monitor).await;

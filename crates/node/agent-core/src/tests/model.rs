@@ -449,6 +449,8 @@ impl World {
                 let found = found.map(|(guest, observed)| FoundGuest { guest: *guest, observed: *observed }).collect();
                 self.feed(Input::Found(Ok(found)));
             }
+            // The model's guests stop without a delay.
+            Effect::EndShutdown(_) => {}
             Effect::Observe(id, guest) => {
                 let seen = self.machine.guests.get(&guest).copied();
                 self.feed(Input::Observed(id, Ok(seen)));
