@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use driver::GuestId;
 use qemu::accel::Accel;
-use qemu::files::{private, rename_synced, write_atomic};
+use qemu::files::{private, remove_synced, rename_synced, write_atomic};
 use qemu::{Context, Launch, Result, failed, process, refused, spawn_error};
 use rustix::fs::OFlags;
 use world::World;
@@ -117,6 +117,8 @@ pub(crate) fn start(node: &NodeFirmware, guest: GuestId, socket: UnixStream, sha
     let (dir, key) = (node.layout.guest(guest), node.key(guest)?);
     let lock = process::lock(&lock_file(&dir)).context(CANNOT)?;
     let lock = lock.ok_or_else(|| failed!("{CANNOT}: its previous swtpm still runs"))?;
+    // swtpm's own lock file belongs to the guest's previous user, who differs after an undo.
+    remove_synced(&state_dir(&dir).join("tpm/.lock"))?;
     let state = File::open(state_dir(&dir).join("tpm")).context(CANNOT)?;
     for file in open_state(&state_dir(&dir))?.iter().chain([&state]) {
         std::os::unix::fs::fchown(file, shared.user, shared.user).context(CANNOT)?;
