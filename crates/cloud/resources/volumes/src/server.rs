@@ -20,6 +20,10 @@ pub struct AttachedServer {
     pub has_node: bool,
     /// Whether an operation is reconfiguring or migrating it.
     pub is_changing: bool,
+    /// Whether its resize or cold migration awaits a confirm or a revert.
+    pub is_resized: bool,
+    /// Whether it is stopped or suspended.
+    pub is_off: bool,
     /// Whether it has no task, and is active, paused, suspended or stopped.
     pub is_idle: bool,
     /// Whether it is being deleted.

@@ -189,6 +189,8 @@ pub(super) fn check_volume(reader: &Reader<'_>, project: &ProjectId, id: VolumeI
         format!("its volume {id} belongs to another project. Transfer it back")
     } else if let Some(cause) = volumes::content::loss(reader, &volume) {
         format!("its volume {id} is lost: {cause}. Restore a backup of it")
+    } else if reader.entry(&volumes::Transfer::key_of(&id)).is_some() {
+        format!("its volume {id} is awaiting a transfer. Delete the transfer")
     } else if let Some((other, _)) = reader.get::<Attachment>(&id)? {
         format!("its volume {id} is attached to the server {}. Detach it", other.server)
     } else {

@@ -115,6 +115,12 @@ impl Volumes {
                     return Err(busy(&volume));
                 }
                 if let Some(server) = self.servers.find(reader, attachment.server)? {
+                    if server.is_resized {
+                        return Err(VolumeError::Conflict(format!(
+                            "Volume {id} cannot be extended while the resize or migration of its server is \
+                             unconfirmed. Confirm or revert that first."
+                        )));
+                    }
                     // The server's node must be notified, and the server must stay on that node.
                     if server.is_changing {
                         return Err(busy(&volume));

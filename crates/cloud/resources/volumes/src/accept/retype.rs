@@ -75,6 +75,13 @@ impl Volumes {
             let host = attachment.as_ref().map(|it| self.host_of(reader, &volume, it)).transpose()?;
             let node = migration_node(reader, caller, (&volume, host.as_ref()), pool.as_ref())?;
             let is_exported = attachment.as_ref().is_some_and(|attachment| attachment.export.is_some());
+            // Only a guest's QEMU can copy from an export into a pool.
+            if is_exported && pool.is_some() && host.as_ref().is_some_and(|host| host.server.is_off) {
+                return Err(VolumeError::Conflict(format!(
+                    "Volume {id} is on another host than its server, and migrates to a pool only while that runs. \
+                     Start the server, or detach the volume."
+                )));
+            }
             recharge(reader, txn, &volume, &next)?;
             txn.replace(next.key(), revision, next.encode());
             let input = VolumeOperation {

@@ -72,7 +72,7 @@ pub enum Obstacle {
 pub struct Host {
     /// Its node.
     pub node: Node,
-    server: AttachedServer,
+    pub(crate) server: AttachedServer,
 }
 
 impl Host {
