@@ -236,6 +236,11 @@ fn claim_storage(
     let Some((node, revision)) = reader.get::<Node>(host)?.filter(|(node, _)| !node.is_retired()) else {
         return Err(VolumeError::Conflict("the host with its data was removed from the cloud. Use a backup".into()));
     };
+    // After a drain, the operator may power it off.
+    if node.disabled.is_some() && !caller.is_admin() {
+        let text = "the host with its data is out of service. Ask an operator to restore it";
+        return Err(VolumeError::Conflict(text.into()));
+    }
     txn.unchanged(node.key(), revision);
     let mut manifest = Manifest::new(reader);
     claim::take(&mut manifest, volume, &node).map_err(|error| match error {

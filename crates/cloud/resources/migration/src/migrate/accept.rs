@@ -109,6 +109,9 @@ impl Migrations {
             require_allowed(&server, ActionKind::RevertResize)?;
             let not_resized = || AcceptError::Invalid("Instance has not been resized.".into());
             let (migration, migration_revision) = Migration::open(reader, server.id)?.ok_or_else(not_resized)?;
+            if !caller.is_admin() {
+                require_source_in_service(reader, &migration, txn)?;
+            }
             let input = MigrateOperation { number: migration.number, ..MigrateOperation::default() };
             let reverting = Migration { stage: MigrationStage::Reverting, reason: None, ..migration };
             reverting.write(reader, (migration_revision, cx.world().wall()), txn)?;
@@ -152,6 +155,23 @@ impl Migrations {
         })
         .await
     }
+}
+
+/// Rejects a revert to a disabled node: after a drain, the operator may power it off.
+fn require_source_in_service(reader: &Reader<'_>, migration: &Migration, txn: &mut Txn) -> Result<(), AcceptError> {
+    let source = migration.source.as_deref().filter(|_| migration.source != migration.destination);
+    let Some((node, revision)) = source.map(|name| reader.get::<Node>(name)).transpose()?.flatten() else {
+        return Ok(());
+    };
+    if node.disabled.is_some() {
+        return Err(AcceptError::Conflict(format!(
+            "Cannot 'revertResize' instance {}: its previous host is out of service. Confirm the resize, or ask an \
+             administrator to revert it.",
+            migration.server
+        )));
+    }
+    txn.unchanged(node.key(), revision);
+    Ok(())
 }
 
 /// Why a server currently cannot undergo this type of migration.
