@@ -250,8 +250,9 @@ impl Finder<'_> {
             }
         }
         for fixed in list_removed(&before.fixed_ips, &after.fixed_ips) {
-            // A SLAAC address returns with its subnet.
-            if self.reader.shared::<Subnet>(&fixed.subnet)?.is_some_and(|(subnet, _)| !subnet.derives_addresses()) {
+            // A SLAAC address returns with its subnet, but only to a port that has another address.
+            let subnet = self.reader.shared::<Subnet>(&fixed.subnet)?;
+            if subnet.is_some_and(|(subnet, _)| !subnet.derives_addresses() || after.fixed_ips.is_empty()) {
                 let part = Port { fixed_ips: vec![fixed], ..trim_port(before) };
                 let removal = self.add_part(EntryKind::PortAddress, &part)?;
                 removal.created = before.standard.updated;
