@@ -10,10 +10,10 @@ use store::{About, AuditClass, DecodeError, Reader, Record, RecordLimit, Redacti
 use volumes::{Attachment, VolumeId};
 
 use crate::fields::{bytes, uuid};
-use crate::server::{Content, ServerId};
+use crate::server::{Content, Server, ServerId};
 
 /// Created and removed by the same commits as the backup's image. Backups of release 0.2.0 have none.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq)]
 pub struct BackupManifest {
     /// The backup's image.
     pub image: ImageId,
@@ -35,6 +35,8 @@ pub struct BackupManifest {
     pub nics: Vec<BackupNic>,
     /// Its volumes, in the order of their devices.
     pub volumes: Vec<BackupVolume>,
+    /// Its whole record, apart from the metadata. Backups of release 0.3.0 have none.
+    pub original: Option<Box<Server>>,
 }
 
 /// A NIC in a backup, or of a server that is restored from one.
@@ -138,6 +140,7 @@ impl Record for BackupManifest {
             config_drive: self.config_drive,
             nics: self.nics.iter().map(BackupNic::to_stored).collect(),
             volumes: self.volumes.iter().map(BackupVolume::to_stored).collect(),
+            original: self.original.as_deref().map(Server::to_stored),
         }
     }
 
@@ -153,6 +156,7 @@ impl Record for BackupManifest {
             config_drive: stored.config_drive,
             nics: stored.nics.into_iter().map(BackupNic::from_stored).collect::<Result<_, _>>()?,
             volumes: stored.volumes.into_iter().map(BackupVolume::from_stored).collect::<Result<_, _>>()?,
+            original: stored.original.map(Server::from_stored).transpose()?.map(Box::new),
         })
     }
 }

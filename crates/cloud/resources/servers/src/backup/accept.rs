@@ -25,7 +25,7 @@ use crate::backup_manifest::{BackupManifest, BackupNic, BackupVolume};
 use crate::boot::disk_requests::BATCH_VOLUMES_MAX;
 use crate::fields::bytes;
 use crate::operation::{BACKUP, SNAPSHOT_VOLUMES};
-use crate::server::{Server, Task, VmState};
+use crate::server::{Server, Task};
 use crate::transition::ActionKind;
 use crate::volume::accept::attached_to;
 use crate::volume::bus::root_device;
@@ -229,6 +229,8 @@ fn describe(
         config_drive: server.config_drive,
         nics: nics.collect(),
         volumes: volumes.collect(),
+        // A second copy of the metadata could exceed the size of a record.
+        original: has_format(reader, Format::V5).then(|| Box::new(Server { metadata: [].into(), ..server.clone() })),
     })
 }
 

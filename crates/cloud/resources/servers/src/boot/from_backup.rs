@@ -15,6 +15,7 @@ use super::request::{NewServer, NicRequest};
 use crate::accept::error::AcceptError;
 use crate::backup_manifest::{BackupManifest, BackupNic};
 use crate::firmware_state;
+use crate::group::ServerGroup;
 use crate::operation::restore_budget;
 use crate::server::{Nic, Server};
 
@@ -62,6 +63,9 @@ impl Restore {
             new.nics = NicRequest::Nics(manifest.nics.iter().map(nic).collect());
         }
         new.config_drive |= manifest.config_drive;
+        if let Some(original) = &manifest.original {
+            inherit(reader, original, &mut new)?;
+        }
         Ok(Some(Box::new(Restore { caller, new, manifest })))
     }
 
@@ -112,6 +116,27 @@ impl Restore {
         }
         Ok(nics)
     }
+}
+
+/// Fills the attributes that `new` omits. A zone or a group that no longer exists must not prevent the restore.
+fn inherit(reader: &Reader<'_>, original: &Server, new: &mut NewServer) -> Result<(), AcceptError> {
+    // A host or a reservation has its own zone.
+    if new.zone.is_none() && new.host.is_none() && new.reservation.is_none() {
+        new.zone = original.zone.clone().filter(|zone| placement::node::has_zone(reader, zone));
+    }
+    if new.group.is_none()
+        && let Some(group) = &original.group
+        && reader.get_by_text::<ServerGroup>(group)?.is_some()
+    {
+        new.group = Some(group.clone());
+    }
+    if new.tags.is_empty() {
+        new.tags.clone_from(&original.tags);
+    }
+    new.description = new.description.take().or_else(|| original.description.clone());
+    new.disk.tag = new.disk.tag.take().or_else(|| original.disk_tag.clone());
+    new.auto_disk_config |= original.auto_disk_config;
+    Ok(())
 }
 
 /// An administrator restores into the owner's project. One who names networks or groups wants a server of their own.
