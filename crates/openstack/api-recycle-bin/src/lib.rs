@@ -10,7 +10,7 @@ use http::StatusCode;
 use proto::undo::v1::ListEntriesRequest;
 use serde_json::{Value, json};
 use store::Record;
-use undo::{Authority, Selection, UndoError, UndoRun, Undos};
+use undo::{Audience, Authority, Selection, UndoError, UndoRun, Undos};
 
 /// The path below which the routes are served.
 pub const ROOT: &str = "/recycle-bin/v1";
@@ -109,7 +109,8 @@ async fn list_entries(
         }
     }
     let project = authorize(&undos, &caller, named.as_deref(), "reader").await?;
-    let page = undos.list(Some(&project), &request).await.map_err(to_fault)?;
+    let audience = if caller.is_admin() { Audience::Administrator } else { Audience::Tenant };
+    let page = undos.list(Some(&project), &request, audience).await.map_err(to_fault)?;
     Ok(Json(json!(page)))
 }
 

@@ -20,6 +20,7 @@ mod undos;
 
 pub use error::UndoError;
 pub use importer::restore::Authority;
+pub use listing::Audience;
 pub use plan::Plan;
 pub use run::{RunId, UndoRun, indexes};
 pub use select::Selection;

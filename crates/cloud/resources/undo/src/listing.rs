@@ -2,7 +2,8 @@
 
 use audit_archive::json::timestamp;
 use auth::ProjectId;
-use identity::record::User;
+use identity::record::{Target, User};
+use identity::rights::all_roles_at;
 use proto::undo::v1 as wire;
 use recycle_bin::{BinEntry, EntryId, Location};
 use store::{DecodeError, Entry, Key, Reader, Record, View};
@@ -13,10 +14,20 @@ use crate::select::{Reference, parse_since};
 
 const PAGE_ENTRIES_MAX: usize = 1000;
 
+/// The reader of a list.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Audience {
+    /// An operator or an administrator.
+    Administrator,
+    /// A user of the project, who learns no names from outside it.
+    Tenant,
+}
+
 pub(crate) async fn read_page(
     view: &View,
     project: Option<&ProjectId>,
     request: &wire::ListEntriesRequest,
+    audience: Audience,
     now: Wall,
 ) -> Result<wire::ListEntriesResponse, UndoError> {
     let since = parse_since(&request.since, now)?;
@@ -53,7 +64,7 @@ pub(crate) async fn read_page(
                 None => recycle_bin::cell_retention(reader),
             };
             wire::ListEntriesResponse {
-                entries: entries.iter().take(limit).map(|entry| describe_entry(reader, entry)).collect(),
+                entries: entries.iter().take(limit).map(|entry| describe_entry(reader, entry, audience)).collect(),
                 next_marker: next_marker.clone(),
                 retention_seconds: retention.unwrap_or_default().as_secs(),
             }
@@ -87,8 +98,17 @@ fn sort_after(entries: Vec<(Key, Entry)>, marker: Option<&EntryId>) -> Result<Ve
     Ok(following)
 }
 
-fn describe_entry(reader: &Reader<'_>, entry: &BinEntry) -> wire::Entry {
-    let deleter = reader.shared_by_text::<User>(&entry.deleter).ok().flatten();
+fn name_deleter(reader: &Reader<'_>, entry: &BinEntry, audience: Audience) -> String {
+    let user = reader.shared_by_text::<User>(&entry.deleter).ok().flatten().map(|(user, _)| user);
+    let project = Target::Project(entry.project.clone());
+    let is_member = |user: &User| all_roles_at(reader, &user.id, &project).is_ok_and(|roles| !roles.is_empty());
+    if audience == Audience::Tenant && !user.as_deref().is_some_and(is_member) {
+        return String::new();
+    }
+    user.map_or_else(|| entry.deleter.clone(), |user| user.name.clone())
+}
+
+fn describe_entry(reader: &Reader<'_>, entry: &BinEntry, audience: Audience) -> wire::Entry {
     wire::Entry {
         id: entry.id.to_string(),
         kind: entry.id.kind.to_string(),
@@ -97,7 +117,7 @@ fn describe_entry(reader: &Reader<'_>, entry: &BinEntry) -> wire::Entry {
         project_id: entry.project.to_string(),
         deleted_at: timestamp(entry.deleted.as_micros()),
         expires_at: timestamp(entry.expires.as_micros()),
-        deleted_by: deleter.map_or_else(|| entry.deleter.clone(), |(user, _)| user.name.clone()),
+        deleted_by: name_deleter(reader, entry, audience),
         request_id: entry.request_id.clone(),
         state: entry.state.as_str().to_owned(),
         size_bytes: entry.data_bytes(),

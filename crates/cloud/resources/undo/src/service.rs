@@ -15,6 +15,7 @@ use tonic::{Request, Response, Status};
 use world::ids::uuid::Uuid;
 
 use crate::error::UndoError;
+use crate::listing::Audience;
 use crate::release::Releaser;
 use crate::select::{Reference, Selection};
 use crate::undos::Undos;
@@ -100,7 +101,7 @@ impl UndoService for Undos {
             "" => None,
             text => Some(read(&self.view, |reader| find_project(reader, text)).await?),
         };
-        Ok(Response::new(self.list(project.as_ref(), &request).await?))
+        Ok(Response::new(self.list(project.as_ref(), &request, Audience::Administrator).await?))
     }
 
     async fn plan_undo(

@@ -15,7 +15,7 @@ use world::World;
 use crate::catalog::{Candidate, Catalog};
 use crate::error::UndoError;
 use crate::execute::Executor;
-use crate::listing;
+use crate::listing::{self, Audience};
 use crate::plan::Plan;
 use crate::run::{self, HOLDERS_MAX, RunId, UndoRun};
 use crate::select::Selection;
@@ -66,8 +66,9 @@ impl Undos {
         &self,
         project: Option<&ProjectId>,
         request: &wire::ListEntriesRequest,
+        audience: Audience,
     ) -> Result<wire::ListEntriesResponse, UndoError> {
-        listing::read_page(&self.view, project, request, self.world().wall()).await
+        listing::read_page(&self.view, project, request, audience, self.world().wall()).await
     }
 
     /// Plans an undo, and changes nothing.
