@@ -54,7 +54,7 @@ pub(crate) async fn request_undo(
     let since = only.is_none().then(|| Wall::from_micros(0));
     let selection = Selection { since, resources: Vec::from_iter(only.map(ToString::to_string)) };
     let project = PROJECT.parse().expect("a plain word is an id");
-    let authority = Authority { project, user: caller().user_id, is_admin: false, since };
+    let authority = Authority { project, user: caller().user_id, is_admin: false, since, adapts: false };
     let answer =
         cell.ask(move |control| Box::pin(async move { control.undos().begin(&authority, &selection, None).await }));
     let answer = answer.await;

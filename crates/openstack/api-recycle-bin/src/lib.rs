@@ -2,7 +2,7 @@
 //!
 //! Out of scope: purges and retention. No route shortens the life of an entry, so that no stolen token can.
 
-use api::body::{List, Text};
+use api::body::{LenientBool, List, Text};
 use api::{Body, Caller, Dialect, Fault, Json, One, Param, Parameters, Path, QueryParams, Repeat, Routes};
 use auth::ProjectId;
 use axum::extract::State;
@@ -123,6 +123,8 @@ api::body! {
         "resources" => resources: Option<List<Text<1, 1024>, 1, 1000>>,
         /// Another project than the token's. For administrators.
         "project_id" => project: Option<Text<1, 64>>,
+        /// Restores items with conflicts as their `alternative` in the plan describes.
+        "adapt" => adapt: Option<LenientBool>,
         /// The digest of a plan. The undo is refused if it would restore other items.
         "digest" => digest: Option<Text<1, 64>>,
     }
@@ -141,8 +143,13 @@ impl UndoRequest {
         let since = body.since.unwrap_or_default();
         let selection =
             Selection::parse(&since, body.resources.unwrap_or_default(), undos.world().wall()).map_err(to_fault)?;
-        let authority =
-            Authority { project, is_admin: caller.is_admin(), user: caller.user_id.clone(), since: selection.since };
+        let authority = Authority {
+            project,
+            is_admin: caller.is_admin(),
+            user: caller.user_id.clone(),
+            since: selection.since,
+            adapts: body.adapt.unwrap_or_default(),
+        };
         Ok(UndoRequest { authority, selection, digest: body.digest })
     }
 }

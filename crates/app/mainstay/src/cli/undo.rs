@@ -27,6 +27,7 @@ pub fn run(args: &UndoArgs) -> anyhow::Result<bool> {
         project: client.project.clone(),
         since: [args.since.as_slice(), &args.since_words].concat().join(" "),
         resources: split_ids(&args.resource),
+        adapt: args.adapt,
     };
     let plan = client.plan(&selection)?;
     let count = |status: &str| plan.items.iter().filter(|item| item.status == status).count();
@@ -115,7 +116,9 @@ fn describe_plan(plan: &wire::Plan) -> String {
     text += &list_section("Sharing that returns", plan.sharing.iter().cloned());
     text += &list_section("Notes", notes);
     text += &list_section("Skipped", with_status("skipped").map(|item| explain(item, &item.reason)));
-    text + &list_section("Conflicts", with_status("conflict").map(|item| explain(item, &item.reason)))
+    text += &list_section("Conflicts", with_status("conflict").map(|item| explain(item, &item.reason)));
+    let adaptable = plan.items.iter().filter(|item| !item.alternative.is_empty());
+    text + &list_section("With --adapt", adaptable.map(|item| explain(item, &item.alternative)))
 }
 
 fn explain_retention(seconds: u64) -> String {

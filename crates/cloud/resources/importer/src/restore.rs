@@ -30,6 +30,8 @@ pub struct Authority {
     pub is_admin: bool,
     /// The time to which the undo returns, if the requester has named one. A plan takes it from its selection.
     pub since: Option<Wall>,
+    /// Whether the requester accepts that items with conflicts return in another form, such as with a new address.
+    pub adapts: bool,
 }
 
 impl Authority {

@@ -4,6 +4,7 @@
 //! create or update function, with its quota. That runs as an administrator, since tenants cannot choose ids or all
 //! addresses, so [`rights`] decides first whether the requester could have the same thing today.
 
+mod adapt;
 mod connection;
 mod forecast;
 mod queue;
@@ -18,6 +19,7 @@ use crate::error::NetError;
 use crate::picks::Picks;
 use crate::plan::{GivenValues, Plan, Requester};
 
+pub use adapt::{AdaptedSubject, adapt};
 pub use queue::RestoreQueues;
 pub use resource::{AdjustedResource, adjust};
 

@@ -30,6 +30,8 @@ pub struct Plan {
     catalog: Catalog,
     verdicts: BTreeMap<usize, Verdict>,
     effects: BTreeMap<usize, Effects>,
+    /// How the items return if the requester lets the undo adapt them, by their fingerprints.
+    alternatives: BTreeMap<u64, String>,
     /// The keys of the items that exist again, and so still satisfy their dependents.
     present: BTreeSet<Key>,
     /// The selected deletions that have no entry yet.
@@ -57,6 +59,7 @@ impl Plan {
             catalog,
             verdicts,
             effects: BTreeMap::new(),
+            alternatives: BTreeMap::new(),
             present: BTreeSet::new(),
             unfinished,
             retention,
@@ -74,7 +77,34 @@ impl Plan {
             // The other items were selected only for their sake.
             plan.verdicts.retain(|_, verdict| *verdict != Verdict::Restore);
         }
+        plan.note_omissions();
         Ok(plan)
+    }
+
+    /// Notes the optional parts that stay in the bin.
+    fn note_omissions(&mut self) {
+        let planned: BTreeSet<Key> = self.list_restored().flat_map(Candidate::keys).cloned().collect();
+        let selected: BTreeSet<&Key> =
+            self.verdicts.keys().flat_map(|at| self.catalog.candidates[*at].keys()).collect();
+        let is_omitted = |key: &&Key| selected.contains(key) && !planned.contains(key) && !self.present.contains(key);
+        for (position, effects) in &mut self.effects {
+            let relations = &self.catalog.candidates[*position].relations;
+            let parts = relations.includes.iter().filter(|key| relations.follows.contains(key));
+            effects.notes.extend(parts.filter(is_omitted).map(|key| format!("it returns without the {key}")));
+        }
+    }
+
+    pub(crate) fn has_conflicts(&self) -> bool {
+        self.verdicts.values().any(|verdict| matches!(verdict, Verdict::Conflict(_)))
+    }
+
+    /// Shows the items of `adapted`, which has the same selection, as the alternatives to this plan's conflicts.
+    pub(crate) fn offer(&mut self, adapted: &Plan) {
+        for position in adapted.list_positions() {
+            let notes = &adapted.effects[&position].notes;
+            let text = if notes.is_empty() { "it returns".to_owned() } else { notes.join("; ") };
+            self.alternatives.insert(adapted.catalog.candidates[position].fingerprint(), text);
+        }
     }
 
     fn list_positions(&self) -> Vec<usize> {
@@ -221,7 +251,11 @@ impl Plan {
                     Exposure::Sharing(text) => plan.sharing.push(text),
                 }
             }
-            let item = describe_item(entry, verdict.clone());
+            let mut item = describe_item(entry, verdict.clone());
+            if matches!(verdict, Verdict::Conflict(_)) {
+                let fingerprint = self.catalog.candidates[*position].fingerprint();
+                item.alternative = self.alternatives.get(&fingerprint).cloned().unwrap_or_default();
+            }
             plan.items.push(wire::PlanItem { kind: key.kind.to_string(), id: key.id.clone(), notes, ..item });
         }
         let damaged = self.catalog.damaged.iter();

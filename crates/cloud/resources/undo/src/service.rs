@@ -86,7 +86,8 @@ impl OperatorUndo {
         undos.require_project(&project).await?;
         let selection = Selection::parse(&wanted.since, wanted.resources, undos.world().wall())?;
         let user = OPERATOR_USER.parse().expect("a plain word is an id");
-        Ok(OperatorUndo { authority: Authority { project, user, is_admin: true, since: selection.since }, selection })
+        let authority = Authority { project, user, is_admin: true, since: selection.since, adapts: wanted.adapt };
+        Ok(OperatorUndo { authority, selection })
     }
 }
 

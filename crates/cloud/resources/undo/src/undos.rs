@@ -73,7 +73,13 @@ impl Undos {
 
     /// Plans an undo, and changes nothing.
     pub async fn plan(&self, authority: &Authority, selection: &Selection) -> Result<Plan, UndoError> {
-        Box::pin(Plan::build(&self.executor.services, authority, selection)).await
+        let services = &self.executor.services;
+        let mut plan = Box::pin(Plan::build(services, authority, selection)).await?;
+        if plan.has_conflicts() && !authority.adapts {
+            let adapting = Authority { adapts: true, ..authority.clone() };
+            plan.offer(&Box::pin(Plan::build(services, &adapting, selection)).await?);
+        }
+        Ok(plan)
     }
 
     /// Begins to restore the items without conflicts. `digest` is that of the plan which the requester has confirmed.
@@ -163,6 +169,10 @@ impl Undos {
 
 fn explain_empty(plan: &Plan) -> UndoError {
     UndoError::Conflict(match plan.to_wire().items.first() {
+        Some(item) if !item.alternative.is_empty() => format!(
+            "nothing can be restored; {} {}: {}. With `adapt`, {}",
+            item.kind, item.id, item.reason, item.alternative
+        ),
         Some(item) => format!("nothing can be restored; {} {}: {}", item.kind, item.id, item.reason),
         None => "the recycle bin has no deletions since that time. Choose an earlier one".to_owned(),
     })

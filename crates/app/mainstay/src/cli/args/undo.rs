@@ -22,6 +22,9 @@ pub struct UndoArgs {
     /// Restore only this resource, with its needs and connections: an id or a name. May be repeated.
     #[arg(long, value_name = "ID", num_args = 1.., action = ArgAction::Append, value_parser = NonEmptyStringValueParser::new())]
     pub resource: Vec<String>,
+    /// Accept the plan's alternatives to conflicts: a new address, or a resource without a NIC or a rule.
+    #[arg(long)]
+    pub adapt: bool,
     /// Show the plan, and change nothing.
     #[arg(long, alias = "dry-run")]
     pub plan: bool,

@@ -121,6 +121,9 @@ fn to_body(selection: &wire::Selection, digest: Option<&str>) -> Value {
     if !selection.resources.is_empty() {
         undo["resources"] = json!(selection.resources);
     }
+    if selection.adapt {
+        undo["adapt"] = json!(true);
+    }
     if let Some(digest) = digest {
         undo["digest"] = json!(digest);
     }

@@ -36,7 +36,13 @@ pub(crate) fn list_restorable(
     let id = entry.id.clone();
     let item: Arc<dyn Restorable> = if id.kind == EntryKind::Server {
         let saved = SavedServer::decode(entry)?;
-        Arc::new(ServerRestore { entry: id, saved, caller: authority.to_caller(), since: authority.since })
+        Arc::new(ServerRestore {
+            entry: id,
+            saved,
+            caller: authority.to_caller(),
+            since: authority.since,
+            adapts: authority.adapts,
+        })
     } else if matches!(id.kind, EntryKind::VolumeAttachment | EntryKind::PortAttachment) {
         let saved = SavedAttachment::decode(entry)?;
         Arc::new(AttachmentRestore { entry: id, project: entry.project.clone(), saved, caller: authority.to_caller() })
@@ -57,14 +63,16 @@ impl Restorable for ServerRestore {
     }
 
     fn relations(&self) -> Relations {
-        let mut needs: Vec<Key> = self.saved.nics.iter().map(|nic| Key::new(ItemKind::Port, nic.port)).collect();
+        let mut needs = Vec::new();
+        let mut optional = Vec::from_iter(self.saved.server.group.iter().map(|id| Key::new(ItemKind::ServerGroup, id)));
+        let ports = if self.adapts { &mut optional } else { &mut needs };
+        ports.extend(self.saved.nics.iter().map(|nic| Key::new(ItemKind::Port, nic.port)));
         needs.extend(self.saved.boot_volume().map(|volume| Key::new(ItemKind::Volume, volume)));
-        let group = Vec::from_iter(self.saved.server.group.iter().map(|id| Key::new(ItemKind::ServerGroup, id)));
         // Attachments use another phrase, so that none of them can displace a server.
         let claims = needs.iter().map(|key| format!("use of {key}")).collect();
-        let mut includes = group.clone();
+        let mut includes = optional.clone();
         includes.extend(key_pair::find_included(&self.saved.server, &self.caller));
-        Relations { needs, claims, follows: group, includes, ..Relations::default() }
+        Relations { needs, claims, follows: optional, includes, ..Relations::default() }
     }
 
     fn check(&self, _: &Services, reader: &Reader<'_>, planned: &BTreeSet<Key>) -> Result<Presence, ImportError> {
@@ -76,7 +84,7 @@ impl Restorable for ServerRestore {
         {
             return Ok(conflict);
         }
-        for nic in &self.saved.nics {
+        for nic in self.saved.nics.iter().filter(|_| !self.adapts) {
             if let Some(conflict) = find_missing::<Port>(reader, planned, &Key::new(ItemKind::Port, nic.port))
                 && !is_lost(reader, nic.port)?
             {
@@ -105,7 +113,12 @@ impl Restorable for ServerRestore {
         for nic in &self.saved.nics {
             if is_lost(reader, nic.port)? {
                 effects.notes.push(format!("it returns without the port {}, which has left the recycle bin", nic.port));
+            } else if self.is_port_taken(reader, nic.port) && !is_staged(reader, &self.entry)? {
+                effects.notes.push(format!("it returns without the port {}, which is in use", nic.port));
             }
+        }
+        if self.choose_zone(reader)? != server.zone {
+            effects.notes.push("it no longer requires its availability zone".to_owned());
         }
         if reader.get::<BinEntry>(&self.entry)?.is_some_and(|(entry, _)| entry.is_replaced()) {
             effects.notes.push("it is a separate server with the replaced disks, and has no NIC or volume".to_owned());

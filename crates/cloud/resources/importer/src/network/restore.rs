@@ -7,7 +7,7 @@ use async_trait::async_trait;
 use networks::deleted::{Connection, DeletedResource, Link, describe_rule};
 use networks::import::Blueprint;
 use networks::quota::{self, Resource};
-use networks::restore::{self, RestoreSubject};
+use networks::restore::{self, AdaptedSubject, RestoreSubject};
 use networks::trunk::NewSubport;
 use networks::{
     AddressGroup, AddressScope, FloatingIp, GroupId, NetError, Network, Picks, Plan, Port, QosPolicy, Requester,
@@ -16,7 +16,7 @@ use networks::{
 use recycle_bin::{BinEntry, EntryId, EntryKind};
 use store::{Reader, Record};
 use telemetry::Cx;
-use world::Wall;
+use world::{Wall, World};
 
 use super::{dependencies, relations};
 use crate::action::Presence;
@@ -46,6 +46,7 @@ struct DeletedItem {
     deleted_at: Wall,
     subject: RestoreSubject,
     requester: Requester,
+    adapts: bool,
 }
 
 pub(crate) fn list_restorable(
@@ -54,7 +55,13 @@ pub(crate) fn list_restorable(
 ) -> Result<Vec<Arc<dyn Restorable>>, ImportError> {
     let to_item = |subject| -> Arc<dyn Restorable> {
         let requester = Requester { project: authority.project.clone(), admin: authority.is_admin };
-        Arc::new(DeletedItem { entry: entry.id.clone(), deleted_at: entry.deleted, subject, requester })
+        Arc::new(DeletedItem {
+            entry: entry.id.clone(),
+            deleted_at: entry.deleted,
+            subject,
+            requester,
+            adapts: authority.adapts,
+        })
     };
     Ok(RestoreSubject::decode_all(entry)?.into_iter().map(to_item).collect())
 }
@@ -76,11 +83,21 @@ fn explain(error: NetError) -> ImportError {
 }
 
 impl DeletedItem {
-    fn restore(&self, plan: &mut Plan<'_>) -> Result<(), NetError> {
+    /// Its subject, in the form in which it returns.
+    fn adapt(&self, world: &World, reader: &Reader<'_>) -> AdaptedSubject {
+        if self.adapts {
+            restore::adapt(world, reader, &self.requester, &self.subject)
+        } else {
+            AdaptedSubject { subject: self.subject.clone(), notes: Vec::new() }
+        }
+    }
+
+    fn restore(&self, world: &World, plan: &mut Plan<'_>) -> Result<(), NetError> {
         if let RestoreSubject::Resource(resource) = &self.subject {
             super::refuse_returned(plan, &resource.blueprint)?;
         }
-        restore::restore(plan, &self.entry, &self.subject)?;
+        let subject = self.adapt(world, plan.reader()).subject;
+        restore::restore(plan, &self.entry, &subject)?;
         if let RestoreSubject::Connection(connection) = &self.subject
             && let Link::Subport(port, subport) = connection.link
         {
@@ -165,25 +182,28 @@ impl Restorable for DeletedItem {
             )));
         }
         let mut plan = Plan::new(reader, &services.world, &Picks::default(), &self.requester);
-        let obstacle = self.restore(&mut plan).err().filter(|error| !self.is_resolved_by(error, planned));
+        let obstacle =
+            self.restore(&services.world, &mut plan).err().filter(|error| !self.is_resolved_by(error, planned));
         Ok(obstacle.map_or(Presence::Absent, |error| Presence::Conflict(explain(error).to_string())))
     }
 
-    fn describe(&self, _services: &Services, reader: &Reader<'_>) -> Result<Effects, ImportError> {
-        let mut forecast = Forecast { reader, requester: &self.requester, effects: Effects::default() };
-        match &self.subject {
+    fn describe(&self, services: &Services, reader: &Reader<'_>) -> Result<Effects, ImportError> {
+        let AdaptedSubject { subject, notes } = self.adapt(&services.world, reader);
+        let mut forecast =
+            Forecast { reader, requester: &self.requester, effects: Effects { notes, ..Effects::default() } };
+        match &subject {
             RestoreSubject::Resource(resource) => forecast.add_resource(&resource.blueprint)?,
             RestoreSubject::Connection(connection) => forecast.add_connection(connection)?,
         }
         // An administrator should know about the rights that the project could not take by itself.
         let tenant = Requester { admin: false, ..self.requester.clone() };
-        forecast.effects.notes.extend(self.subject.permit(reader, &tenant).err().map(|error| error.to_string()));
+        forecast.effects.notes.extend(subject.permit(reader, &tenant).err().map(|error| error.to_string()));
         Ok(forecast.effects)
     }
 
     async fn create(&self, services: &Services, _cx: &Cx) -> Result<(), ImportError> {
         let _guard = services.networks.restore_queues().enter(&self.subject).await;
-        services.networks.decide(&self.requester, |plan| self.restore(plan)).await.map_err(explain)?;
+        services.networks.decide(&self.requester, |plan| self.restore(&services.world, plan)).await.map_err(explain)?;
         if let RestoreSubject::Resource(resource) = &self.subject
             && let Blueprint::Subnet(restored) = &resource.blueprint
             && restored.derives_addresses()

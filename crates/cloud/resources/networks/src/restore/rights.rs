@@ -104,7 +104,7 @@ impl TenantRights<'_> {
         refuse_if(self.find_foreign::<R>(id)?.is_some(), &format!("the {} {id} belongs to another project", R::KIND))
     }
 
-    fn require_visible<R: OwnedResource>(&self, id: &R::Id) -> Result<(), NetError> {
+    pub(super) fn require_visible<R: OwnedResource>(&self, id: &R::Id) -> Result<(), NetError> {
         let is_hidden =
             self.find_foreign::<R>(id)?.is_some() && plan::visible::<R>(self.reader, self.requester, id).is_err();
         refuse_if(is_hidden, &format!("the {} {id} is not shared with the project", R::KIND))
@@ -114,7 +114,7 @@ impl TenantRights<'_> {
         policy.map_or(Ok(()), |id| self.require_visible::<QosPolicy>(&id))
     }
 
-    fn permit_rule(&self, rule: &SecurityRule) -> Result<(), NetError> {
+    pub(super) fn permit_rule(&self, rule: &SecurityRule) -> Result<(), NetError> {
         match &rule.remote {
             Remote::Any | Remote::Prefix(_) => Ok(()),
             Remote::Group(id) => self.require_visible::<SecurityGroup>(id),
@@ -135,7 +135,7 @@ impl TenantRights<'_> {
     }
 
     /// On another project's network, a tenant gets only the addresses that an allocation could choose.
-    fn permit_addresses(&self, network: NetworkId, addresses: &[FixedIp]) -> Result<(), NetError> {
+    pub(super) fn permit_addresses(&self, network: NetworkId, addresses: &[FixedIp]) -> Result<(), NetError> {
         if self.find_foreign::<Network>(&network)?.is_none() {
             return Ok(());
         }

@@ -3,7 +3,7 @@
 use auth::Caller;
 use coordinator::record::busy_key;
 use dispatch::OperationRequest;
-use networks::Port;
+use networks::{Port, PortId};
 use node_spec::FailureCode;
 use placement::provider::used_key;
 use placement::{Claim, HolderId, Node, Provider, quota};
@@ -44,6 +44,8 @@ pub struct ServerRestore {
     pub caller: Caller,
     /// The time to which the undo returns.
     pub since: Option<Wall>,
+    /// Whether it returns without the NICs that it cannot have, and without a zone that its host has left.
+    pub adapts: bool,
 }
 
 /// An amount of one resource class that a server needs on the host with its disks. A plan sums them.
@@ -80,13 +82,33 @@ impl ServerRestore {
                 return refuse("the project has no access to its flavor. Ask an administrator to restore it");
             }
         }
-        for nic in &self.saved.nics {
+        for nic in self.saved.nics.iter().filter(|_| !self.adapts) {
             check_port(reader, &self.caller, nic.port)?;
         }
         if let Some(volume) = self.saved.boot_volume() {
             check_volume(reader, &server.project, volume)?;
         }
         find_data_node(server).map_or(Ok(()), |host| self.check_host(reader, host))
+    }
+
+    /// Whether `port` exists, and the requester cannot attach it.
+    pub fn is_port_taken(&self, reader: &Reader<'_>, port: PortId) -> bool {
+        matches!(check_port(reader, &self.caller, port), Err(AcceptError::Conflict(_)))
+    }
+
+    /// The host that has its disks, and so is the only choice.
+    pub fn find_host(&self) -> Option<&str> {
+        find_data_node(&self.saved.server)
+    }
+
+    /// The availability zone that it requires after its return.
+    pub fn choose_zone(&self, reader: &Reader<'_>) -> Result<Option<String>, AcceptError> {
+        let Some(zone) = &self.saved.server.zone else { return Ok(None) };
+        let is_possible = match self.find_host() {
+            Some(host) => reader.get::<Node>(host)?.is_some_and(|(node, _)| node.zone == *zone),
+            None => placement::node::has_zone(reader, zone),
+        };
+        Ok((is_possible || !self.adapts).then(|| zone.clone()))
     }
 
     fn check_host(&self, reader: &Reader<'_>, host: &str) -> Result<(), AcceptError> {
@@ -170,6 +192,7 @@ impl ServerRestore {
             nics: Vec::new(),
             ports: Vec::new(),
             node: None,
+            zone: self.choose_zone(reader)?,
             run: 0,
             stalled: None,
             outage: None,
@@ -182,7 +205,11 @@ impl ServerRestore {
         // Before it has NICs: each port was charged by its own restore.
         charge(reader, &quota::effective_limits(reader, server.project.as_str())?, &server, txn)?;
         for nic in &saved.nics {
-            if reader.entry(&Port::key_of(&nic.port)).is_some() {
+            let exists = reader.entry(&Port::key_of(&nic.port)).is_some();
+            if self.adapts && (!exists || self.is_port_taken(reader, nic.port)) {
+                continue;
+            }
+            if exists {
                 add_nic(cx, reader, &self.caller, &mut server, nic, txn)?;
             } else if recycle_bin::find_latest(reader, EntryKind::Port, nic.port)?
                 .is_some_and(|(it, _)| it.is_retained())
