@@ -215,14 +215,28 @@ pub struct Judgement {
     pub total: f64,
 }
 
+/// The reasons against one host, regardless of whether it is in service. An unknown host has none.
+pub fn list_mismatches(hosts: &Hosts, policy: &Policy, request: &Request, host: &str) -> Vec<String> {
+    let Some(HostNo(host)) = hosts.find(host) else { return Vec::new() };
+    let failed = list_failed(hosts, policy, request, host);
+    let reasons = failed.iter().map(|condition| condition.reason(hosts, host));
+    let lasting = reasons.filter(|reason| !matches!(reason.kind(), ReasonKind::Unavailable | ReasonKind::Broken));
+    lasting.map(|reason| reason.to_string()).collect()
+}
+
+fn list_failed<'a>(hosts: &'a Hosts, policy: &Policy, request: &'a Request, host: u32) -> Vec<Condition<'a>> {
+    let Some(position) = hosts.row(host).map(|row| row.index()) else { return Vec::new() };
+    let mut all = conditions(hosts, policy, request);
+    all.retain(|condition| condition.passing(hosts, position / BLOCK, 1 << (position % BLOCK)) == 0);
+    all
+}
+
 /// The judgement of one host; `None`: there is no such host.
 pub fn judge(hosts: &Hosts, policy: &Policy, request: &Request, host: &str) -> Option<Judgement> {
     let HostNo(host) = hosts.find(host)?;
     let row = hosts.row(host)?;
-    let (block, alone) = (row.index() / BLOCK, 1 << (row.index() % BLOCK));
-    let failed =
-        conditions(hosts, policy, request).into_iter().filter(|condition| condition.passing(hosts, block, alone) == 0);
-    let against = failed.map(|condition| condition.reason(hosts, host).to_string()).collect();
+    let failed = list_failed(hosts, policy, request, host);
+    let against = failed.iter().map(|condition| condition.reason(hosts, host).to_string()).collect();
     let scales = Scorer::new(hosts, policy, request);
     Some(Judgement { against, scores: scales.scores(host, row), total: scales.total(policy, host, row) })
 }

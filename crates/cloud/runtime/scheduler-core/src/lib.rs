@@ -38,7 +38,7 @@ pub mod weigh;
 mod tests;
 
 pub use decide::{Choice, Decision, decide};
-pub use explain::{Judgement, Reason, ReasonKind, Refusals, explain, judge};
+pub use explain::{Judgement, Reason, ReasonKind, Refusals, explain, judge, list_mismatches};
 pub use groups::RequestGroup;
 pub use hosts::{Amounts, HostAllocation, HostNo, Hosts};
 pub use input::{Absence, Aggregate, ClassInventory, Id, Node, Provider, Server};

@@ -28,5 +28,5 @@ pub use program::{Adviser, ProgramConnector};
 pub use recent::DecisionRecord;
 pub use scheduler::{Context, Scheduler};
 pub use service::{reasons, service};
-pub use snapshot::{HostRecords, PlanPolicies};
+pub use snapshot::{HostRecords, PlanPolicies, list_mismatches};
 pub use wire::request as request_from_wire;

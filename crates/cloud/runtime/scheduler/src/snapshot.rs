@@ -3,12 +3,14 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use config::source::VALUES_TABLE;
 use config::{Document, Settings};
-use placement::Node;
+use nodes::Aggregate;
+use placement::{Node, Provider};
 use recycle_bin::{BinEntry, Ledger, Location};
 use scheduler_core::{Filter, Hosts, Policy};
 use servers::Server;
-use store::{Entry, Key, KeyRange, Reader, Record};
+use store::{DecodeError, Entry, Key, KeyRange, Reader, Record};
 
 use crate::feed::{self, Feed};
 use crate::policies::Policies;
@@ -63,6 +65,28 @@ impl HostRecords {
             zones: policies.zones().map(|(zone, it)| (zone.clone(), with_claim_filters(&it.policy))).collect(),
         }
     }
+}
+
+/// The filters that reject `host` for a server that cannot be anywhere else. Its claim checks the capacity.
+///
+/// The table has only this host, so the cost does not depend on the number of nodes.
+pub fn list_mismatches(reader: &Reader<'_>, server: &Server, host: &str) -> Result<Vec<String>, DecodeError> {
+    let Some((node, _)) = reader.get::<Node>(host)? else { return Ok(Vec::new()) };
+    let parts = placement::tree::descendants(reader, node.provider)?;
+    let keys = [node.key(), Provider::key_of(&node.provider)].into_iter().chain(parts.iter().map(|(it, _)| it.key()));
+    let tables = [VALUES_TABLE, Aggregate::TABLE].map(|table| KeyRange::prefix(table.as_bytes()));
+    let entries = tables.into_iter().chain(keys.map(|key| KeyRange::one(&key))).flat_map(|range| reader.range(range));
+    let records = HostRecords {
+        entries: entries.map(|(key, entry)| (key.clone(), entry.clone())).collect(),
+        retained_gib: BTreeMap::new(),
+        configuration: config::source::document(reader),
+    };
+    let table = records.build_table();
+    let mut request = crate::wire::request(server.request(reader));
+    request.resources.clear();
+    request.groups.clear();
+    let policy = records.into_policies().get(request.zone.as_deref());
+    Ok(scheduler_core::list_mismatches(&table, &policy, &request, host))
 }
 
 /// The policies for plans.

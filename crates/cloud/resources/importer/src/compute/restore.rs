@@ -1,5 +1,6 @@
 //! The items that restore servers, their attachments, server groups and key pairs through [`servers::recycle`].
 
+mod host;
 mod key_pair;
 
 use std::collections::BTreeSet;
@@ -91,7 +92,7 @@ impl Restorable for ServerRestore {
                 return Ok(conflict);
             }
         }
-        to_presence(ServerRestore::check(self, reader))
+        to_presence(ServerRestore::check(self, reader).and_then(|()| host::check(reader, self)))
     }
 
     fn describe(&self, _: &Services, reader: &Reader<'_>) -> Result<Effects, ImportError> {
@@ -116,6 +117,12 @@ impl Restorable for ServerRestore {
             } else if self.is_port_taken(reader, nic.port) && !is_staged(reader, &self.entry)? {
                 effects.notes.push(format!("it returns without the port {}, which is in use", nic.port));
             }
+        }
+        if self.adapts
+            && self.caller.is_admin()
+            && let Some(reasons) = host::find_mismatch(reader, self)?
+        {
+            effects.notes.push(format!("it returns to a node that the scheduler rejects ({reasons}), so migrate it"));
         }
         if self.choose_zone(reader)? != server.zone {
             effects.notes.push("it no longer requires its availability zone".to_owned());
@@ -144,6 +151,12 @@ impl Restorable for ServerRestore {
     }
 
     async fn create(&self, services: &Services, cx: &Cx) -> Result<(), ImportError> {
+        let checked = services.view.read(|reader| {
+            // A repeated call must complete a restore that has begun.
+            let is_retained = reader.get::<BinEntry>(&self.entry)?.is_some_and(|(entry, _)| entry.is_retained());
+            if is_retained { host::check(reader, self) } else { Ok(()) }
+        });
+        checked.await??;
         Ok(self.stage(&services.servers, cx).await?)
     }
 
