@@ -75,7 +75,7 @@ pub use error::Error;
 pub use index::indexes;
 pub use password::Passwords;
 pub use record::catalog::REGION;
-pub use service::{Identity, PeerRevisions, UserCleanup};
+pub use service::{Identity, PeerRevisions, ProjectHook, UserCleanup};
 pub use signing::{Signer, SigningKey};
 pub use token::TOKEN_SPAN_MAX;
 pub use verify::VerifiedToken;

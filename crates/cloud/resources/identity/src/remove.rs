@@ -68,14 +68,23 @@ impl Identity {
         id: &str,
         check: impl Fn(&Reader<'_>, &R) -> Result<(), Error> + Sync,
     ) -> Result<(), Error> {
+        self.begin_deletion_with(id, |reader, record, _| check(reader, record)).await
+    }
+
+    /// The same with a check that can add to the transaction.
+    pub(crate) async fn begin_deletion_with<R: CascadeDelete>(
+        &self,
+        id: &str,
+        prepare: impl Fn(&Reader<'_>, &R, &mut Txn) -> Result<(), Error> + Sync,
+    ) -> Result<(), Error> {
         self.change(|reader| {
             let (mut record, revision) = require_by_text::<R>(reader, R::KIND, id)?;
             if record.deleting() {
                 return Decision::nothing(());
             }
-            check(reader, &record)?;
-            record.mark_deleting();
             let mut txn = Txn::new();
+            prepare(reader, &record, &mut txn)?;
+            record.mark_deleting();
             if R::CHECKS_LINKS {
                 require_no_link(reader, &mut txn);
             }

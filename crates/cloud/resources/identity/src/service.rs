@@ -19,7 +19,7 @@ use crate::key_clock::ClockHistory;
 use crate::login_error::LoginError;
 use crate::passcode_limiter::PasscodeLimiter;
 use crate::password::Passwords;
-use crate::record::Epoch;
+use crate::record::{Epoch, Project};
 use crate::region::RegionName;
 use crate::signing::Signer;
 use crate::verify::{VerifiedToken, Verifier};
@@ -47,7 +47,11 @@ pub struct Identity {
     pub(crate) user_cleanups: &'static [UserCleanup],
     pub(crate) ledgers: &'static [&'static dyn Ledger],
     pub(crate) project_tables: &'static [&'static str],
+    pub(crate) retain_project: ProjectHook,
 }
+
+/// Adds to the first commit of a project's deletion.
+pub type ProjectHook = fn(&World, &Reader<'_>, &Project, &mut Txn);
 
 /// Builds a transaction, of at most the given number of operations, that deletes some of another service's records for
 /// a user; `None`: nothing is left. That service knows which counters to adjust.
@@ -117,6 +121,7 @@ impl Identity {
             user_cleanups,
             ledgers,
             project_tables: &[],
+            retain_project: |_, _, _, _| (),
         })
     }
 
@@ -131,6 +136,12 @@ impl Identity {
     #[must_use]
     pub fn with_project_tables(&self, project_tables: &'static [&'static str]) -> Arc<Identity> {
         Arc::new(Identity { project_tables, ..self.clone() })
+    }
+
+    /// Returns a copy that passes each project to `retain_project` before its deletion.
+    #[must_use]
+    pub fn with_project_retention(&self, retain_project: ProjectHook) -> Arc<Identity> {
+        Arc::new(Identity { retain_project, ..self.clone() })
     }
 
     /// Sends the password logins of directories to `login`, in all copies. Only the first call has an effect.

@@ -16,6 +16,7 @@ use world::ids::uuid::Uuid;
 
 use crate::error::UndoError;
 use crate::listing::Audience;
+use crate::project::{self, ProjectRestore};
 use crate::release::Releaser;
 use crate::select::{Reference, Selection};
 use crate::undos::Undos;
@@ -29,7 +30,7 @@ async fn read<T>(view: &View, read: impl Fn(&Reader<'_>) -> Result<T, UndoError>
     view.read(read).await?
 }
 
-/// The project with this id, name or `DOMAIN/NAME`. A deleted one that still has entries is found by its id.
+/// The project with this id, name or `DOMAIN/NAME`. A deleted one that still has entries is found by its id, or by a free name.
 fn find_project(reader: &Reader<'_>, text: &str) -> Result<ProjectId, UndoError> {
     let simple = Uuid::parse_str(text.trim()).ok().map(|uuid| uuid.simple().to_string());
     for id in [text.trim()].into_iter().chain(simple.as_deref()).filter_map(|id| id.parse::<ProjectId>().ok()) {
@@ -44,6 +45,9 @@ fn find_project(reader: &Reader<'_>, text: &str) -> Result<ProjectId, UndoError>
     if let Some((domain, name)) = text.split_once('/') {
         let domain = NameOf::domain(reader, domain)?.unwrap_or_else(|| domain.to_owned());
         found.extend(NameOf::Project.find_record::<Project>(reader, &domain, name)?);
+    }
+    if found.is_empty() {
+        found = project::find_deleted(reader, text)?;
     }
     if found.len() > 1 {
         let ids: Vec<&str> = found.iter().map(|project| project.id.as_str()).collect();
@@ -77,17 +81,18 @@ fn find_selected_project(reader: &Reader<'_>, selection: &wire::Selection) -> Re
 struct OperatorUndo {
     authority: Authority,
     selection: Selection,
+    deleted_project: Option<ProjectRestore>,
 }
 
 impl OperatorUndo {
     async fn decode(undos: &Undos, selection: Option<wire::Selection>) -> Result<OperatorUndo, UndoError> {
         let wanted = selection.unwrap_or_default();
         let project = read(&undos.view, |reader| find_selected_project(reader, &wanted)).await?;
-        undos.require_project(&project).await?;
+        let deleted_project = read(&undos.view, |reader| ProjectRestore::plan(reader, &project)).await?;
         let selection = Selection::parse(&wanted.since, wanted.resources, undos.world().wall())?;
         let user = OPERATOR_USER.parse().expect("a plain word is an id");
         let authority = Authority { project, user, is_admin: true, since: selection.since, adapts: wanted.adapt };
-        Ok(OperatorUndo { authority, selection })
+        Ok(OperatorUndo { authority, selection, deleted_project })
     }
 }
 
@@ -110,8 +115,11 @@ impl UndoService for Undos {
         request: Request<wire::PlanUndoRequest>,
     ) -> Result<Response<wire::PlanUndoResponse>, Status> {
         let undo = OperatorUndo::decode(self, request.into_inner().selection).await?;
-        let plan = self.plan(&undo.authority, &undo.selection).await?;
-        Ok(Response::new(wire::PlanUndoResponse { plan: Some(plan.to_wire()) }))
+        let mut plan = self.plan(&undo.authority, &undo.selection).await?.to_wire();
+        if let Some(project) = undo.deleted_project {
+            plan.items.insert(0, project.into_item());
+        }
+        Ok(Response::new(wire::PlanUndoResponse { plan: Some(plan) }))
     }
 
     async fn begin_undo(
@@ -121,7 +129,7 @@ impl UndoService for Undos {
         let request = request.into_inner();
         let undo = OperatorUndo::decode(self, request.selection).await?;
         let digest = Some(request.digest.as_str()).filter(|digest| !digest.is_empty());
-        let run = self.begin(&undo.authority, &undo.selection, digest).await?;
+        let run = self.begin_with_project(&undo.authority, &undo.selection, digest, undo.deleted_project).await?;
         Ok(Response::new(wire::BeginUndoResponse { undo: Some(self.describe(run).await) }))
     }
 

@@ -17,6 +17,7 @@ use crate::error::UndoError;
 use crate::execute::Executor;
 use crate::listing::{self, Audience};
 use crate::plan::Plan;
+use crate::project::ProjectRestore;
 use crate::run::{self, HOLDERS_MAX, RunId, UndoRun};
 use crate::select::Selection;
 
@@ -89,6 +90,17 @@ impl Undos {
         selection: &Selection,
         digest: Option<&str>,
     ) -> Result<UndoRun, UndoError> {
+        self.begin_with_project(authority, selection, digest, None).await
+    }
+
+    /// The same, after the restore of a deleted `project`.
+    pub(crate) async fn begin_with_project(
+        &self,
+        authority: &Authority,
+        selection: &Selection,
+        digest: Option<&str>,
+        project: Option<ProjectRestore>,
+    ) -> Result<UndoRun, UndoError> {
         let plan = self.plan(authority, selection).await?;
         if digest.is_some_and(|digest| digest != plan.digest()) {
             return Err(UndoError::Conflict(
@@ -105,11 +117,13 @@ impl Undos {
             requester: run::to_requester(&world::origin::current().unwrap_or_default()),
             items: plan.list_restored().map(Candidate::fingerprint).collect(),
             holders: holders.map(|it| it.key.to_string()).collect(),
-            total: plan.list_restored().count() as u64,
+            total: plan.list_restored().count() as u64 + u64::from(project.is_some()),
             failed: 0,
             problems: Vec::new(),
         };
-        if run.items.is_empty() {
+        if let Some(project) = project {
+            Box::pin(project.create(&self.executor.services)).await?;
+        } else if run.items.is_empty() {
             return Err(explain_empty(&plan));
         }
         self.view.decide(|reader, txn| accept(reader, txn, &run)).await?;
@@ -162,7 +176,7 @@ impl Undos {
     /// Refuses a project that does not exist. A token proves that only of its own project.
     pub async fn require_project(&self, id: &ProjectId) -> Result<(), UndoError> {
         let project = self.view.read(|reader| reader.get::<Project>(id)).await??;
-        let missing = || UndoError::NotFound(format!("project {id} does not exist. An undo cannot restore a project"));
+        let missing = || UndoError::NotFound(format!("project {id} does not exist. Only an operator can restore it"));
         project.filter(|(project, _)| !project.deleting).map(drop).ok_or_else(missing)
     }
 }

@@ -70,6 +70,7 @@ kinds! {
         SecurityGroup: "security_group", "security group";
         FloatingIp: "floating_ip", "floating IP";
         Balancer: "load_balancer", "load balancer";
+        Project: "project", "project";
     }
     connections {
         ImageMember: "image_member", "image member";

@@ -137,6 +137,7 @@ async fn serve(process: &Process, images: Arc<Images>, stop: Arc<tokio::sync::No
         key_manager::Quota::TABLE,
         undo::UndoRun::TABLE,
     ]);
+    let identity = identity.with_project_retention(undo::retain_project);
     identity.set_peer_revisions(super::peer_revisions::provide(base));
     world.spawn("token clock", Arc::clone(&identity).watch_clock());
     let directories = Directories::new(&identity);

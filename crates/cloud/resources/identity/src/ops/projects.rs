@@ -84,7 +84,7 @@ impl Identity {
     }
 
     pub(crate) async fn remove_project(&self, id: &str, leaves_only: bool) -> Result<(), Error> {
-        let leaf = |reader: &Reader<'_>, project: &Project| {
+        let prepare = |reader: &Reader<'_>, project: &Project, txn: &mut Txn| {
             if leaves_only {
                 check::mutable(project.immutable, "project", id)?;
             }
@@ -97,6 +97,7 @@ impl Identity {
                     return Err(Error::Refused(text));
                 }
             }
+            (self.retain_project)(&self.world, reader, project, txn);
             Ok(())
         };
         let dependents = |reader: &Reader<'_>, project: &Project| {
@@ -119,7 +120,8 @@ impl Identity {
             Ok(keys)
         };
         let names = |project: &Project| vec![NameOf::Project.key(project.domain.as_str(), &project.name)];
-        self.remove::<Project>(id, leaf, dependents, names).await
+        self.begin_deletion_with(id, prepare).await?;
+        self.finish_deletion(id, dependents, names).await
     }
 }
 
