@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 const WITHIN: Duration = Duration::from_secs(60);
 
-fn create(client: &Client, api: &str, kind: &str, body: &Value) -> String {
+pub(crate) fn create(client: &Client, api: &str, kind: &str, body: &Value) -> String {
     client.post(&format!("/{api}/{kind}s"), &json!({ kind: body })).is(201).text(&format!("/{kind}/id"))
 }
 

@@ -7,3 +7,4 @@ mod networks;
 mod replaced;
 mod servers;
 mod storage;
+mod surroundings;

@@ -12,7 +12,7 @@ const PUBLIC_KEY: &str = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIAEBAQEBAQEBAQEBAQ
 const SERVERS: &str = "/compute/v2.1/servers";
 const WITHIN: Duration = Duration::from_secs(120);
 
-fn send(client: &Client, method: &str, path: &str, body: Option<&Value>) -> Value {
+pub(super) fn send(client: &Client, method: &str, path: &str, body: Option<&Value>) -> Value {
     let body = body.map(Value::to_string);
     let version = [("openstack-api-version", "compute 2.89")];
     let answer = client.send(method, path, &version, body.as_deref().map(str::as_bytes)).expect("a response");
@@ -20,7 +20,7 @@ fn send(client: &Client, method: &str, path: &str, body: Option<&Value>) -> Valu
     answer.body
 }
 
-fn boot(client: &Client, request: &Value) -> String {
+pub(super) fn boot(client: &Client, request: &Value) -> String {
     let id = send(client, "POST", SERVERS, Some(request))["server"]["id"].as_str().expect("an id").to_owned();
     client.reaches(&id, "ACTIVE");
     id
@@ -38,7 +38,7 @@ fn request_volume_backed(client: &Client, further: usize) -> Value {
     request
 }
 
-fn delete(client: &Client, server: &str) {
+pub(super) fn delete(client: &Client, server: &str) {
     client.delete(&format!("{SERVERS}/{server}")).is(204);
     client.vanishes(server);
 }

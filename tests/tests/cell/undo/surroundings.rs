@@ -1,0 +1,179 @@
+//! A server returns although its network, its host or its project has changed since its deletion or its backup.
+
+use std::time::Duration;
+
+use cell_tests::{Cell, Client, until};
+use serde_json::{Value, json};
+
+use super::servers::{boot, delete, list_entries, send, undo};
+use crate::tenant::{create, member};
+
+const COMPUTE: &str = "compute/v2.1";
+const NETWORK: &str = "network/v2.0";
+const WITHIN: Duration = Duration::from_secs(120);
+
+/// The item of `server` in the plan of its undo.
+fn plan(client: &Client, server: &str) -> Value {
+    let plan = client.post("/recycle-bin/v1/plans", &json!({ "undo": { "resources": [server] } })).is(200).body;
+    plan["plan"]["items"].as_array().into_iter().flatten().find(|it| it["id"] == server).expect("an item").clone()
+}
+
+/// Restores a server that has a conflict, and returns it.
+#[track_caller]
+fn adapt(client: &Client, server: &str, alternative: &str) -> Value {
+    let item = plan(client, server);
+    assert!(item["status"] == "conflict" && item["alternative"].to_string().contains(alternative), "{item}");
+    assert_eq!(undo(client, json!({ "resources": [server], "adapt": true })), json!([]));
+    client.reaches(server, "ACTIVE")
+}
+
+/// Puts `host` into a new aggregate, and returns the path of its actions.
+fn create_aggregate(admin: &Client, host: &str, zone: &str) -> String {
+    let aggregate = json!({ "aggregate": { "name": zone, "availability_zone": zone } });
+    let id = admin.post("/compute/v2.1/os-aggregates", &aggregate).is(200).body["aggregate"]["id"].take();
+    let actions = format!("/{COMPUTE}/os-aggregates/{id}/action");
+    admin.post(&actions, &json!({ "add_host": { "host": host } })).is(200);
+    actions
+}
+
+#[test]
+fn server_returns_without_its_address_rule_or_network() {
+    let cell = Cell::start(1);
+    let admin = cell.admin();
+    let ann = member(&admin);
+    let network = create(&admin, NETWORK, "network", &json!({ "name": "lan", "shared": true }));
+    create(&admin, NETWORK, "subnet", &json!({ "network_id": network, "ip_version": 4, "cidr": "10.5.0.0/28" }));
+    let create_group = |client: &Client| {
+        let body = json!({ "security_group": { "name": "web" } });
+        client.post("/network/v2.0/security-groups", &body).is(201).body["security_group"].take()
+    };
+    let foreign = create_group(&admin)["id"].take();
+    let own = create_group(&ann);
+    let policy = json!({ "rbac_policy": {
+        "object_type": "security_group", "object_id": foreign, "action": "access_as_shared", "target_tenant": own["project_id"],
+    }});
+    let policy = admin.post("/network/v2.0/rbac-policies", &policy).is(201).text("/rbac_policy/id");
+    let rule = json!({ "security_group_id": own["id"], "direction": "ingress", "remote_group_id": foreign });
+    ann.post("/network/v2.0/security-group-rules", &json!({ "security_group_rule": rule })).is(201);
+    admin.delete(&format!("/{NETWORK}/rbac-policies/{policy}")).is(204);
+    let mut request = ann.server("web");
+    request["server"]["networks"] = json!([{ "uuid": network }]);
+    request["server"]["security_groups"] = json!([{ "name": own["id"] }]);
+    let server = boot(&ann, &request);
+    let address = ann.show(&server).text("/server/addresses/lan/0/addr");
+
+    delete(&ann, &server);
+    let group = format!("/{NETWORK}/security-groups/{}", own["id"].as_str().expect("an id"));
+    ann.delete(&group).is(204);
+    let rival = json!({ "network_id": network, "fixed_ips": [{ "ip_address": address }] });
+    let rival = create(&admin, NETWORK, "port", &rival);
+    let restored = adapt(&ann, &server, "it returns");
+    assert_ne!(restored["addresses"]["lan"][0]["addr"].as_str().expect("an address"), address);
+    assert_eq!(ann.get(&group).is(200).body["security_group"]["security_group_rules"], own["security_group_rules"]);
+
+    delete(&admin, &server);
+    assert_eq!(list_entries(&ann)[0]["deleted_by"], "");
+    admin.delete(&format!("/{NETWORK}/ports/{rival}")).is(204);
+    admin.delete(&format!("/{NETWORK}/networks/{network}")).is(204);
+    assert_eq!(adapt(&ann, &server, "without the port")["addresses"], json!({}));
+    cell.audits_clean(WITHIN);
+}
+
+#[test]
+fn old_host_passes_the_schedulers_filters() {
+    let cell = Cell::start(1);
+    let admin = cell.admin();
+    let ann = member(&admin);
+    let aggregate = create_aggregate(&admin, "node-1", "east");
+    let set = |metadata: Value| admin.post(&aggregate, &json!({ "set_metadata": { "metadata": metadata } })).is(200);
+    let mut request = ann.server("web");
+    request["server"]["availability_zone"] = json!("east");
+    request["server"]["networks"] = json!("none");
+    let server = boot(&ann, &request);
+    delete(&ann, &server);
+    set(json!({ "availability_zone": "west" }));
+    assert_eq!(adapt(&ann, &server, "availability zone")["OS-EXT-AZ:availability_zone"], "west");
+
+    delete(&ann, &server);
+    set(json!({ "filter_tenant_id": "another" }));
+    ann.post("/recycle-bin/v1/undos", &json!({ "undo": { "resources": [server], "adapt": true } })).is(409);
+    let (is_restored, text) = cell.operator_text(&["undo", "--yes", "--resource", &server]);
+    assert!(!is_restored && text.contains("reserved for other projects") && text.contains("--adapt"), "{text}");
+    cell.operator(&["undo", "--yes", "--adapt", "--resource", &server]);
+    ann.reaches(&server, "ACTIVE");
+}
+
+#[test]
+fn operator_restores_a_deleted_project_without_roles() {
+    let cell = Cell::start(1);
+    let admin = cell.admin();
+    let ann = member(&admin);
+    let mut request = ann.server("web");
+    request["server"]["networks"] = json!("none");
+    let server = boot(&ann, &request);
+    let id = ann.show(&server).text("/server/tenant_id");
+    let project = format!("/identity/v3/projects/{id}");
+    let original = admin.get(&project).is(200).body;
+    delete(&ann, &server);
+    admin.delete(&project).is(204);
+    admin.post("/recycle-bin/v1/undos", &json!({ "undo": { "project_id": id, "since": "1h" } })).is(404);
+
+    cell.operator(&["undo", "--plan", "--project", "blue", "--since", "1h"]);
+    admin.get(&project).is(404);
+    cell.operator(&["undo", "--yes", "--project", "blue", "--since", "1h"]);
+    assert_eq!(admin.get(&project).is(200).body, original);
+    admin.reaches(&server, "ACTIVE");
+    ann.show(&server).is(401);
+
+    // Without its entry, its domain is unknown.
+    admin.delete(&project).is(204);
+    cell.purge_bin();
+    delete(&admin, &server);
+    cell.operator(&["undo", "--yes", "--resource", &server]);
+    assert_eq!(admin.get(&project).is(200).text("/project/domain_id"), "restored-projects");
+    cell.audits_clean(WITHIN);
+}
+
+#[test]
+fn backup_restores_zone_group_and_tags() {
+    let cell = Cell::start(2);
+    let admin = cell.admin();
+    create_aggregate(&admin, "node-2", "east");
+    let group = json!({ "server_group": { "name": "db", "policy": "anti-affinity" } });
+    let group = send(&admin, "POST", "/compute/v2.1/os-server-groups", Some(&group))["server_group"]["id"].take();
+    let mut request = admin.server("db");
+    request["os:scheduler_hints"] = json!({ "group": group });
+    request["server"]["availability_zone"] = json!("east");
+    request["server"]["tags"] = json!(["prod"]);
+    request["server"]["description"] = json!("primary");
+    let describe = |id: &str| {
+        let shown = send(&admin, "GET", &format!("/{COMPUTE}/servers/{id}"), None);
+        ["server_groups", "OS-EXT-AZ:availability_zone", "tags", "description"].map(|it| shown["server"][it].clone())
+    };
+    let server = boot(&admin, &request);
+    let original = describe(&server);
+    let backup = json!({ "createBackup": { "name": "b", "backup_type": "daily", "rotation": 1 } });
+    let backup = admin.begin_image(&server, &backup);
+    admin.await_image(&backup).expect("it is complete");
+    delete(&admin, &server);
+    let mut request = admin.server("restored");
+    request["server"]["imageRef"] = json!(backup);
+    assert_eq!(describe(&boot(&admin, &request)), original);
+}
+
+#[test]
+fn tenant_does_not_revert_to_a_drained_node() {
+    let cell = Cell::start(2);
+    let admin = cell.admin();
+    let ann = member(&admin);
+    let mut request = ann.server("web");
+    request["server"]["networks"] = json!("none");
+    let server = boot(&ann, &request);
+    let source = admin.show(&server).text("/server/OS-EXT-SRV-ATTR:host");
+    admin.server_action(&server, &json!({ "migrate": null })).is(202);
+    ann.reaches(&server, "VERIFY_RESIZE");
+    until("the node is empty", WITHIN, || cell.try_operator(&["node", "drain", &source]));
+    let revert = json!({ "revertResize": null });
+    let refusal = ann.post(&format!("/{COMPUTE}/servers/{server}/action"), &revert).is(409).body;
+    assert!(refusal.to_string().contains("out of service"), "{refusal}");
+}
