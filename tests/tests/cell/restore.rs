@@ -104,18 +104,22 @@ fn nodes_serve_a_restored_cell_and_refuse_the_old_one() {
     let mut homes = Homes::start(&cell, 2);
     let old = cell.home();
     let admin = cell.admin();
-    let [survivor, doomed] = ["kept", "doomed"].map(|name| admin.create(name));
-    [&survivor, &doomed].into_iter().for_each(|id| drop(admin.reaches(id, "ACTIVE")));
+    let [survivor, doomed, retained] = ["kept", "doomed", "retained"].map(|name| admin.create(name));
+    [&survivor, &doomed, &retained].into_iter().for_each(|id| drop(admin.reaches(id, "ACTIVE")));
 
     let (file, new) = (homes.beside("backup"), homes.beside("new"));
     let output = succeeds(&["backup", "--home", text(&old), "--to", text(&file)]);
-    assert!(output.contains("2 servers") && output.contains("not included: the keys"), "{output}");
+    assert!(output.contains("3 servers") && output.contains("not included: the keys"), "{output}");
     succeeds(&["backup", "verify", text(&file)]);
     // These changes will be lost by the restore.
     let late = admin.create("late");
     admin.reaches(&late, "ACTIVE");
+    operator(&old, &["bin", "retention", "off"]).unwrap();
     admin.delete(&format!("/compute/v2.1/servers/{doomed}")).is(204);
     admin.vanishes(&doomed);
+    operator(&old, &["bin", "retention", "1h"]).unwrap();
+    admin.delete(&format!("/compute/v2.1/servers/{retained}")).is(204);
+    admin.vanishes(&retained);
     until("the doomed one is gone", WITHIN, || {
         if cell.guests().len() == 2 { Ok(()) } else { Err(format!("{:?}", cell.guests())) }
     });
@@ -137,7 +141,12 @@ fn nodes_serve_a_restored_cell_and_refuse_the_old_one() {
     let admin = cell.admin();
     admin.reaches(&survivor, "ACTIVE");
     assert!(cell.guests().contains_key(&late), "a guest that the cell does not know is retained");
-    // The restored cell lists the deleted server as lost.
+    // A server whose node retains its disks enters the bin again, and an erased one is lost.
+    admin.vanishes(&retained);
+    let entries = admin.get(&format!("/recycle-bin/v1/entries?resource_id={retained}")).is(200).body;
+    assert_eq!(entries["entries"][0]["is_pinned"], true, "{entries}");
+    until("the server returns", WITHIN, || operator(&new, &["undo", "--yes", "--resource", &retained]));
+    admin.reaches(&retained, "ACTIVE");
     admin.reaches(&doomed, "ERROR");
     let audit = audited(&new);
     let found = |kind: &str, about: &str| {

@@ -87,6 +87,8 @@ struct Inventory {
     volumes: BTreeSet<Uuid>,
     /// The guests that have their root disk.
     disks: BTreeSet<Uuid>,
+    /// The deleted guests whose disks it retains.
+    retained: BTreeSet<Uuid>,
 }
 
 /// Starts the reconciler of a coordinator.
@@ -221,7 +223,8 @@ impl Reconciler {
         let guests = response.guests.into_iter().filter_map(|it| Some((Uuid::from_slice(&it.guest).ok()?, it)));
         let volumes = response.volumes.iter().filter_map(|id| Uuid::from_slice(id).ok());
         let disks = response.disks.iter().filter_map(|id| Uuid::from_slice(id).ok());
-        Ok(Inventory { disks: disks.collect(), guests: guests.collect(), volumes: volumes.collect() })
+        let retained = response.retained.iter().filter_map(|id| Uuid::from_slice(id).ok()).collect();
+        Ok(Inventory { retained, disks: disks.collect(), guests: guests.collect(), volumes: volumes.collect() })
     }
 
     async fn commit(

@@ -5,14 +5,19 @@ use std::time::Duration;
 use coordinator::record::busy_key;
 use placement::Node;
 use proto::agent::v1::GuestState;
-use store::{CompleteView, Reader, Record, Revision, Txn};
+use proto::compute::state::v1::ServerOperation;
+use proto::release::Format;
+use store::{CompleteView, Generation, Reader, Record, Revision, Txn};
+use telemetry::Cx;
 use volumes::volume::BY_HOST;
 use volumes::{Attachment, VolumeRecord};
 use world::{Wall, World};
 
-use super::{DeferReason, Inventory, Reconciler};
+use super::{ANSWER_WAIT_MAX, DeferReason, Inventory, Reconciler};
 use crate::location::BY_NODE;
-use crate::server::Server;
+use crate::operation::DELETE;
+use crate::recycle::retention::REPEATED_DELETION;
+use crate::server::{Server, Task};
 use crate::{outage, step};
 
 /// The least time between two searches for removed nodes.
@@ -50,14 +55,21 @@ impl PlacedServer {
             .collect()
     }
 
-    /// Adds `next` to `txn`, unless an operation may have caused the difference.
-    fn replace(&self, reader: &Reader<'_>, next: &Server, txn: &mut Txn) -> Result<(), DeferReason> {
-        let busy = busy_key(&next.id.to_string());
-        let is_unchanged = reader.entry(&next.key()).is_some_and(|entry| entry.modified == self.revision);
-        if !is_unchanged || self.was_busy || next.task.is_some() || reader.entry(&busy).is_some() {
-            return Err(DeferReason(format!("server {} is busy", next.id)));
+    /// Fails if an operation may have caused the difference from the inventory.
+    fn require_idle(&self, reader: &Reader<'_>) -> Result<(), DeferReason> {
+        let server = &self.server;
+        let is_unchanged = reader.entry(&server.key()).is_some_and(|entry| entry.modified == self.revision);
+        let is_busy = self.was_busy || reader.entry(&busy_key(&server.id.to_string())).is_some();
+        if !is_unchanged || is_busy || server.task.is_some() {
+            return Err(DeferReason(format!("server {} is busy", server.id)));
         }
-        txn.absent(busy).replace(next.key(), self.revision, next.encode());
+        Ok(())
+    }
+
+    /// Adds `next` to `txn`, if the server is idle.
+    fn replace(&self, reader: &Reader<'_>, next: &Server, txn: &mut Txn) -> Result<(), DeferReason> {
+        self.require_idle(reader)?;
+        txn.absent(busy_key(&next.id.to_string())).replace(next.key(), self.revision, next.encode());
         Ok(())
     }
 }
@@ -72,13 +84,44 @@ impl Reconciler {
         let now = self.ring.world().wall();
         // First, so that an unwritten boot volume does not count as lost.
         let mut result = self.write_volumes(node, &inventory).await;
+        // Older formats have no bin.
+        let has_bin = self.view.peek(|reader| store_format::mark::has_format(reader, Format::V4));
+        let is_restored = self.view.revision().generation() > Generation::FIRST;
         for found in placed {
-            if let Some(next) = self.view.peek(|reader| correct(reader, &found.server, &inventory, now)) {
+            if is_restored && has_bin && is_deleted(&found.server, &inventory) {
+                result = result.and(self.commit(|reader, txn| self.repeat_deletion(reader, &found, txn)).await);
+            } else if let Some(next) = self.view.peek(|reader| correct(reader, &found.server, &inventory, now)) {
                 result = result.and(self.commit(|reader, txn| found.replace(reader, &next, txn)).await);
             }
         }
         result
     }
+
+    /// Puts a server into the bin whose deletion is newer than the restored records. As a lost server it would be rebuilt, and
+    /// its next deletion would replace the retained disks.
+    fn repeat_deletion(&self, reader: &Reader<'_>, found: &PlacedServer, txn: &mut Txn) -> Result<(), DeferReason> {
+        found.require_idle(reader)?;
+        let mut server = Server { task: Some(Task::Deleting), ..found.server.clone() };
+        if server.is_lost() {
+            outage::mark_found(&mut server, self.ring.world().wall());
+        }
+        txn.replace(server.key(), found.revision, server.encode());
+        let input = ServerOperation {
+            action: REPEATED_DELETION.to_owned(),
+            hard: true,
+            retention_seconds: recycle_bin::RETENTION_MAX.as_secs(),
+            ..ServerOperation::default()
+        };
+        let cx = Cx::root(&self.ring, None, self.ring.world().now() + ANSWER_WAIT_MAX);
+        self.servers.new_operation(&cx, reader, &server, DELETE, &input)?.begin(&cx, txn);
+        Ok(())
+    }
+}
+
+/// Whether the server's node has destroyed its guest, and retains its disks.
+fn is_deleted(server: &Server, inventory: &Inventory) -> bool {
+    let id = server.id.as_uuid();
+    inventory.retained.contains(id) && !inventory.guests.contains_key(id) && !inventory.disks.contains(id)
 }
 
 /// The record of `server` that matches its node's inventory, if that differs.

@@ -18,6 +18,9 @@ use crate::action::Action;
 use crate::server::{Server, ServerId, VmState};
 use crate::step;
 
+/// The action of a deletion that a restored cell repeats, because only the server's node knows of it.
+pub(crate) const REPEATED_DELETION: &str = "repeat-delete";
+
 /// The retention of a deletion that is being accepted, in seconds. Zero erases the server.
 pub(crate) fn decide(world: &World, reader: &Reader<'_>, server: &Server) -> Result<u64, DecodeError> {
     if let Some((entry, _)) = find_restoring(reader, server)? {
@@ -92,6 +95,8 @@ pub(crate) struct Retention<'a> {
     deleter: String,
     /// After a failed restore: the server's entry.
     original: Option<BinEntry>,
+    /// Whether the entries of disks never expire, because no request in the records names their present data.
+    pins_disks: bool,
 }
 
 impl<'a> Retention<'a> {
@@ -103,7 +108,7 @@ impl<'a> Retention<'a> {
         let action =
             reader.entry(&Action::key_for(server, request_id(cx))).and_then(|it| Action::decode_entry(it).ok());
         let deleter = action.map(|(action, _)| action.user).unwrap_or_default();
-        Some(Retention { cx, duration: Duration::from_secs(seconds), deleter, original: None })
+        Some(Retention { cx, duration: Duration::from_secs(seconds), deleter, original: None, pins_disks: false })
     }
 
     /// For the deletion of a server.
@@ -111,6 +116,7 @@ impl<'a> Retention<'a> {
         let id = step::subject(cx)?;
         let input = step::input(cx)?;
         let Some(mut retention) = Retention::new(cx, reader, id, input.retention_seconds) else { return Ok(None) };
+        retention.pins_disks = cx.restored || input.action == REPEATED_DELETION;
         if input.is_failed_restore {
             retention.original = recycle_bin::find_latest(reader, EntryKind::Server, id)?.map(|(entry, _)| entry);
         }
@@ -119,6 +125,7 @@ impl<'a> Retention<'a> {
 
     pub(crate) fn create_entry(&self, reader: &Reader<'_>, deletion: Deletion<'_>) -> BinEntry {
         let mut entry = BinEntry::new(self.cx.cx.world(), reader, deletion, self.duration);
+        entry.is_pinned = self.pins_disks && matches!(entry.id.kind, EntryKind::Server | EntryKind::Volume);
         // A step's origin is its operation.
         entry.deleter.clone_from(&self.deleter);
         request_id(self.cx).clone_into(&mut entry.request_id);
