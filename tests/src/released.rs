@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::{Cell, Client};
 
@@ -85,10 +85,27 @@ impl ReleasedHome {
         }
         for command in self.recorded("/operators").as_array().expect("the recorded operator commands") {
             let args: Vec<&str> = command["words"].as_array().into_iter().flatten().filter_map(Value::as_str).collect();
-            found.extend(answers::differences(&args.join(" "), &command["said"], &cell.operator(&args)));
+            let mut expected = command["said"].clone();
+            if args == ["config", "get"] && self.is_converted() {
+                expect_conversion(&mut expected);
+            }
+            found.extend(answers::differences(&args.join(" "), &expected, &cell.operator(&args)));
         }
         found
     }
+
+    /// Whether it is older than the previous release, so that its first start converts it.
+    fn is_converted(&self) -> bool {
+        ALL.last().is_some_and(|previous| !self.dir.ends_with(previous))
+    }
+}
+
+/// Adds the values that a conversion sets to the recorded output of `config get`. They have a new revision.
+fn expect_conversion(configuration: &mut Value) {
+    configuration.as_object_mut().expect("an object").remove("revision");
+    let values = configuration["values"].as_array_mut().expect("the configured values");
+    values.push(json!({ "key": "bin.retention_seconds", "scope": "cell", "value": "0" }));
+    values.push(json!({ "key": "server.auto_restart", "scope": "cell", "value": "false" }));
 }
 
 fn unpack(home: &Path, cell: &Cell) {

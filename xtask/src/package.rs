@@ -161,7 +161,7 @@ fn build_package(program: &Path, out: &Path, origin: &Origin, quick: bool) -> an
     run::check(Command::new(&own).arg("manual").arg(&pages))?;
     run::check(Command::new("gzip").arg("-9n").args(files(&pages)?))?;
 
-    for script in ["postinst", "prerm", "postrm"] {
+    for script in ["preinst", "postinst", "prerm", "postrm"] {
         let to = staged_path(&format!("DEBIAN/{script}"))?;
         copy(&source(&format!("packaging/debian/{script}")), &to)?;
         fs::set_permissions(&to, fs::Permissions::from_mode(0o755))?;

@@ -141,6 +141,8 @@ fn ids(body: &Value) -> BTreeSet<String> {
 pub(super) fn differences(path: &str, recorded: &Value, now: &Value) -> Vec<String> {
     // Nodes also gain traits.
     let grows = GROWING.iter().any(|list| path.starts_with(list)) || path.ends_with("/traits");
+    // An endpoint group is a filter of the catalog, which gains the built-in services of later formats.
+    let grows = grows || (path.contains("/endpoint_groups/") && path.ends_with("/endpoints"));
     let mut found = Vec::new();
     compare(path, recorded, now, grows, &mut found);
     found

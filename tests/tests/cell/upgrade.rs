@@ -1,10 +1,8 @@
 //! The format level of new cells, and of cells that earlier releases have written. Two binaries side by side are the subject
 //! of `cargo xtask upgrade`.
 
-use std::time::Duration;
-
 use cell_tests::released::ReleasedHome;
-use cell_tests::{Cell, records, until};
+use cell_tests::{Cell, program, records};
 use serde_json::json;
 
 const MARK: &str = "cell/mark";
@@ -25,24 +23,6 @@ fn new_cell_starts_at_the_newest_format() {
 }
 
 #[test]
-fn format_3_stays_until_finish() {
-    let mut cell = ReleasedHome::find("7a24ff1").unpack();
-    cell.run();
-    cell.all_nodes_up();
-    let admin = cell.admin();
-    // The features of format 3 do not wait for this upgrade.
-    let policy = admin.post("/network/v2.0/qos/policies", &json!({ "policy": {} })).is(201).text("/policy/id");
-    // Its agents would ignore the policy of a floating IP.
-    let ip = admin.get("/network/v2.0/floatingips").is(200).text("/floatingips/0/id");
-    let change = json!({ "floatingip": { "qos_policy_id": policy } });
-    let refused = admin.ask("PUT", &format!("/network/v2.0/floatingips/{ip}"), Some(&change)).unwrap().is(400);
-    assert!(refused.text("/NeutronError/message").contains("mainstay upgrade finish"), "{refused:?}");
-    assert_eq!(cell.operator(&["upgrade", "status"])["format"], 3);
-    assert_eq!(cell.operator(&["upgrade", "finish", "--ignore", "agent/shed"])["format"], 5);
-    admin.reaches(&admin.create("after the upgrade"), "ACTIVE");
-}
-
-#[test]
 fn upgraded_cell_has_no_bin_until_a_retention_is_set() {
     let mut cell = ReleasedHome::find("7a24ff1").unpack();
     cell.run();
@@ -53,12 +33,7 @@ fn upgraded_cell_has_no_bin_until_a_retention_is_set() {
         admin.delete(&format!("/network/v2.0/networks/{network}")).is(204);
         assert_eq!(cell.operator(&["bin", "list"]), json!({ "entries": [], "retention_seconds": 0 }));
     };
-    let (is_set, output) = cell.operator_text(&["bin", "retention", "24h", "--project", "admin"]);
-    assert!(!is_set && output.contains("mainstay upgrade finish"), "{output}");
-    let (is_set, output) = cell.operator_text(&["bin", "retention", "24h"]);
-    assert!(is_set && output.contains("mainstay upgrade finish"), "{output}");
     assert_off();
-    cell.operator(&["config", "unset", "bin.retention_seconds"]);
     cell.operator(&["upgrade", "finish", "--ignore", "agent/shed"]);
     assert_off();
 
@@ -73,39 +48,30 @@ fn upgraded_cell_has_no_bin_until_a_retention_is_set() {
 }
 
 #[test]
-fn format_2_stays_until_finish() {
+fn old_home_is_converted_once_after_a_copy_is_saved() {
     let mut cell = ReleasedHome::find("c1c52ec").unpack();
+    // As a kill during the copy leaves it.
+    std::fs::write(cell.path("store/before-conversion.part"), "incomplete").unwrap();
     cell.run();
     cell.all_nodes_up();
     let status = cell.operator(&["upgrade", "status"]);
-    assert_eq!((&status["format"], mark_version(&cell)), (&json!(2), Some(1)));
+    assert_eq!((&status["format"], mark_version(&cell)), (&json!(4), Some(2)));
     assert!(status["next_step"].to_string().contains("mainstay upgrade finish"), "{status}");
     let admin = cell.admin();
-    let refused = admin.post("/network/v2.0/qos/policies", &json!({ "policy": {} })).is(400);
-    assert!(refused.text("/NeutronError/message").contains("mainstay upgrade finish"), "{refused:?}");
-    let announced = || admin.get("/identity/v3/services?type=load-balancer").is(200).body["services"].clone();
-    assert_eq!(announced(), json!([]));
-    let network = admin.get("/network/v2.0/networks?name=private").is(200).text("/networks/0/id");
-    let balancer = json!({ "loadbalancer": { "vip_network_id": network } });
-    let refused = admin.post("/load-balancer/v2/lbaas/loadbalancers", &balancer).is(501);
-    assert!(refused.text("/faultstring").contains("mainstay upgrade finish"), "{refused:?}");
-
-    let list_key_managers = || admin.get("/identity/v3/services?type=key-manager").is(200).body["services"].clone();
-    assert_eq!(list_key_managers(), json!([]));
-    let refused = admin.post("/key-manager/v1/secrets", &json!({})).is(400);
-    assert!(refused.text("/description").contains("mainstay upgrade finish"), "{refused:?}");
+    admin.post("/network/v2.0/qos/policies", &json!({ "policy": {} })).is(201);
+    for service in ["load-balancer", "key-manager"] {
+        assert!(admin.get(&format!("/identity/v3/services?type={service}")).is(200).body["services"][0].is_object());
+    }
+    let copy = cell.path("store/before-conversion.backup");
+    let saved = std::fs::read(&copy).unwrap();
+    let (is_intact, output) = program(&["backup", "verify", copy.to_str().unwrap()]);
+    assert!(is_intact, "{output}");
 
     // That home has a member that joined and never ran.
     assert!(cell.try_operator(&["upgrade", "finish"]).unwrap_err().contains("agent/shed is offline"));
     let status = cell.operator(&["upgrade", "finish", "--ignore", "agent/shed"]);
     let processes = status["processes"].as_array().unwrap().iter();
     assert_eq!(processes.filter(|process| process["enforced_format"] == 5).count(), 3, "{status}");
-    until("the catalog has load balancers", Duration::from_secs(60), || {
-        if announced()[0]["name"] == "octavia" { Ok(()) } else { Err(announced().to_string()) }
-    });
-    until("the catalog has the key manager", Duration::from_secs(60), || {
-        if list_key_managers()[0].is_object() { Ok(()) } else { Err(list_key_managers().to_string()) }
-    });
     admin.post("/key-manager/v1/secrets", &json!({})).is(201);
     cell.kill_all();
     assert_eq!(mark_version(&cell), Some(2));
@@ -117,4 +83,5 @@ fn format_2_stays_until_finish() {
     cell.all_nodes_up();
     let admin = cell.admin();
     admin.reaches(&admin.create("after the upgrade"), "ACTIVE");
+    assert!(std::fs::read(&copy).unwrap() == saved, "a later start has replaced the copy");
 }

@@ -12,6 +12,7 @@
 
 mod allocator;
 mod cli;
+mod conversion;
 mod flag_values;
 mod home;
 mod openrc;

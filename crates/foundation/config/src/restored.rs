@@ -5,13 +5,10 @@
 
 use std::net::IpAddr;
 
-use store::{Record, Txn};
+use store::Txn;
 
-use crate::document::{Slot, StoredValue};
 use crate::keys::{API_VIRTUAL_IP, REPLACES_ORIGINAL};
-use crate::scope::Scope;
 use crate::settings::Settings;
-use crate::stored::ValueRecord;
 
 /// The command that confirms a restore.
 pub const CONFIRM_COMMAND: &str = "mainstay config set cell.replaces_original true";
@@ -37,12 +34,7 @@ pub fn find_virtual_ip(settings: &Settings) -> Option<IpAddr> {
 
 /// The write that marks a store as a copy, for the commit that completes a restore.
 pub fn mark_as_copy() -> Txn {
-    let spec = REPLACES_ORIGINAL.spec();
-    let record = ValueRecord {
-        slot: Slot { key: spec.name.to_owned(), scope: Scope::Cell },
-        configured: StoredValue { schema: spec.schema, text: false.to_string() },
-    };
     let mut txn = Txn::new();
-    txn.put(record.key(), record.encode());
+    crate::source::put_cell_value(&mut txn, REPLACES_ORIGINAL.spec(), "false");
     txn
 }

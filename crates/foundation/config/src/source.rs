@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use proto::release::Format;
 use store::{DecodeError, Reader, Record, Revision, Txn, View};
 
 use crate::document::{Document, Slot, StoredValue, understand};
@@ -71,26 +70,16 @@ pub fn cell_integer(reader: &Reader<'_>, spec: &Spec) -> u64 {
     u64::from_value(&set.unwrap_or_else(|| spec.default())).expect("the key is an integer")
 }
 
-/// Whether servers restart automatically by default. A cell of an earlier release retains its behaviour.
+/// Whether servers restart automatically by default.
 pub fn restarts_servers(reader: &Reader<'_>) -> bool {
-    let spec = keys::AUTO_RESTART.spec();
-    let found = reader.get::<ValueRecord>(&Slot { key: spec.name.to_owned(), scope: Scope::Cell }).ok().flatten();
-    let set = found.and_then(|(set, _)| bool::from_value(&spec.read(set.configured.schema, &set.configured.text)?));
-    set.unwrap_or_else(|| store_format::mark::has_format(reader, Format::V4))
+    value_at(reader, &keys::AUTO_RESTART, &ConfigLocation::default())
 }
 
-/// Adds to `txn`, which finishes an upgrade, the values that retain the cell's behaviour where a default has changed.
-pub fn retain_earlier_defaults(reader: &Reader<'_>, txn: &mut Txn) {
-    if store_format::mark::has_format(reader, Format::V4) {
-        return;
-    }
-    for (spec, text) in [(keys::AUTO_RESTART.spec(), "false"), (keys::BIN_RETENTION.spec(), "0")] {
-        let slot = Slot { key: spec.name.to_owned(), scope: Scope::Cell };
-        let off = ValueRecord { slot, configured: StoredValue { schema: spec.schema, text: text.to_owned() } };
-        if reader.entry(&off.key()).is_none() {
-            txn.create(off.key(), off.encode());
-        }
-    }
+/// Adds to `txn` a valid value for the whole cell, without an entry in the history. For a store that no process uses yet.
+pub fn put_cell_value(txn: &mut Txn, spec: &Spec, text: &str) {
+    let slot = Slot { key: spec.name.to_owned(), scope: Scope::Cell };
+    let record = ValueRecord { slot, configured: StoredValue { schema: spec.schema, text: text.to_owned() } };
+    txn.put(record.key(), record.encode());
 }
 
 /// The table that changes with the configured values.

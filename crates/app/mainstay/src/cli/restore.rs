@@ -153,6 +153,10 @@ pub async fn copy_cell(world: &World, from: &StoreLocation, to: &StoreLocation) 
     let key_home =
         key_home.context("the keys of the cell are missing: the source or the target must be a home that has them")?;
     let source = from.open(world, &key_home).await?;
+    if from.home().is_some() {
+        // On etcd, no process would convert it.
+        crate::conversion::convert_home(world, &key_home, &*source.store).await?;
+    }
     let is_cell = match Mark::of(&*source.store).await? {
         None => true,
         Some((mark, _)) => mark.state == State::Complete,

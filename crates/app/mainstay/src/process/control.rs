@@ -246,6 +246,10 @@ async fn start_with_store(base: Base) -> anyhow::Result<RunningControl> {
     let world = &base.world;
     let storage::OpenStore { store, engine, etcd, backend, publishes } = storage::open(&base).await?;
     store_check::admit(&base.plan.home, &*store).await?;
+    if engine.is_some() {
+        crate::conversion::convert_home(world, &base.plan.home, &*store).await?;
+    }
+    crate::conversion::refuse_old_level(&*store).await?;
     // If several processes start on an empty store, each writer writes the mark first.
     let is_on_etcd = !base.plan.home.cell.store.is_embedded();
     if engine.is_some() || (is_on_etcd && (base.plan.has(Role::Api) || base.plan.has(Role::Coordinator))) {

@@ -93,13 +93,12 @@ fn entry_round_trips_with_its_saved_records() {
 }
 
 #[test]
-fn upgraded_cell_retains_nothing_until_it_is_configured() {
+fn cell_without_retention_retains_only_chosen_projects() {
     world_sim::run(async {
         assert_eq!(Cell::open().await.view.read(cell_retention).await.unwrap(), Some(DAY));
         let cell = Cell::open_unmarked().await;
-        assert!(!cell.delete("a1", HOUR, 1).await);
         cell.commit(|reader, txn| {
-            config::source::retain_earlier_defaults(reader, txn);
+            config::source::put_cell_value(txn, config::keys::BIN_RETENTION.spec(), "0");
             store_format::mark::raise(reader, txn, cell.world.wall()).unwrap();
             txn.create(Key::from("project/a"), "");
         })

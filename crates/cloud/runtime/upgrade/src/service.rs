@@ -35,7 +35,6 @@ pub async fn finish(world: &World, view: &View, directory: &Directory, ignore: &
         if !blockers.is_empty() {
             return Err(FinishError::Blocked(blockers));
         }
-        config::source::retain_earlier_defaults(reader, txn);
         Ok(store_format::mark::raise(reader, txn, world.wall())?)
     });
     if decided.await?.revision.is_some() {

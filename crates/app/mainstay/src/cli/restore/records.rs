@@ -93,15 +93,17 @@ impl RecordsFile<'_> {
         home.note_generation(generation)?;
         let (target, generation) = location.open_to_fill(world, home, generation).await?;
         let header = &self.inventory.header;
-        let arriving = Mark {
+        let mut arriving = Mark {
             state: State::Filling,
             location: self.origin.clone(),
             generation,
             at: world.wall(),
             format: header.cell_format,
         };
+        let converted = crate::conversion::convert_backup(&mut arriving, self.open().await?).await?;
         // In the last commit, so that no crash leaves a cell that takes itself for the original.
-        let as_copy = config::restored::mark_as_copy();
+        let mut as_copy = config::restored::mark_as_copy();
+        as_copy.merge(converted);
         let filled =
             store_admin::copy::fill(self, &*target.store, &arriving, &carry(CarryMode::Restored), as_copy).await;
         let filled = filled.with_context(|| format!("the restore of revision {} did not complete", header.revision));
