@@ -4,11 +4,8 @@ use std::time::Duration;
 
 use config::{ChangeRequest, Scope, Slot, keys};
 use parking_lot::Mutex;
-use proto::release::Format;
 use recycle_bin::{BinEntry, EntryId};
 use servers::{Migration, Server};
-use store::{KeyRange, Record};
-use store_format::Mark;
 use undo::{Authority, Selection, UndoError, UndoRun};
 use world::Wall;
 
@@ -37,9 +34,7 @@ pub(crate) fn list_entries(cell: &Cell) -> Vec<EntryId> {
 
 /// Whether the disks of a stale copy may be waiting for `upgrade finish`.
 pub(crate) fn awaits_upgrade(cell: &Cell) -> bool {
-    let marks = cell.store.durable().range(&KeyRange::prefix(Mark::KEY.as_bytes()), 1).entries;
-    marks.iter().flat_map(|(_, entry)| Mark::decode_entry(entry)).all(|(mark, _)| mark.format < Format::V5)
-        && records::<Migration>(cell).iter().any(|it| it.stage.is_over() && it.stale_copy.is_some())
+    !cell.is_upgraded() && records::<Migration>(cell).iter().any(|it| it.stage.is_over() && it.stale_copy.is_some())
 }
 
 /// Requests the tenant's undo of one entry, or of all.

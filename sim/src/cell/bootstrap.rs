@@ -7,6 +7,7 @@ use auth::Caller;
 use images::{Content, Image, ImageId, Project, Sha256, Status, Visibility};
 use networks::Networks;
 use placement::quota::Limits;
+use proto::release::Format;
 use servers::{Flavor, GROUP_MEMBERS};
 use store::{CommitError, Generation, Record, Store, Txn, View};
 use store_format::Mark;
@@ -33,13 +34,14 @@ pub fn member_of(project: &str) -> Caller {
     Caller { methods: vec!["password".into()], ..Caller::for_test("user", project, &["member", "reader"]) }
 }
 
-/// Gives a new store the current format.
-pub(super) async fn mark(world: &World, store: &dyn Store) -> Result<(), String> {
+/// Gives a new store its format.
+pub(super) async fn mark(world: &World, store: &dyn Store, is_upgraded: bool) -> Result<(), String> {
     if store.get(&Mark::KEY).await.map_err(|error| error.to_string())?.is_some() {
         return Ok(());
     }
     let mut txn = Txn::new();
-    txn.create(Mark::KEY, Mark::of_new_cell(Generation::FIRST, world.wall()).encode());
+    let format = if is_upgraded { Format::CURRENT } else { Format::PREVIOUS };
+    txn.create(Mark::KEY, Mark { format, ..Mark::of_new_cell(Generation::FIRST, world.wall()) }.encode());
     store.commit(txn).await.map(drop).map_err(|error| error.to_string())
 }
 

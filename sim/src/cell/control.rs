@@ -215,8 +215,8 @@ impl ControlProcess {
         let ControlProcess { cell, daemon, process, world, ring, member, .. } = self;
         let Member { peers, directory, .. } = member;
         let name = daemon.to_string();
-        if cell.size.upgraded && (self.plays(Role::Store) || etcd.is_some()) {
-            bootstrap::mark(world, &*store).await?;
+        if self.plays(Role::Store) || etcd.is_some() {
+            bootstrap::mark(world, &*store, cell.size.upgraded).await?;
         }
         if self.plays(Role::Store) {
             routes = routes.add_service(store_remote::service(world, cell.views.wrap(&cell.exec, &store)));

@@ -14,7 +14,7 @@ pub struct Size {
     pub nodes: usize,
     /// Whether images are in a bucket too.
     pub bucket: bool,
-    /// Whether the cell starts in the current format, and so requires signatures from the start.
+    /// Whether the cell starts in the current format, instead of the previous one.
     pub upgraded: bool,
     /// Whether nodes and coordinators have capacity for thousands of servers, instead of a few.
     pub large: bool,

@@ -7,7 +7,7 @@ use liveness::core::WatchFilter;
 use pki::Role;
 use proto::release::Format;
 use rpc::{Server, Target};
-use store::KeyRange;
+use store::{KeyRange, Record};
 use store_format::Mark;
 use telemetry::Ring;
 use telemetry::metrics::Metrics;
@@ -37,10 +37,8 @@ pub(super) async fn run(cell: Arc<Cell>, process: Process, world: World, nodes: 
         Err(error) => return error.to_string(),
     };
     // Simulated agents receive no configuration, so they learn the format level when they start.
-    if cell.size.upgraded || !cell.store.durable().range(&KeyRange::prefix(Mark::KEY.as_bytes()), 1).entries.is_empty()
-    {
-        journal.raise_format(Format::CURRENT);
-    }
+    let is_upgraded = cell.size.upgraded || cell.is_upgraded();
+    journal.raise_format(if is_upgraded { Format::CURRENT } else { Format::PREVIOUS });
     let scale = if cell.size.large { LARGE } else { 1 };
     for name in &nodes {
         let ring = Ring::new(&world, name.clone());
@@ -81,4 +79,12 @@ pub(super) async fn run(cell: Arc<Cell>, process: Process, world: World, nodes: 
         cell.table.lock().node_rings.insert(name.clone(), ring);
     }
     format!("the log failed: {}", journal.failed().await)
+}
+
+impl Cell {
+    /// Whether the upgrade is finished.
+    pub(crate) fn is_upgraded(&self) -> bool {
+        let marks = self.store.durable().range(&KeyRange::prefix(Mark::KEY.as_bytes()), 1).entries;
+        marks.iter().flat_map(|(_, entry)| Mark::decode_entry(entry)).any(|(mark, _)| mark.format >= Format::CURRENT)
+    }
 }

@@ -17,9 +17,8 @@ use networks::{
 };
 use store::Record;
 
-use super::{Storm, operator, rng_for};
+use super::{Storm, rng_for};
 use crate::cell::{Answer, PROJECT};
-use crate::invariants::uplinks::is_upgraded;
 use crate::rng::Rng;
 
 /// The subnet of the external network, which other clients cannot use.
@@ -42,10 +41,6 @@ pub(super) async fn run(storm: Arc<Storm>) {
         cell.exec.sleep(cell.outside_process, rng.span_nanos(PAUSE_US.0, PAUSE_US.1) * storm.stretch).await;
         if storm.is_over() {
             return;
-        }
-        // Most of its requests are refused until then.
-        if !is_upgraded(cell) && rng.chance(1, 8) {
-            operator::finish_upgrade(&storm).await;
         }
         let seed = rng.draw();
         let answer = cell.ask(move |control| {

@@ -21,11 +21,10 @@ use takeover::document::{Document, Inventory};
 use takeover::manifest::Manifest;
 use takeover::options::Options;
 
-use super::{Oracle, Storm, client, operator, rng_for};
+use super::{Oracle, Storm, client, rng_for};
 use crate::cell::{Answer, Cell, Control};
 use crate::content;
 use crate::invariants::takeover::list_violations;
-use crate::invariants::uplinks::is_upgraded;
 
 /// The actions of a cutover.
 pub(crate) const CUTOVER: &[Action] = &[Action::Create, Action::Verify, Action::Adopt, Action::Activate];
@@ -46,10 +45,6 @@ pub(super) async fn run(storm: Arc<Storm>) {
     let cell = &storm.cell;
     if cell.exec.seed() % STORMS != STORMS - 1 {
         return;
-    }
-    while !is_upgraded(cell) && !storm.is_over() {
-        operator::finish_upgrade(&storm).await;
-        cell.outside.sleep(PAUSE_MIN * u32::try_from(storm.stretch).unwrap_or(1)).await;
     }
     let mut rng = rng_for(cell, "takeover");
     let project = SourceProject { servers: 1, ..SourceProject::default() };

@@ -12,9 +12,8 @@ use config::{ChangeRequest, Scope, Slot};
 use networks::{NetError, Network, Provider};
 use store::Record;
 
-use super::{Storm, operator, rng_for};
+use super::{Storm, rng_for};
 use crate::cell::{Answer, Cell};
-use crate::invariants::uplinks::is_upgraded;
 
 /// One in this many storms has such an operator.
 const STORMS: u64 = 5;
@@ -38,12 +37,7 @@ pub(super) async fn run(storm: Arc<Storm>) {
     }
     let mut unmapped = BTreeSet::new();
     while !storm.is_over() {
-        if !is_upgraded(cell) {
-            // Nodes use their bridges only afterwards, and an unmapped node would block it.
-            if rng.chance(1, storm.stretch) {
-                operator::finish_upgrade(&storm).await;
-            }
-        } else if rng.chance(1, TICKS * storm.stretch) {
+        if rng.chance(1, TICKS * storm.stretch) {
             let node = rng.pick(&cell.nodes()).clone();
             let bridge = *rng.pick(&[None, Some("br-a"), Some("br-b"), Some("br-c")]);
             unmapped.extend(bridge.is_none().then(|| node.clone()));

@@ -20,9 +20,7 @@ pub(super) fn check(scene: &Scene<'_>) -> Vec<String> {
         messages.iter().filter(names_node).map(|message| format!("a message names a node: {}", message.text)).collect();
     // Failures at the previous format have no message, and neither have those above the limit.
     let Some(raised) = scene.reader.entry(&Mark::KEY).map(|mark| mark.modified) else { return complaints };
-    if !store_format::mark::has_format(scene.reader, proto::release::Format::V3)
-        || messages.len() as u64 >= config::source::cell_integer(scene.reader, LIMIT_VOLUME_MESSAGES.spec())
-    {
+    if messages.len() as u64 >= config::source::cell_integer(scene.reader, LIMIT_VOLUME_MESSAGES.spec()) {
         return complaints;
     }
     let is_newer =

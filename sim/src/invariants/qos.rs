@@ -9,7 +9,7 @@ use networks::qos::QosAction;
 use networks::{FloatingIp, Network, NetworkId, Port, QosPolicy, QosPolicyId, Router};
 
 use super::balancing::stored;
-use super::{trunks, uplinks};
+use super::trunks;
 use crate::cell::Cell;
 
 /// The stored state, which the limits follow from.
@@ -17,7 +17,6 @@ struct Records {
     policies: Vec<QosPolicy>,
     networks: Vec<Network>,
     floating_ips: Vec<FloatingIp>,
-    is_upgraded: bool,
 }
 
 impl Records {
@@ -26,7 +25,7 @@ impl Records {
     }
 
     fn find_external(&self, own: Option<QosPolicyId>, network: NetworkId) -> Option<QosPolicyId> {
-        own.or(self.find_inherited(network).filter(|_| self.is_upgraded))
+        own.or(self.find_inherited(network))
     }
 
     fn compare(&self, subject: &str, actual: Option<PortQos>, policy: Option<QosPolicyId>) -> Option<String> {
@@ -61,12 +60,7 @@ pub(crate) fn pending(cell: &Cell) -> Vec<String> {
     if policies.is_empty() {
         return Vec::new();
     }
-    let records = Records {
-        policies,
-        networks: stored(cell),
-        floating_ips: stored(cell),
-        is_upgraded: uplinks::is_upgraded(cell),
-    };
+    let records = Records { policies, networks: stored(cell), floating_ips: stored(cell) };
     let routers = stored::<Router>(cell);
     let ports = stored::<Port>(cell);
     let mut complaints = Vec::new();

@@ -1,13 +1,11 @@
-//! Each node connects its provider networks to the bridge in its mapping, and to none before the upgrade is finished: a port
+//! Each node connects its provider networks to the bridge in its mapping: a port
 //! on any other bridge is unreachable. No load balancer stays on a node without the bridge while an enabled node has it.
 
 use config::source::VALUES_TABLE;
 use networks::{Network, Port};
 use nodes::uplinks::PhysnetMappings;
 use placement::Node;
-use proto::release::Format;
-use store::{KeyRange, Record};
-use store_format::Mark;
+use store::KeyRange;
 
 use super::balancing::stored;
 use super::trunks;
@@ -39,19 +37,11 @@ fn check_network(cell: &Cell, network: &Network) -> Vec<String> {
     complaints
 }
 
-/// Whether the upgrade is finished.
-pub(crate) fn is_upgraded(cell: &Cell) -> bool {
-    let marks = cell.store.durable().range(&KeyRange::prefix(Mark::KEY.as_bytes()), 1).entries;
-    marks.iter().any(|(_, entry)| Mark::decode_entry(entry).is_ok_and(|(mark, _)| mark.format >= Format::V4))
-}
-
-/// The mappings in force: none until the upgrade is finished.
+/// The mappings in force.
 fn read_mappings(cell: &Cell) -> PhysnetMappings {
     let mut mappings = PhysnetMappings::default();
-    if is_upgraded(cell) {
-        for (key, entry) in cell.store.durable().range(&KeyRange::prefix(VALUES_TABLE.as_bytes()), usize::MAX).entries {
-            mappings.apply(&key, Some(&entry));
-        }
+    for (key, entry) in cell.store.durable().range(&KeyRange::prefix(VALUES_TABLE.as_bytes()), usize::MAX).entries {
+        mappings.apply(&key, Some(&entry));
     }
     mappings
 }

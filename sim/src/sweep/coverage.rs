@@ -3,11 +3,14 @@
 use super::{ScriptResult, script};
 use crate::store::WorkflowId;
 
+/// No request starts these. They only complete operations from before the conversion of a cell.
+const RETIRED: [(&str, u32); 2] = [("volume.backup", 1), ("volume.restore", 1)];
+
 /// Workflows that never ran under faults, and steps whose undo never ran. Versions with the same steps count as one.
 pub fn gaps(lines: &[ScriptResult]) -> Vec<String> {
     let mut gaps = Vec::new();
     let workflows = script::workflows();
-    for workflow in &workflows {
+    for workflow in workflows.iter().filter(|it| !RETIRED.contains(&(it.kind, it.version))) {
         let steps = workflow.step_names();
         let equal = workflows.iter().filter(|other| other.kind == workflow.kind && other.step_names() == steps);
         let ids: Vec<WorkflowId> = equal.map(|other| (other.kind.to_owned(), other.version)).collect();
@@ -53,11 +56,9 @@ mod tests {
     }
 
     #[test]
-    fn versions_with_other_steps_need_their_own_script() {
-        for (script, swept) in [(Script::BackUpDuringUpgrade, [true, false]), (Script::BackUp, [false, true])] {
-            let versions = ["version 1 of volume.backup", "version 2 of volume.backup"];
-            assert_eq!(versions.map(|version| is_swept(script, version)), swept, "{}", script.name());
-        }
+    fn workflow_needs_a_script_that_runs_it() {
+        let swept = [Script::BackUp, Script::Plug].map(|script| is_swept(script, "version 2 of volume.backup"));
+        assert_eq!(swept, [true, false]);
     }
 
     #[test]

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use config::{ChangeRequest, Scope, Slot};
 use migration::NewMigration;
-use networks::{NetError, Network, NetworkId, PortRequest, Provider};
+use networks::{Network, NetworkId, Provider};
 use servers::migration::MigrationType;
 use sim::cell::{Cell, Daemon, Shape, Size, member_of};
 use store::{Record, Txn};
@@ -44,16 +44,6 @@ async fn run(cell: Arc<Cell>, seed: u32) {
     cell.outside.sleep(SETTLES_WITHIN).await;
     map(&cell, &nodes[0], "br-0").await;
     add_segment(&cell, network).await;
-    assert_eq!(list_bridges(&cell, network).await, ["", "", ""], "an agent of the previous release may run");
-    let requests = [PortRequest::Network { network, fixed_ip: None }];
-    let checked = decide(&cell, PROJECT, move |plan| {
-        Ok(networks::check_requests(plan.reader(), plan.requester(), &requests, &[]))
-    });
-    assert!(checked.await.is_ok(), "the previous release accepts it too");
-
-    let blocked = finish_upgrade(&cell, Vec::new()).await.expect_err("a server would lose its network").to_string();
-    assert!(blocked.contains(&format!("{} has ports on the provider network", nodes[1])), "{blocked}");
-    finish_upgrade(&cell, vec![nodes[1].clone()]).await.expect("the operator accepts that");
     interrupt(&cell, seed, 0).await;
     assert_eq!(list_bridges(&cell, network).await, ["br-0", "", ""]);
 
@@ -107,15 +97,6 @@ async fn set_physnets(cell: &Cell, node: &str, value: String) {
         config::change(control.ring.world(), control.servers.view(), "operator", &set).await.map(drop)
     })
     .await;
-}
-
-async fn finish_upgrade(cell: &Cell, ignore: Vec<String>) -> Result<(), upgrade::FinishError> {
-    ask(cell, move |control| async move {
-        Ok::<_, NetError>(
-            upgrade::finish(control.ring.world(), control.servers.view(), &control.directory, &ignore).await,
-        )
-    })
-    .await
 }
 
 /// It doubles with each seed, so that a change meets each commit, command and push.

@@ -34,7 +34,7 @@ impl From<HostError> for Status {
         match error {
             HostError::NotFound(_) => Status::not_found(error.to_string()),
             HostError::NotOwn(_) => Status::permission_denied(error.to_string()),
-            HostError::NeedsUpgrade | HostError::Removed(_) | HostError::TooLarge(_) | HostError::NameUsed { .. } => {
+            HostError::Removed(_) | HostError::TooLarge(_) | HostError::NameUsed { .. } => {
                 Status::failed_precondition(error.to_string())
             }
             HostError::Vault(_)
@@ -91,12 +91,7 @@ impl HostService for Service {
         &self,
         _: Request<wire::ListHostsRequest>,
     ) -> Result<Response<wire::ListHostsResponse>, Status> {
-        let hosts = match self.registry.list().await {
-            Err(HostError::NeedsUpgrade) => {
-                return Ok(Response::new(wire::ListHostsResponse { hosts: Vec::new(), needs_upgrade: true }));
-            }
-            listed => listed?,
-        };
+        let hosts = self.registry.list().await?;
         let hosts = hosts.into_iter().map(|host| self.describe(host)).collect();
         Ok(Response::new(wire::ListHostsResponse { hosts, needs_upgrade: false }))
     }

@@ -15,5 +15,5 @@ mod service;
 mod tests;
 mod wireguard;
 
-pub use error::{RotationError, require_format};
+pub use error::RotationError;
 pub use service::{Context, service};

@@ -83,7 +83,7 @@ impl OperatorService for Operator {
         &self,
         request: Request<wire::RotateTokenKeysRequest>,
     ) -> Result<Response<wire::RotateTokenKeysResponse>, Status> {
-        let keys = TokenKeys::new(&self.0.own, &self.0.view, &self.0.ring, &self.0.peers, &self.0.settings);
+        let keys = TokenKeys::new(&self.0.own, &self.0.view, &self.0.ring, &self.0.peers);
         let rotated = keys.rotate(request.into_inner().void_tokens).await?;
         tracing::info!(retained = rotated.retained, removed = rotated.removed, "token keys were rotated");
         let count = |number: usize| u32::try_from(number).unwrap_or(u32::MAX);

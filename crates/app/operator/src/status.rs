@@ -122,7 +122,6 @@ pub(crate) async fn of(context: &Context) -> wire::GetStatusResponse {
         ProblemKind::AutoRestartOff,
         ProblemKind::BinFull,
         ProblemKind::BinPinned,
-        ProblemKind::ProviderNetworkPending,
     ];
     let listed = problems.iter().filter(|problem| !unlisted.contains(&problem.kind));
     wire::GetStatusResponse {
@@ -202,7 +201,6 @@ async fn collect(context: &Context, detail: Detail) -> Findings {
     let nodes: Vec<placement::Node> =
         context.view.peek(|reader| reader.all().flatten().map(|(node, _)| node).collect());
     problems.extend(context.view.peek(|reader| settings::all(reader, &context.settings, &nodes)));
-    problems.extend(context.view.peek(provider_networks::find_pending));
     problems.extend(tenants::all(context, &nodes, &problems));
     problems.sort_by(|one, other| rank(one).cmp(&rank(other)));
 

@@ -6,14 +6,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use config::Settings;
 use identity::keys::RotationResult;
 use identity::record::TokenKey;
 use pki::{Identity, Role};
 use proto::identity::v1 as wire;
 use proto::identity::v1::token_keys_service_client::TokenKeysServiceClient;
 use proto::identity::v1::token_keys_service_server::{TokenKeysService, TokenKeysServiceServer};
-use proto::release::Format;
 use rpc::{Channel, Peers, Target};
 use store::{Reader, View};
 use telemetry::{Cx, Ring};
@@ -31,21 +29,12 @@ pub struct TokenKeys {
     view: Arc<View>,
     ring: Arc<Ring>,
     peers: Arc<dyn Peers>,
-    settings: Arc<Settings>,
 }
 
 impl TokenKeys {
     /// For the process `own`.
-    pub fn new(
-        own: &Identity,
-        view: &Arc<View>,
-        ring: &Arc<Ring>,
-        peers: &Arc<dyn Peers>,
-        settings: &Arc<Settings>,
-    ) -> TokenKeys {
-        let (view, ring, peers, settings) =
-            (Arc::clone(view), Arc::clone(ring), Arc::clone(peers), Arc::clone(settings));
-        TokenKeys { role: own.role, view, ring, peers, settings }
+    pub fn new(own: &Identity, view: &Arc<View>, ring: &Arc<Ring>, peers: &Arc<dyn Peers>) -> TokenKeys {
+        TokenKeys { role: own.role, view: Arc::clone(view), ring: Arc::clone(ring), peers: Arc::clone(peers) }
     }
 
     /// Retires every key. With `revoke_tokens` it removes them, which invalidates every token.
@@ -79,7 +68,7 @@ impl TokenKeys {
 
     /// A client of an API process, if this process may not write the keys itself.
     fn api(&self) -> Option<TokenKeysServiceClient<Channel>> {
-        (self.role == Role::Coordinator && self.settings.format() >= Format::V3).then(|| {
+        (self.role == Role::Coordinator).then(|| {
             let cx = Cx::root(&self.ring, None, self.ring.world().now() + CALL_WAIT_MAX);
             TokenKeysServiceClient::new(self.peers.channel(&Target::any(Role::Api), &cx))
         })

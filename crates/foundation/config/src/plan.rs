@@ -4,7 +4,6 @@
 //! Every transaction rewrites the head, which must be unchanged since it was read. So all changes are serialized, and
 //! one with an unknown outcome can be retried.
 
-use proto::release::Format;
 use store::{DecodeError, Key, Reader, Record, Revision, Txn};
 use world::Wall;
 
@@ -73,12 +72,6 @@ pub enum Refusal {
         text: String,
         /// The value that it accepts.
         allowed: String,
-    },
-    /// The previous release would misinterpret the results of this key.
-    #[error("{key} cannot be set while the previous release may still run: run `mainstay upgrade finish` first")]
-    UpgradeUnfinished {
-        /// The key.
-        key: &'static str,
     },
     /// Too many values are set.
     #[error(
@@ -196,23 +189,6 @@ fn target(
 ) -> Result<Result<Values, Refusal>, DecodeError> {
     let mut values = document.values.clone();
     match request {
-        ChangeRequest::Set(slot, _) if slot.key == keys::NFS_POOLS.spec().name && document.format < Format::V3 => {
-            return Ok(Err(Refusal::UpgradeUnfinished { key: keys::NFS_POOLS.spec().name }));
-        }
-        // The previous release would neither take the address over nor name it in its catalog.
-        ChangeRequest::Set(slot, _) if slot.key == keys::API_VIRTUAL_IP.spec().name && document.format < Format::V4 => {
-            return Ok(Err(Refusal::UpgradeUnfinished { key: keys::API_VIRTUAL_IP.spec().name }));
-        }
-        // Agents of the previous release would take the pool's id for its name.
-        ChangeRequest::Set(slot, _)
-            if slot.key == keys::OPENSTACK_POOLS.spec().name && document.format < Format::V4 =>
-        {
-            return Ok(Err(Refusal::UpgradeUnfinished { key: keys::OPENSTACK_POOLS.spec().name }));
-        }
-        // The catalog would depend on the release of the process that answers.
-        ChangeRequest::Set(slot, _) if slot.key == keys::REGION_NAME.spec().name && document.format < Format::V4 => {
-            return Ok(Err(Refusal::UpgradeUnfinished { key: keys::REGION_NAME.spec().name }));
-        }
         ChangeRequest::Set(slot, text) => match check(slot, text) {
             Ok(configured) => drop(values.insert(slot.clone(), configured)),
             Err(refusal) => return Ok(Err(refusal)),

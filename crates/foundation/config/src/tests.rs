@@ -27,6 +27,11 @@ async fn over(store: impl FnOnce(&World) -> Arc<dyn Store>) -> Cell {
     Cell { world, view }
 }
 
+/// The document of a store without records.
+fn empty_document() -> Document {
+    Document { format: proto::release::Format::PREVIOUS, ..Document::default() }
+}
+
 async fn cell() -> Cell {
     over(|world| Arc::new(store::memory::open(world))).await
 }
@@ -118,7 +123,7 @@ fn refusal_lists_allowed_values_and_changes_nothing() {
         }
         refused(cell.unset("colour", "cell").await, &["no key"]);
         refused(cell.back(7).await, &["revision 7 does not exist yet", "the store is at 0"]);
-        assert_eq!((cell.document(), cell.history()), (Document::default(), Vec::new()));
+        assert_eq!((cell.document(), cell.history()), (empty_document(), Vec::new()));
     });
 }
 
@@ -237,7 +242,7 @@ fn source_returns_only_the_newest_document() {
     world_sim::run(async {
         let cell = cell().await;
         let mut source = Source::new(&cell.view);
-        assert_eq!(source.next().await, Document::default());
+        assert_eq!(source.next().await, empty_document());
         cell.write_other_key("a").await;
         assert_eq!(source.next().now_or_never(), None);
         cell.set("log.level", "cell", "debug").await.unwrap();

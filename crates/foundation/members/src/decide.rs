@@ -105,7 +105,7 @@ pub(crate) fn join(reader: &Reader<'_>, join: &Join, present: bool, time: TimeBo
         Some(_) | None => {}
     }
     let Join { role, name, key, .. } = join.clone();
-    let certificate = renewal::is_recorded(reader, role).then_some(join.certificate);
+    let certificate = renewal::is_recorded(role).then_some(join.certificate);
     let member =
         Member { role, name: name.clone(), key, joined: time.wall(), token: token.hash, certificate, request: None };
     txn.replace(token.key(), revision, JoinToken { used: Some(Use { name, key }), ..token }.encode());

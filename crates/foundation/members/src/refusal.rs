@@ -28,9 +28,7 @@ pub enum Refusal {
     #[error("{0} needs an operator's approval to return: run `mainstay node approve --all` on a control host")]
     NotApproved(String),
     /// The cell's format cannot store an approval.
-    #[error(
-        "{0} needs an operator's approval to return, which requires `mainstay upgrade finish`; until then, run mainstay join here with a new token"
-    )]
+    #[error("{0} is a control host, which cannot return by an approval: run mainstay join here with a new token")]
     ApprovalUnsupported(String),
     /// There is no request to approve.
     #[error("{0} does not wait for an approval; start it first. `mainstay status` lists the nodes that wait")]

@@ -8,7 +8,6 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use pki::{KeyHash, Role};
-use proto::release::Format;
 use store::{DecodeError, Reader, Record, Revision, Txn};
 use world::TimeBounds;
 
@@ -50,8 +49,8 @@ pub enum Selection {
 }
 
 /// Whether the certificates of members with `role` are recorded. Control hosts issue their own.
-pub(crate) fn is_recorded(reader: &Reader<'_>, role: Role) -> bool {
-    role != Role::Control && store_format::mark::has_format(reader, Format::V4)
+pub(crate) fn is_recorded(role: Role) -> bool {
+    role != Role::Control
 }
 
 /// The member of `renewal`, if it has that key.
@@ -75,7 +74,7 @@ pub(crate) fn grant(reader: &Reader<'_>, renewal: &Renewal) -> DecisionResult<()
             old.authority == new.authority && change < EXPIRY_PRECISION
         });
         let mut txn = Txn::new();
-        if is_recorded(reader, member.role) && (!is_known || member.request.is_some()) {
+        if is_recorded(member.role) && (!is_known || member.request.is_some()) {
             let renewed = Member { certificate: Some(new), request: None, ..member };
             txn.replace(renewed.key(), revision, renewed.encode());
         }
@@ -99,7 +98,7 @@ pub(crate) fn rejoin(reader: &Reader<'_>, rejoin: &Rejoin, time: TimeBounds) -> 
     if !was_absent || has_valid_grant || stored.is_some_and(|stored| stored.is_approved(time)) {
         return Ok(grant(reader, renewal)?.map(|granted| Decision { txn: granted.txn, outcome: true }));
     }
-    if !is_recorded(reader, member.role) {
+    if !is_recorded(member.role) {
         return Ok(Err(Refusal::ApprovalUnsupported(renewal.member.clone())));
     }
     let mut txn = Txn::new();

@@ -1,8 +1,8 @@
 //! The version of this release, and the format levels that it supports.
 //!
 //! A [`Format`] versions all data that is sent between processes or persisted: records, journals, agent logs, backups
-//! and RPC. A cell has one level. A release runs a cell of its own or any older level, and writes that level until
-//! the operator finishes the upgrade.
+//! and RPC. A cell has one level. A release runs a cell of its own or the previous level, and writes that level until
+//! the operator finishes the upgrade. Older levels only label old data, which the binary converts once.
 //!
 //! The commit of a build is known only to the binary, so that a commit does not rebuild every crate.
 

@@ -61,25 +61,18 @@ impl Guard {
     async fn commit_guarded(&self, txn: &Txn) -> Result<Revision, CommitError> {
         let mut cached = self.cached.lock().clone();
         for _ in 0..ATTEMPTS_MAX {
-            let (precondition, format) = match cached.take().filter(|(_, format)| self.check(txn, *format).is_ok()) {
-                Some(cached) => cached,
+            let precondition = match cached.take().filter(|(_, format)| self.check(txn, *format).is_ok()) {
+                Some((precondition, _)) => precondition,
                 None => {
                     let (precondition, format) = self.refresh().await?;
                     self.check(txn, format).map_err(CommitError::Invalid)?;
-                    (precondition, format)
+                    precondition
                 }
             };
             let mut guarded = txn.clone_for_commit();
             guarded.require(precondition);
             match self.store.commit(guarded).await {
                 Err(CommitError::Conflict { index, .. }) if index == txn.preconditions.len() => {}
-                // A store server of release 0.1.0 counts the added precondition against the limits. While it runs, the level
-                // cannot be raised.
-                Err(CommitError::Invalid(TxnError::TooManyOperations { .. } | TxnError::TooLarge { .. }))
-                    if format == Format::V2 && txn.check().is_ok() =>
-                {
-                    return self.store.commit_borrowed(txn).await;
-                }
                 outcome => return outcome,
             }
         }

@@ -1,7 +1,7 @@
 //! The state that a store records about itself: whether it is a cell, and the cell's format level.
 //!
 //! It is one record, `cell/mark`, written by the first start of a cell, by copies and restores, and by the end of an upgrade. A
-//! store without it is empty, or a cell of format 2. Call [`check`] before anything else when opening a store to run
+//! store without it is empty, or has not been converted. Call [`check`] before anything else when opening a store to run
 //! a cell on it.
 //!
 //! From format 3 on, the record has version 2. Older releases cannot decode that, so they refuse to start, and exit if they are
@@ -162,16 +162,16 @@ pub async fn precondition(store: &dyn Store, supported: Format) -> Result<(Preco
     Ok((unchanged, format))
 }
 
-/// The format level of the cell, and the revision since which it applies ([`Revision::ZERO`] for format 2).
+/// The format level of the cell, and the revision since which it applies.
 pub fn level(reader: &Reader<'_>) -> (Format, Revision) {
     match reader.shared::<Mark>(Mark::ID) {
-        Ok(Some((mark, revision))) if mark.format >= Format::V3 => (mark.format, revision),
+        Ok(Some((mark, revision))) => (mark.format, revision),
         // A process exits if it cannot read the mark: see `wait_until_unusable`.
-        Ok(_) | Err(_) => (Format::V2, Revision::ZERO),
+        Ok(None) | Err(_) => (Format::PREVIOUS, Revision::ZERO),
     }
 }
 
-/// Whether the cell has reached `format`. A feature passes the level that introduced it, such as [`Format::V3`].
+/// Whether the cell has reached `format`. A feature passes the level that introduced it, such as [`Format::V5`].
 pub fn has_format(reader: &Reader<'_>, format: Format) -> bool {
     level(reader).0 >= format
 }
@@ -204,7 +204,7 @@ pub async fn wait_until_unusable(view: &CompleteView) -> NotACell {
 
 /// The level of the cell, if a process that supports formats up to `supported` may use the store.
 fn check_mark(mark: Option<&(Mark, Revision)>, supported: Format) -> Result<Format, NotACell> {
-    let Some((mark, _)) = mark else { return Ok(Format::V2) };
+    let Some((mark, _)) = mark else { return Ok(Format::PREVIOUS) };
     match mark.state {
         State::Complete if mark.format > supported => Err(NotACell::TooNew { format: mark.format, supported }),
         State::Complete => Ok(mark.format),

@@ -6,7 +6,6 @@ use std::sync::Arc;
 
 use futures_util::stream::{self, Stream};
 use pki::Role;
-use proto::release::Format;
 use proto::store::v1 as wire;
 use proto::store::v1::store_service_server::{StoreService, StoreServiceServer};
 use store::port::Snapshot;
@@ -99,17 +98,12 @@ impl StoreService for Service {
     }
 
     async fn commit(&self, request: Request<wire::CommitRequest>) -> Result<Response<wire::CommitResponse>, Status> {
-        let (peer, peer_format) = (rpc::peer_of(&request)?, rpc::format_of(&request));
+        let peer = rpc::peer_of(&request)?;
         let request = request.into_inner();
         let sequence = convert::sequence_from_wire(request.position.as_ref());
-        let mut txn = convert::txn_from_wire(request).map_err(invalid_request)?;
+        let txn = convert::txn_from_wire(request).map_err(invalid_request)?;
         if let Some(key) = txn.ops.iter().map(Op::key).find(|key| !(self.may_write)(peer.role, key)) {
             return Err(Status::permission_denied(format!("{peer} may not write {key}")));
-        }
-        if peer_format < Format::V3 {
-            // Release 0.1.0 does not make the format level a precondition of its commits.
-            let guard = store_format::mark::precondition(&*self.store, peer_format).await;
-            txn.require(guard.map_err(rpc::Error::not_now)?.0);
         }
         Ok(Response::new(match self.gate.admit(sequence) {
             Ok(()) => convert::outcome_to_wire(self.store.commit(txn).await),

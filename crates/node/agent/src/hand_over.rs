@@ -26,8 +26,7 @@ impl Node {
     /// Sends the tracked connections of a guest that is paused after a live transfer. Best effort: after a failure, the
     /// guest migrates without them.
     pub(crate) async fn send_connections(&self, spec: &GuestSpec, to: &OutgoingMigration) {
-        // Signatures are required from format 3 on, which is also the format of this call.
-        if to.power == Power::Off || spec.nics.is_empty() || !self.journal.requires_signatures() {
+        if to.power == Power::Off || spec.nics.is_empty() {
             return;
         }
         let guest = spec.id;

@@ -131,22 +131,6 @@ impl QemuDriver {
         Ok(QemuDriver { guests: Arc::new(guests) })
     }
 
-    /// Gives guests the node's [`MITIGATION_FLAGS`] if `condition` holds when they boot, and lets volumes share layers. It must not
-    /// hold while the previous release may still run or receive them.
-    pub fn enable_format_3_when(&self, condition: impl Fn() -> bool + Send + Sync + 'static) {
-        let condition = Arc::new(condition);
-        let for_layers = Arc::clone(&condition);
-        self.guests.storage.layers.enable_when(move || for_layers());
-        self.guests.cpu_flags.enable_when(move || condition());
-        self.guests.offer_best_cpu_model();
-    }
-
-    /// Gives guests further PCI slots if `condition` holds when they boot. It must not hold while the previous release may
-    /// still run or receive them.
-    pub fn enable_format_4_when(&self, condition: impl Fn() -> bool + Send + Sync + 'static) {
-        let _first_wins = self.guests.format_4_condition.set(Box::new(condition));
-    }
-
     /// Sets the command of the process that releases a quiesced guest if this one dies. Without it, only the next agent does.
     pub fn set_quiesce_watchdog(&self, command: WatchdogCommand) {
         self.guests.quiesces.watchdog.get_or_init(|| command);

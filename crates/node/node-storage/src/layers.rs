@@ -31,7 +31,7 @@ use std::fs::{File, Permissions};
 use std::io::ErrorKind;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::{Arc, Weak};
 
 use driver::{DriverError, VolumeId};
 use qemu::backing::Backing;
@@ -60,7 +60,6 @@ pub struct Layers {
     world: World,
     dir: PathBuf,
     img: QemuImg,
-    is_enabled: OnceLock<Box<dyn Fn() -> bool + Send + Sync>>,
     /// Held while a record is changed, or is read to open its layers.
     records: parking_lot::Mutex<()>,
     /// Each is held while a volume's top is replaced, or its directory has files that are not recorded yet.
@@ -72,18 +71,8 @@ pub struct Layers {
 impl Layers {
     /// The volumes in `dir`.
     pub fn new(world: &World, dir: PathBuf, tools: &Tools) -> Layers {
-        let (is_enabled, records, volumes, pins, lease) = <_>::default();
-        Layers { world: world.clone(), dir, img: QemuImg::of(tools), is_enabled, records, volumes, pins, lease }
-    }
-
-    /// Lets volumes share layers once `condition` holds. It must not hold while the previous release may still run.
-    pub fn enable_when(&self, condition: impl Fn() -> bool + Send + Sync + 'static) {
-        let _first_wins = self.is_enabled.set(Box::new(condition));
-    }
-
-    /// Whether the cell is at format 3.
-    pub fn is_enabled(&self) -> bool {
-        self.is_enabled.get().is_some_and(|is_enabled| is_enabled())
+        let (records, volumes, pins, lease) = <_>::default();
+        Layers { world: world.clone(), dir, img: QemuImg::of(tools), records, volumes, pins, lease }
     }
 
     /// Whether the volume has data here.

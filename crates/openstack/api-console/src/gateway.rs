@@ -51,23 +51,13 @@ async fn authenticate(console: &Console, headers: &HeaderMap) -> Result<Visitor,
 }
 
 /// `GET /operator/v1/availability`. It needs no token: `mainstay login` asks before it opens a browser.
-async fn check_availability(State(console): State<Arc<Console>>) -> Result<StatusCode, ConsoleError> {
-    if console.setup.awaits_upgrade().await {
-        return Err(ConsoleError::forbidden(
-            "Remote commands need the new data format. Run `mainstay upgrade finish` on a control host first.",
-        ));
-    }
-    Ok(StatusCode::NO_CONTENT)
+async fn check_availability() -> StatusCode {
+    StatusCode::NO_CONTENT
 }
 
 /// `GET /operator/v1/session`
 async fn show_session(State(console): State<Arc<Console>>, headers: HeaderMap) -> Result<Response, ConsoleError> {
-    let visitor = authenticate(&console, &headers).await;
-    // Only after a refusal, because this reads the store.
-    if visitor.is_err() {
-        check_availability(State(Arc::clone(&console))).await?;
-    }
-    let visitor = visitor?;
+    let visitor = authenticate(&console, &headers).await?;
     let session = json!({
         "cell": console.cell,
         "user": visitor.caller.user_name,

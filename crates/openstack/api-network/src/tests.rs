@@ -207,7 +207,7 @@ async fn errors_match_neutron() {
         (ME, "POST networks", json!({ "network": { "colour": "red" } }), "400 HTTPBadRequest"),
         (ME, "POST networks", json!({ "network": { "admin_state_up": "maybe" } }), "400 InvalidInput"),
         (ME, "POST networks", json!({ "network": { "name": "x".repeat(256) } }), "400 HTTPBadRequest"),
-        (ME, "POST networks", json!({ "network": { "mtu": 20 } }), "400 InvalidInput"),
+        (ME, "POST networks", json!({ "network": { "mtu": 9001 } }), "400 InvalidInput"),
         (ME, "POST networks", json!({ "network": { "shared": true } }), "403 PolicyNotAuthorized"),
         (ME, "POST networks", json!({ "network": { "project_id": "p2" } }), "400 HTTPBadRequest"),
         (ADMIN, "POST networks", json!({ "network": { "vlan_transparent": true } }), "501 HTTPNotImplemented"),

@@ -113,7 +113,7 @@ pub enum Script {
     ForceDetach,
     /// The volume of a running server is backed up.
     BackUp,
-    /// The same before `upgrade finish`, with the first version of the workflow.
+    /// The same before `upgrade finish`.
     BackUpDuringUpgrade,
     /// A detached volume is restored from its backup.
     Restore,

@@ -52,14 +52,13 @@ struct Node {
 }
 
 impl Node {
-    async fn open(ceph: &Ceph, dir: PathBuf, is_format_3: bool) -> Node {
+    async fn open(ceph: &Ceph, dir: PathBuf) -> Node {
         let (layout, tools) = (Layout::create(&dir).expect("a directory"), Tools::default());
         let world = world::os::OsHost::world(tokio::runtime::Handle::current(), &dir);
         let in_use = Box::new(|| Ok(<_>::default()));
         let mut storage =
             NodeStorage::open(&world, &layout, &tools, &Cgroups::detect(None), false, in_use).expect("it is empty");
         storage.ceph = node_storage::Ceph::find_with(&world, &tools, ceph.conf_anywhere().display().to_string()).await;
-        storage.layers.enable_when(move || is_format_3);
         Node { world, storage, images: Sevens::default() }
     }
 
@@ -127,11 +126,9 @@ fn io(ceph: &Ceph, volume: &Volume, commands: &[&str]) {
 async fn clones_share_data_and_leave_no_hidden_parent() {
     let (_lock, dir) = (ONE_CLUSTER.lock().await, tempfile::tempdir().expect("a directory"));
     let ceph = Ceph::start(&dir.path().join("ceph"), "127.0.0.1");
-    let before = Node::open(&ceph, dir.path().join("before"), false).await;
-    let node = Node::open(&ceph, dir.path().join("after"), true).await;
-    let volume = before.create_from_image().await;
-    let full_copy = before.snapshot(&volume).await;
-    assert!(!ceph.is_clone(&name(&volume)) && !ceph.is_clone(&name(&full_copy)), "format 2 has no clones");
+    let node = Node::open(&ceph, dir.path().join("node")).await;
+    let volume = node.create(node.blank()).await;
+    io(&ceph, &volume, &["write -P 7 0 1M"]);
 
     // The writer has the volume open, and does not flush its write. librbd caches writes only after a first flush.
     let mut writer =
@@ -160,7 +157,7 @@ async fn clones_share_data_and_leave_no_hidden_parent() {
     }
     let last = node.snapshot(&volume).await;
     assert!(!ceph.is_clone(&name(&volume)), "it is flattened before its next snapshot");
-    for source in [&volume, &first, &full_copy] {
+    for source in [&volume, &first] {
         node.remove(source).await;
     }
     node.clean_up().await;
@@ -183,7 +180,7 @@ async fn clones_share_data_and_leave_no_hidden_parent() {
 async fn pool_caches_an_image_once_until_it_is_unused() {
     let (_lock, dir) = (ONE_CLUSTER.lock().await, tempfile::tempdir().expect("a directory"));
     let ceph = Ceph::start(&dir.path().join("ceph"), "127.0.0.1");
-    let open = |node: &str| Node::open(&ceph, dir.path().join(node), true);
+    let open = |node: &str| Node::open(&ceph, dir.path().join(node));
     let (n1, n2, n3) = (open("n1").await, open("n2").await, open("n3").await);
 
     let encryption = Some(Encryption { bits: 256, encrypts_source: true });
@@ -214,7 +211,7 @@ async fn pool_caches_an_image_once_until_it_is_unused() {
 async fn captures_report_parents_discards_and_reverts() {
     let (_lock, dir) = (ONE_CLUSTER.lock().await, tempfile::tempdir().expect("a directory"));
     let ceph = Ceph::start(&dir.path().join("ceph"), "127.0.0.1");
-    let node = Node::open(&ceph, dir.path().join("node"), true).await;
+    let node = Node::open(&ceph, dir.path().join("node")).await;
     let volume = node.create_from_image().await;
     let backend = node.storage.backend(&volume);
     let found = |extents: &driver::Extents| [0, 8, 16, 24, 1536].map(|mib| extents.contains(mib * MIB));

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use anyhow::{Context, bail, ensure};
+use anyhow::{Context, bail};
 use audit_archive::moment::{self, RangeEnd};
-use audit_archive::{ActionFilter, NO_HISTORY, json};
+use audit_archive::{ActionFilter, json};
 use audit_log::{ActorType, Entry, Outcome};
 use prost::Message;
 use proto::audit::v1 as wire;
@@ -112,8 +112,6 @@ async fn query(
                     continue;
                 }
             };
-            // A coordinator of the previous release answers with the audit log.
-            ensure!(!is_history || entry.started_us > 0, NO_HISTORY);
             if !filter.accepts(&entry) {
                 continue;
             }

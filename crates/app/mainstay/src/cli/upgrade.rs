@@ -1,6 +1,6 @@
 //! `mainstay upgrade status` and `finish`.
 //!
-//! `finish` has three steps, and can be repeated after a crash in any of them: it fences the previous release in etcd, lets a
+//! `finish` has three steps, and can be repeated after a crash in any of them: it updates the rights in etcd, lets a
 //! coordinator raise the format level, and waits until all connected processes enforce it.
 
 use std::time::Duration;
@@ -18,7 +18,7 @@ use super::args::{Output, Upgrade, UpgradeCommand};
 use super::client::{self, Cell, Connection, Process};
 use super::{host_only, stdout, table};
 use crate::home::Home;
-use crate::process::etcd_users::{self, Fencing};
+use crate::process::etcd_users;
 
 const ANSWER_WAIT_MAX: Duration = Duration::from_secs(15);
 /// How long `finish` waits for all connected processes to enforce the new level.
@@ -97,25 +97,11 @@ async fn finish(
         bail!("the upgrade cannot be finished:\n  {}\nnext step: {}", status.blockers.join("\n  "), status.next_step);
     }
     let repeat = "the upgrade may not be finished: run this command again";
-    let is_format_2 = Format::new(status.format) == Format::V2;
-    // At any level, because it also sets the rights for this release's tables.
-    let fencing = etcd_users::fence_format_2(world, home).await.context(repeat)?;
-    if is_format_2 && fencing == Fencing::NotEnforced {
-        eprintln!(
-            "mainstay: warning: etcd does not check its users' rights, so it would accept commits of a paused process of \
-             release 0.1.0. Make sure that there is none, and enable the checks with `mainstay quorum users`"
-        );
-    }
+    etcd_users::update_rights(world, home).await.context(repeat)?;
     let finished = coordinator.client().finish(wire::FinishRequest { ignore: ignore.to_vec() }).await;
     match finished.map_err(rpc::Error::from) {
         Ok(_) => confirmed(world, coordinator).await,
-        Err(error) if error.verdict == Verdict::No => {
-            // A process was rolled back meanwhile, and needs its rights. In a newer cell, those users stay fenced.
-            if is_format_2 {
-                etcd_users::restore_format_2(world, home).await.context(error.reason.clone())?;
-            }
-            bail!("{}", error.reason)
-        }
+        Err(error) if error.verdict == Verdict::No => bail!("{}", error.reason),
         Err(error) => Err(anyhow!("{}", error.reason).context(repeat)),
     }
 }

@@ -171,8 +171,7 @@ pub async fn start(world: &World, plan: &Plan) -> anyhow::Result<RunningAgents> 
                 // This path names the running program even after an upgrade has replaced its file.
                 let (program, args) = ("/proc/self/exe".into(), vec!["quiesce-watchdog".to_owned()]);
                 driver.set_quiesce_watchdog(driver_qemu::WatchdogCommand { program, args });
-                format::follow_in_driver(&process.settings, &process.journal, &driver);
-                super::migration_settings::follow(&process.settings, &process.journal, &driver);
+                super::migration_settings::follow(&process.settings, &driver);
                 super::qemu_problems::report(&process.health, &driver);
                 super::pool_settings::follow(world, &process.settings, &driver);
                 driver.driver()

@@ -233,7 +233,7 @@ pub async fn start(world: &World, plan: Plan) -> anyhow::Result<RunningControl> 
             "hosts can only join at a process with the role api, coordinator, scheduler or store: leave out --join-listen here"
         );
     }
-    let unlock = super::keys::process_service(world, &base.plan.home, &base.settings, None);
+    let unlock = super::keys::process_service(world, &base.plan.home, None);
     base.server.started(base.routes.clone().add_service(unlock).prepare());
     base.announce(None)?;
     Ok(RunningControl { base, api: None, view: None, audit: None, engine: None, stop: Arc::default(), api_ended: None })
@@ -311,7 +311,7 @@ async fn start_with_store(base: Base) -> anyhow::Result<RunningControl> {
     let mut routes = key_services::add_services(&process, keyring, process.base.routes.clone());
     routes = routes.add_service(store_remote::views::service(view));
     if engine.is_some() {
-        let rights = super::write_rights::for_embedded_store(&process.base.settings);
+        let rights = super::write_rights::for_embedded_store();
         let file = plan.home.path(storage::FILE);
         let disk = Box::new(move || super::space::disk_space(&file));
         routes = routes.add_service(store_remote::restricted_service(world, Arc::clone(&store), rights, disk));
@@ -324,7 +324,7 @@ async fn start_with_store(base: Base) -> anyhow::Result<RunningControl> {
     if plan.has(Role::Coordinator) {
         routes = add_node_services(&process, &sessions, routes);
     }
-    let token_keys = TokenKeys::new(&membership.own, view, ring, &membership.peers, &process.base.settings);
+    let token_keys = TokenKeys::new(&membership.own, view, ring, &membership.peers);
     if let Some(public) = &public {
         routes = routes.add_service(operator::token_keys::service(token_keys.clone()));
         routes = routes.add_service(servers::blobs::service(&public.images, view));

@@ -82,7 +82,7 @@ pub async fn open_following(
     }
     let generation = generation.context("the store on etcd cannot be read")?;
     let store = opened(world, store_etcd::Settings { generation: number(generation), ..settings })?;
-    if write_rights::ranges(role, Format::CURRENT) == [KeyRange::all()] {
+    if write_rights::ranges(role) == [KeyRange::all()] {
         store.allow_nesting();
     }
     if follows {

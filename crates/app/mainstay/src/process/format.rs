@@ -7,7 +7,6 @@ use std::sync::Arc;
 
 use agent::Journal;
 use config::Settings;
-use driver_qemu::QemuDriver;
 use names::FormatRange;
 use proto::release::Format;
 use rpc::Server;
@@ -34,17 +33,6 @@ pub fn record_in_log(world: &World, settings: &Arc<Settings>, journal: &Arc<Jour
     settings.follow(world, move |settings| journal.raise_format(settings.format()));
 }
 
-/// For a node with real guests: their hardware depends on the level. The log has the level before the configuration arrives.
-pub fn follow_in_driver(settings: &Arc<Settings>, journal: &Journal, driver: &QemuDriver) {
-    let has_format = |format: Format| {
-        let settings = Arc::clone(settings);
-        let logged = journal.format();
-        move || settings.format().max(*logged.borrow()) >= format
-    };
-    driver.enable_format_3_when(has_format(Format::V3));
-    driver.enable_format_4_when(has_format(Format::V4));
-}
-
 /// For each node of an agent process: enforces the level that the log has.
 pub fn follow_log(world: &World, journal: &Journal, server: &Server, membership: &Membership) {
     let (mut durable, server, membership) = (journal.format(), server.clone(), membership.clone());
@@ -58,6 +46,8 @@ pub fn follow_log(world: &World, journal: &Journal, server: &Server, membership:
 }
 
 fn enforce(server: &Server, membership: &Membership, format: Format) {
+    // Also before the configuration has arrived, and with a log from before a conversion.
+    let format = format.max(Format::PREVIOUS);
     server.require_format(format);
     membership.session.report(|listing| listing.speaks = FormatRange::in_cell(format));
 }

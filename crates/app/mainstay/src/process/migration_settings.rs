@@ -2,16 +2,13 @@
 
 use std::sync::Arc;
 
-use agent::Journal;
 use config::{Networks, Settings, keys};
 use driver_qemu::{MigrationNetwork, MigrationSettings, QemuDriver};
-use proto::release::Format;
 
-/// The previous release ignores the choices of a destination, so a destination makes them only from format 3 on.
-pub fn follow(settings: &Arc<Settings>, journal: &Journal, driver: &QemuDriver) {
-    let (settings, logged) = (Arc::clone(settings), journal.format());
+/// Makes `driver` read the settings at each migration.
+pub fn follow(settings: &Arc<Settings>, driver: &QemuDriver) {
+    let settings = Arc::clone(settings);
     driver.follow_migration_settings(move || MigrationSettings {
-        can_negotiate: settings.format().max(*logged.borrow()) >= Format::new(3),
         auto_converge: settings.get(&keys::MIGRATION_AUTO_CONVERGE),
         bandwidth_mib: settings.get(&keys::MIGRATION_BANDWIDTH),
         channels: u16::try_from(settings.get(&keys::MIGRATION_CHANNELS)).unwrap_or(1),

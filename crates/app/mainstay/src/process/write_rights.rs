@@ -3,46 +3,30 @@
 //! Each table declares its writers. So an API process cannot change journals or configuration, and a coordinator cannot
 //! change users, their roles or the keys that verify tokens.
 
-use std::sync::Arc;
-
-use config::Settings;
-use identity::record::{Epoch, TokenKey, TokenKeySet};
 use pki::Role;
-use proto::release::Format;
 use records::written_only_by;
 use store::{Key, KeyRange, Record, WrittenBy};
 use store_remote::WriteRule;
 
-/// Tables of API processes that coordinators write too at format 2: an API process of release 0.1.0
-/// cannot rotate token keys for them.
-const TOKEN_KEY_TABLES: [&str; 3] = [Epoch::TABLE, TokenKey::TABLE, TokenKeySet::TABLE];
-
-/// The key ranges that a process of `role` may change in a cell of this format level.
-pub fn ranges(role: Role, format: Format) -> Vec<KeyRange> {
+/// The key ranges that a process of `role` may change.
+pub fn ranges(role: Role) -> Vec<KeyRange> {
     match role {
         Role::Control => vec![KeyRange::all()],
         Role::Api => all_but(&written_only_by(WrittenBy::Cell)),
-        Role::Coordinator => {
-            let mut denied = written_only_by(WrittenBy::Api);
-            denied.retain(|table| format >= Format::V3 || !TOKEN_KEY_TABLES.contains(table));
-            all_but(&denied)
-        }
+        Role::Coordinator => all_but(&written_only_by(WrittenBy::Api)),
         Role::Scheduler | Role::Store | Role::Liveness | Role::Names | Role::Agent | Role::Operator => Vec::new(),
     }
 }
 
-/// The rule of the embedded store's service. It applies from format 3 on, since release 0.1.0 had none.
-pub fn for_embedded_store(settings: &Arc<Settings>) -> WriteRule {
-    let mut rights = Role::ALL.map(|role| (role, ranges(role, Format::CURRENT)));
+/// The rule of the embedded store's service.
+pub fn for_embedded_store() -> WriteRule {
+    let mut rights = Role::ALL.map(|role| (role, ranges(role)));
     for (_, ranges) in rights.iter_mut().filter(|(role, _)| *role == Role::Api) {
         // On this store an API process may serve `--join-listen`.
         let joining = [members::JoinToken::TABLE, members::Member::TABLE];
         ranges.extend(joining.map(|table| KeyRange::prefix(table.as_bytes())));
     }
-    let settings = Arc::clone(settings);
-    Box::new(move |caller, key| {
-        settings.format() < Format::V3 || rights.iter().any(|(role, ranges)| *role == caller && contains(ranges, key))
-    })
+    Box::new(move |caller, key| rights.iter().any(|(role, ranges)| *role == caller && contains(ranges, key)))
 }
 
 fn contains(ranges: &[KeyRange], key: &Key) -> bool {
@@ -67,15 +51,17 @@ fn all_but(prefixes: &[&str]) -> Vec<KeyRange> {
 
 #[cfg(test)]
 mod tests {
+    use identity::record::{Epoch, TokenKey, TokenKeySet};
+
     use super::*;
 
-    fn writes(role: Role, format: Format, key: &str) -> bool {
-        contains(&ranges(role, format), &Key::from(key))
+    fn writes(role: Role, key: &str) -> bool {
+        contains(&ranges(role), &Key::from(key))
     }
 
     #[test]
     fn rights_exclude_only_the_tables_of_other_roles() {
-        let writers = |key: &str| [Role::Api, Role::Coordinator].map(|role| writes(role, Format::CURRENT, key));
+        let writers = |key: &str| [Role::Api, Role::Coordinator].map(|role| writes(role, key));
         for (writer, expected) in [(WrittenBy::Api, [true, false]), (WrittenBy::Cell, [false, true])] {
             for table in written_only_by(writer) {
                 assert_eq!([writers(table), writers(&format!("{table}~"))], [expected; 2], "{table}");
@@ -87,11 +73,9 @@ mod tests {
     }
 
     #[test]
-    fn coordinators_lose_the_token_keys_with_the_upgrade() {
-        for table in TOKEN_KEY_TABLES {
-            let rights = [Format::V2, Format::CURRENT].map(|format| writes(Role::Coordinator, format, table));
-            assert_eq!(rights, [true, false], "{table}");
+    fn coordinators_cannot_write_token_keys() {
+        for table in [Epoch::TABLE, TokenKey::TABLE, TokenKeySet::TABLE] {
+            assert!(!writes(Role::Coordinator, table), "{table}");
         }
-        assert!(!writes(Role::Coordinator, Format::V2, "user/1"));
     }
 }

@@ -7,7 +7,6 @@ use futures_util::future::join_all;
 use names::Listing;
 use pki::Role;
 use proto::operator::v1 as wire;
-use proto::release::Format;
 use proto::store::v1::CompareViewResponse;
 use store_remote::views::{compare_local, compare_remote};
 use telemetry::Cx;
@@ -62,10 +61,7 @@ fn has_view(listing: &Listing) -> bool {
 }
 
 async fn compare_other(context: &Context, cx: &Cx, listing: Arc<Listing>) -> (String, ViewOutcome) {
-    let outcome = if Format::new(listing.speaks.most) < Format::V4 {
-        // Not a failure: an upgrade proceeds to the next host only after a clean audit.
-        ViewOutcome::Skipped(format!("it runs release {}", listing.release))
-    } else if let Some(target) = listing.target() {
+    let outcome = if let Some(target) = listing.target() {
         to_outcome(compare_remote(context.peers.channel(&target, cx)).await)
     } else {
         ViewOutcome::Failed("the process has announced no address".to_owned())
@@ -129,7 +125,7 @@ mod tests {
                 ("api/stale".to_owned(), to_outcome(compare_local(&view).await)),
                 ("api/reloaded".to_owned(), to_outcome(compare_local(&view).await)),
                 ("api/hung".to_owned(), to_outcome(Err(rpc::Error::unknown("timeout")))),
-                ("api/old".to_owned(), ViewOutcome::Skipped("it runs release 0.2.0".to_owned())),
+                ("api/old".to_owned(), ViewOutcome::Skipped("it has no session".to_owned())),
             ]);
             let mut response = wire::AuditResponse::default();
             report(outcomes, &mut response);

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use members::host::{Host, HostState, SETTINGS_BYTES_MAX, SavedSettings};
-use proto::release::Format;
 use secrets::{Subject, Vault, VaultError};
 use store::{DecideError, DecodeError, ReadError, Reader, Record, Txn, View};
 use world::World;
@@ -23,8 +22,6 @@ pub(crate) enum HostError {
     TooLarge(String),
     #[error("host {name} would have the same process name as host {other}: choose another name")]
     NameUsed { name: String, other: String },
-    #[error("the cell's format cannot store hosts: run `mainstay upgrade finish` first")]
-    NeedsUpgrade,
     #[error(transparent)]
     Vault(#[from] VaultError),
     #[error("saved settings are damaged: {0}")]
@@ -144,9 +141,6 @@ impl HostRegistry {
 }
 
 fn read_all(reader: &Reader<'_>) -> Result<Vec<Host>, HostError> {
-    if !store_format::mark::has_format(reader, Format::V4) {
-        return Err(HostError::NeedsUpgrade);
-    }
     reader.all::<Host>().map(|found| Ok(found?.0)).collect()
 }
 

@@ -44,14 +44,6 @@ async fn open() -> HostRegistry {
 }
 
 #[test]
-fn previous_format_stores_no_host() {
-    world_sim::run(async {
-        let refused = open_previous_format().await.put(&describe_node("n1"), None).await;
-        assert!(matches!(refused, Err(HostError::NeedsUpgrade)));
-    });
-}
-
-#[test]
 fn settings_outlive_a_removal() {
     world_sim::run(async {
         let registry = open().await;

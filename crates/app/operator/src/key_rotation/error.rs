@@ -1,6 +1,5 @@
 //! The failures of a rotation's steps.
 
-use proto::release::Format;
 use store::{DecideError, DecodeError, ReadError};
 
 /// A step did not take effect, or that is unknown.
@@ -31,15 +30,4 @@ impl From<RotationError> for tonic::Status {
             RotationError::Undecided(_) => rpc::Error::not_now(error),
         })
     }
-}
-
-/// Refuses a rotation while the previous release may still run in a cell of level `format`.
-pub fn require_format(format: Format) -> Result<(), RotationError> {
-    if format >= Format::V3 {
-        return Ok(());
-    }
-    Err(RotationError::Refused(
-        "this key cannot be rotated while the previous release may still run: run `mainstay upgrade finish` first"
-            .to_owned(),
-    ))
 }

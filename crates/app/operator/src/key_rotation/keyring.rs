@@ -22,7 +22,7 @@ use store::{DecodeError, Key, Reader, Record, Txn, View};
 use volumes::{BY_SECRETS_KEY, VolumeRecord};
 use world::World;
 
-use crate::key_rotation::error::{RotationError, require_format};
+use crate::key_rotation::error::RotationError;
 
 /// The indexes of all stored secrets by key id.
 const INDEXES: [&str; 10] = [
@@ -53,7 +53,6 @@ pub(crate) fn count_secrets(reader: &Reader<'_>, id: &str) -> usize {
 pub(crate) async fn activate(world: &World, view: &View, vault: &Vault, id: &str) -> Result<(), RotationError> {
     vault.require_key(id).map_err(|error| RotationError::Refused(error.0))?;
     let decided = view.decide(|reader, txn| {
-        require_format(store_format::mark::level(reader).0)?;
         let known = SecretsKeys::read(reader)?;
         if known.active.id == id {
             return Ok(());
@@ -212,7 +211,6 @@ fn reencrypt_record(
 /// Drops the old keys, and those in `held`, that no stored secret needs. Returns their ids.
 pub(crate) async fn drop_unused(view: &View, held: &[String]) -> Result<Vec<String>, RotationError> {
     let decided = view.decide(|reader, txn| {
-        require_format(store_format::mark::level(reader).0)?;
         if reader.has_unreadable() {
             let reason = "no key is dropped while the store has records that cannot be read: see `mainstay status`";
             return Err(RotationError::Refused(reason.to_owned()));

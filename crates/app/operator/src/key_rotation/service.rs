@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use audit_log::AuditLog;
-use coordinator::period::{self, RotateError};
+use coordinator::period;
 use names::Directory;
 use proto::keys::v1 as wire;
 use proto::keys::v1::keys_service_server::{KeysService, KeysServiceServer};
@@ -13,7 +13,7 @@ use store::{Key, View};
 use tonic::{Request, Response, Status};
 use world::World;
 
-use crate::key_rotation::error::{RotationError, require_format};
+use crate::key_rotation::error::RotationError;
 use crate::key_rotation::{keyring, list, wireguard};
 
 /// The parts of a process that the service uses.
@@ -41,7 +41,6 @@ struct Service(Context);
 
 impl Service {
     async fn record(&self, key: &str, holder: &str) -> Result<(), RotationError> {
-        require_format(self.0.view.read(|reader| store_format::mark::level(reader).0).await?)?;
         Ok(self.0.audit.record(vec![audit_log::resource(key, holder, "")]).await?)
     }
 }
@@ -99,10 +98,7 @@ impl KeysService for Service {
         &self,
         _: Request<wire::RotateSigningKeysRequest>,
     ) -> Result<Response<wire::RotateSigningKeysResponse>, Status> {
-        period::rotate(&self.0.world, &self.0.view).await.map_err(|error| match error {
-            RotateError::NeedsUpgrade => RotationError::Refused(error.to_string()),
-            RotateError::Store(error) => error.into(),
-        })?;
+        period::rotate(&self.0.world, &self.0.view).await.map_err(RotationError::from)?;
         Ok(Response::new(wire::RotateSigningKeysResponse {}))
     }
 

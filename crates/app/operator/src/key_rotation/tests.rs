@@ -247,11 +247,9 @@ fn damaged_secret_is_skipped_and_retains_its_key() {
 }
 
 #[test]
-fn activation_needs_the_key_and_the_new_format() {
+fn activation_needs_the_key() {
     world_sim::run(async {
         let cell = Cell::of_previous_format().await;
-        let error = cell.activate(&cell.distribute()).await.unwrap_err();
-        assert!(error.contains("mainstay upgrade finish"), "{error}");
         cell.fill(1, "secret").await;
         let stored = cell.view.read(|reader| reader.get::<UserCredential>("0")).await.unwrap().unwrap().unwrap().0;
         let initial = cell.keys.lock().get(INITIAL_KEY).cloned().unwrap();

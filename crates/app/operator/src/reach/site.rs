@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use networks::reach::{self, End, Obstacle, Reach, Traffic, TrafficPath};
-use networks::{NetError, Port, keys, plan, provider_ports, trunk};
+use networks::{NetError, Port, keys, plan, trunk};
 use nodes::uplinks::{UplinkError, Uplinks};
 use proto::operator::v1 as wire;
 use store::Reader;
@@ -29,9 +29,6 @@ impl Link {
         let Some(node) = trunk::node_of(reader, port)?.filter(|_| !uplinks.is_empty()) else {
             return Ok(Link::Overlay(None));
         };
-        if !provider_ports::has_uplinks(reader) {
-            return Ok(Link::Overlay(Some("provider networks reach the site after `mainstay upgrade finish`".into())));
-        }
         Ok(match uplinks.check_named(reader, &node) {
             Ok(()) => Link::Uplink,
             Err(error @ UplinkError::Unmapped(_)) => Link::Overlay(Some(format!("{node} {error}"))),

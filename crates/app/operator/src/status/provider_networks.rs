@@ -1,37 +1,16 @@
 //! Ports on provider networks that do not reach the site.
 
 use networks::keys::PortTerm;
-use networks::{NetError, Network, Port, plan, provider_ports, trunk, usage};
+use networks::{NetError, Port, plan, trunk};
 use nodes::uplinks::{DisconnectedNetwork, find_disconnected_networks};
 use servers::Server;
 use servers::recovery::impact::DESCRIBED_MAX;
 use store::Reader;
-use telemetry::problems::{Impact, Problem, ProblemKind};
-
-/// The networks whose ports wait for the end of an upgrade.
-pub(super) fn find_pending(reader: &Reader<'_>) -> Vec<Problem> {
-    if provider_ports::has_uplinks(reader) {
-        return Vec::new();
-    }
-    let used = provider_ports::list_networks(reader).into_iter().filter(|id| usage::any_node(reader, *id, |_| true));
-    let problems = used.filter_map(|id| reader.shared::<Network>(&id).ok().flatten()).map(|(network, _)| {
-        let message = format!(
-            "the ports of the provider network {:?} ({}) reach only each other. `mainstay upgrade finish` connects them \
-             to the physical network",
-            network.standard.name, network.id
-        );
-        Problem::new(ProblemKind::ProviderNetworkPending, network.id.to_string(), message)
-    });
-    problems.collect()
-}
+use telemetry::problems::{Impact, ProblemKind};
 
 /// The enabled ports whose node lacks their physical network.
 pub(super) fn find_disconnected_ports(reader: &Reader<'_>) -> Result<Vec<Impact>, NetError> {
     let mut impacts = Vec::new();
-    // They are still on the overlay, and the upgrade names their nodes.
-    if !provider_ports::has_uplinks(reader) {
-        return Ok(impacts);
-    }
     for DisconnectedNetwork { network, nodes } in find_disconnected_networks(reader)? {
         for (port, _) in plan::ports(reader, PortTerm::Network(network.id))? {
             let is_expected = port.admin_state_up && network.admin_state_up && !port.is_direct;

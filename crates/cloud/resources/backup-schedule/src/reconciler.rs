@@ -10,7 +10,6 @@ use std::time::Duration;
 use coordinator::{Operation, OperationId, rendezvous};
 use dispatch::Owners;
 use images::Image;
-use proto::release::Format;
 use servers::{AcceptError, Server, ServerRecords};
 use store::{CompleteView, Reader, Record};
 use store_format::Mark;
@@ -76,9 +75,6 @@ struct Pending {
 
 /// The subjects that need a step, and the next due time of the others.
 fn scan(reader: &Reader<'_>, time: TimeBounds) -> (BTreeSet<Subject>, Option<Wall>) {
-    if !store_format::mark::has_format(reader, Format::V3) {
-        return (BTreeSet::new(), None);
-    }
     let mut subjects = index::changed(reader);
     subjects.extend(index::in_state(reader, index::ACTIVE).into_iter().filter(|it| !is_waiting(reader, *it)));
     for (due, subject) in index::by_due(reader) {

@@ -14,7 +14,6 @@ use node_spec::BalancerStats;
 use pki::Role;
 use proto::coordinator::v1::ReadBalancerStatsRequest;
 use proto::coordinator::v1::balancer_stats_service_client::BalancerStatsServiceClient;
-use proto::release::Format;
 use rpc::{Peers, Target, Verdict};
 use secrets::{SecretsKeys, Vault};
 use store::{CommitHook, Hookable, Reader, Txn, View, Writer};
@@ -122,10 +121,6 @@ impl Balancers {
     ) -> Result<AcceptedChange, BalancerError> {
         let writer = FileWriter { world: cx.world(), vault: &self.vault };
         let decided = self.view.decide_until(cx.deadline(), |reader, txn| {
-            if !store_format::mark::has_format(reader, Format::V3) {
-                let text = "Load balancers are not available during an upgrade. An operator must run `mainstay upgrade finish` first.";
-                return Err(BalancerError::Unsupported(text.to_owned()));
-            }
             let mut plan = Plan::new(reader, cx.world(), &self.picks, requester);
             let draft = balancers::decide(&mut plan, cx.world(), request, contents)?;
             let entry = draft.to_bin_entry(cx.world(), reader, request);

@@ -87,7 +87,6 @@ pub fn decide(
     // A removal cannot break a rule, and must succeed even if a later release has stricter ones.
     if !is_removal {
         validate::check(&tree)?;
-        validate::check_format(plan.reader(), &tree)?;
         validate::check_subnets(plan.reader(), &tree, before.as_ref())?;
     }
     let files = edit.references.collect_contents(plan.reader(), &tree.balancer)?;

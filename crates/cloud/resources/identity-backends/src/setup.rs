@@ -26,7 +26,6 @@ mod tests;
 use std::sync::Arc;
 
 use identity::Identity;
-use proto::release::Format;
 
 pub use self::error::SetupError;
 pub use self::ldap::LdapSetup;
@@ -52,11 +51,5 @@ impl Setup {
             sso: SsoSetup { identity: Arc::clone(identity), public_url: Arc::clone(&public_url) },
             ldap: LdapSetup { identity: Arc::clone(identity), directories: Arc::clone(directories), public_url },
         }
-    }
-
-    /// Whether the cell is known to have a data format without providers, directories and operators.
-    pub async fn awaits_upgrade(&self) -> bool {
-        let is_old = self.sso.identity.query(|reader| Ok(!store_format::mark::has_format(reader, Format::V4)));
-        is_old.await.unwrap_or(false)
     }
 }

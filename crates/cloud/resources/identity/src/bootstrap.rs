@@ -76,8 +76,7 @@ impl Identity {
         self.publish(&params.region, &SERVICES).await
     }
 
-    /// Adds the load balancer API to the catalog, unless the operator has registered another service of that type. The
-    /// previous release does not serve it, so call this only in a cell of format 3.
+    /// Adds the load balancer API to the catalog, unless the operator has registered another service of that type.
     pub async fn publish_load_balancers(&self, region: &str) -> Result<(), Error> {
         let (kind, ..) = LOAD_BALANCER;
         let own = derived_id(&[kind]);
@@ -87,7 +86,7 @@ impl Identity {
         self.publish(region, &[LOAD_BALANCER]).await
     }
 
-    /// Adds the built-in key manager to the catalog. Call this only in a cell of format 4, whose processes all serve it.
+    /// Adds the built-in key manager to the catalog.
     pub async fn publish_key_manager(&self, region: &str) -> Result<(), Error> {
         self.publish(region, &[KEY_MANAGER]).await
     }

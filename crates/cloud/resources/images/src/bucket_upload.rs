@@ -225,12 +225,9 @@ impl Images {
         self.delete_object(&closed).await
     }
 
-    /// Makes room for the replacement of a bad object. Release 0.2.0 cannot retain it meanwhile.
+    /// Makes room for the replacement of a bad object.
     pub(crate) async fn retire_object(&self, object: &Object) -> Result<(), ReplicaError> {
-        match self.records_verifications().await? {
-            true => self.set_object_state(object, Some(ObjectState::Damaged)).await,
-            false => self.delete_object(object).await,
-        }
+        self.set_object_state(object, Some(ObjectState::Damaged)).await
     }
 
     /// Deletes an object and its record, if the record still equals `object`.

@@ -79,9 +79,7 @@ impl Scrub {
                 continue;
             }
             let Some(service) = images.upgrade() else { return };
-            if service.records_verifications().await == Ok(true) {
-                self.verify_due(&service).await;
-            }
+            self.verify_due(&service).await;
             searched = world.now();
             interval_max = SEARCH_INTERVAL_MAX;
         }

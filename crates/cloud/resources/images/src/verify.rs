@@ -17,8 +17,7 @@ use blobstore::{BlobRef, Sha256};
 use bytes::Bytes;
 use futures_util::stream::BoxStream;
 use futures_util::{StreamExt, TryStreamExt};
-use proto::release::Format;
-use store::{ReadError, Reader, Record};
+use store::{Reader, Record};
 
 pub use crate::holders::Condition;
 use crate::holders::{BY_BLOB, Object, ObjectState, Replica, has_holder};
@@ -123,16 +122,8 @@ impl Images {
         object::verify(self, holder, blob, rate).await.map_err(|error| error.to_string())
     }
 
-    /// Whether the cell's format has times of verifications, and damaged objects.
-    pub(crate) async fn records_verifications(&self) -> Result<bool, ReadError> {
-        self.view.peek_or_fetch(|reader| store_format::mark::has_format(reader, Format::V4)).await
-    }
-
     /// Records that this service's replica is intact now.
     async fn record_verification(&self, hash: Sha256) -> Result<(), ReplicaError> {
-        if !self.records_verifications().await? {
-            return Ok(());
-        }
         let replica = Replica { verified: Some(self.world.wall()), ..self.replica(hash) };
         let recorded = self.view.decide(|reader, txn| {
             if let Some(entry) = reader.entry(&replica.key()).filter(|_| !self.is_superseded(reader)) {

@@ -13,7 +13,6 @@ mod tests;
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use proto::release::Format;
 use secrets::{Subject, Vault};
 use store::{CommitError, CommitHook, DecodeError, KeyRange, Reader, Record, Revision, Store, Txn, View};
 use world::World;
@@ -65,12 +64,8 @@ impl Journals {
     /// Begins or resumes a phase, and fences all earlier runs. A repetition has the same random `nonce`.
     pub async fn begin(&self, begin: &Begin, nonce: u64) -> Result<Journal, JournalError> {
         let decided = self.view.decide(|reader, txn| {
-            if !store_format::mark::has_format(reader, Format::V4) {
-                let reason = "the upgrade of this cell is not finished. Run `mainstay upgrade finish` first";
-                return Err(JournalError::Refused(reason.to_owned()));
-            }
             let previous = match reader.get::<Journal>(&begin.journal)? {
-                Some((journal, _)) if journal.nonce == nonce => return Ok(journal),
+                Some((journal, _)) if journal.nonce == nonce => return Ok::<_, JournalError>(journal),
                 Some((journal, revision)) => {
                     txn.unchanged(journal.key(), revision).delete(journal.run().key());
                     Some(journal)

@@ -35,7 +35,6 @@ use node_spec::{Power, VolumeId, failure};
 use prost::Message;
 use proto::agent::v1 as wire;
 use proto::compute::state::v1::{MigrateOperation, MigrateOperationState};
-use proto::release::Format;
 use servers::fields::uuid;
 use servers::migration::{Migration, MigrationStage, MigrationType, StaleCopy};
 use servers::operation::MIGRATE;
@@ -79,7 +78,6 @@ struct MigrationRecords {
     server_revision: Revision,
     migration: Migration,
     revision: Revision,
-    is_format_3: bool,
 }
 
 impl MigrationRecords {
@@ -88,8 +86,7 @@ impl MigrationRecords {
         let found = reader.get::<Server>(&migration.server)?;
         let (server, server_revision) =
             found.ok_or_else(|| StepError::fatal(failure!(ServerNotFound, "the server no longer exists")))?;
-        let is_format_3 = store_format::mark::has_format(reader, Format::V3);
-        Ok(MigrationRecords { server, server_revision, migration, revision, is_format_3 })
+        Ok(MigrationRecords { server, server_revision, migration, revision })
     }
 
     async fn read(cx: &StepCx) -> Result<MigrationRecords, StepError> {
@@ -111,7 +108,7 @@ impl MigrationRecords {
     fn next(&self, state: &MigrateOperationState) -> Server {
         let flavor = if self.is_revert() { &self.migration.old_flavor } else { &self.migration.new_flavor };
         let server = self.with_disk(state);
-        if *flavor == server.flavor { server } else { server.with_flavor(flavor, self.is_format_3) }
+        if *flavor == server.flavor { server } else { server.with_flavor(flavor) }
     }
 
     /// The server with its disk content on the destination, and its current flavor.

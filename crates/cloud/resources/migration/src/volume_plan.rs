@@ -9,7 +9,6 @@ use placement::claim::Manifest;
 use placement::provider::{DISK_GB, used_key};
 use placement::{Node, Provider};
 use prost::Message;
-use proto::release::Format;
 use proto::volume::state::v1::VolumeMigration;
 use servers::ServerRecords;
 use servers::migration::{BY_STALE_COPY, Migration};
@@ -64,9 +63,6 @@ fn plan_for(
     let stays = |why: &str| Ok(VolumePlan::Stays(why.to_owned()));
     if let Some(why) = content::loss(reader, volume) {
         return stays(&format!("{why}: delete it"));
-    }
-    if !store_format::mark::has_format(reader, Format::V3) {
-        return stays("volumes migrate only after `mainstay upgrade finish`");
     }
     if let Some(failed) = volume.failed_migration.as_ref().filter(|failed| failed.revision >= since) {
         return stays(&failed.reason);

@@ -11,7 +11,6 @@ use parking_lot::Mutex;
 use pki::Role;
 use proto::coordinator::v1::WatchConfirmationsRequest;
 use proto::coordinator::v1::network_status_service_client::NetworkStatusServiceClient;
-use proto::release::Format;
 use rpc::{Peers, Target};
 use telemetry::{Cx, Ring};
 use throttle::Retry;
@@ -72,11 +71,7 @@ impl Follower {
 
     /// Reads one stream after another from a process. It never returns.
     async fn read_all(&self, key: &str, listing: &Listing) {
-        let has_reports = listing.speaks.most >= Format::V3.number();
-        if !has_reports {
-            self.reports.lock().lacks_reports(key);
-        }
-        let Some(target) = listing.target().filter(|_| has_reports) else { return std::future::pending().await };
+        let Some(target) = listing.target() else { return std::future::pending().await };
         let mut backoff = Retry::new(BACKOFF_MIN, BACKOFF_MAX);
         loop {
             if let Err(error) = self.read(key, &target, &mut backoff).await {

@@ -2,7 +2,7 @@
 //!
 //! One coordinator pushes a change at once, and the others learn the result seconds later. So any one confirmation counts.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use nodes::confirmation::Confirmation;
 use proto::coordinator::v1::WatchConfirmationsResponse;
@@ -22,8 +22,6 @@ pub(crate) struct Reports {
     /// By node, the last confirmation from a stream that has ended, with its revision. A coordinator's restart thus
     /// changes no status.
     retained: BTreeMap<String, (u64, Confirmation)>,
-    /// Live coordinators of the previous release, which push but do not report.
-    silent: BTreeSet<String>,
 }
 
 impl Reports {
@@ -40,14 +38,8 @@ impl Reports {
         }
     }
 
-    /// Records that `coordinator` is of the previous release.
-    pub(crate) fn lacks_reports(&mut self, coordinator: &str) {
-        self.silent.insert(coordinator.to_owned());
-    }
-
     /// Records that `coordinator` is no longer followed.
     pub(crate) fn ended(&mut self, coordinator: &str) {
-        self.silent.remove(coordinator);
         let Report { revision, nodes } = self.live.remove(coordinator).unwrap_or_default();
         for (node, confirmation) in nodes {
             if self.retained.get(&node).is_none_or(|(retained, _)| *retained <= revision) {
@@ -60,12 +52,6 @@ impl Reports {
     pub(crate) fn confirm(&self, node: &str, revision: u64, test: impl Fn(&Confirmation) -> bool) -> Option<bool> {
         let passes = |(at, confirmation): (u64, &Confirmation)| at >= revision && test(confirmation);
         let live = self.live.values().filter_map(|report| Some((report.revision, report.nodes.get(node)?)));
-        live.map(passes).max().or_else(|| {
-            if self.silent.is_empty() {
-                self.retained.get(node).map(|(at, confirmation)| passes((*at, confirmation)))
-            } else {
-                Some(true)
-            }
-        })
+        live.map(passes).max().or_else(|| self.retained.get(node).map(|(at, confirmation)| passes((*at, confirmation))))
     }
 }

@@ -188,14 +188,11 @@ fn status_needs_a_confirmation_and_a_live_node() {
 }
 
 #[test]
-fn coordinator_restart_or_old_release_changes_no_status() {
+fn coordinator_restart_changes_no_status() {
     world_sim::run(async {
         let cell = Cell::new().await;
         let it = cell.resources().await;
         cell.build(&it.port).await;
-        cell.statuses.reports.lock().lacks_reports("old");
-        assert_eq!(cell.active(&it).await, ALL);
-        cell.statuses.reports.lock().ended("old");
         cell.report("c1", &it, None, 0).await;
         cell.statuses.reports.lock().ended("c1");
         assert_eq!(cell.active(&it).await, ALL);

@@ -7,7 +7,6 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ipnet::IpNet;
-use proto::release::Format;
 use store::{Reader, Record, Revision};
 use world::ids::uuid::Uuid;
 use world::{Wall, World};
@@ -372,14 +371,6 @@ pub fn add_rules(plan: &mut Plan<'_>, all: &[NewRule]) -> Result<Vec<(ProjectId,
 /// Adds a rule to `group`. The caller writes its record, and claims the quota.
 pub(crate) fn add_rule(plan: &mut Plan<'_>, group: &mut SecurityGroup, new: NewRule) -> Result<SecurityRule, NetError> {
     let new = checked(new)?;
-    let number = new.protocol.as_deref().and_then(protocol_number);
-    // The previous release would open all ports.
-    if new.port_min.is_some()
-        && number.is_some_and(|number| OTHER_TRANSPORTS.contains(&number))
-        && !store_format::mark::has_format(plan.reader, Format::V4)
-    {
-        return Err(NetError::Unsupported("until `mainstay upgrade finish`, a port range of this protocol".into()));
-    }
     match new.remote {
         Remote::Group(remote) => {
             plan::visible::<SecurityGroup>(plan.reader, plan.requester, &remote)?;

@@ -122,7 +122,7 @@ pub fn create(plan: &mut Plan<'_>, new: NewNetwork) -> Result<Network, NetError>
         standard: Standard::new(new.name, new.description, project, plan.now()),
         admin_state_up: new.admin_state_up,
         shared: new.shared,
-        mtu: mtu::check_range(plan.reader, new.mtu.unwrap_or(MTU_DEFAULT))?,
+        mtu: mtu::check_range(new.mtu.unwrap_or(MTU_DEFAULT))?,
         port_security: new.port_security,
         host_address: None,
         zone_hints: new.zone_hints,

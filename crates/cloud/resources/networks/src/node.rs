@@ -41,15 +41,6 @@ pub struct Describer<'a> {
     rules: BTreeMap<GroupId, (Vec<Rule>, bool)>,
 }
 
-/// The nodes that the description of a router names.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum NodeList {
-    /// All, as below format 3.
-    All,
-    /// Only the receiver. The others are sent with the port locations.
-    Own(KnownIndex),
-}
-
 struct CachedNetwork {
     network: Arc<Network>,
     modified: Revision,
@@ -95,25 +86,13 @@ impl<'a> Describer<'a> {
         &mut self,
         id: RouterId,
         node: &str,
-        list: NodeList,
+        known: KnownIndex,
         bridge: impl Fn(&str, &str) -> Option<String>,
     ) -> Result<Option<RouterState>, NetError> {
         let reader = self.reader;
         let Some((router, _)) = reader.shared::<Router>(&id)? else { return Ok(None) };
         let stored = StoredNodes::of(reader, id)?;
-        let (mut node_index, mut peers) = (None, BTreeMap::new());
-        match (&stored, list) {
-            (None, _) => {}
-            (Some(stored), NodeList::Own(known)) => node_index = stored.index_of(node, known)?,
-            (Some(stored), NodeList::All) => {
-                for page in stored.pages() {
-                    let page = page?;
-                    node_index = node_index.or_else(|| page.index_of(node));
-                    let others = page.nodes.iter().filter(|(_, name)| *name != node);
-                    peers.extend(others.map(|(index, name)| (*index, name.clone())));
-                }
-            }
-        }
+        let node_index = stored.as_ref().map(|stored| stored.index_of(node, known)).transpose()?.flatten();
         let router_nodes = stored.map_or_else(|| Arc::new(RouterNodes::none(id)), |stored| stored.first);
         let interfaces = cached_ports(reader, PortTerm::Router(id))?;
         let networks: BTreeSet<NetworkId> = interfaces.iter().map(|(port, _)| port.network).collect();
@@ -125,8 +104,9 @@ impl<'a> Describer<'a> {
             segment: segment::of(reader, id.as_uuid())?,
             networks: networks.into_iter().collect(),
             node_index,
-            peers,
-            has_network_peers: list != NodeList::All,
+            // The other nodes are sent with the port locations.
+            peers: BTreeMap::new(),
+            has_network_peers: true,
             gateway: self.gateway(&router, node, router_nodes.gateway_node, bridge)?,
             finders: self.finders(&interfaces, &router_nodes)?,
             routes: router.routes.clone(),

@@ -174,9 +174,6 @@ pub fn update(plan: &mut Plan<'_>, id: PolicyId, target: Target) -> Result<Polic
         Target::All => Effect::Open,
         Target::Project(successor) => revoke(plan, &policy, Some(successor))?,
     };
-    if effect != Effect::Unchanged && wildcard::has_flag(policy.object) {
-        wildcard::require_format(plan.reader)?;
-    }
     object::write(plan, policy.object, effect)?;
     policy.target = target;
     store_without_limit(plan, &policy);

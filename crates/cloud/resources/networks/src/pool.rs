@@ -9,14 +9,12 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use ipnet::IpNet;
-use proto::release::Format;
 use store::Record;
 
 use crate::address;
 use crate::error::{NetError, PoolError};
 use crate::keys;
 use crate::name::{AddressScopeId, ProjectId, SubnetPoolId};
-use crate::network::Network;
 use crate::plan::{self, Plan};
 use crate::policy::{self, Object};
 use crate::quota::{self, Resource};
@@ -29,8 +27,6 @@ pub(crate) use allocation::{allocate, check_affinity, release};
 
 /// Maximum prefixes per pool.
 const PREFIXES_MAX: usize = 200;
-/// Maximum networks that are required unchanged when a pool changes its address scope before format 4.
-const NETWORKS_MAX: usize = 60;
 
 /// The prefix lengths of allocated subnets, where specified.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -309,24 +305,12 @@ fn enter_scope(plan: &mut Plan<'_>, pool: &SubnetPool, id: AddressScopeId, more:
 fn check_networks(plan: &mut Plan<'_>, pool: &SubnetPool) -> Result<(), NetError> {
     let subnets = allocation::subnets(plan.reader, pool.id)?;
     let networks: BTreeSet<_> = subnets.iter().map(|subnet| subnet.network).collect();
-    // A concurrent subnet that relies on the pool's scope updates its counter, except in earlier releases.
-    let is_counted = store_format::mark::has_format(plan.reader, Format::V4);
-    if !is_counted && networks.len() > NETWORKS_MAX {
-        let text = format!("{} networks have subnets from it, and the limit is", networks.len());
-        return Err(NetError::Invalid(format!(
-            "The address scope of the subnet pool cannot be changed: {text} {NETWORKS_MAX} until `mainstay upgrade \
-             finish`."
-        )));
-    }
+    // A concurrent subnet that relies on the pool's scope updates its counter.
     for id in networks {
         let others = plan.subnets(id)?;
         let is_other = |subnet: &crate::Subnet| subnet.subnet_pool != Some(pool.id);
         if others.iter().any(|(other, _)| other.ip_version() == pool.ip_version() && is_other(other)) {
             return Err(PoolError::ScopeAffinity.into());
-        }
-        if !is_counted {
-            // The network's record is written whenever a subnet is created or deleted.
-            plan.require_unchanged(Network::key_of(&id));
         }
     }
     plan.require_unchanged(keys::pool_use(pool.id));

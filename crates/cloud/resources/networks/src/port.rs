@@ -221,7 +221,7 @@ pub(crate) fn build(
     binding::check_profile(&new.binding_profile)?;
     let mut standard = Standard::new(new.name, new.description, project, plan.now());
     plan::change_tags(&mut standard.tags, |tags| *tags = new.tags)?;
-    new.dhcp.check_empty_values(plan.reader)?;
+    new.dhcp.check_empty_values()?;
     let dhcp = Dhcp::default().changed(new.dhcp, &fixed_ips)?;
     let mut port = Port {
         id,
@@ -242,7 +242,7 @@ pub(crate) fn build(
         holder,
     };
     qos::set_on_port(plan, &mut port, new.qos_policy)?;
-    direct::check(plan.reader, &port, network)?;
+    direct::check(&port, network)?;
     claim_addresses(plan, network, &port, &subnets, &port.fixed_ips)?;
     if port.fixed_ips.is_empty() {
         plan.txn.exists(network.key());
@@ -406,12 +406,12 @@ pub fn update(plan: &mut Plan<'_>, id: PortId, change: Change) -> Result<Port, N
     port.standard.name = change.name.unwrap_or(port.standard.name);
     port.standard.description = change.description.unwrap_or(port.standard.description);
     port.admin_state_up = change.admin_state_up.unwrap_or(port.admin_state_up);
-    change.dhcp.check_empty_values(plan.reader)?;
+    change.dhcp.check_empty_values()?;
     port.dhcp = port.dhcp.changed(change.dhcp, &port.fixed_ips)?;
     port.requested_node = change.requested_node.unwrap_or(port.requested_node);
     port.binding_profile = change.binding_profile.unwrap_or(port.binding_profile);
     binding::check_profile(&port.binding_profile)?;
-    direct::check(plan.reader, &port, &network)?;
+    direct::check(&port, &network)?;
     if port.is_direct && !floating::by_term(plan.reader, floating::FloatingTerm::Port(id))?.is_empty() {
         return Err(NetError::in_use(NetResourceKind::Port, &id, "a direct port cannot have its floating IP"));
     }

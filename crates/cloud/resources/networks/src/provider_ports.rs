@@ -7,7 +7,6 @@
 
 use std::collections::BTreeSet;
 
-use proto::release::Format;
 use store::{KeyRange, Reader};
 
 use crate::error::NetError;
@@ -19,12 +18,6 @@ use crate::record::network::Network;
 use crate::record::port::Port;
 use crate::standard::uuid;
 
-/// Whether nodes connect ports to physical networks. Agents of the previous release would stay on the overlay, and lose
-/// the nodes that have left it.
-pub fn has_uplinks(reader: &Reader<'_>) -> bool {
-    store_format::mark::has_format(reader, Format::V4)
-}
-
 /// All provider networks, from the keys that make their segments unique.
 pub fn list_networks(reader: &Reader<'_>) -> BTreeSet<NetworkId> {
     let segments = reader.range(KeyRange::prefix(b"physnet/"));
@@ -32,18 +25,17 @@ pub fn list_networks(reader: &Reader<'_>) -> BTreeSet<NetworkId> {
 }
 
 /// The error for a NIC that needs an address on `network`, which has no subnet.
-pub(crate) fn explain_missing_subnet(reader: &Reader<'_>, network: &Network) -> NetError {
+pub(crate) fn explain_missing_subnet(network: &Network) -> NetError {
     let fix = match network.provider {
         None => "",
-        Some(_) if has_uplinks(reader) => ", so the site assigns its addresses. Omit the fixed IP",
-        Some(_) => ". For addresses from the site, an operator must run `mainstay upgrade finish` first",
+        Some(_) => ", so the site assigns its addresses. Omit the fixed IP",
     };
     NetError::Invalid(format!("the network {} has no subnet{fix}", network.id))
 }
 
 /// Whether the guests of `network` get their addresses from the site.
 pub(crate) fn has_site_addresses(reader: &Reader<'_>, network: &Network) -> Result<bool, NetError> {
-    Ok(network.provider.is_some() && has_uplinks(reader) && plan::cached_subnets(reader, network.id)?.is_empty())
+    Ok(network.provider.is_some() && plan::cached_subnets(reader, network.id)?.is_empty())
 }
 
 /// Rejects a subnet of `network` while guests have addresses from the site: anti-spoofing would then drop those.

@@ -9,7 +9,6 @@
 use std::mem::discriminant;
 
 use node_spec::qos::PortQos;
-use proto::release::Format;
 use store::{Reader, Record, Revision};
 
 use crate::error::{InputError, NetError};
@@ -337,9 +336,7 @@ pub fn find_by_rule(reader: &Reader<'_>, rule: QosRuleId) -> Result<Option<QosPo
 
 /// The policy that floating IPs and gateways inherit from their external network.
 pub fn find_inherited(reader: &Reader<'_>, network: NetworkId) -> Result<Option<QosPolicyId>, NetError> {
-    let policy = reader.shared::<Network>(&network)?.and_then(|(network, _)| network.qos_policy);
-    // Agents of format 3 would ignore it. A new format level resends all descriptions.
-    Ok(policy.filter(|_| store_format::mark::has_format(reader, Format::V4)))
+    Ok(reader.shared::<Network>(&network)?.and_then(|(network, _)| network.qos_policy))
 }
 
 /// The rules of a policy, for nodes. `None` if they have no effect.

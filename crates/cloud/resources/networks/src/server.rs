@@ -187,7 +187,7 @@ pub fn check_requests(
                 }
                 let subnets = plan::cached_subnets(reader, network.id)?;
                 if subnets.is_empty() {
-                    return Err(provider_ports::explain_missing_subnet(reader, &network));
+                    return Err(provider_ports::explain_missing_subnet(&network));
                 }
                 if !subnets.iter().any(|(subnet, _)| subnet.is_for_servers()) {
                     return Err(NetError::NoSubnetFor { network: network.id, device_owner: COMPUTE.to_owned() });

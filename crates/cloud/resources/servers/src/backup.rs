@@ -25,7 +25,7 @@ use recycle_bin::DeletionCause;
 use store::{DecodeError, Reader, Record, Revision, Txn};
 use world::World;
 
-pub use self::accept::{NewBackup, NewImage, accept, is_supported};
+pub use self::accept::{NewBackup, NewImage, accept};
 use crate::accept::error::AcceptError;
 use crate::action::Action;
 use crate::backup_manifest::BackupManifest;

@@ -18,10 +18,8 @@ use proto::compute::state::v1::{self as stored, ServerOperation};
 use proto::image::v1 as wire;
 use proto::image::v1::blobs_service_server::{BlobsService, BlobsServiceServer};
 use proto::image::v1::packs_service_server::{PacksService, PacksServiceServer};
-use proto::release::Format;
 use proto::volume::state::v1::VolumeOperation;
 use store::{Reader, Record, View};
-use store_format::mark::has_format;
 use tonic::{Request, Response, Status, Streaming};
 use volumes::attachment::BY_SERVER;
 use volumes::operation::{VOLUME_ATTACH, VOLUME_BACKUP, VOLUME_UPLOAD};
@@ -125,10 +123,6 @@ impl Service {
     }
 
     async fn open_base(&self, id: ImageId) -> Option<UploadBase> {
-        // The upload may reach another service, and the previous release would ignore its references.
-        if !self.view.peek_or_fetch(|reader| has_format(reader, Format::V4)).await.ok()? {
-            return None;
-        }
         let image = self.images.get(&Viewer::CLOUD, id).await.ok()?;
         UploadBase::open(&self.images, &image).await
     }

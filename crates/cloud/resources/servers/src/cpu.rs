@@ -9,9 +9,7 @@ use node_spec::cpu_model::{ADDRESS_BITS_FACT, VCPUS_MAX_FACT};
 use node_spec::hardware::Properties;
 use node_spec::{GuestSpec, Hardware};
 use placement::Node;
-use proto::release::Format;
 use store::Reader;
-use store_format::mark::has_format;
 
 use crate::flavor::Flavor;
 use crate::server::Server;
@@ -76,48 +74,24 @@ impl CpuNeeds {
 ///
 /// # Errors
 /// A message that names the cause.
-pub(crate) fn complete(reader: &Reader<'_>, hardware: Properties, flavor: &Flavor) -> Result<Properties, String> {
-    let hardware = with_machine(hardware, flavor, || has_format(reader, Format::V3))?;
-    require_format_4(&hardware, flavor, || has_format(reader, Format::V4))?;
-    Ok(hardware)
-}
-
-pub(crate) fn with_machine(
-    mut hardware: Properties,
-    flavor: &Flavor,
-    is_enabled: impl Fn() -> bool,
-) -> Result<Properties, String> {
+pub(crate) fn complete(mut hardware: Properties, flavor: &Flavor) -> Result<Properties, String> {
     if CpuNeeds::of(&hardware, flavor).is_ok_and(|needs| needs.x2apic) {
         hardware.entry(MACHINE.to_owned()).or_insert_with(|| "q35".to_owned());
     }
-    validate(&hardware, flavor, is_enabled).map(|()| hardware)
+    validate(&hardware, flavor).map(|()| hardware)
 }
 
 /// Validates the CPUs of a server that is resized to `flavor`. Its machine type stays.
 ///
 /// # Errors
 /// A message that names the cause.
-pub fn check_resize(reader: &Reader<'_>, server: &Server, flavor: &Flavor) -> Result<(), String> {
-    validate(&server.content.hardware, flavor, || has_format(reader, Format::V3))?;
-    require_format_4(&server.content.hardware, flavor, || has_format(reader, Format::V4))
+pub fn check_resize(server: &Server, flavor: &Flavor) -> Result<(), String> {
+    validate(&server.content.hardware, flavor)
 }
 
-/// Refuses a server that a coordinator of format 3 would place or describe wrongly, while one may still run.
-fn require_format_4(hardware: &Properties, flavor: &Flavor, is_enabled: impl Fn() -> bool) -> Result<(), String> {
-    let relaxed = combine(hardware, flavor, &[]).err().map(|_| "a topology other than the preferred one".to_owned());
-    let setting = relaxed.or_else(|| crate::hardware::find_format_4_setting(hardware, &flavor.extra_specs));
-    match setting.filter(|_| !is_enabled()) {
-        Some(setting) => Err(format!("A server with {setting} is possible after `mainstay upgrade finish`.")),
-        None => Ok(()),
-    }
-}
-
-fn validate(hardware: &Properties, flavor: &Flavor, is_enabled: impl Fn() -> bool) -> Result<(), String> {
+fn validate(hardware: &Properties, flavor: &Flavor) -> Result<(), String> {
     let refusal = |why: String| format!("A server with the flavor {} cannot start: {why}.", flavor.name);
     let needs = CpuNeeds::of(hardware, flavor).map_err(refusal)?;
-    if needs != CpuNeeds::default() && !is_enabled() {
-        return Err(refusal("its CPU topology or size needs `mainstay upgrade finish`".to_owned()));
-    }
     if !needs.x2apic {
         return Ok(());
     }
@@ -159,7 +133,7 @@ pub(crate) fn describe(reader: &Reader<'_>, server: &Server, spec: &mut GuestSpe
         spec.hardware.extend(request.properties());
     }
     let models = placement::cpu_model::shared(reader);
-    if models.is_empty() || !has_format(reader, Format::V3) {
+    if models.is_empty() {
         return;
     }
     spec.assignment.cpu_models = models;
@@ -185,7 +159,7 @@ mod tests {
 
     #[test]
     fn large_server_gets_q35_or_is_refused_by_cause() {
-        let create = |image: &[(&str, &str)], vcpus| with_machine(texts(image), &flavor(vcpus, 512, &[]), || true);
+        let create = |image: &[(&str, &str)], vcpus| complete(texts(image), &flavor(vcpus, 512, &[]));
         assert_eq!(create(&[], 255), Ok(texts(&[])));
         assert_eq!(create(&[], 256), Ok(texts(&[(MACHINE, "q35")])));
         for (image, vcpus, cause) in [
@@ -197,8 +171,6 @@ mod tests {
             let error = create(&[image], vcpus).unwrap_err();
             assert!(error.contains(cause), "{error}");
         }
-        let before_finish = |vcpus| validate(&texts(&[(MACHINE, "q35")]), &flavor(vcpus, 512, &[]), || false);
-        assert!(before_finish(8).is_ok() && before_finish(256).unwrap_err().contains("upgrade finish"));
     }
 
     #[test]
@@ -239,21 +211,5 @@ mod tests {
         assert!(request(&texts(&[]), &flavor(3, 512, &[("hw:cpu_sockets", "2")])).is_ok());
         let limits = [("hw:cpu_max_sockets", "1"), ("hw:cpu_max_cores", "2"), ("hw:cpu_max_threads", "1")];
         assert!(request(&texts(&[]), &flavor(3, 512, &limits)).unwrap_err().contains("hw_cpu_max_cores=2"));
-    }
-
-    #[test]
-    fn new_placement_rules_wait_for_format_4() {
-        for spec in [
-            ("hw:cpu_sockets", "3"),
-            ("hw:cpu_policy", "mixed"),
-            ("capabilities:host", "n1"),
-            ("trait1:CUSTOM_A", "required"),
-        ] {
-            let check = |is_enabled: bool| require_format_4(&texts(&[]), &flavor(4, 512, &[spec]), || is_enabled);
-            assert_eq!(check(true), Ok(()));
-            assert!(check(false).unwrap_err().contains("upgrade finish"), "{spec:?}");
-        }
-        let released = flavor(4, 512, &[("hw:cpu_sockets", "2"), ("trait:CUSTOM_A", "required")]);
-        assert_eq!(require_format_4(&texts(&[]), &released, || false), Ok(()));
     }
 }

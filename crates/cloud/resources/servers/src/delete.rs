@@ -20,7 +20,6 @@ use planted::Bug;
 use proto::agent::v1::DestroyMode;
 use proto::agent::v1::perform_request::Action;
 use proto::compute::state::v1::ServerOperationState;
-use proto::release::Format;
 use proto::volume::state::v1::VolumeOperation;
 use recycle_bin::EntryKind;
 use store::{Generation, Key, Reader, Record, Txn};
@@ -132,8 +131,7 @@ async fn choose_mode(
 ) -> Result<DestroyMode, StepError> {
     if !has_retention {
         // The node may have retained the disks after the backup from which the cell was restored.
-        let may_be_retained = cx.created.generation() > Generation::FIRST
-            && cx.view.read_again(|reader| store_format::mark::has_format(reader, Format::V4)).await?;
+        let may_be_retained = cx.created.generation() > Generation::FIRST;
         return Ok(if may_be_retained { DestroyMode::Purge } else { DestroyMode::Unspecified });
     }
     let id = step::subject(cx)?;

@@ -5,11 +5,11 @@ use std::borrow::Cow;
 use bytes::Bytes;
 use networks::Port;
 use networks::node::Describer;
+use node_spec::Documents;
 use node_spec::{Documents, Failure, GuestSpec, ImageRef, MigrationState, Nic, failure};
 use nodes::description;
 use placement::ConsumerId;
 use proto::agent::v1 as wire;
-use proto::release::Format;
 use store::{Reader, Record};
 use volumes::{Attachment, VolumeRecord, qos};
 
@@ -77,11 +77,7 @@ fn describe(
     let mut describer = Describer::new(reader);
     let surroundings = GuestNetworks::of(&mut describer, &ports)?;
     let data = GuestMetadata::of(server, &ports, &user_data.files, &surroundings);
-    let documents = metadata::documents(server, &ports, &data, &user_data);
-    let (documents, packed) = match store_format::mark::has_format(reader, Format::V3) {
-        true => (Documents::default(), documents.into_packed()),
-        false => (documents, Bytes::new()),
-    };
+    let packed = metadata::documents(server, &ports, &data, &user_data).into_packed();
     // Guests install injected files only from the config drive.
     let config_drive = server.config_drive || server.has_files || !surroundings.reaches_metadata_service(&ports);
     let data = GuestMetadata { meta_data: metadata::drive_data(data.meta_data, admin_password), ..data };
@@ -100,9 +96,8 @@ fn describe(
     let networks = networks.map(|network| description::network(reader, &mut describer, node, *network));
     let mut networks = networks.filter_map(Result::transpose).collect::<Result<Vec<_>, _>>()?;
     let mut described = Vec::with_capacity(ports.len());
-    for (port, (documents, packed_metadata)) in ports.iter().zip(std::iter::repeat_n((documents, packed), ports.len()))
-    {
-        let port = description::port(reader, &mut describer, port, documents)?;
+    for (port, packed_metadata) in ports.iter().zip(std::iter::repeat_n(packed, ports.len())) {
+        let port = description::port(reader, &mut describer, port, Documents::default())?;
         described.extend(port.map(|port| wire::PortState { packed_metadata, ..port }));
     }
     description::add_subports(reader, &mut describer, node, &ports, (&mut networks, &mut described))?;
@@ -163,7 +158,7 @@ fn spec(
         user_data: user_data.content.into(),
         contents: user_data.files.into_iter().map(|file| file.content.into()).collect(),
         config_drive: server.config_drive,
-        hardware: hardware(reader, server),
+        hardware: crate::hardware::effective(&server.content.hardware, &server.flavor.extra_specs),
         local_disks: crate::local_disks::describe(server).map(|disk| disk.spec).collect(),
         volumes: disks(reader, server)?,
         placement_epoch: 0,
@@ -172,15 +167,6 @@ fn spec(
         is_flat: server.content.is_flat,
         assignment: node_spec::Assignment::default(),
     })
-}
-
-/// The hardware properties that the server's node receives.
-fn hardware(reader: &Reader<'_>, server: &Server) -> node_spec::hardware::Properties {
-    let mut properties = crate::hardware::effective(&server.content.hardware, &server.flavor.extra_specs);
-    if !properties.is_empty() && !store_format::mark::has_format(reader, Format::V3) {
-        node_spec::hardware::IoRequest::omit_format_2_defaults(&mut properties);
-    }
-    properties
 }
 
 /// The reference to a disk's base image, as sent to nodes.

@@ -14,8 +14,8 @@ use std::collections::BTreeMap;
 use node_spec::Hardware;
 use node_spec::hardware::{Bus, Firmware, NicModel, Properties, Screen};
 
+pub(crate) use resolve::check_extra_spec;
 pub use resolve::rename_legacy;
-pub(crate) use resolve::{check_extra_spec, find_format_4_setting};
 
 /// The extra specs that a resize replaces. The others, such as a disk bus, may be needed to boot the server's disk.
 const RESIZABLE: &[&str] =
@@ -42,21 +42,10 @@ pub fn of(properties: &BTreeMap<String, String>, extra_specs: &BTreeMap<String, 
     Ok(hardware)
 }
 
-/// Like [`of`], for a server's record: without the extra specs that a resize replaces, which [`effective`] adds. At
-/// format 2 they are included, because release 0.1.0 reads only the record's hardware.
-pub(crate) fn stored(
-    properties: &Properties,
-    extra_specs: &Properties,
-    is_format_3: bool,
-) -> Result<Properties, String> {
-    let mut all = of(properties, extra_specs)?;
-    if !is_format_3 {
-        if all.contains_key(node_spec::hardware::REQUIRE_QUIESCE) {
-            return Err("The image property os_require_quiesce cannot be met until the operator runs `mainstay upgrade finish`.".to_owned());
-        }
-        node_spec::hardware::IoRequest::omit_format_2_defaults(&mut all);
-    }
-    if !is_format_3 || !RESIZABLE.iter().any(|key| extra_specs.contains_key(*key)) {
+/// Like [`of`], for a server's record: without the extra specs that a resize replaces, which [`effective`] adds.
+pub(crate) fn stored(properties: &Properties, extra_specs: &Properties) -> Result<Properties, String> {
+    let all = of(properties, extra_specs)?;
+    if !RESIZABLE.iter().any(|key| extra_specs.contains_key(*key)) {
         return Ok(all);
     }
     let mut others = extra_specs.clone();
@@ -153,10 +142,9 @@ mod tests {
     fn resize_replaces_the_devices_of_the_old_flavor() {
         let (image, none) = (texts(&[("hw_pointer_model", "usbtablet")]), BTreeMap::new());
         let flavor = texts(&[("hw:hide_hypervisor_id", "true"), ("hw:input_bus", "virtio")]);
-        let (record, merged) = (stored(&image, &flavor, true).unwrap(), of(&image, &flavor).unwrap());
+        let (record, merged) = (stored(&image, &flavor).unwrap(), of(&image, &flavor).unwrap());
         assert_eq!(effective(&record, &flavor), merged);
-        assert_eq!(effective(&stored(&record, &none, true).unwrap(), &none), image);
-        assert_eq!(stored(&image, &flavor, false), Ok(merged));
+        assert_eq!(effective(&stored(&record, &none).unwrap(), &none), image);
     }
 
     /// Covers the image and flavor properties in the built-in metadata definitions.
@@ -237,7 +225,7 @@ mod tests {
         ] {
             let flavor = parse(flavor);
             assert_eq!(of(&parse(image), &flavor), Ok(parse(expected)), "{image}");
-            let record = stored(&parse(image), &flavor, true).unwrap();
+            let record = stored(&parse(image), &flavor).unwrap();
             assert_eq!(effective(&record, &flavor), parse(expected), "{image}");
         }
     }

@@ -6,8 +6,6 @@
 use node_spec::Hardware;
 use node_spec::hardware::{Bus, Properties};
 use node_spec::local_disk::FileSystem;
-use proto::release::Format;
-use store::Reader;
 
 use crate::device_names::{device_name, of_root};
 use crate::flavor::{Flavor, LocalDisk};
@@ -54,11 +52,6 @@ pub fn describe(server: &Server) -> impl Iterator<Item = DescribedDisk<'_>> {
         };
         DescribedDisk { spec, device: disk.device(root), tag: disk.tag.as_deref() }
     })
-}
-
-/// The pool for the root disks of new servers, if they are not local.
-pub(crate) fn root_disk_pool(reader: &Reader<'_>) -> Option<String> {
-    config::pools::root_disk_pool(reader).filter(|_| store_format::mark::has_format(reader, Format::V3))
 }
 
 /// Whether the server has a root disk or an ephemeral disk on its host.

@@ -107,7 +107,7 @@ pub(crate) fn refuse_reservation(reader: &Reader<'_>, nics: &[Nic]) -> Result<()
 pub fn check(reader: &Reader<'_>, flavor: &Flavor, nics: &[Nic]) -> Result<(), String> {
     check_classes(flavor)?;
     let groups = [flavor_groups(flavor), port_groups(reader, nics)].concat();
-    request_groups::check(reader, &groups)?;
+    request_groups::check(&groups)?;
     if groups.len() > DEVICES_MAX {
         return Err(format!("A server has at most {DEVICES_MAX} PCI devices and direct ports."));
     }

@@ -62,5 +62,5 @@ fn check_flavor(flavor: &Flavor) -> Result<(), String> {
     let hardware = hardware::of(&image, &flavor.extra_specs)?;
     numa::check(flavor, &image)?;
     pci::check_classes(flavor)?;
-    cpu::with_machine(hardware, flavor, || true).map(drop)
+    cpu::complete(hardware, flavor).map(drop)
 }

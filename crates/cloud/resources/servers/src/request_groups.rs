@@ -6,7 +6,6 @@
 use node_spec::hardware::Properties;
 use node_spec::{Assignment, PartClaim};
 use placement::{Claim, ConsumerId, Provider, RequestGroup};
-use proto::release::Format;
 use proto::scheduler::v1 as wire;
 use store::{DecodeError, Reader};
 
@@ -51,14 +50,9 @@ pub fn of_flavor(flavor: &Flavor, image: &Properties) -> Vec<RequestGroup> {
 ///
 /// # Errors
 /// A message for the user.
-pub fn check(reader: &Reader<'_>, groups: &[RequestGroup]) -> Result<(), String> {
+pub fn check(groups: &[RequestGroup]) -> Result<(), String> {
     if groups.is_empty() {
         return Ok(());
-    }
-    if !store_format::mark::has_format(reader, Format::V3) {
-        return Err("Dedicated CPUs, huge pages, NUMA nodes and PCI devices are not available during an upgrade. An \
-                    operator must run `mainstay upgrade finish` first."
-            .to_owned());
     }
     // A precondition, a generation, and a counter for each class.
     let operations = |group: &RequestGroup| 2 + group.resources.len() + usize::from(!group.one_of.is_empty());

@@ -2,16 +2,13 @@
 
 use images::{DiskFormat, Image};
 use node_spec::hardware::{Bus, Properties, RESCUE_BUS, RESCUE_DEVICE};
-use proto::release::Format;
 use store::{DecodeError, Reader};
-use store_format::mark::has_format;
 
 use crate::server::Content;
 
 /// Adds to the content of a rescue disk the device that its image requests.
 pub(crate) fn select(reader: &Reader<'_>, mut content: Content) -> Result<Content, DecodeError> {
-    // A node of format 3 rejects these properties.
-    let found = reader.get_by_text::<Image>(&content.image)?.filter(|_| has_format(reader, Format::V4));
+    let found = reader.get_by_text::<Image>(&content.image)?;
     let Some((image, _)) = found else { return Ok(content) };
     let properties = crate::hardware::rename_legacy(&image.properties);
     let is_cdrom = content.format == DiskFormat::Iso

@@ -455,9 +455,9 @@ impl Server {
     }
 
     /// The same server with another flavor.
-    pub fn with_flavor(&self, flavor: &Flavor, is_format_3: bool) -> Server {
+    pub fn with_flavor(&self, flavor: &Flavor) -> Server {
         // The flavor's extra specs were validated when the request was accepted.
-        let hardware = crate::hardware::stored(&self.content.hardware, &flavor.extra_specs, is_format_3);
+        let hardware = crate::hardware::stored(&self.content.hardware, &flavor.extra_specs);
         let content =
             Content { hardware: hardware.unwrap_or_else(|_| self.content.hardware.clone()), ..self.content.clone() };
         Server { flavor: flavor.clone(), content, ..self.clone() }

@@ -11,10 +11,9 @@ use std::time::Duration;
 
 use coordinator::record::{BUSY, running};
 use dispatch::OperationRequest;
-use networks::trunk::batch::{self, ChangedSubport};
+use networks::trunk::batch::ChangedSubport;
 use networks::trunk::{self, NewSubport, NewTrunk};
 use networks::{NetError, Networks, Plan, Port, PortId, Requester, Trunk, TrunkId, plan};
-use proto::release::Format;
 use store::{Reader, Txn};
 use telemetry::Cx;
 
@@ -152,12 +151,6 @@ impl Servers {
         let trunk = match change {
             TrunkChange::Create(new) => {
                 trunk::create(plan, NewTrunk { subports: Vec::new(), ..new.clone() }, is_building)?
-            }
-            // The previous release cannot run the operation, but a trunk must remain deletable.
-            TrunkChange::Delete(id) if !store_format::mark::has_format(reader, Format::V4) => {
-                let (trunk, _) = plan::owned::<Trunk>(reader, request.requester, id)?;
-                batch::remove(plan, &trunk, &change.find_ports(reader, &trunk)?)?;
-                return Ok(Acceptance::Deferred(*id));
             }
             TrunkChange::Add(id, _) | TrunkChange::Remove(id, _) | TrunkChange::Delete(id) => {
                 trunk::update(plan, *id, trunk::Change::default())?

@@ -125,7 +125,7 @@ impl Executor {
     /// An item whose entry is gone was either restored before an interruption, or released. This finds the latter.
     async fn find_lost(&self, run: &UndoRun, catalog: &Catalog) -> Vec<Problem> {
         let view = self.services.view.complete().await;
-        let Ok(owned) = view.peek(|reader| importer::list_owned(reader, &run.authority.project)) else {
+        let Ok(owned) = view.peek(|reader| importer::registry::list_keys(reader, &run.authority.project)) else {
             return Vec::new();
         };
         let in_bin = catalog.candidates.iter().map(|candidate| &candidate.key);

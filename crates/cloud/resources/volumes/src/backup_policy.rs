@@ -6,7 +6,6 @@
 //!
 //! Out of scope: running a policy (`backup-schedule`).
 
-mod format3;
 mod metadata;
 mod parse;
 mod parse_retention;

@@ -11,7 +11,6 @@ use auth::{Caller, ProjectId};
 use config::keys::LIMIT_VOLUME_MESSAGES;
 use identity::record::Project;
 use node_spec::{Failure, VolumeId};
-use proto::release::Format;
 use proto::volume::state::v1 as stored;
 use store::{
     About, AuditRank, AuditSummary, DecodeError, Key, KeyRange, OwnerField, Reader, Record, RecordLimit, Redaction,
@@ -140,14 +139,11 @@ impl UserMessage {
         format!("{}{}", sort_key(self.created.as_micros()), self.id)
     }
 
-    /// Adds its creation to `txn`, unless the cell is at the previous format or its project was deleted. No limit refuses
+    /// Adds its creation to `txn`, unless its project was deleted. No limit refuses
     /// it.
     pub fn add(&self, reader: &Reader<'_>, txn: &mut Txn) {
         let project = reader.get::<Project>(&self.project).ok().flatten().filter(|(project, _)| !project.deleting);
         let Some((project, revision)) = project else { return };
-        if !store_format::mark::has_format(reader, Format::V3) {
-            return;
-        }
         txn.unchanged(project.key(), revision);
         txn.create(self.key(), self.encode());
         let max = config::source::cell_integer(reader, LIMIT_VOLUME_MESSAGES.spec());

@@ -5,7 +5,6 @@ use coordinator::Operation;
 use dispatch::{AssignedOperation, OperationRequest, Owners, VERSION};
 use node_spec::VolumeId;
 use prost::Message;
-use proto::release::Format;
 use proto::volume::state::v1::VolumeOperation;
 use store::{Key, Reader, Record};
 use telemetry::Cx;
@@ -63,8 +62,8 @@ pub fn new(
     input: &VolumeOperation,
 ) -> Result<AssignedOperation, VolumeError> {
     let version = match kind {
-        VOLUME_RESTORE if store_format::mark::has_format(reader, Format::V3) => RESTORE_VERIFIED,
-        VOLUME_BACKUP if store_format::mark::has_format(reader, Format::V3) => BACKUP_STREAMED,
+        VOLUME_RESTORE => RESTORE_VERIFIED,
+        VOLUME_BACKUP => BACKUP_STREAMED,
         _ => VERSION,
     };
     let request = OperationRequest { version, ..OperationRequest::new(kind, volume, input).covering(&input.source) };

@@ -5,9 +5,7 @@
 use coordinator::{StepCx, StepError};
 use node_spec::{Failure, FailureCode};
 use proto::agent::v1::QuiesceRequest;
-use proto::release::Format;
 use store::{DecodeError, Reader};
-use store_format::mark::has_format;
 
 use crate::attachment::{Attachment, Phase};
 use crate::fields::bytes;
@@ -71,7 +69,7 @@ fn request(
     source: &VolumeRecord,
 ) -> Result<Option<(String, QuiesceRequest)>, DecodeError> {
     let attachment = reader.get::<Attachment>(&source.id)?.filter(|(it, _)| it.phase != Phase::Attaching);
-    let Some((attachment, _)) = attachment.filter(|_| has_format(reader, Format::V3) && !source.is_read_only()) else {
+    let Some((attachment, _)) = attachment.filter(|_| !source.is_read_only()) else {
         return Ok(None);
     };
     let Some(guest) = context.servers.freezable_guest(reader, attachment.server)? else { return Ok(None) };

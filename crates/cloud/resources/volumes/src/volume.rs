@@ -368,19 +368,17 @@ impl Backup {
     /// The fields of a new backup of `from`, a volume or a snapshot.
     pub fn of(reader: &store::Reader<'_>, from: &VolumeRecord) -> Backup {
         let original = from.snapshot_of().and_then(|id| Some(reader.get::<VolumeRecord>(&id).ok()??.0));
-        let is_stored = store_format::mark::has_format(reader, proto::release::Format::V3);
         let volume = original.as_ref().unwrap_or(from);
-        let named = Some(volume).filter(|_| is_stored);
         Backup {
             server_backup: None,
             volume: from.snapshot_of().unwrap_or(from.id),
             snapshot: from.snapshot_of().map(|_| from.id),
             capture: None,
-            snapshot_created: from.snapshot_of().filter(|_| is_stored).map(|_| from.created),
+            snapshot_created: from.snapshot_of().map(|_| from.created),
             location: BackupLocation::default(),
             volume_metadata: volume.metadata.clone(),
-            volume_name: named.map(|volume| volume.name.clone()).unwrap_or_default(),
-            volume_description: named.and_then(|volume| volume.description.clone()),
+            volume_name: volume.name.clone(),
+            volume_description: volume.description.clone(),
         }
     }
 }

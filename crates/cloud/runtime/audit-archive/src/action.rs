@@ -3,9 +3,6 @@
 use proto::audit::state::v1::{Entry, Outcome};
 use proto::audit::v1::QueryRequest;
 
-/// The refusal of a query for operations in a cell that does not record them.
-pub const NO_HISTORY: &str = "this cell has no history of operations yet: it begins with `mainstay upgrade finish`";
-
 /// Parts of the actions that begin or end a session.
 const SESSION_ACTIONS: [&str; 4] = ["login", "console session", "/console/session", "/auth/tokens"];
 

@@ -42,7 +42,7 @@ mod verify;
 
 use std::sync::Arc;
 
-pub use action::{ActionFilter, NO_HISTORY, UnknownOutcomeError};
+pub use action::{ActionFilter, UnknownOutcomeError};
 pub use archive::{Archive, Context};
 pub use filter::Filter;
 pub use page::is_marker;

@@ -8,11 +8,10 @@ use bytes::Bytes;
 use futures_util::{Stream, StreamExt, TryStreamExt, stream};
 use proto::audit::v1 as wire;
 use proto::audit::v1::log_service_server::{LogService, LogServiceServer};
-use proto::release::Format;
 use tonic::{Request, Response, Status};
 use world::DiskError;
 
-use crate::action::{ActionFilter, NO_HISTORY};
+use crate::action::ActionFilter;
 use crate::archive::Archive;
 use crate::block_set::label;
 use crate::filter::Filter;
@@ -41,18 +40,8 @@ fn read_error(error: ReadError) -> Status {
 }
 
 impl Service {
-    fn require_format(&self) -> Result<(), Status> {
-        if self.0.context.view.peek(|reader| store_format::mark::has_format(reader, Format::V3)) {
-            return Ok(());
-        }
-        Err(rpc::Error::no("this cell has no audit log yet: it begins with `mainstay upgrade finish`").into())
-    }
-
     async fn filter(&self, request: &wire::QueryRequest) -> Result<Filter, Status> {
         let context = &self.0.context;
-        if request.of_operations && !context.view.peek(|reader| store_format::mark::has_format(reader, Format::V4)) {
-            return Err(rpc::Error::no(NO_HISTORY).into());
-        }
         let action = ActionFilter::parse(request).map_err(rpc::Error::no)?;
         let one = |text: &str| if text.is_empty() { Vec::new() } else { vec![text.to_owned()] };
         let mut projects = one(&request.project);
@@ -80,7 +69,6 @@ impl LogService for Service {
     type QueryStream = Responses;
 
     async fn query(&self, request: Request<wire::QueryRequest>) -> Result<Response<Responses>, Status> {
-        self.require_format()?;
         let request = request.into_inner();
         if request.limit > LIMIT_MAX {
             return Err(rpc::Error::no(format!("the limit is at most {LIMIT_MAX}; use 0 for all entries")).into());
@@ -108,7 +96,6 @@ impl LogService for Service {
         &self,
         request: Request<wire::ListEntriesRequest>,
     ) -> Result<Response<wire::ListEntriesResponse>, Status> {
-        self.require_format()?;
         let wire::ListEntriesRequest { query, marker, tenant } = request.into_inner();
         let (query, before) = (query.unwrap_or_default(), Position::parse(&marker));
         if !(1..=PAGE_LIMIT_MAX).contains(&query.limit) {
@@ -137,7 +124,6 @@ impl LogService for Service {
     }
 
     async fn verify(&self, _: Request<wire::VerifyRequest>) -> Result<Response<wire::VerifyResponse>, Status> {
-        self.require_format()?;
         Ok(Response::new(wire::VerifyResponse { replicas: self.0.verify().await }))
     }
 

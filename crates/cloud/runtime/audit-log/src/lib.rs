@@ -6,8 +6,6 @@
 //! - [`AuditLog`]: entries without a change in the store. Logins, sessions and refusals pass through `limiter`.
 //! - [`StoredEntry`]: the table in which entries wait to be archived.
 //!
-//! Entries need format 3. Before `mainstay upgrade finish`, none is written.
-//!
 //! Out of scope: the hash chain, retention, queries and export.
 
 mod catalog;

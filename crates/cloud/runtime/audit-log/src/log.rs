@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use proto::audit::state::v1::{Entry, Outcome, Resource};
-use proto::release::Format;
 use store::{DecideError, Record, View};
 use world::origin::Origin;
 
@@ -166,11 +165,11 @@ impl AuditLog {
         queue.has_writer.then(|| queue.waiting.drain(..count).collect())
     }
 
-    /// Commits `entries`, unless they exist or the cell's format level is too low.
+    /// Commits `entries`, unless they exist.
     async fn write(&self, entries: &[StoredEntry]) -> Result<(), DecideError> {
         let Some(first) = entries.first().map(StoredEntry::key) else { return Ok(()) };
         let written = self.0.view.decide(|reader, txn| {
-            if store_format::mark::has_format(reader, Format::V3) && reader.entry(&first).is_none() {
+            if reader.entry(&first).is_none() {
                 txn.absent(first.clone());
                 txn.ops.extend(entries.iter().map(|entry| store::Op::Put(entry.key(), entry.encode())));
             }

@@ -9,16 +9,12 @@
 use std::sync::{Arc, OnceLock, Weak};
 
 use async_trait::async_trait;
-use parking_lot::Mutex;
 use planted::Bug;
 use proto::audit::state::v1::{Entry, Outcome, Resource, Usage};
-use proto::release::Format;
 use store::port::Snapshot;
 use store::{
-    CommitError, Key, KeyRange, Op, Page, Precondition, ReadError, Reader, Record, Revision, Store, Txn, View, Watch,
-    WatchError,
+    CommitError, Key, KeyRange, Page, ReadError, Reader, Record, Revision, Store, Txn, View, Watch, WatchError,
 };
-use store_format::Mark;
 use world::World;
 use world::origin::{LoggedEntries, Origin, Resources};
 
@@ -40,16 +36,13 @@ pub const BIN_RELEASE: &str = "recycle bin release";
 /// The most resources in one entry. A transaction changes at most 100 records; related resources come last.
 const RESOURCES_MAX: usize = 160;
 
-/// A store whose commits carry audit log entries. It belongs below [`store_format::Guard`], whose precondition shows the
-/// format level at which a commit can succeed.
+/// A store whose commits carry audit log entries.
 pub struct Recorder {
     store: Arc<dyn Store>,
     author: Author,
     catalog: Arc<Catalog>,
     meter: Meter,
     view: OnceLock<Weak<View>>,
-    /// The last precondition on the mark, and the level that it stands for.
-    level: Mutex<Option<(Precondition, Format)>>,
 }
 
 /// An unstamped entry, and the resources whose changes it records.
@@ -66,7 +59,7 @@ impl Recorder {
     ) -> Arc<Recorder> {
         let author = Author { world: world.clone(), process: process.to_owned() };
         let catalog = Arc::new(Catalog::new(tables));
-        Arc::new(Recorder { store, author, catalog, meter, view: OnceLock::new(), level: Mutex::default() })
+        Arc::new(Recorder { store, author, catalog, meter, view: OnceLock::new() })
     }
 
     /// Sets the view above this store, from which names are read, and returns the log for other entries.
@@ -75,37 +68,20 @@ impl Recorder {
         AuditLog::new(self.author.clone(), view, Arc::clone(&self.catalog))
     }
 
-    /// The format level of the cell after `txn`, if it succeeds.
-    async fn level_after(&self, txn: &Txn) -> Result<Format, CommitError> {
-        if let Some(Op::Put(_, value)) = txn.ops.iter().find(|op| *op.key() == Mark::KEY) {
-            return Ok(Mark::decode(value).map_or(Format::V2, |mark| mark.format));
-        }
-        let required = txn.preconditions.iter().rfind(|precondition| *precondition.key() == Mark::KEY);
-        if let Some((_, format)) = self.level.lock().as_ref().filter(|(known, _)| Some(known) == required) {
-            return Ok(*format);
-        }
-        // If the mark has changed since the guard read it, the commit conflicts.
-        let read = store_format::mark::precondition(&*self.store, Format::CURRENT).await;
-        let (precondition, format) = read.map_err(|error| CommitError::NotNow { reason: error.to_string() })?;
-        *self.level.lock() = Some((precondition, format));
-        Ok(format)
-    }
-
-    async fn draft(&self, txn: &Txn, origin: Option<&Origin>, level: Format) -> Result<Option<Draft>, CommitError> {
+    async fn draft(&self, txn: &Txn, origin: Option<&Origin>) -> Result<Option<Draft>, CommitError> {
         let not_now = |reason: String| CommitError::NotNow { reason };
         let view = self.view.get().and_then(Weak::upgrade).ok_or_else(|| not_now("the process has no view".into()))?;
-        let draft = |reader: &Reader<'_>| self.draft_on(reader, txn, origin, level);
+        let draft = |reader: &Reader<'_>| self.draft_on(reader, txn, origin);
         if let Ok(view) = view.try_complete() {
             return Ok(view.peek(draft));
         }
         Box::pin(view.read_skipping_unreadable(draft)).await.map_err(|error| not_now(error.reason))
     }
 
-    fn draft_on(&self, reader: &Reader<'_>, txn: &Txn, origin: Option<&Origin>, level: Format) -> Option<Draft> {
+    fn draft_on(&self, reader: &Reader<'_>, txn: &Txn, origin: Option<&Origin>) -> Option<Draft> {
         let usage = (self.meter)(reader, txn);
         let describer = Describer { reader, catalog: &self.catalog };
-        let ended_operations =
-            if level >= Format::V4 { history::describe_ended(&describer, txn, origin) } else { Vec::new() };
+        let ended_operations = history::describe_ended(&describer, txn, origin);
         match origin.and_then(|origin| self.change_entry(&describer, txn, origin)) {
             Some((entry, recorded)) => Some((Entry { usage, ended_operations, ..entry }, recorded)),
             None if usage.is_empty() && ended_operations.is_empty() => None,
@@ -213,12 +189,8 @@ fn confirm(logged: &mut LoggedEntries, recorded: Resources) {
 #[async_trait]
 impl Store for Recorder {
     async fn commit(&self, mut txn: Txn) -> Result<Revision, CommitError> {
-        let level = self.level_after(&txn).await?;
-        if level < Format::V3 {
-            return self.store.commit(txn).await;
-        }
         let origin = world::origin::current();
-        let Some((entry, recorded)) = self.draft(&txn, origin.as_deref(), level).await? else {
+        let Some((entry, recorded)) = self.draft(&txn, origin.as_deref()).await? else {
             return self.store.commit(txn).await;
         };
         let entry = self.author.stamp(entry);

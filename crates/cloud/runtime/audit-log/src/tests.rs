@@ -19,7 +19,7 @@ use world::origin::Origin;
 
 use crate::limiter::{EVENTS_MAX, EVENTS_PER_SOURCE_MAX, SOURCES_MAX};
 use crate::log::WINDOW;
-use crate::{ActorType, AuditLog, Entry, Outcome, Recorder, StoredEntry, Usage, resource};
+use crate::{ActorType, AuditLog, Entry, Outcome, Recorder, StoredEntry, Usage};
 
 /// Only the server `billed` has usage.
 fn meter(_: &Reader<'_>, txn: &Txn) -> Vec<Usage> {
@@ -315,23 +315,6 @@ fn ended_operation_names_its_request_and_actor() {
         assert_eq!(ended.started_us, 5);
         let actor = ended.actor.unwrap();
         assert_eq!([actor.name, actor.domain, actor.project_name], ["alice", "staff", "demo"]);
-    });
-}
-
-#[test]
-fn entries_begin_with_the_end_of_the_upgrade() {
-    world_sim::run(async {
-        let store = memory();
-        let (cell, other) = (Cell::over(Arc::clone(&store)).await, Cell::over(store).await);
-        world::origin::scope(request(), cell.write(&[("srv/server/billed", server("old"))])).await;
-        cell.log.record(vec![resource("key", "1", "")]).await.unwrap();
-        cell.log.report(&failed_login("eve", 1), Outcome::Denied, "");
-        cell.log.flush().await;
-        assert_eq!(cell.entries().await, []);
-        world::origin::scope(request(), other.finish_upgrade()).await;
-        world::origin::scope(request(), cell.write(&[("srv/server/1", server("new"))])).await;
-        world::origin::scope(request(), cell.log.record(vec![resource("key", "1", "CA")])).await.unwrap();
-        assert_eq!(cell.changes().await, ["mark of the cell  created", "server new created", "key CA"]);
     });
 }
 

@@ -4,13 +4,12 @@
 //! period, and the commit that accepts an operation requires the record to be unchanged. So every genuine operation was
 //! created in the period of its key, and the store's revisions prove it for as long as the operation runs.
 //!
-//! Periods exist from format 3 on. Before the first one, keys have the period 0.
+//! Before the first period, keys have the period 0.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use proto::release::Format;
 use proto::work::state::v1 as stored;
 use store::{
     About, DecideError, DecodeError, Precondition, Reader, Record, RecordLimit, Redaction, Revision, View, WrittenBy,
@@ -91,30 +90,14 @@ pub fn began(reader: &Reader<'_>) -> Option<Wall> {
     SigningPeriod::read(reader).ok().flatten().map(|(period, _)| period.began)
 }
 
-/// Why no new period began.
-#[derive(Debug, thiserror::Error)]
-pub enum RotateError {
-    /// The cell has an earlier format.
-    #[error(
-        "signing keys cannot be rotated while the cell has the previous format: run `mainstay upgrade finish` first"
-    )]
-    NeedsUpgrade,
-    /// The store is unavailable.
-    #[error("cannot begin a new signing period: {0}")]
-    Store(#[from] DecideError),
-}
-
 /// Begins a new period. From its commit on, new operations signed with earlier keys are refused.
-pub async fn rotate(world: &World, view: &View) -> Result<(), RotateError> {
+pub async fn rotate(world: &World, view: &View) -> Result<(), DecideError> {
     begin(world, view, &BTreeSet::new()).await
 }
 
 /// The same, and refuses certificates of the `retired` CAs from then on.
-pub(crate) async fn begin(world: &World, view: &View, retired: &BTreeSet<AuthorityHash>) -> Result<(), RotateError> {
+pub(crate) async fn begin(world: &World, view: &View, retired: &BTreeSet<AuthorityHash>) -> Result<(), DecideError> {
     let begun = view.decide(|reader, txn| {
-        if !store_format::mark::has_format(reader, Format::V3) {
-            return Err(RotateError::NeedsUpgrade);
-        }
         // Replacing a damaged record loses only checks of older operations.
         reader.skip_unreadable();
         let previous = SigningPeriod::read(reader).ok().flatten();

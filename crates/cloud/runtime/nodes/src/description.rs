@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use config::Settings;
-use networks::node::{Describer, NodeList};
+use networks::node::Describer;
+use networks::router_nodes::KnownIndex;
 use networks::{NetError, NetworkId, Port, PortId, RouterId, trunk};
 use node_spec::message::bytes;
 use node_spec::{Documents, VersionedState};
@@ -65,7 +66,7 @@ pub fn add_subports(
 pub(crate) fn routers(
     reader: &Reader<'_>,
     node: &str,
-    routers: &BTreeMap<RouterId, NodeList>,
+    routers: &BTreeMap<RouterId, KnownIndex>,
     settings: &Settings,
 ) -> Result<Vec<wire::RouterState>, NetError> {
     let mut describer = Describer::new(reader);

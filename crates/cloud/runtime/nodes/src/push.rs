@@ -43,7 +43,7 @@ use crate::underlay::{self, Endpoints, UnderlayMode};
 use call::{Answer, NodeCaller};
 use feed::Feed;
 use state::{NewChanges, PushState};
-use updates::{PACKED_FORMAT, Updates};
+use updates::Updates;
 
 /// The length of a round. Changes are gathered for this long.
 const GATHER: Duration = Duration::from_millis(200);
@@ -58,8 +58,6 @@ const LARGE_BYTES: usize = 64 * 1024;
 const LARGE_BYTES_MAX: usize = 32 * 1024 * 1024;
 /// A large push counts only for this long, so that nodes that hang do not stop the others.
 const LARGE_WAIT_MAX: Duration = Duration::from_secs(2);
-/// Below format 3, a group is sent whole. This many bytes of it delay the next sweep as much as one call.
-const GROUP_BYTES_PER_CALL: usize = 32 * 1024;
 /// How often a busy reconciler frees the changes that all nodes have.
 const TRIM_INTERVAL: Duration = Duration::from_secs(5);
 /// All live nodes have connected to a new coordinator within this time.
@@ -274,16 +272,8 @@ impl<'a> Pusher<'a> {
                 changes.on(&node, Urgency::Prompt).released.insert(router);
             }
         }
-        if self.configured.format < PACKED_FORMAT {
-            for (router, mark) in std::mem::take(&mut changes.node_lists) {
-                changes.routers.entry(router).or_default().merge(mark);
-            }
-        }
         let now = self.world.now();
         self.state.distribute(changes, after.as_u64(), now);
-        if let Some(revision) = endpoints.filter(|_| self.configured.format < PACKED_FORMAT) {
-            self.state.schedule_all(ChangeMark { revision, urgency: Urgency::Batched }, false, now);
-        }
         Ok(())
     }
 
@@ -323,7 +313,7 @@ impl<'a> Pusher<'a> {
             let name = NodeName::from(node.as_str());
             self.running.remove(&name);
             self.large.remove(&name);
-            self.state.set_session(&name, session, self.configured.format, now);
+            self.state.set_session(&name, session, now);
             if known.is_none() || session.is_none() {
                 changed.push(node);
             }
@@ -363,7 +353,7 @@ impl<'a> Pusher<'a> {
         let (start, earlier_calls) = (self.world.now(), self.calls);
         self.state.retry_unknown_ports(start);
         self.large.retain(|_, (started, _)| start.since(*started) < LARGE_WAIT_MAX);
-        let (mut updates, mut active) = (Updates::new(self.configured.format), 0_usize);
+        let (mut updates, mut active) = (Updates::default(), 0_usize);
         loop {
             // Calls that start together share one signature, so ended ones are not replaced singly.
             let limit = if active <= NODES_AT_ONCE / 2 { NODES_AT_ONCE } else { active };
@@ -397,8 +387,6 @@ impl<'a> Pusher<'a> {
             if bytes >= LARGE_BYTES {
                 self.large.insert(Arc::clone(&node), (now, bytes));
             }
-            let of_groups: usize = request.groups.iter().map(Message::encoded_len).sum();
-            self.state.schedule.charge(now, of_groups / GROUP_BYTES_PER_CALL);
         }
         self.calls += 1;
         let (number, through, (cancel, cancelled)) = (self.calls, self.state.seen.as_u64(), oneshot::channel());

@@ -23,7 +23,6 @@ use networks::{NetError, Network, NetworkId, Router, RouterId, RouterNodes, segm
 use parking_lot::Mutex;
 use pki::Role;
 use placement::Node;
-use proto::release::Format;
 use store::{CompleteView, DecideError, Reader, Record, Txn};
 use world::ids::uuid::Uuid;
 use world::{Mono, World};
@@ -38,8 +37,6 @@ const VNIS_PER_COMMIT: usize = 32;
 const CHECKS_AT_ONCE: usize = 2048;
 /// Maximum routers per commit. Each adds up to five operations.
 const ROUTERS_PER_COMMIT: usize = 16;
-/// The first format level at which the nodes of a router are stored in pages.
-const PAGED_FORMAT: Format = Format::new(3);
 /// Maximum concurrent commits.
 const WRITES_AT_ONCE: usize = 256;
 
@@ -243,7 +240,7 @@ impl RouterReconciler {
         is_connected: IsConnected<'_>,
     ) -> Result<PlannedChange, RouterNodesError> {
         self.without_gateway.lock().remove(&id);
-        let Some(mut plan) = tracker.plan_nodes(id, self.settings.format() >= PAGED_FORMAT) else {
+        let Some(mut plan) = tracker.plan_nodes(id) else {
             return Ok(PlannedChange::None);
         };
         // The commit that the tracker lacks will schedule the router again.
@@ -284,8 +281,7 @@ impl RouterReconciler {
         endpoints: &Endpoints,
         is_connected: IsConnected<'_>,
     ) -> Result<Option<DedicatedGateway>, RouterNodesError> {
-        let is_supported = self.settings.format() >= Format::V4;
-        let Some(physical) = physical_network(reader, router)?.filter(|_| is_supported) else { return Ok(None) };
+        let Some(physical) = physical_network(reader, router)? else { return Ok(None) };
         let Some(network) = tracker.joined_by(router.id).find(|network| tracker.has_guests(*network)) else {
             return Ok(None);
         };

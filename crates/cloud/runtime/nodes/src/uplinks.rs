@@ -1,4 +1,4 @@
-//! Which nodes can connect the ports of provider networks. Placement, statuses and the upgrade share this one rule.
+//! Which nodes can connect the ports of provider networks. Placement and statuses share this one rule.
 //!
 //! The mapping is read from the store instead of the process's settings, which may lag behind it. So two coordinators
 //! never describe a network differently at the same revision, and a step can be replayed.
@@ -148,15 +148,14 @@ fn read_mapping(reader: &Reader<'_>, node: &Node) -> Physnets {
 /// The bridge in the desired state of `node`. It need not exist: the agent connects it when it appears, also without the
 /// control plane.
 pub(crate) fn find_desired_bridge(reader: &Reader<'_>, node: &str, physical: &str) -> Option<String> {
-    let (node, _) = reader.shared::<Node>(node).ok()?.filter(|_| provider_ports::has_uplinks(reader))?;
+    let (node, _) = reader.shared::<Node>(node).ok()??;
     read_mapping(reader, &node).bridge(physical).map(str::to_owned)
 }
 
-/// Whether `port` is on a provider network, and its node lacks the physical network. Until an upgrade is finished, the
-/// overlay connects all such ports.
+/// Whether `port` is on a provider network, and its node lacks the physical network.
 pub fn is_disconnected(reader: &Reader<'_>, port: &Port) -> Result<bool, DecodeError> {
     let uplinks = Uplinks::of_port(reader, port)?;
-    if uplinks.is_empty() || !provider_ports::has_uplinks(reader) {
+    if uplinks.is_empty() {
         return Ok(false);
     }
     let node = networks::trunk::node_of(reader, port)?;

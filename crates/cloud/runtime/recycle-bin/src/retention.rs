@@ -6,9 +6,7 @@ use std::time::Duration;
 use auth::ProjectId;
 use config::{ConfigLocation, keys};
 use proto::bin::state::v1 as stored;
-use proto::release::Format;
 use store::{About, AuditRank, AuditSummary, Key, Reader, Record, RecordLimit, Redaction, Txn, WrittenBy};
-use store_format::mark::has_format;
 use world::World;
 
 use crate::entry::{BinEntry, Deletion, EntryId, EntryState};
@@ -52,9 +50,6 @@ impl Record for ProjectRetention {
 /// The retention of a project cannot be set.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RetentionError {
-    /// The cell's format has no bin.
-    #[error("the recycle bin needs format 4. Run `mainstay upgrade finish` first")]
-    UpgradeUnfinished,
     /// It exceeds [`RETENTION_MAX`].
     #[error("the retention is too long. Choose at most {} days", keys::BIN_RETENTION_DAYS_MAX)]
     TooLong,
@@ -80,7 +75,7 @@ pub fn retention(reader: &Reader<'_>, project: &ProjectId) -> Option<Duration> {
 }
 
 fn has_bin(reader: &Reader<'_>) -> bool {
-    reader.has_index(BY_PROJECT) && has_format(reader, Format::V4)
+    reader.has_index(BY_PROJECT)
 }
 
 fn read_setting(reader: &Reader<'_>) -> Duration {
@@ -102,9 +97,6 @@ pub fn set_retention(
         }
         return Ok(());
     };
-    if !has_format(reader, Format::V4) {
-        return Err(RetentionError::UpgradeUnfinished);
-    }
     if retention > RETENTION_MAX {
         return Err(RetentionError::TooLong);
     }

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use images::Holder;
 use members::Member;
 use names::Listing;
 use pki::Role;
@@ -11,7 +10,7 @@ use placement::Node;
 use proto::release::Format;
 use store::{DecodeError, Reader, Record};
 
-use crate::record::{COORDINATOR_ROLES, ProcessRelease, incarnation, removed};
+use crate::record::{ProcessRelease, incarnation, removed};
 
 /// A process of the cell, connected or not.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -42,8 +41,6 @@ pub struct Status {
     pub format: Format,
     /// All processes, by `ROLE/NAME`.
     pub processes: BTreeMap<String, Process>,
-    /// The agents whose ports on a provider network would lose the other nodes, each with the reason.
-    disconnected: BTreeMap<String, String>,
 }
 
 impl Status {
@@ -53,8 +50,8 @@ impl Status {
         let mut processes = recorded(reader)?;
         for listing in listings {
             let is_connected = matches!(listing.status, names::Status::Alive | names::Status::Suspected { .. });
-            // From format 3 on, the store knows every process. The listing of a removed one lingers.
-            if !is_connected && format >= Format::V3 && !processes.contains_key(&listing.identity.to_string()) {
+            // The store knows every process. The listing of a removed one lingers.
+            if !is_connected && !processes.contains_key(&listing.identity.to_string()) {
                 continue;
             }
             let listed = Process {
@@ -68,16 +65,10 @@ impl Status {
                 *process = listed;
             }
         }
-        if format == Format::V2 {
-            add_unrecorded(reader, &mut processes)?;
-        }
         for identity in removed(reader)? {
             processes.remove(&identity);
         }
-        let mut disconnected = if format < Format::V4 { find_disconnected_agents(reader)? } else { BTreeMap::new() };
-        // A removed node has no traffic to lose, and cannot be named to ignore it.
-        disconnected.retain(|identity, _| processes.contains_key(identity));
-        Ok(Status { format, processes, disconnected })
+        Ok(Status { format, processes })
     }
 
     /// The reasons why the upgrade cannot be finished, by process. Those in `ignore` are no reason, unless they run an old
@@ -93,9 +84,7 @@ impl Status {
             (false, "") => Some(format!("{identity} is offline, and its release is not recorded")),
             (false, release) => Some(format!("{identity} is offline, and last ran release {release}")),
         });
-        let disconnected =
-            self.disconnected.iter().filter(|(identity, _)| !ignore.iter().any(|name| matches(identity, name)));
-        blockers.chain(disconnected.map(|(identity, reason)| format!("{identity} {reason}"))).collect()
+        blockers.collect()
     }
 
     /// The first of `names` that matches no process.
@@ -108,12 +97,6 @@ impl Status {
         let old = self.processes.iter().filter(|(_, process)| process.is_old());
         let next = old.min_by_key(|(identity, process)| (!process.is_connected(), identity.starts_with("agent/")));
         let version = proto::release::VERSION;
-        if let Some(identity) = self.disconnected.keys().next().filter(|_| next.is_none()) {
-            return format!(
-                "connect {identity} to the physical networks of its ports, or drain it. To disconnect those ports instead, \
-                 run `mainstay upgrade finish --ignore {identity}`"
-            );
-        }
         match next {
             None if self.format >= Format::CURRENT => "none: the upgrade is finished".to_owned(),
             None => "run `mainstay upgrade finish`. Rollback is possible only until then".to_owned(),
@@ -131,18 +114,6 @@ impl Status {
             ),
         }
     }
-}
-
-/// At format 4, provider networks leave the overlay, which is the only connection of these agents.
-fn find_disconnected_agents(reader: &Reader<'_>) -> Result<BTreeMap<String, String>, DecodeError> {
-    let mut agents = BTreeMap::new();
-    for found in nodes::uplinks::find_disconnected_networks(reader)? {
-        for (node, error) in found.nodes {
-            let reason = format!("has ports on the provider network {}, and {error}", found.network.id);
-            agents.insert(Member::id_of(Role::Agent, &node), reason);
-        }
-    }
-    Ok(agents)
 }
 
 /// Whether `name`, as an operator wrote it, is `identity` or its name without the role.
@@ -171,20 +142,4 @@ fn recorded(reader: &Reader<'_>) -> Result<BTreeMap<String, Process>, DecodeErro
         processes.insert(record.identity, process);
     }
     Ok(processes)
-}
-
-/// Adds the processes of the home that created the cell. They are not members, and release 0.1.0 leaves only these
-/// traces of them.
-fn add_unrecorded(reader: &Reader<'_>, processes: &mut BTreeMap<String, Process>) -> Result<(), DecodeError> {
-    for holder in reader.all::<Holder>() {
-        processes.entry(holder?.0.name).or_default();
-    }
-    let removed = removed(reader)?;
-    for name in coordinator::name::all(reader) {
-        let identities = COORDINATOR_ROLES.map(|role| Member::id_of(role, &name));
-        if !identities.iter().any(|identity| processes.contains_key(identity) || removed.contains(identity)) {
-            processes.insert(Member::id_of(Role::Coordinator, &name), Process::default());
-        }
-    }
-    Ok(())
 }

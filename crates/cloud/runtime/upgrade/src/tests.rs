@@ -97,7 +97,6 @@ fn offline_processes_block_unless_recorded_as_new() {
             request: None,
         })
         .await;
-        cell.coordinator_starts("founder").await;
         let node = |name| Node { endpoint: "there".into(), ..Node::new(name, ProviderId::random(&world_sim::world())) };
         cell.put(&Node { release: "0.1.0".into(), ..node("n1") }).await;
         cell.put(&Node { facts: node_spec::commands::own_facts().into(), ..node("n2") }).await;
@@ -106,11 +105,10 @@ fn offline_processes_block_unless_recorded_as_new() {
         let expected = [
             "agent/n1 is offline, and last ran release 0.1.0",
             "control/c3 is offline, and its release is not recorded",
-            "coordinator/founder is offline, and its release is not recorded",
             "scheduler/s2 is offline, and last ran release 0.2.0",
         ];
         assert_eq!(cell.finish(&[]).await, expected);
-        assert!(cell.finish(&["n1", "control/c3", "founder", "s2"]).await.is_empty());
+        assert!(cell.finish(&["n1", "control/c3", "s2"]).await.is_empty());
     });
 }
 

@@ -9,10 +9,8 @@ use std::time::Duration;
 use audit_log::{Actor, ActorType, Entry, Outcome, StoredEntry, Usage};
 use prost::Message;
 use proto::audit::state::v1::InventoryBatch;
-use proto::release::Format;
 use proto::usage::state::v1::InventoryProgress;
 use store::{About, CompleteView, Key, KeyRange, Reader, Record, RecordLimit, Redaction, Txn, WrittenBy};
-use store_format::Mark;
 use world::{TimeBounds, Wall, World};
 
 use crate::month::Month;
@@ -74,9 +72,6 @@ pub fn start(world: &World, view: &CompleteView, process: &str) {
 }
 
 async fn run(world: &World, view: &CompleteView, process: &str) {
-    while let Some(seen) = view.peek(|reader| (!has_log(reader)).then(|| reader.revision())) {
-        view.changed(&[Mark::TABLE], seen).await;
-    }
     let mut pause = RETRY_PAUSE_MIN;
     loop {
         let time = world.time();
@@ -93,11 +88,6 @@ async fn run(world: &World, view: &CompleteView, process: &str) {
             pause = RETRY_PAUSE_MIN;
         }
     }
-}
-
-/// Whether the cell's format level permits the audit log.
-pub(crate) fn has_log(reader: &Reader<'_>) -> bool {
-    store_format::mark::has_format(reader, Format::V3)
 }
 
 /// Adds the next batch to `txn`, if one is due. An unfinished inventory is completed before the next one begins.

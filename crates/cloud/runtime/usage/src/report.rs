@@ -117,11 +117,7 @@ pub(crate) async fn report(
 }
 
 async fn read_progress(view: &View) -> Result<Progress, rpc::Error> {
-    let read = view.read(|reader| (inventory::has_log(reader), reader.get::<Progress>(Progress::ID))).await;
-    let (has_log, progress) = read.map_err(rpc::Error::not_now)?;
-    if !has_log {
-        return Err(rpc::Error::no("usage comes from the audit log, which begins with `mainstay upgrade finish`"));
-    }
+    let progress = view.read(|reader| reader.get::<Progress>(Progress::ID)).await.map_err(rpc::Error::not_now)?;
     let pending = || rpc::Error::not_now("the first usage inventory has not begun; try again soon");
     Ok(progress.map_err(rpc::Error::no)?.ok_or_else(pending)?.0)
 }

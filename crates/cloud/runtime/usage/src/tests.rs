@@ -96,7 +96,7 @@ impl Cell {
             };
             let usage = changes(reader, txn);
             let has_changed = !usage.is_empty();
-            if has_changed && inventory::has_log(reader) {
+            if has_changed && reader.entry(&Mark::KEY).is_some() {
                 let at_us = self.world.wall().as_micros().saturating_add_signed(skew_secs * 1_000_000);
                 let id = self.world.random::<16>().to_vec().into();
                 let entry = StoredEntry(Entry { id, at_us, usage, ..Entry::default() });
@@ -389,12 +389,12 @@ fn lagging_view_does_not_hide_a_deletion() {
 fn partly_covered_month_says_so() {
     run(|world| async move {
         let mut cell = Cell::without_log(world).await;
-        inventory::start(&cell.world, &cell.view.complete().await, "c1");
         cell.put(&server(1, VmState::Active, 1)).await;
         let before = cell.end_month().await;
-        assert!(cell.report(before, "").await.unwrap_err().contains("mainstay upgrade finish"));
+        assert!(cell.report(before, "").await.unwrap_err().contains("has not begun"));
         cell.world.sleep(24 * HOUR).await;
         cell.begin_log().await;
+        inventory::start(&cell.world, &cell.view.complete().await, "c1");
         let first = cell.end_month().await;
         let second = cell.end_month().await;
         cell.world.sleep(5 * HOUR).await;

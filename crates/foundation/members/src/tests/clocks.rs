@@ -120,19 +120,6 @@ fn wrong_clock_needs_no_approval_and_leaves_no_request() {
 }
 
 #[test]
-fn previous_format_stores_no_certificate_or_request() {
-    world_sim::run(async {
-        let cell = cell().await;
-        let node = cell.add_node("n1", 1).await;
-        cell.registry.record_renewal(&node.renewal).await.unwrap();
-        cell.set_day(365);
-        assert_eq!(cell.rejoin(&node).await, Err(Refusal::ApprovalUnsupported("agent/n1".into())));
-        let (members, _) = cell.registry.members().await.unwrap();
-        assert!(members[0].certificate.is_none() && members[0].request.is_none());
-    });
-}
-
-#[test]
 fn jump_neither_revives_prolongs_nor_deletes_a_token() {
     world_sim::run(async {
         let mut cell = cell().await;

@@ -25,22 +25,11 @@ pub(crate) struct CpuFlags {
     supported: OnceLock<BTreeSet<String>>,
     /// The flags that the operator excludes from guests that boot, because other nodes lack them.
     withheld: Vec<String>,
-    /// Whether flags may be recorded. The previous release would drop them from a record.
-    is_enabled: OnceLock<Box<dyn Fn() -> bool + Send + Sync>>,
 }
 
 impl CpuFlags {
     pub(crate) fn new(withheld: Vec<String>) -> CpuFlags {
         CpuFlags { withheld, ..CpuFlags::default() }
-    }
-
-    pub(crate) fn enable_when(&self, condition: impl Fn() -> bool + Send + Sync + 'static) {
-        let _first_wins = self.is_enabled.set(Box::new(condition));
-    }
-
-    /// Whether the cell is at format 3, so that guests may get new hardware.
-    pub(crate) fn is_enabled(&self) -> bool {
-        self.is_enabled.get().is_some_and(|is_enabled| is_enabled())
     }
 
     /// Takes the supported flags from QEMU's description of the model `host`. An emulated CPU does not speculate.
@@ -49,9 +38,9 @@ impl CpuFlags {
         let _first_wins = self.supported.set(flags.map(str::to_owned).collect());
     }
 
-    /// The flags of a guest that boots now with a named model; `None` if they are unknown or may not be recorded.
+    /// The flags of a guest that boots now with a named model; `None` if they are unknown.
     fn offered(&self) -> Option<BTreeSet<String>> {
-        let supported = self.supported.get().filter(|_| self.is_enabled())?;
+        let supported = self.supported.get()?;
         Some(supported.iter().filter(|flag| !self.withheld.contains(*flag)).cloned().collect())
     }
 
@@ -86,10 +75,9 @@ mod tests {
     use crate::guest::argv::argv;
     use crate::tests_support::{hardware_record, plan, spec};
 
-    fn node(accel: Accel, host: &Value, withheld: &[&str], is_enabled: bool) -> CpuFlags {
+    fn node(accel: Accel, host: &Value, withheld: &[&str]) -> CpuFlags {
         let flags = CpuFlags::new(withheld.iter().map(|flag| (*flag).to_owned()).collect());
         flags.detect(accel, host);
-        flags.enable_when(move || is_enabled);
         flags
     }
 
@@ -112,19 +100,19 @@ mod tests {
     #[test]
     fn booting_guest_gets_the_flags_of_its_node() {
         let boot = |node: &CpuFlags| booted(node, hardware_record());
-        let kvm = node(Accel::Kvm, &intel(), &[], true);
+        let kvm = node(Accel::Kvm, &intel(), &[]);
         assert_eq!(cpu_option(Accel::Kvm, boot(&kvm)), "Westmere,md-clear=on,pcid=on,spec-ctrl=on");
         assert_eq!(cpu_option(Accel::Tcg, boot(&kvm)), "Westmere");
-        let limited = node(Accel::Kvm, &intel(), &["pcid"], true);
+        let limited = node(Accel::Kvm, &intel(), &["pcid"]);
         assert_eq!(cpu_option(Accel::Kvm, boot(&limited)), "Westmere,md-clear=on,spec-ctrl=on");
-        assert_eq!(booted(&node(Accel::Tcg, &intel(), &[], true), boot(&kvm)), hardware_record());
+        assert_eq!(booted(&node(Accel::Tcg, &intel(), &[]), boot(&kvm)), hardware_record());
         let passthrough = HardwareRecord { processor: HOST_CPU_MODEL.into(), ..hardware_record() };
         assert_eq!(cpu_option(Accel::Kvm, booted(&kvm, passthrough)), "host");
     }
 
     #[test]
-    fn record_is_unchanged_until_the_upgrade_is_finished() {
-        let recorded = booted(&node(Accel::Kvm, &intel(), &[], false), hardware_record());
+    fn record_without_flags_has_its_released_form() {
+        let recorded = hardware_record();
         let previous = json!({ "version": 1, "machine": "pc-i440fx-7.2", "processor": "Westmere", "slots": {} });
         assert_eq!(json!(recorded), previous);
         assert_eq!(serde_json::from_value::<HardwareRecord>(previous).unwrap(), recorded);
@@ -132,9 +120,9 @@ mod tests {
 
     #[test]
     fn running_guest_needs_every_recorded_flag() {
-        let running = booted(&node(Accel::Kvm, &intel(), &[], true), hardware_record());
-        node(Accel::Kvm, &intel(), &["pcid"], true).require(&running, "").unwrap();
-        let older = node(Accel::Kvm, &json!({ "spec-ctrl": true }), &[], true);
+        let running = booted(&node(Accel::Kvm, &intel(), &[]), hardware_record());
+        node(Accel::Kvm, &intel(), &["pcid"]).require(&running, "").unwrap();
+        let older = node(Accel::Kvm, &json!({ "spec-ctrl": true }), &[]);
         let refusal = older.require(&running, "the fix");
         assert!(matches!(refusal, Err(DriverError::Refused(text)) if text.ends_with("md-clear, pcid; the fix")));
         older.require(&hardware_record(), "").unwrap();

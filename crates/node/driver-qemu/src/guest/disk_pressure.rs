@@ -17,8 +17,6 @@ impl Guests {
     {
         let may_release = || self.has_unused_disks().unwrap_or(true);
         let on_node = || self.storage.pressure.retry_with_space(may_release, &call);
-        // Earlier formats have no recycle bin.
-        let writes = if self.is_format_4() { writes } else { &[] };
         self.storage.pools.retry_with_space(writes, on_node).await
     }
 
@@ -37,14 +35,11 @@ impl Guests {
 /// Runs until the driver is dropped.
 pub(crate) async fn monitor(guests: Weak<Guests>) {
     while let Some(guests) = guests.upgrade() {
-        // Earlier formats have no recycle bin.
-        if guests.is_format_4() {
-            let watcher = guests.reports.lock().watcher.clone();
-            match (guests.storage.measure_pressure(), watcher) {
-                (Ok(true), Some(watcher)) => watcher.changed(),
-                (Ok(_), _) => {}
-                (Err(error), _) => tracing::warn!(%error, "cannot measure the node's disk"),
-            }
+        let watcher = guests.reports.lock().watcher.clone();
+        match (guests.storage.measure_pressure(), watcher) {
+            (Ok(true), Some(watcher)) => watcher.changed(),
+            (Ok(_), _) => {}
+            (Err(error), _) => tracing::warn!(%error, "cannot measure the node's disk"),
         }
         let pressure = Arc::clone(&guests.storage.pressure);
         drop(guests);

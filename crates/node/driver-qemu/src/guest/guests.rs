@@ -43,8 +43,6 @@ pub(crate) struct Guests {
     /// The operator's CPU model, or the one that every node has.
     pub(crate) processor: String,
     pub(crate) cpu_flags: CpuFlags,
-    /// Whether the cell is at format 4.
-    pub(crate) format_4_condition: std::sync::OnceLock<Box<dyn Fn() -> bool + Send + Sync>>,
     pub(crate) firmware: firmware::NodeFirmware,
     pub(crate) cpu_models: CpuModels,
     pub(crate) io: NodeIo,
@@ -101,7 +99,6 @@ impl Guests {
             cpu_models: CpuModels::new(config.processor.clone()),
             processor: config.processor.unwrap_or_else(|| DEFAULT_CPU_MODEL.to_owned()),
             cpu_flags: CpuFlags::new(config.withheld_cpu_flags),
-            format_4_condition: std::sync::OnceLock::new(),
             io: NodeIo::default(),
             net,
 
@@ -140,12 +137,7 @@ impl Guests {
     /// The properties of this node that the I/O profile of a booting guest depends on.
     pub(crate) fn boot_node(&self) -> BootNode {
         let support = self.io.support().unwrap_or_default();
-        BootNode { is_format_3: self.cpu_flags.is_enabled(), has_taps: self.net.has_taps(), support }
-    }
-
-    /// Whether guests may get hardware that the previous release cannot receive.
-    pub(crate) fn is_format_4(&self) -> bool {
-        self.format_4_condition.get().is_some_and(|condition| condition())
+        BootNode { has_taps: self.net.has_taps(), support }
     }
 
     /// Chooses the accelerator, and determines the guest features.
@@ -156,6 +148,7 @@ impl Guests {
         if let Err(error) = self.refresh_features().await {
             tracing::warn!(%error, "the node reports no CPU or disk traits");
         }
+        self.offer_best_cpu_model();
     }
 
     /// Queries QEMU for the guest features under the current accelerator, and notifies the watcher if they changed.
@@ -175,10 +168,10 @@ impl Guests {
         Ok(())
     }
 
-    /// Adds the traits of the best CPU model to the features, once the cell sends guests' requirements to nodes.
+    /// Adds the traits of the best CPU model to the features.
     pub(crate) fn offer_best_cpu_model(&self) {
         let traits = self.cpu_models.traits_on_request();
-        if !self.cpu_flags.is_enabled() || traits.is_subset(&self.features.lock()) {
+        if traits.is_subset(&self.features.lock()) {
             return;
         }
         self.features.lock().extend(traits);

@@ -76,7 +76,7 @@ impl Guests {
         let is_live = spec.incoming_migration().is_some_and(|incoming| incoming.power != Power::Off);
         if !is_live && !suspend::is_suspended(&dir) {
             io::profile::assign(&mut recorded, spec, &wanted, self.boot_node())?;
-            recorded.has_expansion_bridges |= self.is_format_4();
+            recorded.has_expansion_bridges = true;
         } else {
             io::profile::adapt(&mut recorded, self.boot_node());
         }

@@ -175,7 +175,6 @@ async fn attached_volume_migrates_with_all_layers() {
     mount_share("filer 1-a");
     let world = world();
     let node = node(&world, "one").await;
-    node.storage.layers.enable_when(|| true);
     let spec = booting_from(&world, &Volume { pool: None, ..new_volume(&world) }, 5);
     let local = Volume { fresh: false, ..spec.volumes[0].clone() };
     let shared = Volume { pool: Some(POOL.into()), ..local.clone() };

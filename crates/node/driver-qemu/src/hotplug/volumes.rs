@@ -131,9 +131,9 @@ impl Guests {
     }
 
     /// Refuses a device for which the running guest has no slot.
-    fn require_slots(&self, recorded: &HardwareRecord) -> Result<()> {
+    fn require_slots(recorded: &HardwareRecord) -> Result<()> {
         let checked = recorded.check();
-        if checked.is_err() && !recorded.has_expansion_bridges && self.is_format_4() {
+        if checked.is_err() && !recorded.has_expansion_bridges {
             return Err(refused!(
                 HotPlugUnavailable,
                 "the server has no free PCI slot until its next start: restart it"
@@ -154,7 +154,7 @@ impl Guests {
             None => Some(scsi::controller(&mut recorded, &busy)),
         };
         let Some(device) = device else { return Ok(()) };
-        self.require_slots(&recorded)?;
+        Self::require_slots(&recorded)?;
         if recorded != before {
             recorded.write(dir)?;
         }
@@ -186,7 +186,7 @@ impl Guests {
                     + &recorded.volume_thread()
             }
         };
-        self.require_slots(&recorded)?;
+        Self::require_slots(&recorded)?;
         let backend = self.storage.recorded(volume)?;
         let ceph_key = backend.ceph_key().await?;
         let data = backend.open(volume, self.user(&dir)?)?;

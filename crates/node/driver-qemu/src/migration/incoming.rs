@@ -142,7 +142,7 @@ impl Guests {
         let cannot = |error| qmp_error("cannot receive the guest", error);
         let dir = self.layout.guest(spec.id);
         let (settings, is_live) = (self.outgoing.settings(), incoming.power != Power::Off);
-        let negotiates = settings.can_negotiate && !incoming.key.is_empty();
+        let negotiates = !incoming.key.is_empty();
         let network = settings.network.as_ref().filter(|_| negotiates);
         let address = network.map(|network| address::own_address(network, "destination")).transpose()?;
         let described = serde_json::from_str::<Value>(&incoming.hardware).unwrap_or_default();

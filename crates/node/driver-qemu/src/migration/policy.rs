@@ -18,8 +18,6 @@ const MULTIFD_BANDWIDTH_MIB_MIN: u64 = 200;
 /// The values of the configuration keys `migration.*` on a node.
 #[derive(Clone)]
 pub struct MigrationSettings {
-    /// Whether every node and coordinator follows a destination's choice of channels, ciphertext and address.
-    pub can_negotiate: bool,
     /// Whether QEMU may slow down a guest that dirties its memory too fast.
     pub auto_converge: bool,
     /// The bandwidth limit of one migration, in MiB per second; 0: none.
@@ -48,7 +46,6 @@ pub struct MigrationNetwork {
 impl Default for MigrationSettings {
     fn default() -> MigrationSettings {
         MigrationSettings {
-            can_negotiate: false,
             auto_converge: true,
             bandwidth_mib: 0,
             channels: 0,
@@ -96,7 +93,7 @@ impl MigrationSettings {
     /// The multifd channels that this node expects as a destination; 0: no multifd.
     pub(super) fn multifd_channels(&self) -> u16 {
         let is_slow = (1..MULTIFD_BANDWIDTH_MIB_MIN).contains(&self.bandwidth_mib);
-        if self.can_negotiate && !is_slow { self.channels } else { 0 }
+        if is_slow { 0 } else { self.channels }
     }
 
     fn time_limit(&self, memory_mib: u64) -> Duration {
@@ -179,11 +176,10 @@ mod tests {
     }
 
     #[test]
-    fn multifd_needs_new_peers_and_enough_bandwidth() {
-        let channels = |can_negotiate, bandwidth_mib| {
-            MigrationSettings { can_negotiate, bandwidth_mib, channels: 4, ..settings() }.multifd_channels()
-        };
-        assert_eq!([channels(true, 0), channels(true, 200), channels(true, 199), channels(false, 0)], [4, 4, 0, 0]);
+    fn multifd_needs_enough_bandwidth() {
+        let channels =
+            |bandwidth_mib| MigrationSettings { bandwidth_mib, channels: 4, ..settings() }.multifd_channels();
+        assert_eq!([0, 200, 199].map(channels), [4, 4, 0]);
     }
 
     #[test]

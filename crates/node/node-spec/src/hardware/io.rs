@@ -1,6 +1,6 @@
 //! The NIC queues and the pointing device that a guest's image or flavor requests.
 
-use super::{Properties, is_true};
+use super::is_true;
 
 pub(super) const MULTIQUEUE: &str = "hw_vif_multiqueue_enabled";
 pub(super) const POINTER_MODEL: &str = "hw_pointer_model";
@@ -65,22 +65,6 @@ impl IoRequest {
         });
         multiqueue.into_iter().chain(pointer).map(|(key, value)| (key.to_owned(), value.to_owned()))
     }
-
-    /// The property that requests a device which guests only get at format 3, if any.
-    pub fn needs_format_3(self) -> Option<&'static str> {
-        match (self.multiqueue, self.pointer) {
-            (Some(true), _) => Some(MULTIQUEUE),
-            (_, Some(Pointer::UsbTablet)) => Some(POINTER_MODEL),
-            (_, Some(Pointer::VirtioTablet)) => Some(INPUT_BUS),
-            (Some(false) | None, Some(Pointer::Ps2Mouse) | None) => None,
-        }
-    }
-
-    /// Removes the properties that describe every guest at format 2. Nodes of release 0.1.0 would reject them.
-    pub fn omit_format_2_defaults(properties: &mut Properties) {
-        properties
-            .retain(|key, value| !matches!((&**key, &**value), (MULTIQUEUE, "false") | (POINTER_MODEL, "ps2mouse")));
-    }
 }
 
 #[cfg(test)]
@@ -111,14 +95,5 @@ mod tests {
         assert!(parse(&[(INPUT_BUS, "usb"), (POINTER_MODEL, "ps2mouse")]).unwrap_err().contains(INPUT_BUS));
         assert!(parse(&[(INPUT_BUS, "ps2")]).unwrap_err().ends_with("usb, virtio"));
         assert!(parse(&[(MULTIQUEUE, "True"), ("hw_vif_model", "e1000")]).unwrap_err().starts_with(MULTIQUEUE));
-    }
-
-    #[test]
-    fn opt_outs_are_not_sent_at_format_2() {
-        let hardware = parse(&[(MULTIQUEUE, "no"), (POINTER_MODEL, "ps2mouse")]).unwrap();
-        let mut properties = hardware.properties();
-        assert_eq!((properties.len(), hardware.io.needs_format_3()), (2, None));
-        IoRequest::omit_format_2_defaults(&mut properties);
-        assert_eq!(properties, Properties::new());
     }
 }

@@ -1,7 +1,7 @@
 //! Volumes on this node's disk, as qcow2 [layers](crate::layers). Their data appears atomically.
 //!
-//! From format 3 on, snapshots, clones and volumes from an image share layers with their source, and take constant time.
-//! Before that, or if layers cannot be shared, they are full copies: a QEMU that has the source open makes the copy with
+//! Snapshots, clones and volumes from an image share layers with their source, and take constant time.
+//! If layers cannot be shared, they are full copies: a QEMU that has the source open makes the copy with
 //! copy-before-write, and otherwise the agent ensures that nothing else touches the source meanwhile.
 //!
 //! Data is never created a second time. Before a volume is attached, its files are checked: QEMU would read zeros from
@@ -96,7 +96,7 @@ impl Backend for Local<'_> {
             return self.commit(&fresh, to).await;
         }
         let holder = self.holder(writer, from.volume).await?;
-        if self.storage.layers.is_enabled() && self.share(holder.as_deref(), from.volume, to).await? {
+        if self.share(holder.as_deref(), from.volume, to).await? {
             return Ok(());
         }
         let fresh = self.unfinished(to.id)?;
@@ -171,7 +171,7 @@ impl Local<'_> {
     /// Creates a fresh volume from the layers of its source. Returns whether that was possible.
     async fn share_source(&self, volume: &Volume, image: Option<&ImageRef>, images: &dyn ImageSource) -> Result<bool> {
         let layers = &self.storage.layers;
-        if !layers.is_enabled() || volume.encryption.is_some_and(|encryption| encryption.encrypts_source) {
+        if volume.encryption.is_some_and(|encryption| encryption.encrypts_source) {
             return Ok(false);
         }
         if let Some(source) = volume.copy_of {
@@ -195,8 +195,7 @@ impl Local<'_> {
         let layers = &self.storage.layers;
         match holder {
             None => layers.read(volume).await.map(Some),
-            Some(_) if layers.is_enabled() => unless_refused(volume, layers.freeze(volume, holder).await),
-            Some(_) => Ok(None),
+            Some(_) => unless_refused(volume, layers.freeze(volume, holder).await),
         }
     }
 

@@ -256,15 +256,8 @@ impl<'a> Rbd<'a> {
         ceph.info(&image).await?.ok_or_else(|| self.missing(volume))
     }
 
-    /// Whether the cell is at format 3. Release 0.1.0 cannot remove an image that has clones.
-    fn uses_clones(&self) -> bool {
-        self.storage.layers.is_enabled()
-    }
-
     fn schedule_cleanup(&self) -> Result<()> {
-        if self.uses_clones() {
-            self.storage.pool_tasks.schedule_cleanup(self.storage.ceph()?, &self.pool);
-        }
+        self.storage.pool_tasks.schedule_cleanup(self.storage.ceph()?, &self.pool);
         Ok(())
     }
 

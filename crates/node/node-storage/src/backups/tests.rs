@@ -89,7 +89,6 @@ async fn captured(dir: &Path) -> (NodeStorage, BackupJob) {
     let (layout, tools) = (Layout::create(dir).unwrap(), Tools::default().resolved());
     let in_use = Box::new(|| Ok(<_>::default()));
     let storage = NodeStorage::open(&world, &layout, &tools, &Cgroups::default(), false, in_use).unwrap();
-    storage.layers.enable_when(|| true);
     let (volume, capture) =
         (VolumeLocation { volume: VolumeId::random(&world), pool: None }, CaptureId::random(&world));
     std::fs::create_dir_all(layout.volume(volume.volume)).unwrap();

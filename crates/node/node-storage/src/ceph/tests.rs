@@ -72,7 +72,6 @@ impl Node {
             fsid: Arc::default(),
             sessions: Arc::new(Sessions::new(&world)),
         });
-        storage.layers.enable_when(|| true);
         let node = Node { storage, dir };
         for (name, content) in [("script", SCRIPT), ("metadata", ""), ("watchers", ""), ("images", "")] {
             node.write(name, content);

@@ -56,13 +56,12 @@ pub(super) fn qemu_io(options: &[&str], source: &Path, commands: &[&str]) {
 }
 
 impl Node {
-    fn new(is_format_3: bool) -> Node {
+    fn new() -> Node {
         let dir = tempfile::tempdir().unwrap();
         let world = world::os::OsHost::world(tokio::runtime::Handle::current(), dir.path());
         let (layout, in_use) = (Layout::create(dir.path()).unwrap(), Box::new(|| Ok(<_>::default())));
         let storage =
             NodeStorage::open(&world, &layout, &Tools::default(), &Cgroups::default(), false, in_use).unwrap();
-        storage.layers.enable_when(move || is_format_3);
         Node { storage, image: Image::default(), _dir: dir }
     }
 
@@ -176,7 +175,7 @@ impl Drop for Kill {
 
 #[tokio::test]
 async fn snapshots_share_data_and_free_it_in_any_order() {
-    let node = Node::new(true);
+    let node = Node::new();
     let volume = node.create().await;
     node.write(volume, &["write -P 1 0 32M"]).await;
     let first = node.snapshot(volume).await;
@@ -209,7 +208,7 @@ async fn snapshots_share_data_and_free_it_in_any_order() {
 
 #[tokio::test]
 async fn open_volume_is_frozen_merged_and_extended() {
-    let node = Node::new(true);
+    let node = Node::new();
     let volume = node.create().await;
     let holder = Kill(node.export(volume).await);
     let mut snapshots = Vec::new();
@@ -240,7 +239,7 @@ async fn open_volume_is_frozen_merged_and_extended() {
 
 #[tokio::test]
 async fn interrupted_freeze_loses_no_write() {
-    let node = Node::new(true);
+    let node = Node::new();
     let (layers, volume) = (&node.storage.layers, node.create().await);
     let holder = Kill(node.export(volume).await);
     let before = node.snapshot(volume).await;
@@ -274,7 +273,7 @@ async fn interrupted_freeze_loses_no_write() {
 
 #[tokio::test]
 async fn captures_report_only_the_changed_ranges() {
-    let node = Node::new(true);
+    let node = Node::new();
     let (volume, local) = (node.create().await, node.local());
     let [first, second, unknown] = [(); 3].map(|()| CaptureId::random(&node.storage.world));
     let mib = |ranges: &[(u64, u64)]| ranges.iter().map(|(start, end)| start * MIB..end * MIB).collect::<Extents>();
@@ -303,7 +302,7 @@ async fn captures_report_only_the_changed_ranges() {
 
 #[tokio::test]
 async fn depth_is_bounded_while_all_snapshots_exist() {
-    let node = Node::new(true);
+    let node = Node::new();
     let (volume, mut snapshots) = (node.create().await, Vec::new());
     for byte in 1..=plan::DEPTH_MAX + 2 {
         node.write(volume, &[&format!("write -P {byte} 0 1M")]).await;
@@ -318,7 +317,7 @@ async fn depth_is_bounded_while_all_snapshots_exist() {
 
 #[tokio::test]
 async fn volumes_share_an_image_and_outlive_its_cache() {
-    let node = Node::new(true);
+    let node = Node::new();
     let sha256 = hex::encode(ring::digest::digest(&ring::digest::SHA256, &vec![9; 1 << 20]));
     let image = ImageRef { sha256, format: ImageFormat::Raw, size_bytes: MIB, virtual_size_bytes: MIB, packed: false };
     let volumes = [(); 2].map(|()| Volume { image: Some(image.clone()), ..node.fresh() });
@@ -343,7 +342,7 @@ async fn volumes_share_an_image_and_outlive_its_cache() {
 
 #[tokio::test]
 async fn image_layer_is_not_evicted_before_it_is_linked() {
-    let node = Node::new(true);
+    let node = Node::new();
     let (storage, name) = (&node.storage, format!("{}-raw-layer", "ab".repeat(32)));
     let layer = storage.layout.images().join(&name);
     storage.img.create_empty(&layer, MIB).await.unwrap();
@@ -360,7 +359,7 @@ async fn image_layer_is_not_evicted_before_it_is_linked() {
 
 #[tokio::test]
 async fn last_volume_of_an_image_never_writes_to_its_layer() {
-    let node = Node::new(true);
+    let node = Node::new();
     let (layers, volume) = (&node.storage.layers, node.fresh().id);
     let image = node.storage.layout.images().join("layer");
     layers.img.create_empty(&image, GIB << 30).await.unwrap();
@@ -386,7 +385,7 @@ async fn last_volume_of_an_image_never_writes_to_its_layer() {
 
 #[tokio::test]
 async fn holder_gets_no_new_top_while_it_migrates_or_plugs() {
-    let node = Node::new(true);
+    let node = Node::new();
     let (layers, volume) = (&node.storage.layers, node.create().await);
     let holder = Kill(node.export(volume).await);
     let plugging = holder.0.plugging.lock().await;
@@ -398,16 +397,4 @@ async fn holder_gets_no_new_top_while_it_migrates_or_plugs() {
     tokio::try_join!(freeze, capture).unwrap();
     assert_eq!(node.record(volume).lower.len(), 2);
     node.end_export(volume).await;
-}
-
-#[tokio::test]
-async fn format_2_keeps_volumes_flat() {
-    let node = Node::new(false);
-    let volume = node.create().await;
-    node.write(volume, &["write -P 1 0 1M"]).await;
-    let snapshot = node.snapshot(volume).await;
-    node.assert_content(snapshot, &[1, 0]);
-    for id in [volume, snapshot] {
-        assert_eq!((node.storage.layout.volume_disk(id).metadata().unwrap().nlink(), node.files(id)), (1, 1));
-    }
 }

@@ -1,6 +1,6 @@
 //! Volume attachments through the compute API.
 
-use ::servers::{Server, VmState};
+use ::servers::Server;
 use ::volumes::{Attachment, Phase, VolumeRecord};
 use config::{ChangeRequest, Scope, Slot};
 use node_spec::pool::{PoolReport, PoolSpace};
@@ -34,27 +34,14 @@ async fn server_with_volume(cloud: &Cloud) -> (String, String) {
 }
 
 #[tokio::test]
-async fn resized_server_keeps_its_volumes_before_format_3() {
-    let cloud = Cloud::new().await;
-    let (server, volume) = server_with_volume(&cloud).await;
-    change(&cloud, &server, |it: &mut Server| it.state = VmState::Resized).await;
-    let path = format!("/servers/{server}/os-volume_attachments");
-    let attach = json!({ "volumeAttachment": { "volumeId": cloud.volume(1).await } });
-    for (method, path, body) in [("DELETE", format!("{path}/{volume}"), Value::Null), ("POST", path, attach)] {
-        let refused = cloud.send(BLUE, "2.1", method, &path, body).await.is(409);
-        assert!(refused.to_string().contains("upgrade finish"), "{refused}");
-    }
-}
-
-#[tokio::test]
-async fn seventeenth_virtio_volume_is_refused_with_403() {
+async fn volume_beyond_the_virtio_limit_is_refused_with_403() {
     let cloud = Cloud::new().await;
     let (server, _) = server_with_volume(&cloud).await;
     let path = format!("/servers/{server}/os-volume_attachments");
     let attach = async |volume: &str| {
         cloud.send(BLUE, "2.1", "POST", &path, json!({ "volumeAttachment": { "volumeId": volume } })).await
     };
-    for _ in 1..16 {
+    for _ in 1..64 {
         let volume = cloud.volume(1).await;
         attach(&volume).await.is(200);
         change(&cloud, &volume, |it: &mut Attachment| it.phase = Phase::Attached).await;
@@ -62,18 +49,6 @@ async fn seventeenth_virtio_volume_is_refused_with_403() {
     }
     let refused = attach(&cloud.volume(1).await).await.is(403);
     assert!(refused.to_string().contains("hw_disk_bus=scsi"), "{refused}");
-}
-
-#[tokio::test]
-async fn image_adds_no_volumes_before_format_3() {
-    let cloud = Cloud::new().await;
-    let mappings = json!([{ "source_type": "blank", "destination_type": "volume", "volume_size": 1 }]);
-    change(&cloud, &cloud.image, |it: &mut images::Image| {
-        it.properties.insert("block_device_mapping".to_owned(), mappings.to_string());
-    })
-    .await;
-    let path = format!("/servers/{}/os-volume_attachments", cloud.server(BLUE, "web", json!({})).await);
-    assert_eq!(cloud.get(BLUE, "2.1", &path).await.is(200)["volumeAttachments"], json!([]));
 }
 
 #[tokio::test]

@@ -4,8 +4,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use audit_archive::ActionFilter;
 use audit_archive::moment::{self, RangeEnd};
-use audit_archive::{ActionFilter, NO_HISTORY};
 use audit_log::Entry;
 use axum::body::Body;
 use axum::extract::{Query, State};
@@ -115,10 +115,6 @@ impl Pager {
         for wire::Match { sequence, entry } in response.matches {
             let entry = Entry::decode(entry).map_err(ConsoleError::unavailable)?;
             if self.conditions.of_operations {
-                // A coordinator of the previous release answers with the audit log.
-                if entry.started_us == 0 {
-                    return Err(rpc::Error::no(NO_HISTORY).into());
-                }
                 entries.push(audit_archive::json::ended_operation(&entry));
             } else if self.action.accepts(&entry) {
                 entries.push(audit_archive::json::object(sequence, &entry));

@@ -11,17 +11,6 @@ pub(super) struct Handle {
 }
 
 impl Site {
-    pub(super) async fn raise_format(&self) {
-        let mut txn = store::Txn::new();
-        self.cloud
-            .view()
-            .try_complete()
-            .unwrap()
-            .peek(|reader| store_format::mark::raise(reader, &mut txn, self.world.wall()))
-            .unwrap();
-        self.cloud.view().store().commit(txn).await.unwrap();
-    }
-
     /// Creates a resource with this name in a body.
     pub(super) async fn add(&self, token: &str, name: &'static str, attributes: Value) -> Handle {
         let collection = to_collection(name);
@@ -70,7 +59,6 @@ pub(super) fn subnet_on(network: &Handle, cidr: &str) -> Value {
 #[tokio::test]
 async fn mtu_must_suffice_for_subnets_and_ports() {
     let site = site().await;
-    site.raise_format().await;
     let network = site.add(ME, "network", json!({ "mtu": 67 })).await;
     let port = json!({ "network_id": network.id });
     assert_eq!(site.try_add(ME, "port", port.clone()).await, 409);
@@ -113,15 +101,13 @@ async fn slaac_address_follows_the_mac_address() {
 }
 
 #[tokio::test]
-async fn sctp_port_range_needs_the_current_format() {
+async fn sctp_rule_accepts_a_port_range() {
     let site = site().await;
     let group = site.add(ME, "security_group", json!({ "name": "signalling" })).await;
     let rule = json!({
         "security_group_id": group.id, "direction": "ingress", "protocol": "sctp",
         "port_range_min": 2905, "port_range_max": 2906,
     });
-    assert_eq!(site.try_add(ME, "security_group_rule", rule.clone()).await, 501);
-    site.raise_format().await;
     assert_eq!(site.try_add(ME, "security_group_rule", rule).await, 201);
 }
 

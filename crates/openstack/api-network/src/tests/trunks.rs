@@ -147,20 +147,3 @@ async fn trunk_errors_match_neutron() {
     let shown = site.ok(ME, &format!("GET {path}"), Value::Null).await;
     assert_eq!(shown["trunk"]["sub_ports"], json!([vlan(&subport, 5)]), "no refused request has changed it");
 }
-
-#[tokio::test]
-async fn large_trunk_is_deleted_before_format_4() {
-    let site = site().await;
-    let network = site.network().await;
-    let ([parent], ports) = (site.free_ports(&network).await, site.free_ports::<81>(&network).await);
-    let all: Vec<Value> = ports.iter().zip(1..).map(|(port, id)| vlan(port, id)).collect();
-    let path = site.trunk(&parent, json!(all[..40])).await;
-    let add = format!("PUT {path}/add_subports");
-    for part in all[40..].chunks(40) {
-        site.ok(ME, &add, json!({ "sub_ports": part })).await;
-    }
-    let request = Request::delete(format!("/network/v2.0/{path}")).header("if-match", "revision_number=3");
-    assert_eq!(site.send(ME, request, None).await.0, StatusCode::NO_CONTENT);
-    assert_eq!(site.ok(ME, "GET ports?device_owner=trunk:subport", Value::Null).await["ports"], json!([]));
-    assert_eq!(site.ok(ME, "GET quotas/p1/details", Value::Null).await["quota"]["trunk"]["used"], 0);
-}

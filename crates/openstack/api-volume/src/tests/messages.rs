@@ -102,10 +102,3 @@ async fn new_message_replaces_expired_and_oldest_ones() {
     let listed = cloud.failed_requests(BLUE, "").await;
     assert_eq!((listed[0].as_str(), listed[199].as_str(), cloud.stored_messages().await), ("req-202", "req-3", 200));
 }
-
-#[tokio::test]
-async fn previous_format_stores_no_message() {
-    let cloud = Cloud::new().await;
-    cloud.fail(&cloud.volume(BLUE, "data", json!({})).await, "req-a", 0).await;
-    assert_eq!(cloud.stored_messages().await, 0);
-}

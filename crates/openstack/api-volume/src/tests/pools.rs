@@ -45,11 +45,6 @@ impl Cloud {
 }
 
 #[tokio::test]
-async fn nfs_pools_wait_for_the_end_of_an_upgrade() {
-    assert!(Cloud::new().await.set_nfs_pools().await.unwrap_err().contains("upgrade finish"));
-}
-
-#[tokio::test]
 async fn volume_gets_the_pool_with_most_free_space() {
     let cloud = Cloud::at_current_format().await;
     cloud.set_nfs_pools().await.unwrap();

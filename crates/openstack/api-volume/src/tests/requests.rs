@@ -1,8 +1,5 @@
 //! Backup policies, scheduler hints, reimaging, attachments and filters.
 
-use store::Generation;
-use store_format::Mark;
-
 use super::*;
 
 const POLICY: &str = "mainstay:backup";
@@ -28,25 +25,8 @@ impl Cloud {
 }
 
 #[tokio::test]
-async fn newer_policy_forms_need_format_4() {
-    let create = |policy: &str| json!({ "volume": { "size": 1, "metadata": { POLICY: policy } } });
-    let cloud = Cloud::new().await;
-    let mut mark = Mark::of_new_cell(Generation::FIRST, cloud.world.wall());
-    mark.format = proto::release::Format::V3;
-    let mut txn = Txn::new();
-    txn.create(Mark::KEY, mark.encode());
-    cloud.view.store().commit(txn).await.unwrap();
-    cloud.call(BLUE, "POST volumes", create("Daily at 2am, keep 7")).await.is(202);
-    let refused = cloud.call(BLUE, "POST volumes", create("monthly")).await.is(400);
-    assert!(refused.to_string().contains("upgrade finish"), "{refused}");
-    Cloud::at_current_format().await.call(BLUE, "POST volumes", create("monthly")).await.is(202);
-}
-
-#[tokio::test]
 async fn invalid_backup_policy_is_refused_with_its_cause() {
     let create = |key: &str, policy: &str| json!({ "volume": { "size": 1, "metadata": { key: policy } } });
-    let refused = Cloud::new().await.call(BLUE, "POST volumes", create(POLICY, "daily")).await.is(400);
-    assert!(refused.to_string().contains("upgrade finish"), "{refused}");
 
     let cloud = Cloud::at_current_format().await;
     let volume = cloud.call(BLUE, "POST volumes", create(POLICY, "Daily, keep 7")).await.is(202)["volume"].clone();

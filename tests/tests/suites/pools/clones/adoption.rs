@@ -24,7 +24,7 @@ impl Site {
         let lock = ONE_CLUSTER.lock().await;
         let dir = tempfile::tempdir().expect("a directory");
         let ceph = Ceph::start(&dir.path().join("ceph"), "127.0.0.1");
-        let node = Node::open(&ceph, dir.path().join("node"), true).await;
+        let node = Node::open(&ceph, dir.path().join("node")).await;
         Site { ceph, node, _dir: dir, _lock: lock }
     }
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use anyhow::{Context, anyhow, ensure};
+use anyhow::{Context, anyhow};
 use bytes::Bytes;
 use members::Invite;
 use pki::Role;
@@ -73,14 +73,9 @@ impl HostClient<'_> {
         Ok(Err(failure))
     }
 
-    /// Lists the hosts, or reports that the cell's format has none.
-    pub fn try_list(&self) -> anyhow::Result<wire::ListHostsResponse> {
-        self.call(async |channel| HostServiceClient::new(channel).list_hosts(wire::ListHostsRequest {}).await)
-    }
-
     pub fn list(&self) -> anyhow::Result<Vec<wire::Host>> {
-        let listed = self.try_list()?;
-        ensure!(!listed.needs_upgrade, "the cell's format cannot store hosts: run `mainstay upgrade finish` first");
+        let listed =
+            self.call(async |channel| HostServiceClient::new(channel).list_hosts(wire::ListHostsRequest {}).await)?;
         Ok(listed.hosts)
     }
 

@@ -62,12 +62,8 @@ pub fn run(args: &SetupArgs, output: Output) -> anyhow::Result<()> {
     units::start(units::CONTROL)?;
 
     let home = local::open_control_home()?;
-    // An adoption may raise the format, so the cell is asked each time.
-    let has_records = || HostClient::new(&home).try_list().map(|listed| !listed.needs_upgrade);
-    let mut node = local::find_node_name()?.or_else(|| adoption.as_ref().map(Adoption::node_name));
-    if has_records()? {
-        node = node.or(resume_record(&home, &host)?);
-    }
+    let node = local::find_node_name()?.or_else(|| adoption.as_ref().map(Adoption::node_name));
+    let node = node.or(resume_record(&home, &host)?);
     // A repeated command does not turn a finished control-only host into a node.
     let node = node.or_else(|| (!registration::is_complete()).then(|| host.name.clone())).filter(|_| !args.no_node);
     if let Some(node) = &node {
@@ -77,16 +73,10 @@ pub fn run(args: &SetupArgs, output: Output) -> anyhow::Result<()> {
     if let Some(adoption) = &adoption {
         adoption.finish(&home)?;
     }
-    if has_records()? {
-        report("saving this host's settings in the cell");
-        registration::register(&home, &host)?;
-        registration::wait_until_connected(&home, &host)?;
-        registration::complete(&home, &host)?;
-    } else {
-        report(
-            "warning: the cell has the format of the previous release: run `mainstay upgrade finish` before you add hosts",
-        );
-    }
+    report("saving this host's settings in the cell");
+    registration::register(&home, &host)?;
+    registration::wait_until_connected(&home, &host)?;
+    registration::complete(&home, &host)?;
     if let Some(address) = args.virtual_ip {
         report("configuring the virtual IP");
         virtual_ip::configure(&home, address)?;

@@ -68,7 +68,6 @@ impl Holders {
 
 pub(super) async fn rotate(session: &Session) -> anyhow::Result<Report> {
     let api = session.keys_service(Role::Api).await?;
-    api.list_for_rotation().await?;
     let (holders, (id, added)) = (Holders::find(session).await?, Keyring::generate(&session.world));
     holders.add(session, added).await?;
     api.response(api.client().activate_secrets_key(wire::ActivateSecretsKeyRequest { id: id.clone() }).await)?;
@@ -86,7 +85,6 @@ pub(super) async fn rotate(session: &Session) -> anyhow::Result<Report> {
 
 pub(super) async fn drop_old(session: &Session) -> anyhow::Result<Report> {
     let api = session.keys_service(Role::Api).await?;
-    api.list_for_rotation().await?;
     let holders = Holders::find(session).await?;
     let held = holders.add(session, Keyring::default()).await?.into_iter().collect();
     let (_, mut problems) = reencrypt(&api).await?;

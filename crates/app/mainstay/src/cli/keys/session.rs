@@ -6,7 +6,6 @@ use pki::Role;
 use proto::keys::v1 as wire;
 use proto::keys::v1::keys_service_client::KeysServiceClient;
 use proto::keys::v1::process_keys_service_client::ProcessKeysServiceClient;
-use proto::release::Format;
 use rpc::{Channel, Target};
 use world::World;
 
@@ -65,12 +64,5 @@ impl KeysService {
 
     pub(super) async fn list(&self) -> anyhow::Result<wire::ListKeysResponse> {
         self.response(self.client().list_keys(wire::ListKeysRequest {}).await)
-    }
-
-    /// The same, unless the cell's format level permits no rotation.
-    pub(super) async fn list_for_rotation(&self) -> anyhow::Result<wire::ListKeysResponse> {
-        let listed = self.list().await?;
-        operator::key_rotation::require_format(Format::new(listed.format))?;
-        Ok(listed)
     }
 }

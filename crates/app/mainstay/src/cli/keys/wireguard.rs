@@ -16,7 +16,7 @@ const CONCURRENT_NODES: usize = 32;
 /// Rotates the keys of the `named` nodes, or of all nodes.
 pub(super) async fn rotate(session: &Session, named: &[String]) -> anyhow::Result<Report> {
     let coordinator = session.keys_service(Role::Coordinator).await?;
-    let listed = coordinator.list_for_rotation().await?;
+    let listed = coordinator.list().await?;
     if let Some(unknown) = named.iter().find(|name| !listed.nodes.contains(name)) {
         bail!("there is no node {unknown}: `mainstay node list` shows the names");
     }

@@ -118,7 +118,6 @@ fn require_unique(client: &BinClient, resource: String) -> anyhow::Result<()> {
 fn manage_retention(args: &ClientArgs, options: &RetentionArgs) -> anyhow::Result<()> {
     let cell = Cell::select(args)?;
     let project = options.project.clone().unwrap_or_default();
-    let mut is_cell_enabled = false;
     if !options.retention.is_empty() {
         let seconds = parse_retention(&options.retention.join(" "))?;
         if project.is_empty() {
@@ -129,7 +128,6 @@ fn manage_retention(args: &ClientArgs, options: &RetentionArgs) -> anyhow::Resul
                 value: seconds.to_string(),
             };
             ask::exchange(&cell, Request::Config(ConfigRequest::Set(request)))?;
-            is_cell_enabled = seconds > 0;
         } else {
             let request = wire::SetRetentionRequest { project: project.clone(), seconds };
             call(&cell, async |mut client| client.set_retention(request).await)?;
@@ -137,13 +135,6 @@ fn manage_retention(args: &ClientArgs, options: &RetentionArgs) -> anyhow::Resul
     }
     let request = wire::ListRetentionsRequest { project };
     let found = call(&cell, async |mut client| client.list_retentions(request).await)?;
-    // The setting is stored at any format, but only format 4 has a bin.
-    if is_cell_enabled && found.cell_seconds == 0 {
-        stdout::progress(
-            args.output,
-            "The retention is saved. Deletions stay final until `mainstay upgrade finish`.\n\n",
-        )?;
-    }
     let to_row = |name: &str, id: &str, seconds| vec![name.to_owned(), id.to_owned(), describe_retention(seconds)];
     let mut rows = vec![to_row("(cell)", "-", found.cell_seconds)];
     rows.extend(found.projects.iter().map(|it| to_row(&it.project_name, &it.project_id, it.seconds)));

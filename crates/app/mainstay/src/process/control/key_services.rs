@@ -17,8 +17,8 @@ pub(super) async fn follow_keyring(process: &Process) -> Arc<KeyringFollower> {
 
 /// Adds the services to `routes`.
 pub(super) fn add_services(process: &Process, follower: Arc<KeyringFollower>, routes: Routes) -> Routes {
-    let Base { world, plan, membership, settings, .. } = &process.base;
-    let routes = routes.add_service(process_service(world, &plan.home, settings, Some(follower)));
+    let Base { world, plan, membership, .. } = &process.base;
+    let routes = routes.add_service(process_service(world, &plan.home, Some(follower)));
     if !plan.has(Role::Api) && !plan.has(Role::Coordinator) {
         return routes;
     }

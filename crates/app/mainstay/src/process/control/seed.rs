@@ -11,12 +11,9 @@ use images::{
     Visibility,
 };
 use networks::Networks;
-use proto::release::Format;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
-use store::{Record, View};
-use store_format::mark::{Mark, has_format};
 
 use super::Process;
 use crate::home::DriverKind;
@@ -26,8 +23,6 @@ use crate::process::tiny_image;
 const IMAGE: &str = "tiny";
 /// How long a start waits for another process that is uploading the image.
 const SEEDED_BY_ANOTHER_MAX: Duration = Duration::from_secs(120);
-/// The pause before a failed change of the catalog is tried again.
-const CATALOG_RETRY: Duration = Duration::from_secs(5);
 /// Bytes that are read from the guest image at a time.
 const CHUNK_BYTES: usize = 1 << 20;
 
@@ -44,49 +39,12 @@ pub(super) async fn seed(
     let home = &process.base.plan.home;
     let params = BootstrapParams { admin_password: home.admin_password()?, region: REGION.into() };
     identity.bootstrap(&params).await.context("cannot set up identity")?;
-    announce_services(process, identity).await.context("cannot complete the catalog")?;
+    identity.publish_load_balancers(REGION).await.context("cannot complete the catalog")?;
+    identity.publish_key_manager(REGION).await.context("cannot complete the catalog")?;
     servers::bootstrap(&process.view).await.context("cannot set up flavors")?;
     let project = admin_project(identity).await?;
     shared_network(process, networks, &project).await.context("cannot set up the shared network")?;
     image(process, images, &project).await.context("cannot set up the image tiny")
-}
-
-/// Adds the services that need a format level to the catalog: now, or when `mainstay upgrade finish` has raised it.
-async fn announce_services(process: &Process, identity: &Arc<Identity>) -> Result<(), identity::Error> {
-    let mut seen = process.view.revision();
-    if publish_supported(&process.view, identity).await? {
-        return Ok(());
-    }
-    let view = Arc::clone(&process.view);
-    let identity = Arc::clone(identity);
-    let world = process.base.world.clone();
-    process.base.world.spawn("catalog", async move {
-        loop {
-            view.changed(&[Mark::TABLE], seen).await;
-            let newest = view.revision();
-            match publish_supported(&view, &identity).await {
-                Ok(true) => return,
-                Ok(false) => seen = newest,
-                Err(error) => {
-                    tracing::warn!(%error, "services are missing from the catalog until it can be written");
-                    world.sleep(CATALOG_RETRY).await;
-                }
-            }
-        }
-    });
-    Ok(())
-}
-
-/// Publishes the services that the cell's format level permits. Returns whether these are all.
-async fn publish_supported(view: &View, identity: &Identity) -> Result<bool, identity::Error> {
-    let is_complete = view.peek_or_fetch(|reader| has_format(reader, Format::V4)).await?;
-    if view.peek_or_fetch(|reader| has_format(reader, Format::V3)).await? {
-        identity.publish_load_balancers(REGION).await?;
-    }
-    if is_complete {
-        identity.publish_key_manager(REGION).await?;
-    }
-    Ok(is_complete)
 }
 
 async fn admin_project(identity: &Arc<Identity>) -> anyhow::Result<ProjectId> {

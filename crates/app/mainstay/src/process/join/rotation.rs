@@ -4,7 +4,6 @@ use members::Member;
 use members::rotation::{AuthorityKind, Rotation};
 use names::{Directory, Status as Liveness};
 use proto::join::v1 as wire;
-use proto::release::Format;
 use store::{Reader, Record};
 use tonic::Status;
 
@@ -17,11 +16,6 @@ pub(super) fn status(
     let damaged = |error| Status::from(rpc::Error::not_now(error));
     let listings = directory.all();
     let known = upgrade::Status::read(reader, &listings).map_err(damaged)?;
-    if known.format < Format::V3 {
-        return Err(Status::failed_precondition(format!(
-            "{kind} cannot be rotated while the previous release may run: run `mainstay upgrade finish` first"
-        )));
-    }
     let mut participants = Vec::new();
     for identity in known.processes.keys() {
         let Some((role, name)) = identity.split_once('/') else { continue };

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use config::Settings;
 use pki::UnlockKey;
 use proto::keys::v1 as wire;
 use proto::keys::v1::process_keys_service_server::{ProcessKeysService, ProcessKeysServiceServer};
@@ -17,17 +16,14 @@ use crate::home::{Home, unlock};
 pub fn process_service(
     world: &World,
     home: &Home,
-    settings: &Arc<Settings>,
     follower: Option<Arc<KeyringFollower>>,
 ) -> ProcessKeysServiceServer<impl ProcessKeysService + use<>> {
-    let (world, home, settings) = (world.clone(), home.clone(), Arc::clone(settings));
-    ProcessKeysServiceServer::new(Service { world, home, settings, follower })
+    ProcessKeysServiceServer::new(Service { world: world.clone(), home: home.clone(), follower })
 }
 
 struct Service {
     world: World,
     home: Home,
-    settings: Arc<Settings>,
     follower: Option<Arc<KeyringFollower>>,
 }
 
@@ -72,7 +68,6 @@ impl ProcessKeysService for Service {
         &self,
         request: Request<wire::AddUnlockKeyRequest>,
     ) -> Result<Response<wire::AddUnlockKeyResponse>, Status> {
-        operator::key_rotation::require_format(self.settings.format())?;
         unlock::receive_key(UnlockKey::read(&request.into_inner().key).map_err(rpc::Error::no)?);
         Ok(Response::new(wire::AddUnlockKeyResponse {}))
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use importer::{Action, ImportError, Presence};
 use networks::floating::NewFloatingIp;
-use networks::node::{Describer, NodeList};
+use networks::node::Describer;
 use networks::port::NewPort;
 use networks::{FINISHED_TAG, NetError, Network, Plan, Policy, Port, Requester, SecurityGroup, Subnet};
 use placement::{Node, ProviderId};
@@ -220,7 +220,7 @@ impl TestCell {
     fn list_live_addresses(&self) -> Vec<String> {
         let described = self.read(|reader| {
             Describer::new(reader)
-                .router(id("router").parse().unwrap(), "node", NodeList::All, |_, _| Some("br-ex".into()))
+                .router(id("router").parse().unwrap(), "node", <_>::default(), |_, _| Some("br-ex".into()))
         });
         let Some(gateway) = described.unwrap().unwrap().gateway else { return Vec::new() };
         let own = gateway.addresses.iter().map(|address| address.addr().to_string());

@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use balancers::{Balancer, BalancerId};
 use migration::balancer_plan::find_required_uplinks;
-use networks::provider_ports;
 use nodes::uplinks::select_disconnected_nodes;
 use store::{DecodeError, Reader};
 
@@ -104,10 +103,8 @@ impl<'a> Inspector<'a> {
         Ok(self.evidence.lost.contains(node) || choice::is_off(self.reader, node)?)
     }
 
-    /// Until an upgrade is finished, the overlay serves it on any node.
     fn is_disconnected(&self, balancer: &Balancer, node: &str) -> bool {
-        provider_ports::has_uplinks(self.reader)
-            && find_required_uplinks(self.reader, balancer).check_named(self.reader, node).is_err()
+        find_required_uplinks(self.reader, balancer).check_named(self.reader, node).is_err()
     }
 
     fn can_clean(&self, node: &str) -> bool {

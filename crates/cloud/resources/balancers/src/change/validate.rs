@@ -4,16 +4,13 @@ use std::collections::BTreeSet;
 
 use ipnet::IpNet;
 use networks::{Subnet, SubnetId};
-use node_spec::balancer::{RegexShape, TLS_FILES_MAX, Token, is_strict_uri};
-use proto::release::Format;
+use node_spec::balancer::{RegexShape, TLS_FILES_MAX};
 use store::Reader;
 
 use super::edit::check_count;
 use crate::choice::{Algorithm, Comparison, PoolProtocol, RuleType};
 use crate::error::BalancerError;
 use crate::limits::{BACKEND_MEMBERS_MAX, MEMBER_SUBNETS_MAX};
-use crate::model::Balancer;
-use crate::tls::{ListenerTls, PoolTls};
 use crate::tree::BalancerTree;
 
 /// Checks that a node can serve `tree`.
@@ -84,39 +81,4 @@ pub(super) fn check_subnets(
         ranges.push((id, cidr));
     }
     Ok(())
-}
-
-/// Rejects attributes that the previous release cannot decode, while its agents and coordinators may run.
-pub(super) fn check_format(reader: &Reader<'_>, tree: &BalancerTree) -> Result<(), BalancerError> {
-    if store_format::mark::has_format(reader, Format::V4) {
-        return Ok(());
-    }
-    if has_tls_attributes(&tree.balancer) {
-        let text = "TLS attributes need format 4. Ask the operator to run `mainstay upgrade finish`.";
-        return Err(BalancerError::invalid(text));
-    }
-    let pools = &tree.balancer.pools;
-    let policies = || tree.balancer.policies().map(|(_, policy)| policy);
-    let mut cookies = pools.iter().filter_map(|pool| pool.persistence.as_ref()?.cookie_name.as_ref());
-    let paths = pools.iter().filter_map(|pool| Some(&pool.monitor.as_ref()?.http.as_ref()?.url_path));
-    let redirects = policies().filter_map(|policy| Some(&policy.action.redirect()?.location));
-    let attribute = if cookies.any(|name| Token::new(name).is_err()) {
-        "cookie_name"
-    } else if paths.chain(redirects).any(|url| !is_strict_uri(url)) {
-        "URL"
-    } else if policies().flat_map(|policy| &policy.rules).any(|rule| rule.value.contains('\t')) {
-        "value"
-    } else {
-        return Ok(());
-    };
-    Err(BalancerError::Invalid(format!(
-        "The {attribute} has special characters, which need format 4. Ask the operator to run `mainstay upgrade finish`."
-    )))
-}
-
-fn has_tls_attributes(balancer: &Balancer) -> bool {
-    let mut rules = balancer.policies().flat_map(|(_, policy)| &policy.rules);
-    rules.any(|rule| matches!(rule.kind, RuleType::SslConnHasCert | RuleType::SslVerifyResult | RuleType::SslDnField))
-        || balancer.listeners.iter().any(|listener| listener.tls != ListenerTls::default())
-        || balancer.pools.iter().any(|pool| pool.tls != PoolTls::default())
 }

@@ -1,6 +1,6 @@
 //! The stored form of TLS attributes, and the table of TLS files.
 //!
-//! An object without TLS attributes stores none, so its record remains valid in format 3.
+//! An object without TLS attributes stores none.
 
 use proto::balancer::state::v1 as pb;
 use store::{About, AuditClass, OwnerField, Record, RecordLimit, Redaction, WrittenBy};

@@ -113,13 +113,7 @@ fn persistence_has_only_the_attributes_of_its_type() {
         let tree = cell.send(update(PersistenceType::AppCookie, Some("id"), None)).await.tree;
         assert!(tree.spec().unwrap().pools[0].persistence.is_some());
 
-        let express = || update(PersistenceType::AppCookie, Some("express:sess"), None);
-        assert_invalid(&cell.refusal(express()).await, "upgrade finish");
-        let now = cell.world.wall();
-        let raised =
-            cell.view.decide(|reader, txn| store_format::mark::raise(reader, txn, now).map_err(|it| it.to_string()));
-        raised.await.unwrap();
-        cell.send(express()).await;
+        cell.send(update(PersistenceType::AppCookie, Some("express:sess"), None)).await;
     });
 }
 
@@ -148,16 +142,5 @@ fn pool_has_one_monitor_of_a_suitable_type() {
         assert_invalid(&cell.refusal(Request::UpdateMonitor(id, invalid)).await, "codes");
         assert_eq!(cell.send(Request::UpdateMonitor(id, off)).await.tree.spec().unwrap().pools[0].monitor, None);
         assert_eq!(cell.send(Request::DeleteMonitor(id)).await.tree.count(ObjectKind::Monitor), 0);
-    });
-}
-
-#[test]
-fn tls_is_refused_before_the_upgrade_is_finished() {
-    world_sim::run(async {
-        let cell = Cell::new().await;
-        let pool = cell.serving(ListenerProtocol::Http, 1).await.2;
-        let tls = PoolTlsUpdate { is_enabled: Some(true), ..PoolTlsUpdate::default() };
-        let request = Request::UpdatePool(pool, PoolUpdate { tls, ..PoolUpdate::default() });
-        assert_invalid(&cell.refusal(request).await, "upgrade finish");
     });
 }

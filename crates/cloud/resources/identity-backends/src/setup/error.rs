@@ -82,8 +82,6 @@ pub enum SetupError {
          member, or use `mainstay operator add --group`"
     )]
     ForeignMember { group: String, user: String },
-    #[error("company logins need the new data format. Run `mainstay upgrade finish` first")]
-    OldFormat,
     #[error("another request is changing the same records. Repeat this one")]
     Conflict,
     #[error("the settings are stored, but the synchronisation has failed: {0}. Then repeat this request")]

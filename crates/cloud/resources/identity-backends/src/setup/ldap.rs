@@ -15,7 +15,6 @@ use identity::record::{
     Actor, Domain, DomainConfig, Extra, Group, IdentityProvider, NameOf, OperatorRole, Source, User,
 };
 use proto::operator::v1 as wire;
-use proto::release::Format;
 use store::{Reader, Record};
 
 use super::access::{AccessRequest, ChangeLog, describe_access, find_domain, ignore_missing, list_groups, query};
@@ -310,10 +309,6 @@ fn choose_domain(reader: &Reader<'_>, request: &wire::PutDirectoryRequest) -> Re
     let name = request.name.trim();
     if name.is_empty() {
         return Err(SetupError::Missing("the directory's name"));
-    }
-    // The store would accept the domain, and refuse only a later step.
-    if !store_format::mark::has_format(reader, Format::V4) {
-        return Err(SetupError::OldFormat);
     }
     if !request.create {
         Directory::select(reader, name)?;

@@ -44,6 +44,13 @@ impl Home {
         Images::open(&self.world, view, &self.dir.join("images"), limits).await.unwrap()
     }
 
+    /// A new store whose deletions are final.
+    async fn open_store(&self) -> Arc<dyn Store> {
+        let store: Arc<dyn Store> = Arc::new(store::memory::open(&self.world));
+        disable_bin(&self.world, &store).await;
+        store
+    }
+
     /// The files below the directory of images, by name.
     fn files(&self, below: &str) -> Vec<String> {
         let found = std::fs::read_dir(self.dir.join("images").join(below)).unwrap();
@@ -55,6 +62,13 @@ impl Drop for Home {
     fn drop(&mut self) {
         let _left_behind = std::fs::remove_dir_all(&self.dir);
     }
+}
+
+/// Makes deletions final, so that they remove blobs at once.
+async fn disable_bin(world: &World, store: &Arc<dyn Store>) {
+    let view = View::open(world, Arc::clone(store), Vec::new()).await.unwrap();
+    let slot = config::Slot { key: config::keys::BIN_RETENTION.spec().name.into(), scope: config::Scope::Cell };
+    config::change(world, &view, "test", &config::ChangeRequest::Set(slot, "0".into())).await.unwrap();
 }
 
 fn owner() -> Viewer {
@@ -98,7 +112,7 @@ async fn until(description: &str, condition: impl Fn() -> bool) {
 #[tokio::test]
 async fn data_round_trips_and_last_delete_removes_blob() {
     let home = Home::new();
-    let images = home.open(Arc::new(store::memory::open(&home.world)), Limits::default()).await;
+    let images = home.open(home.open_store().await, Limits::default()).await;
     let (one, two) = (queued(&images).await, queued(&images).await);
     let active = upload(&images, one.id, b"the bytes of a disk").await.unwrap();
     let content = active.content().unwrap().clone();
@@ -263,7 +277,7 @@ async fn crash_around_any_commit_is_recovered() {
     for last in 2..=8 {
         for done in [false, true] {
             let home = Home::new();
-            let inner: Arc<dyn Store> = Arc::new(store::memory::open(&home.world));
+            let inner = home.open_store().await;
             let died = tokio::sync::Notify::new();
             let crashing = Arc::new(CrashingStore { inner: Arc::clone(&inner), commits: 0.into(), last, done, died });
             let images = home.open(Arc::clone(&crashing) as Arc<dyn Store>, Limits::default()).await;
@@ -305,7 +319,7 @@ async fn crash_around_any_commit_is_recovered() {
 #[tokio::test]
 async fn rejection_is_returned_while_the_store_hangs() {
     let home = Home::new();
-    let inner: Arc<dyn Store> = Arc::new(store::memory::open(&home.world));
+    let inner = home.open_store().await;
     // The store responds until the commit that would requeue the image.
     let crashing = CrashingStore { inner, commits: 0.into(), last: 4, done: false, died: tokio::sync::Notify::new() };
     let images = home.open(Arc::new(crashing), Limits::default()).await;
@@ -317,7 +331,7 @@ async fn rejection_is_returned_while_the_store_hangs() {
 #[tokio::test]
 async fn unknown_commit_outcome_is_resolved() {
     let home = Home::new();
-    let inner: Arc<dyn Store> = Arc::new(store::memory::open(&home.world));
+    let inner = home.open_store().await;
     let images = home.open(Arc::new(store::double::ForgetfulStore::new(inner)), Limits::default()).await;
     let image = queued(&images).await;
     let tag = vec![Change::AddTag("t".into())];

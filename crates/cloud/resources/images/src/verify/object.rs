@@ -28,9 +28,7 @@ pub(super) async fn verify(images: &Images, bucket: &str, blob: BlobRef, rate: u
     });
     for (object, _) in objects.await? {
         let is_intact = is_intact(images, &object, blob, rate).await?;
-        if images.records_verifications().await? {
-            record(images, &object, is_intact).await?;
-        }
+        record(images, &object, is_intact).await?;
         if is_intact {
             return Ok(Health::Intact);
         }

@@ -70,7 +70,6 @@ fn new_run_resumes_and_fences_the_old() {
 #[test]
 fn commit_needs_a_cutover_and_ends_the_way_back() {
     world_sim::run(async {
-        assert_refused(&open_before_upgrade().await, request(Phase::Cutover, 0), "upgrade finish").await;
         let journals = open().await;
         assert_refused(&journals, request(Phase::Commit, 0), "not been cut over").await;
         let run = begin(&journals, Phase::Cutover, 0).await;

@@ -267,17 +267,12 @@ fn resize_flavor(reader: &Reader<'_>, caller: &Caller, server: &Server, id: &str
     }
     hardware::of(&server.content.hardware, &flavor.extra_specs).map_err(AcceptError::Invalid)?;
     hardware::security::check_resize(&server.content.hardware, &flavor.extra_specs).map_err(AcceptError::Invalid)?;
-    hardware::devices::check_format(reader, &server.content.hardware, &flavor.extra_specs)
-        .map_err(AcceptError::Invalid)?;
-    servers::cpu::check_resize(reader, server, &flavor).map_err(AcceptError::Invalid)?;
+    servers::cpu::check_resize(server, &flavor).map_err(AcceptError::Invalid)?;
     servers::numa::check(&flavor, &server.content.hardware).map_err(AcceptError::Invalid)?;
     let groups = Server { flavor: flavor.clone(), ..server.clone() }.request_groups(reader);
-    servers::request_groups::check(reader, &groups).map_err(AcceptError::Invalid)?;
+    servers::request_groups::check(&groups).map_err(AcceptError::Invalid)?;
     servers::pci::check(reader, &flavor, &server.nics).map_err(AcceptError::Invalid)?;
     require_pool_space(reader, server, &flavor)?;
-    if !store_format::mark::has_format(reader, proto::release::Format::V3) {
-        return Ok(flavor);
-    }
     let devices: Vec<String> = servers::attached_to(reader, server)?.into_iter().map(|it| it.device).collect();
     let local_disks = servers::local_disks::after_resize(server, &flavor, &devices).map_err(AcceptError::Invalid)?;
     Ok(Flavor { local_disks, ..flavor })

@@ -11,7 +11,7 @@ use node_spec::RouterNodeUpdate;
 use store::Revision;
 
 use super::Tracker;
-use super::changes::{ChangeMark, ChangeSet, NodeName, Urgency};
+use super::changes::{ChangeSet, NodeName, Urgency};
 use super::topics::{ChangedIndexes, Subject};
 use crate::name::{NetworkId, RouterId};
 use crate::router_nodes::{DedicatedGateway, KnownIndex, RouterNodes, indexes_of, page_of};
@@ -150,7 +150,6 @@ impl Tracker {
             if let Some(node) = joined {
                 self.activations.add(node, router.as_uuid(), out);
             }
-            out.node_lists.insert(router, ChangeMark { revision: out.revision, urgency: Urgency::Batched });
         }
         if before != now {
             // Running guests depend on the nodes with a role.

@@ -112,12 +112,10 @@ pub struct ChangeSet {
     pub topics: BTreeMap<Topic, ChangeMark>,
     /// Routers whose description changed.
     pub routers: BTreeMap<RouterId, ChangeMark>,
-    /// Routers that a node has joined or left. Their description changes only below format 3.
-    pub node_lists: BTreeMap<RouterId, ChangeMark>,
     /// Routers with a floating IP that was added to or removed from a port on a node. Their description changes only if
     /// that node has no uplink.
     pub floating: BTreeMap<(RouterId, NodeName), ChangeMark>,
-    /// Routers with a node that has lost its index, and no longer runs them. They are among `node_lists` too.
+    /// Routers with a node that has lost its index, and no longer runs them.
     pub departures: BTreeSet<(RouterId, NodeName)>,
     /// Routers whose set of nodes may have changed. This is stored, not pushed.
     pub router_nodes: BTreeSet<RouterId>,
@@ -131,7 +129,7 @@ impl ChangeSet {
         self.nodes.is_empty()
             && self.topics.is_empty()
             && self.routers.is_empty()
-            && self.node_lists.is_empty()
+            && self.departures.is_empty()
             && self.floating.is_empty()
     }
 

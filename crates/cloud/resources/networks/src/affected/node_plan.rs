@@ -16,7 +16,6 @@ const PAGES_PER_COMMIT: usize = 32;
 pub struct NodePlan<'t> {
     router: RouterId,
     stored: &'t Assignment,
-    is_paged: bool,
     left: BTreeSet<u16>,
     joined: BTreeMap<u16, &'t str>,
     /// The further pages to write.
@@ -26,14 +25,12 @@ pub struct NodePlan<'t> {
 }
 
 impl Tracker {
-    /// Plans the next change of a router's nodes; `None`: it has none, and needs none. `may_page`: the cell has format 3.
-    pub fn plan_nodes(&self, router: RouterId, may_page: bool) -> Option<NodePlan<'_>> {
+    /// Plans the next change of a router's nodes; `None`: it has none, and needs none.
+    pub fn plan_nodes(&self, router: RouterId) -> Option<NodePlan<'_>> {
         let stored = self.assignments.get(&router)?;
-        let is_paged = may_page || stored.pages.range(1..).next().is_some();
         let mut plan = NodePlan {
             router,
             stored,
-            is_paged,
             left: BTreeSet::new(),
             joined: BTreeMap::new(),
             pages: BTreeSet::new(),
@@ -46,9 +43,7 @@ impl Tracker {
         let joining = stored.unsettled.iter().filter(|node| !stored.indexes.contains_key(*node));
         let joined = free.zip(joining).take_while(|(index, _)| plan.include(*index));
         let joined = joined.map(|(index, node)| (index, &**node)).collect();
-        if is_paged {
-            let _is_all = stored.unpaged.iter().all(|index| plan.include(*index));
-        }
+        let _is_all = stored.unpaged.iter().all(|index| plan.include(*index));
         Some(NodePlan { left, joined, ..plan })
     }
 }
@@ -57,7 +52,7 @@ impl NodePlan<'_> {
     /// Adds the page of `index` to the commit. Returns false if that is full.
     fn include(&mut self, index: u16) -> bool {
         let page = page_of(index);
-        let is_included = !self.is_paged || page == 0 || self.pages.contains(&page);
+        let is_included = page == 0 || self.pages.contains(&page);
         is_included || (self.pages.len() < PAGES_PER_COMMIT && self.pages.insert(page))
     }
 
@@ -68,9 +63,7 @@ impl NodePlan<'_> {
 
     /// Whether it writes at most two pages, both of the usual size.
     pub fn is_small(&self) -> bool {
-        self.pages.len() <= 1
-            && self.stored.unpaged.is_empty()
-            && self.joined.keys().all(|at| self.is_paged || page_of(*at) == 0)
+        self.pages.len() <= 1 && self.stored.unpaged.is_empty()
     }
 
     /// The index that a node of the router has afterwards.

@@ -1,8 +1,5 @@
 //! The MTU of a network, and the minimum that its subnets and ports need.
 
-use proto::release::Format;
-use store::Reader;
-
 use crate::error::{NetError, RoutingError};
 use crate::keys;
 use crate::plan::Plan;
@@ -16,13 +13,9 @@ const IPV6_MIN: u16 = 1280;
 pub const MTU_MAX: u16 = 9000;
 
 /// Checks the MTU of a network without subnets and ports. As in Neutron, it may be too small for any.
-pub(super) fn check_range(reader: &Reader<'_>, mtu: u16) -> Result<u16, NetError> {
+pub(super) fn check_range(mtu: u16) -> Result<u16, NetError> {
     if mtu > MTU_MAX {
         return Err(NetError::Invalid(format!("Requested MTU is too big, maximum is {MTU_MAX}.")));
-    }
-    // The previous release would create ports on such a network.
-    if mtu < MIN && !store_format::mark::has_format(reader, Format::V4) {
-        return Err(NetError::Invalid(format!("Requested MTU is too small, minimum is {MIN}.")));
     }
     Ok(mtu)
 }
@@ -38,7 +31,7 @@ pub(crate) fn check_version(network: &Network, ip_version: u8) -> Result<(), Net
 
 /// Changes the MTU. The caller writes the network's record, as does a concurrent creation of a subnet.
 pub(super) fn set(plan: &mut Plan<'_>, network: &mut Network, mtu: u16) -> Result<(), NetError> {
-    network.mtu = check_range(plan.reader, mtu)?;
+    network.mtu = check_range(mtu)?;
     for (subnet, _) in plan.subnets(network.id)? {
         check_version(network, subnet.ip_version())?;
     }

@@ -4,7 +4,6 @@
 //! the object's. So objects of earlier releases need no migration. A stored policy for `*` replaces the implicit one
 //! when the id or the owner must differ, as after a change of a policy's target.
 
-use proto::release::Format;
 use store::list_index::id_in;
 use store::{DecodeError, Reader, Record};
 use world::ids::uuid::Uuid;
@@ -77,16 +76,6 @@ pub fn list_implicit(reader: &Reader<'_>) -> Result<Vec<Policy>, DecodeError> {
     Ok(policies)
 }
 
-/// Refuses a stored policy in place of an implicit one, which the previous release would not keep in step with the flag.
-pub(super) fn require_format(reader: &Reader<'_>) -> Result<(), NetError> {
-    if store_format::mark::has_format(reader, Format::V4) {
-        return Ok(());
-    }
-    let text = "Until `mainstay upgrade finish`, a policy for every project has a fixed target, and belongs to the \
-                project of its object.";
-    Err(NetError::Invalid(text.into()))
-}
-
 /// Adds the policy for a flag that the caller sets. It belongs to `project`, or else to the object's.
 pub(crate) fn add(plan: &mut Plan<'_>, object: Object, project: Option<ProjectId>) -> Result<Policy, NetError> {
     let summary = object::read(plan.reader, object)?;
@@ -97,7 +86,6 @@ pub(crate) fn add(plan: &mut Plan<'_>, object: Object, project: Option<ProjectId
     if project == implicit.project && plan.reader.entry(&implicit.key()).is_none() {
         return Ok(implicit);
     }
-    require_format(plan.reader)?;
     let policy = Policy { id: PolicyId::random(plan.world), project, created: plan.now(), ..implicit };
     store_without_limit(plan, &policy);
     Ok(policy)

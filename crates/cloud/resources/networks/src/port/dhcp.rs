@@ -5,8 +5,6 @@ use std::net::Ipv6Addr;
 
 use node_spec::Dhcpv6Option;
 use node_spec::port::DhcpOption;
-use proto::release::Format;
-use store::Reader;
 
 use crate::domain;
 use crate::error::NetError;
@@ -98,16 +96,12 @@ pub struct DhcpChange {
 
 impl DhcpChange {
     /// Checks the options with an empty value, which suppress those of the node.
-    pub(super) fn check_empty_values(&self, reader: &Reader<'_>) -> Result<(), NetError> {
+    pub(super) fn check_empty_values(&self) -> Result<(), NetError> {
         let all = self.options.iter().chain(&self.options_v6);
         for (name, _) in all.filter(|(_, value)| value.as_deref() == Some("")) {
             if DhcpOption::suppressing(name).is_none() {
                 let reason = format!("extra_dhcp_opts: '{name}' cannot be empty. Use null to remove it.");
                 return Err(NetError::Invalid(reason));
-            }
-            // The previous release would still send the routes.
-            if !store_format::mark::has_format(reader, Format::V4) {
-                return Err(NetError::Unsupported("until `mainstay upgrade finish`, an empty DHCP option".into()));
             }
         }
         Ok(())

@@ -1,21 +1,15 @@
 //! The rules for direct ports, whose NIC is an SR-IOV virtual function. Their traffic goes straight to the physical
 //! network, so nodes can neither filter it nor change the function's settings while its guest runs.
 
-use proto::release::Format;
-use store::Reader;
-
 use super::Port;
 use crate::error::NetError;
 use crate::kind::NetResourceKind;
 use crate::network::Network;
 
 /// Rejects the settings that a direct port cannot obey.
-pub(super) fn check(reader: &Reader<'_>, port: &Port, network: &Network) -> Result<(), NetError> {
+pub(super) fn check(port: &Port, network: &Network) -> Result<(), NetError> {
     let refusal = if !port.is_direct {
         return Ok(());
-    } else if !store_format::mark::has_format(reader, Format::V3) {
-        // Release 0.1.0 would treat it as an ordinary port.
-        "is not available during an upgrade. An operator must run `mainstay upgrade finish` first"
     } else if network.provider.is_none() {
         "needs a flat or VLAN provider network, and this network is an overlay"
     } else if port.trunk.is_some() || port.subport().is_some() {

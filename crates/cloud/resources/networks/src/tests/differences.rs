@@ -158,7 +158,7 @@ async fn wide_router_is_stored_in_several_commits() {
     loop {
         cell.cloud.view().store().commit(std::mem::take(&mut txn)).await.unwrap();
         follower.next().await;
-        if !follower.tracker.plan_nodes(router, true).unwrap().write(&mut txn, Some("stays"), &BTreeMap::new()) {
+        if !follower.tracker.plan_nodes(router).unwrap().write(&mut txn, Some("stays"), &BTreeMap::new()) {
             break;
         }
         commits += 1;
@@ -173,7 +173,7 @@ async fn wide_router_is_stored_in_several_commits() {
     // The gateway node is named in the first page and listed in a later one.
     for tracker in [&follower.tracker, &cell.tracker().await] {
         assert_eq!(Vec::from_iter(tracker.gateways_on("stays")), [*router.as_uuid()]);
-        assert!(!tracker.plan_nodes(router, true).unwrap().write(&mut Txn::new(), Some("stays"), &BTreeMap::new()));
+        assert!(!tracker.plan_nodes(router).unwrap().write(&mut Txn::new(), Some("stays"), &BTreeMap::new()));
     }
 }
 

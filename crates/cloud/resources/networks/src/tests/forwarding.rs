@@ -3,7 +3,7 @@
 use super::*;
 use crate::floating::forwarding::{self, NewForwarding, PortMapping};
 use crate::floating::{NewFloatingIp, TargetRequest};
-use crate::node::{Describer, NodeList};
+use crate::node::Describer;
 
 fn tcp(port: PortId, external: u32) -> NewForwarding {
     let ports = PortMapping::decode(false, (external, external), (external, external)).unwrap();
@@ -47,7 +47,9 @@ async fn forwardings_are_described_and_end_with_their_server() {
     let ip = cell.cloud.decide(&me, |plan| floating::create(plan, NewFloatingIp::of(external))).await.unwrap().id;
     let mut follower = cell.follower().await;
     let described = async || {
-        let state = cell.cloud.read(|reader| Describer::new(reader).router(router, NODE, NodeList::All, |_, _| None));
+        let state = cell.cloud.read(|reader| {
+            Describer::new(reader).router(router, NODE, crate::router_nodes::KnownIndex::default(), |_, _| None)
+        });
         let forwardings = state.await.unwrap().unwrap().gateway.unwrap().forwardings;
         forwardings.iter().map(|it| (IpAddr::V4(it.fixed), it.ports.external.first())).collect::<Vec<_>>()
     };

@@ -4,7 +4,7 @@ use node_spec::qos::{BandwidthLimit, PortQos};
 
 use super::*;
 use crate::floating::{NewFloatingIp, TargetRequest};
-use crate::node::{Describer, NodeList};
+use crate::node::Describer;
 use crate::qos::QosAction;
 use crate::router::GatewayRequest;
 
@@ -114,15 +114,14 @@ async fn external_policy_reaches_only_the_nodes_that_apply_it() {
     assert_reached(&[], &[]).await;
 
     let read_marks = async || {
-        let state = cell.cloud.read(|reader| Describer::new(reader).router(router, NODE, NodeList::All, |_, _| None));
+        let state = cell.cloud.read(|reader| {
+            Describer::new(reader).router(router, NODE, crate::router_nodes::KnownIndex::default(), |_, _| None)
+        });
         let gateway = state.await.unwrap().unwrap().gateway.unwrap().qos;
         let inheriting = cell.described(ports[0]).await.1.floating[0].qos;
         let overriding = cell.described(ports[1]).await.1.floating[0].qos;
         [gateway, inheriting, overriding].map(|qos| qos?.dscp)
     };
-    assert_eq!(read_marks().await, [None, None, Some(26)], "nothing is inherited below format 4");
-    let now = cell.world.wall();
-    cell.cloud.decide(&me, |plan| Ok(store_format::mark::raise(plan.reader, &mut plan.txn, now)?)).await.unwrap();
     assert_eq!(read_marks().await, [Some(8), Some(8), Some(26)]);
 
     let gateway = Some(Some(GatewayRequest { qos_policy: Some(Some(own)), ..GatewayRequest::on(external) }));

@@ -65,7 +65,7 @@ async fn only_current_copies_match_a_summary() {
             }
             4 => {
                 let mut txn = Txn::new();
-                let plan = follower.tracker.plan_nodes(router, true);
+                let plan = follower.tracker.plan_nodes(router);
                 if plan.is_some_and(|plan| plan.write(&mut txn, None, &BTreeMap::new())) {
                     cell.cloud.view().store().commit(txn).await.unwrap();
                 }

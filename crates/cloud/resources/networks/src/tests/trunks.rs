@@ -6,7 +6,7 @@ use node_spec::trunk::{TrunkPeer, TrunkRole};
 
 use super::*;
 use crate::floating::{NewFloatingIp, TargetRequest};
-use crate::node::{Describer, NodeList};
+use crate::node::Describer;
 use crate::reach::{self, End, Obstacle, Reach, Traffic};
 use crate::trunk::{NewSubport, NewTrunk};
 
@@ -140,7 +140,9 @@ async fn floating_ip_of_a_subport_is_on_its_parents_node() {
     let on_gateway_node = || {
         it.cell.cloud.read(|reader| {
             let bridge = |_: &str, _: &str| Some("br-ex".to_owned());
-            let state = Describer::new(reader).router(router, "n1", NodeList::All, bridge)?.unwrap();
+            let state = Describer::new(reader)
+                .router(router, "n1", crate::router_nodes::KnownIndex::default(), bridge)?
+                .unwrap();
             Ok(state.gateway.unwrap().floating.len())
         })
     };

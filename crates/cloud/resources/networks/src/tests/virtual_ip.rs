@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::floating::{NewFloatingIp, TargetRequest};
-use crate::node::{Describer, NodeList};
+use crate::node::Describer;
 
 #[tokio::test]
 async fn gateway_node_translates_for_ports_without_uplink() {
@@ -31,7 +31,9 @@ async fn gateway_node_translates_for_ports_without_uplink() {
     cell.cloud.view().store().commit(txn).await.unwrap();
     let described = cell.cloud.read(|reader| {
         let bridge = |node: &str, _: &str| (node == "leading").then(|| "br-ex".to_owned());
-        Ok(Describer::new(reader).router(router, "leading", NodeList::All, bridge)?.unwrap())
+        Ok(Describer::new(reader)
+            .router(router, "leading", crate::router_nodes::KnownIndex::default(), bridge)?
+            .unwrap())
     });
     let described = described.await.unwrap();
     assert_eq!(described.finders, [("10.1.0.0/24".parse().unwrap(), router_nodes.index_of("ending").unwrap())].into());

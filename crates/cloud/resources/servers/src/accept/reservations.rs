@@ -31,7 +31,7 @@ use tokio::sync::{Mutex, MutexGuard};
 use world::{Mono, Wall};
 
 use self::batches::ClaimOutcome;
-use self::slots::{CANDIDATES, Candidates, FillOrder};
+use self::slots::{CANDIDATES, Candidates};
 use super::error::AcceptError;
 use super::{Servers, flavors};
 use crate::bounds::Bounds;
@@ -48,9 +48,6 @@ const DURATION_MAX: Duration = Duration::from_secs(366 * 86_400);
 /// Maximum slots per reservation: each server that uses one rewrites the list of the others.
 const SLOTS_MAX: u32 = 2048;
 
-const NEEDS_FORMAT: &str = "So many servers cannot be placed together before the upgrade of this cell is finished. Request \
-    fewer at a time, set min_count below max_count to place them one by one, or ask the operator to run `mainstay upgrade \
-    finish`.";
 const INTERRUPTED: &str = "The reservation was released before all its capacity was claimed, by an operator or because the \
     claim was too slow. No capacity was reserved: try again.";
 
@@ -136,12 +133,11 @@ impl Servers {
         crate::numa::check(&flavor, &new.hardware).map_err(AcceptError::Invalid)?;
         crate::pci::check_classes(&flavor).map_err(AcceptError::Invalid)?;
         let needs = self.view().read(|reader| {
-            let has_local_root =
-                new.has_local_root.unwrap_or_else(|| crate::local_disks::root_disk_pool(reader).is_none());
+            let has_local_root = new.has_local_root.unwrap_or_else(|| config::pools::root_disk_pool(reader).is_none());
             let sized = Flavor { disk_gib: if has_local_root { flavor.disk_gib } else { 0 }, ..flavor.clone() };
             let mut needs = Needs::with_image(&sized, &new.traits, &new.hardware);
             needs.groups.extend(crate::request_groups::of_flavor(&flavor, &new.hardware));
-            crate::request_groups::check(reader, &needs.groups).map(|()| needs)
+            crate::request_groups::check(&needs.groups).map(|()| needs)
         });
         let needs = needs.await?.map_err(AcceptError::Invalid)?;
         let each = needs.clone();
@@ -195,11 +191,11 @@ impl Servers {
         candidates: &mut Candidates<'_>,
         caller: Option<&auth::Caller>,
     ) -> Result<(), AcceptError> {
-        let (needs, mut order) = (candidates.needs(), FillOrder::RoundRobin);
+        let needs = candidates.needs();
         let mut unclaimed = reservation.slots.clone();
         while !unclaimed.is_empty() {
             let refusals = self.find_hosts(cx, request, candidates, unclaimed.len()).await?;
-            let Some(assigned) = candidates.assign(&unclaimed, order) else {
+            let Some(assigned) = candidates.assign(&unclaimed) else {
                 let failure =
                     user_error::no_valid_host_together(reservation.slots.len(), candidates.shortage(), &refusals);
                 // The text has node names, and the operator's reasons for disabling nodes.
@@ -221,11 +217,6 @@ impl Servers {
                         candidates.note_shortage(host, free, reason);
                         break;
                     }
-                    ClaimOutcome::NeedsFormat if order == FillOrder::RoundRobin => {
-                        order = FillOrder::Pack;
-                        break;
-                    }
-                    ClaimOutcome::NeedsFormat => return Err(AcceptError::Invalid(NEEDS_FORMAT.into())),
                     ClaimOutcome::Interrupted => return Err(AcceptError::Busy(INTERRUPTED.into())),
                 }
             }

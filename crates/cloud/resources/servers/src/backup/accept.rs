@@ -22,7 +22,6 @@ use crate::accept::error::AcceptError;
 use crate::accept::limits::require_within_quota;
 use crate::action::Action;
 use crate::backup_manifest::{BackupManifest, BackupNic, BackupVolume};
-use crate::boot::disk_requests::BATCH_VOLUMES_MAX;
 use crate::fields::bytes;
 use crate::operation::{BACKUP, SNAPSHOT_VOLUMES};
 use crate::server::{Server, Task};
@@ -57,11 +56,6 @@ pub struct NewImage {
     pub name: String,
     /// Its further properties.
     pub properties: BTreeMap<String, String>,
-}
-
-/// Whether the cell can copy whole servers.
-pub fn is_supported(reader: &Reader<'_>) -> bool {
-    has_format(reader, Format::V3)
 }
 
 impl Servers {
@@ -135,16 +129,9 @@ fn begin(
     let action = action_kind.name();
     require_attachments_idle(reader, &server, txn)?;
     let (disks, now, id) = (disks(cx, reader, &server)?, cx.world().wall(), request.image.image);
-    if request.backup.is_some() && has_format(reader, Format::V4) {
+    if request.backup.is_some() {
         let manifest = describe(reader, &server, &disks, id)?;
         txn.create(manifest.key(), manifest.encode());
-    } else if disks.len() > BATCH_VOLUMES_MAX && !has_format(reader, Format::V4) {
-        return Err(AcceptError::Invalid(format!(
-            "Server {} has {} volumes, and an image has at most {BATCH_VOLUMES_MAX} until the operator runs `mainstay \
-             upgrade finish`.",
-            server.id,
-            disks.len()
-        )));
     }
     let owner = images::Project::new(server.project.as_str());
     assembled::add_queued(reader, txn, (id, owner), attributes(&server, &disks, &request), now).map_err(image_error)?;

@@ -308,7 +308,7 @@ pub(crate) fn check_resources(reader: &Reader<'_>, server: &Server) -> Result<Ve
         return Err(AcceptError::Invalid(text));
     }
     let groups = server.request_groups(reader);
-    crate::request_groups::check(reader, &groups).map_err(AcceptError::Invalid)?;
+    crate::request_groups::check(&groups).map_err(AcceptError::Invalid)?;
     Ok(groups)
 }
 

@@ -9,9 +9,7 @@ use auth::Caller;
 use images::Image;
 use node_spec::hardware::Bus;
 use placement::node::has_zone;
-use proto::release::Format;
 use store::{Op, Reader, Record, Txn};
-use store_format::mark::has_format;
 use telemetry::Cx;
 use volumes::server_backup::{RestoredVolume, add_restored_volume};
 use volumes::{Attachment, AttachmentId, NewVolume, Phase, ResourceKind, VolumeId, VolumeRecord};
@@ -25,7 +23,7 @@ use crate::volume::accept::available_volume;
 use crate::volume::bus::{self, BusRequest, VOLUMES_MAX, VolumeSlots};
 use crate::volume::cdrom;
 
-/// The volumes that one transaction adds. Before format 4, a new server has no more.
+/// The volumes that one transaction adds.
 pub(crate) const BATCH_VOLUMES_MAX: usize = 8;
 /// Volumes of different types and images fill a transaction sooner. The rest is for one more volume, and the server.
 const BATCH_OPERATIONS: usize = 48;
@@ -164,26 +162,19 @@ pub(super) fn assign_volumes<'a>(
     requests: &'a [VolumeRequest],
     txn: &mut Txn,
 ) -> Result<AssignedVolumes<'a>, AcceptError> {
-    if requests.len() > BATCH_VOLUMES_MAX && !has_format(reader, Format::V4) {
-        return Err(AcceptError::Invalid(format!(
-            "A server can be created with at most {BATCH_VOLUMES_MAX} volumes until the operator runs `mainstay upgrade \
-             finish`. Attach the others when it is active."
-        )));
-    }
     let mut assigner = VolumeAssigner::new(cx, caller, server, Vec::new());
-    assigner.needs_boot_order = requests.iter().any(|it| it.is_cdrom || (it.is_root && is_blank(it)));
     let mut further = Vec::new();
     let mut trial = Txn::new();
     let root_first = requests.iter().filter(|it| it.is_root).chain(requests.iter().filter(|it| !it.is_root));
     for (position, request) in root_first.enumerate() {
-        if !request.is_root && is_batch_full(txn, position) && has_format(reader, Format::V4) {
+        if !request.is_root && is_batch_full(txn, position) {
             assigner.add(reader, request, &mut trial)?;
             further.push(request);
         } else {
             assigner.add(reader, request, txn)?;
         }
     }
-    cdrom::check_controllers(reader, server, &assigner.attachments)?;
+    cdrom::check_controllers(server, &assigner.attachments)?;
     if !further.is_empty() {
         require_within_quota(reader, trial.merge(txn.clone()))?;
     }
@@ -198,14 +189,12 @@ pub(super) struct VolumeAssigner<'a> {
     attachments: Vec<Attachment>,
     /// The host of the snapshots so far.
     host: Option<String>,
-    /// Before format 3 only the root volume boots. The store then refuses a request that depends on more.
-    needs_boot_order: bool,
 }
 
 impl<'a> VolumeAssigner<'a> {
     /// For a server that has these attachments.
     pub(super) fn new(cx: &'a Cx, caller: &'a Caller, server: &'a Server, attachments: Vec<Attachment>) -> Self {
-        VolumeAssigner { cx, caller, server, attachments, host: None, needs_boot_order: false }
+        VolumeAssigner { cx, caller, server, attachments, host: None }
     }
 
     /// Adds the volume and its attachment to `txn`.
@@ -244,7 +233,7 @@ impl<'a> VolumeAssigner<'a> {
             bus,
             is_root,
             is_cdrom,
-            boot_index: request.boot_index.filter(|_| self.needs_boot_order || has_format(reader, Format::V3)),
+            boot_index: request.boot_index,
             // It orders the attachments.
             since: self.server.created + Duration::from_micros(self.attachments.len() as u64),
             is_new: !matches!(request.source, VolumeSource::Existing(_)),

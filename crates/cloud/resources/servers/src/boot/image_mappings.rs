@@ -1,7 +1,7 @@
 //! The volumes that an image prescribes for its servers, in Nova's property `block_device_mapping`.
 //!
 //! A mapping of the request replaces the image's mapping of the boot volume, or of the same device name. Local disks come
-//! from the image and the flavor, so their mappings are skipped. Before format 3 the property has no effect, as in release 0.1.0.
+//! from the image and the flavor, so their mappings are skipped.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -9,10 +9,8 @@ use std::collections::BTreeMap;
 use auth::{Caller, ProjectId};
 use images::assembled::BLOCK_DEVICE_MAPPING;
 use images::{Image, ImageId, Status, Viewer};
-use proto::release::Format;
 use serde_json::Value;
 use store::Reader;
-use store_format::mark::has_format;
 
 use super::request::{NewServer, VolumeRequest, VolumeSource};
 use crate::accept::error::AcceptError;
@@ -51,7 +49,7 @@ pub(super) fn expand<'a>(
     // A missing, invisible or inactive image is rejected later.
     let found = id.parse::<ImageId>().ok().map(|id| reader.shared::<Image>(&id)).transpose()?.flatten();
     let found = found.filter(|(image, _)| image.properties.contains_key(BLOCK_DEVICE_MAPPING));
-    let Some((image, _)) = found.filter(|_| has_format(reader, Format::V3)) else {
+    let Some((image, _)) = found else {
         return Ok(new);
     };
     let viewer =
@@ -88,7 +86,7 @@ pub(super) fn boot_properties(
     let found = new.image.parse::<ImageId>().ok().map(|id| reader.get::<Image>(&id)).transpose()?.flatten();
     let properties = found.map(|(image, _)| image.properties).unwrap_or_default();
     let maps_root = parse(&properties).is_ok_and(|volumes| volumes.contains(root));
-    Ok(if maps_root && has_format(reader, Format::V3) { properties } else { BTreeMap::new() })
+    Ok(if maps_root { properties } else { BTreeMap::new() })
 }
 
 /// The id in `source`, if another project's image may not name it. Its author controls the guest, and would read data with

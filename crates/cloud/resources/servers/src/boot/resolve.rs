@@ -9,9 +9,7 @@ use keypairs::KeyPair;
 use networks::{PortRequest, Requester, SecurityGroup};
 use node_spec::hardware::Properties;
 use placement::quota::EffectiveLimits;
-use proto::release::Format;
 use store::Reader;
-use store_format::mark::has_format;
 
 use super::request::{NewServer, NicRequest};
 use super::{disk_requests, files, root_disk};
@@ -61,10 +59,7 @@ pub(crate) fn resolve(
     let flavor = flavor.filter(|flavor| caller.is_admin() || flavor.usable_by(Some(project)));
     let mut flavor = flavor.ok_or_else(|| invalid(format!("Flavor {} could not be found.", new.flavor)))?;
     let content = content(reader, caller, project, new, &flavor)?;
-    // Before format 3, a flavor gives no such disks, and the store refuses requested ones.
-    if !new.disk.blank.is_empty()
-        || ((flavor.ephemeral_gib > 0 || flavor.swap_mib > 0) && has_format(reader, Format::V3))
-    {
+    if !new.disk.blank.is_empty() || flavor.ephemeral_gib > 0 || flavor.swap_mib > 0 {
         flavor.local_disks = local_disks::plan(&flavor, &content.hardware, &new.disk.blank).map_err(invalid)?;
     }
     let key = key(reader, caller, new.key_name.as_deref())?;
@@ -127,9 +122,8 @@ pub(crate) fn resolve_hardware(
     crate::numa::check(flavor, properties).map_err(AcceptError::Invalid)?;
     let content = Content {
         traits: needs::traits_by(properties),
-        hardware: hardware::stored(properties, &flavor.extra_specs, has_format(reader, Format::V3))
-            .and_then(|hardware| crate::cpu::complete(reader, hardware, flavor))
-            .and_then(|hardware| hardware::devices::admit(reader, hardware, &flavor.extra_specs))
+        hardware: hardware::stored(properties, &flavor.extra_specs)
+            .and_then(|hardware| crate::cpu::complete(hardware, flavor))
             .map_err(AcceptError::Invalid)?,
         ..Content::of_volume()
     };
@@ -179,10 +173,8 @@ pub(crate) fn image(
             "Flavor's disk is too small for requested image. Flavor disk is {disk} bytes, image is {needed} bytes."
         )));
     }
-    let hardware =
-        hardware::stored(&image.properties, &flavor.extra_specs, has_format(reader, Format::V3)).map_err(invalid)?;
-    let hardware = crate::cpu::complete(reader, hardware, flavor).map_err(invalid)?;
-    let hardware = hardware::devices::admit(reader, hardware, &flavor.extra_specs).map_err(invalid)?;
+    let hardware = hardware::stored(&image.properties, &flavor.extra_specs).map_err(invalid)?;
+    let hardware = crate::cpu::complete(hardware, flavor).map_err(invalid)?;
     crate::numa::check(flavor, &image.properties).map_err(invalid)?;
     let traits = needs::traits_by(&image.properties);
     if needs::amounts(flavor).next().is_none() {

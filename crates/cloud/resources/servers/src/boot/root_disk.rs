@@ -13,7 +13,6 @@ use volumes::{Attachment, AttachmentId, NewServerDisk, Phase, VolumeId};
 use super::request::DiskRequest;
 use crate::accept::error::AcceptError;
 use crate::flavor::Flavor;
-use crate::local_disks::root_disk_pool;
 use crate::server::{Content, Server};
 use crate::volume::{bus, cdrom};
 
@@ -44,7 +43,7 @@ pub(super) fn resolve(
         content.hardware.insert(cdrom::PROPERTY.to_owned(), bus.word().to_owned());
     }
     // A boot volume cannot have the image as a CD beside it.
-    Ok(Content { is_in_pool: !is_iso && root_disk_pool(reader).is_some(), ..content })
+    Ok(Content { is_in_pool: !is_iso && config::pools::root_disk_pool(reader).is_some(), ..content })
 }
 
 /// Adds to `txn` the hidden volume of a server whose root disk is in a pool.
@@ -55,7 +54,9 @@ pub(super) fn assign(
     server: &Server,
     txn: &mut Txn,
 ) -> Result<(), AcceptError> {
-    let Some(pool) = server.content.is_in_pool.then(|| root_disk_pool(reader)).flatten() else { return Ok(()) };
+    let Some(pool) = server.content.is_in_pool.then(|| config::pools::root_disk_pool(reader)).flatten() else {
+        return Ok(());
+    };
     let new = NewServerDisk { image: &server.content.image, gib: server.flavor.disk_gib, pool };
     let volume = volumes::new_server_disk(reader, txn, caller, new, (VolumeId::random(cx.world()), server.created))?;
     let attachment = Attachment {

@@ -2,7 +2,6 @@
 
 use node_spec::security::{SECURE_BOOT_TRAIT, Security, VARIABLES};
 use placement::Node;
-use proto::release::Format;
 use store::Reader;
 
 use crate::accept::error::AcceptError;
@@ -18,9 +17,7 @@ pub(super) fn admit(
     node: Option<&str>,
     mut content: Content,
 ) -> Result<Content, AcceptError> {
-    let is_enabled = || store_format::mark::has_format(reader, Format::V3);
     if let Some(hardware) = with_optional_secure_boot(sources, &content.hardware)
-        && is_enabled()
         && offers_secure_boot(reader, node)?
     {
         content.hardware = hardware;
@@ -29,14 +26,10 @@ pub(super) fn admit(
     if !Security::of(&content.hardware).has_state() {
         // Only stored variables can be backed up.
         let is_uefi = content.hardware.get("hw_firmware_type").is_some_and(|firmware| firmware == "uefi");
-        if is_uefi && store_format::mark::has_format(reader, Format::V4) {
+        if is_uefi {
             content.hardware.insert(VARIABLES.to_owned(), "stored".to_owned());
         }
         return Ok(content);
-    }
-    if !is_enabled() {
-        let text = "TPMs and Secure Boot are available after `mainstay upgrade finish`.";
-        return Err(AcceptError::Invalid(text.to_owned()));
     }
     content.traits.extend(hardware::traits(&content.hardware));
     content.traits.sort();

@@ -9,10 +9,6 @@ use node_spec::hardware::devices::{
     parse_amount,
 };
 use node_spec::hardware::{DeviceRequest, FlavorLimits, Properties};
-use node_spec::numa::PCI_AFFINITY;
-use proto::release::Format;
-use store::Reader;
-use store_format::mark::has_format;
 
 use super::property::{Answer, Source};
 use super::table;
@@ -26,37 +22,6 @@ pub(crate) fn add(image: &Properties, extra_specs: &Properties, hardware: &mut P
     combine(request, extra_specs)?;
     hardware.extend(request.properties());
     Ok(())
-}
-
-/// The hardware to store for a new disk. Before format 4, a node may reject any property of this module.
-pub(crate) fn admit(
-    reader: &Reader<'_>,
-    mut hardware: Properties,
-    extra_specs: &Properties,
-) -> Result<Properties, String> {
-    // Alone, because the image's request is stored even if the flavor overrides it.
-    check_format(reader, &hardware, &Properties::new())?;
-    // Format 3 accepts a disabled menu and a PCI affinity without storing them, and its nodes would reject both.
-    for key in [BOOT_MENU, PCI_AFFINITY] {
-        if hardware.contains_key(key) && !has_format(reader, Format::V4) {
-            hardware.remove(key);
-        }
-    }
-    check_format(reader, &hardware, extra_specs)?;
-    Ok(hardware)
-}
-
-/// Refuses a device or a limit before format 4.
-pub fn check_format(reader: &Reader<'_>, hardware: &Properties, extra_specs: &Properties) -> Result<(), String> {
-    if hardware.is_empty() && extra_specs.is_empty() {
-        return Ok(());
-    }
-    match combine(parse_image(hardware)?, extra_specs)?.keys().next() {
-        Some(key) if !has_format(reader, Format::V4) => Err(format!(
-            "{key} of the image or flavor cannot be met until the operator runs `mainstay upgrade finish`."
-        )),
-        Some(_) | None => Ok(()),
-    }
 }
 
 /// Replaces the image's request in `hardware` with the one that the server's node receives.
@@ -122,10 +87,8 @@ fn apply_each(
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
 
     use node_spec::Hardware;
-    use store::View;
 
     use super::*;
 
@@ -163,29 +126,5 @@ mod tests {
         for text in ["hw_watchdog_action=boom", "hw_video_ram=1G", "quota:vif_inbound_peak=-1", "quota:cpu_quota=-"] {
             assert!(add(&parse(text), &parse(text), &mut Properties::new()).unwrap_err().contains(text));
         }
-    }
-
-    #[test]
-    fn only_defaults_are_admitted_before_format_4() {
-        world_sim::run(async {
-            let world = world_sim::world();
-            let view = View::open(&world, Arc::new(store::memory::open(&world)), Vec::new()).await.unwrap();
-            let checked = view.read(|reader| {
-                let admitted = |image: &str, flavor: &str| admit(reader, parse(image), &parse(flavor));
-                assert_eq!(
-                    admitted("hw_boot_menu=false", "hw_rng:allowed=true,hw_video:ram_max_mb=64"),
-                    Ok(Properties::new())
-                );
-                assert_eq!(admitted("hw_pci_numa_affinity_policy=required", "hw:pmu=false"), Ok(Properties::new()));
-                for (image, flavor) in [
-                    ("hw_watchdog_action=reset", ""),
-                    ("hw_watchdog_action=reset", "hw:watchdog_action=disabled"),
-                    ("", "quota:cpu_shares=512"),
-                ] {
-                    assert!(admitted(image, flavor).unwrap_err().contains("upgrade finish"));
-                }
-            });
-            checked.await.unwrap();
-        });
     }
 }

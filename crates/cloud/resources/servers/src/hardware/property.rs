@@ -61,18 +61,10 @@ pub struct Case {
     pub answer: Answer,
     /// The effect or the reason, for the manual and for a refusal.
     pub note: &'static str,
-    /// Whether a coordinator of format 3 would place the server without regard to it.
-    pub(super) needs_format_4: bool,
-}
-
-impl Case {
-    pub(super) const fn since_format_4(self) -> Case {
-        Case { needs_format_4: true, ..self }
-    }
 }
 
 pub(super) const fn apply(values: Values, note: &'static str) -> Case {
-    Case { values, answer: Answer::Applied, note, needs_format_4: false }
+    Case { values, answer: Answer::Applied, note }
 }
 
 pub(super) const fn translate(values: Values, to: &'static str, note: &'static str) -> Case {

@@ -139,17 +139,6 @@ fn skip_conflicting_tuning(hardware: &mut Properties) {
     }
 }
 
-/// The first setting of a server that needs format 4, as an error names it.
-pub(crate) fn find_format_4_setting(hardware: &Properties, extra_specs: &Properties) -> Option<String> {
-    let find = |source: Source, all: &Properties| {
-        all.iter().find_map(|(key, value)| {
-            let case = table::find(source, key)?.find_case(value)?;
-            case.needs_format_4.then(|| format!("the {} {key}={value}", source.noun()))
-        })
-    };
-    find(Source::Image, hardware).or_else(|| find(Source::Flavor, extra_specs))
-}
-
 /// Validates an extra spec that selects hardware. `None` for any other key.
 pub(crate) fn check_extra_spec(key: &str, value: &str) -> Option<Result<(), String>> {
     table::find(Source::Flavor, key)?.hardware_key?;

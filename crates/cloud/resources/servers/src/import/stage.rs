@@ -253,6 +253,6 @@ fn describe_attachments(
             attachment_epoch: 0,
         });
     }
-    cdrom::check_controllers(reader, server, &all)?;
+    cdrom::check_controllers(server, &all)?;
     Ok(all)
 }

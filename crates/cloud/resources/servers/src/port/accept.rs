@@ -6,7 +6,6 @@ use dispatch::{AssignedOperation, OperationRequest};
 use networks::{Picks, Plan, Port, PortId, PortRequest, Requester, ServerNeeds};
 use placement::Node;
 use proto::compute::state::v1::PortOperation;
-use proto::release::Format;
 use store::{Reader, Record};
 use telemetry::Cx;
 
@@ -137,11 +136,6 @@ impl Servers {
             let Some(server) = port.server().filter(|_| !is_releasing(reader, id)) else { return Ok(()) };
             let (mut server, revision) = changeable(reader, caller, &server.to_string())?;
             require_committed(&server, ActionKind::DetachInterface)?;
-            // A coordinator of release 0.1.0 would only detach the port.
-            if !store_format::mark::has_format(reader, Format::V3) {
-                let text = "until `mainstay upgrade finish`, detach it with `openstack server remove port` first";
-                return Err(AcceptError::Conflict(text.to_owned()));
-            }
             crate::pci::refuse_hotplug(&port).map_err(AcceptError::Invalid)?;
             require_idle(reader, id)?;
             // No node has the NICs of a shelved server.

@@ -16,7 +16,6 @@ use crate::fields::bytes;
 use crate::operation::{POWER, RESTORE, SNAPSHOT};
 use crate::server::{Server, Task, VmState};
 use crate::transition::{ActionKind, Refusal};
-use crate::volume::accept::attached_to;
 
 /// An action on an existing server.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -39,13 +38,6 @@ pub enum ServerAction {
         /// The image that awaits the upload.
         image: images::ImageId,
     },
-    /// Snapshot, then delete the server's older backups.
-    Backup {
-        /// The image that awaits the upload.
-        image: images::ImageId,
-        /// How many backups of this type to retain.
-        keep: u32,
-    },
 }
 
 impl ServerAction {
@@ -62,7 +54,7 @@ impl ServerAction {
             ServerAction::Reboot { hard: true } => Task::RebootingHard,
             ServerAction::Pause => Task::Pausing,
             ServerAction::Unpause => Task::Unpausing,
-            ServerAction::Snapshot { .. } | ServerAction::Backup { .. } => Task::Snapshotting,
+            ServerAction::Snapshot { .. } => Task::Snapshotting,
         }
     }
 
@@ -75,7 +67,6 @@ impl ServerAction {
             ServerAction::Pause => ActionKind::Pause,
             ServerAction::Unpause => ActionKind::Unpause,
             ServerAction::Snapshot { .. } => ActionKind::CreateImage,
-            ServerAction::Backup { .. } => ActionKind::CreateBackup,
         }
     }
 }
@@ -124,8 +115,7 @@ impl Servers {
             (server.task, server.updated) = (Some(action.task()), cx.world().wall());
             txn.replace(server.key(), revision, server.encode());
             let (kind, image) = match action {
-                ServerAction::Snapshot { image } | ServerAction::Backup { image, .. } => {
-                    refuse_further_volumes(reader, &server)?;
+                ServerAction::Snapshot { image } => {
                     refuse_unfrozen_upload(&server)?;
                     (SNAPSHOT, bytes(image.as_uuid()))
                 }
@@ -136,9 +126,7 @@ impl Servers {
                 | ServerAction::Unpause => (POWER, Bytes::new()),
             };
             let hard = matches!(action, ServerAction::Reboot { hard: true });
-            let keep = if let ServerAction::Backup { keep, .. } = action { Some(*keep) } else { None };
-            let input =
-                ServerOperation { action: action.name().to_owned(), hard, image, keep, ..ServerOperation::default() };
+            let input = ServerOperation { action: action.name().to_owned(), hard, image, ..ServerOperation::default() };
             let operation = self.new_operation(cx, reader, &server, kind, &input)?;
             match &interrupted {
                 Some(soft_reboot) => operation.supersede(cx, soft_reboot, "a hard reboot has replaced it", txn),
@@ -159,21 +147,6 @@ fn find_interrupted(reader: &Reader<'_>, server: &Server) -> Result<Option<(Oper
         return Err(explain(server, ActionKind::HardReboot.name(), Refusal::Task(task)));
     }
     Ok(coordinator::record::running(reader, &server.id.to_string()))
-}
-
-/// Clients expect the image of a volume-backed server to include all its volumes, but an image has one disk.
-fn refuse_further_volumes(reader: &Reader<'_>, server: &Server) -> Result<(), AcceptError> {
-    let further = attached_to(reader, server)?.into_iter().filter(|it| !it.is_root && server.boots_from_volume());
-    let further: Vec<String> = further.map(|it| it.volume.to_string()).collect();
-    if further.is_empty() {
-        return Ok(());
-    }
-    Err(AcceptError::Invalid(format!(
-        "Server {} boots from a volume and has further volumes ({}), which its image would not contain. \
-         Create a snapshot or a backup of each volume, or detach the further volumes first.",
-        server.id,
-        further.join(", ")
-    )))
 }
 
 /// The upload of a root disk in a pool does not freeze the guest.

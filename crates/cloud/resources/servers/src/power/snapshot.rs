@@ -72,7 +72,7 @@ impl Step<ServerOperationState> for Upload {
 
 /// The request to freeze the server until the copy of its disk has started; `None` if it cannot be frozen.
 fn freeze_request(cx: &StepCx, reader: &Reader<'_>, id: ServerId) -> Result<Option<QuiesceRequest>, DecodeError> {
-    let guest = ServerRecords.freezable_guest(reader, id.guest())?.filter(|_| crate::backup::is_supported(reader));
+    let guest = ServerRecords.freezable_guest(reader, id.guest())?;
     Ok(guest.map(|guest| QuiesceRequest {
         guest: bytes(id.as_uuid()),
         id: bytes(cx.operation.as_uuid()),

@@ -6,7 +6,6 @@ use coordinator::record::busy_key;
 use placement::Node;
 use proto::agent::v1::GuestState;
 use proto::compute::state::v1::ServerOperation;
-use proto::release::Format;
 use store::{CompleteView, Generation, Reader, Record, Revision, Txn};
 use telemetry::Cx;
 use volumes::volume::BY_HOST;
@@ -84,11 +83,9 @@ impl Reconciler {
         let now = self.ring.world().wall();
         // First, so that an unwritten boot volume does not count as lost.
         let mut result = self.write_volumes(node, &inventory).await;
-        // Older formats have no bin.
-        let has_bin = self.view.peek(|reader| store_format::mark::has_format(reader, Format::V4));
         let is_restored = self.view.revision().generation() > Generation::FIRST;
         for found in placed {
-            if is_restored && has_bin && is_deleted(&found.server, &inventory) {
+            if is_restored && is_deleted(&found.server, &inventory) {
                 result = result.and(self.commit(|reader, txn| self.repeat_deletion(reader, &found, txn)).await);
             } else if let Some(next) = self.view.peek(|reader| correct(reader, &found.server, &inventory, now)) {
                 result = result.and(self.commit(|reader, txn| found.replace(reader, &next, txn)).await);

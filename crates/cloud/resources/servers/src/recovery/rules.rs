@@ -4,7 +4,6 @@ use node_spec::FailureCode;
 use node_spec::pool::{PoolReport, display_name};
 use placement::Node;
 use proto::compute::state::v1::ServerOperation;
-use proto::release::Format;
 use store::{Reader, Record, Revision, Txn};
 use telemetry::Cx;
 use volumes::{VolumeId, VolumeRecord};
@@ -17,7 +16,7 @@ use crate::operation::POWER;
 use crate::outage::BY_OUTAGE;
 use crate::power::accept::ServerAction;
 use crate::restart_policy::RestartPolicy;
-use crate::server::{OutageStage, Server, VmState};
+use crate::server::{OutageStage, Server};
 use crate::step;
 
 /// Why a server that is down cannot start now.
@@ -51,12 +50,6 @@ pub(super) fn name_incarnation(node: &Node) -> String {
 /// Whether the cell starts `server` after an outage.
 pub(super) fn restarts(reader: &Reader<'_>, server: &Server) -> bool {
     if server.is_in_handover() {
-        return false;
-    }
-    // The previous release would record such a server as active after its start.
-    if matches!(server.state, VmState::Resized | VmState::Rescued)
-        && !store_format::mark::has_format(reader, Format::V4)
-    {
         return false;
     }
     server.outage_in(OutageStage::Down).is_some_and(|outage| outage.is_caused_by(FailureCode::CellShutdown))

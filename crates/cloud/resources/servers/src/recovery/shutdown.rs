@@ -7,7 +7,6 @@ use std::collections::BTreeMap;
 
 use node_spec::failure;
 use placement::Node;
-use proto::release::Format;
 use store::{Reader, Record, Revision};
 use telemetry::Cx;
 
@@ -42,11 +41,6 @@ impl ShutdownPlan {
     pub async fn read(servers: &Servers, is_connected: impl Fn(&str) -> bool) -> Result<ShutdownPlan, AcceptError> {
         let view = servers.view().complete_soon().await?;
         let nodes = view.read(|reader| reader.all::<Node>().collect::<Result<Vec<_>, _>>()).await??;
-        if !view.peek(|reader| store_format::mark::has_format(reader, Format::V4)) {
-            return Err(AcceptError::Conflict(
-                "the previous release would not start the servers again: run `mainstay upgrade finish` first".into(),
-            ));
-        }
         let mut plan = ShutdownPlan::default();
         for (node, _) in nodes {
             let hold = rules::name_incarnation(&node);

@@ -124,8 +124,7 @@ impl<'a> ReplacedDisks<'a> {
 
     /// The transaction that writes their entry without the node's confirmation.
     pub fn record_unconfirmed(&self, cx: &StepCx, reader: &Reader<'_>) -> Result<Txn, StepError> {
-        // An older format has no bin. The cleanup of an evacuation writes the entry after the upgrade.
-        if has_format(reader, Format::V4) { self.write_entry(cx, reader, false) } else { Ok(Txn::new()) }
+        self.write_entry(cx, reader, false)
     }
 
     fn write_entry(&self, cx: &StepCx, reader: &Reader<'_>, is_confirmed: bool) -> Result<Txn, StepError> {

@@ -5,7 +5,6 @@ use auth::Caller;
 use dispatch::OperationRequest;
 use placement::Claim;
 use placement::provider::DISK_GB;
-use proto::release::Format;
 use proto::volume::state::v1::VolumeOperation;
 use store::{Reader, Record, Revision};
 use telemetry::Cx;
@@ -54,7 +53,7 @@ impl Servers {
     ) -> Result<Attachment, AcceptError> {
         self.decide(cx, |reader, txn| {
             let (server, revision) = changeable(reader, caller, server)?;
-            require_attachable(reader, ActionKind::AttachVolume, &server)?;
+            require_allowed(&server, ActionKind::AttachVolume)?;
             let (volume, volume_revision) = available_volume(reader, caller, &server, &new.volume)?;
             require_revertible(reader, &server, &volume)?;
             require_hints(reader, &server, &volume)?;
@@ -124,7 +123,7 @@ impl Servers {
             if attachment.phase == Phase::Detaching && !force {
                 return Ok(());
             }
-            require_attachable(reader, ActionKind::DetachVolume, &server)?;
+            require_allowed(&server, ActionKind::DetachVolume)?;
             if attachment.is_root {
                 return Err(AcceptError::Invalid("Cannot detach a root device volume".into()));
             }
@@ -173,7 +172,7 @@ impl Servers {
                 return Err(AcceptError::Conflict(format!("the volume {volume} is being detached")));
             }
             // When a server is deleted, its node is sent the volumes to delete only once.
-            require_attachable(reader, ActionKind::UpdateVolume, &server)?;
+            require_allowed(&server, ActionKind::UpdateVolume)?;
             txn.unchanged(server.key(), server_revision);
             txn.replace(attachment.key(), revision, Attachment { delete_on_termination: !keep, ..attachment }.encode());
             Ok(())
@@ -241,21 +240,6 @@ fn attachment_of(reader: &Reader<'_>, server: &Server, volume: &str) -> Result<(
     let exists =
         reader.get::<VolumeRecord>(&id)?.is_some_and(|(it, _)| it.project == server.project && !it.is_server_disk());
     Err(if exists { AcceptError::NotAttached { server: server.id, volume: id } } else { missing(volume) })
-}
-
-/// Rejects a change of the volumes that the server's state does not allow.
-fn require_attachable(reader: &Reader<'_>, kind: ActionKind, server: &Server) -> Result<(), AcceptError> {
-    require_allowed(server, kind)?;
-    let action = kind.name();
-    // A coordinator of release 0.1.0 reverts a resize as if the server still had the same volumes.
-    if server.state == VmState::Resized && !store_format::mark::has_format(reader, Format::V3) {
-        return Err(AcceptError::Conflict(format!(
-            "Cannot '{action}' instance {} while its resize is unconfirmed, until `mainstay upgrade finish`. Confirm or \
-             revert the resize first.",
-            server.id
-        )));
-    }
-    Ok(())
 }
 
 /// Rejects a volume that has changed since it migrated in the server's unconfirmed resize. A revert would give it the capacity

@@ -6,9 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use node_spec::Hardware;
 use node_spec::hardware::{Bus, Firmware, IDE_DRIVES, Properties, SATA_PORTS, ScsiModel, USB_PORTS};
-use proto::release::Format;
 use store::{Reader, Record};
-use store_format::mark::{Mark, has_format};
+use store_format::mark::Mark;
 use volumes::Attachment;
 
 use super::cdrom;
@@ -21,7 +20,7 @@ use crate::server::{Server, VmState};
 pub(crate) const VOLUMES_MAX: usize = 250;
 /// Maximum number of virtio volumes per server. Each needs a PCI slot.
 const VIRTIO_VOLUMES_MAX: usize = 64;
-/// The same for a guest without PCI expansion bridges, which need format 4.
+/// The same for a guest without PCI expansion bridges.
 const ROOT_BUS_VOLUMES_MAX: usize = 16;
 /// Maximum number of SATA data volumes per server, on ten controllers.
 const SATA_VOLUMES_MAX: usize = 60;
@@ -115,8 +114,6 @@ pub(crate) struct BusRequest {
 pub(crate) struct VolumeSlots<'a> {
     /// With the disk bus that the server's image, flavor or boot mapping selects.
     hardware: Hardware,
-    /// Nodes support SCSI volumes from format 3 on, and the other buses from format 4.
-    format: Format,
     is_running: bool,
     /// Whether an earlier release has created it, so that its owner expects hot-plugged volumes on virtio.
     predates_upgrade: bool,
@@ -134,7 +131,6 @@ impl<'a> VolumeSlots<'a> {
         VolumeSlots {
             own_drives: cdrom::list_own_drives(server, &hardware),
             hardware,
-            format: [Format::V4, Format::V3].into_iter().find(|it| has_format(reader, *it)).unwrap_or(Format::V2),
             is_running: is_running(server),
             predates_upgrade: is_running(server) && predates_upgrade(reader, server),
             has_config_drive: server.config_drive,
@@ -150,7 +146,6 @@ impl<'a> VolumeSlots<'a> {
         }
         let bus = match request.requested {
             Some(bus) => cdrom::adapt_to_machine(bus, &self.hardware),
-            None if self.format < Format::V3 => Bus::Virtio,
             None if request.is_root => self.hardware.disk_bus,
             None => self.choose_default(request.is_read_only),
         };
@@ -162,7 +157,7 @@ impl<'a> VolumeSlots<'a> {
 
     /// The same for a CD-ROM.
     pub(crate) fn choose_cdrom_bus(&self, requested: Option<Bus>) -> Result<Bus, AcceptError> {
-        let bus = cdrom::choose_bus(requested, &self.hardware, self.format >= Format::V4)?;
+        let bus = cdrom::choose_bus(requested, &self.hardware)?;
         Ok(if requested.is_none() && bus == Bus::Ide && self.is_ide_full() { Bus::Sata } else { bus })
     }
 
@@ -175,7 +170,6 @@ impl<'a> VolumeSlots<'a> {
         let preferred = match self.hardware.disk_bus {
             Bus::Scsi => return Bus::Scsi,
             Bus::Virtio => return paravirtual,
-            Bus::Ide | Bus::Sata | Bus::Usb if self.format < Format::V4 => return paravirtual,
             Bus::Ide if self.is_ide_full() => Bus::Sata,
             bus @ (Bus::Ide | Bus::Sata | Bus::Usb) => bus,
         };
@@ -217,17 +211,9 @@ impl<'a> VolumeSlots<'a> {
 
     fn require_free_port(&self, bus: Bus) -> Result<(), AcceptError> {
         let name = bus.word();
-        let is_upgrading = self.format < Format::V4;
         let most = match bus {
-            Bus::Ide | Bus::Sata | Bus::Usb if is_upgrading => {
-                return Err(cdrom::invalid(&format!(
-                    "disk_bus {name} is only supported for the boot disk until the operator runs `mainstay upgrade \
-                     finish`. Use virtio or scsi"
-                )));
-            }
             // Only a create request can name IDE, and its drives are counted together.
             Bus::Scsi | Bus::Ide => return Ok(()),
-            Bus::Virtio if is_upgrading => ROOT_BUS_VOLUMES_MAX,
             Bus::Virtio => VIRTIO_VOLUMES_MAX,
             Bus::Sata if self.boots_among_sata_disks() => SATA_VOLUMES_MAX,
             Bus::Sata => SATA_PORTS.into(),
@@ -236,9 +222,8 @@ impl<'a> VolumeSlots<'a> {
         if self.count(bus) < most {
             return Ok(());
         }
-        let until = if is_upgrading { " until the operator runs `mainstay upgrade finish`" } else { "" };
         let advice = format!(
-            "That is this server's limit on the {name} bus{until}. For up to {VOLUMES_MAX} volumes, use an image with \
+            "That is this server's limit on the {name} bus. For up to {VOLUMES_MAX} volumes, use an image with \
              hw_disk_bus=scsi"
         );
         Err(refuse_excess(most, &advice))
@@ -267,14 +252,13 @@ mod tests {
     use super::*;
 
     /// Attaches volumes until one is refused; the first has the bus `first`.
-    fn fill(root: Bus, format: Format, first: Option<Bus>) -> (Vec<(Bus, String)>, String) {
+    fn fill(root: Bus, first: Option<Bus>) -> (Vec<(Bus, String)>, String) {
         let (id, phase) = (bytes::Bytes::from(vec![1; 16]), stored::Phase::Attached.into());
         let stored = stored::Attachment { volume: id.clone(), id: id.clone(), server: id, phase, ..<_>::default() };
         let (template, mut attached) = (Attachment::from_stored(stored).unwrap(), Vec::new());
         loop {
             let slots = VolumeSlots {
                 hardware: Hardware { disk_bus: root, ..Hardware::default() },
-                format,
                 is_running: false,
                 predates_upgrade: false,
                 own_drives: vec![root],
@@ -294,7 +278,7 @@ mod tests {
 
     #[test]
     fn scsi_server_takes_250_volumes_with_linux_names() {
-        let (all, refusal) = fill(Bus::Scsi, Format::V4, None);
+        let (all, refusal) = fill(Bus::Scsi, None);
         assert!(all.len() == 250 && all.iter().all(|(bus, _)| *bus == Bus::Scsi), "{all:?}");
         assert_eq!([0, 24, 25, 249].map(|at| &*all[at].1), ["/dev/sdb", "/dev/sdz", "/dev/sdaa", "/dev/sdiq"]);
         assert!(refusal.contains("250 volumes"), "{refusal}");
@@ -302,20 +286,14 @@ mod tests {
 
     #[test]
     fn full_virtio_bus_is_refused_with_the_fix() {
-        for (root, format, fix) in [
-            (Bus::Virtio, Format::V3, "hw_disk_bus=scsi"),
-            (Bus::Sata, Format::V3, "upgrade finish"),
-            (Bus::Scsi, Format::V2, "upgrade finish"),
-        ] {
-            let (all, refusal) = fill(root, format, None);
-            assert_eq!((all.len(), &all[15]), (16, &(Bus::Virtio, "/dev/vdq".to_owned())));
-            assert!(refusal.contains(fix), "{refusal}");
-        }
+        let (all, refusal) = fill(Bus::Virtio, None);
+        assert_eq!((all.len(), &all[15]), (64, &(Bus::Virtio, "/dev/vdq".to_owned())));
+        assert!(refusal.contains("hw_disk_bus=scsi"), "{refusal}");
     }
 
     #[test]
     fn virtio_server_with_a_scsi_volume_continues_on_scsi() {
-        let (all, _) = fill(Bus::Virtio, Format::V4, Some(Bus::Scsi));
+        let (all, _) = fill(Bus::Virtio, Some(Bus::Scsi));
         assert_eq!((all.len(), [0, 16, 17].map(|at| &*all[at].1)), (250, ["/dev/sda", "/dev/vdq", "/dev/sdb"]));
     }
 
@@ -337,17 +315,13 @@ mod tests {
     fn mapping_bus_is_parsed_or_refused_by_name() {
         assert_eq!(parse(Some(" SCSI ")).unwrap(), Some(Bus::Scsi));
         assert!(parse(Some("fdc")).unwrap_err().to_string().contains("disk_bus cannot be 'fdc'"));
-        for bus in [Bus::Sata, Bus::Ide, Bus::Usb] {
-            let (all, refusal) = fill(Bus::Virtio, Format::V3, Some(bus));
-            assert!(all.is_empty() && refusal.contains(bus.word()) && refusal.contains("upgrade finish"), "{refusal}");
-        }
     }
 
     #[test]
     fn volumes_follow_the_root_bus_up_to_its_limit() {
         let order = [Bus::Ide, Bus::Sata, Bus::Usb, Bus::Virtio];
         for (root, counts) in order.into_iter().zip([[3, 6, 15, 64], [0, 60, 15, 64], [0, 0, 15, 64], [0, 0, 0, 64]]) {
-            let (all, refusal) = fill(root, Format::V4, None);
+            let (all, refusal) = fill(root, None);
             let expected = order.into_iter().zip(counts).flat_map(|(bus, count)| std::iter::repeat_n(bus, count));
             assert!(all.iter().map(|(bus, _)| *bus).eq(expected), "{all:?}");
             assert!(refusal.contains("maximum allowed number of disk devices"), "{refusal}");
@@ -359,7 +333,6 @@ mod tests {
         for (predates_upgrade, expected) in [(false, Bus::Usb), (true, Bus::Virtio)] {
             let slots = VolumeSlots {
                 hardware: Hardware { disk_bus: Bus::Sata, ..Hardware::default() },
-                format: Format::V4,
                 is_running: true,
                 predates_upgrade,
                 has_config_drive: false,

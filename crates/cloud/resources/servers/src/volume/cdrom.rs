@@ -2,10 +2,8 @@
 
 use images::{DiskFormat, Image};
 use node_spec::Hardware;
-use node_spec::hardware::{Bus, IDE_DRIVES, SATA_PORTS};
-use proto::release::Format;
+use node_spec::hardware::{Bus, IDE_DRIVES};
 use store::Reader;
-use store_format::mark::has_format;
 use volumes::Attachment;
 
 use crate::accept::error::AcceptError;
@@ -33,8 +31,8 @@ pub(super) fn adapt_to_machine(bus: Bus, hardware: &Hardware) -> Bus {
 }
 
 /// The bus of a CD-ROM: the requested one, or else the image's, or else that of the machine's own controller.
-pub(crate) fn choose_bus(requested: Option<Bus>, hardware: &Hardware, allows_usb: bool) -> Result<Bus, AcceptError> {
-    let is_possible = |bus: &Bus| *bus != Bus::Virtio && (allows_usb || *bus != Bus::Usb);
+pub(crate) fn choose_bus(requested: Option<Bus>, hardware: &Hardware) -> Result<Bus, AcceptError> {
+    let is_possible = |bus: &Bus| *bus != Bus::Virtio;
     match requested.map(|bus| adapt_to_machine(bus, hardware)) {
         None => Ok(hardware.cd_bus.filter(is_possible).unwrap_or_else(|| built_in(hardware))),
         Some(bus) if is_possible(&bus) => Ok(bus),
@@ -67,11 +65,7 @@ pub(super) fn list_own_drives(server: &Server, hardware: &Hardware) -> Vec<Bus> 
 }
 
 /// Rejects a new server with more drives than its controllers take.
-pub(crate) fn check_controllers(
-    reader: &Reader<'_>,
-    server: &Server,
-    attached: &[Attachment],
-) -> Result<(), AcceptError> {
+pub(crate) fn check_controllers(server: &Server, attached: &[Attachment]) -> Result<(), AcceptError> {
     if server.flavor.local_disks.is_empty() && attached.is_empty() {
         return Ok(());
     }
@@ -80,15 +74,11 @@ pub(crate) fn check_controllers(
     }
     let mut drives = list_own_drives(server, &Hardware::from_properties(&server.content.hardware).unwrap_or_default());
     drives.extend(attached.iter().filter(|volume| !volume.is_root).map(|volume| volume.bus));
-    // From format 4 on, nodes add SATA controllers on demand.
-    let sata = (!has_format(reader, Format::V4)).then_some((Bus::Sata, SATA_PORTS));
-    for (bus, most) in sata.into_iter().chain([(Bus::Ide, IDE_DRIVES)]) {
-        if drives.iter().filter(|drive| **drive == bus).count() > usize::from(most) {
-            return Err(invalid(&format!(
-                "the {} bus takes {most} drives, including the root disk and the config drive. Use another disk_bus",
-                bus.word()
-            )));
-        }
+    // Nodes add controllers of the other buses on demand.
+    if drives.iter().filter(|drive| **drive == Bus::Ide).count() > usize::from(IDE_DRIVES) {
+        return Err(invalid(&format!(
+            "the ide bus takes {IDE_DRIVES} drives, including the root disk and the config drive. Use another disk_bus"
+        )));
     }
     Ok(())
 }

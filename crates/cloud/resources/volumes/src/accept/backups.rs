@@ -8,12 +8,10 @@ use std::collections::BTreeMap;
 use auth::{Caller, UserId};
 use coordinator::OperationId;
 use dispatch::Owners;
-use images::{Image, needed, packs};
+use images::{Image, packs};
 use node_spec::VolumeId;
-use proto::release::Format;
 use proto::volume::state::v1::VolumeOperation;
 use store::{Reader, Record, Revision, Txn};
-use store_format::mark::has_format;
 use telemetry::Cx;
 
 use super::copies::{NewSnapshot, new_copy_record};
@@ -46,7 +44,7 @@ pub struct NewBackup {
     /// Whether it shares the data of the volume's latest backup.
     pub is_incremental: bool,
     /// The operation that takes its capture and [sets](crate::workflow::backup::set_capture) it; `None`: the backup takes
-    /// its own. The backup fails if that operation ends first. Only at format 3.
+    /// its own. The backup fails if that operation ends first.
     pub captured_by: Option<OperationId>,
     /// The image of the server backup that it belongs to.
     pub server_backup: Option<images::ImageId>,
@@ -166,16 +164,15 @@ pub fn add_backup(
     new: &NewBackup,
 ) -> Result<VolumeRecord, VolumeError> {
     require_complete(reader, from)?;
-    let (volume, is_streamed) = (from.snapshot_of().unwrap_or(from.id), has_format(reader, Format::V3));
+    let volume = from.snapshot_of().unwrap_or(from.id);
     require_none_running(reader, volume)?;
-    if is_streamed && from.node.is_some() {
+    if from.node.is_some() {
         // Written, so that a concurrent request for the volume sees this backup.
         txn.replace(from.key(), revision, from.encode());
     } else {
         txn.unchanged(from.key(), revision);
     }
-    // Format 2 cannot store it.
-    let location = if is_streamed { new.location.clone() } else { BackupLocation::default() };
+    let location = new.location.clone();
     let resource = Resource::Backup(Backup { server_backup: new.server_backup, location, ..Backup::of(reader, from) });
     let mut backup = VolumeRecord {
         name: new.name.clone(),
@@ -191,20 +188,7 @@ pub fn add_backup(
         let (id, now, is_incremental) = (image_of(new.id), cx.world().wall(), new.is_incremental);
         let earlier = if is_incremental { latest(reader, volume)? } else { None };
         let parent = earlier.as_ref().map(|earlier| (&earlier.image, earlier.image_revision));
-        if is_streamed {
-            packs::begin(
-                &packs::NewBackup { id, volume_bytes: from.gib << 30, writer, is_incremental, parent },
-                now,
-                txn,
-            );
-        } else {
-            let mut image = needed::new_retained(id, Backup::FORMAT, now);
-            image.layout.is_incremental = is_incremental;
-            if let Some((parent, revision)) = parent {
-                image.share(parent, revision, txn);
-            }
-            txn.create(image.key(), image.encode());
-        }
+        packs::begin(&packs::NewBackup { id, volume_bytes: from.gib << 30, writer, is_incremental, parent }, now, txn);
         let image_metadata = from.image.as_ref().map(|image| image.image_metadata.clone()).unwrap_or_default();
         backup.image = Some(Origin::pending(id, Backup::FORMAT, image_metadata));
         let input = VolumeOperation {

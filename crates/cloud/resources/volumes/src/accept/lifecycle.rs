@@ -2,10 +2,8 @@
 
 use auth::Caller;
 use placement::quota;
-use proto::release::Format;
 use proto::volume::state::v1::VolumeOperation;
 use store::{Hookable, Record};
-use store_format::mark::has_format;
 use telemetry::Cx;
 
 use crate::access::changeable;
@@ -134,8 +132,7 @@ impl Volumes {
                     ));
                 }
                 txn.unchanged(attachment.key(), revision);
-                // A coordinator of the previous release would never finish the action.
-                if volume.node.is_some() && has_format(reader, Format::V3) {
+                if volume.node.is_some() {
                     txn.merge(self.servers.begin_action(reader, cx, caller, attachment.server, "extend_volume")?);
                 }
             }

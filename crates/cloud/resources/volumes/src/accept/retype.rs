@@ -4,10 +4,8 @@ use auth::Caller;
 use node_spec::failure;
 use placement::Node;
 use placement::claim::Manifest;
-use proto::release::Format;
 use proto::volume::state::v1::VolumeOperation;
 use store::{Reader, Record};
-use store_format::mark::has_format;
 use telemetry::Cx;
 
 use crate::access::changeable;
@@ -53,7 +51,6 @@ impl Volumes {
                 if let Resource::Volume(details) = &mut next.resource
                     && allow_migration
                     && next.pool != volume.pool
-                    && has_format(reader, Format::V3)
                 {
                     details.retype_succeeded = Some(true);
                 }

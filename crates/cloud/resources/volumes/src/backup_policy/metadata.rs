@@ -4,10 +4,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use config::keys::BACKUP_INTERVAL_MIN;
-use proto::release::Format;
 use store::Reader;
 
-use super::format3;
 use super::parse::Policy;
 use super::words::PolicyError;
 
@@ -57,18 +55,6 @@ pub fn check_change(
              the operator to lower {}.",
             min.as_secs(),
             BACKUP_INTERVAL_MIN.spec().name
-        )));
-    }
-    if !store_format::mark::has_format(reader, Format::V3) {
-        return Err(PolicyError(format!(
-            "Backup policies ({KEY}) are not available yet. Ask the operator to run `mainstay upgrade finish`."
-        )));
-    }
-    let is_readable = format3::is_readable(text, policy.timetable.period().as_secs());
-    if !is_readable && !store_format::mark::has_format(reader, Format::V4) {
-        return Err(PolicyError(format!(
-            "The backup policy in {KEY} has a form that is not available yet. Write it like `every 6 hours, keep 8` or \
-             `weekly on sunday at 02:00 +01:00, keep 4 weekly`, or ask the operator to run `mainstay upgrade finish`."
         )));
     }
     Ok(())

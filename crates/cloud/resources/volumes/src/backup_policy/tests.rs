@@ -7,7 +7,7 @@ use world::Wall;
 
 use crate::backup_policy::metadata::{is_misspelled, parse_new};
 use crate::backup_policy::timetable::{DAY, HOUR, MINUTE, WEEK};
-use crate::backup_policy::{KEY, Policy, format3};
+use crate::backup_policy::{KEY, Policy};
 
 /// Monday, 2024-01-01, 00:00 UTC.
 const MONDAY: u64 = 1_704_067_200;
@@ -209,19 +209,6 @@ fn age_survives_an_outage_and_a_slower_timetable() {
 fn raised_minimum_drops_times_that_are_too_close() {
     let timetable = policy("daily at 00:10, 00:40, 12:00 and 23:50").timetable.at_least(Duration::from_secs(HOUR));
     assert_eq!(timetable, policy("daily at 00:10 and 12:00").timetable);
-}
-
-#[test]
-fn forms_of_format_3_are_recognized() {
-    for (is_readable, spellings) in [
-        (true, "hourly|Every 60min; keep last 7 backups|weekly on sat at 2pm UTC-5:30, keep 2 and 3 monthly"),
-        (false, "monthly|daily.|every sunday|daily at 02:00+01:00|daily at 2 +0100|every 2 days at 2|every 1h30m"),
-        (false, "daily keep 7 days|daily keep last 7 daily|daily keep the last 7|weekly on mon and fri"),
-    ] {
-        for text in spellings.split('|') {
-            assert_eq!(format3::is_readable(text, policy(text).timetable.period().as_secs()), is_readable, "{text}");
-        }
-    }
 }
 
 #[test]

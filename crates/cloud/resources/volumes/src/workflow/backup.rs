@@ -1,5 +1,5 @@
 //! Creates a backup. Its record, and an image that awaits the data, have existed since the request was accepted. Version 2
-//! is `streamed`; this is version 1, which uploads one file, for format 2.
+//! is `streamed`; this is version 1, which uploads one file. Only an operation from before a conversion has it.
 //!
 //! `Upload` (call): the node uploads a point-in-time copy of the data. `RecordBackup` (store): the backup becomes
 //! usable. On failure the record stays with the reason, and no longer references the image, which is therefore deleted.

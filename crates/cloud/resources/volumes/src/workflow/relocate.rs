@@ -17,7 +17,6 @@ use placement::claim::Manifest;
 use placement::{ClaimError, Node};
 use prost::Message;
 use proto::agent::v1::{self as wire, perform_request::Action};
-use proto::release::Format;
 use proto::volume::state::v1::VolumeMigration;
 use store::{DecodeError, Reader, Record, Revision, Txn};
 
@@ -83,9 +82,6 @@ impl Host {
         (volume, attachment): (&VolumeRecord, &Attachment),
     ) -> Result<Result<Host, Obstacle>, DecodeError> {
         let refused = |why: &str| Ok(Err(Obstacle::Refused(why.to_owned())));
-        if !store_format::mark::has_format(reader, Format::V3) {
-            return refused("attached volumes migrate only after `mainstay upgrade finish`");
-        }
         if let Some(why) = content::loss(reader, volume) {
             return refused(why);
         }

@@ -9,10 +9,8 @@ use dispatch::VERSION;
 use placement::Node;
 use placement::claim::Manifest;
 use proto::agent::v1::{self as wire, perform_request::Action};
-use proto::release::Format;
 use proto::volume::state::v1::VolumeOperation;
 use store::{Record, Txn};
-use store_format::mark::has_format;
 
 use super::Context;
 use super::relocate::{self, Route};
@@ -140,9 +138,7 @@ impl Conclusion<()> for RetypeConclusion {
         let failure = if let Outcome::Failed(reason) = outcome { Some(reason.clone()) } else { None };
         let recorded = cx.view.read(|reader| {
             let (mut next, mut txn) = (volume.clone(), Txn::new());
-            if let Resource::Volume(details) = &mut next.resource
-                && has_format(reader, Format::V3)
-            {
+            if let Resource::Volume(details) = &mut next.resource {
                 details.retype_succeeded = Some(failure.is_none());
             }
             if failure.is_some() {

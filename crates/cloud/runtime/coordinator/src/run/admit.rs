@@ -8,7 +8,6 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use proto::release::Format;
 use signing::operation::SignedOperation;
 use signing::{Refusal, Signatures, VerifyError};
 use store::{CompleteView, DecideError, Reader, Record, Revision};
@@ -184,11 +183,11 @@ impl Admitter {
         }
     }
 
-    /// The revision after which operations must be signed; `None` before format 3.
+    /// The revision after which operations must be signed; `None` in a store without a mark.
     fn required_after(&self, reader: &Reader<'_>) -> Option<Revision> {
         self.required_after.get().copied().or_else(|| {
-            let (format, since) = store_format::mark::level(reader);
-            (format >= Format::V3).then(|| *self.required_after.get_or_init(|| since))
+            let (_, since) = store_format::mark::level(reader);
+            (since != Revision::ZERO).then(|| *self.required_after.get_or_init(|| since))
         })
     }
 }

@@ -5,7 +5,6 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use proto::release::Format;
 use store::{CompleteView, Entry, Reader, Record, Revision};
 use store_format::Mark;
 
@@ -54,11 +53,7 @@ fn scan(reader: &Reader<'_>) -> Scan {
         .map(Revision::as_u64)
         .collect();
     ages.sort_unstable();
-    let mut gaps = find_gaps(&ages);
-    // After a rollback an agent would ignore the gaps in its log, and execute a forgotten command again.
-    if !gaps.is_empty() && !store_format::mark::has_format(reader, Format::V4) {
-        gaps.clear();
-    }
+    let gaps = find_gaps(&ages);
     let ended = ages.first().map(|floor| EndedOperations { floor: *floor, gaps });
     Scan { ended, uses_left: ages.len() / SCANNED_PER_COMMAND }
 }
@@ -74,7 +69,7 @@ fn find_gaps(ages: &[u64]) -> Vec<Range<u64>> {
 
 #[cfg(test)]
 mod tests {
-    use store::{DecideError, Key, Txn, View};
+    use store::{Key, Txn, View};
     use world::inputs::Value;
 
     use super::*;
@@ -106,12 +101,6 @@ mod tests {
                 txn.create(Key::from(format!("{table}{number}")), "");
                 view.store().commit(txn).await.unwrap();
             }
-            assert!(view.read(scan).await.unwrap().ended.unwrap().gaps.is_empty());
-            let raised = view.decide(|reader, txn| {
-                store_format::mark::raise(reader, txn, world.wall()).unwrap();
-                Ok::<(), DecideError>(())
-            });
-            raised.await.unwrap();
             let ended = view.read(scan).await.unwrap().ended.unwrap();
             assert_eq!(ended.gaps.first(), Some(&(ended.floor + 1..ended.floor + 100)));
         });

@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use config::Settings;
 use networks::affected::Topic;
-use networks::node::NodeList;
+use networks::router_nodes::KnownIndex;
 use networks::{GroupId, NetworkId, PortId, RouterId};
 use proto::agent::v1 as wire;
 use proto::agent::v1::agent_service_client::AgentServiceClient;
@@ -29,7 +29,7 @@ const PORTS_AT_ONCE: usize = 256;
 pub(super) struct PreparedPush {
     /// The first request, without the descriptions that are read from the view.
     pub(super) request: wire::ApplyNetworksRequest,
-    pub(super) routers: BTreeMap<RouterId, NodeList>,
+    pub(super) routers: BTreeMap<RouterId, KnownIndex>,
     pub(super) networks: BTreeSet<NetworkId>,
     pub(super) ports: Vec<PushedPort>,
     /// The node's sync position afterwards, if the push makes it fully current.
@@ -116,7 +116,7 @@ impl NodeCaller {
         &self,
         reader: &Reader<'_>,
         node: &str,
-        routers: &BTreeMap<RouterId, NodeList>,
+        routers: &BTreeMap<RouterId, KnownIndex>,
         networks: &BTreeSet<NetworkId>,
         ports: &[PushedPort],
     ) -> (Vec<wire::RouterState>, NodeDescriptions) {

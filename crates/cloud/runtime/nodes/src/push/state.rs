@@ -7,11 +7,9 @@ use std::time::Duration;
 
 use config::Settings;
 use networks::affected::{ChangeMark, ChangeSet, NodeChanges, NodeName, Tracker, Urgency};
-use networks::node::NodeList;
 use networks::{GroupId, PortId, RouterId};
 use node_spec::message::bytes;
 use proto::agent::v1 as wire;
-use proto::release::Format;
 use store::{Batch, Revision};
 use world::Mono;
 
@@ -148,7 +146,7 @@ impl PushState {
     }
 
     /// Starts or ends a session. The first push covers the node's whole state, since it may have missed any change.
-    pub(super) fn set_session(&mut self, node: &NodeName, session: Option<SessionId>, format: Format, now: Mono) {
+    pub(super) fn set_session(&mut self, node: &NodeName, session: Option<SessionId>, now: Mono) {
         self.unknown_ports.remove(node);
         let Some(session) = session else {
             self.connected.remove(node);
@@ -166,10 +164,8 @@ impl PushState {
         if !has_state {
             return self.schedule.add(node, now, self.seen.as_u64(), |parts| *parts = all);
         }
-        if format >= Format::V4 {
-            all.summarized = std::mem::take(&mut all.complete);
-            all.summarized_ports = std::mem::take(&mut all.ports);
-        }
+        all.summarized = std::mem::take(&mut all.complete);
+        all.summarized_ports = std::mem::take(&mut all.ports);
         self.schedule.add_resync(node, now, self.seen.as_u64(), all);
     }
 
@@ -215,10 +211,7 @@ impl PushState {
         let joined = routers.iter().flat_map(|router| self.tracker.joined_by(*router));
         let mut networks = parts.networks.clone();
         networks.extend(joined.filter(|network| self.tracker.has_network(node, *network)));
-        let list = |router: RouterId| match updates.is_packed {
-            true => NodeList::Own(self.tracker.known_index(router, node)),
-            false => NodeList::All,
-        };
+        let list = |router: RouterId| self.tracker.known_index(router, node);
         // A node drops a network whose first guest has not arrived, and that guest's command may predate the change. It
         // reports only unknown ports, so each changed network is sent with one.
         let mut ports = self.tracker.pick_nics(node, parts.networks.clone());

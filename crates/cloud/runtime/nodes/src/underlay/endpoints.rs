@@ -1,7 +1,7 @@
 //! The underlay addresses and keys of all nodes, as the push of network state needs them.
 //!
-//! From format 3 on, a node's record is sent with the port locations of its networks, so only to nodes that share a network
-//! or a router with it. Below format 3, every node gets the list of all others.
+//! A node's record is sent with the port locations of its networks, so only to nodes that share a network
+//! or a router with it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,7 +9,6 @@ use config::{Settings, keys};
 use node_spec::Underlay;
 use node_spec::underlay::{NodeAddress, Peers, SIMULATED_ADDRESS, write_peer};
 use placement::Node;
-use proto::release::Format;
 use store::{Batch, DecodeError, Reader, Record, Revision};
 
 use super::facts::{BRIDGES, KEY, is_encrypted};
@@ -21,16 +20,15 @@ pub(super) const WIREGUARD_BYTES: u64 = 80;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct UnderlayMode {
     is_encrypted: bool,
-    has_network_peers: bool,
     tunnel_mtu: Option<u16>,
 }
 
 /// The current mode.
 pub(crate) fn mode(settings: &Settings) -> UnderlayMode {
-    let (is_encrypted, is_format_3) = (is_encrypted(settings), settings.format() >= Format::new(3));
+    let is_encrypted = is_encrypted(settings);
     let tunnel_mtu = u16::try_from(settings.get(&keys::UNDERLAY_MTU).saturating_sub(WIREGUARD_BYTES)).ok();
-    let tunnel_mtu = tunnel_mtu.filter(|_| is_encrypted && is_format_3);
-    UnderlayMode { is_encrypted, has_network_peers: is_format_3, tunnel_mtu }
+    let tunnel_mtu = tunnel_mtu.filter(|_| is_encrypted);
+    UnderlayMode { is_encrypted, tunnel_mtu }
 }
 
 /// The nodes that a commit has changed.
@@ -160,19 +158,14 @@ impl Endpoints {
     /// The underlay description for `node` as of `revision`. Unencrypted traffic is allowed only if an operator has
     /// turned encryption off.
     pub(crate) fn underlay_for(&self, node: &str, settings: &Settings, revision: u64) -> Underlay {
-        let UnderlayMode { is_encrypted, has_network_peers, tunnel_mtu } = mode(settings);
+        let UnderlayMode { is_encrypted, tunnel_mtu } = mode(settings);
         let address = |name: &str| self.nodes.get(name)?.address;
         let peer = |name: &str| address(name)?.peer(is_encrypted);
         let is_simulated = address(node).is_some_and(|address| address.is_simulated);
         // Without a possible peer, avoid creating devices that could fail.
         let members = self.meshes.get(&Mesh { is_simulated, is_encrypted }).filter(|members| members.len() > 1);
         let own = members.and_then(|_| peer(node));
-        let peers = if has_network_peers {
-            Peers::of_networks(own.as_ref(), is_simulated)
-        } else {
-            let others = members.filter(|_| own.is_some()).into_iter().flatten().filter(|name| *name != node);
-            others.filter_map(|name| Some((name.clone(), peer(name)?))).collect()
-        };
+        let peers = Peers::of_networks(own.as_ref(), is_simulated);
         let tunnel_port = own.as_ref().and_then(|own| Some(own.tunnel.as_ref()?.endpoint.port()));
         Underlay { revision, own: own.map(|own| own.vxlan_endpoint), tunnel_port, tunnel_mtu, peers }
     }
@@ -193,7 +186,6 @@ fn address_of(node: &Node) -> Option<NodeAddress> {
 mod tests {
     use std::sync::Arc;
 
-    use config::Document;
     use node_spec::underlay::decode_peers;
     use proto::coordinator::v1::SessionRequest;
     use store::{KeyRange, View};
@@ -201,18 +193,12 @@ mod tests {
     use super::*;
     use crate::enrol::{enrol, retire};
 
-    fn settings(format: Format) -> Arc<Settings> {
-        let settings = Settings::defaults();
-        settings.take(Document { revision: settings.revision() + 1, format, ..Document::default() });
-        settings
-    }
-
     #[test]
     fn a_new_key_changes_only_its_own_node() {
         world_sim::run(async {
             let world = world_sim::world();
             let view = View::open(&world, Arc::new(store::memory::open(&world)), placement::indexes()).await.unwrap();
-            let (current, previous) = (settings(Format::new(3)), settings(Format::new(2)));
+            let current = Settings::defaults();
             let report = async |name: &str, key: u8, is_simulated: bool| {
                 let fact = NodeAddress::simulated_fact("[2001:db8::1]:4789".parse().unwrap(), &[key; 32]);
                 let fact = match is_simulated {
@@ -247,10 +233,9 @@ mod tests {
             report("a", 5, false).await;
             assert_eq!(own_changes(&mut endpoints).await, ["c", "a"]);
 
-            let (own, listed) = (endpoints.underlay_for("a", &current, 1), endpoints.underlay_for("a", &previous, 1));
+            let own = endpoints.underlay_for("a", &current, 1);
             assert_eq!((own.tunnel_port, own.peers.iter().count()), (Some(5011), 0));
-            assert_eq!((own.tunnel_mtu, listed.tunnel_mtu), (Some(1420), None));
-            assert_eq!(listed.peers.iter().map(|(name, _)| name).collect::<BTreeSet<_>>(), ["b", "c"].into());
+            assert_eq!(own.tunnel_mtu, Some(1420));
             let mut packed = Vec::new();
             ["b", "unknown"].iter().for_each(|name| endpoints.write_peer(name, &mut packed));
             assert_eq!(decode_peers(&packed).unwrap().iter().map(|it| &**it.name()).collect::<Vec<_>>(), ["b"]);

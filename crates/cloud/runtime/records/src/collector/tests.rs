@@ -90,6 +90,8 @@ impl Cell {
 fn deleted_project_leaves_no_key_once_it_is_empty() {
     world_sim::run(async {
         let cell = Cell::start().await;
+        let slot = Slot { key: "bin.retention_seconds".into(), scope: Scope::Cell };
+        config::change(&cell.world, &cell.view, "test", &ChangeRequest::Set(slot, "0".into())).await.unwrap();
         cell.create_project("blue").await;
         let before = cell.list_retained("").await;
         assert_eq!(before.iter().filter(|key| key.contains("blue")).count(), 7, "{before:?}");

@@ -99,7 +99,7 @@ fn every_action_of_servers_has_events() {
         ServerAction::Reboot { .. } => Some(ServerAction::Pause),
         ServerAction::Pause => Some(ServerAction::Unpause),
         // The last: it would need an image.
-        ServerAction::Unpause | ServerAction::Snapshot { .. } | ServerAction::Backup { .. } => None,
+        ServerAction::Unpause | ServerAction::Snapshot { .. } => None,
     };
     let all = std::iter::successors(Some(ServerAction::Start), next);
     for name in all.map(|action| action.name()).chain(["create", "delete", "createImage"]) {

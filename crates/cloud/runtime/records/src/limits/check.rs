@@ -2,7 +2,6 @@
 
 use config::keys;
 use config::source::cell_integer;
-use proto::release::Format;
 use store::limit::{RESERVED_RECORDS, draw_surplus};
 use store::tally::{ORPHANS, Share, Tally, UsageChange};
 use store::{Key, OwnerKind, Reader, RecordLimit};
@@ -64,12 +63,7 @@ impl<'a> Check<'a> {
             let oldest = surplus(self.reader, change.key, value, usize::try_from(max).unwrap_or(usize::MAX));
             Some(draw_surplus(oldest, change.key, TRIMMED_MAX))
         };
-        let surplus: Vec<Key> = self.changes.iter().filter_map(of_change).flatten().collect();
-        // A rollback could not restore them, and the previous format has no audit log that would retain a copy.
-        if !surplus.is_empty() && !store_format::mark::has_format(self.reader, Format::V3) {
-            return Vec::new();
-        }
-        surplus
+        self.changes.iter().filter_map(of_change).flatten().collect()
     }
 
     fn is_tenant(&self) -> bool {

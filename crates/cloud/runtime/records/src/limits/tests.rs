@@ -75,14 +75,6 @@ impl Cell {
         config::change(&self.world, &self.view, "test", &request).await.unwrap();
     }
 
-    async fn finish_upgrade(&self) {
-        let raised = self.view.decide(|reader, txn| {
-            store_format::mark::raise(reader, txn, self.world.wall()).unwrap();
-            Ok::<(), DecideError>(())
-        });
-        raised.await.unwrap();
-    }
-
     async fn commit(&self, sender: Sender, changes: &[(&str, Option<String>)]) -> Result<(), String> {
         let origin = sender.map_or_else(Origin::default, |(method, is_admin)| Origin {
             action: format!("{method} /things"),
@@ -231,7 +223,6 @@ fn expiring_record_passes_if_it_replaces_another() {
 fn history_is_trimmed_and_never_refused() {
     world_sim::run(async {
         let cell = cell(&[("limits.server_actions", 20), ("limits.history_mib", 1)]).await;
-        cell.finish_upgrade().await;
         cell.fill("action/", "blue", 30, 50).await;
         let retained = cell.keys("action/").await;
         assert_eq!((retained.len(), retained[0].as_str()), (20, "action/blue-010"));
@@ -246,7 +237,6 @@ fn concurrent_commits_do_not_lengthen_a_history() {
     const CONCURRENT: usize = 20;
     world_sim::run(async {
         let cell = cell(&[("limits.server_actions", 20)]).await;
-        cell.finish_upgrade().await;
         for round in 0..30 {
             let decided = cell.view.read(|reader| {
                 let decide = |number| {
@@ -267,19 +257,9 @@ fn concurrent_commits_do_not_lengthen_a_history() {
 }
 
 #[test]
-fn history_is_complete_until_the_upgrade_is_finished() {
-    world_sim::run(async {
-        let cell = cell(&[("limits.server_actions", 20)]).await;
-        cell.fill("action/", "blue", 30, 50).await;
-        assert_eq!(cell.keys("action/").await.len(), 30);
-    });
-}
-
-#[test]
 fn large_history_does_not_shorten_those_of_others() {
     world_sim::run(async {
         let cell = cell(&[("limits.history_mib", 1)]).await;
-        cell.finish_upgrade().await;
         cell.fill("action/", "large", 12, 128 * KIB).await;
         cell.fill("action/", "small", 30, 50).await;
         assert_eq!(cell.keys("action/").await.len(), 42);

@@ -11,7 +11,6 @@ use crate::guest::hardware::io_profile::{IoProfile, NIC_QUEUES_MAX, TabletBus};
 /// The properties of a node that a profile depends on.
 #[derive(Clone, Copy)]
 pub(crate) struct BootNode {
-    pub(crate) is_format_3: bool,
     /// Whether NICs are backed by taps, as opposed to user-mode networking.
     pub(crate) has_taps: bool,
     pub(crate) support: IoSupport,
@@ -19,13 +18,6 @@ pub(crate) struct BootNode {
 
 /// Sets the profile of a guest that boots.
 pub(crate) fn assign(recorded: &mut HardwareRecord, spec: &GuestSpec, wanted: &Hardware, node: BootNode) -> Result<()> {
-    // An existing profile proves format 3, also to an agent that has not reached its cell yet.
-    if !node.is_format_3 && recorded.io.is_none() {
-        return match wanted.io.needs_format_3() {
-            Some(property) => Err(refused!("{property} is available after `mainstay upgrade finish`")),
-            None => Ok(()),
-        };
-    }
     if wanted.io.multiqueue == Some(true) && !node.has_taps {
         return Err(refused!("hw_vif_multiqueue_enabled needs taps, and this node has user-mode networking"));
     }

@@ -1,7 +1,7 @@
 //! Tests of profiles, their command lines, limits and probes.
 
 use driver::hardware::Hardware;
-use driver::{DriverError, GuestSpec, PartClaim, Volume};
+use driver::{GuestSpec, PartClaim, Volume};
 use qemu::accel::Accel;
 use qemu::tools::Tools;
 use qemu::{DiskIo, FileIo};
@@ -16,7 +16,7 @@ use crate::tests_support::{hardware_record, plan, spec, volume};
 
 const SUPPORT: IoSupport =
     IoSupport { vhost_net: true, disk_io: DiskIo::IoUring, discard: true, threaded_volumes: true, hyper_v: Some(true) };
-const NODE: BootNode = BootNode { is_format_3: true, has_taps: true, support: SUPPORT };
+const NODE: BootNode = BootNode { has_taps: true, support: SUPPORT };
 
 fn wanted(properties: &[(&str, &str)]) -> Hardware {
     let properties = properties.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
@@ -88,15 +88,6 @@ fn old_guest_keeps_its_slots_when_it_gets_a_profile() {
     assign(&mut recorded, &spec, &Hardware::default(), NODE).unwrap();
     assert!(argv(&plan(&spec), &mut recorded).join(" ").contains("balloon"));
     assert_eq!((recorded.check(), recorded.slots), (Ok(()), before));
-}
-
-#[test]
-fn guest_gets_no_profile_at_format_2() {
-    let (node, mut recorded) = (BootNode { is_format_3: false, ..NODE }, hardware_record());
-    assign(&mut recorded, &spec(), &Hardware::default(), node).unwrap();
-    assert_eq!(recorded, hardware_record());
-    let refusal = assign(&mut recorded, &spec(), &wanted(&[("hw_input_bus", "virtio")]), node);
-    assert!(matches!(refusal, Err(DriverError::Refused(text)) if text.starts_with("hw_input_bus")));
 }
 
 #[test]

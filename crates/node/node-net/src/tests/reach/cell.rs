@@ -12,7 +12,7 @@ use ipnet::IpNet;
 use networks::address_group::{self, NewAddressGroup};
 use networks::affected::Tracker;
 use networks::group::{NewGroup, NewRule};
-use networks::node::{Describer, NodeList};
+use networks::node::Describer;
 use networks::port::{NewPort, Port};
 use networks::reach::{self, Obstacle, Reach, Traffic};
 use networks::router::{Interface, NewRouter};
@@ -202,7 +202,7 @@ impl Cell {
             };
             let mut routers = BTreeMap::new();
             for router in tracker.routers() {
-                let list = NodeList::Own(tracker.known_index(router, node));
+                let list = tracker.known_index(router, node);
                 let Some(state) = describer.router(router, node, list, |_, _| None)? else { continue };
                 let locations = Some(tracker.joined_by(router).map(elsewhere).collect());
                 let table = |network| {

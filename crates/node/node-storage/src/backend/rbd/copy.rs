@@ -1,7 +1,7 @@
 //! Snapshots, clones and reverts of volumes in pools.
 //!
-//! Each is an image of its own, which is built under a temporary name. From format 3 it is a clone of an RBD snapshot
-//! of its source. It is a full copy before that, in another pool, and if the source lacks the feature `layering`.
+//! Each is an image of its own, which is built under a temporary name. It is a clone of an RBD snapshot
+//! of its source. It is a full copy in another pool, and if the source lacks the feature `layering`.
 
 use driver::{Volume, VolumeId};
 use futures_util::future::{ready, try_join};
@@ -72,7 +72,7 @@ pub(super) async fn from_volume(
 }
 
 fn can_clone(rbd: &Rbd<'_>, origin: &Rbd<'_>, source: &ImageInfo) -> bool {
-    rbd.uses_clones() && rbd.pool == origin.pool && source.has_feature("layering")
+    rbd.pool == origin.pool && source.has_feature("layering")
 }
 
 /// Builds the unfinished image of `to` as a clone, and schedules its flatten if it is too deep.
@@ -102,10 +102,6 @@ async fn replace(rbd: &Rbd<'_>, volume: VolumeId, exists: bool) -> Result<()> {
         let epoch = ceph.attachment_epoch(&image).await?.saturating_add(1);
         ceph.acquire(&image, epoch).await?;
         ceph.inherit_epoch(&fresh, &image, epoch).await?;
-        if !rbd.uses_clones() {
-            ceph.remove(&image).await?;
-            return ceph.finish(&image).await;
-        }
         // A removal may empty the image before it fails, so the image is renamed first.
         if ceph.info(&old).await?.is_some() {
             ceph.remove(&old).await?;

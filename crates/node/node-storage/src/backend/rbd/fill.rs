@@ -1,6 +1,6 @@
 //! Volumes whose data comes from outside the pools: from images, backups, local volumes and NFS.
 //!
-//! From format 3, a pool caches each image, and unencrypted volumes are clones of it. A node that finds no copy writes
+//! A pool caches each image, and unencrypted volumes are clones of it. A node that finds no copy writes
 //! one under a name of its own, and marks it as complete with the snapshot [`BASE`]. So nodes need no lock, and never
 //! wait for a node that has died. If several finish at once, all use the first by name and remove the others. Abandoned
 //! and unused copies are evicted by [`crate::ceph::cleanup`].
@@ -35,7 +35,7 @@ pub(super) async fn from_image(rbd: &Rbd<'_>, volume: &Volume, images: &dyn Imag
             }
             rbd.storage.restore_backup(backup, images, ceph.tool_disk(&fresh, None)).await?;
         }
-        Some(source) if rbd.uses_clones() && volume.encryption.is_none() => {
+        Some(source) if volume.encryption.is_none() => {
             clone_image(rbd, volume, source, images, &fresh).await?;
             if source.virtual_size_bytes < bytes_of(volume.gib)? {
                 ceph.grow_smaller(&fresh, volume.gib).await?;

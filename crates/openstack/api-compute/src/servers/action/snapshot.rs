@@ -5,7 +5,7 @@ use api::body::{Name, Text};
 use axum::response::Response;
 use images::{Change, ContainerFormat, DiskFormat, Image, ImageError, ImageId, Status, Viewer};
 use servers::ServerAction;
-use servers::backup::{self, NewBackup, NewImage};
+use servers::backup::{NewBackup, NewImage};
 use store::Hookable;
 
 use super::{ActionContext, image_response};
@@ -40,26 +40,17 @@ api::body! {
 
 impl ActionContext<'_> {
     pub(super) async fn create_backup(&self, request: Backup, id: Option<ImageId>) -> Result<Response, Fault> {
-        let (is_supported, boots_from_volume) = self.whole_server_support().await?;
         let keep = Some(u32::try_from(request.keep).unwrap_or(u32::MAX));
-        if is_supported {
-            let (image, properties) = self.new_image(id, request.properties).await?;
-            let new = NewBackup { image, name: request.name, backup_type: request.kind, properties, keep };
-            let (call, mut span) = self.cloud.open(self.cx, "createBackup", Some(self.id));
-            span.note(self.cloud.servers.back_up(&call, self.caller, self.id, &new).await).map_err(fault::accept)?;
-            return Ok(image_response(self.cx, image));
-        }
-        if boots_from_volume {
-            return Err(Fault::bad_request("Backup is not supported for volume-backed instances: back up the volume."));
-        }
-        let mut properties = request.properties.unwrap_or_default();
-        properties.extend([("image_type".to_owned(), "backup".to_owned()), ("backup_type".to_owned(), request.kind)]);
-        self.snapshot_to_image(Snapshot { name: request.name, properties: Some(properties) }, id, keep).await
+        let (image, properties) = self.new_image(id, request.properties).await?;
+        let new = NewBackup { image, name: request.name, backup_type: request.kind, properties, keep };
+        let (call, mut span) = self.cloud.open(self.cx, "createBackup", Some(self.id));
+        span.note(self.cloud.servers.back_up(&call, self.caller, self.id, &new).await).map_err(fault::accept)?;
+        Ok(image_response(self.cx, image))
     }
 
     pub(super) async fn create_image(&self, request: Snapshot, id: Option<ImageId>) -> Result<Response, Fault> {
-        if self.whole_server_support().await? != (true, true) {
-            return self.snapshot_to_image(request, id, None).await;
+        if !with_server(self.cloud, self.caller, self.id, |_, server| Ok(server.boots_from_volume())).await? {
+            return self.snapshot_to_image(request, id).await;
         }
         let (image, properties) = self.new_image(id, request.properties).await?;
         let new = NewImage { image, name: request.name, properties };
@@ -67,14 +58,6 @@ impl ActionContext<'_> {
         span.note(self.cloud.servers.snapshot_volumes(&call, self.caller, self.id, &new).await)
             .map_err(fault::accept)?;
         Ok(image_response(self.cx, image))
-    }
-
-    /// Whether the cell can copy all disks of a server, and whether this one boots from a volume.
-    async fn whole_server_support(&self) -> Result<(bool, bool), Fault> {
-        with_server(self.cloud, self.caller, self.id, |reader, server| {
-            Ok((backup::is_supported(reader), server.boots_from_volume()))
-        })
-        .await
     }
 
     /// The id and the requested properties of the image of a whole server.
@@ -90,12 +73,7 @@ impl ActionContext<'_> {
 
     /// Creates the image record first, because the operation refers to it. Deletes the record if the server rejects the
     /// action.
-    async fn snapshot_to_image(
-        &self,
-        request: Snapshot,
-        id: Option<ImageId>,
-        keep: Option<u32>,
-    ) -> Result<Response, Fault> {
+    async fn snapshot_to_image(&self, request: Snapshot, id: Option<ImageId>) -> Result<Response, Fault> {
         let server = with_server(self.cloud, self.caller, self.id, |_, server| Ok(server)).await?;
         let mut changes = vec![
             Change::Name(Some(request.name)),
@@ -117,8 +95,7 @@ impl ActionContext<'_> {
         let viewer = Viewer { project: Some(owner), admin: self.caller.is_admin(), writes: true };
         let (call, mut span) = self.cloud.open(self.cx, "createImage", Some(self.id));
         let created = span.note(self.create_queued_image(&viewer, id, changes).await).map_err(fault::image)?;
-        let image = created.id;
-        let action = keep.map_or(ServerAction::Snapshot { image }, |keep| ServerAction::Backup { image, keep });
+        let action = ServerAction::Snapshot { image: created.id };
         if let Err(error) = span.note(self.cloud.servers.request_action(&call, self.caller, self.id, &action).await) {
             if let Err(error) = self.cloud.images.with_commit_hook(None).withdraw(&viewer, created.id).await {
                 warn_orphaned_image(&error, &created.id);

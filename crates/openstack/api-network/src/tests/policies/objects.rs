@@ -90,7 +90,6 @@ async fn policy_stays_while_it_alone_covers_a_use() {
 #[tokio::test]
 async fn policy_retains_its_id_between_one_project_and_all() {
     let site = site().await;
-    site.raise_format().await;
     for case in Case::all(&site).await {
         let first = case.share(&site, "*").await;
         for target in ["p1", "*", "p1"] {
@@ -112,8 +111,6 @@ async fn shared_flag_adds_and_removes_a_stored_wildcard() {
     let [network, qos, ..] = Case::all(&site).await;
     let policies = [network.share(&site, "*").await, qos.share(&site, "*").await];
     let retarget = json!({ "target_tenant": "p1" });
-    assert_eq!(site.try_set(ADMIN, &policies[0], retarget.clone()).await, 400);
-    site.raise_format().await;
     for (case, policy) in [network, qos].iter().zip(&policies) {
         assert_eq!(site.try_set(ADMIN, policy, retarget.clone()).await, 200);
         for shared in [true, false] {

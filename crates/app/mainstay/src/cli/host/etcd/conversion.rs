@@ -14,7 +14,6 @@ use std::fs;
 use std::path::Path;
 
 use anyhow::{Context, bail};
-use proto::release::Format;
 use world::World;
 
 use super::membership::LocalMember;
@@ -83,7 +82,7 @@ async fn prepare(world: &World, home: &Home, host: &LocalHost) -> anyhow::Result
     service.start_cluster()?;
     report("creating the users of etcd");
     let members = [service::client_url(host.address)];
-    etcd_users::establish_for(world, home, &members, Format::V4).await?;
+    etcd_users::establish_at(world, home, &members).await?;
     etcd_store::open_admin_at(world, home, &members)?.mark_managed().await?;
     // systemd does not sync the link that enables the unit, and after a power cut the cell needs it.
     rustix::fs::syncfs(fs::File::open("/etc/systemd/system")?).context("cannot sync /etc")

@@ -28,7 +28,6 @@ fn setup_resumes_and_revokes_during_an_outage() {
             })
         };
         let add = build_add(&group_dn("developers"));
-        assert!(matches!(put(add.clone()).await, Err(SetupError::OldFormat)));
         let upgrade = cell.identity.query(|reader| {
             let mut txn = Txn::new();
             mark::raise(reader, &mut txn, cell.world.wall())?;

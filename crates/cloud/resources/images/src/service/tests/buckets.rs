@@ -8,8 +8,6 @@ use futures_util::{FutureExt, TryStreamExt};
 use object_store::memory::InMemory;
 use object_store::{ObjectStore, ObjectStoreExt};
 use parking_lot::Mutex;
-use store::Record;
-use store_format::mark::Mark;
 
 use super::imports::BYTES;
 use super::several::{Hub, active, content};
@@ -158,24 +156,12 @@ async fn leftovers_of_a_dead_service_are_removed() {
     until("the bucket is empty", || hub.buckets.content(BUCKET).is_empty()).await;
 }
 
-/// Starts a service in a cell of the current format.
-async fn start_upgraded(hub: &Arc<Hub>) -> Arc<Images> {
-    let images = hub.start("a").await;
-    let mark = Mark::of_new_cell(store::Generation::FIRST, images.world.wall());
-    let marked = images.view.decide(|_, txn| {
-        txn.create(mark.key(), mark.encode());
-        Ok::<_, crate::ImageError>(())
-    });
-    marked.await.unwrap();
-    images
-}
-
 #[tokio::test]
 async fn scrub_marks_a_bad_object_until_it_is_put_back() {
     let hub = Hub::new();
     hub.buckets.create(BUCKET);
     hub.configure(&[("image.bucket", BUCKET), ("image.copies", "1")]);
-    let images = start_upgraded(&hub).await;
+    let images = hub.start("a").await;
     let (id, hash) = active(&images).await;
     until("the only copy is in the bucket", || hub.holders_on_disk(hash).is_empty()).await;
     let image = images.get(&owner(), id).await.unwrap();
@@ -207,7 +193,7 @@ async fn scrub_replaces_a_bad_object_from_a_replica() {
     let hub = Hub::new();
     hub.buckets.create(BUCKET);
     hub.configure(&[("image.bucket", BUCKET)]);
-    let images = start_upgraded(&hub).await;
+    let images = hub.start("a").await;
     active(&images).await;
     let path = objects(&images).await[0].path();
     hub.buckets.open(BUCKET).unwrap().put(&path, BYTES.to_ascii_uppercase().into()).await.unwrap();

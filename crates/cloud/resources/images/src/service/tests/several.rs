@@ -18,7 +18,7 @@ use tokio::sync::watch;
 
 use super::buckets::MemoryBuckets;
 use super::imports::{BYTES, ENDLESS, FakeWeb, import, settled};
-use super::{Home, backups, owner, queued, until, upload};
+use super::{Home, backups, disable_bin, owner, queued, until, upload};
 use crate::context::ServiceContext;
 use crate::image::Status;
 use crate::{BlobRef, Blobs, Holder, ImageDirectory, ImageId, Images, IngestError, Limits, Replica};
@@ -72,6 +72,7 @@ impl Hub {
     /// Starts the service `name` on its existing directory.
     pub(super) async fn start(self: &Arc<Hub>, name: &str) -> Arc<Images> {
         let world = &self.home.world;
+        disable_bin(world, &self.store).await;
         let view = View::open(world, Arc::clone(&self.store), backups::indexes()).await.unwrap();
         let blobs = Blobs::open(ImageDirectory::of(world, &self.home.dir.join(name)).unwrap()).unwrap();
         let context = ServiceContext {

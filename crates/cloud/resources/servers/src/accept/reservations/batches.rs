@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use placement::batch::BatchBuilder;
 use placement::{Claim, ClaimError, Holder, Manifest};
-use proto::release::Format;
 use store::{DecodeError, Reader, Record, Revision, Txn};
 use world::Wall;
 
@@ -29,8 +28,6 @@ pub(super) enum ClaimOutcome {
     Claimed(usize),
     /// Others have claimed capacity on this host, which now fits `free` more slots.
     Shortage { host: usize, free: u32, reason: String },
-    /// Several batches are needed, and the previous release would not respect the state between them.
-    NeedsFormat,
     /// The reservation was released since the last batch.
     Interrupted,
 }
@@ -72,9 +69,6 @@ pub(super) fn claim(
     }
     let mut record = complete.clone();
     if batch.is_full() {
-        if !store_format::mark::has_format(reader, Format::V3) {
-            return Ok(ClaimOutcome::NeedsFormat);
-        }
         let unclaimed: BTreeSet<_> = pending[count..].iter().map(|slot| slot.id).collect();
         record.slots.retain(|slot| !unclaimed.contains(slot));
         (record.state, record.expires) = (ReservationState::Claiming, now + BATCH_TIMEOUT);

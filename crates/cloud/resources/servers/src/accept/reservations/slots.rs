@@ -13,15 +13,6 @@ const SPARE_HOSTS_MAX: usize = 128;
 /// The reason reported if no host gives a more specific one.
 const TOO_FEW: &str = "there are too few hosts";
 
-/// The order in which hosts are used, unless the server group's policy decides.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum FillOrder {
-    /// Round-robin.
-    RoundRobin,
-    /// Fill each host before the next: a transaction fits more slots on fewer hosts.
-    Pack,
-}
-
 /// A slot with its host.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Slot {
@@ -120,9 +111,9 @@ impl<'a> Candidates<'a> {
 
     /// Assigns a host to each of `ids`; `None` if they do not fit. The result is sorted by host, because slots on one host
     /// share most operations of a transaction.
-    pub(super) fn assign(&self, ids: &[ConsumerId], order: FillOrder) -> Option<Vec<Slot>> {
+    pub(super) fn assign(&self, ids: &[ConsumerId]) -> Option<Vec<Slot>> {
         let hosts = self.eligible(ids.len());
-        let chosen: Vec<(usize, &Host)> = if order == FillOrder::Pack || self.is_affine() {
+        let chosen: Vec<(usize, &Host)> = if self.is_affine() {
             let each = hosts.iter().flat_map(|found| std::iter::repeat_n(*found, found.1.free as usize));
             each.take(ids.len()).collect()
         } else {

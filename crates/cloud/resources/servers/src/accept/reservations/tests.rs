@@ -288,18 +288,6 @@ fn reservation_spans_256_hosts() {
 }
 
 #[test]
-fn previous_format_allows_one_transaction_only() {
-    world_sim::run(async {
-        let cell = wide_cell(60, 8).await;
-        let packed = cell.servers.reserve(&cell.cx, &new_reservation(40, ENOUGH)).await.unwrap();
-        assert_eq!(cell.hosts_of(&packed.slots).await, 5);
-        let refused = cell.servers.reserve(&cell.cx, &new_reservation(200, ENOUGH)).await.unwrap_err();
-        assert!(refused.to_string().contains("`mainstay upgrade finish`"), "{refused}");
-        assert_eq!(cell.used_vcpus().await, 40);
-    });
-}
-
-#[test]
 fn lost_capacity_is_replaced_or_the_claim_is_undone() {
     world_sim::run(async {
         for (spare_hosts, expected) in [(1, 100), (0, 0)] {

@@ -28,7 +28,7 @@ pub(super) const CPUS_AND_MEMORY: &[Property] = &[
         "hw:cpu_policy",
         &[
             apply(OneOf("shared dedicated"), "whether each vCPU has a host CPU of its own"),
-            translate(OneOf("mixed"), "dedicated", "all vCPUs are dedicated").since_format_4(),
+            translate(OneOf("mixed"), "dedicated", "all vCPUs are dedicated"),
         ],
     ),
     Property::of_flavor(
@@ -40,7 +40,7 @@ pub(super) const CPUS_AND_MEMORY: &[Property] = &[
         "hw:cpu_thread_policy",
         &[
             apply(OneOf("prefer isolate"), "`isolate`: only NUMA cells without SMT"),
-            apply(OneOf("require"), "only hosts with SMT").since_format_4(),
+            apply(OneOf("require"), "only hosts with SMT"),
         ],
     ),
     Property::of_flavor(
@@ -78,7 +78,7 @@ pub(super) const CPUS_AND_MEMORY: &[Property] = &[
         "hw_locked_memory",
         "hw:locked_memory",
         &[
-            apply(True, "with huge pages, which are never swapped. It is refused with small pages").since_format_4(),
+            apply(True, "with huge pages, which are never swapped. It is refused with small pages"),
             apply(Any, "the default"),
         ],
     ),
@@ -124,8 +124,7 @@ pub(super) const PLACEMENT: &[Property] = &[
         "resources:PCPU",
         &[
             ignore(OneOf("0"), "the default"),
-            translate(Any, "hw:cpu_policy=dedicated", "with `resources:VCPU`, it must add up to the flavor's vCPUs")
-                .since_format_4(),
+            translate(Any, "hw:cpu_policy=dedicated", "with `resources:VCPU`, it must add up to the flavor's vCPUs"),
         ],
     ),
     Property::of_flavor(
@@ -137,14 +136,8 @@ pub(super) const PLACEMENT: &[Property] = &[
         "trait:*",
         &[apply(OneOf("required"), "the host must have the trait"), ignore(Any, "as in Nova")],
     ),
-    Property::of_flavor(
-        "resources*:*",
-        &[translate(Any, "resources:*", "the amounts of all groups are added").since_format_4()],
-    ),
-    Property::of_flavor(
-        "trait*:*",
-        &[translate(Any, "trait:*", "a group's trait applies to the whole host").since_format_4()],
-    ),
+    Property::of_flavor("resources*:*", &[translate(Any, "resources:*", "the amounts of all groups are added")]),
+    Property::of_flavor("trait*:*", &[translate(Any, "trait:*", "a group's trait applies to the whole host")]),
     Property::of_flavor(
         "group_policy",
         &[
@@ -160,15 +153,15 @@ pub(super) const PLACEMENT: &[Property] = &[
         "capabilities:host capabilities:nodename capabilities:hypervisor_hostname capabilities:host_ip \
          capabilities:uuid capabilities:hypervisor_type capabilities:hypervisor_version capabilities:cpu_info:arch \
          capabilities:cpu_info:vendor capabilities:cpu_info:maxphysaddr:bits",
-        &[apply(Any, "the host must match, with Nova's operators").since_format_4()],
+        &[apply(Any, "the host must match, with Nova's operators")],
     ),
     Property::of_flavor(
         "capabilities:cpu_info:model",
-        &[apply(Any, "compared with the newest CPU model that the host offers").since_format_4()],
+        &[apply(Any, "compared with the newest CPU model that the host offers")],
     ),
     Property::of_flavor(
         "capabilities:cpu_info:features",
-        &[apply(Any, "compared with the CPU flags that the host reports as traits").since_format_4()],
+        &[apply(Any, "compared with the CPU flags that the host reports as traits")],
     ),
     Property::of_flavor(
         "capabilities:current_workload capabilities:disk_available_least capabilities:disk_mb_used \

@@ -219,8 +219,6 @@ fn retired_authority_and_removed_member_sign_nothing_new() {
 fn operation_from_before_the_upgrade_completes_unsigned() {
     world_sim::run(async {
         let cell = Cell::of_previous_format().await;
-        let refused = period::rotate(&cell.world, &cell.view).await.unwrap_err();
-        assert!(refused.to_string().contains("mainstay upgrade finish"), "{refused}");
         cell.write(cell.operation(None)).await;
         cell.write_mark().await;
         cell.start().await;

@@ -95,12 +95,3 @@ fn agent_restart_adds_no_dedicated_gateway() {
         assert!(cell.list_dedicated_gateways().is_empty());
     });
 }
-
-#[test]
-fn format_3_has_no_dedicated_gateways() {
-    world_sim::run(async {
-        let cell = start_cell(Format::V3).await;
-        report_bridges(&cell, 1, "br-ex").await;
-        assert_eq!(read_gateway_node(&cell).await, None);
-    });
-}

@@ -168,7 +168,7 @@ fn sizes(request: &wire::ApplyNetworksRequest) -> Vec<(bool, usize)> {
 #[test]
 fn node_gets_differences_and_everything_after_a_gap() {
     world_sim::run(async {
-        let cell = Cell::start(3, PACKED_FORMAT).await;
+        let cell = Cell::start(3, Format::PREVIOUS).await;
         assert_eq!(sizes(&cell.requests().await[0][0]), [(true, 3); 2]);
         cell.agents.0["n2"].0.lock().revisions.clear();
         cell.create(0..1).await;
@@ -182,23 +182,13 @@ fn node_gets_differences_and_everything_after_a_gap() {
 }
 
 #[test]
-fn previous_format_gets_unpacked_state_until_the_upgrade() {
+fn new_format_resends_the_whole_state() {
     world_sim::run(async {
-        let cell = Cell::start(2, Format::V2).await;
-        let shape = |request: &wire::ApplyNetworksRequest| {
-            assert!(request.updates.is_empty() && request.update_digests.is_empty());
-            let locations = &request.locations[0];
-            let nodes: Vec<&str> = locations.ports.iter().map(|port| port.node.as_str()).collect();
-            (locations.is_complete, nodes.join(" "), request.groups[0].hosts_v4.len() / 4)
-        };
-        assert_eq!(shape(&cell.requests().await[0][0]), (true, "n1".to_owned(), 2));
-        cell.create(0..1).await;
-        let requests = cell.requests().await;
-        assert_eq!(shape(&requests[0][0]), (false, String::new(), 3));
-        assert_eq!(shape(&requests[1][0]), (false, "n0".to_owned(), 3));
-        cell.set_format(PACKED_FORMAT);
-        assert_eq!(sizes(&cell.requests().await[0][0]), [(true, 3); 2]);
-        cell.set_format(PACKED_FORMAT);
+        let cell = Cell::start(2, Format::PREVIOUS).await;
+        cell.requests().await;
+        cell.set_format(Format::CURRENT);
+        assert_eq!(sizes(&cell.requests().await[0][0]), [(true, 2); 2]);
+        cell.set_format(Format::CURRENT);
         assert!(cell.requests().await.iter().all(Vec::is_empty), "other settings concern no node");
     });
 }
@@ -206,7 +196,7 @@ fn previous_format_gets_unpacked_state_until_the_upgrade() {
 #[test]
 fn busy_wide_network_is_pushed_in_few_sweeps() {
     world_sim::run(async {
-        let cell = Cell::start(150, PACKED_FORMAT).await;
+        let cell = Cell::start(150, Format::PREVIOUS).await;
         cell.requests().await;
         for node in 0..50 {
             cell.create(node..node + 1).await;
@@ -228,7 +218,7 @@ fn large_documents(_: &Reader<'_>, _: &Port) -> Documents {
 #[test]
 fn large_ports_are_split_across_messages() {
     world_sim::run(async {
-        let cell = Cell::start_with(1, PACKED_FORMAT, large_documents).await;
+        let cell = Cell::start_with(1, Format::PREVIOUS, large_documents).await;
         cell.connect_all_but(&["n0".to_owned()]);
         for _ in 1..40 {
             cell.create(0..1).await;
@@ -245,16 +235,14 @@ fn large_ports_are_split_across_messages() {
 }
 
 #[test]
-fn large_difference_is_a_batch_from_format_4_on() {
-    for format in [Format::V3, Format::V4] {
-        world_sim::run(async move {
-            let cell = Cell::start(2, format).await;
-            cell.requests().await;
-            for _ in 0..100 {
-                cell.create(0..2).await;
-            }
-            let is_batch = |subject| matches!(subject, Subject::Locations(update) if update.batch.is_some());
-            assert_eq!(cell.requests().await[0].iter().flat_map(subjects).any(is_batch), format == Format::V4);
-        });
-    }
+fn large_difference_is_a_batch() {
+    world_sim::run(async {
+        let cell = Cell::start(2, Format::PREVIOUS).await;
+        cell.requests().await;
+        for _ in 0..100 {
+            cell.create(0..2).await;
+        }
+        let is_batch = |subject| matches!(subject, Subject::Locations(update) if update.batch.is_some());
+        assert!(cell.requests().await[0].iter().flat_map(subjects).any(is_batch));
+    });
 }

@@ -43,6 +43,8 @@ const OWNED: Record<string, string> = {
   floatingip: "floating-ips",
   loadbalancer: "load-balancers",
 };
+/** The quotas of what any project has, or its users own. Any other usage prevents the deletion. */
+const AUTOMATIC = ["security_group", "security_group_rule", "key_pairs"];
 const listOf = (section: string, project: string) => withQuery(`/${section}`, { project });
 
 const newProject: Job = {
@@ -66,11 +68,11 @@ function projectDeletion(project: Account): Job {
     confirm: true,
     // The API would leave them running without an owner.
     async run(values) {
-      const left = (await loadQuotas(project.id)).filter(({ key, used }) => OWNED[key] && used);
+      const left = (await loadQuotas(project.id)).filter(({ key, used }) => used && !AUTOMATIC.includes(key));
       if (!left.length) return job.run(values);
       throw failure(
         `The project still has resources (${left.map((it) => `${it.name}: ${it.used}`).join(", ")}). Delete them first.`,
-        ...left.map(({ key, name }) => ({ label: name, to: listOf(OWNED[key] ?? "", project.id) })),
+        ...left.filter(({ key }) => OWNED[key]).map(({ key, name }) => ({ label: name, to: listOf(OWNED[key] ?? "", project.id) })),
       );
     },
   };
