@@ -231,7 +231,7 @@ impl TakeoverService for Takeover {
         request: Request<wire::ListOwnedRequest>,
     ) -> Result<Response<wire::ListOwnedResponse>, Status> {
         let project: ProjectId = request.get_ref().project.parse().map_err(rpc::Error::no)?;
-        let keys = self.read(|reader| importer::list_owned(reader, &project)).await?;
+        let keys = self.read(|reader| importer::registry::list_keys(reader, &project)).await?;
         Ok(Response::new(wire::ListOwnedResponse { keys: to_json(&keys) }))
     }
 

@@ -65,6 +65,7 @@ fn rows_of(project: &ProjectUsage) -> Vec<Vec<String>> {
         ("backups", project.backups),
         ("images", project.images),
         ("floating IPs", project.floating_ips),
+        ("load balancers", project.load_balancers),
     ];
     totals.into_iter().filter_map(row).collect()
 }

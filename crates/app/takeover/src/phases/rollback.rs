@@ -18,10 +18,6 @@ use crate::handover::{self, HandoverError};
 use crate::manifest::Manifest;
 use crate::source::Source;
 
-/// New resources of these kinds would keep running here, or hold addresses that the source can allocate again.
-const BLOCKING_KINDS: [ItemKind; 6] =
-    [ItemKind::Server, ItemKind::Subnet, ItemKind::Port, ItemKind::Trunk, ItemKind::Router, ItemKind::FloatingIp];
-
 /// Rolls back the group of the named project. The resources with the ids `abandoned` are not restored in the source.
 pub fn roll_back(context: Context<'_>, name: &str, abandoned: &[String]) -> Result<Summary, PhaseError> {
     context.announce(Phase::Rollback, "check", &format!("checking that {name} can return to the source"));
@@ -88,7 +84,7 @@ fn check_additions(cell: &dyn Cell, journal: &Journal, manifest: &Manifest<'_>) 
     for project in &journal.projects {
         additions.extend(cell.list_owned(project)?.into_iter().filter(|key| !imported.contains(key)));
     }
-    let blocking = additions.iter().filter(|key| BLOCKING_KINDS.contains(&key.kind));
+    let blocking = additions.iter().filter(|key| importer::registry::blocks_rollback(key.kind));
     require_none(blocking.cloned().collect(), PhaseError::CreatedHere)?;
     Ok(additions)
 }

@@ -4,16 +4,13 @@ mod restore;
 mod server;
 mod shared;
 
-use auth::ProjectId;
 use keypairs::KeyPairError;
 use placement::quota;
 use servers::accept::groups;
 use servers::import::ImportedServer;
-use servers::list::{self, Existence, ListScope};
 use servers::{AcceptError, ServerGroup};
 use store::Reader;
 use telemetry::Cx;
-use world::Wall;
 
 use crate::action::{Action, Presence};
 use crate::error::ImportError;
@@ -118,25 +115,6 @@ pub(crate) async fn apply(services: &Services, cx: &Cx, action: Action, item: &I
         Item::Group(group) if action == Action::Withdraw => withdraw_group(services, cx, group).await,
         Item::Shared(_) | Item::Group(_) => Ok(()),
     }
-}
-
-pub(crate) fn list_owned(reader: &Reader<'_>, project: &ProjectId) -> Result<Vec<Key>, ImportError> {
-    let mut keys = Vec::new();
-    for found in reader.by::<ServerGroup>(servers::group::BY_PROJECT, project.as_str()) {
-        keys.push(Key::new(ItemKind::ServerGroup, found?.0.id));
-    }
-    // The time matters only for deleted servers.
-    for server in list::in_order(
-        reader,
-        Existence::Present,
-        ListScope::Project(project.as_str()),
-        None,
-        Wall::from_micros(0),
-        |_| true,
-    ) {
-        keys.push(Key::new(ItemKind::Server, server?.id));
-    }
-    Ok(keys)
 }
 
 fn check_group(reader: &Reader<'_>, group: &ServerGroup) -> Result<Presence, ImportError> {

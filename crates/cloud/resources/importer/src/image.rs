@@ -4,14 +4,13 @@ mod restore;
 
 use std::io;
 
-use auth::ProjectId;
 use bytes::Bytes;
 use config::keys;
 use futures_util::Stream;
 use images::disk_copy::{self, DiskCopy};
 use images::original::OriginalData;
 use images::takeover::{self, SourceImage};
-use images::{Image, ImageError, ImageId, ImageList, IngestError, Part, SortOrder, Status, Visibility, needed};
+use images::{Image, ImageError, ImageId, IngestError, Status, needed};
 use store::{Reader, Record, Txn};
 use telemetry::Cx;
 use world::ids::uuid::Uuid;
@@ -109,22 +108,6 @@ pub(crate) async fn apply(services: &Services, _cx: &Cx, action: Action, item: &
         Item::Image(_) | Item::DiskCopy(_) | Item::PlannedCopy { .. } => {}
     }
     Ok(())
-}
-
-/// The images that `project` has created in the cell.
-pub(crate) fn list_owned(reader: &Reader<'_>, project: &ProjectId) -> Result<Vec<Key>, ImportError> {
-    let owner = images::Project::new(project.as_str());
-    let mut keys = Vec::new();
-    for hidden in [false, true] {
-        let parts = Visibility::ALL.iter().map(|visibility| Part::Owned(owner.clone(), *visibility)).collect();
-        let list = ImageList { parts, hidden, name: None };
-        for image in list.in_order(reader, SortOrder::default(), None) {
-            if !takeover::is_imported(reader, &image)? {
-                keys.push(Key::new(ItemKind::Image, image.id));
-            }
-        }
-    }
-    Ok(keys)
 }
 
 /// Stores the data of a created item, if it matches `original`. Idempotent.

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use auth::ProjectId;
 use recycle_bin::BinEntry;
 use store::Reader;
 use telemetry::Cx;
@@ -95,13 +94,4 @@ pub fn list_restorable(entry: &BinEntry, authority: &Authority) -> Result<Vec<Ar
     items.extend(compute::list_restorable(entry, authority)?);
     items.extend(balancer::list_restorable(entry, authority)?);
     Ok(items)
-}
-
-/// The resources that `project` has in the cell, imported or not.
-pub fn list_owned(reader: &Reader<'_>, project: &ProjectId) -> Result<Vec<Key>, ImportError> {
-    let mut keys = image::list_owned(reader, project)?;
-    keys.extend(network::list_owned(reader, project)?);
-    keys.extend(volume::list_owned(reader, project)?);
-    keys.extend(compute::list_owned(reader, project)?);
-    Ok(keys)
 }

@@ -116,6 +116,8 @@ kinds! {
     Server: Compute, "server";
     VolumeAttachment: Compute, "volume attachment";
     PortAttachment: Compute, "port attachment";
+    Secret: Identity, "secret";
+    Container: Identity, "secret container";
 }
 
 impl fmt::Display for ItemKind {

@@ -17,6 +17,7 @@ pub mod journal;
 mod key;
 pub mod network;
 pub mod order;
+pub mod registry;
 pub mod restore;
 mod services;
 pub mod volume;
@@ -24,7 +25,7 @@ mod wave;
 
 pub use action::{Action, Presence};
 pub use error::ImportError;
-pub use item::{Item, list_owned, list_restorable};
+pub use item::{Item, list_restorable};
 pub use journal::TABLES;
 pub use key::{Area, ItemKind, Key};
 pub use services::{Owner, Services};

@@ -12,12 +12,8 @@ use auth::ProjectId;
 use identity::record::Project;
 use networks::address::Pool;
 use networks::import::{self, Blueprint, ImportRequest};
-use networks::keys::{self, FloatingTerm, GroupTerm, PortTerm};
 use networks::quota::{self, Quota};
-use networks::{
-    AddressGroup, AddressScope, FloatingIp, ImportState, NetError, Network, OwnedResource, Picks, Plan, Policy,
-    PoolError, Port, QosPolicy, Requester, Router, RoutingError, SecurityGroup, Subnet, SubnetId, SubnetPool, Trunk,
-};
+use networks::{ImportState, NetError, Network, Picks, Plan, Policy, PoolError, Requester, RoutingError, SubnetId};
 use store::{Reader, Record, Txn};
 use telemetry::Cx;
 
@@ -337,42 +333,4 @@ async fn change_state(
         Ok(occupant)
     });
     Ok(decided.await?)
-}
-
-pub(crate) fn list_owned(reader: &Reader<'_>, project: &ProjectId) -> Result<Vec<Key>, ImportError> {
-    let mut list = OwnedList { reader, project, keys: Vec::new() };
-    list.add::<AddressScope>(ItemKind::AddressScope, keys::SCOPES, project.as_str())?;
-    list.add::<SubnetPool>(ItemKind::SubnetPool, keys::POOLS, project.as_str())?;
-    list.add::<QosPolicy>(ItemKind::QosPolicy, keys::QOS_POLICIES, project.as_str())?;
-    list.add::<AddressGroup>(ItemKind::AddressGroup, keys::ADDRESS_GROUPS, project.as_str())?;
-    list.add::<Network>(ItemKind::Network, keys::NETWORKS, project.as_str())?;
-    list.add::<Subnet>(ItemKind::Subnet, keys::SUBNETS, project.as_str())?;
-    list.add::<Port>(ItemKind::Port, keys::PORTS, &PortTerm::Project(project).text())?;
-    list.add::<Trunk>(ItemKind::Trunk, keys::TRUNKS, project.as_str())?;
-    list.add::<Router>(ItemKind::Router, keys::ROUTERS, project.as_str())?;
-    list.add::<FloatingIp>(ItemKind::FloatingIp, keys::FLOATING, &FloatingTerm::Project(project).text())?;
-    list.add::<SecurityGroup>(ItemKind::SecurityGroup, keys::GROUPS, &GroupTerm::Project(project).text())?;
-    // The cell creates a default group by itself, and the project's members cannot delete it.
-    let default = networks::group::find_default(reader, project).map(|id| Key::new(ItemKind::SecurityGroup, id));
-    list.keys.retain(|key| Some(key) != default.as_ref());
-    Ok(list.keys)
-}
-
-/// The resources of a project that are not shared with the source.
-struct OwnedList<'a> {
-    reader: &'a Reader<'a>,
-    project: &'a ProjectId,
-    keys: Vec<Key>,
-}
-
-impl OwnedList<'_> {
-    fn add<R: OwnedResource>(&mut self, kind: ItemKind, index: &'static str, term: &str) -> Result<(), ImportError> {
-        for found in self.reader.by::<R>(index, term) {
-            let (record, _) = found?;
-            if record.owner() == self.project && record.standard().import != Some(ImportState::Shared) {
-                self.keys.push(Key::new(kind, Record::id(&record)));
-            }
-        }
-        Ok(())
-    }
 }

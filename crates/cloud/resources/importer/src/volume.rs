@@ -153,16 +153,6 @@ fn compare(found: &VolumeRecord, original: &VolumeRecord) -> Presence {
     if changed.is_empty() { Presence::Present } else { Presence::Changed(changed) }
 }
 
-pub(crate) fn list_owned(reader: &Reader<'_>, project: &ProjectId) -> Result<Vec<Key>, ImportError> {
-    let mut keys = Vec::new();
-    for kind in [ResourceKind::Volumes, ResourceKind::Snapshots, ResourceKind::Backups] {
-        for record in volumes::list::in_order(reader, kind, Some(project), None, false) {
-            keys.push(key_of(&record?));
-        }
-    }
-    Ok(keys)
-}
-
 pub(crate) async fn apply(services: &Services, cx: &Cx, action: Action, item: &Item) -> Result<(), ImportError> {
     match item {
         Item::Volume(volume) => apply_to_volume(services, cx, action, volume).await,

@@ -52,3 +52,8 @@ fn add_project<I: Item>(item: &I, terms: &mut Terms) {
 fn add_acl_users<I: Item>(item: &I, terms: &mut Terms) {
     terms.extend(item.header().acl.iter().flat_map(|acl| &acl.users).map(|user| format_term::<I>(user)));
 }
+
+/// The secrets or containers of `project`, whatever their ACLs.
+pub fn list_owned<I: Item>(reader: &Reader<'_>, project: &str) -> Result<Vec<I>, store::DecodeError> {
+    reader.by::<I>(BY_PROJECT, &format_term::<I>(project)).map(|found| Ok(found?.0)).collect()
+}

@@ -22,7 +22,7 @@ pub use container::{Container, ContainerType, Entry, NewContainer};
 pub use error::{Error, UnknownName};
 pub use header::{Access, Acl, AclPatch, Consumer, ConsumerName, Header, require_member};
 pub use id::{ContainerId, InvalidReference, Reference, SecretId};
-pub use index::{BY_SECRETS_KEY, count_secrets, indexes};
+pub use index::{BY_SECRETS_KEY, count_secrets, indexes, list_owned};
 pub use item::Item;
 pub use payload::{ContentType, EncryptedPayload, PAYLOAD_BYTES_MAX, Payload};
 pub use quota::Quota;

@@ -10,6 +10,7 @@ mod format;
 #[cfg(test)]
 mod limit_tests;
 pub mod limits;
+mod ownership;
 mod redaction;
 pub mod saved_secrets;
 #[cfg(test)]

@@ -11,7 +11,7 @@ const FORMULA_STARTS: [char; 8] = ['=', '+', '-', '@', '\u{ff1d}', '\u{ff0b}', '
 const CELL_BREAKS: [char; 4] = [';', '\t', '\r', '\n'];
 
 /// A project's figures by name. Hours are rounded to six decimals.
-pub fn figures(project: &ProjectUsage) -> [(&'static str, f64); 15] {
+pub fn figures(project: &ProjectUsage) -> [(&'static str, f64); 17] {
     let total = |total: Option<Total>| total.unwrap_or_default();
     let (servers, volumes, snapshots) = (total(project.servers), total(project.volumes), total(project.snapshots));
     let (backups, images, floating_ips) = (total(project.backups), total(project.images), total(project.floating_ips));
@@ -31,6 +31,8 @@ pub fn figures(project: &ProjectUsage) -> [(&'static str, f64); 15] {
         ("image_gib_hours", images.storage_gib_hours),
         ("floating_ips", floating_ips.count as f64),
         ("floating_ip_hours", floating_ips.hours),
+        ("load_balancers", total(project.load_balancers).count as f64),
+        ("load_balancer_hours", total(project.load_balancers).hours),
     ];
     exact.map(|(name, figure)| (name, (figure * 1e6).round() / 1e6))
 }

@@ -175,6 +175,7 @@ impl Ledger {
             let total = match resource_type {
                 ResourceType::FloatingIp => &mut project.floating_ips,
                 ResourceType::Image => &mut project.images,
+                ResourceType::Balancer => &mut project.load_balancers,
                 ResourceType::Server => &mut project.servers,
                 ResourceType::Volume => &mut project.volumes,
                 ResourceType::Snapshot => &mut project.snapshots,

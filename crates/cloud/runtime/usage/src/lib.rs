@@ -21,6 +21,7 @@ mod tests;
 
 pub use change::changes;
 pub use month::Month;
+pub use size::is_billed;
 
 store::tables! {
     /// All tables of this crate.

@@ -1,6 +1,7 @@
 //! The billable size of a stored record: the one definition for changes and inventories.
 
 use audit_log::{Resource, Usage};
+use balancers::Balancer;
 use bytes::Bytes;
 use identity::record::Project;
 use images::Image;
@@ -19,6 +20,7 @@ pub(crate) const GIB: u64 = 1 << 30;
 pub(crate) enum ResourceType {
     FloatingIp,
     Image,
+    Balancer,
     Server,
     Volume,
     Snapshot,
@@ -27,14 +29,20 @@ pub(crate) enum ResourceType {
 
 impl ResourceType {
     /// One type for each table with billable records, in key order.
-    pub(crate) const TABLES: [ResourceType; 4] =
-        [ResourceType::FloatingIp, ResourceType::Image, ResourceType::Server, ResourceType::Volume];
+    pub(crate) const TABLES: [ResourceType; 5] = [
+        ResourceType::FloatingIp,
+        ResourceType::Image,
+        ResourceType::Balancer,
+        ResourceType::Server,
+        ResourceType::Volume,
+    ];
 
     /// Its name in the log.
     fn name(self) -> &'static str {
         match self {
             ResourceType::FloatingIp => "floating IP",
             ResourceType::Image => "image",
+            ResourceType::Balancer => "load balancer",
             ResourceType::Server => "server",
             ResourceType::Volume => "volume",
             ResourceType::Snapshot => "snapshot",
@@ -52,6 +60,7 @@ impl ResourceType {
         match self {
             ResourceType::FloatingIp => FloatingIp::TABLE,
             ResourceType::Image => Image::TABLE,
+            ResourceType::Balancer => Balancer::TABLE,
             ResourceType::Server => Server::TABLE,
             ResourceType::Volume | ResourceType::Snapshot | ResourceType::Backup => VolumeRecord::TABLE,
         }
@@ -72,6 +81,11 @@ impl ResourceType {
         let id = key.to_text().strip_prefix(self.prefix()).unwrap_or_default().to_owned();
         Resource { r#type: self.name().to_owned(), id, project_id, ..Resource::default() }
     }
+}
+
+/// Whether the table with this prefix has billable records.
+pub fn is_billed(prefix: &str) -> bool {
+    ResourceType::TABLES.iter().any(|table| table.prefix() == prefix)
 }
 
 /// The price class of a resource.
@@ -102,6 +116,9 @@ impl Size {
         };
         match table {
             ResourceType::Server => server_size(value),
+            ResourceType::Balancer => {
+                Some(storage(table, Balancer::decode(value).ok()?.project.as_str(), 0, Class::None))
+            }
             ResourceType::FloatingIp => {
                 Some(storage(table, FloatingIp::decode(value).ok()?.standard.project.as_str(), 0, Class::None))
             }

@@ -16,6 +16,8 @@ export interface UsageFigures {
   image_gib_hours: number;
   floating_ips: number;
   floating_ip_hours: number;
+  load_balancers: number;
+  load_balancer_hours: number;
 }
 
 export interface ProjectUsage extends UsageFigures {

@@ -28,6 +28,7 @@ const ROWS: [string, Figure, Figure?][] = [
   ["Backups", "backup_gib_hours", "backups"],
   ["Images", "image_gib_hours", "images"],
   ["Floating IPs", "floating_ip_hours", "floating_ips"],
+  ["Load balancers", "load_balancer_hours", "load_balancers"],
 ];
 
 const unitOf = (figure: string) => (figure.includes("gib") ? "GiB-hours" : "hours");
