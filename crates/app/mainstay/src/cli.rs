@@ -114,6 +114,7 @@ pub fn run() -> anyhow::Result<bool> {
         Command::Top(args) => top::run(&args),
         Command::Undo(args) => return undo::run(&args),
         Command::Bin(args) => undo::bin::run(&args),
+        Command::Project(args) => return undo::project::run(&args),
         Command::Usage(args) => usage::run(&args),
         Command::Reservation(reservation) => ask::run(&reservation.ask, reservation.command.into()),
         Command::Audit(audit) => match &audit.command {

@@ -8,6 +8,7 @@ mod absent_members;
 mod bin;
 mod certificates;
 mod clocks;
+mod deleted_projects;
 mod etcd;
 mod load_balancers;
 mod log;
@@ -122,6 +123,7 @@ pub(crate) async fn of(context: &Context) -> wire::GetStatusResponse {
         ProblemKind::AutoRestartOff,
         ProblemKind::BinFull,
         ProblemKind::BinPinned,
+        ProblemKind::DeletedProjectResources,
     ];
     let listed = problems.iter().filter(|problem| !unlisted.contains(&problem.kind));
     wire::GetStatusResponse {
@@ -201,6 +203,7 @@ async fn collect(context: &Context, detail: Detail) -> Findings {
     let nodes: Vec<placement::Node> =
         context.view.peek(|reader| reader.all().flatten().map(|(node, _)| node).collect());
     problems.extend(context.view.peek(|reader| settings::all(reader, &context.settings, &nodes)));
+    problems.extend(context.view.peek(deleted_projects::find_problems));
     problems.extend(tenants::all(context, &nodes, &problems));
     problems.sort_by(|one, other| rank(one).cmp(&rank(other)));
 

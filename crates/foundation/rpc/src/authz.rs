@@ -244,6 +244,8 @@ pub const TABLE: &[Rule] = &[
     rule("/mainstay.undo.v1.UndoService/ListEntries", &[Role::Operator]).remote_read(),
     rule("/mainstay.undo.v1.UndoService/PlanUndo", &[Role::Operator]).remote_read(),
     rule("/mainstay.undo.v1.UndoService/BeginUndo", &[Role::Operator]).remote_write(),
+    rule("/mainstay.undo.v1.UndoService/ShowProject", &[Role::Operator]).remote_read(),
+    rule("/mainstay.undo.v1.UndoService/PurgeProject", &[Role::Operator]).remote_write(),
     rule("/mainstay.undo.v1.UndoService/GetUndo", &[Role::Operator]).remote_read(),
     rule("/mainstay.undo.v1.BinService/Purge", &[Role::Operator]).remote_write(),
     rule("/mainstay.undo.v1.BinService/SetRetention", &[Role::Operator]).remote_write(),

@@ -15,6 +15,7 @@ pub mod login;
 pub mod login_setup;
 mod maintenance;
 mod monitoring;
+mod operation;
 mod operator;
 mod output;
 mod placements;
@@ -50,7 +51,8 @@ pub use configuration::Config;
 pub use infrastructure::{Bus, BusCommand, Quorum, QuorumCommand, StoreArgs, StoreCommand};
 pub use joining::{Init, JoinArgs, Token};
 pub use keys::{KeyType, Keys, KeysCommand, RetainedKeyType, RotateKey};
-pub use maintenance::{DisableArgs, DrainArgs, EnableArgs, Maintenance, RebalanceArgs, SpareArgs};
+pub use maintenance::{DisableArgs, EnableArgs, Maintenance, RebalanceArgs, SpareArgs};
+pub use operation::{Operation, OperationCommand};
 pub use operator::{HolderArgs, OperatorArgs, OperatorCommand};
 pub use output::{ClientArgs, Output, OutputArgs};
 pub use placements::{Replay, SchedArgs, SchedCommand, WhatIf, Why, WhyNot};
@@ -175,6 +177,8 @@ pub enum Command {
     Undo(undo::UndoArgs),
     /// List and purge the recycle bin, and set its retention.
     Bin(undo::BinArgs),
+    /// List a project's resources, or move them all into the recycle bin.
+    Project(undo::ProjectArgs),
     /// Migrate a stopped cell to another store.
     Store(StoreArgs),
     /// Print a completion script for a shell.
@@ -405,48 +409,6 @@ pub struct Console {
 pub enum ConsoleCommand {
     /// Print a login URL for one browser. It is single-use and valid for a minute.
     Login,
-}
-
-#[derive(Debug, clap::Args)]
-pub struct Operation {
-    #[command(flatten)]
-    pub ask: ClientArgs,
-    #[command(subcommand)]
-    pub command: OperationCommand,
-}
-
-#[derive(Debug, Subcommand)]
-pub enum OperationCommand {
-    #[command(flatten)]
-    Query(OperationQuery),
-    /// List operations that have ended, oldest first: actor, resource, start, duration and outcome.
-    History(HistoryArgs),
-}
-
-#[derive(Debug, Subcommand)]
-pub enum OperationQuery {
-    /// List operations in progress.
-    List,
-    /// Show an operation and its journal.
-    Show {
-        /// The operation's id, or the name or id of its server.
-        operation: String,
-    },
-    /// Retry a stuck operation now.
-    Retry {
-        /// The operation's id, or the name or id of its server.
-        operation: String,
-    },
-}
-
-impl From<OperationQuery> for Request {
-    fn from(request: OperationQuery) -> Request {
-        match request {
-            OperationQuery::List => Request::Operations,
-            OperationQuery::Show { operation } => Request::Operation(operation),
-            OperationQuery::Retry { operation } => Request::Retry(operation),
-        }
-    }
 }
 
 #[derive(Debug, clap::Args)]

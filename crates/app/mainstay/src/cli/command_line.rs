@@ -26,13 +26,15 @@ const SYNONYMS: &[&[&str]] = &[
     &["reservation", "reservations"],
     &["undo", "undelete"],
     &["bin", "recycle-bin", "trash"],
+    &["project", "tenant"],
 ];
 
 /// The first words of commands of the `openstack` client.
 const OPENSTACK_COMMANDS: &str = "address, aggregate, allocation, application, availability, catalog, compute, \
     console log, console url, credential, domain, ec2, endpoint, extension, flavor, floating, group, hypervisor, \
     image create, image delete, image import, image member, image metadef, image remove, image save, image set, \
-    image show, image stage, image task, image unset, ip, keypair, limit, limits, loadbalancer, network, port, project, \
+    image show, image stage, image task, image unset, ip, keypair, limit, limits, loadbalancer, network, port, \
+    project cleanup, project create, project delete, project list, project set, \
     quota, region, registered, resource, role, router, secret, security, server, service, stack, subnet, token issue, \
     trait, trust, usage list, usage show, user, volume";
 
@@ -41,7 +43,6 @@ const OPENSTACK_SYNONYMS: &[(&str, &str)] = &[
     ("vm", "server"),
     ("instance", "server"),
     ("guest", "server"),
-    ("tenant", "project"),
     ("snapshot", "volume snapshot"),
     ("floating-ip", "floating ip"),
     ("security-group", "security group"),

@@ -28,7 +28,7 @@ pub const GROUPS: &[Group] = &[
         title: "Maintain",
         names: &["node", "config", "keys", "upgrade", "backup", "restore", "shutdown", "clock"],
     },
-    Group { title: "Undo deletions", names: &["undo", "bin"] },
+    Group { title: "Undo deletions", names: &["undo", "bin", "project"] },
     Group { title: "Plan capacity", names: &["what-if", "rebalance", "reservation", "sched"] },
     Group {
         title: "Troubleshoot",

@@ -2,6 +2,7 @@
 
 pub mod bin;
 mod client;
+pub mod project;
 
 use std::io::IsTerminal;
 use std::time::Duration;

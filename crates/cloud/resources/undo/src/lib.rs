@@ -3,6 +3,7 @@
 //! - `catalog`: the items of a project's entries. `select`: the ones that a request means. Pure.
 //! - `plan`: their conflicts and quota. [`Undos`] accepts a plan as an [`UndoRun`], and `execute` completes it.
 //! - `listing`: pages of entries. `service`: the operator's RPCs.
+//! - `purge`: moves a whole project into the bin.
 //! - [`release`]: the other way out of the bin.
 //!
 //! Out of scope: the restore of each kind of resource (`importer`), and authentication.
@@ -13,6 +14,7 @@ mod execute;
 mod listing;
 mod plan;
 mod project;
+mod purge;
 pub mod release;
 mod run;
 mod select;

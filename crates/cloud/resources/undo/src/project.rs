@@ -6,11 +6,11 @@ use audit_archive::json::timestamp;
 use auth::{DomainId, ProjectId};
 use identity::record::{Domain, NameOf, Project};
 use importer::Services;
-use networks::SecurityGroup;
+use importer::registry::{KINDS, ResourceKind};
 use proto::release::Format;
 use proto::undo::v1 as wire;
 use recycle_bin::{BinEntry, Deletion, EntryId, EntryKind};
-use store::{DecodeError, OwnerKind, Reader, Record, Txn};
+use store::{DecodeError, Reader, Record, Txn};
 use world::World;
 
 use crate::error::UndoError;
@@ -38,11 +38,10 @@ pub fn retain_project(world: &World, reader: &Reader<'_>, project: &Project, txn
     }
 }
 
-/// Whether it has deleted resources, or existing ones beside the default security group that any project gets.
-fn has_resources(reader: &Reader<'_>, id: &ProjectId) -> bool {
-    let is_resource = |table: &store::Table| table.limit.free_bytes().is_some() && table.prefix != SecurityGroup::TABLE;
-    reader.count_by(recycle_bin::BY_PROJECT, id.as_str()) > 0
-        || reader.tally().is_none_or(|it| it.account(OwnerKind::Project, id.as_str()).sum(is_resource).records > 0)
+/// Whether it has deleted or existing resources.
+pub(crate) fn has_resources(reader: &Reader<'_>, id: &ProjectId) -> bool {
+    let has_any = |kind: &ResourceKind| !(kind.list)(reader, id).is_ok_and(|listed| listed.is_empty());
+    reader.count_by(recycle_bin::BY_PROJECT, id.as_str()) > 0 || KINDS.iter().any(has_any)
 }
 
 /// The deleted projects with this name.

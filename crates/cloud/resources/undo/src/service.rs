@@ -17,6 +17,7 @@ use world::ids::uuid::Uuid;
 use crate::error::UndoError;
 use crate::listing::Audience;
 use crate::project::{self, ProjectRestore};
+use crate::purge::{self, Purge};
 use crate::release::Releaser;
 use crate::select::{Reference, Selection};
 use crate::undos::Undos;
@@ -30,11 +31,11 @@ async fn read<T>(view: &View, read: impl Fn(&Reader<'_>) -> Result<T, UndoError>
     view.read(read).await?
 }
 
-/// The project with this id, name or `DOMAIN/NAME`. A deleted one that still has entries is found by its id, or by a free name.
+/// The project with this id, name or `DOMAIN/NAME`. A deleted one that still has resources is found by its id, or by a free name.
 fn find_project(reader: &Reader<'_>, text: &str) -> Result<ProjectId, UndoError> {
     let simple = Uuid::parse_str(text.trim()).ok().map(|uuid| uuid.simple().to_string());
     for id in [text.trim()].into_iter().chain(simple.as_deref()).filter_map(|id| id.parse::<ProjectId>().ok()) {
-        if reader.entry_of::<Project>(&id).is_some() || reader.count_by(recycle_bin::BY_PROJECT, id.as_str()) > 0 {
+        if reader.entry_of::<Project>(&id).is_some() || project::has_resources(reader, &id) {
             return Ok(id);
         }
     }
@@ -77,6 +78,11 @@ fn find_selected_project(reader: &Reader<'_>, selection: &wire::Selection) -> Re
     )))
 }
 
+fn authorize_operator(project: ProjectId) -> Authority {
+    let user = OPERATOR_USER.parse().expect("a plain word is an id");
+    Authority { project, user, is_admin: true, since: None, adapts: false }
+}
+
 /// A decoded request of an operator.
 struct OperatorUndo {
     authority: Authority,
@@ -90,8 +96,7 @@ impl OperatorUndo {
         let project = read(&undos.view, |reader| find_selected_project(reader, &wanted)).await?;
         let deleted_project = read(&undos.view, |reader| ProjectRestore::plan(reader, &project)).await?;
         let selection = Selection::parse(&wanted.since, wanted.resources, undos.world().wall())?;
-        let user = OPERATOR_USER.parse().expect("a plain word is an id");
-        let authority = Authority { project, user, is_admin: true, since: selection.since, adapts: wanted.adapt };
+        let authority = Authority { since: selection.since, adapts: wanted.adapt, ..authorize_operator(project) };
         Ok(OperatorUndo { authority, selection, deleted_project })
     }
 }
@@ -131,6 +136,26 @@ impl UndoService for Undos {
         let digest = Some(request.digest.as_str()).filter(|digest| !digest.is_empty());
         let run = self.begin_with_project(&undo.authority, &undo.selection, digest, undo.deleted_project).await?;
         Ok(Response::new(wire::BeginUndoResponse { undo: Some(self.describe(run).await) }))
+    }
+
+    async fn show_project(
+        &self,
+        request: Request<wire::ShowProjectRequest>,
+    ) -> Result<Response<wire::ShowProjectResponse>, Status> {
+        let text = request.into_inner().project;
+        Ok(Response::new(read(&self.view, |reader| purge::describe(reader, &find_project(reader, &text)?)).await?))
+    }
+
+    async fn purge_project(
+        &self,
+        request: Request<wire::PurgeProjectRequest>,
+    ) -> Result<Response<wire::PurgeProjectResponse>, Status> {
+        let cx = rpc::cx_of(&request)?;
+        let request = request.into_inner();
+        let authority = authorize_operator(request.project_id.parse().map_err(rpc::Error::no)?);
+        let purge =
+            Purge { services: self.services(), cx: &cx, authority, ids: request.resource_ids.into_iter().collect() };
+        Ok(Response::new(wire::PurgeProjectResponse { remaining: purge.run().await? }))
     }
 
     async fn get_undo(

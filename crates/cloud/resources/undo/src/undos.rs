@@ -57,6 +57,10 @@ impl Undos {
         self.world().spawn("undo runs", Arc::clone(&self.executor).watch());
     }
 
+    pub(crate) fn services(&self) -> &Services {
+        &self.executor.services
+    }
+
     /// The world of its process.
     pub fn world(&self) -> &World {
         &self.executor.services.world

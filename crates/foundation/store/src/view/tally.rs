@@ -199,6 +199,12 @@ impl Tally {
         }
     }
 
+    /// The ids of the deleted projects that still have records.
+    pub fn list_deleted_projects(&self) -> impl Iterator<Item = &str> {
+        let deleted = self.members.items().filter(|(_, it)| it.kind == OwnerKind::Project && &*it.domain == ORPHANS);
+        deleted.map(|(id, _)| &**id)
+    }
+
     /// The account of an owner's domain.
     pub fn domain_account(&self, kind: OwnerKind, id: &str) -> &Account {
         self.account(OwnerKind::Domain, self.domain_of(kind, id))

@@ -106,6 +106,7 @@ kinds! {
     TunnelMissing "tunnel-missing" Critical "A node has no encrypted tunnel to other hosts."
     NetworkPathBroken "network-path-broken" Critical "Packets between two nodes are lost."
     NetworkSetupFailing "network-setup-failing" Critical "A node cannot set up or repair the devices of a network."
+    DeletedProjectResources "deleted-project-resources" Notice "A deleted project still has resources."
     PhysicalNetworkMissing "physical-network-missing" Warning "A node lacks the bridge of a physical network."
     BalancerFailed "balancer-failed" Warning "A load balancer is in ERROR, has no node, or does not run on its node."
     BalancerCertificateExpired "balancer-certificate-expired" Notice "A certificate or revocation list of a load balancer has expired."

@@ -1,4 +1,4 @@
-//! `mainstay undo` and `mainstay bin`.
+//! `mainstay undo`, `bin` and `project`.
 
 use clap::builder::NonEmptyStringValueParser;
 use clap::{ArgAction, ArgGroup};
@@ -87,4 +87,35 @@ pub struct RetentionArgs {
     /// The project: its id, name or DOMAIN/NAME [default: the whole cell].
     #[arg(long, short, value_parser = NonEmptyStringValueParser::new())]
     pub project: Option<String>,
+}
+
+#[derive(Debug, clap::Args)]
+pub struct ProjectArgs {
+    #[command(flatten)]
+    pub ask: ClientArgs,
+    #[command(subcommand)]
+    pub command: ProjectCommand,
+}
+
+#[derive(Debug, clap::Subcommand)]
+pub enum ProjectCommand {
+    /// List all resources of a project, also of a deleted one.
+    Show {
+        /// The project: its id, name or DOMAIN/NAME.
+        project: String,
+    },
+    /// Move all resources of a project into the recycle bin. Exits with 1 if one could not be deleted.
+    Purge(ProjectPurgeArgs),
+}
+
+#[derive(Debug, clap::Args)]
+pub struct ProjectPurgeArgs {
+    /// The project: its id, name or DOMAIN/NAME.
+    pub project: String,
+    /// Show the plan, and change nothing.
+    #[arg(long, alias = "dry-run")]
+    pub plan: bool,
+    /// Do not ask for confirmation.
+    #[arg(long, short)]
+    pub yes: bool,
 }

@@ -60,6 +60,8 @@ pub(super) const EXAMPLES: &[Example] = &[
     example("bin list --project web", "List a project's deleted resources"),
     example("bin purge --project web", "Erase them now"),
     example("bin retention 7d --project web", "Retain a project's deletions for a week"),
+    example("project show web", "List all that a project owns"),
+    example("project purge web --plan", "Show what a purge would move into the recycle bin"),
     example("usage --csv", "Export this month's usage"),
     example("monitoring add prometheus --to prometheus-files", "Write the files for a Prometheus server"),
     example("node list", "List the nodes"),

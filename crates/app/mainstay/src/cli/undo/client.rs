@@ -102,7 +102,7 @@ impl BinClient {
     }
 }
 
-fn call<T>(
+pub(super) fn call<T>(
     cell: &Cell,
     method: impl AsyncFnOnce(UndoServiceClient<rpc::Channel>) -> Result<Response<T>, Status>,
 ) -> anyhow::Result<T> {
