@@ -163,6 +163,7 @@ fn server(number: usize) -> Server {
         group: Some(id(number).to_string()),
         counted_in_group: true,
         import: None,
+        machine: String::new(),
         nova: None,
         fault: None,
         created: time(number),

@@ -61,6 +61,11 @@ impl Core {
         }
     }
 
+    /// The current report on a guest in the log.
+    pub fn describe_guest(&self, guest: GuestId) -> Option<StatusReport> {
+        self.state.guests.get(&guest).map(|known| self.report_of(guest, known))
+    }
+
     /// The report of a reset by a guest's watchdog, unless `run` has ended since. A reset changes no state.
     pub fn describe_watchdog_reset(&self, guest: GuestId, run: Run, id: Uuid) -> Option<StatusReport> {
         let known = self.state.guests.get(&guest).filter(|known| known.run == run && known.power_state.is_up())?;

@@ -1,6 +1,6 @@
 //! The pending reports on guests and load balancers, which await a coordinator's acknowledgement.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use agent_core::StatusReport;
@@ -15,6 +15,8 @@ const REPORT_GUESTS_MAX: usize = 500;
 #[derive(Default)]
 pub(crate) struct Outbox {
     reports: Mutex<BTreeMap<GuestId, StatusReport>>,
+    /// The guests whose machine has changed since their report was read for sending.
+    outdated: Mutex<BTreeSet<GuestId>>,
     pub(crate) wake: Notify,
 }
 
@@ -25,13 +27,21 @@ impl Outbox {
         self.wake.notify_one();
     }
 
+    /// Sends the pending report on the guest once more, or else `current`.
+    pub(crate) fn repeat(&self, current: StatusReport) {
+        self.outdated.lock().insert(current.guest);
+        self.reports.lock().entry(current.guest).or_insert(current);
+        self.wake.notify_one();
+    }
+
     pub(crate) fn next(&self) -> Vec<StatusReport> {
+        self.outdated.lock().clear();
         self.reports.lock().values().take(REPORT_GUESTS_MAX).cloned().collect()
     }
 
     pub(crate) fn acknowledge(&self, sent: &StatusReport) {
         let mut reports = self.reports.lock();
-        if reports.get(&sent.guest) == Some(sent) {
+        if reports.get(&sent.guest) == Some(sent) && !self.outdated.lock().contains(&sent.guest) {
             reports.remove(&sent.guest);
         }
     }

@@ -90,6 +90,8 @@ impl AgentService for Agent {
         let incoming = command.action.builds().and_then(|spec| spec.incoming_migration()).and(command.subject.guest());
         let is_backup = matches!(command.action, Action::Backup(BackupAction::Stream(_)));
         let cx = cx.about(&command.subject.id());
+        let guest = command.subject.guest();
+        let machine = guest.map(|guest| self.0.config.driver.hypervisor.describe_machine(guest)).unwrap_or_default();
         let answer = match is_backup {
             // Boxed, so that the future of every other command is small.
             true => Box::pin(self.0.world.timeout(BACKUP_WAIT, self.0.perform(&cx, command))).await.ok(),
@@ -98,6 +100,9 @@ impl AgentService for Agent {
         let Some(answer) = answer else {
             return Ok(Response::new(PerformResponse { is_running: true, ..PerformResponse::default() }));
         };
+        if let Some(guest) = guest {
+            self.0.report_new_machine(guest, &machine);
+        }
         let reached = answer.map_err(refused)?;
         let port = match exported {
             // It may have been exported to another guest since; the caller then retries, or no longer needs it.
@@ -275,7 +280,7 @@ impl AgentService for Agent {
     }
 
     async fn list_guests(&self, _request: Request<ListGuestsRequest>) -> Result<Response<ListGuestsResponse>, Status> {
-        let guests = self.0.reports().iter().map(wire::report).collect();
+        let guests = self.0.reports().iter().map(|status| wire::report(status, String::new())).collect();
         Ok(Response::new(ListGuestsResponse { guests }))
     }
 

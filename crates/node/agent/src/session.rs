@@ -146,8 +146,21 @@ impl Node {
         Ok(())
     }
 
+    fn encode_report(&self, status: &StatusReport) -> proto::agent::v1::GuestReport {
+        wire::report(status, self.config.driver.hypervisor.describe_machine(status.guest))
+    }
+
+    /// Reports a guest whose machine differs from `before`. Each new session reports all machines, in case this is missed.
+    pub(crate) fn report_new_machine(&self, guest: GuestId, before: &str) {
+        let machine = self.config.driver.hypervisor.describe_machine(guest);
+        if !machine.is_empty() && machine != before {
+            // Under the core's lock, so that it cannot replace a later report.
+            self.read_core(|core| core.describe_guest(guest).into_iter().for_each(|report| self.outbox.repeat(report)));
+        }
+    }
+
     fn connect_request(&self) -> SessionRequest {
-        let guests = self.reports().iter().map(wire::report).collect();
+        let guests = self.reports().iter().map(|status| self.encode_report(status)).collect();
         let statuses = self.read_core(agent_core::Core::balancer_statuses);
         let balancers = statuses.iter().map(|status| bytes(status.balancer.as_uuid())).collect();
         SessionRequest { guests, balancers, ..self.offered() }
@@ -291,7 +304,7 @@ impl Node {
         let cx = Cx::root(&self.config.ring, None, self.world.now() + ANSWER_WAIT_MAX);
         let (cx, mut span) = cx.span("agent.report");
         let mut client = NodesServiceClient::new(self.config.peers.channel(target, &cx));
-        let guests = reports.iter().map(wire::report).collect();
+        let guests = reports.iter().map(|status| self.encode_report(status)).collect();
         let request = ReportRequest { guests, generation: self.generation().0 };
         span.note(client.report(request).await.map(|_| ()).map_err(rpc::Error::from))
     }

@@ -33,7 +33,7 @@ pub(crate) fn reached(reached: GuestStatus) -> sent::PerformResponse {
     }
 }
 
-pub(crate) fn report(status: &StatusReport) -> sent::GuestReport {
+pub(crate) fn report(status: &StatusReport, machine: String) -> sent::GuestReport {
     sent::GuestReport {
         guest: bytes(status.guest.as_uuid()),
         state: state(status.power_state).into(),
@@ -44,6 +44,7 @@ pub(crate) fn report(status: &StatusReport) -> sent::GuestReport {
         stall_cause: status.stalled.cause(),
         watchdog_reset: status.watchdog_reset.as_ref().map(bytes).unwrap_or_default(),
         known: status.known,
+        machine,
         name: status.name.clone(),
     }
 }

@@ -355,6 +355,10 @@ impl Hypervisor for FakeDriver {
         self.call("confirm", DriverCall::Reconfigure, async { Ok(()) }).await
     }
 
+    fn describe_machine(&self, _guest: GuestId) -> String {
+        String::new()
+    }
+
     async fn hardware(&self, _guest: GuestId) -> Result<String, DriverError> {
         Ok(String::new())
     }

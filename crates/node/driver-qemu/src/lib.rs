@@ -329,6 +329,10 @@ impl Hypervisor for QemuDriver {
         remove_synced(&dir.pre_resize_disk())
     }
 
+    fn describe_machine(&self, guest: GuestId) -> String {
+        guest::hardware::machine::describe(&self.guests.layout.guest(guest))
+    }
+
     async fn hardware(&self, guest: GuestId) -> Result<String> {
         self.guests.hardware(guest).await
     }

@@ -198,6 +198,9 @@ pub trait Hypervisor: Send + Sync {
     /// Deletes a guest's retained pre-resize disk.
     async fn ensure_confirmed(&self, guest: GuestId) -> Result<(), DriverError>;
 
+    /// A guest's machine type, CPU model and device addresses, which the cell stores for its later nodes. Empty: unknown.
+    fn describe_machine(&self, guest: GuestId) -> String;
+
     /// The description of a guest's hardware that another node's driver needs to receive it.
     async fn hardware(&self, guest: GuestId) -> Result<String, DriverError>;
 

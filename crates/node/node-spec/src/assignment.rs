@@ -19,6 +19,8 @@ pub struct Assignment {
     pub cpu_traits: Vec<String>,
     /// Its NICs that are virtual functions. Each has a claim among `parts`.
     pub direct_nics: Vec<DirectNic>,
+    /// The machine that a node has last reported for it, for a node without its own record.
+    pub machine: String,
 }
 
 /// A claim on one part of a node, such as a NUMA cell or a PCI device.
@@ -41,6 +43,7 @@ impl Assignment {
             numa_nodes: self.numa_nodes.iter().map(Into::into).collect(),
             cpu_models: self.cpu_models.clone(),
             cpu_traits: self.cpu_traits.clone(),
+            machine: self.machine.clone(),
             direct_nics: self.direct_nics.iter().map(Into::into).collect(),
         })
     }
@@ -63,6 +66,7 @@ impl From<message::Assignment> for Assignment {
             numa_nodes: assignment.numa_nodes.into_iter().map(Into::into).collect(),
             cpu_models: assignment.cpu_models,
             cpu_traits: assignment.cpu_traits,
+            machine: assignment.machine,
             direct_nics,
         }
     }

@@ -225,6 +225,7 @@ fn tombstone(server: &Server, now: Wall) -> Server {
         hints: Hints::default(),
         fault: None,
         password: String::new(),
+        machine: String::new(),
         updated: now,
         terminated: Some(now),
         ..server.clone()

@@ -5,7 +5,6 @@ use std::borrow::Cow;
 use bytes::Bytes;
 use networks::Port;
 use networks::node::Describer;
-use node_spec::Documents;
 use node_spec::{Documents, Failure, GuestSpec, ImageRef, MigrationState, Nic, failure};
 use nodes::description;
 use placement::ConsumerId;
@@ -85,6 +84,7 @@ fn describe(
     let nics = with_taps().map(|port| nic(port, surroundings.networks[&port.network].0)).collect();
     let mut spec = GuestSpec { config_drive, ..spec(reader, server, nics, data, user_data)? };
     crate::cpu::describe(reader, server, &mut spec);
+    spec.assignment.machine.clone_from(&server.machine);
     if server.nova.is_some() {
         spec.hardware.insert(node_spec::hardware::LIBVIRT_NIC_SLOTS.to_owned(), "true".to_owned());
     }

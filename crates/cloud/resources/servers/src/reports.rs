@@ -2,6 +2,8 @@
 //!
 //! A report changes a server's record only if it is about the latest run; a report that changes nothing writes nothing.
 
+mod machine;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -56,7 +58,12 @@ impl GuestRecords {
 #[async_trait]
 impl Guests for GuestRecords {
     async fn report(&self, node: &str, reports: &[GuestReport]) -> Result<Vec<UnknownGuest>, String> {
-        record(&self.world, &self.view, node, reports).await
+        let unknown = record(&self.world, &self.view, node, reports).await?;
+        // A full store must not keep the node from connecting. It reports them again when it reconnects.
+        if let Err(error) = Box::pin(machine::record(&self.view, node, reports)).await {
+            tracing::warn!(node, error, "cannot store the machines of a node's guests");
+        }
+        Ok(unknown)
     }
 
     async fn running_elsewhere(&self, node: &str, reports: &[GuestReport]) -> Result<Vec<GuestId>, String> {

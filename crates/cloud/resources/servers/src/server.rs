@@ -394,6 +394,8 @@ pub struct Server {
     pub import: Option<ImportStage>,
     /// Set if Nova has run its guest.
     pub nova: Option<Box<NovaIdentity>>,
+    /// Its machine type, CPU model and device addresses, as its node has last reported them. Only drivers decode it.
+    pub machine: String,
 }
 
 /// The ports of a server in NIC order. They are read by id if the record lists them, which works before the view is

@@ -10,6 +10,7 @@
 
 pub(crate) mod disk_port;
 pub(crate) mod io_profile;
+pub(crate) mod machine;
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -54,7 +54,8 @@ impl Guests {
         }
         // A guest with a disk and no record was created by an earlier release, and gets its record at its next start.
         if !dir.disk().exists() && HardwareRecord::read(&dir)?.is_none() {
-            self.fresh_hardware(spec, &wanted).await?.write(&dir)?;
+            let fresh = self.fresh_hardware(spec, &wanted).await?;
+            hardware::machine::restore(&self.tools, spec, fresh).await?.write(&dir)?;
         }
         if wanted.firmware == Firmware::Uefi && !wanted.security.has_state() {
             hardware::ensure_nvram(&dir)?;

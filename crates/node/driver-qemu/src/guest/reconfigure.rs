@@ -81,6 +81,8 @@ impl Guests {
         for file in [dir.disk(), dir.pre_resize_disk(), dir.nvram(), dir.hardware()] {
             remove_synced(&file)?;
         }
+        // Without a record, it would get its previous machine from the cell.
+        self.fresh_hardware(spec, &super::hardware::wanted(spec)?).await?.write(&dir)?;
         self.firmware.commit_variables(spec)
     }
 

@@ -89,11 +89,7 @@ pub(crate) fn hardware_of(incoming: &IncomingMigration) -> Result<Option<Hardwar
     if incoming.hardware.is_empty() {
         return Ok(None);
     }
-    // This comes from another node and ends up on a command line.
-    let is_name = |name: &str| name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte));
-    let recorded = serde_json::from_str::<HardwareRecord>(&incoming.hardware).ok();
-    let recorded = recorded.filter(|recorded| is_name(&recorded.machine) && is_name(&recorded.processor));
-    let recorded = recorded.filter(|recorded| recorded.cpu_flags.iter().all(|flag| is_name(flag)));
+    let recorded = crate::guest::hardware::machine::parse(&incoming.hardware);
     recorded.map(Some).ok_or_else(|| refused!("the source sent an invalid description of the guest's hardware"))
 }
 

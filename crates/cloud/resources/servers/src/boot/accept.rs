@@ -387,6 +387,7 @@ pub(crate) fn record(
         auto_disk_config: new.auto_disk_config,
         counted_in_group: new.group.is_some(),
         import: None,
+        machine: String::new(),
         nova: None,
     }
 }

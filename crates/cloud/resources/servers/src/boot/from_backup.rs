@@ -78,6 +78,7 @@ impl Restore {
     ) -> Result<ServerOperation, AcceptError> {
         // The key pair may have been deleted, or belong to another user.
         server.key = server.key.take().or_else(|| self.manifest.key.clone());
+        server.machine = self.manifest.original.as_ref().map(|it| it.machine.clone()).unwrap_or_default();
         if node_spec::security::Security::of(&server.content.hardware).has_state() {
             firmware_state::copy(reader, firmware_state::id_in_backup(self.manifest.image), server.id, txn)?;
         }

@@ -120,6 +120,7 @@ fn describe(cx: &Cx, reader: &Reader<'_>, imported: &ImportedServer) -> Result<S
         state: VmState::Shelved,
         task: None,
         import: Some(ImportStage::Staged),
+        machine: String::new(),
         nova: imported.nova.clone().map(Box::new),
         ports: imported.nics.iter().map(|nic| nic.port).collect(),
         created: imported.created,

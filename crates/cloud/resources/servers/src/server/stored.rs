@@ -106,6 +106,7 @@ impl Record for Server {
             counted_in_group: self.counted_in_group,
             ports: self.ports.iter().map(|port| bytes(port.as_uuid())).collect(),
             actions: Vec::new(),
+            machine: self.machine.clone(),
             import_stage: self.import.map(ImportStage::to_stored).unwrap_or_default().into(),
             nova: self.nova.as_deref().map(NovaIdentity::to_stored),
         }
@@ -167,6 +168,7 @@ impl Record for Server {
             reservation: stored.reservation,
             capacity_reservation: Some(stored.capacity_reservation).filter(|id| !id.is_empty()),
             password: stored.password,
+            machine: stored.machine,
             tags: stored.tags,
             locked: stored.locked.then_some(stored.locked_reason),
             locked_by_admin: stored.locked_by_admin,
