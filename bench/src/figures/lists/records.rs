@@ -164,6 +164,7 @@ fn server(number: usize) -> Server {
         counted_in_group: true,
         import: None,
         machine: String::new(),
+        bin_periods: Vec::new(),
         nova: None,
         fault: None,
         created: time(number),

@@ -50,7 +50,8 @@ impl UsagePeriod {
     fn hours(&self, server: &Server) -> f64 {
         let from = self.start.later(server.launched.unwrap_or(server.created));
         let until = self.end.earlier(server.terminated.unwrap_or(self.now));
-        until.apparent_since(from).as_secs_f64() / 3600.0
+        let in_bin = server.bin_periods.iter().map(|it| until.earlier(it.end).apparent_since(from.later(it.start)));
+        until.apparent_since(from).saturating_sub(in_bin.sum()).as_secs_f64() / 3600.0
     }
 
     /// Whether a server's hours count: it was launched before the end of the period.

@@ -396,6 +396,8 @@ pub struct Server {
     pub nova: Option<Box<NovaIdentity>>,
     /// Its machine type, CPU model and device addresses, as its node has last reported them. Only drivers decode it.
     pub machine: String,
+    /// Its last periods in the recycle bin, which are not usage.
+    pub bin_periods: Vec<std::ops::Range<Wall>>,
 }
 
 /// The ports of a server in NIC order. They are read by id if the record lists them, which works before the view is

@@ -388,6 +388,7 @@ pub(crate) fn record(
         counted_in_group: new.group.is_some(),
         import: None,
         machine: String::new(),
+        bin_periods: Vec::new(),
         nova: None,
     }
 }

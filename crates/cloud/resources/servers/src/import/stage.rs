@@ -121,6 +121,7 @@ fn describe(cx: &Cx, reader: &Reader<'_>, imported: &ImportedServer) -> Result<S
         task: None,
         import: Some(ImportStage::Staged),
         machine: String::new(),
+        bin_periods: Vec::new(),
         nova: imported.nova.clone().map(Box::new),
         ports: imported.nics.iter().map(|nic| nic.port).collect(),
         created: imported.created,

@@ -32,6 +32,8 @@ use crate::user_data::UserData;
 
 /// Nova's name of the action.
 const ACTION: &str = "restore";
+/// Bounds the record of a server that is restored again and again.
+const BIN_PERIODS_MAX: usize = 32;
 
 /// The restore of one server. Each of its requests may be repeated.
 #[derive(Clone, Debug)]
@@ -202,6 +204,8 @@ impl ServerRestore {
             updated: cx.world().wall(),
             ..saved.server
         };
+        server.bin_periods.insert(0, entry.deleted..server.updated);
+        server.bin_periods.truncate(BIN_PERIODS_MAX);
         // Before it has NICs: each port was charged by its own restore.
         charge(reader, &quota::effective_limits(reader, server.project.as_str())?, &server, txn)?;
         for nic in &saved.nics {

@@ -107,6 +107,11 @@ impl Record for Server {
             ports: self.ports.iter().map(|port| bytes(port.as_uuid())).collect(),
             actions: Vec::new(),
             machine: self.machine.clone(),
+            bin_periods: self
+                .bin_periods
+                .iter()
+                .map(|it| stored::BinPeriod { from_us: it.start.as_micros(), until_us: it.end.as_micros() })
+                .collect(),
             import_stage: self.import.map(ImportStage::to_stored).unwrap_or_default().into(),
             nova: self.nova.as_deref().map(NovaIdentity::to_stored),
         }
@@ -169,6 +174,11 @@ impl Record for Server {
             capacity_reservation: Some(stored.capacity_reservation).filter(|id| !id.is_empty()),
             password: stored.password,
             machine: stored.machine,
+            bin_periods: stored
+                .bin_periods
+                .iter()
+                .map(|it| Wall::from_micros(it.from_us)..Wall::from_micros(it.until_us))
+                .collect(),
             tags: stored.tags,
             locked: stored.locked.then_some(stored.locked_reason),
             locked_by_admin: stored.locked_by_admin,
