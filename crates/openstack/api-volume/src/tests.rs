@@ -160,6 +160,7 @@ impl Cloud {
             since: self.world.wall(),
             is_new: false,
             is_fresh: false,
+            is_spared: false,
             is_cdrom: false,
             boot_index: None,
             export: None,

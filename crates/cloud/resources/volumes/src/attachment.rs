@@ -62,6 +62,8 @@ pub struct Attachment {
     pub is_new: bool,
     /// Whether the volume was allocated for this attachment, which is not complete yet: it has no earlier data.
     pub is_fresh: bool,
+    /// Whether its server's deletion has cleared `delete_on_termination`, because the volume has snapshots.
+    pub is_spared: bool,
     /// The export through which the server uses a volume on another node's disk.
     pub export: Option<VolumeExport>,
     /// The attachment epoch, if the server has started on another node since the attachment was created. If 0, the
@@ -111,6 +113,7 @@ impl Record for Attachment {
             since_us: self.since.as_micros(),
             is_new: self.is_new,
             is_fresh: self.is_fresh,
+            is_spared: self.is_spared,
             attachment_epoch: self.attachment_epoch,
             importer: self.export.as_ref().map(|export| export.importer.clone()).unwrap_or_default(),
             key: self.export.as_ref().map(|export| export.key.clone()).unwrap_or_default(),
@@ -146,6 +149,7 @@ impl Record for Attachment {
             since: Wall::from_micros(stored.since_us),
             is_new: stored.is_new,
             is_fresh: stored.is_fresh,
+            is_spared: stored.is_spared,
             attachment_epoch: stored.attachment_epoch,
             export: non_empty(stored.importer).map(|importer| VolumeExport { importer, key: stored.key }),
         })

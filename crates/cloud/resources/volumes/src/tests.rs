@@ -123,6 +123,7 @@ fn records_are_read_as_they_were_written() {
             since: Wall::from_micros(6),
             is_new: true,
             is_fresh: true,
+            is_spared: false,
             export: Some(crate::VolumeExport { importer: "n2".into(), key: "ab".into() }),
         });
     });

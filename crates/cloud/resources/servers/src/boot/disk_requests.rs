@@ -238,6 +238,7 @@ impl<'a> VolumeAssigner<'a> {
             since: self.server.created + Duration::from_micros(self.attachments.len() as u64),
             is_new: !matches!(request.source, VolumeSource::Existing(_)),
             is_fresh: false,
+            is_spared: false,
             export: None,
             attachment_epoch: 0,
         };

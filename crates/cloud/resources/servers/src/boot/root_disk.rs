@@ -39,7 +39,7 @@ pub(super) fn resolve(
     }
     if request.is_cdrom && request.bus.is_some() {
         let hardware = Hardware::from_properties(&content.hardware).unwrap_or_default();
-        let bus = cdrom::choose_bus(bus::parse(request.bus.as_deref())?, &hardware, true)?;
+        let bus = cdrom::choose_bus(bus::parse(request.bus.as_deref())?, &hardware)?;
         content.hardware.insert(cdrom::PROPERTY.to_owned(), bus.word().to_owned());
     }
     // A boot volume cannot have the image as a CD beside it.
@@ -74,6 +74,7 @@ pub(super) fn assign(
         since: server.created,
         is_new: true,
         is_fresh: false,
+        is_spared: false,
         export: None,
         attachment_epoch: 0,
     };

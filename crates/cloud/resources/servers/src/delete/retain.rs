@@ -18,7 +18,11 @@ pub(super) fn volumes_with_snapshots(reader: &Reader<'_>, id: ServerId, txn: &mu
     let mut changed = 0;
     for (attachment, revision) in step::attached(reader, id)? {
         if changed < BATCH && attachment.delete_on_termination && !snapshots_of(reader, attachment.volume)?.is_empty() {
-            txn.replace(attachment.key(), revision, Attachment { delete_on_termination: false, ..attachment }.encode());
+            txn.replace(
+                attachment.key(),
+                revision,
+                Attachment { delete_on_termination: false, is_spared: true, ..attachment }.encode(),
+            );
             changed += 1;
         }
     }

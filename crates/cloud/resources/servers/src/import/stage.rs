@@ -142,7 +142,7 @@ fn describe_content(reader: &Reader<'_>, imported: &ImportedServer) -> Result<Co
     }
     if imported.nova.is_some() {
         // Nova's config drive is a CD. As a virtio disk it would take the name of the first volume.
-        let bus = cdrom::choose_bus(None, &Hardware::from_properties(&content.hardware).unwrap_or_default(), true)?;
+        let bus = cdrom::choose_bus(None, &Hardware::from_properties(&content.hardware).unwrap_or_default())?;
         content.hardware.insert(cdrom::PROPERTY.to_owned(), bus.word().to_owned());
     }
     Ok(content)
@@ -251,6 +251,7 @@ fn describe_attachments(
             since,
             is_new: false,
             is_fresh: false,
+            is_spared: false,
             export: None,
             attachment_epoch: 0,
         });

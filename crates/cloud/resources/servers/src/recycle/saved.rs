@@ -224,7 +224,14 @@ pub(crate) fn find_recent_stop(reader: &Reader<'_>, server: &Server, now: Wall) 
 }
 
 fn save_attachment(entry: &mut BinEntry, attachment: &Attachment) {
-    entry.save(&Attachment { export: None, attachment_epoch: 0, is_fresh: false, ..attachment.clone() });
+    entry.save(&Attachment {
+        export: None,
+        attachment_epoch: 0,
+        is_fresh: false,
+        is_spared: false,
+        delete_on_termination: attachment.delete_on_termination || attachment.is_spared,
+        ..attachment.clone()
+    });
 }
 
 /// The entry for the end of a volume's attachment, if `create` returns one.

@@ -80,6 +80,7 @@ impl Servers {
                     .fold(cx.world().wall(), world::Wall::later),
                 is_new: false,
                 is_fresh: false,
+                is_spared: false,
                 export: None,
                 attachment_epoch: 0,
             };
