@@ -64,6 +64,9 @@ impl DeletedResource {
     }
 }
 
+/// The note of a security group whose deletion has removed rules of other projects.
+pub const FOREIGN_RULES: &str = "foreign_rules";
+
 /// Adds entries for the resources and connections that `txn` removes, within the bin's limits. Call it once, and last.
 pub fn retain(world: &World, reader: &Reader<'_>, txn: &mut Txn) {
     for entry in build_entries(reader, txn, &|deletion| recycle_bin::new_entry(world, reader, deletion)) {
@@ -92,10 +95,15 @@ fn build_entries(
         tracing::warn!(%error, "a deletion is not retained in the recycle bin");
         Vec::new()
     });
+    let rules = removals.iter().filter(|it| it.kind == EntryKind::SecurityGroupRule);
+    let rule_owners: Vec<_> = rules.map(|it| it.project.clone()).collect();
     let build = |removal: Removal| {
         let Removal { project, kind, id, name, created, records, reservation } = removal;
         let mut entry = new_entry(Deletion { project: &project, kind, resource: &id, name: &name, created })?;
         entry.records = records;
+        if kind == EntryKind::SecurityGroup && rule_owners.iter().any(|owner| *owner != project) {
+            entry.notes.insert(FOREIGN_RULES.to_owned(), String::new());
+        }
         reservation.add_to(&mut entry);
         Some(entry)
     };

@@ -195,6 +195,13 @@ impl Restorable for DeletedItem {
             RestoreSubject::Resource(resource) => forecast.add_resource(&resource.blueprint)?,
             RestoreSubject::Connection(connection) => forecast.add_connection(connection)?,
         }
+        if reader
+            .get::<BinEntry>(&self.entry)?
+            .is_some_and(|(it, _)| it.notes.contains_key(networks::deleted::FOREIGN_RULES))
+        {
+            let note = "its deletion has removed rules of other projects, which those projects can then restore";
+            forecast.effects.notes.push(note.to_owned());
+        }
         // An administrator should know about the rights that the project could not take by itself.
         let tenant = Requester { admin: false, ..self.requester.clone() };
         forecast.effects.notes.extend(subject.permit(reader, &tenant).err().map(|error| error.to_string()));
