@@ -57,6 +57,7 @@ impl Cloud {
         let networks = Networks::new(&world, Arc::clone(&view));
         let owners = Owners::new(Vec::new);
         let compute = Arc::new(api_compute::Compute {
+            undos: None,
             servers: Servers::new(&view, &owners),
             hosts: Hosts::new(&view, servers::location::has_servers),
             images: Arc::clone(&images),

@@ -70,6 +70,9 @@ table! {
     AUDIT_SYSLOG: Option<Syslog> = "audit.syslog", syslog(), schema 1, CELL;
     /// How many entries with data the recycle bin retains for all projects, and how many without.
     BIN_CELL_ENTRIES: u64 = "bin.cell_entries", integer("entries", 1, 10_000_000, 50_000), schema 1, CELL;
+    /// Whether a search for the id of a server in the recycle bin finds it, as `openstack server restore ID` requires.
+    /// `openstack server show ID` sends the same requests, so it then shows the status `DELETED` instead of failing.
+    FIND_DELETED_SERVERS: bool = "bin.find_servers_by_id", boolean(false), schema 1, CELL;
     /// How many entries with data the recycle bin retains per project, and how many without.
     BIN_PROJECT_ENTRIES: u64 = "bin.project_entries", integer("entries", 1, 10_000_000, 10_000), schema 1, CELL;
     /// The maximum size of a project's disks, images and backups in the recycle bin.

@@ -67,6 +67,8 @@ pub struct Compute {
     pub servers: Servers,
     /// Migrations and resizes.
     pub migrations: Migrations,
+    /// Restores deleted servers; `None` in a process without the recycle bin.
+    pub undos: Option<undo::Undos>,
     /// Key pairs.
     pub key_pairs: KeyPairs,
     /// Hosts and aggregates.
@@ -104,6 +106,7 @@ impl Hookable for Compute {
             networks: self.networks.with_commit_hook(commit_hook),
             volumes: self.volumes.with_commit_hook(commit_hook),
             identity: self.identity.with_commit_hook(commit_hook),
+            undos: self.undos.as_ref().map(|undos| undos.with_commit_hook(commit_hook)),
             ..self.clone()
         }
     }

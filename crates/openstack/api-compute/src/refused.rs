@@ -37,7 +37,6 @@ pub(crate) const ALL: &[Refused] = &[
     (ACTION, &["rebuild.trusted_image_certificates"], NO_SIGNATURES),
     (ACTION, &["rebuild.hostname"], HOST_NAME),
     (ACTION, &["rebuild.preserve_ephemeral"], "A rebuild recreates ephemeral disks."),
-    (ACTION, &["restore"], "A deletion takes effect at once."),
     (ACTION, &["shelveOffload"], "A server leaves its host when it is shelved."),
     (ACTION, &["trigger_crash_dump"], "Not supported."),
     (ACTION, &["os-getSPICEConsole", "os-getVNCConsole.type"], CONSOLES),

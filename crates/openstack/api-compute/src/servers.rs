@@ -17,6 +17,7 @@ mod parts;
 mod records;
 mod render;
 mod request;
+mod restore;
 mod scan;
 mod tags;
 mod volumes;

@@ -25,7 +25,8 @@ pub fn routes() -> Routes<Undos> {
         .get("/undos/{id}", show_undo)
 }
 
-fn to_fault(error: UndoError) -> Fault {
+/// The response for a refusal.
+pub fn to_fault(error: UndoError) -> Fault {
     match error {
         UndoError::Invalid(text) => Fault::bad_request(to_sentence(text)),
         UndoError::NotFound(text) => Fault::not_found(to_sentence(text)),
@@ -52,7 +53,7 @@ fn refuse_access_rules(caller: &Caller) -> Result<(), Fault> {
 }
 
 /// The `named` project or else the token's, if the caller has `role` there.
-async fn authorize(
+pub async fn authorize(
     undos: &Undos,
     caller: &Caller,
     named: Option<&str>,

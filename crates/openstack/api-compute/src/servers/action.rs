@@ -77,8 +77,8 @@ api::body! {
         "createBackup" => create_backup: Option<Backup>,
         /// It needs QEMU's guest agent in the server.
         "changePassword" => change_password: Option<NewPassword>,
-        /// Not supported yet.
-        "restore" => _restore: Anything,
+        /// Undoes the deletion of a server in the recycle bin.
+        "restore" => restore: Option<Anything>,
         /// Not supported yet.
         "trigger_crash_dump" => _crash_dump: Anything,
         /// For administrators. Does nothing: the metadata service is always current.
@@ -201,6 +201,11 @@ pub(crate) async fn run_action(
     Json(body): Json<Value>,
 ) -> Result<Response, Fault> {
     let verb = verb_of(&body)?.to_owned();
+    if verb == "restore"
+        && let Some(status) = Box::pin(super::restore::begin(&cloud, &caller, &id)).await?
+    {
+        return Ok(status.into_response());
+    }
     // A caller that may not see the server learns nothing else about the request.
     let boots_from_volume = with_server(&cloud, &caller, &id, |_, server| Ok(server.boots_from_volume())).await?;
     permit(&caller, &verb)?;
@@ -212,6 +217,9 @@ pub(crate) async fn run_action(
         super::failure::require_host(&cloud, &cx, &caller, &id, &verb).await?;
     }
     match action {
+        Action { restore: Some(()), .. } => {
+            Err(Fault::conflict(format!("Cannot 'restore' instance {id} while it is not deleted.")))
+        }
         Action { start: Some(()), .. } => at.power_action("start", ServerAction::Start).await,
         Action { stop: Some(()), .. } => at.power_action("stop", ServerAction::Stop).await,
         Action { pause: Some(()), .. } => at.power_action("pause", ServerAction::Pause).await,

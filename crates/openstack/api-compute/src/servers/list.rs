@@ -62,7 +62,10 @@ async fn list_response(
         .view
         .read(|reader| {
             let mut renderer = renderer.clone();
-            let found = find(reader, &query, &page, now)?;
+            let mut found = find(reader, &query, &page, now)?;
+            if found.entries.is_empty() {
+                found.entries.extend(super::restore::find_by_name(reader, caller, pairs)?);
+            }
             let shown = found.entries.into_iter().map(|server| renderer.gather(reader, server));
             Ok::<_, Fault>((shown.collect::<Result<Vec<_>, _>>()?, found.more, renderer))
         })

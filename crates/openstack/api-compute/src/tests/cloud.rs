@@ -182,6 +182,7 @@ impl Cloud {
         let directory = names::Directory::new();
         let owners = dispatch::Owners::new(|| vec!["main".to_owned()]);
         let compute = Arc::new(Compute {
+            undos: None,
             servers: Servers::new(&view, &owners),
             migrations: migration::Migrations::new(&view, &owners),
             key_pairs: ::keypairs::KeyPairs::new(&view),

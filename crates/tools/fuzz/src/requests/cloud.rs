@@ -94,6 +94,7 @@ impl Cloud {
         let owners = dispatch::Owners::new(|| vec!["main".to_owned()]);
         let volumes = volumes::Volumes::new(&world, &view, &owners, Arc::new(servers::ServerRecords));
         let compute = api_compute::Compute {
+            undos: None,
             servers: Servers::new(&view, &owners),
             hosts: nodes::Hosts::new(&view, servers::location::has_servers),
             images: Arc::clone(&images),

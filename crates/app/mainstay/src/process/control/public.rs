@@ -154,22 +154,6 @@ async fn serve(process: &Process, images: Arc<Images>, stop: Arc<tokio::sync::No
     let backlog = dispatch::backlog::Backlog::start(world, view, &base.report);
     let admission = admission::start(base, &backlog);
     let volumes = Volumes::new(world, view, &process.owners(), Arc::new(servers::ServerRecords));
-    let compute = Arc::new(api_compute::Compute {
-        servers: process.servers().bounded_by(&backlog),
-        migrations: process.migrations(),
-        key_pairs: keypairs::KeyPairs::new(view),
-        hosts: Hosts::new(view, servers::location::has_servers),
-        images: Arc::clone(&images),
-        networks: networks.clone(),
-        volumes: volumes.clone(),
-        view: Arc::clone(view),
-        world: world.clone(),
-        ring: Arc::clone(ring),
-        peers: Arc::clone(&membership.peers),
-        coordinator: Target::any(Role::Coordinator),
-        directory: Arc::clone(&membership.directory),
-        identity: Arc::clone(&identity),
-    });
     let storage = Arc::new(api_volume::BlockStorage {
         volumes: volumes.clone(),
         servers: process.servers(),
@@ -192,11 +176,28 @@ async fn serve(process: &Process, images: Arc<Images>, stop: Arc<tokio::sync::No
         servers: process.servers(),
         migrations: process.migrations(),
         balancers: process.balancers(),
-        key_pairs: compute.key_pairs.clone(),
+        key_pairs: keypairs::KeyPairs::new(view),
         is_rehearsal: false,
     };
     let undos = Undos::new(import_services.clone(), ring, &plan.name, &directory);
     undos.start();
+    let compute = Arc::new(api_compute::Compute {
+        undos: Some(undos.clone()),
+        servers: process.servers().bounded_by(&backlog),
+        migrations: process.migrations(),
+        key_pairs: import_services.key_pairs.clone(),
+        hosts: Hosts::new(view, servers::location::has_servers),
+        images: Arc::clone(&images),
+        networks: networks.clone(),
+        volumes: import_services.volumes.clone(),
+        view: Arc::clone(view),
+        world: world.clone(),
+        ring: Arc::clone(ring),
+        peers: Arc::clone(&membership.peers),
+        coordinator: Target::any(Role::Coordinator),
+        directory: Arc::clone(&membership.directory),
+        identity: Arc::clone(&identity),
+    });
     let networking = api_network::Networking {
         networks: networks.clone(),
         directory,
