@@ -108,7 +108,7 @@ pub fn run() -> anyhow::Result<bool> {
             args::NodesCommand::Enable(options) => node_scheduling::enable(&node.ask, &options),
             args::NodesCommand::Spare(options) => capacity::set_spare(&node.ask, &options),
             args::NodesCommand::Devices => node_devices::run(node.ask.output),
-            args::NodesCommand::Maintenance(options) => return maintenance::run(&node.ask, options),
+            args::NodesCommand::Maintenance(options) => return maintenance::run(&node.ask, &options),
         },
         Command::Upgrade(args) => upgrade::run(&args),
         Command::Top(args) => top::run(&args),

@@ -141,6 +141,7 @@ fn plan_response(
     let bin = Ledger::of(reader).usage(&Account::Location(Location::Node(params.node.clone())));
     let bin = if reason == Reason::Return { Usage::default() } else { bin };
     Ok(Some(wire::PlanResponse {
+        unconfirmed_servers: migration::node_plan::list_unconfirmed(reader, &params.node)?,
         bin_entries: bin.entries,
         bin_gib: bin.retained.div_ceil(GIB),
         servers: servers.collect(),

@@ -1,7 +1,6 @@
 //! Operator commands: sent over RPC, printed as tables or JSON.
 
 mod config;
-mod maintenance;
 mod members;
 mod placements;
 mod reach;
@@ -137,9 +136,6 @@ pub(super) async fn answer(
         Request::Members(request) => {
             let channel = coordinator.channel(ANSWER_WAIT_MAX);
             members::ask(channel, request, world.wall(), colours).await.map_err(failed)?
-        }
-        Request::Maintenance(request) => {
-            maintenance::ask(coordinator.channel(ANSWER_WAIT_MAX), request).await.map_err(failed)?
         }
         Request::Reservations(request) => {
             let channel = coordinator.channel(reservations::ANSWER_WAIT_MAX);

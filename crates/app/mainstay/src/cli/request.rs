@@ -1,7 +1,6 @@
 //! Requests that operators can send to a running cell.
 
 use proto::join::v1 as join;
-use proto::maintenance::v1 as maintenance;
 use proto::operator::v1 as wire;
 use proto::reservation::v1 as reservation;
 
@@ -19,7 +18,6 @@ pub enum Request {
     Audit,
     Config(ConfigRequest),
     Members(MembersRequest),
-    Maintenance(MaintenanceRequest),
     Reservations(ReservationsRequest),
     Placements(PlacementsRequest),
     Reach(wire::ExplainReachRequest),
@@ -45,15 +43,6 @@ pub enum MembersRequest {
     Members,
     Remove(join::RemoveMemberRequest),
     Approve(join::ApproveMembersRequest),
-}
-
-/// Node drain and fence requests.
-#[derive(Debug)]
-pub enum MaintenanceRequest {
-    Plan(maintenance::PlanRequest),
-    Drain(maintenance::DrainRequest),
-    Undrain(maintenance::UndrainRequest),
-    Fence(maintenance::FenceRequest),
 }
 
 /// Placement explanation and simulation requests.

@@ -98,6 +98,16 @@ pub fn plan(
     planned.collect()
 }
 
+/// The servers that a revert would return to `node`, which retains their previous disks.
+pub fn list_unconfirmed(reader: &Reader<'_>, node: &str) -> Result<Vec<String>, DecodeError> {
+    let mut servers = Vec::new();
+    for found in reader.by::<Migration>(BY_SOURCE, node) {
+        let (migration, _) = found?;
+        servers.extend((migration.stage == MigrationStage::Finished).then(|| migration.server.to_string()));
+    }
+    Ok(servers)
+}
+
 /// The servers that a drain migrated off `node`, and that have not migrated since.
 fn drained(reader: &Reader<'_>, node: &str, since: u64) -> Result<Vec<(Server, Revision)>, DecodeError> {
     let mut found = Vec::new();
