@@ -296,11 +296,24 @@ async fn invalid_or_unsupported_requests_are_rejected() {
 }
 
 #[tokio::test]
+async fn deleted_image_retains_its_data_for_foreign_volumes() {
+    let cloud = Cloud::new().await;
+    cloud.volume(BLUE, "root", json!({ "size": 2, "imageRef": cloud.image })).await;
+    cloud.call(ADMIN, &format!("DELETE /image/v2/images/{}", cloud.image), Value::Null).await.is(204);
+    cloud.call(BLUE, &format!("GET /image/v2/images/{}", cloud.image), Value::Null).await.is(404);
+    let stored = cloud.view.read(|reader| reader.get_by_text::<images::Image>(&cloud.image).unwrap());
+    let (retained, _) = stored.await.unwrap().expect("the volume still has to read it");
+    assert!(images::needed::is_retained(&retained) && retained.content().is_some());
+}
+
+#[tokio::test]
 async fn image_stays_until_its_volumes_have_their_data() {
     let cloud = Cloud::new().await;
-    let created = cloud.volume(BLUE, "root", json!({ "size": 2, "imageRef": cloud.image })).await;
+    let slot = config::Slot { key: "bin.retention_seconds".into(), scope: config::Scope::Cell };
+    config::change(&cloud.world, &cloud.view, "test", &config::ChangeRequest::Set(slot, "0".into())).await.unwrap();
+    let created = cloud.volume(ADMIN, "root", json!({ "size": 2, "imageRef": cloud.image })).await;
     assert_eq!(created["bootable"], "true");
-    let shown = cloud.get(BLUE, &format!("volumes/{}", created["id"].as_str().unwrap())).await.is(200);
+    let shown = cloud.get(ADMIN, &format!("volumes/{}", created["id"].as_str().unwrap())).await.is(200);
     let image = &shown["volume"]["volume_image_metadata"];
     assert_eq!((&image["image_id"], &image["os_distro"]), (&json!(cloud.image), &json!("debian")));
     let delete = async || cloud.call(ADMIN, &format!("DELETE /image/v2/images/{}", cloud.image), Value::Null).await;

@@ -105,7 +105,7 @@ pub fn pin(reader: &Reader<'_>, entry: &mut BinEntry, image: &str) -> Result<(),
 }
 
 /// The data of `image` as a retained image. It may have belonged to another project, whose texts must not outlive it.
-fn strip_attributes(image: Image) -> Image {
+pub(crate) fn strip_attributes(image: Image) -> Image {
     if needed::is_retained(&image) {
         return image;
     }

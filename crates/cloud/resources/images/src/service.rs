@@ -100,6 +100,8 @@ pub type DeletionHook = fn(&Reader<'_>, &mut Txn, &Image, Option<&mut Retention<
 pub enum Deletion {
     /// All that remain.
     Complete,
+    /// All that remain. The image's data stays, because resources that its owner cannot delete need it.
+    RetainingData,
     /// As many as fit. The image stays until a later one has deleted the others.
     Partial,
 }
@@ -259,14 +261,22 @@ impl Images {
                 if image.protected {
                     return Err(ImageError::Protected);
                 }
-                needed::release(reader, &image, txn)?;
                 let mut retention =
                     Retention::prepare(&self.world, reader, &image, DeletionCause::Request).filter(|_| retires_id);
-                if also(reader, txn, &image, retention.as_mut())? == Deletion::Partial {
-                    txn.unchanged(image.key(), revision);
-                    return Ok(None);
+                let deletion = also(reader, txn, &image, retention.as_mut())?;
+                if deletion != Deletion::RetainingData {
+                    needed::release(reader, &image, txn)?;
                 }
-                txn.remove(image.key(), revision);
+                match deletion {
+                    Deletion::Complete => txn.remove(image.key(), revision),
+                    Deletion::RetainingData => {
+                        txn.replace(image.key(), revision, crate::deleted::strip_attributes(image.clone()).encode())
+                    }
+                    Deletion::Partial => {
+                        txn.unchanged(image.key(), revision);
+                        return Ok(None);
+                    }
+                };
                 // No tenant has seen the id of a backup's data as an image id.
                 if retires_id && (image.name.is_some() || !needed::is_retained(&image)) {
                     tombstone::add(&image, self.world.time().latest(), txn);

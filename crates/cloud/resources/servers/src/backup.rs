@@ -143,7 +143,23 @@ pub fn delete_parts(
             }
         }
     }
-    Ok(deletion)
+    Ok(if deletion == Deletion::Complete && has_only_foreign_volumes(reader, image) {
+        Deletion::RetainingData
+    } else {
+        deletion
+    })
+}
+
+/// Whether volumes of other projects still have to read `image`, and nothing else does.
+fn has_only_foreign_volumes(reader: &Reader<'_>, image: &Image) -> bool {
+    let is_foreign = |key: &store::Key| {
+        let entry = reader.entry(key).filter(|_| key.as_bytes().starts_with(volumes::VolumeRecord::TABLE.as_bytes()));
+        let volume = entry.and_then(|entry| volumes::VolumeRecord::decode_entry(entry).ok());
+        volume.is_some_and(|(volume, _)| volume.project.as_str() != image.owner.as_str())
+    };
+    let id = image.id.to_string();
+    let mut needing = reader.keys_by(images::needed::NEEDED, &id).peekable();
+    !images::needed::is_retained(image) && needing.peek().is_some() && needing.all(is_foreign)
 }
 
 fn delete_manifest(reader: &Reader<'_>, image: ImageId, txn: &mut Txn) {
