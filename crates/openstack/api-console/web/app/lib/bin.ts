@@ -33,6 +33,8 @@ export interface Selection {
   since?: string;
   /** Ids of resources or of entries. */
   resources?: string[];
+  /** Accepts the plan's alternatives to conflicts. */
+  adapt?: boolean;
 }
 
 export interface PlanItem {
@@ -42,6 +44,7 @@ export interface PlanItem {
   status?: "restore" | "conflict" | "skipped";
   reason: string;
   notes?: string[];
+  alternative?: string;
 }
 
 export interface Plan {

@@ -58,15 +58,17 @@ const showItem = (item: PlanItem, at: number) => (
     <strong title={item.id}>
       <bdi>{titleOf(item)}</bdi>
     </strong>
-    {[item.reason, ...(item.notes ?? [])].filter(Boolean).map((text, line) => (
-      <small key={text} class="line">
-        {showText(text, line)}
-      </small>
-    ))}
+    {[item.reason, item.alternative ? `Alternative: ${item.alternative}` : "", ...(item.notes ?? [])]
+      .filter(Boolean)
+      .map((text, line) => (
+        <small key={text} class="line">
+          {showText(text, line)}
+        </small>
+      ))}
   </div>
 );
 
-function PlanView({ shared }: { shared: Shared<Plan | undefined> }) {
+function PlanView({ shared, adapt }: { shared: Shared<Plan | undefined>; adapt: () => void }) {
   const plan = useShared(shared);
   if (!plan) return null;
   const select = (status: PlanItem["status"]) => plan.items.filter((it) => it.status === status).map(showItem);
@@ -79,6 +81,13 @@ function PlanView({ shared }: { shared: Shared<Plan | undefined> }) {
           : "Nothing can be restored."}
       </p>
       <Group title="Cannot be restored" tone="bad" lines={select("conflict")} />
+      {plan.items.some((it) => it.alternative) && (
+        <div class="actions start">
+          <button type="button" onClick={adapt}>
+            Plan with the alternatives
+          </button>
+        </div>
+      )}
       <Group title="Will be restored" tone="good" lines={restored} />
       <Group title="Firewall rules that return" tone="warn" lines={plan.firewall_rules.map(showText)} />
       <Group title="Public addresses that return" tone="warn" lines={plan.public_addresses.map(showText)} />
@@ -96,9 +105,15 @@ const showProblems = ({ restored, problems }: Run) => (
 );
 
 /** Shows the plan for `selection`, and runs exactly that. `pending`: the API paths of deletions that may not have ended. */
-export function restoreJob(selection: Selection, pending: string[] = []): Job {
+export function restoreJob(requested: Selection, pending: string[] = []): Job {
+  let selection = requested;
   const plan = new Shared<Plan | undefined>(undefined);
   const { project = me().project?.id, since, resources } = selection;
+  async function adapt(): Promise<void> {
+    const adapted = { ...requested, adapt: true };
+    plan.value = await loadPlan(adapted);
+    selection = adapted;
+  }
   async function planAgain(error: unknown): Promise<never> {
     if (asApiError(error).status !== 409) throw error;
     const confirmed = plan.value?.digest;
@@ -109,11 +124,14 @@ export function restoreJob(selection: Selection, pending: string[] = []): Job {
     label: "Restore",
     async defaults() {
       await waitUntilDeleted(pending);
+      selection = requested;
       plan.value = await loadPlan(selection);
       return {};
     },
-    note: <PlanView shared={plan} />,
-    command: () => operatorCli("undo", { project, since, resource: resources }),
+    note: (
+      <PlanView shared={plan} adapt={() => void adapt().catch((error) => notify(asApiError(error).message, true))} />
+    ),
+    command: () => operatorCli("undo", { project, since, resource: resources, adapt: selection.adapt }),
     async run() {
       const run = await runUndo(selection, plan.value).catch(planAgain);
       // A run reports only the items that it has attempted.

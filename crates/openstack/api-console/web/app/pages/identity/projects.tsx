@@ -72,7 +72,9 @@ function projectDeletion(project: Account): Job {
       if (!left.length) return job.run(values);
       throw failure(
         `The project still has resources (${left.map((it) => `${it.name}: ${it.used}`).join(", ")}). Delete them first.`,
-        ...left.filter(({ key }) => OWNED[key]).map(({ key, name }) => ({ label: name, to: listOf(OWNED[key] ?? "", project.id) })),
+        ...left
+          .filter(({ key }) => OWNED[key])
+          .map(({ key, name }) => ({ label: name, to: listOf(OWNED[key] ?? "", project.id) })),
       );
     },
   };
