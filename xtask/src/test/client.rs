@@ -13,6 +13,7 @@
 pub(super) mod ansible;
 mod balancer;
 mod cell;
+pub(super) mod combinations;
 mod compute;
 pub(super) mod consistency;
 pub(super) mod consoles;

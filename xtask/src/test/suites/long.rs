@@ -213,6 +213,13 @@ pub(super) const SUITES: &[Suite] = &[
         run: || Tests::select(&["chaos::"])?.run(),
     },
     Suite {
+        name: "combinations",
+        description: "random walks through resources, states and undos, on fake nodes and under QEMU",
+        files: &["xtask/src/test/client"],
+        prepare: packages::for_python,
+        run: client::combinations::suite,
+    },
+    Suite {
         name: "consistency",
         description: "100 faults in a cluster of three on each of two etcd releases, with a history checker",
         files: &["xtask/src/test/client"],

@@ -35,6 +35,13 @@ pub(super) const CHECKS: &[Suite] = &[
         run: || Tests::select(&["chaos::storms_around_real_guests"])?.run(),
     },
     Suite {
+        name: "combinations",
+        description: "a short random walk on fake nodes, and one under QEMU",
+        files: &["xtask/src/test/client"],
+        prepare: packages::for_python,
+        run: client::combinations::run_sample,
+    },
+    Suite {
         name: "consistency",
         description: "each fault once in a cluster of three on etcd, with a history checker",
         files: &["xtask/src/test/client"],

@@ -1,0 +1,119 @@
+"""The request of each action in the table of server states. An action that is missing here fails the suite."""
+
+import re
+from collections.abc import Callable
+
+from cell_lab import REPOSITORY
+from lab import COMPUTE, IMAGES, VOLUME, Json, RefusedError
+from turn import Turn
+
+# The page is generated from the product's table.
+PAGE = (REPOSITORY / "docs/reference/server-states.md").read_text()
+ALLOWED = {
+    action: states.split(", ") for action, states in re.findall(r"^\| (.+) \| (.+) \| (?:yes|no) \|$", PAGE, re.M)
+}
+STATUSES: dict[str, str] = dict(re.findall(r"^\| (.+) \| `(\w+)` \|$", PAGE, re.M))
+# Stands for a volume or a port that the server lacks.
+UNKNOWN_ID = "00000000-0000-4000-8000-000000000000"
+
+Action = Callable[[Turn, str], object]
+
+
+def find_state(server: Json) -> str:
+    if server["status"] == "ERROR":
+        return "failed" if server["hostId"] else "never placed"
+    states = [state for state, status in STATUSES.items() if status == server["status"]]
+    assert states and not server["OS-EXT-STS:task_state"], f"a server is busy without an operation: {server}"
+    return states[0]
+
+
+def post(verb: str, body: Json = None, *, as_admin: bool = False) -> Action:
+    return lambda turn, path: (turn.lab.admin if as_admin else turn.user).call("POST", f"{path}/action", {verb: body})
+
+
+def rebuild(turn: Turn, path: str) -> None:
+    backups = turn.user.call("GET", f"{IMAGES}?image_type=backup&instance_uuid={path.rpartition('/')[2]}")["images"]
+    rollbacks = [{"imageRef": it["id"], "metadata": {"mainstay:restore": "all-disks"}} for it in backups]
+    post("rebuild", turn.choose([{"imageRef": turn.lab.image}, *rollbacks]))(turn, path)
+
+
+def resize(turn: Turn, path: str) -> None:
+    is_plain = turn.user.call("GET", path)["flavor"]["original_name"] == "plain"
+    post("resize", {"flavorRef": "ephemeral" if is_plain else "plain"})(turn, path)
+
+
+def pick_attached(turn: Turn, collection: str, attribute: str) -> str:
+    return str(turn.choose([it[attribute] for it in turn.user.call("GET", collection)] or [UNKNOWN_ID]))
+
+
+def attach_volume(turn: Turn, path: str) -> None:
+    available = turn.user.call("GET", f"{VOLUME}/volumes?status=available")
+    new = {"volume": {"name": turn.name, "size": 1}}
+    volume = turn.choose(available or [turn.user.call("POST", f"{VOLUME}/volumes", new)])
+    attachment = {"volumeId": volume["id"], "delete_on_termination": turn.flip()}
+    turn.user.call("POST", f"{path}/os-volume_attachments", {"volumeAttachment": attachment})
+
+
+def update_attachment(turn: Turn, path: str) -> None:
+    volume = pick_attached(turn, f"{path}/os-volume_attachments", "volumeId")
+    attachment = {"volumeId": volume, "delete_on_termination": turn.flip()}
+    turn.user.call("PUT", f"{path}/os-volume_attachments/{volume}", {"volumeAttachment": attachment})
+
+
+def attach_nic(turn: Turn, path: str) -> None:
+    nic = turn.maybe("port_id", "port") or {"net_id": turn.pick_network()}
+    turn.user.call("POST", f"{path}/os-interface", {"interfaceAttachment": nic})
+
+
+def detach(collection: str, attribute: str) -> Action:
+    def send(turn: Turn, path: str) -> None:
+        turn.user.call("DELETE", f"{path}/{collection}/{pick_attached(turn, f'{path}/{collection}', attribute)}")
+
+    return send
+
+
+ACTIONS: dict[str, Action] = {
+    **{verb: post(verb) for verb in ("pause", "unpause", "suspend", "resume", "unrescue", "shelve", "unshelve")},
+    "start": post("os-start"),
+    "stop": post("os-stop"),
+    "reboot": post("reboot", {"type": "SOFT"}),
+    "hard reboot": post("reboot", {"type": "HARD"}),
+    "rescue": lambda turn, path: post("rescue", {"rescue_image_ref": turn.lab.image})(turn, path),
+    "rebuild, roll back": rebuild,
+    "resize": resize,
+    "confirm a resize": post("confirmResize"),
+    "revert a resize": post("revertResize"),
+    "migrate cold": post("migrate", as_admin=True),
+    "migrate live": post("os-migrateLive", {"host": None, "block_migration": "auto"}, as_admin=True),
+    "evacuate": post("evacuate", {}, as_admin=True),
+    "create an image": lambda turn, path: post("createImage", {"name": turn.name})(turn, path),
+    "create a backup": lambda turn, path: post(
+        "createBackup", {"name": turn.name, "backup_type": "daily", "rotation": 2}
+    )(turn, path),
+    "change the password": post("changePassword", {"adminPass": "a new one"}),
+    "attach a volume": attach_volume,
+    "detach a volume": detach("os-volume_attachments", "volumeId"),
+    "update an attachment": update_attachment,
+    "attach a NIC": attach_nic,
+    "detach a NIC": detach("os-interface", "port_id"),
+    "delete": lambda turn, path: turn.user.call("DELETE", path),
+}
+
+
+def perform(turn: Turn, server: Json, action: str) -> None:
+    """Returns if the server obeys the table. An allowed action may still be refused for another reason."""
+    path = f"{COMPUTE}/servers/{server['id']}"
+    state = find_state(server)
+    earlier = {it["request_id"] for it in turn.lab.admin.call("GET", f"{path}/os-instance-actions")}
+    try:
+        ACTIONS[action](turn, path)
+    except RefusedError as refusal:
+        if state in ALLOWED[action] or not str(refusal).startswith("409"):
+            raise
+        return
+    assert state in ALLOWED[action], f"a forbidden action was accepted: {action} while {state}"
+    turn.lab.settle()
+    for event in turn.lab.admin.call("GET", f"{path}/os-instance-actions"):
+        if event["request_id"] not in earlier and event["message"]:
+            details = str(turn.lab.admin.call("GET", f"{path}/os-instance-actions/{event['request_id']}"))
+            assert "No valid host" in details, f"an accepted action has failed: {action} while {state}: {details}"

@@ -1,0 +1,148 @@
+"""A cell with its users. A failed assertion anywhere in this suite is a finding."""
+
+import http.client
+import json
+import ssl
+import time
+from collections.abc import Callable
+from typing import Any
+
+from cell_lab import Cell, token_of
+from processes import attempt
+from web import Response
+
+Json = Any
+COMPUTE = "/compute/v2.1"
+IDENTITY = "/identity/v3"
+IMAGES = "/image/v2/images"
+NETWORK = "/network/v2.0"
+VOLUME = "/volume/v3"
+BIN = "/recycle-bin/v1"
+PASSWORD = "Correct horse 1"
+NODES = ["node-1", "node-2", "node-3"]
+
+
+class RefusedError(Exception):
+    """The cell has refused a request, or the step lacks a resource. That ends the step, and is no finding."""
+
+
+def await_true(description: str, probe: Callable[[], object]) -> None:
+    deadline = time.monotonic() + 180
+    pause = 0.01
+    while not probe():
+        assert time.monotonic() < deadline, f"timed out: {description}"
+        time.sleep(pause)
+        pause = min(pause * 1.5, 0.3)
+
+
+class User:
+    """A login to the project with the user's name."""
+
+    def __init__(self, cell: Cell, name: str, password: str) -> None:
+        login = cell.log_in(name, password, scope={"project": {"name": name, "domain": {"id": "default"}}})
+        self.name = name
+        self.project: str = login.json()["token"]["project"]["id"]
+        self.headers = {"X-Auth-Token": token_of(login)}
+        context = ssl.create_default_context(cafile=cell.ca)
+        self.connection = http.client.HTTPSConnection(cell.url.removeprefix("https://"), context=context, timeout=240)
+        self.last_used = 0.0
+
+    def send(self, method: str, path: str, body: Json = None) -> Response:
+        is_data = isinstance(body, bytes)
+        headers = self.headers | {
+            "Content-Type": "application/octet-stream" if is_data else "application/json",
+            "OpenStack-API-Version": "volume 3.68" if path.startswith(VOLUME) else "compute 2.96",
+        }
+        # The cell closes idle connections.
+        if time.monotonic() - self.last_used > 5:
+            self.connection.close()
+        self.connection.request(method, path, body if is_data or body is None else json.dumps(body), headers)
+        received = self.connection.getresponse()
+        response = Response(received.status, received.headers, received.read().decode())
+        self.last_used = time.monotonic()
+        assert response.status < 500, f"server error: {method} {path}: {response.status} {response.text}"
+        if response.status == 429:
+            time.sleep(1)
+            return self.send(method, path, body)
+        return response
+
+    def call(self, method: str, path: str, body: Json = None) -> Json:
+        """The response, without an envelope around its one member."""
+        response = self.send(method, path, body)
+        if response.status >= 400:
+            raise RefusedError(f"{response.status} {response.text}")
+        content = response.json()
+        return next(iter(content.values())) if content and len(content) == 1 else content
+
+
+class Lab:
+    def __init__(self, cell: Cell, disk: bytes) -> None:
+        self.cell = cell
+        self.disk = disk
+        cell.mainstay("operator", "add", "admin")
+        password = cell.read_openrc()["OS_PASSWORD"]
+        self.admin = admin = User(cell, "admin", password)
+        # The console's routes answer faster than a new process of the command line.
+        self.console = User(cell, "admin", password)
+        self.console.headers = {"x-mainstay-console": "1"}
+        proof = {"user": {"name": "admin", "password": password, "domain": {"id": "default"}}}
+        session = self.console.send(
+            "POST", "/console/session", {"identity": {"methods": ["password"], "password": proof}}
+        )
+        self.console.headers["Cookie"] = session.headers["set-cookie"].split(";")[0]
+
+        self.image = self.upload_image(admin, {"name": "marker", "visibility": "public"})
+        extras: Json = {
+            "plain": {},
+            "ephemeral": {"OS-FLV-EXT-DATA:ephemeral": 1, "swap": 8},
+            "oversized": {"disk": 10**7},
+        }
+        for name, extra in extras.items():
+            flavor = {"id": name, "name": name, "vcpus": 1, "ram": 64, "disk": 1} | extra
+            admin.call("POST", f"{COMPUTE}/flavors", {"flavor": flavor})
+        self.external = self.create_network("router:external", "192.0.2.0/24")
+        # Small, so that the addresses of deleted ports are taken.
+        self.shared = self.create_network("shared", "10.99.0.0/27")
+        self.tenants = [self.create_tenant(name) for name in ("blue", "green")]
+
+    def upload_image(self, user: User, attributes: Json) -> str:
+        image: str = user.call("POST", IMAGES, {"disk_format": "raw", "container_format": "bare"} | attributes)["id"]
+        user.call("PUT", f"{IMAGES}/{image}/file", self.disk)
+        return image
+
+    def create_network(self, flag: str, cidr: str) -> str:
+        network: str = self.admin.call("POST", f"{NETWORK}/networks", {"network": {"name": flag, flag: True}})["id"]
+        self.admin.call(
+            "POST", f"{NETWORK}/subnets", {"subnet": {"network_id": network, "ip_version": 4, "cidr": cidr}}
+        )
+        return network
+
+    def create_tenant(self, name: str) -> User:
+        project = self.admin.call("POST", f"{IDENTITY}/projects", {"project": {"name": name}})["id"]
+        user = self.admin.call("POST", f"{IDENTITY}/users", {"user": {"name": name, "password": PASSWORD}})["id"]
+        role = self.admin.call("GET", f"{IDENTITY}/roles?name=member")["roles"][0]["id"]
+        self.admin.call("PUT", f"{IDENTITY}/projects/{project}/users/{user}/roles/{role}")
+        return User(self.cell, name, PASSWORD)
+
+    def operate(self, *words: str) -> Json:
+        """The output of an operator's command, also if it reports a problem."""
+        done = attempt(self.cell.binary, *words, "--json", "--home", self.cell.home)
+        assert done.stdout, f"a command has failed: {words}: {done.stderr}"
+        return json.loads(done.stdout)
+
+    def list_resources(self, user: User) -> list[Json]:
+        """In an order that does not depend on ids, as far as resources have names."""
+        resources = self.operate("project", "show", user.project)["resources"]
+        return sorted(resources, key=lambda it: (it["kind"], it["name"]))
+
+    def settle(self) -> None:
+        def is_idle() -> bool:
+            listed = self.console.send("GET", "/console/cell/operations").json()
+            return not any(rows for rows in listed.values() if isinstance(rows, list))
+
+        await_true("the end of all operations", is_idle)
+
+    def audit(self) -> None:
+        self.settle()
+        findings = self.console.send("POST", "/console/cell/audit", {}).json()["findings"]
+        assert not findings, f"the audit has findings: {findings}"

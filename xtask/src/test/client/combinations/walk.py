@@ -1,0 +1,104 @@
+"""Chooses and runs the steps of one walk in a new cell."""
+
+from collections import Counter
+from collections.abc import Iterator
+from random import Random
+
+import actions
+import guests
+from kinds import KINDS
+from lab import COMPUTE, Json, Lab, RefusedError, User
+from moves import MOVES, WEIGHTS
+from turn import Step, Turn
+
+SERVERS_MAX = 3
+# After these, a guest's disks or slots may rightly differ.
+REPLACING = {"rebuild, roll back", "revert a resize", "detach a volume", "detach a NIC"}
+
+
+class Coverage:
+    """Steps by a server's state and its action, or by a subject and its move. Rarely chosen pairs are preferred."""
+
+    def __init__(self) -> None:
+        self.chosen: Counter[tuple[str, str]] = Counter()
+        self.reached: Counter[tuple[str, str]] = Counter()
+
+
+def list_servers(user: User) -> list[Json]:
+    return sorted(user.call("GET", f"{COMPUTE}/servers/detail"), key=lambda server: server["name"])
+
+
+class Walk:
+    def __init__(self, lab: Lab, coverage: Coverage, has_guests: bool) -> None:
+        self.lab = lab
+        self.coverage = coverage
+        self.has_guests = has_guests
+        self.steps: list[Step] = []
+        # The last report of each guest.
+        self.devices: dict[str, dict[str, guests.Device]] = {}
+        self.kinds: list[str] = lab.operate("project", "show", "admin")["kinds"]
+        assert set(self.kinds) == set(KINDS), f"the registry has other kinds: {set(self.kinds) ^ set(KINDS)}"
+        assert set(actions.ALLOWED) == set(actions.ACTIONS), "the table has other actions"
+
+    def choose_steps(self, random: Random, count: int) -> Iterator[Step]:
+        for _ in range(count):
+            yield self.choose_step(random)
+        for move in ("purge and undo", "purge"):
+            yield from (Step(move, tenant, 0) for tenant in range(len(self.lab.tenants)))
+
+    def choose_step(self, random: Random) -> Step:
+        # One project gets most steps, so that its resources meet.
+        tenant = random.choice([0, 0, 0, 1])
+        seed = random.randrange(10**8)
+        servers = list_servers(self.lab.tenants[tenant])
+        if len(servers) < SERVERS_MAX and random.random() < 0.1:
+            return Step("create", tenant, seed, "server")
+        if servers and random.random() < 0.6:
+            server = random.choice(servers)
+            state = actions.find_state(server)
+            allowed = [action for action, states in actions.ALLOWED.items() if state in states]
+            candidates = random.choice([allowed, allowed, list(actions.ALLOWED)])
+            [action] = random.choices(candidates, [(1 + self.coverage.chosen[state, it]) ** -2 for it in candidates])
+            self.coverage.chosen[state, action] += 1
+            return Step(action, tenant, seed, server["name"])
+        [move] = random.choices(list(WEIGHTS), list(WEIGHTS.values()))
+        return Step(
+            move,
+            tenant,
+            seed,
+            random.choice([*self.kinds, "volume", "volume", "network", "subnet"]) if move == "create" else "",
+        )
+
+    def run(self, step: Step) -> str:
+        """Returns the outcome, for the log."""
+        self.steps.append(step)
+        turn = Turn(self.lab, step)
+        outcome = "done"
+        try:
+            self.perform(step, turn)
+        except RefusedError as refusal:
+            outcome = f"refused: {refusal}"
+        self.lab.audit()
+        if self.has_guests and outcome == "done":
+            self.check_guests(step, turn.user)
+        return outcome
+
+    def perform(self, step: Step, turn: Turn) -> None:
+        if step.move in MOVES:
+            MOVES[step.move](turn)
+            self.coverage.reached[step.subject, step.move] += 1
+            return
+        server = turn.choose([it for it in list_servers(turn.user) if it["name"] == step.subject])
+        state = actions.find_state(server)
+        actions.perform(turn, server, step.move)
+        self.coverage.reached[state, step.move] += 1
+        if step.move in REPLACING and state in actions.ALLOWED[step.move]:
+            self.devices.pop(server["id"], None)
+
+    def check_guests(self, step: Step, user: User) -> None:
+        for server in list_servers(user):
+            is_affected = not step.subject or server["name"] == step.subject or server["id"] not in self.devices
+            if server["status"] == "ACTIVE" and is_affected:
+                devices = guests.read_devices(user, server["id"])
+                guests.check(server["name"], self.devices.get(server["id"], {}), devices)
+                self.devices[server["id"]] = devices
