@@ -177,3 +177,63 @@ fn tenant_does_not_revert_to_a_drained_node() {
     let refusal = ann.post(&format!("/{COMPUTE}/servers/{server}/action"), &revert).is(409).body;
     assert!(refusal.to_string().contains("out of service"), "{refusal}");
 }
+
+#[test]
+fn resources_of_a_deleted_project_are_named_and_purged() {
+    let cell = Cell::start(1);
+    let admin = cell.admin();
+    let ann = member(&admin);
+    let server = boot(&ann, &ann.server("web"));
+    let project = ann.show(&server).text("/server/tenant_id");
+    let network = create(&ann, NETWORK, "network", &json!({ "name": "lan" }));
+    let subnet =
+        create(&ann, NETWORK, "subnet", &json!({ "network_id": network, "ip_version": 4, "cidr": "10.5.0.0/28" }));
+    ann.post("/load-balancer/v2/lbaas/loadbalancers", &json!({ "loadbalancer": { "vip_subnet_id": subnet } })).is(201);
+    let usage = cell.operator(&["usage", "--project", &project]);
+    assert_eq!(usage["projects"][0]["load_balancers"], 1, "{usage}");
+    until("the load balancer is active", WITHIN, || {
+        let status = ann.get("/load-balancer/v2/lbaas/loadbalancers").text("/loadbalancers/0/provisioning_status");
+        if status == "ACTIVE" { Ok(()) } else { Err(status) }
+    });
+    let list = || cell.operator(&["project", "show", &project])["resources"].take();
+    let before = list();
+
+    admin.delete(&format!("/identity/v3/projects/{project}")).is(204);
+    until("the status names its resources", WITHIN, || {
+        let status = cell.operator(&["status"]).to_string();
+        if status.contains("load balancer: 1, server: 1") { Ok(()) } else { Err(status) }
+    });
+    cell.operator(&["project", "purge", &project, "--plan"]);
+    assert!(cell.try_operator(&["project", "purge", &project]).is_err(), "it needs a confirmation");
+    assert_eq!(list(), before);
+    cell.operator(&["project", "purge", &project, "--yes"]);
+    assert_eq!(list(), json!([]));
+    cell.operator(&["undo", "--project", &project, "--since", "1h", "--yes"]);
+    assert_eq!(list(), before);
+
+    cell.operator(&["bin", "retention", "off"]);
+    assert!(cell.try_operator(&["project", "purge", &project, "--yes"]).unwrap_err().contains("final"));
+    assert_eq!(list(), before);
+}
+
+#[test]
+fn action_restore_undoes_only_the_callers_own_deletion() {
+    let cell = Cell::start(1);
+    let admin = cell.admin();
+    let ann = member(&admin);
+    let restore = |server: &str| ann.post(&format!("/{COMPUTE}/servers/{server}/action"), &json!({ "restore": null }));
+    let search =
+        |server: &str| ann.get(&format!("/{COMPUTE}/servers/detail?name={server}")).is(200).body["servers"].take();
+    let own = boot(&ann, &ann.server("web"));
+    let foreign = boot(&admin, &admin.server("other"));
+    restore(&own).is(409);
+    delete(&ann, &own);
+    delete(&admin, &foreign);
+    assert_eq!(search(&own), json!([]));
+    cell.operator(&["config", "set", "bin.find_servers_by_id", "true"]);
+    assert_eq!(search(&own)[0]["status"], "DELETED");
+    assert_eq!(search(&foreign), json!([]));
+    restore(&foreign).is(404);
+    restore(&own).is(202);
+    ann.reaches(&own, "ACTIVE");
+}
