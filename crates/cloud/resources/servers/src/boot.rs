@@ -26,36 +26,29 @@ mod security;
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
-use std::time::Duration;
 
 use async_trait::async_trait;
 use coordinator::{
     Advance, Conclusion, Effect, Outcome, STEP_OPS_MAX, Step, StepCx, StepError, StepTime, UndoableStep, Workflow,
 };
-use dispatch::{CommandOutcome, VERSION};
+use dispatch::VERSION;
 use node_spec::{Failure, FailureCode, failure};
-use placement::{Claim as CapacityClaim, ClaimError, Node};
+use placement::{Claim as CapacityClaim, Node};
 use planted::Bug;
-use proto::agent::v1::Build as BuildCommand;
 use proto::agent::v1::perform_request::Action;
 use proto::compute::state::v1::ServerOperationState;
-use proto::scheduler::v1::{SelectRequest, SelectResponse};
 use store::{Reader, Record, Txn};
-use volumes::allocation::{AllocationError, KeySource};
+use volumes::allocation::KeySource;
 
 use crate::accept::charge::{refund, refund_ports};
 use crate::backup_manifest::BackupNic;
 use crate::deleted::record_deletion;
-use crate::guest;
 use crate::operation::{BOOT, BOOT_ADDING_VOLUMES, BOOT_IN_PARTS, BOOT_WITH_HINTS, BOOT_WITH_VOLUMES};
 use crate::server::{Fault, Server, ServerId, Task, VmState};
-use crate::step::scheduling::{
-    CANDIDATES, NODES_TRIED_MAX, PlacementError, UNSUITABLE_MAX, bind, no_valid_host, select,
-};
+use crate::step::build::GuestBuild;
+use crate::step::host_search::HostSearch;
+use crate::step::scheduling::{NODES_TRIED_MAX, PlacementError, bind};
 use crate::step::{self, Context, disks};
-
-/// How long a server waits in a cell that has no host at all.
-const FIRST_HOST_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The position of [`Claim`] in the version [`BOOT_ADDING_VOLUMES`].
 const CLAIM_AFTER_VOLUMES: usize = 1;
@@ -87,10 +80,13 @@ pub(crate) fn workflows(context: &Context) -> Vec<Workflow> {
     plain.into_iter().chain([adding_volumes]).collect()
 }
 
-const GROUP_CONFLICT: &str = "another member of its server group was placed first";
 /// Why a boot that was restored from a backup fails.
-const RESTORED: &str = "the cell was restored from a backup that was taken while this server was being built: delete it, and create \
- it again";
+fn describe_restore() -> Failure {
+    failure!(
+        CloudRestoredDuringBuild,
+        "the cell was restored from a backup that was taken while this server was being built: delete it, and create it again"
+    )
+}
 
 struct Claim {
     context: Context,
@@ -108,7 +104,7 @@ impl UndoableStep<ServerOperationState> for Claim {
     async fn run(&self, cx: &StepCx, state: &mut ServerOperationState) -> Result<Advance, StepError> {
         let id = step::subject(cx)?;
         if cx.restored {
-            return Err(StepError::refused(Failure::new(FailureCode::CloudRestoredDuringBuild, RESTORED)));
+            return Err(StepError::refused(describe_restore()));
         }
         if state.excluded.len() >= NODES_TRIED_MAX {
             return Err(StepError::refused(step::last_error(state).unwrap_or_default()));
@@ -117,68 +113,19 @@ impl UndoableStep<ServerOperationState> for Claim {
         // Several batches of volumes are released only by an undo. Here, each run would allocate the last one again.
         let has_batches = self.adds_volumes && !state.node.is_empty();
         let leave_node = |reason| StepError::Failed { reason, clean: false, resume: Some(CLAIM_AFTER_VOLUMES) };
-        let mut wanted = match start {
-            ClaimStart::Unclaimed(wanted) => wanted,
-            ClaimStart::Claimed(Ok(manifest)) => return Ok(manifest.apply(cx, state)),
-            ClaimStart::Claimed(Err(PlacementError::Final(error))) => return Err(error),
-            ClaimStart::Claimed(Err(PlacementError::Capacity(error))) if has_batches => {
-                return Err(leave_node(error.into()));
+        match start {
+            ClaimStart::Unclaimed(search) => {
+                let claim = |reader: &Reader<'_>, host: &str| self.manifest(cx, reader, &server, host);
+                Ok(search.run(&self.context, cx, claim).await?.apply(cx, state))
             }
-            ClaimStart::Claimed(Err(PlacementError::Unsuitable(reason))) if has_batches => {
-                return Err(leave_node(reason));
-            }
-            ClaimStart::Claimed(Err(PlacementError::Group)) if has_batches => {
-                return Err(leave_node(GROUP_CONFLICT.into()));
-            }
+            ClaimStart::Claimed(Ok(manifest)) => Ok(manifest.apply(cx, state)),
+            ClaimStart::Claimed(Err(PlacementError::Final(error))) => Err(error),
+            ClaimStart::Claimed(Err(error)) if has_batches => Err(leave_node(error.into_failure())),
             // Release the existing claim, then schedule it like any other server.
-            ClaimStart::Claimed(Err(
-                PlacementError::Capacity(_) | PlacementError::Group | PlacementError::Unsuitable(_),
-            )) => {
+            ClaimStart::Claimed(Err(_)) => {
                 let (Advance::Done(txn) | Advance::Again(txn)) = cx.view.read(|reader| release(reader, id)).await??;
-                return Ok(Advance::Again(txn));
+                Ok(Advance::Again(txn))
             }
-        };
-        // Unsuitable hosts, which the scheduler would otherwise propose again.
-        let mut unsuitable = Vec::new();
-        loop {
-            let decision = self.select(cx, wanted, state, &unsuitable).await?;
-            let (mut short, unsuitable_before) = (None, unsuitable.len());
-            for host in &decision.hosts {
-                let plan = |reader: &Reader<'_>| self.manifest(cx, reader, &server, host);
-                // While a call to a scheduler was in progress, other boots may have taken capacity and addresses.
-                let planned = match self.context.immediate_scheduler().is_some() {
-                    true => cx.view.read_again(plan).await?,
-                    false => cx.view.read(plan).await?,
-                };
-                match planned {
-                    Ok(manifest) => return Ok(manifest.apply(cx, state)),
-                    Err(PlacementError::Capacity(error)) => short = Some(Failure::from(error)),
-                    Err(PlacementError::Group) => short = Some(GROUP_CONFLICT.into()),
-                    Err(PlacementError::Unsuitable(reason)) => {
-                        unsuitable.push(host.clone());
-                        (state.last_error, state.last_cause) = reason.into_fields();
-                    }
-                    Err(PlacementError::Final(error)) => return Err(error),
-                }
-            }
-            if let Some(reason) = short {
-                // The scheduler's view was stale: schedule again.
-                return Err(StepError::Retry { reason, unknown: false });
-            }
-            if (unsuitable_before + 1..UNSUITABLE_MAX).contains(&unsuitable.len()) {
-                wanted = cx.view.read_again(|reader| HostRequest::of(reader, &server)).await??;
-                continue;
-            }
-            let reason = no_valid_host(&decision.refusals, step::last_error(state).as_ref());
-            if decision.refusals.is_empty() && cx.time_in_step() < FIRST_HOST_TIMEOUT {
-                // The first hosts of a new cell may be about to register.
-                return Err(StepError::Retry { reason, unknown: false });
-            }
-            if decision.doubted > 0 {
-                // Their agents may be restarting, or the scheduler may be partitioned itself.
-                return Err(StepError::Retry { reason, unknown: false });
-            }
-            return Err(StepError::refused(reason));
         }
     }
 
@@ -193,24 +140,9 @@ impl UndoableStep<ServerOperationState> for Claim {
 /// The point from which a server's claim continues.
 enum ClaimStart {
     /// It has no claim yet.
-    Unclaimed(Box<HostRequest>),
+    Unclaimed(Box<HostSearch>),
     /// Its capacity was claimed on acceptance, or by an earlier part of its manifest. This is the next part.
     Claimed(Result<Manifest, PlacementError>),
-}
-
-/// A server's request to the scheduler.
-struct HostRequest {
-    request: SelectRequest,
-    /// The host of its volumes.
-    near: Option<String>,
-}
-
-impl HostRequest {
-    fn of(reader: &Reader<'_>, server: &Server) -> Result<Box<HostRequest>, StepError> {
-        let excluded = crate::host_capabilities::list_excluded_nodes(reader, &server.flavor);
-        let request = SelectRequest { excluded, ..server.request(reader) };
-        Ok(Box::new(HostRequest { request, near: disks::preferred_host(reader, server.id)? }))
-    }
 }
 
 impl Claim {
@@ -235,30 +167,15 @@ impl Claim {
                 Some(reason) => Err(PlacementError::Unsuitable(reason.into())),
                 None => self.manifest(cx, reader, &server, &node.name),
             }),
-            None => ClaimStart::Unclaimed(HostRequest::of(reader, &server)?),
+            None => {
+                let mut search = HostSearch::of(reader, &server, &state.excluded);
+                search.prefer(disks::preferred_host(reader, id)?);
+                search.last_error = step::last_error(state);
+                search.awaits_first_host = true;
+                ClaimStart::Unclaimed(Box::new(search))
+            }
         };
         Ok((server, start))
-    }
-
-    async fn select(
-        &self,
-        cx: &StepCx,
-        wanted: Box<HostRequest>,
-        state: &ServerOperationState,
-        unsuitable: &[String],
-    ) -> Result<SelectResponse, StepError> {
-        let HostRequest { request, near } = *wanted;
-        let excluded = [&state.excluded, unsuitable, &request.excluded].concat();
-        let request = SelectRequest { excluded, limit: CANDIDATES, ..request };
-        let near = near.filter(|near| request.host.is_empty() && !request.excluded.contains(near));
-        let near = near.map(|host| SelectRequest { host, ..request.clone() });
-        if let Some(near) = near {
-            let chosen = Box::pin(select(&self.context, cx, near)).await?;
-            if !chosen.hosts.is_empty() {
-                return Ok(chosen);
-            }
-        }
-        select(&self.context, cx, request).await
     }
 }
 
@@ -290,8 +207,7 @@ impl Claim {
         host: &str,
     ) -> Result<Manifest, PlacementError> {
         let fatal = |error: Failure| PlacementError::Final(StepError::refused(error));
-        let damaged = |error: store::DecodeError| fatal(error.to_string().into());
-        let found = reader.shared::<Node>(host).map_err(damaged)?;
+        let found = reader.shared::<Node>(host)?;
         let (node, _) = found.ok_or_else(|| {
             PlacementError::Final(StepError::Retry {
                 reason: format!("the node {host} no longer exists").into(),
@@ -299,12 +215,8 @@ impl Claim {
             })
         })?;
         let mut txn = Txn::new();
-        let short = |error| match error {
-            error @ (ClaimError::NoCapacity { .. } | ClaimError::NoProvider(_)) => PlacementError::Capacity(error),
-            ClaimError::Damaged(error) => damaged(error),
-        };
         let mut capacity = placement::claim::Manifest::new(reader);
-        let claimed = reader.get::<CapacityClaim>(&server.id.consumer()).map_err(damaged)?;
+        let claimed = reader.get::<CapacityClaim>(&server.id.consumer())?;
         let was_claimed = claimed.is_some();
         // A claim with request groups, without the volumes.
         let mut claim_alone = None;
@@ -316,28 +228,22 @@ impl Claim {
                 let claim = |takes| {
                     CapacityClaim::of_operation(server.id.consumer(), step::holder_id(cx), takes, project, user)
                 };
-                let groups = capacity.select(node.provider, &server.request_groups(reader)).map_err(short)?;
+                let groups = capacity.select(node.provider, &server.request_groups(reader))?;
                 if groups.is_empty() {
-                    capacity.take_under(node.provider, server.resources(), claim).map_err(short)?;
+                    capacity.take_under(node.provider, server.resources(), claim)?;
                 } else {
-                    let takes = capacity.divide(node.provider, &server.resources()).map_err(short)?;
+                    let takes = capacity.divide(node.provider, &server.resources())?;
                     let grouped = claim(takes).with_groups(groups);
-                    capacity.take(&grouped).map_err(short)?;
+                    capacity.take(&grouped)?;
                     let mut alone = placement::claim::Manifest::new(reader);
-                    alone.take(&grouped).map_err(short)?;
+                    alone.take(&grouped)?;
                     claim_alone = Some(alone.finish());
                 }
             }
         }
         let keys = KeySource { world: cx.cx.world(), vault: &self.context.vault };
         // Volumes get their own part: the ports may fill a whole transaction.
-        let placed =
-            disks::allocate((&keys, reader), server.id, &node, &mut capacity, &mut txn).map_err(
-                |error| match error {
-                    AllocationError::NoCapacity(error) => short(error),
-                    AllocationError::Unsuitable(why) => PlacementError::Unsuitable(why),
-                },
-            )?;
+        let placed = disks::allocate((&keys, reader), server.id, &node, &mut capacity, &mut txn)?;
         txn.merge(capacity.finish());
         if placed {
             if !was_claimed {
@@ -422,39 +328,10 @@ impl UndoableStep<ServerOperationState> for Build {
     const EFFECT: Effect = Effect::Call;
 
     async fn run(&self, cx: &StepCx, state: &mut ServerOperationState) -> Result<Advance, StepError> {
-        let id = step::subject(cx)?;
-        if cx.restored && !Box::pin(step::has_guest(&self.context, cx, &state.node)).await? {
-            return Err(StepError::refused(Failure::new(FailureCode::CloudRestoredDuringBuild, RESTORED)));
-        }
-        let password = step::input(cx)?.admin_password;
-        let built = cx.read_own_writes(|reader| guest::build(reader, id, &state.node, &password)).await?;
-        let mut command: BuildCommand = built.map_err(StepError::fatal)?;
-        if command.spec.as_ref().is_some_and(|spec| !spec.volumes.is_empty()) {
-            if Box::pin(disks::export_next(&self.context, cx, id, &mut state.exported)).await? {
-                return Ok(Advance::Again(Txn::new()));
-            }
-            Box::pin(disks::add_exports(&self.context, cx, (id, &state.node), &mut command)).await?;
-        }
-        let outcome = match step::send_command(&self.context, cx, &state.node, Action::Build(command)).await {
-            Err(StepError::Retry { reason, unknown: true }) if planted::is(Bug::TriesAnotherNode) => {
-                CommandOutcome::Refused(reason)
-            }
-            outcome => outcome?,
-        };
-        match outcome {
-            CommandOutcome::Done(response) => {
-                step::record_response(state, &response);
-                Ok(Advance::Done(Txn::new()))
-            }
-            CommandOutcome::Refused(reason) => {
-                Err(StepError::Failed { reason, clean: true, resume: Some(self.claim_step) })
-            }
-            CommandOutcome::Unreachable(reason) if cx.maybe_sent => Err(StepError::Retry { reason, unknown: true }),
-            CommandOutcome::Unreachable(reason) => {
-                let try_next_node = StepError::Failed { reason, clean: true, resume: Some(self.claim_step) };
-                Err(dispatch::retry_during_restart(cx, try_next_node))
-            }
-        }
+        let admin_password = &step::input(cx)?.admin_password;
+        let build =
+            GuestBuild { admin_password, claim_step: self.claim_step, restored: describe_restore, complete: &|_| () };
+        build.run(&self.context, cx, state).await
     }
 
     async fn undo(&self, cx: &StepCx, state: &mut ServerOperationState) -> Result<Advance, StepError> {

@@ -46,21 +46,11 @@ impl From<GuestError> for Failure {
 /// the guest for the guest's lifetime.
 pub fn build(reader: &Reader<'_>, id: ServerId, node: &str, admin_password: &str) -> Result<wire::Build, GuestError> {
     let (server, _) = reader.shared::<Server>(&id)?.ok_or(GuestError::Gone(id))?;
-    describe(reader, &server, node, id.consumer(), admin_password)
+    build_on(reader, &server, node, id.consumer(), admin_password)
 }
 
 /// The same on the parts that `consumer` has claimed: a migration holds the claim on its destination.
 pub fn build_on(
-    reader: &Reader<'_>,
-    server: &Server,
-    node: &str,
-    consumer: ConsumerId,
-    admin_password: &str,
-) -> Result<wire::Build, GuestError> {
-    describe(reader, server, node, consumer, admin_password)
-}
-
-fn describe(
     reader: &Reader<'_>,
     server: &Server,
     node: &str,

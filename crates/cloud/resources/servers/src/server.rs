@@ -467,6 +467,11 @@ impl Server {
         Server { flavor: flavor.clone(), content, ..self.clone() }
     }
 
+    /// The same server without its requested host and its hints, which may name servers that are deleted by now.
+    pub fn without_first_placement(&self) -> Server {
+        Server { hints: Hints::default(), requested_host: None, ..self.clone() }
+    }
+
     /// Whether it has no disk of its own.
     pub fn boots_from_volume(&self) -> bool {
         self.content.sha256 == NO_HASH

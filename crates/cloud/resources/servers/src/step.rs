@@ -1,6 +1,8 @@
 //! Helpers shared by the steps: reading their server, sending commands to a node, finishing an action.
 
+pub(crate) mod build;
 pub mod disks;
+pub mod host_search;
 pub mod scheduling;
 
 use std::collections::BTreeSet;

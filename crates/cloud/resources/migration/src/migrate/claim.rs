@@ -22,9 +22,8 @@ use servers::fence::Fence;
 use servers::fields::{bytes, uuid};
 use servers::migration::{CONSUMER, Migration, MigrationType, StaleCopy};
 use servers::server::{Content, DesiredPower, Server, VmState};
-use servers::step::scheduling::{
-    CANDIDATES, NODES_TRIED_MAX, PlacementError, UNSUITABLE_MAX, bind, bind_allowing_spare, no_valid_host, select,
-};
+use servers::step::host_search::HostSearch;
+use servers::step::scheduling::{NODES_TRIED_MAX, PlacementError, bind, bind_allowing_spare, find_node};
 use servers::step::{self, Context, disks};
 use store::{Reader, Record, Txn};
 use volumes::allocation::{self, AllocationError, KeySource};
@@ -44,24 +43,6 @@ pub(super) struct Claim(pub(super) Context);
 
 fn retry(reason: impl Into<Failure>) -> StepError {
     StepError::Retry { reason: reason.into(), unknown: false }
-}
-
-fn claim_error(error: ClaimError) -> PlacementError {
-    match error {
-        error @ (ClaimError::NoCapacity { .. } | ClaimError::NoProvider(_)) => PlacementError::Capacity(error),
-        ClaimError::Damaged(error) => PlacementError::Final(error.into()),
-    }
-}
-
-fn damaged(error: store::DecodeError) -> PlacementError {
-    PlacementError::Final(error.into())
-}
-
-fn allocation_error(error: AllocationError) -> PlacementError {
-    match error {
-        AllocationError::NoCapacity(error) => claim_error(error),
-        AllocationError::Unsuitable(why) => PlacementError::Unsuitable(why),
-    }
 }
 
 #[async_trait]
@@ -131,58 +112,30 @@ impl Claim {
         records: &MigrationRecords,
         state: &MigrateOperationState,
     ) -> Result<(Txn, MigrateOperationState), StepError> {
-        let take = async |host: &str| cx.view.read(|reader| self.for_server(cx, reader, host, state)).await;
+        let claim = |reader: &Reader<'_>, host: &str| self.for_server(cx, reader, host, state);
         if let Some(host) = records.migration.source.as_ref().filter(|_| records.is_revert()) {
-            return take(host).await?.map_err(|shortage| match shortage {
-                PlacementError::Capacity(error) => StepError::refused(error),
+            return cx.view.read(|reader| claim(reader, host)).await?.map_err(|error| match error {
                 PlacementError::Group => StepError::refused(failure!(
                     GroupForbidsRevert,
                     "its server group no longer allows its previous host"
                 )),
-                PlacementError::Unsuitable(reason) => StepError::refused(reason),
+                PlacementError::Capacity(_) | PlacementError::Unsuitable(_) => StepError::refused(error.into_failure()),
                 PlacementError::Final(error) => error,
             });
         }
-        let (preferred, elsewhere) = cx.view.read(|reader| requests(reader, records, state)).await??;
-        let mut last_error = Failure::from_optional_fields(state.last_error.clone(), state.last_cause.clone());
-        // The scheduler confirms a planned destination, since the cell may have changed after the plan.
-        let planned = super::input(cx)?.planned.map(|it| SelectRequest { host: it.destination, ..elsewhere.clone() });
-        if let Some(request) = preferred.or(planned) {
-            let host = request.host.clone();
-            // The scheduler may not have seen yet that an imported server has released its reservation there.
-            let was_reserved = records.server.is_in_handover() && state.excluded.is_empty();
-            if (was_reserved || !select(&self.0, cx, request).await?.hosts.is_empty())
-                && let Ok(taken) = take(&host).await?
-            {
-                return Ok(taken);
-            }
+        let mut search = cx.view.read(|reader| describe_search(reader, records, state)).await??;
+        if let Some(planned) = super::input(cx)?.planned.filter(|_| search.preferred.is_none()) {
+            // The scheduler confirms a planned destination, since the cell may have changed after the plan.
+            search.preferred = Some(SelectRequest { host: planned.destination, ..search.request.clone() });
         }
-        let mut request = elsewhere;
-        loop {
-            let decision = select(&self.0, cx, request.clone()).await?;
-            let (mut lost_race, excluded) = (None, request.excluded.len());
-            for host in &decision.hosts {
-                match take(host).await? {
-                    Ok(taken) => return Ok(taken),
-                    Err(PlacementError::Capacity(error)) => lost_race = Some(Failure::from(error)),
-                    Err(PlacementError::Group) => {
-                        lost_race = Some("another member of its server group was placed first".into())
-                    }
-                    Err(PlacementError::Unsuitable(reason)) => {
-                        request.excluded.push(host.clone());
-                        last_error = Some(reason);
-                    }
-                    Err(PlacementError::Final(error)) => return Err(error),
-                }
-            }
-            if let Some(reason) = lost_race {
-                return Err(retry(reason));
-            }
-            if !(excluded + 1..UNSUITABLE_MAX).contains(&request.excluded.len()) {
-                let reason = no_valid_host(&decision.refusals, last_error.as_ref());
-                return Err(if decision.doubted > 0 { retry(reason) } else { StepError::refused(reason) });
-            }
+        // The scheduler may not have seen yet that an imported server has released its reservation there.
+        let was_reserved = records.server.is_in_handover() && state.excluded.is_empty();
+        if let Some(reserved) = search.preferred.take_if(|_| was_reserved)
+            && let Ok(claimed) = cx.view.read(|reader| claim(reader, &reserved.host)).await?
+        {
+            return Ok(claimed);
         }
+        search.run(&self.0, cx, claim).await
     }
 
     /// Assigns the placement epoch on `host`, and claims capacity there for the server itself.
@@ -194,12 +147,10 @@ impl Claim {
         state: &MigrateOperationState,
     ) -> Result<(Txn, MigrateOperationState), PlacementError> {
         let mut records = MigrationRecords::of(cx, reader).map_err(PlacementError::Final)?;
-        let gone = || PlacementError::Unsuitable(format!("the node {host} no longer exists").into());
-        let (node, _) =
-            reader.get::<Node>(host).map_err(damaged)?.filter(|(it, _)| !it.is_retired()).ok_or_else(gone)?;
+        let node = find_node(reader, &records.server, host)?;
         let (from, migration_type) =
             (records.server.node.clone().unwrap_or_default(), records.migration.migration_type);
-        let volumes = volumes_of(reader, &records.server).map_err(damaged)?;
+        let volumes = volumes_of(reader, &records.server)?;
         self.check(reader, &records, &node, &volumes)?;
 
         let (excluded, last_error) = (state.excluded.clone(), state.last_error.clone());
@@ -244,20 +195,19 @@ impl Claim {
             let needed =
                 if state.from == state.to { extra_resources(&records.server, &next) } else { next.resources() };
             let mut manifest = Manifest::new(reader);
-            let takes = manifest.divide(node.provider, &needed).map_err(claim_error)?;
+            let takes = manifest.divide(node.provider, &needed)?;
             let planned = input.planned.iter().flat_map(|planned| &planned.providers);
             let planned: Vec<_> = planned.filter_map(|id| uuid(id).ok()).map(ProviderId::from_uuid).collect();
             // Also on the same node, the groups are claimed in full: the new ones may need other parts.
-            let groups =
-                manifest.select_planned(node.provider, &next.request_groups(reader), &planned).map_err(claim_error)?;
-            claim_for_migration(&mut manifest, &mut records.migration, None, (takes, groups)).map_err(claim_error)?;
+            let groups = manifest.select_planned(node.provider, &next.request_groups(reader), &planned)?;
+            claim_for_migration(&mut manifest, &mut records.migration, None, (takes, groups))?;
             txn.merge(manifest.finish());
             records.migration.destination = Some(node.name);
         }
         let migration = &mut records.migration;
         (migration.placement_epoch, migration.ended_run) = (reader.revision().as_u64(), 0);
         if migration_type == MigrationType::Evacuation {
-            if let Some((fence, revision)) = Fence::of(reader, &state.from).map_err(damaged)? {
+            if let Some((fence, revision)) = Fence::of(reader, &state.from)? {
                 txn.unchanged(fence.key(), revision);
             } else if !planted::is(Bug::EvacuatesUnfenced) {
                 return Err(PlacementError::Final(retry(format!("{} is back", state.from))));
@@ -266,7 +216,7 @@ impl Claim {
             migration.stale_copy =
                 Some(StaleCopy { node: state.from.clone(), below: migration.placement_epoch, volumes: Vec::new() });
         }
-        records.migration.write(reader, (records.revision, cx.cx.world().wall()), &mut txn).map_err(damaged)?;
+        records.migration.write(reader, (records.revision, cx.cx.world().wall()), &mut txn)?;
         Ok((txn, state))
     }
 
@@ -280,12 +230,11 @@ impl Claim {
     ) -> Result<(), PlacementError> {
         let (name, unsuitable) = (&node.name, |why: Failure| Err(PlacementError::Unsuitable(why)));
         reach::require_level(reader, name, Level::Migrations).map_err(PlacementError::Unsuitable)?;
-        volumes.iter().try_for_each(|volume| allocation::check_node(reader, node, volume)).map_err(allocation_error)?;
         let (hardware, flavor) = (&records.server.content.hardware, &records.migration.new_flavor);
         if let Some(why) = servers::cpu::obstacle(hardware, flavor, node).filter(|_| !records.is_revert()) {
             return unsuitable(why.into());
         }
-        let earlier = Migration::of(reader, records.server.id).map_err(damaged)?;
+        let earlier = Migration::of(reader, records.server.id)?;
         if earlier.iter().any(|(it, _)| it.stale_copy.as_ref().is_some_and(|stale_copy| stale_copy.node == *name)) {
             let why = format!("an earlier copy of the server is still on {name}");
             return if self.0.sessions.target(name).is_some() {
@@ -300,7 +249,7 @@ impl Claim {
         if let Some(why) = compatibility::find_export(volumes, name) {
             return unsuitable(why);
         }
-        let source = reader.get::<Node>(records.server.node.as_deref().unwrap_or_default()).map_err(damaged)?;
+        let source = reader.get::<Node>(records.server.node.as_deref().unwrap_or_default())?;
         let facts = source.map(|(source, _)| source.facts).unwrap_or_default();
         compatibility::compare_cpus(&facts, node).map_or(Ok(()), unsuitable)
     }
@@ -354,37 +303,31 @@ impl Claim {
     }
 }
 
-/// The scheduler requests for the host to try first, if there is one, and for the other hosts.
-fn requests(
+/// The search for a destination. A resize first tries the server's own node, for only the additional resources.
+fn describe_search(
     reader: &Reader<'_>,
     records: &MigrationRecords,
     state: &MigrateOperationState,
-) -> Result<(Option<SelectRequest>, SelectRequest), StepError> {
-    let (server, migration) = (&records.server, &records.migration);
+) -> Result<HostSearch, StepError> {
+    let MigrationRecords { server, migration, .. } = records;
     let next = records.next(state);
-    let mut request = SelectRequest {
-        limit: CANDIDATES,
-        excluded: state.excluded.clone(),
-        may_use_spare: records.may_use_spare(),
-        ..next.request(reader)
-    };
-    let own = server.node.clone();
-    let preferred = if migration.migration_type == MigrationType::Resize {
-        own.clone().map(|host| SelectRequest { host, resources: extra_resources(server, &next), ..request.clone() })
-    } else if migration.migration_type == MigrationType::Unshelve {
-        // Its local volumes do not migrate: on any other host it needs an export, and cannot be rebuilt.
-        let host = disks::preferred_host(reader, server.id)?.filter(|host| Some(host) != own.as_ref());
-        host.map(|host| SelectRequest { host, ..request.clone() })
-    } else {
-        None
-    };
-    let preferred = preferred.filter(|it| migration.requested_host.is_none() && !state.excluded.contains(&it.host));
-    if migration.migration_type.has_source() {
-        compatibility::add_local_volumes(&mut request, server, &volumes_of(reader, server)?);
+    let mut search = HostSearch::of(reader, &next, &state.excluded);
+    search.last_error = Failure::from_optional_fields(state.last_error.clone(), state.last_cause.clone());
+    search.request.may_use_spare = records.may_use_spare();
+    search.request.host = migration.requested_host.clone().unwrap_or_default();
+    if migration.migration_type == MigrationType::Resize {
+        search.prefer(server.node.clone());
+        search.preferred.iter_mut().for_each(|request| request.resources = extra_resources(server, &next));
     }
-    request.excluded.extend(own);
-    request.excluded.extend(servers::host_capabilities::list_excluded_nodes(reader, &next.flavor));
-    Ok((preferred, SelectRequest { host: migration.requested_host.clone().unwrap_or_default(), ..request }))
+    search.request.excluded.extend(server.node.clone());
+    if migration.migration_type == MigrationType::Unshelve {
+        // Its local volumes do not migrate: on any other host it needs an export, and cannot be rebuilt.
+        search.prefer(disks::preferred_host(reader, server.id)?);
+    }
+    if migration.migration_type.has_source() {
+        compatibility::add_local_volumes(&mut search.request, server, &volumes_of(reader, server)?);
+    }
+    Ok(search)
 }
 
 /// The resources that `next` needs in addition to those of `server`.
@@ -415,7 +358,7 @@ fn disk_at_destination(
             content.image
         )))
     };
-    match content.for_rebuild(reader).map_err(damaged)? {
+    match content.for_rebuild(reader)? {
         image if records.migration.migration_type == MigrationType::Evacuation => image.ok_or_else(gone),
         Some(image) if image.sha256 == content.sha256 => Ok(content),
         Some(_) | None if content.format == DiskFormat::Iso => Err(gone()),

@@ -3,21 +3,17 @@
 //! The claim is the server's own, so it counts for its group. The commit that begins the unshelve releases it, and names
 //! its node as the destination.
 
-use node_spec::Failure;
-use placement::claim::{INSTANCE, Manifest};
-use placement::{Claim, ClaimError, Holder, Node};
+use placement::{Claim, Holder};
 use proto::scheduler::v1::SelectRequest;
-use store::{DecodeError, Reader, Record, Revision, Txn};
+use store::{Reader, Record, Revision, Txn};
 use telemetry::Cx;
-use volumes::{VolumeRecord, allocation};
 
 use super::request::{ImportedPower, ImportedServer};
 use crate::accept::Servers;
 use crate::accept::error::AcceptError;
-use crate::host_capabilities::list_excluded_nodes;
 use crate::server::{Server, ServerId};
-use crate::step;
-use crate::step::scheduling::{CANDIDATES, PlacementError, bind, no_valid_host};
+use crate::step::host_search::HostSearch;
+use crate::step::scheduling::{PlacementError, bind, claim_capacity, find_node, no_valid_host};
 
 /// Reserves a node for the server, unless it has one or needs none.
 pub async fn reserve(servers: &Servers, cx: &Cx, imported: &ImportedServer) -> Result<(), AcceptError> {
@@ -42,7 +38,7 @@ pub async fn reserve(servers: &Servers, cx: &Cx, imported: &ImportedServer) -> R
                 match claim(reader, &server, &request, &host) {
                     // Written, so that a concurrent withdrawal sees the claim.
                     Ok(claimed) => txn.merge(claimed).replace(server.key(), revision, server.encode()),
-                    Err(reason) => return Ok(Some(reason)),
+                    Err(error) => return Ok(Some(error.into_failure())),
                 };
                 Ok(None)
             });
@@ -63,38 +59,14 @@ fn find_unplaced(reader: &Reader<'_>, id: ServerId) -> Result<Option<(Server, Re
 }
 
 fn build_request(reader: &Reader<'_>, id: ServerId) -> Result<Option<SelectRequest>, AcceptError> {
-    Ok(find_unplaced(reader, id)?.map(|(server, _)| SelectRequest {
-        limit: CANDIDATES,
-        excluded: list_excluded_nodes(reader, &server.flavor),
-        ..server.request(reader)
-    }))
+    Ok(find_unplaced(reader, id)?.map(|(server, _)| HostSearch::of(reader, &server, &[]).request))
 }
 
 /// Applies the checks of the unshelve, and claims the resources of `request` on `host`.
-fn claim(reader: &Reader<'_>, server: &Server, request: &SelectRequest, host: &str) -> Result<Txn, Failure> {
-    let damaged = |error: DecodeError| Failure::from(ClaimError::Damaged(error));
-    let (node, _) = reader.get::<Node>(host).map_err(damaged)?.ok_or_else(|| format!("{host} no longer exists"))?;
-    for (attachment, _) in step::attached(reader, server.id).map_err(damaged)? {
-        if let Some((volume, _)) = reader.get::<VolumeRecord>(&attachment.volume).map_err(damaged)? {
-            allocation::check_node(reader, &node, &volume)?;
-        }
-    }
+fn claim(reader: &Reader<'_>, server: &Server, request: &SelectRequest, host: &str) -> Result<Txn, PlacementError> {
+    let node = find_node(reader, server, host)?;
     let mut txn = Txn::new();
-    bind(reader, server, &node, &mut txn).map_err(PlacementError::into_failure)?;
-    let mut manifest = Manifest::new(reader);
-    let groups = manifest.select(node.provider, &server.request_groups(reader))?;
-    let claim = Claim {
-        consumer: server.id.consumer(),
-        holder: Holder::Consumer,
-        allocations: manifest.divide(node.provider, &request.resources)?,
-        groups: Vec::new(),
-        project: server.project.to_string(),
-        user: server.user.to_string(),
-        consumer_type: INSTANCE.to_owned(),
-        changes: 0,
-        client_updated: None,
-    };
-    manifest.take(&claim.with_groups(groups))?;
-    txn.merge(manifest.finish());
+    bind(reader, server, &node, &mut txn)?;
+    txn.merge(claim_capacity(reader, server, &node, &request.resources, Holder::Consumer)?);
     Ok(txn)
 }

@@ -6,7 +6,7 @@ use dispatch::OperationRequest;
 use networks::{Port, PortId};
 use node_spec::FailureCode;
 use placement::provider::used_key;
-use placement::{Claim, HolderId, Node, Provider, quota};
+use placement::{Claim, Holder, Node, Provider, quota};
 use proto::compute::state::v1::UndeleteOperation;
 use recycle_bin::{BinEntry, EntryId, EntryKind, EntryState, StateError};
 use store::{Key, Reader, Record, Txn};
@@ -15,7 +15,6 @@ use volumes::VolumeRecord;
 use world::Wall;
 
 use super::reattach::{add_attachment, add_nic, check_port, check_volume, note_action};
-use super::undelete::claim_capacity;
 use crate::accept::Servers;
 use crate::accept::access::require_attachments_idle;
 use crate::accept::charge::charge;
@@ -28,6 +27,7 @@ use crate::recycle::replaced::is_unconfirmed;
 use crate::recycle::retention::find_restoring;
 use crate::recycle::saved::{SavedServer, find_data_node};
 use crate::server::{OutageStage, Server, Task, VmState};
+use crate::step::scheduling::claim_capacity;
 use crate::user_data::UserData;
 
 /// Nova's name of the action.
@@ -133,7 +133,7 @@ impl ServerRestore {
                 "the policy of its server group excludes {named}. Delete or migrate the newer members"
             ));
         }
-        match claim_capacity(reader, server, &node, HolderId::from_uuid(*server.id.as_uuid())) {
+        match claim_capacity(reader, server, &node, &server.resources(), Holder::Consumer) {
             Ok(_) => Ok(()),
             Err(error) if is_admin => {
                 refuse(&format!("{named} lacks capacity: {error}. Migrate other servers from it"))

@@ -8,28 +8,28 @@ use async_trait::async_trait;
 use coordinator::{
     Advance, Conclusion, Effect, Outcome, STEP_OPS_MAX, Step, StepCx, StepError, StepTime, UndoableStep, Workflow,
 };
-use dispatch::{CommandOutcome, OperationRequest, VERSION};
+use dispatch::{OperationRequest, VERSION};
 use node_spec::{Failure, failure};
 use placement::claim::Manifest;
-use placement::{Claim as CapacityClaim, ClaimError, HolderId, Node};
+use placement::{Holder, Node};
 use prost::Message;
 use proto::agent::v1::perform_request::Action;
 use proto::agent::v1::{self as wire, DestroyMode};
 use proto::compute::state::v1::{self as stored, ServerOperation, ServerOperationState, UndeleteOperation};
-use proto::scheduler::v1::SelectRequest;
-use store::{DecodeError, Reader, Record, Txn};
-use volumes::allocation::{self, KeySource};
-use volumes::{Attachment, VolumeRecord};
+use store::{Reader, Record, Txn};
+use volumes::Attachment;
+use volumes::allocation::KeySource;
 
 use crate::fields::bytes;
-use crate::host_capabilities::list_excluded_nodes;
 use crate::migration::Migration;
 use crate::operation::{DELETE, UNDELETE};
+use crate::outage;
 use crate::recycle::retention::find_restoring;
-use crate::server::{Fault, Hints, Server, Task, VmState};
-use crate::step::scheduling::{self, CANDIDATES, NODES_TRIED_MAX, PlacementError, UNSUITABLE_MAX};
+use crate::server::{Fault, Server, Task, VmState};
+use crate::step::build::GuestBuild;
+use crate::step::host_search::HostSearch;
+use crate::step::scheduling::{self, NODES_TRIED_MAX, PlacementError};
 use crate::step::{self, Context, disks};
-use crate::{guest, outage};
 
 pub(crate) fn workflow(context: &Context) -> Workflow {
     Workflow::builder(UNDELETE, VERSION)
@@ -45,43 +45,26 @@ fn input(cx: &StepCx) -> Result<UndeleteOperation, StepError> {
     UndeleteOperation::decode(cx.input.clone()).map_err(StepError::fatal)
 }
 
-fn try_next_node(reason: Failure, clean: bool) -> StepError {
-    StepError::Failed { reason, clean, resume: Some(0) }
+fn describe_restore() -> Failure {
+    failure!(CloudRestored, "the cell was restored from a backup meanwhile")
 }
 
-/// The transaction that claims the capacity of `server` on `node`.
-pub(super) fn claim_capacity(
-    reader: &Reader<'_>,
-    server: &Server,
-    node: &Node,
-    holder: HolderId,
-) -> Result<Txn, ClaimError> {
-    let mut manifest = Manifest::new(reader);
-    let groups = manifest.select(node.provider, &server.request_groups(reader))?;
-    let takes = manifest.divide(node.provider, &server.resources())?;
-    let project = server.project.to_string();
-    let claim = CapacityClaim::of_operation(server.id.consumer(), holder, takes, project, server.user.to_string());
-    manifest.take(&claim.with_groups(groups))?;
-    Ok(manifest.finish())
+fn try_next_node(reason: Failure) -> StepError {
+    StepError::Failed { reason, clean: false, resume: Some(0) }
 }
 
-/// The same, if `host` meets all of the server's constraints.
-fn claim_host(cx: &StepCx, reader: &Reader<'_>, server: &Server, host: &str) -> Result<Txn, Failure> {
-    let damaged = |error: DecodeError| Failure::from(ClaimError::Damaged(error));
-    let found = reader.get::<Node>(host).map_err(damaged)?.filter(|(node, _)| !node.is_retired());
-    let (node, _) = found.ok_or_else(|| failure!(NoValidHost, "the node {host} was removed"))?;
-    let earlier = Migration::of(reader, server.id).map_err(damaged)?;
+/// The transaction that claims the capacity of `server` on `host`, if that meets all of its constraints.
+fn claim_host(cx: &StepCx, reader: &Reader<'_>, server: &Server, host: &str) -> Result<Txn, PlacementError> {
+    let node = scheduling::find_node(reader, server, host)?;
+    let earlier = Migration::of(reader, server.id)?;
     if earlier.iter().filter_map(|(it, _)| it.stale_copy.as_ref()).any(|copy| copy.node == host) {
-        return Err(failure!(NoValidHost, "an earlier copy of the server is still on {host}"));
+        let reason = failure!(NoValidHost, "an earlier copy of the server is still on {host}");
+        return Err(PlacementError::Unsuitable(reason));
     }
-    for (attachment, _) in step::attached(reader, server.id).map_err(damaged)? {
-        if let Some((volume, _)) = reader.get::<VolumeRecord>(&attachment.volume).map_err(damaged)? {
-            allocation::check_node(reader, &node, &volume)?;
-        }
-    }
-    let mut txn = claim_capacity(reader, server, &node, step::holder_id(cx))?;
+    let holder = Holder::Operation(step::holder_id(cx));
+    let mut txn = scheduling::claim_capacity(reader, server, &node, &server.resources(), holder)?;
     // Only local data leads to a spare, since the scheduler proposes none.
-    scheduling::bind_allowing_spare(reader, server, &node, &mut txn).map_err(PlacementError::into_failure)?;
+    scheduling::bind_allowing_spare(reader, server, &node, &mut txn)?;
     Ok(txn)
 }
 
@@ -91,63 +74,35 @@ impl Claim {
     /// Chooses the node, and returns the claim on it.
     async fn choose(&self, cx: &StepCx, server: &Server, state: &mut ServerOperationState) -> Result<Txn, StepError> {
         let input = input(cx)?;
-        let mut last_error = step::last_error(state);
+        let last_error = step::last_error(state);
         if state.excluded.len() >= if input.has_local_data { 1 } else { NODES_TRIED_MAX } {
             return Err(StepError::refused(last_error.unwrap_or_default()));
         }
-        // They were meant for the first placement, and may name servers that are still deleted.
-        let server = &Server { hints: Hints::default(), requested_host: None, ..server.clone() };
+        let server = &server.without_first_placement();
         if input.has_local_data {
             let claimed = cx.view.read(|reader| claim_host(cx, reader, server, &input.node)).await?;
             state.node = input.node;
-            return claimed.map_err(StepError::refused);
+            return claimed.map_err(|error| StepError::refused(error.into_failure()));
         }
-        let described = cx.view.read(|reader| SelectRequest {
-            limit: CANDIDATES,
-            excluded: [list_excluded_nodes(reader, &server.flavor), state.excluded.clone()].concat(),
-            ..server.request(reader)
-        });
-        let mut request = described.await?;
-        if !request.excluded.contains(&input.node) {
-            request.host = input.node;
-        }
-        for _ in 0..UNSUITABLE_MAX {
-            let decision = scheduling::select(&self.0, cx, request.clone()).await?;
-            let was_preference = !std::mem::take(&mut request.host).is_empty();
-            if decision.hosts.is_empty() && !was_preference {
-                let reason = scheduling::no_valid_host(&decision.refusals, last_error.as_ref());
-                // A scheduler that suspects hosts may be partitioned itself.
-                let may_wait = decision.doubted > 0;
-                return Err(if may_wait {
-                    StepError::Retry { reason, unknown: false }
-                } else {
-                    StepError::refused(reason)
-                });
-            }
-            for host in decision.hosts {
-                match cx.view.read(|reader| claim_host(cx, reader, server, &host)).await? {
-                    Ok(txn) => {
-                        state.node = host;
-                        return Ok(txn);
-                    }
-                    Err(reason) => last_error = Some(reason),
-                }
-                request.excluded.push(host);
-            }
-        }
-        Err(StepError::refused(last_error.unwrap_or_default()))
+        let mut search = cx.view.read(|reader| HostSearch::of(reader, server, &state.excluded)).await?;
+        search.prefer(Some(input.node));
+        search.last_error = last_error;
+        let claim = |reader: &Reader<'_>, host: &str| Ok((claim_host(cx, reader, server, host)?, host.to_owned()));
+        let (txn, host) = search.run(&self.0, cx, claim).await?;
+        state.node = host;
+        Ok(txn)
     }
 
     /// Assigns the next batch of volumes, or the ports, to the chosen node.
     fn bind_devices(&self, cx: &StepCx, reader: &Reader<'_>, host: &str) -> Result<Advance, StepError> {
         let id = step::subject(cx)?;
-        let gone = || try_next_node(failure!(NoValidHost, "the node {host} was removed"), false);
+        let gone = || try_next_node(failure!(NoValidHost, "the node {host} was removed"));
         let (node, _) = reader.get::<Node>(host)?.ok_or_else(gone)?;
         let keys = KeySource { world: cx.cx.world(), vault: &self.0.vault };
         let mut manifest = Manifest::new(reader);
         let mut txn = Txn::new();
         let allocated = disks::allocate((&keys, reader), id, &node, &mut manifest, &mut txn);
-        if allocated.map_err(|error| try_next_node(error.into(), false))? {
+        if allocated.map_err(|error| try_next_node(error.into()))? {
             txn.merge(manifest.finish());
             return Ok(Advance::Again(txn));
         }
@@ -170,7 +125,7 @@ impl UndoableStep<ServerOperationState> for Claim {
     async fn run(&self, cx: &StepCx, state: &mut ServerOperationState) -> Result<Advance, StepError> {
         // After the backup, the guest may have started on any node.
         if cx.restored {
-            return Err(StepError::refused(failure!(CloudRestored, "the cell was restored from a backup meanwhile")));
+            return Err(StepError::refused(describe_restore()));
         }
         if !state.node.is_empty() {
             return cx.view.read(|reader| self.bind_devices(cx, reader, &state.node)).await?;
@@ -211,33 +166,17 @@ impl UndoableStep<ServerOperationState> for Build {
     const EFFECT: Effect = Effect::Call;
 
     async fn run(&self, cx: &StepCx, state: &mut ServerOperationState) -> Result<Advance, StepError> {
-        let id = step::subject(cx)?;
-        if cx.restored && !Box::pin(step::has_guest(&self.0, cx, &state.node)).await? {
-            return Err(StepError::refused(failure!(CloudRestored, "the cell was restored from a backup meanwhile")));
-        }
-        if Box::pin(disks::export_next(&self.0, cx, id, &mut state.exported)).await? {
-            return Ok(Advance::Again(Txn::new()));
-        }
-        let described = cx.view.read(|reader| guest::build(reader, id, &state.node, "")).await?;
-        let mut command = described.map_err(StepError::fatal)?;
-        Box::pin(disks::add_exports(&self.0, cx, (id, &state.node), &mut command)).await?;
         let input = input(cx)?;
-        command.reuse_disks = input.has_local_data;
-        command.stay_stopped = input.desired() == stored::VmState::Stopped;
-        if let Some(spec) = &mut command.spec {
-            // It exceeds the epochs of earlier migrations, so their late commands do not match this guest.
-            spec.placement_epoch = cx.created.as_u64();
-        }
-        let outcome = step::send_command(&self.0, cx, &state.node, Action::Build(command)).await?;
-        match outcome {
-            CommandOutcome::Done(response) => {
-                step::record_response(state, &response);
-                Ok(Advance::nothing())
+        let complete = |command: &mut wire::Build| {
+            command.reuse_disks = input.has_local_data;
+            command.stay_stopped = input.desired() == stored::VmState::Stopped;
+            if let Some(spec) = &mut command.spec {
+                // It exceeds the epochs of earlier migrations, so their late commands do not match this guest.
+                spec.placement_epoch = cx.created.as_u64();
             }
-            CommandOutcome::Unreachable(reason) if cx.maybe_sent => Err(StepError::Retry { reason, unknown: true }),
-            CommandOutcome::Unreachable(reason) => Err(dispatch::retry_during_restart(cx, try_next_node(reason, true))),
-            CommandOutcome::Refused(reason) => Err(try_next_node(reason, true)),
-        }
+        };
+        let build = GuestBuild { admin_password: "", claim_step: 0, restored: describe_restore, complete: &complete };
+        build.run(&self.0, cx, state).await
     }
 
     async fn undo(&self, cx: &StepCx, state: &mut ServerOperationState) -> Result<Advance, StepError> {

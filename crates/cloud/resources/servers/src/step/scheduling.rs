@@ -1,27 +1,27 @@
 //! Placing a server: asks the scheduler for nodes, and rechecks the server's constraints in the commit that claims one. The
 //! scheduler decided on an earlier state, and other servers may have been placed since.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use coordinator::{StepCx, StepError};
 use node_spec::{Failure, failure};
-use placement::{ClaimError, Node, Provider};
+use placement::claim::Manifest;
+use placement::{Claim, ClaimError, Node, Provider};
 use proto::scheduler::v1::scheduler_service_client::SchedulerServiceClient;
 use proto::scheduler::v1::{SelectRequest, SelectResponse};
 use store::{DecodeError, Reader, Record, Txn};
 use telemetry::Cx;
 pub use user_error::no_valid_host;
+use volumes::VolumeRecord;
+use volumes::allocation::{self, AllocationError};
 
 use super::Context;
 use crate::group::ServerGroup;
 use crate::location::GroupPlacement;
 use crate::server::Server;
 
-/// Candidates per scheduler call, so that a lost race needs no second call.
-pub const CANDIDATES: u32 = 4;
-/// Maximum number of proposed but unsuitable nodes before a boot fails. They occur when a scheduler filter is disabled.
-pub const UNSUITABLE_MAX: usize = 64;
 /// Maximum number of nodes tried before a boot fails.
 pub const NODES_TRIED_MAX: usize = 3;
 /// Maximum number of child providers from the Placement API whose traits are preconditions of a claim.
@@ -54,11 +54,36 @@ pub enum PlacementError {
     Final(StepError),
 }
 
+impl From<DecodeError> for PlacementError {
+    fn from(error: DecodeError) -> PlacementError {
+        PlacementError::Final(error.into())
+    }
+}
+
+impl From<ClaimError> for PlacementError {
+    fn from(error: ClaimError) -> PlacementError {
+        match error {
+            ClaimError::NoCapacity { .. } | ClaimError::NoProvider(_) => PlacementError::Capacity(error),
+            ClaimError::Damaged(error) => error.into(),
+        }
+    }
+}
+
+impl From<AllocationError> for PlacementError {
+    fn from(error: AllocationError) -> PlacementError {
+        match error {
+            AllocationError::NoCapacity(error) => error.into(),
+            AllocationError::Unsuitable(reason) => PlacementError::Unsuitable(reason),
+        }
+    }
+}
+
 impl PlacementError {
-    pub(crate) fn into_failure(self) -> Failure {
+    /// Its cause, for an operation that tries no other node.
+    pub fn into_failure(self) -> Failure {
         match self {
             PlacementError::Capacity(error) => Failure::from(error),
-            PlacementError::Group => Failure::from("the policy of its server group excludes it"),
+            PlacementError::Group => Failure::from("another member of its server group was placed first"),
             PlacementError::Unsuitable(reason) => reason,
             PlacementError::Final(error) => error.failure(),
         }
@@ -66,7 +91,11 @@ impl PlacementError {
 }
 
 /// Calls a scheduler.
-pub async fn select(context: &Context, cx: &StepCx, request: SelectRequest) -> Result<SelectResponse, StepError> {
+pub(super) async fn select(
+    context: &Context,
+    cx: &StepCx,
+    request: SelectRequest,
+) -> Result<SelectResponse, StepError> {
     let send = |request: SelectRequest| async move {
         if let Some(scheduler) = context.immediate_scheduler() {
             return Ok(scheduler.select(&cx.cx, request).await);
@@ -84,6 +113,44 @@ pub async fn select(context: &Context, cx: &StepCx, request: SelectRequest) -> R
         return Err(retry(no_valid_host(&response.refusals, None)));
     }
     Ok(response)
+}
+
+/// The node `host`, if it is a member of the cell and can use all volumes of `server`.
+pub fn find_node(reader: &Reader<'_>, server: &Server, host: &str) -> Result<Node, PlacementError> {
+    let found = reader.get::<Node>(host)?.filter(|(node, _)| !node.is_retired());
+    let (node, _) =
+        found.ok_or_else(|| PlacementError::Unsuitable(failure!(NoValidHost, "the node {host} was removed")))?;
+    for (attachment, _) in super::attached(reader, server.id)? {
+        if let Some((volume, _)) = reader.get::<VolumeRecord>(&attachment.volume)? {
+            allocation::check_node(reader, &node, &volume)?;
+        }
+    }
+    Ok(node)
+}
+
+/// The transaction that claims `resources` and the request groups of `server` on `node`, for `holder`.
+pub(crate) fn claim_capacity(
+    reader: &Reader<'_>,
+    server: &Server,
+    node: &Node,
+    resources: &BTreeMap<String, u64>,
+    holder: placement::Holder,
+) -> Result<Txn, ClaimError> {
+    let mut manifest = Manifest::new(reader);
+    let groups = manifest.select(node.provider, &server.request_groups(reader))?;
+    let claim = Claim {
+        consumer: server.id.consumer(),
+        holder,
+        allocations: manifest.divide(node.provider, resources)?,
+        groups: Vec::new(),
+        project: server.project.to_string(),
+        user: server.user.to_string(),
+        consumer_type: placement::claim::INSTANCE.to_owned(),
+        changes: 0,
+        client_updated: None,
+    };
+    manifest.take(&claim.with_groups(groups))?;
+    Ok(manifest.finish())
 }
 
 /// Rejects `node` if it violates a constraint of `server`, and adds the constraints to `txn` as preconditions.
@@ -111,22 +178,18 @@ pub fn bind_allowing_spare(
     if let Some(reason) = crate::trunks::obstacle(reader, server, node) {
         return Err(PlacementError::Unsuitable(reason.into()));
     }
-    let uplinks = crate::uplinks::of_server(reader, server).map_err(damaged)?;
+    let uplinks = crate::uplinks::of_server(reader, server)?;
     if let Some(reason) = crate::uplinks::find_obstacle(reader, &uplinks, node) {
         return Err(PlacementError::Unsuitable(reason));
     }
     check_traits(reader, server, node, txn)
 }
 
-fn damaged(error: DecodeError) -> PlacementError {
-    PlacementError::Final(StepError::refused(error.to_string()))
-}
-
 /// Enforces a hard group policy. Members that boot concurrently are also scheduled concurrently; rewriting the group's
 /// record with each manifest serializes them.
 fn check_group(reader: &Reader<'_>, server: &Server, host: &str, txn: &mut Txn) -> Result<(), PlacementError> {
     let Some(group) = &server.group else { return Ok(()) };
-    let Some((group, revision)) = reader.get_by_text::<ServerGroup>(group).map_err(damaged)? else { return Ok(()) };
+    let Some((group, revision)) = reader.get_by_text::<ServerGroup>(group)? else { return Ok(()) };
     // A soft policy is a preference.
     if group.policy.starts_with("soft-") {
         return Ok(());
@@ -141,7 +204,7 @@ fn check_group(reader: &Reader<'_>, server: &Server, host: &str, txn: &mut Txn) 
 
 /// Enforces the server's hints. The commit needs no precondition: the named servers may migrate afterwards anyway.
 fn check_hints(reader: &Reader<'_>, server: &Server, node: &Node) -> Result<(), PlacementError> {
-    let bounds = server.hints.bounds(reader).map_err(damaged)?;
+    let bounds = server.hints.bounds(reader)?;
     bounds.violation(node).map_or(Ok(()), |reason| Err(PlacementError::Unsuitable(reason.into())))
 }
 
@@ -151,8 +214,8 @@ fn check_traits(reader: &Reader<'_>, server: &Server, node: &Node, txn: &mut Txn
         return Ok(());
     }
     let needs = server.needs();
-    let own = reader.shared::<Provider>(&node.provider).map_err(damaged)?;
-    let parts = placement::tree::descendants(reader, node.provider).map_err(damaged)?;
+    let own = reader.shared::<Provider>(&node.provider)?;
+    let parts = placement::tree::descendants(reader, node.provider)?;
     if let Some((_, revision)) = &own {
         txn.unchanged(Provider::key_of(&node.provider), *revision);
     }

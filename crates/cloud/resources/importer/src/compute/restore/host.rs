@@ -1,20 +1,13 @@
 //! Applies the scheduler's filters to the host that has retained a server's disks.
 
 use servers::restore::ServerRestore;
-use servers::server::Hints;
 use servers::{AcceptError, Server};
 use store::Reader;
 
 /// The scheduler's reasons against the host, in one phrase.
 pub(super) fn find_mismatch(reader: &Reader<'_>, restore: &ServerRestore) -> Result<Option<String>, AcceptError> {
     let Some(host) = restore.find_host() else { return Ok(None) };
-    // The hints and the host were meant for its first placement.
-    let server = Server {
-        zone: restore.choose_zone(reader)?,
-        hints: Hints::default(),
-        requested_host: None,
-        ..restore.saved.server.clone()
-    };
+    let server = Server { zone: restore.choose_zone(reader)?, ..restore.saved.server.without_first_placement() };
     let reasons = scheduler::list_mismatches(reader, &server, host)?;
     Ok((!reasons.is_empty()).then(|| reasons.join("; ")))
 }
