@@ -9,6 +9,7 @@ mod audit_log;
 mod backup;
 mod bundle;
 mod capacity;
+mod cell_config;
 mod client;
 mod clock;
 mod colours;

@@ -14,20 +14,23 @@ use std::time::Duration;
 use anyhow::bail;
 use proto::operator::v1 as wire;
 use proto::operator::v1::operator_service_client::OperatorServiceClient;
+use rpc::Channel;
 use serde_json::{Value, json};
+use tonic::{Response, Status};
 
 use super::args::{Audit, ClientArgs, Output};
-use super::client::{Cell, Connection};
+use super::client::{Cell, Connection, Process};
 use super::colours::Colours;
 use super::request::{MembersRequest, Request};
 use super::stdout;
 use super::{host_only, table};
-use crate::home::Home;
 
 /// Timeout for a response.
 const ANSWER_WAIT_MAX: Duration = Duration::from_secs(10);
 /// Timeout for an audit, in which every control process reads the whole store.
 const AUDIT_WAIT_MAX: Duration = Duration::from_secs(600);
+/// The status and the lists of a large cell exceed the default limit.
+const RESPONSE_BYTES_MAX: usize = 64 << 20;
 
 /// Sends the request and prints the response.
 pub fn run(ask: &ClientArgs, request: Request) -> anyhow::Result<()> {
@@ -46,7 +49,9 @@ pub fn audit(args: &Audit) -> anyhow::Result<bool> {
     let output = args.ask.output;
     let cell = Cell::select(&args.ask)?;
     let verified = args.verify_data.then(|| verify::run(&cell, args.rate, output)).transpose()?;
-    let (text, mut value) = exchange(&cell, Request::Audit)?;
+    let found = cell.run(fetch_audit)?;
+    let text = table::audit(&found);
+    let mut value = audit_json(&found);
     let is_intact = verified.as_ref().is_none_or(verify::VerifyReport::is_intact);
     if let Some(verified) = verified {
         value["verified"] = verified.to_json();
@@ -56,40 +61,47 @@ pub fn audit(args: &Audit) -> anyhow::Result<bool> {
         Output::Table => text.replace(table::NO_PROBLEMS, ""),
         Output::Json => serde_json::to_string_pretty(&value)? + "\n",
     })?;
-    let empty = |field: &str| value[field].as_array().is_some_and(Vec::is_empty);
-    Ok(is_intact && empty("findings") && empty("silent"))
+    Ok(is_intact && found.findings.is_empty() && found.silent.is_empty())
 }
 
-/// Sends the request to this home's cell and returns the response as JSON, without printing.
-pub fn value(home: &Home, request: Request) -> anyhow::Result<Value> {
-    exchange(&home.into(), request).map(|(_, value)| value)
+pub(super) async fn fetch_audit(connection: &Connection) -> anyhow::Result<wire::AuditResponse> {
+    let coordinator = connection.coordinator().await?;
+    coordinator.reply(connect(&coordinator, AUDIT_WAIT_MAX).audit(wire::AuditRequest {}).await)
+}
+
+pub(super) async fn fetch_nodes(connection: &Connection) -> anyhow::Result<wire::ListNodesResponse> {
+    let coordinator = connection.coordinator().await?;
+    coordinator.reply(connect(&coordinator, ANSWER_WAIT_MAX).list_nodes(wire::ListNodesRequest {}).await)
+}
+
+/// Makes one call to the operator service of any coordinator.
+pub(super) fn call<T>(
+    cell: &Cell,
+    send: impl AsyncFnOnce(OperatorServiceClient<Channel>) -> Result<Response<T>, Status>,
+) -> anyhow::Result<T> {
+    cell.run(async |connection| {
+        let coordinator = connection.coordinator().await?;
+        coordinator.reply(send(connect(&coordinator, ANSWER_WAIT_MAX)).await)
+    })
+}
+
+fn connect(coordinator: &Process, wait_max: Duration) -> OperatorServiceClient<Channel> {
+    OperatorServiceClient::new(coordinator.channel(wait_max)).max_decoding_message_size(RESPONSE_BYTES_MAX)
 }
 
 pub(super) fn send_and_print(cell: &Cell, output: Output, request: Request) -> anyhow::Result<()> {
-    let (text, value) = exchange(cell, request)?;
+    let (text, value) = cell.run(async |connection| Box::pin(render_answer(connection, request)).await)?;
     stdout::print(output, &text, &value)
 }
 
-/// Sends the request and returns the response as text and as JSON.
-pub(super) fn exchange(cell: &Cell, request: Request) -> anyhow::Result<(String, Value)> {
-    cell.run(async |connection| Box::pin(answer(connection, request, Colours::of_stdout())).await)
-}
-
-pub(super) async fn answer(
-    connection: &Connection,
-    request: Request,
-    colours: Colours,
-) -> anyhow::Result<(String, Value)> {
+/// Sends the request, and renders the response as text and as JSON. A command that decides anything makes a typed call.
+async fn render_answer(connection: &Connection, request: Request) -> anyhow::Result<(String, Value)> {
     let world = connection.world();
+    let colours = Colours::of_stdout();
     let coordinator = connection.coordinator().await?;
-    let wait_max = if matches!(request, Request::Audit) { AUDIT_WAIT_MAX } else { ANSWER_WAIT_MAX };
-    let mut client = OperatorServiceClient::new(coordinator.channel(wait_max)).max_decoding_message_size(64 << 20);
-    let failed = |status: tonic::Status| coordinator.error(status);
+    let mut client = connect(&coordinator, ANSWER_WAIT_MAX);
+    let failed = |status: Status| coordinator.error(status);
     Ok(match request {
-        Request::Status => {
-            let status = Box::pin(status::fetch(connection, &coordinator)).await?;
-            (status::to_text(&status, world.wall(), colours), status::to_json(&status))
-        }
         Request::Operations => {
             let wire::ListWorkResponse { works: operations, as_of_us } =
                 client.list_work(wire::ListWorkRequest::default()).await.map_err(failed)?.into_inner();
@@ -123,10 +135,6 @@ pub(super) async fn answer(
                 bail!("there is no node {name:?}: `mainstay node list` names them");
             };
             (table::as_of(list.as_of_us, world.wall()) + &table::describe_node(node, world.wall()), node_json(node))
-        }
-        Request::Audit => {
-            let found = client.audit(wire::AuditRequest {}).await.map_err(failed)?.into_inner();
-            (table::audit(&found), audit_json(&found))
         }
         Request::RotateKeys { revoke_tokens } => {
             let request = wire::RotateTokenKeysRequest { void_tokens: revoke_tokens };

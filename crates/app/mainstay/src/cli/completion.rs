@@ -12,10 +12,8 @@ use proto::join::v1::host_service_client::HostServiceClient;
 use super::args::{Args, ClientArgs, RemoteArgs};
 use super::client::choice::Choice;
 use super::client::{Cell, Connection};
-use super::colours::Colours;
 use super::image::catalog::{RELEASES, Release};
 use super::remote::Account;
-use super::request::Request;
 use super::{ask, command_line, stdout};
 
 /// A cell that hangs must not block the shell.
@@ -171,8 +169,7 @@ fn fetch_names(
 
 fn list_nodes(words: &[&str]) -> Option<Vec<String>> {
     fetch_names(words, async |connection| {
-        let (_, nodes) = Box::pin(ask::answer(connection, Request::Nodes, Colours::Off)).await?;
-        Ok(nodes.as_array().into_iter().flatten().filter_map(|node| node["name"].as_str()).map(str::to_owned).collect())
+        Ok(ask::fetch_nodes(connection).await?.nodes.into_iter().map(|node| node.name).collect())
     })
 }
 

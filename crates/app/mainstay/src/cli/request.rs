@@ -7,7 +7,6 @@ use proto::reservation::v1 as reservation;
 /// An operator request.
 #[derive(Debug)]
 pub enum Request {
-    Status,
     Operations,
     Operation(String),
     Retry(String),
@@ -15,7 +14,6 @@ pub enum Request {
     Node(String),
     RotateKeys { revoke_tokens: bool },
     Trace(String),
-    Audit,
     Config(ConfigRequest),
     Members(MembersRequest),
     Reservations(ReservationsRequest),

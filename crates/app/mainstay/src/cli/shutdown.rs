@@ -127,7 +127,7 @@ impl Shutdown {
         processes.retain(|process| !process.status.is_final());
         if !processes.iter().all(Listing::takes_calls) {
             // A dead host stays listed as unreachable after its removal. The status omits it.
-            let status = Box::pin(ask::status::fetch(&self.connection, &self.coordinator)).await?;
+            let status = Box::pin(ask::status::fetch_from(&self.connection, &self.coordinator)).await?;
             let members: BTreeSet<String> = status.processes.into_iter().map(|process| process.identity).collect();
             processes.retain(|process| process.takes_calls() || members.contains(&process.identity.to_string()));
         }

@@ -6,12 +6,14 @@ mod wait;
 use std::fmt;
 
 use anyhow::Context;
+use proto::operator::v1::GetStatusResponse;
 use telemetry::problems::Severity;
+use world::Wall;
 use world::os::OsHost;
 
 use super::args::StatusArgs;
-use super::client::Cell;
-use super::request::Request;
+use super::client::{Cell, Connection};
+use super::colours::Colours;
 use super::{ask, stdout};
 use crate::home::StoredAt;
 use crate::process::{clock_comparison, etcd_store, missing_quorum};
@@ -36,12 +38,28 @@ pub fn run(args: &StatusArgs) -> anyhow::Result<bool> {
     if let Some(timeout) = args.wait {
         return wait::run(args, timeout);
     }
-    let answer = Cell::select(&args.ask)
-        .and_then(|cell| ask::exchange(&cell, Request::Status).map_err(|error| add_diagnosis(&cell, error)));
-    let (text, value) = if args.check { answer.context(NoAnswer)? } else { answer? };
-    stdout::print(args.ask.output, &text, &value)?;
-    let mut problems = value["problems"].as_array().into_iter().flatten();
-    Ok(!args.check || problems.all(|problem| problem["severity"] == Severity::Notice.name()))
+    let answer =
+        Cell::select(&args.ask).and_then(|cell| cell.run(Snapshot::fetch).map_err(|error| add_diagnosis(&cell, error)));
+    let snapshot = if args.check { answer.context(NoAnswer)? } else { answer? };
+    stdout::print(args.ask.output, &snapshot.to_text(), &ask::status::to_json(&snapshot.status))?;
+    Ok(!args.check || snapshot.status.problems.iter().all(|problem| problem.severity == Severity::Notice.name()))
+}
+
+/// A status, with the time of its arrival.
+struct Snapshot {
+    status: GetStatusResponse,
+    received: Wall,
+}
+
+impl Snapshot {
+    async fn fetch(connection: &Connection) -> anyhow::Result<Snapshot> {
+        let status = Box::pin(ask::status::fetch(connection)).await?;
+        Ok(Snapshot { status, received: connection.world().wall() })
+    }
+
+    fn to_text(&self) -> String {
+        ask::status::to_text(&self.status, self.received, Colours::of_stdout())
+    }
 }
 
 /// Control processes do not start without a quorum, and a wrong clock prevents the connection to them. So they can

@@ -5,9 +5,8 @@ use std::time::Duration;
 
 use pki::Role;
 use proto::operator::v1 as wire;
-use proto::operator::v1::operator_service_client::OperatorServiceClient;
 use serde_json::{Value, json};
-use telemetry::problems::{ProblemKind, Severity, printable};
+use telemetry::problems::{Severity, printable};
 use world::Wall;
 
 use crate::cli::client::{Connection, Process};
@@ -22,8 +21,13 @@ const FAILOVERS_MAX: usize = 2;
 /// The maximum number of agents that are listed individually.
 const AGENTS_SHOWN_MAX: usize = 16;
 
+/// Asks any coordinator.
+pub async fn fetch(connection: &Connection) -> anyhow::Result<wire::GetStatusResponse> {
+    fetch_from(connection, &connection.coordinator().await?).await
+}
+
 /// Asks `first`, or else another coordinator, which can then report that `first` hangs.
-pub async fn fetch(connection: &Connection, first: &Process) -> anyhow::Result<wire::GetStatusResponse> {
+pub async fn fetch_from(connection: &Connection, first: &Process) -> anyhow::Result<wire::GetStatusResponse> {
     let mut answer = request(first).await;
     if answer.is_err() {
         let listed = connection.list_processes(Role::Coordinator).await.unwrap_or_default();
@@ -35,34 +39,11 @@ pub async fn fetch(connection: &Connection, first: &Process) -> anyhow::Result<w
             }
         }
     }
-    answer.map(classify)
+    answer
 }
 
 async fn request(coordinator: &Process) -> anyhow::Result<wire::GetStatusResponse> {
-    let client = OperatorServiceClient::new(coordinator.channel(ANSWER_WAIT_MAX));
-    let response = client.max_decoding_message_size(64 << 20).get_status(wire::GetStatusRequest {}).await;
-    coordinator.reply(response)
-}
-
-/// Derives the problems from the texts of a coordinator of the previous release, which sends no kinds.
-fn classify(mut status: wire::GetStatusResponse) -> wire::GetStatusResponse {
-    if !status.problems.is_empty() {
-        return status;
-    }
-    let lacking = status.images_lacking.iter().map(|image| (ProblemKind::ReplicasMissing, describe_replicas(image)));
-    let texts = status.troubles.iter().map(|text| match text.starts_with("network.encryption is off") {
-        true => (ProblemKind::NetworkEncryptionOff, text.clone()),
-        false => (ProblemKind::Unclassified, text.clone()),
-    });
-    let problem = |(kind, message): (ProblemKind, String)| wire::Problem {
-        kind: kind.name().to_owned(),
-        severity: kind.severity().name().to_owned(),
-        subject: "cell".to_owned(),
-        message,
-        ..wire::Problem::default()
-    };
-    status.problems = texts.chain(lacking).map(problem).collect();
-    status
+    coordinator.reply(super::connect(coordinator, ANSWER_WAIT_MAX).get_status(wire::GetStatusRequest {}).await)
 }
 
 pub fn describe_replicas(
@@ -254,10 +235,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn texts_of_the_previous_release_become_problems() {
-        let troubles = vec!["agent/n1 does not answer\x1b[2J".to_owned(), "network.encryption is off: …".to_owned()];
-        let status = classify(wire::GetStatusResponse { troubles, ..wire::GetStatusResponse::default() });
+    fn control_characters_of_a_problem_are_escaped() {
+        let problem = wire::Problem {
+            kind: "unclassified".into(),
+            severity: "warning".into(),
+            message: "agent/n1 does not answer\x1b[2J".into(),
+            ..<_>::default()
+        };
+        let status = wire::GetStatusResponse { problems: vec![problem], ..<_>::default() };
         let text = to_text(&status, Wall::from_micros(0), Colours::Off);
-        assert!(text.contains("\ntrouble: agent/n1 does not answer\\u{1b}[2J [unclassified]\nnotice: net"), "{text}");
+        assert!(text.contains("\ntrouble: agent/n1 does not answer\\u{1b}[2J [unclassified]\n"), "{text}");
     }
 }

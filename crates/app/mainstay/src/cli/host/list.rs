@@ -34,7 +34,7 @@ pub fn list_remote(cell: &Cell, output: Output) -> anyhow::Result<()> {
         let coordinator = connection.coordinator().await?;
         let mut client = HostServiceClient::new(coordinator.channel(ANSWER_WAIT_MAX));
         let hosts = coordinator.reply(client.list_hosts(ListHostsRequest {}).await)?.hosts;
-        let status = Box::pin(ask::status::fetch(connection, &coordinator)).await?;
+        let status = Box::pin(ask::status::fetch_from(connection, &coordinator)).await?;
         let members = status.etcd_members.iter().filter_map(|member| {
             Some((etcd_voters::parse_url(&member.address)?.ip(), if member.learner { "learner" } else { "voter" }))
         });

@@ -9,7 +9,8 @@ use pki::Role;
 use proto::join::v1::Host;
 use proto::maintenance::v1 as maintenance;
 use proto::maintenance::v1::maintenance_service_client::MaintenanceServiceClient;
-use serde_json::{Value, json};
+use proto::operator::v1::Node;
+use serde_json::json;
 
 use super::client::HostClient;
 use super::etcd;
@@ -17,7 +18,6 @@ use super::local::{self, LocalHost, report};
 use crate::cli::args::Output;
 use crate::cli::args::host::RemoveArgs;
 use crate::cli::client::Cell;
-use crate::cli::request::Request;
 use crate::cli::{ask, stdout};
 use crate::home::Home;
 
@@ -64,9 +64,8 @@ pub fn run(args: &RemoveArgs, output: Output) -> anyhow::Result<()> {
     stdout::print(output, &text, &json!({ "name": name, "lost_servers": lost }))
 }
 
-fn find_node(home: &Home, name: &str) -> anyhow::Result<Option<Value>> {
-    let nodes = ask::value(home, Request::Nodes)?;
-    Ok(nodes.as_array().into_iter().flatten().find(|node| node["name"] == name).cloned())
+fn find_node(home: &Home, name: &str) -> anyhow::Result<Option<Node>> {
+    Ok(Cell::from(home).run(ask::fetch_nodes)?.nodes.into_iter().find(|node| node.name == name))
 }
 
 /// Describes a host that was set up by hand, and has no record, from its node.
@@ -75,7 +74,7 @@ fn infer_host(home: &Home, name: &str) -> anyhow::Result<Host> {
     if let Some(owner) = client.list()?.iter().find(|host| host.node == name || host.control == name) {
         anyhow::bail!("{name} is a process of the host {}: name that host", owner.name);
     }
-    let endpoint = find_node(home, name)?.and_then(|node| node["endpoint"].as_str()?.parse::<SocketAddr>().ok());
+    let endpoint = find_node(home, name)?.and_then(|node| node.endpoint.parse::<SocketAddr>().ok());
     let address =
         endpoint.with_context(|| format!("there is no host {name}: `mainstay host list` shows the hosts. A control host that was set up by hand is listed after `mainstay host setup --no-node` there"))?.ip();
     // Its processes may have other names, as `main` has, so the address identifies the control process.

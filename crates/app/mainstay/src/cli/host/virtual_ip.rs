@@ -7,13 +7,12 @@ use std::time::Duration;
 use anyhow::{Context, bail, ensure};
 use config::keys::API_VIRTUAL_IP;
 use config::value::parse_unicast_address;
-use proto::operator::v1 as wire;
 use telemetry::problems::ProblemKind;
 use world::os::OsHost;
 
 use super::local::LocalHost;
-use crate::cli::ask;
-use crate::cli::request::{ConfigRequest, Request};
+use crate::cli::client::Cell;
+use crate::cli::{ask, cell_config};
 use crate::home::Home;
 use crate::process::virtual_ip::messages::{HELPER_DIR, HelperState};
 use crate::process::virtual_ip::{keepalived, link};
@@ -46,12 +45,7 @@ fn check_locally(address: IpAddr, is_new: bool) -> anyhow::Result<()> {
 
 /// Sets the cell's virtual IP, and waits until clients can use it.
 pub fn configure(home: &Home, address: IpAddr) -> anyhow::Result<()> {
-    let request = wire::SetConfigRequest {
-        key: API_VIRTUAL_IP.spec().name.to_owned(),
-        scope: "cell".to_owned(),
-        value: address.to_string(),
-    };
-    ask::value(home, Request::Config(ConfigRequest::Set(request)))?;
+    cell_config::set(&home.into(), API_VIRTUAL_IP.spec(), &config::Scope::Cell, address.to_string())?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let world = OsHost::world(runtime.handle().clone(), &home.path("run"));
     let deadline = world.now() + READY_WAIT_MAX;
@@ -68,21 +62,18 @@ pub fn configure(home: &Home, address: IpAddr) -> anyhow::Result<()> {
 fn check_ready(home: &Home, address: IpAddr) -> anyhow::Result<()> {
     // Read first: once the helper runs, the status is from a process that knows the new address.
     let helper = HelperState::read(address);
-    let status = ask::value(home, Request::Status)?;
-    let problems = status["problems"].as_array().map(Vec::as_slice).unwrap_or_default();
-    let find = |kind: ProblemKind| problems.iter().find(|problem| problem["kind"] == kind.name());
+    let problems = Cell::from(home).run(ask::status::fetch)?.problems;
+    let find = |kind: ProblemKind| problems.iter().find(|problem| problem.kind == kind.name());
     let no_holder = find(ProblemKind::VirtualIpDown);
     if no_holder.is_none() && helper.is_some_and(|state| state.problem.is_none()) {
         return Ok(());
     }
     let cause = find(ProblemKind::RestoreUnconfirmed).or(find(ProblemKind::VirtualIpUnusable)).or(no_holder);
-    let cause = cause.and_then(|problem| problem["message"].as_str());
-    bail!("{}", cause.unwrap_or("keepalived has not started on this host"))
+    bail!("{}", cause.map_or("keepalived has not started on this host", |problem| &problem.message))
 }
 
 /// The cell's virtual IP, if it has one.
 pub fn read(home: &Home) -> anyhow::Result<Option<IpAddr>> {
-    let request = wire::GetConfigRequest { key: API_VIRTUAL_IP.spec().name.to_owned(), all: false };
-    let response = ask::value(home, Request::Config(ConfigRequest::Get(request)))?;
-    Ok(response["values"][0]["value"].as_str().and_then(parse_unicast_address))
+    let values = cell_config::list_values(&home.into(), API_VIRTUAL_IP.spec())?;
+    Ok(values.first().and_then(|set| parse_unicast_address(&set.value)))
 }

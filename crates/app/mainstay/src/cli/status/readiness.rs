@@ -7,7 +7,6 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use proto::operator::v1 as wire;
-use serde_json::Value;
 use telemetry::problems::{ProblemKind, Severity};
 
 use crate::cli::ask::status::describe_replicas;
@@ -77,14 +76,11 @@ pub fn find_restarts(before: &wire::GetStatusResponse, after: &wire::GetStatusRe
     after.processes.iter().filter(has_started).map(|process| format!("{} has just started", process.identity)).collect()
 }
 
-/// The findings and gaps of an audit, from its JSON form.
-pub fn find_audit_blockers(audit: &Value) -> Vec<String> {
-    let describe = |list: &str, prefix: &str, fields: [&str; 2]| -> Vec<String> {
-        let line = |item: &Value| fields.map(|field| item[field].as_str().unwrap_or_default()).join(": ");
-        audit[list].as_array().into_iter().flatten().map(|item| format!("{prefix} {}", line(item))).collect()
-    };
-    let gaps = describe("silent", "the audit cannot compare", ["node", "reason"]);
-    [gaps, describe("findings", "`mainstay audit` reports", ["about", "text"])].concat()
+/// The findings and gaps of an audit.
+pub fn find_audit_blockers(audit: &wire::AuditResponse) -> Vec<String> {
+    let gaps = audit.silent.iter().map(|gap| format!("the audit cannot compare {}: {}", gap.node, gap.reason));
+    let findings = audit.findings.iter().map(|it| format!("`mainstay audit` reports {}: {}", it.about, it.text));
+    gaps.chain(findings).collect()
 }
 
 #[cfg(test)]
@@ -165,9 +161,11 @@ mod tests {
 
     #[test]
     fn findings_and_gaps_of_an_audit_block() {
-        let audit = serde_json::json!({
-            "silent": [{ "node": "n1", "reason": "no session" }], "findings": [{ "about": "port", "text": "unbound" }],
-        });
+        let audit = wire::AuditResponse {
+            silent: vec![wire::SilentNode { node: "n1".into(), reason: "no session".into() }],
+            findings: vec![wire::Finding { about: "port".into(), text: "unbound".into(), ..<_>::default() }],
+            ..<_>::default()
+        };
         let expected = ["the audit cannot compare n1: no session", "`mainstay audit` reports port: unbound"];
         assert_eq!(find_audit_blockers(&audit), expected);
     }

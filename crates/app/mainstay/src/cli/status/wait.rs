@@ -7,16 +7,14 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow};
 use proto::operator::v1 as wire;
-use serde_json::{Value, json};
+use serde_json::json;
 use telemetry::problems::printable;
 
-use super::{NoAnswer, add_diagnosis, readiness};
+use super::{NoAnswer, Snapshot, add_diagnosis, readiness};
 use crate::cli::args::StatusArgs;
 use crate::cli::client::choice::Choice;
 use crate::cli::client::{Cell, Connection};
-use crate::cli::colours::Colours;
 use crate::cli::remote::Unreachable;
-use crate::cli::request::Request;
 use crate::cli::{ask, stdout};
 
 /// The pause between two statuses.
@@ -26,16 +24,10 @@ const AUDIT_PAUSE_MIN: Duration = Duration::from_secs(2);
 /// The most blockers that are printed at once.
 const BLOCKERS_SHOWN_MAX: usize = 10;
 
-/// A status in both output formats.
-struct RenderedStatus {
-    text: String,
-    json: Value,
-}
-
 /// The latest results. They outlive a check that the deadline cancels.
 struct Progress {
     is_strict: bool,
-    status: anyhow::Result<RenderedStatus>,
+    status: anyhow::Result<Snapshot>,
     /// The blockers that the latest status shows.
     status_blockers: Vec<String>,
     /// The blockers that the latest audit, or the comparison of two statuses, has found.
@@ -81,13 +73,14 @@ pub fn run(args: &StatusArgs, timeout: Duration) -> anyhow::Result<bool> {
         #[expect(clippy::disallowed_methods, reason = "a command waits in real time")]
         std::thread::sleep(POLL_PAUSE.min(remaining()));
     }
-    let mut status = progress.status.map_err(|error| match &latest {
+    let snapshot = progress.status.map_err(|error| match &latest {
         Some(cell) => add_diagnosis(cell, error).context(NoAnswer),
         None => error.context(NoAnswer),
     })?;
     let blockers = if progress.status_blockers.is_empty() { progress.audit_blockers } else { progress.status_blockers };
-    status.json["waiting_for"] = json!(blockers);
-    stdout::print(args.ask.output, &status.text, &status.json)?;
+    let mut value = ask::status::to_json(&snapshot.status);
+    value["waiting_for"] = json!(blockers);
+    stdout::print(args.ask.output, &snapshot.to_text(), &value)?;
     if !blockers.is_empty() {
         eprintln!(
             "mainstay: the cell is not ready after {} s:\n  {}",
@@ -104,8 +97,8 @@ impl Progress {
         let Some(before) = self.fetch_ready_status(connection).await? else { return Ok(false) };
         let world = connection.world();
         let start = world.now();
-        let findings = match Box::pin(ask::answer(connection, Request::Audit, Colours::Off)).await {
-            Ok((_, audit)) => readiness::find_audit_blockers(&audit),
+        let findings = match Box::pin(ask::fetch_audit(connection)).await {
+            Ok(audit) => readiness::find_audit_blockers(&audit),
             Err(error) => vec![format!("the audit has failed: {error:#}")],
         };
         if !findings.is_empty() {
@@ -125,10 +118,9 @@ impl Progress {
 
     /// Records the current status, and returns it unless it has blockers.
     async fn fetch_ready_status(&mut self, connection: &Connection) -> anyhow::Result<Option<wire::GetStatusResponse>> {
-        let coordinator = connection.coordinator().await?;
-        let status = Box::pin(ask::status::fetch(connection, &coordinator)).await?;
-        let text = ask::status::to_text(&status, connection.world().wall(), Colours::of_stdout());
-        self.status = Ok(RenderedStatus { text, json: ask::status::to_json(&status) });
+        let snapshot = Snapshot::fetch(connection).await?;
+        let status = snapshot.status.clone();
+        self.status = Ok(snapshot);
         self.status_blockers = readiness::find_blockers(&status, self.is_strict);
         if self.status_blockers.is_empty() {
             return Ok(Some(status));

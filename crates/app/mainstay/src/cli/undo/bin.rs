@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 
 use anyhow::{Context, ensure};
-use proto::operator::v1::SetConfigRequest;
 use proto::undo::v1 as wire;
 use proto::undo::v1::bin_service_client::BinServiceClient;
 use serde_json::json;
@@ -14,8 +13,7 @@ use super::{count_items, describe_retention, explain_retention, shorten_time, sp
 use crate::cli::args::ClientArgs;
 use crate::cli::args::undo::{BinArgs, BinCommand, EntryFilter, PurgeArgs, RetentionArgs};
 use crate::cli::client::Cell;
-use crate::cli::request::{ConfigRequest, Request};
-use crate::cli::{ask, stdout, table};
+use crate::cli::{cell_config, stdout, table};
 
 /// The entries that one call purges.
 const PURGE_BATCH: usize = 200;
@@ -122,12 +120,7 @@ fn manage_retention(args: &ClientArgs, options: &RetentionArgs) -> anyhow::Resul
         let seconds = parse_retention(&options.retention.join(" "))?;
         if project.is_empty() {
             let seconds = seconds.context("only a project can follow the cell: add --project, or name a duration")?;
-            let request = SetConfigRequest {
-                key: config::keys::BIN_RETENTION.spec().name.to_owned(),
-                scope: config::Scope::Cell.to_string(),
-                value: seconds.to_string(),
-            };
-            ask::exchange(&cell, Request::Config(ConfigRequest::Set(request)))?;
+            cell_config::set(&cell, config::keys::BIN_RETENTION.spec(), &config::Scope::Cell, seconds.to_string())?;
         } else {
             let request = wire::SetRetentionRequest { project: project.clone(), seconds };
             call(&cell, async |mut client| client.set_retention(request).await)?;

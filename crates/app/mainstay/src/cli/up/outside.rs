@@ -6,9 +6,9 @@
 use std::time::Duration;
 
 use anyhow::Context;
+use config::Scope;
 use config::keys::PHYSNETS;
 use ipnet::{IpNet, Ipv4Net};
-use proto::operator::v1 as wire;
 use serde_json::{Value, json};
 use steps::wait_for;
 
@@ -16,8 +16,8 @@ use super::api::{Api, Service, text_at};
 use super::bridge::Bridge;
 use super::cell_dir::CellDir;
 use super::daemons;
-use crate::cli::ask;
-use crate::cli::request::{ConfigRequest, Request};
+use crate::cli::client::Cell;
+use crate::cli::{ask, cell_config};
 use crate::home::Home;
 
 /// The name of the network.
@@ -64,26 +64,22 @@ pub fn network(api: &Api, cell: &CellDir) -> anyhow::Result<Option<String>> {
 /// Waits until these nodes accept commands.
 fn wait_for_nodes(home: &Home, names: &[String]) -> anyhow::Result<()> {
     wait_for("the cell's nodes", NODES_WITHIN, || {
-        let all = ask::value(home, Request::Nodes)?;
-        let is_up = |name: &&String| {
-            all.as_array().into_iter().flatten().any(|node| node["name"] == ***name && node["up"] == true)
-        };
+        let nodes = Cell::from(home).run(ask::fetch_nodes)?.nodes;
+        let is_up = |name: &&String| nodes.iter().any(|node| node.name == **name && node.up);
         Ok(names.iter().find(|name| !is_up(name)).map_or(Ok(()), |name| Err(format!("{name} is unreachable"))))
     })
 }
 
 /// Adds the bridge to each node's physical networks, in the scope that currently supplies them.
 fn configure(home: &Home, nodes: &[String], bridge: &str) -> anyhow::Result<()> {
-    let key = PHYSNETS.spec().name;
+    let cell = Cell::from(home);
+    let key = PHYSNETS.spec();
     for node in nodes {
-        let request = wire::ExplainConfigRequest { key: key.into(), node: node.clone(), ..Default::default() };
-        let explained = ask::value(home, Request::Config(ConfigRequest::Explain(request)))?;
-        let Some(value) = with_bridge(&text_at(&explained, "/value")?, bridge) else { continue };
-        let winner = text_at(&explained, "/winner")?;
-        let scope = if winner.is_empty() { config::Scope::Cell.to_string() } else { winner };
-        println!("setting {key} to {value} ({scope})");
-        let set = wire::SetConfigRequest { key: key.into(), scope, value };
-        ask::value(home, Request::Config(ConfigRequest::Set(set)))?;
+        let explained = cell_config::explain(&cell, key, node)?;
+        let Some(value) = with_bridge(&explained.value, bridge) else { continue };
+        let scope = if explained.winner.is_empty() { Scope::Cell } else { Scope::from_text(&explained.winner) };
+        println!("setting {} to {value} ({scope})", key.name);
+        cell_config::set(&cell, key, &scope, value)?;
     }
     Ok(())
 }

@@ -4,15 +4,13 @@ use config::Scope;
 use config::keys::PHYSNETS;
 use ipnet::IpNet;
 use networks::{NetError, Network};
-use proto::operator::v1 as wire;
 use store::{Reader, View};
 use world::os::OsHost;
 
-use crate::cli::ask;
+use crate::cli::cell_config;
+use crate::cli::client::Cell;
 use crate::cli::host::env_file::EnvFile;
-use crate::cli::request::{ConfigRequest, Request};
 use crate::cli::store_location::{self, StoreLocation};
-use crate::cli::up::api::text_at;
 use crate::cli::up::bridge::Bridge;
 use crate::home::Home;
 
@@ -55,25 +53,21 @@ fn find_gateway(reader: &Reader<'_>, physical: &str) -> Result<Option<IpNet>, Ne
 
 /// Maps the bridge only on `node`. Further hosts then use that node as their gateway node, and are not reported for lacking it.
 pub(super) fn restrict_bridge(home: &Home, node: &str) -> anyhow::Result<()> {
-    let send = |request| ask::value(home, Request::Config(request));
-    let key = PHYSNETS.spec().name;
-    let set = |scope, value| send(ConfigRequest::Set(wire::SetConfigRequest { key: key.into(), scope, value }));
+    let cell = Cell::from(home);
+    let key = PHYSNETS.spec();
     let bridge = Bridge::of(&home.cell.tag);
-    let own_scope = Scope::Node(node.to_owned()).to_string();
-    let request = wire::ExplainConfigRequest { key: key.into(), node: node.into(), ..Default::default() };
-    let explained = send(ConfigRequest::Explain(request))?;
-    let effective = text_at(&explained, "/value")?;
+    let own_scope = Scope::Node(node.to_owned());
+    let explained = cell_config::explain(&cell, key, node)?;
     // First, so that the node's routers never lose the bridge.
-    if remove_mapping(&effective, bridge.name()).is_some() {
-        set(own_scope.clone(), effective)?;
+    if remove_mapping(&explained.value, bridge.name()).is_some() {
+        cell_config::set(&cell, key, &own_scope, explained.value)?;
     }
-    for layer in explained["layers"].as_array().into_iter().flatten().filter(|layer| layer["scope"] != own_scope) {
-        let scope = text_at(layer, "/scope")?;
-        let Some(others) = remove_mapping(&text_at(layer, "/value")?, bridge.name()) else { continue };
-        if others.is_empty() {
-            send(ConfigRequest::Unset(wire::UnsetConfigRequest { key: key.into(), scope }))?;
-        } else {
-            set(scope, others)?;
+    for layer in explained.layers {
+        let scope = Scope::from_text(&layer.scope);
+        match remove_mapping(&layer.value, bridge.name()).filter(|_| scope != own_scope) {
+            Some(others) if others.is_empty() => cell_config::unset(&cell, key, &scope)?,
+            Some(others) => cell_config::set(&cell, key, &scope, others)?,
+            None => {}
         }
     }
     Ok(())
