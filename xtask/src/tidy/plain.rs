@@ -6,7 +6,7 @@ use super::sources::{File, Sources};
 const VAGUE: &[&str] = &["Nobody", "Somebody", "What", "Whatever", "Who", "Whoever"];
 const TEST_NAME_CHARS_MAX: usize = 60;
 /// The command line's help.
-const HELP: [&str; 2] = ["crates/app/mainstay/src/cli/args", "crates/app/mainstay/src/process/options.rs"];
+const HELP: [&str; 2] = ["crates/app/cli/src/args", "crates/app/daemon/src/process/options.rs"];
 
 pub(super) fn check(sources: &Sources) -> Vec<String> {
     let pages = sources.ending(".md").flat_map(|file| vague(file, &prose(&file.text)));

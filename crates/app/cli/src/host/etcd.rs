@@ -1,0 +1,114 @@
+//! The etcd that Mainstay manages: one member on each of up to five control hosts, run by the unit `mainstay-etcd`.
+//!
+//! - [`conversion`]: from the embedded store to the first member.
+//! - [`membership`]: joins and removals. [`rules`]: which of them are safe. [`service`]: this host's member.
+//! - [`maintenance`]: defragmentation and the comparison of data, which also work on an external etcd.
+//! - [`session`]: the lock and the retries of all changes.
+//!
+//! The functions here block, and may be repeated after an interruption: progress is read from etcd, and is recorded nowhere else.
+
+pub mod conversion;
+pub mod maintenance;
+mod membership;
+mod rules;
+mod service;
+mod session;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use anyhow::ensure;
+use daemon::home::{Home, StoredAt};
+use daemon::process::{etcd_store, etcd_voters};
+
+pub use self::conversion::convert;
+use self::membership::ExistingMember;
+pub use self::rules::describe_role;
+use self::service::Service;
+pub use self::service::check_program;
+use self::session::{Session, Timing};
+use super::local::{LocalHost, report};
+use crate::backup::block_on;
+
+/// Whether the cell of this control host is on members that the package's units run.
+pub fn is_managed(home: &Home) -> bool {
+    can_be_managed(home) && (service::is_configured() || etcd_voters::is_following(home))
+}
+
+fn can_be_managed(home: &Home) -> bool {
+    matches!(etcd_voters::read_location(home), StoredAt::Etcd(urls) if etcd_voters::can_be_managed(&urls))
+}
+
+/// Gives this host a member, unless etcd has enough voters. A member that no longer starts is replaced.
+pub fn join(home: &Home, host: &LocalHost) -> anyhow::Result<()> {
+    if can_be_managed(home) { run_join(home, host, ExistingMember::RetainIfLive).map(drop) } else { Ok(()) }
+}
+
+/// Replaces this host's member with an empty one. Returns its role; `None`: etcd has enough voters without it.
+pub fn rejoin(home: &Home) -> anyhow::Result<Option<&'static str>> {
+    ensure!(!home.cell.store.is_embedded(), "the store of this cell is not on etcd");
+    ensure!(
+        is_managed(home),
+        "the etcd of this cell is external: change its members with `mainstay quorum etcdctl member`"
+    );
+    ensure!(rustix::process::geteuid().is_root(), "this command changes the unit mainstay-etcd: run it as root");
+    run_join(home, &service::read_host()?, ExistingMember::Replace)
+}
+
+fn run_join(home: &Home, host: &LocalHost, existing: ExistingMember) -> anyhow::Result<Option<&'static str>> {
+    check_program()?;
+    block_on(async |world| {
+        let admin = etcd_store::open_admin(world, home).await?;
+        let mut service = Service { world, home, host };
+        service.check_source_address()?;
+        let session = Session::begin(&admin, &format!("the join of {}", host.name), Timing::DEFAULT).await?;
+        let joined = Box::pin(membership::join(&session, &mut service, existing)).await;
+        let member = session.end(joined).await?;
+        if let Some(found) = etcd_voters::find(world, home, &admin.store).await {
+            etcd_voters::record(home, &found)?;
+        }
+        Ok(member.as_ref().map(describe_role))
+    })
+}
+
+/// Fails if etcd would have no quorum without the member of `host`.
+pub fn check_removal(home: &Home, host: &LocalHost) -> anyhow::Result<()> {
+    if !is_managed(home) {
+        return Ok(());
+    }
+    block_on(async |world| {
+        let members = etcd_store::open_admin(world, home).await?.probe().await;
+        rules::find_leader(&members)?;
+        let Some(member) = rules::find_at(&members, &service::peer_url(host.address)) else { return Ok(()) };
+        rules::plan_removal(&members, member)?;
+        Ok(())
+    })
+}
+
+/// Removes the member of `host`, if it has one.
+pub fn remove(home: &Home, host: &LocalHost) -> anyhow::Result<()> {
+    if !is_managed(home) {
+        if !home.cell.store.is_embedded() {
+            report("leaving the members of the external etcd unchanged");
+        }
+        return Ok(());
+    }
+    block_on(async |world| {
+        let admin = etcd_store::open_admin(world, home).await?;
+        let session = Session::begin(&admin, &format!("the removal of {}", host.name), Timing::DEFAULT).await?;
+        let removed = Box::pin(membership::remove(&session, &service::peer_url(host.address))).await;
+        session.end(removed).await?;
+        etcd_voters::find(world, home, &admin.store).await.map_or(Ok(()), |found| etcd_voters::record(home, &found))
+    })
+}
+
+/// The role of the member at each address.
+pub fn describe_members(home: &Home) -> anyhow::Result<BTreeMap<IpAddr, &'static str>> {
+    if home.cell.store.is_embedded() {
+        return Ok(BTreeMap::new());
+    }
+    let members = block_on(async |world| Ok(etcd_store::open_admin(world, home).await?.probe().await))?;
+    Ok(members.iter().filter_map(|it| Some((etcd_voters::parse_url(&it.peer_url)?.ip(), describe_role(it)))).collect())
+}
