@@ -203,7 +203,7 @@ impl<'a> ImportCommand<'a> {
     }
 
     async fn copy_disks(&self, run: &Run) -> Result<(), ImportError> {
-        let keys = self.items.iter().map(Item::key).filter(|_| self.project.is_copied);
+        let keys = self.items.iter().map(|item| item.key()).filter(|_| self.project.is_copied);
         let disks: Vec<_> =
             keys.filter(|key| matches!(key.kind, ItemKind::Server | ItemKind::Volume | ItemKind::Snapshot)).collect();
         for key in disks {
@@ -240,7 +240,7 @@ impl<'a> ImportCommand<'a> {
     }
 
     fn list_ids(&self, kind: ItemKind) -> Vec<String> {
-        self.items.iter().map(Item::key).filter(|key| key.kind == kind).map(|key| key.id).collect()
+        self.items.iter().map(|item| item.key()).filter(|key| key.kind == kind).map(|key| key.id).collect()
     }
 
     fn list_adopted(&self) -> Vec<VolumeId> {

@@ -93,7 +93,7 @@ impl<'a> Manifest<'a> {
             }
         }
         for entry in &entries {
-            for needed in entry.item.needs() {
+            for needed in entry.item.relations().needs {
                 if let Some(other) = origins.get(&needed).and_then(|document| document.project.as_deref()) {
                     findings.link(entry.document, other, format_args!("{} needs {needed}", entry.key));
                 }

@@ -1,5 +1,6 @@
 //! The cell's side of a takeover: the RPC service of API processes. Any of them can continue a run.
 
+use std::collections::BTreeSet;
 use std::io;
 
 use auth::ProjectId;
@@ -182,7 +183,7 @@ impl TakeoverService for Takeover {
         request: Request<wire::CheckItemsRequest>,
     ) -> Result<Response<wire::CheckItemsResponse>, Status> {
         let items = decode_batch(request.into_inner().batch)?;
-        let check = |reader: &Reader<'_>, item: &Item| match item.check(&self.services, reader) {
+        let check = |reader: &Reader<'_>, item: &Item| match item.check(&self.services, reader, &BTreeSet::new()) {
             Err(ImportError::Refused(cause) | ImportError::Conflict(cause)) => Ok(Presence::Conflict(cause)),
             result => result,
         };

@@ -63,7 +63,7 @@ pub(super) fn add_refusals(
 }
 
 fn explain_absent_need(entry: &Entry<'_>, keys: &BTreeSet<&Key>, inventory: &Inventory) -> Option<String> {
-    let mut absent = entry.item.needs().into_iter().filter(|needed| !keys.contains(needed));
+    let mut absent = entry.item.relations().needs.into_iter().filter(|needed| !keys.contains(needed));
     absent.find_map(|needed| match inventory.get(needed.kind, &needed.id) {
         Some(_) => Some(format!("it needs {needed}, which is not imported")),
         None if needed.kind == ItemKind::Project => Some("its project no longer exists in the source".to_owned()),

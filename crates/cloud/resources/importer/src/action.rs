@@ -1,4 +1,4 @@
-//! The life cycle of an imported resource.
+//! The life cycle of an imported or restored resource.
 
 use serde::{Deserialize, Serialize};
 
@@ -28,6 +28,12 @@ impl Action {
     /// Whether an item precedes those that it needs.
     pub const fn is_reverse(self) -> bool {
         matches!(self, Action::Deactivate | Action::ReturnDisks | Action::Withdraw)
+    }
+
+    /// The most items that perform it at once. Creations share the store's syncs, and must be few enough for conflicts to be
+    /// cheap. The other actions wait for nodes.
+    pub const fn concurrency(self) -> usize {
+        if matches!(self, Action::Create) { 32 } else { 256 }
     }
 
     /// The action of its entries in the audit log.

@@ -14,8 +14,9 @@ use telemetry::Cx;
 
 use crate::action::Presence;
 use crate::error::ImportError;
+use crate::item::{ManifestItem, Relations};
 use crate::key::{ItemKind, Key};
-use crate::restore::{Authority, Demand, Effects, Exposure, Relations, Restorable};
+use crate::restore::{Authority, Demand, Effects, Exposure};
 use crate::services::Services;
 
 #[derive(Debug)]
@@ -29,7 +30,7 @@ struct Item {
 pub(crate) fn list_restorable(
     entry: &BinEntry,
     authority: &Authority,
-) -> Result<Vec<Arc<dyn Restorable>>, ImportError> {
+) -> Result<Vec<Arc<dyn ManifestItem>>, ImportError> {
     let Some(deleted) = DeletedObjects::from_entry(entry)? else { return Ok(Vec::new()) };
     let requester = Requester { project: authority.project.clone(), admin: authority.is_admin };
     Ok(vec![Arc::new(Item { entry: entry.id.clone(), deleted, requester })])
@@ -151,7 +152,7 @@ fn format_port(listener: &Listener) -> String {
 }
 
 #[async_trait]
-impl Restorable for Item {
+impl ManifestItem for Item {
     fn key(&self) -> Key {
         to_key(&self.deleted.root)
     }

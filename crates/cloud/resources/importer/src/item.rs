@@ -1,97 +1,86 @@
-//! An entry of a manifest, and the dispatch to its domain.
+//! The interface of a resource that an import or an undo creates with a given id.
 
+use std::collections::BTreeSet;
+use std::fmt::Debug;
 use std::sync::Arc;
 
-use recycle_bin::BinEntry;
+use async_trait::async_trait;
 use store::Reader;
 use telemetry::Cx;
 
 use crate::action::{Action, Presence};
 use crate::error::ImportError;
 use crate::key::Key;
-use crate::restore::{Authority, Restorable};
+use crate::restore::Effects;
 use crate::services::Services;
-use crate::{balancer, compute, identity, image, network, volume};
 
-/// An ordinary create request, with its owner and the attributes that the cell would otherwise choose.
-#[derive(Clone, Debug)]
-pub enum Item {
-    /// A resource of the identity service.
-    Identity(Box<identity::Item>),
-    /// A resource of the image service.
-    Image(Box<image::Item>),
-    /// A resource of the network service.
-    Network(Box<network::Item>),
-    /// A resource of the volume service.
-    Volume(Box<volume::Item>),
-    /// A resource of the compute service.
-    Compute(Box<compute::Item>),
+/// The position of an item among the others.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Relations {
+    /// It cannot exist without these. An undo adds them from the bin, and skips the item if one of them fails.
+    pub needs: Vec<Key>,
+    /// These precede it if the undo has them, whether or not they succeed.
+    pub follows: Vec<Key>,
+    /// The resources that it connects or is a part of. Restoring one of them by id includes the item, if both were
+    /// removed at about the same time.
+    pub part_of: Vec<Key>,
+    /// Restoring the item includes these, but it can exist without them. They have no order unless `follows` has them.
+    pub includes: Vec<Key>,
+    /// Further keys by which other items refer to it.
+    pub aliases: Vec<Key>,
+    /// The values that only one item can have, as phrases: "address 10.0.0.5 of subnet ID". Of the items that share a
+    /// key or a claim, an undo restores one.
+    pub claims: Vec<String>,
+    /// Whether its removal was probably a part of setting something up, as with the default rules of a new security
+    /// group. It is restored only by its own id, or if it existed at the time to which the undo returns.
+    pub is_transient: bool,
 }
 
-macro_rules! convert {
-    ($($variant:ident($module:ident)),*) => {$(
-        impl From<$module::Item> for Item {
-            fn from(item: $module::Item) -> Item {
-                Item::$variant(Box::new(item))
+/// An item of any kind.
+pub type Item = Arc<dyn ManifestItem>;
+
+/// A resource or a connection, built from another cloud's documents or from an entry of the recycle bin.
+#[async_trait]
+pub trait ManifestItem: Debug + Send + Sync {
+    /// Its name in a manifest.
+    fn key(&self) -> Key;
+
+    /// Its position among the other items.
+    fn relations(&self) -> Relations;
+
+    /// Compares it with the cell's records. `planned` has the keys and aliases of an undo's items: a need that neither
+    /// exists nor is planned is a conflict. `Present` means that nothing is left to do, so a restore that has begun is
+    /// still `Absent`.
+    fn check(&self, services: &Services, reader: &Reader<'_>, planned: &BTreeSet<Key>)
+    -> Result<Presence, ImportError>;
+
+    /// Describes the effects of restoring it, for an undo's plan.
+    fn describe(&self, _services: &Services, _reader: &Reader<'_>) -> Result<Effects, ImportError> {
+        Ok(Effects::default())
+    }
+
+    /// Performs `action`, and waits for its confirmation. It may be cancelled, repeated and run twice at once.
+    ///
+    /// An item without a stage that awaits a commit implements only [`Self::create`] and [`Self::activate`].
+    async fn apply(&self, services: &Services, cx: &Cx, action: Action) -> Result<(), ImportError> {
+        match action {
+            Action::Create => self.create(services, cx).await,
+            Action::Activate => self.activate(services, cx).await,
+            Action::Verify | Action::Adopt | Action::Commit => Ok(()),
+            Action::Deactivate | Action::ReturnDisks | Action::Withdraw => {
+                Err(ImportError::Refused("its restore cannot be reversed. Delete it instead".to_owned()))
             }
         }
-    )*};
-}
-
-convert!(Identity(identity), Image(image), Network(network), Volume(volume), Compute(compute));
-
-impl Item {
-    /// Its name, which is unique in a manifest.
-    pub fn key(&self) -> Key {
-        match self {
-            Item::Identity(item) => item.key(),
-            Item::Image(item) => item.key(),
-            Item::Network(item) => item.key(),
-            Item::Volume(item) => item.key(),
-            Item::Compute(item) => item.key(),
-        }
     }
 
-    /// The items that must precede it, if the manifest has them.
-    pub fn needs(&self) -> Vec<Key> {
-        match self {
-            Item::Identity(item) => item.needs(),
-            Item::Image(item) => item.needs(),
-            Item::Network(item) => item.needs(),
-            Item::Volume(item) => item.needs(),
-            Item::Compute(item) => item.needs(),
-        }
+    /// Restores its records, and verifies rights, quota and the entry's state in that commit. `Unavailable` is retried; after
+    /// any other error the entry is retained again.
+    async fn create(&self, _services: &Services, _cx: &Cx) -> Result<(), ImportError> {
+        Ok(())
     }
 
-    /// Compares it with the cell's records. The items that it needs may still be absent.
-    pub fn check(&self, services: &Services, reader: &Reader<'_>) -> Result<Presence, ImportError> {
-        match self {
-            Item::Identity(item) => identity::check(services, reader, item),
-            Item::Image(item) => image::check(services, reader, item),
-            Item::Network(item) => network::check(services, reader, item),
-            Item::Volume(item) => volume::check(services, reader, item),
-            Item::Compute(item) => compute::check(services, reader, item),
-        }
+    /// Makes it live, after all items have been created. The rules of `create` apply.
+    async fn activate(&self, _services: &Services, _cx: &Cx) -> Result<(), ImportError> {
+        Ok(())
     }
-
-    /// Performs `action`, and waits for its confirmation. It may be cancelled at any point, and repeated.
-    pub async fn apply(&self, services: &Services, cx: &Cx, action: Action) -> Result<(), ImportError> {
-        match self {
-            Item::Identity(item) => Box::pin(identity::apply(services, cx, action, item)).await,
-            Item::Image(item) => Box::pin(image::apply(services, cx, action, item)).await,
-            Item::Network(item) => Box::pin(network::apply(services, cx, action, item)).await,
-            Item::Volume(item) => Box::pin(volume::apply(services, cx, action, item)).await,
-            Item::Compute(item) => Box::pin(compute::apply(services, cx, action, item)).await,
-        }
-    }
-}
-
-/// The items that restore `entry` with the rights of `authority`.
-pub fn list_restorable(entry: &BinEntry, authority: &Authority) -> Result<Vec<Arc<dyn Restorable>>, ImportError> {
-    let mut items = image::list_restorable(entry, authority)?;
-    items.extend(network::list_restorable(entry, authority)?);
-    items.extend(volume::list_restorable(entry, authority)?);
-    items.extend(compute::list_restorable(entry, authority)?);
-    items.extend(balancer::list_restorable(entry, authority)?);
-    Ok(items)
 }

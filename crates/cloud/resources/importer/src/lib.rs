@@ -9,6 +9,7 @@
 mod action;
 mod balancer;
 pub mod compute;
+mod domains;
 mod error;
 pub mod identity;
 pub mod image;
@@ -24,8 +25,9 @@ pub mod volume;
 mod wave;
 
 pub use action::{Action, Presence};
+pub use domains::list_restorable;
 pub use error::ImportError;
-pub use item::{Item, list_restorable};
+pub use item::{Item, ManifestItem, Relations};
 pub use journal::TABLES;
 pub use key::{Area, ItemKind, Key};
 pub use services::{Owner, Services};

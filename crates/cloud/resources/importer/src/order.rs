@@ -43,7 +43,7 @@ struct Edge {
 impl Schedule {
     /// Orders `items` for `action`.
     pub fn new<'a>(items: impl IntoIterator<Item = &'a Item>, action: Action) -> Schedule {
-        let graph: Vec<_> = items.into_iter().map(|item| (item.key(), item.needs())).collect();
+        let graph: Vec<_> = items.into_iter().map(|item| (item.key(), item.relations().needs)).collect();
         Schedule::from_graph(&graph, action)
     }
 

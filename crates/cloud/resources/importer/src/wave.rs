@@ -13,11 +13,6 @@ use crate::error::ImportError;
 use crate::item::Item;
 use crate::services::Services;
 
-/// The items that are created at once: enough to share the store's syncs, and few enough for conflicts to be cheap.
-const CREATING_MAX: usize = 32;
-/// The same for the other actions, which wait for nodes.
-const WAITING_MAX: usize = 256;
-
 /// The state of an action on one item.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -32,13 +27,12 @@ pub enum Outcome {
 
 /// Performs `action` on `items`, none of which needs another, and returns their outcomes by `until`.
 pub async fn apply_wave(services: &Services, cx: &Cx, action: Action, items: &[Item], until: Mono) -> Vec<Outcome> {
-    let concurrency = if action == Action::Create { CREATING_MAX } else { WAITING_MAX };
     let mut outcomes = vec![Outcome::Pending; items.len()];
     let all = async {
         let mut waiting = items.iter().zip(&mut outcomes);
         let mut running = FuturesUnordered::new();
         loop {
-            while running.len() < concurrency
+            while running.len() < action.concurrency()
                 && let Some((item, outcome)) = waiting.next()
             {
                 running.push(origin::scope(derive_origin(action), async move {

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use auth::ProjectId;
 use importer::order::{Predecessors, Schedule};
-use importer::restore::{Authority, Relations, Restorable};
-use importer::{ImportError, Key};
+use importer::restore::Authority;
+use importer::{ImportError, Item, Key, Relations};
 use recycle_bin::{BinEntry, EntryState};
 use store::{DecodeError, Reader, View};
 
@@ -47,7 +47,7 @@ pub(crate) fn hash(bytes: &[u8]) -> u64 {
 pub(crate) struct Catalog {
     pub(crate) candidates: Vec<Candidate>,
     /// The behaviour of each candidate.
-    pub(crate) items: Vec<Arc<dyn Restorable>>,
+    pub(crate) items: Vec<Item>,
     /// The entries that yield no items. They must not prevent the restore of the others.
     pub(crate) damaged: Vec<(Arc<BinEntry>, ImportError)>,
 }
@@ -67,7 +67,7 @@ impl Catalog {
         Ok(catalog)
     }
 
-    fn add(&mut self, entry: &Arc<BinEntry>, item: Arc<dyn Restorable>) {
+    fn add(&mut self, entry: &Arc<BinEntry>, item: Item) {
         self.candidates.push(Candidate { entry: Arc::clone(entry), key: item.key(), relations: item.relations() });
         self.items.push(item);
     }

@@ -10,8 +10,7 @@ use std::time::Duration;
 
 use futures_util::future::select;
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use importer::restore::Restorable;
-use importer::{ImportError, Services};
+use importer::{Action, ImportError, ManifestItem, Services};
 use names::Directory;
 use pki::Role;
 use proto::undo::state::v1::Problem;
@@ -23,10 +22,6 @@ use crate::catalog::{Candidate, Catalog};
 use crate::error::UndoError;
 use crate::run::{self, UndoRun};
 
-/// The items that are created at once: enough to share the store's syncs, and few enough for conflicts to be cheap.
-const CREATING_MAX: usize = 32;
-/// The same for activations, which wait for nodes.
-const ACTIVATING_MAX: usize = 256;
 /// The longest wait for one item while the store is available. A creation delays all activations.
 const CREATE_TIMEOUT: Duration = Duration::from_secs(120);
 const ACTIVATE_TIMEOUT: Duration = Duration::from_secs(600);
@@ -37,12 +32,6 @@ const RETRY_PAUSE_MAX: Duration = Duration::from_secs(2);
 /// The failures that a run stores, and the length of each one's reason.
 const PROBLEMS_MAX: usize = 50;
 const REASON_BYTES_MAX: usize = 600;
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Phase {
-    Create,
-    Activate,
-}
 
 /// Executes runs in one API process.
 pub(crate) struct Executor {
@@ -106,8 +95,8 @@ impl Executor {
         let mut problems =
             if positions.len() < run.items.len() { self.find_lost(run, &catalog).await } else { Vec::new() };
         let mut blocked = Vec::new();
-        for phase in [Phase::Create, Phase::Activate] {
-            let results = self.run_phase(run, &catalog, &positions, phase).await;
+        for action in [Action::Create, Action::Activate] {
+            let results = self.run_action(run, &catalog, &positions, action).await;
             for (position, result) in std::mem::take(&mut positions).into_iter().zip(results) {
                 let candidate = &catalog.candidates[position];
                 match result {
@@ -141,16 +130,15 @@ impl Executor {
     }
 
     /// Starts each item as soon as its predecessors have ended, so that a slow node delays only its own resources.
-    async fn run_phase(
+    async fn run_action(
         &self,
         run: &UndoRun,
         catalog: &Catalog,
         positions: &[usize],
-        phase: Phase,
+        action: Action,
     ) -> Vec<Result<(), ImportError>> {
-        let concurrency = if phase == Phase::Create { CREATING_MAX } else { ACTIVATING_MAX };
         let mut schedule = catalog.schedule(positions);
-        if phase == Phase::Activate {
+        if action == Action::Activate {
             // A created item must not stay inactive: only its activation completes it, or returns it to the bin.
             schedule.ignore_failures();
         }
@@ -161,10 +149,10 @@ impl Executor {
             if ready.is_empty() && running.is_empty() {
                 ready.extend(schedule.break_cycle().unwrap_or_default());
             }
-            while running.len() < concurrency
+            while running.len() < action.concurrency()
                 && let Some(index) = ready.pop_front()
             {
-                let applied = self.apply(run, &*catalog.items[positions[index]], phase);
+                let applied = self.apply(run, &*catalog.items[positions[index]], action);
                 running.push(origin::scope(run.to_origin(), async move { (index, applied.await) }));
             }
             let Some((index, result)) = running.next().await else { return schedule.finish() };
@@ -172,18 +160,15 @@ impl Executor {
         }
     }
 
-    async fn apply(&self, run: &UndoRun, item: &dyn Restorable, phase: Phase) -> Result<(), ImportError> {
+    async fn apply(&self, run: &UndoRun, item: &dyn ManifestItem, action: Action) -> Result<(), ImportError> {
         let Services { world, view, .. } = &self.services;
-        let timeout = if phase == Phase::Create { CREATE_TIMEOUT } else { ACTIVATE_TIMEOUT };
+        let timeout = if action == Action::Create { CREATE_TIMEOUT } else { ACTIVATE_TIMEOUT };
         let mut deadline = world.now() + timeout;
         let mut pause = RETRY_PAUSE_MIN;
         let mut is_last_attempt = false;
         loop {
             let cx = Cx::root(&self.ring, Some(run.requester.request_id.as_str().into()), deadline);
-            let attempt = match phase {
-                Phase::Create => item.create(&self.services, &cx),
-                Phase::Activate => item.activate(&self.services, &cx),
-            };
+            let attempt = item.apply(&self.services, &cx, action);
             let cause = match world.timeout_at(deadline, attempt).await {
                 Ok(Err(ImportError::Unavailable(cause))) => cause,
                 Ok(result) => return result,

@@ -25,17 +25,18 @@ use volumes::VolumeRecord;
 use self::key_pair::KeyPairRestore;
 use crate::action::Presence;
 use crate::error::ImportError;
+use crate::item::{ManifestItem, Relations};
 use crate::key::{ItemKind, Key};
-use crate::restore::{Authority, Demand, Effects, Relations, Restorable};
+use crate::restore::{Authority, Demand, Effects};
 use crate::services::Services;
 
 /// The item of a compute entry.
 pub(crate) fn list_restorable(
     entry: &BinEntry,
     authority: &Authority,
-) -> Result<Vec<Arc<dyn Restorable>>, ImportError> {
+) -> Result<Vec<Arc<dyn ManifestItem>>, ImportError> {
     let id = entry.id.clone();
-    let item: Arc<dyn Restorable> = if id.kind == EntryKind::Server {
+    let item: Arc<dyn ManifestItem> = if id.kind == EntryKind::Server {
         let saved = SavedServer::decode(entry)?;
         Arc::new(ServerRestore {
             entry: id,
@@ -58,7 +59,7 @@ pub(crate) fn list_restorable(
 }
 
 #[async_trait]
-impl Restorable for ServerRestore {
+impl ManifestItem for ServerRestore {
     fn key(&self) -> Key {
         Key::new(ItemKind::Server, self.saved.server.id)
     }
@@ -185,7 +186,7 @@ impl Restorable for ServerRestore {
 const DELETED_AGAIN: &str = "it was deleted again during the undo";
 
 #[async_trait]
-impl Restorable for AttachmentRestore {
+impl ManifestItem for AttachmentRestore {
     fn key(&self) -> Key {
         let kind = match self.saved.device {
             Device::Volume(_) => ItemKind::VolumeAttachment,
@@ -263,7 +264,7 @@ struct GroupRestore {
 }
 
 #[async_trait]
-impl Restorable for GroupRestore {
+impl ManifestItem for GroupRestore {
     fn key(&self) -> Key {
         Key::new(ItemKind::ServerGroup, self.group.id)
     }

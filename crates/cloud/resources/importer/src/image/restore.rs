@@ -14,15 +14,16 @@ use volumes::{VolumeId, VolumeRecord};
 
 use crate::action::Presence;
 use crate::error::ImportError;
+use crate::item::{ManifestItem, Relations};
 use crate::key::{ItemKind, Key};
-use crate::restore::{Authority, Demand, Effects, Exposure, Relations, Restorable};
+use crate::restore::{Authority, Demand, Effects, Exposure};
 use crate::services::Services;
 
 /// The item of `entry`, if that is an image or a member of one.
 pub(crate) fn list_restorable(
     entry: &BinEntry,
     authority: &Authority,
-) -> Result<Vec<Arc<dyn Restorable>>, ImportError> {
+) -> Result<Vec<Arc<dyn ManifestItem>>, ImportError> {
     let project = Some(Project::new(authority.project.as_str()));
     let viewer = Viewer { project, admin: authority.is_admin, writes: true };
     if entry.id.kind == EntryKind::Image {
@@ -79,7 +80,7 @@ impl DeletedImage {
 }
 
 #[async_trait]
-impl Restorable for DeletedImage {
+impl ManifestItem for DeletedImage {
     fn key(&self) -> Key {
         Key::new(ItemKind::Image, self.image.id)
     }
@@ -184,7 +185,7 @@ impl DeletedMember {
 }
 
 #[async_trait]
-impl Restorable for DeletedMember {
+impl ManifestItem for DeletedMember {
     fn key(&self) -> Key {
         Key::new(ItemKind::ImageMember, &self.entry.resource)
     }

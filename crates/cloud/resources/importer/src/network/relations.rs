@@ -6,8 +6,8 @@ use networks::policy::Object;
 use networks::{FixedIp, Holder, NetworkId, Port, Remote, RouterId, SecurityRule, SubnetId};
 
 use super::dependencies;
+use crate::item::Relations;
 use crate::key::{ItemKind, Key};
-use crate::restore::Relations;
 
 pub(super) fn to_link_key(link: &Link) -> Key {
     let kind = match link {

@@ -21,8 +21,9 @@ use world::{Wall, World};
 use super::{dependencies, relations};
 use crate::action::Presence;
 use crate::error::ImportError;
+use crate::item::{ManifestItem, Relations};
 use crate::key::{ItemKind, Key};
-use crate::restore::{Authority, Demand, Effects, Exposure, Relations, Restorable};
+use crate::restore::{Authority, Demand, Effects, Exposure};
 use crate::services::Services;
 
 /// The table of each kind that an item can need.
@@ -52,8 +53,8 @@ struct DeletedItem {
 pub(crate) fn list_restorable(
     entry: &BinEntry,
     authority: &Authority,
-) -> Result<Vec<Arc<dyn Restorable>>, ImportError> {
-    let to_item = |subject| -> Arc<dyn Restorable> {
+) -> Result<Vec<Arc<dyn ManifestItem>>, ImportError> {
+    let to_item = |subject| -> Arc<dyn ManifestItem> {
         let requester = Requester { project: authority.project.clone(), admin: authority.is_admin };
         Arc::new(DeletedItem {
             entry: entry.id.clone(),
@@ -143,7 +144,7 @@ impl DeletedItem {
 }
 
 #[async_trait]
-impl Restorable for DeletedItem {
+impl ManifestItem for DeletedItem {
     fn key(&self) -> Key {
         match &self.subject {
             RestoreSubject::Resource(resource) => dependencies::to_key(&resource.blueprint),

@@ -13,15 +13,16 @@ use volumes::{VolumeError, VolumeRecord, deleted, volume_type};
 use super::key_of;
 use crate::action::Presence;
 use crate::error::ImportError;
+use crate::item::{ManifestItem, Relations};
 use crate::key::{ItemKind, Key};
-use crate::restore::{Authority, Demand, Effects, Relations, Restorable};
+use crate::restore::{Authority, Demand, Effects};
 use crate::services::Services;
 
 /// The item of `entry`, if that is a volume, a snapshot or a backup.
 pub(crate) fn list_restorable(
     entry: &BinEntry,
     authority: &Authority,
-) -> Result<Vec<Arc<dyn Restorable>>, ImportError> {
+) -> Result<Vec<Arc<dyn ManifestItem>>, ImportError> {
     if !matches!(entry.id.kind, EntryKind::Volume | EntryKind::Snapshot | EntryKind::Backup) {
         return Ok(Vec::new());
     }
@@ -47,7 +48,7 @@ impl DeletedVolume {
 }
 
 #[async_trait]
-impl Restorable for DeletedVolume {
+impl ManifestItem for DeletedVolume {
     fn key(&self) -> Key {
         key_of(&self.record)
     }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use importer::ItemKind::{KeyPair, Port, SecurityGroup, SecurityGroupRule, Server, Volume, VolumeAttachment};
-use importer::restore::Relations;
+use importer::Relations;
 use recycle_bin::{EntryKind, EntryState};
 
 use super::*;

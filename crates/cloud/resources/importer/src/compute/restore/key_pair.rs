@@ -14,8 +14,9 @@ use telemetry::Cx;
 
 use crate::action::Presence;
 use crate::error::ImportError;
+use crate::item::{ManifestItem, Relations};
 use crate::key::{ItemKind, Key};
-use crate::restore::{Demand, Effects, Relations, Restorable};
+use crate::restore::{Demand, Effects};
 use crate::services::Services;
 
 const USER_DELETED: &str = "its user is deleted. Import the key as another user";
@@ -62,7 +63,7 @@ impl KeyPairRestore {
 }
 
 #[async_trait]
-impl Restorable for KeyPairRestore {
+impl ManifestItem for KeyPairRestore {
     fn key(&self) -> Key {
         Key::new(ItemKind::KeyPair, &self.entry.resource)
     }
