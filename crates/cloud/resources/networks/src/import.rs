@@ -32,7 +32,7 @@ use crate::subnet::{self, IMPORTED_POOLS_MAX, Subnet};
 pub use blueprint::Blueprint;
 pub(crate) use blueprint::{edit, give_id};
 pub use compare::list_differences;
-pub(crate) use create::{create, create_port, request_addresses, request_target};
+pub(crate) use create::{create, create_port, request_target};
 pub(crate) use parts::{add_rule, request_rule};
 pub use refresh::refresh;
 pub use withdraw::withdraw_batch;

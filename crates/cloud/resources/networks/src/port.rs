@@ -107,6 +107,53 @@ impl NewPort {
             tags: BTreeSet::new(),
         }
     }
+
+    /// The request that creates `port` again, for an import or an undo. They set its id and its standard attributes.
+    pub(crate) fn of(port: &Port) -> NewPort {
+        // Without `..`, so that a new attribute cannot be forgotten. A trunk is created after its parent port.
+        let Port {
+            id: _,
+            standard,
+            network,
+            admin_state_up,
+            mac,
+            fixed_ips: _,
+            groups,
+            allowed_pairs,
+            port_security,
+            dhcp,
+            requested_node,
+            binding_profile,
+            is_direct,
+            qos_policy,
+            trunk: _,
+            holder,
+        } = port.clone();
+        let is_attached_later = matches!(holder, Holder::Router(_) | Holder::Subport(_));
+        NewPort {
+            project: Some(standard.project),
+            admin_state_up,
+            mac: Some(mac),
+            fixed_ips: Some(request_addresses(port)),
+            groups: Some(groups),
+            allowed_pairs,
+            port_security: Some(port_security),
+            dhcp: dhcp.into(),
+            device_id: if is_attached_later { String::new() } else { port.device_id() },
+            // The service types of its subnets may require it.
+            device_owner: port.device_owner(),
+            requested_node,
+            binding_profile,
+            is_direct,
+            qos_policy,
+            ..NewPort::on(network)
+        }
+    }
+}
+
+/// The request for the addresses that `port` has.
+pub(crate) fn request_addresses(port: &Port) -> Vec<IpRequest> {
+    port.fixed_ips.iter().map(|fixed| IpRequest { subnet: Some(fixed.subnet), address: Some(fixed.address) }).collect()
 }
 
 /// Changes to a port.

@@ -138,7 +138,23 @@ fn compare_ports(both: Comparison<'_, Port>) -> Vec<&'static str> {
     let has_name = both.stored.dhcp.is_of_server || both.stored.dhcp.host_name == both.wanted.dhcp.host_name;
     // A trunk compares its own subports.
     let has_device = both.stored.subport().is_some() || both.stored.device_id() == both.wanted.device_id();
-    both.require("dns_name", has_name)
+    // The checks below compare the first of these in their own way, and the cell sets the others.
+    let Port { standard, fixed_ips, groups, dhcp, holder, trunk, requested_node, binding_profile, .. } =
+        both.stored.clone();
+    let expected = Port {
+        standard,
+        fixed_ips,
+        groups,
+        dhcp,
+        holder,
+        trunk,
+        requested_node,
+        binding_profile,
+        ..both.wanted.clone()
+    };
+    let is_equal = expected == both.stored;
+    let named = both
+        .require("dns_name", has_name)
         .require("device_id", has_device)
         .check("admin_state_up", |it| it.admin_state_up)
         .check("mac_address", |it| it.mac)
@@ -149,5 +165,7 @@ fn compare_ports(both: Comparison<'_, Port>) -> Vec<&'static str> {
         .check("extra_dhcp_opts", |it| [it.dhcp.options.clone(), it.dhcp.options_v6.clone()])
         .check("dns_domain", |it| it.dhcp.domain.clone())
         .check("qos_policy_id", |it| it.qos_policy)
-        .finish()
+        .finish();
+    // An attribute without a name in this list counts too.
+    if named.is_empty() && !is_equal { vec!["other attributes"] } else { named }
 }

@@ -1,7 +1,5 @@
 //! Derives the ordinary create request from a blueprint. The standard attributes are set afterwards, for all types alike.
 
-use std::collections::BTreeMap;
-
 use store::Record;
 
 use super::blueprint::{Blueprint, edit, give_id};
@@ -14,7 +12,7 @@ use crate::name::PortId;
 use crate::network::{self, Network, NewNetwork};
 use crate::plan::{self, Plan};
 use crate::pool::{self, AllocationRequest, Lengths, NewPool, PoolChoice, Size, SubnetPool};
-use crate::port::{self, DhcpChange, Holder, IpRequest, NewPort, Port};
+use crate::port::{self, NewPort, Port, request_addresses};
 use crate::router::{self, GatewayRequest, NewRouter, Router};
 use crate::scope::{self, NewScope};
 use crate::standard::{ImportState, Standard, bits};
@@ -149,42 +147,9 @@ fn create_subnet(plan: &mut Plan<'_>, wanted: &Subnet) -> Result<(), NetError> {
     subnet::create(plan, new).map(drop)
 }
 
-pub(crate) fn request_addresses(port: &Port) -> Vec<IpRequest> {
-    port.fixed_ips.iter().map(|fixed| IpRequest { subnet: Some(fixed.subnet), address: Some(fixed.address) }).collect()
-}
-
-fn request_options(options: &BTreeMap<String, String>) -> BTreeMap<String, Option<String>> {
-    options.iter().map(|(name, value)| (name.clone(), Some(value.clone()))).collect()
-}
-
 pub(crate) fn create_port(plan: &mut Plan<'_>, wanted: &Port) -> Result<(), NetError> {
     give_id(plan, wanted.id.as_uuid());
-    let is_attached_later = matches!(wanted.holder, Holder::Router(_) | Holder::Subport(_));
-    let new = NewPort {
-        project: Some(wanted.standard.project.clone()),
-        admin_state_up: wanted.admin_state_up,
-        mac: Some(wanted.mac),
-        fixed_ips: Some(request_addresses(wanted)),
-        groups: Some(wanted.groups.clone()),
-        allowed_pairs: wanted.allowed_pairs.clone(),
-        port_security: Some(wanted.port_security),
-        dhcp: DhcpChange {
-            host_name: Some(wanted.dhcp.host_name.clone()),
-            server_name: None,
-            domain: Some(wanted.dhcp.domain.clone()),
-            options: request_options(&wanted.dhcp.options),
-            options_v6: request_options(&wanted.dhcp.options_v6),
-        },
-        device_id: if is_attached_later { String::new() } else { wanted.device_id() },
-        // The service types of its subnets may require it.
-        device_owner: wanted.device_owner(),
-        requested_node: wanted.requested_node.clone(),
-        binding_profile: wanted.binding_profile.clone(),
-        is_direct: wanted.is_direct,
-        qos_policy: wanted.qos_policy,
-        ..NewPort::on(wanted.network)
-    };
-    port::create(plan, new).map(drop)
+    port::create(plan, NewPort::of(wanted)).map(drop)
 }
 
 /// Gives the port of a gateway or a floating IP its id.

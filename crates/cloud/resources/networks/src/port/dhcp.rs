@@ -94,6 +94,18 @@ pub struct DhcpChange {
     pub options_v6: BTreeMap<String, Option<String>>,
 }
 
+impl From<Dhcp> for DhcpChange {
+    fn from(Dhcp { host_name, is_of_server: _, domain, options, options_v6 }: Dhcp) -> DhcpChange {
+        DhcpChange {
+            host_name: Some(host_name),
+            server_name: None,
+            domain: Some(domain),
+            options: options.into_iter().map(|(name, value)| (name, Some(value))).collect(),
+            options_v6: options_v6.into_iter().map(|(name, value)| (name, Some(value))).collect(),
+        }
+    }
+}
+
 impl DhcpChange {
     /// Checks the options with an empty value, which suppress those of the node.
     pub(super) fn check_empty_values(&self) -> Result<(), NetError> {

@@ -9,7 +9,7 @@ use crate::error::NetError;
 use crate::floating::forwarding::{self, NewForwarding};
 use crate::floating::{self, FloatingIp, Target};
 use crate::group::{self, RULES_MAX, SecurityGroup, SecurityRule};
-use crate::import::{self, give_id, request_addresses, request_rule, request_target};
+use crate::import::{self, give_id, request_rule, request_target};
 use crate::keys::PortTerm;
 use crate::kind::{NetResourceKind, Resource};
 use crate::name::{GroupId, PortId, RouterId};
@@ -116,7 +116,7 @@ fn add_rule(plan: &mut Plan<'_>, id: GroupId, rule: &SecurityRule) -> Result<(),
 fn add_addresses(plan: &mut Plan<'_>, id: PortId, added: &[FixedIp]) -> Result<(), NetError> {
     let mut port = read::<Port>(plan, &id)?;
     port.fixed_ips.extend(added);
-    let change = port::Change { fixed_ips: Some(request_addresses(&port)), ..port::Change::default() };
+    let change = port::Change { fixed_ips: Some(port::request_addresses(&port)), ..port::Change::default() };
     port::update(plan, id, change).map(drop)
 }
 
@@ -146,7 +146,7 @@ fn set_gateway(plan: &mut Plan<'_>, id: RouterId, gateway: &Gateway, saved: &Por
     let request = GatewayRequest {
         network: gateway.network,
         snat: Some(gateway.snat),
-        addresses: Some(request_addresses(saved)),
+        addresses: Some(port::request_addresses(saved)),
         qos_policy: Some(gateway.qos_policy),
     };
     router::update(plan, id, router::Change { gateway: Some(Some(request)), ..router::Change::default() })?;
