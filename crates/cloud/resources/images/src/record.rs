@@ -17,9 +17,7 @@ use store::{
 use world::Wall;
 
 use crate::holders::{Holder, Object, ObjectState, Replica};
-use crate::image::{
-    ContainerFormat, Content, Image, Member, MemberStatus, Project, Purpose, Status, Upload, Visibility,
-};
+use crate::image::{ContainerFormat, Content, Image, Member, MemberStatus, Project, Status, Upload, Visibility};
 
 use proto::image::state::v1 as stored;
 
@@ -120,25 +118,6 @@ impl Record for Image {
             imports: image.imports.into_iter().map(import::import_from).collect::<Result<_, _>>()?,
             layout: layout::layout_from(image.layout.unwrap_or_default())?,
         })
-    }
-
-    /// The first release drops staged data and a running import when it rewrites the image. Finished imports do not
-    /// raise the version, because an image that it cannot read is worse: it would remove the content, which no image
-    /// known to it references.
-    ///
-    /// Releases before version 3 know only the blob with the whole data. They would remove the blobs of chunked data,
-    /// and those that it is being compared with. Data that has not begun to arrive they would store in one blob, which
-    /// is harmless.
-    fn version(&self) -> u8 {
-        if !self.layout.parts.is_empty() || (self.layout.base.is_some() && matches!(self.status, Status::Saving(_))) {
-            return 3;
-        }
-        let is_in_progress = match &self.status {
-            Status::StagedData(_) => true,
-            Status::Saving(upload) => upload.purpose != Purpose::Data,
-            Status::Queued | Status::Active(_) | Status::Deactivated(_) => false,
-        };
-        if is_in_progress || self.importing().is_some() { 2 } else { 1 }
     }
 }
 
@@ -357,7 +336,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn earlier_release_refuses_images_that_are_being_imported() {
+    fn imports_survive_a_round_trip() {
         let stored = |status: stored::Status| {
             let mut image = stored::Image { id: world::ids::uuid::Uuid::nil().to_string(), ..stored::Image::default() };
             image.set_status(status);
@@ -379,27 +358,26 @@ mod tests {
         let (queued, saving) = (stored(stored::Status::Queued), stored(stored::Status::Saving));
         let staged = stored::StagedData { content: Some(content.clone()), since_us: 1 };
         let (ended, running) = (import(stored::ImportStatus::Succeeded), import(stored::ImportStatus::Running));
-        for (image, version) in [
-            (stored::Image { imports: vec![ended.clone()], ..queued.clone() }, 1),
-            (stored::Image { upload: Some(upload(stored::Purpose::Unspecified)), ..saving.clone() }, 1),
-            (stored::Image { content: Some(content), imports: vec![ended], ..stored(stored::Status::Active) }, 1),
-            (stored::Image { staged: Some(staged), ..queued.clone() }, 2),
-            (stored::Image { upload: Some(upload(stored::Purpose::Staging)), ..saving }, 2),
-            (stored::Image { imports: vec![running], ..queued }, 2),
+        for image in [
+            stored::Image { imports: vec![ended.clone()], ..queued.clone() },
+            stored::Image { upload: Some(upload(stored::Purpose::Unspecified)), ..saving.clone() },
+            stored::Image { content: Some(content), imports: vec![ended], ..stored(stored::Status::Active) },
+            stored::Image { staged: Some(staged), ..queued.clone() },
+            stored::Image { upload: Some(upload(stored::Purpose::Staging)), ..saving },
+            stored::Image { imports: vec![running], ..queued },
         ] {
-            stored_as(image, version);
+            assert_round_trip(image);
         }
     }
 
     #[track_caller]
-    fn stored_as(image: stored::Image, version: u8) {
+    fn assert_round_trip(image: stored::Image) {
         let image = Image::from_stored(image).unwrap();
-        let bytes = image.encode();
-        assert_eq!((bytes[0], Image::decode(&bytes)), (version, Ok(image)));
+        assert_eq!(Image::decode(&image.encode()), Ok(image));
     }
 
     #[test]
-    fn earlier_release_refuses_images_whose_blobs_it_would_remove() {
+    fn layouts_survive_a_round_trip() {
         let blob = |number: u8| stored::BlobRef { sha256: vec![number; 32].into(), size_bytes: number.into() };
         let content = stored::Content {
             sha256: vec![1; 32].into(),
@@ -420,9 +398,9 @@ mod tests {
         let base = stored::Layout { is_incremental: true, base: Some(base), ..stored::Layout::default() };
         let whole = stored::Layout { table: Some(blob(5)), ..stored::Layout::default() };
         let in_chunks = stored::Layout { parts: vec![blob(6), blob(7)], ..whole.clone() };
-        stored_as(stored(stored::Status::Queued, base.clone()), 1);
-        stored_as(stored(stored::Status::Saving, base), 3);
-        stored_as(stored(stored::Status::Active, whole), 1);
-        stored_as(stored(stored::Status::Active, in_chunks), 3);
+        assert_round_trip(stored(stored::Status::Queued, base.clone()));
+        assert_round_trip(stored(stored::Status::Saving, base));
+        assert_round_trip(stored(stored::Status::Active, whole));
+        assert_round_trip(stored(stored::Status::Active, in_chunks));
     }
 }

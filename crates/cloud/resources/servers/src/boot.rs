@@ -43,7 +43,7 @@ use volumes::allocation::KeySource;
 use crate::accept::charge::{refund, refund_ports};
 use crate::backup_manifest::BackupNic;
 use crate::deleted::record_deletion;
-use crate::operation::{BOOT, BOOT_ADDING_VOLUMES, BOOT_IN_PARTS, BOOT_WITH_HINTS, BOOT_WITH_VOLUMES};
+use crate::operation::{BOOT, BOOT_ADDING_VOLUMES, BOOT_WITH_VOLUMES};
 use crate::server::{Fault, Server, ServerId, Task, VmState};
 use crate::step::build::GuestBuild;
 use crate::step::host_search::HostSearch;
@@ -55,14 +55,8 @@ const CLAIM_AFTER_VOLUMES: usize = 1;
 
 /// The workflow in each of its versions.
 pub(crate) fn workflows(context: &Context) -> Vec<Workflow> {
-    let versions = [
-        (VERSION, usize::MAX),
-        (BOOT_IN_PARTS, STEP_OPS_MAX),
-        (BOOT_WITH_HINTS, STEP_OPS_MAX),
-        (BOOT_WITH_VOLUMES, STEP_OPS_MAX),
-    ];
-    let plain = versions.map(|(version, ops_max)| {
-        let claim = Claim { context: context.clone(), ops_max, adds_volumes: false };
+    let plain = (VERSION..=BOOT_WITH_VOLUMES).map(|version| {
+        let claim = Claim { context: context.clone(), adds_volumes: false };
         Workflow::builder(BOOT, version)
             .undoable(claim)
             .undoable(Build { context: context.clone(), claim_step: 0 })
@@ -71,13 +65,13 @@ pub(crate) fn workflows(context: &Context) -> Vec<Workflow> {
     });
     let adding_volumes = Workflow::builder(BOOT, BOOT_ADDING_VOLUMES)
         .undoable(further_volumes::AddVolumes)
-        .undoable(Claim { context: context.clone(), ops_max: STEP_OPS_MAX, adds_volumes: true })
+        .undoable(Claim { context: context.clone(), adds_volumes: true })
         .undoable(Build { context: context.clone(), claim_step: CLAIM_AFTER_VOLUMES })
         // Many volumes are activated in several commits.
         .no_return()
         .step(Activate)
         .build(BootConclusion);
-    plain.into_iter().chain([adding_volumes]).collect()
+    plain.chain([adding_volumes]).collect()
 }
 
 /// Why a boot that was restored from a backup fails.
@@ -90,8 +84,6 @@ fn describe_restore() -> Failure {
 
 struct Claim {
     context: Context,
-    /// Maximum operations per transaction; the rest is claimed in further transactions.
-    ops_max: usize,
     /// Whether the version is [`BOOT_ADDING_VOLUMES`], whose input may also have the security of each NIC.
     adds_volumes: bool,
 }
@@ -251,7 +243,7 @@ impl Claim {
                 bind(reader, server, &node, &mut Txn::new())?;
             }
             // If both exceed a transaction, the volumes follow in the next part.
-            let txn = claim_alone.filter(|_| txn.operations() > self.ops_max).unwrap_or(txn);
+            let txn = claim_alone.filter(|_| txn.operations() > STEP_OPS_MAX).unwrap_or(txn);
             return Ok(Manifest {
                 txn,
                 node: node.name.clone(),
@@ -290,7 +282,7 @@ impl Claim {
             node: Some(&node.name),
             zone: &node.zone,
         };
-        let ports = networks::server_ports(&mut plan, &needs, self.ops_max).map_err(|error| fatal(error.into()))?;
+        let ports = networks::server_ports(&mut plan, &needs, STEP_OPS_MAX).map_err(|error| fatal(error.into()))?;
         let is_complete = existing_ports + ports.len() == server.nics.len();
         let (txn, picked) = plan.finish();
         Ok(Manifest { txn, node: node.name.clone(), picked, is_complete })

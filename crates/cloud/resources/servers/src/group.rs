@@ -73,11 +73,6 @@ impl Record for ServerGroup {
             max_per_host: Some(stored.max_server_per_host).filter(|most| *most > 0),
         })
     }
-
-    /// The first release rewrites the group for each member that it places, and would drop the rule.
-    fn version(&self) -> u8 {
-        if self.max_per_host.is_some() { 2 } else { 1 }
-    }
 }
 
 /// Finds server groups by project, and under [`ALL`](crate::list::ALL) those of all; by number too.
@@ -92,13 +87,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn earlier_release_refuses_groups_whose_rule_it_would_drop() {
+    fn rule_survives_a_round_trip() {
         let stored = stored::ServerGroup { id: vec![1; 16].into(), ..stored::ServerGroup::default() };
         let stored = stored::ServerGroup { project: "p".into(), user: "u".into(), ..stored };
-        for (max_per_host, version) in [(None, 1), (Some(2), 2)] {
-            let group = ServerGroup { max_per_host, ..ServerGroup::from_stored(stored.clone()).unwrap() };
-            let bytes = group.encode();
-            assert_eq!((bytes[0], ServerGroup::decode(&bytes)), (version, Ok(group)));
-        }
+        let group = ServerGroup { max_per_host: Some(2), ..ServerGroup::from_stored(stored).unwrap() };
+        assert_eq!(ServerGroup::decode(&group.encode()), Ok(group));
     }
 }

@@ -3,11 +3,9 @@
 
 use std::time::Duration;
 
-use dispatch::VERSION;
 use store::{DecodeError, Reader};
 
-use crate::group::ServerGroup;
-use crate::server::{Content, Hints, Server};
+use crate::server::{Content, Server};
 
 /// Builds a server.
 pub const BOOT: &str = "server.boot";
@@ -46,13 +44,7 @@ pub const PORT_ATTACH: &str = "port.attach";
 /// Detaches a NIC from a server.
 pub const PORT_DETACH: &str = "port.detach";
 
-/// The version of boots that claim in several commits. Coordinators of a release that knows only [`VERSION`] would
-/// restart a partial claim, so they must skip these.
-pub(crate) const BOOT_IN_PARTS: u32 = 2;
-/// The version of boots with scheduler hints, group rules, injected files or device tags. Coordinators of earlier
-/// releases would ignore those.
-pub(crate) const BOOT_WITH_HINTS: u32 = 3;
-/// The version of boots of servers with volumes.
+/// The version of most boots. Older ones have the same steps, and remain for the interrupted boots of a converted cell.
 pub(crate) const BOOT_WITH_VOLUMES: u32 = 4;
 /// The version of boots with more volumes than one commit adds, or from a backup with a manifest.
 pub(crate) const BOOT_ADDING_VOLUMES: u32 = 5;
@@ -64,24 +56,10 @@ pub fn claim_step(operation: &coordinator::record::Operation) -> usize {
     usize::from(operation.kind == BOOT && operation.version == BOOT_ADDING_VOLUMES)
 }
 
-/// The number of NICs that always fit in one transaction, regardless of their subnets and security groups.
-const NICS_PER_TXN: usize = 2;
-
 /// The base timeout of a boot. Time proportional to the image's size is added, because the node may have to fetch and
 /// convert it first.
 const BOOT_BUDGET: Duration = Duration::from_secs(600);
 const IMAGE_BYTES_PER_SECOND: u64 = 16 << 20;
-
-/// The version of the boot of a server without volumes.
-pub(crate) fn boot_version(reader: &Reader<'_>, server: &Server) -> Result<u32, DecodeError> {
-    let group = server.group.as_ref().map(|group| reader.get_by_text::<ServerGroup>(group)).transpose()?.flatten();
-    let has_tags = server.disk_tag.is_some() || server.nics.iter().any(|nic| nic.tag.is_some());
-    let has_rules = group.is_some_and(|(group, _)| group.max_per_host.is_some());
-    if has_tags || has_rules || server.has_files || server.hints != Hints::default() {
-        return Ok(BOOT_WITH_HINTS);
-    }
-    Ok(if server.nics.len() > NICS_PER_TXN { BOOT_IN_PARTS } else { VERSION })
-}
 
 /// How long a node may take to build the server.
 pub fn own_boot_budget(server: &Server) -> Duration {
@@ -120,7 +98,7 @@ mod tests {
 
     use super::*;
     use crate::fields::bytes;
-    use crate::server::ServerId;
+    use crate::server::{Hints, ServerId};
 
     #[test]
     fn backlog_paces_boots() {
@@ -144,7 +122,7 @@ mod tests {
                 let boot = NewOperation {
                     id: OperationId::random(&world),
                     kind: BOOT,
-                    version: BOOT_WITH_HINTS,
+                    version: BOOT_WITH_VOLUMES,
                     subject: last.id.to_string(),
                     input: bytes::Bytes::new(),
                     budget: found,

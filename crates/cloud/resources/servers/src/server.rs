@@ -78,8 +78,8 @@ impl VmState {
         VmState::Suspended,
     ];
 
-    /// Whether the first releases know it.
-    pub const fn is_in_first_releases(self) -> bool {
+    /// Whether an administrator may reset it. The others hold a disk, saved memory or a claim, which would never be released.
+    pub const fn can_be_reset(self) -> bool {
         match self {
             VmState::Building | VmState::Active | VmState::Stopped | VmState::Paused | VmState::Error => true,
             VmState::Resized | VmState::Rescued | VmState::Suspended | VmState::Shelved => false,
@@ -135,7 +135,7 @@ pub enum Task {
 }
 
 impl Task {
-    /// Those that the first releases know.
+    /// Those that change neither its host nor its disks.
     const PLAIN: [Task; 9] = [
         Task::Spawning,
         Task::PoweringOff,

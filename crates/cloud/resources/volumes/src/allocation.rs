@@ -1,8 +1,7 @@
 //! Storage allocation: a volume is allocated with its first attachment, and deallocated if that fails. Servers on other
 //! nodes use it through an export.
 
-use node_spec::commands::Level;
-use node_spec::{ENCRYPTION, Failure, failure};
+use node_spec::Failure;
 use placement::claim::Manifest;
 use placement::{ClaimError, Node};
 use secrets::{Subject, Vault};
@@ -78,18 +77,6 @@ impl From<DecodeError> for AllocationError {
 
 /// Rejects a node whose guests cannot use `volume`.
 pub fn check_node(reader: &Reader<'_>, node: &Node, volume: &VolumeRecord) -> Result<(), AllocationError> {
-    let is_encrypted = volume.encryption.is_some() || volume_type::of(reader, volume.volume_type)?.encryption.is_some();
-    if is_encrypted && !node.facts.contains_key(ENCRYPTION) {
-        let why = failure!(
-            HostNeedsUpgrade,
-            "{} cannot use encrypted volumes: its agent is of an earlier release",
-            node.name
-        );
-        return Err(AllocationError::Unsuitable(why));
-    }
-    if volume.is_read_only() {
-        reach::require_level(reader, &node.name, Level::Volumes).map_err(AllocationError::Unsuitable)?;
-    }
     let obstacle = volume.pool.as_ref().and_then(|pool| reach::pool_obstacle(reader, node, pool));
     obstacle.map_or(Ok(()), |why| Err(AllocationError::Unsuitable(why)))
 }

@@ -1,8 +1,7 @@
-//! Which nodes can reach a volume pool, and which support a command.
+//! Which nodes can reach a volume pool.
 
 use auth::Caller;
 use config::{ConfigLocation, pools};
-use node_spec::commands::Level;
 use node_spec::pool::{PoolReport, SIMULATED, display_name, is_nfs, is_shared_with_openstack};
 use node_spec::{CEPH, Failure, failure};
 use pki::Role;
@@ -73,16 +72,4 @@ pub fn pools(reader: &Reader<'_>) -> Vec<(String, Vec<String>)> {
 /// The text of a refusal that names a node, as `caller` may see it.
 pub fn refusal_for(caller: &Caller, reason: &Failure) -> String {
     if caller.is_admin() { reason.to_string() } else { user_error::explain(reason).to_string() }
-}
-
-/// Rejects a node whose agent does not support commands of this level.
-pub fn require_level(reader: &Reader<'_>, node: &str, level: Level) -> Result<(), Failure> {
-    let found = reader.get::<Node>(node).map_err(|error| error.to_string())?;
-    match found.is_some_and(|(node, _)| level.is_supported_by(&node.facts)) {
-        true => Ok(()),
-        false => Err(failure!(
-            HostNeedsUpgrade,
-            "the agent of {node} is of an earlier release, which does not support this operation"
-        )),
-    }
 }

@@ -407,8 +407,7 @@ impl ActionContext<'_> {
                     server.id
                 )));
             }
-            if !server.state.is_in_first_releases() {
-                // Its disk, its saved memory or its old flavor's claim would be retained forever.
+            if !server.state.can_be_reset() {
                 let status = server.status();
                 return Err(AcceptError::Conflict(format!("Instance {} is {status}: end that first", server.id)));
             }

@@ -308,13 +308,6 @@ impl Record for User {
             federated: stored.federated.into_iter().map(FederatedId::from_stored).collect(),
         })
     }
-
-    /// The first release would admit the user without its second factor or with an expired password, and would drop
-    /// both on a write. `chose_password` only affects the minimum password age, so losing it is acceptable.
-    fn version(&self) -> u8 {
-        let has_rules = self.options != UserOptions::default() || self.password_expires.is_some();
-        if has_rules || !self.earlier_hashes.is_empty() { 2 } else { 1 }
-    }
 }
 
 /// A set of users.
@@ -399,10 +392,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn user_with_auth_rules_uses_format_2() {
+    fn auth_rules_survive_a_round_trip() {
         let stored = stored::User { id: "u".into(), domain_id: "d".into(), ..stored::User::default() };
         let plain = User { chose_password: true, ..User::from_stored(stored).unwrap() };
-        assert_eq!((plain.encode()[0], User::decode(&plain.encode())), (1, Ok(plain.clone())));
         let rules = Some(vec![vec!["password".into(), "totp".into()]]);
         let options = UserOptions { rules, ..UserOptions::default() };
         for user in [
@@ -410,7 +402,7 @@ mod tests {
             User { password_expires: Some(Wall::from_micros(1)), ..plain.clone() },
             User { earlier_hashes: vec!["hash".into()], ..plain },
         ] {
-            assert_eq!((user.encode()[0], User::decode(&user.encode())), (2, Ok(user.clone())));
+            assert_eq!(User::decode(&user.encode()), Ok(user));
         }
     }
 }

@@ -102,16 +102,6 @@ impl Record for ApplicationCredential {
             id: stored.id,
         })
     }
-
-    /// The first release ignores access rules, and would permit every request. The following ones ignore ancestors, and
-    /// would accept a credential whose ancestor was deleted.
-    fn version(&self) -> u8 {
-        match (self.ancestors.is_empty(), self.access_rules.is_empty()) {
-            (false, _) => 3,
-            (true, false) => 2,
-            (true, true) => 1,
-        }
-    }
 }
 
 /// The public key of a token signing key. All are used for verification; each process chooses its own signing key.
@@ -281,7 +271,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn restricted_credentials_use_newer_formats() {
+    fn restrictions_survive_a_round_trip() {
         let names = |id: &str| stored::ApplicationCredential {
             id: id.into(),
             user_id: "u".into(),
@@ -290,14 +280,13 @@ mod tests {
         };
         let rule =
             stored::AccessRule { id: "r".into(), service: "compute".into(), method: "GET".into(), path: "/".into() };
-        for (stored, version) in [
-            (names("free"), 1),
-            (stored::ApplicationCredential { access_rules: vec![rule], ..names("bound") }, 2),
-            (stored::ApplicationCredential { ancestor_ids: vec!["free".into()], ..names("made") }, 3),
+        for stored in [
+            names("free"),
+            stored::ApplicationCredential { access_rules: vec![rule], ..names("bound") },
+            stored::ApplicationCredential { ancestor_ids: vec!["free".into()], ..names("made") },
         ] {
             let credential = ApplicationCredential::from_stored(stored).unwrap();
-            let bytes = credential.encode();
-            assert_eq!((bytes[0], ApplicationCredential::decode(&bytes)), (version, Ok(credential)));
+            assert_eq!(ApplicationCredential::decode(&credential.encode()), Ok(credential));
         }
     }
 }

@@ -7,7 +7,6 @@ use coordinator::record::busy_key;
 use dispatch::{FOREVER, OperationRequest};
 use images::{DiskFormat, Image};
 use node_spec::MigrationControl;
-use node_spec::commands::Level;
 use placement::{Node, quota};
 use proto::compute::state::v1::{MigrateOperation, PlannedMigration};
 use servers::accept::access::{attached_subjects, changeable, require_allowed, require_attachments_idle, visible};
@@ -20,7 +19,7 @@ use servers::transition::ActionKind;
 use servers::{AcceptError, hardware};
 use store::{DecodeError, Reader, Record, Revision, Txn};
 use telemetry::Cx;
-use volumes::{Attachment, Phase, VolumeRecord, attachment, reach};
+use volumes::{Attachment, Phase, VolumeRecord, attachment};
 
 use crate::node_plan::{Cause, ServerPlan};
 use crate::service::Migrations;
@@ -184,12 +183,8 @@ pub(crate) fn migration_blocker(
     if server.is_in_handover() {
         return stays(Cause::State, "its import is unfinished: complete its cutover or its rollback".into());
     }
-    match &server.node {
-        Some(node) if let Err(why) = reach::require_level(reader, node, Level::Migrations) => {
-            return stays(Cause::State, why.to_string());
-        }
-        None if migration_type != MigrationType::Unshelve => return stays(Cause::State, "it is on no host".into()),
-        Some(_) | None => {}
+    if server.node.is_none() && migration_type != MigrationType::Unshelve {
+        return stays(Cause::State, "it is on no host".into());
     }
     if migration_type == MigrationType::Live && servers::pci::has_devices(reader, server) {
         return stays(

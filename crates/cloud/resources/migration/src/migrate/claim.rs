@@ -7,7 +7,6 @@
 use async_trait::async_trait;
 use coordinator::{Advance, Effect, STEP_OPS_MAX, StepCx, StepError, UndoableStep};
 use images::DiskFormat;
-use node_spec::commands::Level;
 use node_spec::{Failure, Power, failure};
 use placement::claim::Manifest;
 use placement::provider::DISK_GB;
@@ -27,7 +26,7 @@ use servers::step::scheduling::{NODES_TRIED_MAX, PlacementError, bind, bind_allo
 use servers::step::{self, Context, disks};
 use store::{Reader, Record, Txn};
 use volumes::allocation::{self, AllocationError, KeySource};
-use volumes::{Attachment, VolumeRecord, reach};
+use volumes::{Attachment, VolumeRecord};
 
 use super::{MigrationRecords, migrated_volumes, precheck};
 use crate::compatibility::{self, volumes_of};
@@ -229,7 +228,6 @@ impl Claim {
         volumes: &[VolumeRecord],
     ) -> Result<(), PlacementError> {
         let (name, unsuitable) = (&node.name, |why: Failure| Err(PlacementError::Unsuitable(why)));
-        reach::require_level(reader, name, Level::Migrations).map_err(PlacementError::Unsuitable)?;
         let (hardware, flavor) = (&records.server.content.hardware, &records.migration.new_flavor);
         if let Some(why) = servers::cpu::obstacle(hardware, flavor, node).filter(|_| !records.is_revert()) {
             return unsuitable(why.into());

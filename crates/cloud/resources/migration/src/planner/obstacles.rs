@@ -6,7 +6,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use node_spec::Failure;
-use node_spec::commands::Level;
 use node_spec::hardware::Properties;
 use node_spec::trunk::MISSING_FACT;
 use placement::Node;
@@ -15,8 +14,7 @@ use scheduler_core::plan::Obstacles;
 use servers::Server;
 use servers::migration::MigrationType;
 use store::Reader;
-use volumes::volume_type::VolumeTypeId;
-use volumes::{VolumeRecord, allocation, reach};
+use volumes::{VolumeRecord, allocation};
 
 use crate::compatibility::{compare_cpus, find_export};
 
@@ -31,9 +29,8 @@ pub(super) struct Subject<'a> {
 /// A check, with all of its inputs apart from the node.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum Requirement {
-    AgentRelease,
     Cpu { vcpus: u32, ram_mib: u64, extra_specs: BTreeMap<String, String>, hardware: Properties },
-    Volume { pool: Option<String>, volume_type: Option<VolumeTypeId>, is_encrypted: bool, is_read_only: bool },
+    Volume { pool: Option<String> },
     Subports,
     LiveFrom(HostNo),
 }
@@ -63,19 +60,10 @@ impl ObstacleCache {
             extra_specs: flavor.extra_specs.clone(),
             hardware: content.hardware.clone(),
         };
-        let mut found = vec![
-            require(Requirement::AgentRelease, &|node| {
-                reach::require_level(reader, &node.name, Level::Migrations).err()
-            }),
-            require(cpu, &|node| servers::cpu::obstacle(&content.hardware, flavor, node).map(Failure::from)),
-        ];
+        let mut found =
+            vec![require(cpu, &|node| servers::cpu::obstacle(&content.hardware, flavor, node).map(Failure::from))];
         for volume in subject.volumes {
-            let requirement = Requirement::Volume {
-                pool: volume.pool.clone(),
-                volume_type: volume.volume_type,
-                is_encrypted: volume.encryption.is_some(),
-                is_read_only: volume.is_read_only(),
-            };
+            let requirement = Requirement::Volume { pool: volume.pool.clone() };
             found.push(require(requirement, &|node| {
                 allocation::check_node(reader, node, volume).err().map(Failure::from)
             }));

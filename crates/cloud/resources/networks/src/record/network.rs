@@ -139,11 +139,6 @@ impl Record for Network {
             qos_policy: optional_id(&stored.qos_policy)?.map(QosPolicyId::from_uuid),
         })
     }
-
-    /// Earlier releases would drop the provider segment as soon as a subnet is created or deleted.
-    fn version(&self) -> u8 {
-        if self.provider.is_some() { 2 } else { 1 }
-    }
 }
 
 /// A provider segment: a physical network outside the cell.

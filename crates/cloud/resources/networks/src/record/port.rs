@@ -515,8 +515,4 @@ impl Record for Port {
             holder: holder_in(stored.holder)?,
         })
     }
-    /// Earlier releases do not know gateway and floating IP holders.
-    fn version(&self) -> u8 {
-        if self.holder.is_external() { 2 } else { 1 }
-    }
 }

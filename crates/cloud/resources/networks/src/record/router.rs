@@ -102,9 +102,4 @@ impl Record for Router {
             routes: stored.routes.iter().map(route).collect::<Result<_, _>>()?,
         })
     }
-
-    /// Earlier releases would drop the routes and the gateway, and orphan the gateway port.
-    fn version(&self) -> u8 {
-        if self.gateway.is_some() || !self.routes.is_empty() { 2 } else { 1 }
-    }
 }

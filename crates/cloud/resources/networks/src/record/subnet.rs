@@ -206,16 +206,4 @@ impl Record for Subnet {
             service_types: stored.service_types,
         })
     }
-
-    /// The first release would drop the pool, and not release the range when deleting the subnet. Releases before
-    /// version 3 do not support stateful DHCPv6.
-    fn version(&self) -> u8 {
-        if [self.ra_mode, self.address_mode].contains(&Some(Ipv6Mode::DhcpStateful)) {
-            3
-        } else if self.subnet_pool.is_some() {
-            2
-        } else {
-            1
-        }
-    }
 }

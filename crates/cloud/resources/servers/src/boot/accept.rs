@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use auth::{Caller, ProjectId};
 use dispatch::OperationRequest;
-use placement::{HolderId, RequestGroup, quota};
+use placement::{HolderId, quota};
 use proto::compute::state::v1::{FurtherVolumes, ServerOperation};
 use store::{Hookable, Reader, Record, Txn};
 use telemetry::Cx;
@@ -24,7 +24,7 @@ use crate::delete::accept::DeletionSource;
 use crate::flavor::Flavor;
 use crate::location::GroupPlacement;
 use crate::needs;
-use crate::operation::{BOOT, BOOT_ADDING_VOLUMES, BOOT_WITH_VOLUMES, boot_budget, boot_version};
+use crate::operation::{BOOT, BOOT_ADDING_VOLUMES, BOOT_WITH_VOLUMES, boot_budget};
 use crate::reservation::Reservation;
 use crate::server::{Server, ServerId, Task, VmState};
 use crate::user_data::UserData;
@@ -243,7 +243,7 @@ impl Servers {
             let restored = restore.as_ref().map(|restore| restore.apply(reader, &mut server, txn)).transpose()?;
             let encoded = server.encode();
             check_bytes(encoded.len(), 0)?;
-            let groups = check_resources(reader, &server)?;
+            check_resources(reader, &server)?;
             charge(reader, &quota, &server, txn)?;
             txn.create(Server::key_of(&id), encoded);
             store_user_data(&server, new, txn);
@@ -260,8 +260,6 @@ impl Servers {
             let budget = budget + restore.as_ref().map_or(Duration::ZERO, |restore| restore.budget(reader));
             let version = if restore.is_some() || input.further_volumes.is_some() {
                 BOOT_ADDING_VOLUMES
-            } else if new.volumes.is_empty() && groups.is_empty() && !server.content.is_in_pool {
-                boot_version(reader, &server)?
             } else {
                 BOOT_WITH_VOLUMES
             };
@@ -297,8 +295,8 @@ fn check_quota(reader: &Reader<'_>, project: &ProjectId, new: &NewServer) -> Res
     Ok(())
 }
 
-/// Rejects a server whose resources cannot be claimed together. Returns its request groups.
-pub(crate) fn check_resources(reader: &Reader<'_>, server: &Server) -> Result<Vec<RequestGroup>, AcceptError> {
+/// Rejects a server whose resources cannot be claimed together.
+pub(crate) fn check_resources(reader: &Reader<'_>, server: &Server) -> Result<(), AcceptError> {
     let kinds = match server.has_local_root() {
         false => server.resources().len(),
         true => needs::amounts(&server.flavor).count(),
@@ -307,9 +305,7 @@ pub(crate) fn check_resources(reader: &Reader<'_>, server: &Server) -> Result<Ve
         let text = format!("The flavor requests {kinds} kinds of resources; a server has at most {RESOURCES_MAX}.");
         return Err(AcceptError::Invalid(text));
     }
-    let groups = server.request_groups(reader);
-    crate::request_groups::check(&groups).map_err(AcceptError::Invalid)?;
-    Ok(groups)
+    crate::request_groups::check(&server.request_groups(reader)).map_err(AcceptError::Invalid)
 }
 
 /// Adds the user data and the files of `new` to `txn`, which creates `server`.

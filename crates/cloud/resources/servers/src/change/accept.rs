@@ -4,12 +4,11 @@ use std::collections::BTreeMap;
 
 use auth::Caller;
 use images::{DiskFormat, Image, ImageId, needed};
-use node_spec::commands::Level;
 use placement::quota;
 use proto::compute::state::v1::ServerOperation;
 use store::{Reader, Record, Txn};
 use telemetry::Cx;
-use volumes::{VolumeRecord, reach};
+use volumes::VolumeRecord;
 
 use super::restore_request;
 use crate::accept::access::{changeable, require_allowed, require_attachments_idle};
@@ -128,9 +127,6 @@ impl Servers {
             require_allowed(&server, change.kind())?;
             let task = change.task();
             let name = change.name();
-            let node = server.node.as_deref().unwrap_or_default();
-            reach::require_level(reader, node, Level::Migrations)
-                .map_err(|reason| AcceptError::Conflict(reach::refusal_for(caller, &reason)))?;
             require_attachments_idle(reader, &server, txn)?;
             let runs = matches!(server.state, VmState::Active | VmState::Paused | VmState::Error);
             let mut input = ServerOperation { action: name.to_owned(), runs, ..ServerOperation::default() };

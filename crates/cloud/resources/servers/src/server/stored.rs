@@ -193,22 +193,6 @@ impl Record for Server {
             ports: stored.ports.iter().map(|port| uuid(port).map(PortId::from_uuid)).collect::<Result<_, _>>()?,
         })
     }
-
-    /// The first release would drop files, device tags, hints and the administrator's lock. Hints are not needed once
-    /// the server has a host. Releases without migrations and rebuilds do not know their states and tasks, and would
-    /// drop `is_flat`.
-    fn version(&self) -> u8 {
-        if self.is_changing()
-            || !self.state.is_in_first_releases()
-            || self.content.is_flat
-            || self.shelved_image.is_some()
-        {
-            return 3;
-        }
-        let has_tags = self.disk_tag.is_some() || self.nics.iter().any(|nic| nic.tag.is_some());
-        let needs_hints = self.node.is_none() && self.hints != Hints::default();
-        if has_tags || needs_hints || self.has_files || self.locked_by_admin { 2 } else { 1 }
-    }
 }
 
 impl Content {
@@ -328,24 +312,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn earlier_release_refuses_servers_it_would_damage() {
+    fn hints_tags_and_locks_survive_a_round_trip() {
         let mut server = stored::Server { id: vec![1; 16].into(), ..stored::Server::default() };
         (server.project, server.user) = ("p".into(), "u".into());
         server.set_state(stored::VmState::Building);
         let plain = Server::from_stored(server).unwrap();
         let hints = Hints { apart_from: vec![plain.id], ..Hints::default() };
         let nic = Nic { port: PortRequest::Port(PortId::from_uuid(*plain.id.as_uuid())), tag: Some("nic".into()) };
-        for (server, version) in [
-            (Server { locked: Some("why".into()), ..plain.clone() }, 1),
-            (Server { hints: hints.clone(), node: Some("n1".into()), ..plain.clone() }, 1),
-            (Server { hints, ..plain.clone() }, 2),
-            (Server { nics: vec![nic], ..plain.clone() }, 2),
-            (Server { disk_tag: Some("disk".into()), ..plain.clone() }, 2),
-            (Server { has_files: true, ..plain.clone() }, 2),
-            (Server { locked: Some("why".into()), locked_by_admin: true, ..plain }, 2),
+        for server in [
+            Server { locked: Some("why".into()), ..plain.clone() },
+            Server { hints: hints.clone(), node: Some("n1".into()), ..plain.clone() },
+            Server { hints, ..plain.clone() },
+            Server { nics: vec![nic], ..plain.clone() },
+            Server { disk_tag: Some("disk".into()), ..plain.clone() },
+            Server { has_files: true, ..plain.clone() },
+            Server { locked: Some("why".into()), locked_by_admin: true, ..plain },
         ] {
-            let bytes = server.encode();
-            assert_eq!((bytes[0], Server::decode(&bytes)), (version, Ok(server)));
+            assert_eq!(Server::decode(&server.encode()), Ok(server));
         }
     }
 }

@@ -1,7 +1,6 @@
 //! Reverting a volume to one of its snapshots.
 
 use auth::Caller;
-use node_spec::commands::Level;
 use proto::volume::state::v1::VolumeOperation;
 use store::Record;
 use telemetry::Cx;
@@ -12,7 +11,7 @@ use crate::check::{require_available, require_complete};
 use crate::encryption::have_same_key;
 use crate::fields::bytes;
 use crate::operation::{self, VOLUME_RESTORE, VOLUME_REVERT};
-use crate::{ResourceKind, VolumeError, Volumes, reach};
+use crate::{ResourceKind, VolumeError, Volumes};
 
 impl Volumes {
     /// Accepts a request to revert a detached volume to `snapshot`. Its size does not change.
@@ -34,12 +33,10 @@ impl Volumes {
                     return Ok(());
                 }
                 (Some(_), None) => VOLUME_RESTORE,
-                (Some(node), Some(_))
+                (Some(_), Some(_))
                     if (volume.host(), &volume.pool) == (snapshot.host(), &snapshot.pool)
                         && have_same_key(volume.encryption.as_ref(), snapshot.encryption.as_ref()) =>
                 {
-                    reach::require_level(reader, node, Level::Volumes)
-                        .map_err(|reason| VolumeError::Conflict(reach::refusal_for(caller, &reason)))?;
                     VOLUME_REVERT
                 }
                 (Some(_) | None, Some(_)) => {

@@ -6,7 +6,6 @@
 use async_trait::async_trait;
 use coordinator::{Advance, Effect, Step, StepCx, StepError, Workflow};
 use dispatch::VERSION;
-use node_spec::commands::Level;
 use node_spec::failure;
 use proto::agent::v1::{self as wire, perform_request::Action};
 
@@ -16,7 +15,6 @@ use crate::fields::bytes;
 use crate::message::FailedAction;
 use crate::node::detached_disk;
 use crate::operation::VOLUME_REVERT;
-use crate::reach;
 
 pub(super) fn workflow(context: &Context) -> Workflow {
     Workflow::builder(VOLUME_REVERT, VERSION)
@@ -44,8 +42,8 @@ impl Step<()> for Copy {
             return Ok(reassigned);
         }
         let node = volume.node.as_deref().unwrap_or_default();
-        cx.view.read(|reader| reach::require_level(reader, node, Level::Volumes)).await?.map_err(StepError::refused)?;
-        let (snapshot, volume) = (step::source(cx)?, Some(detached_disk(&volume, false)));
+        let snapshot = step::source(cx)?;
+        let volume = Some(detached_disk(&volume, false));
         let command = Action::Copy(wire::Copy { from: bytes(snapshot.as_uuid()), volume, from_pool: None });
         dispatch::send(&self.0.sessions, cx, node, snapshot, command).await?.done_or_fail(cx)?;
         Ok(Advance::nothing())

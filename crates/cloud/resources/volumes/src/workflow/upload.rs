@@ -8,7 +8,6 @@ use async_trait::async_trait;
 use coordinator::{Advance, Effect, Step, StepCx, StepError, Workflow, rendezvous};
 use dispatch::VERSION;
 use images::DiskFormat;
-use node_spec::commands::Level;
 use proto::agent::v1::{self as wire, perform_request::Action};
 use proto::volume::state::v1::VolumeOperation;
 use store::Txn;
@@ -19,7 +18,6 @@ use crate::fields::bytes;
 use crate::message::FailedAction;
 use crate::node::{detached_disk, format_on_node};
 use crate::operation::VOLUME_UPLOAD;
-use crate::reach;
 use crate::volume::VolumeRecord;
 
 pub(super) fn workflow(context: &Context) -> Workflow {
@@ -47,16 +45,10 @@ impl Step<VolumeOperation> for Upload {
         }
         if state.node.is_empty() {
             // Journal the choice first: only that node may fetch the volume's source and upload the image.
-            let chosen = cx.view.read(|reader| {
-                let connected = self.0.sessions.all().into_iter();
-                rendezvous::choice(
-                    cx.operation,
-                    connected.filter(|node| reach::require_level(reader, node, Level::Volumes).is_ok()),
-                )
-            });
+            let chosen = rendezvous::choice(cx.operation, self.0.sessions.all());
             let none =
                 || StepError::Retry { reason: "no host is available to create the image".into(), unknown: false };
-            state.node = chosen.await?.ok_or_else(none)?;
+            state.node = chosen.ok_or_else(none)?;
             return Ok(Advance::Again(Txn::new()));
         }
         let unallocated = Some(detached_disk(&volume, true));
