@@ -28,6 +28,7 @@ use deployment::{Deployment, Release, Role};
 use report::Problem;
 pub use report::Report;
 pub use scenarios::Scenario;
+use tenant::states::ServersInStates;
 use tenant::undo::OldStack;
 use workload::Workload;
 
@@ -99,6 +100,8 @@ struct Run<'a> {
 impl Run<'_> {
     fn all(&mut self, scenario: Scenario, options: &Options) {
         self.workload.wait_until_populated(TENANTS);
+        let servers =
+            ServersInStates::create(self.workload).expect("the previous release creates a server in each state");
         self.checkpoint();
         let mut release = Release::Previous;
         for number in 1..=options.flips {
@@ -115,6 +118,7 @@ impl Run<'_> {
             self.add_single_roles(scenario);
             self.finish_and_undo();
         }
+        servers.activate_and_delete().expect("each server leaves its state");
         self.workload.delete_everything(TENANTS);
         self.checkpoint();
         if options.finish {

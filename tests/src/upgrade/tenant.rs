@@ -3,6 +3,7 @@
 //! The first stack is created by the previous release and stays until the end. A backup is restored just before its stack is
 //! deleted, so the release that reads it is often not the one that wrote it.
 
+pub(super) mod states;
 pub(super) mod undo;
 
 use std::sync::atomic::Ordering;

@@ -212,7 +212,9 @@ impl Workload {
                 return Ok(answer.body);
             }
             let mut resources = answer.body.as_object().into_iter().flatten();
-            let failed = resources.any(|(_, it)| text(&it["status"]).to_lowercase().starts_with("error"));
+            let is_error = |it: &Value| text(&it["status"]).to_lowercase().starts_with("error");
+            // A server remains in error until the task that repairs or deletes it has ended.
+            let failed = resources.any(|(_, it)| is_error(it) && it["OS-EXT-STS:task_state"].is_null());
             if failed || answer.status != 200 || begun.elapsed() > SETTLES_WITHIN {
                 self.record(Problem::LostOrStuck, format!("{path} did not reach {goal}: {}", answer.body));
                 return Err(Stop);
