@@ -3,8 +3,9 @@
 import re
 from collections.abc import Callable
 
+import outages
 from cell_lab import REPOSITORY
-from lab import COMPUTE, IMAGES, VOLUME, Json, RefusedError
+from lab import COMPUTE, IMAGES, VOLUME, Json, RefusedError, await_true
 from turn import Turn
 
 # The page is generated from the product's table.
@@ -20,7 +21,11 @@ Action = Callable[[Turn, str], object]
 
 
 def find_state(server: Json) -> str:
+    if server["status"] == "BUILD":
+        return "building"
     if server["status"] == "ERROR":
+        if outages.is_lost(server):
+            return "lost"
         return "failed" if server["hostId"] else "never placed"
     states = [state for state, status in STATUSES.items() if status == server["status"]]
     assert states and not server["OS-EXT-STS:task_state"], f"a server is busy without an operation: {server}"
@@ -40,6 +45,19 @@ def rebuild(turn: Turn, path: str) -> None:
 def resize(turn: Turn, path: str) -> None:
     is_plain = turn.user.call("GET", path)["flavor"]["original_name"] == "plain"
     post("resize", {"flavorRef": "ephemeral" if is_plain else "plain"})(turn, path)
+
+
+def evacuate(turn: Turn, path: str) -> None:
+    request = post("evacuate", {}, as_admin=True)
+    server = turn.user.call("GET", path)
+    if find_state(server) not in ALLOWED["evacuate"]:
+        request(turn, path)
+        return
+    with outages.cut_power(turn.lab, server["id"]) as host:
+        request(turn, path)
+        turn.lab.operate("node", "fence", host.name, "--powered-off", "--no-wait")
+        # The removal of the old guest waits for its host.
+        await_true("the end of an evacuation", lambda: not turn.user.call("GET", path)["OS-EXT-STS:task_state"])
 
 
 def pick_attached(turn: Turn, collection: str, attribute: str) -> str:
@@ -85,7 +103,7 @@ ACTIONS: dict[str, Action] = {
     "revert a resize": post("revertResize"),
     "migrate cold": post("migrate", as_admin=True),
     "migrate live": post("os-migrateLive", {"host": None, "block_migration": "auto"}, as_admin=True),
-    "evacuate": post("evacuate", {}, as_admin=True),
+    "evacuate": evacuate,
     "create an image": lambda turn, path: post("createImage", {"name": turn.name})(turn, path),
     "create a backup": lambda turn, path: post(
         "createBackup", {"name": turn.name, "backup_type": "daily", "rotation": 2}
@@ -108,10 +126,15 @@ def perform(turn: Turn, server: Json, action: str) -> None:
     try:
         ACTIONS[action](turn, path)
     except RefusedError as refusal:
-        if state in ALLOWED[action] or not str(refusal).startswith("409"):
+        # A server without a host may have no device to name.
+        lacks_device = UNKNOWN_ID in str(refusal) and state in ("building", "never placed")
+        if state in ALLOWED[action] or not (str(refusal).startswith("409") or lacks_device):
             raise
         return
     assert state in ALLOWED[action], f"a forbidden action was accepted: {action} while {state}"
+    if state == "building":
+        # Its operation cannot end while the agents are paused.
+        return
     turn.lab.settle()
     for event in turn.lab.admin.call("GET", f"{path}/os-instance-actions"):
         if event["request_id"] not in earlier and event["message"]:

@@ -8,6 +8,7 @@ from collections.abc import Callable
 from typing import Any
 
 from cell_lab import Cell, token_of
+from hosts import Host
 from processes import attempt
 from web import Response
 
@@ -19,7 +20,6 @@ NETWORK = "/network/v2.0"
 VOLUME = "/volume/v3"
 BIN = "/recycle-bin/v1"
 PASSWORD = "Correct horse 1"
-NODES = ["node-1", "node-2", "node-3"]
 
 
 class RefusedError(Exception):
@@ -76,8 +76,9 @@ class User:
 
 
 class Lab:
-    def __init__(self, cell: Cell, disk: bytes) -> None:
+    def __init__(self, cell: Cell, hosts: list[Host], disk: bytes) -> None:
         self.cell = cell
+        self.hosts = {host.name: host for host in hosts}
         self.disk = disk
         cell.mainstay("operator", "add", "admin")
         password = cell.read_openrc()["OS_PASSWORD"]
@@ -91,6 +92,8 @@ class Lab:
         )
         self.console.headers["Cookie"] = session.headers["set-cookie"].split(";")[0]
 
+        services = f"{COMPUTE}/os-services?binary=nova-compute"
+        await_true("all nodes", lambda: [it["state"] for it in admin.call("GET", services)] == ["up"] * len(hosts))
         self.image = self.upload_image(admin, {"name": "marker", "visibility": "public"})
         extras: Json = {
             "plain": {},
@@ -142,7 +145,10 @@ class Lab:
 
         await_true("the end of all operations", is_idle)
 
+    def list_findings(self) -> list[Json]:
+        return list(self.console.send("POST", "/console/cell/audit", {}).json()["findings"])
+
     def audit(self) -> None:
         self.settle()
-        findings = self.console.send("POST", "/console/cell/audit", {}).json()["findings"]
+        findings = self.list_findings()
         assert not findings, f"the audit has findings: {findings}"

@@ -14,8 +14,9 @@ from random import Random
 import actions
 import guests
 from cell_lab import CellLab
+from hosts import NODES, Host
 from kinds import KINDS
-from lab import NODES, Lab
+from lab import Lab
 from part_suite import enable_loopback
 from processes import attempt
 from turn import Step
@@ -67,8 +68,11 @@ class Suite:
             # Guests outlive their cell.
             cleanup.callback(attempt, binary, "down", "--home", self.dir / name)
             programs = CellLab(binary, self.dir, self.dir, self.certificates, cleanup)
-            cell = programs.start_cell(name, len(NODES), self.options.driver)
-            walk = Walk(Lab(cell, self.disk), self.coverage, has_guests=self.options.driver == "qemu")
+            cell = programs.start_cell(name, 0, self.options.driver)
+            hosts = [Host(cell, node, self.options.driver) for node in NODES]
+            for host in hosts:
+                cleanup.callback(host.stop_agent)
+            walk = Walk(Lab(cell, hosts, self.disk), self.coverage, has_guests=self.options.driver == "qemu")
             try:
                 for step in choose(walk):
                     print(astuple(step), walk.run(step), file=log)

@@ -5,7 +5,8 @@ from datetime import UTC, datetime
 
 import kinds
 from actions import post
-from lab import BIN, COMPUTE, NETWORK, NODES, Json, User, await_true
+from hosts import NODES
+from lab import BIN, COMPUTE, NETWORK, Json, User, await_true
 from turn import Turn
 
 # A restore is a change, and a server without local disks may return on another host.

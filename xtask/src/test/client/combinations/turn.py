@@ -2,7 +2,6 @@
 
 from collections.abc import Sequence
 from dataclasses import dataclass
-from functools import cached_property
 from random import Random
 
 from lab import NETWORK, Json, Lab, RefusedError
@@ -28,10 +27,17 @@ class Turn:
         self.random = Random(step.seed)
         # For the resource that the step creates.
         self.name = f"r{step.seed}"
+        self.listed: list[Json] | None = None
 
-    @cached_property
+    @property
     def resources(self) -> list[Json]:
-        return self.lab.list_resources(self.user)
+        """The project's resources, as of the first call since `forget_resources`."""
+        if self.listed is None:
+            self.listed = self.lab.list_resources(self.user)
+        return self.listed
+
+    def forget_resources(self) -> None:
+        self.listed = None
 
     def choose(self, candidates: Sequence[Json]) -> Json:
         if not candidates:

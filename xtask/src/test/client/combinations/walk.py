@@ -2,18 +2,28 @@
 
 from collections import Counter
 from collections.abc import Iterator
+from contextlib import suppress
 from random import Random
 
 import actions
+import attributes
 import guests
+import kinds
+import outages
 from kinds import KINDS
 from lab import COMPUTE, Json, Lab, RefusedError, User
 from moves import MOVES, WEIGHTS
 from turn import Step, Turn
 
 SERVERS_MAX = 3
+DETACHING = {"detach a volume", "detach a NIC"}
 # After these, a guest's disks or slots may rightly differ.
-REPLACING = {"rebuild, roll back", "revert a resize", "detach a volume", "detach a NIC"}
+REPLACING = {"rebuild, roll back", "revert a resize", "evacuate", *DETACHING}
+# States that last for only one step, in which a server gets all forbidden actions and then an allowed one.
+WHILE_BUILDING = "act while building"
+WHILE_LOST = "act while lost"
+# It needs an empty project.
+FILL = "fill all attributes"
 
 
 class Coverage:
@@ -22,6 +32,7 @@ class Coverage:
     def __init__(self) -> None:
         self.chosen: Counter[tuple[str, str]] = Counter()
         self.reached: Counter[tuple[str, str]] = Counter()
+        self.walks = 0
 
 
 def list_servers(user: User) -> list[Json]:
@@ -41,6 +52,10 @@ class Walk:
         assert set(actions.ALLOWED) == set(actions.ACTIONS), "the table has other actions"
 
     def choose_steps(self, random: Random, count: int) -> Iterator[Step]:
+        # In half of the walks, the random steps begin with a resource of each kind.
+        if self.coverage.walks % 2 == 0:
+            yield Step(FILL, 0, 0)
+        self.coverage.walks += 1
         for _ in range(count):
             yield self.choose_step(random)
         for move in ("purge and undo", "purge"):
@@ -53,6 +68,8 @@ class Walk:
         servers = list_servers(self.lab.tenants[tenant])
         if len(servers) < SERVERS_MAX and random.random() < 0.1:
             return Step("create", tenant, seed, "server")
+        if servers and random.random() < 0.02:
+            return Step(random.choice([WHILE_BUILDING, WHILE_LOST]), tenant, seed, random.choice(servers)["name"])
         if servers and random.random() < 0.6:
             server = random.choice(servers)
             state = actions.find_state(server)
@@ -88,12 +105,50 @@ class Walk:
             MOVES[step.move](turn)
             self.coverage.reached[step.subject, step.move] += 1
             return
+        if step.move == FILL:
+            attributes.fill_and_return(turn)
+            return
+        if step.move == WHILE_BUILDING:
+            self.act_while_building(turn)
+            return
         server = turn.choose([it for it in list_servers(turn.user) if it["name"] == step.subject])
+        if step.move == WHILE_LOST:
+            self.act_while_lost(turn, server["id"])
+        else:
+            self.act(turn, server, step.move)
+
+    def act(self, turn: Turn, server: Json, action: str) -> None:
         state = actions.find_state(server)
-        actions.perform(turn, server, step.move)
-        self.coverage.reached[state, step.move] += 1
-        if step.move in REPLACING and state in actions.ALLOWED[step.move]:
+        if self.has_guests and state == "paused" and action in DETACHING:
+            raise RefusedError("a paused guest cannot release a device")
+        actions.perform(turn, server, action)
+        self.coverage.reached[state, action] += 1
+        if action in REPLACING and state in actions.ALLOWED[action]:
             self.devices.pop(server["id"], None)
+
+    def try_all_actions(self, turn: Turn, path: str, state: str) -> None:
+        server = turn.user.call("GET", path)
+        if actions.find_state(server) != state:
+            raise RefusedError(f"it is not {state}")
+        allowed = [action for action, states in actions.ALLOWED.items() if state in states]
+        for action in [*(it for it in actions.ALLOWED if it not in allowed), turn.choose(allowed)]:
+            with suppress(RefusedError):
+                self.act(turn, server, action)
+
+    def act_while_building(self, turn: Turn) -> None:
+        with outages.pause_agents(self.lab):
+            body = {"server": kinds.describe_server(turn) | {"flavorRef": "plain"}}
+            path = f"{COMPUTE}/servers/{turn.user.call('POST', f'{COMPUTE}/servers', body)['id']}"
+            self.try_all_actions(turn, path, "building")
+
+    def act_while_lost(self, turn: Turn, server: str) -> None:
+        outages.lose_guest(self.lab, server)
+        self.devices.pop(server, None)
+        path = f"{COMPUTE}/servers/{server}"
+        self.try_all_actions(turn, path, "lost")
+        remaining = turn.user.send("GET", path)
+        if remaining.status == 200 and actions.find_state(remaining.json()["server"]) == "lost":
+            self.act(turn, remaining.json()["server"], "delete")
 
     def check_guests(self, step: Step, user: User) -> None:
         for server in list_servers(user):
