@@ -230,7 +230,7 @@ fn start_general_clients(storm: &Arc<Storm>) {
     world.spawn("planner", planner::run(Arc::clone(storm)));
     world.spawn("unknown guests", unknown_guests::run(Arc::clone(storm)));
     world.spawn("views", views::run(Arc::clone(storm)));
-    // Otherwise the upgrade leaves the recycle bin off.
+    // Otherwise the recycle bin has its default retention throughout.
     if rng_for(&storm.cell, "bin").chance(1, 2) {
         world.spawn("bin operator", undoing::run_operator(Arc::clone(storm)));
     }
@@ -254,10 +254,12 @@ async fn start_undo_clients(storm: &Arc<Storm>) {
     }
 }
 
-/// Waits until the recycle bin has emptied by itself, apart from the entries that only an operator releases.
+/// Waits until the recycle bin has emptied by itself, apart from pinned entries and those with the default retention.
 async fn await_expiry(storm: &Storm) {
-    let pinned = content::records::<recycle_bin::BinEntry>(&storm.cell).into_iter().filter(|entry| entry.is_pinned);
-    recycling::purge(&storm.cell, pinned.map(|entry| entry.id).collect()).await;
+    let mut lasting = content::records::<recycle_bin::BinEntry>(&storm.cell);
+    // The default retention is a day, which takes too long on the model of etcd.
+    lasting.retain(|entry| entry.is_pinned || entry.retention > undoing::RETENTION_LONG);
+    recycling::purge(&storm.cell, lasting.iter().map(|entry| entry.id.clone()).collect()).await;
     let world = &storm.cell.outside;
     let deadline = world.now() + undoing::RETENTION_LONG + CLOCKS_DIFFER_MAX + storm.cell.guards.expiry_delay_max();
     while let Some(entry) = recycling::list_entries(&storm.cell).pop() {

@@ -97,6 +97,10 @@ impl<'a> PendingRequest<'a> {
                         (Acceptance::No, Some(Ret::Missing))
                     }
                     AcceptError::WrongState { .. } => (Acceptance::No, Some(Ret::Exists)),
+                    // The same refusal with advice, for a server that has never had a host.
+                    AcceptError::Conflict(text) if text.contains("in vm_state error: it is not on any host") => {
+                        (Acceptance::No, Some(Ret::Exists))
+                    }
                     AcceptError::OverQuota { .. } => {
                         storm.quota.lock().created(name, begun, now, CreateOutcome::OverQuota);
                         (Acceptance::No, None)
