@@ -139,4 +139,7 @@ def perform(turn: Turn, server: Json, action: str) -> None:
     for event in turn.lab.admin.call("GET", f"{path}/os-instance-actions"):
         if event["request_id"] not in earlier and event["message"]:
             details = str(turn.lab.admin.call("GET", f"{path}/os-instance-actions/{event['request_id']}"))
-            assert "No valid host" in details, f"an accepted action has failed: {action} while {state}: {details}"
+            # A reboot must not replace a lost disk with an empty one.
+            lacks_disk = (state, action) == ("lost", "hard reboot") and "its root disk" in details
+            is_expected = lacks_disk or "No valid host" in details
+            assert is_expected, f"an accepted action has failed: {action} while {state}: {details}"
