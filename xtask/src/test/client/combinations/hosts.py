@@ -44,13 +44,15 @@ class Host:
     def power_off(self) -> None:
         """The agent leaves in order, which spares the wait for its absence. Its guests get no warning."""
         self.stop_agent()
+        for guest in self.dir.glob("guests/*"):
+            kill_guest(guest.name)
         kill_users_of(self.dir)
 
     def lose_guest(self, guest: str) -> None:
         """A real guest loses its local disks too."""
         self.stop_agent()
         if self.driver == "qemu":
-            kill_users_of(self.dir / "guests" / guest)
+            kill_guest(guest)
             shutil.rmtree(self.dir / "guests" / guest)
         else:
             with (self.dir / "fake/guests").open("a") as states:
@@ -71,4 +73,12 @@ def kill_users_of(directory: Path) -> None:
     for process in Path("/proc").glob("[0-9]*"):
         with suppress(OSError):
             if bytes(directory) + b"/" in (process / "cmdline").read_bytes():
+                os.kill(int(process.name), signal.SIGKILL)
+
+
+def kill_guest(guest: str) -> None:
+    """A confined QEMU names no path of its node, but the control group of each of a guest's processes has its id."""
+    for process in Path("/proc").glob("[0-9]*"):
+        with suppress(OSError):
+            if guest in (process / "cgroup").read_text():
                 os.kill(int(process.name), signal.SIGKILL)
