@@ -111,6 +111,7 @@ fn cell_is_recovered_from_a_directory_and_an_unlock_key() {
         fs::remove_dir_all(hosts.home(host)).expect("it has a home");
     }
     let settings = hosts.home("settings.tar");
+    let backed_up = BTreeSet::from_iter(files_below(&to));
     let restore = |hosts: &Hosts, options: &[&str]| {
         hosts.run_binary(&[&["restore", "--home", text(&first), "--from", text(&to)], options].concat())
     };
@@ -136,12 +137,50 @@ fn cell_is_recovered_from_a_directory_and_an_unlock_key() {
     let (intact, report) = hosts.run_binary(&["audit", "log", "verify", "--home", text(&first)]);
     assert!(intact && !report.contains("absent"), "{report}");
     says(hosts.run_binary(&["audit", "log", "--home", text(&first)]), true, &["SetConfig"]);
+    assert_eq!(BTreeSet::from_iter(files_below(&to)), backed_up);
     check_copy_spares_the_destination(&hosts, &to);
 
-    // An empty host does not know the first restore, but the destination does.
+    // An empty host does not know the first restore, but its snapshots do.
     let elsewhere = hosts.home("elsewhere");
     let again = ["restore", "--home", text(&elsewhere), "--from", text(&to)];
     says(hosts.run_binary(&again), false, &["is generation 2"]);
+}
+
+#[test]
+fn second_restore_refuses_the_nodes_of_the_first() {
+    let mut hosts = Hosts::init();
+    hosts.join("node", &hosts.token("first", "agent"), "n1");
+    hosts.agent("node", "n1");
+    let server = hosts.admin("first").create("survivor");
+    hosts.admin("first").reaches(&server, "ACTIVE");
+    let destination = hosts.home("backups");
+    fs::create_dir(&destination).expect("a directory");
+    hosts.operator("first", &["backup", "--to", text(&destination)]);
+    let key = hosts.home("unlock-key");
+    fs::copy(hosts.home("first").join("unlock.key"), &key).expect("the home has its unlock key");
+    let restore = |hosts: &mut Hosts, min_generation: &str| {
+        hosts.kill("first");
+        fs::remove_dir_all(hosts.home("first")).expect("it has a home");
+        let source = ["restore", "--from", text(&destination), "--unlock-key", text(&key)];
+        hosts.operator("first", &[&source[..], &["--yes-new-generation", "--min-generation", min_generation]].concat());
+        hosts.first();
+    };
+    let act = |hosts: &Hosts, action: &str, status: &str| {
+        let admin = hosts.admin("first");
+        admin.server_action(&server, &json!({ action: null })).is(202);
+        admin.reaches(&server, status);
+    };
+
+    restore(&mut hosts, "0");
+    act(&hosts, "os-stop", "SHUTOFF");
+    act(&hosts, "os-start", "ACTIVE");
+    restore(&mut hosts, "0");
+    until("the node is refused", WITHIN, || {
+        let nodes = hosts.operator("first", &["node", "list"]).to_string();
+        if nodes.contains("in another restore") && nodes.contains("--min-generation 1") { Ok(()) } else { Err(nodes) }
+    });
+    restore(&mut hosts, "1");
+    act(&hosts, "os-stop", "SHUTOFF");
 }
 
 #[test]

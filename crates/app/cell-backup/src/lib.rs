@@ -5,7 +5,7 @@
 //! data/XX/SHA256        chunks, named by their checksum and shared by all snapshots
 //! snapshots/ID.json     a manifest, which lists the chunks of one snapshot. ID ends with its checksum
 //! locks/                the backups and prunes in progress
-//! generations/N         the generations that restores have used
+//! generations/N         the generations that restores by release 0.3.0 have used
 //! ```
 //!
 //! Chunks and manifests never change. A manifest is written after all of its chunks are durable, and deleted before any of them,

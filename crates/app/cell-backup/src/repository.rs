@@ -236,20 +236,12 @@ impl Repository {
         Err(Damage(format!("{}/{path} {problem}", self.location())).into())
     }
 
-    /// The highest generation that a restore from this repository has recorded.
+    /// The highest generation that a restore by release 0.3.0 has recorded here.
     ///
     /// # Errors
     /// If the destination cannot be read.
     pub async fn restored_generation(&self) -> anyhow::Result<Generation> {
         let files = self.destination.list(GENERATIONS).await?;
         Ok(files.iter().filter_map(|file| Generation::new(file.name.parse().ok()?)).max().unwrap_or(Generation::FIRST))
-    }
-
-    /// Records the generation of a restore, so that the next one uses a higher one, also on an empty host.
-    ///
-    /// # Errors
-    /// If the destination cannot be written.
-    pub async fn record_generation(&self, generation: Generation) -> anyhow::Result<()> {
-        self.destination.put(format!("{GENERATIONS}/{}", generation.as_u64()), Bytes::from_static(b"\n")).await
     }
 }

@@ -241,11 +241,6 @@ impl Restorer<'_> {
                 generation
             }
             None => {
-                if let Err(error) = repository.record_generation(generation).await {
-                    self.say(&format!(
-                        "warning: {error:#}. If you restore from there again, add --min-generation {generation}\n"
-                    ))?;
-                }
                 self.say("restoring the records\n")?;
                 RecordsFile { path, origin, inventory: &inventory }
                     .fill(self.world, home, &location, generation)

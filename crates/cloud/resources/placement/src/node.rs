@@ -69,6 +69,8 @@ pub struct Node {
     pub incarnation: u64,
     /// The nonce of the agent process that holds that incarnation; 0 if it is not recorded.
     pub process_nonce: u64,
+    /// The generation of the cell that has last accepted it, if recorded.
+    pub generation: Option<u64>,
     /// The sequence number of the agent's latest offer in that incarnation.
     pub offer: u64,
     /// The traits that it last reported. Its provider may have more, set by clients.
@@ -100,6 +102,7 @@ impl Node {
             zone: String::new(),
             incarnation: 0,
             process_nonce: 0,
+            generation: None,
             offer: 0,
             traits: Vec::new(),
             created: None,
@@ -171,6 +174,7 @@ impl Record for Node {
             zone: self.zone.clone(),
             incarnation: self.incarnation,
             process_nonce: self.process_nonce,
+            generation: self.generation,
             offer: self.offer,
             traits: self.traits.clone(),
             created_us: self.created.map_or(0, Wall::as_micros),
@@ -194,6 +198,7 @@ impl Record for Node {
             zone: stored.zone,
             incarnation: stored.incarnation,
             process_nonce: stored.process_nonce,
+            generation: stored.generation,
             offer: stored.offer,
             traits: stored.traits,
             created: time(stored.created_us),

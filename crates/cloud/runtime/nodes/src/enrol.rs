@@ -21,7 +21,9 @@ use placement::catalog;
 use placement::provider::{DISK_GB, MEMORY_MB, VCPU, generation_key, name_key};
 use placement::{Inventory, Node, Provider, ProviderId};
 use proto::coordinator::v1::SessionRequest;
+use proto::release::Format;
 use store::{DecodeError, Reader, Record, Revision, Txn, View};
+use store_format::mark::has_format;
 use world::World;
 
 use crate::parts;
@@ -142,6 +144,8 @@ fn plan(
         zone: found.as_ref().map_or_else(|| DEFAULT_ZONE.to_owned(), |(node, _)| node.zone.clone()),
         incarnation: request.incarnation.unwrap_or(known),
         process_nonce: holder,
+        // Release 0.3.0 accepts nodes without updating it.
+        generation: has_format(reader, Format::V5).then(|| reader.revision().generation().as_u64()),
         offer: request.offer,
         traits: request.traits.clone(),
         created: found.as_ref().map_or_else(|| Some(world.wall()), |(node, _)| node.created),

@@ -9,10 +9,11 @@ use config::Settings;
 use futures_util::Stream;
 use futures_util::future::{Either, select};
 use node_spec::{BalancerId, GuestId};
+use placement::Node;
 use proto::coordinator::v1 as wire;
 use proto::coordinator::v1::nodes_service_server::{NodesService, NodesServiceServer};
 use rpc::peer_of;
-use store::View;
+use store::{Reader, View};
 use tokio::sync::Semaphore;
 use tonic::{Request, Response, Status};
 use world::World;
@@ -47,11 +48,17 @@ pub struct NodesContext {
     pub guests: Arc<dyn Guests>,
 }
 
-/// The reason to reject a node that has served generation `served`, if that is newer than the control plane's `own`.
-fn generation_mismatch(served: u64, own: u64) -> Option<String> {
-    (served > own).then(|| {
+/// The reason to reject a node that has served generation `served`: it is later than the cell's, or belongs to another restore.
+fn find_generation_mismatch(reader: &Reader<'_>, node: &str, served: u64) -> Option<String> {
+    let own = reader.revision().generation().as_u64();
+    // A restore writes nothing to its backup, so a second one may reuse the generation of the first, and with it the revisions and
+    // epochs that this node has seen. A node learns a generation only after its record has it.
+    let accepted = reader.shared::<Node>(node).ok().flatten().and_then(|(node, _)| node.generation);
+    let is_reused = served == own && accepted.is_some_and(|accepted| accepted < own);
+    (served > own || is_reused).then(|| {
+        let other = if is_reused { " in another restore" } else { "" };
         format!(
-            "this node has served generation {served} of the cell; this control plane is of generation {own}: \
+            "this node has served generation {served} of the cell{other}; this control plane is of generation {own}: \
              either the cell was restored or copied elsewhere and this is the old copy, or it was restored \
              with too low a generation (restore again, with --min-generation {served})"
         )
@@ -103,6 +110,13 @@ impl Service {
         Service { context, turns: Semaphore::new(TURNS), connecting: Semaphore::new(CONNECTING_MAX) }
     }
 
+    /// Refuses a call of a node that belongs to another generation. After a final error it would not try another coordinator.
+    async fn check_generation(&self, node: &str, served: u64) -> Result<(), Status> {
+        let mismatch = self.context.view.peek_or_fetch(|reader| find_generation_mismatch(reader, node, served)).await;
+        let reason = mismatch.unwrap_or_else(|error| Some(error.to_string()));
+        reason.map_or(Ok(()), |reason| Err(rpc::Error::not_now(reason).into()))
+    }
+
     /// Records the node and its guests, and then lists it as connected.
     async fn open_session(
         &self,
@@ -112,9 +126,9 @@ impl Service {
         let NodesContext { world, view, sessions, coordinator, settings, guests } = &self.context;
         let not_now = |reason: String| Status::from(rpc::Error::not_now(reason));
         let configured = settings.revision();
-        let generation = view.read(|reader| reader.revision().generation().as_u64()).await;
-        let generation = generation.map_err(|error| not_now(error.to_string()))?;
-        if let Some(reason) = generation_mismatch(hello.generation, generation) {
+        let mismatch = view.read(|reader| find_generation_mismatch(reader, &node, hello.generation)).await;
+        let generation = view.revision().generation().as_u64();
+        if let Some(reason) = mismatch.map_err(|error| not_now(error.to_string()))? {
             tracing::warn!(node, reason, "rejected a node that has served a later generation of the cell");
             sessions.refused(&node, reason.clone());
             return Err(rpc::Error::no(reason).into());
@@ -199,9 +213,7 @@ impl NodesService for Service {
             .ok_or_else(|| Status::from(rpc::Error::no("the request has no node description")))?;
         let NodesContext { world, view, settings, .. } = &self.context;
         let not_now = |reason: String| Status::from(rpc::Error::not_now(reason));
-        if let Some(reason) = generation_mismatch(report.generation, view.revision().generation().as_u64()) {
-            return Err(not_now(reason));
-        }
+        self.check_generation(&node, report.generation).await?;
         match enrol::enrol(world, view, settings, &node, &report).await.map_err(not_now)? {
             Enrolment::Yes => Ok(Response::new(wire::OfferResponse {})),
             Enrolment::StaleIncarnation(_) => Err(not_now("the node must connect first".into())),
@@ -211,12 +223,8 @@ impl NodesService for Service {
     async fn report(&self, request: Request<wire::ReportRequest>) -> Result<Response<wire::ReportResponse>, Status> {
         let node = peer_of(&request)?.name;
         let wire::ReportRequest { guests: reports, generation } = request.into_inner();
-        let NodesContext { view, guests, .. } = &self.context;
-        if let Some(reason) = generation_mismatch(generation, view.revision().generation().as_u64()) {
-            // A retryable error: after a final one the node would not report to another coordinator.
-            return Err(rpc::Error::not_now(reason).into());
-        }
-        let recorded = guests.report(&node, &reports).await;
+        self.check_generation(&node, generation).await?;
+        let recorded = self.context.guests.report(&node, &reports).await;
         recorded.map_err(|reason| Status::from(rpc::Error::not_now(reason)))?;
         Ok(Response::new(wire::ReportResponse {}))
     }
@@ -227,13 +235,10 @@ impl NodesService for Service {
     ) -> Result<Response<wire::KeepPasswordResponse>, Status> {
         let node = peer_of(&request)?.name;
         let wire::KeepPasswordRequest { guest, password, generation } = request.into_inner();
-        let NodesContext { view, guests, .. } = &self.context;
-        if let Some(reason) = generation_mismatch(generation, view.revision().generation().as_u64()) {
-            return Err(rpc::Error::not_now(reason).into());
-        }
+        self.check_generation(&node, generation).await?;
         let no = |reason: String| Status::from(rpc::Error::no(reason));
         let id = world::ids::uuid::Uuid::from_slice(&guest).map_err(|error| no(error.to_string()))?;
-        let outcome = guests.store_password(&node, GuestId::from_uuid(id), &password).await;
+        let outcome = self.context.guests.store_password(&node, GuestId::from_uuid(id), &password).await;
         let taken = match outcome.map_err(|reason| Status::from(rpc::Error::not_now(reason)))? {
             PasswordOutcome::Stored => false,
             PasswordOutcome::Taken => true,
