@@ -1,5 +1,6 @@
 //! A process's handle on identity: the view, the store behind it, the password threads and the token cache.
 
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -35,6 +36,8 @@ pub struct Identity {
     pub(crate) compared: Arc<Mutex<Option<Mono>>>,
     /// The newest revision that another process has reported while this one could not reach the store.
     pub(crate) known_revision: Arc<Mutex<Revision>>,
+    /// Whether this process reaches neither the store nor enough peers to know that no right has changed.
+    pub(crate) is_isolated: Arc<AtomicBool>,
     pub(crate) peer_revisions: Arc<OnceLock<PeerRevisions>>,
     pub(crate) clock_history: Arc<Mutex<ClockHistory>>,
     pub(crate) verifier: Verifier,
@@ -57,8 +60,8 @@ pub type ProjectHook = fn(&World, &Reader<'_>, &Project, &mut Txn);
 /// a user; `None`: nothing is left. That service knows which counters to adjust.
 pub type UserCleanup = fn(&Reader<'_>, &UserId, usize) -> Option<Txn>;
 
-/// Returns the newest revision among the reachable control processes, within a bounded time.
-pub type PeerRevisions = Box<dyn Fn() -> BoxFuture<'static, Revision> + Send + Sync>;
+/// Returns the newest revision among the control processes, within a bounded time. `None`: the silent ones may have a quorum.
+pub type PeerRevisions = Box<dyn Fn() -> BoxFuture<'static, Option<Revision>> + Send + Sync>;
 
 /// Checks the passwords of a domain that has a directory. It runs outside the password threads, and bounds its own waits.
 pub trait DirectoryLogin: Send + Sync {
@@ -109,6 +112,7 @@ impl Identity {
             cache,
             compared,
             known_revision: Arc::default(),
+            is_isolated: Arc::default(),
             peer_revisions: Arc::default(),
             clock_history: Arc::default(),
             verifier,

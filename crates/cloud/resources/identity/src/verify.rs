@@ -6,6 +6,7 @@
 //! synchronized with the store. The token of a federated user also depends on its [authorization](crate::authorization).
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use auth::{AuthError, Caller, DomainId, GroupId, ProjectScope, RoleId, UserId};
@@ -118,9 +119,10 @@ impl Identity {
         {
             self.sync_view(view).await;
         }
-        // Nor can a view that is known to lack commits: one of them may revoke this token.
+        // Nor can a view that may lack commits: one of them may revoke this token.
         let known_revision = *self.known_revision.lock();
-        let loaded = loaded.filter(|view| view.revision() >= known_revision);
+        let loaded =
+            loaded.filter(|view| view.revision() >= known_revision && !self.is_isolated.load(Ordering::Relaxed));
         if let Some(view) = &loaded
             && let Some(cached) = self.cache.get(&digest)
         {
@@ -155,14 +157,18 @@ impl Identity {
     }
 
     /// Catches up with revocations made elsewhere, even if the process was stalled or its watch is slow. If the store
-    /// is unavailable, tokens are verified against the cached view, unless another process has a newer one.
+    /// is unavailable, tokens are verified against the cached view, if the other processes confirm that it is the newest.
     async fn sync_view(&self, view: &CompleteView) {
         let now = self.world.now();
         let is_due = self.compared.lock().is_none_or(|compared| compared + SYNC_INTERVAL <= now);
         if is_due {
             let ((), stale) = view.read_or_peek(|_| ()).await;
-            if let Some(ask_peers) = self.peer_revisions.get().filter(|_| stale.is_some()) {
-                let newest = ask_peers().await;
+            let newest = match self.peer_revisions.get().filter(|_| stale.is_some()) {
+                Some(ask_peers) => ask_peers().await,
+                None => Some(Revision::ZERO),
+            };
+            self.is_isolated.store(newest.is_none(), Ordering::Relaxed);
+            if let Some(newest) = newest {
                 let mut known = self.known_revision.lock();
                 *known = newest.max(*known);
             }

@@ -56,8 +56,11 @@ def partition_member(lab: Lab) -> None:
 
 
 def partition_host(lab: Lab) -> None:
-    """A control process and its member reach only each other, and the API's clients."""
+    """A control process and its member reach only each other, and the API's clients. The others revoke a role meanwhile."""
     host = lab.pick_member()
+    peer = lab.pick_host(but=host)
+    assignment = wait_for("an assignment", lambda: lab.tenants.deputy.appoint(peer), PATIENCE_SECONDS)
+    await_true("the use of an assigned role", lambda: assignment.read_users(host))
     matches = match_peers(lab, host)
     for other, control in lab.cluster.controls.items():
         negation = "!=" if other == host else ""
@@ -65,6 +68,9 @@ def partition_host(lab: Lab) -> None:
         matches.append(f"meta skgid {control.group} ip daddr {negation} {address(host)} tcp dport {ports}")
     with drop_packets(*matches):
         lab.linger()
+        if assignment.revoke(peer):
+            time.sleep(1)
+            assignment.validate(host)
 
 
 def revoke_in_partition(lab: Lab) -> None:

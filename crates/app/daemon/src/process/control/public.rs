@@ -138,7 +138,7 @@ async fn serve(process: &Process, images: Arc<Images>, stop: Arc<tokio::sync::No
         undo::UndoRun::TABLE,
     ]);
     let identity = identity.with_project_retention(undo::retain_project);
-    identity.set_peer_revisions(super::peer_revisions::provide(base));
+    identity.set_peer_revisions(super::peer_revisions::provide(base, view));
     world.spawn("token clock", Arc::clone(&identity).watch_clock());
     let directories = Directories::new(&identity);
     directories.start();

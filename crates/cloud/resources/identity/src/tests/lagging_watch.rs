@@ -90,7 +90,7 @@ async fn old_view_verifies_tokens_only_while_no_peer_is_ahead() {
     let view = View::open(&os_world(), Arc::new(PartitionedStore(store)), crate::indexes()).await.unwrap();
     let other = Identity::new(&os_world(), view, Passwords::start(1).unwrap());
     let peer = Arc::clone(&cloud.identity.view);
-    other.set_peer_revisions(Box::new(move || Box::pin(std::future::ready(peer.revision()))));
+    other.set_peer_revisions(Box::new(move || Box::pin(std::future::ready(Some(peer.revision())))));
     paused.send_replace(true);
     other.inspect(&token).await.unwrap();
 
@@ -100,6 +100,23 @@ async fn old_view_verifies_tokens_only_while_no_peer_is_ahead() {
     assert!(matches!(other.inspect(&token).await, Err(AuthError::Unavailable(_))));
     paused.send_replace(false);
     assert!(matches!(other.inspect(&token).await, Err(AuthError::Invalid(_))));
+}
+
+#[tokio::test]
+async fn isolated_process_verifies_no_token() {
+    let cloud = cloud().await;
+    let (_, _, grant, token) = cloud.member("member").await;
+    let paused = watch::Sender::new(false);
+    let store = LaggingStore { inner: Arc::clone(cloud.identity.view.store()), paused: paused.clone() };
+    let view = View::open(&os_world(), Arc::new(PartitionedStore(store)), crate::indexes()).await.unwrap();
+    let other = Identity::new(&os_world(), view, Passwords::start(1).unwrap());
+    other.inspect(&token).await.unwrap();
+    other.set_peer_revisions(Box::new(|| Box::pin(std::future::ready(None))));
+    paused.send_replace(true);
+
+    cloud.identity.revoke_grant(&grant).await.unwrap();
+    *other.compared.lock() = None;
+    assert!(matches!(other.inspect(&token).await, Err(AuthError::Unavailable(_))));
 }
 
 #[tokio::test]
