@@ -79,6 +79,10 @@ impl StoppedRollbackCase {
                 rewrite_all::<Node>(cell, |node| node.disabled = None).await;
             }
             Self::Unwritten => {
+                // Only a cell at the previous format can have a node that does not report such volumes.
+                if !cell.is_upgraded() {
+                    delete_image(cell, EARLIER).await;
+                }
                 cell.restart();
                 cell.outside.sleep(RETRIES).await;
             }

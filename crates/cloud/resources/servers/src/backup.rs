@@ -122,9 +122,8 @@ pub fn delete_parts(
     retention: Option<&mut Retention<'_>>,
 ) -> Result<Deletion, ImageError> {
     if let Some((manifest, _)) = reader.get::<BackupManifest>(&image.id)?
-        && crate::change::restore::is_reading(reader, &manifest)
+        && let Some(needed) = find_use(reader, &manifest)?
     {
-        let needed = "its server is being restored from it; delete it when that has ended";
         return Err(ChangeError::Status { status: "in use", needed }.into());
     }
     let deletion = volumes::server_backup::delete_parts(reader, txn, image, retention.as_deref())?;
@@ -147,6 +146,17 @@ pub fn delete_parts(
         Deletion::RetainingData
     } else {
         deletion
+    })
+}
+
+/// Why its server still needs a backup.
+fn find_use(reader: &Reader<'_>, manifest: &BackupManifest) -> Result<Option<&'static str>, DecodeError> {
+    Ok(if crate::change::restore::is_reading(reader, manifest) {
+        Some("its server is being restored from it; delete it when that has ended")
+    } else if crate::reconcile::unwritten::may_need(reader, manifest)? {
+        Some("its server's volumes may still have to be written from it; start or delete that server first")
+    } else {
+        None
     })
 }
 

@@ -14,7 +14,7 @@
 mod claims;
 mod follow;
 mod lost;
-mod unwritten;
+pub(crate) mod unwritten;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -5,12 +5,15 @@
 use images::Image;
 use proto::agent::v1::GuestState;
 use proto::compute::state::v1::ServerOperation;
+use proto::release::Format;
 use store::{DecodeError, Reader, Record, Txn};
+use store_format::mark::has_format;
 use telemetry::Cx;
 use volumes::VolumeRecord;
 
 use super::{ANSWER_WAIT_MAX, DeferReason, Inventory, Reconciler};
 use crate::accept::access::require_attachments_idle;
+use crate::backup_manifest::BackupManifest;
 use crate::operation::POWER;
 use crate::power::PREPARE;
 use crate::recovery::is_busy;
@@ -32,10 +35,8 @@ impl Reconciler {
 
     fn begin_write(&self, reader: &Reader<'_>, txn: &mut Txn, node: &str, id: ServerId) -> Result<(), DeferReason> {
         let Some((mut server, revision)) = reader.get::<Server>(&id)? else { return Ok(()) };
-        // An unwritten boot volume makes its server look lost.
-        let is_off = server.state == VmState::Stopped || server.is_lost();
         let is_idle = !is_busy(reader, &server) && !server.is_in_handover();
-        if server.node.as_deref() != Some(node) || !is_off || !is_idle || !has_source(reader, id)? {
+        if server.node.as_deref() != Some(node) || !is_off(&server) || !is_idle || !has_source(reader, id)? {
             return Ok(());
         }
         require_attachments_idle(reader, &server, txn)?;
@@ -46,6 +47,28 @@ impl Reconciler {
         self.servers.new_operation(&cx, reader, &server, POWER, &input)?.begin(&cx, txn);
         Ok(())
     }
+}
+
+/// Whether this backup may have the only copy of a volume's data, because its stopped server was rolled back to it.
+pub(crate) fn may_need(reader: &Reader<'_>, manifest: &BackupManifest) -> Result<bool, DecodeError> {
+    if !reader.get::<Server>(&manifest.server)?.is_some_and(|(server, _)| is_off(&server)) {
+        return Ok(false);
+    }
+    for saved in &manifest.volumes {
+        let Some((volume, _)) = reader.get::<VolumeRecord>(&saved.attachment.volume)? else { continue };
+        let Some((backup, _)) = reader.get::<VolumeRecord>(&saved.backup)? else { continue };
+        let is_source = volume.image.is_some_and(|origin| backup.backing_image() == Some(&origin.image));
+        // An upgraded node reports an unwritten volume as missing. One of release 0.3.0 does not.
+        if is_source && (volume.fault.is_some() || !has_format(reader, Format::V5)) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// An unwritten boot volume makes its server look lost.
+fn is_off(server: &Server) -> bool {
+    server.state == VmState::Stopped || server.is_lost()
 }
 
 /// Whether the backup or the image of any volume of the server still exists.
