@@ -11,7 +11,7 @@ use crate::keys;
 use crate::name::{Mac, SubnetId};
 use crate::network::Network;
 use crate::plan::{self, Plan};
-use crate::port::{FixedIp, ROUTER_INTERFACE};
+use crate::port::{COMPUTE, FixedIp, ROUTER_INTERFACE};
 use crate::reservation;
 use crate::subnet::Subnet;
 
@@ -46,6 +46,8 @@ impl<'a> AddressAllocator<'a> {
     fn may_use(&self, subnet: &Subnet) -> bool {
         self.device_owner == ROUTER_INTERFACE
             || subnet.is_for(self.device_owner)
+            // The port of a server without a host has no zone yet.
+            || (self.device_owner == COMPUTE && subnet.is_for_servers())
             || self.existing.iter().any(|existing| existing.subnet == subnet.id)
     }
 
