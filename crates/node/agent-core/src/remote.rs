@@ -32,7 +32,7 @@ struct RemotePorts {
     revision: u64,
     table: LocationTable,
     routers: RouterNodeTables,
-    /// Whether an update of format 2 was applied last. The differences of format 3 then lack their base in `routers`.
+    /// Whether it is from a saved snapshot of format 2. Differences then lack their base in `routers`.
     lacks_routers: bool,
 }
 
@@ -58,7 +58,7 @@ impl RemotePorts {
 /// The remote state in one call of a coordinator.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RemoteUpdate {
-    /// The node's own endpoints and, below format 3, those of all other nodes.
+    /// The node's own endpoints.
     pub underlay: Option<Underlay>,
     /// Updates of ports on other nodes.
     pub locations: Vec<LocationUpdate>,
@@ -141,13 +141,12 @@ impl RemoteCache {
             let cached = known.map(|known| known.revision);
             match (update.base, cached) {
                 (UpdateBase::Since(_), Some(cached)) if cached >= update.revision => continue,
-                (UpdateBase::Complete | UpdateBase::Any, Some(cached)) if cached > update.revision => continue,
-                (UpdateBase::Any, None) => continue,
+                (UpdateBase::Complete, Some(cached)) if cached > update.revision => continue,
                 (UpdateBase::Since(since), _) if known.is_none_or(|known| !known.is_base_of(update, since)) => {
                     changes.behind.push(update.network);
                     continue;
                 }
-                (UpdateBase::Complete | UpdateBase::Any | UpdateBase::Since(_), _) => {}
+                (UpdateBase::Complete | UpdateBase::Since(_), _) => {}
             }
             let (known, peers) = (self.networks.entry(update.network).or_default(), &mut self.peers);
             known.revision = update.revision;
@@ -221,7 +220,7 @@ impl RemoteCache {
 #[cfg(test)]
 mod tests {
     use node_spec::RouterNodeUpdate;
-    use node_spec::UpdateBase::{Any, Complete, Since};
+    use node_spec::UpdateBase::{Complete, Since};
     use world::ids::uuid::Uuid;
 
     use super::*;
@@ -270,10 +269,9 @@ mod tests {
     #[test]
     fn stale_updates_are_ignored() {
         let mut cache = RemoteCache::default();
-        assert_eq!(apply(&mut cache, update(Any, 4, &[(3, "c")], &[])), "same");
         apply(&mut cache, update(Complete, 5, &[(1, "a"), (2, "a")], &[]));
-        assert_eq!(apply(&mut cache, update(Any, 9, &[(1, "b")], &[2])), "changed");
-        for base in [Any, Since(5), Complete] {
+        assert_eq!(apply(&mut cache, update(Since(5), 9, &[(1, "b")], &[2])), "changed");
+        for base in [Since(5), Complete] {
             assert_eq!(apply(&mut cache, update(base, 7, &[(1, "a"), (2, "a")], &[])), "same");
         }
         assert_eq!(nodes(&cache), "b--");

@@ -2,7 +2,6 @@
 //! coordinator is available.
 //!
 //! Updates are appended to a log as they were received, and replaced by snapshots once most of the log is outdated.
-//! The previous release reads only snapshots, so below format 3 every write is one.
 //!
 //! Coordinators resend this state whenever a node connects, so it is written late, and may be slightly stale or missing.
 
@@ -39,25 +38,16 @@ pub(crate) trait RemoteView: Send + Sync {
     fn snapshot_bytes(&self) -> usize;
 }
 
-/// The way in which a call's remote state is saved.
-pub(crate) enum SavedUpdate {
-    /// Format 2: as part of a snapshot.
-    Snapshot,
-    /// As this record.
-    Record(Bytes),
-}
+/// The log record of a call's remote state.
+pub(crate) struct SavedUpdate(Bytes);
 
 impl SavedUpdate {
     /// The remote state in `request`, whose encoded location updates are `updates`; `None`: it has none.
     pub(crate) fn of(node: &str, request: &ApplyNetworksRequest, updates: Vec<Bytes>) -> Option<SavedUpdate> {
-        let underlay = request.underlay.as_ref();
-        if !request.locations.is_empty() || underlay.is_some_and(|underlay| !underlay.has_network_peers) {
-            return Some(SavedUpdate::Snapshot);
-        }
-        (underlay.is_some() || !updates.is_empty()).then(|| {
-            let (node, underlay) = (node.to_owned(), underlay.cloned());
+        (request.underlay.is_some() || !updates.is_empty()).then(|| {
+            let (node, underlay) = (node.to_owned(), request.underlay.clone());
             let record = Neighbours { node, underlay, locations: Vec::new(), updates, is_update: true };
-            SavedUpdate::Record(record.encode_to_vec().into())
+            SavedUpdate(record.encode_to_vec().into())
         })
     }
 }
@@ -76,8 +66,8 @@ struct Pending {
     bytes: usize,
     /// Whether the log lacks changes that are not among `records`.
     needs_snapshots: bool,
-    /// Whether this process has received an update of format 3.
-    is_packed: bool,
+    /// Whether this process has received an update.
+    has_received: bool,
 }
 
 /// The saved view of each node of the process.
@@ -131,20 +121,18 @@ impl NeighbourStore {
     }
 
     /// Schedules saving an update. A node's updates must be passed in the order in which it applies them.
-    pub(crate) fn save_soon(&self, update: SavedUpdate) {
+    pub(crate) fn save_soon(&self, SavedUpdate(record): SavedUpdate) {
         let mut pending = self.pending.lock();
-        match update {
-            SavedUpdate::Snapshot => pending.needs_snapshots = true,
-            SavedUpdate::Record(_) if pending.bytes > PENDING_BYTES_MAX => pending.needs_snapshots = true,
-            SavedUpdate::Record(record) => {
-                let was_full = pending.bytes >= BATCH_BYTES;
-                // From format 3 on, the agent's log lacks the nodes of routers, and so does a snapshot of format 2.
-                let is_first = !std::mem::replace(&mut pending.is_packed, true);
-                pending.bytes += record.len();
-                pending.records.push(record);
-                if is_first || (!was_full && pending.bytes >= BATCH_BYTES) {
-                    self.flush.notify_one();
-                }
+        if pending.bytes > PENDING_BYTES_MAX {
+            pending.needs_snapshots = true;
+        } else {
+            let was_full = pending.bytes >= BATCH_BYTES;
+            // The agent's log lacks the nodes of routers, and so does a snapshot of format 2 in a converted cell.
+            let is_first = !std::mem::replace(&mut pending.has_received, true);
+            pending.bytes += record.len();
+            pending.records.push(record);
+            if is_first || (!was_full && pending.bytes >= BATCH_BYTES) {
+                self.flush.notify_one();
             }
         }
         self.changed.notify_one();
@@ -162,9 +150,9 @@ impl NeighbourStore {
         Some((active, retained))
     }
 
-    fn snapshots(&self, is_packed: bool) -> Option<impl Iterator<Item = Bytes> + Send + use<>> {
+    fn snapshots(&self) -> Option<impl Iterator<Item = Bytes> + Send + use<>> {
         let (active, retained) = self.members()?;
-        let encode = move |(node, view): NamedView| encode_snapshot(node, view.snapshot(), is_packed);
+        let encode = |(node, view): NamedView| encode_snapshot(node, view.snapshot());
         Some(retained.into_iter().chain(active.into_iter().map(encode)))
     }
 
@@ -179,9 +167,9 @@ impl NeighbourStore {
         loop {
             self.changed.notified().await;
             let _elapsed = world.timeout(DEBOUNCE, self.flush.notified()).await;
-            let Pending { records, needs_snapshots, is_packed, .. } = {
+            let Pending { records, needs_snapshots, .. } = {
                 let mut pending = self.pending.lock();
-                let next = Pending { is_packed: pending.is_packed, ..Pending::default() };
+                let next = Pending { has_received: pending.has_received, ..Pending::default() };
                 std::mem::replace(&mut *pending, next)
             };
             if records.is_empty() && !needs_snapshots {
@@ -193,7 +181,7 @@ impl NeighbourStore {
             }
             let written = if needs_snapshots || agent_core::rewrite_due(self.log.bytes(), live_bytes) {
                 drop(records);
-                let Some(snapshots) = self.snapshots(is_packed) else { return };
+                let Some(snapshots) = self.snapshots() else { return };
                 let written = self.log.rewrite_from(Box::new(snapshots)).await;
                 live_bytes = live_bytes.max(self.log.bytes());
                 written
@@ -213,15 +201,11 @@ impl NeighbourStore {
     }
 }
 
-fn encode_snapshot(node: String, snapshot: RemoteSnapshot, is_packed: bool) -> Bytes {
+fn encode_snapshot(node: String, snapshot: RemoteSnapshot) -> Bytes {
     let mut record = Neighbours { node, underlay: Some((&snapshot.underlay).into()), ..Neighbours::default() };
     for update in snapshot.locations {
-        if is_packed {
-            let subject = Some(Subject::Locations(update.into_message()));
-            record.updates.push(SharedUpdate { subject }.encode_to_vec().into());
-        } else {
-            record.locations.push((&update).into());
-        }
+        let subject = Some(Subject::Locations(update.into_message()));
+        record.updates.push(SharedUpdate { subject }.encode_to_vec().into());
     }
     record.encode_to_vec().into()
 }
@@ -276,6 +260,12 @@ mod tests {
         SavedUpdate::of("n1", &ApplyNetworksRequest::default(), updates).unwrap()
     }
 
+    /// Saves an update, and requests snapshots as a write to a full disk does.
+    async fn save_snapshots(world: &World, store: &NeighbourStore) -> Vec<u64> {
+        store.pending.lock().needs_snapshots = true;
+        save(world, store, difference(49, 1)).await.1
+    }
+
     /// Saves `update`. Returns the log's records, and the revisions of the snapshot and the updates in them.
     async fn save(world: &World, store: &NeighbourStore, update: SavedUpdate) -> (Vec<Neighbours>, Vec<u64>) {
         store.save_soon(update);
@@ -288,7 +278,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_first_packed_update_is_written_at_once() {
+    fn only_the_first_update_is_written_at_once() {
         world_sim::run(async {
             let world = world_sim::world();
             let store = NeighbourStore::open(&world).await.unwrap();
@@ -306,9 +296,9 @@ mod tests {
             let (world, view) = (world_sim::world(), Arc::new(FixedView));
             let store = NeighbourStore::open(&world).await.unwrap();
             store.join("n1", Arc::<FixedView>::downgrade(&view));
-            assert_eq!(save(&world, &store, SavedUpdate::Snapshot).await.1, [50]);
+            assert_eq!(save_snapshots(&world, &store).await, [50]);
             drop(view);
-            assert_eq!(save(&world, &store, SavedUpdate::Snapshot).await.1, [50]);
+            assert_eq!(save_snapshots(&world, &store).await, [50]);
         });
     }
 
@@ -318,8 +308,7 @@ mod tests {
             let (world, view) = (world_sim::world(), Arc::new(FixedView));
             let store = NeighbourStore::open(&world).await.unwrap();
             store.join("n1", Arc::<FixedView>::downgrade(&view));
-            let (records, _) = save(&world, &store, SavedUpdate::Snapshot).await;
-            assert!(records[0].updates.is_empty() && records[0].locations.len() == 1, "the previous release reads it");
+            assert_eq!(save_snapshots(&world, &store).await, [50]);
             assert_eq!(save(&world, &store, difference(51, 1)).await.1, [50, 51]);
             assert_eq!(save(&world, &store, difference(52, BATCH_BYTES)).await.1, [50, 51, 52]);
             let (records, revisions) = save(&world, &store, difference(53, 1)).await;

@@ -135,9 +135,11 @@ pub(crate) fn shared_updates(node: &str, updates: Vec<Bytes>) -> Result<SharedUp
 
 pub(crate) fn descriptions(request: sent::ApplyNetworksRequest, shared: SharedUpdates) -> Result<Descriptions> {
     let gone = |gone: &sent::GroupGone| Ok((GroupId::from_uuid(id(&gone.id)?), gone.revision));
-    let SharedUpdates { mut locations, mut groups, group_changes, .. } = shared;
-    locations.append(&mut all(request.locations)?);
-    groups.append(&mut all(request.groups)?);
+    let has_peer_list = request.underlay.as_ref().is_some_and(|underlay| !underlay.has_network_peers);
+    if has_peer_list || !request.locations.is_empty() || !request.groups.is_empty() {
+        return Err(decode_error("network state of format 2"));
+    }
+    let SharedUpdates { locations, groups, group_changes, .. } = shared;
     Ok(Descriptions {
         networks: all(request.networks)?,
         ports: all(request.ports)?,

@@ -75,7 +75,7 @@ impl LocationTable {
         }
         let mut affected: Vec<(usize, u32)> = match update.base {
             UpdateBase::Complete => self.ports.blocks.iter().map(|block| block.live).enumerate().collect(),
-            UpdateBase::Since(_) | UpdateBase::Any => {
+            UpdateBase::Since(_) => {
                 // The ports of a batch are removed, and then added with their blocks.
                 let named = records.iter().map(|record| record.port).chain(removed).chain(update.batch.list_ports());
                 named.filter_map(|port| self.find(port)).collect()

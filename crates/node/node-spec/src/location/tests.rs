@@ -8,6 +8,7 @@ use proto::agent::v1 as message;
 use world::ids::uuid::Uuid;
 
 use super::{LocationTable, LocationUpdate, PortCount, PortLocation, PortTable, UpdateBase, batch_ports};
+use crate::message::bytes;
 use crate::{NetworkId, PortId};
 
 fn port(number: u32) -> PortId {
@@ -61,10 +62,10 @@ proptest! {
             }
             let next = if kind < 5 {
                 expected.extend(by_port(ports.clone()));
-                update(if kind == 0 { UpdateBase::Complete } else { UpdateBase::Any }, &ports, &[])
+                update(if kind == 0 { UpdateBase::Complete } else { UpdateBase::Since(1) }, &ports, &[])
             } else {
                 expected.retain(|id, _| !ids.contains(id));
-                update(UpdateBase::Any, &[], &ids)
+                update(UpdateBase::Since(1), &[], &ids)
             };
             let changed = table.apply(&next, |node, change| match change {
                 PortCount::Raised(ports) => *counts.entry(node.to_owned()).or_default() += ports as usize,
@@ -91,19 +92,19 @@ fn large_table_is_compact_and_changes_stay_local() {
     let mut table = LocationTable::default();
     for batch in 0..100 {
         let ports: Vec<_> = (batch * 200..(batch + 1) * 200).map(|number| location(number, number % 50)).collect();
-        assert!(table.apply(&update(UpdateBase::Any, &ports, &[]), |_, _| {}));
+        assert!(table.apply(&update(UpdateBase::Since(1), &ports, &[]), |_, _| {}));
     }
     let bytes = |ports: &PortTable| ports.blocks.iter().map(|block| block.bytes.len()).sum::<usize>();
     assert!(bytes(table.ports()) < 20_000 * 32, "{}", bytes(table.ports()));
 
     let before = table.ports().clone();
-    table.apply(&update(UpdateBase::Any, &[location(20_000, 1)], &[port(777)]), |_, _| {});
+    table.apply(&update(UpdateBase::Since(1), &[location(20_000, 1)], &[port(777)]), |_, _| {});
     assert!(table.ports().blocks.unshared(&before.blocks).len() <= 32);
     let diff = table.ports().differences(&before);
     assert_eq!((diff.removed, diff.added), (vec![location(777, 27)], vec![location(20_000, 1)]));
 
     let most: Vec<_> = (0..20_000).filter(|number| number % 20 != 0).map(port).collect();
-    table.apply(&update(UpdateBase::Any, &[], &most), |_, _| {});
+    table.apply(&update(UpdateBase::Since(1), &[], &most), |_, _| {});
     assert!(bytes(table.ports()) < 1001 * 50, "removed ports release their memory");
     assert!((0..=20_000).step_by(20).all(|number| table.get(port(number)).is_some()));
 }
@@ -131,16 +132,37 @@ fn own_ports_count_as_removed() {
 }
 
 #[test]
-fn table_survives_both_formats_and_damage_is_refused() {
+fn saved_locations_of_format_2_are_decoded() {
+    let expected = location(1, 2);
+    let saved = message::NetworkPortLocations {
+        network: bytes(&Uuid::from_u128(1)),
+        revision: 9,
+        is_complete: true,
+        ports: vec![message::PortLocation {
+            port: bytes(expected.port.as_uuid()),
+            node: "node-2".into(),
+            mac: expected.mac.to_vec().into(),
+            addresses: vec![vec![10_u8, 0, 0, 1].into()],
+            host_name: expected.host_name.clone(),
+            domain: expected.domain.clone(),
+            project: expected.project.clone(),
+        }],
+        removed: Vec::new(),
+    };
+    let decoded = LocationUpdate::try_from(saved).unwrap();
+    let mut table = LocationTable::default();
+    table.apply(&decoded, |_, _| {});
+    assert_eq!((decoded.base, decoded.revision, table.get(port(1))), (UpdateBase::Complete, 9, Some(expected)));
+}
+
+#[test]
+fn table_survives_its_message_and_damage_is_refused() {
     let ports: PortTable = (0..50).map(|number| unusual(number, number % 3)).collect();
-    let whole = LocationUpdate::of_table(NetworkId::from_uuid(Uuid::from_u128(1)), 9, &ports);
-    let listed = LocationUpdate::try_from(message::NetworkPortLocations::from(&whole)).unwrap();
-    let packed = whole.into_message();
-    for decoded in [listed, LocationUpdate::decode(packed.clone(), "other").unwrap()] {
-        let mut table = LocationTable::default();
-        table.apply(&decoded, |_, _| {});
-        assert_eq!((decoded.base, decoded.revision, table.ports()), (UpdateBase::Complete, 9, &ports));
-    }
+    let packed = LocationUpdate::of_table(NetworkId::from_uuid(Uuid::from_u128(1)), 9, &ports).into_message();
+    let decoded = LocationUpdate::decode(packed.clone(), "other").unwrap();
+    let mut table = LocationTable::default();
+    table.apply(&decoded, |_, _| {});
+    assert_eq!((decoded.base, decoded.revision, table.ports()), (UpdateBase::Complete, 9, &ports));
     let truncated = message::LocationUpdate { ports: packed.ports.slice(..packed.ports.len() - 1), ..packed };
     assert!(LocationUpdate::decode(truncated, "other").is_err());
 }

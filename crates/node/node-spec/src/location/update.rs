@@ -1,4 +1,4 @@
-//! An update of a network's ports, validated but still packed, and its messages in both formats.
+//! An update of a network's ports, validated but still packed, and its messages.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -10,7 +10,7 @@ use super::batch::PortBatch;
 use super::block::{PortLocation, Record, text};
 use super::ports::PortTable;
 use crate::ids::{NetworkId, PortId};
-use crate::message::{DecodeError, Result, all, bytes, decode_error, id};
+use crate::message::{DecodeError, Result, all, decode_error, id};
 use crate::packed::{self, LocationWriter, PackedAddresses, PackedPort};
 use crate::router_nodes::RouterNodeUpdate;
 use crate::summary::LocationSummary;
@@ -23,8 +23,6 @@ pub enum UpdateBase {
     Complete,
     /// A copy that has at least this revision.
     Since(u64),
-    /// Any copy. Differences of format 2 do not name their start.
-    Any,
 }
 
 /// The part of an update that concerns the network's routers.
@@ -34,7 +32,7 @@ pub enum RouterUpdates {
     Complete(Vec<RouterNodeUpdate>),
     /// The indexes that have changed.
     Changed(Vec<RouterNodeUpdate>),
-    /// Format 2: the description of a router lists its nodes.
+    /// From a saved snapshot of format 2, where the description of a router lists its nodes.
     Absent,
 }
 
@@ -108,7 +106,6 @@ impl Packer {
         let since = match base {
             UpdateBase::Complete => 0,
             UpdateBase::Since(since) => since,
-            UpdateBase::Any => 1,
         };
         let packed = self.writer.finish(network, since, revision);
         let routers = if since == 0 { RouterUpdates::Complete(Vec::new()) } else { RouterUpdates::Changed(Vec::new()) };
@@ -195,7 +192,7 @@ impl LocationUpdate {
         LocationSummary::find_in(&self.packed)
     }
 
-    /// Its message of format 3.
+    /// Its message.
     pub fn into_message(self) -> message::LocationUpdate {
         let (routers, has_all_routers) = match self.routers {
             RouterUpdates::Complete(routers) => (routers, true),
@@ -237,24 +234,6 @@ impl LocationUpdate {
     }
 }
 
-impl From<PortLocation> for message::PortLocation {
-    fn from(location: PortLocation) -> message::PortLocation {
-        let octets = |address: &IpAddr| match address {
-            IpAddr::V4(address) => Bytes::copy_from_slice(&address.octets()),
-            IpAddr::V6(address) => Bytes::copy_from_slice(&address.octets()),
-        };
-        message::PortLocation {
-            port: bytes(location.port.as_uuid()),
-            node: location.node.to_string(),
-            mac: Bytes::copy_from_slice(&location.mac),
-            addresses: location.addresses.iter().map(octets).collect(),
-            host_name: location.host_name,
-            domain: location.domain,
-            project: location.project,
-        }
-    }
-}
-
 impl TryFrom<message::PortLocation> for PortLocation {
     type Error = DecodeError;
     fn try_from(location: message::PortLocation) -> Result<PortLocation> {
@@ -277,27 +256,13 @@ impl TryFrom<message::PortLocation> for PortLocation {
     }
 }
 
-impl From<&LocationUpdate> for message::NetworkPortLocations {
-    fn from(update: &LocationUpdate) -> message::NetworkPortLocations {
-        let Content { records, removed, .. } = update.content();
-        message::NetworkPortLocations {
-            network: bytes(update.network.as_uuid()),
-            revision: update.revision,
-            is_complete: update.base == UpdateBase::Complete,
-            ports: records.into_iter().map(|record| record.to_location().into()).collect(),
-            removed: removed.iter().map(|port| bytes(port.as_uuid())).collect(),
-        }
-    }
-}
-
+/// Decodes a network in a saved snapshot of format 2, which lists all its ports.
 impl TryFrom<message::NetworkPortLocations> for LocationUpdate {
     type Error = DecodeError;
     fn try_from(update: message::NetworkPortLocations) -> Result<LocationUpdate> {
         let network = NetworkId::from_uuid(id(&update.network)?);
-        let base = if update.is_complete { UpdateBase::Complete } else { UpdateBase::Any };
         let ports: Vec<PortLocation> = all(update.ports)?;
-        let removed = update.removed.iter().map(|port| id(port).map(PortId::from_uuid));
-        let update = LocationUpdate::new(network, base, update.revision, &ports, &removed.collect::<Result<Vec<_>>>()?);
+        let update = LocationUpdate::new(network, UpdateBase::Complete, update.revision, &ports, &[]);
         Ok(LocationUpdate { routers: RouterUpdates::Absent, ..update })
     }
 }
