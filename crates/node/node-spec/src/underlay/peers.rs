@@ -12,7 +12,7 @@ pub(super) const CHUNKS: usize = 64;
 /// Selects the endpoints of a record that a node uses.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Form {
-    /// Format 2: the coordinator has selected them, and lists all nodes.
+    /// Already selected, as in a saved underlay of format 2, which lists all nodes.
     #[default]
     Listed,
     /// None: the node has no endpoint itself.

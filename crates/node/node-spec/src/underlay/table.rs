@@ -1,7 +1,7 @@
 //! Maintains a node's peers: the nodes on which its networks, and those routed to them, have ports.
 //!
 //! A peer's record arrives with each network that it joins, and the newest one wins. The peer is dropped with its last
-//! port in them. Below format 3, coordinators list all nodes of the cell instead, and none is dropped.
+//! port in them. A saved underlay of format 2 lists all nodes instead, and none is dropped before the first update.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use super::record::PeerRecord;
 /// The effect of one request on a [`PeerTable`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PeerChanges {
-    /// Whether all networks are affected: by the node's own endpoints, or by a new list of format 2.
+    /// Whether all networks are affected, by the node's own endpoints.
     pub transport: bool,
     /// The nodes with ports in its networks whose endpoints have changed.
     pub endpoints: Vec<Arc<str>>,
@@ -51,30 +51,21 @@ impl PeerTable {
         &self.underlay
     }
 
-    /// Applies the node's own endpoints, and below format 3 the list of all peers. At the same revision the later update
-    /// wins: the configuration may have changed in between.
+    /// Applies the node's own endpoints. At the same revision the later update wins: the configuration may have changed
+    /// in between.
     pub fn set_underlay(&mut self, update: Underlay) {
         let known = Arc::clone(&self.underlay);
         if update.revision < known.revision {
             return;
         }
-        let is_list = update.peers.form == Form::Listed;
-        let (form, is_simulated) = (update.peers.form, update.peers.is_simulated);
-        let mut peers = if is_list { update.peers } else { known.peers.clone() };
-        (peers.form, peers.is_simulated) = (form, is_simulated);
-        (peers.version, peers.has_all_networks) = (known.peers.version + 1, known.peers.has_all_networks);
-        let earlier = if is_list { std::mem::replace(&mut self.references, no_references(&peers)) } else { Vec::new() };
+        let mut peers = known.peers.clone();
+        (peers.form, peers.is_simulated) = (update.peers.form, update.peers.is_simulated);
+        peers.version += 1;
         self.underlay = Arc::new(Underlay { peers, ..update });
-        for (record, count) in known.peers.records().zip(earlier.into_iter().flatten()) {
-            if count > 0 {
-                let position = self.find_or_add(record.name());
-                *self.references_mut(position) = count;
-            }
-        }
         let now = &self.underlay;
         let transport = |underlay: &Underlay| (underlay.own, underlay.tunnel_port, underlay.tunnel_mtu);
         self.changes.transport |= transport(now) != transport(&known) || now.peers != known.peers;
-        if !is_list && known.peers.form == Form::Listed {
+        if known.peers.form == Form::Listed {
             self.check_all();
         }
     }

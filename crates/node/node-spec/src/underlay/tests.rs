@@ -120,19 +120,12 @@ fn real_node_never_uses_a_simulated_address() {
 }
 
 #[test]
-fn listed_peers_in_use_survive_the_new_format() {
-    let listed = |names: &[&str]| {
-        let peers = names.iter().map(|name| ((*name).to_owned(), address(1).peer(true).unwrap())).collect();
-        Underlay { peers, ..own(1, true) }
-    };
-    let mut table = PeerTable::default();
+fn saved_list_of_format_2_retains_the_peers_in_use() {
+    let peers = ["a", "b"].iter().map(|name| ((*name).to_owned(), address(1).peer(true).unwrap())).collect();
+    let mut table = PeerTable::new(Underlay { peers, ..own(1, true) });
     table.acquire("a", 1);
-    table.set_underlay(listed(&["b"]));
-    table.set_underlay(listed(&["a", "b"]));
-    assert!(table.finish().transport);
+    table.finish();
     assert_eq!(names(&table), ["a", "b"]);
-    table.set_underlay(listed(&["a", "b"]));
-    assert_eq!(table.finish(), PeerChanges::default());
     table.set_underlay(own(2, true));
     table.finish();
     assert_eq!(names(&table), ["a"]);
