@@ -43,8 +43,8 @@ impl Running {
         Ok(Cpu { vendor, words })
     }
 
-    /// Refuses a guest whose CPU `source` has features missing here. Release 0.1.0 does not report the CPU; then the
-    /// complete model is required.
+    /// Refuses a guest whose CPU `source` has features missing here. If the source's QEMU has not reported its CPU,
+    /// the complete model is required.
     pub async fn check_cpu(&self, source: Option<&Cpu>) -> Result<()> {
         let path = &self.cpu_path().await?;
         let unavailable =

@@ -8,7 +8,7 @@ use std::path::Path;
 use driver::{GuestSpec, OutgoingMigration};
 use node_storage::{IdleDisk, is_overlay};
 use qemu::files::write_atomic;
-use qemu::{Context, ExportCache, Result, Running, path_not_utf8, refused, tls};
+use qemu::{Context, Result, Running, path_not_utf8, refused, tls};
 use serde_json::json;
 
 use super::destination::Destination;
@@ -55,11 +55,7 @@ pub(super) async fn send_lower_layers(
     for (volume, chain) in chains {
         let disk = &IdleDisk::Layers(chain.checked().await?);
         // The mirror flushes the same export afterwards, and reports a failure.
-        copy(
-            &destination,
-            DiskCopy { disk, export: &volume.to_string(), is_overlay: false, cache: ExportCache::Writeback },
-        )
-        .await?;
+        copy(&destination, DiskCopy { disk, export: &volume.to_string(), is_overlay: false }).await?;
     }
     Ok(())
 }
@@ -71,14 +67,12 @@ pub(super) async fn send_stopped(guests: &Guests, spec: &GuestSpec, to: &Outgoin
     let total = disks.iter().map(|(_, disk)| disk.used_bytes()).sum();
     guests.outgoing.update(spec.id, |progress| progress.disk_total = total)?;
     let destination = Destination { guests, guest: spec.id, to };
-    let reads_back = read_back::is_offered(&destination).await?;
-    // A node of release 0.2.0 reads nothing back, and `qemu-img` ignores its last flush. So each write must be durable.
-    let cache = if reads_back { ExportCache::Writeback } else { ExportCache::Writethrough };
+    read_back::require_unused_mailbox(&destination).await?;
     for (export, disk) in &disks {
         let is_overlay = export == DISK && !to.includes_base_image && is_overlay(spec);
-        copy(&destination, DiskCopy { disk, export, is_overlay, cache }).await?;
+        copy(&destination, DiskCopy { disk, export, is_overlay }).await?;
     }
-    if reads_back { read_back::verify(&destination, &disks).await } else { Ok(()) }
+    read_back::verify(&destination, &disks).await
 }
 
 /// The disks with their export names, in the order of their transfer.
@@ -114,17 +108,16 @@ struct DiskCopy<'a> {
     export: &'a str,
     /// Whether only the top file is sent, because the destination has the base image too.
     is_overlay: bool,
-    cache: ExportCache,
 }
 
-async fn copy(destination: &Destination<'_>, DiskCopy { disk, export, is_overlay, cache }: DiskCopy<'_>) -> Result<()> {
+async fn copy(destination: &Destination<'_>, DiskCopy { disk, export, is_overlay }: DiskCopy<'_>) -> Result<()> {
     let outgoing = &destination.guests.outgoing;
     let rate = outgoing.settings().bytes_per_second();
     let rate_text = rate.map(|bytes| bytes.to_string());
     let limit =
         json!({"qom-type": "throttle-group", "id": "limit", "limits": {"bps-read": rate.unwrap_or(0)}}).to_string();
     let mut source = disk.source().to_str().ok_or_else(path_not_utf8)?.to_owned();
-    let mut options = vec!["-n", "-t", if cache == ExportCache::Writeback { "writeback" } else { "writethrough" }];
+    let mut options = vec!["-n", "-t", "writeback"];
     if is_overlay {
         // `-r` would also count the zeros that hide the base image, so the reads are limited instead.
         source = format!(

@@ -94,7 +94,7 @@ pub(crate) fn hardware_of(incoming: &IncomingMigration) -> Result<Option<Hardwar
 }
 
 impl Guests {
-    /// The guest's hardware, with its present CPU if it runs. Release 0.1.0 ignores the CPU.
+    /// The guest's hardware, with its present CPU if it runs.
     pub(crate) async fn hardware(self: &Arc<Self>, guest: GuestId) -> Result<String> {
         let Some(recorded) = HardwareRecord::read(&self.layout.guest(guest))? else { return Ok(String::new()) };
         let mut described = json!(recorded);
@@ -143,7 +143,7 @@ impl Guests {
         let address = network.map(|network| address::own_address(network, "destination")).transpose()?;
         let described = serde_json::from_str::<Value>(&incoming.hardware).unwrap_or_default();
         let own_version = running.version().await.map_err(cannot)?;
-        // Release 0.2.0 does not report the version of the source.
+        // A source whose QEMU hangs reports no version.
         let source_version = described[QEMU].as_str().and_then(Version::find_in);
         let is_safe = |version: Version| !MULTIFD_CRASHES.affects(version);
         let has_multifd = is_safe(own_version) && source_version.is_some_and(is_safe);
@@ -188,8 +188,8 @@ impl Guests {
         let has_nvram = !is_live && hardware::wanted(spec)?.firmware == Firmware::Uefi;
         served.extend(has_nvram.then(|| (NVRAM.to_owned(), NVRAM.to_owned())));
         for volume in transferred() {
-            let [_, clear, data, _] = Drive(volume.id).data();
-            served.push((volume.id.to_string(), if volume.encryption.is_some() && !negotiates { clear } else { data }));
+            let [_, _, data, _] = Drive(volume.id).data();
+            served.push((volume.id.to_string(), data));
         }
         for (number, (name, node)) in served.into_iter().enumerate() {
             running

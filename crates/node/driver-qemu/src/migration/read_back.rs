@@ -139,14 +139,12 @@ async fn read_copies(
     Ok(checksums)
 }
 
-/// On the source: whether the destination has a mailbox.
-pub(super) async fn is_offered(destination: &Destination<'_>) -> Result<bool> {
-    match fetch(destination).await {
-        Ok(Some(Message::Receiving)) => Ok(true),
+/// On the source: fails if an earlier attempt has requested the destination's checksums.
+pub(super) async fn require_unused_mailbox(destination: &Destination<'_>) -> Result<()> {
+    match fetch(destination).await? {
+        Some(Message::Receiving) => Ok(()),
         // Its checksums would not cover the writes of this attempt.
-        Ok(_) => Err(refused!(TransferFailed, "the agent of the source host was restarted during the migration")),
-        Err(error) if error.to_string().contains("Requested export not available") => Ok(false),
-        Err(error) => Err(error),
+        _ => Err(refused!(TransferFailed, "the agent of the source host was restarted during the migration")),
     }
 }
 
