@@ -92,7 +92,8 @@ async fn query(
     request: wire::QueryRequest,
     output: Output,
 ) -> anyhow::Result<()> {
-    let filter = ActionFilter::parse(&request).context("--outcome")?;
+    // The coordinator applies the filter, but its error would not name the flag.
+    ActionFilter::parse(&request).context("--outcome")?;
     let is_history = request.of_operations;
     let headings = if is_history { HISTORY_HEADINGS } else { HEADINGS };
     let failed = |status| coordinator.error(status);
@@ -112,9 +113,6 @@ async fn query(
                     continue;
                 }
             };
-            if !filter.accepts(&entry) {
-                continue;
-            }
             count += 1;
             match output {
                 Output::Json if is_history => text += &(json::line(&json::ended_operation(&entry)) + "\n"),

@@ -1,6 +1,6 @@
 //! The conditions of a query on an entry's action and outcome. Pure. No index helps with them.
 
-use proto::audit::state::v1::{Entry, Outcome};
+use proto::audit::state::v1::Outcome;
 use proto::audit::v1::QueryRequest;
 
 /// Parts of the actions that begin or end a session.
@@ -42,18 +42,6 @@ impl ActionFilter {
             _ => return Err(UnknownOutcomeError(request.outcome.clone())),
         };
         Ok(ActionFilter { words: request.action.split_whitespace().map(str::to_lowercase).collect(), outcome })
-    }
-
-    /// Whether `entry` matches. Callers check each result, because a coordinator of the previous release ignores these conditions.
-    pub fn accepts(&self, entry: &Entry) -> bool {
-        let main = entry.resources.first();
-        self.matches(&ActionFields {
-            action: entry.action.as_bytes(),
-            resource_type: main.map(|resource| resource.r#type.as_bytes()).unwrap_or_default(),
-            detail: main.map(|resource| resource.detail.as_bytes()).unwrap_or_default(),
-            outcome: entry.outcome,
-            is_operation: entry.started_us > 0,
-        })
     }
 
     pub(crate) fn matches(&self, fields: &ActionFields<'_>) -> bool {

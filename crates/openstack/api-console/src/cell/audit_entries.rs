@@ -61,7 +61,6 @@ struct Pager {
     tenant_queries: Arc<Semaphore>,
     scope: Scope,
     conditions: wire::QueryRequest,
-    action: ActionFilter,
     /// The start of the next page. It is empty before the first page, and after the last.
     marker: String,
     warnings: BTreeSet<String>,
@@ -92,13 +91,13 @@ impl Pager {
             outcome: query.outcome.clone(),
             of_operations: false,
         };
-        let action =
-            ActionFilter::parse(&conditions).map_err(|error| ConsoleError::bad_request(format!("{error}.")))?;
+        // The coordinator applies the filter, but its refusal would not be a 400.
+        ActionFilter::parse(&conditions).map_err(|error| ConsoleError::bad_request(format!("{error}.")))?;
         let marker = query.marker.clone();
         if !marker.is_empty() && !audit_archive::is_marker(&marker) {
             return Err(ConsoleError::bad_request("The marker is invalid. Return to the first page."));
         }
-        Ok(Pager { console, tenant_queries, scope, conditions, action, marker, warnings: BTreeSet::new() })
+        Ok(Pager { console, tenant_queries, scope, conditions, marker, warnings: BTreeSet::new() })
     }
 
     /// The next entries, as `mainstay audit log --json` or `mainstay operation history --json` prints them.
@@ -116,7 +115,7 @@ impl Pager {
             let entry = Entry::decode(entry).map_err(ConsoleError::unavailable)?;
             if self.conditions.of_operations {
                 entries.push(audit_archive::json::ended_operation(&entry));
-            } else if self.action.accepts(&entry) {
+            } else {
                 entries.push(audit_archive::json::object(sequence, &entry));
             }
         }
