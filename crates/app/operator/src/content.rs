@@ -111,7 +111,7 @@ pub(crate) async fn audit(context: &Context) -> Result<Vec<Finding>, Status> {
     let cx = Cx::root(&context.ring, None, context.ring.world().now() + ANSWER_WAIT_MAX);
     let services = context.directory.of(Role::Api);
     let targets = services.iter().filter(|it| it.takes_calls()).filter_map(|it| it.target());
-    // A service of release 0.1.0 lacks the method; its records count as they are.
+    // The records of a service that does not answer count as they are.
     let checks = targets.map(|target| verify::rpc::check_files(context.peers.channel(&target, &cx)));
     for error in join_all(checks).await.into_iter().filter_map(Result::err) {
         tracing::info!(%error, "an image service has not checked its files for the audit");

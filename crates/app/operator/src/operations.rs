@@ -42,8 +42,7 @@ pub(crate) async fn ask_owners(context: &Context, operations: &mut [wire::Operat
     let owners: BTreeSet<&str> = operations.iter().map(|operation| operation.owner.as_str()).collect();
     let requests = owners.into_iter().map(async |owner| {
         let reported = other_owner(context, owner)?.list_work(wire::ListWorkRequest { own: true }).await.ok()?;
-        // An earlier release returns all operations.
-        Some(reported.into_inner().works.into_iter().filter(|operation| operation.owner == owner).collect::<Vec<_>>())
+        Some(reported.into_inner().works)
     });
     let reported = join_all(requests.collect::<Vec<_>>()).await.into_iter().flatten().flatten();
     let mut reported: BTreeMap<String, wire::Operation> =

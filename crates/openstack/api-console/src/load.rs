@@ -143,12 +143,9 @@ fn history_json(history: &LoadHistory) -> Value {
 
 /// Only operators get the reason, which names hosts.
 fn problem_json(error: &rpc::Error, is_operator: bool) -> Value {
-    let reason = &error.reason;
-    let problem = match (error.is_missing_method(), is_operator) {
-        (true, true) => format!("The load cannot be read during this upgrade ({reason})."),
-        (true, false) => "Graphs are available once the cloud's upgrade is complete.".to_owned(),
-        (false, true) => format!("The load cannot be read ({reason}). Check `mainstay status`."),
-        (false, false) => "The server's host is not responding. If this persists, contact an operator.".to_owned(),
+    let problem = match is_operator {
+        true => format!("The load cannot be read ({}). Check `mainstay status`.", error.reason),
+        false => "The server's host is not responding. If this persists, contact an operator.".to_owned(),
     };
     json!({ "problem": problem })
 }
@@ -159,13 +156,10 @@ mod tests {
 
     #[test]
     fn problems_name_nodes_only_to_operators() {
-        let old = "node rack-7: the peer runs release 0.1.0, which lacks /mainstay.agent.v1.StatsService/GetLoad";
-        for (reason, cause) in [(old, "upgrade"), ("node rack-7 is not connected", "not responding")] {
-            let error = rpc::Error::not_now(reason);
-            let shown = problem_json(&error, false).to_string();
-            assert!(shown.contains(cause) && !shown.contains("rack-7"), "{shown}");
-            assert!(problem_json(&error, true).to_string().contains("rack-7"));
-        }
+        let error = rpc::Error::not_now("node rack-7 is not connected");
+        let shown = problem_json(&error, false).to_string();
+        assert!(shown.contains("not responding") && !shown.contains("rack-7"), "{shown}");
+        assert!(problem_json(&error, true).to_string().contains("rack-7"));
     }
 
     #[test]

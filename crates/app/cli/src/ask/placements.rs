@@ -63,11 +63,11 @@ async fn why_other(
     Ok(balancer.map(|balancer| (why_balancer(&balancer), why_balancer_json(&balancer))))
 }
 
-/// The response, unless the resource is unknown. A control process of an earlier release lacks the method.
+/// The response, unless the resource is unknown.
 fn found<T>(response: Result<tonic::Response<T>, Status>) -> Result<Option<T>, Status> {
     match response {
         Ok(response) => Ok(Some(response.into_inner())),
-        Err(error) if [Code::NotFound, Code::Unimplemented].contains(&error.code()) => Ok(None),
+        Err(error) if error.code() == Code::NotFound => Ok(None),
         Err(error) => Err(error),
     }
 }

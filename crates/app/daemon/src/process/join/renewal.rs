@@ -156,8 +156,5 @@ pub(super) fn store_certificates(
 pub(super) fn find_authorities(directory: &Directory) -> Vec<Target> {
     let all = directory.all();
     let holders = all.iter().filter(|one| one.endpoints.contains_key(AUTHORITY) && !one.status.is_final());
-    let mut holders: Vec<_> = holders.collect();
-    // The newest release first: it issues the certificates of all etcd users.
-    holders.sort_by_key(|one| std::cmp::Reverse(one.speaks.most));
-    holders.into_iter().filter_map(|one| one.target()).collect()
+    holders.filter_map(|one| one.target()).collect()
 }
