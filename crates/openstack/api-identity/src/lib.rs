@@ -8,7 +8,6 @@
 
 mod access_rules;
 mod assignments;
-mod call;
 mod consumers;
 mod credential_access;
 mod credentials;
@@ -58,12 +57,14 @@ use api::{Dialect, Routes};
 use axum::extract::State;
 use identity::Identity;
 
-use self::call::Call;
 pub use self::service_checks::AttributingAuthenticator;
 pub use self::sso::{SingleSignOn, pending as login_cookie, sso_routes};
 
 /// The state of all handlers.
 pub(crate) type Cloud = State<Arc<Identity>>;
+
+/// An authenticated request.
+type Call = api::Call<Arc<Identity>>;
 
 /// Unauthenticated version discovery, for `/identity`.
 pub fn discovery() -> Routes<Arc<Identity>> {

@@ -12,7 +12,7 @@ use http::{HeaderMap, Method, Uri};
 use serde_json::{Map, Value, json};
 
 use crate::body::{Body, BodyType};
-use crate::extract::{Caller, Json, Path, Query};
+use crate::extract::{Call, Caller, Json, Path, Query};
 use crate::fault::Fault;
 use crate::microversion::Microversion;
 use crate::repeat::{IdempotentId, ReplayInfo};
@@ -156,6 +156,12 @@ impl<P: Parameters> Input for QueryParams<P> {
 impl Input for Caller {
     fn describe(route: &mut Description) {
         route.needs_token = true;
+    }
+}
+
+impl<S, C: Input> Input for Call<S, C> {
+    fn describe(route: &mut Description) {
+        C::describe(route);
     }
 }
 

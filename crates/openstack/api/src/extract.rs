@@ -71,6 +71,31 @@ impl<S: Sync> FromRequestParts<S> for Caller {
     }
 }
 
+/// An authenticated request: the arguments that most handlers share. Extraction fails without a valid token, even if the
+/// handler ignores the caller.
+///
+/// `S` is the family's state. A family that checks more than the token names its own extractor as `C`.
+pub struct Call<S, C = Caller> {
+    /// The family's state.
+    pub cloud: S,
+    /// The context of the request.
+    pub cx: RequestCx,
+    /// The authenticated caller.
+    pub caller: C,
+}
+
+impl<S, C> FromRequestParts<S> for Call<S, C>
+where
+    S: Clone + Send + Sync,
+    C: FromRequestParts<S, Rejection = Fault>,
+{
+    type Rejection = Fault;
+    async fn from_request_parts(parts: &mut Parts, cloud: &S) -> Result<Call<S, C>, Fault> {
+        let caller = C::from_request_parts(parts, cloud).await?;
+        Ok(Call { cloud: cloud.clone(), cx: RequestCx::of(parts)?, caller })
+    }
+}
+
 /// Bounds the memory and the CPU time of a read, whose response can be large.
 async fn begin_read(route: &str) -> Result<(), Fault> {
     if serve::has_unsent_excess() {

@@ -41,7 +41,7 @@ pub mod time;
 pub use body::{Body, One, OneOrMany};
 pub use cors::Origins;
 pub use describe::{Param, Parameters, QueryParams, Support};
-pub use extract::{Caller, Json, Path, Query};
+pub use extract::{Call, Caller, Json, Path, Query};
 pub use fault::{Dialect, Fault};
 pub use legacy_compute::LegacyPath;
 pub use microversion::Microversion;
