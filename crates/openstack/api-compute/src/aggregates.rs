@@ -7,14 +7,13 @@ use api::time::iso_micro;
 use api::{
     Body, Caller, Dialect, Fault, Json, Microversion, One, Path, Repeat, ReplayPath, RequestCx, Routes, Support,
 };
-use axum::extract::State;
 use http::StatusCode;
 use nodes::aggregate::{self, Aggregate, AggregateChange};
 use serde_json::{Value, json};
 use store::Record;
 
 use crate::body_types::ZoneName;
-use crate::common::{self, Cloud, since};
+use crate::common::{self, Call, since};
 use crate::{Compute, fault};
 
 pub(crate) fn routes() -> Routes<Arc<Compute>> {
@@ -94,7 +93,7 @@ api::body! {
 }
 
 /// `GET /os-aggregates`
-async fn list(State(cloud): Cloud, cx: RequestCx, caller: Caller) -> Result<Json<Value>, Fault> {
+async fn list(Call { cloud, cx, caller }: Call) -> Result<Json<Value>, Fault> {
     common::admin(&caller, "os_compute_api:os-aggregates:index")?;
     let found = cloud.view.read(|reader| {
         let all = reader.all::<Aggregate>().map(|found| found.map(|(aggregate, _)| shown(&aggregate, cx.microversion)));
@@ -105,9 +104,7 @@ async fn list(State(cloud): Cloud, cx: RequestCx, caller: Caller) -> Result<Json
 
 /// `POST /os-aggregates`
 async fn create(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: Caller,
+    Call { cloud, cx, caller }: Call,
     Body(NewAggregate { name, zone }): Body<One<NewAggregate>>,
 ) -> Result<Json<Value>, Fault> {
     common::admin(&caller, "os_compute_api:os-aggregates:create")?;
@@ -124,12 +121,7 @@ async fn create(
 }
 
 /// `GET /os-aggregates/{id}`
-async fn show(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: Caller,
-    Path(id): Path<String>,
-) -> Result<Json<Value>, Fault> {
+async fn show(Call { cloud, cx, caller }: Call, Path(id): Path<String>) -> Result<Json<Value>, Fault> {
     common::admin(&caller, "os_compute_api:os-aggregates:show")?;
     let found = cloud.view.read(|reader| aggregate::required(reader, &id)).await?;
     let (aggregate, _) = found.map_err(fault::host)?;
@@ -150,9 +142,7 @@ async fn change(
 
 /// `PUT /os-aggregates/{id}`
 async fn update(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: Caller,
+    Call { cloud, cx, caller }: Call,
     Path(id): Path<String>,
     Body(AggregateUpdate { name, zone }): Body<One<AggregateUpdate>>,
 ) -> Result<Json<Value>, Fault> {
@@ -166,7 +156,7 @@ async fn update(
 }
 
 /// `DELETE /os-aggregates/{id}`
-async fn delete(State(cloud): Cloud, cx: RequestCx, caller: Caller, Path(id): Path<String>) -> Result<(), Fault> {
+async fn delete(Call { cloud, cx, caller }: Call, Path(id): Path<String>) -> Result<(), Fault> {
     common::admin(&caller, "os_compute_api:os-aggregates:delete")?;
     let (call, mut span) = cloud.open(&cx, "DELETE /os-aggregates/{id}", Some(&id));
     span.note(cloud.hosts.delete_aggregate(&call, &id).await).map_err(fault::host)
@@ -174,9 +164,7 @@ async fn delete(State(cloud): Cloud, cx: RequestCx, caller: Caller, Path(id): Pa
 
 /// `POST /os-aggregates/{id}/action`
 async fn run_action(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: Caller,
+    Call { cloud, cx, caller }: Call,
     Path(id): Path<String>,
     Body(action): Body<Action>,
 ) -> Result<Json<Value>, Fault> {

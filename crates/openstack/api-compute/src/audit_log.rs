@@ -5,15 +5,14 @@
 use std::sync::Arc;
 
 use api::time::rfc3339;
-use api::{Caller, Dialect, Fault, Json, Path, Routes, Support};
-use axum::extract::State;
+use api::{Dialect, Fault, Json, Path, Routes, Support};
 use placement::Node;
 use serde_json::{Value, json};
 use store::{Reader, Record};
 use world::Wall;
 
 use crate::Compute;
-use crate::common::{self, Cloud};
+use crate::common::{self, Call};
 
 pub(crate) fn routes() -> Routes<Arc<Compute>> {
     Routes::new(Dialect::Nova)
@@ -52,13 +51,13 @@ async fn log(cloud: &Compute, before: Wall) -> Result<Value, Fault> {
 }
 
 /// `GET /os-instance_usage_audit_log`
-async fn list(State(cloud): Cloud, caller: Caller) -> Result<Json<Value>, Fault> {
+async fn list(Call { cloud, caller, .. }: Call) -> Result<Json<Value>, Fault> {
     common::admin(&caller, "os_compute_api:os-instance-usage-audit-log:list")?;
     Ok(Json(json!({ "instance_usage_audit_logs": log(&cloud, cloud.world.wall()).await? })))
 }
 
 /// `GET /os-instance_usage_audit_log/{before}`
-async fn show(State(cloud): Cloud, caller: Caller, Path(before): Path<String>) -> Result<Json<Value>, Fault> {
+async fn show(Call { cloud, caller, .. }: Call, Path(before): Path<String>) -> Result<Json<Value>, Fault> {
     common::admin(&caller, "os_compute_api:os-instance-usage-audit-log:show")?;
     let moment = api::time::parse(&before);
     let moment = moment.ok_or_else(|| Fault::bad_request(format!("Invalid timestamp for date {before}")))?;

@@ -15,6 +15,9 @@ use crate::Compute;
 /// The shared state of all handlers.
 pub(crate) type Cloud = State<Arc<Compute>>;
 
+/// An authenticated request.
+pub(crate) type Call = api::Call<Arc<Compute>>;
+
 impl Compute {
     /// The context of a call, and its span; `about` is the id of its resource, if known.
     pub(crate) fn open(&self, request: &RequestCx, name: &'static str, about: Option<&str>) -> (Cx, Span) {

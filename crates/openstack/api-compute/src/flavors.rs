@@ -9,13 +9,12 @@ use std::sync::Arc;
 use ::servers::Flavor;
 use api::body::{Any, LenientBool, Name, OrNull, RequiredOrNull, Text};
 use api::{Body, Caller, Dialect, Fault, Json, One, Path, Repeat, ReplayPath, RequestCx, Routes};
-use axum::extract::State;
 use http::StatusCode;
 use serde_json::{Value, json};
 use store::{Reader, Record};
 
 use crate::body_types::{Amount, text_of};
-use crate::common::{self, Cloud, since};
+use crate::common::{self, Call, since};
 use crate::{Compute, fault};
 
 /// The longest id, in bytes.
@@ -78,12 +77,7 @@ fn detailed(flavor: &Flavor, cx: &RequestCx) -> Value {
 }
 
 /// `GET /flavors/{id}`
-async fn show(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: Caller,
-    Path(id): Path<String>,
-) -> Result<Json<Value>, Fault> {
+async fn show(Call { cloud, cx, caller }: Call, Path(id): Path<String>) -> Result<Json<Value>, Fault> {
     let flavor = cloud.view.read(|reader| visible(reader, &caller, &id)).await??;
     Ok(Json(json!({ "flavor": detailed(&flavor, &cx) })))
 }
@@ -162,12 +156,7 @@ fn flavor_from(new: NewFlavor, cloud: &Compute) -> Result<Flavor, Fault> {
 }
 
 /// `POST /flavors`
-async fn create(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: Caller,
-    Body(new): Body<One<NewFlavor>>,
-) -> Result<Json<Value>, Fault> {
+async fn create(Call { cloud, cx, caller }: Call, Body(new): Body<One<NewFlavor>>) -> Result<Json<Value>, Fault> {
     common::admin(&caller, "os_compute_api:os-flavor-manage:create")?;
     let flavor = flavor_from(new, &cloud)?;
     let (call, mut span) = cloud.open(&cx, "POST /flavors", Some(&flavor.id));
@@ -177,9 +166,7 @@ async fn create(
 
 /// `PUT /flavors/{id}`: its description.
 async fn update(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: Caller,
+    Call { cloud, cx, caller }: Call,
     Path(id): Path<String>,
     Body(FlavorUpdate { description }): Body<One<FlavorUpdate>>,
 ) -> Result<Json<Value>, Fault> {
@@ -195,12 +182,7 @@ async fn update(
 }
 
 /// `DELETE /flavors/{id}`
-async fn delete(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: Caller,
-    Path(id): Path<String>,
-) -> Result<StatusCode, Fault> {
+async fn delete(Call { cloud, cx, caller }: Call, Path(id): Path<String>) -> Result<StatusCode, Fault> {
     common::admin(&caller, "os_compute_api:os-flavor-manage:delete")?;
     let (call, mut span) = cloud.open(&cx, "DELETE /flavors/{id}", Some(&id));
     span.note(cloud.servers.delete_flavor(&call, &id).await).map_err(fault::accept)?;

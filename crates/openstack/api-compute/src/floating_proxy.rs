@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use api::body::{IgnoredMembers, OrNull, Text};
 use api::{Body, Caller, Dialect, Fault, Json, Path, Repeat, RequestCx, Routes};
-use axum::extract::State;
 use http::StatusCode;
 use networks::floating::{self, FloatingTerm, NewFloatingIp};
 use networks::keys::FLOATING;
@@ -12,7 +11,7 @@ use networks::{FloatingIp, FloatingIpId, NetError, Network, NetworkId, Port, Req
 use serde_json::{Value, json};
 use store::{DecodeError, Reader, Record};
 
-use crate::common::{self, Cloud, until};
+use crate::common::{self, Call, until};
 use crate::{Compute, fault};
 
 /// The first version without these paths.
@@ -64,7 +63,7 @@ fn shown(reader: &Reader<'_>, ip: &FloatingIp) -> Result<Value, DecodeError> {
 }
 
 /// `GET /os-floating-ip-pools`: the external networks.
-async fn pools(State(cloud): Cloud, cx: RequestCx, caller: Caller) -> Result<Json<Value>, Fault> {
+async fn pools(Call { cloud, cx, caller }: Call) -> Result<Json<Value>, Fault> {
     let requester = requester(&cx, &caller)?;
     let networks = cloud.view.read(|reader| sharing::list_external(reader, requester.scope())).await??;
     let pools: Vec<Value> = networks.iter().map(|network| json!({ "name": network.standard.name })).collect();
@@ -72,7 +71,7 @@ async fn pools(State(cloud): Cloud, cx: RequestCx, caller: Caller) -> Result<Jso
 }
 
 /// `GET /os-floating-ips`
-async fn list(State(cloud): Cloud, cx: RequestCx, caller: Caller) -> Result<Json<Value>, Fault> {
+async fn list(Call { cloud, cx, caller }: Call) -> Result<Json<Value>, Fault> {
     let requester = requester(&cx, &caller)?;
     let found = cloud.view.read(|reader| {
         let own = FloatingTerm::Project(&requester.project).text();
@@ -90,12 +89,7 @@ async fn respond(cloud: &Compute, ip: &FloatingIp) -> Result<Json<Value>, Fault>
 }
 
 /// `GET /os-floating-ips/{id}`
-async fn show(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: Caller,
-    Path(id): Path<String>,
-) -> Result<Json<Value>, Fault> {
+async fn show(Call { cloud, cx, caller }: Call, Path(id): Path<String>) -> Result<Json<Value>, Fault> {
     let (requester, id) = (requester(&cx, &caller)?, id_of(&id)?);
     let found = cloud.networks.read(|reader| plan::visible::<FloatingIp>(reader, &requester, &id)).await;
     respond(&cloud, &found.map_err(to_fault)?.0).await
@@ -130,12 +124,7 @@ fn pool_named(
 }
 
 /// `POST /os-floating-ips`
-async fn allocate(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: Caller,
-    Body(Pool { pool, .. }): Body<Pool>,
-) -> Result<Json<Value>, Fault> {
+async fn allocate(Call { cloud, cx, caller }: Call, Body(Pool { pool, .. }): Body<Pool>) -> Result<Json<Value>, Fault> {
     let requester = requester(&cx, &caller)?;
     common::member(&caller)?;
     let network = cloud.view.read(|reader| pool_named(reader, &requester, pool.as_deref())).await??;
@@ -145,12 +134,7 @@ async fn allocate(
 }
 
 /// `DELETE /os-floating-ips/{id}`
-async fn release(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: Caller,
-    Path(id): Path<String>,
-) -> Result<StatusCode, Fault> {
+async fn release(Call { cloud, cx, caller }: Call, Path(id): Path<String>) -> Result<StatusCode, Fault> {
     let (requester, id) = (requester(&cx, &caller)?, id_of(&id)?);
     common::member(&caller)?;
     cloud.networks.decide(&requester, |plan| floating::delete(plan, id)).await.map_err(to_fault)?;

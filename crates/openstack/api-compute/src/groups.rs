@@ -6,17 +6,13 @@ use ::servers::accept::groups;
 use ::servers::list::ALL;
 use ::servers::{Server, ServerGroup, group};
 use api::body::{List, Name, Text};
-use api::{
-    Body, Caller, Dialect, Fault, Json, Microversion, One, Param, Parameters, Path, QueryParams, Repeat, RequestCx,
-    Routes,
-};
-use axum::extract::State;
+use api::{Body, Dialect, Fault, Json, Microversion, One, Param, Parameters, Path, QueryParams, Repeat, Routes};
 use http::StatusCode;
 use serde_json::{Value, json};
 use store::{Reader, Record};
 
 use crate::body_types::Amount;
-use crate::common::{self, Cloud, LIMIT};
+use crate::common::{self, Call, LIMIT};
 use crate::{Compute, fault};
 
 const PAGE_ENTRIES_MAX: usize = 1000;
@@ -65,9 +61,7 @@ impl Parameters for ListParameters {
 
 /// `GET /os-server-groups`
 async fn list(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: Caller,
+    Call { cloud, cx, caller }: Call,
     QueryParams { pairs, .. }: QueryParams<ListParameters>,
 ) -> Result<Json<Value>, Fault> {
     common::require_role(&caller, "reader", "os_compute_api:os-server-groups:index")?;
@@ -116,12 +110,7 @@ fn policy(new: &NewServerGroup, version: Microversion) -> Result<&str, Fault> {
 }
 
 /// `POST /os-server-groups`
-async fn create(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: Caller,
-    Body(new): Body<One<NewServerGroup>>,
-) -> Result<Json<Value>, Fault> {
+async fn create(Call { cloud, cx, caller }: Call, Body(new): Body<One<NewServerGroup>>) -> Result<Json<Value>, Fault> {
     let policy = policy(&new, cx.microversion)?;
     let most = new.rules.as_ref().and_then(|rules| rules.max_per_host);
     let most = most.map(|most| u32::try_from(most).unwrap_or(u32::MAX));
@@ -133,12 +122,7 @@ async fn create(
 }
 
 /// `GET /os-server-groups/{id}`
-async fn show(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: Caller,
-    Path(id): Path<String>,
-) -> Result<Json<Value>, Fault> {
+async fn show(Call { cloud, cx, caller }: Call, Path(id): Path<String>) -> Result<Json<Value>, Fault> {
     let found = cloud.view.read(|reader| {
         let (group, _) = groups::visible(reader, &caller, &id).map_err(fault::accept)?;
         Ok::<_, Fault>(shown(reader, &group, cx.microversion))
@@ -147,12 +131,7 @@ async fn show(
 }
 
 /// `DELETE /os-server-groups/{id}`
-async fn delete(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: Caller,
-    Path(id): Path<String>,
-) -> Result<StatusCode, Fault> {
+async fn delete(Call { cloud, cx, caller }: Call, Path(id): Path<String>) -> Result<StatusCode, Fault> {
     let (call, mut span) = cloud.open(&cx, "DELETE /os-server-groups/{id}", Some(&id));
     span.note(cloud.servers.delete_group(&call, &caller, &id).await).map_err(fault::accept)?;
     Ok(StatusCode::NO_CONTENT)

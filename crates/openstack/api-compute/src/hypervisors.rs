@@ -8,7 +8,6 @@ use ::servers::Server;
 use ::servers::location::ServerCounts;
 use api::paging::{Page, ResultPage, fill};
 use api::{Caller, Dialect, Fault, Json, Microversion, Param, Parameters, Path, QueryParams, RequestCx, Routes};
-use axum::extract::State;
 use placement::provider::{DISK_GB, MEMORY_MB, VCPU, used_key};
 use placement::{Node, Provider, ProviderId};
 use serde_json::{Value, json};
@@ -16,7 +15,7 @@ use store::{DecodeError, Key, Reader, Record};
 use world::Wall;
 
 use crate::Compute;
-use crate::common::{self, Cloud, LIMIT, MARKER, number_of, until};
+use crate::common::{self, Call, LIMIT, MARKER, number_of, until};
 use crate::presence::is_node_up;
 use crate::services::service_id;
 
@@ -190,22 +189,12 @@ impl Parameters for ListParameters {
 }
 
 /// `GET /os-hypervisors`
-async fn brief(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: Caller,
-    query: QueryParams<ListParameters>,
-) -> Result<Json<Value>, Fault> {
+async fn brief(Call { cloud, cx, caller }: Call, query: QueryParams<ListParameters>) -> Result<Json<Value>, Fault> {
     list(&cloud, &cx, &caller, &query.pairs, false).await
 }
 
 /// `GET /os-hypervisors/detail`
-async fn detail(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: Caller,
-    query: QueryParams<ListParameters>,
-) -> Result<Json<Value>, Fault> {
+async fn detail(Call { cloud, cx, caller }: Call, query: QueryParams<ListParameters>) -> Result<Json<Value>, Fault> {
     list(&cloud, &cx, &caller, &query.pairs, true).await
 }
 
@@ -281,9 +270,7 @@ async fn one(cloud: &Compute, cx: &RequestCx, id: &str, with_servers: bool) -> R
 
 /// `GET /os-hypervisors/{id}`
 async fn show(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: Caller,
+    Call { cloud, cx, caller }: Call,
     Path(id): Path<String>,
     QueryParams { pairs, .. }: QueryParams<ShowParameters>,
 ) -> Result<Json<Value>, Fault> {
@@ -301,9 +288,7 @@ async fn show(
 /// `GET /os-hypervisors/{pattern}/search`, `…/{pattern}/servers` and `…/{id}/uptime`, in the microversions that have
 /// them.
 async fn below(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: Caller,
+    Call { cloud, cx, caller }: Call,
     Path((id, subresource)): Path<(String, String)>,
 ) -> Result<Json<Value>, Fault> {
     let version = cx.microversion;
@@ -344,7 +329,7 @@ async fn below(
 }
 
 /// `GET /os-hypervisors/statistics`
-async fn statistics(State(cloud): Cloud, cx: RequestCx, caller: Caller) -> Result<Json<Value>, Fault> {
+async fn statistics(Call { cloud, cx, caller }: Call) -> Result<Json<Value>, Fault> {
     until(cx.microversion, 88)?;
     common::admin(&caller, "os_compute_api:os-hypervisors:statistics")?;
     let mut found = all(&cloud, |_| true, false).await?;

@@ -11,14 +11,13 @@ use api::time::rfc3339;
 use api::{
     Body, Caller, Dialect, Fault, Json, Param, Parameters, Path, QueryParams, Repeat, ReplayPath, RequestCx, Routes,
 };
-use axum::extract::State;
 use http::StatusCode;
 use images::{
     Change, Image, ImageId, ImageList, MemberStatus, Part, Project, SortOrder, Status, UpdateError, Viewer, Visibility,
 };
 use serde_json::{Value, json};
 
-use crate::common::{self, Cloud, LIMIT, MARKER, until};
+use crate::common::{self, Call, LIMIT, MARKER, until};
 use crate::metadata::{Item, Items, check_items, no_item};
 use crate::{Compute, fault};
 
@@ -174,9 +173,7 @@ async fn list(
 
 /// `GET /images`
 async fn brief(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: Caller,
+    Call { cloud, cx, caller }: Call,
     QueryParams { pairs, .. }: QueryParams<ListParameters>,
 ) -> Result<Json<Value>, Fault> {
     list(&cloud, &cx, &caller, (&pairs, "images"), named).await
@@ -184,9 +181,7 @@ async fn brief(
 
 /// `GET /images/detail`
 async fn detail(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: Caller,
+    Call { cloud, cx, caller }: Call,
     QueryParams { pairs, .. }: QueryParams<ListParameters>,
 ) -> Result<Json<Value>, Fault> {
     list(&cloud, &cx, &caller, (&pairs, "images/detail"), detailed).await
@@ -197,23 +192,13 @@ async fn get(cloud: &Compute, caller: &Caller, id: &str) -> Result<Image, Fault>
 }
 
 /// `GET /images/{id}`
-async fn show(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: Caller,
-    Path(id): Path<String>,
-) -> Result<Json<Value>, Fault> {
+async fn show(Call { cloud, cx, caller }: Call, Path(id): Path<String>) -> Result<Json<Value>, Fault> {
     until(cx.microversion, 36)?;
     Ok(Json(json!({ "image": detailed(&cx, &get(&cloud, &caller, &id).await?) })))
 }
 
 /// `DELETE /images/{id}`
-async fn delete(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: Caller,
-    Path(id): Path<String>,
-) -> Result<StatusCode, Fault> {
+async fn delete(Call { cloud, cx, caller }: Call, Path(id): Path<String>) -> Result<StatusCode, Fault> {
     until(cx.microversion, 36)?;
     cloud
         .images
@@ -224,12 +209,7 @@ async fn delete(
 }
 
 /// `GET /images/{id}/metadata`
-async fn metadata(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: Caller,
-    Path(id): Path<String>,
-) -> Result<Json<Value>, Fault> {
+async fn metadata(Call { cloud, cx, caller }: Call, Path(id): Path<String>) -> Result<Json<Value>, Fault> {
     until(cx.microversion, 39)?;
     Ok(Json(json!({ "metadata": get(&cloud, &caller, &id).await?.properties })))
 }
@@ -269,9 +249,7 @@ fn set_all(all: &BTreeMap<String, String>) -> Vec<Change> {
 
 /// `POST /images/{id}/metadata`: adds items, replacing those with the same keys.
 async fn merge(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: Caller,
+    Call { cloud, cx, caller }: Call,
     Path(id): Path<String>,
     Body(Items { items }): Body<Items>,
 ) -> Result<Json<Value>, Fault> {
@@ -281,9 +259,7 @@ async fn merge(
 
 /// `PUT /images/{id}/metadata`: these and no others.
 async fn replace(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: Caller,
+    Call { cloud, cx, caller }: Call,
     Path(id): Path<String>,
     Body(Items { items }): Body<Items>,
 ) -> Result<Json<Value>, Fault> {
@@ -298,9 +274,7 @@ async fn replace(
 
 /// `GET /images/{id}/metadata/{key}`
 async fn metadata_item(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: Caller,
+    Call { cloud, cx, caller }: Call,
     Path((id, key)): Path<(String, String)>,
 ) -> Result<Json<Value>, Fault> {
     until(cx.microversion, 39)?;
@@ -311,9 +285,7 @@ async fn metadata_item(
 
 /// `PUT /images/{id}/metadata/{key}`
 async fn set(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: Caller,
+    Call { cloud, cx, caller }: Call,
     Path((id, key)): Path<(String, String)>,
     Body(item): Body<Item>,
 ) -> Result<Json<Value>, Fault> {
@@ -324,9 +296,7 @@ async fn set(
 
 /// `DELETE /images/{id}/metadata/{key}`
 async fn remove(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: Caller,
+    Call { cloud, cx, caller }: Call,
     Path((id, key)): Path<(String, String)>,
 ) -> Result<StatusCode, Fault> {
     change(&cloud, (&cx, &caller, &id), |image| {

@@ -6,11 +6,9 @@ use api::body::{Name, Text};
 use api::paging::{Page, fill};
 use api::time::iso_micro;
 use api::{
-    Body, Caller, Dialect, Fault, Json, Microversion, One, Param, Parameters, Path, QueryParams, Repeat, RequestCx,
-    Routes,
+    Body, Caller, Dialect, Fault, Json, Microversion, One, Param, Parameters, Path, QueryParams, Repeat, Routes,
 };
 use auth::UserId;
-use axum::extract::State;
 use axum::response::{IntoResponse, Response};
 use http::StatusCode;
 use keypairs::{KeyPair, KeyType};
@@ -18,7 +16,7 @@ use serde_json::{Value, json};
 use store::Record;
 
 use crate::body_types::{Choice, OneOf};
-use crate::common::{self, Cloud, LIMIT};
+use crate::common::{self, Call, LIMIT};
 use crate::{Compute, fault};
 
 const PAGE_ENTRIES_MAX: usize = 1000;
@@ -70,9 +68,7 @@ impl Parameters for ListParameters {
 
 /// `GET /os-keypairs`
 async fn list(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: Caller,
+    Call { cloud, cx, caller }: Call,
     QueryParams { pairs, .. }: QueryParams<ListParameters>,
 ) -> Result<Json<Value>, Fault> {
     let version = cx.microversion;
@@ -118,9 +114,7 @@ api::body! {
 
 /// `POST /os-keypairs`
 async fn create(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: Caller,
+    Call { cloud, cx, caller }: Call,
     Body(NewKeyPairBody { name, public_key, kind, user }): Body<One<NewKeyPairBody>>,
 ) -> Result<Response, Fault> {
     caller.require_member_if_delegated()?;
@@ -153,9 +147,7 @@ async fn create(
 
 /// Replays `POST /os-keypairs` for a repeated request. A generated private key was only in the lost response.
 async fn replay(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: Caller,
+    Call { cloud, cx, caller }: Call,
     Body(NewKeyPairBody { name, user, .. }): Body<One<NewKeyPairBody>>,
 ) -> Result<Response, Fault> {
     let version = cx.microversion;
@@ -177,9 +169,7 @@ fn created_response(pair: &KeyPair, version: Microversion, private_key: Option<S
 
 /// `GET /os-keypairs/{name}`
 async fn show(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: Caller,
+    Call { cloud, cx, caller }: Call,
     Path(name): Path<String>,
     QueryParams { pairs, .. }: QueryParams<ShowParameters>,
 ) -> Result<Json<Value>, Fault> {
@@ -200,9 +190,7 @@ async fn show(
 
 /// `DELETE /os-keypairs/{name}`
 async fn delete(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: Caller,
+    Call { cloud, cx, caller }: Call,
     Path(name): Path<String>,
     QueryParams { pairs, .. }: QueryParams<ShowParameters>,
 ) -> Result<StatusCode, Fault> {

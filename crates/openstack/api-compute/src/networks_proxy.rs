@@ -4,12 +4,11 @@ use std::sync::Arc;
 
 use ::networks::{Network, NetworkId, Requester, plan, sharing};
 use api::{Caller, Dialect, Fault, Json, Path, RequestCx, Routes};
-use axum::extract::State;
 use serde_json::{Value, json};
 use store::DecodeError;
 
 use crate::Compute;
-use crate::common::{self, Cloud, until};
+use crate::common::{self, Call, until};
 
 /// The first version without these paths.
 const UNTIL: u16 = 36;
@@ -83,31 +82,21 @@ async fn one(
 }
 
 /// `GET /os-networks`
-async fn list(State(cloud): Cloud, cx: RequestCx, caller: Caller) -> Result<Json<Value>, Fault> {
+async fn list(Call { cloud, cx, caller }: Call) -> Result<Json<Value>, Fault> {
     visible(&cloud, &cx, &caller, detailed).await
 }
 
 /// `GET /os-networks/{id}`
-async fn show(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: Caller,
-    Path(id): Path<String>,
-) -> Result<Json<Value>, Fault> {
+async fn show(Call { cloud, cx, caller }: Call, Path(id): Path<String>) -> Result<Json<Value>, Fault> {
     one(&cloud, &cx, &caller, &id, detailed).await
 }
 
 /// `GET /os-tenant-networks`
-async fn list_short(State(cloud): Cloud, cx: RequestCx, caller: Caller) -> Result<Json<Value>, Fault> {
+async fn list_short(Call { cloud, cx, caller }: Call) -> Result<Json<Value>, Fault> {
     visible(&cloud, &cx, &caller, short).await
 }
 
 /// `GET /os-tenant-networks/{id}`
-async fn show_short(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: Caller,
-    Path(id): Path<String>,
-) -> Result<Json<Value>, Fault> {
+async fn show_short(Call { cloud, cx, caller }: Call, Path(id): Path<String>) -> Result<Json<Value>, Fault> {
     one(&cloud, &cx, &caller, &id, short).await
 }

@@ -11,7 +11,6 @@ use api::{
     Body, Caller, Dialect, Fault, Json, Microversion, One, Param, Parameters, Path, QueryParams, RequestCx, Routes,
 };
 use auth::ProjectId;
-use axum::extract::State;
 use http::StatusCode;
 use identity::record::Project;
 use networks::quota::Resource;
@@ -19,7 +18,7 @@ use placement::quota::{self, DEFAULTS, EffectiveLimits};
 use serde_json::{Map, Value, json};
 use store::Reader;
 
-use crate::common::{self, Cloud};
+use crate::common::{self, Call};
 use crate::{Compute, fault};
 use limits::OfProject;
 
@@ -94,9 +93,7 @@ fn named(mut set: Map<String, Value>, project: &str) -> Json<Value> {
 
 /// `GET /os-quota-sets/{project}`
 async fn show(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: Caller,
+    Call { cloud, cx, caller }: Call,
     Path(project): Path<String>,
     QueryParams { pairs, .. }: QueryParams<ShowParameters>,
 ) -> Result<Json<Value>, Fault> {
@@ -112,9 +109,7 @@ async fn current(cloud: &Compute, cx: &RequestCx, project: &str) -> Result<Map<S
 
 /// `GET /os-quota-sets/{project}/detail`
 async fn detail(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: Caller,
+    Call { cloud, cx, caller }: Call,
     Path(project): Path<String>,
     QueryParams { pairs, .. }: QueryParams<ShowParameters>,
 ) -> Result<Json<Value>, Fault> {
@@ -142,12 +137,7 @@ fn in_use(reader: &Reader<'_>, project: &str, resource: &str) -> u64 {
 }
 
 /// `GET /os-quota-sets/{project}/defaults`
-async fn defaults(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: Caller,
-    Path(project): Path<String>,
-) -> Result<Json<Value>, Fault> {
+async fn defaults(Call { cloud, cx, caller }: Call, Path(project): Path<String>) -> Result<Json<Value>, Fault> {
     caller.project()?;
     let (defaults, _) = cloud.view.read(quota::defaults).await??;
     Ok(named(set_of(cx.microversion, |name| json!(defaults.limit(name))), &project))
@@ -171,9 +161,7 @@ fn reject_user_quota(pairs: &[(String, String)], version: Microversion) -> Resul
 
 /// `PUT /os-quota-sets/{project}`
 async fn update(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: Caller,
+    Call { cloud, cx, caller }: Call,
     Path(project): Path<String>,
     QueryParams { pairs, .. }: QueryParams<ChangeParameters>,
     Body(request): Body<One<OfProject>>,
@@ -189,9 +177,7 @@ async fn update(
 
 /// `DELETE /os-quota-sets/{project}`: back to the defaults.
 async fn reset(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: Caller,
+    Call { cloud, cx, caller }: Call,
     Path(project): Path<String>,
     QueryParams { pairs, .. }: QueryParams<ChangeParameters>,
 ) -> Result<StatusCode, Fault> {

@@ -7,7 +7,6 @@ use std::sync::Arc;
 
 use api::body::{Any, IgnoredMembers, OneAmongOthers, OrNull, Text};
 use api::{Body, Caller, Dialect, Fault, Json, Param, Parameters, Path, QueryParams, Repeat, RequestCx, Routes};
-use axum::extract::State;
 use http::StatusCode;
 use ipnet::IpNet;
 use networks::group::{self, NewRule};
@@ -17,7 +16,7 @@ use serde_json::{Value, json};
 use store::{DecodeError, Reader, Record};
 
 use crate::body_types::{Id, text_of};
-use crate::common::{self, Cloud, until};
+use crate::common::{self, Call, until};
 use crate::{Compute, fault};
 
 const PAGE_ENTRIES_MAX: usize = 1000;
@@ -124,9 +123,7 @@ impl Parameters for ListParameters {
 
 /// `GET /os-security-groups`, in the order of projects and names.
 async fn list(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: Caller,
+    Call { cloud, cx, caller }: Call,
     QueryParams { pairs, .. }: QueryParams<ListParameters>,
 ) -> Result<Json<Value>, Fault> {
     until(cx.microversion, UNTIL)?;
@@ -160,12 +157,7 @@ async fn list(
 }
 
 /// `GET /os-security-groups/{id}`
-async fn show(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: Caller,
-    Path(id): Path<String>,
-) -> Result<Json<Value>, Fault> {
+async fn show(Call { cloud, cx, caller }: Call, Path(id): Path<String>) -> Result<Json<Value>, Fault> {
     until(cx.microversion, UNTIL)?;
     let (requester, id) = (requester(&caller)?, id_of::<GroupId>(&id)?);
     let found = cloud.networks.read(|reader| plan::visible::<SecurityGroup>(reader, &requester, &id)).await;
@@ -183,9 +175,7 @@ api::body! {
 
 /// `POST /os-security-groups`
 async fn create(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: Caller,
+    Call { cloud, cx, caller }: Call,
     Body(SecurityGroupBody { name, description, .. }): Body<OneAmongOthers<SecurityGroupBody>>,
 ) -> Result<Json<Value>, Fault> {
     let requester = editor(&cx, &caller)?;
@@ -196,9 +186,7 @@ async fn create(
 
 /// `PUT /os-security-groups/{id}`
 async fn update(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: Caller,
+    Call { cloud, cx, caller }: Call,
     Path(id): Path<String>,
     Body(SecurityGroupBody { name, description, .. }): Body<OneAmongOthers<SecurityGroupBody>>,
 ) -> Result<Json<Value>, Fault> {
@@ -209,12 +197,7 @@ async fn update(
 }
 
 /// `DELETE /os-security-groups/{id}`
-async fn delete(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: Caller,
-    Path(id): Path<String>,
-) -> Result<StatusCode, Fault> {
+async fn delete(Call { cloud, cx, caller }: Call, Path(id): Path<String>) -> Result<StatusCode, Fault> {
     let (requester, id) = (editor(&cx, &caller)?, id_of::<GroupId>(&id)?);
     cloud.networks.decide(&requester, |plan| group::delete(plan, id)).await.map_err(to_fault)?;
     Ok(StatusCode::ACCEPTED)
@@ -288,9 +271,7 @@ async fn answer_rule(cloud: &Compute, (group, rule): (SecurityGroup, SecurityRul
 
 /// `POST /os-security-group-rules`
 async fn create_rule(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: Caller,
+    Call { cloud, cx, caller }: Call,
     Body(rule): Body<OneAmongOthers<Rule>>,
 ) -> Result<Json<Value>, Fault> {
     let (requester, new) = (editor(&cx, &caller)?, rule.to_new_rule()?);
@@ -305,8 +286,7 @@ async fn create_rule(
 
 /// Replays `POST /os-security-group-rules` for a repeated request.
 async fn replay_create_rule(
-    State(cloud): Cloud,
-    caller: Caller,
+    Call { cloud, caller, .. }: Call,
     Body(rule): Body<OneAmongOthers<Rule>>,
 ) -> Result<Json<Value>, Fault> {
     let (requester, new) = (requester(&caller)?, rule.to_new_rule()?);
@@ -316,12 +296,7 @@ async fn replay_create_rule(
 }
 
 /// `DELETE /os-security-group-rules/{id}`
-async fn delete_rule(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: Caller,
-    Path(id): Path<String>,
-) -> Result<StatusCode, Fault> {
+async fn delete_rule(Call { cloud, cx, caller }: Call, Path(id): Path<String>) -> Result<StatusCode, Fault> {
     let requester = editor(&cx, &caller)?;
     let id = id_of(&id)?;
     cloud.networks.decide(&requester, |plan| group::delete_rule(plan, id, None)).await.map_err(to_fault)?;

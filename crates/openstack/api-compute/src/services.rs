@@ -7,7 +7,6 @@ use api::body::{LenientBool, OrNull, Text};
 use api::{
     Body, Caller, Dialect, Fault, Json, Microversion, Param, Parameters, Path, QueryParams, RequestCx, Routes, Support,
 };
-use axum::extract::State;
 use names::{Listing, Status};
 use pki::Role;
 use placement::Node;
@@ -15,7 +14,7 @@ use serde_json::{Value, json};
 use world::ids::uuid::Uuid;
 
 use crate::body_types::{Choice, OneOf};
-use crate::common::{self, Cloud, number_of};
+use crate::common::{self, Call, number_of};
 use crate::presence::{presence, updated_at};
 use crate::{Compute, fault};
 
@@ -130,9 +129,7 @@ impl Parameters for ListParameters {
 
 /// `GET /os-services`
 async fn list(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: Caller,
+    Call { cloud, cx, caller }: Call,
     QueryParams { pairs, .. }: QueryParams<ListParameters>,
 ) -> Result<Json<Value>, Fault> {
     common::admin(&caller, "os_compute_api:os-services:list")?;
@@ -185,9 +182,7 @@ api::body! {
 
 /// `PUT /os-services/{id}` since 2.53; before that `PUT /os-services/{verb}`.
 async fn update(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: Caller,
+    Call { cloud, cx, caller }: Call,
     Path(id_or_verb): Path<String>,
     Body(request): Body<ServiceUpdate>,
 ) -> Result<Json<Value>, Fault> {

@@ -3,9 +3,8 @@
 use std::sync::Arc;
 
 use api::{Caller, Dialect, Fault, Path, Repeat, RequestCx, Routes, Support};
-use axum::extract::State;
 
-use crate::common::{Cloud, since, until};
+use crate::common::{Call, since, until};
 use crate::{Compute, fault};
 
 pub(crate) fn routes() -> Routes<Arc<Compute>> {
@@ -44,7 +43,7 @@ async fn boot_alias(_caller: Caller) -> Result<(), Fault> {
 }
 
 /// `GET /servers/{id}/topology`
-async fn topology(State(cloud): Cloud, cx: RequestCx, caller: Caller, Path(id): Path<String>) -> Result<(), Fault> {
+async fn topology(Call { cloud, cx, caller }: Call, Path(id): Path<String>) -> Result<(), Fault> {
     since(cx.microversion, 78)?;
     cloud.servers.visible(&caller, &id).await.map_err(fault::accept)?;
     Err(Fault::not_implemented(

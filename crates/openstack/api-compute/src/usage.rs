@@ -8,14 +8,13 @@ use ::servers::list::{Existence, ListScope, find_with_deleted, in_order};
 use ::servers::{Server, ServerId};
 use api::paging::{Page, ResultPage, fill};
 use api::time::iso_micro;
-use api::{Caller, Dialect, Fault, Json, Microversion, Param, Parameters, Path, QueryParams, RequestCx, Routes};
-use axum::extract::State;
+use api::{Dialect, Fault, Json, Microversion, Param, Parameters, Path, QueryParams, Routes};
 use serde_json::{Value, json};
 use store::Reader;
 use world::Wall;
 
 use crate::Compute;
-use crate::common::{self, Cloud, LIMIT};
+use crate::common::{self, Call, LIMIT};
 
 /// The default period if no start is given, in microseconds: 28 days.
 const DEFAULT_PERIOD_US: u64 = 28 * 24 * 3600 * 1_000_000;
@@ -161,9 +160,7 @@ impl Parameters for ShowParameters {
 
 /// `GET /os-simple-tenant-usage`
 async fn list(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: Caller,
+    Call { cloud, cx, caller }: Call,
     QueryParams { pairs, .. }: QueryParams<ListParameters>,
 ) -> Result<Json<Value>, Fault> {
     common::admin(&caller, "os_compute_api:os-simple-tenant-usage:list")?;
@@ -183,9 +180,7 @@ async fn list(
 
 /// `GET /os-simple-tenant-usage/{project}`
 async fn show(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: Caller,
+    Call { cloud, cx, caller }: Call,
     Path(project): Path<String>,
     QueryParams { pairs, .. }: QueryParams<ShowParameters>,
 ) -> Result<Json<Value>, Fault> {

@@ -5,10 +5,7 @@ use std::sync::Arc;
 
 use api::body::{ByName, Count, IgnoredMembers, LenientBool, OrBlank, OrNull, Text};
 use api::time::rfc3339;
-use api::{
-    Body, Caller, Dialect, Fault, Json, One, Param, Parameters, Path, QueryParams, Repeat, RequestCx, Routes, Support,
-};
-use axum::extract::State;
+use api::{Body, Caller, Dialect, Fault, Json, One, Param, Parameters, Path, QueryParams, Repeat, Routes, Support};
 use http::StatusCode;
 use nodes::DEFAULT_ZONE;
 use serde_json::{Value, json};
@@ -19,7 +16,7 @@ use volumes::{
     volume_type,
 };
 
-use crate::common::{self, Cloud, LIMIT, until};
+use crate::common::{self, Call, LIMIT, until};
 use crate::{Compute, fault};
 
 /// The first microversion without these paths.
@@ -120,9 +117,7 @@ impl Parameters for ListParameters {
 
 /// `GET /os-volumes` and `GET /os-snapshots`, with and without `/detail`
 async fn list<S: ProxyResource>(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: Caller,
+    Call { cloud, cx, caller }: Call,
     QueryParams { pairs, .. }: QueryParams<ListParameters>,
 ) -> Result<Json<Value>, Fault> {
     until(cx.microversion, UNTIL)?;
@@ -148,9 +143,7 @@ async fn show_response<S: ProxyResource>(cloud: &Compute, caller: &Caller, id: &
 
 /// `GET /os-volumes/{id}` and `GET /os-snapshots/{id}`
 async fn show<S: ProxyResource>(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: Caller,
+    Call { cloud, cx, caller }: Call,
     Path(id): Path<String>,
 ) -> Result<Json<Value>, Fault> {
     until(cx.microversion, UNTIL)?;
@@ -159,9 +152,7 @@ async fn show<S: ProxyResource>(
 
 /// `DELETE /os-volumes/{id}` and `DELETE /os-snapshots/{id}`
 async fn delete<S: ProxyResource>(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: Caller,
+    Call { cloud, cx, caller }: Call,
     Path(id): Path<String>,
 ) -> Result<StatusCode, Fault> {
     until(cx.microversion, UNTIL)?;
@@ -188,9 +179,7 @@ api::body! {
 
 /// `POST /os-volumes`
 async fn create(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: Caller,
+    Call { cloud, cx, caller }: Call,
     Body(request): Body<One<CreateVolume>>,
 ) -> Result<Json<Value>, Fault> {
     until(cx.microversion, UNTIL)?;
@@ -238,9 +227,7 @@ api::body! {
 
 /// `POST /os-snapshots`
 async fn snapshot(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: Caller,
+    Call { cloud, cx, caller }: Call,
     Body(request): Body<One<CreateSnapshot>>,
 ) -> Result<Json<Value>, Fault> {
     until(cx.microversion, UNTIL)?;

@@ -3,15 +3,14 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use api::{Caller, Dialect, Fault, Json, Routes};
-use axum::extract::State;
+use api::{Dialect, Fault, Json, Routes};
 use placement::Node;
 use placement::node::{any_in_zone, zones};
 use serde_json::{Value, json};
 use store::DecodeError;
 
 use crate::Compute;
-use crate::common::{self, Cloud};
+use crate::common::{self, Call};
 use crate::presence::{is_up, presence, updated_at};
 
 pub(crate) fn routes() -> Routes<Arc<Compute>> {
@@ -34,7 +33,7 @@ fn zone_state(nodes: &[Node]) -> Value {
 }
 
 /// `GET /os-availability-zone`
-async fn list(State(cloud): Cloud, caller: Caller) -> Result<Json<Value>, Fault> {
+async fn list(Call { cloud, caller, .. }: Call) -> Result<Json<Value>, Fault> {
     caller.project()?;
     let shown = cloud.view.read(|reader| {
         let show = |name: &str| {
@@ -47,7 +46,7 @@ async fn list(State(cloud): Cloud, caller: Caller) -> Result<Json<Value>, Fault>
 }
 
 /// `GET /os-availability-zone/detail`
-async fn detail(State(cloud): Cloud, caller: Caller) -> Result<Json<Value>, Fault> {
+async fn detail(Call { cloud, caller, .. }: Call) -> Result<Json<Value>, Fault> {
     common::admin(&caller, "os_compute_api:os-availability-zone:detail")?;
     let zones = by_zone(&cloud).await?;
     let presence = presence(&cloud);

@@ -2,13 +2,12 @@
 
 use ::servers::{AcceptError, Flavor};
 use api::body::Text;
-use api::{Body, Caller, Fault, Json, Path, RequestCx};
+use api::{Body, Fault, Json, Path};
 use auth::ProjectId;
-use axum::extract::State;
 use serde_json::{Value, json};
 
 use super::visible;
-use crate::common::{self, Cloud};
+use crate::common::{self, Call};
 use crate::fault;
 
 fn shown(flavor: &Flavor) -> Value {
@@ -17,7 +16,7 @@ fn shown(flavor: &Flavor) -> Value {
 }
 
 /// `GET /flavors/{id}/os-flavor-access`
-pub(super) async fn list(State(cloud): Cloud, caller: Caller, Path(id): Path<String>) -> Result<Json<Value>, Fault> {
+pub(super) async fn list(Call { cloud, caller, .. }: Call, Path(id): Path<String>) -> Result<Json<Value>, Fault> {
     common::admin(&caller, "os_compute_api:os-flavor-access")?;
     let flavor = cloud.view.read(|reader| visible(reader, &caller, &id)).await??;
     if flavor.public {
@@ -43,9 +42,7 @@ api::body! {
 
 /// `POST /flavors/{id}/action`
 pub(super) async fn run_action(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: Caller,
+    Call { cloud, cx, caller }: Call,
     Path(id): Path<String>,
     Body(action): Body<Action>,
 ) -> Result<Json<Value>, Fault> {

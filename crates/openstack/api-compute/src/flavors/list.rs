@@ -5,14 +5,13 @@
 use ::servers::Flavor;
 use api::list::{List, Order, PageRequest, SEARCH};
 use api::{Caller, Fault, Json, Param, Parameters, QueryParams, RequestCx};
-use axum::extract::State;
 use serde_json::{Value, json};
 use store::list_index::Search;
 use store::{Reader, Source};
 
 use super::{detailed, named};
 use crate::Compute;
-use crate::common::{self, Cloud, LIMIT, MARKER};
+use crate::common::{self, Call, LIMIT, MARKER};
 
 const PAGE_ENTRIES_MAX: usize = 1000;
 
@@ -34,9 +33,7 @@ impl Parameters for ListParameters {
 
 /// `GET /flavors`
 pub(super) async fn brief(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: Caller,
+    Call { cloud, cx, caller }: Call,
     query: QueryParams<ListParameters>,
 ) -> Result<Json<Value>, Fault> {
     respond(&cloud, &cx, &caller, &query.pairs, "flavors", named).await
@@ -44,9 +41,7 @@ pub(super) async fn brief(
 
 /// `GET /flavors/detail`
 pub(super) async fn detail(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: Caller,
+    Call { cloud, cx, caller }: Call,
     query: QueryParams<ListParameters>,
 ) -> Result<Json<Value>, Fault> {
     respond(&cloud, &cx, &caller, &query.pairs, "flavors/detail", detailed).await

@@ -3,14 +3,13 @@
 use std::collections::BTreeMap;
 
 use ::servers::{AcceptError, Flavor, extra_specs, needs};
-use api::{Body, Caller, Fault, Json, Microversion, Path, RequestCx};
-use axum::extract::State;
+use api::{Body, Fault, Json, Microversion, Path};
 use http::StatusCode;
 use serde_json::{Value, json};
 
 use super::visible;
 use crate::body_types::{ExtraSpecs, text_of};
-use crate::common::{self, Cloud};
+use crate::common::{self, Call};
 use crate::fault;
 
 /// The maximum number of characters in a value.
@@ -49,7 +48,7 @@ fn checked(specs: BTreeMap<String, Value>, version: Microversion) -> Result<BTre
 }
 
 /// `GET /flavors/{id}/os-extra_specs`
-pub(super) async fn list(State(cloud): Cloud, caller: Caller, Path(id): Path<String>) -> Result<Json<Value>, Fault> {
+pub(super) async fn list(Call { cloud, caller, .. }: Call, Path(id): Path<String>) -> Result<Json<Value>, Fault> {
     common::require_role(&caller, "reader", "os_compute_api:os-flavor-extra-specs:index")?;
     let flavor = cloud.view.read(|reader| visible(reader, &caller, &id)).await??;
     Ok(Json(json!({ "extra_specs": flavor.extra_specs })))
@@ -57,9 +56,7 @@ pub(super) async fn list(State(cloud): Cloud, caller: Caller, Path(id): Path<Str
 
 /// `POST /flavors/{id}/os-extra_specs`: adds specs, replacing those with the same keys.
 pub(super) async fn add(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: Caller,
+    Call { cloud, cx, caller }: Call,
     Path(id): Path<String>,
     Body(NewExtraSpecs { specs }): Body<NewExtraSpecs>,
 ) -> Result<Json<Value>, Fault> {
@@ -83,8 +80,7 @@ fn bounded(flavor: &Flavor) -> Result<(), AcceptError> {
 
 /// `GET /flavors/{id}/os-extra_specs/{key}`
 pub(super) async fn show(
-    State(cloud): Cloud,
-    caller: Caller,
+    Call { cloud, caller, .. }: Call,
     Path((id, key)): Path<(String, String)>,
 ) -> Result<Json<Value>, Fault> {
     common::require_role(&caller, "reader", "os_compute_api:os-flavor-extra-specs:show")?;
@@ -95,9 +91,7 @@ pub(super) async fn show(
 
 /// `PUT /flavors/{id}/os-extra_specs/{key}`
 pub(super) async fn set(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: Caller,
+    Call { cloud, cx, caller }: Call,
     Path((id, key)): Path<(String, String)>,
     Body(specs): Body<ExtraSpecs>,
 ) -> Result<Json<Value>, Fault> {
@@ -118,9 +112,7 @@ pub(super) async fn set(
 
 /// `DELETE /flavors/{id}/os-extra_specs/{key}`
 pub(super) async fn remove(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: Caller,
+    Call { cloud, cx, caller }: Call,
     Path((id, key)): Path<(String, String)>,
 ) -> Result<StatusCode, Fault> {
     common::admin(&caller, "os_compute_api:os-flavor-extra-specs:delete")?;

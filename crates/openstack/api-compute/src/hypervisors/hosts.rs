@@ -4,13 +4,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use api::{Body, Caller, Dialect, Fault, Json, Param, Parameters, Path, QueryParams, RequestCx, Routes, Support};
-use axum::extract::State;
 use placement::Node;
 use serde_json::{Value, json};
 
 use super::Hypervisor;
 use crate::body_types::{Choice, OneOf};
-use crate::common::{self, Cloud, until};
+use crate::common::{self, Call, until};
 use crate::services::{INTERNAL_ZONE, central_processes};
 use crate::{Compute, fault};
 
@@ -44,9 +43,7 @@ impl Parameters for ListParameters {
 
 /// `GET /os-hosts`: those that are not disabled.
 async fn list(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: Caller,
+    Call { cloud, cx, caller }: Call,
     QueryParams { pairs, .. }: QueryParams<ListParameters>,
 ) -> Result<Json<Value>, Fault> {
     permit(&cx, &caller, "list")?;
@@ -66,12 +63,7 @@ async fn list(
 type Amounts = (u64, u64, u64);
 
 /// `GET /os-hosts/{host}`: its capacity and usage, in total and per project.
-async fn show(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: Caller,
-    Path(host): Path<String>,
-) -> Result<Json<Value>, Fault> {
+async fn show(Call { cloud, cx, caller }: Call, Path(host): Path<String>) -> Result<Json<Value>, Fault> {
     permit(&cx, &caller, "show")?;
     let found = cloud.view.read(|reader| {
         let node = reader.get::<Node>(&host)?;
@@ -128,9 +120,7 @@ api::body! {
 
 /// `PUT /os-hosts/{host}`
 async fn update(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: Caller,
+    Call { cloud, cx, caller }: Call,
     Path(host): Path<String>,
     Body(HostUpdate { status, maintenance }): Body<HostUpdate>,
 ) -> Result<Json<Value>, Fault> {
@@ -150,12 +140,7 @@ async fn update(
 }
 
 /// `GET /os-hosts/{host}/startup`, `…/shutdown` and `…/reboot`
-async fn power(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: Caller,
-    Path((host, action)): Path<(String, String)>,
-) -> Result<(), Fault> {
+async fn power(Call { cloud, cx, caller }: Call, Path((host, action)): Path<(String, String)>) -> Result<(), Fault> {
     if !["startup", "shutdown", "reboot"].contains(&action.as_str()) {
         return Err(Fault::not_found("The resource could not be found."));
     }

@@ -1,12 +1,11 @@
 //! `GET /limits`: a project's limits and usage.
 
-use api::{Caller, Fault, Json, Param, Parameters, QueryParams, RequestCx};
-use axum::extract::State;
+use api::{Fault, Json, Param, Parameters, QueryParams};
 use placement::quota;
 use serde_json::{Value, json};
 
 use super::{in_use, limit};
-use crate::common::{self, Cloud};
+use crate::common::{self, Call};
 
 /// The query parameters of `GET /limits`.
 pub(super) struct LimitsParameters;
@@ -20,9 +19,7 @@ impl Parameters for LimitsParameters {
 
 /// `GET /limits`
 pub(super) async fn limits(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: Caller,
+    Call { cloud, cx, caller }: Call,
     QueryParams { pairs, .. }: QueryParams<LimitsParameters>,
 ) -> Result<Json<Value>, Fault> {
     common::check_known_params::<LimitsParameters>(&pairs, cx.microversion, 75)?;

@@ -1,14 +1,13 @@
 //! The limits of projects that have none of their own. Nova calls them a class of quotas, and no project is in any class but
 //! `default`.
 
-use api::{Body, Caller, Fault, Json, Microversion, One, Path, RequestCx};
-use axum::extract::State;
+use api::{Body, Fault, Json, Microversion, One, Path};
 use placement::quota;
 use serde_json::{Map, Value, json};
 
 use super::limits::OfAll;
 use super::{LegacyResources, resources};
-use crate::common::{self, Cloud};
+use crate::common::{self, Call};
 use crate::{Compute, fault};
 
 const DEFAULT: &str = "default";
@@ -27,12 +26,7 @@ async fn shown(cloud: &Compute, version: Microversion) -> Result<Map<String, Val
 }
 
 /// `GET /os-quota-class-sets/{class}`: the defaults, regardless of the class name.
-pub(super) async fn show(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: Caller,
-    Path(class): Path<String>,
-) -> Result<Json<Value>, Fault> {
+pub(super) async fn show(Call { cloud, cx, caller }: Call, Path(class): Path<String>) -> Result<Json<Value>, Fault> {
     common::admin(&caller, "os_compute_api:os-quota-class-sets:show")?;
     let mut set = shown(&cloud, cx.microversion).await?;
     set.insert("id".into(), Value::from(class));
@@ -41,9 +35,7 @@ pub(super) async fn show(
 
 /// `PUT /os-quota-class-sets/{class}`
 pub(super) async fn update(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: Caller,
+    Call { cloud, cx, caller }: Call,
     Path(class): Path<String>,
     Body(request): Body<One<OfAll>>,
 ) -> Result<Json<Value>, Fault> {
