@@ -4,8 +4,7 @@ use std::collections::BTreeMap;
 
 use api::body::{BodyType, ByName, IgnoredMembers, LenientBool, OrNull, Text};
 use api::schema::Schema;
-use api::{Fault, IdempotentId, Json, Path, RequestCx};
-use axum::extract::State;
+use api::{Fault, IdempotentId, Json, Path};
 use axum::response::{IntoResponse, Response};
 use http::StatusCode;
 use images::ImageId;
@@ -13,7 +12,7 @@ use serde_json::{Value, json};
 use volumes::{Change, FaultChange, ResourceKind, VolumeRecord, VolumeStatus};
 
 use crate::collection::{Collection, VolumeCollection};
-use crate::common::{Cloud, Id, ScopedCaller, admin};
+use crate::common::{Call, Id, ScopedCaller, admin};
 use crate::fields::Size;
 use crate::image::Upload;
 use crate::info::VolumeInfo;
@@ -165,9 +164,7 @@ fn success_status(verb: &str) -> StatusCode {
 
 /// `POST /volumes/{id}/action`
 pub(crate) async fn action(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: ScopedCaller,
+    Call { cloud, cx, caller }: Call,
     IdempotentId(key): IdempotentId,
     Path(Id { id }): Path<Id>,
     Json(body): Json<Value>,

@@ -4,8 +4,7 @@ use std::sync::Arc;
 
 use api::paging::{PAGE_ENTRIES_MAX, next_url};
 use api::time::iso_micro;
-use api::{Dialect, Fault, Json, Param, Parameters, Path, QueryParams, RequestCx, Routes, Support};
-use axum::extract::State;
+use api::{Dialect, Fault, Json, Param, Parameters, Path, QueryParams, Routes, Support};
 use http::Uri;
 use serde_json::{Value, json};
 use store::{DecodeError, Reader};
@@ -14,7 +13,7 @@ use volumes::list::position_of;
 use volumes::{Attachment, Phase, VolumeRecord};
 
 use crate::BlockStorage;
-use crate::common::{Cloud, Id, ScopedCaller, check_known_params, flag, last, since};
+use crate::common::{Call, Id, ScopedCaller, check_known_params, flag, last, since};
 use crate::query::{PAGE, number};
 
 /// The microversion that added attachments.
@@ -148,9 +147,7 @@ fn missing(id: &str) -> Fault {
 
 /// `GET /attachments` and `GET /attachments/detail`
 async fn list(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: ScopedCaller,
+    Call { cloud, cx, caller }: Call,
     uri: Uri,
     QueryParams { pairs, .. }: QueryParams<AttachmentListParameters>,
 ) -> Result<Json<Value>, Fault> {
@@ -168,24 +165,14 @@ async fn list(
 }
 
 /// `GET /attachments/{id}`
-async fn show(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: ScopedCaller,
-    Path(Id { id }): Path<Id>,
-) -> Result<Json<Value>, Fault> {
+async fn show(Call { cloud, cx, caller }: Call, Path(Id { id }): Path<Id>) -> Result<Json<Value>, Fault> {
     since(cx.microversion, SINCE)?;
     let found = cloud.volumes.read(|reader| find(reader, &caller, &id)).await??;
     Ok(Json(json!({ "attachment": shown(&found, true) })))
 }
 
 /// `DELETE /attachments/{id}`: every attachment is a server's, and Cinder too leaves those to the compute API.
-async fn delete(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: ScopedCaller,
-    Path(Id { id }): Path<Id>,
-) -> Result<(), Fault> {
+async fn delete(Call { cloud, cx, caller }: Call, Path(Id { id }): Path<Id>) -> Result<(), Fault> {
     since(cx.microversion, SINCE)?;
     let (attachment, _) = cloud.volumes.read(|reader| find(reader, &caller, &id)).await??;
     Err(Fault::conflict(format!(

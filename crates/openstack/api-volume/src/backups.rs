@@ -4,14 +4,13 @@ use std::sync::Arc;
 
 use api::body::{LenientBool, Nullable, OrBlank, OrNull, Text};
 use api::{Body, Dialect, Fault, IdempotentId, Json, One, Path, Repeat, RequestCx, Routes};
-use axum::extract::State;
 use http::StatusCode;
 use serde_json::{Value, json};
 use store::Record;
 use volumes::{BackupLocation, BackupOptions, Change, NewCopy, NewSnapshot, ResourceKind, VolumeId, VolumeRecord};
 
 use crate::collection::BackupCollection;
-use crate::common::{Cloud, Id, ScopedCaller, since};
+use crate::common::{Call, Id, ScopedCaller, since};
 use crate::fields::{Label, Metadata};
 use crate::records::update_attributes;
 use crate::{BlockStorage, fault, list, records, snapshots, wire};
@@ -69,9 +68,7 @@ async fn brief_response(
 
 /// `POST /backups`
 async fn create(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: ScopedCaller,
+    Call { cloud, cx, caller }: Call,
     Body(request): Body<One<NewBackup>>,
 ) -> Result<(StatusCode, Json<Value>), Fault> {
     let new = NewSnapshot {
@@ -104,9 +101,7 @@ api::body! {
 
 /// `PUT /backups/{id}`
 async fn update(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: ScopedCaller,
+    Call { cloud, cx, caller }: Call,
     Path(Id { id }): Path<Id>,
     Body(changed): Body<One<BackupUpdate>>,
 ) -> Result<Json<Value>, Fault> {
@@ -154,9 +149,7 @@ async fn labels_of_new(
 
 /// `POST /backups/{id}/restore`
 async fn restore_backup(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: ScopedCaller,
+    Call { cloud, cx, caller }: Call,
     IdempotentId(key): IdempotentId,
     Path(Id { id }): Path<Id>,
     Body(request): Body<One<Restore>>,
@@ -176,8 +169,7 @@ async fn restore_backup(
 
 /// Replays `POST /backups/{id}/restore` for a repeated request.
 async fn replay_restore(
-    State(cloud): Cloud,
-    caller: ScopedCaller,
+    Call { cloud, caller, .. }: Call,
     IdempotentId(key): IdempotentId,
     Path(Id { id }): Path<Id>,
     Body(request): Body<One<Restore>>,

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use api::describe::{Description, Input};
 use api::{Caller, Fault, Microversion, Parameters, RequestCx};
-use axum::extract::{FromRequestParts, RawPathParams, State};
+use axum::extract::{FromRequestParts, RawPathParams};
 use http::request::Parts;
 use serde::Deserialize;
 use serde_json::Value;
@@ -13,8 +13,8 @@ use telemetry::{Cx, RequestId, Span};
 
 use crate::BlockStorage;
 
-/// The shared state of all handlers.
-pub(crate) type Cloud = State<Arc<BlockStorage>>;
+/// An authenticated request.
+pub(crate) type Call = api::Call<Arc<BlockStorage>, ScopedCaller>;
 
 /// The path parameter for the optional project id before a resource.
 pub(crate) const PROJECT: &str = "project_id";

@@ -4,14 +4,13 @@ use std::sync::Arc;
 
 use api::body::{IgnoredMembers, OrNull, Text};
 use api::{Body, Dialect, Fault, Json, One, Path, Repeat, Routes};
-use axum::extract::State;
 use http::StatusCode;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use volumes::volume_type::VolumeType;
 use volumes::{ResourceKind, VolumeError, VolumeTypeEncryption};
 
-use crate::common::{Cloud, Id, ScopedCaller, admin};
+use crate::common::{Call, Id, admin};
 use crate::fields::Size;
 use crate::types::{change, find_type};
 use crate::wire::is_encrypted;
@@ -60,7 +59,7 @@ fn changed(volume_type: &VolumeType, is_new: bool) -> Json<Value> {
 }
 
 /// `GET /types/{id}/encryption`
-async fn show(State(cloud): Cloud, caller: ScopedCaller, Path(Id { id }): Path<Id>) -> Result<Json<Value>, Fault> {
+async fn show(Call { cloud, caller, .. }: Call, Path(Id { id }): Path<Id>) -> Result<Json<Value>, Fault> {
     admin(&caller)?;
     Ok(Json(shown(&find_type(&cloud, &caller, &id).await?)))
 }
@@ -73,11 +72,7 @@ struct Item {
 }
 
 /// `GET /types/{id}/encryption/{key}`
-async fn item(
-    State(cloud): Cloud,
-    caller: ScopedCaller,
-    Path(Item { id, key }): Path<Item>,
-) -> Result<Json<Value>, Fault> {
+async fn item(Call { cloud, caller, .. }: Call, Path(Item { id, key }): Path<Item>) -> Result<Json<Value>, Fault> {
     admin(&caller)?;
     let shown = shown(&find_type(&cloud, &caller, &id).await?);
     let missing = || VolumeError::Missing { resource: "Encryption item", id: format!("{key:.64} of {id:.64}") };
@@ -118,8 +113,7 @@ impl EncryptionRequest {
 
 /// `POST /types/{id}/encryption`
 async fn create(
-    State(cloud): Cloud,
-    caller: ScopedCaller,
+    Call { cloud, caller, .. }: Call,
     Path(Id { id }): Path<Id>,
     Body(wanted): Body<One<EncryptionRequest>>,
 ) -> Result<Json<Value>, Fault> {
@@ -134,15 +128,14 @@ async fn create(
 }
 
 /// Replays `POST /types/{id}/encryption` for a repeated request.
-async fn replay(State(cloud): Cloud, caller: ScopedCaller, Path(Id { id }): Path<Id>) -> Result<Json<Value>, Fault> {
+async fn replay(Call { cloud, caller, .. }: Call, Path(Id { id }): Path<Id>) -> Result<Json<Value>, Fault> {
     admin(&caller)?;
     Ok(changed(&find_type(&cloud, &caller, &id).await?, true))
 }
 
 /// `PUT /types/{id}/encryption/{key}`
 async fn update(
-    State(cloud): Cloud,
-    caller: ScopedCaller,
+    Call { cloud, caller, .. }: Call,
     Path(Item { id, .. }): Path<Item>,
     Body(wanted): Body<One<EncryptionRequest>>,
 ) -> Result<Json<Value>, Fault> {
@@ -155,11 +148,7 @@ async fn update(
 }
 
 /// `DELETE /types/{id}/encryption/{key}`
-async fn remove(
-    State(cloud): Cloud,
-    caller: ScopedCaller,
-    Path(Item { id, .. }): Path<Item>,
-) -> Result<StatusCode, Fault> {
+async fn remove(Call { cloud, caller, .. }: Call, Path(Item { id, .. }): Path<Item>) -> Result<StatusCode, Fault> {
     let remove = |volume_type: &mut VolumeType| volume_type.encryption.take().map(drop).ok_or_else(|| none(&id));
     change(&cloud, &caller, &id, remove).await?;
     Ok(StatusCode::ACCEPTED)
@@ -170,7 +159,7 @@ fn none(id: &str) -> VolumeError {
 }
 
 /// `GET /volumes/{id}/encryption`
-async fn of_volume(State(cloud): Cloud, caller: ScopedCaller, Path(Id { id }): Path<Id>) -> Result<Json<Value>, Fault> {
+async fn of_volume(Call { cloud, caller, .. }: Call, Path(Id { id }): Path<Id>) -> Result<Json<Value>, Fault> {
     let info = cloud.find(&caller, (ResourceKind::Volumes, &id)).await?;
     if !is_encrypted(&info) {
         return Ok(Json(json!({ "encryption_key_id": null })));
@@ -188,12 +177,8 @@ async fn of_volume(State(cloud): Cloud, caller: ScopedCaller, Path(Id { id }): P
 }
 
 /// `GET /volumes/{id}/encryption/{key}`: the bare value, as in Cinder.
-async fn item_of_volume(
-    state: Cloud,
-    caller: ScopedCaller,
-    Path(Item { id, key }): Path<Item>,
-) -> Result<Json<Value>, Fault> {
+async fn item_of_volume(call: Call, Path(Item { id, key }): Path<Item>) -> Result<Json<Value>, Fault> {
     let missing = VolumeError::Missing { resource: "Encryption item", id: format!("{key:.64} of {id:.64}") };
-    let Json(shown) = of_volume(state, caller, Path(Id { id })).await?;
+    let Json(shown) = of_volume(call, Path(Id { id })).await?;
     shown.get(&key).cloned().map(Json).ok_or_else(|| fault::volume(missing))
 }

@@ -7,7 +7,6 @@ use std::sync::Arc;
 use api::body::{IgnoredMembers, OrNull, Text};
 use api::time::iso_micro;
 use api::{Body, Dialect, Fault, Json, Param, Parameters, Path, QueryParams, RequestCx, Routes, Support};
-use axum::extract::State;
 use names::{Listing, Status};
 use node_spec::pool::{display_name, protocol};
 use pki::Role;
@@ -20,7 +19,7 @@ use store::{DecodeError, Reader};
 use volumes::{ResourceKind, VolumeRecord};
 
 use crate::BlockStorage;
-use crate::common::{Cloud, ScopedCaller, admin, check_known_params, flag, last};
+use crate::common::{Call, admin, check_known_params, flag, last};
 use crate::wire::{host_name_of_node, host_name_of_pool};
 
 /// The name of a host's only backend, and of its only pool.
@@ -48,7 +47,7 @@ fn nodes(reader: &Reader<'_>) -> Result<Vec<Node>, DecodeError> {
 }
 
 /// `GET /os-availability-zone`
-async fn zones(State(cloud): Cloud, _caller: ScopedCaller) -> Result<Json<Value>, Fault> {
+async fn zones(Call { cloud, .. }: Call) -> Result<Json<Value>, Fault> {
     let shown = cloud.volumes.read(|reader| {
         let mut shown = Vec::new();
         for name in placement::node::zones(reader) {
@@ -72,9 +71,7 @@ impl Parameters for ServiceParameters {
 
 /// `GET /os-services`: a `cinder-volume` for each node and shared pool, and a `cinder-scheduler` for each scheduler.
 async fn services(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: ScopedCaller,
+    Call { cloud, cx, caller }: Call,
     QueryParams { pairs, .. }: QueryParams<ServiceParameters>,
 ) -> Result<Json<Value>, Fault> {
     admin(&caller)?;
@@ -145,13 +142,8 @@ fn service(
 }
 
 /// `GET /os-hosts`: the same services in an older format.
-async fn hosts(
-    state: Cloud,
-    cx: RequestCx,
-    caller: ScopedCaller,
-    parameters: QueryParams<ServiceParameters>,
-) -> Result<Json<Value>, Fault> {
-    let Json(found) = services(state, cx, caller, parameters).await?;
+async fn hosts(call: Call, parameters: QueryParams<ServiceParameters>) -> Result<Json<Value>, Fault> {
+    let Json(found) = services(call, parameters).await?;
     let shown = found["services"].as_array().into_iter().flatten().map(|service| {
         json!({
             "service": service["binary"],
@@ -204,11 +196,7 @@ api::body! {
 }
 
 /// `PUT /os-services/{action}`: a service has no state of its own.
-async fn change_service(
-    State(cloud): Cloud,
-    caller: ScopedCaller,
-    Body(request): Body<ServiceChange>,
-) -> Result<(), Fault> {
+async fn change_service(Call { cloud, caller, .. }: Call, Body(request): Body<ServiceChange>) -> Result<(), Fault> {
     admin(&caller)?;
     backend_of(&cloud, &request.host).await?;
     let is_known = |binary: &String| ["cinder-volume", "cinder-scheduler", "cinder-backup"].contains(&binary.as_str());
@@ -221,11 +209,7 @@ async fn change_service(
 }
 
 /// `GET /os-hosts/{host}`: the host's usage, in total and per project.
-async fn host(
-    State(cloud): Cloud,
-    caller: ScopedCaller,
-    Path(Host { host }): Path<Host>,
-) -> Result<Json<Value>, Fault> {
+async fn host(Call { cloud, caller, .. }: Call, Path(Host { host }): Path<Host>) -> Result<Json<Value>, Fault> {
     const ALL: &str = "(total)";
     admin(&caller)?;
     let backend = backend_of(&cloud, &host).await?;
@@ -260,11 +244,7 @@ async fn host(
 }
 
 /// `GET /capabilities/{host}`
-async fn capabilities(
-    State(cloud): Cloud,
-    caller: ScopedCaller,
-    Path(Host { host }): Path<Host>,
-) -> Result<Json<Value>, Fault> {
+async fn capabilities(Call { cloud, caller, .. }: Call, Path(Host { host }): Path<Host>) -> Result<Json<Value>, Fault> {
     admin(&caller)?;
     let backend = backend_of(&cloud, &host).await?;
     let (host, name, storage_protocol) = match &backend {
@@ -295,9 +275,7 @@ impl Parameters for PoolParameters {
 
 /// `GET /scheduler-stats/get_pools`: the disks of each node, and the shared pools.
 async fn pools(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: ScopedCaller,
+    Call { cloud, cx, caller }: Call,
     QueryParams { pairs, .. }: QueryParams<PoolParameters>,
 ) -> Result<Json<Value>, Fault> {
     admin(&caller)?;

@@ -4,12 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use api::paging::next_url;
 use api::{Fault, Json, QueryParams, RequestCx};
-use axum::extract::State;
 use http::Uri;
 use serde_json::{Value, json};
 
 use crate::collection::{Collection, VolumeCollection, VolumeListParameters};
-use crate::common::{Cloud, ScopedCaller, since};
+use crate::common::{Call, ScopedCaller, since};
 use crate::info::VolumeInfo;
 use crate::query::Query;
 use crate::{BlockStorage, wire};
@@ -44,9 +43,7 @@ impl ListRequest<'_> {
 
 /// `GET /volumes` and `GET /snapshots`
 pub(crate) async fn brief<S: Collection>(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: ScopedCaller,
+    Call { cloud, cx, caller }: Call,
     uri: Uri,
     QueryParams { pairs, .. }: QueryParams<S::ListParameters>,
 ) -> Result<Json<Value>, Fault> {
@@ -56,9 +53,7 @@ pub(crate) async fn brief<S: Collection>(
 
 /// `GET /volumes/detail` and `GET /snapshots/detail`
 pub(crate) async fn detail<S: Collection>(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: ScopedCaller,
+    Call { cloud, cx, caller }: Call,
     uri: Uri,
     QueryParams { pairs, .. }: QueryParams<S::ListParameters>,
 ) -> Result<Json<Value>, Fault> {
@@ -68,9 +63,7 @@ pub(crate) async fn detail<S: Collection>(
 
 /// `GET /volumes/summary`: the count, the total size, and since 3.36 all metadata.
 pub(crate) async fn summary(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: ScopedCaller,
+    Call { cloud, cx, caller }: Call,
     QueryParams { pairs, .. }: QueryParams<VolumeListParameters>,
 ) -> Result<Json<Value>, Fault> {
     since(cx.microversion, 12)?;

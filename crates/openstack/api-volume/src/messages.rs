@@ -8,14 +8,13 @@ use api::paging::{PAGE_ENTRIES_MAX, next_url};
 use api::time::iso_micro;
 use api::{Dialect, Fault, Json, Param, Parameters, Path, QueryParams, RequestCx, Routes};
 use auth::ProjectId;
-use axum::extract::State;
 use http::{StatusCode, Uri};
 use serde_json::{Value, json};
 use store::Reader;
 use volumes::{UserMessage, message};
 use world::Wall;
 
-use crate::common::{Cloud, Id, ScopedCaller, check_known_params, last, since};
+use crate::common::{Call, Id, check_known_params, last, since};
 use crate::query::{PAGE, number, order};
 use crate::{BlockStorage, fault};
 
@@ -138,9 +137,7 @@ impl List for MessageList<'_, '_> {
 
 /// `GET /messages`. Earlier releases served it in every microversion.
 async fn list(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: ScopedCaller,
+    Call { cloud, cx, caller }: Call,
     uri: Uri,
     QueryParams { pairs, .. }: QueryParams<ListParameters>,
 ) -> Result<Json<Value>, Fault> {
@@ -179,12 +176,7 @@ async fn list(
 }
 
 /// `GET /messages/{id}`
-async fn show(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: ScopedCaller,
-    Path(Id { id }): Path<Id>,
-) -> Result<Json<Value>, Fault> {
+async fn show(Call { cloud, cx, caller }: Call, Path(Id { id }): Path<Id>) -> Result<Json<Value>, Fault> {
     since(cx.microversion, 3)?;
     let now = cloud.volumes.world().wall();
     let found = cloud.volumes.read(|reader| message::visible(reader, &caller, &id, now)).await?;
@@ -192,12 +184,7 @@ async fn show(
 }
 
 /// `DELETE /messages/{id}`
-async fn delete(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: ScopedCaller,
-    Path(Id { id }): Path<Id>,
-) -> Result<StatusCode, Fault> {
+async fn delete(Call { cloud, cx, caller }: Call, Path(Id { id }): Path<Id>) -> Result<StatusCode, Fault> {
     since(cx.microversion, 3)?;
     cloud.volumes.delete_message(&caller, &id).await.map_err(fault::volume)?;
     Ok(StatusCode::NO_CONTENT)

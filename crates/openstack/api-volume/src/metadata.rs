@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use api::body::IgnoredMembers;
 use api::{Body, Fault, Json, Path, RequestCx};
-use axum::extract::State;
 use http::header::{ETAG, IF_MATCH};
 use http::{HeaderMap, HeaderName, StatusCode};
 use serde::Deserialize;
@@ -12,7 +11,7 @@ use serde_json::{Value, json};
 use volumes::{Change, VolumeError, VolumeRecord};
 
 use crate::collection::Collection;
-use crate::common::{Cloud, Id, ScopedCaller};
+use crate::common::{Call, Id, ScopedCaller};
 use crate::fields::Metadata;
 use crate::{BlockStorage, fault};
 
@@ -93,9 +92,7 @@ fn no_item(key: &str) -> Fault {
 
 /// `GET /{volumes, snapshots}/{id}/metadata`
 pub(crate) async fn list<S: Collection>(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: ScopedCaller,
+    Call { cloud, cx, caller }: Call,
     Path(Id { id }): Path<Id>,
 ) -> Result<(Option<[(HeaderName, String); 1]>, Json<Value>), Fault> {
     let items = items::<S>(&cloud, &caller, &id).await?;
@@ -105,8 +102,7 @@ pub(crate) async fn list<S: Collection>(
 
 /// `POST /{volumes, snapshots}/{id}/metadata`: these items; others stay.
 pub(crate) async fn merge<S: Collection>(
-    State(cloud): Cloud,
-    caller: ScopedCaller,
+    Call { cloud, caller, .. }: Call,
     Path(Id { id }): Path<Id>,
     Body(MetadataBody { items, .. }): Body<MetadataBody>,
 ) -> Result<Json<Value>, Fault> {
@@ -117,9 +113,7 @@ pub(crate) async fn merge<S: Collection>(
 
 /// `PUT /{volumes, snapshots}/{id}/metadata`: these items and no others.
 pub(crate) async fn replace<S: Collection>(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: ScopedCaller,
+    Call { cloud, cx, caller }: Call,
     headers: HeaderMap,
     Path(Id { id }): Path<Id>,
     Body(MetadataBody { items, .. }): Body<MetadataBody>,
@@ -131,8 +125,7 @@ pub(crate) async fn replace<S: Collection>(
 
 /// `GET /{volumes, snapshots}/{id}/metadata/{key}`
 pub(crate) async fn show<S: Collection>(
-    State(cloud): Cloud,
-    caller: ScopedCaller,
+    Call { cloud, caller, .. }: Call,
     Path(Item { id, key }): Path<Item>,
 ) -> Result<Json<Value>, Fault> {
     let value = items::<S>(&cloud, &caller, &id).await?.remove(&key).ok_or_else(|| no_item(&key))?;
@@ -141,9 +134,7 @@ pub(crate) async fn show<S: Collection>(
 
 /// `PUT /{volumes, snapshots}/{id}/metadata/{key}`
 pub(crate) async fn set<S: Collection>(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: ScopedCaller,
+    Call { cloud, cx, caller }: Call,
     headers: HeaderMap,
     Path(Item { id, key }): Path<Item>,
     Body(MetadataItemBody { item, .. }): Body<MetadataItemBody>,
@@ -161,8 +152,7 @@ pub(crate) async fn set<S: Collection>(
 
 /// `DELETE /{volumes, snapshots}/{id}/metadata/{key}`
 pub(crate) async fn remove<S: Collection>(
-    State(cloud): Cloud,
-    caller: ScopedCaller,
+    Call { cloud, caller, .. }: Call,
     Path(Item { id, key }): Path<Item>,
 ) -> Result<StatusCode, Fault> {
     if !items::<S>(&cloud, &caller, &id).await?.contains_key(&key) {

@@ -5,13 +5,12 @@ use std::sync::Arc;
 
 use api::body::{List, Name, OrNull, Rest, Text};
 use api::{Body, Dialect, Fault, Json, One, Param, Parameters, Path, QueryParams, Repeat, RequestCx, Routes};
-use axum::extract::State;
 use http::StatusCode;
 use serde_json::{Map, Value, json};
 use store::Record;
 use volumes::{Qos, QosId, VolumeError, VolumeType, qos};
 
-use crate::common::{Cloud, Id, ScopedCaller, admin, flag, last};
+use crate::common::{Call, Id, ScopedCaller, admin, flag, last};
 use crate::{BlockStorage, fault};
 
 pub(crate) fn routes(at: &str) -> Routes<Arc<BlockStorage>> {
@@ -59,7 +58,7 @@ async fn find_qos(cloud: &BlockStorage, caller: &ScopedCaller, id: &str) -> Resu
 }
 
 /// `GET /qos-specs`
-async fn list(State(cloud): Cloud, caller: ScopedCaller) -> Result<Json<Value>, Fault> {
+async fn list(Call { cloud, caller, .. }: Call) -> Result<Json<Value>, Fault> {
     admin(&caller)?;
     let all = cloud
         .volumes
@@ -79,12 +78,7 @@ api::body! {
 }
 
 /// `POST /qos-specs`
-async fn create(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: ScopedCaller,
-    Body(new): Body<One<NewQos>>,
-) -> Result<Json<Value>, Fault> {
+async fn create(Call { cloud, cx, caller }: Call, Body(new): Body<One<NewQos>>) -> Result<Json<Value>, Fault> {
     admin(&caller)?;
     let qos = Qos {
         id: QosId::random(cloud.volumes.world()),
@@ -97,12 +91,7 @@ async fn create(
 }
 
 /// `GET /qos-specs/{id}`
-async fn show(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: ScopedCaller,
-    Path(Id { id }): Path<Id>,
-) -> Result<Json<Value>, Fault> {
+async fn show(Call { cloud, cx, caller }: Call, Path(Id { id }): Path<Id>) -> Result<Json<Value>, Fault> {
     Ok(answer(&cx, &find_qos(&cloud, &caller, &id).await?))
 }
 
@@ -117,8 +106,7 @@ api::body! {
 
 /// `PUT /qos-specs/{id}`
 async fn update(
-    State(cloud): Cloud,
-    caller: ScopedCaller,
+    Call { cloud, caller, .. }: Call,
     Path(Id { id }): Path<Id>,
     Body(changed): Body<One<QosUpdate>>,
 ) -> Result<Json<Value>, Fault> {
@@ -148,8 +136,7 @@ api::body! {
 
 /// `PUT /qos-specs/{id}/delete_keys`
 async fn delete_keys(
-    State(cloud): Cloud,
-    caller: ScopedCaller,
+    Call { cloud, caller, .. }: Call,
     Path(Id { id }): Path<Id>,
     Body(Keys { keys }): Body<Keys>,
 ) -> Result<StatusCode, Fault> {
@@ -174,8 +161,7 @@ impl Parameters for DeleteParameters {
 
 /// `DELETE /qos-specs/{id}`
 async fn delete(
-    State(cloud): Cloud,
-    caller: ScopedCaller,
+    Call { cloud, caller, .. }: Call,
     Path(Id { id }): Path<Id>,
     QueryParams { pairs, .. }: QueryParams<DeleteParameters>,
 ) -> Result<StatusCode, Fault> {
@@ -185,11 +171,7 @@ async fn delete(
 }
 
 /// `GET /qos-specs/{id}/associations`
-async fn associations(
-    State(cloud): Cloud,
-    caller: ScopedCaller,
-    Path(Id { id }): Path<Id>,
-) -> Result<Json<Value>, Fault> {
+async fn associations(Call { cloud, caller, .. }: Call, Path(Id { id }): Path<Id>) -> Result<Json<Value>, Fault> {
     let qos = find_qos(&cloud, &caller, &id).await?;
     let volume_types = cloud.volumes.read(|reader| qos::associated(reader, qos.id)).await??;
     let shown = volume_types
@@ -229,8 +211,7 @@ async fn set_association(
 
 /// `GET /qos-specs/{id}/associate`
 async fn associate(
-    State(cloud): Cloud,
-    caller: ScopedCaller,
+    Call { cloud, caller, .. }: Call,
     Path(Id { id }): Path<Id>,
     QueryParams { pairs, .. }: QueryParams<AssociationParameters>,
 ) -> Result<StatusCode, Fault> {
@@ -239,8 +220,7 @@ async fn associate(
 
 /// `GET /qos-specs/{id}/disassociate`
 async fn disassociate(
-    State(cloud): Cloud,
-    caller: ScopedCaller,
+    Call { cloud, caller, .. }: Call,
     Path(Id { id }): Path<Id>,
     QueryParams { pairs, .. }: QueryParams<AssociationParameters>,
 ) -> Result<StatusCode, Fault> {
@@ -248,11 +228,7 @@ async fn disassociate(
 }
 
 /// `GET /qos-specs/{id}/disassociate_all`
-async fn disassociate_all(
-    State(cloud): Cloud,
-    caller: ScopedCaller,
-    Path(Id { id }): Path<Id>,
-) -> Result<StatusCode, Fault> {
+async fn disassociate_all(Call { cloud, caller, .. }: Call, Path(Id { id }): Path<Id>) -> Result<StatusCode, Fault> {
     let qos = find_qos(&cloud, &caller, &id).await?;
     cloud.volumes.disassociate_qos(qos.id).await.map_err(fault::volume)?;
     Ok(StatusCode::ACCEPTED)

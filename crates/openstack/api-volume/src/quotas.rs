@@ -8,9 +8,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use api::body::{BodyType as _, Count, IgnoredMembers, Rest};
-use api::{Body, Dialect, Fault, Json, One, Param, Parameters, Path, QueryParams, RequestCx, Routes};
+use api::{Body, Dialect, Fault, Json, One, Param, Parameters, Path, QueryParams, Routes};
 use auth::ProjectId;
-use axum::extract::State;
 use http::StatusCode;
 use placement::quota::{self, EffectiveLimits, VOLUME_DEFAULTS};
 use serde::Deserialize;
@@ -19,7 +18,7 @@ use store::{DecodeError, Reader};
 use volumes::volume::{GIGABYTES, PER_VOLUME, SNAPSHOTS, VOLUMES, type_quota};
 use volumes::volume_type::{self, VolumeType};
 
-use crate::common::{Cloud, ScopedCaller, admin, flag, last};
+use crate::common::{Call, ScopedCaller, admin, flag, last};
 use crate::fields::Limit;
 use crate::{BlockStorage, fault};
 
@@ -136,8 +135,7 @@ impl Parameters for ShowParameters {
 
 /// `GET /os-quota-sets/{project}`
 async fn show(
-    State(cloud): Cloud,
-    caller: ScopedCaller,
+    Call { cloud, caller, .. }: Call,
     Path(ProjectPath { project }): Path<ProjectPath>,
     QueryParams { pairs, .. }: QueryParams<ShowParameters>,
 ) -> Result<Json<Value>, Fault> {
@@ -163,8 +161,7 @@ async fn show(
 
 /// `GET /os-quota-sets/{project}/defaults`
 async fn defaults(
-    State(cloud): Cloud,
-    caller: ScopedCaller,
+    Call { cloud, caller, .. }: Call,
     Path(ProjectPath { project }): Path<ProjectPath>,
 ) -> Result<Json<Value>, Fault> {
     if !caller.project().is_ok_and(|own| own.as_str() == project) {
@@ -252,8 +249,7 @@ impl Parameters for ChangeParameters {
 
 /// `PUT /os-quota-sets/{project}`
 async fn update(
-    State(cloud): Cloud,
-    caller: ScopedCaller,
+    Call { cloud, caller, .. }: Call,
     Path(ProjectPath { project }): Path<ProjectPath>,
     _request: QueryParams<ChangeParameters>,
     Body(request): Body<One<Limits>>,
@@ -268,8 +264,7 @@ async fn update(
 
 /// `DELETE /os-quota-sets/{project}`: back to the defaults.
 async fn reset(
-    State(cloud): Cloud,
-    caller: ScopedCaller,
+    Call { cloud, caller, .. }: Call,
     Path(ProjectPath { project }): Path<ProjectPath>,
 ) -> Result<StatusCode, Fault> {
     admin(&caller)?;
@@ -296,8 +291,7 @@ async fn class_set(cloud: &BlockStorage, class: &str) -> Result<Json<Value>, Fau
 
 /// `GET /os-quota-class-sets/{class}`: the defaults, regardless of the class name.
 async fn show_class(
-    State(cloud): Cloud,
-    caller: ScopedCaller,
+    Call { cloud, caller, .. }: Call,
     Path(Class { class }): Path<Class>,
 ) -> Result<Json<Value>, Fault> {
     admin(&caller)?;
@@ -306,8 +300,7 @@ async fn show_class(
 
 /// `PUT /os-quota-class-sets/{class}`
 async fn update_class(
-    State(cloud): Cloud,
-    caller: ScopedCaller,
+    Call { cloud, caller, .. }: Call,
     Path(Class { class }): Path<Class>,
     Body(ClassLimits { limits }): Body<ClassLimits>,
 ) -> Result<Json<Value>, Fault> {
@@ -337,9 +330,7 @@ impl Parameters for LimitsParameters {
 
 /// `GET /limits`: a project's limits and usage.
 async fn limits(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: ScopedCaller,
+    Call { cloud, cx, caller }: Call,
     QueryParams { pairs, .. }: QueryParams<LimitsParameters>,
 ) -> Result<Json<Value>, Fault> {
     let own = caller.project()?.as_str();

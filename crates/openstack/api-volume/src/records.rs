@@ -2,13 +2,12 @@
 
 use api::body::{IgnoredMembers, LenientBool, Nullable, OrBlank, OrNull, Text, UnsupportedMember};
 use api::{Body, Fault, Json, One, Param, Parameters, Path, QueryParams, RequestCx};
-use axum::extract::State;
 use http::StatusCode;
 use serde_json::{Value, json};
 use volumes::{Change, NewCopy, NewVolume, ResourceKind};
 
 use crate::collection::{Collection, VolumeCollection};
-use crate::common::{Cloud, Id, ScopedCaller, admin, flag};
+use crate::common::{Call, Id, ScopedCaller, admin, flag};
 use crate::fields::{Label, Metadata, Size};
 use crate::hints::SchedulerHints;
 use crate::{BlockStorage, fault, wire};
@@ -98,9 +97,7 @@ async fn shown<S: Collection>(
 
 /// `POST /volumes`
 pub(crate) async fn create(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: ScopedCaller,
+    Call { cloud, cx, caller }: Call,
     Body(NewVolumeBody { volume: request, hints }): Body<NewVolumeBody>,
 ) -> Result<(StatusCode, Json<Value>), Fault> {
     if request.multiattach == Some(true) {
@@ -148,9 +145,7 @@ pub(crate) async fn create(
 
 /// `GET /volumes/{id}` and `GET /snapshots/{id}`
 pub(crate) async fn show<S: Collection>(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: ScopedCaller,
+    Call { cloud, cx, caller }: Call,
     Path(Id { id }): Path<Id>,
 ) -> Result<Json<Value>, Fault> {
     shown::<S>(&cloud, &cx, &caller, &id).await
@@ -158,9 +153,7 @@ pub(crate) async fn show<S: Collection>(
 
 /// `PUT /volumes/{id}`
 pub(crate) async fn update(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: ScopedCaller,
+    Call { cloud, cx, caller }: Call,
     Path(Id { id }): Path<Id>,
     Body(changed): Body<One<VolumeUpdate>>,
 ) -> Result<Json<Value>, Fault> {
@@ -200,9 +193,7 @@ impl Parameters for DeleteParameters {
 
 /// `DELETE /volumes/{id}`
 pub(crate) async fn delete(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: ScopedCaller,
+    Call { cloud, cx, caller }: Call,
     Path(Id { id }): Path<Id>,
     QueryParams { pairs, .. }: QueryParams<DeleteParameters>,
 ) -> Result<StatusCode, Fault> {

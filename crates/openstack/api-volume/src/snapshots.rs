@@ -3,15 +3,14 @@
 use std::sync::Arc;
 
 use api::body::{IgnoredMembers, LenientBool, Nullable, OrNull, RequiredOrNull, Text};
-use api::{Body, Dialect, Fault, Json, One, Path, Repeat, ReplayPath, RequestCx, Routes};
-use axum::extract::State;
+use api::{Body, Dialect, Fault, Json, One, Path, Repeat, ReplayPath, Routes};
 use http::StatusCode;
 use serde_json::Value;
 use store::Record;
 use volumes::{Change, NewSnapshot, VolumeRecord};
 
 use crate::collection::{Collection, SnapshotCollection};
-use crate::common::{Cloud, Id, ScopedCaller, admin};
+use crate::common::{Call, Id, admin};
 use crate::fields::{Label, Metadata};
 use crate::records::{update_attributes, write_response};
 use crate::{BlockStorage, action, fault, list, metadata, records};
@@ -54,9 +53,7 @@ api::body! {
 
 /// `POST /snapshots`
 async fn create(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: ScopedCaller,
+    Call { cloud, cx, caller }: Call,
     Body(request): Body<One<NewSnapshotBody>>,
 ) -> Result<(StatusCode, Json<Value>), Fault> {
     let volume = request.volume.ok_or_else(|| Fault::not_found("Volume None could not be found."))?;
@@ -88,9 +85,7 @@ api::body! {
 
 /// `PUT /snapshots/{id}`
 async fn update(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: ScopedCaller,
+    Call { cloud, cx, caller }: Call,
     Path(Id { id }): Path<Id>,
     Body(changed): Body<One<SnapshotUpdate>>,
 ) -> Result<Json<Value>, Fault> {
@@ -104,9 +99,7 @@ async fn update(
 
 /// `DELETE /{snapshots, backups}/{id}`
 pub(crate) async fn delete<S: Collection>(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: ScopedCaller,
+    Call { cloud, cx, caller }: Call,
     Path(Id { id }): Path<Id>,
 ) -> Result<StatusCode, Fault> {
     let (call, mut span) = cloud.open(&cx, S::DELETE_ROUTE, &id);
@@ -134,9 +127,7 @@ api::body! {
 
 /// `POST /{snapshots, backups}/{id}/action`
 pub(crate) async fn run_action<S: Collection>(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: ScopedCaller,
+    Call { cloud, cx, caller }: Call,
     Path(Id { id }): Path<Id>,
     Body(request): Body<Action>,
 ) -> Result<StatusCode, Fault> {

@@ -5,13 +5,12 @@ use std::sync::Arc;
 use api::body::{LenientBool, OrNull, Text};
 use api::time::iso_micro;
 use api::{Body, Dialect, Fault, Json, One, Param, Parameters, Path, QueryParams, Repeat, RequestCx, Routes};
-use axum::extract::State;
 use http::StatusCode;
 use serde_json::{Value, json};
 use store::{DecodeError, Reader, Record};
 use volumes::{ResourceKind, Transfer, VolumeRecord};
 
-use crate::common::{Cloud, Id, ScopedCaller, check_known_params, flag};
+use crate::common::{Call, Id, ScopedCaller, check_known_params, flag};
 use crate::fields::Label;
 use crate::{BlockStorage, fault};
 
@@ -125,9 +124,7 @@ async fn list(
 
 /// `GET /os-volume-transfer`
 async fn brief(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: ScopedCaller,
+    Call { cloud, cx, caller }: Call,
     QueryParams { pairs, .. }: QueryParams<ListParameters>,
 ) -> Result<Json<Value>, Fault> {
     list(&cloud, &cx, &caller, &pairs, |(transfer, _)| summary(&cx, transfer)).await
@@ -135,21 +132,14 @@ async fn brief(
 
 /// `GET /os-volume-transfer/detail`
 async fn detail(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: ScopedCaller,
+    Call { cloud, cx, caller }: Call,
     QueryParams { pairs, .. }: QueryParams<ListParameters>,
 ) -> Result<Json<Value>, Fault> {
     list(&cloud, &cx, &caller, &pairs, |(transfer, volume)| detailed(&cx, transfer, volume)).await
 }
 
 /// `GET /os-volume-transfer/{id}`
-async fn show(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: ScopedCaller,
-    Path(Id { id }): Path<Id>,
-) -> Result<Json<Value>, Fault> {
+async fn show(Call { cloud, cx, caller }: Call, Path(Id { id }): Path<Id>) -> Result<Json<Value>, Fault> {
     let found = cloud.volumes.read(|reader| visible_transfers(reader, &caller, true)).await??;
     let found = found.iter().find(|(transfer, _)| transfer.volume.to_string() == id.to_lowercase());
     let (transfer, volume) = found.ok_or_else(|| Fault::not_found(format!("Transfer {id:.64} could not be found.")))?;
@@ -158,9 +148,7 @@ async fn show(
 
 /// `POST /os-volume-transfer`
 async fn create(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: ScopedCaller,
+    Call { cloud, cx, caller }: Call,
     Body(request): Body<One<NewTransfer>>,
 ) -> Result<(StatusCode, Json<Value>), Fault> {
     let (call, mut span) = cloud.open(&cx, "POST /os-volume-transfer", &request.volume);
@@ -175,12 +163,7 @@ async fn create(
 }
 
 /// `DELETE /os-volume-transfer/{id}`
-async fn delete(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: ScopedCaller,
-    Path(Id { id }): Path<Id>,
-) -> Result<StatusCode, Fault> {
+async fn delete(Call { cloud, cx, caller }: Call, Path(Id { id }): Path<Id>) -> Result<StatusCode, Fault> {
     let (call, mut span) = cloud.open(&cx, "DELETE /os-volume-transfer/{id}", &id);
     span.note(cloud.volumes.delete_transfer(&call, &caller, &id).await).map_err(fault::volume)?;
     Ok(StatusCode::ACCEPTED)
@@ -188,9 +171,7 @@ async fn delete(
 
 /// `POST /os-volume-transfer/{id}/accept`
 async fn accept_transfer(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: ScopedCaller,
+    Call { cloud, cx, caller }: Call,
     Path(Id { id }): Path<Id>,
     Body(request): Body<One<AcceptTransfer>>,
 ) -> Result<(StatusCode, Json<Value>), Fault> {

@@ -8,7 +8,6 @@ use api::list::{Order, PageRequest};
 use api::paging::PAGE_ENTRIES_MAX;
 use api::{Body, Dialect, Fault, Json, One, Param, Parameters, Path, QueryParams, Repeat, ReplayPath, Routes};
 use auth::ProjectId;
-use axum::extract::State;
 use http::StatusCode;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -16,7 +15,7 @@ use store::Record;
 use volumes::volume_type::{self, VolumeType};
 use volumes::{VolumeError, VolumeTypeId};
 
-use crate::common::{Cloud, Id, ScopedCaller, admin, last};
+use crate::common::{Call, Id, ScopedCaller, admin, last};
 use crate::fields::{ExtraSpecs, Label};
 use crate::{BlockStorage, fault};
 
@@ -96,8 +95,7 @@ impl Parameters for ListParameters {
 
 /// `GET /types`
 async fn list(
-    State(cloud): Cloud,
-    caller: ScopedCaller,
+    Call { cloud, caller, .. }: Call,
     QueryParams { pairs, .. }: QueryParams<ListParameters>,
 ) -> Result<Json<Value>, Fault> {
     let text = |name: &str| last(&pairs, name).filter(|text| !text.is_empty());
@@ -148,7 +146,7 @@ async fn default(caller: ScopedCaller) -> Json<Value> {
 }
 
 /// `GET /types/{id}`
-async fn show(State(cloud): Cloud, caller: ScopedCaller, Path(Id { id }): Path<Id>) -> Result<Json<Value>, Fault> {
+async fn show(Call { cloud, caller, .. }: Call, Path(Id { id }): Path<Id>) -> Result<Json<Value>, Fault> {
     Ok(Json(json!({ "volume_type": shown(&caller, &find_type(&cloud, &caller, &id).await?) })))
 }
 
@@ -165,11 +163,7 @@ api::body! {
 }
 
 /// `POST /types`
-async fn create(
-    State(cloud): Cloud,
-    caller: ScopedCaller,
-    Body(new): Body<One<NewVolumeType>>,
-) -> Result<Json<Value>, Fault> {
+async fn create(Call { cloud, caller, .. }: Call, Body(new): Body<One<NewVolumeType>>) -> Result<Json<Value>, Fault> {
     admin(&caller)?;
     let volume_type = VolumeType {
         id: VolumeTypeId::random(cloud.volumes.world()),
@@ -205,8 +199,7 @@ pub(crate) async fn change(
 
 /// `PUT /types/{id}`
 async fn update(
-    State(cloud): Cloud,
-    caller: ScopedCaller,
+    Call { cloud, caller, .. }: Call,
     Path(Id { id }): Path<Id>,
     Body(changed): Body<One<VolumeTypeUpdate>>,
 ) -> Result<Json<Value>, Fault> {
@@ -230,7 +223,7 @@ async fn update(
 }
 
 /// `DELETE /types/{id}`
-async fn delete(State(cloud): Cloud, caller: ScopedCaller, Path(Id { id }): Path<Id>) -> Result<StatusCode, Fault> {
+async fn delete(Call { cloud, caller, .. }: Call, Path(Id { id }): Path<Id>) -> Result<StatusCode, Fault> {
     admin(&caller)?;
     cloud.volumes.remove_volume_type(&id).await.map_err(fault::volume)?;
     Ok(StatusCode::ACCEPTED)
@@ -253,8 +246,7 @@ api::body! {
 
 /// `POST /types/{id}/action`
 async fn action(
-    State(cloud): Cloud,
-    caller: ScopedCaller,
+    Call { cloud, caller, .. }: Call,
     Path(Id { id }): Path<Id>,
     Body(request): Body<Action>,
 ) -> Result<StatusCode, Fault> {
@@ -284,7 +276,7 @@ async fn action(
 }
 
 /// `GET /types/{id}/os-volume-type-access`
-async fn access(State(cloud): Cloud, caller: ScopedCaller, Path(Id { id }): Path<Id>) -> Result<Json<Value>, Fault> {
+async fn access(Call { cloud, caller, .. }: Call, Path(Id { id }): Path<Id>) -> Result<Json<Value>, Fault> {
     admin(&caller)?;
     let volume_type = find_type(&cloud, &caller, &id).await?;
     if volume_type.public {
@@ -298,7 +290,7 @@ async fn access(State(cloud): Cloud, caller: ScopedCaller, Path(Id { id }): Path
 }
 
 /// `GET /types/{id}/extra_specs`
-async fn specs(State(cloud): Cloud, caller: ScopedCaller, Path(Id { id }): Path<Id>) -> Result<Json<Value>, Fault> {
+async fn specs(Call { cloud, caller, .. }: Call, Path(Id { id }): Path<Id>) -> Result<Json<Value>, Fault> {
     let volume_type = find_type(&cloud, &caller, &id).await?;
     Ok(Json(json!({ "extra_specs": select_visible_specs(&caller, &volume_type) })))
 }
@@ -314,8 +306,7 @@ api::body! {
 
 /// `POST /types/{id}/extra_specs`: these; others stay.
 async fn add_specs(
-    State(cloud): Cloud,
-    caller: ScopedCaller,
+    Call { cloud, caller, .. }: Call,
     Path(Id { id }): Path<Id>,
     Body(Specs { specs, .. }): Body<Specs>,
 ) -> Result<Json<Value>, Fault> {
@@ -339,11 +330,7 @@ fn no_spec(id: &str, key: &str) -> VolumeError {
 }
 
 /// `GET /types/{id}/extra_specs/{key}`
-async fn spec(
-    State(cloud): Cloud,
-    caller: ScopedCaller,
-    Path(Spec { id, key }): Path<Spec>,
-) -> Result<Json<Value>, Fault> {
+async fn spec(Call { cloud, caller, .. }: Call, Path(Spec { id, key }): Path<Spec>) -> Result<Json<Value>, Fault> {
     let specs = select_visible_specs(&caller, &find_type(&cloud, &caller, &id).await?);
     let value = specs.get(&key).ok_or_else(|| fault::volume(no_spec(&id, &key)))?;
     Ok(Json(json!({ key: value })))
@@ -351,8 +338,7 @@ async fn spec(
 
 /// `PUT /types/{id}/extra_specs/{key}`
 async fn set_spec(
-    State(cloud): Cloud,
-    caller: ScopedCaller,
+    Call { cloud, caller, .. }: Call,
     Path(Spec { id, key }): Path<Spec>,
     Body(raw): Body<ExtraSpecs>,
 ) -> Result<Json<Value>, Fault> {
@@ -369,8 +355,7 @@ async fn set_spec(
 
 /// `DELETE /types/{id}/extra_specs/{key}`
 async fn remove_spec(
-    State(cloud): Cloud,
-    caller: ScopedCaller,
+    Call { cloud, caller, .. }: Call,
     Path(Spec { id, key }): Path<Spec>,
 ) -> Result<StatusCode, Fault> {
     let remove =
