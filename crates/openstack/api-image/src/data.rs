@@ -1,16 +1,14 @@
 //! Image data upload and download, streamed and never fully buffered in memory.
 
 use std::ops::Range;
-use std::sync::Arc;
 
-use api::{Caller, Fault, Param, Parameters, Path, QueryParams};
+use api::{Fault, Param, Parameters, Path, QueryParams};
 use axum::body::Body;
-use axum::extract::State;
 use axum::response::Response;
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
-use images::{Blob, Content, Images};
+use images::{Blob, Content};
 
-use crate::{fault, viewer};
+use crate::{Call, fault, viewer};
 
 const CONTENT_MD5: HeaderName = HeaderName::from_static("content-md5");
 const OCTETS: &str = "application/octet-stream";
@@ -31,8 +29,7 @@ impl Parameters for UploadParameters {
 
 /// `PUT /v2/images/{id}/file`.
 pub(crate) async fn upload(
-    State(images): State<Arc<Images>>,
-    caller: Caller,
+    Call { cloud: images, caller, .. }: Call,
     Path(id): Path<String>,
     _params: QueryParams<UploadParameters>,
     headers: HeaderMap,
@@ -46,8 +43,7 @@ pub(crate) async fn upload(
 
 /// `PUT /v2/images/{id}/stage`: stages the data for a later import.
 pub(crate) async fn stage(
-    State(images): State<Arc<Images>>,
-    caller: Caller,
+    Call { cloud: images, caller, .. }: Call,
     Path(id): Path<String>,
     _params: QueryParams<UploadParameters>,
     headers: HeaderMap,
@@ -89,8 +85,7 @@ impl Parameters for DownloadParameters {
 
 /// `GET /v2/images/{id}/file`.
 pub(crate) async fn download(
-    State(images): State<Arc<Images>>,
-    caller: Caller,
+    Call { cloud: images, caller, .. }: Call,
     Path(id): Path<String>,
     _params: QueryParams<DownloadParameters>,
     headers: HeaderMap,

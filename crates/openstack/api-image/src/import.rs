@@ -1,15 +1,12 @@
 //! Image import, from staged data or by web download.
 
-use std::sync::Arc;
-
 use api::body::{Flag, IgnoredMembers, OrEmpty, OrNull, Text};
 use api::{Body, Caller, Fault, Json, Param, Parameters, Path, QueryParams, RequestCx};
-use axum::extract::State;
 use http::{HeaderMap, StatusCode};
 use images::{Images, Project, Requester, Source};
 use serde_json::{Value, json};
 
-use crate::{fault, stores, viewer};
+use crate::{Call, fault, stores, viewer};
 
 /// Staged data is imported.
 pub(crate) const DIRECT: &str = "glance-direct";
@@ -23,7 +20,7 @@ pub(crate) fn methods(images: &Images) -> Vec<&'static str> {
 }
 
 /// `GET /v2/info/import`.
-pub(crate) async fn discover(State(images): State<Arc<Images>>, _caller: Caller) -> Json<Value> {
+pub(crate) async fn discover(Call { cloud: images, .. }: Call) -> Json<Value> {
     let methods = methods(&images);
     Json(json!({
         "import-methods": { "description": "Import methods available.", "type": "array", "value": methods }
@@ -67,9 +64,7 @@ impl Parameters for ImportParameters {
 
 /// `POST /v2/images/{id}/import`.
 pub(crate) async fn import(
-    State(images): State<Arc<Images>>,
-    cx: RequestCx,
-    caller: Caller,
+    Call { cloud: images, cx, caller }: Call,
     Path(id): Path<String>,
     _params: QueryParams<ImportParameters>,
     headers: HeaderMap,

@@ -41,6 +41,9 @@ use http::StatusCode;
 use images::{Image, Images, Project, Viewer};
 use store::Record;
 
+/// An authenticated request.
+type Call = api::Call<Arc<Images>>;
+
 /// All routes of the image API, mounted under `/image`.
 pub fn routes() -> Routes<Arc<Images>> {
     Routes::new(Dialect::Glance)

@@ -4,19 +4,17 @@
 //! matching images and then sort them.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
 use api::list::SEARCH;
 use api::paging::no_marker;
-use api::{Caller, Fault, Json, Param, Parameters, QueryParams};
-use axum::extract::State;
-use images::{Image, ImageList, Images, SortOrder};
+use api::{Fault, Json, Param, Parameters, QueryParams};
+use images::{Image, ImageList, SortOrder};
 use serde_json::{Value, json};
 use store::list_index::id_in;
 use store::{Key, Reader};
 
 use crate::query::ListQuery;
-use crate::viewer;
+use crate::{Call, viewer};
 
 /// Query parameters of an image list.
 pub(crate) struct ListParameters;
@@ -61,8 +59,7 @@ impl Parameters for ListParameters {
 
 /// `GET /v2/images`.
 pub(crate) async fn list(
-    State(images): State<Arc<Images>>,
-    caller: Caller,
+    Call { cloud: images, caller, .. }: Call,
     params: QueryParams<ListParameters>,
 ) -> Result<Json<Value>, Fault> {
     let query = ListQuery::parse(params.pairs)?;

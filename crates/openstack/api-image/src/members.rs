@@ -2,18 +2,15 @@
 //!
 //! The owner sees all members; a member sees itself.
 
-use std::sync::Arc;
-
 use api::body::IgnoredMembers;
 use api::time::rfc3339;
-use api::{Body, Caller, Fault, Json, Path};
-use axum::extract::State;
+use api::{Body, Fault, Json, Path};
 use http::StatusCode;
-use images::{Change, Image, Images, Member, Project, Viewer};
+use images::{Change, Image, Member, Project, Viewer};
 use serde_json::{Value, json};
 
 use crate::field_types::{MemberId, MemberStatusField};
-use crate::{fault, viewer};
+use crate::{Call, fault, viewer};
 
 api::body! {
     /// A project to share an image with.
@@ -55,8 +52,7 @@ fn member_response(image: &Image, project: &Project) -> Result<Json<Value>, Faul
 
 /// `GET /v2/images/{id}/members`.
 pub(crate) async fn list(
-    State(images): State<Arc<Images>>,
-    caller: Caller,
+    Call { cloud: images, caller, .. }: Call,
     Path(id): Path<String>,
 ) -> Result<Json<Value>, Fault> {
     let (id, viewer) = (fault::image_id(&id)?, viewer(&caller)?);
@@ -68,8 +64,7 @@ pub(crate) async fn list(
 
 /// `GET /v2/images/{id}/members/{member}`.
 pub(crate) async fn show(
-    State(images): State<Arc<Images>>,
-    caller: Caller,
+    Call { cloud: images, caller, .. }: Call,
     Path((id, member)): Path<(String, String)>,
 ) -> Result<Json<Value>, Fault> {
     let (id, viewer, member) = (fault::image_id(&id)?, viewer(&caller)?, Project::new(member));
@@ -82,8 +77,7 @@ pub(crate) async fn show(
 
 /// `POST /v2/images/{id}/members`.
 pub(crate) async fn add(
-    State(images): State<Arc<Images>>,
-    caller: Caller,
+    Call { cloud: images, caller, .. }: Call,
     Path(id): Path<String>,
     Body(NewMember { member, .. }): Body<NewMember>,
 ) -> Result<Json<Value>, Fault> {
@@ -94,18 +88,16 @@ pub(crate) async fn add(
 
 /// Replays a completed `POST /v2/images/{id}/members`: returns the member.
 pub(crate) async fn replay_add(
-    images: State<Arc<Images>>,
-    caller: Caller,
+    call: Call,
     Path(id): Path<String>,
     Body(NewMember { member, .. }): Body<NewMember>,
 ) -> Result<Json<Value>, Fault> {
-    show(images, caller, Path((id, member.to_string()))).await
+    show(call, Path((id, member.to_string()))).await
 }
 
 /// `PUT /v2/images/{id}/members/{member}`.
 pub(crate) async fn update_status(
-    State(images): State<Arc<Images>>,
-    caller: Caller,
+    Call { cloud: images, caller, .. }: Call,
     Path((id, member)): Path<(String, String)>,
     Body(MemberUpdate { status, .. }): Body<MemberUpdate>,
 ) -> Result<Json<Value>, Fault> {
@@ -123,8 +115,7 @@ pub(crate) async fn update_status(
 
 /// `DELETE /v2/images/{id}/members/{member}`.
 pub(crate) async fn remove(
-    State(images): State<Arc<Images>>,
-    caller: Caller,
+    Call { cloud: images, caller, .. }: Call,
     Path((id, member)): Path<(String, String)>,
 ) -> Result<StatusCode, Fault> {
     let (id, member) = (fault::image_id(&id)?, Project::new(member));

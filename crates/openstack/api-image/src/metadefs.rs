@@ -10,7 +10,6 @@ use std::sync::Arc;
 use api::paging::{next_url, no_marker};
 use api::time::rfc3339;
 use api::{Body, Caller, Dialect, Fault, Json, Param, Parameters, Path, QueryParams, Repeat, RequestCx, Routes};
-use axum::extract::State;
 use http::{HeaderName, StatusCode, header};
 use images::{Images, MetadefError, Namespace, PartKind, Project};
 use serde_json::{Map, Value, json};
@@ -19,7 +18,7 @@ use world::Wall;
 use self::forms::{NamespaceUpdate, NewNamespace};
 use self::parts::{Object, PartView, Property, ResourceType, Tag};
 use crate::filter::{number, word};
-use crate::viewer;
+use crate::{Call, viewer};
 
 const PAGE_ENTRIES_DEFAULT: usize = 100;
 const PAGE_ENTRIES_MAX: usize = 1000;
@@ -101,7 +100,7 @@ fn path(name: &str) -> String {
 }
 
 /// `GET /v2/metadefs/resource_types`.
-async fn resource_types(State(images): State<Arc<Images>>, caller: Caller) -> Result<Json<Value>, Fault> {
+async fn resource_types(Call { cloud: images, caller, .. }: Call) -> Result<Json<Value>, Fault> {
     let namespaces = images.namespaces(&viewer(&caller)?).await.map_err(fault)?;
     let named = namespaces.iter().flat_map(|namespace| namespace.of(PartKind::ResourceType).map(|(name, _)| name));
     let others: BTreeSet<&str> = named.filter(|name| !RESOURCE_TYPES.contains(name)).collect();
@@ -136,8 +135,7 @@ fn sort_value(key: &str, namespace: &Namespace) -> String {
 
 /// `GET /v2/metadefs/namespaces`.
 async fn list(
-    State(images): State<Arc<Images>>,
-    caller: Caller,
+    Call { cloud: images, caller, .. }: Call,
     params: QueryParams<NamespaceParameters>,
 ) -> Result<Json<Value>, Fault> {
     let mut found = images.namespaces(&viewer(&caller)?).await.map_err(fault)?;
@@ -198,8 +196,7 @@ impl Parameters for ShowParameters {
 
 /// `GET /v2/metadefs/namespaces/{namespace}`.
 async fn show(
-    State(images): State<Arc<Images>>,
-    caller: Caller,
+    Call { cloud: images, caller, .. }: Call,
     Path(name): Path<String>,
     params: QueryParams<ShowParameters>,
 ) -> Result<Json<Value>, Fault> {
@@ -219,9 +216,7 @@ fn created(cx: &RequestCx, namespace: &Namespace) -> CreateResponse {
 
 /// `POST /v2/metadefs/namespaces`.
 async fn create(
-    State(images): State<Arc<Images>>,
-    cx: RequestCx,
-    caller: Caller,
+    Call { cloud: images, cx, caller }: Call,
     Body(new): Body<NewNamespace>,
 ) -> Result<CreateResponse, Fault> {
     let now = cx.platform.world.wall();
@@ -251,9 +246,7 @@ async fn create(
 
 /// Replays a completed `POST /v2/metadefs/namespaces`: returns the current namespace.
 async fn replay_create(
-    State(images): State<Arc<Images>>,
-    cx: RequestCx,
-    caller: Caller,
+    Call { cloud: images, cx, caller }: Call,
     Body(new): Body<NewNamespace>,
 ) -> Result<CreateResponse, Fault> {
     let namespace = images.namespace(&viewer(&caller)?, &new.name).await.map_err(fault)?;
@@ -262,8 +255,7 @@ async fn replay_create(
 
 /// `PUT /v2/metadefs/namespaces/{namespace}`: omitted attributes are reset to their defaults. The parts are unchanged.
 async fn update(
-    State(images): State<Arc<Images>>,
-    caller: Caller,
+    Call { cloud: images, caller, .. }: Call,
     Path(name): Path<String>,
     Body(changed): Body<NamespaceUpdate>,
 ) -> Result<Json<Value>, Fault> {
@@ -282,11 +274,7 @@ async fn update(
 }
 
 /// `DELETE /v2/metadefs/namespaces/{namespace}`.
-async fn delete(
-    State(images): State<Arc<Images>>,
-    caller: Caller,
-    Path(name): Path<String>,
-) -> Result<StatusCode, Fault> {
+async fn delete(Call { cloud: images, caller, .. }: Call, Path(name): Path<String>) -> Result<StatusCode, Fault> {
     images.delete_namespace(&viewer(&caller)?, &name).await.map_err(fault)?;
     Ok(StatusCode::NO_CONTENT)
 }

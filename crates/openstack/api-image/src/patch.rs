@@ -4,18 +4,16 @@
 //! Operations are applied in order, each to the result of the previous ones, and atomically.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use api::extract::{JSON_BYTES_MAX, read_body};
 use api::schema::{Member, Object, Schema};
-use api::{Caller, Fault, Json, Path, RequestCx};
+use api::{Fault, Json, Path, RequestCx};
 use axum::body::Body;
-use axum::extract::State;
 use http::{HeaderMap, header};
-use images::{Change, Image, Images};
+use images::{Change, Image};
 use serde_json::Value;
 
-use crate::{attributes, fault, viewer, wire};
+use crate::{Call, attributes, fault, viewer, wire};
 
 const NEWER: &str = "application/openstack-images-v2.1-json-patch";
 const OLDER: &str = "application/openstack-images-v2.0-json-patch";
@@ -45,9 +43,7 @@ static OPERATION: Schema = Schema::Object(&Object {
 
 /// `PATCH /v2/images/{id}`.
 pub(crate) async fn update(
-    State(images): State<Arc<Images>>,
-    cx: RequestCx,
-    caller: Caller,
+    Call { cloud: images, cx, caller }: Call,
     Path(id): Path<String>,
     headers: HeaderMap,
     body: Body,

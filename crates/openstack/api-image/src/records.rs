@@ -1,15 +1,12 @@
 //! Single-image handlers: create, show, delete, tags, deactivate and reactivate. Updates are in [`crate::patch`].
 
-use std::sync::Arc;
-
-use api::{Body, Caller, Fault, Json, Path, RequestCx};
-use axum::extract::State;
+use api::{Body, Caller, Fault, Json, Path};
 use http::{HeaderName, StatusCode, header};
 use images::{Change, ImageId, Images, Project};
 use serde_json::Value;
 
 use crate::attributes::Attributes;
-use crate::{fault, import, stores, viewer, wire};
+use crate::{Call, fault, import, stores, viewer, wire};
 
 /// The create response advertises the import methods and stores.
 const IMPORT_METHODS: HeaderName = HeaderName::from_static("openstack-image-import-methods");
@@ -17,9 +14,7 @@ const STORE_IDS: HeaderName = HeaderName::from_static("openstack-image-store-ids
 
 /// `POST /v2/images`.
 pub(crate) async fn create(
-    State(images): State<Arc<Images>>,
-    cx: RequestCx,
-    caller: Caller,
+    Call { cloud: images, cx, caller }: Call,
     Body(attributes): Body<Attributes>,
 ) -> Result<(StatusCode, [(HeaderName, String); 3], Json<Value>), Fault> {
     let owner = Project::new(caller.project()?.as_str());
@@ -40,8 +35,7 @@ pub(crate) async fn create(
 
 /// `GET /v2/images/{id}`.
 pub(crate) async fn show(
-    State(images): State<Arc<Images>>,
-    caller: Caller,
+    Call { cloud: images, caller, .. }: Call,
     Path(id): Path<String>,
 ) -> Result<Json<Value>, Fault> {
     let id = fault::image_id(&id)?;
@@ -51,8 +45,7 @@ pub(crate) async fn show(
 
 /// `DELETE /v2/images/{id}`.
 pub(crate) async fn delete(
-    State(images): State<Arc<Images>>,
-    caller: Caller,
+    Call { cloud: images, caller, .. }: Call,
     Path(id): Path<String>,
 ) -> Result<StatusCode, Fault> {
     let id = fault::image_id(&id)?;
@@ -69,8 +62,7 @@ async fn change(images: &Images, caller: &Caller, id: &str, change: Change) -> R
 
 /// `PUT /v2/images/{id}/tags/{tag}`.
 pub(crate) async fn add_tag(
-    State(images): State<Arc<Images>>,
-    caller: Caller,
+    Call { cloud: images, caller, .. }: Call,
     Path((id, tag)): Path<(String, String)>,
 ) -> Result<StatusCode, Fault> {
     change(&images, &caller, &id, Change::AddTag(tag)).await
@@ -78,8 +70,7 @@ pub(crate) async fn add_tag(
 
 /// `DELETE /v2/images/{id}/tags/{tag}`.
 pub(crate) async fn remove_tag(
-    State(images): State<Arc<Images>>,
-    caller: Caller,
+    Call { cloud: images, caller, .. }: Call,
     Path((id, tag)): Path<(String, String)>,
 ) -> Result<StatusCode, Fault> {
     change(&images, &caller, &id, Change::RemoveTag(tag)).await
@@ -87,8 +78,7 @@ pub(crate) async fn remove_tag(
 
 /// `POST /v2/images/{id}/actions/deactivate`.
 pub(crate) async fn deactivate(
-    State(images): State<Arc<Images>>,
-    caller: Caller,
+    Call { cloud: images, caller, .. }: Call,
     Path(id): Path<String>,
 ) -> Result<StatusCode, Fault> {
     change(&images, &caller, &id, Change::Deactivated(true)).await
@@ -96,8 +86,7 @@ pub(crate) async fn deactivate(
 
 /// `POST /v2/images/{id}/actions/reactivate`.
 pub(crate) async fn reactivate(
-    State(images): State<Arc<Images>>,
-    caller: Caller,
+    Call { cloud: images, caller, .. }: Call,
     Path(id): Path<String>,
 ) -> Result<StatusCode, Fault> {
     change(&images, &caller, &id, Change::Deactivated(false)).await

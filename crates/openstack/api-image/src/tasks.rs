@@ -2,20 +2,17 @@
 //!
 //! A project sees the tasks that it requested and those of its images, until two days after they end.
 
-use std::sync::Arc;
-
 use api::body::{Any, ByName, IgnoredMembers, OrNull, Text};
 use api::paging::{next_url, no_marker};
 use api::time::{iso_micro, rfc3339};
-use api::{Body, Caller, Fault, Json, Param, Parameters, Path, QueryParams, ReplayInfo, RequestCx};
-use axum::extract::State;
+use api::{Body, Fault, Json, Param, Parameters, Path, QueryParams, ReplayInfo, RequestCx};
 use http::{HeaderName, StatusCode, header};
-use images::{Change, DiskFormat, Image, Images, Import, Outcome, Project, Task, TaskId, tasks};
+use images::{Change, DiskFormat, Image, Import, Outcome, Project, Task, TaskId, tasks};
 use serde_json::{Map, Value, json};
 
 use crate::attributes::Attributes;
 use crate::filter::{number, word};
-use crate::{fault, import, viewer};
+use crate::{Call, fault, import, viewer};
 
 const PAGE_ENTRIES_DEFAULT: usize = 25;
 const PAGE_ENTRIES_MAX: usize = 1000;
@@ -130,9 +127,7 @@ fn image_task_json(task: &Task) -> Value {
 
 /// `GET /v2/images/{id}/tasks`.
 pub(crate) async fn of_image(
-    State(images): State<Arc<Images>>,
-    cx: RequestCx,
-    caller: Caller,
+    Call { cloud: images, cx, caller }: Call,
     Path(id): Path<String>,
 ) -> Result<Json<Value>, Fault> {
     let (id, viewer, now) = (fault::image_id(&id)?, viewer(&caller)?, cx.platform.world.wall());
@@ -191,9 +186,7 @@ impl TaskQuery {
 
 /// `GET /v2/tasks`.
 pub(crate) async fn list(
-    State(images): State<Arc<Images>>,
-    cx: RequestCx,
-    caller: Caller,
+    Call { cloud: images, cx, caller }: Call,
     params: QueryParams<TaskParameters>,
 ) -> Result<Json<Value>, Fault> {
     let (viewer, now) = (viewer(&caller)?, cx.platform.world.wall());
@@ -221,9 +214,7 @@ pub(crate) async fn list(
 
 /// `GET /v2/tasks/{task}`.
 pub(crate) async fn show(
-    State(images): State<Arc<Images>>,
-    cx: RequestCx,
-    caller: Caller,
+    Call { cloud: images, cx, caller }: Call,
     Path(id): Path<String>,
 ) -> Result<Json<Value>, Fault> {
     let missing = || Fault::not_found(format!("No task found with ID {id}"));
@@ -266,9 +257,7 @@ fn created(cx: &RequestCx, task: &Task) -> CreateResponse {
 
 /// `POST /v2/tasks`: the older import API, which also creates the image.
 pub(crate) async fn create(
-    State(images): State<Arc<Images>>,
-    cx: RequestCx,
-    caller: Caller,
+    Call { cloud: images, cx, caller }: Call,
     Body(NewTask { kind, input, .. }): Body<NewTask>,
 ) -> Result<CreateResponse, Fault> {
     let viewer = viewer(&caller)?;
@@ -294,9 +283,7 @@ pub(crate) async fn create(
 
 /// Replays a completed `POST /v2/tasks`: returns the current task.
 pub(crate) async fn replay_create(
-    State(images): State<Arc<Images>>,
-    cx: RequestCx,
-    caller: Caller,
+    Call { cloud: images, cx, caller }: Call,
     before: ReplayInfo,
 ) -> Result<CreateResponse, Fault> {
     let gone = || Fault::not_found("The image of this task has been deleted.");

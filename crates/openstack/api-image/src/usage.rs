@@ -1,17 +1,14 @@
 //! Image usage and limits of the caller's project.
 
-use std::sync::Arc;
-
-use api::{Caller, Fault, Json};
-use axum::extract::State;
+use api::{Fault, Json};
 use images::quota::{self, Resource};
-use images::{Images, Project, Usage};
+use images::{Project, Usage};
 use serde_json::{Map, Value, json};
 
-use crate::fault;
+use crate::{Call, fault};
 
 /// `GET /v2/info/usage`. A limit of -1 means unlimited.
-pub(crate) async fn show(State(images): State<Arc<Images>>, caller: Caller) -> Result<Json<Value>, Fault> {
+pub(crate) async fn show(Call { cloud: images, caller, .. }: Call) -> Result<Json<Value>, Fault> {
     let project = Project::new(caller.project()?.as_str());
     let shown = images.read(|reader| {
         let usage = Usage::of(reader, &project);

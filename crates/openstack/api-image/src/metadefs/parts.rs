@@ -5,8 +5,7 @@ use std::sync::Arc;
 
 use api::body::BodyType;
 use api::time::rfc3339;
-use api::{Body, Caller, Dialect, Fault, Json, Param, Parameters, Path, QueryParams, Repeat, Routes};
-use axum::extract::State;
+use api::{Body, Dialect, Fault, Json, Param, Parameters, Path, QueryParams, Repeat, Routes};
 use http::{HeaderMap, StatusCode};
 use images::metadefs::Part;
 use images::{Images, Namespace, PartKind};
@@ -14,7 +13,7 @@ use serde_json::{Map, Value, json};
 
 use super::forms::{NamedDefinition, NewObject, NewResourceType, NewTag, NewTags, object};
 use super::{ShowParameters, change, fault, path};
-use crate::viewer;
+use crate::{Call, viewer};
 
 /// The API representation of one kind of part.
 pub(crate) trait PartView: 'static {
@@ -189,8 +188,7 @@ fn one<K: PartView>(namespace: &Namespace, name: &str) -> Result<Json<Value>, Fa
 }
 
 async fn list<K: PartView>(
-    State(images): State<Arc<Images>>,
-    caller: Caller,
+    Call { cloud: images, caller, .. }: Call,
     Path(namespace): Path<String>,
 ) -> Result<Json<Value>, Fault> {
     let namespace = images.namespace(&viewer(&caller)?, &namespace).await.map_err(fault)?;
@@ -198,8 +196,7 @@ async fn list<K: PartView>(
 }
 
 async fn show<K: PartView>(
-    State(images): State<Arc<Images>>,
-    caller: Caller,
+    Call { cloud: images, caller, .. }: Call,
     Path((namespace, name)): Path<(String, String)>,
     params: QueryParams<ShowParameters>,
 ) -> Result<Json<Value>, Fault> {
@@ -210,8 +207,7 @@ async fn show<K: PartView>(
 }
 
 async fn create<K: PartView>(
-    State(images): State<Arc<Images>>,
-    caller: Caller,
+    Call { cloud: images, caller, .. }: Call,
     Path(namespace): Path<String>,
     Body(form): Body<K::Form>,
 ) -> Result<(StatusCode, Json<Value>), Fault> {
@@ -224,8 +220,7 @@ async fn create<K: PartView>(
 
 /// Replays a completed creation: returns the current part.
 async fn replay_create<K: PartView>(
-    State(images): State<Arc<Images>>,
-    caller: Caller,
+    Call { cloud: images, caller, .. }: Call,
     Path(namespace): Path<String>,
     Body(form): Body<K::Form>,
 ) -> Result<(StatusCode, Json<Value>), Fault> {
@@ -234,8 +229,7 @@ async fn replay_create<K: PartView>(
 }
 
 async fn update<K: PartView>(
-    State(images): State<Arc<Images>>,
-    caller: Caller,
+    Call { cloud: images, caller, .. }: Call,
     Path((namespace, name)): Path<(String, String)>,
     Body(form): Body<K::Form>,
 ) -> Result<Json<Value>, Fault> {
@@ -248,8 +242,7 @@ async fn update<K: PartView>(
 }
 
 async fn remove<K: PartView>(
-    State(images): State<Arc<Images>>,
-    caller: Caller,
+    Call { cloud: images, caller, .. }: Call,
     Path((namespace, name)): Path<(String, String)>,
 ) -> Result<StatusCode, Fault> {
     let removed = change(&images, &caller, &namespace, |namespace, _| namespace.remove(K::KIND, &name));
@@ -258,8 +251,7 @@ async fn remove<K: PartView>(
 }
 
 async fn clear<K: PartView>(
-    State(images): State<Arc<Images>>,
-    caller: Caller,
+    Call { cloud: images, caller, .. }: Call,
     Path(namespace): Path<String>,
 ) -> Result<StatusCode, Fault> {
     let cleared = change(&images, &caller, &namespace, |namespace, _| namespace.clear(K::KIND));
@@ -269,8 +261,7 @@ async fn clear<K: PartView>(
 
 /// `POST /v2/metadefs/namespaces/{namespace}/tags/{tag}`, which has no body.
 async fn create_tag(
-    State(images): State<Arc<Images>>,
-    caller: Caller,
+    Call { cloud: images, caller, .. }: Call,
     Path((namespace, name)): Path<(String, String)>,
 ) -> Result<(StatusCode, Json<Value>), Fault> {
     let changed = change(&images, &caller, &namespace, |namespace, now| namespace.add(PartKind::Tag, &name, "{}", now));
@@ -279,8 +270,7 @@ async fn create_tag(
 
 /// Replays a completed `create_tag`.
 async fn replay_create_tag(
-    State(images): State<Arc<Images>>,
-    caller: Caller,
+    Call { cloud: images, caller, .. }: Call,
     Path((namespace, name)): Path<(String, String)>,
 ) -> Result<(StatusCode, Json<Value>), Fault> {
     let namespace = images.namespace(&viewer(&caller)?, &namespace).await.map_err(fault)?;
@@ -289,8 +279,7 @@ async fn replay_create_tag(
 
 /// `POST /v2/metadefs/namespaces/{namespace}/tags`: replaces all tags, or appends if the header requests it.
 async fn create_tags(
-    State(images): State<Arc<Images>>,
-    caller: Caller,
+    Call { cloud: images, caller, .. }: Call,
     Path(namespace): Path<String>,
     _params: QueryParams<TagsParameters>,
     headers: HeaderMap,
@@ -308,12 +297,8 @@ async fn create_tags(
 }
 
 /// Replays a completed `create_tags`.
-async fn replay_create_tags(
-    images: State<Arc<Images>>,
-    caller: Caller,
-    namespace: Path<String>,
-) -> Result<(StatusCode, Json<Value>), Fault> {
-    Ok((StatusCode::CREATED, list::<Tag>(images, caller, namespace).await?))
+async fn replay_create_tags(call: Call, namespace: Path<String>) -> Result<(StatusCode, Json<Value>), Fault> {
+    Ok((StatusCode::CREATED, list::<Tag>(call, namespace).await?))
 }
 
 /// The targeted set of properties, if the resource type has several.
