@@ -28,14 +28,11 @@ pub struct FairQueue<Flow, Item> {
     quiet: BTreeSet<Ticket>,
     /// The first item of each busy flow, by the flow's tag.
     busy: BTreeSet<(u64, Ticket)>,
-    /// The last item of each flow, by the flow's queued cost.
-    by_cost: BTreeSet<(u64, Ticket)>,
     /// Flows without items that are ahead of their share. A client that sends one item at a time would otherwise always
     /// count as quiet.
     emptied: BTreeSet<(u64, Flow)>,
     virtual_time: u64,
     quiet_run: u32,
-    cost: u64,
     tickets: u64,
 }
 
@@ -49,7 +46,6 @@ struct Entry<Flow, Item> {
 #[derive(Debug)]
 struct FlowState {
     tickets: BTreeSet<Ticket>,
-    cost: u64,
     tag: u64,
     quiet: bool,
 }
@@ -75,11 +71,9 @@ impl<Flow, Item> Default for FairQueue<Flow, Item> {
             flows: BTreeMap::new(),
             quiet: BTreeSet::new(),
             busy: BTreeSet::new(),
-            by_cost: BTreeSet::new(),
             emptied: BTreeSet::new(),
             virtual_time: 0,
             quiet_run: 0,
-            cost: 0,
             tickets: 0,
         }
     }
@@ -91,11 +85,9 @@ impl<Flow: Ord + Clone, Item> FairQueue<Flow, Item> {
         let cost = cost.clamp(1, u32::MAX.into());
         let ticket = Ticket(self.tickets);
         self.tickets += 1;
-        self.cost += cost;
         self.items.insert(ticket, Entry { flow: flow.clone(), cost, item });
         self.update(&flow, |state| {
             state.tickets.insert(ticket);
-            state.cost += cost;
         });
         ticket
     }
@@ -136,22 +128,10 @@ impl<Flow: Ord + Clone, Item> FairQueue<Flow, Item> {
         self.take(ticket, |_, _| {})
     }
 
-    /// Removes the newest item of the flow with the largest queued cost. Of equal flows, the one with the newest item loses.
-    pub fn evict(&mut self) -> Option<(Flow, Item)> {
-        let (_, ticket) = *self.by_cost.last()?;
-        self.remove(ticket)
-    }
-
     /// Removes the newest item of `flow`, without charging it.
     pub fn pop_newest(&mut self, flow: &Flow) -> Option<(Flow, Item)> {
         let ticket = *self.flows.get(flow)?.tickets.last()?;
         self.remove(ticket)
-    }
-
-    /// The item of `flow` that has been queued longest.
-    pub fn oldest_of(&self, flow: &Flow) -> Option<(Ticket, &Item)> {
-        let ticket = *self.flows.get(flow)?.tickets.first()?;
-        Some((ticket, &self.items.get(&ticket)?.item))
     }
 
     /// Charges `flow` for cost that became known after its item was served. It has no effect on an empty queue.
@@ -166,17 +146,6 @@ impl<Flow: Ord + Clone, Item> FairQueue<Flow, Item> {
         });
     }
 
-    /// The flow that [`FairQueue::evict`] would choose, and its queued cost.
-    pub fn heaviest(&self) -> Option<(&Flow, u64)> {
-        let (cost, ticket) = self.by_cost.last()?;
-        Some((&self.items.get(ticket)?.flow, *cost))
-    }
-
-    /// The item that has been queued longest.
-    pub fn oldest(&self) -> Option<(Ticket, &Flow, &Item)> {
-        self.items.first_key_value().map(|(ticket, queued)| (*ticket, &queued.flow, &queued.item))
-    }
-
     /// The number of queued items.
     pub fn len(&self) -> usize {
         self.items.len()
@@ -187,14 +156,10 @@ impl<Flow: Ord + Clone, Item> FairQueue<Flow, Item> {
         self.items.is_empty()
     }
 
-    /// The cost of all queued items.
-    pub fn cost(&self) -> u64 {
-        self.cost
-    }
-
     /// The number of flows with queued items.
     pub fn flows(&self) -> usize {
-        self.by_cost.len()
+        // Each such flow has its first item in one of the two sets.
+        self.quiet.len() + self.busy.len()
     }
 
     /// The number of queued items of `flow`.
@@ -202,17 +167,10 @@ impl<Flow: Ord + Clone, Item> FairQueue<Flow, Item> {
         self.flows.get(flow).map_or(0, |state| state.tickets.len())
     }
 
-    /// The cost of the queued items of `flow`.
-    pub fn cost_of(&self, flow: &Flow) -> u64 {
-        self.flows.get(flow).map_or(0, |state| state.cost)
-    }
-
     fn take(&mut self, ticket: Ticket, account: impl FnOnce(&mut FlowState, u64)) -> Option<(Flow, Item)> {
         let Entry { flow, cost, item } = self.items.remove(&ticket)?;
-        self.cost -= cost;
         self.update(&flow, |state| {
             state.tickets.remove(&ticket);
-            state.cost -= cost;
             account(state, cost);
         });
         Some((flow, item))
@@ -223,20 +181,18 @@ impl<Flow: Ord + Clone, Item> FairQueue<Flow, Item> {
         let state = match self.flows.get_mut(flow) {
             Some(state) => state,
             None => {
-                let new = FlowState { tickets: BTreeSet::new(), cost: 0, tag: self.virtual_time, quiet: true };
+                let new = FlowState { tickets: BTreeSet::new(), tag: self.virtual_time, quiet: true };
                 self.flows.entry(flow.clone()).or_insert(new)
             }
         };
         let front_before = state.front();
-        match state.tickets.last() {
-            Some(&last) => self.by_cost.remove(&(state.cost, last)),
-            None => self.emptied.remove(&(state.tag, flow.clone())),
-        };
+        if state.tickets.is_empty() {
+            self.emptied.remove(&(state.tag, flow.clone()));
+        }
         change(state);
-        match state.tickets.last() {
-            Some(&last) => self.by_cost.insert((state.cost, last)),
-            None => self.emptied.insert((state.tag, flow.clone())),
-        };
+        if state.tickets.is_empty() {
+            self.emptied.insert((state.tag, flow.clone()));
+        }
         let front = state.front();
         if front != front_before {
             match front_before {
@@ -346,24 +302,13 @@ mod tests {
         let mut queue = FairQueue::default();
         let first = queue.push(1, 5, 'a');
         queue.push(1, 2, 'b');
-        assert_eq!(queue.oldest(), Some((first, &1, &'a')));
         assert_eq!(queue.remove(first), Some((1, 'a')));
         assert_eq!(queue.remove(first), None);
         queue.push(1, 1, 'c');
-        assert_eq!(queue.oldest_of(&1).map(|(_, item)| *item), Some('b'));
         assert_eq!(queue.pop_newest(&1), Some((1, 'c')));
-        assert_eq!((queue.len(), queue.cost(), queue.cost_of(&1)), (1, 2, 2));
+        assert_eq!((queue.len(), queue.flows()), (1, 1));
         assert_eq!(queue.pop(), Some((1, 'b')));
         assert_eq!(queue.pop(), None);
-    }
-
-    #[test]
-    fn eviction_takes_the_newest_of_the_heaviest_flow() {
-        let mut queue = backlog(&[(1, 3), (2, 2)], 2);
-        assert_eq!(queue.heaviest(), Some((&1, 6)));
-        let evicted: Vec<_> = std::iter::from_fn(|| queue.evict()).collect();
-        assert_eq!(evicted, [(1, 1), (2, 1), (1, 0), (2, 0)]);
-        assert!(queue.flows.is_empty());
     }
 
     #[test]
