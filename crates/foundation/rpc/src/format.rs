@@ -33,11 +33,6 @@ pub(crate) fn read(headers: &HeaderMap) -> Format {
     Format::from_text(headers.get(&FORMAT).and_then(|value| value.to_str().ok()))
 }
 
-/// The newest format level that the sender of `request` supports.
-pub fn format_of<T>(request: &tonic::Request<T>) -> Format {
-    read(request.metadata().as_ref())
-}
-
 /// The oldest level that a server accepts. It only rises. Cloning shares it.
 #[derive(Clone, Default)]
 pub(crate) struct Minimum(Arc<watch::Sender<Format>>);

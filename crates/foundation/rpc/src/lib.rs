@@ -14,7 +14,7 @@
 //! - [`gateway`] carries operators' calls through the public API.
 //! - [`Plain`] connects to a program on this machine that is not part of the cell.
 //! - [`outgoing`] connects to other servers outside the cell, and notices when they fall silent.
-//! - Every call states its sender's format level ([`format_of`]), and a [`Server`] refuses peers that are too old.
+//! - Every call states its sender's format level, and a [`Server`] refuses peers that are too old.
 //! - [`Error`] has a [`Verdict`]: *no*, *not now*, or *unknown outcome*. Undo and retry depend on it.
 //!
 //! The boundary between the real and the simulated world is the `tower::Service` of requests: everything in this crate
@@ -45,7 +45,6 @@ pub use admission::Admission;
 pub use body::hold_until_end;
 pub use channel::{Channel, HeaderObserver, ObservedPeers, Peers, Target, Wire};
 pub use error::{Error, Verdict, may_fail_over, overloaded, retry_after};
-pub use format::format_of;
 pub use health::{Health, Views};
 pub use link::{Link, link_of};
 pub use plain::Plain;

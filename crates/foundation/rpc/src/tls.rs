@@ -270,16 +270,6 @@ impl Credentials {
         config.alpn_protocols = vec![b"h2".to_vec()];
         Ok(config)
     }
-
-    /// A server that does not ask for client certificates: the public HTTPS endpoint.
-    pub fn public_server_config(&self) -> Result<ServerConfig, TlsError> {
-        let mut config = ServerConfig::builder_with_provider(provider())
-            .with_safe_default_protocol_versions()?
-            .with_no_client_auth()
-            .with_cert_resolver(Arc::clone(&self.own) as Arc<dyn ResolvesServerCert>);
-        config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
-        Ok(config)
-    }
 }
 
 #[cfg(test)]
