@@ -36,7 +36,8 @@ use pki::{IssuedCertificate, KeyHash, TrustBundle};
 use rustls::client::{ResolvesClientCert, Resumption};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use rustls::server::{ClientHello, NoServerSessionStorage, ResolvesServerCert};
+use rustls::server::danger::ClientCertVerifier;
+use rustls::server::{ClientHello, NoClientAuth, NoServerSessionStorage, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use rustls::{ClientConfig, RootCertStore, ServerConfig, SignatureScheme};
 
@@ -247,24 +248,21 @@ impl Credentials {
 
     /// For incoming calls: demands a certificate of the cell from every peer.
     pub fn server_config(&self) -> Result<ServerConfig, TlsError> {
-        let verifier = verify::ClientVerifier::new(self)?;
+        self.build_server_config(verify::ClientVerifier::new(self)?)
+    }
+
+    /// A server for callers that have no certificate yet.
+    fn unauthenticated_config(&self) -> Result<ServerConfig, TlsError> {
+        self.build_server_config(Arc::new(NoClientAuth))
+    }
+
+    /// A server that presents this process's certificate, and checks its clients with `verifier`.
+    fn build_server_config(&self, verifier: Arc<dyn ClientCertVerifier>) -> Result<ServerConfig, TlsError> {
         let mut config = ServerConfig::builder_with_provider(provider())
             .with_protocol_versions(&[&rustls::version::TLS13])?
             .with_client_cert_verifier(verifier)
             .with_cert_resolver(Arc::clone(&self.own) as Arc<dyn ResolvesServerCert>);
         // As for clients: nothing is resumed.
-        config.send_tls13_tickets = 0;
-        config.session_storage = Arc::new(NoServerSessionStorage {});
-        config.alpn_protocols = vec![b"h2".to_vec()];
-        Ok(config)
-    }
-
-    /// A server for callers that have no certificate yet.
-    fn unauthenticated_config(&self) -> Result<ServerConfig, TlsError> {
-        let mut config = ServerConfig::builder_with_provider(provider())
-            .with_protocol_versions(&[&rustls::version::TLS13])?
-            .with_no_client_auth()
-            .with_cert_resolver(Arc::clone(&self.own) as Arc<dyn ResolvesServerCert>);
         config.send_tls13_tickets = 0;
         config.session_storage = Arc::new(NoServerSessionStorage {});
         config.alpn_protocols = vec![b"h2".to_vec()];

@@ -10,14 +10,13 @@ use std::sync::Arc;
 use pki::{Identity, KeyHash, Validity};
 use rustls::ServerConfig;
 use rustls::pki_types::CertificateDer;
-use rustls::server::{NoServerSessionStorage, ResolvesServerCert};
 use tokio_rustls::server::TlsStream;
 use world::World;
 
 use super::socket::AcceptedSocket;
 use super::trust::TrustedCas;
 use super::verify::{ClientVerifier, UndatedClientVerifier, read_last_valid_time};
-use super::{Credentials, TlsError, provider, restricted};
+use super::{Credentials, TlsError, restricted};
 use crate::server::{Server, UnauthenticatedPeer};
 
 /// The certificate whose key a caller of the rejoin endpoint has proven; in the request's extensions.
@@ -49,13 +48,8 @@ impl RejoinEndpoint {
         presented: &Credentials,
         process: &Credentials,
     ) -> Result<RejoinEndpoint, TlsError> {
-        let mut config = ServerConfig::builder_with_provider(provider())
-            .with_protocol_versions(&[&rustls::version::TLS13])?
-            .with_client_cert_verifier(Arc::new(UndatedClientVerifier(ClientVerifier::new(process)?)))
-            .with_cert_resolver(Arc::clone(&presented.own) as Arc<dyn ResolvesServerCert>);
-        config.send_tls13_tickets = 0;
-        config.session_storage = Arc::new(NoServerSessionStorage {});
-        config.alpn_protocols = vec![b"h2".to_vec()];
+        let verifier = UndatedClientVerifier(ClientVerifier::new(process)?);
+        let config = presented.build_server_config(Arc::new(verifier))?;
         Ok(RejoinEndpoint {
             // rustls reports the requested name in lower case.
             server_name: server_name.to_ascii_lowercase(),
