@@ -33,7 +33,7 @@ pub use rules::{
 };
 pub use status::{BalancerHealth, BalancerStats, ListenerStats};
 pub use text::{
-    CookieName, DomainName, ExpectedCodes, Pattern, RedirectCode, RedirectUrl, SpecError, Token, UrlPath, is_strict_uri,
+    CookieName, DomainName, ExpectedCodes, Pattern, RedirectCode, RedirectUrl, SpecError, Token, UrlPath,
 };
 pub use tls::{Hsts, ListenerTls, PoolTls, TlsFile, TlsOptions, Trust};
 

@@ -83,9 +83,6 @@ pub(super) fn consists_of(text: &str, limit: usize, punctuation: &str) -> bool {
     (1..=limit).contains(&text.len()) && text.chars().all(|c| c.is_ascii_alphanumeric() || punctuation.contains(c))
 }
 
-/// The characters of a URI besides letters and digits (RFC 3986).
-const URI: &str = "-._~:/?#[]@!$&'()*+,;=%";
-
 fn is_token(text: &str) -> bool {
     consists_of(text, TEXT_MAX, "!#$%&'*+-.^_`|~")
 }
@@ -97,11 +94,6 @@ fn is_word(text: &str, limit: usize) -> bool {
 
 fn is_cookie_name(text: &str) -> bool {
     is_word(text, TEXT_MAX) && !text.contains([',', ';', '\\'])
-}
-
-/// Whether `text` has only the characters that RFC 3986 allows in a URI.
-pub fn is_strict_uri(text: &str) -> bool {
-    consists_of(text, usize::MAX, URI)
 }
 
 fn is_path(text: &str) -> bool {
