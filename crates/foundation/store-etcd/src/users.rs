@@ -106,18 +106,6 @@ pub async fn revoke_excess(world: &World, settings: Settings, rights: &Rights) -
     Ok(())
 }
 
-/// Whether etcd lets the user of `settings` commit. Writes nothing.
-pub async fn may_commit(world: &World, settings: Settings) -> Result<bool, UsersError> {
-    let (cluster, keys) = open::cluster(world, settings)?;
-    // etcd checks the rights for both branches. Without a comparison it never takes the second.
-    let failure = vec![crate::wire::put(keys.head(), bytes::Bytes::new())];
-    match cluster.read(pb::TxnRequest { failure, ..pb::TxnRequest::default() }).await {
-        Ok(_) => Ok(true),
-        Err(error) if error.is_denial() => Ok(false),
-        Err(error) => Err(UsersError::Etcd(error.to_string())),
-    }
-}
-
 /// Creates a user with a role of the same name.
 async fn user(cluster: &Cluster, name: &str) -> Result<(), UsersError> {
     let role = |call: Call| -> BoxFuture<'static, Result<(), Status>> {

@@ -90,15 +90,11 @@ async fn revocation_fences_old_writers_but_not_new_ones() {
     let mut watch = watcher.watch(&KeyRange::all(), before).await.unwrap();
     new.commit(create("b")).await.unwrap();
     assert_eq!(watch.next().await.unwrap()[0].events[0].key, Key::from("b"), "a watch falls back too");
-    let head = new.head().await.unwrap();
-    assert!(users::may_commit(&world, with(tls("old"))).await.unwrap());
-    assert_eq!(new.head().await.unwrap(), head, "the check writes nothing");
 
     users::create(&world, with(tls(ROOT)), &rights("new")).await.unwrap();
     for user in ["old", "old", "unknown"] {
         users::revoke_writes(&world, with(tls(ROOT)), user).await.unwrap();
     }
-    assert!(!users::may_commit(&world, with(tls("old"))).await.unwrap());
     assert!(matches!(old.commit(create("c")).await, Err(CommitError::NotNow { .. })));
     new.commit(create("d")).await.unwrap();
     assert_eq!(old.range(&KeyRange::all(), 9).await.unwrap().entries.len(), 3, "the old user still reads");
