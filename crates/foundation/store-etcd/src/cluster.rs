@@ -51,17 +51,22 @@ const NO_SPACE: &str = "etcd is out of space (alarm NOSPACE): run `mainstay quor
      ETCD_QUOTA_BACKEND_BYTES on all members";
 
 /// A call failed.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum CallError {
     /// The call had no effect: no member was reachable, or there is no leader.
+    #[error("{0}")]
     NotSent(String),
     /// etcd refused the call, and would again.
+    #[error("{0}")]
     Refused(String),
     /// The outcome is unknown.
+    #[error("{0}")]
     Lost(String),
     /// The requested revision is compacted.
+    #[error("etcd no longer has that revision")]
     Compacted,
     /// etcd is out of space. Most calls with this error were not applied, but the write that filled etcd was.
+    #[error("{}", NO_SPACE)]
     Full,
 }
 
@@ -74,16 +79,6 @@ impl CallError {
     /// Whether the user lacks the rights for the call.
     pub(crate) fn is_denial(&self) -> bool {
         matches!(self, CallError::Refused(why) if why.ends_with("permission denied"))
-    }
-}
-
-impl std::fmt::Display for CallError {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            CallError::NotSent(why) | CallError::Refused(why) | CallError::Lost(why) => f.write_str(why),
-            CallError::Compacted => f.write_str("etcd no longer has that revision"),
-            CallError::Full => f.write_str(NO_SPACE),
-        }
     }
 }
 

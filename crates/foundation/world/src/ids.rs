@@ -14,16 +14,9 @@ pub fn random_uuid(world: &World) -> Uuid {
 pub use uuid;
 
 /// A text is not a valid id.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0:?} is not a UUID")]
 pub struct BadId(pub String);
-
-impl std::fmt::Display for BadId {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{:?} is not a UUID", self.0)
-    }
-}
-
-impl std::error::Error for BadId {}
 
 /// Declares a newtype over a UUID: `uuid_id! { /// A server. pub struct ServerId; }`.
 ///
