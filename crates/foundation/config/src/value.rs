@@ -387,30 +387,10 @@ impl ValueKind {
         match value {
             Value::Integer(number) => number.to_string(),
             Value::Ratio(ratio) => ratio.to_string(),
-            Value::Duration(span) => match *self {
-                ValueKind::Duration { unit, .. } => unit.count(*span).to_string(),
-                ValueKind::Integer { .. }
-                | ValueKind::Ratio { .. }
-                | ValueKind::Boolean
-                | ValueKind::Choice { .. }
-                | ValueKind::Text { .. }
-                | ValueKind::Origins { .. }
-                | ValueKind::Urls
-                | ValueKind::Words { .. }
-                | ValueKind::Weights { .. }
-                | ValueKind::Local
-                | ValueKind::Name
-                | ValueKind::Webhook
-                | ValueKind::Bucket
-                | ValueKind::Syslog
-                | ValueKind::UnicastAddress
-                | ValueKind::Networks { .. }
-                | ValueKind::Physnets { .. }
-                | ValueKind::ClientKeys { .. }
-                | ValueKind::NfsPools { .. }
-                | ValueKind::RoleNames { .. }
-                | ValueKind::Pools { .. } => Unit::Millis.count(*span).to_string(),
-            },
+            Value::Duration(span) => {
+                let unit = if let ValueKind::Duration { unit, .. } = *self { unit } else { Unit::Millis };
+                unit.count(*span).to_string()
+            }
             Value::Boolean(yes) => yes.to_string(),
             Value::Choice(word) => (*word).to_owned(),
             Value::Text(text) | Value::Words(text) | Value::Weights(text) => text.to_string(),
