@@ -283,11 +283,6 @@ pub fn may(role: Role, method: &str) -> bool {
     rule_of(method).is_some_and(|rule| rule.allows(role))
 }
 
-/// The operator role that a user needs to call `method` through the gateway; `None`: it is local, or unknown.
-pub fn remote_access(method: &str) -> Option<OperatorAccess> {
-    rule_of(method)?.remote
-}
-
 /// Whether callers without a certificate may call `method`.
 pub(crate) fn allows_unauthenticated(method: &str) -> bool {
     rule_of(method).is_some_and(|rule| rule.unauthenticated)
@@ -353,6 +348,6 @@ mod tests {
             assert!(rule.allows(Role::Operator), "{}", rule.method);
             assert!(!local.iter().any(|part| rule.method.contains(part)), "{}", rule.method);
         }
-        assert_eq!(remote_access("/mainstay.agent.v1.AgentService/Shell"), None);
+        assert_eq!(rule_of("/mainstay.agent.v1.AgentService/Shell").and_then(|rule| rule.remote), None);
     }
 }
