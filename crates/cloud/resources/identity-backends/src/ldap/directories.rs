@@ -74,13 +74,6 @@ impl Directories {
         Failover::new(&self.world, &*self.connector, settings)
     }
 
-    /// The age and the result of this process's last pass.
-    pub fn last_outcome(&self, domain: &DomainId) -> Option<(Duration, Result<SyncReport, LdapError>)> {
-        let directory = self.known.lock().get(domain).cloned()?;
-        let status = directory.status.lock();
-        status.last_pass.as_ref().map(|pass| (self.world.now().since(pass.ended), pass.outcome.clone()))
-    }
-
     /// The messages for `mainstay status`.
     pub fn list_problems(&self) -> Vec<String> {
         let mut messages = Vec::new();

@@ -141,15 +141,6 @@ pub enum LdapError {
     Identity(#[from] identity::Error),
 }
 
-impl LdapError {
-    /// Whether no server could be reached, so that the same settings may work later.
-    pub fn is_outage(&self) -> bool {
-        let is_unreachable =
-            |it: &ServerFailure| matches!(it.error, ServerError::Connection(_) | ServerError::Timeout(_));
-        matches!(self, LdapError::Servers(failures) if failures.iter().all(is_unreachable))
-    }
-}
-
 impl From<MirrorError> for LdapError {
     fn from(error: MirrorError) -> LdapError {
         match error {
