@@ -23,15 +23,6 @@ pub fn indexes() -> Vec<Index> {
     ]
 }
 
-/// The entries of one resource, the oldest first.
-pub fn find_all(
-    reader: &Reader<'_>,
-    kind: EntryKind,
-    resource: impl Display,
-) -> Result<Vec<(BinEntry, Revision)>, DecodeError> {
-    reader.range(range_of(kind, &resource)).map(|(_, stored)| BinEntry::decode_entry(stored)).collect()
-}
-
 /// The newest entry of one resource.
 pub fn find_latest(
     reader: &Reader<'_>,
