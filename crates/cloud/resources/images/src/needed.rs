@@ -7,15 +7,14 @@
 //! This crate does not know those resources. Their records appear in the index [`NEEDED`], and the commit that creates
 //! one calls [`need`], so that a concurrent deletion either sees it or commits first.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use disk_format::DiskFormat;
 use store::{Key, Reader, Record, Revision, Txn};
 use world::Wall;
 
-use crate::image::{ContainerFormat, Image, ImageId, Project, Status, Visibility};
-use crate::layout::Layout;
+use crate::image::{Image, ImageId, Project, Visibility};
 use crate::list::{ImageList, Part};
 use crate::rules::ChangeError;
 
@@ -43,26 +42,7 @@ pub fn need(image: &Image, revision: Revision, txn: &mut Txn) {
 /// A queued image for data that other resources need. The commit that creates it must also create such a resource's
 /// record.
 pub fn new_retained(id: ImageId, format: DiskFormat, now: Wall) -> Image {
-    Image {
-        id,
-        name: None,
-        owner: Project::new(RETAINED_OWNER),
-        status: Status::Queued,
-        visibility: Visibility::Private,
-        disk_format: Some(format),
-        container_format: Some(ContainerFormat::Bare),
-        min_disk_gib: 0,
-        min_ram_mib: 0,
-        tags: BTreeSet::new(),
-        properties: BTreeMap::new(),
-        protected: false,
-        hidden: true,
-        created: now,
-        updated: now,
-        members: BTreeMap::new(),
-        imports: Vec::new(),
-        layout: Layout::default(),
-    }
+    Image { disk_format: Some(format), hidden: true, ..Image::minimal(id, Project::new(RETAINED_OWNER), now) }
 }
 
 /// An image that its owner has deleted. Its data is retained as long as other resources need it.

@@ -7,7 +7,7 @@
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -21,9 +21,8 @@ use crate::context::ServiceContext;
 use crate::deleted::{self, Retention};
 use crate::error::{ImageError, UpdateError};
 use crate::holders::BY_BLOB;
-use crate::image::{Image, ImageId, Project, Status, Visibility};
+use crate::image::{Image, ImageId, Project, Visibility};
 use crate::import_queue::ImportQueue;
-use crate::layout::Layout;
 use crate::pack_page::{BY_PAGE, BY_WRITER, PackPage};
 use crate::rules::{self, Change, Viewer};
 use crate::state::ReconcilerState;
@@ -180,25 +179,12 @@ impl Images {
         changes: Vec<Change>,
     ) -> Result<Image, ImageError> {
         let now = self.world.wall();
+        let id = id.unwrap_or_else(|| ImageId::random(&self.world));
         let empty = Image {
-            id: id.unwrap_or_else(|| ImageId::random(&self.world)),
-            name: None,
-            owner,
-            status: Status::Queued,
             visibility: Visibility::Shared,
             disk_format: None,
             container_format: None,
-            min_disk_gib: 0,
-            min_ram_mib: 0,
-            tags: BTreeSet::new(),
-            properties: BTreeMap::new(),
-            protected: false,
-            hidden: false,
-            created: now,
-            updated: now,
-            members: BTreeMap::new(),
-            imports: Vec::new(),
-            layout: Layout::default(),
+            ..Image::minimal(id, owner, now)
         };
         viewer.may_change(&empty)?;
         Ok(rules::apply(&empty, viewer, changes, now)?)
