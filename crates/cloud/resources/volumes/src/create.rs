@@ -14,7 +14,7 @@ use crate::access::permit;
 use crate::change::{check_metadata, check_policy};
 use crate::charge::insert;
 use crate::error::VolumeError;
-use crate::resource::{Hints, Resource, Volume};
+use crate::resource::Hints;
 use crate::volume::{GIB_MAX, Origin, VolumeRecord};
 use crate::volume_type::{self, VolumeTypeId};
 
@@ -72,28 +72,15 @@ pub fn new_volume(
     let Storage { volume_type, pool } = choose_storage(reader, txn, caller, new, image.as_ref())?;
     crate::pool::require_space(reader, pool.as_deref())?;
     let mut volume = VolumeRecord {
-        id,
-        resource: Resource::Volume(Volume::default()),
-        project,
-        user: caller.user_id.clone(),
         name: new.name.clone(),
         description: new.description.clone(),
-        gib: new.gib,
         bootable: image.is_some(),
         image,
-        node: None,
         pool,
         zone: Some(new.zone.clone().unwrap_or_else(|| crate::zone::for_new_volume(reader))),
         metadata: new.metadata.clone(),
-        fault: None,
-        is_failed_copy: false,
         volume_type,
-        encryption: None,
-        properties: None,
-        failed_migration: None,
-        import: None,
-        created: now,
-        updated: now,
+        ..VolumeRecord::minimal(id, project, caller.user_id.clone(), new.gib, now)
     };
     crate::hints::apply(reader, txn, caller, &new.hints, &mut volume)?;
     insert(reader, txn, &volume)?;

@@ -2,8 +2,6 @@
 //!
 //! It belongs to the server, not to the block storage API: it is in no list, cannot be looked up, and has no quota.
 
-use std::collections::BTreeMap;
-
 use auth::Caller;
 use node_spec::VolumeId;
 use store::{Reader, Record, Txn};
@@ -40,29 +38,15 @@ pub fn new_server_disk(
     let (image, revision) = usable(reader, caller, &project, new.image)?;
     images::needed::need(&image, revision, txn);
     let origin = origin(&image, GIB_MAX)?;
+    let gib = new.gib.max(origin.virtual_bytes.div_ceil(GIB)).max(image.min_disk_gib.into()).max(1);
     let volume = VolumeRecord {
-        id,
         resource: Resource::Volume(Volume { is_server_disk: true, ..Volume::default() }),
-        project,
-        user: caller.user_id.clone(),
         name: "root disk".to_owned(),
-        description: None,
-        gib: new.gib.max(origin.virtual_bytes.div_ceil(GIB)).max(image.min_disk_gib.into()).max(1),
         bootable: true,
         image: Some(origin),
-        node: None,
         pool: Some(new.pool),
         zone: Some(crate::zone::for_new_volume(reader)),
-        metadata: BTreeMap::new(),
-        fault: None,
-        is_failed_copy: false,
-        volume_type: None,
-        encryption: None,
-        properties: None,
-        failed_migration: None,
-        import: None,
-        created: now,
-        updated: now,
+        ..VolumeRecord::minimal(id, project, caller.user_id.clone(), gib, now)
     };
     txn.create(volume.key(), volume.encode());
     Ok(volume)
