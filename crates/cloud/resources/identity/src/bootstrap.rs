@@ -187,17 +187,10 @@ impl<F: Fn() -> String> BootstrapTxn<'_, F> {
         if let Some(id) = NameOf::Project.find(self.reader, domain.as_str(), "admin")? {
             return parse(&id);
         }
+        let id = parse(&(self.fresh)())?;
         let project = Project {
-            id: parse(&(self.fresh)())?,
-            domain: domain.clone(),
-            name: "admin".to_owned(),
             description: "For the cloud's administrators".to_owned(),
-            enabled: true,
-            deleting: false,
-            parent: None,
-            tags: Vec::new(),
-            extra: Extra::default(),
-            immutable: None,
+            ..Project::minimal(id, domain.clone(), "admin".to_owned())
         };
         self.name(NameOf::Project, domain.as_str(), "admin", project.id.as_str());
         self.txn.create(project.key(), project.encode());

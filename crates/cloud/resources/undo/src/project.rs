@@ -140,16 +140,5 @@ fn fallback_domain() -> DomainId {
 
 /// A project whose entry has expired, or that the previous release has deleted.
 fn describe_unknown(id: &ProjectId) -> Project {
-    Project {
-        id: id.clone(),
-        domain: fallback_domain(),
-        name: format!("restored-{:.ID_CHARS_MAX$}", id.as_str()),
-        description: String::new(),
-        enabled: true,
-        deleting: false,
-        parent: None,
-        tags: Vec::new(),
-        extra: <_>::default(),
-        immutable: None,
-    }
+    Project::minimal(id.clone(), fallback_domain(), format!("restored-{:.ID_CHARS_MAX$}", id.as_str()))
 }
