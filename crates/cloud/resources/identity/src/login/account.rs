@@ -7,7 +7,6 @@
 //! deleting that credential is a complete reset.
 
 use auth::UserId;
-use bytes::Bytes;
 use secrets::Subject;
 use store::{DecodeError, Reader, Record, Revision, Txn};
 use world::Wall;
@@ -18,7 +17,7 @@ use crate::error::Error;
 use crate::index::SECRETS_BY_USER;
 use crate::record::credential::TOTP;
 use crate::record::options::Rules;
-use crate::record::{Extra, User, UserCredential};
+use crate::record::{User, UserCredential};
 use crate::service::Identity;
 use crate::token::{Claims, Method};
 use crate::verify::VerifiedToken;
@@ -170,20 +169,9 @@ impl<'a> Account<'a> {
         let step = [time.wall(), time.latest()].into_iter().find_map(|now| totp::accepted(&secret, code, now, &used));
         // The passcode is consumed, so that an observer cannot log in with it.
         used.insert(step.ok_or(AccountError::WrongPasscode)?);
-        Ok(UserCredential {
-            id: world::ids::random_uuid(&self.identity.world).simple().to_string(),
-            user: self.session.user.clone(),
-            project: None,
-            kind: TOTP.to_owned(),
-            encrypted: String::new(),
-            extra: Extra::default(),
-            parent: None,
-            valid_from: time.latest(),
-            used_step: used.last,
-            unused_steps: used.gaps,
-            last_use: Bytes::new(),
-            is_enrolled: true,
-        })
+        let id = world::ids::random_uuid(&self.identity.world).simple().to_string();
+        let device = UserCredential::minimal(id, self.session.user.clone(), TOTP.to_owned(), time.latest());
+        Ok(UserCredential { used_step: used.last, unused_steps: used.gaps, is_enrolled: true, ..device })
     }
 
     /// Adds the removal of the user's TOTP devices and the revocation of its tokens to `txn`. Returns the changed user.

@@ -6,7 +6,6 @@
 use std::time::Duration;
 
 use auth::{ProjectId, UserId};
-use bytes::Bytes;
 use secrets::Subject;
 use serde_json::{Value, json};
 use store::{Reader, Record, Txn};
@@ -48,18 +47,10 @@ impl NewUserCredential {
     /// Its record, still without the secret.
     pub(crate) fn to_record(&self, id: String, valid_from: Wall) -> UserCredential {
         UserCredential {
-            id,
-            encrypted: String::new(),
-            user: self.user.clone(),
             project: self.project.clone(),
-            kind: self.kind.clone(),
             extra: Extra::new(self.extra.clone()),
             parent: self.parent.clone(),
-            valid_from,
-            used_step: 0,
-            unused_steps: Vec::new(),
-            last_use: Bytes::new(),
-            is_enrolled: false,
+            ..UserCredential::minimal(id, self.user.clone(), self.kind.clone(), valid_from)
         }
     }
 }

@@ -59,6 +59,24 @@ pub struct UserCredential {
 }
 
 impl UserCredential {
+    /// An unused credential without a project, and still without its secret.
+    pub(crate) fn minimal(id: String, user: UserId, kind: String, valid_from: Wall) -> UserCredential {
+        UserCredential {
+            id,
+            user,
+            project: None,
+            kind,
+            encrypted: String::new(),
+            extra: Extra::default(),
+            parent: None,
+            valid_from,
+            used_step: 0,
+            unused_steps: Vec::new(),
+            last_use: Bytes::new(),
+            is_enrolled: false,
+        }
+    }
+
     /// Whether it is of this kind.
     pub fn is(&self, kind: &str) -> bool {
         self.kind.eq_ignore_ascii_case(kind)

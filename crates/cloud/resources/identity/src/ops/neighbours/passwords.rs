@@ -3,7 +3,6 @@
 //! An encrypted copy is stored as a credential of the user. So a repeated registration returns the same password, also if
 //! the first response was lost. The copy counts only while it matches the user's hash.
 
-use bytes::Bytes;
 use secrets::Subject;
 
 use super::draft::{Draft, NeighbourError};
@@ -11,7 +10,7 @@ use crate::error::Error;
 use crate::ops::passwords::SetBy;
 use crate::record::catalog::derived_id;
 use crate::record::options::{IGNORE_EXPIRY, IGNORE_FIRST_USE, IGNORE_INACTIVITY, IGNORE_LOCKOUT};
-use crate::record::{Extra, User, UserCredential};
+use crate::record::{User, UserCredential};
 use crate::service::Identity;
 
 const CREDENTIAL_TYPE: &str = "service-password";
@@ -113,20 +112,8 @@ fn plan_copy(draft: &mut Draft<'_>, user: &User, password: &str) -> Result<(), E
     let id = derive_copy_id(user);
     let encrypted =
         draft.identity.vault.encrypt(world, (draft.reader, &mut draft.txn), Subject::Credential(&id), password)?;
-    let copy = UserCredential {
-        id,
-        user: user.id.clone(),
-        project: None,
-        kind: CREDENTIAL_TYPE.to_owned(),
-        encrypted,
-        extra: Extra::default(),
-        parent: None,
-        valid_from: world.time().latest(),
-        used_step: 0,
-        unused_steps: Vec::new(),
-        last_use: Bytes::new(),
-        is_enrolled: false,
-    };
+    let empty = UserCredential::minimal(id, user.id.clone(), CREDENTIAL_TYPE.to_owned(), world.time().latest());
+    let copy = UserCredential { encrypted, ..empty };
     draft.put(&copy);
     Ok(())
 }
