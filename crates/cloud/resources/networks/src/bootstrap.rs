@@ -63,35 +63,14 @@ fn shared_network(plan: &mut Plan<'_>, elsewhere: &[IpNet], mtu: u16) -> Result<
     let now = plan.now();
     let standard = |name: &str| Standard::new(name.to_owned(), String::new(), plan.requester.project.clone(), now);
     let network = Network {
-        id: NetworkId::random(plan.world),
-        standard: standard(SHARED_NETWORK),
-        admin_state_up: true,
         shared: true,
-        mtu,
-        port_security: true,
         host_address: Some(Ipv4Addr::from(last - 1)),
-        zone_hints: Vec::new(),
-        qos_policy: None,
-        dns_domain: String::new(),
-        external: false,
-        is_restricted: false,
-        is_default: false,
-        provider: None,
+        ..Network::minimal(NetworkId::random(plan.world), standard(SHARED_NETWORK), mtu)
     };
     let v4 = Subnet {
-        id: SubnetId::random(plan.world),
-        standard: standard("private-v4"),
-        network: network.id,
-        cidr: IpNet::V4(range),
         gateway: address::default_gateway(&IpNet::V4(range)),
-        dhcp: true,
         pools: Pool::new(IpAddr::V4(pool.0), IpAddr::V4(pool.1)).into_iter().collect(),
-        name_servers: Vec::new(),
-        routes: Vec::new(),
-        ra_mode: None,
-        address_mode: None,
-        subnet_pool: None,
-        service_types: Vec::new(),
+        ..Subnet::minimal(SubnetId::random(plan.world), standard("private-v4"), network.id, IpNet::V4(range))
     };
     let cidr = unique_local(plan, elsewhere).ok_or_else(no_range)?;
     let gateway = address::default_gateway(&cidr);
