@@ -227,10 +227,7 @@ pub fn delete(plan: &mut Plan<'_>, id: NetworkId) -> Result<(), NetError> {
         let by = format!("There are one or more ports still in use on the network ({ports} of them){hint}");
         return Err(NetError::in_use(NetResourceKind::Network, &id, by));
     }
-    plan.txn.counter_is(uses.clone(), 0);
-    if plan.reader.entry(&uses).is_some() {
-        plan.txn.delete(uses);
-    }
+    plan.remove_counter(uses);
     policy::delete_with_object(plan, Object::Network(id))?;
     for (subnet, _) in plan.subnets(id)? {
         remove_subnet(plan, &subnet);

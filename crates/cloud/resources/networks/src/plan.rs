@@ -386,6 +386,14 @@ impl<'a> Plan<'a> {
         };
     }
 
+    /// Deletes a counter, which must still be zero at the commit.
+    pub(crate) fn remove_counter(&mut self, key: Key) {
+        self.txn.counter_is(key.clone(), 0);
+        if self.reader.entry(&key).is_some() {
+            self.txn.delete(key);
+        }
+    }
+
     /// A record as an earlier item of a bulk request has changed it, or else as it is `stored`. A transaction writes a
     /// key once, so that write is withdrawn, and the caller must write the record.
     pub(crate) fn take_planned<R: Record>(&mut self, stored: R) -> Result<R, NetError> {

@@ -229,10 +229,7 @@ pub fn delete(plan: &mut Plan<'_>, id: SubnetPoolId) -> Result<(), NetError> {
     if subnets > 0 {
         return Err(PoolError::HasSubnets(subnets).into());
     }
-    plan.txn.counter_is(uses.clone(), 0);
-    if plan.reader.entry(&uses).is_some() {
-        plan.txn.delete(uses);
-    }
+    plan.remove_counter(uses);
     if let Some(scope) = pool.scope {
         plan.txn.add(keys::scope_use(scope), -1, None);
     }

@@ -88,10 +88,7 @@ pub fn delete(plan: &mut Plan<'_>, id: AddressScopeId) -> Result<(), NetError> {
     if pools > 0 {
         return Err(NetError::in_use(NetResourceKind::AddressScope, &id, format!("{pools} subnet pools are in it")));
     }
-    plan.txn.counter_is(uses.clone(), 0);
-    if plan.reader.entry(&uses).is_some() {
-        plan.txn.delete(uses);
-    }
+    plan.remove_counter(uses);
     policy::delete_with_object(plan, Object::AddressScope(id))?;
     plan.txn.remove(scope.key(), revision);
     Ok(())
