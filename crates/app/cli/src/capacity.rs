@@ -15,7 +15,7 @@ use tonic::{Response, Status};
 use super::args::{ClientArgs, RebalanceArgs, SpareArgs};
 use super::client::Cell;
 use super::stdout;
-use super::table::{columns, span};
+use super::table::{span, tabulate};
 
 /// A plan for a large cell takes seconds.
 const ANSWER_WAIT_MAX: Duration = Duration::from_secs(60);
@@ -94,12 +94,6 @@ fn describe_counts(recovered: u64, causes: &BTreeMap<String, u64>) -> String {
 
 fn list_causes(causes: &BTreeMap<String, u64>) -> String {
     causes.iter().map(|(cause, count)| format!("{count} {cause}")).collect::<Vec<_>>().join(", ")
-}
-
-/// A table, or nothing if there are no rows.
-fn tabulate(head: &[&str], rows: impl Iterator<Item = Vec<String>>) -> String {
-    let rows: Vec<_> = rows.collect();
-    if rows.is_empty() { String::new() } else { columns(head, &rows) }
 }
 
 /// Holds a node as a spare, or releases it.

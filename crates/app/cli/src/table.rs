@@ -14,6 +14,12 @@ pub(super) fn columns(head: &[&str], rows: &[Vec<String>]) -> String {
     columns_in(Colours::Off, head, rows)
 }
 
+/// A table, or nothing if there are no rows.
+pub(super) fn tabulate(head: &[&str], rows: impl Iterator<Item = Vec<String>>) -> String {
+    let rows: Vec<_> = rows.collect();
+    if rows.is_empty() { String::new() } else { columns(head, &rows) }
+}
+
 /// Like `columns`, with the STATE or STATUS column coloured.
 pub(super) fn columns_in(colours: Colours, head: &[&str], rows: &[Vec<String>]) -> String {
     // A cell may contain a name that a user has chosen.

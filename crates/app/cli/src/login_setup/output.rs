@@ -6,7 +6,7 @@ use telemetry::problems::printable;
 
 use crate::args::Output;
 use crate::stdout;
-use crate::table::columns;
+use crate::table::tabulate;
 
 /// Prints the sections that have content, or `value` as JSON.
 pub(super) fn print(output: Output, sections: &[String], value: &impl Serialize) -> anyhow::Result<()> {
@@ -38,18 +38,13 @@ pub(super) fn format_fields(fields: &[(&str, &str)]) -> String {
     format_lines("", present.map(|(name, value)| format!("{name:<width$}  {value}")))
 }
 
-fn format_table(head: &[&str], rows: impl Iterator<Item = Vec<String>>) -> String {
-    let rows: Vec<_> = rows.collect();
-    if rows.is_empty() { String::new() } else { columns(head, &rows) }
-}
-
 pub(super) fn format_access(access: Option<&wire::GroupAccess>) -> String {
     let Some(access) = access else { return String::new() };
     let grants = access.grants.iter().map(|grant| vec![grant.group.clone(), grant.role.clone(), grant.project.clone()]);
     let full = access.operators.iter().map(|group| vec![group.clone(), "operator (full)".to_owned()]);
     let read_only =
         access.read_only_operators.iter().map(|group| vec![group.clone(), "operator (read-only)".to_owned()]);
-    format_table(&["GROUP", "ROLE", "PROJECT"], grants.chain(full).chain(read_only))
+    tabulate(&["GROUP", "ROLE", "PROJECT"], grants.chain(full).chain(read_only))
 }
 
 /// Prints the result of a test, and returns whether it has passed. `attribute` heads the claims or the entry.
@@ -66,15 +61,15 @@ pub(super) fn print_report(output: Output, attribute: &str, report: &wire::Login
         (true, true) => "passed: the provider works. To test a person, use --login, --token-file or --claims-file\n",
     };
     let sections = [
-        format_table(&[attribute, "VALUE"], attributes),
-        format_table(&["RULE", "RESULT", "DETAIL"], rules),
+        tabulate(&[attribute, "VALUE"], attributes),
+        tabulate(&["RULE", "RESULT", "DETAIL"], rules),
         format_fields(&[
             ("user", &report.user),
             ("id", &report.user_id),
             ("groups", &report.groups.join(", ")),
             ("operator", &report.operator_role),
         ]),
-        format_table(&["ROLE", "PROJECT", "FROM GROUP"], roles),
+        tabulate(&["ROLE", "PROJECT", "FROM GROUP"], roles),
         report
             .problems
             .iter()

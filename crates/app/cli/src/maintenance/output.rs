@@ -3,7 +3,7 @@
 use proto::maintenance::v1::PlanResponse;
 use serde_json::{Value, json};
 
-use crate::table::columns;
+use crate::table::tabulate;
 
 /// The resources that are on the node.
 pub(super) fn list_resources(plan: &PlanResponse) -> String {
@@ -18,14 +18,9 @@ pub(super) fn list_resources(plan: &PlanResponse) -> String {
         .map(|it| vec![it.id.clone(), escape(&it.name), it.kind.clone(), it.plan.clone(), it.why.clone()]);
     let balancers =
         plan.balancers.iter().map(|it| vec![it.id.clone(), escape(&it.name), it.plan.clone(), it.why.clone()]);
-    to_table(&["SERVER", "NAME", "PLAN", "DESTINATION", "WHY"], servers)
-        + &to_table(&["VOLUME", "NAME", "KIND", "PLAN", "WHY"], volumes)
-        + &to_table(&["LOAD BALANCER", "NAME", "PLAN", "WHY"], balancers)
-}
-
-fn to_table(head: &[&str], rows: impl Iterator<Item = Vec<String>>) -> String {
-    let rows: Vec<_> = rows.collect();
-    if rows.is_empty() { String::new() } else { columns(head, &rows) }
+    tabulate(&["SERVER", "NAME", "PLAN", "DESTINATION", "WHY"], servers)
+        + &tabulate(&["VOLUME", "NAME", "KIND", "PLAN", "WHY"], volumes)
+        + &tabulate(&["LOAD BALANCER", "NAME", "PLAN", "WHY"], balancers)
 }
 
 pub(super) fn list_fence_devices(plan: &PlanResponse) -> String {
