@@ -82,13 +82,16 @@ fn amounts<'a, N: std::fmt::Display + 'a>(all: impl IntoIterator<Item = (&'a Str
     all.collect::<Vec<_>>().join(", ")
 }
 
+/// Appends a labelled line, unless `text` is empty.
+fn write_field(out: &mut String, name: &str, text: &str) {
+    if !text.is_empty() {
+        let _infallible = writeln!(out, "{name:<9}{text}");
+    }
+}
+
 fn why(placement: &wire::ExplainPlacementResponse, now: Wall) -> String {
     let mut out = String::new();
-    let mut line = |name: &str, text: &str| {
-        if !text.is_empty() {
-            let _infallible = writeln!(out, "{name:<9}{text}");
-        }
-    };
+    let mut line = |name: &str, text: &str| write_field(&mut out, name, text);
     line("server", &format!("{} {} {}", placement.id, placement.name, placement.status));
     line("node", or_dash(&placement.node));
     line("fault", &placement.fault);
@@ -127,19 +130,13 @@ fn why(placement: &wire::ExplainPlacementResponse, now: Wall) -> String {
         out.push_str(&candidates(&decision.candidates));
         out.push_str(&refusals(&decision.refusals));
     }
-    for silent in &placement.silent {
-        let _infallible = writeln!(out, "no answer from {silent}");
-    }
+    silent(&mut out, &placement.silent);
     out
 }
 
 fn why_volume(response: &wire::ExplainVolumeResponse) -> String {
     let mut out = String::new();
-    let mut line = |name: &str, text: &str| {
-        if !text.is_empty() {
-            let _infallible = writeln!(out, "{name:<9}{text}");
-        }
-    };
+    let mut line = |name: &str, text: &str| write_field(&mut out, name, text);
     line(&response.kind, &format!("{} {} {} GiB", response.id, response.name, response.gib));
     line("project", &response.project);
     line("node", or_dash(&response.node));
@@ -159,11 +156,7 @@ fn why_volume(response: &wire::ExplainVolumeResponse) -> String {
 
 fn why_balancer(response: &wire::ExplainBalancerResponse) -> String {
     let mut out = String::new();
-    let mut line = |name: &str, text: &str| {
-        if !text.is_empty() {
-            let _infallible = writeln!(out, "{name:<9}{text}");
-        }
-    };
+    let mut line = |name: &str, text: &str| write_field(&mut out, name, text);
     line("balancer", &format!("{} {} {}", response.id, response.name.escape_debug(), response.status));
     line("project", &response.project);
     line("node", or_dash(&response.node));
