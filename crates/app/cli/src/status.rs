@@ -3,8 +3,6 @@
 mod readiness;
 mod wait;
 
-use std::fmt;
-
 use anyhow::Context;
 use daemon::home::StoredAt;
 use daemon::process::{clock_comparison, etcd_store, missing_quorum};
@@ -19,18 +17,13 @@ use super::colours::Colours;
 use super::{ask, stdout};
 
 /// The context of an error with which `status --check` or `--wait` got no answer.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
+#[error("the status is unknown")]
 pub struct NoAnswer;
 
 impl NoAnswer {
     /// 1 means that there are problems, and 2 that the command line is invalid.
     pub const EXIT_CODE: u8 = 3;
-}
-
-impl fmt::Display for NoAnswer {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("the status is unknown")
-    }
 }
 
 /// Prints the status. `false`: `--check` was given, and there is a problem, or `--wait` has timed out.

@@ -3,60 +3,40 @@
 //! An even number of voters tolerates no more failures than one voter less, and has one more that can fail. So a learner is promoted
 //! only to reach an odd number.
 
-use std::fmt;
-
 use driver::known_bugs::Version;
 use store_etcd::MemberReport;
 
 /// More voters only slow down each commit.
 pub const VOTERS_MAX: usize = 5;
 
+/// The advice for a member that has failed.
+const MEMBER_FIX: &str = "Check `journalctl -u mainstay-etcd` there. If its data is lost, run `mainstay quorum rejoin` \
+     there; if its host is lost, `mainstay host remove`";
+
 /// A change is not safe.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
     /// No leader answers. Describes the failed members, as the next two do.
+    #[error("etcd has no quorum: {0}. Start those members; if they are lost, see docs/operator/recovery.md")]
     NoQuorum(String),
     /// The change needs every member.
+    #[error("an etcd member is not healthy: {0}. {MEMBER_FIX}")]
     Unhealthy(String),
     /// Too few of the remaining voters are live.
+    #[error("etcd would lose its quorum, because another member has failed: {0}. {MEMBER_FIX}")]
     WouldLoseQuorum(String),
     /// Names the only voter.
+    #[error("{0} is the only voter of etcd, and no learner can succeed it: join another control host first")]
     LastVoter(String),
     /// The joining host's etcd cannot run beside the oldest member.
+    #[error(
+        "this host has etcd {own}, which cannot join a cluster of version {major}.{minor}: install etcd \
+         {major}.{minor} here, and repeat this command",
+        major = oldest.0,
+        minor = oldest.1
+    )]
     IncompatibleVersion { own: Version, oldest: Version },
 }
-
-impl fmt::Display for Refusal {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        const FIX: &str = "Check `journalctl -u mainstay-etcd` there. If its data is lost, run `mainstay quorum rejoin` \
-             there; if its host is lost, `mainstay host remove`";
-        match self {
-            Refusal::NoQuorum(failed) => {
-                write!(
-                    f,
-                    "etcd has no quorum: {failed}. Start those members; if they are lost, see docs/operator/recovery.md"
-                )
-            }
-            Refusal::Unhealthy(failed) => write!(f, "an etcd member is not healthy: {failed}. {FIX}"),
-            Refusal::WouldLoseQuorum(failed) => {
-                write!(f, "etcd would lose its quorum, because another member has failed: {failed}. {FIX}")
-            }
-            Refusal::IncompatibleVersion { own, oldest: Version(major, minor, _) } => write!(
-                f,
-                "this host has etcd {own}, which cannot join a cluster of version {major}.{minor}: install etcd \
-                 {major}.{minor} here, and repeat this command"
-            ),
-            Refusal::LastVoter(name) => {
-                write!(
-                    f,
-                    "{name} is the only voter of etcd, and no learner can succeed it: join another control host first"
-                )
-            }
-        }
-    }
-}
-
-impl std::error::Error for Refusal {}
 
 /// "voter" or "learner".
 pub fn describe_role(member: &MemberReport) -> &'static str {
