@@ -23,6 +23,7 @@ use volumes::VolumeRecord;
 
 use crate::context::unavailable;
 use crate::fencing::FencePrograms;
+use crate::lookup::damaged;
 use crate::reservations::refused;
 
 /// The maximum number of concurrent migrations from one node.
@@ -71,10 +72,6 @@ fn is_alive(directory: &Directory, node: &str) -> bool {
 pub(crate) fn nodes_up(directory: &Directory) -> BTreeSet<String> {
     let alive = directory.of(Role::Agent).into_iter().filter(|agent| agent.status == names::Status::Alive);
     alive.map(|agent| agent.identity.name.clone()).collect()
-}
-
-fn damaged(error: DecodeError) -> Status {
-    Status::failed_precondition(error.to_string())
 }
 
 fn reason_of(params: &wire::PlanRequest) -> Reason {

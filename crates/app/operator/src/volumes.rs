@@ -34,7 +34,7 @@ fn describe(reader: &Reader<'_>, volume: &VolumeRecord) -> Result<wire::ExplainV
     Ok(wire::ExplainVolumeResponse {
         id: volume.id.to_string(),
         name: volume.name.clone(),
-        kind: kind(volume).to_owned(),
+        kind: volume.resource_kind().noun().to_owned(),
         gib: volume.gib,
         project: volume.project.to_string(),
         node: volume.host().unwrap_or_default().to_owned(),
@@ -47,14 +47,6 @@ fn describe(reader: &Reader<'_>, volume: &VolumeRecord) -> Result<wire::ExplainV
         fault: volume.fault.as_deref().unwrap_or_default().to_owned(),
         reasons: reasons(volume, attachment.is_some(), snapshots),
     })
-}
-
-fn kind(volume: &VolumeRecord) -> &'static str {
-    match volume.resource_kind() {
-        ResourceKind::Volumes => "volume",
-        ResourceKind::Snapshots => "snapshot",
-        ResourceKind::Backups => "backup",
-    }
 }
 
 fn phase(phase: Phase) -> &'static str {
