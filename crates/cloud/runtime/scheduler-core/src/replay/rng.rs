@@ -1,5 +1,7 @@
 //! Seeded random numbers that are the same on every machine.
 
+use crate::mix;
+
 /// A deterministic random number generator.
 #[derive(Clone, Debug)]
 pub struct SeededRng(u64);
@@ -43,13 +45,6 @@ impl SeededRng {
         debug_assert!(low < high && least <= most, "points are in order");
         least + self.below(most - least + 1)
     }
-}
-
-/// The finalizer of splitmix64.
-fn mix(number: u64) -> u64 {
-    let number = (number ^ (number >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-    let number = (number ^ (number >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-    number ^ (number >> 31)
 }
 
 #[cfg(test)]
