@@ -74,8 +74,7 @@ fn edit(
 ) -> Result<AddressGroup, NetError> {
     let (mut group, revision) = plan::owned::<AddressGroup>(plan.reader, plan.requester, &id)?;
     change(&mut group)?;
-    group.standard.touch(plan.now());
-    plan.txn.replace(group.key(), revision, group.encode());
+    plan.save(&mut group, revision);
     Ok(group)
 }
 

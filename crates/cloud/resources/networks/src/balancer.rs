@@ -109,8 +109,7 @@ fn adopt(
         qos::set_on_port(plan, &mut port, qos_policy)?;
     }
     port.holder = Holder::Balancer { balancer, node: None, role };
-    port.standard.touch(plan.now());
-    plan.txn.replace(port.key(), revision, port.encode());
+    plan.save(&mut port, revision);
     Ok(port)
 }
 
@@ -221,8 +220,7 @@ pub fn set_vip_qos_policy(
         vip.ok_or_else(|| NetError::missing(NetResourceKind::Port, &balancer_device(balancer)))?;
     if port.qos_policy != policy {
         qos::set_on_port(plan, &mut port, policy)?;
-        port.standard.touch(plan.now());
-        plan.txn.replace(port.key(), revision, port.encode());
+        plan.save(&mut port, revision);
     }
     Ok(())
 }

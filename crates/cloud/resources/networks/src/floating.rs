@@ -238,8 +238,7 @@ pub fn update(plan: &mut Plan<'_>, id: FloatingIpId, change: Change) -> Result<F
         qos::assign(plan, NetResourceKind::FloatingIp, &mut ip.qos_policy, policy)?;
     }
     ip.standard.description = change.description.unwrap_or(ip.standard.description);
-    ip.standard.touch(plan.now());
-    plan.txn.replace(ip.key(), revision, ip.encode());
+    plan.save(&mut ip, revision);
     Ok(ip)
 }
 

@@ -208,8 +208,7 @@ pub fn update(
         group.is_stateless = is_stateless;
     }
     group.standard.description = description.unwrap_or(group.standard.description);
-    group.standard.touch(plan.now());
-    plan.txn.replace(group.key(), revision, group.encode());
+    plan.save(&mut group, revision);
     Ok(group)
 }
 

@@ -179,8 +179,7 @@ pub fn update(plan: &mut Plan<'_>, id: NetworkId, change: Change) -> Result<Netw
         domain::check(&domain)?;
         network.dns_domain = domain;
     }
-    network.standard.touch(plan.now());
-    plan.txn.replace(network.key(), revision, network.encode());
+    plan.save(&mut network, revision);
     Ok(network)
 }
 

@@ -136,8 +136,7 @@ pub fn set_tags<R: OwnedResource>(
     if !record.standard().tags.is_subset(&before) {
         owned::<R>(plan.reader, plan.requester, id)?;
     }
-    record.standard_mut().touch(plan.world.wall());
-    plan.txn.replace(record.key(), revision, record.encode());
+    plan.save(&mut record, revision);
     Ok(record)
 }
 
@@ -384,6 +383,12 @@ impl<'a> Plan<'a> {
             Some(revision) => self.txn.unchanged(key, revision),
             None => self.txn.absent(key),
         };
+    }
+
+    /// Writes a changed record that was read at `revision`, with a new revision number and update time.
+    pub(crate) fn save<R: OwnedResource>(&mut self, record: &mut R, revision: Revision) {
+        record.standard_mut().touch(self.now());
+        self.txn.replace(record.key(), revision, record.encode());
     }
 
     /// Deletes a counter, which must still be zero at the commit.

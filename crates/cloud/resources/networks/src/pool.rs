@@ -187,8 +187,7 @@ pub fn update(plan: &mut Plan<'_>, id: SubnetPoolId, change: Change) -> Result<S
         pool.is_default = is_default;
         if is_default { become_default(plan, &pool)? } else { end_default(plan, &pool) }
     }
-    pool.standard.touch(plan.now());
-    plan.txn.replace(pool.key(), revision, pool.encode());
+    plan.save(&mut pool, revision);
     Ok(pool)
 }
 
@@ -216,8 +215,7 @@ pub fn remove_prefixes(plan: &mut Plan<'_>, id: SubnetPoolId, prefixes: &[IpNet]
     }
     plan.require_unchanged(keys::pool_use(id));
     pool.prefixes = left;
-    pool.standard.touch(plan.now());
-    plan.txn.replace(pool.key(), revision, pool.encode());
+    plan.save(&mut pool, revision);
     Ok(pool)
 }
 

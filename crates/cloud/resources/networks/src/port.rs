@@ -657,8 +657,7 @@ pub(crate) fn leave_subnet(plan: &mut Plan<'_>, mut port: Port, revision: Revisi
         // A derived address has no claim; deleting a missing key is a no-op.
         plan.txn.delete(keys::address(gone.subnet, gone.address));
     }
-    port.standard.touch(plan.now());
-    plan.txn.replace(port.key(), revision, port.encode());
+    plan.save(&mut port, revision);
 }
 
 /// Removes a port and its claims. The caller releases its quota.

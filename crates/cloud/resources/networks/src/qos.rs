@@ -89,7 +89,7 @@ pub fn update(plan: &mut Plan<'_>, id: QosPolicyId, change: Change) -> Result<Qo
     policy.shared = change.shared.unwrap_or(policy.shared);
     policy.standard.name = change.name.unwrap_or(policy.standard.name);
     policy.standard.description = change.description.unwrap_or(policy.standard.description);
-    write(plan, &mut policy, revision);
+    plan.save(&mut policy, revision);
     Ok(policy)
 }
 
@@ -105,11 +105,6 @@ pub fn delete(plan: &mut Plan<'_>, id: QosPolicyId) -> Result<(), NetError> {
     }
     plan.txn.remove(policy.key(), revision);
     Ok(())
-}
-
-fn write(plan: &mut Plan<'_>, policy: &mut QosPolicy, revision: Revision) {
-    policy.standard.touch(plan.now());
-    plan.txn.replace(policy.key(), revision, policy.encode());
 }
 
 fn set_default(plan: &mut Plan<'_>, policy: &mut QosPolicy, is_default: bool) -> Result<(), NetError> {
@@ -192,7 +187,7 @@ pub fn add_rule(plan: &mut Plan<'_>, id: QosPolicyId, action: QosAction) -> Resu
     let rule = QosRule { id: QosRuleId::from_uuid(plan.draw_id()), action };
     policy.rules.push(rule);
     check_enforceable(plan, &policy)?;
-    write(plan, &mut policy, revision);
+    plan.save(&mut policy, revision);
     Ok(rule)
 }
 
@@ -213,7 +208,7 @@ pub fn update_rule(plan: &mut Plan<'_>, id: QosPolicyId, rule: QosRule) -> Resul
     policy.rules.remove(index);
     check_rule(&policy, rule.action)?;
     policy.rules.insert(index, rule);
-    write(plan, &mut policy, revision);
+    plan.save(&mut policy, revision);
     Ok(())
 }
 
@@ -222,7 +217,7 @@ pub fn delete_rule(plan: &mut Plan<'_>, id: QosPolicyId, rule: QosRuleId) -> Res
     let (mut policy, revision) = editable(plan, id)?;
     let index = position(&policy, rule)?;
     policy.rules.remove(index);
-    write(plan, &mut policy, revision);
+    plan.save(&mut policy, revision);
     Ok(())
 }
 

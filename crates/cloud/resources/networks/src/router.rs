@@ -119,8 +119,7 @@ pub fn update(plan: &mut Plan<'_>, id: RouterId, change: Change) -> Result<Route
     router.standard.name = change.name.unwrap_or(router.standard.name);
     router.standard.description = change.description.unwrap_or(router.standard.description);
     router.admin_state_up = change.admin_state_up.unwrap_or(router.admin_state_up);
-    router.standard.touch(plan.now());
-    plan.txn.replace(router.key(), revision, router.encode());
+    plan.save(&mut router, revision);
     Ok(router)
 }
 
@@ -157,9 +156,7 @@ pub fn add_interface(plan: &mut Plan<'_>, id: RouterId, by: Interface) -> Result
 }
 
 fn touch(plan: &mut Plan<'_>, router: &Router, revision: Revision) {
-    let mut router = router.clone();
-    router.standard.touch(plan.now());
-    plan.txn.replace(router.key(), revision, router.encode());
+    plan.save(&mut router.clone(), revision);
 }
 
 fn add_by_subnet(plan: &mut Plan<'_>, router: &Router, id: SubnetId) -> Result<(Port, SubnetId), NetError> {
@@ -205,8 +202,7 @@ fn add_by_port(plan: &mut Plan<'_>, router: &Router, id: PortId) -> Result<(Port
     port.port_security = false;
     port.groups.clear();
     port.allowed_pairs.clear();
-    port.standard.touch(plan.now());
-    plan.txn.replace(port.key(), revision, port.encode());
+    plan.save(&mut port, revision);
     Ok((port, first))
 }
 

@@ -75,8 +75,7 @@ pub fn update(
     }
     policy::wildcard::follow(plan, Object::AddressScope(id), scope.shared)?;
     scope.standard.name = name.unwrap_or(scope.standard.name);
-    scope.standard.touch(plan.now());
-    plan.txn.replace(scope.key(), revision, scope.encode());
+    plan.save(&mut scope, revision);
     Ok(scope)
 }
 

@@ -136,8 +136,7 @@ fn one_port(plan: &mut Plan<'_>, needs: &ServerNeeds<'_>, request: &PortRequest,
             }
             port.holder = holder(false);
             port.dhcp.follow_server(needs.host_name);
-            port.standard.touch(plan.now());
-            plan.txn.replace(port.key(), revision, port.encode());
+            plan.save(&mut port, revision);
             Ok(port)
         }
     }

@@ -377,8 +377,7 @@ pub fn update(plan: &mut Plan<'_>, id: SubnetId, change: Change) -> Result<Subne
     check_modes(&subnet)?;
     check_pools(&subnet)?;
     check_service_types(&subnet)?;
-    subnet.standard.touch(plan.now());
-    plan.txn.replace(subnet.key(), revision, subnet.encode());
+    plan.save(&mut subnet, revision);
     Ok(subnet)
 }
 

@@ -297,12 +297,10 @@ fn detach(plan: &mut Plan<'_>, port: Port, revision: Revision, device_owner: &st
 }
 
 fn write_port(plan: &mut Plan<'_>, mut port: Port, revision: Revision) {
-    port.standard.touch(plan.now());
-    plan.txn.replace(port.key(), revision, port.encode());
+    plan.save(&mut port, revision);
 }
 
 fn write_trunk(plan: &mut Plan<'_>, mut trunk: Trunk, revision: Revision) -> Trunk {
-    trunk.standard.touch(plan.now());
-    plan.txn.replace(trunk.key(), revision, trunk.encode());
+    plan.save(&mut trunk, revision);
     trunk
 }

@@ -147,8 +147,7 @@ fn write(plan: &mut Plan<'_>, mut ip: FloatingIp, revision: Revision, before: Op
             plan.txn.add(keys::floating_use(router), delta, None);
         }
     }
-    ip.standard.touch(plan.now());
-    plan.txn.replace(ip.key(), revision, ip.encode());
+    plan.save(&mut ip, revision);
 }
 
 fn bad(text: String) -> NetError {

@@ -108,8 +108,7 @@ fn add_rule(plan: &mut Plan<'_>, id: GroupId, rule: &SecurityRule) -> Result<(),
     import::add_rule(plan, &mut group, rule)?;
     // Rules return in any order, and clients see them in that of the record.
     group.rules.sort_by_key(|rule| rule.created.sort_key());
-    group.standard.touch(plan.now());
-    plan.txn.replace(group.key(), revision, group.encode());
+    plan.save(&mut group, revision);
     quota::claim(plan.reader, &mut plan.txn, group.owner(), Resource::SecurityRule, 1)
 }
 

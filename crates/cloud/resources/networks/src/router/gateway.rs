@@ -71,8 +71,7 @@ pub(super) fn set(plan: &mut Plan<'_>, router: &mut Router, wanted: Option<&Gate
         (Some((port, _)), None) if port.network == network.id => {}
         (Some((mut port, revision)), Some(addresses)) if port.network == network.id => {
             port::change_addresses(plan, &network, &mut port, addresses)?;
-            port.standard.touch(plan.now());
-            plan.txn.replace(port.key(), revision, port.encode());
+            plan.save(&mut port, revision);
         }
         (Some(_) | None, _) => {
             clear(plan, router)?;
@@ -120,8 +119,7 @@ pub fn extend_gateways(plan: &mut Plan<'_>, id: SubnetId) -> Result<bool, NetErr
             Err(NetError::NoAddress(_)) => return Ok(true),
             Err(error) => return Err(error),
         }
-        port.standard.touch(plan.now());
-        plan.txn.replace(port.key(), revision, port.encode());
+        plan.save(&mut port, revision);
         super::touch(plan, &router, seen);
     }
     Ok(true)

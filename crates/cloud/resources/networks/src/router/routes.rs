@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use ipnet::IpNet;
-use store::Record;
 
 use super::{ROUTES_MAX, Router, gateway};
 use crate::error::{NetError, RoutingError};
@@ -40,8 +39,7 @@ fn change(plan: &mut Plan<'_>, id: RouterId, change: impl FnOnce(&mut Vec<Route>
     change(&mut router.routes);
     if router.routes != before {
         check(plan, &router)?;
-        router.standard.touch(plan.now());
-        plan.txn.replace(router.key(), revision, router.encode());
+        plan.save(&mut router, revision);
     }
     Ok(router)
 }

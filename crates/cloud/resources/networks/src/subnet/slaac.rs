@@ -33,8 +33,7 @@ pub(super) fn assign(plan: &mut Plan<'_>, subnets: &[Subnet]) -> Result<bool, Ne
             if !plan.has_capacity(PORT_OPERATIONS) {
                 return Ok(false);
             }
-            port.standard.touch(plan.now());
-            plan.txn.replace(port.key(), revision, port.encode());
+            plan.save(&mut port, revision);
         }
     }
     Ok(true)
@@ -94,7 +93,6 @@ fn users(plan: &Plan<'_>, subnet: &Subnet) -> Result<Vec<(Port, Revision)>, NetE
 fn remove_from(plan: &mut Plan<'_>, subnet: &Subnet, users: impl IntoIterator<Item = (Port, Revision)>) {
     for (mut port, revision) in users {
         port.fixed_ips.retain(|fixed| fixed.subnet != subnet.id);
-        port.standard.touch(plan.now());
-        plan.txn.replace(port.key(), revision, port.encode());
+        plan.save(&mut port, revision);
     }
 }
