@@ -98,7 +98,7 @@ impl Step<NodeOperationState> for PowerOff {
         }
         if input.by.is_empty() && !is_fenced {
             let off = world::inputs::wait("fence program", self.1.power_off(&input.node)).await;
-            off.map_err(|reason| StepError::Retry { reason: reason.into(), unknown: false })?;
+            off.map_err(StepError::retry)?;
         }
         Ok(Advance::nothing())
     }

@@ -22,7 +22,7 @@ pub(crate) fn launch(
     let own = note_own_action(&cx.cx, &server, new.migration_type.action(), &mut txn);
     let request = MigrationRequest { new, flavor: None, user: String::new() };
     let begun = begin(&own, reader, &mut txn, (server, revision), request);
-    let operation = begun.map_err(|error| StepError::Retry { reason: error.to_string().into(), unknown: false })?;
+    let operation = begun.map_err(|error| StepError::retry(error.to_string()))?;
     operation.follow_up(cx, reader)?.begin(&own, &mut txn);
     Ok(txn)
 }

@@ -181,11 +181,16 @@ impl StepError {
     pub fn refused(reason: impl Into<Failure>) -> StepError {
         StepError::Failed { reason: reason.into(), clean: true, resume: None }
     }
+
+    /// Retries the step; this attempt had no effect.
+    pub fn retry(reason: impl Into<Failure>) -> StepError {
+        StepError::Retry { reason: reason.into(), unknown: false }
+    }
 }
 
 impl From<ReadError> for StepError {
     fn from(error: ReadError) -> StepError {
-        StepError::Retry { reason: error.to_string().into(), unknown: false }
+        StepError::retry(error.to_string())
     }
 }
 

@@ -38,8 +38,7 @@ impl Step<MigrateOperationState> for StartUnshelve {
             {
                 let request = MigrationRequest { new: &new, flavor: None, user: String::new() };
                 let unshelve = begin(&cx.cx, reader, &mut txn, server, request);
-                let unshelve =
-                    unshelve.map_err(|error| StepError::Retry { reason: error.to_string().into(), unknown: false })?;
+                let unshelve = unshelve.map_err(|error| StepError::retry(error.to_string()))?;
                 unshelve.follow_up(cx, reader)?.begin(&cx.cx, &mut txn);
             }
             Ok(Advance::Done(txn))

@@ -44,7 +44,7 @@ pub(super) async fn find_unreplaced_disks(
     require_connected(context, cx, host).await?;
     if server.has_local_root() && !has_disks(context, cx, host, server.id).await? {
         // Either an operation is moving it, or the reconciler is about to mark it as lost.
-        return Err(postpone(format!("the node {host} lacks the migrated root disk")));
+        return Err(StepError::retry(format!("the node {host} lacks the migrated root disk")));
     }
     Ok(None)
 }
@@ -55,7 +55,7 @@ pub(super) async fn require_volumes(context: &Context, cx: &StepCx, copy: &Stale
         let host = cx.view.read(|reader| {
             let Some((volume, _)) = reader.get::<VolumeRecord>(id)? else { return Ok(None) };
             if volumes::content::loss(reader, &volume).is_some() {
-                return Err(postpone(format!(
+                return Err(StepError::retry(format!(
                     "the volume {id} is lost, and {} has its last copy: save that, then delete or restore the volume",
                     copy.node
                 )));
@@ -72,7 +72,7 @@ pub(super) async fn require_volumes(context: &Context, cx: &StepCx, copy: &Stale
 /// Retries while `node` is unreachable.
 pub(super) async fn require_connected(context: &Context, cx: &StepCx, node: &str) -> Result<(), StepError> {
     let agent = dispatch::agent(&context.sessions, cx, node).await;
-    agent.map(drop).ok_or_else(|| postpone(format!("the node {node} is unreachable")))
+    agent.map(drop).ok_or_else(|| StepError::retry(format!("the node {node} is unreachable")))
 }
 
 /// Whether `migration` or a later one has given the server empty disks.
@@ -80,8 +80,4 @@ fn was_evacuated(reader: &Reader<'_>, migration: &Migration) -> Result<bool, Dec
     let history = Migration::of(reader, migration.server)?;
     let mut since = history.iter().map(|(it, _)| it).skip_while(|it| it.id != migration.id);
     Ok(since.any(|it| it.migration_type == MigrationType::Evacuation && it.stage != MigrationStage::Failed))
-}
-
-fn postpone(reason: String) -> StepError {
-    StepError::Retry { reason: reason.into(), unknown: false }
 }

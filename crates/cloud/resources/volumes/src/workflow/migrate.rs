@@ -96,7 +96,7 @@ impl UndoableStep<VolumeMigration> for Export {
         let (input, id) = (input_unless_restored(cx)?, step::subject(cx)?);
         if let Some(operation) = cx.view.read(|reader| content::readers(reader, &*self.0.servers, id).pop()).await? {
             let reason = format!("the operation {} of {} still reads the data", operation.kind, operation.subject);
-            return Err(StepError::Retry { reason: reason.into(), unknown: false });
+            return Err(StepError::retry(reason));
         }
         let export = VolumeExport {
             attachment_epoch: cx.created.as_u64(),

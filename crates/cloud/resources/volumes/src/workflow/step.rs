@@ -96,7 +96,7 @@ pub async fn has_good_replica(cx: &StepCx, blob: BlobRef) -> Result<bool, StepEr
     let _slot = cx.command_slot(VERIFIER).await;
     let replicas = verify::rpc::verify_blob(cx.peers.as_ref(), &cx.cx, blob, verify::UNLIMITED).await;
     // A verification leaves nothing to undo, regardless of the call's outcome.
-    let replicas = replicas.map_err(|error| StepError::Retry { reason: error.reason.into(), unknown: false })?;
+    let replicas = replicas.map_err(|error| StepError::retry(error.reason))?;
     Ok(verify::has_good_replica(&replicas))
 }
 

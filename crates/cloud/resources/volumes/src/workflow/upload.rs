@@ -46,8 +46,7 @@ impl Step<VolumeOperation> for Upload {
         if state.node.is_empty() {
             // Journal the choice first: only that node may fetch the volume's source and upload the image.
             let chosen = rendezvous::choice(cx.operation, self.0.sessions.all());
-            let none =
-                || StepError::Retry { reason: "no host is available to create the image".into(), unknown: false };
+            let none = || StepError::retry("no host is available to create the image");
             state.node = chosen.ok_or_else(none)?;
             return Ok(Advance::Again(Txn::new()));
         }
