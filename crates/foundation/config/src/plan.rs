@@ -294,10 +294,7 @@ fn write(
             txn.delete(key);
         }
     }
-    match at {
-        Some(revision) => txn.replace(next.key(), revision, next.encode()),
-        None => txn.create(next.key(), next.encode()),
-    };
+    txn.upsert(next.key(), at, next.encode());
     for line in &lines {
         match &line.new {
             Some(configured) => {

@@ -110,10 +110,7 @@ pub(crate) fn join(reader: &Reader<'_>, join: &Join, present: bool, time: TimeBo
         Member { role, name: name.clone(), key, joined: time.wall(), token: token.hash, certificate, request: None };
     txn.replace(token.key(), revision, JoinToken { used: Some(Use { name, key }), ..token }.encode());
     txn.absent(RemovedMember::key_of(&key));
-    match existing {
-        Some((_, revision)) => txn.replace(member.key(), revision, member.encode()),
-        None => txn.create(member.key(), member.encode()),
-    };
+    txn.upsert(member.key(), existing.map(|(_, revision)| revision), member.encode());
     Ok(Ok(Decision { txn, outcome: member }))
 }
 

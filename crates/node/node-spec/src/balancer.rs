@@ -32,9 +32,7 @@ pub use rules::{
     POOLS_MAX, RULES_MAX, TIMEOUT_MAX_MS, TLS_FILES_MAX, VIPS_MAX, WEIGHT_MAX, check_member_address,
 };
 pub use status::{BalancerHealth, BalancerStats, ListenerStats};
-pub use text::{
-    CookieName, DomainName, ExpectedCodes, Pattern, RedirectCode, RedirectUrl, SpecError, Token, UrlPath,
-};
+pub use text::{CookieName, DomainName, ExpectedCodes, Pattern, RedirectCode, RedirectUrl, SpecError, Token, UrlPath};
 pub use tls::{Hsts, ListenerTls, PoolTls, TlsFile, TlsOptions, Trust};
 
 pub use crate::ids::{BalancerId, ListenerId, MemberId, PolicyId, PoolId, RuleId, TlsFileId};

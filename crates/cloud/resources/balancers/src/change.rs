@@ -208,10 +208,11 @@ impl Draft {
     /// ten more. TLS files use the remaining capacity.
     pub fn write(self, plan: &mut Plan<'_>, writer: FileWriter<'_>) -> Result<AcceptedChange, BalancerError> {
         let (reader, balancer, mut txn) = (plan.reader(), &self.tree.balancer, Txn::new());
-        match reader.entry_of::<Balancer>(&balancer.id) {
-            Some(entry) => txn.replace(balancer.key(), entry.modified, self.encode(balancer)?),
-            None => txn.create(balancer.key(), self.encode(balancer)?),
-        };
+        txn.upsert(
+            balancer.key(),
+            reader.entry_of::<Balancer>(&balancer.id).map(|entry| entry.modified),
+            self.encode(balancer)?,
+        );
         for (pool, members) in &self.tree.members {
             if self.before.as_ref().and_then(|before| before.members.get(pool)) != Some(members) {
                 txn.put(members.key(), self.encode::<PoolMembers>(members)?);

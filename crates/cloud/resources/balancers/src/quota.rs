@@ -110,10 +110,7 @@ pub fn reset(reader: &Reader<'_>, txn: &mut Txn, project: &ProjectId) {
 }
 
 fn require_unchanged(reader: &Reader<'_>, txn: &mut Txn, project: &ProjectId) {
-    match reader.entry_of::<Quota>(project) {
-        Some(entry) => txn.unchanged(Quota::key_of(project), entry.modified),
-        None => txn.absent(Quota::key_of(project)),
-    };
+    txn.as_read(Quota::key_of(project), reader.entry_of::<Quota>(project).map(|entry| entry.modified));
 }
 
 /// Changes the usage of `project` by the difference of two counts. An increase must stay within the limit.

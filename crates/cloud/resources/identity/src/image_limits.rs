@@ -74,9 +74,6 @@ impl EffectiveLimit {
     /// rewrites the project's limit record, so one of two concurrent transactions conflicts and is retried. The record
     /// is deleted with the project.
     pub fn serialize_usage(&self, txn: &mut Txn) {
-        match self.revision {
-            Some(revision) => txn.replace(self.record.key(), revision, self.record.encode()),
-            None => txn.create(self.record.key(), self.record.encode()),
-        };
+        txn.upsert(self.record.key(), self.revision, self.record.encode());
     }
 }

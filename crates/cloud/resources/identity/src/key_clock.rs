@@ -92,10 +92,7 @@ impl SetChange {
     /// Adds the record to `txn`, which then conflicts with every other change of keys.
     pub(crate) fn write(mut self, txn: &mut Txn) {
         self.set.changes += 1;
-        match self.revision {
-            Some(revision) => txn.replace(self.set.key(), revision, self.set.encode()),
-            None => txn.create(self.set.key(), self.set.encode()),
-        };
+        txn.upsert(self.set.key(), self.revision, self.set.encode());
     }
 }
 

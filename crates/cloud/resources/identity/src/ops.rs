@@ -101,10 +101,8 @@ pub(crate) fn link(txn: &mut Txn) {
 /// Requires in the deleting `txn` that no blocking reference was created since this state.
 pub(crate) fn require_no_link(reader: &Reader<'_>, txn: &mut Txn) {
     let key = Epoch::key_of_links();
-    match reader.entry(&key) {
-        Some(entry) => txn.unchanged(key, entry.modified),
-        None => txn.absent(key),
-    };
+    let revision = reader.revision_of(&key);
+    txn.as_read(key, revision);
 }
 
 /// Applies a field of a patch.

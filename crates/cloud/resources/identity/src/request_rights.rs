@@ -66,10 +66,7 @@ impl Rights for TokenRights {
             keys = vec![epoch];
         }
         for key in keys {
-            match reader.entry(key) {
-                Some(entry) => txn.unchanged(key.clone(), entry.modified),
-                None => txn.absent(key.clone()),
-            };
+            txn.as_read(key.clone(), reader.revision_of(key));
         }
     }
 }

@@ -225,10 +225,7 @@ impl Images {
 /// Writes the record of a starting service, and returns its revision.
 async fn register_holder(view: &View, holder: Holder) -> Result<Revision, DecideError> {
     let taken = view.decide(|reader, txn| {
-        match reader.entry(&holder.key()) {
-            Some(entry) => txn.replace(holder.key(), entry.modified, holder.encode()),
-            None => txn.create(holder.key(), holder.encode()),
-        };
+        txn.upsert(holder.key(), reader.revision_of(&holder.key()), holder.encode());
         Ok::<_, DecideError>(())
     });
     Ok(taken.await?.revision.expect("a record is always written"))

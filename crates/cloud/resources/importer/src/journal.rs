@@ -199,10 +199,8 @@ fn require_current(reader: &Reader<'_>, run: &Run) -> Result<Arc<Journal>, Journ
 }
 
 fn require_unchanged(reader: &Reader<'_>, txn: &mut Txn, key: store::Key) {
-    match reader.entry(&key) {
-        Some(entry) => txn.unchanged(key, entry.modified),
-        None => txn.absent(key),
-    };
+    let revision = reader.revision_of(&key);
+    txn.as_read(key, revision);
 }
 
 /// Refuses a project that another journal has.

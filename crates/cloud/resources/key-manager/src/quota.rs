@@ -91,10 +91,7 @@ pub fn replace(reader: &Reader<'_>, txn: &mut Txn, quota: &Quota) {
 }
 
 fn require_unchanged(reader: &Reader<'_>, txn: &mut Txn, project: &ProjectId) {
-    match reader.entry_of::<Quota>(project) {
-        Some(entry) => txn.unchanged(Quota::key_of(project), entry.modified),
-        None => txn.absent(Quota::key_of(project)),
-    };
+    txn.as_read(Quota::key_of(project), reader.entry_of::<Quota>(project).map(|entry| entry.modified));
 }
 
 pub(crate) fn charge(

@@ -379,10 +379,8 @@ impl<'a> Plan<'a> {
 
     /// Requires that `key` stays unchanged: absent, or at its current revision.
     pub(crate) fn require_unchanged(&mut self, key: Key) {
-        match self.reader.entry(&key).map(|entry| entry.modified) {
-            Some(revision) => self.txn.unchanged(key, revision),
-            None => self.txn.absent(key),
-        };
+        let revision = self.reader.revision_of(&key);
+        self.txn.as_read(key, revision);
     }
 
     /// Writes a changed record that was read at `revision`, with a new revision number and update time.

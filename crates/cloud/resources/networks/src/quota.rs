@@ -140,10 +140,7 @@ pub fn set(
     let mut quota = found.as_ref().map_or_else(|| Quota::default_of(project.clone()), |(quota, _)| quota.clone());
     quota.limits.extend(changes.iter().map(|(resource, most)| (*resource, *most)));
     let mut txn = Txn::new();
-    match found {
-        Some((_, revision)) => txn.replace(quota.key(), revision, quota.encode()),
-        None => txn.create(quota.key(), quota.encode()),
-    };
+    txn.upsert(quota.key(), found.map(|(_, revision)| revision), quota.encode());
     Ok((txn, DefaultQuota::read(reader)?.0.apply_to(quota)))
 }
 

@@ -253,10 +253,7 @@ pub(crate) fn record_use<'a>(reader: &Reader<'_>, mut names: impl Iterator<Item 
 
 /// Requires that no name has been removed since `reader`.
 fn require_no_removal(reader: &Reader<'_>, txn: &mut Txn) {
-    match reader.entry(&REMOVED) {
-        Some(entry) => txn.unchanged(REMOVED, entry.modified),
-        None => txn.absent(REMOVED),
-    };
+    txn.as_read(REMOVED, reader.revision_of(&REMOVED));
 }
 
 #[cfg(test)]

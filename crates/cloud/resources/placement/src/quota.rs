@@ -123,10 +123,7 @@ pub fn change_defaults(
         };
     }
     if after != before {
-        match revision {
-            Some(revision) => txn.replace(after.key(), revision, after.encode()),
-            None => txn.create(after.key(), after.encode()),
-        };
+        txn.upsert(after.key(), revision, after.encode());
     }
     Ok(after)
 }
@@ -234,10 +231,7 @@ pub fn allow_excess(txn: &mut Txn) {
 
 /// Requires that a record is unchanged since it was read, or still absent.
 fn require_unchanged(key: Key, revision: Option<Revision>, txn: &mut Txn) {
-    match revision {
-        Some(revision) => txn.unchanged(key, revision),
-        None => txn.absent(key),
-    };
+    txn.as_read(key, revision);
 }
 
 /// Adds to `txn` a refund of `amount` of `resource` to `project`.

@@ -29,10 +29,7 @@ impl Volumes {
         let decided = self.view().decide(|reader, txn| {
             let value = decide(reader, txn)?;
             if txn.operations() > 0 {
-                match reader.entry(&serialization_key()) {
-                    Some(entry) => txn.replace(serialization_key(), entry.modified, Bytes::from_static(b"1")),
-                    None => txn.create(serialization_key(), Bytes::from_static(b"1")),
-                };
+                txn.upsert(serialization_key(), reader.revision_of(&serialization_key()), Bytes::from_static(b"1"));
             }
             Ok::<_, VolumeError>(value)
         });

@@ -181,10 +181,7 @@ impl Export<'_> {
         let cursor = Cursor(ExportCursor { sink: self.sink.name().to_owned(), destination, block });
         let decided = view.decide(|reader, txn| {
             reader.skip_unreadable();
-            match reader.entry(&cursor.key()) {
-                Some(entry) => txn.replace(cursor.key(), entry.modified, cursor.encode()),
-                None => txn.create(cursor.key(), cursor.encode()),
-            };
+            txn.upsert(cursor.key(), reader.revision_of(&cursor.key()), cursor.encode());
             Ok::<(), DecideError>(())
         });
         if let Some(revision) = decided.await?.revision {

@@ -104,10 +104,7 @@ pub fn set_retention(
         return Err(RetentionError::NoProject(project.clone()));
     }
     let value = ProjectRetention { project: project.clone(), retention }.encode();
-    match previous {
-        Some(revision) => txn.replace(key, revision, value),
-        None => txn.create(key, value),
-    };
+    txn.upsert(key, previous, value);
     Ok(())
 }
 

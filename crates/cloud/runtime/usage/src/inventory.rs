@@ -126,10 +126,7 @@ pub(crate) fn add_batch(world: &World, process: &str, reader: &Reader<'_>, txn: 
         txn.put(entry.key(), entry.encode());
         progress.batches += 1;
     }
-    match found {
-        Some((_, revision)) => txn.replace(key, revision, Progress(progress).encode()),
-        None => txn.create(key, Progress(progress).encode()),
-    };
+    txn.upsert(key, found.map(|(_, revision)| revision), Progress(progress).encode());
     Ok(())
 }
 

@@ -96,10 +96,7 @@ async fn abandon(source: &dyn Store, ends: &StoreNames, arriving: &Mark, copied:
         return Err(CopyError::StillWritten);
     }
     let mut txn = Txn::new();
-    match &before {
-        Some((_, revision)) => txn.replace(Mark::KEY, *revision, left.encode()),
-        None => txn.create(Mark::KEY, left.encode()),
-    };
+    txn.upsert(Mark::KEY, before.as_ref().map(|(_, revision)| *revision), left.encode());
     match fill::commit(source, txn).await {
         Ok(_) | Err(CommitError::Conflict { .. }) => {}
         Err(error) => return Err(CopyError::Commit(error)),

@@ -202,6 +202,14 @@ impl Txn {
         self.require(Precondition::RevisionIs(key, revision))
     }
 
+    /// Requires that `key` is as it was read: at `revision`, or absent.
+    pub fn as_read(&mut self, key: Key, revision: Option<Revision>) -> &mut Txn {
+        match revision {
+            Some(revision) => self.unchanged(key, revision),
+            None => self.absent(key),
+        }
+    }
+
     /// Requires that the counter `key` holds `number`.
     pub fn counter_is(&mut self, key: Key, number: u64) -> &mut Txn {
         self.require(Precondition::CounterIs(key, number))
@@ -229,6 +237,11 @@ impl Txn {
     /// Writes a record that must still be as it was at `revision`.
     pub fn replace(&mut self, key: Key, revision: Revision, value: impl Into<Bytes>) -> &mut Txn {
         self.unchanged(key.clone(), revision).put(key, value)
+    }
+
+    /// Replaces the record that was read at `revision`, or creates it if there was none.
+    pub fn upsert(&mut self, key: Key, revision: Option<Revision>, value: impl Into<Bytes>) -> &mut Txn {
+        self.as_read(key.clone(), revision).put(key, value)
     }
 
     /// Removes a key.

@@ -84,6 +84,11 @@ impl<'a> Reader<'a> {
         self.entry_at(key.as_bytes())
     }
 
+    /// The revision at which `key` was last written, if it exists.
+    pub fn revision_of(&self, key: &Key) -> Option<Revision> {
+        self.entry(key).map(|entry| entry.modified)
+    }
+
     /// The entry of the record with `id`.
     pub fn entry_of<R: Record>(&self, id: &R::Id) -> Option<&Entry> {
         self.entry_at(KeyText::of::<R>(&id).as_bytes())

@@ -80,10 +80,7 @@ impl Identity {
                         let before = found.as_ref().map_or(0, |(failed, _)| failed.count % failures);
                         let failed = FailedLogins { user: user.id.clone(), count: before + 1, last: now };
                         txn.exists(user.key());
-                        match found {
-                            Some((_, revision)) => txn.replace(failed.key(), revision, failed.encode()),
-                            None => txn.create(failed.key(), failed.encode()),
-                        };
+                        txn.upsert(failed.key(), found.map(|(_, revision)| revision), failed.encode());
                     }
                 }
                 Decision::plain(txn, good)

@@ -102,10 +102,7 @@ pub(crate) fn resolve(
         return Err(Error::Refused(text));
     }
     // Write the record even if unchanged, so that a concurrent deletion of a rule conflicts.
-    match revision {
-        Some(revision) => txn.replace(all.key(), revision, all.encode()),
-        None => txn.create(all.key(), all.encode()),
-    };
+    txn.upsert(all.key(), revision, all.encode());
     Ok(resolved.into())
 }
 

@@ -171,10 +171,8 @@ pub(crate) fn check_name_unique(reader: &Reader<'_>, txn: &mut Txn, domain: &Dom
         }
     }
     let (key, epoch) = (Epoch::key_of_domains(), Epoch { reason: "a domain got a name".to_owned() }.encode());
-    match reader.entry(&key) {
-        Some(entry) => txn.replace(key, entry.modified, epoch),
-        None => txn.create(key, epoch),
-    };
+    let revision = reader.revision_of(&key);
+    txn.upsert(key, revision, epoch);
     Ok(())
 }
 

@@ -143,10 +143,7 @@ impl Identity {
             } else {
                 RegisteredLimit { default_limit: record.default_limit, ..limit.clone() }
             };
-            match revision {
-                Some(revision) => txn.replace(record.key(), revision, record.encode()),
-                None => txn.create(record.key(), record.encode()),
-            };
+            txn.upsert(record.key(), revision, record.encode());
             batch.apply(reader, &mut txn)?;
             Decision::plain(txn, limit)
         })

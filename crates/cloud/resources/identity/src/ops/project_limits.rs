@@ -258,10 +258,7 @@ impl Identity {
             batch.add(quota, Some(project), Some(amount));
             record.limit = None;
         }
-        match reader.entry(&record.key()) {
-            Some(entry) => txn.replace(record.key(), entry.modified, record.encode()),
-            None => txn.create(record.key(), record.encode()),
-        };
+        txn.upsert(record.key(), reader.revision_of(&record.key()), record.encode());
     }
 
     /// As in Keystone, a limit needs a registered limit. Resources that this cloud counts are implicitly registered,

@@ -219,9 +219,6 @@ fn append(reader: &Reader<'_>, image: &Image, pack: Pack, txn: &mut Txn) -> Resu
     if page.packs.len() > ATTEMPTS_MAX * PAGE_PACKS {
         return Err(PackError::Refused(format!("the backup {} has replaced its packs too often", image.id)));
     }
-    match revision {
-        Some(revision) => txn.replace(page.key(), revision, page.encode()),
-        None => txn.create(page.key(), page.encode()),
-    };
+    txn.upsert(page.key(), revision, page.encode());
     Ok(())
 }

@@ -40,10 +40,7 @@ impl DefaultQuota {
     /// Requires in `txn` that the defaults are unchanged since `revision`.
     pub(super) fn require_unchanged(revision: Option<Revision>, txn: &mut Txn) {
         let key = DefaultQuota::key_of(DefaultQuota::ID);
-        match revision {
-            Some(revision) => txn.unchanged(key, revision),
-            None => txn.absent(key),
-        };
+        txn.as_read(key, revision);
     }
 }
 

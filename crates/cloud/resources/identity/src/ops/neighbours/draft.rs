@@ -56,10 +56,7 @@ impl<'a> Draft<'a> {
 
     /// Creates `record`, or replaces the version that was read.
     pub(super) fn put(&mut self, record: &impl Record) {
-        match self.reader.entry(&record.key()) {
-            Some(entry) => self.txn.replace(record.key(), entry.modified, record.encode()),
-            None => self.txn.create(record.key(), record.encode()),
-        };
+        self.txn.upsert(record.key(), self.reader.revision_of(&record.key()), record.encode());
     }
 
     /// Reports a disabled record. An administrator has disabled it on purpose, so a registration does not enable it.

@@ -73,10 +73,7 @@ pub(super) fn claim(
         record.slots.retain(|slot| !unclaimed.contains(slot));
         (record.state, record.expires) = (ReservationState::Claiming, now + BATCH_TIMEOUT);
     }
-    match revision {
-        None => txn.create(record.key(), record.encode()),
-        Some(revision) => txn.replace(record.key(), revision, record.encode()),
-    };
+    txn.upsert(record.key(), revision, record.encode());
     txn.merge(batch.finish());
     Ok(ClaimOutcome::Claimed(count))
 }
