@@ -23,6 +23,7 @@ pub mod core;
 mod dictionary;
 pub mod double;
 pub mod engine;
+pub mod fields;
 pub mod heads;
 pub mod list_index;
 pub mod memory;

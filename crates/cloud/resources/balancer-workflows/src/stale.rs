@@ -3,6 +3,7 @@
 use balancers::BalancerId;
 use bytes::Bytes;
 use proto::balancer::state::v1 as stored;
+pub(crate) use store::fields::bytes;
 use store::{
     About, AuditClass, DecodeError, Key, KeyRange, Reader, Record, RecordLimit, Redaction, Revision, WrittenBy,
 };
@@ -56,11 +57,6 @@ impl Record for StaleInstance {
         let balancer = Uuid::from_slice(&stored.balancer).map_err(|error| error.to_string())?;
         Ok(StaleInstance { balancer: BalancerId::from_uuid(balancer), node: stored.node, epoch: stored.epoch })
     }
-}
-
-/// The stored and wire form of an id.
-pub(crate) fn bytes(id: &Uuid) -> Bytes {
-    Bytes::copy_from_slice(id.as_bytes())
 }
 
 #[cfg(test)]

@@ -2,10 +2,10 @@
 
 use proto::compute::state::v1::PlannedMigration;
 use servers::action::note_own_action;
-use servers::fields::bytes;
 use servers::migration::MigrationType;
 use servers::server::ImportStage;
 use servers::{AcceptError, Server, ServerId};
+use store::fields::bytes;
 use store::{DecodeError, Reader, Txn};
 use telemetry::Cx;
 

@@ -5,7 +5,7 @@ use coordinator::record::busy_key;
 use coordinator::{StepCx, StepError};
 use servers::Server;
 use servers::action::note_own_action;
-use servers::fields::uuid;
+use store::fields::uuid;
 use store::{Reader, Revision, Txn};
 
 use crate::migrate::accept::{MigrationRequest, NewMigration, begin};

@@ -35,11 +35,11 @@ use node_spec::{Power, VolumeId, failure};
 use prost::Message;
 use proto::agent::v1 as wire;
 use proto::compute::state::v1::{MigrateOperation, MigrateOperationState};
-use servers::fields::uuid;
 use servers::migration::{Migration, MigrationStage, MigrationType, StaleCopy};
 use servers::operation::MIGRATE;
 use servers::server::{Content, Server, ServerId};
 use servers::step::Context;
+use store::fields::uuid;
 use store::{Reader, Revision, Txn};
 
 pub(crate) fn workflow(context: &Context) -> Workflow {

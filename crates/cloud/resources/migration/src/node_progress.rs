@@ -6,10 +6,10 @@ use coordinator::OperationId;
 use coordinator::record::{journal, running};
 use prost::Message;
 use proto::compute::state::v1::{NodeOperation, NodeOperationState};
-use servers::fields::uuid;
 use servers::location::BY_NODE;
 use servers::migration::{BY_SOURCE, Migration, MigrationStage};
 use servers::server::{Server, ServerId};
+use store::fields::uuid;
 use store::{DecodeError, Reader};
 use world::Wall;
 

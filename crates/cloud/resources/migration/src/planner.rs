@@ -57,7 +57,7 @@ impl PlannedServer {
     pub(crate) fn to_stored(&self) -> Option<PlannedMigration> {
         let destination = self.destination.as_ref()?;
         Some(PlannedMigration {
-            server: servers::fields::bytes(self.server.id.as_uuid()),
+            server: store::fields::bytes(self.server.id.as_uuid()),
             source: self.server.node.clone()?,
             destination: destination.host.to_string(),
             providers: destination.providers.iter().map(|id| Bytes::copy_from_slice(id)).collect(),

@@ -11,8 +11,8 @@ use coordinator::{Advance, Effect, NoConclusion, Step, StepCx, StepError, Workfl
 use dispatch::{OperationRequest, VERSION};
 use prost::Message;
 use proto::compute::state::v1::{PlannedMigration, RebalanceOperation, RebalanceOperationState};
-use servers::fields::uuid;
 use servers::{AcceptError, Hints, Server, ServerId};
+use store::fields::uuid;
 use store::{Reader, Record, Txn};
 use telemetry::Cx;
 

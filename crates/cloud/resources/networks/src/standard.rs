@@ -6,6 +6,7 @@ use std::str::FromStr;
 
 use bytes::Bytes;
 use proto::network::state::v1 as pb;
+pub(crate) use store::fields::{parsed, uuid};
 use store::{Events, OwnerField, Reader, Record, RecordLimit};
 use world::Wall;
 use world::ids::uuid::Uuid;
@@ -161,20 +162,9 @@ pub(crate) fn bits(id: &Uuid) -> Bytes {
     Bytes::copy_from_slice(id.as_bytes())
 }
 
-pub(crate) fn uuid(bytes: &[u8]) -> Result<Uuid, String> {
-    Uuid::from_slice(bytes).map_err(|error| error.to_string())
-}
-
 /// An optional id.
 pub(crate) fn optional_id(bytes: &[u8]) -> Result<Option<Uuid>, String> {
     if bytes.is_empty() { Ok(None) } else { uuid(bytes).map(Some) }
-}
-
-pub(crate) fn parsed<T: FromStr>(text: &str) -> Result<T, String>
-where
-    T::Err: Display,
-{
-    text.parse().map_err(|error: T::Err| format!("{text:?}: {error}"))
 }
 
 pub(crate) fn optional<T: FromStr>(text: &str) -> Result<Option<T>, String>

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use proto::placement::state::v1 as stored;
+pub(crate) use store::fields::{bytes, uuid};
 use store::{About, AuditRank, AuditSummary, Key, Reader, Record, RecordLimit, Redaction, WrittenBy};
 use world::Wall;
 use world::ids::uuid::Uuid;
@@ -156,14 +157,6 @@ pub(crate) fn terms(bytes: &[u8]) -> Vec<String> {
     let classes = provider.inventories.keys().filter(|class| is_custom(class)).map(|class| ProviderTerm::Class(class));
     let traits = provider.traits.iter().filter(|name| is_custom(name)).map(|name| ProviderTerm::Trait(name));
     [ProviderTerm::Name(&provider.name)].into_iter().chain(classes).chain(traits).map(ProviderTerm::text).collect()
-}
-
-pub(crate) fn uuid(bytes: &Bytes) -> Result<Uuid, String> {
-    Uuid::from_slice(bytes).map_err(|error| error.to_string())
-}
-
-pub(crate) fn bytes(uuid: &Uuid) -> Bytes {
-    Bytes::copy_from_slice(uuid.as_bytes())
 }
 
 impl Record for Provider {

@@ -11,8 +11,8 @@ use store::{
 use telemetry::{Cx, TraceId};
 use world::Wall;
 
-use crate::fields::{bytes, uuid};
 use crate::server::{Server, ServerId};
+use store::fields::{bytes, uuid};
 
 /// Finds actions by request id.
 pub const BY_REQUEST: &str = "action by request";

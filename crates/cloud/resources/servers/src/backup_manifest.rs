@@ -9,8 +9,8 @@ use proto::compute::state::v1 as stored;
 use store::{About, AuditClass, DecodeError, Reader, Record, RecordLimit, Redaction, WrittenBy};
 use volumes::{Attachment, VolumeId};
 
-use crate::fields::{bytes, uuid};
 use crate::server::{Content, Server, ServerId};
+use store::fields::{bytes, uuid};
 
 /// Created and removed by the same commits as the backup's image. Backups of release 0.2.0 have none.
 #[derive(Clone, Debug, PartialEq)]
@@ -148,7 +148,7 @@ impl Record for BackupManifest {
         Ok(BackupManifest {
             image: ImageId::from_uuid(uuid(&stored.image)?),
             server: ServerId::from_uuid(uuid(&stored.server)?),
-            project: crate::fields::parsed(&stored.project)?,
+            project: store::fields::parsed(&stored.project)?,
             flavor: stored.flavor,
             content: Content::from_stored(stored.content.unwrap_or_default()),
             key: stored.key_name.map(|name| (name, stored.public_key)),

@@ -62,7 +62,7 @@ impl Service {
         let target = self.0.sessions.target(&node);
         let target = target
             .ok_or_else(|| status(rpc::Error::not_now, failure!(HostUnreachable, "the node {node} is unreachable")))?;
-        Ok((crate::fields::bytes(id.as_uuid()), target))
+        Ok((store::fields::bytes(id.as_uuid()), target))
     }
 }
 

@@ -402,7 +402,7 @@ mod tests {
 
     use super::*;
     use crate::deleted::DeletedServer;
-    use crate::fields::bytes;
+    use store::fields::bytes;
 
     #[test]
     fn large_server_is_released_in_several_transactions() {

@@ -243,8 +243,8 @@ mod tests {
     use store::View;
 
     use super::*;
-    use crate::fields::bytes;
     use crate::list::{Existence, ListScope, in_order};
+    use store::fields::bytes;
 
     fn server(world: &world::World, project: &str, name: &str) -> Server {
         let mut server = stored::Server { project: project.into(), user: "u".into(), ..stored::Server::default() };

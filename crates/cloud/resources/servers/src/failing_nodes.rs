@@ -99,7 +99,7 @@ mod tests {
         for (project, node) in servers {
             let id = ServerId::random(&world);
             let mut server = stored::Server { project: (*project).into(), user: "u".into(), ..Default::default() };
-            (server.id, server.name, server.node) = (crate::fields::bytes(id.as_uuid()), "web".into(), (*node).into());
+            (server.id, server.name, server.node) = (store::fields::bytes(id.as_uuid()), "web".into(), (*node).into());
             server.set_state(stored::VmState::Error);
             let server = Server::from_stored(server).unwrap();
             txn.create(server.key(), server.encode());

@@ -9,8 +9,8 @@ use proto::compute::state::v1 as stored;
 use store::{About, AuditClass, DecodeError, Index, Reader, Record, RecordLimit, Redaction, Txn, WrittenBy};
 
 pub use self::service::service;
-use crate::fields::{bytes, uuid};
 use crate::server::ServerId;
+use store::fields::{bytes, uuid};
 
 /// Finds the records by the id of the secrets key that encrypts their key.
 pub const BY_SECRETS_KEY: &str = "firmware state by secrets key";

@@ -8,8 +8,8 @@ use auth::ProjectId;
 use proto::compute::state::v1 as stored;
 use store::{About, AuditRank, AuditSummary, Record, RecordLimit, Redaction, WrittenBy};
 
-use crate::fields::parsed;
 pub use local_disk::LocalDisk;
+use store::fields::parsed;
 
 /// A server size.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -5,7 +5,7 @@ use placement::quota;
 use proto::compute::state::v1 as stored;
 use store::{About, AuditRank, AuditSummary, OwnerField, Record, RecordLimit, Redaction, WrittenBy};
 
-use crate::fields::{bytes, parsed, uuid};
+use store::fields::{bytes, parsed, uuid};
 
 world::uuid_id! {
     /// A server group.

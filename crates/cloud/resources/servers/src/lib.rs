@@ -38,7 +38,6 @@ mod device_names;
 pub mod extra_specs;
 pub mod failing_nodes;
 pub mod fence;
-pub mod fields;
 pub mod firmware_state;
 pub mod flavor;
 pub mod group;

@@ -156,7 +156,7 @@ impl Server {
             host: self.requested_host.clone().unwrap_or_default(),
             group_hosts: neighbours.hosts(),
             group_policy: neighbours.policy,
-            subject: crate::fields::bytes(self.id.as_uuid()),
+            subject: store::fields::bytes(self.id.as_uuid()),
             project: self.project.to_string(),
             image_sha256: self.content.sha256.clone(),
             ..needs.request()

@@ -97,8 +97,8 @@ mod tests {
     use telemetry::{Cx, Ring};
 
     use super::*;
-    use crate::fields::bytes;
     use crate::server::{Hints, ServerId};
+    use store::fields::bytes;
 
     #[test]
     fn backlog_paces_boots() {

@@ -18,10 +18,10 @@ use proto::compute::state::v1::PortOperation;
 use store::{Reader, Record, Revision, Txn};
 use world::Wall;
 
-use crate::fields::uuid;
 use crate::recycle::retention::Retention;
 use crate::server::{Server, ServerId};
 use crate::step::Context;
+use store::fields::uuid;
 
 pub(crate) fn workflows(context: &Context) -> [Workflow; 2] {
     [attach::workflow(context), detach::workflow(context)]

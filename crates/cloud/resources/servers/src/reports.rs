@@ -79,7 +79,7 @@ impl Guests for GuestRecords {
         // first.
         let found = self.view.read(|reader| {
             let left = reader.by::<Migration>(BY_STALE_COPY, node).map(|found| found.map(|(it, _)| it.server.guest()));
-            let reported = reports.iter().filter_map(|report| crate::fields::uuid(&report.guest).ok());
+            let reported = reports.iter().filter_map(|report| store::fields::uuid(&report.guest).ok());
             let returned = reported.map(ServerId::from_uuid).filter(|id| is_rolled_back(reader, *id));
             left.chain(returned.map(|id| Ok(id.guest()))).collect::<Result<Vec<_>, _>>()
         });

@@ -7,7 +7,7 @@ use proto::compute::state::v1 as stored;
 use store::{About, AuditRank, AuditSummary, Record, RecordLimit, Redaction, WrittenBy};
 use world::Wall;
 
-use crate::fields::{bytes, parsed, uuid};
+use store::fields::{bytes, parsed, uuid};
 
 world::uuid_id! {
     /// A reservation.

@@ -29,10 +29,10 @@ use self::scheduling::LocalScheduler;
 pub use crate::action::finish_action_on;
 use crate::backup_manifest::BackupVolume;
 use crate::fence::Fence;
-use crate::fields::bytes;
 use crate::guest;
 use crate::lookup::ServerRecords;
 use crate::server::{Server, ServerId, VmState};
+use store::fields::bytes;
 
 /// How long a graceful guest shutdown may take.
 const SHUTDOWN_GRACE: Duration = Duration::from_secs(60);

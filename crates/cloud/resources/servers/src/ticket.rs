@@ -10,8 +10,8 @@ use proto::compute::state::v1 as stored;
 use store::{About, AuditClass, AuditRank, AuditSummary, OwnerField, Record, RecordLimit, Redaction, WrittenBy, audit};
 use world::Wall;
 
-use crate::fields::{bytes, uuid};
 use crate::server::ServerId;
+use store::fields::{bytes, uuid};
 
 /// How long a ticket is valid.
 pub(crate) const TICKET_LIFETIME: Duration = Duration::from_secs(600);

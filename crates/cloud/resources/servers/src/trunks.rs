@@ -59,7 +59,7 @@ mod tests {
     use store::{Record, Txn, View};
 
     use super::*;
-    use crate::fields::bytes;
+    use store::fields::bytes;
 
     #[test]
     fn failed_boot_counts_as_building() {

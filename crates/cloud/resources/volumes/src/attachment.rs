@@ -8,7 +8,7 @@ use proto::volume::state::v1 as stored;
 use store::{About, AuditRank, AuditSummary, Key, Reader, Record, RecordLimit, Redaction, WrittenBy, audit};
 use world::Wall;
 
-use crate::fields::{bytes, non_empty, uuid};
+use store::fields::{bytes, non_empty, uuid};
 
 world::uuid_id! {
     /// An attachment.

@@ -66,7 +66,7 @@ impl Import {
             state,
             source: stored.source.map(Into::into),
             adoption: AdoptionId::from_uuid(message::id(&stored.adoption)?),
-            failure: crate::fields::non_empty(stored.failure),
+            failure: store::fields::non_empty(stored.failure),
         })
     }
 }

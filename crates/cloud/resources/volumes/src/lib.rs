@@ -32,7 +32,6 @@ pub mod deleted;
 mod encryption;
 mod error;
 pub mod export;
-mod fields;
 pub mod hints;
 pub mod import;
 mod import_state;

@@ -20,9 +20,9 @@ use user_error::FailureKind;
 use world::{TimeBounds, Wall};
 
 use crate::error::VolumeError;
-use crate::fields::{bytes, uuid};
 use crate::resource::ResourceKind;
 use crate::volume::VolumeRecord;
+use store::fields::{bytes, uuid};
 
 world::uuid_id! {
     /// The id of a user message.

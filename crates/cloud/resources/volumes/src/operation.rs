@@ -10,7 +10,7 @@ use store::{Key, Reader, Record};
 use telemetry::Cx;
 
 use crate::error::VolumeError;
-use crate::fields::uuid;
+use store::fields::uuid;
 
 /// Attaches a volume to a server.
 pub const VOLUME_ATTACH: &str = "volume.attach";

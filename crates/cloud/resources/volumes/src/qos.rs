@@ -6,9 +6,9 @@ use std::collections::BTreeMap;
 use proto::volume::state::v1 as stored;
 use store::{About, AuditRank, AuditSummary, DecodeError, Events, Reader, Record, RecordLimit, Redaction, WrittenBy};
 
-use crate::fields::{bytes, uuid};
 use crate::volume::VolumeRecord;
 use crate::volume_type::{self, VolumeType};
+use store::fields::{bytes, uuid};
 
 world::uuid_id! {
     /// The id of a set of QoS specs.

@@ -8,9 +8,9 @@ use proto::agent::v1::QuiesceRequest;
 use store::{DecodeError, Reader};
 
 use crate::attachment::{Attachment, Phase};
-use crate::fields::bytes;
 use crate::volume::VolumeRecord;
 use crate::workflow::Context;
+use store::fields::bytes;
 
 /// The failure of a copy whose required freeze has ended too early.
 const FREEZE_LOST: &str =

@@ -7,7 +7,7 @@ use node_spec::VolumeId;
 use proto::volume::state::v1 as stored;
 use world::Wall;
 
-use crate::fields::{bytes, optional_uuid, uuid};
+use store::fields::{bytes, optional_uuid, uuid};
 
 /// A disk that can be attached to a server.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -185,8 +185,8 @@ mod tests {
     use store::{Store, View};
 
     use super::*;
-    use crate::fields::bytes;
     use crate::volume::Origin;
+    use store::fields::bytes;
 
     /// A server backup of the project `blue`, whose only part has lost its data.
     async fn damaged_backup() -> (Arc<View>, Image, VolumeRecord) {

@@ -149,7 +149,7 @@ fn image_is_needed_until_the_volume_is_populated() {
     world_sim::run(async {
         let world = world_sim::world();
         let view = View::open(&world, Arc::new(store::memory::open(&world)), crate::indexes()).await.unwrap();
-        let id = crate::fields::bytes(VolumeId::random(&world).as_uuid());
+        let id = store::fields::bytes(VolumeId::random(&world).as_uuid());
         let image = stored::Origin { image: "i".into(), format: "qcow2".into(), ..stored::Origin::default() };
         let volume =
             stored::Volume { id: id.clone(), project: "p".into(), user: "u".into(), ..stored::Volume::default() };

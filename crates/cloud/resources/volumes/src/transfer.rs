@@ -6,7 +6,7 @@ use proto::volume::state::v1 as stored;
 use store::{About, AuditRank, AuditSummary, Record, RecordLimit, Redaction, WrittenBy, audit};
 use world::Wall;
 
-use crate::fields::{bytes, uuid};
+use store::fields::{bytes, uuid};
 
 /// A pending transfer. A volume has at most one, so it uses the volume's id. It blocks operations on the volume until
 /// it ends.

@@ -13,10 +13,10 @@ use world::Wall;
 
 use crate::attachment::Attachment;
 use crate::encryption::VolumeEncryption;
-use crate::fields::{bytes, non_empty, optional_uuid, uuid};
 use crate::import_state::{Import, ImportState};
 use crate::resource::{Backup, BackupLocation, CopyOf, Hints, Resource, ResourceKind, Snapshot, Volume};
 use crate::volume_type::VolumeTypeId;
+use store::fields::{bytes, non_empty, optional_uuid, uuid};
 
 /// The maximum size of a volume in GiB: the largest that clients can express.
 pub const GIB_MAX: u64 = i32::MAX as u64;

@@ -17,9 +17,9 @@ use store::{
 };
 
 use crate::encryption::VolumeTypeEncryption;
-use crate::fields::{bytes, non_empty, optional_uuid, uuid};
 use crate::operation::VOLUME_RETYPE;
 use crate::qos::QosId;
+use store::fields::{bytes, non_empty, optional_uuid, uuid};
 
 world::uuid_id! {
     /// The id of a volume type.

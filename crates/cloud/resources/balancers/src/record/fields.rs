@@ -5,6 +5,7 @@ use std::str::FromStr;
 
 use bytes::Bytes;
 use proto::balancer::state::v1 as pb;
+pub(super) use store::fields::{bytes, parsed, uuid};
 use world::Wall;
 use world::ids::uuid::Uuid;
 
@@ -12,24 +13,12 @@ use crate::choice::Choice;
 use crate::id::PoolId;
 use crate::model::Common;
 
-pub(super) fn bytes(id: &Uuid) -> Bytes {
-    Bytes::copy_from_slice(id.as_bytes())
-}
-
-pub(super) fn uuid(stored: &[u8]) -> Result<Uuid, String> {
-    Uuid::from_slice(stored).map_err(|error| error.to_string())
-}
-
 pub(super) fn pool_id_out(pool: Option<PoolId>) -> Bytes {
     pool.map(|pool| bytes(pool.as_uuid())).unwrap_or_default()
 }
 
 pub(super) fn pool_id_in(stored: &[u8]) -> Result<Option<PoolId>, String> {
     if stored.is_empty() { Ok(None) } else { Ok(Some(PoolId::from_uuid(uuid(stored)?))) }
-}
-
-pub(super) fn parsed<T: FromStr<Err: Display>>(text: &str) -> Result<T, String> {
-    text.parse().map_err(|error| format!("{text:?}: {error}"))
 }
 
 pub(super) fn choice<T: Choice>(name: &str) -> Result<T, String> {

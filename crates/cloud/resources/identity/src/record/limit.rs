@@ -1,6 +1,7 @@
 //! Unified limits, which services read from identity.
 
 use proto::identity::state::v1 as stored;
+use store::fields::non_empty;
 use store::{About, AuditRank, AuditSummary, Key, Record, RecordLimit, Redaction, WrittenBy};
 
 use super::{NameOf, id};
@@ -160,10 +161,6 @@ impl Record for Limit {
         };
         Ok(Limit { id: stored.id, owner, of, limit: stored.resource_limit, description: stored.description })
     }
-}
-
-fn non_empty(text: String) -> Option<String> {
-    Some(text).filter(|text| !text.is_empty())
 }
 
 pub(crate) fn sha256(text: &str) -> [u8; 32] {

@@ -9,11 +9,11 @@ use coordinator::{StepCx, StepError};
 use prost::Message;
 use proto::compute::state::v1::{MigrateOperation, NodeOperation, NodeOperationState, PlannedMigration};
 use scheduler::HostRecords;
-use servers::fields::{bytes, uuid};
 use servers::operation::MIGRATE;
 use servers::step::Context;
 use servers::{Migration, Server, ServerId};
 use store::Reader;
+use store::fields::{bytes, uuid};
 
 use crate::node_plan::Reason;
 use crate::planner::{PlannedServer, Planner};

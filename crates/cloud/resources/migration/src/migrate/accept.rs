@@ -383,6 +383,6 @@ fn start(
     require_attachments_idle(reader, &server, txn)?;
     (server.task, server.updated) = (Some(task), cx.world().wall());
     txn.replace(server.key(), revision, server.encode());
-    let input = MigrateOperation { server: servers::fields::bytes(server.id.as_uuid()), ..input };
+    let input = MigrateOperation { server: store::fields::bytes(server.id.as_uuid()), ..input };
     Ok(OperationRequest { budget, ..OperationRequest::new(MIGRATE, server.id, &input) })
 }

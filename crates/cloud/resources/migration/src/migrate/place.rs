@@ -4,11 +4,11 @@ use async_trait::async_trait;
 use coordinator::{Advance, Effect, NoConclusion, Step, StepCx, StepError, Workflow};
 use dispatch::VERSION;
 use proto::compute::state::v1::MigrateOperationState;
-use servers::fields::uuid;
 use servers::migration::MigrationType;
 use servers::operation::PLACE;
 use servers::{Server, ServerId, Task};
 use store::Txn;
+use store::fields::uuid;
 
 use super::accept::{MigrationRequest, NewMigration, begin};
 

@@ -9,11 +9,11 @@ use proto::agent::v1 as wire;
 use proto::agent::v1::agent_service_client::AgentServiceClient;
 use proto::agent::v1::perform_request::Action;
 use proto::compute::state::v1::MigrateOperationState;
-use servers::fields::bytes;
 use servers::guest;
 use servers::migration::{MigrationStage, MigrationType};
 use servers::step::{self, Context, disks};
 use store::Txn;
+use store::fields::bytes;
 
 use super::{MigrationRecords, clear, migrated_volumes, power};
 

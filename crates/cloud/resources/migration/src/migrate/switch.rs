@@ -18,10 +18,10 @@ use proto::agent::v1::perform_request::Action;
 use proto::agent::v1::{self as wire, DiskChange, GuestState};
 use proto::compute::state::v1::MigrateOperationState;
 use servers::fence::Fence;
-use servers::fields::bytes;
 use servers::guest;
 use servers::migration::MigrationType;
 use servers::step::{self, Context};
+use store::fields::bytes;
 use store::{Record, Txn};
 
 use super::outcome::{MigrationOutcome, StoredOutcome};

@@ -35,12 +35,12 @@ use self::slots::{CANDIDATES, Candidates};
 use super::error::AcceptError;
 use super::{Servers, flavors};
 use crate::bounds::Bounds;
-use crate::fields::bytes;
 use crate::flavor::Flavor;
 use crate::location::GroupPlacement;
 use crate::needs::Needs;
 use crate::reservation::{Reservation, ReservationId, ReservationState};
 use crate::server::Server;
+use store::fields::bytes;
 
 pub use expiry::spawn_expiry;
 /// Maximum total duration of a reservation: a year.

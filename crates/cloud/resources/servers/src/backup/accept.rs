@@ -22,12 +22,12 @@ use crate::accept::error::AcceptError;
 use crate::accept::limits::require_within_quota;
 use crate::action::Action;
 use crate::backup_manifest::{BackupManifest, BackupNic, BackupVolume};
-use crate::fields::bytes;
 use crate::operation::{BACKUP, SNAPSHOT_VOLUMES};
 use crate::server::{Server, Task};
 use crate::transition::ActionKind;
 use crate::volume::accept::attached_to;
 use crate::volume::bus::root_device;
+use store::fields::bytes;
 
 /// Nova's name of the action.
 pub(super) const CREATE_BACKUP: &str = "createBackup";

@@ -23,10 +23,10 @@ use super::quiesce::{QuiesceGuest, ReleaseGuest, StartAssembly};
 use super::step::{COPIES_PER_TXN, Input, VolumeCopy, copy_name, source};
 use crate::accept::limits::require_within_quota;
 use crate::backup_manifest::BackupManifest;
-use crate::fields::uuid;
 use crate::firmware_state;
 use crate::operation::BACKUP;
 use crate::step::{self, Context};
+use store::fields::uuid;
 
 pub(super) fn workflow(context: &Context) -> Workflow {
     Workflow::builder(BACKUP, VERSION)

@@ -13,10 +13,10 @@ use proto::compute::state::v1::{ServerImageOperation, ServerImageState};
 use store::{Reader, Record, Txn};
 
 use super::step::{Input, release_root_image};
-use crate::fields::bytes;
 use crate::operation::ASSEMBLE_IMAGE;
 use crate::server::{Server, Task};
 use crate::step::{self, Context};
+use store::fields::bytes;
 
 /// How often the disks are captured before a backup fails.
 const ATTEMPTS_MAX: u32 = 3;

@@ -8,8 +8,8 @@ use proto::compute::state::v1::ServerImageOperation;
 use store::{Reader, Record, Revision, Txn};
 use volumes::{VolumeId, VolumeRecord};
 
-use crate::fields::uuid;
 use crate::server::ServerId;
+use store::fields::uuid;
 
 /// The copies of volumes that one transaction changes or requires.
 pub(super) const COPIES_PER_TXN: usize = 24;

@@ -18,7 +18,6 @@ use crate::accept::update::check_size;
 use crate::accept::{Servers, limits, note_action};
 use crate::boot::files;
 use crate::boot::resolve::{self, USER_DATA_BYTES_MAX};
-use crate::fields::bytes;
 use crate::flavor::Flavor;
 use crate::operation::{CHANGE, RESTORE, SHELVE};
 use crate::recycle::replaced;
@@ -27,6 +26,7 @@ use crate::transition::ActionKind;
 use crate::user_data::{File, UserData};
 use crate::volume::accept::attached_to;
 use crate::volume::bus;
+use store::fields::bytes;
 
 /// An action on a server on its host, other than starting or stopping it.
 #[derive(Clone, Debug, PartialEq)]

@@ -17,10 +17,10 @@ use volumes::workflow::replaced::{describe_copy, send_copy};
 use volumes::{VolumeId, VolumeRecord, deleted};
 use world::World;
 
-use crate::fields::{bytes, uuid};
 use crate::recycle::retention::Retention;
 use crate::server::Server;
 use crate::step::{self, Context, disks};
+use store::fields::{bytes, uuid};
 
 /// Leaves space for the suffix within the API's 255 characters.
 const NAME_CHARS_MAX: usize = 230;

@@ -21,12 +21,12 @@ use volumes::{VolumeId, VolumeRecord};
 
 use super::{replaced_volumes, shelve};
 use crate::backup_manifest::BackupManifest;
-use crate::fields::{bytes, uuid};
 use crate::firmware_state;
 use crate::migration::Migration;
 use crate::operation::{PLACE, RESTORE};
 use crate::server::{Content, Server, Task};
 use crate::step::{self, Context};
+use store::fields::{bytes, uuid};
 
 /// The blobs that are verified between two journal entries.
 const VERIFY_BATCH: u32 = 64;

@@ -10,9 +10,9 @@ use volumes::VolumeRecord;
 use super::accept::Rebuild;
 use crate::accept::error::AcceptError;
 use crate::backup_manifest::{BackupManifest, BackupVolume, find_loss};
-use crate::fields::bytes;
 use crate::server::{Content, Server};
 use crate::volume::accept::attached_to;
+use store::fields::bytes;
 
 const KEY: &str = "mainstay:restore";
 const ALL_DISKS: &str = "all-disks";

@@ -16,12 +16,12 @@ use proto::compute::state::v1::ServerOperationState;
 use proto::release::Format;
 use store::{Record, Txn};
 
-use crate::fields::bytes;
 use crate::firmware_state::FirmwareStateRecord;
 use crate::operation::SHELVE;
 use crate::recycle::replaced::{self, ReplacedDisks};
 use crate::server::{DesiredPower, Server, Task, VmState};
 use crate::step::{self, Context};
+use store::fields::bytes;
 
 /// Operations of the last transaction besides those for ports.
 const OVERHEAD_OPS: usize = 16;

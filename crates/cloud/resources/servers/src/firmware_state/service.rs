@@ -15,10 +15,10 @@ use tonic::{Request, Response, Status};
 use world::World;
 
 use super::FirmwareStateRecord;
-use crate::fields::uuid;
 use crate::location;
 use crate::migration::{Migration, MigrationStage, MigrationType};
 use crate::server::{Server, ServerId, Task, VmState};
+use store::fields::uuid;
 
 const NOT_PLACED: &str = "the server is not on this node";
 const MISSING: &str = "they are missing in the store: restore a backup, or rebuild the server to create new ones";
@@ -167,7 +167,7 @@ impl FirmwareStateService for Service {
         let record = answer(self.get(&placement).await)?;
         let key = self.vault.decrypt_for(Subject::FirmwareState(&record.key_subject()), &record.key);
         let FirmwareStateRecord { origin, state, version, is_outdated, .. } = record;
-        let origin = origin.map(|origin| crate::fields::bytes(origin.as_uuid()));
+        let origin = origin.map(|origin| store::fields::bytes(origin.as_uuid()));
         let key = key.map_err(|error| rpc::Error::not_now(error.0))?;
         Ok(Response::new(wire::GetFirmwareStateResponse { key, state, version, is_outdated, origin }))
     }

@@ -5,7 +5,7 @@ use node_spec::local_disk::FileSystem;
 use proto::compute::state::v1 as stored;
 
 use crate::device_names::device_name;
-use crate::fields::non_empty;
+use store::fields::non_empty;
 
 /// An ephemeral or swap disk of a server.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -7,9 +7,9 @@ use store::{About, AuditRank, AuditSummary, Record, RecordLimit, Redaction, Writ
 use world::Wall;
 
 use super::{Migration, MigrationId, MigrationStage, MigrationType, StaleCopy};
-use crate::fields::{bytes, non_empty, parsed, uuid};
 use crate::flavor::Flavor;
 use crate::server::ServerId;
+use store::fields::{bytes, non_empty, parsed, uuid};
 
 /// The ids of one server's migrations sort by number.
 pub(super) fn id(server: ServerId, number: u64) -> String {

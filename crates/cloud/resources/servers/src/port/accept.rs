@@ -14,11 +14,11 @@ use crate::accept::error::AcceptError;
 use crate::accept::update::check_size;
 use crate::accept::{Servers, note_action};
 use crate::boot::nics::NICS_MAX;
-use crate::fields::bytes;
 use crate::operation::{PORT_ATTACH, PORT_DETACH};
 use crate::recycle::saved::retain_nic;
 use crate::server::{Nic, Server, Task, VmState};
 use crate::transition::ActionKind;
+use store::fields::bytes;
 
 /// A request to attach a NIC to a server.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -13,11 +13,11 @@ use proto::agent::v1::perform_request::Action;
 use store::{Record, Txn};
 
 use super::{bound_port, finish, subject};
-use crate::fields::bytes;
 use crate::operation::PORT_ATTACH;
 use crate::server::Server;
 use crate::step::{self, Context};
 use crate::{Task, guest};
+use store::fields::bytes;
 
 pub(super) fn workflow(context: &Context) -> Workflow {
     Workflow::builder(PORT_ATTACH, VERSION).undoable(Plug(context.clone())).step(UpdateMetadata).build(AttachConclusion)

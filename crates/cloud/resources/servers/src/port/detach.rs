@@ -14,10 +14,10 @@ use recycle_bin::EntryKind;
 use store::Txn;
 
 use super::{bound_port, finish, subject};
-use crate::fields::bytes;
 use crate::operation::PORT_DETACH;
 use crate::recycle::retention;
 use crate::step::{self, Context};
+use store::fields::bytes;
 
 pub(super) fn workflow(context: &Context) -> Workflow {
     Workflow::builder(PORT_DETACH, VERSION)

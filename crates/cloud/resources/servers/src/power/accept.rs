@@ -12,10 +12,10 @@ use crate::accept::access::{changeable, explain, require_allowed, require_attach
 use crate::accept::error::AcceptError;
 use crate::accept::lost;
 use crate::accept::{Servers, note_action, note_done};
-use crate::fields::bytes;
 use crate::operation::{POWER, RESTORE, SNAPSHOT};
 use crate::server::{Server, Task, VmState};
 use crate::transition::{ActionKind, Refusal};
+use store::fields::bytes;
 
 /// An action on an existing server.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -18,11 +18,11 @@ use volumes::workflow::upload;
 use volumes::{ServerLookup, VolumeRecord};
 
 use super::ActionConclusion;
-use crate::fields::bytes;
 use crate::lookup::ServerRecords;
 use crate::operation::SNAPSHOT;
 use crate::server::ServerId;
 use crate::step::{self, Context};
+use store::fields::bytes;
 
 pub(crate) fn workflow(context: &Context) -> Workflow {
     Workflow::builder(SNAPSHOT, VERSION).step(Upload(context.clone())).step(ClearTask).build(ActionConclusion)
@@ -144,7 +144,7 @@ impl Step<ServerOperationState> for ClearTask {
         txn.replace(server.key(), revision, server.encode());
         let input = step::input(cx)?;
         if let Some(keep) = input.keep {
-            let newest = ImageId::from_uuid(crate::fields::uuid(&input.image).map_err(StepError::fatal)?);
+            let newest = ImageId::from_uuid(store::fields::uuid(&input.image).map_err(StepError::fatal)?);
             for (image, revision) in cx.view.read(|reader| replaced(reader, newest, keep as usize)).await?? {
                 txn.replace(image.key(), revision, needed::disowned(image, server.updated).encode());
             }

@@ -15,11 +15,11 @@ use super::rules::is_busy;
 use crate::accept::Servers;
 use crate::accept::error::AcceptError;
 use crate::action::Action;
-use crate::fields::bytes;
 use crate::migration::MigrationType;
 use crate::operation::PLACE;
 use crate::server::{DesiredPower, Server, Task};
 use crate::step;
+use store::fields::bytes;
 
 /// A placement that the cell itself requests.
 pub(super) struct PlacementRequest<'a> {

@@ -26,11 +26,11 @@ use world::ids::uuid::Uuid;
 
 use super::retention::Retention;
 use super::{erase, saved};
-use crate::fields::bytes;
 use crate::firmware_state::{self, FirmwareStateRecord};
 use crate::local_disks::{has_ephemeral, has_local_data};
 use crate::server::{Access, Content, Hints, OutageStage, Server, ServerId, VmState};
 use crate::step::{self, Context};
+use store::fields::bytes;
 
 /// The note of an entry whose node has not reported the disks. It may not have them.
 const UNCONFIRMED: &str = "unconfirmed";

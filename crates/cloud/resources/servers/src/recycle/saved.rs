@@ -13,11 +13,11 @@ use volumes::{Attachment, VolumeRecord};
 use world::{Wall, World};
 
 use crate::action::Action;
-use crate::fields::bytes;
 use crate::firmware_state::FirmwareStateRecord;
 use crate::server::{DesiredPower, Nic, Server, ServerId, VmState};
 use crate::step;
 use crate::user_data::UserData;
+use store::fields::bytes;
 
 /// The note with the index of each NIC, joined by commas. A detach leaves a gap.
 const NIC_INDEXES: &str = "nic_indexes";

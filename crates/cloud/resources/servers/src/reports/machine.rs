@@ -37,7 +37,7 @@ pub(super) async fn record(view: &View, node: &str, reports: &[GuestReport]) -> 
 fn plan(reader: &Reader<'_>, node: &str, report: &GuestReport) -> Option<Txn> {
     // The node's other guests do not depend on this record.
     reader.skip_unreadable();
-    let id = ServerId::from_uuid(crate::fields::uuid(&report.guest).ok()?);
+    let id = ServerId::from_uuid(store::fields::uuid(&report.guest).ok()?);
     // The first byte is the record's version.
     let stored = MachineField::decode(reader.entry_of::<Server>(&id)?.record()?.get(1..)?).ok()?;
     if stored.machine == report.machine {

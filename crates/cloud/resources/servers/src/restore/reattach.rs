@@ -20,7 +20,6 @@ use crate::accept::Servers;
 use crate::accept::access::{changeable, require_allowed, require_committed};
 use crate::accept::error::AcceptError;
 use crate::boot::nics::NICS_MAX;
-use crate::fields::bytes;
 use crate::operation::PORT_ATTACH;
 use crate::port::accept::backfill_ports;
 use crate::recycle::saved::{Device, SavedAttachment, SavedNic};
@@ -28,6 +27,7 @@ use crate::server::{Nic, Server, Task, VmState};
 use crate::transition::ActionKind;
 use crate::volume::accept::visible_attachments;
 use crate::volume::bus::{BusRequest, VolumeSlots, needs_stopped_guest};
+use store::fields::bytes;
 
 /// The state of an attachment that is being restored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -20,7 +20,6 @@ use store::{Reader, Record, Txn};
 use volumes::Attachment;
 use volumes::allocation::KeySource;
 
-use crate::fields::bytes;
 use crate::migration::Migration;
 use crate::operation::{DELETE, UNDELETE};
 use crate::outage;
@@ -30,6 +29,7 @@ use crate::step::build::GuestBuild;
 use crate::step::host_search::HostSearch;
 use crate::step::scheduling::{self, NODES_TRIED_MAX, PlacementError};
 use crate::step::{self, Context, disks};
+use store::fields::bytes;
 
 pub(crate) fn workflow(context: &Context) -> Workflow {
     Workflow::builder(UNDELETE, VERSION)

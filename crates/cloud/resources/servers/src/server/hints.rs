@@ -5,7 +5,7 @@ use proto::compute::state::v1 as stored;
 use world::ids::uuid::Uuid;
 
 use super::ServerId;
-use crate::fields::{bytes, non_empty, parsed, uuid};
+use store::fields::{bytes, non_empty, parsed, uuid};
 
 /// Maximum number of servers in each of `different_host` and `same_host`.
 pub const NAMED_MAX: usize = 100;

@@ -10,8 +10,8 @@ use world::Wall;
 use super::{
     Access, Content, Fault, Hints, ImportStage, Nic, NovaIdentity, Outage, Server, ServerId, Stall, Task, VmState,
 };
-use crate::fields::{bytes, non_empty, parsed, uuid};
 use crate::flavor::Flavor;
+use store::fields::{bytes, non_empty, parsed, uuid};
 
 /// The fields of the stored message `Server` that audit entries show. Every create has one, so the rest
 /// is not decoded.

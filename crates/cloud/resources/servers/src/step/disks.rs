@@ -10,8 +10,8 @@ use volumes::workflow::forget;
 use volumes::{Attachment, Phase, VolumeId, VolumeRecord, export, refund};
 
 use super::{Context, attached};
-use crate::fields::bytes;
 use crate::server::ServerId;
+use store::fields::bytes;
 
 /// Transaction operations that deallocate one volume.
 const DEALLOCATE_OPERATIONS: usize = 7;

@@ -401,7 +401,7 @@ mod tests {
             let building = cell.server(None, Hints::default()).await;
             let (id, node) = (ServerId::random(&cell.world), Some("n1".to_owned()));
             let migrating = Server { id, node, state: VmState::Active, task: Some(Task::Migrating), ..building };
-            let id = crate::fields::bytes(id.as_uuid());
+            let id = store::fields::bytes(id.as_uuid());
             let migration = stored::Migration {
                 id: id.clone(),
                 server: id,

@@ -18,8 +18,8 @@ use prost::Message;
 use proto::network::state::v1 as stored;
 use store::{Revision, Txn};
 
-use crate::fields::{bytes, uuid};
 use crate::trunks::require_support;
+use store::fields::{bytes, uuid};
 
 pub(super) const ADD_SUBPORTS: &str = "trunk.add_subports";
 pub(super) const REMOVE_SUBPORTS: &str = "trunk.remove_subports";

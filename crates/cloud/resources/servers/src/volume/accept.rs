@@ -16,11 +16,11 @@ use super::bus::{BusRequest, VolumeSlots, require_detachable};
 use crate::accept::access::{changeable, require_allowed, visible};
 use crate::accept::error::AcceptError;
 use crate::accept::{Servers, note_action, note_done};
-use crate::fields::bytes;
 use crate::migration::Migration;
 use crate::recycle::saved::save_volume_attachment;
 use crate::server::{Server, VmState};
 use crate::transition::ActionKind;
+use store::fields::bytes;
 
 /// A request to attach a volume to a server.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

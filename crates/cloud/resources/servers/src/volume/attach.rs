@@ -18,9 +18,9 @@ use volumes::operation::VOLUME_ATTACH;
 use volumes::workflow::{forget, step as volume_step};
 use volumes::{Attachment, Phase, VolumeRecord, allocation, export, qos};
 
-use crate::fields::bytes;
 use crate::server::Server;
 use crate::step::{self, Context};
+use store::fields::bytes;
 
 pub(super) fn workflow(context: &Context) -> Workflow {
     Workflow::builder(VOLUME_ATTACH, VERSION)

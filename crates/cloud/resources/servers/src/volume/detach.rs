@@ -23,9 +23,9 @@ use volumes::workflow::{forget, step as volume_step};
 use volumes::{Attachment, Phase, VolumeRecord};
 
 use crate::fence::Fence;
-use crate::fields::bytes;
 use crate::recycle::retention;
 use crate::step::{self, Context};
+use store::fields::bytes;
 
 /// How long a node may be unreachable before a remote volume is released without it. This covers an agent restart.
 const UNREACHABLE_MIN: Duration = Duration::from_secs(30);

@@ -20,11 +20,11 @@ use crate::backup_history::{image_of, latest, require_no_backup, require_none_ru
 use crate::charge::insert;
 use crate::check::{require_available, require_complete, require_detached_or_forced};
 use crate::deleted::DeletionCause;
-use crate::fields::bytes;
 use crate::operation::{self, VOLUME_BACKUP, VOLUME_DELETE, VOLUME_RESTORE};
 use crate::resource::{Backup, BackupLocation, Resource, ResourceKind};
 use crate::volume::{Origin, VolumeRecord};
 use crate::{VolumeError, Volumes, zone};
+use store::fields::bytes;
 
 const CANCELLED: &str = "the backup was cancelled";
 

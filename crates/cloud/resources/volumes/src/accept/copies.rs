@@ -21,10 +21,10 @@ use crate::check::{
     require_same_encryption,
 };
 use crate::create::{Storage, storage};
-use crate::fields::bytes;
 use crate::operation::{self, VOLUME_COPY, VOLUME_UPLOAD};
 use crate::resource::{CopyOf, Resource, ResourceKind, Snapshot, Volume};
 use crate::{Attachment, VolumeEncryption, VolumeError, VolumeRecord, Volumes, claim, volume_type, zone};
+use store::fields::bytes;
 
 /// A request for a snapshot or a backup.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

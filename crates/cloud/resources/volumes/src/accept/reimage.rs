@@ -9,9 +9,9 @@ use crate::access::changeable;
 use crate::backup_history::require_no_backup;
 use crate::check::require_available;
 use crate::create::{origin, usable};
-use crate::fields::bytes;
 use crate::operation::{self, VOLUME_REIMAGE};
 use crate::{Attachment, ResourceKind, VolumeError, Volumes};
+use store::fields::bytes;
 
 impl Volumes {
     /// Accepts a request to overwrite a detached volume with `image`. A volume without data needs no operation.

@@ -13,10 +13,10 @@ use crate::backup_history::require_no_backup;
 use crate::charge::recharge;
 use crate::check::{backend_mismatch, require_committed, require_data, require_no_operation, require_same_encryption};
 use crate::create::{Storage, storage};
-use crate::fields::bytes;
 use crate::operation::{self, VOLUME_RETYPE};
 use crate::workflow::relocate::{Host, Obstacle};
 use crate::{Attachment, Resource, ResourceKind, VolumeError, VolumeRecord, Volumes, claim, reach};
+use store::fields::bytes;
 
 impl Volumes {
     /// Changes a volume's type, and its quota charges with it. An attached server gets the new limits at its next

@@ -9,9 +9,9 @@ use crate::access::changeable;
 use crate::backup_history::require_no_backup;
 use crate::check::{require_available, require_complete};
 use crate::encryption::have_same_key;
-use crate::fields::bytes;
 use crate::operation::{self, VOLUME_RESTORE, VOLUME_REVERT};
 use crate::{ResourceKind, VolumeError, Volumes};
+use store::fields::bytes;
 
 impl Volumes {
     /// Accepts a request to revert a detached volume to `snapshot`. Its size does not change.

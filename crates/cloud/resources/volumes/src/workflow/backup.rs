@@ -16,11 +16,11 @@ pub use self::streamed::{capture, set_capture};
 use super::Context;
 use super::step::{self, OnFailure};
 use super::upload::send;
-use crate::fields::uuid;
 use crate::message::FailedAction;
 use crate::operation::VOLUME_BACKUP;
 use crate::resource::Backup;
 use crate::volume::{Origin, VolumeRecord};
+use store::fields::uuid;
 
 const SOURCE_GONE: &str = "the source of the backup no longer exists";
 

@@ -12,11 +12,11 @@ use proto::agent::v1::{self as wire, perform_request::Action};
 use store::{Record, Txn};
 
 use super::{Context, step};
-use crate::fields::bytes;
 use crate::message::FailedAction;
 use crate::node::detached_disk;
 use crate::operation::VOLUME_COPY;
 use crate::volume::VolumeRecord;
+use store::fields::bytes;
 
 pub(super) fn workflow(context: &Context) -> Workflow {
     Workflow::builder(VOLUME_COPY, VERSION)

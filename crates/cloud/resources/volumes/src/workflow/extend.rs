@@ -14,10 +14,10 @@ use store::{Record, Txn};
 
 use super::{Context, step};
 use crate::attachment::Attachment;
-use crate::fields::bytes;
 use crate::message::FailedAction;
 use crate::operation::VOLUME_EXTEND;
 use crate::volume::VolumeRecord;
+use store::fields::bytes;
 
 pub(super) fn workflow(context: &Context) -> Workflow {
     Workflow::builder(VOLUME_EXTEND, VERSION)

@@ -15,9 +15,9 @@ use store::{Reader, Txn};
 use super::Context;
 use super::step::{self, End};
 use crate::attachment::{self, Attachment};
-use crate::fields::bytes;
 use crate::operation::VOLUME_FORGET;
 use crate::volume::VolumeRecord;
+use store::fields::bytes;
 
 pub(super) fn workflow(context: &Context) -> Workflow {
     Workflow::builder(VOLUME_FORGET, VERSION).no_return().step(Notify(context.clone())).step(End).build(NoConclusion)

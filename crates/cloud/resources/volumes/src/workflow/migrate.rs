@@ -22,11 +22,11 @@ use super::relocate::{self, Route};
 use super::step::{self, End, OnFailure};
 use crate::allocation::KeySource;
 use crate::attachment::Attachment;
-use crate::fields::bytes;
 use crate::node::disk;
 use crate::operation::VOLUME_MIGRATE;
 use crate::volume::{FailedMigration, VolumeRecord};
 use crate::{claim, content};
+use store::fields::bytes;
 
 const RECORD_FAILURE: OnFailure = OnFailure(|cx, volume, reason| VolumeRecord {
     failed_migration: Some(FailedMigration { revision: cx.created.as_u64(), reason: reason.to_string() }),

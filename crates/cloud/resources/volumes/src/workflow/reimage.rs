@@ -15,9 +15,9 @@ use super::Context;
 use super::delete::Erase;
 use super::step::{self, RECORD_FAULT};
 use crate::create::{origin, stored_origin};
-use crate::fields::uuid;
 use crate::message::FailedAction;
 use crate::operation::VOLUME_REIMAGE;
+use store::fields::uuid;
 
 const UNUSABLE: &str = "the volume is unchanged, because the image was deactivated or no longer fits";
 const DAMAGED: &str = "the volume is unchanged, because the image's data is damaged or unavailable";

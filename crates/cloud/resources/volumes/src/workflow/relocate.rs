@@ -23,11 +23,11 @@ use store::{DecodeError, Reader, Record, Revision, Txn};
 use super::Context;
 use super::step::{self, End};
 use crate::attachment::{self, Attachment, BY_SERVER, Phase};
-use crate::fields::bytes;
 use crate::operation::{RELOCATES_ATTACHED, VOLUME_MIGRATE, VOLUME_RETYPE};
 use crate::server::{AttachedServer, ServerLookup};
 use crate::volume::VolumeRecord;
 use crate::{claim, content, zone};
+use store::fields::bytes;
 
 /// The old and the new location. An empty pool means a host's disk.
 pub(super) struct Route {

@@ -9,10 +9,10 @@ use proto::agent::v1::{self as wire, perform_request::Action};
 
 use super::{Context, step};
 use crate::encryption::VolumeEncryption;
-use crate::fields::bytes;
 use crate::node::detached_disk;
 use crate::resource::{CopyOf, Resource, Volume};
 use crate::volume::VolumeRecord;
+use store::fields::bytes;
 
 /// The copy of `original`. It has the original's age, by which the bin ranks it.
 pub fn describe_copy(original: &VolumeRecord, id: VolumeId, name: String) -> VolumeRecord {

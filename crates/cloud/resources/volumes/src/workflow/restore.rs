@@ -16,10 +16,10 @@ use store::{DecodeError, Record, Txn};
 use super::Context;
 use super::delete::Erase;
 use super::step::{self, RECORD_FAULT};
-use crate::fields::uuid;
 use crate::message::FailedAction;
 use crate::operation::{RESTORE_VERIFIED, VOLUME_RESTORE};
 use crate::volume::VolumeRecord;
+use store::fields::uuid;
 
 /// The blobs that are verified between two journal entries. A streamed backup may have thousands.
 const VERIFY_BATCH: usize = 64;

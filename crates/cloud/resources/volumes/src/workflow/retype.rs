@@ -16,7 +16,6 @@ use super::Context;
 use super::relocate::{self, Route};
 use super::step::{self, End};
 use crate::charge::recharge;
-use crate::fields::{bytes, optional_uuid};
 use crate::message::FailedAction;
 use crate::node::detached_disk;
 use crate::operation::VOLUME_RETYPE;
@@ -24,6 +23,7 @@ use crate::resource::Resource;
 use crate::volume::VolumeRecord;
 use crate::volume_type::VolumeTypeId;
 use crate::{claim, zone};
+use store::fields::{bytes, optional_uuid};
 
 pub(super) fn workflow(context: &Context) -> Workflow {
     Workflow::builder(VOLUME_RETYPE, VERSION)

@@ -11,10 +11,10 @@ use proto::agent::v1::{self as wire, perform_request::Action};
 
 use super::Context;
 use super::step::{self, RECORD_FAULT, ReleaseVolume};
-use crate::fields::bytes;
 use crate::message::FailedAction;
 use crate::node::detached_disk;
 use crate::operation::VOLUME_REVERT;
+use store::fields::bytes;
 
 pub(super) fn workflow(context: &Context) -> Workflow {
     Workflow::builder(VOLUME_REVERT, VERSION)

@@ -12,10 +12,10 @@ use store::{Record, Revision, Txn};
 
 use super::Context;
 use crate::attachment::{Attachment, Phase};
-use crate::fields::uuid;
 use crate::message::{FailedAction, MessageId, UserMessage};
 use crate::reach;
 use crate::volume::VolumeRecord;
+use store::fields::uuid;
 
 /// A verification may take minutes, so it holds a command slot instead of a turn. All of them count as one node.
 const VERIFIER: &str = "image service";

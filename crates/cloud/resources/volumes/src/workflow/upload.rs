@@ -14,11 +14,11 @@ use store::Txn;
 
 use super::Context;
 use super::step::{self, RECORD_FAULT, ReleaseVolume};
-use crate::fields::bytes;
 use crate::message::FailedAction;
 use crate::node::{detached_disk, format_on_node};
 use crate::operation::VOLUME_UPLOAD;
 use crate::volume::VolumeRecord;
+use store::fields::bytes;
 
 pub(super) fn workflow(context: &Context) -> Workflow {
     Workflow::builder(VOLUME_UPLOAD, VERSION)

@@ -16,13 +16,13 @@ use store::{DecodeError, Reader, Record, Txn};
 
 use super::{RecordBackup, SOURCE_GONE, on_failure};
 use crate::backup_history::{self, image_of};
-use crate::fields::{bytes, optional_uuid};
 use crate::operation::{BACKUP_STREAMED, VOLUME_BACKUP};
 use crate::resource::Resource;
 use crate::volume::VolumeRecord;
 use crate::workflow::Context;
 use crate::workflow::step::{self, End};
 use crate::{quiesce, reach};
+use store::fields::{bytes, optional_uuid};
 
 /// The store shows that a backup is complete, but only its node knows that it has failed. The pause between two questions
 /// to the node doubles up to the second value. The backup holds no command slot meanwhile.
