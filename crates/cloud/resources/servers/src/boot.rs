@@ -150,7 +150,7 @@ impl Claim {
             found.ok_or_else(|| StepError::refused(failure!(ServerNotFound, "the server no longer exists")))?;
         if let Some(other) = server.hints.pending_server(reader)? {
             let reason = format!("the server {other}, which its scheduler hints name, has no host yet").into();
-            return Err(StepError::Retry { reason, unknown: false });
+            return Err(StepError::retry(reason));
         }
         let claim = reader.get::<CapacityClaim>(&id.consumer())?;
         let start = match claim.map(|(claim, _)| claim.node(reader)).transpose()?.flatten() {

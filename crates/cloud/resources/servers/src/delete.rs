@@ -345,7 +345,7 @@ fn release_next(
     // These are deleted when their nodes have answered, if the server is deleted by then.
     for (waiting, revision) in Migration::of(reader, id)? {
         if waiting.stale_copy.is_none() {
-            return Err(StepError::Retry { reason: "a migration has just ended".into(), unknown: false });
+            return Err(StepError::retry("a migration has just ended"));
         }
         rest.unchanged(waiting.key(), revision);
     }

@@ -65,7 +65,7 @@ async fn call<Q: prost::Name + Default + 'static, R: prost::Message + Default + 
             Verdict::No => Ok(Err(Failure::from_details(error.reason, &error.details))),
             // A quiesce ends by itself, so an unknown outcome leaves nothing to undo.
             Verdict::NotNow | Verdict::Unknown => {
-                Err(StepError::Retry { reason: Failure::from_details(error.reason, &error.details), unknown: false })
+                Err(StepError::retry(Failure::from_details(error.reason, &error.details)))
             }
         },
     }

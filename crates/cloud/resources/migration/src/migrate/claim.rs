@@ -40,10 +40,6 @@ const KEY_BYTES: usize = 32;
 
 pub(super) struct Claim(pub(super) Context);
 
-fn retry(reason: impl Into<Failure>) -> StepError {
-    StepError::Retry { reason: reason.into(), unknown: false }
-}
-
 #[async_trait]
 impl UndoableStep<MigrateOperationState> for Claim {
     const NAME: &'static str = "claim capacity";
@@ -209,7 +205,7 @@ impl Claim {
             if let Some((fence, revision)) = Fence::of(reader, &state.from)? {
                 txn.unchanged(fence.key(), revision);
             } else if !planted::is(Bug::EvacuatesUnfenced) {
-                return Err(PlacementError::Final(retry(format!("{} is back", state.from))));
+                return Err(PlacementError::Final(StepError::retry(format!("{} is back", state.from))));
             }
             // From here on, the source does not start the server if it comes back.
             migration.stale_copy =
@@ -236,7 +232,7 @@ impl Claim {
         if earlier.iter().any(|(it, _)| it.stale_copy.as_ref().is_some_and(|stale_copy| stale_copy.node == *name)) {
             let why = format!("an earlier copy of the server is still on {name}");
             return if self.0.sessions.target(name).is_some() {
-                Err(PlacementError::Final(retry(why)))
+                Err(PlacementError::Final(StepError::retry(why)))
             } else {
                 unsuitable(why.into())
             };

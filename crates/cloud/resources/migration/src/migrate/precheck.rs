@@ -33,7 +33,7 @@ async fn check_source(
         let unreachable = || StepError::refused(failure!(HostUnreachable, "the node {node} is unreachable"));
         return agent.map(drop).ok_or_else(|| dispatch::retry_during_restart(cx, unreachable()));
     }
-    let retry = |reason: Failure| Err(StepError::Retry { reason, unknown: false });
+    let retry = |reason: Failure| Err(StepError::retry(reason));
     let is_fenced = cx.view.read(|reader| Fence::of(reader, node)).await??.is_some();
     match (context.sessions.target(node), is_fenced) {
         (None, _) if planted::is(Bug::EvacuatesUnfenced) => Ok(()),

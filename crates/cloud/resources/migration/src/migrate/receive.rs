@@ -37,7 +37,7 @@ impl Receive {
         response.map(tonic::Response::into_inner).map_err(rpc::Error::from).map_err(|error| match error.verdict {
             rpc::Verdict::No => failed(Failure::from_details(error.reason, &error.details)),
             rpc::Verdict::NotNow | rpc::Verdict::Unknown => {
-                StepError::Retry { reason: Failure::from_details(error.reason, &error.details), unknown: false }
+                StepError::retry(Failure::from_details(error.reason, &error.details))
             }
         })
     }

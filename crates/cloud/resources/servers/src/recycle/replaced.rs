@@ -53,7 +53,7 @@ pub async fn require_support(cx: &StepCx) -> Result<(), StepError> {
         return Ok(());
     }
     let reason = "the server's previous disks stay on their node until `mainstay upgrade finish`";
-    Err(StepError::Retry { reason: reason.into(), unknown: false })
+    Err(StepError::retry(reason))
 }
 
 /// Whether the node of `entry` has not reported its disks.
@@ -225,12 +225,11 @@ pub async fn confirm(context: &Context, cx: &StepCx, node: &str, id: ServerId) -
 
 /// Whether `node` has the root disk or the retained disks `id`. Retries while it is unreachable.
 pub async fn has_disks(context: &Context, cx: &StepCx, node: &str, id: ServerId) -> Result<bool, StepError> {
-    let retry = |reason: String| StepError::Retry { reason: reason.into(), unknown: false };
     let target = dispatch::agent(&context.sessions, cx, node).await;
-    let target = target.ok_or_else(|| retry(format!("the node {node} is unreachable")))?;
+    let target = target.ok_or_else(|| StepError::retry(format!("the node {node} is unreachable")))?;
     let mut client = AgentServiceClient::new(cx.peers.channel(&target, &cx.cx.with_timeout(INVENTORY_TIMEOUT)));
     let response = client.take_stock(TakeStockRequest::default()).await;
-    let inventory = response.map_err(|status| retry(rpc::Error::from(status).to_string()))?.into_inner();
+    let inventory = response.map_err(|status| StepError::retry(rpc::Error::from(status).to_string()))?.into_inner();
     let id = bytes(id.as_uuid());
     // A cell that was restored from a backup does not know of a later undo.
     Ok(inventory.retained.contains(&id) || inventory.disks.contains(&id))

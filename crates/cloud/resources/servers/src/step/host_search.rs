@@ -82,7 +82,7 @@ impl HostSearch {
             }
             if let Some(error) = lost_race {
                 // The scheduler's view was stale: schedule again.
-                return Err(StepError::Retry { reason: error.into_failure(), unknown: false });
+                return Err(StepError::retry(error.into_failure()));
             }
             if decision.hosts.is_empty() || unsuitable >= UNSUITABLE_MAX {
                 let reason = no_valid_host(&decision.refusals, self.last_error.as_ref());
@@ -90,11 +90,7 @@ impl HostSearch {
                     self.awaits_first_host && decision.refusals.is_empty() && cx.time_in_step() < FIRST_HOST_TIMEOUT;
                 // The agents of suspected hosts may be restarting, or the scheduler may be partitioned itself.
                 let may_wait = is_new_cell || decision.doubted > 0;
-                return Err(if may_wait {
-                    StepError::Retry { reason, unknown: false }
-                } else {
-                    StepError::refused(reason)
-                });
+                return Err(if may_wait { StepError::retry(reason) } else { StepError::refused(reason) });
             }
         }
     }

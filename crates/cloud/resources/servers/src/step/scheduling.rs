@@ -105,12 +105,11 @@ pub(super) async fn select(
     };
     let response = recording::call(&context.scheduler, SELECT, request, send).await;
     // Scheduling is read-only, so every error can be retried.
-    let retry = |reason: Failure| StepError::Retry { reason, unknown: false };
-    let response = response.map_err(|status| retry(rpc::Error::from(status).to_string().into()))?;
+    let response = response.map_err(|status| StepError::retry(rpc::Error::from(status).to_string()))?;
     // A claim checks a proposal, but nothing checks a refusal. Capacity that was freed before the request must count.
     let is_outdated = response.hosts.is_empty() && response.revision < cx.created.as_u64();
     if is_outdated && cx.time_in_step() < SCHEDULER_LAG_MAX {
-        return Err(retry(no_valid_host(&response.refusals, None)));
+        return Err(StepError::retry(no_valid_host(&response.refusals, None)));
     }
     Ok(response)
 }

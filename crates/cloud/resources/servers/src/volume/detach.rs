@@ -76,7 +76,7 @@ async fn detach_without_node(
     reason: &Failure,
 ) -> Result<Advance, StepError> {
     if cx.time_in_step() < UNREACHABLE_MIN {
-        return Err(StepError::Retry { reason: reason.clone(), unknown: false });
+        return Err(StepError::retry(reason.clone()));
     }
     let decided = cx.view.read(|reader| {
 let mut txn = Txn::new();
@@ -87,7 +87,7 @@ let mut txn = Txn::new();
                     "{node} is unreachable and not fenced, so the server may still write to the volume: `mainstay node fence \
                      {node}`"
                 );
-                return Err(StepError::Retry { reason, unknown: false });
+                return Err(StepError::retry(reason));
             }
             forget::begin(cx, reader, (volume, &attachment), true, &mut txn)?;
             txn.remove(attachment.key(), revision);

@@ -103,7 +103,7 @@ fn choose_node(reader: &Reader<'_>, connected: &[String], volume: VolumeId, pool
         )));
     }
     let reason = failure!(HostUnreachable, "no node that reaches the pool {name} is connected");
-    Err(StepError::Retry { reason, unknown: false })
+    Err(StepError::retry(reason))
 }
 
 struct RecordStep;

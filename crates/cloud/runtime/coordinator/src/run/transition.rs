@@ -248,9 +248,7 @@ impl Machine<'_> {
     /// Continues after the commit of a step that was run.
     async fn after_commit(&mut self, step: usize, committed: CommitOutcome) -> Continuation {
         let error = match committed {
-            CommitOutcome::Stale if self.failures >= STALE_MAX => {
-                StepError::Retry { reason: STALE.into(), unknown: false }
-            }
+            CommitOutcome::Stale if self.failures >= STALE_MAX => StepError::retry(STALE),
             CommitOutcome::Impossible(reason) => StepError::fatal(reason),
             CommitOutcome::Yes | CommitOutcome::Stale | CommitOutcome::OperationChanged => {
                 return self.retry_unless_committed(committed);
