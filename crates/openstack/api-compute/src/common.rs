@@ -4,16 +4,12 @@ use std::sync::Arc;
 
 use api::paging::{Page, next_url};
 use api::{Caller, Fault, Microversion, Param, Parameters, RequestCx};
-use axum::extract::State;
 use rpc::Peers;
 use serde_json::{Value, json};
 use telemetry::{Cx, RequestId, Span, SpanId, TraceId};
 use world::ids::uuid::Uuid;
 
 use crate::Compute;
-
-/// The shared state of all handlers.
-pub(crate) type Cloud = State<Arc<Compute>>;
 
 /// An authenticated request.
 pub(crate) type Call = api::Call<Arc<Compute>>;

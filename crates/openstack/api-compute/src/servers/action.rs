@@ -15,7 +15,6 @@ use std::sync::Arc;
 use api::body::{Any, BodyType, OrNull, Text};
 use api::schema::Schema;
 use api::{Caller, Fault, IdempotentId, Json, Path, RequestCx};
-use axum::extract::State;
 use axum::response::{IntoResponse, Response};
 use http::header::LOCATION;
 use http::{HeaderMap, HeaderValue, StatusCode};
@@ -26,7 +25,7 @@ use servers::{AcceptError, Server, ServerAction, ServerChange, VmState};
 use super::consoles;
 use super::records::with_server;
 use crate::body_types::{Anything, Choice, OneOf};
-use crate::common::{self, Cloud};
+use crate::common::{self, Call};
 use crate::{Compute, fault};
 use address::{AddFixedIp, AddFloatingIp, RemoveAddress};
 use changes::{NewPassword, RebuildBody};
@@ -192,9 +191,7 @@ const NEED_HOST: [&str; 12] = [
 
 /// `POST /servers/{id}/action`
 pub(crate) async fn run_action(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: Caller,
+    Call { cloud, cx, caller }: Call,
     IdempotentId(key): IdempotentId,
     Path(id): Path<String>,
     headers: HeaderMap,
@@ -275,9 +272,7 @@ pub(crate) async fn run_action(
 /// Replays `POST /servers/{id}/action` for a repeated request. The action may have finished since, and the server may
 /// be deleted.
 pub(crate) async fn replay(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: Caller,
+    Call { cloud, cx, caller }: Call,
     IdempotentId(key): IdempotentId,
     Path(id): Path<String>,
     Json(body): Json<Value>,

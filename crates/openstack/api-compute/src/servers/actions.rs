@@ -2,7 +2,6 @@
 
 use api::time::iso_micro;
 use api::{Caller, Fault, Json, Microversion, Param, Parameters, Path, QueryParams, RequestCx};
-use axum::extract::State;
 use serde_json::{Value, json};
 use servers::{Action, ActionStep, DeletedServer, Server, ServerId};
 use store::{Reader, Record};
@@ -10,7 +9,7 @@ use world::Wall;
 
 use super::failure::reason_for;
 use super::render::host_id;
-use crate::common::{self, Cloud, LIMIT};
+use crate::common::{self, Call, LIMIT};
 use crate::fault;
 
 const PAGE_ENTRIES_MAX: usize = 1000;
@@ -76,9 +75,7 @@ impl Parameters for ListParameters {
 
 /// `GET /servers/{id}/os-instance-actions`
 pub(crate) async fn list(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: Caller,
+    Call { cloud, cx, caller }: Call,
     Path(id): Path<String>,
     QueryParams { pairs, .. }: QueryParams<ListParameters>,
 ) -> Result<Json<Value>, Fault> {
@@ -114,9 +111,7 @@ pub(crate) async fn list(
 
 /// `GET /servers/{id}/os-instance-actions/{request}`
 pub(crate) async fn show(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: Caller,
+    Call { cloud, cx, caller }: Call,
     Path((id, request)): Path<(String, String)>,
 ) -> Result<Json<Value>, Fault> {
     let version = cx.microversion;

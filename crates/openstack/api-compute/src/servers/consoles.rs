@@ -1,14 +1,13 @@
 //! Remote console URLs. Each is single-use and valid for ten minutes.
 
 use api::{Body, Caller, Fault, Json, One, Path, RequestCx};
-use axum::extract::State;
 use http::HeaderMap;
 use serde_json::{Value, json};
 use servers::ConsoleType;
 
 use super::records::with_server;
 use crate::body_types::{Choice, OneOf};
-use crate::common::{Cloud, member, since};
+use crate::common::{Call, member, since};
 use crate::{Compute, fault};
 
 /// A remote console type.
@@ -103,9 +102,7 @@ pub(super) async fn address(
 
 /// `POST /servers/{id}/remote-consoles`
 pub(crate) async fn create(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: Caller,
+    Call { cloud, cx, caller }: Call,
     headers: HeaderMap,
     Path(id): Path<String>,
     Body(ConsoleRequest { protocol, kind }): Body<One<ConsoleRequest>>,

@@ -1,7 +1,6 @@
 //! `POST /servers`: creates servers, or completes a partial earlier attempt.
 
 use api::{Body, Caller, Fault, Json, ReplayInfo, RequestCx};
-use axum::extract::State;
 use axum::response::{IntoResponse, Response};
 use http::header::{LOCATION, RETRY_AFTER};
 use http::{HeaderValue, StatusCode};
@@ -12,18 +11,13 @@ use servers::Server;
 use servers::backup_manifest::BackupManifest;
 
 use super::request::{ParsedRequest, Request};
-use crate::common::{self, Cloud};
+use crate::common::{self, Call};
 use crate::{Compute, fault};
 
 const PASSWORD_CHARS: usize = 12;
 
 /// `POST /servers`
-pub(crate) async fn create(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: Caller,
-    Body(request): Body<Request>,
-) -> Result<Response, Fault> {
+pub(crate) async fn create(Call { cloud, cx, caller }: Call, Body(request): Body<Request>) -> Result<Response, Fault> {
     common::member(&caller)?;
     let mut parsed = ParsedRequest::read(&cx, &caller, request)?;
     if parsed.new.admin_password.is_empty() {
@@ -53,9 +47,7 @@ pub(crate) async fn create(
 
 /// Replays `POST /servers` and completes a partial creation.
 pub(crate) async fn replay(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: Caller,
+    Call { cloud, cx, caller }: Call,
     replay: ReplayInfo,
     Body(request): Body<Request>,
 ) -> Result<Response, Fault> {

@@ -3,8 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use api::{Caller, Fault, Json, Path, RequestCx};
-use axum::extract::State;
+use api::{Fault, Json, Path};
 use proto::agent::v1::{DiskStats, GuestStats, NicStats};
 use proto::coordinator::v1::GetDiagnosticsRequest;
 use proto::coordinator::v1::servers_service_client::ServersServiceClient;
@@ -14,7 +13,7 @@ use servers::Server;
 use world::ids::uuid::Uuid;
 
 use super::records::with_server;
-use crate::common::{self, Cloud};
+use crate::common::{self, Call};
 use crate::fault;
 
 /// Nova's `power_state` of a running guest, and of a paused one.
@@ -24,12 +23,7 @@ const PAUSED: u8 = 3;
 const TAP_ID_CHARS: usize = 11;
 
 /// `GET /servers/{id}/diagnostics`
-pub(crate) async fn show(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: Caller,
-    Path(id): Path<String>,
-) -> Result<Json<Value>, Fault> {
+pub(crate) async fn show(Call { cloud, cx, caller }: Call, Path(id): Path<String>) -> Result<Json<Value>, Fault> {
     common::admin(&caller, "os_compute_api:os-server-diagnostics")?;
     let found = with_server(&cloud, &caller, &id, |reader, server| {
         let attached = servers::attached_to(reader, &server).map_err(fault::accept)?;

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use api::body::{List, OrNull};
 use api::{Body, Caller, Fault, Json, One, Path, RequestCx};
-use axum::extract::State;
 use http::StatusCode;
 use networks::{NetworkId, Port, PortId, PortRequest};
 use serde_json::{Value, json};
@@ -18,7 +17,7 @@ use super::failure;
 use super::records::{gather, with_server};
 use super::render::{Depth, Renderer};
 use crate::body_types::{Id, Ip, Tag};
-use crate::common::{self, Cloud};
+use crate::common::{self, Call};
 use crate::{Compute, fault};
 
 /// How long the response waits for the NIC to be attached.
@@ -101,20 +100,13 @@ async fn one(cloud: &Compute, cx: &RequestCx, caller: &Caller, id: &str, port: &
 }
 
 /// `GET /servers/{id}/os-interface`
-pub(crate) async fn list(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: Caller,
-    Path(id): Path<String>,
-) -> Result<Json<Value>, Fault> {
+pub(crate) async fn list(Call { cloud, cx, caller }: Call, Path(id): Path<String>) -> Result<Json<Value>, Fault> {
     Ok(Json(json!({ "interfaceAttachments": all(&cloud, &cx, &caller, &id).await? })))
 }
 
 /// `GET /servers/{id}/os-interface/{port}`
 pub(crate) async fn show(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: Caller,
+    Call { cloud, cx, caller }: Call,
     Path((id, port)): Path<(String, String)>,
 ) -> Result<Json<Value>, Fault> {
     one(&cloud, &cx, &caller, &id, &port).await
@@ -122,9 +114,7 @@ pub(crate) async fn show(
 
 /// `POST /servers/{id}/os-interface`
 pub(crate) async fn attach(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: Caller,
+    Call { cloud, cx, caller }: Call,
     Path(id): Path<String>,
     Body(new): Body<One<AttachRequest>>,
 ) -> Result<Json<Value>, Fault> {
@@ -181,9 +171,7 @@ fn attach_fault(error: AcceptError) -> Fault {
 
 /// Replays `POST /servers/{id}/os-interface`: returns the requested NIC, or the newest on the same network.
 pub(crate) async fn replay(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: Caller,
+    Call { cloud, cx, caller }: Call,
     Path(id): Path<String>,
     Body(new): Body<One<AttachRequest>>,
 ) -> Result<Json<Value>, Fault> {
@@ -200,9 +188,7 @@ pub(crate) async fn replay(
 
 /// `DELETE /servers/{id}/os-interface/{port}`
 pub(crate) async fn detach(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: Caller,
+    Call { cloud, cx, caller }: Call,
     Path((id, port)): Path<(String, String)>,
 ) -> Result<StatusCode, Fault> {
     common::member(&caller)?;

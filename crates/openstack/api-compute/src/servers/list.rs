@@ -2,7 +2,6 @@
 
 use api::paging::{self, Page, ResultPage};
 use api::{Caller, Fault, Json, QueryParams, RequestCx};
-use axum::extract::State;
 use axum::response::{IntoResponse, Response};
 use serde::ser::{SerializeMap, SerializeSeq};
 use serde::{Serialize, Serializer};
@@ -16,7 +15,7 @@ use super::params::ListParameters;
 use super::render::{Depth, Renderer, ServerDetails, ServerJson};
 use super::scan;
 use crate::Compute;
-use crate::common::{self, Cloud};
+use crate::common::{self, Call};
 
 /// The maximum number of entries per page.
 const PAGE_ENTRIES_MAX: usize = 1000;
@@ -27,9 +26,7 @@ const HOSTED_MAX: usize = 2048;
 
 /// `GET /servers`
 pub(crate) async fn brief(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: Caller,
+    Call { cloud, cx, caller }: Call,
     params: QueryParams<ListParameters>,
 ) -> Result<Response, Fault> {
     list_response(&cloud, &cx, &caller, &params.pairs, Depth::Brief, "servers").await
@@ -37,9 +34,7 @@ pub(crate) async fn brief(
 
 /// `GET /servers/detail`
 pub(crate) async fn detail(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: Caller,
+    Call { cloud, cx, caller }: Call,
     params: QueryParams<ListParameters>,
 ) -> Result<Response, Fault> {
     list_response(&cloud, &cx, &caller, &params.pairs, Depth::Full, "servers/detail").await

@@ -3,12 +3,11 @@
 use std::collections::BTreeMap;
 
 use api::{Body, Caller, Fault, Json, Path, RequestCx};
-use axum::extract::State;
 use http::StatusCode;
 use serde_json::{Value, json};
 
 use super::records::with_server;
-use crate::common::Cloud;
+use crate::common::Call;
 use crate::metadata::{Item, Items, no_item};
 use crate::{Compute, fault};
 
@@ -27,16 +26,14 @@ async fn change(
 }
 
 /// `GET /servers/{id}/metadata`
-pub(crate) async fn list(State(cloud): Cloud, caller: Caller, Path(id): Path<String>) -> Result<Json<Value>, Fault> {
+pub(crate) async fn list(Call { cloud, caller, .. }: Call, Path(id): Path<String>) -> Result<Json<Value>, Fault> {
     let metadata = with_server(&cloud, &caller, &id, |_, server| Ok(server.metadata)).await?;
     Ok(Json(json!({ "metadata": metadata })))
 }
 
 /// `POST /servers/{id}/metadata`: adds items or overwrites those with the same keys.
 pub(crate) async fn merge(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: Caller,
+    Call { cloud, cx, caller }: Call,
     Path(id): Path<String>,
     Body(Items { items }): Body<Items>,
 ) -> Result<Json<Value>, Fault> {
@@ -47,9 +44,7 @@ pub(crate) async fn merge(
 
 /// `PUT /servers/{id}/metadata`: replaces all items.
 pub(crate) async fn replace(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: Caller,
+    Call { cloud, cx, caller }: Call,
     Path(id): Path<String>,
     Body(Items { items }): Body<Items>,
 ) -> Result<Json<Value>, Fault> {
@@ -60,8 +55,7 @@ pub(crate) async fn replace(
 
 /// `GET /servers/{id}/metadata/{key}`
 pub(crate) async fn show(
-    State(cloud): Cloud,
-    caller: Caller,
+    Call { cloud, caller, .. }: Call,
     Path((id, key)): Path<(String, String)>,
 ) -> Result<Json<Value>, Fault> {
     let metadata = with_server(&cloud, &caller, &id, |_, server| Ok(server.metadata)).await?;
@@ -71,9 +65,7 @@ pub(crate) async fn show(
 
 /// `PUT /servers/{id}/metadata/{key}`
 pub(crate) async fn set(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: Caller,
+    Call { cloud, cx, caller }: Call,
     Path((id, key)): Path<(String, String)>,
     Body(item): Body<Item>,
 ) -> Result<Json<Value>, Fault> {
@@ -85,9 +77,7 @@ pub(crate) async fn set(
 
 /// `DELETE /servers/{id}/metadata/{key}`
 pub(crate) async fn remove(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: Caller,
+    Call { cloud, cx, caller }: Call,
     Path((id, key)): Path<(String, String)>,
 ) -> Result<StatusCode, Fault> {
     if !with_server(&cloud, &caller, &id, |_, server| Ok(server.metadata.contains_key(&key))).await? {

@@ -3,7 +3,6 @@
 
 use api::time::iso_micro;
 use api::{Body, Caller, Fault, Json, Microversion, Param, Parameters, Path, QueryParams, RequestCx};
-use axum::extract::State;
 use http::StatusCode;
 use node_spec::{MigrationControl, Progress};
 use serde_json::{Value, json};
@@ -12,7 +11,7 @@ use servers::migration::MigrationType;
 
 use super::records::with_server;
 use crate::body_types::Anything;
-use crate::common::{self, Cloud, LIMIT, since};
+use crate::common::{self, Call, LIMIT, since};
 use crate::{Compute, fault};
 
 const PAGE_ENTRIES_MAX: usize = 1000;
@@ -130,9 +129,7 @@ fn authorize_list(caller: &Caller, pairs: &[(String, String)]) -> Result<(), Fau
 
 /// `GET /os-migrations`
 pub(crate) async fn all(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: Caller,
+    Call { cloud, cx, caller }: Call,
     QueryParams { pairs, .. }: QueryParams<MigrationParameters>,
 ) -> Result<Json<Value>, Fault> {
     authorize_list(&caller, &pairs)?;
@@ -175,12 +172,7 @@ async fn current_live_migration(cloud: &Compute, caller: &Caller, id: &str) -> R
 }
 
 /// `GET /servers/{id}/migrations`
-pub(crate) async fn list(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: Caller,
-    Path(id): Path<String>,
-) -> Result<Json<Value>, Fault> {
+pub(crate) async fn list(Call { cloud, cx, caller }: Call, Path(id): Path<String>) -> Result<Json<Value>, Fault> {
     since(cx.microversion, 23)?;
     common::require_role(&caller, "manager", "os_compute_api:servers:migrations:index")?;
     let found = current_live_migration(&cloud, &caller, &id).await?;
@@ -193,9 +185,7 @@ fn missing(id: &str, number: &str) -> Fault {
 
 /// `GET /servers/{id}/migrations/{number}`
 pub(crate) async fn show(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: Caller,
+    Call { cloud, cx, caller }: Call,
     Path((id, number)): Path<(String, String)>,
 ) -> Result<Json<Value>, Fault> {
     since(cx.microversion, 23)?;
@@ -222,9 +212,7 @@ async fn abort_or_force(
 
 /// `DELETE /servers/{id}/migrations/{number}`: the server stays on the source, unless it is too late to abort.
 pub(crate) async fn abort(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: Caller,
+    Call { cloud, cx, caller }: Call,
     Path(path): Path<(String, String)>,
 ) -> Result<StatusCode, Fault> {
     since(cx.microversion, 24)?;
@@ -234,9 +222,7 @@ pub(crate) async fn abort(
 
 /// `POST /servers/{id}/migrations/{number}/action`
 pub(crate) async fn force(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: Caller,
+    Call { cloud, cx, caller }: Call,
     Path(path): Path<(String, String)>,
     Body(request): Body<ForceCompleteRequest>,
 ) -> Result<StatusCode, Fault> {

@@ -2,25 +2,19 @@
 
 use std::collections::BTreeSet;
 
-use api::{Caller, Fault, Json, Path, RequestCx};
-use axum::extract::State;
+use api::{Fault, Json, Path};
 use http::StatusCode;
 use networks::SecurityGroup;
 use serde_json::{Value, json};
 
 use super::records::{gather, with_server};
 use super::render::{Depth, Renderer};
-use crate::common::{self, Cloud};
+use crate::common::{self, Call};
 use crate::fault;
 use crate::security_groups::shown as shown_group;
 
 /// `GET /servers/{id}/ips`
-pub(crate) async fn addresses(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: Caller,
-    Path(id): Path<String>,
-) -> Result<Json<Value>, Fault> {
+pub(crate) async fn addresses(Call { cloud, cx, caller }: Call, Path(id): Path<String>) -> Result<Json<Value>, Fault> {
     let mut renderer = Renderer::new(&cx, &caller, Depth::Update);
     let shown = gather(&cloud, &caller, &mut renderer, &id).await?;
     Ok(Json(json!({ "addresses": shown.addresses(false) })))
@@ -28,9 +22,7 @@ pub(crate) async fn addresses(
 
 /// `GET /servers/{id}/ips/{label}`
 pub(crate) async fn addresses_on(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: Caller,
+    Call { cloud, cx, caller }: Call,
     Path((id, label)): Path<(String, String)>,
 ) -> Result<Json<Value>, Fault> {
     let mut renderer = Renderer::new(&cx, &caller, Depth::Update);
@@ -43,8 +35,7 @@ pub(crate) async fn addresses_on(
 
 /// `GET /servers/{id}/os-security-groups`: the groups of its ports, with the rules that this legacy format can express.
 pub(crate) async fn security_groups(
-    State(cloud): Cloud,
-    caller: Caller,
+    Call { cloud, caller, .. }: Call,
     Path(id): Path<String>,
 ) -> Result<Json<Value>, Fault> {
     let groups = with_server(&cloud, &caller, &id, |reader, server| {
@@ -64,20 +55,14 @@ pub(crate) async fn security_groups(
 }
 
 /// `GET /servers/{id}/os-server-password`: the password posted by the guest, encrypted with the server's key pair.
-pub(crate) async fn password(
-    State(cloud): Cloud,
-    caller: Caller,
-    Path(id): Path<String>,
-) -> Result<Json<Value>, Fault> {
+pub(crate) async fn password(Call { cloud, caller, .. }: Call, Path(id): Path<String>) -> Result<Json<Value>, Fault> {
     let password = with_server(&cloud, &caller, &id, |_, server| Ok(server.password)).await?;
     Ok(Json(json!({ "password": password })))
 }
 
 /// `DELETE /servers/{id}/os-server-password`
 pub(crate) async fn clear_password(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: Caller,
+    Call { cloud, cx, caller }: Call,
     Path(id): Path<String>,
 ) -> Result<StatusCode, Fault> {
     common::member(&caller)?;

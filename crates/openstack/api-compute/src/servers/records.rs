@@ -1,8 +1,7 @@
 //! One server: show, update, delete.
 
 use api::body::{Name, Nullable, OrNull, Text};
-use api::{Body, Caller, Fault, Json, Microversion, One, Path, RequestCx};
-use axum::extract::State;
+use api::{Body, Caller, Fault, Json, Microversion, One, Path};
 use axum::response::{IntoResponse, Response};
 use http::{HeaderMap, StatusCode};
 use serde::{Serialize, Serializer};
@@ -11,7 +10,7 @@ use store::Reader;
 
 use super::render::{Depth, Renderer, ServerDetails, ServerJson};
 use crate::body_types::{AccessV4, AccessV6, Choice, OneOf};
-use crate::common::{self, Cloud};
+use crate::common::{self, Call};
 use crate::{Compute, fault};
 
 /// `{"server": …}`
@@ -60,12 +59,7 @@ pub(super) async fn with_server<T>(
 }
 
 /// `GET /servers/{id}`
-pub(crate) async fn show(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: Caller,
-    Path(id): Path<String>,
-) -> Result<Response, Fault> {
+pub(crate) async fn show(Call { cloud, cx, caller }: Call, Path(id): Path<String>) -> Result<Response, Fault> {
     let mut renderer = Renderer::new(&cx, &caller, Depth::Full).with_liveness(&cloud.directory);
     let shown = gather(&cloud, &caller, &mut renderer, &id).await?;
     Ok(Json(ServerBody(ServerJson(&renderer, &shown))).into_response())
@@ -149,9 +143,7 @@ pub(super) fn checked_host_name(name: Option<String>, version: Microversion) -> 
 
 /// `PUT /servers/{id}`
 pub(crate) async fn update(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: Caller,
+    Call { cloud, cx, caller }: Call,
     Path(id): Path<String>,
     Body(mut request): Body<One<ServerUpdate>>,
 ) -> Result<Response, Fault> {
@@ -176,9 +168,7 @@ pub(super) fn identify_source(headers: &HeaderMap) -> servers::DeletionSource {
 
 /// `DELETE /servers/{id}`
 pub(crate) async fn delete(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: Caller,
+    Call { cloud, cx, caller }: Call,
     Path(id): Path<String>,
     headers: HeaderMap,
 ) -> Result<StatusCode, Fault> {

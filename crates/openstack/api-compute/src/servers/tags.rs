@@ -2,7 +2,6 @@
 
 use api::body::List;
 use api::{Body, Caller, Fault, Json, Path, RequestCx};
-use axum::extract::State;
 use axum::response::{IntoResponse, Response};
 use http::header::LOCATION;
 use http::{HeaderValue, StatusCode};
@@ -11,7 +10,7 @@ use servers::{AcceptError, Server};
 
 use super::records::with_server;
 use crate::body_types::{TAG_CHARS_MAX, Tag};
-use crate::common::{Cloud, since};
+use crate::common::{Call, since};
 use crate::{Compute, fault};
 
 const TAGS_MAX: usize = 50;
@@ -51,12 +50,7 @@ async fn change(
 }
 
 /// `GET /servers/{id}/tags`
-pub(crate) async fn list(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: Caller,
-    Path(id): Path<String>,
-) -> Result<Json<Value>, Fault> {
+pub(crate) async fn list(Call { cloud, cx, caller }: Call, Path(id): Path<String>) -> Result<Json<Value>, Fault> {
     since(cx.microversion, 26)?;
     let tags = with_server(&cloud, &caller, &id, |_, server| Ok(server.tags)).await?;
     Ok(Json(json!({ "tags": tags })))
@@ -64,9 +58,7 @@ pub(crate) async fn list(
 
 /// `PUT /servers/{id}/tags`
 pub(crate) async fn replace(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: Caller,
+    Call { cloud, cx, caller }: Call,
     Path(id): Path<String>,
     Body(Tags { tags }): Body<Tags>,
 ) -> Result<Json<Value>, Fault> {
@@ -81,12 +73,7 @@ pub(crate) async fn replace(
 }
 
 /// `DELETE /servers/{id}/tags`
-pub(crate) async fn clear(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: Caller,
-    Path(id): Path<String>,
-) -> Result<StatusCode, Fault> {
+pub(crate) async fn clear(Call { cloud, cx, caller }: Call, Path(id): Path<String>) -> Result<StatusCode, Fault> {
     since(cx.microversion, 26)?;
     let clear = |all: &mut Vec<String>| {
         all.clear();
@@ -98,9 +85,7 @@ pub(crate) async fn clear(
 
 /// `GET /servers/{id}/tags/{tag}`
 pub(crate) async fn check(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: Caller,
+    Call { cloud, cx, caller }: Call,
     Path((id, tag)): Path<(String, String)>,
 ) -> Result<StatusCode, Fault> {
     since(cx.microversion, 26)?;
@@ -114,9 +99,7 @@ fn missing(id: &str, tag: &str) -> Fault {
 
 /// `PUT /servers/{id}/tags/{tag}`: 201 if it is new.
 pub(crate) async fn add(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: Caller,
+    Call { cloud, cx, caller }: Call,
     Path((id, tag)): Path<(String, String)>,
 ) -> Result<Response, Fault> {
     since(cx.microversion, 26)?;
@@ -150,9 +133,7 @@ pub(crate) async fn add(
 
 /// `DELETE /servers/{id}/tags/{tag}`
 pub(crate) async fn remove(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: Caller,
+    Call { cloud, cx, caller }: Call,
     Path((id, tag)): Path<(String, String)>,
 ) -> Result<StatusCode, Fault> {
     since(cx.microversion, 26)?;

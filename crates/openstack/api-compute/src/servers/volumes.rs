@@ -2,15 +2,14 @@
 //! block storage API shows.
 
 use api::body::{LenientBool, OrBlank, OrNull, Text};
-use api::{Body, Caller, Fault, Json, Microversion, One, Param, Parameters, Path, QueryParams, RequestCx};
-use axum::extract::State;
+use api::{Body, Caller, Fault, Json, Microversion, One, Param, Parameters, Path, QueryParams};
 use http::StatusCode;
 use serde_json::{Value, json};
 use servers::NewAttachment;
 use volumes::Attachment;
 
 use crate::body_types::{Anything, Tag};
-use crate::common::{self, Cloud, LIMIT};
+use crate::common::{self, Call, LIMIT};
 use crate::{Compute, fault};
 
 api::body! {
@@ -71,9 +70,7 @@ fn shown(attachment: &Attachment, version: Microversion) -> Value {
 
 /// `GET /servers/{id}/os-volume_attachments`
 pub(crate) async fn list(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: Caller,
+    Call { cloud, cx, caller }: Call,
     Path(id): Path<String>,
     QueryParams { pairs, .. }: QueryParams<ListParameters>,
 ) -> Result<Json<Value>, Fault> {
@@ -86,9 +83,7 @@ pub(crate) async fn list(
 
 /// `GET /servers/{id}/os-volume_attachments/{volume}`
 pub(crate) async fn show(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: Caller,
+    Call { cloud, cx, caller }: Call,
     Path((id, volume)): Path<(String, String)>,
 ) -> Result<Json<Value>, Fault> {
     let found = find(&cloud, &caller, &id, &volume).await?;
@@ -105,9 +100,7 @@ async fn find(cloud: &Compute, caller: &Caller, id: &str, volume: &str) -> Resul
 
 /// `POST /servers/{id}/os-volume_attachments`
 pub(crate) async fn attach(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: Caller,
+    Call { cloud, cx, caller }: Call,
     Path(id): Path<String>,
     Body(new): Body<One<AttachRequest>>,
 ) -> Result<Json<Value>, Fault> {
@@ -129,9 +122,7 @@ fn attach_response(attachment: &Attachment, version: Microversion) -> Json<Value
 
 /// Replays `POST /servers/{id}/os-volume_attachments` for a repeated request.
 pub(crate) async fn replay(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: Caller,
+    Call { cloud, cx, caller }: Call,
     Path(id): Path<String>,
     Body(new): Body<One<AttachRequest>>,
 ) -> Result<Json<Value>, Fault> {
@@ -140,9 +131,7 @@ pub(crate) async fn replay(
 
 /// `PUT /servers/{id}/os-volume_attachments/{volume}`
 pub(crate) async fn update(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: Caller,
+    Call { cloud, cx, caller }: Call,
     Path((id, volume)): Path<(String, String)>,
     Body(request): Body<One<AttachmentUpdate>>,
 ) -> Result<StatusCode, Fault> {
@@ -163,9 +152,7 @@ pub(crate) async fn update(
 
 /// `DELETE /servers/{id}/os-volume_attachments/{volume}`
 pub(crate) async fn detach(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: Caller,
+    Call { cloud, cx, caller }: Call,
     Path((id, volume)): Path<(String, String)>,
 ) -> Result<StatusCode, Fault> {
     common::member(&caller)?;
