@@ -177,7 +177,7 @@ async fn observe(clients: &Clients) -> Observation {
 
 fn is_active(durable: &Core, id: &str) -> bool {
     let server = durable.get(&Server::key_of_text(&id)).and_then(|entry| Server::decode_entry(&entry).ok());
-    server.is_some_and(|(server, _)| server.state == VmState::Active)
+    server.is_some_and(|(server, _)| server.state.kind() == VmState::Active)
 }
 
 impl Observation {

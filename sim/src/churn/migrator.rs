@@ -56,7 +56,7 @@ async fn ask(
     };
     let changes = async |change: ServerChange| servers.change(&cx, &caller, id, &change).await.map(|_| change.name());
     let open = servers.view().peek_or_fetch(|reader| Migration::open(reader, server.id)).await??;
-    match (server.state, open.filter(|(open, _)| open.migration_type == MigrationType::Live), draw) {
+    match (server.state.kind(), open.filter(|(open, _)| open.migration_type == MigrationType::Live), draw) {
         (_, Some((open, _)), 0..70) => {
             let request_flags = MigrationControl { abort: draw < 50, force: draw >= 50 };
             control.migrations.control_migration(&cx, &caller, (id, open.number), request_flags).await.map(|()| "steer")

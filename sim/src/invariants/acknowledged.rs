@@ -34,14 +34,15 @@ pub(super) fn check(scene: &Scene<'_>) -> Vec<String> {
             complaints.push(format!("{name} was never requested"));
         }
         // Not the same as a node without space for its log, which is an ordinary fault.
-        if let Some(fault) =
-            server.fault.as_ref().filter(|fault| fault.message.contains("the change cannot be written"))
+        if let Some(fault) = server.state.fault().filter(|fault| fault.message.contains("the change cannot be written"))
         {
             complaints.push(format!("{name} has failed: {}", fault.message));
         }
-        match server.state {
+        match server.state.kind() {
             VmState::Building => complaints.push(format!("{name} is being built for ever")),
-            VmState::Error if server.fault.is_none() => complaints.push(format!("{name} is in error without a reason")),
+            VmState::Error if server.state.fault().is_none() => {
+                complaints.push(format!("{name} is in error without a reason"))
+            }
             VmState::Active | VmState::Stopped | VmState::Paused | VmState::Error => {}
             VmState::Resized | VmState::Rescued | VmState::Suspended | VmState::Shelved => {}
         }

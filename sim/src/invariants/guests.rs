@@ -46,14 +46,14 @@ fn is_revert_copy(scene: &Scene<'_>, node: &str, guest: GuestId, seen: ObservedS
 }
 
 fn differs(server: &Server, actual: Option<(&str, ObservedState)>, resumes: bool) -> Option<String> {
-    let agrees = match (server.state, actual) {
+    let agrees = match (server.state.kind(), actual) {
         (VmState::Building, _) => true,
         (VmState::Error | VmState::Shelved, None) => server.node.is_none() || server.is_lost(),
         (VmState::Error, Some((node, _))) => server.node.as_deref() == Some(node),
         (VmState::Active | VmState::Stopped | VmState::Paused, None) => false,
         (VmState::Resized | VmState::Rescued | VmState::Suspended, None) => false,
         (VmState::Resized | VmState::Rescued, Some((node, observed))) => {
-            let same = if server.is_off {
+            let same = if server.state.is_off() {
                 observed == ObservedState::Stopped
             } else {
                 observed == ObservedState::Running(Run(server.run))

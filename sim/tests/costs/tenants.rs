@@ -152,7 +152,7 @@ impl Tenants {
             let counts = control.servers.view().read(|reader| {
                 let servers: Vec<Server> =
                     reader.all::<Server>().map(|server| server.expect("it is readable").0).collect();
-                let inactive = servers.iter().filter(|server| server.state != VmState::Active).count();
+                let inactive = servers.iter().filter(|server| server.state.kind() != VmState::Active).count();
                 let with_two_nics = servers.iter().filter(|server| server.ports.len() == 2).count();
                 let operations = reader.all::<coordinator::Operation>().count();
                 (inactive, operations, with_two_nics, reader.all::<Attachment>().count(), reader.count(BinEntry::all()))

@@ -15,7 +15,7 @@ use migration::planner::PlannedServer;
 use placement::Node;
 use proto::operator::v1 as wire;
 use proto::operator::v1::forecast_service_server::{ForecastService, ForecastServiceServer};
-use servers::VmState;
+use servers::State;
 use servers::local_disks::has_local_data;
 use store::Reader;
 use telemetry::problems::Problem;
@@ -137,7 +137,7 @@ fn describe_server(planned: PlannedServer, obstacles: &BTreeMap<&str, Obstacle>)
     let destination = planned.host().unwrap_or_default().to_owned();
     let PlannedServer { server, plan, .. } = planned;
     let node = server.node.clone().unwrap_or_default();
-    let is_off = server.is_off || matches!(server.state, VmState::Stopped | VmState::Suspended);
+    let is_off = server.state.is_off() || server.state == State::Suspended;
     let (outcome, cause, why) = match (plan, obstacles.get(node.as_str())) {
         (ServerPlan::Stays(cause @ Cause::LocalDisk, _), _) => ("down", cause.name(), format!("its disk is on {node}")),
         (ServerPlan::Stays(cause, why), _) => ("down", cause.name(), why),

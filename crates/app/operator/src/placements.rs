@@ -219,7 +219,7 @@ fn recorded_placement(reader: &Reader<'_>, server: &Server) -> Result<wire::Expl
         forbidden_traits: forbidden.into_iter().collect(),
         hints: group.into_iter().chain(server.hints.lines()).collect(),
         reservation: server.capacity_reservation.clone().unwrap_or_default(),
-        fault: server.fault.as_ref().map(|fault| fault.message.to_string()).unwrap_or_default(),
+        fault: server.state.fault().map(|fault| fault.message.to_string()).unwrap_or_default(),
         ..wire::ExplainPlacementResponse::default()
     })
 }

@@ -292,7 +292,7 @@ impl Change {
         let has_new_run = !matches!(self, Change::Rebuild | Change::RebuildVolume | Change::Unrescue) || server.run > 1;
         // Otherwise a late report from the run that received the migration would show the server as running.
         let knows_its_run = self != Change::Cold || server.run > 0;
-        let has_expected_result = server.state == state
+        let has_expected_result = server.state.kind() == state
             && knows_its_run
             && has_new_run
             && stage.is_none_or(|stage| last.as_ref().is_some_and(|test_server| test_server.stage == stage));

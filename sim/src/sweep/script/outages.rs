@@ -145,7 +145,7 @@ impl OutageCase {
         };
         let actions = disks::all::<servers::Action>(cell);
         let is_reached =
-            server.state == expected && actions.iter().any(|it| it.action == action && it.message.is_none());
+            server.state.kind() == expected && actions.iter().any(|it| it.action == action && it.message.is_none());
         (!is_reached).then(|| format!("it is {} with {:?} after {actions:?}", server.vm_state(), server.outage))
     }
 }

@@ -123,7 +123,7 @@ impl ServerBackupCase {
                     && disks::count_deleted(cell) == 2
                     && disks::all::<Server>(cell)
                         .iter()
-                        .any(|it| it.content.image == EARLIER && it.state == VmState::Active)
+                        .any(|it| it.content.image == EARLIER && it.state.kind() == VmState::Active)
             }
             Self::DeleteDuringRollBack => attached == 0 && is_active(EARLIER),
             Self::RestoreWide => attached == 2 * WIDE_VOLUMES,

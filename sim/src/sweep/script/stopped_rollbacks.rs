@@ -93,7 +93,8 @@ impl StoppedRollbackCase {
 
     pub(super) fn missed(self, cell: &Cell) -> Option<String> {
         let server = test_server(cell)?;
-        let is_back = server.content.image == EARLIER && server.state == VmState::Stopped && server.outage.is_none();
+        let is_back =
+            server.content.image == EARLIER && server.state.kind() == VmState::Stopped && server.outage.is_none();
         // No attempt is repeated while there is no host.
         let expected = 1 + usize::from(matches!(self, Self::FullDisk | Self::NoHost));
         let attempts = disks::all::<Migration>(cell).len();

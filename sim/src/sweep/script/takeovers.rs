@@ -179,7 +179,7 @@ impl TakeoverCase {
             return Some("the rollback has not named the fenced node".to_owned());
         }
         let state = if self == TakeoverCase::Stopped { VmState::Stopped } else { VmState::Active };
-        let is_ordinary = servers.iter().all(|server| server.state == state && server.import.is_none())
+        let is_ordinary = servers.iter().all(|server| server.state.kind() == state && server.import.is_none())
             && volumes.iter().all(|volume| volumes::check::require_committed(volume).is_ok());
         (counts != expected || !is_ordinary).then(|| format!("the takeover has left {servers:?} and {volumes:?}"))
     }

@@ -63,7 +63,7 @@ async fn replace_server_in_full_cell(cell: Arc<Cell>) {
     let boot = async |name: &'static str| {
         create(&cell, &oracle, name).await;
         wait_idle(&cell).await.unwrap();
-        disks::all::<Server>(&cell).into_iter().find(|server| server.name == name).map(|server| server.state)
+        disks::all::<Server>(&cell).into_iter().find(|server| server.name == name).map(|server| server.state.kind())
     };
     cell.net.set_lossless(true);
     cell.daemons().into_iter().for_each(|daemon| cell.start(daemon));

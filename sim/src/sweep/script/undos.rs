@@ -188,7 +188,7 @@ impl UndoCase {
 
     pub(super) fn missed(self, cell: &Cell) -> Option<String> {
         let servers = records::<Server>(cell);
-        let running = servers.iter().filter(|server| server.state == VmState::Active).count();
+        let running = servers.iter().filter(|server| server.state.kind() == VmState::Active).count();
         let expected = usize::from(!matches!(self, UndoCase::Network | UndoCase::Balancer | UndoCase::Pressure));
         let left: Vec<_> =
             records::<BinEntry>(cell).into_iter().filter(|it| it.has_data() || !self.is_race()).collect();

@@ -88,7 +88,7 @@ impl Client {
             .ok()
             .flatten()
             .expect("it exists");
-        assert_eq!(server.state, VmState::Active, "{:?}", server.fault);
+        assert_eq!(server.state.kind(), VmState::Active, "{:?}", server.state.kind());
         server
     }
 

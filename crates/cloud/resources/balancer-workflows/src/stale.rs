@@ -1,7 +1,6 @@
 //! The record of an ended placement, whose node may still use the load balancer's addresses.
 
 use balancers::BalancerId;
-use bytes::Bytes;
 use proto::balancer::state::v1 as stored;
 pub(crate) use store::fields::bytes;
 use store::{

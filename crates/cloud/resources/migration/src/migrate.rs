@@ -114,7 +114,7 @@ impl MigrationRecords {
     /// The server with its disk content on the destination, and its current flavor.
     fn with_disk(&self, state: &MigrateOperationState) -> Server {
         let content = state.content.clone().map_or_else(|| self.server.content.clone(), Content::from_stored);
-        Server { content, rescue: None, requested_host: None, ..self.server.clone() }
+        Server { content, state: self.server.state.to_ordinary(), requested_host: None, ..self.server.clone() }
     }
 
     /// Whether disks, and possibly memory, are transferred between nodes.

@@ -147,7 +147,7 @@ pub(crate) fn server_plan(
         return Ok(ServerPlan::Stays(Cause::Failed, why));
     }
     let stays = |cause: Cause, why: &str| Ok(ServerPlan::Stays(cause, why.to_owned()));
-    let migration_type = match (reason, server.state) {
+    let migration_type = match (reason, server.state.kind()) {
         (Reason::Fence { rebuild }, _) if rebuild || !has_local_data(server) || is_ha_enabled(server) => {
             MigrationType::Evacuation
         }

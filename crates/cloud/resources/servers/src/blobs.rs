@@ -151,10 +151,9 @@ fn needed_on(reader: &Reader<'_>, sha256: &str, node: &str) -> bool {
 /// volume is being populated from it there.
 fn needs_content(reader: &Reader<'_>, node: &str, is_wanted: &dyn Fn(&str) -> bool) -> bool {
     let placed = reader.by::<Server>(BY_NODE, node).filter_map(Result::ok);
-    if placed
-        .into_iter()
-        .any(|(server, _)| [Some(server.content), server.rescue].iter().flatten().any(|it| is_wanted(&it.sha256)))
-    {
+    if placed.into_iter().any(|(server, _)| {
+        [Some(&server.content), server.state.rescue_image()].iter().flatten().any(|it| is_wanted(&it.sha256))
+    }) {
         return true;
     }
     // Scan the operations, which are few; there may be many unplaced servers and volumes.

@@ -44,7 +44,7 @@ use crate::accept::charge::{refund, refund_ports};
 use crate::backup_manifest::BackupNic;
 use crate::deleted::record_deletion;
 use crate::operation::{BOOT, BOOT_ADDING_VOLUMES, BOOT_WITH_VOLUMES};
-use crate::server::{Fault, Server, ServerId, Task, VmState};
+use crate::server::{Fault, Server, ServerId, State, Task};
 use crate::step::build::GuestBuild;
 use crate::step::host_search::HostSearch;
 use crate::step::scheduling::{NODES_TRIED_MAX, PlacementError, bind};
@@ -149,7 +149,7 @@ impl Claim {
         let (server, _) =
             found.ok_or_else(|| StepError::refused(failure!(ServerNotFound, "the server no longer exists")))?;
         if let Some(other) = server.hints.pending_server(reader)? {
-            let reason = format!("the server {other}, which its scheduler hints name, has no host yet").into();
+            let reason = format!("the server {other}, which its scheduler hints name, has no host yet");
             return Err(StepError::retry(reason));
         }
         let claim = reader.get::<CapacityClaim>(&id.consumer())?;
@@ -374,7 +374,7 @@ impl Step<ServerOperationState> for Activate {
         let now = cx.cx.world().wall();
         // A report about this run may have arrived first: a guest that ended immediately is not shown as running.
         if server.run < state.run || planted::is(Bug::HandsOverTheEnded) {
-            server.state = VmState::Active;
+            server.state = State::Active(None);
             server.run = state.run;
         }
         server.task = server.task.filter(|task| *task == Task::Deleting);
@@ -414,8 +414,8 @@ impl Conclusion<ServerOperationState> for BootConclusion {
                 txn.merge(remembered.await?);
                 return Ok(txn);
             }
-            (server.state, server.task, server.updated) = (VmState::Error, None, now);
-            server.fault = Some(Fault { code: 500, message: reason.clone(), at: now });
+            server.state = State::Error(Some(Fault::internal(reason.clone(), now)));
+            (server.task, server.updated) = (None, now);
             txn.replace(server.key(), revision, server.encode());
         }
         Ok(txn)

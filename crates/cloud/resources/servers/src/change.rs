@@ -28,7 +28,7 @@ use crate::migration::{Migration, MigrationStage};
 use crate::operation::{CHANGE, CHANGE_RETAINING_ROOT};
 use crate::power::ActionConclusion;
 use crate::recycle::replaced::ReplacedDisks;
-use crate::server::{Content, Fault, Server, Task, VmState};
+use crate::server::{Content, Fault, Server, State, Task};
 use crate::step::{self, Context};
 
 pub(crate) fn workflow(context: &Context) -> Workflow {
@@ -89,8 +89,14 @@ impl ChangeKind {
                 Server { content: Content { traits, hardware, ..server.content.clone() }, ..server.clone() }
             }
             (ChangeKind::Rebuild, Some(content)) => Server { content, ..server.clone() },
-            (ChangeKind::Rescue | ChangeKind::Unrescue, rescue) => Server { rescue, ..server.clone() },
-            (ChangeKind::Rebuild | ChangeKind::Suspend | ChangeKind::Resume | ChangeKind::Confirm, _) => server.clone(),
+            (ChangeKind::Rescue, Some(image)) => {
+                let state = State::Rescued { image: Box::new(image), is_off: server.state.is_off() };
+                Server { state, ..server.clone() }
+            }
+            (ChangeKind::Unrescue | ChangeKind::Confirm, _) => {
+                Server { state: server.state.to_ordinary(), ..server.clone() }
+            }
+            (ChangeKind::Rebuild | ChangeKind::Rescue | ChangeKind::Suspend | ChangeKind::Resume, _) => server.clone(),
         }
     }
 }
@@ -247,12 +253,9 @@ impl Step<ServerOperationState> for RecordState {
             }
             step::apply_guest_state(&mut server, guest_state, state.run);
             if guest_state == GuestState::Unspecified as i32 {
-                (server.state, server.is_off, server.rescue) = (VmState::Error, false, None);
-                server.fault = Some(Fault { code: 500, message: step::last_error(state).unwrap_or_default(), at: now });
-            } else if server.rescue.is_some() {
-                step::enter_state(&mut server, VmState::Rescued);
+                server.state = State::Error(Some(Fault::internal(step::last_error(state).unwrap_or_default(), now)));
             } else if kind == ChangeKind::Suspend {
-                server.state = VmState::Suspended;
+                server.state = State::Suspended;
             }
             if let Some((resize, seen_revision)) = resize {
                 let confirmed = Migration { stage: MigrationStage::Confirmed, ..resize };

@@ -279,7 +279,7 @@ fn release_volumes(
     retention: Option<&Retention<'_>>,
 ) -> Result<Option<Txn>, StepError> {
     let mut txn = Txn::new();
-    let is_shelved = reader.get::<Server>(&id)?.is_some_and(|(server, _)| server.state == VmState::Shelved);
+    let is_shelved = reader.get::<Server>(&id)?.is_some_and(|(server, _)| server.state.kind() == VmState::Shelved);
     for (attachment, revision) in step::attached(reader, id)? {
         if attachment.phase == Phase::Attaching {
             continue;

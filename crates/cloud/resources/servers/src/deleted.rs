@@ -20,7 +20,7 @@ use world::{TimeBounds, Wall};
 use crate::action::{Action, ActionStep};
 use crate::flavor::Flavor;
 use crate::list;
-use crate::server::{Content, Hints, Server, ServerId};
+use crate::server::{Content, Hints, Server, ServerId, State};
 
 /// How long a tombstone is retained: all of last month's are available until the end of this month.
 pub const RETENTION: Duration = Duration::from_secs(62 * 24 * 60 * 60);
@@ -210,20 +210,17 @@ fn tombstone(server: &Server, now: Wall) -> Server {
     let mut left = Server {
         flavor,
         content,
+        state: State::Stopped,
         task: None,
-        is_off: false,
-        rescue: None,
         shelved_image: None,
         key: server.key.as_ref().map(|(name, _)| (name.clone(), String::new())),
         security_groups: Vec::new(),
         nics: Vec::new(),
         ports: Vec::new(),
-        stalled: None,
         outage: None,
         has_user_data: false,
         has_files: false,
         hints: Hints::default(),
-        fault: None,
         password: String::new(),
         machine: String::new(),
         updated: now,

@@ -79,7 +79,7 @@ pub fn build_on(
         spec.hardware.insert(node_spec::hardware::LIBVIRT_NIC_SLOTS.to_owned(), "true".to_owned());
     }
     crate::hardware::devices::describe(&server.flavor.extra_specs, &mut spec.hardware);
-    crate::rescue_device::describe(server.rescue.as_ref(), &mut spec.hardware);
+    crate::rescue_device::describe(server.state.rescue_image(), &mut spec.hardware);
     spec.assignment.direct_nics = crate::pci::direct_nics(reader, &ports)?;
     crate::request_groups::assign(reader, server, consumer, &mut spec.assignment)?;
     let networks = surroundings.networks.keys().filter(|network| with_taps().any(|port| port.network == **network));
@@ -153,7 +153,7 @@ fn spec(
         volumes: disks(reader, server)?,
         placement_epoch: 0,
         migration_state: MigrationState::Resident,
-        rescue: server.rescue.as_ref().map(image),
+        rescue: server.state.rescue_image().map(image),
         is_flat: server.content.is_flat,
         assignment: node_spec::Assignment::default(),
     })

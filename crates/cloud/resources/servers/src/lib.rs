@@ -112,7 +112,7 @@ pub use needs::Needs;
 pub use port::accept::{NewNic, is_attaching, is_releasing};
 pub use power::accept::ServerAction;
 pub use reservation::{Reservation, ReservationId, ReservationState};
-pub use server::{Access, Content, Fault, Hints, Nic, Server, ServerId, Stall, Task, VmState, ports_of};
+pub use server::{Access, Content, Fault, Hints, Nic, Server, ServerId, Stall, State, Task, VmState, ports_of};
 pub use ticket::{ConsoleTicket, ConsoleType};
 pub use user_data::{File, UserData};
 pub use volume::accept::{NewAttachment, attached_to, visible_attachments};
@@ -136,10 +136,12 @@ pub fn indexes() -> Vec<Index> {
         Index::new(migration::BY_SOURCE, Migration::TABLE, migration::sources),
         Index::of::<Server>(reports::BY_STALL, |server, terms| {
             // A pause by the watchdog is the tenant's choice, and no problem for the operator.
-            terms.extend(server.stall().filter(|_| server.stalled.as_ref().is_some_and(|stall| !stall.is_by_watchdog)));
+            terms.extend(server.stall().filter(|stall| !stall.is_by_watchdog).map(|stall| &stall.reason));
         }),
         Index::of::<Server>(outage::BY_OUTAGE, |server, terms| {
-            terms.extend(server.outage.is_some().then(|| server.node.as_deref().unwrap_or_default()))
+            terms.extend(
+                (server.outage.is_some() || server.is_lost()).then(|| server.node.as_deref().unwrap_or_default()),
+            )
         }),
         Index::of::<Server>(restart_policy::BY_START_ORDER, |server, terms| {
             if server.metadata.contains_key(restart_policy::ORDER_KEY) {

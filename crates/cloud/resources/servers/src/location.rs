@@ -19,7 +19,7 @@ pub(crate) const INACTIVE_BY_NODE: &str = "inactive server by node";
 pub(crate) const BUSY_BY_NODE: &str = "busy server by node";
 
 pub(crate) fn inactive_terms(server: &Server, terms: &mut Terms) {
-    terms.extend(server.node.iter().filter(|_| server.state != VmState::Active));
+    terms.extend(server.node.iter().filter(|_| server.state.kind() != VmState::Active));
 }
 
 pub(crate) fn busy_terms(server: &Server, terms: &mut Terms) {

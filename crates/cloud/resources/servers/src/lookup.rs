@@ -24,10 +24,13 @@ impl ServerLookup for ServerRecords {
             encoded: server.encode(),
             has_node: server.node.is_some(),
             is_changing: server.is_changing(),
-            is_resized: server.state == VmState::Resized,
-            is_off: matches!(server.state, VmState::Stopped | VmState::Suspended),
+            is_resized: server.state.kind() == VmState::Resized,
+            is_off: matches!(server.state.kind(), VmState::Stopped | VmState::Suspended),
             is_idle: server.task.is_none()
-                && matches!(server.state, VmState::Active | VmState::Paused | VmState::Suspended | VmState::Stopped),
+                && matches!(
+                    server.state.kind(),
+                    VmState::Active | VmState::Paused | VmState::Suspended | VmState::Stopped
+                ),
             is_deleting: server.task == Some(Task::Deleting),
         }))
     }

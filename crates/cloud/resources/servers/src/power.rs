@@ -90,7 +90,7 @@ impl Step<ServerOperationState> for OnNode {
         let action = PowerAction::from_stored(&step::input(cx)?)?;
         let is_pending = |it: &volumes::Attachment| it.phase != volumes::Phase::Attached && needs_stopped_guest(it);
         // Scripts start a server as soon as such a request is accepted. The volume's operation would then fail.
-        if server.state == VmState::Stopped && volumes.iter().any(|(attachment, _)| is_pending(attachment)) {
+        if server.state.kind() == VmState::Stopped && volumes.iter().any(|(attachment, _)| is_pending(attachment)) {
             let reason = "a volume without hot-plug is being attached or detached".into();
             return Err(StepError::Retry { reason, unknown: cx.maybe_sent });
         }
@@ -118,7 +118,6 @@ impl Step<ServerOperationState> for RecordState {
         let (mut server, revision) = step::server(cx)
             .await?
             .ok_or_else(|| StepError::fatal(failure!(ServerNotFound, "the server no longer exists")))?;
-        let before = server.state;
         let action = PowerAction::from_stored(&step::input(cx)?)?;
         // The node's confirmation completes a transition of an import.
         server.import = match (server.import, action) {
@@ -131,10 +130,6 @@ impl Step<ServerOperationState> for RecordState {
             server.outage.take_if(|outage| outage.hold.is_none() && !outage.is_caused_by(FailureCode::CellShutdown));
         }
         step::apply_guest_state(&mut server, state.guest_state.cast_signed(), state.run);
-        // Only the cell starts and stops a server in these states.
-        if matches!(before, VmState::Resized | VmState::Rescued) {
-            step::enter_state(&mut server, before);
-        }
         server.task = None;
         server.updated = cx.cx.world().wall();
         let mut txn = Txn::new();

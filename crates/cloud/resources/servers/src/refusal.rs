@@ -5,16 +5,15 @@ use store::{Reader, Record, Txn};
 use world::Wall;
 
 use crate::accept::charge::refund_ports;
-use crate::server::{Fault, Server, ServerId, VmState};
+use crate::server::{Fault, Server, ServerId, State, VmState};
 
 /// Ends the task of the server `subject`, and puts it into error if it was being built. Its claims stay until it is
 /// deleted.
 pub(crate) fn record_failure(reader: &Reader<'_>, subject: &str, now: Wall, txn: &mut Txn) {
     let Ok(id) = subject.parse::<ServerId>() else { return };
     let Ok(Some((mut server, revision))) = reader.get::<Server>(&id) else { return };
-    if server.state == VmState::Building {
-        server.state = VmState::Error;
-        server.fault = Some(Fault { code: 500, message: refusal_fault(), at: now });
+    if server.state.kind() == VmState::Building {
+        server.state = State::Error(Some(Fault::internal(refusal_fault(), now)));
         // The deletion refunds only the ports that exist.
         if networks::ports_of(reader, id.guest()).is_ok_and(|ports| ports.is_empty()) {
             refund_ports(&server, txn);

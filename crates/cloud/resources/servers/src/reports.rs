@@ -22,7 +22,7 @@ use crate::action::Action;
 use crate::deleted::DeletedServer;
 use crate::fence::Fence;
 use crate::migration::{BY_STALE_COPY, Migration, MigrationStage};
-use crate::server::{DesiredPower, ImportStage, Server, ServerId, Stall, Task, VmState};
+use crate::server::{DesiredPower, GuestPower, ImportStage, Server, ServerId, Stall, State, Task, VmState};
 use crate::{location, outage, password};
 
 /// The reports that are compared with the records in one read, which delays updates of the view.
@@ -36,7 +36,7 @@ pub fn stalled(reader: &Reader<'_>) -> BTreeMap<(String, String), Vec<ServerId>>
     let mut all: BTreeMap<_, Vec<_>> = BTreeMap::new();
     let entries = reader.terms_under(BY_STALL, "", (None, None)).filter_map(|(_, key)| reader.entry(key));
     for (server, _) in entries.filter_map(|entry| Server::decode_entry(entry).ok()) {
-        let why = server.stall().unwrap_or_default().to_owned();
+        let why = server.stall().map(|stall| stall.reason.clone()).unwrap_or_default();
         all.entry((server.node.unwrap_or_default(), why)).or_default().push(server.id);
     }
     all
@@ -213,12 +213,12 @@ async fn record_one(
             Plan::Server { server, changed, revision } => (server, changed, revision),
         };
         txn.replace(changed.key(), revision, changed.encode());
-        let action = match (changed.state, changed.stall(), server.stall()) {
+        let action = match (changed.state.kind(), changed.stall(), server.stall()) {
             (VmState::Stopped, ..) if !report.cause.is_empty() => {
                 Some(("stop", Some(Failure::from_fields(report.cause.clone(), report.end_cause.clone()))))
             }
-            (_, Some(reason), None) => {
-                Some(("pause", Some(Failure::from_fields(reason.to_owned(), report.stall_cause.clone()))))
+            (_, Some(stall), None) => {
+                Some(("pause", Some(Failure::from_fields(stall.reason.clone(), report.stall_cause.clone()))))
             }
             (VmState::Active, None, Some(_)) => Some(("unpause", None)),
             _ => None,
@@ -325,23 +325,20 @@ fn changed(server: &Server, report: &GuestReport, now: Wall) -> Option<Server> {
     if report.run < server.run {
         return None;
     }
-    let state = match report.state() {
-        GuestState::Running => VmState::Active,
-        GuestState::Paused => VmState::Paused,
-        GuestState::Stopped => VmState::Stopped,
-        GuestState::Absent | GuestState::Unspecified => return None,
-    };
+    let power = GuestPower::of(report.state())?;
+    let is_off = power == GuestPower::Off;
+    let is_in_error = server.state.kind() == VmState::Error;
     // The node's log may know a guest whose disk is gone.
-    if state == VmState::Stopped && server.is_lost() {
+    if is_off && server.is_lost() {
         return None;
     }
     // A stopped guest without a cause has not ended: its next run is about to begin. Such a report may arrive long
     // after that run has begun and its command was answered.
-    if state == VmState::Stopped && report.cause.is_empty() && server.state != VmState::Error {
+    if is_off && report.cause.is_empty() && !is_in_error {
         return None;
     }
-    if state == VmState::Active && report.run == server.run && server.state == VmState::Active {
-        let stalled = (!report.stalled.is_empty()).then(|| {
+    if power == GuestPower::Running && report.run == server.run && matches!(server.state, State::Active(_)) {
+        let stall = (!report.stalled.is_empty()).then(|| {
             let code = Failure::from_fields(report.stalled.clone(), report.stall_cause.clone()).code();
             Stall {
                 run: report.run,
@@ -349,40 +346,39 @@ fn changed(server: &Server, report: &GuestReport, now: Wall) -> Option<Server> {
                 is_by_watchdog: code == FailureCode::WatchdogPaused,
             }
         });
-        let same = server.stall() == stalled.as_ref().map(|stalled| &*stalled.reason);
-        return (!same).then(|| Server { stalled, updated: now, ..server.clone() });
+        let same = server.stall() == stall.as_ref();
+        return (!same).then(|| Server { state: State::Active(stall), updated: now, ..server.clone() });
     }
     // Otherwise only the end of a run is new information: an ended run never resumes, and only commands pause a guest,
     // which their responses report. Any other report about this run is stale.
-    if state != VmState::Stopped && report.run == server.run && server.state != VmState::Error {
+    if !is_off && report.run == server.run && !is_in_error {
         return None;
     }
-    let mut changed = server.clone();
-    match server.state {
+    let state = match server.state {
         // The boot operation records when the server runs; a guest that ended by itself is still recorded here.
-        VmState::Building => {
-            if state != VmState::Stopped || report.run == 0 {
-                return None;
-            }
-            (changed.run, changed.state) = (report.run, VmState::Stopped);
-        }
-        VmState::Error if server.node.is_none() => return None,
+        State::Building if !is_off || report.run == 0 => return None,
+        State::Error(_) | State::Lost(_) if server.node.is_none() => return None,
         // The restore records the state, and must not show a guest as running that has ended already.
-        VmState::Shelved if server.task == Some(Task::Restoring) && state == VmState::Stopped => {
-            return (report.run > server.run).then_some(Server { run: report.run, is_off: true, ..changed });
+        State::Restoring { .. } if server.task == Some(Task::Restoring) && is_off && report.run > server.run => {
+            let state = State::Restoring { has_ended: true, failure: None };
+            return Some(Server { state, run: report.run, ..server.clone() });
         }
-        VmState::Shelved => return None,
+        State::Shelved | State::Restoring { .. } => return None,
         // Its memory is saved on disk, unless it has resumed from there.
-        VmState::Suspended if state == VmState::Stopped && report.run == server.run => return None,
-        VmState::Resized | VmState::Rescued => (changed.run, changed.is_off) = (report.run, state == VmState::Stopped),
-        VmState::Active | VmState::Stopped | VmState::Paused | VmState::Error | VmState::Suspended => {
-            (changed.run, changed.state) = (report.run, state);
-            // A server that is not in error has no fault; the cause of a stop is recorded as an action.
-            changed.fault = None;
-        }
-    }
-    let same = (changed.run, changed.state, changed.is_off) == (server.run, server.state, server.is_off);
-    if state == VmState::Stopped && !report.cause.is_empty() {
+        State::Suspended if is_off && report.run == server.run => return None,
+        State::Building
+        | State::Active(_)
+        | State::Paused(_)
+        | State::Stopped
+        | State::Suspended
+        | State::Resized { .. }
+        | State::Rescued { .. }
+        | State::Error(_)
+        | State::Lost(_) => server.state.with_power(power),
+    };
+    let same = report.run == server.run && state == server.state;
+    let mut changed = Server { state, run: report.run, ..server.clone() };
+    if is_off && !report.cause.is_empty() {
         changed.outage =
             outage::begin(server, Failure::from_fields(report.cause.clone(), report.end_cause.clone()), now);
     } else {
@@ -484,13 +480,14 @@ mod tests {
             assert_eq!(changed(&active, &report, Wall::default()), None, "{report:?}");
         }
         let ended = changed(&active, &stopped_report(2, "killed"), Wall::default());
-        assert_eq!(ended.map(|server| server.state), Some(VmState::Stopped));
+        assert_eq!(ended.map(|server| server.state), Some(State::Stopped));
     }
 
     fn example(state: stored::VmState) -> Server {
         let mut server = stored::Server { project: "p".into(), user: "u".into(), run: 2, ..stored::Server::default() };
         server.id = vec![1; 16].into();
         server.set_state(state);
+        server.rescue = (state == stored::VmState::Rescued).then(stored::Content::default);
         Server { node: Some("n1".into()), ..Server::from_stored(server).unwrap() }
     }
 
@@ -510,7 +507,8 @@ mod tests {
         assert_eq!(changed(&active, &running, Wall::default()), None);
         assert!(!is_running_as_recorded(&active.encode(), "n2", &running));
         let stall = Stall { run: 2, reason: "disk full".into(), is_by_watchdog: false };
-        for server in [example(stored::VmState::Error), Server { stalled: Some(stall), ..active.clone() }] {
+        for server in [example(stored::VmState::Error), Server { state: State::Active(Some(stall)), ..active.clone() }]
+        {
             assert!(!is_running_as_recorded(&server.encode(), "n1", &running));
         }
         for report in [
@@ -541,9 +539,9 @@ mod tests {
             outage::mark_lost(&mut server, outage::describe_loss(true, "it is missing"), Wall::default());
             let running = GuestReport { state: GuestState::Running.into(), run: 3, ..GuestReport::default() };
             let rebooted = changed(&server, &running, Wall::default()).unwrap();
-            assert_eq!(rebooted.state, if was_up { before.state } else { VmState::Active });
+            assert_eq!(rebooted.state, if was_up { before.state.clone() } else { State::Active(None) });
             outage::mark_found(&mut server, Wall::default());
-            assert_eq!((server.state, server.is_down()), (before.state, was_up));
+            assert_eq!((server.state.kind(), server.is_down()), (before.state.kind(), was_up));
         }
     }
 
@@ -562,7 +560,7 @@ mod tests {
         assert_eq!(changed(&active, &report(2, ""), Wall::default()), None);
         let stalled_server = changed(&active, &report(2, "disk full"), Wall::default()).unwrap();
         assert_eq!(
-            (stalled_server.status(), stalled_server.power_state(), stalled_server.stall()),
+            (stalled_server.status(), stalled_server.power_state(), stalled_server.stall().map(|it| &*it.reason)),
             ("ACTIVE", 3, Some("disk full"))
         );
         assert_eq!(changed(&stalled_server, &report(2, "disk full"), Wall::default()), None);
@@ -606,7 +604,7 @@ mod tests {
             for (from, want) in [("n2", VmState::Building), ("n1", VmState::Stopped)] {
                 assert_eq!(record(&world, &view, from, std::slice::from_ref(&died)).await, Ok(Vec::new()));
                 let shown = view.read(|reader| reader.get::<Server>(&id)).await.unwrap().unwrap().unwrap().0;
-                assert_eq!(shown.state, want, "after a report of {from}");
+                assert_eq!(shown.state.kind(), want, "after a report of {from}");
             }
             // A long list spans several reads, and each unknown guest in it is returned.
             let other = |_| GuestReport {

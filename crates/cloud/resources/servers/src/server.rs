@@ -1,8 +1,9 @@
-//! A server's record and its states.
+//! A server's record.
 
 pub mod hints;
 mod imported;
 pub mod outage;
+mod state;
 mod stored;
 
 use std::collections::BTreeMap;
@@ -10,8 +11,8 @@ use std::collections::BTreeMap;
 use auth::{ProjectId, UserId};
 use images::{Image, ImageId};
 use networks::{NetError, Port, PortId, PortRequest};
+use node_spec::NO_HASH;
 use node_spec::hardware::Properties;
-use node_spec::{Failure, NO_HASH};
 use store::{DecodeError, Reader};
 use world::Wall;
 
@@ -19,6 +20,8 @@ use crate::flavor::Flavor;
 pub use hints::Hints;
 pub use imported::{ImportStage, NovaIdentity};
 pub use outage::{DesiredPower, Outage, OutageStage};
+pub(crate) use state::GuestPower;
+pub use state::{Fault, Loss, Stall, State, VmState};
 
 world::uuid_id! {
     /// A server's id, which is also the id of its guest and of its claim's consumer.
@@ -40,50 +43,6 @@ impl ServerId {
 impl From<node_spec::GuestId> for ServerId {
     fn from(guest: node_spec::GuestId) -> ServerId {
         ServerId::from_uuid(*guest.as_uuid())
-    }
-}
-
-/// A server's state; Nova's `vm_state`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum VmState {
-    /// Being built.
-    Building,
-    /// Running.
-    Active,
-    /// Powered off.
-    Stopped,
-    /// Paused.
-    Paused,
-    /// Could not be built, or has failed.
-    Error,
-    /// Resized or cold-migrated, and awaiting its owner's confirm or revert.
-    Resized,
-    /// Booted from a rescue image, with its own disk attached too.
-    Rescued,
-    /// Its memory is saved on its host's disk.
-    Suspended,
-    /// On no host; its disk is stored as an image.
-    Shelved,
-}
-
-impl VmState {
-    /// The states in which a server has a guest.
-    pub const ON_A_HOST: [VmState; 7] = [
-        VmState::Active,
-        VmState::Stopped,
-        VmState::Paused,
-        VmState::Error,
-        VmState::Resized,
-        VmState::Rescued,
-        VmState::Suspended,
-    ];
-
-    /// Whether an administrator may reset it. The others hold a disk, saved memory or a claim, which would never be released.
-    pub const fn can_be_reset(self) -> bool {
-        match self {
-            VmState::Building | VmState::Active | VmState::Stopped | VmState::Paused | VmState::Error => true,
-            VmState::Resized | VmState::Rescued | VmState::Suspended | VmState::Shelved => false,
-        }
     }
 }
 
@@ -130,7 +89,7 @@ pub enum Task {
     Shelving,
     /// It is being unshelved.
     Unshelving,
-    /// It is being restored from the recycle bin, and has the state [`VmState::Shelved`] until then.
+    /// It is being restored from the recycle bin, in the state [`State::Restoring`].
     Restoring,
 }
 
@@ -194,28 +153,6 @@ impl Task {
     pub fn named(word: &str) -> Option<Task> {
         Task::PLAIN.into_iter().chain(Task::CHANGING).find(|task| task.as_str() == word)
     }
-}
-
-/// Why a server is in error.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Fault {
-    /// As an HTTP status.
-    pub code: u16,
-    /// The error message.
-    pub message: Failure,
-    /// When it occurred.
-    pub at: Wall,
-}
-
-/// An unrequested pause of a server, as when its node's disk is full.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Stall {
-    /// The run that stalled; a stall of an earlier run is ignored.
-    pub run: u64,
-    /// A human-readable reason.
-    pub reason: String,
-    /// Whether the guest's watchdog has paused it.
-    pub is_by_watchdog: bool,
 }
 
 /// A NIC as requested.
@@ -310,7 +247,7 @@ pub struct Server {
     /// Its description.
     pub description: Option<String>,
     /// Its state.
-    pub state: VmState,
+    pub state: State,
     /// The task in progress.
     pub task: Option<Task>,
     /// A copy of its flavor, taken when the server was created.
@@ -332,14 +269,8 @@ pub struct Server {
     pub node: Option<String>,
     /// The number of its last run.
     pub run: u64,
-    /// Why its node has paused it unrequested.
-    pub stalled: Option<Stall>,
-    /// Its departure from the state that its tenant asked for.
+    /// The progress of its automatic restart, which spans several states.
     pub outage: Option<Box<Outage>>,
-    /// Whether its guest is powered off while resized or rescued, which those states do not show.
-    pub is_off: bool,
-    /// The image that it boots from while rescued.
-    pub rescue: Option<Content>,
     /// The image that has its disk while it is shelved.
     pub shelved_image: Option<ImageId>,
     /// Whether it has user data (stored in a separate record).
@@ -362,8 +293,6 @@ pub struct Server {
     pub group: Option<String>,
     /// Whether it is counted among the members of that group.
     pub counted_in_group: bool,
-    /// Why it is in error.
-    pub fault: Option<Fault>,
     /// When it was created.
     pub created: Wall,
     /// When it was last changed.
@@ -428,7 +357,7 @@ impl Server {
         if self.terminated.is_some() {
             return "DELETED";
         }
-        match (self.state, self.task) {
+        match (self.state.kind(), self.task) {
             (VmState::Active, Some(Task::Rebooting)) => "REBOOT",
             (VmState::Active | VmState::Stopped, Some(Task::RebootingHard)) => "HARD_REBOOT",
             (_, Some(Task::Migrating)) => "MIGRATING",
@@ -450,7 +379,7 @@ impl Server {
 
     /// Whether a migration or another change such as a rebuild is in progress, or a resize may still be reverted.
     pub fn is_changing(&self) -> bool {
-        self.state == VmState::Resized || self.task.is_some_and(|task| Task::CHANGING.contains(&task))
+        self.state.kind() == VmState::Resized || self.task.is_some_and(|task| Task::CHANGING.contains(&task))
     }
 
     /// Whether only the importer may act on it, because another cloud may use its disks and addresses.
@@ -484,7 +413,7 @@ impl Server {
 
     /// Nova's `vm_state`.
     pub fn vm_state(&self) -> &'static str {
-        match self.state {
+        match self.state.kind() {
             _ if self.terminated.is_some() => "deleted",
             _ if self.task == Some(Task::Restoring) => "building",
             VmState::Building => "building",
@@ -500,9 +429,8 @@ impl Server {
     }
 
     /// Why it is stalled although it should be running.
-    pub fn stall(&self) -> Option<&str> {
-        let stalled = self.stalled.as_ref().filter(|stalled| stalled.run == self.run && self.state == VmState::Active);
-        stalled.map(|stalled| &*stalled.reason)
+    pub fn stall(&self) -> Option<&Stall> {
+        self.state.last_stall().filter(|stall| stall.run == self.run && self.state.kind() == VmState::Active)
     }
 
     /// Its outage, if that is in `stage`.
@@ -512,29 +440,26 @@ impl Server {
 
     /// Whether its host lacks its guest or its root disk.
     pub fn is_lost(&self) -> bool {
-        self.outage_in(OutageStage::Lost).is_some()
+        self.state.loss().is_some()
     }
 
     /// Whether its guest is off without its tenant's request.
     pub fn is_down(&self) -> bool {
-        (self.state == VmState::Stopped || self.is_off) && self.outage_in(OutageStage::Down).is_some()
+        self.state.is_off() && self.outage_in(OutageStage::Down).is_some()
     }
 
     /// The power state that its tenant has asked for.
     pub fn desired_power(&self) -> DesiredPower {
-        if let Some(outage) = self.outage.as_deref().filter(|outage| outage.stage != OutageStage::Restarted) {
+        if let Some(outage) = self.outage_in(OutageStage::Down) {
             return outage.desired;
         }
-        match self.state {
-            VmState::Building | VmState::Active => DesiredPower::Running,
-            VmState::Resized | VmState::Rescued if !self.is_off => DesiredPower::Running,
-            VmState::Paused => DesiredPower::Paused,
-            VmState::Stopped
-            | VmState::Error
-            | VmState::Resized
-            | VmState::Rescued
-            | VmState::Suspended
-            | VmState::Shelved => DesiredPower::Off,
+        match &self.state {
+            State::Lost(loss) => loss.desired,
+            State::Building | State::Active(_) => DesiredPower::Running,
+            State::Resized { is_off: false } | State::Rescued { is_off: false, .. } => DesiredPower::Running,
+            State::Paused(_) => DesiredPower::Paused,
+            State::Stopped | State::Resized { .. } | State::Rescued { .. } | State::Suspended => DesiredPower::Off,
+            State::Shelved | State::Restoring { .. } | State::Error(_) => DesiredPower::Off,
         }
     }
 
@@ -545,12 +470,12 @@ impl Server {
 
     /// Nova's `power_state`.
     pub fn power_state(&self) -> u8 {
-        match self.state {
+        match self.state.kind() {
             _ if self.terminated.is_some() => 0,
             VmState::Active if self.stall().is_some() => 3,
             VmState::Active => 1,
             VmState::Paused => 3,
-            VmState::Resized | VmState::Rescued if !self.is_off => 1,
+            VmState::Resized | VmState::Rescued if !self.state.is_off() => 1,
             VmState::Stopped | VmState::Resized | VmState::Rescued | VmState::Shelved => 4,
             VmState::Suspended => 7,
             VmState::Building | VmState::Error => 0,
@@ -564,7 +489,7 @@ impl Server {
 
     /// Whether it is still waiting to be placed on a host.
     pub fn awaits_placement(&self) -> bool {
-        self.state == VmState::Building && self.node.is_none() && self.task != Some(Task::Deleting)
+        self.state.kind() == VmState::Building && self.node.is_none() && self.task != Some(Task::Deleting)
     }
 
     /// The tag of the NIC of `port`; `at` is the port's index among the server's current ports.

@@ -31,7 +31,7 @@ use crate::backup_manifest::BackupVolume;
 use crate::fence::Fence;
 use crate::guest;
 use crate::lookup::ServerRecords;
-use crate::server::{Server, ServerId, VmState};
+use crate::server::{GuestPower, Server, ServerId};
 use store::fields::bytes;
 
 /// How long a graceful guest shutdown may take.
@@ -277,25 +277,12 @@ pub fn record_response(state: &mut ServerOperationState, response: &wire::Perfor
 
 /// Applies a guest's [`wire::GuestState`] and run number, as returned for a command, to the server's record.
 pub fn apply_guest_state(server: &mut Server, reported: i32, run: u64) {
-    let reported = match wire::GuestState::try_from(reported).unwrap_or_default() {
-        wire::GuestState::Running => VmState::Active,
-        wire::GuestState::Stopped => VmState::Stopped,
-        wire::GuestState::Paused => VmState::Paused,
-        wire::GuestState::Absent | wire::GuestState::Unspecified => return,
-    };
+    let Some(power) = GuestPower::of(wire::GuestState::try_from(reported).unwrap_or_default()) else { return };
     // The report that a run ended by itself may have arrived before the response to a command for that run.
-    let has_ended = server.run == run && (server.state == VmState::Stopped || server.is_off);
-    server.state = if has_ended { VmState::Stopped } else { reported };
-    (server.run, server.is_off, server.fault) = (server.run.max(run), false, None);
-    // The unpause will resume the guest, and its node reports no end of a stall while it is paused.
-    server.stalled.take_if(|stall| stall.is_by_watchdog && reported == VmState::Paused);
+    let has_ended = server.run == run && server.state.is_off();
+    server.state = server.state.with_power(if has_ended { GuestPower::Off } else { power });
+    server.run = server.run.max(run);
     crate::outage::settle(server);
-}
-
-/// Puts a server into a state that does not show whether its guest runs.
-pub fn enter_state(server: &mut Server, state: VmState) {
-    server.is_off |= server.state == VmState::Stopped;
-    server.state = state;
 }
 
 /// Excludes the node whose claim is being undone from further attempts.

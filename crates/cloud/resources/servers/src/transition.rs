@@ -7,7 +7,7 @@
 #[cfg(test)]
 mod tests;
 
-use crate::server::{Server, Task, VmState};
+use crate::server::{Server, State, Task};
 
 /// Declares an enum with the list of its variants, so that no variant can be missing from a table.
 macro_rules! listed {
@@ -94,18 +94,17 @@ impl ServerState {
     /// The state of `server`.
     pub fn of(server: &Server) -> ServerState {
         match server.state {
-            // An administrator's reset of the state does not bring the guest back.
-            _ if server.is_lost() => ServerState::Lost,
-            VmState::Building => ServerState::Building,
-            VmState::Active => ServerState::Active,
-            VmState::Stopped => ServerState::Stopped,
-            VmState::Paused => ServerState::Paused,
-            VmState::Suspended => ServerState::Suspended,
-            VmState::Rescued => ServerState::Rescued,
-            VmState::Resized => ServerState::Resized,
-            VmState::Shelved => ServerState::Shelved,
-            VmState::Error if server.node.is_none() => ServerState::Unplaced,
-            VmState::Error => ServerState::Failed,
+            State::Building => ServerState::Building,
+            State::Active(_) => ServerState::Active,
+            State::Stopped => ServerState::Stopped,
+            State::Paused(_) => ServerState::Paused,
+            State::Suspended => ServerState::Suspended,
+            State::Rescued { .. } => ServerState::Rescued,
+            State::Resized { .. } => ServerState::Resized,
+            State::Shelved | State::Restoring { .. } => ServerState::Shelved,
+            State::Error(_) if server.node.is_none() => ServerState::Unplaced,
+            State::Error(_) => ServerState::Failed,
+            State::Lost(_) => ServerState::Lost,
         }
     }
 }

@@ -402,14 +402,9 @@ impl ActionContext<'_> {
                     server.id
                 )));
             }
-            if !server.state.can_be_reset() {
-                let status = server.status();
-                return Err(AcceptError::Conflict(format!("Instance {} is {status}: end that first", server.id)));
-            }
-            server.state = state;
-            if state == VmState::Active {
-                server.fault = None;
-            }
+            let refusal =
+                || AcceptError::Conflict(format!("Instance {} is {}: end that first", server.id, server.status()));
+            server.state = server.state.reset(state == VmState::Active).ok_or_else(refusal)?;
             Ok(())
         };
         self.update("os-resetState", reset).await

@@ -83,7 +83,7 @@ async fn all(cloud: &Compute, cx: &RequestCx, caller: &Caller, id: &str) -> Resu
     let mut around = Renderer::new(cx, caller, Depth::Update);
     let server = gather(cloud, caller, &mut around, id).await?;
     let is_unreachable = server.server.node.as_deref().is_some_and(|node| failure::is_unreachable(cloud, node));
-    let active = matches!(server.server.state, VmState::Active | VmState::Paused) && !is_unreachable;
+    let active = matches!(server.server.state.kind(), VmState::Active | VmState::Paused) && !is_unreachable;
     let ports: Vec<&Port> = server.ports().collect();
     let shown = cloud.view.read(|reader| {
         let one = |(at, port): (usize, &&Port)| shown(reader, port, server.server.tag_of(at, port), active, cx);

@@ -100,7 +100,7 @@ impl<'a> Renderer<'a> {
             return Ok(shown);
         }
         let server = &shown.server;
-        let fault = server.fault.as_ref().filter(|_| server.state == VmState::Error);
+        let fault = server.state.fault().filter(|_| server.state.kind() == VmState::Error);
         shown.fault_message = fault.map(|fault| fault_message(reader, server, fault));
         let has_floating_ips =
             *self.has_floating_ips.entry(server.project.clone()).or_insert_with_key(|it| floating::serves(reader, it));
@@ -255,7 +255,7 @@ impl ServerJson<'_> {
         if matches!(status, "ACTIVE" | "BUILD" | "REBUILD" | "RESIZE" | "VERIFY_RESIZE" | "MIGRATING") {
             map.serialize_entry("progress", &if status == "ACTIVE" { 100 } else { 0 })?;
         }
-        if let Some((fault, message)) = server.fault.as_ref().zip(shown.fault_message.as_ref()) {
+        if let Some((fault, message)) = server.state.fault().zip(shown.fault_message.as_ref()) {
             let mut shown = json!({ "code": fault.code, "message": message, "created": rfc3339(fault.at) });
             if renderer.admin {
                 shown["details"] = json!(&*fault.message);

@@ -234,7 +234,7 @@ impl Cloud {
         let mut txn = Txn::new();
         self.view.try_complete().unwrap().peek(|reader| {
             let (mut server, revision) = reader.get_by_text::<Server>(&id).unwrap().unwrap();
-            (server.state, server.task, server.node) = (VmState::Active, None, Some("node-1".into()));
+            (server.state, server.task, server.node) = (servers::State::Active(None), None, Some("node-1".into()));
             server.launched = Some(server.created);
             txn.replace(server.key(), revision, server.encode());
             for (key, _) in reader.range(KeyRange::prefix(b"w/")) {

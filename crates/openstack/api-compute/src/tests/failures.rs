@@ -62,8 +62,7 @@ async fn assert_shown_as(failure: &Failure, cause: &str) {
         let (mut server, revision) = reader.get_by_text::<Server>(&id).unwrap().unwrap();
         let (mut action, _) = Action::decode_entry(reader.range(Action::of(server.id)).next().unwrap().1).unwrap();
         let at = server.created;
-        (server.state, server.fault) =
-            (VmState::Error, Some(servers::Fault { code: 500, message: failure.clone(), at }));
+        server.state = servers::State::Error(Some(servers::Fault::internal(failure.clone(), at)));
         action.message = Some(failure.clone());
         action.steps =
             vec![ActionStep { name: "build".into(), start: at, took_us: 1, error: Some(failure.clone()), undo: false }];

@@ -34,9 +34,9 @@ async fn hypervisor_counts_its_active_and_busy_servers() {
     let cloud = Cloud::new().await;
     cloud.server(BLUE, "unplaced", json!({})).await;
     for (name, state, task) in [
-        ("running", VmState::Active, None),
-        ("rebooting", VmState::Active, Some(Task::Rebooting)),
-        ("stopped", VmState::Stopped, None),
+        ("running", servers::State::Active(None), None),
+        ("rebooting", servers::State::Active(None), Some(Task::Rebooting)),
+        ("stopped", servers::State::Stopped, None),
     ] {
         let id = cloud.server(BLUE, name, json!({})).await;
         let (server, revision) =

@@ -157,7 +157,8 @@ async fn summaries_give_the_same_pages_as_records() {
     let first = cloud.server(BLUE, "first", json!({})).await;
     let vary = |number: u64, server: &mut Server| {
         (server.name, server.created) = (format!("Web-{}", number * 7 % 81), Wall::from_micros(number % 3));
-        (server.state, server.task) = ([VmState::Active, VmState::Stopped, VmState::Error][number as usize % 3], None);
+        let states = [servers::State::Active(None), servers::State::Stopped, servers::State::Error(None)];
+        (server.state, server.task) = (states[number as usize % 3].clone(), None);
         server.node = (!number.is_multiple_of(5)).then(|| format!("node-{}", number % 5));
         server.flavor.id = (number % 4).to_string();
         if number > 70 {

@@ -24,7 +24,7 @@ fn run<F: Future<Output = ()> + Send + 'static>(scenario: impl FnOnce(Arc<Cell>)
 }
 
 fn list_states(cell: &Cell) -> Vec<VmState> {
-    disks::all::<Server>(cell).iter().map(|server| server.state).collect()
+    disks::all::<Server>(cell).iter().map(|server| server.state.kind()).collect()
 }
 
 /// Creates a server while the agents are alive, and have no session with the coordinator for `span`.

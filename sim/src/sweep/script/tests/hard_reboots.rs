@@ -48,7 +48,7 @@ fn hard_reboot_replaces_a_soft_one_across_a_crash() {
 
         wait_idle(&cell).await.unwrap();
         let server = test_server(&cell).unwrap();
-        assert_eq!((server.state, server.task), (VmState::Active, None));
+        assert_eq!((server.state.kind(), server.task), (VmState::Active, None));
         assert!(disks::all::<Action>(&cell).iter().all(|action| action.finish.is_some() && action.message.is_none()));
     });
 }

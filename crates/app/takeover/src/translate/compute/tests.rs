@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use servers::metadata::{self, GuestMetadata};
 use servers::migration::MigrationType;
 use servers::server::ImportStage;
-use servers::{AcceptError, Flavor, NewAttachment, Server, ServerAction, UserData, VmState};
+use servers::{AcceptError, Flavor, NewAttachment, Server, ServerAction, State, UserData, VmState};
 use store::{Reader, Record, Txn};
 use telemetry::{Cx, Ring};
 
@@ -179,7 +179,7 @@ fn activated_server_refuses_only_irreversible_changes() {
     fixture.create(build_server(json!({})));
     let services = fixture.cell.services();
     let staged = fixture.list::<Server>().remove(0);
-    let active = Server { import: Some(ImportStage::Reversible), state: VmState::Active, ..staged };
+    let active = Server { import: Some(ImportStage::Reversible), state: State::Active(None), ..staged };
     let mut txn = Txn::new();
     txn.replace(active.key(), fixture.read(|reader| reader.entry(&active.key()).unwrap().modified), active.encode());
     fixture.cell.block_on(services.view.store().commit(txn)).unwrap();

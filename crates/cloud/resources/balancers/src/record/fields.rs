@@ -1,13 +1,9 @@
 //! Conversions of the fields that several stored messages have.
 
-use std::fmt::Display;
-use std::str::FromStr;
-
 use bytes::Bytes;
 use proto::balancer::state::v1 as pb;
 pub(super) use store::fields::{bytes, parsed, uuid};
 use world::Wall;
-use world::ids::uuid::Uuid;
 
 use crate::choice::Choice;
 use crate::id::PoolId;

@@ -132,7 +132,7 @@ impl ManifestItem for ServerRestore {
             effects.notes.push("it is a separate server with the replaced disks, and has no NIC or volume".to_owned());
         }
         let runs = self.saved.choose_state(self.since) == VmState::Active;
-        let note = match server.state {
+        let note = match server.state.kind() {
             VmState::Stopped if runs && !server.should_run() => {
                 "it starts, because it was stopped just before its deletion"
             }
@@ -166,7 +166,8 @@ impl ManifestItem for ServerRestore {
         let busy = busy_key(&self.entry.resource);
         let ended = services.wait_for(&[Operation::TABLE], |reader| {
             let Some((entry, _)) = reader.get::<BinEntry>(&self.entry)? else {
-                let exists = reader.get::<Server>(&self.saved.server.id)?.is_some_and(|(it, _)| it.fault.is_none());
+                let exists =
+                    reader.get::<Server>(&self.saved.server.id)?.is_some_and(|(it, _)| it.state.fault().is_none());
                 return if exists { Ok(Some(())) } else { Err(ImportError::Failed(DELETED_AGAIN.to_owned())) };
             };
             // After a failure, this is the deletion that returns the server to the bin.

@@ -100,7 +100,7 @@ impl ServerImport<'_> {
         if self.read().await?.is_none_or(|server| server.import != Some(ImportStage::Deactivating)) {
             return Ok(());
         }
-        if self.await_idle().await?.is_some_and(|server| server.state == VmState::Paused) {
+        if self.await_idle().await?.is_some_and(|server| server.state.kind() == VmState::Paused) {
             // If this fails, the stop still ends the guest.
             self.lifecycle().request_power(PowerStep::Unpause).await?;
             self.await_idle().await?;

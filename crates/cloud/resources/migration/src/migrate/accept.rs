@@ -14,7 +14,7 @@ use servers::accept::{note_action, note_done};
 use servers::flavor::Flavor;
 use servers::migration::{Migration, MigrationId, MigrationStage, MigrationType, quota_increase};
 use servers::operation::{MIGRATE, own_boot_budget, restore_budget};
-use servers::server::{Content, Server, Task, VmState};
+use servers::server::{Content, Server, Task};
 use servers::transition::ActionKind;
 use servers::{AcceptError, hardware};
 use store::{DecodeError, Reader, Record, Revision, Txn};
@@ -303,10 +303,7 @@ pub(crate) fn begin(
     if let Some((open, migration_revision)) = earlier.pop().filter(|(last, _)| !last.stage.is_over()) {
         // The host failed before the owner confirmed or reverted the previous migration.
         Migration { stage: MigrationStage::Confirmed, ..open }.write(reader, (migration_revision, now), txn)?;
-        server.state = if server.is_off { VmState::Stopped } else { VmState::Active };
-        if let Some(outage) = &mut server.outage {
-            outage.prior_state = None;
-        }
+        server.state = server.state.to_ordinary();
     }
     let expired = earlier.iter().rev().skip(HISTORY_MAX - 2).filter(|(old, _)| old.stale_copy.is_none());
     for (old, migration_revision) in expired.take(2) {

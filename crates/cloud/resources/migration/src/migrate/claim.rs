@@ -19,7 +19,7 @@ use proto::compute::state::v1::MigrateOperationState;
 use proto::scheduler::v1::SelectRequest;
 use servers::fence::Fence;
 use servers::migration::{CONSUMER, Migration, MigrationType, StaleCopy};
-use servers::server::{Content, DesiredPower, Server, VmState};
+use servers::server::{Content, DesiredPower, Server, State, VmState};
 use servers::step::host_search::HostSearch;
 use servers::step::scheduling::{NODES_TRIED_MAX, PlacementError, bind, bind_allowing_spare, find_node};
 use servers::step::{self, Context, disks};
@@ -158,13 +158,13 @@ impl Claim {
             ..MigrateOperationState::default()
         };
         let input = super::input(cx).map_err(PlacementError::Final)?;
-        let is_off = input.stays_off || records.server.is_off;
-        let is_off = is_off || matches!(records.server.state, VmState::Stopped | VmState::Suspended);
+        let is_off = input.stays_off || records.server.state.is_off() || records.server.state == State::Suspended;
         // The state of a lost server is `ERROR`, whether or not it ran.
         let is_off = is_off || (records.server.is_lost() && records.server.desired_power() == DesiredPower::Off);
         // The destination knows only a pause by command, so a watchdog's pause becomes one.
-        let stall = records.server.stall().and(records.server.stalled.as_ref());
-        let is_paused = records.server.state == VmState::Paused || stall.is_some_and(|stall| stall.is_by_watchdog);
+        let stall = records.server.stall();
+        let is_paused =
+            records.server.state.kind() == VmState::Paused || stall.is_some_and(|stall| stall.is_by_watchdog);
         let is_paused = is_paused && migration_type == MigrationType::Live;
         let power = match (is_off, is_paused) {
             (true, _) => Power::Off,

@@ -10,7 +10,7 @@ use placement::{Claim, Holder, Node};
 use proto::compute::state::v1::MigrateOperationState;
 use servers::migration::{Migration, MigrationStage, MigrationType, StaleCopy, quota_increase};
 use servers::operation::CLEAR;
-use servers::server::{Server, Task, VmState};
+use servers::server::{Server, State, Task};
 use servers::step::{self, Context};
 use store::{Reader, Record, Txn};
 use volumes::{Attachment, VolumeExport, VolumeRecord};
@@ -100,8 +100,7 @@ fn commit_server(
     if state.from != state.to {
         // Run numbers are per node.
         let has_ended = migration.ended_run >= state.run;
-        (next.run, next.is_off) = (if has_ended { state.run } else { 0 }, has_ended);
-        (next.state, next.stalled) = (VmState::Active, None);
+        (next.run, next.state) = if has_ended { (state.run, State::Stopped) } else { (0, State::Active(None)) };
         migration.stale_copy = server.node.clone().map(|node| StaleCopy {
             node,
             below: migration.placement_epoch,
@@ -116,7 +115,7 @@ fn commit_server(
     // start.
     next.run = next.run.max(state.received_run);
     if migration.awaits_confirmation && !is_revert {
-        step::enter_state(&mut next, VmState::Resized);
+        next.state = State::Resized { is_off: next.state.is_off() };
     }
     (next.node, next.shelved_image, next.updated) = (Some(state.to.clone()), None, now);
     txn.replace(next.key(), server_revision, next.encode());
@@ -130,7 +129,7 @@ fn start_failure(state: &MigrateOperationState) -> Option<Failure> {
 /// Records an outage if `cause` has left a guest off that was to run, so that it is reported and restarted.
 fn note_outage(server: &mut Server, before: &Server, state: &MigrateOperationState, cause: Option<Failure>, now: Wall) {
     if let Some(cause) = cause
-        && server.state == VmState::Stopped
+        && server.state.is_off()
         && super::power(state) != Power::Off
         && !server.is_down()
     {
@@ -208,11 +207,8 @@ impl Conclusion<MigrateOperationState> for MigrateConclusion {
                 let before = server.clone();
                 step::apply_guest_state(&mut server, state.guest_state, state.run);
                 // The later report of a guest that has died on the source changes nothing, so its outage begins here.
-                let died = abort_reason.clone().filter(|_| before.state != VmState::Stopped && !before.is_off);
+                let died = abort_reason.clone().filter(|_| !before.state.is_off());
                 note_outage(&mut server, &before, state, start_failure(state).or(died), now);
-                if is_revert {
-                    step::enter_state(&mut server, VmState::Resized);
-                }
             }
             let server = Server { task: server.task.filter(|task| *task == Task::Deleting), updated: now, ..server };
             txn.replace(server.key(), server_revision, server.encode());

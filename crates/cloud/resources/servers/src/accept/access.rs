@@ -49,7 +49,7 @@ pub(crate) fn explain(server: &Server, action: &'static str, refusal: Refusal) -
             "Cannot '{action}' instance {id} while its import can be rolled back. Ask the operator to commit the import."
         ),
         Refusal::State(ServerState::Lost) => {
-            let cause = server.outage.as_deref().map(|outage| user_error::explain(&outage.cause).to_string());
+            let cause = server.state.loss().map(|loss| user_error::explain(&loss.fault.message).to_string());
             format!("Cannot '{action}' instance {id}. {}", cause.unwrap_or_default())
         }
         Refusal::State(ServerState::Unplaced) => {

@@ -26,7 +26,7 @@ use crate::location::GroupPlacement;
 use crate::needs;
 use crate::operation::{BOOT, BOOT_ADDING_VOLUMES, BOOT_WITH_VOLUMES, boot_budget};
 use crate::reservation::Reservation;
-use crate::server::{Server, ServerId, Task, VmState};
+use crate::server::{Server, ServerId, State, Task};
 use crate::user_data::UserData;
 
 /// Maximum number of servers in one request.
@@ -342,7 +342,7 @@ pub(crate) fn record(
         user: caller.user_id.clone(),
         name,
         description: new.description.clone(),
-        state: VmState::Building,
+        state: State::Building,
         task: Some(Task::Spawning),
         flavor: resolved.flavor,
         content: resolved.content,
@@ -353,10 +353,7 @@ pub(crate) fn record(
         ports: Vec::new(),
         node: None,
         run: 0,
-        stalled: None,
         outage: None,
-        is_off: false,
-        rescue: None,
         shelved_image: None,
         has_user_data: !new.user_data.is_empty(),
         has_files: !new.files.is_empty(),
@@ -367,7 +364,6 @@ pub(crate) fn record(
         hints: resolved.hints,
         disk_tag: new.disk.tag.clone(),
         group: new.group.clone(),
-        fault: None,
         created: now,
         updated: now,
         launched: None,

@@ -128,7 +128,7 @@ impl Servers {
             let task = change.task();
             let name = change.name();
             require_attachments_idle(reader, &server, txn)?;
-            let runs = matches!(server.state, VmState::Active | VmState::Paused | VmState::Error);
+            let runs = matches!(server.state.kind(), VmState::Active | VmState::Paused | VmState::Error);
             let mut input = ServerOperation { action: name.to_owned(), runs, ..ServerOperation::default() };
             if task == Task::Rebuilding {
                 input.retention_seconds = replaced::decide_retention(reader, &server);

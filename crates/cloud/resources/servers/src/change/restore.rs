@@ -233,8 +233,6 @@ impl Step<ServerOperationState> for ResetServer {
             None => super::ChangeKind::Rebuild.next(&server, &input).content,
         };
         server.shelved_image = server.content.image.parse().ok().filter(|_| server.has_local_root());
-        server.is_off = false;
-        server.fault = None;
         if cx.restored && cx.view.read(|reader| find_abandoned_volume(cx, reader)).await??.is_some() {
             // No placement follows. The conclusion shares this commit, so it cannot write the server too.
             server.task.take_if(|task| *task != Task::Deleting);

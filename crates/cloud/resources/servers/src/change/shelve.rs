@@ -19,7 +19,7 @@ use store::{Record, Txn};
 use crate::firmware_state::FirmwareStateRecord;
 use crate::operation::SHELVE;
 use crate::recycle::replaced::{self, ReplacedDisks};
-use crate::server::{DesiredPower, Server, Task, VmState};
+use crate::server::{DesiredPower, Server, State, Task, VmState};
 use crate::step::{self, Context};
 use store::fields::bytes;
 
@@ -170,11 +170,10 @@ impl Step<ServerOperationState> for Release {
             let returns =
                 task == Some(Task::Rebuilding) && (runs || store_format::mark::has_format(reader, Format::V5));
             let shelved = Server {
-                state: VmState::Shelved,
+                state: State::Shelved,
                 task,
                 node: None,
                 run: 0,
-                rescue: None,
                 outage: returns.then(|| crate::outage::await_host(&server, desired, now)),
                 updated: now,
                 ..server.clone()
@@ -199,10 +198,10 @@ impl Conclusion<ServerOperationState> for ShelveConclusion {
     ) -> Result<Txn, StepError> {
         let mut txn = step::finish_action(cx, outcome, times).await?;
         if let (Outcome::Failed(_), Some((mut server, revision))) = (outcome, step::server(cx).await?) {
-            if server.state != VmState::Suspended {
+            if server.state.kind() != VmState::Suspended {
                 let before = server.clone();
                 step::apply_guest_state(&mut server, state.guest_state.cast_signed(), state.run);
-                if before.state == VmState::Active && server.state == VmState::Stopped {
+                if before.state.kind() == VmState::Active && server.state.kind() == VmState::Stopped {
                     server.outage = crate::outage::begin(
                         &before,
                         "it did not start after a failed action".into(),

@@ -84,7 +84,7 @@ impl Servers {
                     return reboot.map_or(Ok(()), |task| Err(explain(&server, "delete", Refusal::Task(task))));
                 }
                 Some(running) => {
-                    let failed_boot = running.0.kind == BOOT && server.state == VmState::Error;
+                    let failed_boot = running.0.kind == BOOT && server.state.kind() == VmState::Error;
                     operation.supersede(cx, &running, failure!(ServerDeleting, "the server is being deleted"), txn);
                     if failed_boot {
                         // The boot operation waits for a node's confirmation; the tenant need not.

@@ -104,7 +104,7 @@ impl Service {
             if let Some((record, _)) = record {
                 return Ok(Ok(record));
             }
-            if is_migrating || (server.state != VmState::Building && server.task != Some(Task::Rebuilding)) {
+            if is_migrating || (server.state.kind() != VmState::Building && server.task != Some(Task::Rebuilding)) {
                 return Ok(Err(MISSING));
             }
             let (id, key) = (server.id.to_string(), hex::encode(self.world.random::<32>()));

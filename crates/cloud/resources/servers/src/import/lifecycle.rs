@@ -18,7 +18,7 @@ use crate::migration::Migration;
 use crate::operation::{DELETE, POWER};
 use crate::power::PREPARE;
 use crate::recovery::is_busy;
-use crate::server::{ImportStage, Server, ServerId, Task, VmState};
+use crate::server::{GuestPower, ImportStage, Server, ServerId, State, Task};
 use crate::step;
 
 /// The attachments that one commit of a withdrawal changes.
@@ -90,9 +90,7 @@ impl ImportLifecycle<'_> {
         };
         self.change(stage, |reader, server, txn| {
             require_idle(reader, server)?;
-            if !server.is_lost() {
-                server.outage = None;
-            }
+            server.outage = None;
             if stage == ImportStage::Deactivating {
                 // No migration begins in this stage, so the result still holds when the stop completes.
                 require_no_stale_guest(reader, server.id, txn)?;
@@ -215,9 +213,8 @@ fn require_no_stale_guest(reader: &Reader<'_>, id: ServerId, txn: &mut Txn) -> R
 fn confirm_off(reader: &Reader<'_>, server: &mut Server, txn: &mut Txn) -> Result<bool, AcceptError> {
     let Some(node) = &server.node else { return Ok(true) };
     if Fence::require(reader, node, txn)? {
-        server.is_off = matches!(server.state, VmState::Resized | VmState::Rescued);
-        if matches!(server.state, VmState::Active | VmState::Paused) {
-            server.state = VmState::Stopped;
+        if matches!(server.state, State::Active(_) | State::Paused(_) | State::Resized { .. } | State::Rescued { .. }) {
+            server.state = server.state.with_power(GuestPower::Off);
         }
         return Ok(true);
     }

@@ -23,7 +23,7 @@ use crate::deleted::DeletedServer;
 use crate::flavor::Flavor;
 use crate::local_disks;
 use crate::migration::Migration;
-use crate::server::{Content, ImportStage, Nic, Server, ServerId, VmState};
+use crate::server::{Content, ImportStage, Nic, Server, ServerId, State};
 use crate::volume::bus::{BusRequest, VolumeSlots};
 use crate::volume::cdrom;
 
@@ -117,7 +117,7 @@ fn describe(cx: &Cx, reader: &Reader<'_>, imported: &ImportedServer) -> Result<S
     nics::check(&parts.nics, 1)?;
     let position = (imported.id, imported.launch_index, imported.reservation.as_str());
     Ok(Server {
-        state: VmState::Shelved,
+        state: State::Shelved,
         task: None,
         import: Some(ImportStage::Staged),
         machine: String::new(),

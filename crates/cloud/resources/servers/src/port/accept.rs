@@ -139,7 +139,7 @@ impl Servers {
             crate::pci::refuse_hotplug(&port).map_err(AcceptError::Invalid)?;
             require_idle(reader, id)?;
             // No node has the NICs of a shelved server.
-            if server.state != VmState::Shelved || server.task.is_some() || port.node().is_some() {
+            if server.state.kind() != VmState::Shelved || server.task.is_some() || port.node().is_some() {
                 require_allowed(&server, ActionKind::DetachInterface)?;
             }
             backfill_ports(reader, &mut server)?;

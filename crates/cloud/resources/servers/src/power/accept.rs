@@ -152,7 +152,7 @@ fn find_interrupted(reader: &Reader<'_>, server: &Server) -> Result<Option<(Oper
 /// The upload of a root disk in a pool does not freeze the guest.
 fn refuse_unfrozen_upload(server: &Server) -> Result<(), AcceptError> {
     let is_required = server.content.hardware.contains_key(node_spec::hardware::REQUIRE_QUIESCE);
-    if !is_required || server.has_local_root() || server.state != VmState::Active {
+    if !is_required || server.has_local_root() || server.state.kind() != VmState::Active {
         return Ok(());
     }
     Err(AcceptError::Invalid(format!(

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use coordinator::STEP_OPS_MAX;
 use coordinator::record::busy_key;
 use placement::Node;
-use proto::agent::v1::{GuestState, InventoryGuest};
+use proto::agent::v1::InventoryGuest;
 use store::{Reader, Record, Revision, Txn};
 use volumes::content::NOT_ON_HOST;
 use volumes::{Attachment, VolumeExport, VolumeRecord, attachment};
@@ -15,7 +15,7 @@ use world::ids::uuid::Uuid;
 
 use super::{DeferReason, Reconciler, claims, record_of, require_idle};
 use crate::migration::{BY_STALE_COPY, Migration};
-use crate::server::{Server, VmState};
+use crate::server::{GuestPower, Server, State};
 
 /// The transaction operations of a commit besides those for ports.
 const OVERHEAD_OPS: usize = 4;
@@ -172,10 +172,6 @@ fn next_attachment(reader: &Reader<'_>, server: &Server, node: &Node, txn: &mut 
 
 /// The server with the power state of its guest. Run numbers are per node.
 fn with_reported_state(server: &Server, guest: &InventoryGuest) -> Server {
-    let state = match guest.state() {
-        GuestState::Running => VmState::Active,
-        GuestState::Paused => VmState::Paused,
-        GuestState::Stopped | GuestState::Absent | GuestState::Unspecified => VmState::Stopped,
-    };
-    Server { state, run: guest.run, is_off: false, fault: None, outage: None, ..server.clone() }
+    let state = State::Stopped.with_power(GuestPower::of(guest.state()).unwrap_or(GuestPower::Off));
+    Server { state, run: guest.run, outage: None, ..server.clone() }
 }

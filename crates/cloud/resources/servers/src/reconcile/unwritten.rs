@@ -68,7 +68,7 @@ pub(crate) fn may_need(reader: &Reader<'_>, manifest: &BackupManifest) -> Result
 
 /// An unwritten boot volume makes its server look lost.
 fn is_off(server: &Server) -> bool {
-    server.state == VmState::Stopped || server.is_lost()
+    server.state.kind() == VmState::Stopped || server.is_lost()
 }
 
 /// Whether the backup or the image of any volume of the server still exists.

@@ -16,7 +16,7 @@ use super::rules::{self, Blocker};
 use super::schedule::STABLE_AFTER;
 use crate::location::BY_NODE;
 use crate::restart_policy::RestartPolicy;
-use crate::server::{Outage, OutageStage, Server};
+use crate::server::{Loss, Outage, Server};
 
 /// The most resources that are described for each cause, because a read delays updates of the view.
 pub const DESCRIBED_MAX: usize = 2000;
@@ -49,7 +49,12 @@ pub fn of_servers(reader: &Reader<'_>, down: &DownNodes) -> Vec<Impact> {
         );
         found.insert(
             server.id,
-            describe(&server, Some(server.updated), server.stall().unwrap_or_default().to_owned(), fix),
+            describe(
+                &server,
+                Some(server.updated),
+                server.stall().map(|stall| stall.reason.clone()).unwrap_or_default(),
+                fix,
+            ),
         );
     }
     let outages = rules::read_outages(reader)
@@ -80,25 +85,23 @@ fn describe(server: &Server, since: Option<Wall>, cause: String, fix: String) ->
 }
 
 fn describe_outage(reader: &Reader<'_>, server: &Server, down: &DownNodes) -> Option<Impact> {
-    let outage = server.outage.as_deref()?;
     let id = server.id;
-    let since = Some(outage.since);
-    let Some(node) = server.node.as_deref() else {
-        let fix = format!("Its placement is repeated. Fix the error in `openstack server event list {id}`");
-        return server.task.is_none().then(|| describe(server, since, outage.cause.to_string(), fix));
-    };
-    if outage.stage == OutageStage::Lost {
-        let fix = match outage.is_caused_by(FailureCode::GuestLost) {
+    if let Some(Loss { fault, .. }) = server.state.loss() {
+        let fix = match user_error::code_of(&fault.message) == FailureCode::GuestLost {
             true => format!("Run `openstack server reboot --hard {id}`"),
             false => {
                 format!("Run `openstack server rebuild --image IMAGE {id}` with an image or a backup, or delete it")
             }
         };
-        return Some(Impact {
-            kind: ProblemKind::ServerLost,
-            ..describe(server, since, outage.cause.to_string(), fix)
-        });
+        let impact = describe(server, Some(fault.at), fault.message.to_string(), fix);
+        return Some(Impact { kind: ProblemKind::ServerLost, ..impact });
     }
+    let outage = server.outage.as_deref()?;
+    let since = Some(outage.since);
+    let Some(node) = server.node.as_deref() else {
+        let fix = format!("Its placement is repeated. Fix the error in `openstack server event list {id}`");
+        return server.task.is_none().then(|| describe(server, since, outage.cause.to_string(), fix));
+    };
     let mut impact = if outage.crashes >= CRASH_LOOP {
         let cause = format!("it has crashed {} times on {node}: {}", outage.crashes, outage.cause);
         let next = match server.is_down() {

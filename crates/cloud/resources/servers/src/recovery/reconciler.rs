@@ -137,16 +137,15 @@ impl Context {
     fn examine(&self, reader: &Reader<'_>, server: &Server) -> Option<Candidate> {
         let outage = server.outage.as_deref()?;
         let step = match outage.stage {
-            OutageStage::Lost => return None,
             _ if rules::is_busy(reader, server) => NextStep::Wait,
             OutageStage::Restarted => NextStep::Forget,
             // It completes the tenant's request, so the restart policy does not apply.
-            OutageStage::Down if server.state == VmState::Shelved => NextStep::Place,
+            OutageStage::Down if server.state.kind() == VmState::Shelved => NextStep::Place,
             OutageStage::Down if rules::find_blocker(reader, server, &|node| self.is_connected(node)).is_some() => {
                 NextStep::Wait
             }
             OutageStage::Down if server.is_down() => NextStep::Start,
-            OutageStage::Down if server.state == VmState::Active && outage.desired == DesiredPower::Paused => {
+            OutageStage::Down if server.state.kind() == VmState::Active && outage.desired == DesiredPower::Paused => {
                 NextStep::Pause
             }
             // An administrator has reset its state.

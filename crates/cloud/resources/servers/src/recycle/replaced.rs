@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use coordinator::{Operation, OperationId, StepCx, StepError};
-use node_spec::{FailureCode, GuestSpec};
+use node_spec::GuestSpec;
 use proto::agent::v1::TakeStockRequest;
 use proto::agent::v1::agent_service_client::AgentServiceClient;
 use proto::release::Format;
@@ -28,7 +28,7 @@ use super::retention::Retention;
 use super::{erase, saved};
 use crate::firmware_state::{self, FirmwareStateRecord};
 use crate::local_disks::{has_ephemeral, has_local_data};
-use crate::server::{Access, Content, Hints, OutageStage, Server, ServerId, VmState};
+use crate::server::{Access, Content, Hints, Loss, Server, ServerId, State};
 use crate::step::{self, Context};
 use store::fields::bytes;
 
@@ -159,7 +159,7 @@ impl<'a> ReplacedDisks<'a> {
             id: self.id,
             name: format!("{:.NAME_CHARS_MAX$}-{}", original.name, self.suffix),
             description: Some(format!("Previous local disks of the server {}", original.id)),
-            state: VmState::Stopped,
+            state: State::Stopped,
             task: None,
             outage: None,
             metadata: BTreeMap::new(),
@@ -181,8 +181,7 @@ impl<'a> ReplacedDisks<'a> {
             launched: Some(now),
             ..original.clone()
         };
-        let has_lost_root =
-            original.outage_in(OutageStage::Lost).is_some_and(|loss| loss.is_caused_by(FailureCode::RootDiskLost));
+        let has_lost_root = original.state.loss().is_some_and(Loss::includes_root);
         if has_ephemeral(original) && (has_lost_root || !original.has_local_root()) {
             // A server needs a root disk. Its tenant reads the ephemeral ones in a rescue.
             copy.flavor.disk_gib = 0;

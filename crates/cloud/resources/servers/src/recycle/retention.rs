@@ -15,7 +15,7 @@ use world::World;
 
 use super::{erase, saved};
 use crate::action::Action;
-use crate::server::{Server, ServerId, VmState};
+use crate::server::{Server, ServerId, State, VmState};
 use crate::step;
 
 /// The action of a deletion that a restored cell repeats, because only the server's node knows of it.
@@ -57,7 +57,7 @@ pub(crate) fn find_restoring(
     reader: &Reader<'_>,
     server: &Server,
 ) -> Result<Option<(BinEntry, Revision)>, DecodeError> {
-    if server.state != VmState::Shelved {
+    if server.state.kind() != VmState::Shelved {
         return Ok(None);
     }
     let found = recycle_bin::find_latest(reader, EntryKind::Server, server.id)?;
@@ -141,7 +141,7 @@ impl<'a> Retention<'a> {
         /// The most bytes of an entry that leave a transaction enough for the release of ports.
         const SHARED_BYTES_MAX: usize = 32 * 1024;
         let Some((mut server, revision)) = reader.get::<Server>(&id)? else { return Ok(None) };
-        if server.node.is_none() && server.state != VmState::Shelved {
+        if server.node.is_none() && server.state.kind() != VmState::Shelved {
             return Ok(None);
         }
         let mut entry = self.create_entry(reader, saved::describe_server(&server));
@@ -152,16 +152,16 @@ impl<'a> Retention<'a> {
             let original = Server { nics: server.nics.clone(), ..restoring.saved::<Server>()? };
             saved::save_with_ports(reader, &mut restoring, original)?;
             restoring.notes.remove(saved::FAILURE);
-            if let Some(fault) = server.fault.as_ref().filter(|_| self.original.is_some()) {
+            if let Some(fault) = server.state.fault().filter(|_| self.original.is_some()) {
                 restoring.notes.insert(saved::FAILURE.to_owned(), user_error::explain(&fault.message).to_string());
                 spare_ports(reader, server, revision, &mut txn)?;
             }
             recycle_bin::abort_restore(&mut txn, &restoring, entry_revision);
             return Ok(Some(ServerEntry { txn, owned_keys: restoring.owned_keys, may_share_commit: false }));
         }
-        if server.state == VmState::Stopped && step::input(self.cx)?.runs {
+        if server.state.kind() == VmState::Stopped && step::input(self.cx)?.runs {
             // Its stop was a part of the deletion.
-            server.state = VmState::Active;
+            server.state = State::Active(None);
         }
         saved::save_server(reader, &mut entry, &server)?;
         if !recycle_bin::insert(&mut txn, &entry) {

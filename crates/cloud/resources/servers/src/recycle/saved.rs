@@ -214,7 +214,7 @@ pub(crate) fn save_with_ports(
 
 /// The time of a requested stop that may have prepared the deletion.
 pub(crate) fn find_recent_stop(reader: &Reader<'_>, server: &Server, now: Wall) -> Option<Wall> {
-    if server.state != VmState::Stopped {
+    if server.state.kind() != VmState::Stopped {
         return None;
     }
     let actions = reader.range(Action::of(server.id)).filter_map(|(_, entry)| Action::decode_entry(entry).ok());

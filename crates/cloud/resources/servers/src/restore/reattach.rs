@@ -84,7 +84,7 @@ impl AttachmentRestore {
             return Ok(());
         }
         let (server, _) = changeable(reader, &self.caller, &self.saved.server.to_string())?;
-        if server.state == VmState::Shelved && matches!(server.task, None | Some(Task::Restoring)) {
+        if server.state.kind() == VmState::Shelved && matches!(server.task, None | Some(Task::Restoring)) {
             require_committed(&server, self.kind())?;
         } else {
             require_allowed(&server, self.kind())?;
@@ -222,7 +222,7 @@ fn check_slot(reader: &Reader<'_>, server: &Server, saved: &Attachment) -> Resul
             saved.device
         )));
     }
-    if needs_stopped_guest(saved) && matches!(server.state, VmState::Active | VmState::Paused) {
+    if needs_stopped_guest(saved) && matches!(server.state.kind(), VmState::Active | VmState::Paused) {
         return Err(AcceptError::Conflict("its volume cannot be hot-plugged. Stop the server first".to_owned()));
     }
     if !saved.is_cdrom {

@@ -4,7 +4,6 @@ use auth::Caller;
 use coordinator::record::busy_key;
 use dispatch::OperationRequest;
 use networks::{Port, PortId};
-use node_spec::FailureCode;
 use placement::provider::used_key;
 use placement::{Claim, Holder, Node, Provider, quota};
 use proto::compute::state::v1::UndeleteOperation;
@@ -26,7 +25,7 @@ use crate::operation::{UNDELETE, own_boot_budget};
 use crate::recycle::replaced::is_unconfirmed;
 use crate::recycle::retention::find_restoring;
 use crate::recycle::saved::{SavedServer, find_data_node};
-use crate::server::{OutageStage, Server, Task, VmState};
+use crate::server::{Loss, Server, State, Task};
 use crate::step::scheduling::claim_capacity;
 use crate::user_data::UserData;
 
@@ -189,18 +188,14 @@ impl ServerRestore {
         // A failed restore may have added NICs since the plan.
         let saved = SavedServer::decode(&entry)?;
         let mut server = Server {
-            state: VmState::Shelved,
+            state: State::Restoring { has_ended: false, failure: None },
             task: Some(Task::Restoring),
             nics: Vec::new(),
             ports: Vec::new(),
             node: None,
             zone: self.choose_zone(reader)?,
             run: 0,
-            stalled: None,
             outage: None,
-            is_off: false,
-            rescue: None,
-            fault: None,
             updated: cx.world().wall(),
             ..saved.server
         };
@@ -274,8 +269,7 @@ impl ServerRestore {
 
 /// A server is also lost if only its guest is missing. Its restore builds a new guest on the retained disks.
 fn has_lost_local_root(server: &Server) -> bool {
-    let loss = server.outage_in(OutageStage::Lost);
-    server.has_local_root() && loss.is_some_and(|loss| loss.is_caused_by(FailureCode::RootDiskLost))
+    server.has_local_root() && server.state.loss().is_some_and(Loss::includes_root)
 }
 
 fn refuse(text: &str) -> Result<(), AcceptError> {

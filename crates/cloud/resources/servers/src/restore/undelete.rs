@@ -24,7 +24,7 @@ use crate::migration::Migration;
 use crate::operation::{DELETE, UNDELETE};
 use crate::outage;
 use crate::recycle::retention::find_restoring;
-use crate::server::{Fault, Server, Task, VmState};
+use crate::server::{Fault, Server, State, Task, VmState};
 use crate::step::build::GuestBuild;
 use crate::step::host_search::HostSearch;
 use crate::step::scheduling::{self, NODES_TRIED_MAX, PlacementError};
@@ -134,7 +134,8 @@ impl UndoableStep<ServerOperationState> for Claim {
         let mut txn = Box::pin(self.choose(cx, &server, state)).await?;
         if server.run > 0 {
             // Run numbers are per node.
-            txn.replace(server.key(), revision, Server { run: 0, is_off: false, ..server }.encode());
+            let state = State::Restoring { has_ended: false, failure: None };
+            txn.replace(server.key(), revision, Server { state, run: 0, ..server }.encode());
         }
         Ok(Advance::Again(txn))
     }
@@ -243,11 +244,13 @@ fn hand_over(cx: &StepCx, reader: &Reader<'_>, state: &ServerOperationState) -> 
     }
     placement::claim::hand_over(reader, id.consumer(), &mut txn)?;
     // Only a report about this run counts, and not a late one from before the deletion.
-    server.is_off &= server.run == state.run;
+    if let State::Restoring { has_ended, .. } = &mut server.state {
+        *has_ended &= server.run == state.run;
+    }
     server.run = state.run;
     step::apply_guest_state(&mut server, state.guest_state.cast_signed(), state.run);
     server.updated = cx.cx.world().wall();
-    if server.state == VmState::Stopped && input(cx)?.desired() != stored::VmState::Stopped {
+    if server.state.kind() == VmState::Stopped && input(cx)?.desired() != stored::VmState::Stopped {
         server.outage = outage::begin(&server, "its guest ended during its restore".into(), server.updated);
     }
     server.node = Some(state.node.clone());
@@ -297,7 +300,8 @@ fn queue_deletion(cx: &StepCx, reader: &Reader<'_>, reason: &Failure) -> Result<
         OperationRequest::new(DELETE, server.id, &input).follow_up(cx, reader)?.enqueue(&cx.cx, reader, &mut txn);
         server.task = Some(Task::Deleting);
         server.updated = cx.cx.world().wall();
-        server.fault = Some(Fault { code: 500, message: reason.clone(), at: server.updated });
+        let failure = Some(Fault::internal(reason.clone(), server.updated));
+        server.state = State::Restoring { has_ended: server.state.is_off(), failure };
         txn.replace(server.key(), revision, server.encode());
     }
     Ok(txn)

@@ -1,10 +1,8 @@
-//! The record of a server that has stopped, or was lost, without its tenant's request.
+//! The record of a server that has stopped without its tenant's request.
 
 use node_spec::{Failure, FailureCode};
 use proto::compute::state::v1 as stored;
 use world::Wall;
-
-use super::VmState;
 
 /// The longest text of a node that is stored.
 pub(crate) const REASON_BYTES_MAX: usize = 512;
@@ -14,8 +12,6 @@ pub(crate) const REASON_BYTES_MAX: usize = 512;
 pub enum OutageStage {
     /// The guest has stopped.
     Down,
-    /// Its host lacks the guest or its root disk.
-    Lost,
     /// It runs again. The record remains for a while, so that a crash loop is recognized.
     Restarted,
 }
@@ -52,8 +48,6 @@ pub struct Outage {
     pub last_error: String,
     /// During a shutdown of the cell: the agent incarnation that must end before the server starts.
     pub hold: Option<String>,
-    /// The state of a lost server before its loss.
-    pub prior_state: Option<VmState>,
 }
 
 impl Outage {
@@ -70,7 +64,6 @@ impl Outage {
             request: String::new(),
             last_error: String::new(),
             hold: None,
-            prior_state: None,
         }
     }
 
@@ -82,7 +75,6 @@ impl Outage {
     pub(super) fn to_stored(&self) -> stored::Outage {
         let stage = match self.stage {
             OutageStage::Down => stored::OutageStage::Down,
-            OutageStage::Lost => stored::OutageStage::Lost,
             OutageStage::Restarted => stored::OutageStage::Restarted,
         };
         let desired = match self.desired {
@@ -101,14 +93,14 @@ impl Outage {
             request: self.request.clone(),
             last_error: self.last_error.clone(),
             hold: self.hold.clone().unwrap_or_default(),
-            prior_state: self.prior_state.map(VmState::to_stored).unwrap_or_default().into(),
+            prior_state: stored::VmState::Unspecified.into(),
         }
     }
 
     pub(super) fn from_stored(stored: stored::Outage) -> Result<Outage, String> {
         let stage = match stored.stage() {
-            stored::OutageStage::Down => OutageStage::Down,
-            stored::OutageStage::Lost => OutageStage::Lost,
+            // A loss is stored in the same message. Its server decodes it further.
+            stored::OutageStage::Down | stored::OutageStage::Lost => OutageStage::Down,
             stored::OutageStage::Restarted => OutageStage::Restarted,
             stored::OutageStage::Unspecified => return Err(format!("no such stage of an outage: {}", stored.stage)),
         };
@@ -121,7 +113,6 @@ impl Outage {
         };
         Ok(Outage {
             stage,
-            prior_state: VmState::from_stored(stored.prior_state()),
             since: Wall::from_micros(stored.since_us),
             cause: Failure::from_fields(stored.reason, stored.cause),
             desired,

@@ -8,7 +8,8 @@ use store::{About, AuditRank, AuditSummary, OwnerField, Record, RecordLimit, Red
 use world::Wall;
 
 use super::{
-    Access, Content, Fault, Hints, ImportStage, Nic, NovaIdentity, Outage, Server, ServerId, Stall, Task, VmState,
+    Access, Content, Fault, Hints, ImportStage, Loss, Nic, NovaIdentity, Outage, OutageStage, Server, ServerId, Stall,
+    State, Task, VmState,
 };
 use crate::flavor::Flavor;
 use store::fields::{bytes, non_empty, parsed, uuid};
@@ -43,7 +44,7 @@ impl Record for Server {
     }
 
     fn to_stored(&self) -> stored::Server {
-        let state = self.state.to_stored();
+        let state = self.state.kind().to_stored();
         let (key_name, public_key) = self.key.clone().unwrap_or_default();
         stored::Server {
             id: bytes(self.id.as_uuid()),
@@ -56,8 +57,8 @@ impl Record for Server {
             flavor: Some(self.flavor.to_stored()),
             image_id: self.content.image.clone(),
             content: Some(stored::Content { image: String::new(), ..self.content.to_stored() }),
-            rescue: self.rescue.as_ref().map(Content::to_stored),
-            is_off: self.is_off,
+            rescue: self.state.rescue_image().map(Content::to_stored),
+            is_off: self.state.is_off() && self.state != State::Stopped,
             shelved_image: self.shelved_image.map(|image| bytes(image.as_uuid())).unwrap_or_default(),
             key_name,
             public_key,
@@ -67,12 +68,12 @@ impl Record for Server {
             nics: self.nics.iter().map(nic_to_stored).collect(),
             node: self.node.clone().unwrap_or_default(),
             run: self.run,
-            stalled: self.stalled.as_ref().map(|stalled| stored::Stall {
+            stalled: self.state.last_stall().map(|stalled| stored::Stall {
                 run: stalled.run,
                 reason: stalled.reason.clone(),
                 is_by_watchdog: stalled.is_by_watchdog,
             }),
-            outage: self.outage.as_deref().map(Outage::to_stored),
+            outage: self.state.loss().map(loss_to_stored).or_else(|| self.outage.as_deref().map(Outage::to_stored)),
             has_user_data: self.has_user_data,
             has_files: self.has_files,
             config_drive: self.config_drive,
@@ -82,7 +83,7 @@ impl Record for Server {
             hints: self.hints.to_stored(),
             disk_tag: self.disk_tag.clone().unwrap_or_default(),
             group: self.group.clone().unwrap_or_default(),
-            fault: self.fault.as_ref().map(|fault| stored::Fault {
+            fault: self.state.fault().map(|fault| stored::Fault {
                 code: u32::from(fault.code),
                 message: fault.message.to_string(),
                 cause: fault.message.cause(),
@@ -117,18 +118,13 @@ impl Record for Server {
         }
     }
 
-    fn from_stored(stored: stored::Server) -> Result<Server, String> {
-        let state = VmState::from_stored(stored.state()).ok_or_else(|| format!("no such state: {}", stored.state))?;
+    fn from_stored(mut stored: stored::Server) -> Result<Server, String> {
+        let state = take_state(&mut stored)?;
         let task = match stored.task.as_str() {
             "" => None,
             word => Some(Task::named(word).ok_or_else(|| format!("no such task: {word}"))?),
         };
         let shelved_image = (!stored.shelved_image.is_empty()).then(|| uuid(&stored.shelved_image)).transpose()?;
-        let fault = stored.fault.map(|fault| Fault {
-            code: u16::try_from(fault.code).unwrap_or(500),
-            message: Failure::from_fields(fault.message, fault.cause),
-            at: Wall::from_micros(fault.at_us),
-        });
         let groups = stored.security_group_ids.into_iter().zip(stored.security_groups);
         Ok(Server {
             id: ServerId::from_uuid(uuid(&stored.id)?),
@@ -140,8 +136,6 @@ impl Record for Server {
             task,
             flavor: Flavor::from_stored(stored.flavor.unwrap_or_default())?,
             content: Content { image: stored.image_id, ..Content::from_stored(stored.content.unwrap_or_default()) },
-            rescue: stored.rescue.map(Content::from_stored),
-            is_off: stored.is_off,
             shelved_image: shelved_image.map(images::ImageId::from_uuid),
             key: non_empty(stored.key_name).map(|name| (name, stored.public_key)),
             metadata: stored.metadata,
@@ -149,11 +143,6 @@ impl Record for Server {
             nics: stored.nics.into_iter().map(nic_from_stored).collect::<Result<_, _>>()?,
             node: non_empty(stored.node),
             run: stored.run,
-            stalled: stored.stalled.map(|stalled| Stall {
-                run: stalled.run,
-                reason: stalled.reason,
-                is_by_watchdog: stalled.is_by_watchdog,
-            }),
             outage: stored.outage.map(Outage::from_stored).transpose()?.map(Box::new),
             has_user_data: stored.has_user_data,
             has_files: stored.has_files,
@@ -164,7 +153,6 @@ impl Record for Server {
             hints: Hints::from_stored(stored.hints)?,
             disk_tag: non_empty(stored.disk_tag),
             group: non_empty(stored.group),
-            fault,
             created: Wall::from_micros(stored.created_us),
             updated: Wall::from_micros(stored.updated_us),
             launched: (stored.launched_us > 0).then(|| Wall::from_micros(stored.launched_us)),
@@ -192,6 +180,59 @@ impl Record for Server {
             nova: stored.nova.map(NovaIdentity::from_stored).map(Box::new),
             ports: stored.ports.iter().map(|port| uuid(port).map(PortId::from_uuid)).collect::<Result<_, _>>()?,
         })
+    }
+}
+
+/// Decodes the state from the fields that hold its parts.
+fn take_state(stored: &mut stored::Server) -> Result<State, String> {
+    let is_off = stored.is_off;
+    let rescue = stored.rescue.take().map(Content::from_stored).map(Box::new);
+    if let Some(lost) = stored.outage.take_if(|outage| outage.stage() == stored::OutageStage::Lost) {
+        let prior = match (VmState::from_stored(lost.prior_state()), rescue) {
+            (Some(VmState::Rescued), Some(image)) => Some(State::Rescued { image, is_off: true }),
+            (Some(VmState::Resized), _) => Some(State::Resized { is_off: true }),
+            (Some(VmState::Suspended), _) => Some(State::Suspended),
+            _ => None,
+        };
+        let Outage { cause, since, desired, .. } = Outage::from_stored(lost)?;
+        let is_reset = stored.state() == stored::VmState::Active;
+        return Ok(State::Lost(Box::new(Loss { fault: Fault::internal(cause, since), desired, prior, is_reset })));
+    }
+    let stall =
+        stored.stalled.take().map(|it| Stall { run: it.run, reason: it.reason, is_by_watchdog: it.is_by_watchdog });
+    let fault = stored.fault.take().map(|fault| Fault {
+        code: u16::try_from(fault.code).unwrap_or(500),
+        message: Failure::from_fields(fault.message, fault.cause),
+        at: Wall::from_micros(fault.at_us),
+    });
+    // The deletion after a failed restore replaces its task.
+    let is_restoring = stored.task == Task::Restoring.as_str()
+        || (stored.task == Task::Deleting.as_str() && (is_off || fault.is_some()));
+    Ok(match VmState::from_stored(stored.state()).ok_or_else(|| format!("no such state: {}", stored.state))? {
+        VmState::Building => State::Building,
+        VmState::Active => State::Active(stall),
+        VmState::Paused => State::Paused(stall),
+        VmState::Stopped => State::Stopped,
+        VmState::Suspended => State::Suspended,
+        VmState::Resized => State::Resized { is_off },
+        VmState::Rescued => match rescue {
+            Some(image) => State::Rescued { image, is_off },
+            // Release 0.3.0 left this name on a lost server whose evacuation had ended its rescue.
+            None if is_off => State::Stopped,
+            None => State::Active(None),
+        },
+        VmState::Shelved if is_restoring => State::Restoring { has_ended: is_off, failure: fault },
+        VmState::Shelved => State::Shelved,
+        VmState::Error => State::Error(fault),
+    })
+}
+
+fn loss_to_stored(loss: &Loss) -> stored::Outage {
+    let outage = Outage::new(OutageStage::Down, loss.fault.message.clone(), loss.desired, loss.fault.at);
+    stored::Outage {
+        stage: stored::OutageStage::Lost.into(),
+        prior_state: loss.prior.as_ref().map(|prior| prior.kind().to_stored()).unwrap_or_default().into(),
+        ..outage.to_stored()
     }
 }
 
@@ -328,6 +369,40 @@ mod tests {
             Server { has_files: true, ..plain.clone() },
             Server { locked: Some("why".into()), locked_by_admin: true, ..plain },
         ] {
+            assert_eq!(Server::decode(&server.encode()), Ok(server));
+        }
+    }
+
+    #[test]
+    fn every_state_survives_a_round_trip() {
+        let mut stored = stored::Server { project: "p".into(), user: "u".into(), ..stored::Server::default() };
+        stored.id = vec![1; 16].into();
+        stored.set_state(stored::VmState::Building);
+        let plain = Server::from_stored(stored).unwrap();
+        let fault = Fault::internal("it is broken".into(), Wall::from_micros(7));
+        let stall = Stall { run: 2, reason: "disk full".into(), is_by_watchdog: true };
+        let mut states = vec![State::Building, State::Stopped, State::Suspended, State::Shelved, State::Error(None)];
+        states.extend([
+            State::Active(Some(stall.clone())),
+            State::Paused(Some(stall)),
+            State::Error(Some(fault.clone())),
+        ]);
+        for is_off in [false, true] {
+            states.push(State::Resized { is_off });
+            states.push(State::Rescued { image: Box::new(plain.content.clone()), is_off });
+        }
+        for state in states {
+            let server = Server { state, ..plain.clone() };
+            let mut lost = server.clone();
+            crate::outage::mark_lost(&mut lost, "it is missing".into(), fault.at);
+            let reset = Server { state: lost.state.reset(true).unwrap(), ..lost.clone() };
+            for server in [server, lost, reset] {
+                assert_eq!(Server::decode(&server.encode()), Ok(server));
+            }
+        }
+        for (task, failure) in [(Task::Restoring, None), (Task::Deleting, Some(fault))] {
+            let state = State::Restoring { has_ended: false, failure };
+            let server = Server { state, task: Some(task), ..plain.clone() };
             assert_eq!(Server::decode(&server.encode()), Ok(server));
         }
     }

@@ -302,7 +302,8 @@ mod tests {
                 let mut txn = Txn::new();
                 bind(reader, server, node, &mut txn)?;
                 let (_, revision) = reader.get::<Server>(&server.id).unwrap().unwrap();
-                let placed = Server { node: Some(node.name.clone()), state: VmState::Active, ..server.clone() };
+                let placed =
+                    Server { node: Some(node.name.clone()), state: crate::State::Active(None), ..server.clone() };
                 txn.replace(server.key(), revision, placed.encode());
                 Ok(txn)
             };
@@ -399,7 +400,8 @@ mod tests {
             let cell = Cell::new().await;
             let building = cell.server(None, Hints::default()).await;
             let (id, node) = (ServerId::random(&cell.world), Some("n1".to_owned()));
-            let migrating = Server { id, node, state: VmState::Active, task: Some(Task::Migrating), ..building };
+            let migrating =
+                Server { id, node, state: crate::State::Active(None), task: Some(Task::Migrating), ..building };
             let id = store::fields::bytes(id.as_uuid());
             let migration = stored::Migration {
                 id: id.clone(),

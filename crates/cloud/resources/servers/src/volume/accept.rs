@@ -246,7 +246,7 @@ fn attachment_of(reader: &Reader<'_>, server: &Server, volume: &str) -> Result<(
 /// Rejects a volume that has changed since it migrated in the server's unconfirmed resize. A revert would give it the capacity
 /// that the source has retained for it.
 fn require_revertible(reader: &Reader<'_>, server: &Server, volume: &VolumeRecord) -> Result<(), AcceptError> {
-    let open = if server.state == VmState::Resized { Migration::open(reader, server.id)? } else { None };
+    let open = if server.state.kind() == VmState::Resized { Migration::open(reader, server.id)? } else { None };
     let Some((migration, _)) = open else { return Ok(()) };
     let Some((retained, _)) = reader.get::<Claim>(&migration.consumer_for(volume.id))? else { return Ok(()) };
     let gib: u64 = retained.allocations.values().filter_map(|resources| resources.get(DISK_GB)).sum();

@@ -14,7 +14,7 @@ use super::cdrom;
 use crate::accept::error::AcceptError;
 pub(crate) use crate::device_names::{PROPERTY, of_root};
 use crate::device_names::{device_name, root_name};
-use crate::server::{Server, VmState};
+use crate::server::{Server, State, VmState};
 
 /// Maximum number of volumes per server.
 pub(crate) const VOLUMES_MAX: usize = 250;
@@ -62,7 +62,7 @@ pub(crate) fn parse(value: Option<&str>) -> Result<Option<Bus>, AcceptError> {
 }
 
 fn is_running(server: &Server) -> bool {
-    matches!(server.state, VmState::Active | VmState::Paused) || (server.state == VmState::Resized && !server.is_off)
+    matches!(server.state, State::Active(_) | State::Paused(_) | State::Resized { is_off: false })
 }
 
 /// Whether the server is known to be older than the cell's format level.
@@ -87,7 +87,7 @@ pub(crate) fn require_detachable(server: &Server, attachment: &Attachment) -> Re
         true => "is a CD-ROM, which cannot be hot-unplugged".to_owned(),
         false => format!("is on the {} bus, and cannot be hot-unplugged", attachment.bus.word()),
     };
-    let fix = match server.state == VmState::Resized {
+    let fix = match server.state.kind() == VmState::Resized {
         true => "Confirm or revert the resize, and stop the server",
         false => "Stop the server first",
     };

@@ -64,7 +64,8 @@ pub(crate) fn post_all(snapshot: &RecordSnapshot, ledger: &mut Ledger) {
                 ledger.report(FindingKind::NotHeld, server.key(), text, Vec::new());
             }
             (None, _)
-                if snapshot.boot(server).is_none() && ![VmState::Error, VmState::Shelved].contains(&server.state) =>
+                if snapshot.boot(server).is_none()
+                    && ![VmState::Error, VmState::Shelved].contains(&server.state.kind()) =>
             {
                 let text = "it is to be built, and no operation builds it".to_owned();
                 ledger.report(FindingKind::NoHolder, server.key(), text, vec![format!("the server {}", server.id)]);

@@ -66,7 +66,8 @@ fn holder(snapshot: &RecordSnapshot, port: &Port) -> Holder {
 /// Checks that a server's port is bound to the node of the server's claim.
 fn check_binding(snapshot: &RecordSnapshot, port: &Port, server: Uuid, ledger: &mut Ledger) {
     let behind = || vec![holder(snapshot, port).to_string()];
-    let is_shelved = snapshot.servers.get(&server).is_some_and(|server| server.state == servers::VmState::Shelved);
+    let is_shelved =
+        snapshot.servers.get(&server).is_some_and(|server| server.state.kind() == servers::VmState::Shelved);
     if snapshot.migrating.contains(&server) || (is_shelved && port.node().is_none()) {
         return;
     }

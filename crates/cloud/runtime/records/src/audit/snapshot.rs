@@ -133,7 +133,7 @@ impl RecordSnapshot {
 
     /// Whether the ports created for a server are charged. They are not once its boot has failed and is undone.
     pub(crate) fn ports_charged(&self, server: &Server) -> bool {
-        server.node.is_some() || self.boot(server).is_some() || server.state != VmState::Error
+        server.node.is_some() || self.boot(server).is_some() || server.state.kind() != VmState::Error
     }
 
     /// The node of a claim: the root of one of its providers' trees that has a node's name.
