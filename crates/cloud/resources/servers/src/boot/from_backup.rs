@@ -121,22 +121,35 @@ impl Restore {
 
 /// Fills the attributes that `new` omits. A zone or a group that no longer exists must not prevent the restore.
 fn inherit(reader: &Reader<'_>, original: &Server, new: &mut NewServer) -> Result<(), AcceptError> {
+    // No `..`, so that a new field needs a decision here.
+    #[rustfmt::skip]
+    let Server {
+        zone, group, tags, description, disk_tag, auto_disk_config,
+        // The manifest and the image have these, also in backups without a record.
+        flavor: _, content: _, key: _, metadata: _, config_drive: _, nics: _, security_groups: _, project: _, machine: _,
+        // The request names another server, which may run beside the original.
+        id: _, user: _, name: _, host_name: _, access: _, ports: _, has_user_data: _, has_files: _, password: _, nova: _,
+        locked: _, locked_by_admin: _, launch_index: _, reservation: _, capacity_reservation: _, requested_host: _, hints: _,
+        // The original's progress.
+        state: _, task: _, outage: _, import: _, node: _, run: _, shelved_image: _, counted_in_group: _,
+        created: _, updated: _, launched: _, terminated: _, bin_periods: _,
+    } = original;
     // A host or a reservation has its own zone.
     if new.zone.is_none() && new.host.is_none() && new.reservation.is_none() {
-        new.zone = original.zone.clone().filter(|zone| placement::node::has_zone(reader, zone));
+        new.zone = zone.clone().filter(|zone| placement::node::has_zone(reader, zone));
     }
     if new.group.is_none()
-        && let Some(group) = &original.group
+        && let Some(group) = group
         && reader.get_by_text::<ServerGroup>(group)?.is_some()
     {
         new.group = Some(group.clone());
     }
     if new.tags.is_empty() {
-        new.tags.clone_from(&original.tags);
+        new.tags.clone_from(tags);
     }
-    new.description = new.description.take().or_else(|| original.description.clone());
-    new.disk.tag = new.disk.tag.take().or_else(|| original.disk_tag.clone());
-    new.auto_disk_config |= original.auto_disk_config;
+    new.description = new.description.take().or_else(|| description.clone());
+    new.disk.tag = new.disk.tag.take().or_else(|| disk_tag.clone());
+    new.auto_disk_config |= *auto_disk_config;
     Ok(())
 }
 
