@@ -96,9 +96,7 @@ impl<'a> PendingRequest<'a> {
                         storm.quota.lock().gone(name, now);
                         (Acceptance::No, Some(Ret::Missing))
                     }
-                    AcceptError::WrongState { .. } => (Acceptance::No, Some(Ret::Exists)),
-                    // The same refusal with advice, for a server that has never had a host.
-                    AcceptError::Conflict(text) if text.contains("in vm_state error: it is not on any host") => {
+                    AcceptError::WrongState { .. } | AcceptError::Unplaced { .. } => {
                         (Acceptance::No, Some(Ret::Exists))
                     }
                     AcceptError::OverQuota { .. } => {

@@ -34,6 +34,7 @@ pub(crate) fn refused(error: AcceptError) -> Status {
         | AcceptError::Locked(_) => Status::failed_precondition(error.to_string()),
         AcceptError::Invalid(_)
         | AcceptError::WrongState { .. }
+        | AcceptError::Unplaced { .. }
         | AcceptError::Forbidden(_)
         | AcceptError::Network(_) => Status::invalid_argument(error.to_string()),
     }

@@ -12,7 +12,10 @@ pub(crate) fn accept(error: AcceptError) -> Fault {
     match error {
         AcceptError::NotFound { .. } | AcceptError::NotAttached { .. } => Fault::not_found(message),
         AcceptError::Invalid(_) => Fault::bad_request(message),
-        AcceptError::WrongState { .. } | AcceptError::Locked(_) | AcceptError::Conflict(_) => Fault::conflict(message),
+        AcceptError::WrongState { .. }
+        | AcceptError::Unplaced { .. }
+        | AcceptError::Locked(_)
+        | AcceptError::Conflict(_) => Fault::conflict(message),
         AcceptError::OverQuota { ref resources, limit, .. } => Fault::over_quota(match resources.as_str() {
             "metadata_items" => format!("Maximum number of metadata items exceeds {limit}"),
             "server_groups" => "Quota exceeded, too many server groups.".to_owned(),

@@ -78,6 +78,7 @@ fn refusal(port: PortId, error: AcceptError) -> Fault {
         AcceptError::NotFound { .. }
         | AcceptError::Invalid(_)
         | AcceptError::WrongState { .. }
+        | AcceptError::Unplaced { .. }
         | AcceptError::NotAttached { .. }
         | AcceptError::Locked(_)
         | AcceptError::Forbidden(_)

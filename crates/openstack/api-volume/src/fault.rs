@@ -32,7 +32,10 @@ pub(crate) fn server(error: AcceptError) -> Fault {
     match error {
         AcceptError::NotFound { .. } | AcceptError::NotAttached { .. } => Fault::not_found(message),
         AcceptError::Invalid(_) => Fault::bad_request(message),
-        AcceptError::WrongState { .. } | AcceptError::Locked(_) | AcceptError::Conflict(_) => Fault::conflict(message),
+        AcceptError::WrongState { .. }
+        | AcceptError::Unplaced { .. }
+        | AcceptError::Locked(_)
+        | AcceptError::Conflict(_) => Fault::conflict(message),
         AcceptError::OverQuota { .. } | AcceptError::RecordLimit(_) => over_quota(message),
         AcceptError::Forbidden(_) => Fault::forbidden(message),
         // No volume request involves networks.

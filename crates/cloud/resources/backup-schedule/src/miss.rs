@@ -48,7 +48,10 @@ impl Miss {
     pub(crate) fn of(error: &AcceptError) -> Miss {
         let cause = match error {
             AcceptError::OverQuota { .. } | AcceptError::RecordLimit(_) => QUOTA,
-            AcceptError::WrongState { .. } | AcceptError::Conflict(_) | AcceptError::Locked(_) => BUSY,
+            AcceptError::WrongState { .. }
+            | AcceptError::Unplaced { .. }
+            | AcceptError::Conflict(_)
+            | AcceptError::Locked(_) => BUSY,
             AcceptError::Busy(_) | AcceptError::Backlog(_) | AcceptError::Damaged(_) => LATE,
             AcceptError::NotFound { .. }
             | AcceptError::NotAttached { .. }

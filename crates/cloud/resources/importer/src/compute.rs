@@ -66,7 +66,7 @@ impl From<AcceptError> for ImportError {
         match error {
             AcceptError::Network(error) => error.into(),
             AcceptError::Busy(_) | AcceptError::Backlog(_) => ImportError::Unavailable(text),
-            AcceptError::Conflict(_) => ImportError::Conflict(text),
+            AcceptError::Conflict(_) | AcceptError::Unplaced { .. } => ImportError::Conflict(text),
             AcceptError::Damaged(_) => ImportError::Failed(text),
             AcceptError::NotFound { kind, id } => {
                 ImportError::Refused(format!("{kind} {id}, which it needs, is not imported"))

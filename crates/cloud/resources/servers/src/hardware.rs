@@ -140,9 +140,11 @@ mod tests {
 
     #[test]
     fn resize_replaces_the_devices_of_the_old_flavor() {
-        let (image, none) = (texts(&[("hw_pointer_model", "usbtablet")]), BTreeMap::new());
+        let image = texts(&[("hw_pointer_model", "usbtablet")]);
+        let none = BTreeMap::new();
         let flavor = texts(&[("hw:hide_hypervisor_id", "true"), ("hw:input_bus", "virtio")]);
-        let (record, merged) = (stored(&image, &flavor).unwrap(), of(&image, &flavor).unwrap());
+        let record = stored(&image, &flavor).unwrap();
+        let merged = of(&image, &flavor).unwrap();
         assert_eq!(effective(&record, &flavor), merged);
         assert_eq!(effective(&stored(&record, &none).unwrap(), &none), image);
     }

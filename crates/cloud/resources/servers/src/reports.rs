@@ -61,7 +61,7 @@ impl Guests for GuestRecords {
         let unknown = record(&self.world, &self.view, node, reports).await?;
         // A full store must not keep the node from connecting. It reports them again when it reconnects.
         if let Err(error) = Box::pin(machine::record(&self.view, node, reports)).await {
-            tracing::warn!(node, error, "cannot store the machines of a node's guests");
+            tracing::warn!(node, %error, "cannot store the machines of a node's guests");
         }
         Ok(unknown)
     }

@@ -52,9 +52,7 @@ pub(crate) fn explain(server: &Server, action: &'static str, refusal: Refusal) -
             let cause = server.state.loss().map(|loss| user_error::explain(&loss.fault.message).to_string());
             format!("Cannot '{action}' instance {id}. {}", cause.unwrap_or_default())
         }
-        Refusal::State(ServerState::Unplaced) => {
-            format!("Cannot '{action}' instance {id} while it is in vm_state error: it is not on any host. Delete it.")
-        }
+        Refusal::State(ServerState::Unplaced) => return AcceptError::Unplaced { action, server: id },
         Refusal::State(_) => return wrong_state("vm_state", server.vm_state()),
         Refusal::Task(task) => return wrong_state("task_state", task.as_str()),
     })

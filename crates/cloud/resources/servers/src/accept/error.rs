@@ -41,6 +41,14 @@ pub enum AcceptError {
         /// Its value.
         state: &'static str,
     },
+    /// The action needs a host, and the server's build has failed before it had one.
+    #[error("Cannot '{action}' instance {server} while it is in vm_state error: it is not on any host. Delete it.")]
+    Unplaced {
+        /// The requested action.
+        action: &'static str,
+        /// The server.
+        server: ServerId,
+    },
     /// The server is locked.
     #[error("Instance {0} is locked")]
     Locked(ServerId),

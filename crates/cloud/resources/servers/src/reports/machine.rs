@@ -4,6 +4,7 @@ use prost::Message;
 use proto::agent::v1::GuestReport;
 use store::{Reader, Record, Txn, View};
 
+use crate::accept::error::AcceptError;
 use crate::location;
 use crate::migration::Migration;
 use crate::server::{Server, ServerId};
@@ -19,14 +20,14 @@ struct MachineField {
 }
 
 /// Commits the machines in `reports` that are new.
-pub(super) async fn record(view: &View, node: &str, reports: &[GuestReport]) -> Result<(), String> {
+pub(super) async fn record(view: &View, node: &str, reports: &[GuestReport]) -> Result<(), AcceptError> {
     let described: Vec<_> = reports.iter().filter(|it| (1..=BYTES_MAX).contains(&it.machine.len())).collect();
     for batch in described.chunks(super::REPORTS_PER_READ) {
         let changed = view.read(|reader| Vec::from_iter(batch.iter().filter(|it| plan(reader, node, it).is_some())));
-        for report in changed.await.map_err(|error| error.to_string())? {
+        for report in changed.await? {
             let decided = view.decide(|reader, txn| {
                 *txn = plan(reader, node, report).unwrap_or_default();
-                Ok::<_, String>(())
+                Ok::<_, AcceptError>(())
             });
             decided.await?;
         }
