@@ -15,19 +15,9 @@ pub const ID_BYTES_MAX: usize = 64;
 #[error("{0:?} is not an id: 1 to 64 letters, digits, '-', '_' or '.' are expected")]
 pub struct BadName(pub String);
 
-/// Whether each byte may be part of an id. Comparisons would be mispredicted for random hexadecimal digits.
-static IS_ID_BYTE: [bool; 256] = {
-    let mut table = [false; 256];
-    let mut byte = 0_u8;
-    while byte.is_ascii() {
-        table[byte as usize] = byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_' | b'.');
-        byte += 1;
-    }
-    table
-};
-
 fn check(text: &str) -> Result<(), BadName> {
-    if (1..=ID_BYTES_MAX).contains(&text.len()) && text.bytes().all(|byte| IS_ID_BYTE[usize::from(byte)]) {
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_' | b'.');
+    if (1..=ID_BYTES_MAX).contains(&text.len()) && text.bytes().all(is_allowed) {
         Ok(())
     } else {
         Err(BadName(text.chars().take(ID_BYTES_MAX).collect()))

@@ -13,7 +13,6 @@ use node_spec::{Failure, FailureCode, GuestId, failure};
 use nodes::{Guests, PasswordOutcome, UnknownGuest};
 use prost::Message;
 use proto::agent::v1::{GuestReport, GuestState};
-use proto::compute::state::v1 as stored;
 use store::{Reader, Record, Revision, View};
 use telemetry::TraceId;
 use world::{Wall, World};
@@ -117,32 +116,6 @@ fn has_import_stage(record: &[u8]) -> bool {
     ImportFields::decode(record.get(1..).unwrap_or_default()).is_ok_and(|fields| fields.import_stage != 0)
 }
 
-/// A subset of `mainstay.compute.state.v1.Server`.
-#[derive(Message)]
-struct RunFields {
-    #[prost(int32, tag = "6")]
-    state: i32,
-    #[prost(string, tag = "17")]
-    node: String,
-    #[prost(uint64, tag = "18")]
-    run: u64,
-    #[prost(message, optional, tag = "40")]
-    stalled: Option<stored::Stall>,
-}
-
-/// Whether a stored server and `report` both say that the same run continues on `node` without an incident. This holds for
-/// most guests of a node that connects, and saves decoding their records.
-fn is_running_as_recorded(record: &[u8], node: &str, report: &GuestReport) -> bool {
-    if report.state() != GuestState::Running || !report.stalled.is_empty() || !report.watchdog_reset.is_empty() {
-        return false;
-    }
-    // The version in the first byte is irrelevant: a report does not change an unreadable record either.
-    RunFields::decode(record.get(1..).unwrap_or_default()).is_ok_and(|fields| {
-        let is_active = fields.state == i32::from(stored::VmState::Active) && fields.stalled.is_none();
-        is_active && fields.node == node && fields.run == report.run
-    })
-}
-
 async fn record(world: &World, view: &View, node: &str, reports: &[GuestReport]) -> Result<Vec<UnknownGuest>, String> {
     let mut unknown = Vec::new();
     for reports in reports.chunks(REPORTS_PER_READ) {
@@ -150,15 +123,9 @@ async fn record(world: &World, view: &View, node: &str, reports: &[GuestReport])
         let ids = reports.iter().map(id).collect::<Result<Vec<_>, _>>().map_err(|error| error.to_string())?;
         // A node that connects reports all its guests, and nearly none needs a commit.
         let settled = view.read(|reader| {
-            let settle = |id: &ServerId, report: &GuestReport| {
-                let encoded = reader.entry_of::<Server>(id).and_then(|entry| entry.record());
-                if encoded.is_some_and(|record| is_running_as_recorded(record, node, report)) {
-                    return Some(true);
-                }
-                match plan(reader, world, node, *id, report).ok()? {
-                    Plan::Unchanged { is_known } => Some(is_known),
-                    Plan::Unreadable | Plan::Migration { .. } | Plan::Reset { .. } | Plan::Server { .. } => None,
-                }
+            let settle = |id: &ServerId, report: &GuestReport| match plan(reader, world, node, *id, report).ok()? {
+                Plan::Unchanged { is_known } => Some(is_known),
+                Plan::Unreadable | Plan::Migration { .. } | Plan::Reset { .. } | Plan::Server { .. } => None,
             };
             ids.iter().zip(reports).map(|(id, report)| settle(id, report)).collect::<Vec<_>>()
         });
@@ -393,6 +360,7 @@ fn changed(server: &Server, report: &GuestReport, now: Wall) -> Option<Server> {
 #[cfg(test)]
 mod tests {
     use placement::{Claim, HolderId, Node, Provider, ProviderId};
+    use proto::compute::state::v1 as stored;
     use store::Txn;
 
     use super::*;
@@ -500,25 +468,9 @@ mod tests {
     }
 
     #[test]
-    fn only_an_unchanged_run_skips_decoding() {
-        let active = example(stored::VmState::Active);
+    fn continuing_run_changes_nothing() {
         let running = GuestReport { state: GuestState::Running.into(), run: 2, ..GuestReport::default() };
-        assert!(is_running_as_recorded(&active.encode(), "n1", &running));
-        assert_eq!(changed(&active, &running, Wall::default()), None);
-        assert!(!is_running_as_recorded(&active.encode(), "n2", &running));
-        let stall = Stall { run: 2, reason: "disk full".into(), is_by_watchdog: false };
-        for server in [example(stored::VmState::Error), Server { state: State::Active(Some(stall)), ..active.clone() }]
-        {
-            assert!(!is_running_as_recorded(&server.encode(), "n1", &running));
-        }
-        for report in [
-            GuestReport { run: 3, ..running.clone() },
-            GuestReport { state: GuestState::Stopped.into(), ..running.clone() },
-            GuestReport { stalled: "disk full".into(), ..running.clone() },
-            GuestReport { watchdog_reset: vec![7; 16].into(), ..running },
-        ] {
-            assert!(!is_running_as_recorded(&active.encode(), "n1", &report), "{report:?}");
-        }
+        assert_eq!(changed(&example(stored::VmState::Active), &running, Wall::default()), None);
     }
 
     #[test]
