@@ -77,6 +77,11 @@ const POST_PAUSE: std::time::Duration = std::time::Duration::from_secs(5);
 const FULL: usize = 8;
 
 impl Script {
+    /// Whether its cell has the current format level. The others test what only an unfinished upgrade can meet.
+    pub(super) const fn is_upgraded(self) -> bool {
+        !matches!(self, Script::BackUpDuringUpgrade | Script::StoppedRollback(StoppedRollbackCase::Unwritten))
+    }
+
     /// Whether it tests deletions that erase at once. The other cases have the recycle bin of a new cell.
     pub(super) fn has_no_bin(self) -> bool {
         matches!(

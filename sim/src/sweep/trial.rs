@@ -21,7 +21,7 @@ use crate::{content, recycling};
 /// One node on each of two machines; each control role has a process of its own, so that every hop is a boundary.
 const fn size(script: Script, coordinators: usize) -> Size {
     let control = Shape::Apart { apis: 1, coordinators, instances: 1 };
-    let upgraded = !matches!(script, Script::BackUpDuringUpgrade);
+    let upgraded = script.is_upgraded();
     let large = matches!(script, Script::Wide(_));
     Size { control, agents: 2, nodes: 1, bucket: matches!(script, Script::Import), upgraded, large }
 }

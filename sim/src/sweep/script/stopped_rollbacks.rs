@@ -79,10 +79,8 @@ impl StoppedRollbackCase {
                 rewrite_all::<Node>(cell, |node| node.disabled = None).await;
             }
             Self::Unwritten => {
-                // Only a cell at the previous format can have a node that does not report such volumes.
-                if !cell.is_upgraded() {
-                    delete_image(cell, EARLIER).await;
-                }
+                // As if by its rotation, before any node has reported the volumes. The backup must outlast that.
+                delete_image(cell, EARLIER).await;
                 cell.restart();
                 cell.outside.sleep(RETRIES).await;
             }
