@@ -138,12 +138,12 @@ async fn change_addresses(request: &ChangeRequest, list: AddressList, decide: De
     let id: AddressGroupId = id_of(&request.path, NetResourceKind::AddressGroup)?;
     let addresses = list.addresses.ok_or_else(|| Fault::bad_request("'addresses' is missing."))?;
     let ranges: Vec<IpNet> = addresses.into_iter().map(|AnyRange { range, .. }| range).collect();
-    let changed = request.cloud.decide(&requester, |plan| {
+    let changed = request.cloud.networks.decide(&requester, |plan| {
         request.if_match.check::<AddressGroup>(plan, &id)?;
         decide(plan, id, &ranges)
     });
     let group = changed.await.map_err(fault)?;
-    answer_one(&request.cloud, &request.statuses, &requester, group).await
+    answer_one(&request.cloud, &requester, group).await
 }
 
 /// `PUT /address-groups/{id}/add_addresses`

@@ -5,8 +5,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use api::body::{LenientBool, OrNull};
-use api::{Caller, Fault, Json, One, Path, RequestCx};
-use axum::extract::{RawQuery, State};
+use api::{Fault, Json, One, Path, RequestCx};
+use axum::extract::RawQuery;
 use names::{Directory, Status};
 use networks::keys::PortTerm;
 use networks::{NetError, NetResourceKind, Network, NetworkId, Router, RouterId, plan, usage};
@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 use store::Reader;
 use world::Wall;
 
-use crate::Networking;
+use crate::Call;
 use crate::body::Body;
 use crate::common::{id_of, viewer};
 use crate::fault::{fault, missing};
@@ -141,66 +141,47 @@ impl Liveness {
 }
 
 /// `GET /agents`
-pub(crate) async fn list(
-    State(cloud): State<Networking>,
-    cx: RequestCx,
-    caller: Caller,
-    query: RawQuery,
-) -> Result<Json<Value>, Fault> {
-    answer(&cloud, &cx, &caller, (Agent::PATH, query), Liveness::all).await
+pub(crate) async fn list(call: Call, query: RawQuery) -> Result<Json<Value>, Fault> {
+    answer(&call, (Agent::PATH, query), Liveness::all).await
 }
 
 /// `GET /networks/{id}/dhcp-agents`: the agents that serve DHCP on the network.
-pub(crate) async fn of_network(
-    State(cloud): State<Networking>,
-    cx: RequestCx,
-    caller: Caller,
-    Path(id): Path<String>,
-    query: RawQuery,
-) -> Result<Json<Value>, Fault> {
-    caller.require_admin()?;
+pub(crate) async fn of_network(call: Call, Path(id): Path<String>, query: RawQuery) -> Result<Json<Value>, Fault> {
+    call.caller.require_admin()?;
     let id = id_of::<NetworkId>(&id, NetResourceKind::Network)?;
-    let requester = viewer(&caller)?;
+    let requester = viewer(&call.caller)?;
     let agents = |liveness: &Liveness, reader: &Reader<'_>| {
         plan::visible::<Network>(reader, &requester, &id)?;
         liveness.on(reader, &[id].into())
     };
-    answer(&cloud, &cx, &caller, (&format!("networks/{id}/dhcp-agents"), query), agents).await
+    answer(&call, (&format!("networks/{id}/dhcp-agents"), query), agents).await
 }
 
 /// `GET /routers/{id}/l3-agents`: the agents that host the router.
-pub(crate) async fn of_router(
-    State(cloud): State<Networking>,
-    cx: RequestCx,
-    caller: Caller,
-    Path(id): Path<String>,
-    query: RawQuery,
-) -> Result<Json<Value>, Fault> {
-    caller.require_admin()?;
+pub(crate) async fn of_router(call: Call, Path(id): Path<String>, query: RawQuery) -> Result<Json<Value>, Fault> {
+    call.caller.require_admin()?;
     let id = id_of::<RouterId>(&id, NetResourceKind::Router)?;
-    let requester = viewer(&caller)?;
+    let requester = viewer(&call.caller)?;
     let agents = |liveness: &Liveness, reader: &Reader<'_>| {
         plan::visible::<Router>(reader, &requester, &id)?;
         let interfaces = plan::ports(reader, PortTerm::Router(id))?;
         liveness.on(reader, &interfaces.iter().map(|(interface, _)| interface.network).collect())
     };
-    answer(&cloud, &cx, &caller, (&format!("routers/{id}/l3-agents"), query), agents).await
+    answer(&call, (&format!("routers/{id}/l3-agents"), query), agents).await
 }
 
 async fn answer(
-    Networking { networks, directory, statuses, .. }: &Networking,
-    cx: &RequestCx,
-    caller: &Caller,
+    Call { cloud, cx, caller }: &Call,
     (path, RawQuery(query)): (&str, RawQuery),
     agents: impl Fn(&Liveness, &Reader<'_>) -> Result<Vec<Agent>, NetError>,
 ) -> Result<Json<Value>, Fault> {
     let requester = viewer(caller)?;
     let query = Query::parse(query.as_deref())?;
     let url = format!("{}/network/v2.0/{path}", cx.platform.public_url);
-    let liveness = Liveness::of(directory, cx);
-    let answer = networks.read(|reader| {
+    let liveness = Liveness::of(&cloud.directory, cx);
+    let answer = cloud.networks.read(|reader| {
         let agents = agents(&liveness, reader)?;
-        let context = RenderContext { agents: &agents, ..RenderContext::new(reader, &requester, statuses) };
+        let context = RenderContext { agents: &agents, ..RenderContext::new(reader, &requester, &cloud.statuses) };
         Ok(query.answer::<Agent>(&context, &url))
     });
     Ok(Json(answer.await.map_err(fault)??))
@@ -208,19 +189,17 @@ async fn answer(
 
 /// `GET /agents/{id}`
 pub(crate) async fn show(
-    State(Networking { networks, directory, statuses, .. }): State<Networking>,
-    cx: RequestCx,
-    caller: Caller,
+    Call { cloud, cx, caller }: Call,
     Path(id): Path<String>,
     RawQuery(query): RawQuery,
 ) -> Result<Json<Value>, Fault> {
     let requester = viewer(&caller)?;
     let query = Query::parse(query.as_deref())?;
-    let liveness = Liveness::of(&directory, &cx);
+    let liveness = Liveness::of(&cloud.directory, &cx);
     let id = id.to_ascii_lowercase();
-    let object = networks.read(|reader| {
+    let object = cloud.networks.read(|reader| {
         let agents = liveness.all(reader)?;
-        let context = RenderContext { agents: &agents, ..RenderContext::new(reader, &requester, &statuses) };
+        let context = RenderContext { agents: &agents, ..RenderContext::new(reader, &requester, &cloud.statuses) };
         Agent::find(&context, &id)?.map(|found| found.object(&context, &query.fields)).transpose()
     });
     let object = object.await.map_err(fault)?.ok_or_else(|| missing(NetResourceKind::Agent, &id))?;
@@ -237,27 +216,20 @@ api::body! {
 
 /// `PUT /agents/{id}`
 pub(crate) async fn update(
-    state: State<Networking>,
-    cx: RequestCx,
-    caller: Caller,
+    call: Call,
     id: Path<String>,
     Body(changed): Body<One<AgentUpdate>>,
 ) -> Result<Json<Value>, Fault> {
-    caller.require_admin()?;
-    let agent = show(state, cx, caller, id, RawQuery(None)).await?;
+    call.caller.require_admin()?;
+    let agent = show(call, id, RawQuery(None)).await?;
     let is_unchanged = changed.admin_state_up != Some(false) && changed.description.is_none_or(|it| it.is_empty());
     if is_unchanged { Ok(agent) } else { Err(refuse_change()) }
 }
 
 /// `DELETE /agents/{id}`
-pub(crate) async fn delete(
-    state: State<Networking>,
-    cx: RequestCx,
-    caller: Caller,
-    id: Path<String>,
-) -> Result<(), Fault> {
-    caller.require_admin()?;
-    show(state, cx, caller, id, RawQuery(None)).await.and(Err(refuse_change()))
+pub(crate) async fn delete(call: Call, id: Path<String>) -> Result<(), Fault> {
+    call.caller.require_admin()?;
+    show(call, id, RawQuery(None)).await.and(Err(refuse_change()))
 }
 
 fn refuse_change() -> Fault {

@@ -6,23 +6,22 @@ use api::body::BodyItems;
 use api::describe::{Description, Input};
 use api::list::SEARCH;
 use api::{Caller, Fault, Json, Path, RequestCx};
-use axum::extract::{FromRequestParts, RawQuery, State};
+use axum::extract::{FromRequestParts, RawQuery};
 use http::request::Parts;
-use network_status::Statuses;
-use networks::{NetError, Networks, Requester, keys};
+use networks::{NetError, Requester, keys};
 use serde_json::{Value, json};
 use store::Reader;
 
-use crate::Networking;
 use crate::fault::{fault, missing};
 use crate::if_match::IfMatch;
 use crate::list::{Listable, Query, Source};
 use crate::resource::{ApiObject, RenderContext};
+use crate::{Call, Networking};
 
 /// The parts of a request that changes the resource in its path.
 pub(crate) struct ChangeRequest<P = String> {
-    pub(crate) cloud: Networks,
-    pub(crate) statuses: Statuses,
+    pub(crate) cloud: Networking,
+    pub(crate) cx: RequestCx,
     pub(crate) caller: Caller,
     pub(crate) path: P,
     pub(crate) if_match: IfMatch,
@@ -34,10 +33,10 @@ where
 {
     type Rejection = Fault;
     async fn from_request_parts(parts: &mut Parts, state: &Networking) -> Result<ChangeRequest<P>, Fault> {
-        let caller = Caller::from_request_parts(parts, state).await?;
+        let Call { cloud, cx, caller } = Call::from_request_parts(parts, state).await?;
         let Path(path) = Path::<P>::from_request_parts(parts, state).await?;
         let if_match = IfMatch::from_request_parts(parts, state).await?;
-        Ok(ChangeRequest { cloud: state.networks.clone(), statuses: state.statuses.clone(), caller, path, if_match })
+        Ok(ChangeRequest { cloud, cx, caller, path, if_match })
     }
 }
 
@@ -104,15 +103,13 @@ pub(crate) fn each<N, D>(all: Vec<N>, described: impl Fn(N) -> Result<D, Fault>)
 
 /// `GET /{collection}`
 pub(crate) async fn list<T: Listable>(
-    State(Networking { networks: cloud, statuses, .. }): State<Networking>,
-    cx: RequestCx,
-    caller: Caller,
+    Call { cloud, cx, caller }: Call,
     ListQuery(query): ListQuery,
 ) -> Result<Json<Value>, Fault> {
     let requester = viewer(&caller)?;
     let query = Query::parse(query.as_deref())?;
     let url = format!("{}/network/v2.0/{}", cx.platform.public_url, T::PATH);
-    query.respond::<T>(&cloud, &statuses, &requester, &url).await.map(Json)
+    query.respond::<T>(&cloud.networks, &cloud.statuses, &requester, &url).await.map(Json)
 }
 
 /// The sources in `index` for the resources visible to the caller, including those shared with all projects.
@@ -130,16 +127,15 @@ pub(crate) fn sharable(context: &RenderContext<'_>, query: &Query, index: &'stat
 
 /// `GET /{collection}/{id}`
 pub(crate) async fn show<T: Listable>(
-    State(Networking { networks: cloud, statuses, .. }): State<Networking>,
-    caller: Caller,
+    Call { cloud, caller, .. }: Call,
     Path(id): Path<String>,
     RawQuery(query): RawQuery,
 ) -> Result<Json<Value>, Fault> {
     let requester = viewer(&caller)?;
     let query = Query::parse(query.as_deref())?;
     let id = id_of::<networks::NetworkId>(&id, T::KIND)?.to_string();
-    let object = cloud.read(|reader| {
-        let context = RenderContext::new(reader, &requester, &statuses);
+    let object = cloud.networks.read(|reader| {
+        let context = RenderContext::new(reader, &requester, &cloud.statuses);
         T::find(&context, &id)?.map(|found| found.object(&context, &query.fields)).transpose()
     });
     let object = object.await.map_err(fault)?.ok_or_else(|| missing(T::KIND, &id))?;
@@ -148,20 +144,19 @@ pub(crate) async fn show<T: Listable>(
 
 /// The response that shows records after a change.
 pub(crate) async fn answer<R: ApiObject>(
-    cloud: &Networks,
-    statuses: &Statuses,
+    cloud: &Networking,
     requester: &Requester,
     shown: BodyItems<R>,
 ) -> Result<Json<Value>, Fault> {
     let render = |reader: &Reader<'_>| {
-        let context = RenderContext::new(reader, requester, statuses);
+        let context = RenderContext::new(reader, requester, &cloud.statuses);
         let objects = shown.all.iter().map(|record| record.object(&context, &[]));
         objects.collect::<Result<Vec<_>, _>>()
     };
-    let rendered = match cloud.read(&render).await {
+    let rendered = match cloud.networks.read(&render).await {
         // The records come from the decision, and the view is at least as new as the state that it has read.
         Err(error @ NetError::Busy(_)) if !R::needs_committed_state(requester) => {
-            cloud.view().try_peek(render).unwrap_or(Err(error))
+            cloud.networks.view().try_peek(render).unwrap_or(Err(error))
         }
         rendered => rendered,
     };
@@ -171,10 +166,9 @@ pub(crate) async fn answer<R: ApiObject>(
 
 /// The same for one.
 pub(crate) async fn answer_one<R: ApiObject>(
-    cloud: &Networks,
-    statuses: &Statuses,
+    cloud: &Networking,
     requester: &Requester,
     record: R,
 ) -> Result<Json<Value>, Fault> {
-    answer(cloud, statuses, requester, BodyItems { all: vec![record], listed: false }).await
+    answer(cloud, requester, BodyItems { all: vec![record], listed: false }).await
 }

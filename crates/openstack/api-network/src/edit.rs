@@ -7,18 +7,17 @@ use std::str::FromStr;
 
 use api::body::{BodyItems, BodyType, BulkBody, NamedBody};
 use api::{Caller, Dialect, Fault, Json, One, OneOrMany, Repeat, ReplayInfo, Routes};
-use axum::extract::State;
 use http::StatusCode;
 use networks::{NetError, Networks, Plan, Requester, plan};
 use serde_json::Value;
 use store::{Hookable, Record};
 
-use crate::Networking;
 use crate::body::Body;
 use crate::common::{self, ChangeRequest, answer, editor, id_of, viewer};
 use crate::fault::fault;
 use crate::if_match::IfMatch;
 use crate::resource::Resource;
+use crate::{Call, Networking};
 
 /// Plans one transaction of a change to many records, separate from the request's own. Returns whether it is the last.
 pub(crate) type Batch<I> = fn(&mut Plan<'_>, I) -> Result<bool, NetError>;
@@ -115,16 +114,15 @@ async fn in_batches(cloud: &Networks, requester: &Requester, batch: Planner<'_, 
 
 /// `POST /{collection}`
 async fn create<R: Editable>(
-    State(Networking { networks: cloud, statuses, .. }): State<Networking>,
-    caller: Caller,
+    Call { cloud, caller, .. }: Call,
     Body(body): Body<R::CreateBody>,
 ) -> Result<(StatusCode, Json<Value>), Fault> {
     let requester = editor(&caller)?;
     let BodyItems { all, listed } = R::CreateBody::items(body);
-    let all = common::each(all, |new| R::parse_new(new, &requester, &cloud))?;
-    let created = bulk::create::<R>(&cloud, &requester, &all).await?;
-    complete_creation(&cloud, &requester, &created).await?;
-    Ok((StatusCode::CREATED, answer(&cloud, &statuses, &requester, BodyItems { all: created, listed }).await?))
+    let all = common::each(all, |new| R::parse_new(new, &requester, &cloud.networks))?;
+    let created = bulk::create::<R>(&cloud.networks, &requester, &all).await?;
+    complete_creation(&cloud.networks, &requester, &created).await?;
+    Ok((StatusCode::CREATED, answer(&cloud, &requester, BodyItems { all: created, listed }).await?))
 }
 
 async fn complete_creation<R: Editable>(cloud: &Networks, requester: &Requester, created: &[R]) -> Result<(), Fault> {
@@ -139,15 +137,14 @@ async fn complete_creation<R: Editable>(cloud: &Networks, requester: &Requester,
 
 /// A replayed `POST /{collection}`: creates the items that an interrupted request has not, and shows the current state.
 async fn replay_create<R: Editable>(
-    State(Networking { networks: cloud, statuses, .. }): State<Networking>,
-    caller: Caller,
+    Call { cloud, caller, .. }: Call,
     replay: ReplayInfo,
     Body(body): Body<R::CreateBody>,
 ) -> Result<(StatusCode, Json<Value>), Fault> {
     let requester = viewer(&caller)?;
     let BodyItems { mut all, listed } = R::CreateBody::items(body);
     let ids: Vec<R::Id> = replay.ids().map(|id| id_of(id, R::KIND)).collect::<Result<_, _>>()?;
-    let found = cloud.read(|reader| {
+    let found = cloud.networks.read(|reader| {
         let records = ids.iter().map(|id| Ok(plan::visible::<R>(reader, &requester, id)?.0));
         records.collect::<Result<Vec<R>, NetError>>()
     });
@@ -155,30 +152,30 @@ async fn replay_create<R: Editable>(
     created.retain(|record| !record.is_side_effect());
     if created.len() < all.len() {
         let requester = editor(&caller)?;
-        let missing = common::each(all.split_off(created.len()), |new| R::parse_new(new, &requester, &cloud))?;
-        created.extend(bulk::create::<R>(&cloud, &requester, &missing).await?);
-        complete_creation(&cloud, &requester, &created).await?;
+        let missing = common::each(all.split_off(created.len()), |new| R::parse_new(new, &requester, &cloud.networks))?;
+        created.extend(bulk::create::<R>(&cloud.networks, &requester, &missing).await?);
+        complete_creation(&cloud.networks, &requester, &created).await?;
     }
-    Ok((StatusCode::CREATED, answer(&cloud, &statuses, &requester, BodyItems { all: created, listed }).await?))
+    Ok((StatusCode::CREATED, answer(&cloud, &requester, BodyItems { all: created, listed }).await?))
 }
 
 /// `PUT /{collection}/{id}`
 async fn update<R: Editable>(
-    ChangeRequest { cloud, caller, path, if_match, statuses }: ChangeRequest,
+    ChangeRequest { cloud, caller, path, if_match, .. }: ChangeRequest,
     Body(changed): Body<One<R::UpdateBody>>,
 ) -> Result<Json<Value>, Fault> {
     let requester = R::authorize(&caller, if_match)?;
     let id: R::Id = id_of(&path, R::KIND)?;
     let change = R::parse_change(changed)?;
-    let updated = commit(&cloud, &requester, &|plan| {
+    let updated = commit(&cloud.networks, &requester, &|plan| {
         if_match.check::<R>(plan, &id)?;
         Ok(vec![R::update(plan, id, change.clone())?])
     })
     .await?;
     for batch in R::AFTER_UPDATE {
-        in_batches(&cloud, &requester, &|plan| batch(plan, id)).await?;
+        in_batches(&cloud.networks, &requester, &|plan| batch(plan, id)).await?;
     }
-    answer(&cloud, &statuses, &requester, BodyItems { all: updated, listed: false }).await
+    answer(&cloud, &requester, BodyItems { all: updated, listed: false }).await
 }
 
 /// `DELETE /{collection}/{id}`
@@ -188,8 +185,10 @@ pub(crate) async fn delete<R: Editable>(
     let requester = R::authorize(&caller, if_match)?;
     let id: R::Id = id_of(&path, R::KIND)?;
     for batch in R::BEFORE_DELETE {
-        in_batches(&cloud, &requester, &|plan| if_match.check::<R>(plan, &id).and_then(|()| batch(plan, id))).await?;
+        in_batches(&cloud.networks, &requester, &|plan| if_match.check::<R>(plan, &id).and_then(|()| batch(plan, id)))
+            .await?;
     }
-    commit(&cloud, &requester, &|plan| if_match.check::<R>(plan, &id).and_then(|()| R::delete(plan, id))).await?;
+    commit(&cloud.networks, &requester, &|plan| if_match.check::<R>(plan, &id).and_then(|()| R::delete(plan, id)))
+        .await?;
     Ok(StatusCode::NO_CONTENT)
 }

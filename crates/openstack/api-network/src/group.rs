@@ -1,8 +1,7 @@
 //! Security groups.
 
 use api::body::LenientBool;
-use api::{Caller, Fault, Json, OneOrMany, RequestCx};
-use axum::extract::State;
+use api::{Fault, Json, OneOrMany};
 use networks::group::{self as decide, NewGroup};
 use networks::keys::{self, GroupTerm};
 use networks::plan::Plan;
@@ -10,7 +9,7 @@ use networks::policy::ObjectKind;
 use networks::{GroupId, NetError, Networks, OwnedResource, ProjectId, Requester, SecurityGroup, sharing};
 use serde_json::Value;
 
-use crate::Networking;
+use crate::Call;
 use crate::common::{self, ListQuery, viewer};
 use crate::edit::{Batch, Editable};
 use crate::fault::fault;
@@ -76,17 +75,12 @@ async fn ensure_default(cloud: &Networks, requester: &Requester, project: &Proje
 }
 
 /// `GET /security-groups` and `GET /security-group-rules`
-pub(crate) async fn list<T: Listable>(
-    State(all): State<Networking>,
-    cx: RequestCx,
-    caller: Caller,
-    query: ListQuery,
-) -> Result<Json<Value>, Fault> {
-    let requester = viewer(&caller)?;
+pub(crate) async fn list<T: Listable>(call: Call, query: ListQuery) -> Result<Json<Value>, Fault> {
+    let requester = viewer(&call.caller)?;
     // Administrators look up the default group of a project that they have just created.
     let named = Query::parse(query.0.as_deref())?.project().filter(|project| requester.owns(project));
-    ensure_default(&all.networks, &requester, named.as_ref().unwrap_or(&requester.project)).await?;
-    common::list::<T>(State(all), cx, caller, query).await
+    ensure_default(&call.cloud.networks, &requester, named.as_ref().unwrap_or(&requester.project)).await?;
+    common::list::<T>(call, query).await
 }
 
 api::body! {

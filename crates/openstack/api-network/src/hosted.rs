@@ -5,27 +5,22 @@
 use std::collections::BTreeSet;
 
 use api::{Caller, Fault, Json, Path};
-use axum::extract::{RawQuery, State};
+use axum::extract::RawQuery;
 use networks::keys::PortTerm;
 use networks::{Holder, NetError, NetResourceKind, Network, Router, plan, usage};
 use placement::Node;
 use serde_json::{Value, json};
 use store::Reader;
 
-use crate::Networking;
+use crate::Call;
 use crate::common::viewer;
 use crate::fault::fault;
 use crate::list::Query;
 use crate::resource::{ApiObject, RenderContext};
 
 /// `GET /agents/{id}/dhcp-networks`
-pub(crate) async fn networks(
-    State(cloud): State<Networking>,
-    caller: Caller,
-    Path(id): Path<String>,
-    query: RawQuery,
-) -> Result<Json<Value>, Fault> {
-    list::<Network>(&cloud, &caller, &id, query, |reader, node| {
+pub(crate) async fn networks(call: Call, Path(id): Path<String>, query: RawQuery) -> Result<Json<Value>, Fault> {
+    list::<Network>(&call, &id, query, |reader, node| {
         let all = usage::networks(reader, node).into_iter().filter_map(|id| reader.get(&id).transpose());
         all.map(|found| Ok(found?.0)).collect()
     })
@@ -33,13 +28,8 @@ pub(crate) async fn networks(
 }
 
 /// `GET /agents/{id}/l3-routers`
-pub(crate) async fn routers(
-    State(cloud): State<Networking>,
-    caller: Caller,
-    Path(id): Path<String>,
-    query: RawQuery,
-) -> Result<Json<Value>, Fault> {
-    list::<Router>(&cloud, &caller, &id, query, |reader, node| {
+pub(crate) async fn routers(call: Call, Path(id): Path<String>, query: RawQuery) -> Result<Json<Value>, Fault> {
+    list::<Router>(&call, &id, query, |reader, node| {
         let mut ids = BTreeSet::new();
         for network in usage::networks(reader, node) {
             for (interface, _) in plan::ports(reader, PortTerm::Interfaces(network))? {
@@ -60,8 +50,7 @@ pub(crate) async fn routers(
 }
 
 async fn list<T: ApiObject>(
-    cloud: &Networking,
-    caller: &Caller,
+    Call { cloud, caller, .. }: &Call,
     id: &str,
     RawQuery(query): RawQuery,
     hosted: impl Fn(&Reader<'_>, &str) -> Result<Vec<T>, NetError>,

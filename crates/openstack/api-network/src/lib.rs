@@ -49,7 +49,6 @@ mod zone;
 use std::sync::Arc;
 
 use api::{Dialect, Repeat, Routes, Support};
-use axum::extract::FromRef;
 use names::Directory;
 use network_status::Statuses;
 use networks::{AddressScope, FloatingIp, Network, Networks, Policy, Port, Router, SecurityGroup, Subnet, SubnetPool};
@@ -87,11 +86,8 @@ impl Hookable for Networking {
     }
 }
 
-impl FromRef<Networking> for Networks {
-    fn from_ref(all: &Networking) -> Networks {
-        all.networks.clone()
-    }
-}
+/// An authenticated request.
+type Call = api::Call<Networking>;
 
 /// The routes under `/network`. The catalog lists that address without a version.
 pub fn routes() -> Routes<Networking> {

@@ -2,20 +2,20 @@
 //! item type supplies its own parts through [`Nested`].
 
 use api::body::{BodyItems, BodyType, BulkBody, NamedBody};
-use api::{Caller, Dialect, Fault, Json, One, OneOrMany, Path, Repeat, RequestCx, Routes};
-use axum::extract::{RawQuery, State};
+use api::{Dialect, Fault, Json, One, OneOrMany, Path, Repeat, Routes};
+use axum::extract::RawQuery;
 use http::StatusCode;
 use networks::{NetError, NetResourceKind, Plan, Requester};
 use serde_json::{Value, json};
 use store::Reader;
 use world::ids::uuid::Uuid;
 
-use crate::Networking;
 use crate::body::Body;
 use crate::common::{ChangeRequest, answer, answer_one, editor, id_of, viewer};
 use crate::fault::fault;
 use crate::list::{Listable, Query};
 use crate::resource::RenderContext;
+use crate::{Call, Networking};
 
 /// An item of a nested collection. [`listable!`] implements its supertrait.
 pub(crate) trait Nested: Listable + Send + Sync {
@@ -113,17 +113,15 @@ fn find<T: Nested>(reader: &Reader<'_>, requester: &Requester, (parent, id): (Uu
 
 /// `GET /{parents}/{id}/{items}`
 async fn list<T: Nested>(
-    State(Networking { networks: cloud, statuses, .. }): State<Networking>,
-    cx: RequestCx,
-    caller: Caller,
+    Call { cloud, cx, caller }: Call,
     Path(parent): Path<String>,
     RawQuery(query): RawQuery,
 ) -> Result<Json<Value>, Fault> {
     let (requester, query) = (viewer(&caller)?, Query::parse(query.as_deref())?);
     let parent: Uuid = id_of(&parent, T::PARENT.1)?;
     let url = format!("{}/network/v2.0/{}/{parent}/{}", cx.platform.public_url, T::PARENT.0, T::PATH);
-    let answer = cloud.read(|reader| {
-        let context = RenderContext { parent: Some(parent), ..RenderContext::new(reader, &requester, &statuses) };
+    let answer = cloud.networks.read(|reader| {
+        let context = RenderContext { parent: Some(parent), ..RenderContext::new(reader, &requester, &cloud.statuses) };
         Ok(query.answer::<T>(&context, &url))
     });
     answer.await.map_err(fault)?.map(Json)
@@ -131,15 +129,15 @@ async fn list<T: Nested>(
 
 /// `GET /{parents}/{id}/{items}/{item}`
 async fn show<T: Nested>(
-    State(Networking { networks: cloud, statuses, .. }): State<Networking>,
-    caller: Caller,
+    Call { cloud, caller, .. }: Call,
     Path(path): Path<(String, String)>,
     RawQuery(query): RawQuery,
 ) -> Result<Json<Value>, Fault> {
     let (requester, query) = (viewer(&caller)?, Query::parse(query.as_deref())?);
     let ids = ids::<T>(&path)?;
-    let object = cloud.read(|reader| {
-        find::<T>(reader, &requester, ids)?.object(&RenderContext::new(reader, &requester, &statuses), &query.fields)
+    let object = cloud.networks.read(|reader| {
+        find::<T>(reader, &requester, ids)?
+            .object(&RenderContext::new(reader, &requester, &cloud.statuses), &query.fields)
     });
     let object = object.await.map_err(fault)?;
     Ok(Json(json!({ T::ONE: object })))
@@ -147,28 +145,26 @@ async fn show<T: Nested>(
 
 /// `POST /{parents}/{id}/{items}`
 async fn create<T: Nested>(
-    State(Networking { networks: cloud, statuses, .. }): State<Networking>,
-    caller: Caller,
+    Call { cloud, caller, .. }: Call,
     Path(parent): Path<String>,
     Body(BodyItems { all, listed }): Body<OneOrMany<T::CreateBody>>,
 ) -> Result<(StatusCode, Json<Value>), Fault> {
     let requester = editor(&caller)?;
     let parent: Uuid = id_of(&parent, T::PARENT.1)?;
-    let created = cloud.decide(&requester, |plan| plan.each(&all, |plan, new| T::create(plan, parent, new)));
+    let created = cloud.networks.decide(&requester, |plan| plan.each(&all, |plan, new| T::create(plan, parent, new)));
     let created = created.await.map_err(fault)?;
-    Ok((StatusCode::CREATED, answer(&cloud, &statuses, &requester, BodyItems { all: created, listed }).await?))
+    Ok((StatusCode::CREATED, answer(&cloud, &requester, BodyItems { all: created, listed }).await?))
 }
 
 /// A replayed `POST`: returns the items that match the request.
 async fn replay_create<T: Nested>(
-    State(Networking { networks: cloud, statuses, .. }): State<Networking>,
-    caller: Caller,
+    Call { cloud, caller, .. }: Call,
     Path(parent): Path<String>,
     Body(BodyItems { all, listed }): Body<OneOrMany<T::CreateBody>>,
 ) -> Result<(StatusCode, Json<Value>), Fault> {
     let requester = viewer(&caller)?;
     let parent: Uuid = id_of(&parent, T::PARENT.1)?;
-    let found = cloud.read(|reader| {
+    let found = cloud.networks.read(|reader| {
         let mut stored = T::all(reader, &requester, parent)?;
         let take = |new: &T::CreateBody| {
             let position = stored.iter().position(|item| item.is_like(new))?;
@@ -178,19 +174,20 @@ async fn replay_create<T: Nested>(
         found.ok_or_else(|| NetError::NotFound { kind: T::KIND, id: "of this request".to_owned() })
     });
     let found = found.await.map_err(fault)?;
-    Ok((StatusCode::CREATED, answer(&cloud, &statuses, &requester, BodyItems { all: found, listed }).await?))
+    Ok((StatusCode::CREATED, answer(&cloud, &requester, BodyItems { all: found, listed }).await?))
 }
 
 /// `PUT /{parents}/{id}/{items}/{item}`
 async fn update<T: Nested>(
-    ChangeRequest { cloud, caller, path, if_match, statuses }: ChangeRequest<(String, String)>,
+    ChangeRequest { cloud, caller, path, if_match, .. }: ChangeRequest<(String, String)>,
     Body(changed): Body<One<T::UpdateBody>>,
 ) -> Result<Json<Value>, Fault> {
     let (requester, ids) = (editor(&caller)?, ids::<T>(&path)?);
     if_match.refuse()?;
-    let updated = cloud.decide(&requester, |plan| find::<T>(plan.reader(), &requester, ids)?.update(plan, &changed));
+    let updated =
+        cloud.networks.decide(&requester, |plan| find::<T>(plan.reader(), &requester, ids)?.update(plan, &changed));
     let updated = updated.await.map_err(fault)?;
-    answer_one(&cloud, &statuses, &requester, updated).await
+    answer_one(&cloud, &requester, updated).await
 }
 
 /// `DELETE /{parents}/{id}/{items}/{item}`
@@ -199,6 +196,7 @@ async fn delete<T: Nested>(
 ) -> Result<StatusCode, Fault> {
     let (requester, ids) = (editor(&caller)?, ids::<T>(&path)?);
     if_match.refuse()?;
-    cloud.decide(&requester, |plan| find::<T>(plan.reader(), &requester, ids)?.delete(plan)).await.map_err(fault)?;
+    let deleted = cloud.networks.decide(&requester, |plan| find::<T>(plan.reader(), &requester, ids)?.delete(plan));
+    deleted.await.map_err(fault)?;
     Ok(StatusCode::NO_CONTENT)
 }

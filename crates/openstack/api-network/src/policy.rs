@@ -3,15 +3,14 @@
 use std::iter::from_fn;
 
 use api::body::{BodyItems, ParsedText, Text, TextFormat};
-use api::{Caller, Fault, Json, One, OneOrMany};
-use axum::extract::State;
+use api::{Fault, Json, One, OneOrMany};
 use http::StatusCode;
 use networks::keys::{self, PolicyTerm};
 use networks::policy::{self as decide, NewPolicy, Object, ObjectKind, Target};
 use networks::{NetError, NetResourceKind, NetworkId, Policy, PolicyId, sharing};
 use serde_json::Value;
 
-use crate::Networking;
+use crate::Call;
 use crate::body::Body;
 use crate::common::{self, ChangeRequest, answer, answer_one, editor, id_of, viewer};
 use crate::fault::fault;
@@ -191,28 +190,27 @@ fn described(new: PolicyCreate) -> Result<NewPolicy, Fault> {
 
 /// `POST /rbac-policies`
 pub(crate) async fn create(
-    State(Networking { networks: cloud, statuses, .. }): State<Networking>,
-    caller: Caller,
+    Call { cloud, caller, .. }: Call,
     Body(BodyItems { all, listed }): Body<OneOrMany<PolicyCreate>>,
 ) -> Result<(StatusCode, Json<Value>), Fault> {
     let requester = editor(&caller)?;
     let requested = common::each(all, described)?;
-    let all = cloud.decide(&requester, |plan| decide::create_many(plan, &requested)).await.map_err(fault)?;
-    Ok((StatusCode::CREATED, answer(&cloud, &statuses, &requester, BodyItems { all, listed }).await?))
+    let all = cloud.networks.decide(&requester, |plan| decide::create_many(plan, &requested)).await.map_err(fault)?;
+    Ok((StatusCode::CREATED, answer(&cloud, &requester, BodyItems { all, listed }).await?))
 }
 
 /// A replayed `POST /rbac-policies`: returns the policies that match the request.
 pub(crate) async fn replay_create(
-    State(Networking { networks: cloud, statuses, .. }): State<Networking>,
-    caller: Caller,
+    Call { cloud, caller, .. }: Call,
     Body(BodyItems { all, listed }): Body<OneOrMany<PolicyCreate>>,
 ) -> Result<(StatusCode, Json<Value>), Fault> {
     let requester = viewer(&caller)?;
     let requested = common::each(all, described)?;
     let found = cloud
+        .networks
         .read(|reader| requested.iter().map(|new| decide::like(reader, &requester, new.object, &new.target)).collect());
     let all: Vec<Policy> = found.await.map_err(fault)?;
-    Ok((StatusCode::CREATED, answer(&cloud, &statuses, &requester, BodyItems { all, listed }).await?))
+    Ok((StatusCode::CREATED, answer(&cloud, &requester, BodyItems { all, listed }).await?))
 }
 
 /// `PUT /rbac-policies/{id}`
@@ -223,8 +221,8 @@ pub(crate) async fn update(
     let requester = editor(&request.caller)?;
     request.if_match.refuse()?;
     let id: PolicyId = id_of(&request.path, NetResourceKind::Policy)?;
-    let policy = request.cloud.decide(&requester, |plan| decide::update(plan, id, changed.target.clone()));
-    answer_one(&request.cloud, &request.statuses, &requester, policy.await.map_err(fault)?).await
+    let policy = request.cloud.networks.decide(&requester, |plan| decide::update(plan, id, changed.target.clone()));
+    answer_one(&request.cloud, &requester, policy.await.map_err(fault)?).await
 }
 
 /// `DELETE /rbac-policies/{id}`
@@ -232,6 +230,6 @@ pub(crate) async fn delete(request: ChangeRequest) -> Result<StatusCode, Fault> 
     let requester = editor(&request.caller)?;
     request.if_match.refuse()?;
     let id: PolicyId = id_of(&request.path, NetResourceKind::Policy)?;
-    request.cloud.decide(&requester, |plan| decide::delete(plan, id)).await.map_err(fault)?;
+    request.cloud.networks.decide(&requester, |plan| decide::delete(plan, id)).await.map_err(fault)?;
     Ok(StatusCode::NO_CONTENT)
 }

@@ -182,7 +182,7 @@ async fn change_prefixes(request: &ChangeRequest, requested: Prefixes, decide: D
     let id = id_of(&request.path, NetResourceKind::SubnetPool)?;
     let missing = || Fault::bad_request("Request body contains invalid data. 'prefixes' is missing.");
     let prefixes = ranges(requested.prefixes.ok_or_else(missing)?);
-    let pool = request.cloud.decide(&requester, |plan| {
+    let pool = request.cloud.networks.decide(&requester, |plan| {
         request.if_match.check::<SubnetPool>(plan, &id)?;
         decide(plan, id, &prefixes)
     });

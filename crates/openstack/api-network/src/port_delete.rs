@@ -4,8 +4,7 @@
 
 use std::time::Duration;
 
-use api::{Fault, RequestCx};
-use axum::extract::State;
+use api::Fault;
 use http::StatusCode;
 use networks::{NetResourceKind, Port, PortId, plan};
 use servers::AcceptError;
@@ -19,17 +18,15 @@ use crate::{Networking, edit};
 const DETACH_WAIT_MAX: Duration = Duration::from_secs(25);
 
 /// `DELETE /ports/{id}`
-pub(crate) async fn delete(
-    State(Networking { networks, servers, ring, .. }): State<Networking>,
-    cx: RequestCx,
-    request: ChangeRequest,
-) -> Result<StatusCode, Fault> {
+pub(crate) async fn delete(request: ChangeRequest) -> Result<StatusCode, Fault> {
+    let Networking { networks, servers, ring, .. } = &request.cloud;
+    let cx = &request.cx;
     let requester = editor(&request.caller)?;
     let id: PortId = id_of(&request.path, NetResourceKind::Port)?;
     let holder = networks.read(|reader| Ok(plan::visible::<Port>(reader, &requester, &id)?.0.server()));
     let Some(server) = holder.await.map_err(fault)? else { return edit::delete::<Port>(request).await };
 
-    let root = Cx::root(&ring, Some(cx.request_id.as_str().into()), cx.deadline);
+    let root = Cx::root(ring, Some(cx.request_id.as_str().into()), cx.deadline);
     let (call, mut span) = root.about(&id).span("DELETE /ports/{id}");
     let accepted = servers.delete_port(&call, &request.caller, id, request.if_match.revision()).await;
     span.note(accepted).map_err(|error| refusal(id, error))?;

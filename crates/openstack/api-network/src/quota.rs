@@ -4,18 +4,17 @@ use std::collections::BTreeMap;
 
 use api::body::{LenientBool, OrBlank, Rest};
 use api::{Caller, Fault, Json, One, Path, Routes};
-use axum::extract::State;
 use http::StatusCode;
 use networks::quota::{self, DefaultQuota, Quota, Resource};
-use networks::{InputError, NetError, Networks, ProjectId, Requester};
+use networks::{InputError, NetError, ProjectId, Requester};
 use serde_json::{Map, Value, json};
 
-use crate::Networking;
 use crate::body::{Body, parse_integer};
 use crate::common::{ChangeRequest, viewer};
 use crate::fault::fault;
 use crate::if_match::IfMatch;
 use crate::kinds::Project;
+use crate::{Call, Networking};
 
 pub(crate) fn routes() -> Routes<Networking> {
     Routes::new(api::Dialect::Neutron)
@@ -50,13 +49,14 @@ fn project(caller: &Caller, text: &str) -> Result<(Requester, ProjectId), Fault>
 }
 
 /// `GET /quotas`: the quotas that differ from the defaults.
-async fn list(State(cloud): State<Networks>, caller: Caller) -> Result<Json<Value>, Fault> {
+async fn list(Call { cloud, caller, .. }: Call) -> Result<Json<Value>, Fault> {
     let requester = viewer(&caller)?;
     if !requester.admin {
         return Err(Fault::forbidden("Only an administrator may list quotas."));
     }
-    let found =
-        cloud.read(|reader| Ok((reader.all::<Quota>().collect::<Result<Vec<_>, _>>()?, DefaultQuota::read(reader)?.0)));
+    let found = cloud
+        .networks
+        .read(|reader| Ok((reader.all::<Quota>().collect::<Result<Vec<_>, _>>()?, DefaultQuota::read(reader)?.0)));
     let (found, defaults) = found.await.map_err(fault)?;
     let quotas = found.into_iter().map(|(quota, _)| {
         let quota = defaults.apply_to(quota);
@@ -76,23 +76,23 @@ async fn tenant(caller: Caller) -> Result<Json<Value>, Fault> {
 }
 
 /// `GET /quotas/{project}`
-async fn show(State(cloud): State<Networks>, caller: Caller, Path(id): Path<String>) -> Result<Json<Value>, Fault> {
+async fn show(Call { cloud, caller, .. }: Call, Path(id): Path<String>) -> Result<Json<Value>, Fault> {
     let (_, project) = project(&caller, &id)?;
-    let quota = cloud.read(|reader| quota::of(reader, &project)).await.map_err(fault)?;
+    let quota = cloud.networks.read(|reader| quota::of(reader, &project)).await.map_err(fault)?;
     Ok(Json(json!({ "quota": object(&quota) })))
 }
 
 /// `GET /quotas/{project}/default`
-async fn default(State(cloud): State<Networks>, caller: Caller, Path(id): Path<String>) -> Result<Json<Value>, Fault> {
+async fn default(Call { cloud, caller, .. }: Call, Path(id): Path<String>) -> Result<Json<Value>, Fault> {
     let (_, project) = project(&caller, &id)?;
-    let (defaults, _) = cloud.read(|reader| Ok(DefaultQuota::read(reader)?)).await.map_err(fault)?;
+    let (defaults, _) = cloud.networks.read(|reader| Ok(DefaultQuota::read(reader)?)).await.map_err(fault)?;
     Ok(Json(json!({ "quota": object(&defaults.apply_to(Quota::default_of(project))) })))
 }
 
 /// `GET /quotas/{project}/details`
-async fn details(State(cloud): State<Networks>, caller: Caller, Path(id): Path<String>) -> Result<Json<Value>, Fault> {
+async fn details(Call { cloud, caller, .. }: Call, Path(id): Path<String>) -> Result<Json<Value>, Fault> {
     let (_, project) = project(&caller, &id)?;
-    let details = cloud.read(|reader| {
+    let details = cloud.networks.read(|reader| {
         let quota = quota::of(reader, &project)?;
         let one = |resource: Resource| {
             let used = quota::used(reader, &project, resource);
@@ -134,9 +134,7 @@ fn parse_limit(name: &str, value: &Value) -> Result<(Resource, Option<u64>), Fau
 
 /// `PUT /quotas/{project}`
 async fn update(
-    State(cloud): State<Networks>,
-
-    caller: Caller,
+    Call { cloud, caller, .. }: Call,
     Path(id): Path<String>,
     if_match: IfMatch,
     Body(requested): Body<One<Limits>>,
@@ -147,7 +145,7 @@ async fn update(
     let given = requested.limits.into_iter().filter(|(_, value)| !value.is_null());
     let changes = given.map(|(name, value)| parse_limit(&name, &value)).collect::<Result<BTreeMap<_, _>, _>>()?;
     let checked = requested.check_limit.unwrap_or(false) && !requested.force.unwrap_or(false);
-    let quota = cloud.decide(&requester, |plan| {
+    let quota = cloud.networks.decide(&requester, |plan| {
         for (resource, limit) in &changes {
             let used = quota::used(plan.reader(), &project, *resource);
             if let Some(limit) = limit.filter(|limit| checked && used > *limit) {
@@ -166,7 +164,7 @@ async fn delete(request: ChangeRequest) -> Result<StatusCode, Fault> {
     request.if_match.refuse()?;
     let (requester, project) = project(&request.caller, &request.path)?;
     request.caller.require_admin()?;
-    let reset = request.cloud.decide(&requester, |plan| {
+    let reset = request.cloud.networks.decide(&requester, |plan| {
         if let Some(txn) = quota::reset(plan.reader(), &project)? {
             plan.merge(txn);
         }

@@ -179,11 +179,11 @@ async fn change_routes(
     let requester = editor(&request.caller)?;
     let id = id_of(&request.path, NetResourceKind::Router)?;
     let requested = routes(Some(requested)).unwrap_or_default();
-    let router = request.cloud.decide(&requester, |plan| {
+    let router = request.cloud.networks.decide(&requester, |plan| {
         request.if_match.check::<Router>(plan, &id)?;
         decide(plan, id, &requested)
     });
-    answer_one(&request.cloud, &request.statuses, &requester, router.await.map_err(fault)?).await
+    answer_one(&request.cloud, &requester, router.await.map_err(fault)?).await
 }
 
 /// `PUT /routers/{id}/add_extraroutes`
@@ -244,7 +244,7 @@ pub(crate) async fn add_interface(
             return Err(fault(InputError::of_router("Either subnet_id or port_id must be specified")));
         }
     };
-    let added = request.cloud.decide(&requester, |plan| {
+    let added = request.cloud.networks.decide(&requester, |plan| {
         request.if_match.check::<Router>(plan, &id)?;
         decide::add_interface(plan, id, by)
     });
@@ -259,7 +259,7 @@ pub(crate) async fn remove_interface(
 ) -> Result<Json<Value>, Fault> {
     let requester = editor(&request.caller)?;
     let id = id_of(&request.path, NetResourceKind::Router)?;
-    let removed = request.cloud.decide(&requester, |plan| {
+    let removed = request.cloud.networks.decide(&requester, |plan| {
         request.if_match.check::<Router>(plan, &id)?;
         decide::remove_interface(plan, id, port, subnet)
     });

@@ -5,8 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use api::body::{Any, BodyItems, Count, OrNull, Text};
-use api::{Caller, Fault, Json, OneOrMany};
-use axum::extract::State;
+use api::{Fault, Json, OneOrMany};
 use http::StatusCode;
 use networks::group::{self as decide, NewRule};
 use networks::keys::{self, GroupTerm};
@@ -20,7 +19,7 @@ use serde_json::{Value, json};
 use store::{Reader, Record};
 use world::ids::uuid::Uuid;
 
-use crate::Networking;
+use crate::Call;
 use crate::body::Body;
 use crate::common::{self, ChangeRequest, editor, id_of, viewer};
 use crate::fault::fault;
@@ -250,35 +249,34 @@ fn shown(context: &RenderContext<'_>, rules: &[Rule], listed: bool) -> Result<Va
 
 /// `POST /security-group-rules`
 pub(crate) async fn create(
-    State(Networking { networks: cloud, statuses, .. }): State<Networking>,
-    caller: Caller,
+    Call { cloud, caller, .. }: Call,
     Body(BodyItems { all, listed }): Body<OneOrMany<RuleCreate>>,
 ) -> Result<(StatusCode, Json<Value>), Fault> {
     let requester = editor(&caller)?;
     let all = common::each(all, described)?;
-    let created = cloud.decide(&requester, |plan| {
+    let created = cloud.networks.decide(&requester, |plan| {
         let created = decide::add_rules(plan, &all)?.into_iter().zip(&all);
         let created: Vec<Rule> =
             created.map(|((project, rule), new)| Rule { group: new.group, project, rule }).collect();
-        shown(&RenderContext::new(plan.reader(), plan.requester(), &statuses), &created, listed)
+        shown(&RenderContext::new(plan.reader(), plan.requester(), &cloud.statuses), &created, listed)
     });
     Ok((StatusCode::CREATED, Json(created.await.map_err(fault)?)))
 }
 
 /// A replayed `POST /security-group-rules`: returns the existing rules that match the request.
 pub(crate) async fn replay_create(
-    State(Networking { networks: cloud, statuses, .. }): State<Networking>,
-    caller: Caller,
+    Call { cloud, caller, .. }: Call,
     Body(BodyItems { all, listed }): Body<OneOrMany<RuleCreate>>,
 ) -> Result<(StatusCode, Json<Value>), Fault> {
     let requester = viewer(&caller)?;
     let all = common::each(all, described)?;
-    let found = cloud.read(|reader| {
+    let found = cloud.networks.read(|reader| {
         let found = all.iter().map(|new| {
             let (group, rule) = decide::rule_like(reader, &requester, new.clone())?;
             Ok(Rule::of(&group, &rule))
         });
-        shown(&RenderContext::new(reader, &requester, &statuses), &found.collect::<Result<Vec<_>, NetError>>()?, listed)
+        let context = RenderContext::new(reader, &requester, &cloud.statuses);
+        shown(&context, &found.collect::<Result<Vec<_>, NetError>>()?, listed)
     });
     Ok((StatusCode::CREATED, Json(found.await.map_err(fault)?)))
 }
@@ -287,10 +285,7 @@ pub(crate) async fn replay_create(
 pub(crate) async fn delete(request: ChangeRequest) -> Result<StatusCode, Fault> {
     let requester = editor(&request.caller)?;
     let id: RuleId = id_of(&request.path, NetResourceKind::SecurityRule)?;
-    request
-        .cloud
-        .decide(&requester, |plan| decide::delete_rule(plan, id, request.if_match.revision()))
-        .await
-        .map_err(fault)?;
+    let revision = request.if_match.revision();
+    request.cloud.networks.decide(&requester, |plan| decide::delete_rule(plan, id, revision)).await.map_err(fault)?;
     Ok(StatusCode::NO_CONTENT)
 }

@@ -4,14 +4,12 @@ use std::collections::BTreeSet;
 
 use api::body::OrEmpty;
 use api::{Caller, Fault, Json, Path, Repeat, ReplayPath, Routes};
-use axum::extract::State;
 use http::StatusCode;
 use networks::plan::{self, Plan};
 use networks::{NetError, NetResourceKind, Networks, Requester};
 use serde_json::{Value, json};
 use store::{Reader, Record};
 
-use crate::Networking;
 use crate::body::Body;
 use crate::common::{ChangeRequest, editor, id_of, viewer};
 use crate::fault::fault;
@@ -19,6 +17,7 @@ use crate::if_match::IfMatch;
 use crate::kinds::Label;
 use crate::list::Listable;
 use crate::resource::Resource;
+use crate::{Call, Networking};
 
 /// A resource that can have tags.
 pub(crate) trait Taggable: Listable {
@@ -89,7 +88,8 @@ async fn change<R: Taggable>(
         request.caller.require_admin()?;
     }
     let id: R::TaggedId = id_of(id, R::KIND)?;
-    request.cloud.decide(&requester, |plan| R::set_tags(plan, id, request.if_match, &change)).await.map_err(fault)
+    let tags = request.cloud.networks.decide(&requester, |plan| R::set_tags(plan, id, request.if_match, &change));
+    tags.await.map_err(fault)
 }
 
 fn no_tag(tag: &str) -> Fault {
@@ -97,12 +97,8 @@ fn no_tag(tag: &str) -> Fault {
         .kind("TagNotFound")
 }
 
-async fn list<R: Taggable>(
-    State(cloud): State<Networks>,
-    caller: Caller,
-    Path(id): Path<String>,
-) -> Result<Json<Value>, Fault> {
-    Ok(Json(json!({ "tags": read::<R>(&cloud, &caller, &id).await? })))
+async fn list<R: Taggable>(Call { cloud, caller, .. }: Call, Path(id): Path<String>) -> Result<Json<Value>, Fault> {
+    Ok(Json(json!({ "tags": read::<R>(&cloud.networks, &caller, &id).await? })))
 }
 
 api::body! {
@@ -137,11 +133,10 @@ async fn clear<R: Taggable>(request: ChangeRequest) -> Result<StatusCode, Fault>
 }
 
 async fn has<R: Taggable>(
-    State(cloud): State<Networks>,
-    caller: Caller,
+    Call { cloud, caller, .. }: Call,
     Path((id, tag)): Path<(String, String)>,
 ) -> Result<StatusCode, Fault> {
-    let tags = read::<R>(&cloud, &caller, &id).await?;
+    let tags = read::<R>(&cloud.networks, &caller, &id).await?;
     if tags.contains(&tag) { Ok(StatusCode::NO_CONTENT) } else { Err(no_tag(&tag)) }
 }
 
@@ -156,7 +151,7 @@ async fn add<R: Taggable>(request: ChangeRequest<(String, String)>) -> Result<St
 
 async fn remove<R: Taggable>(request: ChangeRequest<(String, String)>) -> Result<StatusCode, Fault> {
     let (id, tag) = &request.path;
-    if !read::<R>(&request.cloud, &request.caller, id).await?.contains(tag) {
+    if !read::<R>(&request.cloud.networks, &request.caller, id).await?.contains(tag) {
         return Err(no_tag(tag));
     }
     change::<R>(&request, id, |tags| {

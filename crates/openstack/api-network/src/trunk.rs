@@ -1,11 +1,10 @@
 //! Trunks and their subports. Unlike other responses, those of the three subport routes have no wrapping object.
 
 use api::body::{Any, Count, IgnoredMembers, LenientBool, OrEmpty, OrNull, Text};
-use api::{Caller, Dialect, Fault, Json, One, Path, Repeat, ReplayInfo, RequestCx, Routes};
-use axum::extract::State;
+use api::{Dialect, Fault, Json, One, Path, Repeat, ReplayInfo, RequestCx, Routes};
 use http::StatusCode;
 use networks::trunk::{self as decide, Change, NewSubport, NewTrunk};
-use networks::{NetError, NetResourceKind, Network, Networks, Port, PortId, Requester, Trunk, TrunkId, keys, plan};
+use networks::{NetError, NetResourceKind, Network, Port, PortId, Requester, Trunk, TrunkId, keys, plan};
 use serde_json::{Value, json};
 use servers::trunk_changes::{self, TrunkChange, TrunkRequest};
 use store::{Reader, Record};
@@ -17,7 +16,7 @@ use crate::fault::fault;
 use crate::kinds::{Id, Label, Project, owner};
 use crate::list::{Query, Source};
 use crate::resource::{ApiObject, Extension, Field, RenderContext, Resource, fields, standard, status_word};
-use crate::{Networking, tags};
+use crate::{Call, Networking, tags};
 
 pub(crate) fn routes() -> Routes<Networking> {
     Routes::new(Dialect::Neutron)
@@ -201,9 +200,7 @@ async fn perform(
 
 /// `POST /trunks`
 async fn create(
-    State(state): State<Networking>,
-    cx: RequestCx,
-    caller: Caller,
+    Call { cloud, cx, caller }: Call,
     Body(new): Body<One<TrunkCreate>>,
 ) -> Result<(StatusCode, Json<Value>), Fault> {
     let requester = editor(&caller)?;
@@ -213,26 +210,24 @@ async fn create(
         project: owner(new.project, new.tenant)?,
         parent: new.parent,
         admin_state_up: new.admin_state_up.unwrap_or(true),
-        subports: resolve_subports(&state, &requester, &new.subports.unwrap_or_default()).await?,
+        subports: resolve_subports(&cloud, &requester, &new.subports.unwrap_or_default()).await?,
     };
-    let trunk = perform(&state, &cx, &requester, None, TrunkChange::Create(new)).await?;
-    Ok((StatusCode::CREATED, answer_one(&state.networks, &state.statuses, &requester, trunk).await?))
+    let trunk = perform(&cloud, &cx, &requester, None, TrunkChange::Create(new)).await?;
+    Ok((StatusCode::CREATED, answer_one(&cloud, &requester, trunk).await?))
 }
 
 /// A replayed `POST /trunks`: the trunk, once it has its subports.
 async fn replay_create(
-    State(state): State<Networking>,
-    cx: RequestCx,
-    caller: Caller,
+    Call { cloud, cx, caller }: Call,
     replay: ReplayInfo,
 ) -> Result<(StatusCode, Json<Value>), Fault> {
     let requester = viewer(&caller)?;
     let id: TrunkId = id_of(replay.ids().next().unwrap_or_default(), NetResourceKind::Trunk)?;
     cx.release_slot();
-    trunk_changes::await_idle(&open_call(&state, &cx), &state.networks, id).await.map_err(fault)?;
-    let found = state.networks.read(|reader| plan::visible::<Trunk>(reader, &requester, &id));
+    trunk_changes::await_idle(&open_call(&cloud, &cx), &cloud.networks, id).await.map_err(fault)?;
+    let found = cloud.networks.read(|reader| plan::visible::<Trunk>(reader, &requester, &id));
     let (trunk, _) = found.await.map_err(fault)?;
-    Ok((StatusCode::CREATED, answer_one(&state.networks, &state.statuses, &requester, trunk).await?))
+    Ok((StatusCode::CREATED, answer_one(&cloud, &requester, trunk).await?))
 }
 
 /// `PUT /trunks/{id}`
@@ -241,19 +236,19 @@ async fn update(request: ChangeRequest, Body(changed): Body<One<TrunkUpdate>>) -
     let id: TrunkId = id_of(&request.path, NetResourceKind::Trunk)?;
     let change =
         Change { name: changed.name, description: changed.description, admin_state_up: changed.admin_state_up };
-    let updated = request.cloud.decide(&requester, |plan| {
+    let updated = request.cloud.networks.decide(&requester, |plan| {
         request.if_match.check::<Trunk>(plan, &id)?;
         decide::update(plan, id, change.clone())
     });
     let trunk = updated.await.map_err(fault)?;
-    answer_one(&request.cloud, &request.statuses, &requester, trunk).await
+    answer_one(&request.cloud, &requester, trunk).await
 }
 
 /// `DELETE /trunks/{id}`
-async fn delete(State(state): State<Networking>, cx: RequestCx, request: ChangeRequest) -> Result<StatusCode, Fault> {
+async fn delete(request: ChangeRequest) -> Result<StatusCode, Fault> {
     let requester = editor(&request.caller)?;
     let id: TrunkId = id_of(&request.path, NetResourceKind::Trunk)?;
-    perform(&state, &cx, &requester, request.if_match.revision(), TrunkChange::Delete(id)).await?;
+    perform(&request.cloud, &request.cx, &requester, request.if_match.revision(), TrunkChange::Delete(id)).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
@@ -262,50 +257,35 @@ fn required<T>(subports: Option<Vec<T>>) -> Result<Vec<T>, Fault> {
 }
 
 async fn change_subports(
-    state: &Networking,
-    cx: &RequestCx,
     request: &ChangeRequest,
     change: impl FnOnce(TrunkId) -> TrunkChange,
 ) -> Result<Json<Value>, Fault> {
     let requester = editor(&request.caller)?;
     let id: TrunkId = id_of(&request.path, NetResourceKind::Trunk)?;
-    let trunk = perform(state, cx, &requester, request.if_match.revision(), change(id)).await?;
-    let object =
-        request.cloud.read(|reader| trunk.object(&RenderContext::new(reader, &requester, &request.statuses), &[]));
+    let trunk = perform(&request.cloud, &request.cx, &requester, request.if_match.revision(), change(id)).await?;
+    let Networking { networks, statuses, .. } = &request.cloud;
+    let object = networks.read(|reader| trunk.object(&RenderContext::new(reader, &requester, statuses), &[]));
     Ok(Json(Value::Object(object.await.map_err(fault)?)))
 }
 
 /// `PUT /trunks/{id}/add_subports`
-async fn add_subports(
-    State(state): State<Networking>,
-    cx: RequestCx,
-    request: ChangeRequest,
-    Body(list): Body<SubportsAdd>,
-) -> Result<Json<Value>, Fault> {
-    let new = resolve_subports(&state, &editor(&request.caller)?, &required(list.subports)?).await?;
-    change_subports(&state, &cx, &request, |id| TrunkChange::Add(id, new)).await
+async fn add_subports(request: ChangeRequest, Body(list): Body<SubportsAdd>) -> Result<Json<Value>, Fault> {
+    let new = resolve_subports(&request.cloud, &editor(&request.caller)?, &required(list.subports)?).await?;
+    change_subports(&request, |id| TrunkChange::Add(id, new)).await
 }
 
 /// `PUT /trunks/{id}/remove_subports`
-async fn remove_subports(
-    State(state): State<Networking>,
-    cx: RequestCx,
-    request: ChangeRequest,
-    Body(list): Body<SubportsRemove>,
-) -> Result<Json<Value>, Fault> {
+async fn remove_subports(request: ChangeRequest, Body(list): Body<SubportsRemove>) -> Result<Json<Value>, Fault> {
     let ports: Vec<PortId> = required(list.subports)?.into_iter().map(|subport| subport.port).collect();
-    change_subports(&state, &cx, &request, |id| TrunkChange::Remove(id, ports)).await
+    change_subports(&request, |id| TrunkChange::Remove(id, ports)).await
 }
 
 /// `GET /trunks/{id}/get_subports`
-async fn get_subports(
-    State(cloud): State<Networks>,
-    caller: Caller,
-    Path(id): Path<String>,
-) -> Result<Json<Value>, Fault> {
+async fn get_subports(Call { cloud, caller, .. }: Call, Path(id): Path<String>) -> Result<Json<Value>, Fault> {
     let requester = viewer(&caller)?;
     let id: TrunkId = id_of(&id, NetResourceKind::Trunk)?;
-    let found =
-        cloud.read(|reader| subports(reader, id, plan::visible::<Trunk>(reader, &requester, &id)?.0.parent, false));
+    let found = cloud
+        .networks
+        .read(|reader| subports(reader, id, plan::visible::<Trunk>(reader, &requester, &id)?.0.parent, false));
     Ok(Json(json!({ "sub_ports": found.await.map_err(fault)? })))
 }

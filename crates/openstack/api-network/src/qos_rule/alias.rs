@@ -4,21 +4,21 @@ use std::marker::PhantomData;
 
 use api::body::{BodyType, NamedBody};
 use api::schema::Schema;
-use api::{Caller, Dialect, Fault, Json, One, Path, Routes};
-use axum::extract::{RawQuery, State};
+use api::{Dialect, Fault, Json, One, Path, Routes};
+use axum::extract::RawQuery;
 use http::StatusCode;
 use networks::{NetError, QosRuleId, Requester, qos};
 use serde_json::{Value, json};
 use store::Reader;
 
 use super::{BandwidthLimit, DscpMarking, MinimumBandwidth};
-use crate::Networking;
 use crate::body::Body;
 use crate::common::{ChangeRequest, answer_one, editor, id_of, viewer};
 use crate::fault::fault;
 use crate::list::Query;
 use crate::nested::Nested;
 use crate::resource::RenderContext;
+use crate::{Call, Networking};
 
 /// A type of rule.
 trait AliasedRule: Nested + 'static {
@@ -75,16 +75,16 @@ fn find<T: AliasedRule>(reader: &Reader<'_>, requester: &Requester, id: QosRuleI
 
 /// `GET /qos/alias-{rules}/{id}`
 async fn show<T: AliasedRule>(
-    State(Networking { networks: cloud, statuses, .. }): State<Networking>,
-    caller: Caller,
+    Call { cloud, caller, .. }: Call,
     Path(id): Path<String>,
     RawQuery(query): RawQuery,
 ) -> Result<Json<Value>, Fault> {
     let requester = viewer(&caller)?;
     let query = Query::parse(query.as_deref())?;
     let id = id_of(&id, T::KIND)?;
-    let object = cloud.read(|reader| {
-        find::<T>(reader, &requester, id)?.object(&RenderContext::new(reader, &requester, &statuses), &query.fields)
+    let object = cloud.networks.read(|reader| {
+        find::<T>(reader, &requester, id)?
+            .object(&RenderContext::new(reader, &requester, &cloud.statuses), &query.fields)
     });
     let object = object.await.map_err(fault)?;
     Ok(Json(json!({ T::ALIAS: object })))
@@ -92,25 +92,27 @@ async fn show<T: AliasedRule>(
 
 /// `PUT /qos/alias-{rules}/{id}`
 async fn update<T: AliasedRule>(
-    request: ChangeRequest,
+    ChangeRequest { cloud, caller, path, if_match, .. }: ChangeRequest,
     Body(changed): Body<One<AliasUpdate<T>>>,
 ) -> Result<Json<Value>, Fault> {
-    let requester = editor(&request.caller)?;
-    let id = id_of(&request.path, T::KIND)?;
-    request.if_match.refuse()?;
+    let requester = editor(&caller)?;
+    let id = id_of(&path, T::KIND)?;
+    if_match.refuse()?;
     let rule =
-        request.cloud.decide(&requester, |plan| find::<T>(plan.reader(), &requester, id)?.update(plan, &changed));
+        cloud.networks.decide(&requester, |plan| find::<T>(plan.reader(), &requester, id)?.update(plan, &changed));
     let rule = rule.await.map_err(fault)?;
-    let Json(shown) = answer_one(&request.cloud, &request.statuses, &requester, rule).await?;
+    let Json(shown) = answer_one(&cloud, &requester, rule).await?;
     Ok(Json(json!({ T::ALIAS: shown[T::ONE] })))
 }
 
 /// `DELETE /qos/alias-{rules}/{id}`
-async fn delete<T: AliasedRule>(request: ChangeRequest) -> Result<StatusCode, Fault> {
-    let requester = editor(&request.caller)?;
-    let id = id_of(&request.path, T::KIND)?;
-    request.if_match.refuse()?;
-    let deleted = request.cloud.decide(&requester, |plan| find::<T>(plan.reader(), &requester, id)?.delete(plan));
+async fn delete<T: AliasedRule>(
+    ChangeRequest { cloud, caller, path, if_match, .. }: ChangeRequest,
+) -> Result<StatusCode, Fault> {
+    let requester = editor(&caller)?;
+    let id = id_of(&path, T::KIND)?;
+    if_match.refuse()?;
+    let deleted = cloud.networks.decide(&requester, |plan| find::<T>(plan.reader(), &requester, id)?.delete(plan));
     deleted.await.map_err(fault)?;
     Ok(StatusCode::NO_CONTENT)
 }
