@@ -3,15 +3,14 @@
 
 use std::sync::Arc;
 
-use api::{Caller, Dialect, Fault, Json, Path, QueryParams, RequestCx, Routes};
-use axum::extract::State;
+use api::{Dialect, Fault, Json, Path, QueryParams, Routes};
 use http::StatusCode;
 use identity::Identity;
 use identity::record::{Actor, Grant, Target};
 use serde_json::Value;
 
 use crate::params::ByName;
-use crate::{Cloud, list, policy};
+use crate::{Call, list, policy};
 
 /// The kinds of target and actor in a grant's path. The system has no id in the path.
 type GrantRoute = (TargetKind, ActorKind);
@@ -41,19 +40,12 @@ pub(crate) fn routes() -> Routes<Arc<Identity>> {
     for route in targets.into_iter().flat_map(|target| [(target, User), (target, Group)]) {
         let (path, one) = (path(route, ""), path(route, "/{role_id}"));
         routes = routes
-            .get(
-                &path,
-                move |caller: Caller,
-                      cx: RequestCx,
-                      cloud: Cloud,
-                      ids: Path<Vec<String>>,
-                      params: QueryParams<ByName>| { list(route, caller, cx, cloud, ids, params) },
-            )
-            .get(&one, move |caller: Caller, cloud: Cloud, ids: Path<Vec<String>>| check(route, caller, cloud, ids))
-            .put(&one, move |caller: Caller, cloud: Cloud, ids: Path<Vec<String>>| assign(route, caller, cloud, ids))
-            .delete(&one, move |caller: Caller, cloud: Cloud, ids: Path<Vec<String>>| {
-                revoke(route, caller, cloud, ids)
-            });
+            .get(&path, move |call: Call, ids: Path<Vec<String>>, params: QueryParams<ByName>| {
+                list(route, call, ids, params)
+            })
+            .get(&one, move |call: Call, ids: Path<Vec<String>>| check(route, call, ids))
+            .put(&one, move |call: Call, ids: Path<Vec<String>>| assign(route, call, ids))
+            .delete(&one, move |call: Call, ids: Path<Vec<String>>| revoke(route, call, ids));
     }
     routes
 }
@@ -101,9 +93,7 @@ fn grant(route: GrantRoute, ids: &[String]) -> Result<Grant, Fault> {
 
 async fn list(
     route: GrantRoute,
-    caller: Caller,
-    cx: RequestCx,
-    State(cloud): Cloud,
+    Call { caller, cx, cloud }: Call,
     Path(ids): Path<Vec<String>>,
     params: QueryParams<ByName>,
 ) -> Result<Json<Value>, Fault> {
@@ -120,8 +110,7 @@ async fn list(
 
 async fn check(
     route: GrantRoute,
-    caller: Caller,
-    State(cloud): Cloud,
+    Call { caller, cloud, .. }: Call,
     Path(ids): Path<Vec<String>>,
 ) -> Result<StatusCode, Fault> {
     let (allowed, grant) = (policy::reads(&caller, "check_grant")?, grant(route, &ids)?);
@@ -132,8 +121,7 @@ async fn check(
 
 async fn assign(
     route: GrantRoute,
-    caller: Caller,
-    State(cloud): Cloud,
+    Call { caller, cloud, .. }: Call,
     Path(ids): Path<Vec<String>>,
 ) -> Result<StatusCode, Fault> {
     let (allowed, grant) = (policy::manages(&caller, "create_grant")?, grant(route, &ids)?);
@@ -144,8 +132,7 @@ async fn assign(
 
 async fn revoke(
     route: GrantRoute,
-    caller: Caller,
-    State(cloud): Cloud,
+    Call { caller, cloud, .. }: Call,
     Path(ids): Path<Vec<String>>,
 ) -> Result<StatusCode, Fault> {
     let (allowed, grant) = (policy::manages(&caller, "revoke_grant")?, grant(route, &ids)?);
