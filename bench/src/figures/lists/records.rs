@@ -22,7 +22,7 @@ use networks::{
 };
 use nodes::{Aggregate, DEFAULT_ZONE};
 use placement::{Inventory, Node, Provider, ProviderId};
-use servers::{Access, Content, Flavor, Hints, Nic, Server, ServerGroup, ServerGroupId, ServerId, VmState};
+use servers::{Access, Content, Flavor, Hints, Nic, Server, ServerGroup, ServerGroupId, ServerId, State};
 use store::{Key, Record};
 use world::Wall;
 use world::ids::uuid::Uuid;
@@ -125,10 +125,8 @@ fn server(number: usize) -> Server {
         user: user(number),
         name: name(number),
         description: None,
-        state: VmState::Active,
+        state: State::Active(None),
         task: None,
-        is_off: false,
-        rescue: None,
         shelved_image: None,
         flavor: flavor(number),
         content: Content {
@@ -150,7 +148,6 @@ fn server(number: usize) -> Server {
         ports: vec![PortId::from_uuid(id(number))],
         node: Some(name(number)),
         run: 1,
-        stalled: None,
         outage: None,
         has_user_data: false,
         has_files: false,
@@ -166,7 +163,6 @@ fn server(number: usize) -> Server {
         machine: String::new(),
         bin_periods: Vec::new(),
         nova: None,
-        fault: None,
         created: time(number),
         updated: time(number),
         launched: Some(time(number)),

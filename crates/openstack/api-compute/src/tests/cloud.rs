@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use ::servers::console::{self, ConsoleContext};
-use ::servers::{DeletedServer, Server, Servers, VmState};
+use ::servers::{DeletedServer, Server, Servers};
 use api::Authenticator;
 use async_trait::async_trait;
 use auth::AuthError;

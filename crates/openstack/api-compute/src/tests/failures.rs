@@ -5,7 +5,7 @@ use std::sync::Arc;
 use names::{Listing, Status, Version};
 use node_spec::Failure;
 use pki::{Identity, Role};
-use servers::{Action, ActionStep, Server, VmState};
+use servers::{Action, ActionStep, Server};
 use store::{Record, Txn};
 use world::Wall;
 

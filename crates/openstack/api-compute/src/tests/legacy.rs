@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use ::servers::{Server, Task, VmState};
+use ::servers::{Server, Task};
 use names::{Listing, Version};
 use pki::{Identity, Role};
 use placement::Node;

@@ -1,7 +1,7 @@
 //! Pagination: the links traverse the whole list, and no entry is lost or repeated.
 
 use serde_json::{Value, json};
-use servers::{Server, ServerId, VmState};
+use servers::{Server, ServerId};
 use store::Record;
 use world::Wall;
 

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use servers::metadata::{self, GuestMetadata};
 use servers::migration::MigrationType;
 use servers::server::ImportStage;
-use servers::{AcceptError, Flavor, NewAttachment, Server, ServerAction, State, UserData, VmState};
+use servers::{AcceptError, Flavor, NewAttachment, Server, ServerAction, State, UserData};
 use store::{Reader, Record, Txn};
 use telemetry::{Cx, Ring};
 

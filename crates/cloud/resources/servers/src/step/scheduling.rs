@@ -251,7 +251,7 @@ mod tests {
     use super::*;
     use crate::ServerGroupId;
     use crate::migration::{Migration, MigrationStage, MigrationType};
-    use crate::server::{Hints, ServerId, Task, VmState};
+    use crate::server::{Hints, ServerId, Task};
 
     struct Cell {
         world: World,
