@@ -100,13 +100,17 @@ struct Run<'a> {
 impl Run<'_> {
     fn all(&mut self, scenario: Scenario, options: &Options) {
         self.workload.wait_until_populated(TENANTS);
-        let servers =
+        let mut servers =
             ServersInStates::create(self.workload).expect("the previous release creates a server in each state");
         self.checkpoint();
         let mut release = Release::Previous;
         for number in 1..=options.flips {
             release = release.other();
+            let broken = (number == 1).then(|| servers.break_servers(self.deployment).expect("servers fail"));
             let longest = self.flip(&format!("flip {number}"), release);
+            if let Some(broken) = broken {
+                servers.repair(self.deployment, broken).expect("the current release repairs them");
+            }
             self.workload.report().add_flip(longest);
             self.checkpoint();
         }

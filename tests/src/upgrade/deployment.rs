@@ -84,6 +84,8 @@ pub(super) struct Deployment {
     pub(super) rig: Option<Rig>,
     pub(super) dir: PathBuf,
     pub(super) options: Options,
+    /// The guest that the audit may report as missing.
+    pub(super) lost_guest: Option<String>,
 }
 
 impl Deployment {
@@ -181,8 +183,32 @@ impl Deployment {
             if !healthy || status["nodes_up"] != status["nodes"] || (all_run && !replicated) {
                 return Err(status.to_string());
             }
-            if all_run { self.command(&["audit"]).map(drop) } else { Ok(()) }
+            if all_run { self.audit() } else { Ok(()) }
         });
+    }
+
+    /// Fails if the audit has a finding about anything but the lost guest.
+    fn audit(&self) -> Result<(), String> {
+        let Some(lost) = &self.lost_guest else { return self.command(&["audit"]).map(drop) };
+        let output = self.operator(&["audit", "--output", "json"]);
+        let report: Value = serde_json::from_slice(&output.stdout).map_err(|error| format!("{error}: {output:?}"))?;
+        let findings = report["findings"].as_array().ok_or_else(|| report.to_string())?;
+        if findings.iter().all(|it| it.to_string().contains(lost)) { Ok(()) } else { Err(report.to_string()) }
+    }
+
+    /// Removes a guest from its fake node, while that node's agent is stopped.
+    pub(super) fn lose_guest(&mut self, node: &str, guest: &str) {
+        let locate = |member: &Member| member.home.join("agents").join(node).join("fake/guests");
+        let host = self.members.iter().find(|member| locate(member).exists()).expect("a member runs the node");
+        let file = locate(host);
+        let name = host.name.clone();
+        let release = host.release;
+        self.stop(&name);
+        let states = std::fs::read_to_string(&file).expect("the node has guests");
+        std::fs::write(&file, format!("{states}{node} {guest} absent 0\n")).expect("the file can be written");
+        self.lost_guest = Some(guest.to_owned());
+        self.start(&name, release);
+        self.wait_until_healthy();
     }
 
     /// Runs the binary of `release` on the first member's host, with exactly these arguments.

@@ -40,7 +40,8 @@ impl Scenario {
             std::fs::remove_dir_all(dir).expect("the scenario's directory can be removed");
         }
         std::fs::create_dir_all(dir).expect("the scenario's directory can be created");
-        let mut deployment = Deployment { members: Vec::new(), rig: None, dir: dir.into(), options: options.clone() };
+        let mut deployment =
+            Deployment { members: Vec::new(), rig: None, dir: dir.into(), options: options.clone(), lost_guest: None };
         match self {
             Scenario::Cluster => create_cluster(&mut deployment),
             Scenario::Single => create_machine(&mut deployment),

@@ -1,12 +1,11 @@
 //! A server in each lasting state. The previous release creates them, and the current one returns them to service.
-//!
-//! An administrator's reset to `ERROR` does not last: it ends when the guest's agent reconnects.
 
 use serde_json::{Value, json};
 
 use super::{Tenant, idle};
 use crate::SeededRng;
 use crate::upgrade::TENANTS;
+use crate::upgrade::deployment::Deployment;
 use crate::upgrade::inventory::ResourceKind;
 use crate::upgrade::workload::{Stop, Workload};
 
@@ -40,6 +39,12 @@ pub(in crate::upgrade) struct ServersInStates<'a> {
     unplaced: String,
 }
 
+/// The servers in the states that last for only one flip: the audit reports the lost one, and the failure ends when its agent reconnects.
+pub(in crate::upgrade) struct BrokenServers {
+    lost: String,
+    failed: String,
+}
+
 impl<'a> ServersInStates<'a> {
     /// The cell must be running the previous release.
     pub(in crate::upgrade) fn create(workload: &'a Workload) -> Result<ServersInStates<'a>, Stop> {
@@ -61,6 +66,40 @@ impl<'a> ServersInStates<'a> {
         oversized["flavorRef"] = json!("oversized");
         let unplaced = tenant.create(ResourceKind::Server, oversized, idle("ERROR"))?;
         Ok(ServersInStates { tenant, placed, unplaced })
+    }
+
+    /// Removes the guest of one new server, and resets another to `ERROR`. The cell must be running the previous release.
+    pub(in crate::upgrade) fn break_servers(&mut self, deployment: &mut Deployment) -> Result<BrokenServers, Stop> {
+        let workload = self.tenant.workload;
+        let _suspended = workload.suspend();
+        let lost = self.tenant.create(ResourceKind::Server, workload.server.clone(), idle("ACTIVE"))?;
+        // A fake node would start a running guest again, even without its disks.
+        self.tenant.action(&lost, &json!({ "os-stop": null }))?;
+        self.tenant.expect(ResourceKind::Server, &lost, idle("SHUTOFF"))?;
+        let shown = workload.request("GET", &format!("{}/{lost}", ResourceKind::Server.path()), &Value::Null)?;
+        deployment.lose_guest(&crate::upgrade::text(&shown["server"]["OS-EXT-SRV-ATTR:host"]), &lost);
+        self.tenant.expect(ResourceKind::Server, &lost, idle("ERROR"))?;
+
+        let failed = self.tenant.create(ResourceKind::Server, workload.server.clone(), idle("ACTIVE"))?;
+        workload.expect_guest(&failed);
+        self.tenant.action(&failed, &json!({ "os-resetState": { "state": "error" } }))?;
+        self.tenant.expect(ResourceKind::Server, &failed, idle("ERROR"))?;
+        Ok(BrokenServers { lost, failed })
+    }
+
+    /// Returns both servers to service, and deletes them.
+    pub(in crate::upgrade) fn repair(&self, deployment: &mut Deployment, broken: BrokenServers) -> Result<(), Stop> {
+        let tenant = &self.tenant;
+        let BrokenServers { lost, failed } = broken;
+        tenant.expect(ResourceKind::Server, &failed, idle("ACTIVE"))?;
+        tenant.workload.release_guest(&failed);
+        tenant.delete(ResourceKind::Server, &failed)?;
+
+        tenant.expect(ResourceKind::Server, &lost, idle("ERROR"))?;
+        tenant.action(&lost, &json!({ "rebuild": { "imageRef": tenant.workload.server["imageRef"] } }))?;
+        tenant.expect(ResourceKind::Server, &lost, idle("ACTIVE"))?;
+        deployment.lost_guest = None;
+        tenant.delete(ResourceKind::Server, &lost)
     }
 
     /// Makes each server active, and deletes it.
