@@ -13,6 +13,7 @@ mod broken_qemu;
 mod bundle;
 mod capabilities;
 mod capacity;
+mod combinations;
 mod command_line;
 mod compromise;
 mod configuration;

@@ -28,5 +28,9 @@ fn walk(driver: &str, steps: u32) -> anyhow::Result<()> {
     suite.env("PYTHONPATH", &scripts).args(["--net", "python3", "-uB"]).arg(scripts.join("combinations/main.py"));
     suite.arg(cell::binary()).arg(findings);
     suite.args([format!("--driver={driver}"), format!("--steps={steps}"), format!("--seed={}", read_seed()?)]);
+    // Fake walks mostly wait, while the guests of two cells would starve each other on a small machine.
+    if driver == "fake" {
+        suite.args(["--takeover", "--jobs=2"]);
+    }
     run::check(suite.args(std::env::var("MAINSTAY_PARTS").unwrap_or_default().split_whitespace()))
 }

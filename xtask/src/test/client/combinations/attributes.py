@@ -3,7 +3,6 @@
 An attribute that is empty in all responses fails the step unless `UNSET` names it. So a new attribute has to be filled here.
 """
 
-import moves
 from kinds import KINDS, describe_balancer, describe_server, label, select_user, to_path
 from lab import COMPUTE, NETWORK, Json, RefusedError
 from turn import Turn
@@ -120,7 +119,7 @@ class Project:
         self.create("volume", {"size": 1, "source_volid": self.create("volume", {"size": 1, "snapshot_id": snapshot})})
 
 
-def fill_and_return(turn: Turn) -> None:
+def fill(turn: Turn) -> None:
     project = Project(turn)
     try:
         project.create_networks()
@@ -135,4 +134,3 @@ def fill_and_return(turn: Turn) -> None:
         bodies = [turn.user.call("GET", to_path(it)) for it in turn.resources if it["kind"] == kind]
         empty = {name for name in bodies[0] if all(body.get(name) in (None, "", [], {}) for body in bodies)}
         assert empty == set(UNSET.get(kind, "").split()), f"other attributes are empty: {kind}: {empty}"
-    moves.purge_and_undo(turn)

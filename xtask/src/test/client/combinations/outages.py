@@ -29,6 +29,8 @@ def cut_power(lab: Lab, server: str) -> Iterator[Host]:
     """Turns the server's host off. Afterwards, the servers that remain there must return to their states."""
     host = find_host(lab, server)
     before = list_states(lab, host)
+    # A lost server remains a finding if its evacuation is refused.
+    known = lab.list_findings()
     host.power_off()
     try:
         await_true(f"the absence of {host.name}", lambda: read_service(lab, host)["state"] == "down")
@@ -40,7 +42,7 @@ def cut_power(lab: Lab, server: str) -> Iterator[Host]:
         def has_recovered() -> bool:
             lab.settle()
             # The audit shows that the node has reported the end of its guests.
-            is_current = not lab.list_findings()
+            is_current = all(finding in known for finding in lab.list_findings())
             return is_current and all(before.get(key, now) == now for key, now in list_states(lab, host).items())
 
         await_true(f"the recovery of the servers {before}", has_recovered)

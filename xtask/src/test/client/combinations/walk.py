@@ -12,7 +12,7 @@ import kinds
 import outages
 from kinds import KINDS
 from lab import COMPUTE, Json, Lab, RefusedError, User
-from moves import MOVES, WEIGHTS
+from moves import MOVES, WEIGHTS, purge_and_undo
 from turn import Step, Turn
 
 SERVERS_MAX = 3
@@ -106,7 +106,8 @@ class Walk:
             self.coverage.reached[step.subject, step.move] += 1
             return
         if step.move == FILL:
-            attributes.fill_and_return(turn)
+            attributes.fill(turn)
+            purge_and_undo(turn)
             return
         if step.move == WHILE_BUILDING:
             self.act_while_building(turn)
