@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use driver::hardware::Firmware;
 use driver::known_bugs::{MULTIFD_CRASHES, Version};
-use driver::{DriverError, GuestId, GuestSpec, IncomingMigration, MigrationPorts, Power, Volume};
+use driver::{GuestId, GuestSpec, IncomingMigration, MigrationPorts, Power, Volume};
 use node_storage::{free_port, listen};
 use qemu::commands::{MigrateIncoming, NbdServerStop, QueryStatus, RunState};
 use qemu::files::remove_synced;
@@ -26,7 +26,7 @@ use serde_json::{Value, json};
 use crate::guest::firmware;
 use crate::guest::guests::Guests;
 use crate::guest::hardware;
-use crate::guest::hardware::HardwareRecord;
+use crate::guest::hardware::{HardwareRecord, machine};
 use crate::guest::local_disks;
 use crate::migration::{address, ciphertext, read_back};
 
@@ -89,7 +89,7 @@ pub(crate) fn hardware_of(incoming: &IncomingMigration) -> Result<Option<Hardwar
     if incoming.hardware.is_empty() {
         return Ok(None);
     }
-    let recorded = crate::guest::hardware::machine::parse(&incoming.hardware);
+    let recorded = machine::parse(&incoming.hardware);
     recorded.map(Some).ok_or_else(|| refused!("the source sent an invalid description of the guest's hardware"))
 }
 
@@ -245,18 +245,16 @@ impl Guests {
             firmware::discard_unchanged(&dir, &record.firmware)?;
         }
         if power == Power::Off {
-            // Without slots, its first start assigns them for all its NICs and volumes.
-            let without_slots = || {
-                Ok(HardwareRecord::read(&dir)?.map(|recorded| HardwareRecord {
-                    slots: <_>::default(),
-                    units: <_>::default(),
-                    ports: <_>::default(),
-                    ..recorded
-                }))
-            };
-            let recorded =
-                record.hardware.map_or_else(without_slots, |recorded| Ok::<_, DriverError>(Some(recorded)))?;
-            recorded.map_or(Ok(()), |recorded| recorded.write(&dir))?;
+            if let Some(recorded) = record.hardware {
+                recorded.write(&dir)?;
+            } else if let Some(mut receiver) = HardwareRecord::read(&dir)? {
+                // The receiver has had only some of the guest's devices. Unless the cell has stored their addresses, the
+                // first start assigns them all.
+                receiver.slots.clear();
+                receiver.units.clear();
+                receiver.ports.clear();
+                machine::restore(&self.tools, spec, receiver).await?.write(&dir)?;
+            }
             self.record(&dir, spec).await?;
             spec.volumes.iter().try_for_each(|volume| self.storage.layout.write_remote_volume(volume))?;
         }
@@ -287,6 +285,39 @@ async fn resume_incoming(running: &Running, power: Power, replaced: &[&Volume]) 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::layout::GuestDir;
+    use crate::tests_support::hardware_record;
+
+    /// As for an unshelve, whose source sends no hardware.
+    fn mark_incoming(dir: &GuestDir) {
+        let record = IncomingRecord {
+            disks: 0,
+            memory: 0,
+            hardware: None,
+            channels: 0,
+            ciphertext: Vec::new(),
+            address: None,
+            firmware: firmware::stamps(dir),
+        };
+        files::write(&dir.join(INCOMING_RECORD), &record).unwrap();
+    }
+
+    #[tokio::test]
+    async fn guest_without_a_source_gets_its_stored_slots() {
+        let state = tempfile::tempdir().unwrap();
+        let world = world::os::OsHost::world(tokio::runtime::Handle::current(), state.path());
+        let guests = Arc::new(crate::tests_support::guests(&world, &state.path().join("node")));
+        let with_screen = |slot| HardwareRecord { slots: [("screen".to_owned(), slot)].into(), ..hardware_record() };
+        let mut spec = crate::tests_support::spec();
+        spec.assignment.machine = json!(with_screen(9)).to_string();
+        let dir = guests.layout.guest(spec.id);
+        std::fs::create_dir_all(dir.path()).unwrap();
+        with_screen(3).write(&dir).unwrap();
+        mark_incoming(&dir);
+
+        guests.activate(&spec, Power::Off).await.unwrap();
+        assert_eq!(HardwareRecord::read(&dir).unwrap(), Some(with_screen(9)));
+    }
 
     #[tokio::test]
     async fn failed_resume_discards_stale_firmware_state() {
@@ -300,16 +331,7 @@ mod tests {
         for file in [&variables, &tpm] {
             files::write_atomic(file, b"stored before the migration").unwrap();
         }
-        let record = IncomingRecord {
-            disks: 0,
-            memory: 0,
-            hardware: None,
-            channels: 0,
-            ciphertext: Vec::new(),
-            address: None,
-            firmware: firmware::stamps(&dir),
-        };
-        files::write(&dir.join(INCOMING_RECORD), &record).unwrap();
+        mark_incoming(&dir);
         files::write_atomic(&tpm, b"migrated").unwrap();
 
         guests.activate(&spec, Power::Running).await.unwrap();
