@@ -136,8 +136,13 @@ impl Service {
         if let Enrolment::StaleIncarnation(known) =
             enrol::enrol(world, view, settings, &node, &hello).await.map_err(not_now)?
         {
-            let (coordinator, elsewhere) = (coordinator.clone(), Vec::new());
-            let response = wire::SessionResponse { coordinator, known_incarnation: Some(known), generation, elsewhere };
+            let response = wire::SessionResponse {
+                coordinator: coordinator.clone(),
+                known_incarnation: Some(known),
+                // Its record lacks the cell's generation, so the node would appear to have served another restore.
+                generation: hello.generation,
+                elsewhere: Vec::new(),
+            };
             return Ok(Response::new(Box::pin(futures_util::stream::once(std::future::ready(Ok(response))))));
         }
         // After its new incarnation is stored: that ends a fence, so no further server is evacuated from it unnoticed.
