@@ -137,7 +137,8 @@ def perform(turn: Turn, server: Json, action: str) -> None:
         return
     turn.lab.settle()
     for event in turn.lab.admin.call("GET", f"{path}/os-instance-actions"):
-        if event["request_id"] not in earlier and event["message"]:
+        # The cell records the end of a guest as an action without a user.
+        if event["request_id"] not in earlier and event["message"] and event["user_id"]:
             details = str(turn.lab.admin.call("GET", f"{path}/os-instance-actions/{event['request_id']}"))
             # A reboot must not replace a lost disk with an empty one.
             lacks_disk = (state, action) == ("lost", "hard reboot") and "its root disk" in details

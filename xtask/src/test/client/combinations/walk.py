@@ -22,6 +22,8 @@ REPLACING = {"rebuild, roll back", "revert a resize", "evacuate", *DETACHING}
 # States that last for only one step, in which a server gets all forbidden actions and then an allowed one.
 WHILE_BUILDING = "act while building"
 WHILE_LOST = "act while lost"
+# The same in its present state.
+TRY_ALL = "try all actions"
 # It needs an empty project.
 FILL = "fill all attributes"
 
@@ -73,6 +75,10 @@ class Walk:
         if servers and random.random() < 0.6:
             server = random.choice(servers)
             state = actions.find_state(server)
+            # The only allowed action of a server without a host ends that state.
+            if state == "never placed" or not self.coverage.chosen[state, TRY_ALL]:
+                self.coverage.chosen[state, TRY_ALL] += 1
+                return Step(TRY_ALL, tenant, seed, server["name"])
             allowed = [action for action, states in actions.ALLOWED.items() if state in states]
             candidates = random.choice([allowed, allowed, list(actions.ALLOWED)])
             [action] = random.choices(candidates, [(1 + self.coverage.chosen[state, it]) ** -2 for it in candidates])
@@ -115,6 +121,8 @@ class Walk:
         server = turn.choose([it for it in list_servers(turn.user) if it["name"] == step.subject])
         if step.move == WHILE_LOST:
             self.act_while_lost(turn, server["id"])
+        elif step.move == TRY_ALL:
+            self.try_all_actions(turn, f"{COMPUTE}/servers/{server['id']}", actions.find_state(server))
         else:
             self.act(turn, server, step.move)
 
@@ -126,6 +134,10 @@ class Walk:
         self.coverage.reached[state, action] += 1
         if action in REPLACING and state in actions.ALLOWED[action]:
             self.devices.pop(server["id"], None)
+        if action == "shelve" and state in actions.ALLOWED[action] and server["id"] in self.devices:
+            # As in Nova, it empties these disks.
+            known = self.devices[server["id"]]
+            self.devices[server["id"]] = {it: known[it] for it in known if not it.startswith(("ephemeral", "swap"))}
 
     def try_all_actions(self, turn: Turn, path: str, state: str) -> None:
         server = turn.user.call("GET", path)
