@@ -91,6 +91,10 @@ class Project:
         subnet = named | {"network_id": self.create("network", named), "ip_version": 6, "subnetpool_id": pool}
         modes = {"ipv6_address_mode": "slaac", "ipv6_ra_mode": "slaac", "service_types": ["compute:nova"]}
         self.create("subnet", subnet | modes | {"prefixlen": 64})
+        # As after its detachment from a server, it has an address that its owner could not get.
+        port = {"network_id": self.ids["network"], "device_owner": "compute:nova"}
+        created = self.turn.user.call("POST", f"{NETWORK}/ports", {"port": port})
+        self.turn.user.call("PUT", f"{NETWORK}/ports/{created['id']}", {"port": {"device_owner": ""}})
 
     def create_servers(self) -> None:
         turn = self.turn

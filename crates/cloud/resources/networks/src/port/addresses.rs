@@ -136,7 +136,7 @@ impl<'a> AddressAllocator<'a> {
                 let mut subnets = self.subnets.iter().map(|(subnet, _)| &**subnet);
                 let containing = subnets.find(|subnet| subnet.cidr.contains(&address));
                 let containing = containing.ok_or(InputError::NotInNetwork(address))?;
-                self.check_use(containing)?;
+                self.check_use(plan, containing)?;
                 containing
             }
         };
@@ -181,12 +181,13 @@ impl<'a> AddressAllocator<'a> {
                 self.network.id
             )));
         };
-        self.check_use(found)?;
+        self.check_use(plan, found)?;
         Ok(found)
     }
 
-    fn check_use(&self, subnet: &Subnet) -> Result<(), NetError> {
-        if self.may_use(subnet) {
+    fn check_use(&self, plan: &Plan<'_>, subnet: &Subnet) -> Result<(), NetError> {
+        // A port retains its addresses when its owner changes, so an imported or restored one may have any owner.
+        if plan.is_import() || self.may_use(subnet) {
             return Ok(());
         }
         let (id, kinds, own) = (subnet.id, subnet.service_types.join(", "), self.device_owner);
