@@ -198,9 +198,14 @@ impl Deployment {
 
     /// Removes a guest from its fake node, while that node's agent is stopped.
     pub(super) fn lose_guest(&mut self, node: &str, guest: &str) {
-        let locate = |member: &Member| member.home.join("agents").join(node).join("fake/guests");
-        let host = self.members.iter().find(|member| locate(member).exists()).expect("a member runs the node");
-        let file = locate(host);
+        // An agent with several nodes has one file for all, in the directory of the first.
+        let locate = |member: &Member| {
+            let nodes = std::fs::read_dir(member.home.join("agents")).ok()?;
+            let mut files = nodes.flatten().map(|node| node.path().join("fake/guests"));
+            files.find(|file| std::fs::read_to_string(file).is_ok_and(|states| states.contains(guest)))
+        };
+        let found = self.members.iter().find_map(|member| Some((member, locate(member)?)));
+        let (host, file) = found.expect("a member runs the guest");
         let name = host.name.clone();
         let release = host.release;
         self.stop(&name);
