@@ -11,7 +11,8 @@ mod volumes;
 use std::time::Duration;
 
 use driver::{GuestSpec, Volume};
-use qemu::{Context, Result, Running, refused};
+use qemu::commands::RunState;
+use qemu::{Context, Result, Running, qmp_error, refused};
 
 use crate::guest::guests::Guests;
 use crate::guest::hardware::{BRIDGE, HardwareRecord};
@@ -33,7 +34,17 @@ pub(crate) fn pluggable(dir: &GuestDir, devices: &str) -> Result<HardwareRecord>
     })
 }
 
-/// Waits for the guest OS to release a device, which the error calls `noun`.
+/// Refuses to unplug a PCI device from a paused guest. QEMU cannot cancel the request, so the guest would eject the device
+/// when it continues, after the detach has failed.
+pub(crate) async fn require_unpaused(running: &Running) -> Result<()> {
+    let state = running.state().await.map_err(|error| qmp_error("cannot query the guest", error))?;
+    if matches!(state, RunState::Paused | RunState::Watchdog) {
+        return Err(refused!(ServerPaused, "a paused guest cannot release a device"));
+    }
+    Ok(())
+}
+
+/// Waits for the guest OS to release a device.
 pub(crate) async fn unplug_within(running: &Running, device: &str, kind: DeviceKind, grace: Duration) -> Result<()> {
     if running.hot_unplug(device, grace).await? {
         return Ok(());

@@ -17,7 +17,7 @@ use crate::guest::guests::Guests;
 use crate::guest::hardware::HardwareRecord;
 use crate::guest::hardware::io_profile::NIC_QUEUES_MAX;
 use crate::guest::{argv, hardware};
-use crate::hotplug::{FAILED_DEVICE_TIMEOUT, pluggable, raise_limits, unplug_within};
+use crate::hotplug::{FAILED_DEVICE_TIMEOUT, pluggable, raise_limits, require_unpaused, unplug_within};
 use crate::layout::PortRecord;
 use crate::net::NicBackend;
 
@@ -61,7 +61,10 @@ impl Guests {
             && let Some(device) = find_nic(running, &nic.mac).await?
         {
             match grace {
-                Some(grace) => unplug_within(running, &device, super::DeviceKind::Nic, grace).await?,
+                Some(grace) => {
+                    require_unpaused(running).await?;
+                    unplug_within(running, &device, super::DeviceKind::Nic, grace).await?;
+                }
                 // The guest OS may release it at any later time.
                 None => drop(running.execute(DeviceDel { id: &device }).await),
             }

@@ -17,7 +17,7 @@ use crate::guest::guests::Guests;
 use crate::guest::hardware::HardwareRecord;
 use crate::guest::io::NFS_IO;
 use crate::guest::scsi;
-use crate::hotplug::{FAILED_DEVICE_TIMEOUT, pluggable, raise_limits, unplug_within};
+use crate::hotplug::{FAILED_DEVICE_TIMEOUT, pluggable, raise_limits, require_unpaused, unplug_within};
 use crate::layout::GuestDir;
 
 impl Guests {
@@ -79,6 +79,10 @@ impl Guests {
         match (running.attach_state(drive).await?, grace) {
             (AttachState::Detached, _) => {}
             (AttachState::Attached(_), Some(grace)) => {
+                // QEMU removes a SCSI or USB disk without the guest.
+                if HardwareRecord::read(&self.layout.guest(guest))?.is_some_and(|it| it.has_volume_slot(volume)) {
+                    require_unpaused(&running).await?;
+                }
                 unplug_within(&running, &drive.device(), super::DeviceKind::Volume, grace).await?
             }
             (AttachState::Attached(_), None) | (AttachState::ForceDetached, _) => {
