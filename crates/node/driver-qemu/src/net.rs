@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use driver::stats::NicStats;
-use driver::{Network, NetworkId, Nic, PortId, Watcher};
+use driver::{GuestId, Network, NetworkId, Nic, PortId, Watcher};
 use node_balancer::{Balancers, TlsFiles};
 use node_net::NodeNetwork;
 use qemu::{Cgroups, Result};
@@ -82,6 +82,11 @@ pub(crate) trait Net: Network {
 
     async fn unplug(&self, network: NetworkId, port: PortId) -> Result<()>;
 
+    /// Unplugs all ports that the networks describe for `guest`.
+    async fn unplug_guest(&self, _guest: GuestId) -> Result<()> {
+        Ok(())
+    }
+
     /// The traffic of those of `nics` that have a tap.
     async fn traffic(&self, _nics: Vec<Nic>) -> Result<BTreeMap<PortId, NicStats>> {
         Ok(BTreeMap::new())
@@ -132,6 +137,10 @@ impl Net for NodeNetwork {
 
     async fn unplug(&self, network: NetworkId, port: PortId) -> Result<()> {
         NodeNetwork::unplug(self, network, port).await
+    }
+
+    async fn unplug_guest(&self, guest: GuestId) -> Result<()> {
+        NodeNetwork::unplug_guest(self, guest).await
     }
 
     async fn traffic(&self, nics: Vec<Nic>) -> Result<BTreeMap<PortId, NicStats>> {

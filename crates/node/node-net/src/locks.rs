@@ -25,6 +25,11 @@ impl<K: Ord + Clone, V: Default> Locks<K, V> {
         self.0.lock().get(key).cloned()
     }
 
+    /// All entries.
+    pub(crate) fn list(&self) -> Vec<Arc<Mutex<V>>> {
+        self.0.lock().values().cloned().collect()
+    }
+
     /// Drops the entry of a deleted resource. `entry` is the caller's own reference, which must be unlocked.
     pub(crate) fn forget(&self, key: &K, entry: Arc<Mutex<V>>) {
         let mut all = self.0.lock();

@@ -9,7 +9,7 @@ use driver::balancer::{TlsFile, TlsFileId};
 use driver::connection::PortConnection;
 use driver::stats::NicStats;
 use driver::{BalancerHealth, BalancerId, BalancerInstance, BalancerStats, balancer_instance, trunk};
-use driver::{DriverError, Network, NetworkId, NetworkState, Nic, PortId, Watcher};
+use driver::{DriverError, GuestId, Network, NetworkId, NetworkState, Nic, PortId, Watcher};
 use node_balancer::Balancers;
 use parking_lot::Mutex;
 use world::World;
@@ -159,6 +159,11 @@ impl NodeNetwork {
     /// Removes a port's tap, if any.
     pub async fn unplug(&self, network: NetworkId, port: PortId) -> Result<(), DriverError> {
         self.on("unplug a port", move |node| node.unplug(network, port)).await
+    }
+
+    /// Removes the taps of all ports that the networks describe for `guest`.
+    pub async fn unplug_guest(&self, guest: GuestId) -> Result<(), DriverError> {
+        self.on("unplug the ports of a guest", move |node| node.unplug_guest(guest)).await
     }
 
     /// The traffic of those of `nics` that have a tap.

@@ -193,7 +193,12 @@ impl Guests {
             self.unregister_client(guest, volume).await;
             self.storage.layout.remove_remote_volume(volume)?;
         }
-        for port in dir.record()?.map_or(Vec::new(), |record| record.ports) {
+        let record = dir.record()?;
+        if record.is_none() {
+            // The directory may have been lost, while its taps remain.
+            self.net.unplug_guest(guest).await?;
+        }
+        for port in record.map_or(Vec::new(), |record| record.ports) {
             let (Ok(network), Ok(port)) = (port.network.parse(), port.port.parse()) else {
                 return Err(failed!("{}/guest.json is damaged: it names no port", dir.path().display()));
             };

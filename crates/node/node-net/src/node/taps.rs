@@ -5,7 +5,7 @@ use std::io;
 use std::os::fd::OwnedFd;
 use std::time::Duration;
 
-use driver::{NetworkId, PortId};
+use driver::{GuestId, NetworkId, PortId};
 
 use super::NodeNet;
 use crate::error::NetError;
@@ -104,6 +104,17 @@ impl NodeNet {
         }
         rtnetlink::apply(Some(&namespace), &[Change::DeleteLink(&tap)])?;
         shaping::unplug(&namespace, &tap)
+    }
+
+    /// Removes the taps of all ports that the networks describe for `guest`.
+    pub fn unplug_guest(&self, guest: GuestId) -> Result<(), NetError> {
+        for network in self.networks.list() {
+            let Some(state) = network.lock().state.clone() else { continue };
+            for port in state.ports.iter().filter(|port| port.guest == guest && port.parent().is_none()) {
+                self.unplug(port.network, port.id)?;
+            }
+        }
+        Ok(())
     }
 }
 

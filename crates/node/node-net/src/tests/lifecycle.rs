@@ -65,6 +65,19 @@ fn tap_is_exclusive_to_one_process() {
 }
 
 #[test]
+fn taps_of_a_guest_are_removed_by_its_id() {
+    let lab = Lab::new("tby");
+    let network = samples::network(47);
+    lab.net.ensure(&network).unwrap();
+    let [lost, other] = [&network.ports[0], &network.ports[1]];
+    for port in [lost, other] {
+        drop(lab.net.plug(network.spec.id, port.id, 1).unwrap());
+    }
+    lab.net.unplug_guest(lost.guest).unwrap();
+    assert_eq!(lab.net.found().unwrap()[0].taps, [other.id]);
+}
+
+#[test]
 fn multi_queue_tap_is_exclusive_and_follows_the_mode() {
     let lab = Lab::new("tq");
     let network = samples::network(42);
