@@ -60,10 +60,6 @@ def evacuate(turn: Turn, path: str) -> None:
         await_true("the end of an evacuation", lambda: not turn.user.call("GET", path)["OS-EXT-STS:task_state"])
 
 
-def pick_attached(turn: Turn, collection: str, attribute: str) -> str:
-    return str(turn.choose([it[attribute] for it in turn.user.call("GET", collection)] or [UNKNOWN_ID]))
-
-
 def attach_volume(turn: Turn, path: str) -> None:
     available = turn.user.call("GET", f"{VOLUME}/volumes?status=available")
     new = {"volume": {"name": turn.name, "size": 1}}
@@ -72,8 +68,23 @@ def attach_volume(turn: Turn, path: str) -> None:
     turn.user.call("POST", f"{path}/os-volume_attachments", {"volumeAttachment": attachment})
 
 
+def pick_volume(turn: Turn, path: str) -> str:
+    """A server without a data volume gets one first, if its state allows that."""
+    attached = turn.user.call("GET", f"{path}/os-volume_attachments")
+    state = find_state(turn.user.call("GET", path))
+    if all(it["device"] == "/dev/vda" for it in attached) and state in ALLOWED["attach a volume"]:
+        attach_volume(turn, path)
+        turn.lab.settle()
+        attached = turn.user.call("GET", f"{path}/os-volume_attachments")
+    return str(turn.choose([it["volumeId"] for it in attached] or [UNKNOWN_ID]))
+
+
+def detach_volume(turn: Turn, path: str) -> None:
+    turn.user.call("DELETE", f"{path}/os-volume_attachments/{pick_volume(turn, path)}")
+
+
 def update_attachment(turn: Turn, path: str) -> None:
-    volume = pick_attached(turn, f"{path}/os-volume_attachments", "volumeId")
+    volume = pick_volume(turn, path)
     attachment = {"volumeId": volume, "delete_on_termination": turn.flip()}
     turn.user.call("PUT", f"{path}/os-volume_attachments/{volume}", {"volumeAttachment": attachment})
 
@@ -83,11 +94,18 @@ def attach_nic(turn: Turn, path: str) -> None:
     turn.user.call("POST", f"{path}/os-interface", {"interfaceAttachment": nic})
 
 
-def detach(collection: str, attribute: str) -> Action:
-    def send(turn: Turn, path: str) -> None:
-        turn.user.call("DELETE", f"{path}/{collection}/{pick_attached(turn, f'{path}/{collection}', attribute)}")
+def detach_nic(turn: Turn, path: str) -> None:
+    ports = [it["port_id"] for it in turn.user.call("GET", f"{path}/os-interface")]
+    turn.user.call("DELETE", f"{path}/os-interface/{turn.choose(ports or [UNKNOWN_ID])}")
 
-    return send
+
+def change_password(turn: Turn, path: str) -> None:
+    try:
+        post("changePassword", {"adminPass": "a new one"})(turn, path)
+    except RefusedError as refusal:
+        # The right answer for the suite's real guests.
+        if "guest agent" not in str(refusal):
+            raise
 
 
 ACTIONS: dict[str, Action] = {
@@ -108,12 +126,12 @@ ACTIONS: dict[str, Action] = {
     "create a backup": lambda turn, path: post(
         "createBackup", {"name": turn.name, "backup_type": "daily", "rotation": 2}
     )(turn, path),
-    "change the password": post("changePassword", {"adminPass": "a new one"}),
+    "change the password": change_password,
     "attach a volume": attach_volume,
-    "detach a volume": detach("os-volume_attachments", "volumeId"),
+    "detach a volume": detach_volume,
     "update an attachment": update_attachment,
     "attach a NIC": attach_nic,
-    "detach a NIC": detach("os-interface", "port_id"),
+    "detach a NIC": detach_nic,
     "delete": lambda turn, path: turn.user.call("DELETE", path),
 }
 
@@ -142,5 +160,6 @@ def perform(turn: Turn, server: Json, action: str) -> None:
             details = str(turn.lab.admin.call("GET", f"{path}/os-instance-actions/{event['request_id']}"))
             # A reboot must not replace a lost disk with an empty one.
             lacks_disk = (state, action) == ("lost", "hard reboot") and "its root disk" in details
-            is_expected = lacks_disk or "No valid host" in details
+            retains_device = state == "paused" and "paused guest cannot release a device" in details
+            is_expected = lacks_disk or retains_device or "No valid host" in details
             assert is_expected, f"an accepted action has failed: {action} while {state}: {details}"

@@ -16,9 +16,8 @@ from moves import MOVES, WEIGHTS, purge_and_undo
 from turn import Step, Turn
 
 SERVERS_MAX = 3
-DETACHING = {"detach a volume", "detach a NIC"}
 # After these, a guest's disks or slots may rightly differ.
-REPLACING = {"rebuild, roll back", "revert a resize", "evacuate", *DETACHING}
+REPLACING = {"rebuild, roll back", "revert a resize", "evacuate", "detach a volume", "detach a NIC"}
 # States that last for only one step, in which a server gets all forbidden actions and then an allowed one.
 WHILE_BUILDING = "act while building"
 WHILE_LOST = "act while lost"
@@ -34,7 +33,15 @@ class Coverage:
     def __init__(self) -> None:
         self.chosen: Counter[tuple[str, str]] = Counter()
         self.reached: Counter[tuple[str, str]] = Counter()
+        # The state to which an allowed action has last led.
+        self.results: dict[tuple[str, str], str] = {}
         self.walks = 0
+
+    def weigh(self, state: str, action: str) -> float:
+        """Also prefers an action that leads to a state with pairs that were not reached."""
+        result = self.results.get((state, action), state)
+        is_promising = result != state and any(not self.reached[result, it] for it in actions.ALLOWED)
+        return 1 / (1 + self.chosen[state, action]) ** 2 + (0.1 if is_promising else 0)
 
 
 def list_servers(user: User) -> list[Json]:
@@ -81,7 +88,7 @@ class Walk:
                 return Step(TRY_ALL, tenant, seed, server["name"])
             allowed = [action for action, states in actions.ALLOWED.items() if state in states]
             candidates = random.choice([allowed, allowed, list(actions.ALLOWED)])
-            [action] = random.choices(candidates, [(1 + self.coverage.chosen[state, it]) ** -2 for it in candidates])
+            [action] = random.choices(candidates, [self.coverage.weigh(state, it) for it in candidates])
             self.coverage.chosen[state, action] += 1
             return Step(action, tenant, seed, server["name"])
         [move] = random.choices(list(WEIGHTS), list(WEIGHTS.values()))
@@ -128,10 +135,12 @@ class Walk:
 
     def act(self, turn: Turn, server: Json, action: str) -> None:
         state = actions.find_state(server)
-        if self.has_guests and state == "paused" and action in DETACHING:
-            raise RefusedError("a paused guest cannot release a device")
         actions.perform(turn, server, action)
         self.coverage.reached[state, action] += 1
+        if state in actions.ALLOWED[action] and action != "delete":
+            self.coverage.results[state, action] = actions.find_state(
+                turn.user.call("GET", f"{COMPUTE}/servers/{server['id']}")
+            )
         if action in REPLACING and state in actions.ALLOWED[action]:
             self.devices.pop(server["id"], None)
         if action == "shelve" and state in actions.ALLOWED[action] and server["id"] in self.devices:
