@@ -38,6 +38,14 @@ pub fn require_support(reader: &Reader<'_>, parent: PortId, added: &[NewSubport]
     Ok(())
 }
 
+/// Rejects `port` as a further NIC of a server if it has subports, and the server's node cannot connect them.
+pub(crate) fn require_attachable(reader: &Reader<'_>, port: &Port) -> Result<(), NetError> {
+    if missing_support(reader, port)?.is_some() && !trunk::subports_of_all(reader, [port])?.is_empty() {
+        return Err(TrunkError::UnsupportedHost(port.id).into());
+    }
+    Ok(())
+}
+
 /// Why `node` cannot run `server` with the subports that it has, if so.
 pub fn obstacle(reader: &Reader<'_>, server: &Server, node: &Node) -> Option<String> {
     let reason = node.facts.get(MISSING_FACT)?;

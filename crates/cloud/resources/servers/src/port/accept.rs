@@ -73,6 +73,7 @@ impl Servers {
             let mut plan = Plan::new(reader, cx.world(), &picks, &requester);
             let port = networks::additional_port(&mut plan, &needs, &request)?;
             crate::pci::refuse_hotplug(&port).map_err(AcceptError::Invalid)?;
+            crate::trunks::require_attachable(reader, &port)?;
             crate::uplinks::require_on_hosts(reader, &port, &crate::location::nodes_of(reader, &server))?;
             let port = port.id;
             txn.merge(plan.finish().0);
