@@ -112,7 +112,13 @@ pub(crate) async fn reuse(guests: &Guests, spec: &GuestSpec) -> Result<()> {
     const CANNOT: &str = "cannot reuse the guest's retained disks";
     let retained = guests.layout.retained_guest(spec.id);
     let dir = guests.layout.guest(spec.id);
-    if !retained.path().try_exists().context(CANNOT)? || dir.path().try_exists().context(CANNOT)? {
+    if dir.path().try_exists().context(CANNOT)? {
+        return Ok(());
+    }
+    if !spec.has_disk() && !spec.local_disks.is_empty() {
+        // A guest that had lost its directory has left no files, but its boot volume is intact.
+        std::fs::create_dir_all(retained.path()).context(CANNOT)?;
+    } else if !retained.path().try_exists().context(CANNOT)? {
         return Ok(());
     }
     if spec.has_blank_disk() && !retained.disk().try_exists().context(CANNOT)? {
@@ -154,10 +160,10 @@ mod tests {
     use std::os::unix::fs::MetadataExt;
 
     use driver::hardware::Bus;
-    use driver::{DiskChange, FailureCode, ObservedState, Run};
+    use driver::{DiskChange, FailureCode, ObservedState, Run, Volume, VolumeId};
 
     use super::*;
-    use crate::tests_support::{halting_guest, in_agent, rerun_in_namespaces};
+    use crate::tests_support::{halting_guest, in_agent, rerun_in_namespaces, volume};
 
     #[test]
     fn repeated_rebuild_retains_the_first_disk() {
@@ -231,6 +237,13 @@ mod tests {
             reuse(&guests, &spec).await.unwrap();
             assert_eq!(guests.check_disks(&spec).unwrap_err().failure().code(), FailureCode::RootDiskLost);
             assert_eq!(guests.layout.all_retained().unwrap(), []);
+
+            // With a boot volume, only the ephemeral disk is lost.
+            let root = Volume { is_root: true, ..volume(VolumeId::random(&guests.world)) };
+            let lost = LocalDisk { number: 0, mib: 8, file_system: FileSystem::Ext2, bus: Bus::Virtio };
+            let spec = GuestSpec { volumes: vec![root], local_disks: vec![lost], ..spec.clone() };
+            reuse(&guests, &spec).await.unwrap();
+            guests.check_disks(&spec).unwrap();
         });
     }
 }
