@@ -37,10 +37,13 @@ class Coverage:
         self.results: dict[tuple[str, str], str] = {}
         self.walks = 0
 
+    def list_missing(self, state: str) -> list[str]:
+        return [action for action in actions.ALLOWED if not self.reached[state, action]]
+
     def weigh(self, state: str, action: str) -> float:
-        """Also prefers an action that leads to a state with pairs that were not reached."""
+        """Also prefers a pair that was not reached, and an action that leads to a state with such pairs."""
         result = self.results.get((state, action), state)
-        is_promising = result != state and any(not self.reached[result, it] for it in actions.ALLOWED)
+        is_promising = not self.reached[state, action] or (result != state and self.list_missing(result))
         return 1 / (1 + self.chosen[state, action]) ** 2 + (0.1 if is_promising else 0)
 
 
@@ -79,12 +82,16 @@ class Walk:
             return Step("create", tenant, seed, "server")
         if servers and random.random() < 0.02:
             return Step(random.choice([WHILE_BUILDING, WHILE_LOST]), tenant, seed, random.choice(servers)["name"])
+        # A local volume prevents an evacuation.
+        movable = [it for it in servers if it["hostId"] and not it["os-extended-volumes:volumes_attached"]]
+        if movable and self.coverage.list_missing("lost") and random.random() < 0.05:
+            return Step(WHILE_LOST, tenant, seed, random.choice(movable)["name"])
         if servers and random.random() < 0.6:
             server = random.choice(servers)
             state = actions.find_state(server)
             # The only allowed action of a server without a host ends that state.
-            if state == "never placed" or not self.coverage.chosen[state, TRY_ALL]:
-                self.coverage.chosen[state, TRY_ALL] += 1
+            is_untried = any(state not in actions.ALLOWED[it] for it in self.coverage.list_missing(state))
+            if state == "never placed" or (is_untried and random.random() < 0.5):
                 return Step(TRY_ALL, tenant, seed, server["name"])
             allowed = [action for action, states in actions.ALLOWED.items() if state in states]
             candidates = random.choice([allowed, allowed, list(actions.ALLOWED)])
