@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use cell_tests::{Cell, Client, until};
+use cell_tests::{Cell, Client, Storage, until};
 use serde_json::{Value, json};
 
 use super::servers::{boot, delete, list_entries, send, undo};
@@ -77,6 +77,27 @@ fn server_returns_without_its_address_rule_or_network() {
     admin.delete(&format!("/{NETWORK}/networks/{network}")).is(204);
     assert_eq!(adapt(&ann, &server, "without the port")["addresses"], json!({}));
     cell.audits_clean(WITHIN);
+}
+
+#[test]
+fn attachment_yields_its_device_name_to_a_local_disk() {
+    let cell = Cell::start(1);
+    let admin = cell.admin();
+    let storage = Storage(admin.clone());
+    let flavor =
+        json!({ "id": "more", "name": "more", "vcpus": 1, "ram": 512, "disk": 20, "OS-FLV-EXT-DATA:ephemeral": 1 });
+    admin.post("/compute/v2.1/flavors", &json!({ "flavor": flavor })).is(200);
+    let server = boot(&admin, &admin.server("web"));
+    let volume = storage.create(&json!({ "size": 1 }));
+    storage.attach(&server, &volume);
+    storage.detach(&server, &volume);
+    admin.server_action(&server, &json!({ "resize": { "flavorRef": "more" } }));
+    admin.reaches(&server, "VERIFY_RESIZE");
+    delete(&admin, &server);
+
+    assert_eq!(undo(&admin, json!({ "resources": [server] })), json!([]));
+    admin.reaches(&server, "ACTIVE");
+    storage.becomes("volume", &volume, "available");
 }
 
 #[test]

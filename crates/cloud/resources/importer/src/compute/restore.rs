@@ -71,7 +71,10 @@ impl ManifestItem for ServerRestore {
         ports.extend(self.saved.nics.iter().map(|nic| Key::new(ItemKind::Port, nic.port)));
         needs.extend(self.saved.boot_volume().map(|volume| Key::new(ItemKind::Volume, volume)));
         // Attachments use another phrase, so that none of them can displace a server.
-        let claims = needs.iter().map(|key| format!("use of {key}")).collect();
+        let mut claims: Vec<_> = needs.iter().map(|key| format!("use of {key}")).collect();
+        // A resize may have given the name of a detached volume to a local disk. The attachment needs the server, and so yields.
+        let local_disks = servers::local_disks::describe(&self.saved.server);
+        claims.extend(local_disks.map(|disk| format!("device {} of {}", disk.device, self.key())));
         let mut includes = optional.clone();
         includes.extend(key_pair::find_included(&self.saved.server, &self.caller));
         Relations { needs, claims, follows: optional, includes, ..Relations::default() }

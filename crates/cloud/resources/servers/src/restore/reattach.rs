@@ -301,6 +301,7 @@ pub(super) fn add_nic(
     txn.merge(plan.finish().0);
     if server.node.is_some() {
         crate::pci::refuse_hotplug(&port).map_err(AcceptError::Invalid)?;
+        crate::trunks::require_attachable(reader, &port)?;
         crate::uplinks::require_on_hosts(reader, &port, server.node.as_slice())?;
     }
     let is_own = matches!(port.holder, Holder::Server { created_for_server: true, .. });
