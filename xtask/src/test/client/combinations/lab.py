@@ -146,7 +146,8 @@ class Lab:
         await_true("the end of all operations", is_idle)
 
     def list_findings(self) -> list[Json]:
-        return list(self.console.send("POST", "/console/cell/audit", {}).json()["findings"])
+        # With a body, which this route does not read, the cell would close the connection.
+        return list(self.console.send("POST", "/console/cell/audit").json()["findings"])
 
     def audit(self) -> None:
         self.settle()

@@ -60,7 +60,7 @@ def lose_guest(lab: Lab, server: str) -> None:
         if is_lost(lab.admin.call("GET", f"{COMPUTE}/servers/{server}")):
             return True
         # A fake node can start a guest without its disks, if the automatic restart precedes the inventory.
-        audit = lab.console.send("POST", "/console/cell/audit", {}).json()
+        audit = lab.console.send("POST", "/console/cell/audit").json()
         return host.driver == "fake" and not audit["findings"] and not audit.get("silent")
 
     await_true(f"the loss of the server {server}", is_noticed)
