@@ -97,7 +97,9 @@ def purge_and_undo(turn: Turn) -> None:
     bodies = {path: turn.user.call("GET", path) for path in map(kinds.to_path, turn.resources)}
     since = datetime.now(UTC).isoformat()
     purge(turn)
-    complete_round_trip(turn, turn.lab.admin, since, bodies)
+    # A purge leaves the kinds without an undo.
+    if any(it["has_undo"] for it in turn.resources):
+        complete_round_trip(turn, turn.lab.admin, since, bodies)
 
 
 def connect_router(turn: Turn) -> None:
