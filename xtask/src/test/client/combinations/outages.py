@@ -20,8 +20,12 @@ def read_service(lab: Lab, host: Host) -> Json:
 
 def list_states(lab: Lab, host: Host) -> dict[str, tuple[str, int]]:
     servers = lab.admin.call("GET", f"{COMPUTE}/servers/detail?all_tenants=1&host={host.name}")
-    # A restart ends an administrator's reset to ERROR.
-    return {it["id"]: (it["status"], it["OS-EXT-STS:power_state"]) for it in servers if it["status"] != "ERROR"}
+    return {it["id"]: (it["status"], it["OS-EXT-STS:power_state"]) for it in servers}
+
+
+def has_returned(before: tuple[str, int], now: tuple[str, int]) -> bool:
+    # A restart ends an administrator's reset to ERROR. The server is SHUTOFF while it waits for that.
+    return now[0] != "SHUTOFF" if before[0] == "ERROR" else now == before
 
 
 @contextmanager
@@ -43,7 +47,8 @@ def cut_power(lab: Lab, server: str) -> Iterator[Host]:
             lab.settle()
             # The audit shows that the node has reported the end of its guests.
             is_current = all(finding in known for finding in lab.list_findings())
-            return is_current and all(before.get(key, now) == now for key, now in list_states(lab, host).items())
+            states = list_states(lab, host)
+            return is_current and all(has_returned(before.get(key, now), now) for key, now in states.items())
 
         await_true(f"the recovery of the servers {before}", has_recovered)
 
