@@ -101,6 +101,22 @@ fn attachment_yields_its_device_name_to_a_local_disk() {
 }
 
 #[test]
+fn trunk_returns_without_a_subport_that_is_now_a_parent() {
+    let cell = Cell::start(1);
+    let admin = cell.admin();
+    let network = create(&admin, NETWORK, "network", &json!({ "name": "lan" }));
+    let [parent, child] = [(); 2].map(|()| create(&admin, NETWORK, "port", &json!({ "network_id": network })));
+    let subports = json!([{ "port_id": child, "segmentation_type": "vlan", "segmentation_id": 7 }]);
+    let trunk = create(&admin, NETWORK, "trunk", &json!({ "port_id": parent, "sub_ports": subports }));
+    let path = format!("/{NETWORK}/trunks/{trunk}");
+    admin.delete(&path).is(204);
+    create(&admin, NETWORK, "trunk", &json!({ "port_id": child }));
+
+    assert_eq!(undo(&admin, json!({ "resources": [trunk] })), json!([]));
+    assert_eq!(admin.get(&path).is(200).body["trunk"]["sub_ports"], json!([]));
+}
+
+#[test]
 fn old_host_passes_the_schedulers_filters() {
     let cell = Cell::start(1);
     let admin = cell.admin();

@@ -232,7 +232,7 @@ fn check_distinct_vlans(new: &[NewSubport]) -> Result<(), NetError> {
 }
 
 /// Rejects a port that is in a trunk already, or that cannot be in one.
-fn check_unused(port: &Port) -> Result<(), NetError> {
+pub(crate) fn check_unused(port: &Port) -> Result<(), NetError> {
     if let Some(subport) = port.subport() {
         Err(TrunkError::SubportInUse(port.id, subport.trunk).into())
     } else if let Some(trunk) = port.trunk {

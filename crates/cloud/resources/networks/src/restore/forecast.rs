@@ -9,7 +9,7 @@ use crate::error::{NetError, PortError};
 use crate::floating;
 use crate::keys::{self, PortTerm};
 use crate::kind::NetResourceKind;
-use crate::name::RouterId;
+use crate::name::{PortId, RouterId};
 use crate::plan;
 use crate::record::port::Port;
 use crate::record::subnet::Subnet;
@@ -32,12 +32,7 @@ pub(super) fn check_link(reader: &Reader<'_>, link: &Link) -> Result<(), NetErro
         Link::Association(mapping) => check_mapping(reader, mapping, false),
         Link::Forwarding(mapping, _) => check_mapping(reader, mapping, true),
         Link::Interface(router, port) => check_interface(reader, *router, port),
-        Link::Subport(id, _) => match reader.get::<Port>(id)?.filter(|(port, _)| !port.device_id().is_empty()) {
-            Some((port, _)) => {
-                Err(PortError::Attached { port: *id, network: port.network, device: port.device_id() }.into())
-            }
-            None => Ok(()),
-        },
+        Link::Subport(id, _) => check_subport(reader, *id),
         Link::Rule(..)
         | Link::QosRule(..)
         | Link::Policy(_)
@@ -47,6 +42,14 @@ pub(super) fn check_link(reader: &Reader<'_>, link: &Link) -> Result<(), NetErro
         | Link::Gateway(..)
         | Link::Route(..) => Ok(()),
     }
+}
+
+fn check_subport(reader: &Reader<'_>, id: PortId) -> Result<(), NetError> {
+    let Some((port, _)) = reader.get::<Port>(&id)? else { return Ok(()) };
+    if !port.device_id().is_empty() {
+        return Err(PortError::Attached { port: id, network: port.network, device: port.device_id() }.into());
+    }
+    crate::trunk::check_unused(&port)
 }
 
 fn check_mapping(reader: &Reader<'_>, mapping: &Mapping, is_forwarding: bool) -> Result<(), NetError> {
