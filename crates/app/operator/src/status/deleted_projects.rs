@@ -6,10 +6,12 @@ use telemetry::problems::{Problem, ProblemKind};
 
 /// Each report lists a project's resources, so further projects appear once these are purged.
 const PROJECTS_MAX: usize = 20;
+/// The owner of the ports of router gateways and floating IPs.
+const NO_PROJECT: &str = "-";
 
 pub(super) fn find_problems(reader: &Reader<'_>) -> Vec<Problem> {
     let deleted = reader.tally().into_iter().flat_map(|tally| tally.list_deleted_projects());
-    deleted.filter_map(|id| describe(reader, id)).take(PROJECTS_MAX).collect()
+    deleted.filter(|id| *id != NO_PROJECT).filter_map(|id| describe(reader, id)).take(PROJECTS_MAX).collect()
 }
 
 fn describe(reader: &Reader<'_>, id: &str) -> Option<Problem> {

@@ -127,6 +127,8 @@ class Walk:
             return
         if step.move == FILL:
             attributes.fill(turn)
+            status = str(self.lab.operate("status"))
+            assert "deleted project" not in status, f"a resource counts as that of a deleted project: {status}"
             purge_and_undo(turn)
             return
         if step.move == WHILE_BUILDING:
