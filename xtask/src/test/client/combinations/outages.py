@@ -24,6 +24,9 @@ def list_states(lab: Lab, host: Host) -> dict[str, tuple[str, int]]:
 
 
 def has_returned(before: tuple[str, int], now: tuple[str, int]) -> bool:
+    if before[0] == "VERIFY_RESIZE":
+        # An evacuation confirms the resize, also if it finds no host.
+        return now[1] == before[1]
     # A restart ends an administrator's reset to ERROR. The server is SHUTOFF while it waits for that.
     return now[0] != "SHUTOFF" if before[0] == "ERROR" else now == before
 
