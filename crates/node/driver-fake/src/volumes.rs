@@ -12,6 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::path::Path;
 
+use driver::pool::Fencing;
 use driver::{CaptureId, DriverError, GuestId, ObservedState, Volume, VolumeExport, VolumeId, VolumeLocation, failure};
 
 use crate::file::{self, StateFile};
@@ -270,7 +271,8 @@ impl FakeMachine {
                 // QEMU's file lock covers a fenced host that returns. Other hosts have none here, so that simulations
                 // test the cell's own rule.
                 let has_lock = |previous: &GuestId| *previous != guest && self.runs_after_reboot(*previous);
-                if volume.is_on_nfs() && state.guests.iter().any(has_lock) {
+                let needs_host_fence = volume.pool_kind().is_some_and(|it| it.capabilities().fencing == Fencing::Host);
+                if needs_host_fence && state.guests.iter().any(has_lock) {
                     return Err(DriverError::Refused(failure!(
                         StorageBackendFailed,
                         "the volume {} is locked in the pool",
@@ -279,7 +281,7 @@ impl FakeMachine {
                 }
                 // Fence the previous writer. NFS fences none that still runs.
                 state.attachment_epoch = volume.attachment_epoch;
-                state.guests.retain(|previous| volume.is_on_nfs() && self.runs(*previous));
+                state.guests.retain(|previous| needs_host_fence && self.runs(*previous));
             }
             if was_exported {
                 state.key = String::new();

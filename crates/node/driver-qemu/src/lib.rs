@@ -37,6 +37,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use driver::pool::PoolKind;
 use driver::stats::{GuestStats, NodeStats};
 use driver::{BackupJob, CaptureId, FirmwareState, PackStore, Quiesce, QuiesceId};
 use driver::{
@@ -418,10 +419,11 @@ impl Hypervisor for QemuDriver {
 #[async_trait]
 impl Storage for QemuDriver {
     async fn volumes_in(&self, pool: &str) -> Result<Vec<VolumeId>> {
-        if driver::pool::is_nfs(pool) {
-            return self.guests.storage.pools.nfs_volumes(pool).await;
+        match PoolKind::of(pool) {
+            PoolKind::Ceph => self.guests.storage.ceph()?.volumes(pool).await,
+            PoolKind::Nfs => self.guests.storage.pools.nfs_volumes(pool).await,
+            PoolKind::Unknown => Err(qemu::refused!("the pool {pool} is of an unknown kind")),
         }
-        self.guests.storage.ceph()?.volumes(pool).await
     }
 
     async fn ensure_size(&self, guest: Option<GuestId>, volume: &VolumeLocation, gib: u64) -> Result<()> {
@@ -430,10 +432,10 @@ impl Storage for QemuDriver {
     }
 
     async fn ensure_copied(&self, guest: Option<GuestId>, from: &VolumeLocation, to: &Volume) -> Result<()> {
-        node_storage::remove_outdated_copy(&self.guests.storage, from, to).await?;
-        let backend = self.guests.storage.backend(to);
+        let storage = &self.guests.storage;
+        node_storage::remove_outdated_copy(storage, from, to).await?;
         let write = PoolWrite::of(to);
-        self.guests.retry_with_space(write.as_slice(), || backend.copy(self.guests.writer(guest), from, to)).await
+        self.guests.retry_with_space(write.as_slice(), || storage.copy(self.guests.writer(guest), from, to)).await
     }
 
     async fn export_volume(

@@ -1,24 +1,20 @@
 //! Shared pools: their ids, and a node's report about each, which is one of its facts. A similar fact reports a lack of
 //! space on the node's own disk.
-//!
-//! The id of a Ceph pool is its name. The id of an NFS pool is `nfs:NAME`, so every record and command shows whether the
-//! pool can fence a writer, regardless of the configuration. Likewise `openstack:NAME` is a Ceph pool that OpenStack uses
-//! too, in which the images of the cell have other names.
+
+mod kind;
 
 use std::collections::BTreeMap;
 use std::fmt::{self, Write as _};
 
+pub use kind::{Capabilities, Fencing, PoolKind, capabilities};
+use kind::{NFS_PREFIX, OPENSTACK_PREFIX};
+
 use crate::health::one_line;
 use crate::known_bugs::Version;
-use crate::volume::CEPH;
 
-/// The storage protocol of NFS pools.
-pub const NFS: &str = "nfs";
 /// The fact of a node whose pools are simulated. It reaches them without a report.
 pub const SIMULATED: &str = "simulated_pools";
 
-const NFS_PREFIX: &str = "nfs:";
-const OPENSTACK_PREFIX: &str = "openstack:";
 /// The prefix of a report's fact, followed by the pool's id.
 const FACT_PREFIX: &str = "pool.";
 const MARKER_BYTES_MAX: usize = 64;
@@ -30,32 +26,27 @@ const DISK_SHORTFALL_FACT: &str = "disk_shortfall";
 
 /// The id of the NFS pool with this name.
 pub fn nfs_id(name: &str) -> String {
-    format!("{NFS_PREFIX}{name}")
-}
-
-/// Whether the pool with this id is on NFS.
-pub fn is_nfs(pool: &str) -> bool {
-    pool.starts_with(NFS_PREFIX)
+    format!("{NFS_PREFIX}:{name}")
 }
 
 /// The id of the Ceph pool with this name that OpenStack uses too.
 pub fn openstack_id(name: &str) -> String {
-    format!("{OPENSTACK_PREFIX}{name}")
+    format!("{OPENSTACK_PREFIX}:{name}")
 }
 
 /// Whether OpenStack has images in the pool with this id.
 pub fn is_shared_with_openstack(pool: &str) -> bool {
-    pool.starts_with(OPENSTACK_PREFIX)
+    pool.split_once(':').is_some_and(|(prefix, _)| prefix == OPENSTACK_PREFIX)
 }
 
 /// The name that operators have given a pool.
 pub fn display_name(pool: &str) -> &str {
-    pool.strip_prefix(NFS_PREFIX).or_else(|| pool.strip_prefix(OPENSTACK_PREFIX)).unwrap_or(pool)
+    pool.split_once(':').map_or(pool, |(_, name)| name)
 }
 
 /// A pool's `storage_protocol`.
 pub fn protocol(pool: &str) -> &'static str {
-    if is_nfs(pool) { NFS } else { CEPH }
+    capabilities(pool).protocol
 }
 
 /// Whether `text` can be the marker of a share. Markers are ordered by their creation time.

@@ -8,6 +8,7 @@ use crate::guest::ImageRef;
 use crate::hardware::Bus;
 use crate::ids::VolumeId;
 use crate::message::{DecodeError, Result, bytes, id, to_u16};
+use crate::pool::PoolKind;
 
 /// The fact by which a node reports support for volumes in Ceph pools. Its value is the release of the node's Ceph
 /// client.
@@ -145,9 +146,14 @@ impl Volume {
         self.exporter.is_none() && self.pool.as_deref() == pool
     }
 
-    /// Whether its data is in an NFS pool.
-    pub fn is_on_nfs(&self) -> bool {
-        self.pool.as_deref().is_some_and(crate::pool::is_nfs)
+    /// The kind of its pool.
+    pub fn pool_kind(&self) -> Option<PoolKind> {
+        self.pool.as_deref().map(PoolKind::of)
+    }
+
+    /// Whether its data is on a network mount.
+    pub fn is_on_mount(&self) -> bool {
+        self.pool_kind().is_some_and(|kind| kind.capabilities().is_mounted)
     }
 
     /// Whether this is a later attachment of the same volume.

@@ -1,20 +1,23 @@
 //! The operations on a volume's data, and the choice of the backend that implements them.
 
+mod copy;
 mod image_layer;
 mod local;
 mod nbd;
 mod nfs;
 mod rbd;
+mod unknown;
 
 use std::path::Path;
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use driver::pool::is_nfs;
+use driver::pool::PoolKind;
 use driver::{CaptureId, Exporter, ImageFormat, ImageSource, Volume, VolumeId, VolumeLocation};
 use futures_util::future::BoxFuture;
 use qemu::{Drive, Result, Running, VolumeData};
 
+pub use self::copy::{CopySource, CopyTarget};
 use crate::capture::OpenCapture;
 use crate::qemu_img::lost;
 use crate::remote_volume::{RemoteLocation, RemoteVolume};
@@ -40,9 +43,9 @@ pub trait Backend: Send + Sync {
     /// Opens the data for a QEMU that runs as `user`.
     fn open(&self, volume: VolumeId, user: Option<u32>) -> Result<VolumeData>;
 
-    /// Whether the opened file is on NFS. Its users then run in [`world::blocking`], and QEMU bypasses the page cache, which
-    /// would be stale after a migration.
-    fn is_on_nfs(&self) -> bool {
+    /// Whether the opened file is on a network mount. Its users then run in [`world::blocking`], and QEMU bypasses the page
+    /// cache, which would be stale after a migration.
+    fn is_on_mount(&self) -> bool {
         false
     }
 
@@ -55,11 +58,16 @@ pub trait Backend: Send + Sync {
         if bytes >> 30 >= gib { Ok(()) } else { running.resize(drive, gib << 30).await }
     }
 
-    /// Creates `to` as a point-in-time copy of `from`.
-    async fn copy(&self, writer: Writer<'_>, from: &VolumeLocation, to: &Volume) -> Result<()>;
+    /// [`NodeStorage::copy`] from a volume in the same location.
+    async fn copy_within(&self, writer: Writer<'_>, from: VolumeId, to: &Volume) -> Result<()>;
 
-    /// Writes a point-in-time copy to `into`, as a qcow2 file without a backing file.
-    async fn write_to(&self, _: Writer<'_>, volume: VolumeId, _into: &Path) -> Result<()> {
+    /// The destination's part of a copy between two locations.
+    async fn copy_from(&self, _: CopySource<'_>, to: &Volume) -> Result<()> {
+        Err(lost(to.id))
+    }
+
+    /// The source's part: writes a point-in-time copy to the target, and verifies it.
+    async fn write_to(&self, _: Writer<'_>, volume: VolumeId, _: CopyTarget<'_>) -> Result<()> {
         Err(lost(volume))
     }
 
@@ -104,9 +112,7 @@ pub trait Backend: Send + Sync {
     }
 
     /// Fences other clients of shared storage before QEMU opens the volume. Returns false if a later attachment owns it.
-    async fn acquire(&self, _: &Volume) -> Result<bool> {
-        Ok(true)
-    }
+    async fn acquire(&self, volume: &Volume) -> Result<bool>;
 
     /// Ensures that a volume exists, and that only the guest about to attach it can write to it. Returns false if a later
     /// attachment owns it.
@@ -123,9 +129,7 @@ pub trait Backend: Send + Sync {
     }
 
     /// Confirms that the guest owns a volume that QEMU has opened, before the guest accesses it.
-    async fn confirm(&self, _guest_dir: &Path, _: &Running, _: VolumeId) -> Result<()> {
-        Ok(())
-    }
+    async fn confirm(&self, guest_dir: &Path, running: &Running, volume: VolumeId) -> Result<()>;
 
     /// Removes the registration of a guest that has closed the volume.
     async fn unregister(&self, _guest_dir: &Path, _: VolumeId) -> Result<()> {
@@ -168,8 +172,11 @@ impl NodeStorage {
             return Box::new(local::Local { storage: self });
         };
         match location {
-            RemoteLocation::Pool(pool) if is_nfs(&pool) => Box::new(nfs::Nfs { storage: self, pool, attachment_epoch }),
-            RemoteLocation::Pool(pool) => Box::new(rbd::Rbd::new(self, pool, attachment_epoch)),
+            RemoteLocation::Pool(pool) => match PoolKind::of(&pool) {
+                PoolKind::Ceph => Box::new(rbd::Rbd::new(self, pool, attachment_epoch)),
+                PoolKind::Nfs => Box::new(nfs::Nfs { storage: self, pool, attachment_epoch }),
+                PoolKind::Unknown => Box::new(unknown::Unknown(pool)),
+            },
             RemoteLocation::Export { node, host, port, key } => {
                 Box::new(nbd::Nbd { storage: self, exporter: Exporter { node, host, port, key } })
             }

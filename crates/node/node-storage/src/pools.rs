@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use driver::VolumeId;
 use driver::known_bugs::Version;
-use driver::pool::{PoolReport, PoolSpace, display_name, is_nfs, is_shared_with_openstack};
+use driver::pool::{PoolKind, PoolReport, PoolSpace, capabilities, display_name, is_shared_with_openstack};
 use parking_lot::Mutex;
 use qemu::files::{self, off_thread};
 use qemu::{Result, failed, refused};
@@ -115,7 +115,11 @@ impl Pools {
         on_change: impl Fn() + Send + Sync + 'static,
     ) {
         let is_permitted = self.check_permitted().is_ok();
-        config.retain(|pool, _| is_permitted && (is_nfs(pool) || ceph.is_some()));
+        config.retain(|pool, _| match PoolKind::of(pool) {
+            PoolKind::Ceph => is_permitted && ceph.is_some(),
+            PoolKind::Nfs => is_permitted,
+            PoolKind::Unknown => false,
+        });
         if self.config.borrow().as_ref() == Some(&config) {
             return;
         }
@@ -209,7 +213,8 @@ impl Pools {
                 // Only the latest report of all nodes counts, so a demand is repeated until it is withdrawn.
                 before.space = None;
             }
-            if let Some(report) = next_report(&before, measured, is_nfs(pool)).filter(|_| self.is_configured(pool)) {
+            let is_mounted = capabilities(pool).is_mounted;
+            if let Some(report) = next_report(&before, measured, is_mounted).filter(|_| self.is_configured(pool)) {
                 if let Some(error) = &report.error {
                     tracing::warn!(pool, error, "this node cannot use a pool");
                 }
@@ -294,7 +299,7 @@ async fn monitor(weak: Weak<Pools>, pool: String, ceph: Option<Ceph>) {
         }
         if let Some(path) = pools.directory(&pool) {
             pools.measure_share(&pool, path).await;
-        } else if let Some(ceph) = ceph.as_ref().filter(|_| !is_nfs(&pool)) {
+        } else if let Some(ceph) = ceph.as_ref().filter(|_| PoolKind::of(&pool) == PoolKind::Ceph) {
             // A cluster without statistics is usable.
             let measured = ceph.capacity(&pool).await;
             if measured.is_ok() && versions_read.is_none_or(|at| world.now().since(at) >= VERSION_INTERVAL) {
@@ -313,7 +318,7 @@ async fn monitor(weak: Weak<Pools>, pool: String, ceph: Option<Ceph>) {
             RETRY_INTERVAL
         } else if is_short(&report) {
             SHORTFALL_INTERVAL
-        } else if is_nfs(&pool) {
+        } else if capabilities(&pool).is_mounted {
             NFS_INTERVAL
         } else {
             CEPH_INTERVAL

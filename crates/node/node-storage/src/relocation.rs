@@ -54,7 +54,7 @@ impl Relocation<'_> {
         self.remove(&to.location()).await?;
         let copy = Volume { fresh: true, exporter, ..to.clone() };
         let no_writer = Box::pin(std::future::ready(Ok(None)));
-        self.storage.backend(&copy).copy(no_writer, &self.current.location(), &copy).await?;
+        self.storage.copy(no_writer, &self.current.location(), &copy).await?;
         self.record()
     }
 

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
+use driver::pool::PoolKind;
 use driver::{DriverError, Failure, FailureCode, VolumeId};
 use qemu::tools::Tools;
 use qemu::{Cgroups, Result};
@@ -130,7 +131,7 @@ impl NodeStorage {
     /// The first full Ceph pool among those of these attached volumes. The cluster is queried once for all callers.
     pub async fn full_pool_of(&self, volumes: Vec<VolumeId>) -> Option<String> {
         let pool = |volume| match self.layout.remote_volume(volume).ok()??.location {
-            RemoteLocation::Pool(pool) => Some(pool).filter(|pool| !driver::pool::is_nfs(pool)),
+            RemoteLocation::Pool(pool) => Some(pool).filter(|pool| PoolKind::of(pool) == PoolKind::Ceph),
             RemoteLocation::Export { .. } => None,
         };
         let pools: Vec<String> = volumes.into_iter().filter_map(pool).collect();

@@ -1,6 +1,7 @@
 //! The storage of nodes on a real pool, without a cell or guests: clones, the image cache and captures.
 
 mod adoption;
+mod conformance;
 
 use std::io::{BufRead, BufReader, Write};
 use std::path::{Path, PathBuf};
@@ -82,7 +83,7 @@ impl Node {
     }
 
     async fn copy(&self, from: &Volume, to: &Volume) {
-        self.storage.backend(to).copy(no_guest(), &from.location(), to).await.expect("it is copied");
+        self.storage.copy(no_guest(), &from.location(), to).await.expect("it is copied");
     }
 
     async fn snapshot(&self, from: &Volume) -> Volume {

@@ -2,7 +2,7 @@
 
 use config::keys;
 use config::pools::LOCAL;
-use driver::pool::{PoolReport, PoolSpace, display_name, is_nfs};
+use driver::pool::{PoolReport, PoolSpace, display_name, protocol};
 use names::{Directory, Status};
 use pki::Role;
 use placement::provider::{DISK_GB, used_key};
@@ -71,8 +71,7 @@ fn shared_health(reader: &Reader<'_>, nodes: &[Node], pool: &str) -> PoolHealth 
             None => usable += usize::from(volumes::reach::pool_obstacle(reader, node, pool).is_none()),
         }
     }
-    let protocol = if is_nfs(pool) { "nfs" } else { "ceph" };
-    PoolHealth { protocol, space: volumes::pool::space(reader, pool), nodes: usable, faults }
+    PoolHealth { protocol: protocol(pool), space: volumes::pool::space(reader, pool), nodes: usable, faults }
 }
 
 fn describe(reader: &Reader<'_>, pool: &str, health: PoolHealth) -> wire::StoragePool {

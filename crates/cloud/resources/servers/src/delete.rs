@@ -151,7 +151,7 @@ fn is_abandoned(reader: &Reader<'_>, id: ServerId) -> Result<bool, StepError> {
     let Some((claim, _)) = reader.get::<Claim>(&id.consumer())? else { return Ok(false) };
     let Some(node) = claim.node(reader)?.filter(placement::Node::is_retired) else { return Ok(false) };
     for (attachment, _) in step::attached(reader, id)? {
-        if reader.get::<VolumeRecord>(&attachment.volume)?.is_some_and(|(volume, _)| volume.is_on_nfs()) {
+        if reader.get::<VolumeRecord>(&attachment.volume)?.is_some_and(|(volume, _)| volume.needs_host_fence()) {
             return Ok(Fence::of(reader, &node.name)?.is_some());
         }
     }
@@ -182,7 +182,7 @@ fn release_remote_volumes(
         }
         let volume = reader.get::<VolumeRecord>(&attachment.volume)?.map(|(volume, _)| volume);
         let stays = attachment.phase != Phase::Attaching && !attachment.delete_on_termination;
-        let is_releasable = |volume: &VolumeRecord| volume.pool.is_some() && (is_fenced || !volume.is_on_nfs());
+        let is_releasable = |volume: &VolumeRecord| volume.pool.is_some() && (is_fenced || !volume.needs_host_fence());
         if stays && (attachment.export.is_some() || volume.as_ref().is_some_and(is_releasable)) {
             txn.remove(attachment.key(), revision);
             txn.merge(forget::ended(cx, reader, &attachment)?);

@@ -2,7 +2,7 @@
 
 use auth::Caller;
 use config::{ConfigLocation, pools};
-use node_spec::pool::{PoolReport, SIMULATED, display_name, is_nfs, is_shared_with_openstack};
+use node_spec::pool::{PoolKind, PoolReport, SIMULATED, display_name, is_shared_with_openstack};
 use node_spec::{CEPH, Failure, failure};
 use pki::Role;
 use placement::Node;
@@ -19,31 +19,31 @@ pub(crate) fn is_configured(reader: &Reader<'_>, node: &Node, pool: &str) -> boo
 pub fn pool_obstacle(reader: &Reader<'_>, node: &Node, pool: &str) -> Option<Failure> {
     let unreachable =
         |why: &str| failure!(PoolInaccessible, "{} does not reach the pool {}{why}", node.name, display_name(pool));
+    let kind = PoolKind::of(pool);
     if !is_configured(reader, node, pool) {
-        let key = if is_nfs(pool) {
-            "volume.nfs_pools"
-        } else if is_shared_with_openstack(pool) {
-            "volume.openstack_pools"
-        } else {
-            "volume.pools"
+        let key = match kind {
+            PoolKind::Nfs => "volume.nfs_pools",
+            PoolKind::Ceph if is_shared_with_openstack(pool) => "volume.openstack_pools",
+            PoolKind::Ceph | PoolKind::Unknown => "volume.pools",
         };
         return Some(unreachable(&format!(", according to {key}")));
     }
-    if is_nfs(pool) {
-        let fault = match PoolReport::of(&node.facts, pool) {
-            Some(report) => crate::pool::fault(report, crate::pool::marker(reader, pool).as_deref()),
-            None => (!node.facts.contains_key(SIMULATED)).then(|| "it has not checked the share yet".to_owned()),
-        };
-        return fault.map(|fault| unreachable(&format!(": {fault}")));
-    }
-    let has_programs = node.facts.contains_key(CEPH);
-    (!has_programs).then(|| {
-        failure!(
+    match kind {
+        PoolKind::Nfs => {
+            let fault = match PoolReport::of(&node.facts, pool) {
+                Some(report) => crate::pool::fault(report, crate::pool::marker(reader, pool).as_deref()),
+                None => (!node.facts.contains_key(SIMULATED)).then(|| "it has not checked the share yet".to_owned()),
+            };
+            fault.map(|fault| unreachable(&format!(": {fault}")))
+        }
+        PoolKind::Ceph if node.facts.contains_key(CEPH) => None,
+        PoolKind::Ceph => Some(failure!(
             PoolInaccessible,
             "{} cannot use volumes in pools: it needs the packages ceph-common and qemu-block-extra",
             node.name
-        )
-    })
+        )),
+        PoolKind::Unknown => Some(unreachable(": its kind is unknown")),
+    }
 }
 
 /// Whether the node with this name can use volumes in `pool`.

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use ::bytes::Bytes;
 use auth::{ProjectId, UserId};
 use images::{Content, DiskFormat, ImageId};
+use node_spec::pool::{Fencing, capabilities};
 use node_spec::{Failure, VolumeId};
 use placement::quota;
 use proto::volume::state::v1 as stored;
@@ -348,9 +349,9 @@ impl VolumeRecord {
         self.node.as_deref().filter(|_| self.pool.is_none())
     }
 
-    /// Whether it is in an NFS pool, which cannot fence a writer.
-    pub fn is_on_nfs(&self) -> bool {
-        self.pool.as_deref().is_some_and(node_spec::pool::is_nfs)
+    /// Whether its pool cannot fence a writer, so that it leaves an unreachable host only when that host is fenced.
+    pub fn needs_host_fence(&self) -> bool {
+        self.pool.as_deref().is_some_and(|pool| capabilities(pool).fencing == Fencing::Host)
     }
 
     /// The node of the server in `attachment`.

@@ -114,8 +114,8 @@ pub(crate) fn argv(plan: &Plan<'_>, recorded: &mut HardwareRecord) -> Vec<String
     }
     machine(plan, recorded, &mut line);
     // The ownership of volumes in pools is confirmed first.
-    let is_on_nfs = plan.spec.volumes.iter().any(driver::Volume::is_on_nfs);
-    if plan.key.is_some() || is_on_nfs || !plan.spec.assignment.numa_nodes.is_empty() || plan.awaits_memory {
+    let is_on_mount = plan.spec.volumes.iter().any(driver::Volume::is_on_mount);
+    if plan.key.is_some() || is_on_mount || !plan.spec.assignment.numa_nodes.is_empty() || plan.awaits_memory {
         line.flag("-S");
     }
     if plan.awaits_memory {

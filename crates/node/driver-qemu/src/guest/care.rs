@@ -185,8 +185,9 @@ impl Guests {
                 "the storage of its {name} has reached a quota or has an I/O error: the server is paused and continues when the write succeeds"
             );
         }
-        let is_on_nfs = |volume: &&VolumeId| self.storage.recorded(**volume).is_ok_and(|backend| backend.is_on_nfs());
-        if let Some(volume) = volumes.iter().filter(is_on_nfs).find(|volume| is_full(volume)) {
+        let is_on_mount =
+            |volume: &&VolumeId| self.storage.recorded(**volume).is_ok_and(|backend| backend.is_on_mount());
+        if let Some(volume) = volumes.iter().filter(is_on_mount).find(|volume| is_full(volume)) {
             return failure!(
                 PausedForSpace,
                 "the pool of its volume {volume} is full: the server is paused and continues when there is space"

@@ -116,8 +116,8 @@ impl Guests {
             lock,
             time_limit: None,
         };
-        let is_on_nfs = spec.volumes.iter().any(Volume::is_on_nfs);
-        let process = if is_on_nfs { world::blocking::call(|| start.start()) } else { start.start() }?;
+        let is_on_mount = spec.volumes.iter().any(Volume::is_on_mount);
+        let process = if is_on_mount { world::blocking::call(|| start.start()) } else { start.start() }?;
         let running = self.track(spec.id, dir, process, run, Phase::Starting)?;
         running.wait_until_up().await?;
         let released = self.finish_start(spec, &running).await;

@@ -94,7 +94,7 @@ impl Start<'_> {
             let (data, stored) = match storage.backend(volume).open(volume.id, self.user)? {
                 VolumeData::File(file) => (file, VolumeBackend::File(next)),
                 VolumeData::Layers(file, lower) => {
-                    let mode = if volume.is_on_nfs() { Some(NFS_IO) } else { self.guests.io.disk_io(&self.recorded) };
+                    let mode = if volume.is_on_mount() { Some(NFS_IO) } else { self.guests.io.disk_io(&self.recorded) };
                     let lower = lower.inherit(qemu::Drive(volume.id), mode, &mut descriptors, &mut next);
                     (file, VolumeBackend::Layers(next, lower))
                 }
@@ -221,14 +221,14 @@ fn file_io(
 
 /// The same for its volumes on NFS, whose access does not depend on the guest's I/O profile.
 fn nfs_file_io(spec: &GuestSpec, descriptors: &[(OwnedFd, i32)], volumes: &[VolumeBackend]) -> BTreeMap<i32, FileIo> {
-    let is_on_nfs = |number: i32| {
+    let is_on_mount = |number: i32| {
         let mut all = spec.volumes.iter().zip(volumes);
         all.any(|(volume, data)| {
-            volume.is_on_nfs()
+            volume.is_on_mount()
                 && matches!(data, VolumeBackend::File(at) | VolumeBackend::Layers(at, _) if *at == number)
         })
     };
-    let files = descriptors.iter().filter(|(_, number)| is_on_nfs(*number));
+    let files = descriptors.iter().filter(|(_, number)| is_on_mount(*number));
     files.map(|(file, number)| (*number, FileIo::prepare(file, NFS_IO))).collect()
 }
 

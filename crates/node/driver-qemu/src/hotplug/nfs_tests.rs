@@ -109,8 +109,8 @@ async fn volume_has_one_writer_among_nodes() {
     one.run(&first, Run(1)).await.unwrap();
 
     let (here, there, snapshot) = (one.storage.backend(&volume), two.storage.backend(&volume), new_volume(&world));
-    fails_with(there.copy(two.writer(None), &volume.location(), &snapshot).await, "has the volume open");
-    here.copy(one.writer(Some(first.id)), &volume.location(), &snapshot).await.unwrap();
+    fails_with(two.storage.copy(two.writer(None), &volume.location(), &snapshot).await, "has the volume open");
+    one.storage.copy(one.writer(Some(first.id)), &volume.location(), &snapshot).await.unwrap();
     shell(&format!("qemu-io -c 'read -q -P 7 1M 64k' {}", disk(&snapshot)));
     fails_with(there.remove(volume.id).await, "open");
     let waited = world.timeout(Duration::from_millis(100), there.acquire(&second.volumes[0])).await;
@@ -183,7 +183,7 @@ async fn attached_volume_migrates_with_all_layers() {
     node.prepare(&spec, &NoImages).await.unwrap();
     shell(&format!("qemu-io -c 'write -q -P 7 1M 64k' {}", local_file.display()));
     node.run(&spec, Run(1)).await.unwrap();
-    node.storage.backend(&local).copy(node.writer(Some(spec.id)), &local.location(), &snapshot).await.unwrap();
+    node.storage.copy(node.writer(Some(spec.id)), &local.location(), &snapshot).await.unwrap();
     let attached = |volume| AttachedVolume::new(&node, spec.id, volume);
     let migrate = async |from, to| {
         for _repeated in 0..2 {
@@ -194,7 +194,7 @@ async fn attached_volume_migrates_with_all_layers() {
     };
 
     migrate(&local, &shared).await;
-    assert!(!node.storage.layout.has_volume(local.id) && node.storage.recorded(local.id).unwrap().is_on_nfs());
+    assert!(!node.storage.layout.has_volume(local.id) && node.storage.recorded(local.id).unwrap().is_on_mount());
     migrate(&shared, &local).await;
     assert!(!Path::new(&dir(&shared)).exists());
     assert_eq!(node.find().await.unwrap()[0].observed, ObservedState::Running(Run(1)));
@@ -239,7 +239,7 @@ async fn captures_and_reverts_retain_the_content() {
     let backend = node.storage.backend(&volume);
     backend.ensure(&volume, &NoImages).await.unwrap();
     shell(&format!("qemu-io -c 'write -q -P 7 1M 64k' {}", disk(&volume)));
-    backend.copy(node.writer(None), &volume.location(), &snapshot).await.unwrap();
+    node.storage.copy(node.writer(None), &volume.location(), &snapshot).await.unwrap();
     backend.capture(node.writer(None), volume.id, capture).await.unwrap();
     shell(&format!("qemu-io -c 'write -q -P 8 1M 64k' -c 'write -q 512M 64k' {}", disk(&volume)));
     backend.grow(volume.id, 2).await.unwrap();
@@ -252,8 +252,9 @@ async fn captures_and_reverts_retain_the_content() {
     backend.retain_captures(volume.id, &[]).await.unwrap();
     fails_with(backend.open_capture(volume.id, capture, None).await, "is not in the pool");
 
-    let reverted = Volume { fresh: false, gib: 2, ..volume.clone() };
-    backend.copy(node.writer(None), &snapshot.location(), &reverted).await.unwrap();
+    // The command for a detached volume has no epoch.
+    let reverted = Volume { fresh: false, gib: 2, attachment_epoch: 0, ..volume.clone() };
+    node.storage.copy(node.writer(None), &snapshot.location(), &reverted).await.unwrap();
     shell(&format!("qemu-io -c 'read -q -P 7 1M 64k' -c 'read -q -P 0 1G 64k' {}", disk(&volume)));
     assert!(!backend.acquire(&volume).await.unwrap(), "the revert has ended the earlier attachment");
     assert!(backend.acquire(&Volume { attachment_epoch: 6, ..reverted }).await.unwrap());

@@ -199,7 +199,7 @@ impl Guests {
         recorded.write(&dir)?;
         let limits = Drive(volume).limits(&self.storage.layout.volume_limits(volume)?);
         let plugged = async {
-            let disk_io = if backend.is_on_nfs() { Some(NFS_IO) } else { self.io.disk_io(&recorded) };
+            let disk_io = if backend.is_on_mount() { Some(NFS_IO) } else { self.io.disk_io(&recorded) };
             let is_read_only = self.storage.layout.is_read_only(volume);
             if !is_read_only {
                 disk.push_str(PAUSE_ON_WRITE_ERROR);
@@ -210,7 +210,7 @@ impl Guests {
             backend.confirm(dir.path(), running, volume).await?;
             running.insert(&disk).await
         };
-        let plugged = if backend.is_on_nfs() { blocking::wait(Box::pin(plugged)).await } else { plugged.await };
+        let plugged = if backend.is_on_mount() { blocking::wait(Box::pin(plugged)).await } else { plugged.await };
         if plugged.is_err() {
             let _the_first_error_counts = running.close(Drive(volume)).await;
         }

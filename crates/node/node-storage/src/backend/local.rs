@@ -12,16 +12,17 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use driver::{CaptureId, DriverError, ImageFormat, ImageRef, ImageSource, Volume, VolumeId, VolumeLocation};
+use driver::{CaptureId, DriverError, ImageFormat, ImageRef, ImageSource, Volume, VolumeId};
 use qemu::{AttachState, Context, Drive, Result, Running, VolumeData};
 
-use crate::backend::{Backend, Writer, image_layer};
+use crate::backend::{Backend, CopySource, CopyTarget, Writer, image_layer};
 use crate::capture::OpenCapture;
 use crate::content::conversion;
 use crate::layers::Chain;
 use crate::qemu_img::{bytes_of, lost, too_small};
 use crate::space::Extent;
 use crate::storage::NodeStorage;
+use crate::verify::DiskName;
 
 pub(super) struct Local<'a> {
     pub(super) storage: &'a NodeStorage,
@@ -84,28 +85,38 @@ impl Backend for Local<'_> {
         running.resize(drive, gib << 30).await
     }
 
-    async fn copy(&self, writer: Writer<'_>, from: &VolumeLocation, to: &Volume) -> Result<()> {
-        if !to.fresh {
-            self.storage.exports.reclaim(to.id, u64::MAX).await?;
-        } else if self.storage.layers.exists(to.id) {
+    async fn copy_within(&self, writer: Writer<'_>, from: VolumeId, to: &Volume) -> Result<()> {
+        if !self.prepare_copy(to).await? {
             return Ok(());
         }
-        if from.pool.is_some() {
-            let fresh = self.unfinished(to.id)?;
-            self.storage.at(from).write_to(writer, from.volume, &fresh).await?;
-            return self.commit(&fresh, to).await;
-        }
-        let holder = self.holder(writer, from.volume).await?;
-        if self.share(holder.as_deref(), from.volume, to).await? {
+        let holder = self.holder(writer, from).await?;
+        if self.share(holder.as_deref(), from, to).await? {
             return Ok(());
         }
         let fresh = self.unfinished(to.id)?;
-        self.write_copy(holder.as_deref(), from.volume, &fresh).await?;
+        self.write_copy(holder.as_deref(), from, &fresh).await?;
         self.commit(&fresh, to).await
     }
 
-    async fn write_to(&self, writer: Writer<'_>, volume: VolumeId, into: &Path) -> Result<()> {
-        self.write_copy(self.holder(writer, volume).await?.as_deref(), volume, into).await
+    async fn copy_from(&self, source: CopySource<'_>, to: &Volume) -> Result<()> {
+        if !self.prepare_copy(to).await? {
+            return Ok(());
+        }
+        let fresh = self.unfinished(to.id)?;
+        source.write_to(CopyTarget::File(&fresh)).await?;
+        self.commit(&fresh, to).await
+    }
+
+    async fn write_to(&self, writer: Writer<'_>, volume: VolumeId, target: CopyTarget<'_>) -> Result<()> {
+        match target {
+            CopyTarget::File(into) => {
+                self.write_copy(self.holder(writer, volume).await?.as_deref(), volume, into).await
+            }
+            CopyTarget::Remote { .. } => {
+                let chain = self.storage.layers.read(volume).await?;
+                target.fill(self.storage, DiskName::qcow2(&chain.source())).await
+            }
+        }
     }
 
     async fn export(&self, writer: Writer<'_>, volume: VolumeId, format: ImageFormat, into: &Path) -> Result<()> {
@@ -140,6 +151,16 @@ impl Backend for Local<'_> {
         self.storage.exports.reclaim(volume.id, volume.attachment_epoch).await
     }
 
+    /// No other node opens the files, and [`Backend::reclaim`] ends their export.
+    async fn acquire(&self, _: &Volume) -> Result<bool> {
+        Ok(true)
+    }
+
+    /// QEMU's lock on the top layer excludes a second writer.
+    async fn confirm(&self, _: &Path, _: &Running, _: VolumeId) -> Result<()> {
+        Ok(())
+    }
+
     async fn remove(&self, volume: VolumeId) -> Result<()> {
         self.storage.exports.reclaim(volume, u64::MAX).await?;
         self.storage.layers.remove(volume).await
@@ -158,6 +179,14 @@ pub(super) fn unless_refused<T>(volume: VolumeId, attempt: Result<T>) -> Result<
 }
 
 impl Local<'_> {
+    /// Ends the export of a volume whose data a copy replaces. Returns false if an earlier attempt has made the copy.
+    async fn prepare_copy(&self, to: &Volume) -> Result<bool> {
+        if to.fresh {
+            return Ok(!self.storage.layers.exists(to.id));
+        }
+        self.storage.exports.reclaim(to.id, u64::MAX).await.map(|()| true)
+    }
+
     /// The QEMU that has the volume open: its guest's, or its exporter's.
     async fn holder(&self, writer: Writer<'_>, volume: VolumeId) -> Result<Option<Arc<Running>>> {
         if let Some(running) = writer.await?

@@ -5,7 +5,7 @@
 use std::path::Path;
 
 use async_trait::async_trait;
-use driver::{Exporter, ImageSource, Volume, VolumeId, VolumeLocation};
+use driver::{Exporter, ImageSource, Volume, VolumeId};
 use qemu::{Drive, EXPORT_NAME, Result, Running, VolumeData, path_not_utf8, tls};
 
 use crate::backend::{Backend, Writer};
@@ -51,7 +51,7 @@ impl Backend for Nbd<'_> {
     }
 
     /// Replaces the data of `to` on this node with the export.
-    async fn copy(&self, _: Writer<'_>, _: &VolumeLocation, to: &Volume) -> Result<()> {
+    async fn copy_within(&self, _: Writer<'_>, _: VolumeId, to: &Volume) -> Result<()> {
         let (volume, source) = (to.id, &self.exporter);
         self.enable_fast_keepalive();
         let dir = self.storage.layout.volume(volume).join(INCOMING);
@@ -64,6 +64,16 @@ impl Backend for Nbd<'_> {
         let received = received.await;
         let _removed_with_the_volume = std::fs::remove_dir_all(&dir);
         received
+    }
+
+    /// The exporting node has ended the export of any earlier attachment.
+    async fn acquire(&self, _: &Volume) -> Result<bool> {
+        Ok(true)
+    }
+
+    /// The export accepts only the key of the latest attachment.
+    async fn confirm(&self, _: &Path, _: &Running, _: VolumeId) -> Result<()> {
+        Ok(())
     }
 }
 

@@ -17,14 +17,12 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use driver::pool::display_name;
-use driver::{
-    CaptureId, DriverError, FailureCode, ImageFormat, ImageRef, ImageSource, Volume, VolumeId, VolumeLocation,
-};
+use driver::{CaptureId, DriverError, FailureCode, ImageFormat, ImageRef, ImageSource, Volume, VolumeId};
 use qemu::{AttachState, Context, Drive, Result, Running, VolumeData, failed, refused};
 use world::blocking;
 
 use crate::backend::local::unless_refused;
-use crate::backend::{Backend, Writer, image_layer};
+use crate::backend::{Backend, CopySource, CopyTarget, Writer, image_layer};
 use crate::capture::OpenCapture;
 use crate::content::conversion;
 use crate::layers::{Chain, Layers};
@@ -32,6 +30,7 @@ use crate::nfs::{ImageCache, StoredEpoch, VolumeDir};
 use crate::qemu_img::{bytes_of, too_small};
 use crate::space::Extent;
 use crate::storage::NodeStorage;
+use crate::verify::DiskName;
 
 /// How long a new attachment waits for locks. An NFS server releases those of a dead host after its lease, usually 90 s.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(180);
@@ -46,8 +45,8 @@ pub(super) struct Nfs<'a> {
 }
 
 /// The content of a volume at one point in time.
-pub(super) struct Frozen {
-    pub(super) chain: Chain,
+struct Frozen {
+    chain: Chain,
     /// The paths of the chain lead through its descriptor of the share.
     _dir: VolumeDir,
 }
@@ -103,7 +102,7 @@ impl Backend for Nfs<'_> {
         })
     }
 
-    fn is_on_nfs(&self) -> bool {
+    fn is_on_mount(&self) -> bool {
         true
     }
 
@@ -129,35 +128,32 @@ impl Backend for Nfs<'_> {
         running.resize(drive, gib << 30).await
     }
 
-    async fn copy(&self, writer: Writer<'_>, from: &VolumeLocation, to: &Volume) -> Result<()> {
+    async fn copy_within(&self, writer: Writer<'_>, from: VolumeId, to: &Volume) -> Result<()> {
         blocking::wait(Box::pin(async {
-            let dir = self.dir(to.id).await?;
-            if to.fresh && dir.has_data()? {
-                return Ok(());
-            }
-            self.prepare(&dir)?;
-            if from.pool.as_ref() == Some(&self.pool) {
-                let source = self.freeze(writer, from.volume).await?;
-                return Box::pin(self.create_from(&dir, to, &source.chain)).await;
-            }
-            if from.pool.is_none() {
-                // Any remote guest has already detached it.
-                self.storage.exports.reclaim(from.volume, u64::MAX).await?;
-            }
-            let (source, fresh) = (self.storage.at(from), self.begin(&dir)?);
-            let written = source.write_to(writer, from.volume, &fresh).await;
+            let Some(dir) = self.prepare_copy(to).await? else { return Ok(()) };
+            let source = self.freeze(writer, from).await?;
+            Box::pin(self.create_from(&dir, to, &source.chain)).await
+        }))
+        .await
+    }
+
+    async fn copy_from(&self, source: CopySource<'_>, to: &Volume) -> Result<()> {
+        blocking::wait(Box::pin(async {
+            let Some(dir) = self.prepare_copy(to).await? else { return Ok(()) };
+            let fresh = self.begin(&dir)?;
+            let written = source.write_to(CopyTarget::File(&fresh)).await;
             Box::pin(self.install(&dir, to, &fresh, written)).await
         }))
         .await
     }
 
-    async fn write_to(&self, writer: Writer<'_>, volume: VolumeId, into: &Path) -> Result<()> {
+    async fn write_to(&self, writer: Writer<'_>, volume: VolumeId, target: CopyTarget<'_>) -> Result<()> {
         blocking::wait(Box::pin(async {
             let source = self.freeze(writer, volume).await?;
-            if self.storage.layout.contains(into) {
+            if self.storage.layout.contains(target.describe().0) {
                 self.storage.check_space_for_volume(source.chain.used_bytes())?;
             }
-            self.storage.convert_chain(&source.chain, QCOW2, into).await
+            target.fill(self.storage, DiskName::qcow2(&source.chain.source())).await
         }))
         .await
     }
@@ -277,7 +273,7 @@ impl Nfs<'_> {
     }
 
     /// The present content of a volume, which no node changes or removes meanwhile. The caller runs in [`blocking`].
-    pub(super) async fn freeze(&self, writer: Writer<'_>, volume: VolumeId) -> Result<Frozen> {
+    async fn freeze(&self, writer: Writer<'_>, volume: VolumeId) -> Result<Frozen> {
         let (dir, holder) = (self.existing(volume).await?, holder(writer, volume).await?);
         let _plugging = Layers::exclude_plugging(holder.as_deref(), false).await?;
         let layers = self.lease(&dir).await?;
@@ -293,6 +289,15 @@ impl Nfs<'_> {
         // That frees the space of earlier attempts.
         dir.remove_unfinished()?;
         if dir.share.space()?.is_full() { Err(self.full()) } else { dir.create() }
+    }
+
+    /// The directory for a copy; `None`: an earlier attempt has made it.
+    async fn prepare_copy(&self, to: &Volume) -> Result<Option<VolumeDir>> {
+        let dir = self.dir(to.id).await?;
+        if to.fresh && dir.has_data()? {
+            return Ok(None);
+        }
+        self.prepare(&dir).map(|()| Some(dir))
     }
 
     fn begin(&self, dir: &VolumeDir) -> Result<PathBuf> {
@@ -398,14 +403,19 @@ impl Nfs<'_> {
     }
 
     /// The lease with which `to` gets new content; `None`: it is fresh, and another attempt has created it. Replacing the
-    /// content ends the latest attachment.
+    /// content ends the latest attachment, unless that is the one of `to`.
     async fn lease_for_content(&self, dir: &VolumeDir, to: &Volume) -> Result<Option<Layers>> {
         if to.fresh {
             let layers = self.lease(dir).await?;
             return Ok((!dir.has_data()?).then_some(layers));
         }
         let layers = self.wait_until_unused(dir, to.id).await?;
-        dir.raise_epoch(StoredEpoch { has_ended: true, ..dir.epoch()? })?;
+        let own = epoch(to.attachment_epoch);
+        if to.attachment_epoch == 0 {
+            dir.raise_epoch(StoredEpoch { has_ended: true, ..dir.epoch()? })?;
+        } else if dir.raise_epoch(own)? != own {
+            return Err(refused!(VolumeInUse, "the volume {} has since been attached to another server", to.id));
+        }
         Ok(Some(layers))
     }
 

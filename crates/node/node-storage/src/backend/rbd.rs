@@ -10,7 +10,7 @@
 //! next attachment blocklists them. Each copy of a guest has its own key, and removes it after it has closed the image,
 //! so that the blocklist grows only with failures.
 //!
-//! `copy` has snapshots, clones and reverts, `fill` volumes from images and backups, and `capture` the sources of
+//! `copy` has snapshots, clones, reverts and migrations, `fill` volumes from images and backups, and `capture` the sources of
 //! backups.
 
 mod capture;
@@ -21,12 +21,12 @@ use std::path::Path;
 use std::sync::OnceLock;
 
 use async_trait::async_trait;
-use driver::{CaptureId, DriverError, FailureCode, ImageFormat, ImageSource, Volume, VolumeId, VolumeLocation};
+use driver::{CaptureId, DriverError, FailureCode, ImageFormat, ImageSource, Volume, VolumeId};
 use futures_util::future::try_join;
 use qemu::commands::BlockResize;
 use qemu::{AttachState, Context, Drive, Result, Running, VolumeData, files, refused};
 
-use crate::backend::{Backend, Writer};
+use crate::backend::{Backend, CopySource, CopyTarget, Writer};
 use crate::capture::OpenCapture;
 use crate::ceph::Ceph;
 use crate::ceph::clones::{CloneBase, EXPORT};
@@ -102,14 +102,12 @@ impl Backend for Rbd<'_> {
         self.storage.layout.remove_remote_volume(volume)
     }
 
-    async fn copy(&self, writer: Writer<'_>, from: &VolumeLocation, to: &Volume) -> Result<()> {
-        match &from.pool {
-            Some(pool) if driver::pool::is_nfs(pool) => fill::from_nfs_volume(self, pool, from.volume, to).await,
-            Some(pool) => {
-                copy::from_volume(self, writer, &Rbd::new(self.storage, pool.clone(), 0), from.volume, to).await
-            }
-            None => fill::from_local_volume(self, from.volume, to).await,
-        }
+    async fn copy_within(&self, writer: Writer<'_>, from: VolumeId, to: &Volume) -> Result<()> {
+        copy::from_volume(self, writer, from, to).await
+    }
+
+    async fn copy_from(&self, source: CopySource<'_>, to: &Volume) -> Result<()> {
+        copy::from_other_location(self, source, to).await
     }
 
     async fn capture(&self, writer: Writer<'_>, volume: VolumeId, id: CaptureId) -> Result<()> {
@@ -128,15 +126,19 @@ impl Backend for Rbd<'_> {
         capture::retain(self, volume, keep).await
     }
 
-    async fn write_to(&self, writer: Writer<'_>, volume: VolumeId, into: &Path) -> Result<()> {
-        let bytes = if self.storage.layout.contains(into) { self.extent(volume).await?.used_bytes } else { 0 };
-        let _space = self.storage.reserve("the volume", bytes)?;
-        self.export_snapshot(writer, volume, ImageFormat::Qcow2, into).await
+    async fn write_to(&self, writer: Writer<'_>, volume: VolumeId, target: CopyTarget<'_>) -> Result<()> {
+        let (into, options) = target.describe();
+        // A copy to another pool succeeds also on a node whose own disk is full.
+        let _space = match self.storage.layout.contains(into) {
+            true => Some(self.storage.reserve("the volume", self.extent(volume).await?.used_bytes)?),
+            false => None,
+        };
+        self.export_snapshot(writer, volume, options, into).await
     }
 
     async fn export(&self, writer: Writer<'_>, volume: VolumeId, format: ImageFormat, into: &Path) -> Result<()> {
         let _space = self.storage.reserve_export(self.extent(volume).await?, 1)?;
-        self.export_snapshot(writer, volume, format, into).await
+        self.export_snapshot(writer, volume, conversion(format).unwrap_or(&["-O", "qcow2"]), into).await
     }
 
     async fn ceph_key(&self) -> Result<Option<String>> {
@@ -279,19 +281,12 @@ impl<'a> Rbd<'a> {
         Ok(Extent { used_bytes: ceph.used_bytes(&image, &info).await?.min(info.bytes), virtual_bytes: info.bytes })
     }
 
-    /// Writes a point-in-time copy of a volume to the file `into`.
-    async fn export_snapshot(
-        &self,
-        writer: Writer<'_>,
-        volume: VolumeId,
-        format: ImageFormat,
-        into: &Path,
-    ) -> Result<()> {
+    /// Writes a point-in-time copy of a volume to `into`, with these options of `qemu-img convert`.
+    async fn export_snapshot(&self, writer: Writer<'_>, volume: VolumeId, options: &[&str], into: &Path) -> Result<()> {
         let (ceph, image) = self.image(volume)?;
         let img = ceph.authorize(&self.storage.img).await?;
         let name = format!("{EXPORT}{:08x}", u32::from_le_bytes(self.storage.world.random()));
         self.snapshot(writer, volume, &self.info(volume).await?, &name).await?;
-        let options = conversion(format).unwrap_or(&["-O", "qcow2"]);
         let source = ceph.address(&format!("{image}@{name}"));
         let written = img.copy("cannot export the volume", DiskName::raw(&source), options, into).await;
         ceph.remove_snapshot(&image, &name).await?;

@@ -170,7 +170,7 @@ async fn snapshot_does_not_inspect_its_clone() {
     let node = Node::open();
     let (from, to) = (node.existing(), node.fresh());
     let no_guest = Box::pin(std::future::ready(Ok(None)));
-    node.storage.backend(&to).copy(no_guest, &from.location(), &to).await.unwrap();
+    node.storage.copy(no_guest, &from.location(), &to).await.unwrap();
     node.assert_ran(&[&["info", "info"], &["snap create"], &["clone"], &["rename", "snap rm"]]);
 }
 

@@ -82,7 +82,7 @@ impl Node {
 
     async fn snapshot(&self, volume: VolumeId) -> VolumeId {
         let copy = self.fresh();
-        self.local().copy(no_guest(), &location(volume), &copy).await.unwrap();
+        self.storage.copy(no_guest(), &location(volume), &copy).await.unwrap();
         copy.id
     }
 
@@ -195,7 +195,7 @@ async fn snapshots_share_data_and_free_it_in_any_order() {
 
     node.write(volume, &["write -P 4 0 4M"]).await;
     let reverted = Volume { id: volume, fresh: false, gib: GIB + 1, ..node.fresh() };
-    node.local().copy(no_guest(), &location(second), &reverted).await.unwrap();
+    node.storage.copy(no_guest(), &location(second), &reverted).await.unwrap();
     node.assert_content(volume, &[1, 2, 0, 2]);
     assert_eq!(node.storage.layers.check(volume).await, Ok((GIB + 1) << 30));
 
@@ -379,7 +379,7 @@ async fn last_volume_of_an_image_never_writes_to_its_layer() {
     assert!(content() == before, "the layer has changed");
 
     let reverted = Volume { id: volume, fresh: false, ..node.fresh() };
-    node.local().copy(no_guest(), &location(node.create().await), &reverted).await.unwrap();
+    node.storage.copy(no_guest(), &location(node.create().await), &reverted).await.unwrap();
     assert_eq!(retained.metadata().unwrap().nlink(), 0);
 }
 

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::pin::pin;
 use std::time::Duration;
 
-use driver::pool::{PoolSpace, display_name, is_nfs};
+use driver::pool::{PoolSpace, capabilities, display_name};
 use driver::{DriverError, FailureCode, Volume};
 use qemu::Result;
 use world::blocking;
@@ -115,12 +115,13 @@ impl Pools {
         tried: &mut BTreeMap<String, u64>,
     ) -> bool {
         for write in writes {
+            let is_mounted = capabilities(write.pool).is_mounted;
             // Measuring a share could hang after another error.
-            if is_nfs(write.pool) && error.failure().code() != FailureCode::NoSpace {
+            if is_mounted && error.failure().code() != FailureCode::NoSpace {
                 continue;
             }
             let Some(mut before) = self.read_space(write.pool) else { continue };
-            if is_nfs(write.pool) {
+            if is_mounted {
                 // The space of the unfinished copy returns late, and must not count as growth again.
                 before.free_bytes = before.free_bytes.max(tried.get(write.pool).copied().unwrap_or(0));
             }
@@ -157,7 +158,10 @@ impl Pools {
     }
 
     fn read_space(&self, pool: &str) -> Option<PoolSpace> {
-        if is_nfs(pool) { blocking::call(|| self.share(pool)?.space()).ok() } else { self.find_reported_space(pool) }
+        if capabilities(pool).is_mounted {
+            return blocking::call(|| self.share(pool)?.space()).ok();
+        }
+        self.find_reported_space(pool)
     }
 
     fn find_reported_space(&self, pool: &str) -> Option<PoolSpace> {

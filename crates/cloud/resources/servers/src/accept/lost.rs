@@ -21,7 +21,7 @@ pub(crate) fn check_repair(reader: &Reader<'_>, server: &Server, input: &ServerO
         let attachment = found?.0;
         let Some((volume, _)) = reader.get::<VolumeRecord>(&attachment.volume)? else { continue };
         // Other backends fence an old writer by its attachment epoch.
-        if may_still_run && volume.is_on_nfs() {
+        if may_still_run && volume.needs_host_fence() {
             return Err(conflict(
                 "its old host may still write to its NFS volume. Ask the operator to fence that host",
             ));

@@ -81,7 +81,7 @@ async fn detach_without_node(
     let decided = cx.view.read(|reader| {
 let mut txn = Txn::new();
         if let Some((attachment, revision)) = reader.get::<Attachment>(&volume.id)? {
-            if volume.is_on_nfs() && !Fence::require(reader, node, &mut txn)? {
+            if volume.needs_host_fence() && !Fence::require(reader, node, &mut txn)? {
                 let reason = failure!(
                     HostUnreachable,
                     "{node} is unreachable and not fenced, so the server may still write to the volume: `mainstay node fence \

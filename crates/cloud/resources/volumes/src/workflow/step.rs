@@ -4,6 +4,7 @@ use async_trait::async_trait;
 use coordinator::{Advance, Conclusion, Effect, Outcome, Step, StepCx, StepError, StepTime};
 use dispatch::Subject;
 use images::{BlobRef, verify};
+use node_spec::pool::capabilities;
 use node_spec::{Failure, GuestId, VolumeId, failure};
 use prost::Message;
 use proto::agent::v1::{self as wire, perform_request::Action};
@@ -38,15 +39,17 @@ pub(super) async fn command_subject(
     Ok(guest.map_or(Subject::Volume(volume.id), Subject::Guest))
 }
 
-/// The subject of a command that reads a volume. For a volume in Ceph, no guest is involved.
+/// The subject of a command that reads a volume. Some pools need no guest for that.
 pub(super) async fn read_subject(context: &Context, cx: &StepCx, volume: &VolumeRecord) -> Result<Subject, StepError> {
-    let is_in_ceph = volume.pool.is_some() && !volume.is_on_nfs();
-    if is_in_ceph { Ok(Subject::Volume(volume.id)) } else { command_subject(context, cx, volume).await }
+    if volume.pool.as_deref().is_some_and(|pool| capabilities(pool).copies_without_guest) {
+        return Ok(Subject::Volume(volume.id));
+    }
+    command_subject(context, cx, volume).await
 }
 
-/// Reassigns a detached pool volume to another node if its own is unreachable, or has lost its NFS share. A command that
-/// may already have been sent stays with its node, unless `is_idempotent` allows several nodes to execute it. On NFS it
-/// also needs that node to be removed from the cell: a late execution could change the file of a later attachment.
+/// Reassigns a detached pool volume to another node if its own is unreachable, or has lost its mount. A command that may
+/// already have been sent stays with its node, unless `is_idempotent` allows several nodes to execute it. In a pool that
+/// cannot fence, that node must also be removed from the cell: a late execution could change the data of a later attachment.
 pub(super) async fn reassign_node(
     context: &Context,
     cx: &StepCx,
@@ -66,10 +69,11 @@ pub(super) async fn find_substitute(
 ) -> Result<Option<String>, StepError> {
     let (Some(pool), Some(node)) = (&volume.pool, &volume.node) else { return Ok(None) };
     let is_connected = context.sessions.target(node).is_some();
-    if cx.maybe_sent && (!is_idempotent || (volume.is_on_nfs() && dispatch::is_member(cx, node).await?)) {
+    if cx.maybe_sent && (!is_idempotent || (volume.needs_host_fence() && dispatch::is_member(cx, node).await?)) {
         return Ok(None);
     }
-    if is_connected && (!volume.is_on_nfs() || cx.view.read(|reader| reach::has_access(reader, node, pool)).await??) {
+    let is_mounted = capabilities(pool).is_mounted;
+    if is_connected && (!is_mounted || cx.view.read(|reader| reach::has_access(reader, node, pool)).await??) {
         return Ok(None);
     }
     let capable = cx.view.read(|reader| match reader.entry(&Attachment::key_of(&volume.id)) {

@@ -1,5 +1,6 @@
 //! The cgroup limits of a guest, from its devices. They only stop a runaway process, so each allowance is generous.
 
+use driver::pool::PoolKind;
 use driver::{GuestSpec, Hardware, Volume};
 use qemu::accel::Accel;
 use qemu::backing::{LAYER_CACHE_BYTES, LOWER_LAYERS_MAX};
@@ -45,10 +46,12 @@ pub(crate) fn of(spec: &GuestSpec, volume: Option<&Volume>, accel: Accel) -> Lim
     let added = volume.filter(|volume| spec.volumes.iter().all(|had| had.id != volume.id));
     for volume in spec.volumes.iter().chain(added) {
         limits = limits.plus(VOLUME_THREADS, VOLUME_MIB);
-        limits = match volume.pool.is_some() && !volume.is_on_nfs() {
-            true => limits.plus(CEPH_THREADS, CEPH_MIB),
+        limits = match volume.pool_kind() {
+            Some(PoolKind::Ceph) => limits.plus(CEPH_THREADS, CEPH_MIB),
             // The top layer and the largest lower one have full caches.
-            false => limits.plus(0, 2 * cache_mib(volume.gib.saturating_mul(1 << 30)) + LAYERS_MIB),
+            Some(PoolKind::Nfs | PoolKind::Unknown) | None => {
+                limits.plus(0, 2 * cache_mib(volume.gib.saturating_mul(1 << 30)) + LAYERS_MIB)
+            }
         };
     }
     limits

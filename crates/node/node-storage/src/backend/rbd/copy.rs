@@ -1,14 +1,14 @@
-//! Snapshots, clones and reverts of volumes in pools.
+//! Snapshots, clones, reverts and migrations of volumes in pools.
 //!
 //! Each is an image of its own, which is built under a temporary name. It is a clone of an RBD snapshot
-//! of its source. It is a full copy in another pool, and if the source lacks the feature `layering`.
+//! of its source. It is a full copy if the source is in another location, or lacks the feature `layering`.
 
 use driver::{Volume, VolumeId};
 use futures_util::future::{ready, try_join};
-use qemu::{Result, failed};
+use qemu::{Result, failed, refused};
 
 use super::Rbd;
-use crate::backend::Writer;
+use crate::backend::{CopySource, CopyTarget, Writer};
 use crate::ceph::cleanup::new_pin;
 use crate::ceph::clones::{BASE, COPY, CloneBase, DEPTH_MAX};
 use crate::ceph::image::{ImageInfo, replaced, unfinished};
@@ -25,8 +25,8 @@ struct Source<'a> {
 /// Creates `to` from one of the cloud's snapshots, which is an image that never changes.
 pub(super) async fn from_snapshot(rbd: &Rbd<'_>, from: VolumeId, to: &Volume) -> Result<()> {
     let info = rbd.info(from).await?;
-    if !can_clone(rbd, rbd, &info) {
-        return from_volume(rbd, Box::pin(ready(Ok(None))), rbd, from, to).await;
+    if !can_clone(&info) {
+        return from_volume(rbd, Box::pin(ready(Ok(None))), from, to).await;
     }
     let ((ceph, image), (_, source)) = (rbd.image(to.id)?, rbd.image(from)?);
     let base = ceph.create_snapshot(&source, &info, BASE).await?;
@@ -34,26 +34,21 @@ pub(super) async fn from_snapshot(rbd: &Rbd<'_>, from: VolumeId, to: &Volume) ->
     ceph.finish(&image).await
 }
 
-/// Creates `to` as a point-in-time copy of a volume in the pool `origin`. If `to` is not fresh, its data is replaced.
-pub(super) async fn from_volume(
-    rbd: &Rbd<'_>,
-    writer: Writer<'_>,
-    origin: &Rbd<'_>,
-    from: VolumeId,
-    to: &Volume,
-) -> Result<()> {
-    let ((ceph, image), (_, source)) = (rbd.image(to.id)?, origin.image(from)?);
+/// Creates `to` as a point-in-time copy of a volume in the same pool. If `to` is not fresh, its data is replaced.
+pub(super) async fn from_volume(rbd: &Rbd<'_>, writer: Writer<'_>, from: VolumeId, to: &Volume) -> Result<()> {
+    let (ceph, image) = rbd.image(to.id)?;
+    let (_, source) = rbd.image(from)?;
     // Named after the copy, so that after a crash the next agent continues with the same snapshot.
     let (snapshot, fresh) = (format!("{COPY}{}", to.id), unfinished(&image));
     let (existing, info) = try_join(ceph.info(&image), ceph.info(&source)).await?;
     if existing.is_some() && to.fresh {
         return ceph.remove_snapshot(&source, &snapshot).await;
     }
-    let info = info.ok_or_else(|| origin.missing(from))?;
+    let info = info.ok_or_else(|| rbd.missing(from))?;
     rbd.schedule_cleanup()?;
-    let base = origin.snapshot(writer, from, &info, &snapshot).await?;
+    let base = rbd.snapshot(writer, from, &info, &snapshot).await?;
     let copied = async {
-        if can_clone(rbd, origin, &info) {
+        if can_clone(&info) {
             return clone(rbd, &Source { image: &source, snapshot: &snapshot, base }, to).await;
         }
         ceph.copy_snapshot(&source, &snapshot, &fresh).await?;
@@ -71,8 +66,24 @@ pub(super) async fn from_volume(
     installed.and(removed)
 }
 
-fn can_clone(rbd: &Rbd<'_>, origin: &Rbd<'_>, source: &ImageInfo) -> bool {
-    rbd.pool == origin.pool && source.has_feature("layering")
+/// The same for a volume outside the pool.
+pub(super) async fn from_other_location(rbd: &Rbd<'_>, source: CopySource<'_>, to: &Volume) -> Result<()> {
+    let (ceph, image) = rbd.image(to.id)?;
+    let exists = ceph.info(&image).await?.is_some();
+    if exists && to.fresh {
+        return Ok(());
+    }
+    rbd.schedule_cleanup()?;
+    let fresh = unfinished(&image);
+    ceph.remove(&fresh).await?;
+    let img = ceph.authorize(&rbd.storage.img).await?;
+    source.write_to(CopyTarget::Remote { address: &ceph.address(&fresh), img: &img }).await?;
+    ceph.grow(&fresh, to.gib).await?;
+    if to.fresh { ceph.finish(&image).await } else { replace(rbd, to.id, exists).await }
+}
+
+fn can_clone(source: &ImageInfo) -> bool {
+    source.has_feature("layering")
 }
 
 /// Builds the unfinished image of `to` as a clone, and schedules its flatten if it is too deep.
@@ -99,8 +110,14 @@ async fn replace(rbd: &Rbd<'_>, volume: VolumeId, exists: bool) -> Result<()> {
     let (ceph, image) = rbd.image(volume)?;
     let (fresh, old) = (unfinished(&image), replaced(&image));
     if exists {
-        let epoch = ceph.attachment_epoch(&image).await?.saturating_add(1);
-        ceph.acquire(&image, epoch).await?;
+        let epoch = match rbd.attachment_epoch {
+            0 => ceph.attachment_epoch(&image).await?.saturating_add(1),
+            // The volume stays attached to a stopped guest.
+            own => own,
+        };
+        if !ceph.acquire(&image, epoch).await? {
+            return Err(refused!(VolumeInUse, "the volume {volume} has since been attached to another server"));
+        }
         ceph.inherit_epoch(&fresh, &image, epoch).await?;
         // A removal may empty the image before it fails, so the image is renamed first.
         if ceph.info(&old).await?.is_some() {

@@ -1,18 +1,14 @@
-//! Volumes whose data comes from outside the pools: from images, backups, local volumes and NFS.
+//! Volumes whose data comes from images and backups.
 //!
 //! A pool caches each image, and unencrypted volumes are clones of it. A node that finds no copy writes
 //! one under a name of its own, and marks it as complete with the snapshot [`BASE`]. So nodes need no lock, and never
 //! wait for a node that has died. If several finish at once, all use the first by name and remove the others. Abandoned
 //! and unused copies are evicted by [`crate::ceph::cleanup`].
 
-use std::path::Path;
-
-use driver::{ImageRef, ImageSource, Volume, VolumeId};
+use driver::{ImageRef, ImageSource, Volume};
 use qemu::{Result, failed};
-use world::blocking;
 
 use super::Rbd;
-use crate::backend::nfs::Nfs;
 use crate::ceph::clones::BASE;
 use crate::ceph::image::{CACHED, in_pool, unfinished};
 use crate::qemu_img::{bytes_of, too_small};
@@ -51,42 +47,6 @@ pub(super) async fn from_image(rbd: &Rbd<'_>, volume: &Volume, images: &dyn Imag
         }
     }
     ceph.grow(&fresh, volume.gib).await?;
-    ceph.finish(&image).await
-}
-
-/// Creates `to` as a copy of an unattached volume on this node's disk.
-pub(super) async fn from_local_volume(rbd: &Rbd<'_>, from: VolumeId, to: &Volume) -> Result<()> {
-    let (ceph, image) = rbd.image(to.id)?;
-    if ceph.info(&image).await?.is_some() {
-        return Ok(());
-    }
-    let fresh = unfinished(&image);
-    ceph.remove(&fresh).await?;
-    // Any remote guest has already detached it.
-    rbd.storage.exports.reclaim(from, u64::MAX).await?;
-    let chain = rbd.storage.layers.read(from).await?;
-    let file = chain.source();
-    upload(rbd, &file, &fresh).await?;
-    ceph.grow(&fresh, to.gib).await?;
-    ceph.finish(&image).await
-}
-
-/// Creates `to` as a copy of an unattached volume in an NFS pool.
-pub(super) async fn from_nfs_volume(rbd: &Rbd<'_>, pool: &str, from: VolumeId, to: &Volume) -> Result<()> {
-    let (ceph, image) = rbd.image(to.id)?;
-    if ceph.info(&image).await?.is_some() {
-        return Ok(());
-    }
-    let (fresh, source) =
-        (unfinished(&image), Nfs { storage: rbd.storage, pool: pool.to_owned(), attachment_epoch: 0 });
-    ceph.remove(&fresh).await?;
-    let copied = blocking::wait(async {
-        let frozen = source.freeze(Box::pin(std::future::ready(Ok(None))), from).await?;
-        let file = frozen.chain.source();
-        upload(rbd, &file, &fresh).await
-    });
-    copied.await?;
-    ceph.grow(&fresh, to.gib).await?;
     ceph.finish(&image).await
 }
 
@@ -164,12 +124,8 @@ async fn copies(rbd: &Rbd<'_>, prefix: &str) -> Result<Vec<String>> {
 /// Writes a volume's initial content to the new image `into`.
 async fn write(rbd: &Rbd<'_>, volume: &Volume, images: &dyn ImageSource, into: &str) -> Result<()> {
     let staged = rbd.storage.stage(volume, images).await?;
-    upload(rbd, &staged.path, into).await
-}
-
-/// Writes a qcow2 file to the new image `into`.
-async fn upload(rbd: &Rbd<'_>, file: &Path, into: &str) -> Result<()> {
     let ceph = rbd.storage.ceph()?;
     let img = ceph.authorize(&rbd.storage.img).await?;
-    img.copy("cannot write the volume to its pool", DiskName::qcow2(file), &["-O", "raw"], &ceph.address(into)).await
+    let content = DiskName::qcow2(&staged.path);
+    img.copy("cannot write the volume to its pool", content, &["-O", "raw"], &ceph.address(into)).await
 }
