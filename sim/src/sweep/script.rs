@@ -166,6 +166,16 @@ impl Script {
                     disks::ask(cell, oracle, first).await;
                 }
             }
+            Script::RevertAttached => {
+                create(cell, oracle, "it").await;
+                disks::create(cell).await;
+                for first in [VolumeAction::Attach, VolumeAction::Snapshot] {
+                    let _checked_at_the_end = trial::wait_idle(cell).await;
+                    disks::ask(cell, oracle, first).await;
+                }
+                let _checked_at_the_end = trial::wait_idle(cell).await;
+                ask(cell, oracle, ServerAction::Stop).await;
+            }
             Script::Attach | Script::DeleteDuringAttach | Script::UploadUnallocated => {
                 create(cell, oracle, "it").await;
                 disks::create(cell).await;
@@ -334,6 +344,9 @@ impl Script {
             Script::Revert if !disks::has_expected_result(cell, VolumeAction::Revert) => {
                 Some("the volume was not reverted".to_owned())
             }
+            Script::RevertAttached if !disks::has_reverted_in_place(cell) => {
+                Some("the attached volume was not reverted".to_owned())
+            }
             Script::Detach | Script::DetachFromUnreachable | Script::ForceDetach
                 if !disks::has_expected_result(cell, VolumeAction::Detach) =>
             {
@@ -383,6 +396,7 @@ impl Script {
             Script::Copy
             | Script::UploadUnallocated
             | Script::Revert
+            | Script::RevertAttached
             | Script::ForceDetach
             | Script::DeleteDuringCopy
             | Script::CloneDetached
@@ -500,7 +514,7 @@ impl Script {
             Script::Copy => disks::ask(cell, oracle, VolumeAction::Snapshot).await,
             Script::CloneDetached => disks::ask(cell, oracle, VolumeAction::Clone).await,
             Script::Upload | Script::UploadUnallocated => disks::upload(cell).await,
-            Script::Revert => disks::ask(cell, oracle, VolumeAction::Revert).await,
+            Script::Revert | Script::RevertAttached => disks::ask(cell, oracle, VolumeAction::Revert).await,
             Script::ForceDetach => disks::ask(cell, oracle, VolumeAction::ForceDetach).await,
             Script::BackUp | Script::BackUpDuringUpgrade => disks::ask(cell, oracle, VolumeAction::BackUp).await,
             Script::Restore => disks::ask(cell, oracle, VolumeAction::Restore).await,

@@ -75,3 +75,36 @@ fn extension_of_an_attached_volume_is_a_server_action() {
         assert_eq!(shown, [name, &format!("compute_{name}"), "Success"]);
     }
 }
+
+#[test]
+fn attached_volume_reverts_only_while_its_server_is_stopped() {
+    let cell = Cell::start(1);
+    let admin = cell.admin();
+    let storage = Storage(admin.clone());
+    let server = admin.create("it");
+    admin.reaches(&server, "ACTIVE");
+    let volume = storage.create(&json!({ "size": 1 }));
+    storage.attach(&server, &volume);
+    let body = json!({ "revert": { "snapshot_id": storage.snapshot(&volume) } }).to_string();
+    let revert = || {
+        let path = format!("/volume/v3/volumes/{volume}/action");
+        let version = [("OpenStack-API-Version", "volume 3.40")];
+        admin.send("POST", &path, &version, Some(body.as_bytes())).expect("an answer")
+    };
+    // The memory of a suspended guest has cached the present data.
+    for (action, status) in [("suspend", "SUSPENDED"), ("resume", "ACTIVE")] {
+        admin.server_action(&server, &json!({ action: null }));
+        admin.reaches(&server, status);
+        assert!(revert().is(400).text("/badRequest/message").ends_with("Stop its server first."));
+    }
+
+    admin.server_action(&server, &json!({ "os-stop": null }));
+    admin.reaches(&server, "SHUTOFF");
+    revert().is(202);
+    storage.becomes("volume", &volume, "in-use");
+    let actions = admin.get(&format!("/compute/v2.1/servers/{server}/os-instance-actions")).is(200).body;
+    let latest = &actions["instanceActions"][0];
+    assert_eq!((&latest["action"], &latest["message"]), (&json!("revert_volume"), &Value::Null));
+    admin.server_action(&server, &json!({ "os-start": null }));
+    admin.reaches(&server, "ACTIVE");
+}

@@ -44,7 +44,7 @@ api::body! {
         "os-force_detach" => force_detach: Option<IgnoredMembers>,
         /// Not supported yet.
         "os-unmanage" => _unmanage: IgnoredMembers,
-        /// Reverts to any of the volume's snapshots, while it is detached.
+        /// Reverts to any of the volume's snapshots, while it is detached or its server is stopped.
         "revert" => revert: Option<Revert> = since(3, 40),
         /// Overwrites the volume with an image, while it is detached.
         "os-reimage" => reimage: Option<Reimage> = since(3, 68),

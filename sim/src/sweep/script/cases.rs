@@ -109,6 +109,8 @@ pub enum Script {
     UploadUnallocated,
     /// A detached volume is reverted to its snapshot.
     Revert,
+    /// The volume of a stopped server is reverted to its snapshot.
+    RevertAttached,
     /// A volume is force-detached, without asking the guest OS.
     ForceDetach,
     /// The volume of a running server is backed up.
@@ -195,7 +197,7 @@ impl Script {
         all.chain(Data::ALL.map(Script::Data)).chain(Wide::ALL.map(Script::Wide))
     }
 
-    const PLAIN: [Script; 59] = [
+    const PLAIN: [Script; 60] = [
         Script::Boot,
         Script::BootWithoutCapacity,
         Script::Delete,
@@ -245,6 +247,7 @@ impl Script {
         Script::Upload,
         Script::UploadUnallocated,
         Script::Revert,
+        Script::RevertAttached,
         Script::ForceDetach,
         Script::BackUp,
         Script::BackUpDuringUpgrade,
@@ -329,6 +332,7 @@ impl Script {
             Script::Upload => "upload",
             Script::UploadUnallocated => "upload-unmade",
             Script::Revert => "revert",
+            Script::RevertAttached => "revert-attached",
             Script::ForceDetach => "cut-off",
             Script::BackUp => "back-up",
             Script::BackUpDuringUpgrade => "back-up-during-upgrade",

@@ -323,6 +323,13 @@ pub(super) fn has_copied(cell: &Cell) -> bool {
     all::<VolumeRecord>(cell).iter().any(|volume| volume.pending_snapshot().is_some() && volume.node.is_some())
 }
 
+/// Whether the server's actions show a successful revert.
+pub(super) fn has_reverted_in_place(cell: &Cell) -> bool {
+    let is_recorded =
+        all::<servers::Action>(cell).iter().any(|action| action.action == "revert_volume" && action.message.is_none());
+    is_recorded && has_expected_result(cell, VolumeAction::Revert) && has_expected_result(cell, VolumeAction::Attach)
+}
+
 /// Whether the volume is still in its pool with its original type, and records a fault.
 pub(super) fn has_stayed(cell: &Cell) -> bool {
     let stayed = |volume: &VolumeRecord| {

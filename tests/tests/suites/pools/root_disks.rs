@@ -98,3 +98,35 @@ fn root_disk_is_migrated_in_place_and_evacuated_with_its_data() {
         if left.is_empty() { Ok(()) } else { Err(format!("{left:?}")) }
     });
 }
+
+#[test]
+fn boot_volume_of_a_stopped_server_is_reverted() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let (rig, _ceph) = super::cell_with_a_pool(dir.path(), 75);
+    let [control, host, _] = rig.hosts().try_into().expect("three hosts");
+    let admin = rig.admin(&control);
+    let tenant = Tenant { storage: Storage(admin.clone()), admin };
+    let image = tenant.admin.server("any")["server"]["imageRef"].clone();
+    for backend in ["local", POOL] {
+        let kind = json!({ "volume_type": { "name": backend, "extra_specs": { "volume_backend_name": backend } } });
+        tenant.admin.post("/volume/v3/types", &kind).is(200);
+        let volume = tenant.storage.create(&json!({ "size": 1, "imageRef": image, "volume_type": backend }));
+        let root = json!([{ "boot_index": 0, "source_type": "volume", "destination_type": "volume", "uuid": volume }]);
+        let user_data = json!(base64(SCRIPT.as_bytes()));
+        let attributes = [("user_data", user_data), ("imageRef", json!("")), ("block_device_mapping_v2", root)];
+        let server = tenant.server(backend, &host, &attributes);
+        let first = report_on(&tenant, &server, &host, |_| true);
+        let snapshot = tenant.storage.snapshot(&volume);
+        let latest = until("a whole report", WITHIN, || parse(&tenant.last_report(&server)).ok_or_else(String::new));
+        let lost = report_on(&tenant, &server, &host, |report| report.count > latest.count + 10);
+
+        tenant.admin.server_action(&server, &json!({ "os-stop": null }));
+        tenant.admin.reaches(&server, "SHUTOFF");
+        tenant.storage.post(&format!("volumes/{volume}/action"), &json!({ "revert": { "snapshot_id": snapshot } }));
+        tenant.storage.becomes("volume", &volume, "in-use");
+        tenant.admin.server_action(&server, &json!({ "os-start": null }));
+        let reverted = report_on(&tenant, &server, &host, |report| report.boot != first.boot);
+        assert_eq!(reverted.checksum, first.checksum, "{backend}");
+        assert!((first.count..lost.count).contains(&reverted.count), "{backend}: {first:?} {lost:?} {reverted:?}");
+    }
+}

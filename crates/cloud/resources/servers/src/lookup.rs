@@ -26,6 +26,7 @@ impl ServerLookup for ServerRecords {
             is_changing: server.is_changing(),
             is_resized: server.state.kind() == VmState::Resized,
             is_off: matches!(server.state.kind(), VmState::Stopped | VmState::Suspended),
+            stays_stopped: server.state.kind() == VmState::Stopped && server.task.is_none() && server.outage.is_none(),
             is_idle: server.task.is_none()
                 && matches!(
                     server.state.kind(),

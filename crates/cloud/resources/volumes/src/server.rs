@@ -24,6 +24,8 @@ pub struct AttachedServer {
     pub is_resized: bool,
     /// Whether it is stopped or suspended.
     pub is_off: bool,
+    /// Whether it is stopped, and starts only on request.
+    pub stays_stopped: bool,
     /// Whether it has no task, and is active, paused, suspended or stopped.
     pub is_idle: bool,
     /// Whether it is being deleted.

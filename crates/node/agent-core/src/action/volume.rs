@@ -14,7 +14,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use driver::adoption::Adoption;
-use driver::{DriverError, GuestSpec, ImageFormat, ImageId, Op, Volume, VolumeExport, VolumeId, VolumeLocation};
+use driver::{
+    DriverError, GuestSpec, ImageFormat, ImageId, Op, Volume, VolumeExport, VolumeId, VolumeLocation, failure,
+};
 use node_spec::message::{self, bytes, id};
 use proto::agent::state::v1::{self as stored, Unit, action_begun::Action as Log};
 use proto::agent::v1::{self as wire, PerformRequest, perform_request::Action as Wire};
@@ -118,6 +120,12 @@ impl Rules for VolumeAction {
                 }
                 size => done_if(size == Some(*gib)),
             },
+            Self::Copy { from, to } if find_reverted(context, from, to).is_some() => match context.power_state {
+                PowerState::Stopped => Decision::Proceed,
+                PowerState::Running | PowerState::Paused | PowerState::Absent => {
+                    Decision::refused(failure!(VolumeInUse, "the volume {} is in use: its guest runs", to.id))
+                }
+            },
             Self::Copy { from: VolumeLocation { volume, .. }, .. }
             | Self::Upload { volume: VolumeLocation { volume, .. }, .. } => {
                 if context.subject == Subject::Volume(*volume) || context.volume(*volume).is_some_and(|it| !it.fresh) {
@@ -152,7 +160,12 @@ impl Rules for VolumeAction {
             }
             Self::Grow { volume, gib } => Op::Grow(holder(volume.volume), volume.clone(), *gib),
             Self::Erase(_) => return Ok(None),
-            Self::Copy { from, to } => Op::Copy(holder(from.volume), from.clone(), Arc::clone(to)),
+            Self::Copy { from, to } => {
+                // With the guest's epoch, the new data belongs to the same attachment.
+                let attachment_epoch =
+                    find_reverted(context, from, to).map_or(to.attachment_epoch, |it| it.attachment_epoch);
+                Op::Copy(holder(from.volume), from.clone(), Arc::new(Volume { attachment_epoch, ..(**to).clone() }))
+            }
             Self::Upload { volume, image, format, unallocated } => match unallocated {
                 Some(unallocated) => Op::UploadUnallocated(Arc::clone(unallocated), (*image, *format)),
                 None => Op::Upload(holder(volume.volume), volume.clone(), (*image, *format)),
@@ -298,6 +311,11 @@ fn volume_id(volume: &Bytes) -> message::Result<VolumeId> {
 
 pub(super) fn location(volume: &Bytes, pool: &str) -> message::Result<VolumeLocation> {
     Ok(VolumeLocation { volume: volume_id(volume)?, pool: node_spec::volume::pool(pool.to_owned()) })
+}
+
+/// The guest's own volume, if a copy replaces its data.
+fn find_reverted<'a>(context: &'a Context<'_>, from: &VolumeLocation, to: &Volume) -> Option<&'a Volume> {
+    context.volume(to.id).filter(|_| !to.fresh && from.volume != to.id)
 }
 
 /// Whether the guest may have `volume` attached. A guest unknown to the log may have any volume.

@@ -15,8 +15,8 @@ use crate::fault;
 const PAGE_ENTRIES_MAX: usize = 1000;
 
 /// The actions that do not change the server's status. Clients wait for their events instead.
-const DEVICE_ACTIONS: [&str; 5] =
-    ["attach_interface", "detach_interface", "attach_volume", "detach_volume", "extend_volume"];
+const DEVICE_ACTIONS: [&str; 6] =
+    ["attach_interface", "detach_interface", "attach_volume", "detach_volume", "extend_volume", "revert_volume"];
 
 /// A server that the caller may see, and its actions, newest first. Since 2.21 it may be a deleted one.
 fn visible_actions(

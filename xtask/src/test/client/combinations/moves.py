@@ -6,7 +6,7 @@ from datetime import UTC, datetime
 import kinds
 from actions import post
 from hosts import NODES
-from lab import BIN, COMPUTE, NETWORK, Json, User, await_true
+from lab import BIN, COMPUTE, NETWORK, VOLUME, Json, User, await_true
 from turn import Turn
 
 # A restore is a change, and a server without local disks may return on another host.
@@ -116,6 +116,21 @@ def add_rule(turn: Turn) -> None:
     turn.user.call("POST", f"{NETWORK}/security-group-rules", {"security_group_rule": rule})
 
 
+def revert_volume(turn: Turn) -> None:
+    """A snapshot is taken first. The volume may belong to a server in any state."""
+    stopped = turn.user.call("GET", f"{COMPUTE}/servers/detail?status=SHUTOFF")
+    attached = [it["id"] for server in stopped for it in server["os-extended-volumes:volumes_attached"]]
+    volume = turn.choose([*attached, turn.pick("volume")])
+    request = {"snapshot": {"name": turn.name, "volume_id": volume, "force": True}}
+    snapshot = turn.user.call("POST", f"{VOLUME}/snapshots", request)["id"]
+    turn.lab.settle()
+    earlier = turn.user.call("GET", f"{VOLUME}/messages")
+    turn.user.call("POST", f"{VOLUME}/volumes/{volume}/action", {"revert": {"snapshot_id": snapshot}})
+    turn.lab.settle()
+    failures = [it for it in turn.user.call("GET", f"{VOLUME}/messages") if it not in earlier]
+    assert not failures, f"an accepted revert has failed: {failures}"
+
+
 def drain(turn: Turn) -> None:
     """At most one node is drained at a time."""
     for node in NODES:
@@ -138,6 +153,7 @@ MOVES: dict[str, Callable[[Turn], None]] = {
     "purge and undo": purge_and_undo,
     "connect a router": connect_router,
     "add a rule": add_rule,
+    "revert a volume": revert_volume,
     "drain": drain,
     "fail a server": fail_server,
 }
@@ -149,6 +165,7 @@ WEIGHTS = {
     "purge and undo": 1,
     "connect a router": 3,
     "add a rule": 2,
+    "revert a volume": 2,
     "drain": 1,
     "fail a server": 2,
 }

@@ -7,6 +7,9 @@ use proto::compute::state::v1::ServerOperation;
 use proto::release::Format;
 use store::{Reader, Record, Revision};
 use telemetry::Cx;
+use volumes::Attachment;
+use volumes::attachment::BY_SERVER;
+use volumes::operation::VOLUME_REVERT;
 
 use crate::accept::access::{changeable, explain, require_allowed, require_attachments_idle};
 use crate::accept::error::AcceptError;
@@ -91,6 +94,9 @@ impl Servers {
                 return Ok(server);
             }
             require_allowed(&server, action.kind())?;
+            if server.state.kind() == VmState::Stopped {
+                refuse_during_revert(reader, &server, action)?;
+            }
             let interrupted = find_interrupted(reader, &server)?;
             // With a local disk, the reboot checks whether that has returned.
             if server.is_lost() && !server.has_local_root() {
@@ -137,6 +143,22 @@ impl Servers {
         })
         .await
     }
+}
+
+/// Rejects an action on a stopped server while one of its volumes is being reverted. That request has written the server.
+fn refuse_during_revert(reader: &Reader<'_>, server: &Server, action: &ServerAction) -> Result<(), AcceptError> {
+    for found in reader.by::<Attachment>(BY_SERVER, &server.id.to_string()) {
+        let volume = found?.0.volume;
+        let running = coordinator::record::running(reader, &volume.to_string());
+        if running.is_some_and(|(operation, _)| operation.kind == VOLUME_REVERT) {
+            return Err(AcceptError::Conflict(format!(
+                "Cannot '{}' instance {} while its volume {volume} is being reverted. Try again when that has finished.",
+                action.name(),
+                server.id
+            )));
+        }
+    }
+    Ok(())
 }
 
 /// The soft reboot that a hard one ends. No other task allows a power action.

@@ -1,16 +1,19 @@
 //! Reverts a volume to a snapshot.
 //!
 //! `Copy` (call): the node copies the snapshot, and replaces the volume's data once the copy is complete. On failure
-//! the volume is unchanged, and records the reason.
+//! the volume is unchanged, and records the reason. For an attached volume this is an action of its stopped guest, so the
+//! node starts that neither meanwhile, nor reverts beneath one that runs.
 
 use async_trait::async_trait;
-use coordinator::{Advance, Effect, Step, StepCx, StepError, Workflow};
-use dispatch::VERSION;
+use coordinator::{Advance, Conclusion, Effect, Outcome, Step, StepCx, StepError, StepTime, Workflow};
+use dispatch::{Subject, VERSION};
 use node_spec::failure;
 use proto::agent::v1::{self as wire, perform_request::Action};
+use store::Txn;
 
 use super::Context;
 use super::step::{self, RECORD_FAULT, ReleaseVolume};
+use crate::attachment::Attachment;
 use crate::message::FailedAction;
 use crate::node::detached_disk;
 use crate::operation::VOLUME_REVERT;
@@ -21,7 +24,7 @@ pub(super) fn workflow(context: &Context) -> Workflow {
         .step(Copy(context.clone()))
         .no_return()
         .step(ReleaseVolume)
-        .build(step::WithMessage(FailedAction::Revert, RECORD_FAULT))
+        .build(step::WithMessage(FailedAction::Revert, RevertConclusion(context.clone())))
 }
 
 /// Nothing to undo: the replacement is atomic, so the data is either old or new.
@@ -43,9 +46,28 @@ impl Step<()> for Copy {
         }
         let node = volume.node.as_deref().unwrap_or_default();
         let snapshot = step::source(cx)?;
+        let subject = match step::command_subject(&self.0, cx, &volume).await? {
+            guest @ Subject::Guest(_) => guest,
+            Subject::Volume(_) | Subject::Balancer(_) => Subject::Volume(snapshot),
+        };
         let volume = Some(detached_disk(&volume, false));
         let command = Action::Copy(wire::Copy { from: bytes(snapshot.as_uuid()), volume, from_pool: None });
-        dispatch::send(&self.0.sessions, cx, node, snapshot, command).await?.done_or_fail(cx)?;
+        dispatch::send(&self.0.sessions, cx, node, subject, command).await?.done_or_fail(cx)?;
         Ok(Advance::nothing())
+    }
+}
+
+/// Records a failure, and finishes the action of the attached server.
+struct RevertConclusion(Context);
+
+#[async_trait]
+impl Conclusion<()> for RevertConclusion {
+    async fn ended(&self, cx: &StepCx, state: &(), outcome: &Outcome, times: &[StepTime]) -> Result<Txn, StepError> {
+        let mut txn = RECORD_FAULT.ended(cx, state, outcome, times).await?;
+        let id = step::subject(cx)?;
+        if let Some((attachment, _)) = cx.view.read(|reader| reader.get::<Attachment>(&id)).await?? {
+            txn.merge(self.0.servers.finish_action(cx, attachment.server, outcome, times).await?);
+        }
+        Ok(txn)
     }
 }

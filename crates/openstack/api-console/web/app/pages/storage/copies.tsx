@@ -46,12 +46,12 @@ function copyJobs(kind: CopyKind, row: Copy): Offers {
           {
             label: "Revert volume",
             bulk: false,
-            warning: "All changes to the volume since this snapshot will be lost. It must be detached.",
+            warning: "All changes to the volume since this snapshot will be lost. Its server must be stopped.",
             command: () => cli("--os-volume-api-version 3.40 volume revert", {}, id),
             run: () =>
               post(`${apiPath("volume", volume)}/action`, { revert: { snapshot_id: id } }).catch((error) => {
-                if (!/Currently in-use/.test(asApiError(error).message)) throw error;
-                throw failure(`Volume ${volume} is attached. Detach it first.`);
+                const fix = /Currently in-use\. (.+)/.exec(asApiError(error).message)?.[1];
+                throw fix ? failure(`Volume ${volume} is attached. ${fix}`) : error;
               }),
             done: "Reverting the volume.",
             fixes: () => [{ label: "Show volume", to: `/volumes/${volume}` }],
