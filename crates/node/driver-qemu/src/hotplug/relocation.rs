@@ -234,7 +234,8 @@ impl<'a> AttachedVolume<'a> {
     async fn destination(&self, to: &Volume) -> Result<Destination> {
         let backend = self.guests.storage.backend(to);
         let profile = HardwareRecord::read(&self.dir)?.and_then(|recorded| self.guests.io.disk_io(&recorded));
-        let (ceph_key, disk_io) = (backend.ceph_key().await?, if to.is_on_mount() { Some(NFS_IO) } else { profile });
+        let ceph_key = backend.ceph_key().await?;
+        let disk_io = if to.is_on_mount() { Some(NFS_IO) } else { profile };
         Ok(Destination { data: backend.open(to.id, self.guests.user(&self.dir)?)?, ceph_key, disk_io })
     }
 
