@@ -31,6 +31,7 @@ pub struct Ledger {
 struct Balance {
     usage: Usage,
     victims: Victims,
+    releasing: BTreeSet<Key>,
 }
 
 /// The part of an entry that is needed to subtract it again.
@@ -58,8 +59,7 @@ impl Change {
         };
     }
 
-    fn apply_to_set(self, set: &mut BTreeSet<(u64, Key)>, time: Wall, key: &Key) {
-        let member = (time.as_micros(), key.clone());
+    fn apply_to_set<T: Ord>(self, set: &mut BTreeSet<T>, member: T) {
         match self {
             Change::Add => set.insert(member),
             Change::Subtract => set.remove(&member),
@@ -124,6 +124,11 @@ impl Ledger {
         })
     }
 
+    /// The entries of an account whose erase has not finished.
+    pub fn releasing<'l>(&'l self, account: &Account) -> impl Iterator<Item = &'l Key> + use<'l> {
+        self.accounts.get(account).into_iter().flat_map(|balance| &balance.releasing)
+    }
+
     pub(crate) fn find_victims(&self, account: &Account) -> Option<&Victims> {
         self.accounts.get(account).map(|balance| &balance.victims)
     }
@@ -154,8 +159,9 @@ impl Ledger {
         let is_releasable = is_retained && !summary.is_pinned;
         change.apply(&mut self.pinned, u64::from(is_retained && summary.is_pinned));
         if is_releasable {
-            change.apply_to_set(&mut self.by_expiry, summary.expires, key);
-            change.apply_to_set(&mut self.by_start, summary.expires.before(summary.retention), key);
+            let start = summary.expires.before(summary.retention);
+            change.apply_to_set(&mut self.by_expiry, (summary.expires.as_micros(), key.clone()));
+            change.apply_to_set(&mut self.by_start, (start.as_micros(), key.clone()));
         }
         for (account, amount) in &summary.charges {
             let balance = self.accounts.entry(account.clone()).or_default();
@@ -164,7 +170,10 @@ impl Ledger {
                     change.apply(&mut balance.usage.entries, 1);
                     change.apply(&mut balance.usage.retained, *amount);
                 }
-                EntryState::Releasing(_) => change.apply(&mut balance.usage.releasing, *amount),
+                EntryState::Releasing(_) => {
+                    change.apply(&mut balance.usage.releasing, *amount);
+                    change.apply_to_set(&mut balance.releasing, key.clone());
+                }
                 EntryState::Restoring => {}
             }
             if is_releasable {

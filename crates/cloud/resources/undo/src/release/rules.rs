@@ -150,10 +150,13 @@ fn find_unclaimed_bytes(reader: &Reader<'_>, node: &Node) -> Option<u64> {
     Some(capacity.saturating_sub(reader.counter(&used_key(node.provider, DISK_GB))).saturating_mul(GIB))
 }
 
-/// The retained bytes whose deletion has not released its claim yet. Counting them twice would make each deletion on a full
-/// node final.
+/// The bytes of the entries whose deletion has not released its claim yet. Counting them twice would make each deletion on a
+/// full node final.
 fn sum_still_claimed(reader: &Reader<'_>, location: &Location) -> u64 {
-    let claimed = Ledger::of(reader).victims(&Account::Location(location.clone())).filter_map(|key| {
+    let ledger = Ledger::of(reader);
+    let account = Account::Location(location.clone());
+    // Without the releasing entries, a release would not reduce the excess, and all others would follow it.
+    let claimed = ledger.victims(&account).chain(ledger.releasing(&account)).filter_map(|key| {
         let id = EntryId::from_key(key)?;
         reader.entry(&Claim::key_of_text(&id.resource))?;
         Some(reader.get::<BinEntry>(&id).ok()??.0.holdings)

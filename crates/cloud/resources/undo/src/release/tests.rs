@@ -157,6 +157,23 @@ fn claims_and_limits_release_only_the_excess() {
 }
 
 #[test]
+fn release_of_an_unfinished_deletion_does_not_spread() {
+    world_sim::run(async {
+        let cell = Cell::start(world_sim::world()).await;
+        cell.delete("abcde", node()).await;
+        // Only "a" has released its claim, and the node lacks 5 GiB for it.
+        cell.commit(|_, txn| {
+            txn.add(used_key(PROVIDER, DISK_GB), 95, None);
+            for name in ["b", "c", "d", "e"] {
+                txn.put(Claim::key_of_text(name), "");
+            }
+        })
+        .await;
+        assert_eq!(cell.list_retained().await, "abcd");
+    });
+}
+
+#[test]
 fn large_excess_is_released_without_pauses() {
     world_sim::run(async {
         let cell = Cell::start(world_sim::world()).await;
