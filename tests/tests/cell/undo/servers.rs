@@ -27,7 +27,7 @@ pub(super) fn boot(client: &Client, request: &Value) -> String {
 }
 
 /// A request for a server that boots from a volume, and has `further` volumes. All are deleted with it.
-fn request_volume_backed(client: &Client, further: usize) -> Value {
+pub(super) fn request_volume_backed(client: &Client, further: usize) -> Value {
     let mut request = client.server("database");
     let blank = json!({ "source_type": "blank", "destination_type": "volume", "volume_size": 1, "delete_on_termination": true });
     let mut mappings = vec![blank; further + 1];

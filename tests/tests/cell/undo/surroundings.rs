@@ -5,7 +5,7 @@ use std::time::Duration;
 use cell_tests::{Cell, Client, Storage, until};
 use serde_json::{Value, json};
 
-use super::servers::{boot, delete, list_entries, send, undo};
+use super::servers::{boot, delete, list_entries, request_volume_backed, send, undo};
 use crate::tenant::{create, member};
 
 const COMPUTE: &str = "compute/v2.1";
@@ -196,6 +196,30 @@ fn backup_restores_zone_group_and_tags() {
     let mut request = admin.server("restored");
     request["server"]["imageRef"] = json!(backup);
     assert_eq!(describe(&boot(&admin, &request)), original);
+}
+
+#[test]
+fn members_of_a_group_do_not_compete_for_a_host() {
+    let cell = Cell::start(2);
+    let admin = cell.admin();
+    let group = json!({ "server_group": { "name": "db", "policy": "anti-affinity" } });
+    let group = send(&admin, "POST", "/compute/v2.1/os-server-groups", Some(&group))["server_group"]["id"].take();
+    let requests = [request_volume_backed(&admin, 0), admin.server("older"), admin.server("newer")];
+    let [unbound, older, newer] = requests.map(|mut request| {
+        request["os:scheduler_hints"] = json!({ "group": group });
+        request["server"]["hypervisor_hostname"] = json!("node-1");
+        let server = boot(&admin, &request);
+        delete(&admin, &server);
+        server
+    });
+
+    let both = json!({ "undo": { "resources": [older, newer] } });
+    let plan = admin.post("/recycle-bin/v1/plans", &both).is(200).body.to_string();
+    assert_eq!(plan.matches("another member of its server group").count(), 1, "{plan}");
+
+    assert_eq!(undo(&admin, json!({ "resources": [unbound, newer] })), json!([]));
+    let hosts = [newer, unbound].map(|server| admin.show(&server).text("/server/OS-EXT-SRV-ATTR:host"));
+    assert_eq!(hosts, ["node-1", "node-2"]);
 }
 
 #[test]

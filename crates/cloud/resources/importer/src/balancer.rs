@@ -168,6 +168,7 @@ impl ManifestItem for Item {
             follows: deleted.siblings.iter().filter(is_other).chain(&peers).map(to_key).collect(),
             part_of: deleted.ancestors.iter().chain(&deleted.default_of).map(to_key).collect(),
             includes: peers.iter().map(to_key).collect(),
+            leads: Vec::new(),
             aliases: deleted.objects.iter().filter(is_other).map(to_key).collect(),
             claims: self.list_claims(),
             is_transient: deleted.is_replaced,

@@ -21,6 +21,8 @@ pub struct Relations {
     pub needs: Vec<Key>,
     /// These precede it if the undo has them, whether or not they succeed.
     pub follows: Vec<Key>,
+    /// It precedes the items that follow one of these keys, except for those that lead the same key.
+    pub leads: Vec<Key>,
     /// The resources that it connects or is a part of. Restoring one of them by id includes the item, if both were
     /// removed at about the same time.
     pub part_of: Vec<Key>,

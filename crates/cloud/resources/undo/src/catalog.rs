@@ -76,14 +76,17 @@ impl Catalog {
     pub(crate) fn schedule(&self, positions: &[usize]) -> Schedule {
         let chosen = || positions.iter().map(|position| &self.candidates[*position]);
         let mut providers: BTreeMap<&Key, Vec<usize>> = BTreeMap::new();
+        let mut leaders: BTreeMap<&Key, Vec<usize>> = BTreeMap::new();
         for (index, candidate) in chosen().enumerate() {
             candidate.keys().for_each(|key| providers.entry(key).or_default().push(index));
+            candidate.relations.leads.iter().for_each(|key| leaders.entry(key).or_default().push(index));
         }
         let find = |keys: &[Key]| keys.iter().filter_map(|key| providers.get(key)).flatten().copied().collect();
-        let graph = chosen().map(|Candidate { key, relations, .. }| Predecessors {
-            key: key.clone(),
-            required: find(&relations.needs),
-            optional: find(&relations.follows),
+        let graph = chosen().map(|Candidate { key, relations, .. }| {
+            let mut optional: Vec<usize> = find(&relations.follows);
+            let followed = relations.follows.iter().filter(|key| !relations.leads.contains(key));
+            optional.extend(followed.filter_map(|key| leaders.get(key)).flatten());
+            Predecessors { key: key.clone(), required: find(&relations.needs), optional }
         });
         Schedule::from_predecessors(graph.collect())
     }

@@ -67,6 +67,8 @@ impl ManifestItem for ServerRestore {
     fn relations(&self) -> Relations {
         let mut needs = Vec::new();
         let mut optional = Vec::from_iter(self.saved.server.group.iter().map(|id| Key::new(ItemKind::ServerGroup, id)));
+        // A member of its group that can return to any host must not take the only one that is possible for it.
+        let leads = if self.find_host().is_some() { optional.clone() } else { Vec::new() };
         let ports = if self.adapts { &mut optional } else { &mut needs };
         ports.extend(self.saved.nics.iter().map(|nic| Key::new(ItemKind::Port, nic.port)));
         needs.extend(self.saved.boot_volume().map(|volume| Key::new(ItemKind::Volume, volume)));
@@ -77,7 +79,7 @@ impl ManifestItem for ServerRestore {
         claims.extend(local_disks.map(|disk| format!("device {} of {}", disk.device, self.key())));
         let mut includes = optional.clone();
         includes.extend(key_pair::find_included(&self.saved.server, &self.caller));
-        Relations { needs, claims, follows: optional, includes, ..Relations::default() }
+        Relations { needs, claims, follows: optional, leads, includes, ..Relations::default() }
     }
 
     fn check(&self, _: &Services, reader: &Reader<'_>, planned: &BTreeSet<Key>) -> Result<Presence, ImportError> {

@@ -49,10 +49,10 @@ pub struct ServerRestore {
     pub adapts: bool,
 }
 
-/// An amount of one resource class that a server needs on the host with its disks. A plan sums them.
+/// An amount that a server needs on the host with its disks: of a resource class, or of its group's places. A plan sums them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HostDemand {
-    /// The host's counter for the class.
+    /// Identifies the sum. For a resource class it is the host's counter.
     pub counter: Key,
     /// The amount.
     pub amount: u64,
@@ -141,7 +141,7 @@ impl ServerRestore {
         }
     }
 
-    /// Its demands on the root provider of the host with its disks. A server that can return to any host has none.
+    /// Its demands on the host with its disks. A server that can return to any host has none.
     pub fn list_host_demands(&self, reader: &Reader<'_>) -> Result<Vec<HostDemand>, AcceptError> {
         let mut demands = Vec::new();
         let Some(host) = find_data_node(&self.saved.server) else { return Ok(demands) };
@@ -162,6 +162,16 @@ impl ServerRestore {
                     .to_owned()
             };
             demands.push(HostDemand { counter, amount, free, refusal });
+        }
+        if let Some(group) = &self.saved.server.group {
+            demands.push(HostDemand {
+                counter: Key::from(format!("members of {group} on {host}")),
+                amount: 1,
+                free: GroupPlacement::of_server(reader, &self.saved.server).free_slots(host).into(),
+                refusal: "the host with its disks has those of another member of its server group, whose policy \
+                          excludes that. Restore one, migrate it, and repeat the undo"
+                    .to_owned(),
+            });
         }
         Ok(demands)
     }
