@@ -28,7 +28,9 @@ class Host:
     def start_agent(self) -> None:
         options = ["--home", str(self.cell.home), "--node", self.name, "--driver", self.driver]
         options += ["--boot-id-file", str(self.boot_id), "--metrics-listen", "127.0.0.1:0"]
-        options += ["--nodes-per-machine", str(len(NODES))] if self.driver == "qemu" else []
+        if self.driver == "qemu":
+            # The disks are thin. A share of this machine's free space could be so small that the bin releases entries.
+            options += ["--nodes-per-machine", str(len(NODES)), "--disk-gib", "10000"]
         log = self.boot_id.with_suffix(".log")
         self.agent: subprocess.Popen[bytes] = self.running.enter_context(
             serve(log, self.cell.binary, "agent", *options)
