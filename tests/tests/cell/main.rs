@@ -63,6 +63,7 @@ mod restore;
 mod self_check;
 mod server_backups;
 mod server_groups;
+mod server_snapshots;
 mod server_volumes;
 mod signatures;
 mod space;

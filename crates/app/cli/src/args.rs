@@ -5,6 +5,7 @@ mod backup;
 mod bundle;
 pub mod clock;
 mod configuration;
+pub mod disks;
 pub mod host;
 pub mod image;
 pub mod import;
@@ -175,6 +176,10 @@ pub enum Command {
     Backup(Backup),
     /// Restore a cell from a backup. Later changes are lost, but nodes keep their guests.
     Restore(Restore),
+    /// Take snapshots of your servers, revert them, and clone them.
+    Server(disks::ServerArgs),
+    /// Move servers' disks between the nodes' disks and pools.
+    Storage(disks::StorageArgs),
     /// Restore a project's deleted resources, with their ids, addresses and data. Exits with 1 if any has a conflict or fails.
     Undo(undo::UndoArgs),
     /// List and purge the recycle bin, and set its retention.

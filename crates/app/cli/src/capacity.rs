@@ -24,7 +24,10 @@ const RESPONSE_BYTES_MAX: usize = 256 << 20;
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
 
 /// Makes one call. It finds a coordinator each time, so a wait outlasts the loss of one between two calls.
-fn call<T>(cell: &Cell, send: impl AsyncFnOnce(Channel) -> Result<Response<T>, Status>) -> anyhow::Result<T> {
+pub(crate) fn call<T>(
+    cell: &Cell,
+    send: impl AsyncFnOnce(Channel) -> Result<Response<T>, Status>,
+) -> anyhow::Result<T> {
     cell.run(async move |connection| {
         let coordinator = connection.coordinator().await?;
         coordinator.reply(Box::pin(send(coordinator.channel(ANSWER_WAIT_MAX))).await)

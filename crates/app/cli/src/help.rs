@@ -26,9 +26,9 @@ pub const GROUPS: &[Group] = &[
     Group { title: "Monitor", names: &["status", "top", "operation", "events", "usage", "monitoring"] },
     Group {
         title: "Maintain",
-        names: &["node", "config", "keys", "upgrade", "backup", "restore", "shutdown", "clock"],
+        names: &["node", "storage", "config", "keys", "upgrade", "backup", "restore", "shutdown", "clock"],
     },
-    Group { title: "Undo deletions", names: &["undo", "bin", "project"] },
+    Group { title: "Undo mistakes", names: &["undo", "bin", "project", "server"] },
     Group { title: "Plan capacity", names: &["what-if", "rebalance", "reservation", "sched"] },
     Group {
         title: "Troubleshoot",

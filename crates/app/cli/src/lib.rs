@@ -53,11 +53,13 @@ mod restore;
 mod rotate_authority;
 mod sched_replay;
 mod serve;
+mod server_snapshots;
 mod service;
 mod service_certs;
 mod shutdown;
 mod status;
 mod stdout;
+mod storage;
 mod store_location;
 mod table;
 mod takeover_cell;
@@ -132,6 +134,8 @@ fn run_command() -> anyhow::Result<bool> {
         },
         Command::Upgrade(args) => upgrade::run(&args),
         Command::Top(args) => top::run(&args),
+        Command::Server(args) => server_snapshots::run(&args),
+        Command::Storage(args) => return storage::run(&args),
         Command::Undo(args) => return undo::run(&args),
         Command::Bin(args) => undo::bin::run(&args),
         Command::Project(args) => return undo::project::run(&args),

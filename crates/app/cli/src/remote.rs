@@ -93,3 +93,10 @@ fn require_region(cloud: &Cloud, scope: &Value) -> anyhow::Result<()> {
     );
     Ok(())
 }
+
+/// Logs in to a project, whether or not the user is an operator.
+pub fn log_in_to_project(cloud: &Cloud, project: Option<&str>) -> anyhow::Result<ProjectSession> {
+    let agent = connect_to_cloud(cloud)?;
+    let token = authenticate::fetch_tenant_token(cloud, &agent)?;
+    ProjectSession::open(cloud, agent, token, project)
+}

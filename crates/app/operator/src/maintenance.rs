@@ -1,5 +1,6 @@
-//! The maintenance service: drains and fences nodes, holds spare ones, and rebalances the cell.
+//! The maintenance service: drains and fences nodes, holds spare ones, rebalances the cell, and moves disks.
 
+mod disks;
 mod rebalance;
 
 use std::collections::BTreeSet;
@@ -266,6 +267,24 @@ impl MaintenanceService for Service {
             self.migrations.rebalance(&cx, &proposal, concurrency).await.map_err(refused)?;
         }
         Ok(Response::new(rebalance::describe(&proposal, revision)))
+    }
+
+    async fn move_disks(
+        &self,
+        request: Request<wire::MoveDisksRequest>,
+    ) -> Result<Response<wire::MoveDisksResponse>, Status> {
+        let cx = rpc::cx_of(&request)?;
+        let params = request.into_inner();
+        let view = self.migrations.view();
+        if !params.is_plan_only {
+            // One server at a time bounds the load.
+            let id = params.server.parse().map_err(|_| Status::invalid_argument("a move needs the id of a server"))?;
+            let pool =
+                view.read(|reader| disks::find_pool(reader, &params.destination)).await.map_err(unavailable)??;
+            self.migrations.move_next_disk(&cx, id, pool.as_deref(), params.since).await.map_err(refused)?;
+        }
+        let plan = view.read(|reader| disks::plan(cx.world(), reader, &params)).await.map_err(unavailable)??;
+        Ok(Response::new(plan))
     }
 
     async fn get_rebalance(

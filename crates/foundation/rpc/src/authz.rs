@@ -96,6 +96,7 @@ pub const TABLE: &[Rule] = &[
     rule("/mainstay.maintenance.v1.MaintenanceService/SetSpare", &[Role::Operator]).remote_write(),
     rule("/mainstay.maintenance.v1.MaintenanceService/Rebalance", &[Role::Operator]).remote_write(),
     rule("/mainstay.maintenance.v1.MaintenanceService/GetRebalance", &[Role::Operator]).remote_read(),
+    rule("/mainstay.maintenance.v1.MaintenanceService/MoveDisks", &[Role::Operator]).remote_write(),
     rule("/mainstay.operator.v1.ForecastService/ListForecasts", OPERATOR_OR_CONSOLE).remote_read(),
     rule("/mainstay.operator.v1.ForecastService/ForecastLoss", OPERATOR_OR_CONSOLE).remote_read(),
     rule("/mainstay.upgrade.v1.UpgradeService/GetStatus", OPERATOR_OR_CONSOLE).remote_read(),

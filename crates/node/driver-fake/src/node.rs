@@ -250,11 +250,14 @@ impl Hypervisor for FakeDriver {
             if let Some(nic) = guest.nics.iter().find(|nic| !self.machine.has_network(&self.node, nic.network)) {
                 return Err(DriverError::Failed(failure!(DataMissing, "network {} is not on this node", nic.network)));
             }
-            for image in (guest.has_disk() && !guest.is_flat).then_some(&guest.image).into_iter().chain(&guest.rescue) {
+            for image in guest.opens_image().then_some(&guest.image).into_iter().chain(&guest.rescue) {
                 self.image(image, images).await?;
             }
             for volume in &guest.volumes {
                 self.content(volume, images).await?;
+                if let Some(source) = volume.foreign_source.as_ref().filter(|_| volume.fresh) {
+                    self.machine.copy(&self.node, source, volume)?;
+                }
             }
             self.machine.devices.lock().reserve(&self.node, guest.id, &guest.assignment)?;
             // The other volumes belong to the source until the guest is activated.
@@ -323,8 +326,8 @@ impl Hypervisor for FakeDriver {
         self.call("reconfigure", DriverCall::Reconfigure, async {
             self.machine.parts.lock().release(&self.node, guest.id);
             self.machine.devices.lock().reserve(&self.node, guest.id, &guest.assignment)?;
-            if let Some(root) = guest.root_volume().filter(|root| root.is_server_disk && *disk == DiskChange::Grow) {
-                self.machine.resize((&self.node, Some(guest.id)), &root.location(), root.gib)?;
+            for own in guest.volumes.iter().filter(|it| it.is_server_disk && *disk == DiskChange::Grow) {
+                self.machine.resize((&self.node, Some(guest.id)), &own.location(), own.gib)?;
             }
             if let DiskChange::Rebuild(Some(root)) = disk {
                 self.content(root, images).await?;
@@ -427,7 +430,9 @@ impl Hypervisor for FakeDriver {
     ) -> Result<(), DriverError> {
         self.call("attach", DriverCall::Attach, async {
             self.content(volume, images).await?;
-            self.machine.attach(&self.node, guest.id, volume)
+            // An adoption creates the volume from the guest's file.
+            let fresh = volume.fresh || volume.own_disk.is_some();
+            self.machine.attach(&self.node, guest.id, &Volume { fresh, ..volume.clone() })
         })
         .await
     }

@@ -108,7 +108,7 @@ pub(crate) fn of_guest(spec: &GuestSpec, run: Run, elapsed: Duration) -> GuestSt
     };
     let cpu = curve("cpu");
     let vcpu_time = Duration::from_secs_f64(cpu.integral() * cpu.share());
-    let root = spec.has_disk().then(|| "root".to_owned());
+    let root = (spec.has_disk() || spec.find_own_volume(driver::OwnDisk::Root).is_some()).then(|| "root".to_owned());
     GuestStats {
         guest: spec.id,
         run,

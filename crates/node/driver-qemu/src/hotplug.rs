@@ -1,5 +1,6 @@
 //! Attaching and detaching volumes and NICs, also while a guest runs.
 
+pub(crate) mod adoption;
 pub(crate) mod holders;
 #[cfg(test)]
 mod nfs_tests;

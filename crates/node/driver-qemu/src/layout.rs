@@ -3,7 +3,7 @@
 //!
 //! ```text
 //! guests/<id>/guest.json     the record needed to remove the guest; written first, removed last
-//! guests/<id>/disk.qcow2     its disk, an overlay on the image
+//! guests/<id>/disk.qcow2     its disk, an overlay on the image, until a volume adopts it
 //! guests/<id>/earlier.qcow2  its disk before a resize, until that is confirmed or reverted
 //! guests/<id>/rescue.qcow2   its boot disk during a rescue
 //! guests/<id>/swap.qcow2     its swap disk; ephemeral0.qcow2 and so on: its ephemeral disks

@@ -53,6 +53,7 @@ use qemu::{Context, Result, host};
 use world::World;
 
 use crate::guest::guests::Guests;
+use crate::hotplug::adoption::Adoption;
 use crate::hotplug::relocation::AttachedVolume;
 
 pub use guest::cpu_flags::MITIGATION_FLAGS;
@@ -387,6 +388,10 @@ impl Hypervisor for QemuDriver {
     }
 
     async fn ensure_attached(&self, guest: &GuestSpec, volume: &Volume, images: &dyn ImageSource) -> Result<()> {
+        if let Some(disk) = volume.own_disk {
+            let adoption = Adoption { guests: &self.guests, spec: guest, volume, disk };
+            return self.guests.retry_with_space(&[], || Box::pin(adoption.execute(images))).await;
+        }
         let write = PoolWrite::of(volume);
         self.guests.retry_with_space(write.as_slice(), || self.guests.attach(guest, volume, images)).await
     }

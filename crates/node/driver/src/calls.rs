@@ -236,6 +236,9 @@ pub trait Hypervisor: Send + Sync {
     /// Attaches a volume that is already in the specification of `guest`: creates its data if it is fresh, and
     /// hot-plugs it if the guest runs. A volume with missing data is refused, never recreated. For a volume in a pool,
     /// the previous writer is fenced, on any node.
+    ///
+    /// A volume with an [own disk](Volume::own_disk) adopts the file of that disk instead, without a copy or a restart. That is
+    /// refused only while the guest still has the file.
     async fn ensure_attached(
         &self,
         guest: &GuestSpec,

@@ -44,10 +44,10 @@ pub use node_spec::{
     FailureCode, FloatingAddress, FoundGuest, Gateway, GroupId, GroupState, GuestId, GuestSpec, Hardware, ImageFormat,
     ImageId, ImageRef, IncomingMigration, Inventory, LocationDiff, LocationTable, LocationUpdate, MemberSet,
     MigrationControl, MigrationPorts, MigrationState, MigrationStep, NetworkId, NetworkSpec, NetworkState, Nic,
-    ObservedState, OutgoingMigration, PartClaim, PortId, PortLocation, PortState, PortTable, Power, Progress, Protocol,
-    Reconfigure, Remote, RemoteRouter, RemoteState, RouterNodeTable, RouterState, Rule, Run, SharedVec, Subnet,
-    Underlay, VersionedState, Volume, VolumeExport, VolumeId, VolumeLocation, content_path, cpu_layout, cpu_model,
-    failure, hardware, network, port, router, underlay,
+    ObservedState, OutgoingMigration, OwnDisk, PartClaim, PortId, PortLocation, PortState, PortTable, Power, Progress,
+    Protocol, Reconfigure, Remote, RemoteRouter, RemoteState, RouterNodeTable, RouterState, Rule, Run, SharedVec,
+    Subnet, Underlay, VersionedState, Volume, VolumeExport, VolumeId, VolumeLocation, content_path, cpu_layout,
+    cpu_model, failure, hardware, network, port, router, underlay,
 };
 pub use packs::{Pack, PackPart, PackStore, StoredPacks};
 pub use quiesce::{Freeze, Quiesce};

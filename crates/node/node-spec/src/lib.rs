@@ -49,6 +49,7 @@ pub mod message;
 pub mod migration;
 pub mod network;
 pub mod numa;
+mod own_disk;
 pub mod packed;
 pub mod pci;
 pub mod pool;
@@ -89,6 +90,7 @@ pub use migration::{
     Progress,
 };
 pub use network::{NetworkSpec, NetworkState, RemoteRouter, RemoteState, RouterInterface, Subnet};
+pub use own_disk::OwnDisk;
 pub use port::{AllowedPair, PortState};
 pub use reconfigure::{DiskChange, Reconfigure};
 pub use router::{FloatingAddress, Gateway, RouterState};

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use proto::agent::v1 as message;
 
+use crate::OwnDisk;
 use crate::guest::ImageRef;
 use crate::hardware::Bus;
 use crate::ids::VolumeId;
@@ -35,6 +36,8 @@ pub struct Volume {
     pub attachment_epoch: u64,
     /// While it is fresh: the volume in the same location from which its data is copied.
     pub copy_of: Option<VolumeId>,
+    /// The same for a source in another location.
+    pub foreign_source: Option<VolumeLocation>,
     /// The node that exports it over NBD; `None`: its data is in a pool or on the node's local disk.
     pub exporter: Option<Exporter>,
     /// Its encryption; `None`: unencrypted.
@@ -47,8 +50,10 @@ pub struct Volume {
     pub is_cdrom: bool,
     /// Its position in the boot order, from 0; `None`: a root volume is first, and any other is not tried.
     pub boot_index: Option<u16>,
-    /// Whether it is the guest's own root disk, whose size and bus follow the guest's specification.
+    /// Whether it is one of the guest's own disks, whose size and bus follow the guest's specification.
     pub is_server_disk: bool,
+    /// The disk whose device it has; `None`: that of a volume. Attaching it adopts the file of that disk.
+    pub own_disk: Option<OwnDisk>,
 }
 
 /// A volume's encryption parameters. The key is sent with each command and never logged.
@@ -123,6 +128,8 @@ impl Volume {
             is_cdrom: false,
             boot_index: None,
             is_server_disk: false,
+            own_disk: None,
+            foreign_source: None,
         }
     }
 
@@ -175,6 +182,8 @@ pub fn pool(named: String) -> Option<String> {
 
 impl From<&Volume> for message::Volume {
     fn from(volume: &Volume) -> message::Volume {
+        let foreign_source = volume.foreign_source.as_ref();
+        let source = foreign_source.map(|source| source.volume).or(volume.copy_of);
         message::Volume {
             id: bytes(volume.id.as_uuid()),
             gib: volume.gib,
@@ -184,7 +193,9 @@ impl From<&Volume> for message::Volume {
             limits: volume.limits.clone(),
             pool: volume.pool.clone().unwrap_or_default(),
             attachment_epoch: volume.attachment_epoch,
-            copy_of: volume.copy_of.map(|source| bytes(source.as_uuid())).unwrap_or_default(),
+            copy_of: source.map(|source| bytes(source.as_uuid())).unwrap_or_default(),
+            copy_of_pool: foreign_source.map(|source| source.pool.clone().unwrap_or_default()),
+            own_disk: OwnDisk::encode(volume.own_disk),
             exporter: volume.exporter.as_ref().map(Into::into),
             encryption: volume.encryption.map(|encryption| message::Encryption {
                 bits: encryption.bits,
@@ -238,6 +249,8 @@ impl TryFrom<message::Exporter> for Exporter {
 impl TryFrom<message::Volume> for Volume {
     type Error = DecodeError;
     fn try_from(volume: message::Volume) -> Result<Volume> {
+        let source = if volume.copy_of.is_empty() { None } else { Some(VolumeId::from_uuid(id(&volume.copy_of)?)) };
+        let foreign_source = source.zip(volume.copy_of_pool);
         Ok(Volume {
             id: VolumeId::from_uuid(id(&volume.id)?),
             gib: volume.gib,
@@ -247,7 +260,9 @@ impl TryFrom<message::Volume> for Volume {
             limits: volume.limits,
             pool: pool(volume.pool),
             attachment_epoch: volume.attachment_epoch,
-            copy_of: if volume.copy_of.is_empty() { None } else { Some(VolumeId::from_uuid(id(&volume.copy_of)?)) },
+            copy_of: source.filter(|_| foreign_source.is_none()),
+            foreign_source: foreign_source.map(|(volume, name)| VolumeLocation { volume, pool: pool(name) }),
+            own_disk: OwnDisk::decode(&volume.own_disk)?,
             exporter: volume.exporter.map(Exporter::try_from).transpose()?,
             encryption: volume
                 .encryption

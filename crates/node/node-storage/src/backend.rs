@@ -18,6 +18,7 @@ use futures_util::future::BoxFuture;
 use qemu::{Drive, Result, Running, VolumeData};
 
 pub use self::copy::{CopySource, CopyTarget};
+pub use self::image_layer::ensure as ensure_image_layer;
 use crate::capture::OpenCapture;
 use crate::qemu_img::lost;
 use crate::remote_volume::{RemoteLocation, RemoteVolume};

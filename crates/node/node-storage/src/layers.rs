@@ -7,10 +7,12 @@
 //! - `record`: the files of a volume; `chain`: open layers; `qcow2`: their tables
 //! - `freeze`: new tops, also under a running QEMU; `captures`: retained chains and their differences
 //! - `plan` (pure), `merge` and `background`: merges, which free space and bound the depth
+//! - `adoption`: the file of a guest's own disk as the top of a new volume
 //! - `shared` and `lease`: the stricter rules for a directory that other nodes change too
 //!
 //! A *holder* is the QEMU that has a volume open: its guest's, or its exporter's. A volume without one is *idle*.
 
+mod adoption;
 mod background;
 mod captures;
 mod chain;

@@ -40,7 +40,7 @@ mod space;
 mod storage;
 mod verify;
 
-pub use backend::{Backend, CopySource, CopyTarget, Writer};
+pub use backend::{Backend, CopySource, CopyTarget, Writer, ensure_image_layer};
 pub use capture::{OpenCapture, ToolDisk};
 pub use ceph::Ceph;
 pub use ceph::adoption::Adopter;

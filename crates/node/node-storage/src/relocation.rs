@@ -34,7 +34,15 @@ impl Relocation<'_> {
     pub async fn create_empty(&self, to: &Volume, bytes: u64, images: &dyn ImageSource) -> Result<()> {
         self.remove(&to.location()).await?;
         let gib = bytes.div_ceil(1 << 30);
-        let empty = Volume { gib, fresh: true, image: None, copy_of: None, encryption: None, ..to.clone() };
+        let empty = Volume {
+            gib,
+            fresh: true,
+            image: None,
+            copy_of: None,
+            foreign_source: None,
+            encryption: None,
+            ..to.clone()
+        };
         let backend = self.storage.backend(&empty);
         backend.ensure(&empty, images).await?;
         if !backend.acquire(&empty).await? {

@@ -56,7 +56,7 @@ impl NodeStorage {
 
     /// Refuses a volume with this many bytes of content if it would fill the node's disk. Like guests' disks, volumes
     /// are thin-provisioned.
-    pub(crate) fn check_space_for_volume(&self, bytes: u64) -> Result<()> {
+    pub fn check_space_for_volume(&self, bytes: u64) -> Result<()> {
         if self.ensure_free_space(bytes.saturating_add(FREE_BYTES_MIN))? {
             return Ok(());
         }

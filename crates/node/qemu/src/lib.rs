@@ -10,6 +10,7 @@
 
 pub mod accel;
 mod activity;
+pub mod adoption;
 pub mod backing;
 mod block;
 mod cgroup;

@@ -38,7 +38,7 @@ const END_POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// The data in the new location.
 pub struct Destination {
-    /// A standalone file, or an image in a Ceph pool.
+    /// Files, or an image in a Ceph pool.
     pub data: VolumeData,
     /// The Ceph key in base64, for such an image.
     pub ceph_key: Option<String>,
@@ -84,8 +84,8 @@ impl VolumeMirror<'_> {
         self.add_data(destination, self.copy_nodes(), &self.copy_tag()).await
     }
 
-    /// Starts the job, which overwrites all of the copy.
-    pub async fn start(self) -> Result<()> {
+    /// Starts the job, which overwrites all of the copy. The limit does not apply to the guest's own writes.
+    pub async fn start(self, bytes_per_second: Option<u64>) -> Result<()> {
         let resumes = self.running.resumes();
         let (head, filter, [copy, _]) = (self.head().await?, self.drive.node("tee"), self.copy_nodes());
         self.disconnect().await?;
@@ -100,7 +100,7 @@ impl VolumeMirror<'_> {
             // A job that ends while the guest writes corrupts QEMU's heap.
             on_source_error: "stop",
             on_target_error: "stop",
-            speed: 0,
+            speed: bytes_per_second.unwrap_or(0),
             buf_size: BUFFER_BYTES,
             filter_node_name: Some(&filter),
         };
@@ -193,8 +193,14 @@ impl VolumeMirror<'_> {
                 let file_io = disk_io.map(|mode| FileIo::prepare(&data, mode));
                 (Source::Set(self.running.pass(AddFd { opaque }, data).await?.fdset_id), file_io)
             }
+            VolumeData::Layers(top, lower) => {
+                backing::open_backing(self.running, self.drive, &lower, disk_io).await?;
+                let file_io = disk_io.map(|mode| FileIo::prepare(&top, mode));
+                let set = self.running.pass(AddFd { opaque }, top).await?.fdset_id;
+                (Source::Layers(set, lower.highest(self.drive)), file_io)
+            }
             VolumeData::Pool(image) => (Source::Pool(image), None),
-            VolumeData::Layers(..) | VolumeData::Nbd(..) => return Err(refusal("the copy is not standalone")),
+            VolumeData::Nbd(..) => return Err(refusal("the copy is on another node")),
         };
         let mut layers = self.drive.layers(&source, Filters::default());
         layers.truncate(2);

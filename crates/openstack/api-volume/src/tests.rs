@@ -161,6 +161,7 @@ impl Cloud {
             is_new: false,
             is_fresh: false,
             is_spared: false,
+            own_disk: None,
             is_cdrom: false,
             boot_index: None,
             export: None,

@@ -40,10 +40,18 @@ pub enum ServerBackupCase {
     DeleteDuringRollBack,
     /// A server with more volumes than one commit creates is restored from its backup.
     RestoreWide,
+    /// A server snapshot makes the local root disk of the server of [`Self::BackUp`] a volume.
+    TakeSnapshot,
+    /// The server is deleted meanwhile.
+    DeleteDuringServerSnapshot,
+    /// That server is reverted to its snapshot.
+    Revert,
+    /// The server is deleted meanwhile.
+    DeleteDuringRevert,
 }
 
 impl ServerBackupCase {
-    pub(super) const ALL: [ServerBackupCase; 9] = [
+    pub(super) const ALL: [ServerBackupCase; 13] = [
         Self::BackUp,
         Self::DeleteServer,
         Self::DeleteImage,
@@ -53,6 +61,10 @@ impl ServerBackupCase {
         Self::RollBack,
         Self::DeleteDuringRollBack,
         Self::RestoreWide,
+        Self::TakeSnapshot,
+        Self::DeleteDuringServerSnapshot,
+        Self::Revert,
+        Self::DeleteDuringRevert,
     ];
 
     pub(super) const fn name(self) -> &'static str {
@@ -66,14 +78,24 @@ impl ServerBackupCase {
             Self::RollBack => "roll-back-server",
             Self::DeleteDuringRollBack => "delete-during-roll-back",
             Self::RestoreWide => "restore-wide-server",
+            Self::TakeSnapshot => "take-server-snapshot",
+            Self::DeleteDuringServerSnapshot => "delete-during-server-snapshot",
+            Self::Revert => "revert-server",
+            Self::DeleteDuringRevert => "delete-during-server-revert",
         }
     }
 
     pub(super) async fn prepare(self, cell: &Cell, oracle: &Mutex<Oracle>) {
         match self {
-            Self::BackUp | Self::DeleteServer | Self::DeleteImage | Self::RollBack | Self::DeleteDuringRollBack => {
-                create_with_remote_volumes(cell, oracle).await
-            }
+            Self::BackUp
+            | Self::DeleteServer
+            | Self::DeleteImage
+            | Self::RollBack
+            | Self::DeleteDuringRollBack
+            | Self::TakeSnapshot
+            | Self::DeleteDuringServerSnapshot
+            | Self::Revert
+            | Self::DeleteDuringRevert => create_with_remote_volumes(cell, oracle).await,
             Self::RestoreWide => create_with_many_volumes(cell, oracle).await,
             Self::Restore | Self::Snapshot | Self::DeleteDuringSnapshot => {
                 create_with(cell, oracle, "it", ServerVariant::OnVolumes).await;
@@ -89,6 +111,10 @@ impl ServerBackupCase {
             back_up(cell, oracle, EARLIER).await;
             idle(cell).await;
         }
+        if matches!(self, Self::Revert | Self::DeleteDuringRevert) {
+            take_snapshot(cell, oracle, EARLIER).await;
+            idle(cell).await;
+        }
     }
 
     pub(super) async fn execute(self, cell: &Cell, oracle: &Mutex<Oracle>) {
@@ -96,14 +122,25 @@ impl ServerBackupCase {
             Self::BackUp | Self::DeleteServer | Self::DeleteImage => back_up(cell, oracle, IMAGE).await,
             Self::Snapshot | Self::DeleteDuringSnapshot => snapshot(cell, oracle).await,
             Self::Restore | Self::RestoreWide => restore(cell, oracle).await,
-            Self::RollBack | Self::DeleteDuringRollBack => roll_back(cell, oracle).await,
+            Self::RollBack | Self::DeleteDuringRollBack | Self::Revert | Self::DeleteDuringRevert => {
+                roll_back(cell, oracle).await
+            }
+            Self::TakeSnapshot | Self::DeleteDuringServerSnapshot => take_snapshot(cell, oracle, IMAGE).await,
         }
         match self {
-            Self::DeleteServer | Self::DeleteDuringSnapshot | Self::DeleteDuringRollBack => {
-                super::delete(cell, oracle).await
-            }
+            Self::DeleteServer
+            | Self::DeleteDuringSnapshot
+            | Self::DeleteDuringRollBack
+            | Self::DeleteDuringServerSnapshot
+            | Self::DeleteDuringRevert => super::delete(cell, oracle).await,
             Self::DeleteImage => delete_image(cell, IMAGE).await,
-            Self::BackUp | Self::Restore | Self::Snapshot | Self::RollBack | Self::RestoreWide => {}
+            Self::BackUp
+            | Self::Restore
+            | Self::Snapshot
+            | Self::RollBack
+            | Self::RestoreWide
+            | Self::TakeSnapshot
+            | Self::Revert => {}
         }
     }
 
@@ -125,7 +162,13 @@ impl ServerBackupCase {
                         .iter()
                         .any(|it| it.content.image == EARLIER && it.state.kind() == VmState::Active)
             }
-            Self::DeleteDuringRollBack => attached == 0 && is_active(EARLIER),
+            Self::DeleteDuringRollBack | Self::DeleteDuringRevert => attached == 0 && is_active(EARLIER),
+            Self::TakeSnapshot => is_active(IMAGE) && copies == 3 && attached == 3,
+            Self::DeleteDuringServerSnapshot => attached == 0 && copies == if is_active(IMAGE) { 3 } else { 0 },
+            Self::Revert => {
+                let is_running = |it: &Server| it.name == "it" && it.state.kind() == VmState::Active;
+                attached == 3 && disks::count_deleted(cell) == 3 && disks::all::<Server>(cell).iter().any(is_running)
+            }
             Self::RestoreWide => attached == 2 * WIDE_VOLUMES,
             Self::Restore => {
                 let servers = disks::all::<Server>(cell);
@@ -225,6 +268,18 @@ async fn snapshot(cell: &Cell, oracle: &Mutex<Oracle>) {
     });
     let answer = answer.await;
     cell.exec.note("client", "createImage", &format!("{:?}", outcome_of(&answer)));
+}
+
+async fn take_snapshot(cell: &Cell, oracle: &Mutex<Oracle>, image: &'static str) {
+    let Some(server) = id_of(oracle, "it") else { return };
+    let new = NewImage { image: image_id(image), name: "before".to_owned(), properties: <_>::default() };
+    let answer = cell.ask(move |control| {
+        Box::pin(
+            async move { control.servers.take_snapshot(&cx(&control, "req-snapshot"), &caller(), &server, &new).await },
+        )
+    });
+    let answer = answer.await;
+    cell.exec.note("client", "createSnapshot", &format!("{:?}", outcome_of(&answer)));
 }
 
 async fn restore(cell: &Cell, oracle: &Mutex<Oracle>) {

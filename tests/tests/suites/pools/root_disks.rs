@@ -100,6 +100,62 @@ fn root_disk_is_migrated_in_place_and_evacuated_with_its_data() {
 }
 
 #[test]
+fn local_root_disk_is_reverted_cloned_and_moved_while_it_is_written() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let (rig, ceph) = super::cell_with_a_pool(dir.path(), 76);
+    let [control, n1, n2] = rig.hosts().try_into().expect("three hosts");
+    let admin = rig.admin(&control);
+    let tenant = Tenant { storage: Storage(admin.clone()), admin };
+    let server = tenant.server("a", &n1, &[("user_data", json!(base64(SCRIPT.as_bytes())))]);
+    let first = report_on(&tenant, &server, &n1, |_| true);
+    // Waits for further writes in the same boot, with the same data.
+    let assert_continues = |host: &Host, boot: &str, more: u64| {
+        let latest = until("a whole report", WITHIN, || parse(&tenant.last_report(&server)).ok_or_else(String::new));
+        let later = report_on(&tenant, &server, host, |report| report.count > latest.count + more);
+        assert_eq!((later.boot.as_str(), &later.checksum), (boot, &first.checksum));
+        later
+    };
+    let migrate = |host: &Host| {
+        let live = json!({ "host": host.name(), "block_migration": "auto" });
+        tenant.admin.server_action(&server, &json!({ "os-migrateLive": live }));
+        report_on(&tenant, &server, host, |_| true);
+    };
+    let snapshot = tenant.admin.begin_image(&server, &json!({ "createSnapshot": { "name": "before" } }));
+    tenant.admin.await_image(&snapshot).expect("it is complete");
+    let lost = assert_continues(&n1, &first.boot, 10);
+    let revert = |host: &Host, boot: &str| {
+        let rebuild = json!({ "imageRef": snapshot, "metadata": { "mainstay:restore": "all-disks" } });
+        tenant.admin.server_action(&server, &json!({ "rebuild": rebuild })).is(202);
+        let reverted = report_on(&tenant, &server, host, |report| report.boot != boot);
+        assert_eq!(reverted.checksum, first.checksum);
+        assert!((first.count..lost.count).contains(&reverted.count), "{reverted:?} after {lost:?}");
+        reverted
+    };
+    migrate(&n2);
+    assert_continues(&n2, &first.boot, 1);
+    let reverted = revert(&n2, &first.boot);
+
+    let request = json!({ "server": { "name": "clone", "imageRef": snapshot, "networks": "auto" } });
+    let clone = tenant.admin.post("/compute/v2.1/servers", &request).is(202).text("/server/id");
+    assert_eq!(report_on(&tenant, &clone, &n2, |_| true).checksum, first.checksum);
+    tenant.admin.delete(&format!("/compute/v2.1/servers/{clone}")).is(204);
+
+    rig.command(&control, &["storage", "move", "--to", POOL, "--server", &server, "--yes"]).expect("it moves");
+    assert_eq!(ceph.images().len(), 1);
+    assert_continues(&n2, &reverted.boot, 1);
+    migrate(&n1);
+    assert_continues(&n1, &reverted.boot, 1);
+    let reverted = revert(&n1, &reverted.boot);
+    rig.command(&control, &["storage", "move", "--to", "local", "--server", &server, "--yes"]).expect("it moves");
+    assert_continues(&n1, &reverted.boot, 1);
+    rig.purge_bin();
+    until("the pool is empty", WITHIN, || {
+        let left = ceph.images();
+        if left.is_empty() { Ok(()) } else { Err(format!("{left:?}")) }
+    });
+}
+
+#[test]
 fn boot_volume_of_a_stopped_server_is_reverted() {
     let dir = tempfile::tempdir().expect("a directory");
     let (rig, _ceph) = super::cell_with_a_pool(dir.path(), 75);

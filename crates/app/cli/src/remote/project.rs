@@ -8,6 +8,9 @@ use ureq::Agent;
 use super::{CellUrl, Cloud};
 
 const TOKENS: &str = "/identity/v3/auth/tokens";
+const VERSION_HEADER: &str = "openstack-api-version";
+/// The first microversion in which an action returns the id of its image. Other services ignore it.
+const COMPUTE_VERSION: &str = "compute 2.45";
 
 pub struct ProjectSession {
     url: CellUrl,
@@ -70,7 +73,12 @@ impl ProjectSession {
 
     pub fn post(&self, path: &str, body: &Value) -> anyhow::Result<Value> {
         let request = self.agent.post(format!("{}{path}", self.url)).header("x-auth-token", &self.token);
-        ApiResponse::read(request.send_json(body)?)?.into_result()
+        ApiResponse::read(request.header(VERSION_HEADER, COMPUTE_VERSION).send_json(body)?)?.into_result()
+    }
+
+    pub fn delete(&self, path: &str) -> anyhow::Result<()> {
+        let request = self.agent.delete(format!("{}{path}", self.url)).header("x-auth-token", &self.token);
+        ApiResponse::read(request.call()?)?.into_result().map(drop)
     }
 }
 

@@ -139,7 +139,7 @@ fn translate_snapshot(members: &Members<'_>) -> Result<Item, Refusal> {
     if !members.text("group_snapshot_id")?.is_empty() {
         return Err(Refusal::new("it belongs to a group snapshot. Delete that in the source"));
     }
-    let resource = Resource::Snapshot(Snapshot { volume: members.parse("volume_id")? });
+    let resource = Resource::Snapshot(Snapshot { volume: members.parse("volume_id")?, server_snapshot: None });
     let record = VolumeRecord { resource, ..read_record(members, SNAPSHOT_OWNER)? };
     Ok(Item::Volume(Box::new(ImportedVolume { record, source: read_source(members)? })))
 }

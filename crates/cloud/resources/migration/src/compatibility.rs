@@ -22,7 +22,7 @@ pub(crate) fn volumes_of(reader: &Reader<'_>, server: &Server) -> Result<Vec<Vol
 
 /// Adds to `request` the space for those of its `volumes` that migrate with `server`.
 pub(crate) fn add_local_volumes(request: &mut SelectRequest, server: &Server, volumes: &[VolumeRecord]) {
-    let local = volumes.iter().filter(|volume| volume.host() == server.node.as_deref());
+    let local = volumes.iter().filter(|volume| volume.host() == server.node.as_deref() && !volume.is_server_disk());
     let gib: u64 = local.map(|volume| volume.gib).sum();
     if gib > 0 {
         *request.resources.entry(DISK_GB.to_owned()).or_default() += gib;

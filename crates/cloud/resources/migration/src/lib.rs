@@ -13,6 +13,7 @@
 
 pub mod balancer_plan;
 mod compatibility;
+mod disk_moves;
 mod drain;
 pub mod forecast;
 pub mod import;

@@ -401,10 +401,31 @@ pub fn resize(
     amount: u64,
     txn: &mut Txn,
 ) -> Result<(), ClaimError> {
+    set_amount(reader, consumer, None, class, amount, txn)
+}
+
+/// The same, but an allocation that does not exist is created on the provider `fallback`, and an amount of zero removes it.
+///
+/// # Errors
+/// If it does not fit.
+pub fn set_amount(
+    reader: &Reader<'_>,
+    consumer: ConsumerId,
+    fallback: Option<ProviderId>,
+    class: &str,
+    amount: u64,
+    txn: &mut Txn,
+) -> Result<(), ClaimError> {
     let Some((mut claim, revision)) = reader.get::<Claim>(&consumer)? else { return Ok(()) };
-    let found = claim.allocations.iter_mut().find_map(|(provider, takes)| Some((*provider, takes.get_mut(class)?)));
-    let Some((id, taken)) = found.filter(|(_, taken)| **taken != amount) else { return Ok(()) };
-    let before = std::mem::replace(taken, amount);
+    let current = claim.allocations.iter().find(|(_, takes)| takes.contains_key(class)).map(|(provider, _)| *provider);
+    let Some(id) = current.or(fallback) else { return Ok(()) };
+    let takes = claim.allocations.entry(id).or_default();
+    let before = if amount == 0 { takes.remove(class) } else { takes.insert(class.to_owned(), amount) };
+    let before = before.unwrap_or_default();
+    if before == amount {
+        return Ok(());
+    }
+    claim.allocations.retain(|_, takes| !takes.is_empty());
     let (provider, provider_revision) = reader.get::<Provider>(&id)?.ok_or(ClaimError::NoProvider(id))?;
     if amount > before {
         let capacity = Manifest::new(reader).check_capacity(&provider, class, amount - before)?;

@@ -89,6 +89,7 @@ impl Servers {
             request.budget = dispatch::FOREVER;
             let attachments = input.volumes.iter().filter_map(|volume| volume.attachment.as_ref());
             request.related.extend(attachments.map(|attachment| attachment.volume.clone()));
+            request.related.extend(input.volumes.iter().map(|volume| volume.backup.clone()));
             // The rebuild of a lost server erases its root volume.
             let attached = reader
                 .by::<volumes::Attachment>(volumes::attachment::BY_SERVER, &server.id.to_string())
@@ -103,6 +104,12 @@ impl Servers {
             let roots = reader.by::<volumes::Attachment>(volumes::attachment::BY_SERVER, &request.subject);
             for (root, _) in roots.collect::<Result<Vec<_>, _>>()?.into_iter().filter(|(it, _)| it.is_root) {
                 request = request.covering(root.volume.as_uuid());
+            }
+        }
+        if [crate::operation::SHELVE, crate::operation::RESTORE].contains(&kind) {
+            // They upload and erase the volumes of the server's own disks.
+            for disk in crate::own_disks::list_volumes(reader, server)? {
+                request = request.covering(disk.volume.id.as_uuid());
             }
         }
         Ok(request.assign(cx, reader, &self.owners)?)

@@ -4,6 +4,8 @@
 //! that boots from a volume has no data, and a snapshot of each volume. In both, the property `block_device_mapping`
 //! names those copies, so a server that is created from the image gets all disks.
 //!
+//! A server snapshot has the manifest of a backup, and a snapshot of every disk. Those are deleted with its image.
+//!
 //! - `accept`: the requests.
 //! - `capture`, `snapshots`: the operations on the server, which fix the moment. `quiesce` has their common steps.
 //! - `assemble`: the operation that follows either. It waits for the copies, and then activates the image or deletes
@@ -25,7 +27,8 @@ use recycle_bin::DeletionCause;
 use store::{DecodeError, Reader, Record, Revision, Txn};
 use world::World;
 
-pub use self::accept::{NewBackup, NewImage, accept};
+pub use self::accept::{NewBackup, NewImage, SNAPSHOT_PROPERTY, accept};
+pub(crate) use self::step::wait_for;
 use crate::accept::error::AcceptError;
 use crate::action::Action;
 use crate::backup_manifest::BackupManifest;
@@ -33,8 +36,13 @@ use crate::firmware_state::{self, FirmwareStateRecord};
 use crate::server::{Server, ServerId};
 use crate::step::Context;
 
-pub(crate) fn workflows(context: &Context) -> [Workflow; 3] {
-    [capture::workflow(context), snapshots::workflow(context), assemble::workflow()]
+pub(crate) fn workflows(context: &Context) -> [Workflow; 4] {
+    [
+        capture::workflow(context),
+        snapshots::workflow(context),
+        snapshots::server_workflow(context),
+        assemble::workflow(),
+    ]
 }
 
 /// The state of a server backup.

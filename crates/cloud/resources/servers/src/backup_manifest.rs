@@ -1,4 +1,4 @@
-//! The configuration of a server at the time of a backup, from which a restore takes its defaults.
+//! The configuration of a server at the time of a backup or a snapshot, from which a restore takes its defaults.
 
 use std::collections::BTreeMap;
 
@@ -55,13 +55,20 @@ pub struct BackupNic {
 pub struct BackupVolume {
     /// Its attachment, without an export.
     pub attachment: Attachment,
-    /// The backup with its data.
+    /// The backup or the snapshot with its data.
     pub backup: VolumeId,
     /// The id of its type, unless that is the built-in one.
     pub volume_type: Option<String>,
 }
 
 impl BackupManifest {
+    /// Whether it describes a server snapshot, whose parts are volume snapshots. Each has at least its root disk.
+    pub fn is_snapshot(&self, reader: &Reader<'_>) -> Result<bool, DecodeError> {
+        let first =
+            self.volumes.first().map(|it| reader.get::<volumes::VolumeRecord>(&it.backup)).transpose()?.flatten();
+        Ok(first.is_some_and(|(part, _)| part.snapshot_of().is_some()))
+    }
+
     /// The manifest of the image that a request names, if it has one.
     pub fn of(reader: &Reader<'_>, image: &str) -> Result<Option<BackupManifest>, DecodeError> {
         let Ok(image) = image.parse::<ImageId>() else { return Ok(None) };

@@ -13,6 +13,7 @@
 //! releasing everything that the server's claims name.
 
 pub(crate) mod accept;
+mod copied_disks;
 pub(crate) mod disk_requests;
 pub(crate) mod files;
 mod from_backup;

@@ -13,6 +13,7 @@ use store::{Reader, Record};
 use volumes::{Attachment, VolumeRecord, qos};
 
 use crate::metadata::{self, GuestMetadata, GuestNetworks};
+use crate::migration::{Migration, MigrationType};
 use crate::server::{Content, Server, ServerId};
 use crate::user_data::UserData;
 
@@ -73,6 +74,10 @@ pub fn build_on(
     let with_taps = || ports.iter().filter(|port| !port.is_direct);
     let nics = with_taps().map(|port| nic(port, surroundings.networks[&port.network].0)).collect();
     let mut spec = GuestSpec { config_drive, ..spec(reader, server, nics, data, user_data)? };
+    if spec.volumes.iter().any(|volume| volume.is_server_disk) && is_evacuating(reader, server)? {
+        // It gets new disks. The records of the old ones remain until the evacuation has succeeded.
+        spec.volumes.retain(|volume| !volume.is_server_disk || volume.pool.is_some());
+    }
     crate::cpu::describe(reader, server, &mut spec);
     spec.assignment.machine.clone_from(&server.machine);
     if server.nova.is_some() {
@@ -193,19 +198,42 @@ fn disks(reader: &Reader<'_>, server: &Server) -> Result<Vec<node_spec::Volume>,
     for (attachment, _) in attached {
         let found = reader.get::<VolumeRecord>(&attachment.volume)?;
         if let Some((volume, _)) = found {
-            let limits = qos::limits_of(reader, &volume)?;
-            let attachment_epoch = volumes::attachment::epoch(reader, volume.id);
-            let disk =
-                volumes::node::disk(&volume, limits, attachment.is_fresh, (attachment.is_root, attachment_epoch));
-            let Attachment { is_cdrom, boot_index, .. } = attachment;
-            // The records of a root disk in a pool lag behind a resize or a rebuild.
-            let (gib, bus) = match disk.is_server_disk {
-                true => (disk.gib.max(server.flavor.disk_gib), crate::device_names::of_root(&server.content.hardware)),
-                false => (disk.gib, attachment.bus),
-            };
-            let is_read_only = disk.is_read_only || is_cdrom;
-            disks.push(node_spec::Volume { gib, is_read_only, bus, is_cdrom, boot_index, ..disk });
+            disks.push(describe_volume(reader, server, &attachment, &volume)?);
         }
     }
     Ok(disks)
+}
+
+/// An attached volume, as the server's node gets it.
+pub(crate) fn describe_volume(
+    reader: &Reader<'_>,
+    server: &Server,
+    attachment: &Attachment,
+    volume: &VolumeRecord,
+) -> Result<node_spec::Volume, store::DecodeError> {
+    let Attachment { is_root, is_cdrom, boot_index, own_disk, bus, .. } = *attachment;
+    let limits = qos::limits_of(reader, volume)?;
+    let attachment_epoch = volumes::attachment::epoch(reader, volume.id);
+    let mut disk = volumes::node::disk(volume, limits, attachment.is_fresh, (is_root, attachment_epoch));
+    disk =
+        node_spec::Volume { is_read_only: disk.is_read_only || is_cdrom, bus, is_cdrom, boot_index, own_disk, ..disk };
+    // The records of the server's own disks lag behind a resize or a rebuild.
+    if disk.is_server_disk {
+        disk.gib = disk.gib.max(crate::own_disks::find_flavor_gib(server, attachment).unwrap_or_default());
+    }
+    if disk.is_server_disk && is_root {
+        disk.bus = crate::device_names::of_root(&server.content.hardware);
+    }
+    // The volume may have moved since its snapshot was taken.
+    if let Some(source) = disk.copy_of
+        && let Some(source) = volumes::deleted::find_with_disk(reader, source)?.filter(|it| it.pool != volume.pool)
+    {
+        disk.copy_of = None;
+        disk.foreign_source = Some(node_spec::VolumeLocation { volume: source.id, pool: source.pool });
+    }
+    Ok(disk)
+}
+
+fn is_evacuating(reader: &Reader<'_>, server: &Server) -> Result<bool, store::DecodeError> {
+    Ok(Migration::open(reader, server.id)?.is_some_and(|(it, _)| it.migration_type == MigrationType::Evacuation))
 }

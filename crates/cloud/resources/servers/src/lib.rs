@@ -58,6 +58,7 @@ pub mod needs;
 pub mod numa;
 pub mod operation;
 pub mod outage;
+pub mod own_disks;
 pub mod password;
 pub mod pci;
 mod pci_alias;

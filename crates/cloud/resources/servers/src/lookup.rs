@@ -4,6 +4,8 @@ use async_trait::async_trait;
 use auth::Caller;
 use coordinator::{Operation, Outcome, StepCx, StepError, StepTime};
 use node_spec::{GuestId, Hardware};
+use placement::provider::DISK_GB;
+use placement::{ClaimError, Node};
 use store::{DecodeError, Reader, Record, Txn};
 use telemetry::Cx;
 use volumes::{AttachedServer, FreezableGuest, ServerLookup};
@@ -17,6 +19,25 @@ pub struct ServerRecords;
 
 #[async_trait]
 impl ServerLookup for ServerRecords {
+    fn claim_root_disk(&self, reader: &Reader<'_>, id: GuestId, is_local: bool) -> Result<Txn, ClaimError> {
+        let mut txn = Txn::new();
+        let Some((mut server, _)) = reader.get::<Server>(&id.into())? else { return Ok(txn) };
+        server.content.is_in_pool = !is_local;
+        let gib = server.resources().get(DISK_GB).copied().unwrap_or_default();
+        let provider = reader.get::<Node>(server.node.as_deref().unwrap_or_default())?.map(|(node, _)| node.provider);
+        placement::claim::set_amount(reader, server.id.consumer(), provider, DISK_GB, gib, &mut txn)?;
+        Ok(txn)
+    }
+
+    fn locate_root_disk(&self, reader: &Reader<'_>, id: GuestId, is_in_pool: bool) -> Result<Txn, DecodeError> {
+        let mut txn = Txn::new();
+        if let Some((mut server, revision)) = reader.get::<Server>(&id.into())? {
+            server.content.is_in_pool = is_in_pool;
+            txn.replace(server.key(), revision, server.encode());
+        }
+        Ok(txn)
+    }
+
     fn find(&self, reader: &Reader<'_>, id: GuestId) -> Result<Option<AttachedServer>, DecodeError> {
         Ok(reader.get::<Server>(&id.into())?.map(|(server, revision)| AttachedServer {
             key: server.key(),

@@ -23,9 +23,13 @@ pub const SNAPSHOT: &str = "server.snapshot";
 pub const BACKUP: &str = "server.backup";
 /// Takes snapshots of all volumes of a server at one moment, for an image.
 pub const SNAPSHOT_VOLUMES: &str = "server.snapshot_volumes";
-/// Completes the image that follows either, or deletes it. Its subject is the image.
+/// The same for all disks, after those that are files have become volumes.
+pub const TAKE_SNAPSHOT: &str = "server.take_snapshot";
+/// Completes the image that follows any of these, or deletes it. Its subject is the image.
 pub const ASSEMBLE_IMAGE: &str = "image.assemble";
 
+/// Makes the file of a root disk a volume, so that it can move.
+pub const ADOPT_DISKS: &str = "server.adopt_disks";
 /// Rebuilds, rescues, suspends or resumes a server, or confirms its resize.
 pub const CHANGE: &str = "server.change";
 /// Stores a server's disk as an image, and removes the server from its host.

@@ -80,6 +80,7 @@ listed! {
         Evacuate: "evacuate", "evacuate";
         CreateImage: "createImage", "create an image";
         CreateBackup: "createBackup", "create a backup";
+        CreateSnapshot: "createSnapshot", "take a snapshot";
         ChangePassword: "changePassword", "change the password";
         AttachVolume: "attach_volume", "attach a volume";
         DetachVolume: "detach_volume", "detach a volume";
@@ -122,7 +123,9 @@ impl ActionKind {
             Self::Resume => &[Suspended],
             Self::Rescue => &[Active, Stopped, Failed],
             Self::Unrescue => &[Rescued],
-            Self::Shelve | Self::CreateImage | Self::CreateBackup => &[Active, Stopped, Paused, Suspended],
+            Self::Shelve | Self::CreateImage | Self::CreateBackup | Self::CreateSnapshot => {
+                &[Active, Stopped, Paused, Suspended]
+            }
             Self::Unshelve => &[Shelved],
             Self::Rebuild => &[Active, Stopped, Failed, Lost],
             Self::Resize | Self::Migrate => &[Active, Stopped],
@@ -159,6 +162,7 @@ impl ActionKind {
             | Self::CreateBackup
             | Self::ChangePassword => true,
             Self::Suspend
+            | Self::CreateSnapshot
             | Self::Shelve
             | Self::Rebuild
             | Self::Resize

@@ -10,4 +10,4 @@ mod revert;
 mod transfers;
 
 pub use backups::{BackupOptions, NewBackup, add_backup};
-pub use copies::{NewCopy, NewSnapshot, add_quiesced_snapshot, clone_snapshot};
+pub use copies::{NewCopy, NewSnapshot, QuiescedSnapshot, add_quiesced_snapshot, clone_snapshot};

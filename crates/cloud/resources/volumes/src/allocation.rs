@@ -1,7 +1,7 @@
 //! Storage allocation: a volume is allocated with its first attachment, and deallocated if that fails. Servers on other
 //! nodes use it through an export.
 
-use node_spec::Failure;
+use node_spec::{Failure, failure};
 use placement::claim::Manifest;
 use placement::{ClaimError, Node};
 use secrets::{Subject, Vault};
@@ -77,8 +77,20 @@ impl From<DecodeError> for AllocationError {
 
 /// Rejects a node whose guests cannot use `volume`.
 pub fn check_node(reader: &Reader<'_>, node: &Node, volume: &VolumeRecord) -> Result<(), AllocationError> {
-    let obstacle = volume.pool.as_ref().and_then(|pool| reach::pool_obstacle(reader, node, pool));
+    let source = find_pending_snapshot(reader, volume)?;
+    let own_host = volume.host().filter(|_| volume.is_server_disk());
+    if let Some(host) = own_host.or(source.as_ref().and_then(VolumeRecord::host)).filter(|host| *host != node.name) {
+        return Err(AllocationError::Unsuitable(failure!(NoValidHost, "the data of one of its disks is on {host}")));
+    }
+    let mut pools = volume.pool.iter().chain(source.iter().flat_map(|source| &source.pool));
+    let obstacle = pools.find_map(|pool| reach::pool_obstacle(reader, node, pool));
     obstacle.map_or(Ok(()), |why| Err(AllocationError::Unsuitable(why)))
+}
+
+/// The snapshot from which `volume` has yet to be populated.
+pub fn find_pending_snapshot(reader: &Reader<'_>, volume: &VolumeRecord) -> Result<Option<VolumeRecord>, DecodeError> {
+    let pending = volume.pending_snapshot().filter(|_| volume.node.is_none());
+    pending.map_or(Ok(None), |id| crate::deleted::find_with_disk(reader, id))
 }
 
 /// Allocates an attached volume on `node`, in `txn` and `manifest`. Returns whether anything changed.

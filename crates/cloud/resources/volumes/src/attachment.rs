@@ -1,6 +1,7 @@
 //! Attachments of volumes to servers.
 
 use ::bytes::Bytes;
+use node_spec::OwnDisk;
 use node_spec::hardware::Bus;
 use node_spec::{GuestId, VolumeId};
 use planted::Bug;
@@ -54,6 +55,8 @@ pub struct Attachment {
     pub is_root: bool,
     /// Whether the guest has it as a CD-ROM.
     pub is_cdrom: bool,
+    /// The root or ephemeral disk whose device it has, because the volume has adopted that disk's data.
+    pub own_disk: Option<OwnDisk>,
     /// Its position in the boot order, from 0; `None`: a root volume is first, and any other is not tried.
     pub boot_index: Option<u16>,
     /// When it was created.
@@ -109,6 +112,7 @@ impl Record for Attachment {
             bus: self.bus.encode(),
             is_root: self.is_root,
             is_cdrom: self.is_cdrom,
+            own_disk: OwnDisk::encode(self.own_disk),
             boot_index: self.boot_index.map(Into::into),
             since_us: self.since.as_micros(),
             is_new: self.is_new,
@@ -145,6 +149,7 @@ impl Record for Attachment {
             bus: Bus::decode(&stored.bus)?,
             is_root: stored.is_root,
             is_cdrom: stored.is_cdrom,
+            own_disk: OwnDisk::decode(&stored.own_disk).map_err(|error| error.to_string())?,
             boot_index: stored.boot_index.map(u16::try_from).transpose().map_err(|error| error.to_string())?,
             since: Wall::from_micros(stored.since_us),
             is_new: stored.is_new,

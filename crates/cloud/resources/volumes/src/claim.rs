@@ -13,8 +13,11 @@ use crate::zone;
 /// The consumer type of the claim in the placement API.
 const CONSUMER: &str = "VOLUME";
 
-/// Claims the volume's capacity on `node`, with the volume itself as the holder.
+/// Claims the volume's capacity on `node`, with the volume itself as the holder. A server's claim includes its own disks.
 pub fn take(manifest: &mut Manifest<'_>, volume: &VolumeRecord, node: &Node) -> Result<(), ClaimError> {
+    if volume.is_server_disk() {
+        return Ok(());
+    }
     manifest.take(&claim(manifest, volume, node)?)
 }
 
@@ -25,7 +28,9 @@ pub fn relocate(
     node: &Node,
     txn: &mut Txn,
 ) -> Result<(), ClaimError> {
-    placement::claim::relocate(reader, &claim(&Manifest::new(reader), &volume, node)?, txn)?;
+    if !volume.is_server_disk() {
+        placement::claim::relocate(reader, &claim(&Manifest::new(reader), &volume, node)?, txn)?;
+    }
     let zone = Some(zone::of(reader, &volume)?);
     txn.replace(volume.key(), revision, VolumeRecord { node: Some(node.name.clone()), zone, ..volume }.encode());
     Ok(())

@@ -68,6 +68,10 @@ fn shrink(volume: &mut VolumeRecord) -> bool {
 }
 
 fn hold_data(reader: &Reader<'_>, entry: &mut BinEntry, volume: &VolumeRecord) -> Result<(), DecodeError> {
+    if volume.is_local_server_disk() && volume.node.is_some() {
+        // The entry holds the space of its server's flavor.
+        return Ok(());
+    }
     if let Some(node) = &volume.node {
         let location = volume.pool.clone().map_or_else(|| Location::Node(node.clone()), Location::Pool);
         entry.holdings.push(Holding::from_gib(location, volume.gib));
@@ -114,6 +118,19 @@ pub fn retain(
     Ok(is_retained)
 }
 
+/// Adds to `txn` the replacement of a volume or snapshot by an entry that has expired, so that the bin erases its data at once.
+pub(crate) fn discard(
+    reader: &Reader<'_>,
+    txn: &mut Txn,
+    volume: &VolumeRecord,
+    revision: Revision,
+) -> Result<(), DecodeError> {
+    let mut entry = BinEntry::new_expired(reader, describe(volume));
+    save(reader, &mut entry, volume)?;
+    txn.create(entry.key(), entry.encode());
+    remove(reader, txn, volume, revision)
+}
+
 /// The entry of the volume or snapshot with this id, in any state.
 pub(crate) fn find_entry(reader: &Reader<'_>, id: VolumeId) -> Result<Option<(BinEntry, Revision)>, DecodeError> {
     match recycle_bin::find_latest(reader, EntryKind::Volume, id)? {
@@ -123,7 +140,7 @@ pub(crate) fn find_entry(reader: &Reader<'_>, id: VolumeId) -> Result<Option<(Bi
 }
 
 /// The record of a volume or snapshot whose disk exists, even if it is in the bin.
-pub(crate) fn find_with_disk(reader: &Reader<'_>, id: VolumeId) -> Result<Option<VolumeRecord>, DecodeError> {
+pub fn find_with_disk(reader: &Reader<'_>, id: VolumeId) -> Result<Option<VolumeRecord>, DecodeError> {
     match reader.get::<VolumeRecord>(&id)? {
         Some((volume, _)) => Ok(Some(volume)),
         None => find_entry(reader, id)?.map(|(entry, _)| entry.saved()).transpose(),
@@ -263,7 +280,7 @@ pub fn require_original(
     volumes: &Volumes,
     snapshot: &VolumeRecord,
 ) -> Result<(), VolumeError> {
-    let Some(id) = snapshot.snapshot_of() else { return Ok(()) };
+    let Some(id) = snapshot.required_original() else { return Ok(()) };
     let refuse = |cause: &str| Err(VolumeError::Conflict(format!("its volume {id} {cause}")));
     let Some((volume, revision)) = reader.get::<VolumeRecord>(&id)? else {
         return refuse("no longer exists, and a snapshot cannot exist without it");

@@ -44,6 +44,7 @@ pub mod pool_content;
 pub mod qos;
 pub mod quiesce;
 pub mod reach;
+pub mod relocation;
 mod resource;
 mod server;
 pub mod server_backup;
@@ -59,7 +60,9 @@ pub mod volume_type;
 pub mod workflow;
 pub mod zone;
 
-pub use accept::{BackupOptions, NewBackup, NewCopy, NewSnapshot, add_backup, add_quiesced_snapshot, clone_snapshot};
+pub use accept::{
+    BackupOptions, NewBackup, NewCopy, NewSnapshot, QuiescedSnapshot, add_backup, add_quiesced_snapshot, clone_snapshot,
+};
 pub use access::{changeable, missing, visible, visible_in};
 pub use admin::find_qos;
 pub use attachment::{Attachment, AttachmentId, Phase, VolumeExport};
@@ -74,7 +77,7 @@ pub use node_spec::VolumeId;
 pub use qos::{Qos, QosId};
 pub use resource::{Backup, BackupLocation, CopyOf, Hints, Resource, ResourceKind, Snapshot, Volume};
 pub use server::{AttachedServer, FreezableGuest, ServerLookup};
-pub use server_disk::{NewServerDisk, new_server_disk};
+pub use server_disk::{NewServerDisk, describe_server_disk, new_server_disk};
 pub use service::Volumes;
 pub use status::VolumeStatus;
 pub use transfer::Transfer;

@@ -64,6 +64,8 @@ pub fn disk(
         is_cdrom: false,
         boot_index: None,
         is_server_disk: volume.is_server_disk(),
+        own_disk: None,
+        foreign_source: None,
     }
 }
 

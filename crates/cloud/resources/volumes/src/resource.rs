@@ -19,7 +19,7 @@ pub struct Volume {
     pub pending_snapshot: Option<VolumeId>,
     /// Whether it is read-only; `None` if its owner never set that.
     pub is_read_only: Option<bool>,
-    /// Whether it is the root disk of an image-backed server, which the block storage API hides.
+    /// Whether it is a root or ephemeral disk of a server, which the block storage API hides.
     pub is_server_disk: bool,
     /// The hosts that it may be allocated on.
     pub hints: Hints,
@@ -32,6 +32,8 @@ pub struct Volume {
 pub struct Snapshot {
     /// The volume that it was taken of.
     pub volume: VolumeId,
+    /// The image of the server snapshot that it belongs to. It then does not depend on its volume.
+    pub server_snapshot: Option<images::ImageId>,
 }
 
 /// A point-in-time copy of a volume. Its data is that of its image: it is never on a node.

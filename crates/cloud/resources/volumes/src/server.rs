@@ -5,6 +5,7 @@ use auth::Caller;
 use bytes::Bytes;
 use coordinator::{Operation, Outcome, StepCx, StepError, StepTime};
 use node_spec::GuestId;
+use placement::ClaimError;
 use store::{DecodeError, Key, Reader, Revision, Txn};
 use telemetry::Cx;
 
@@ -48,6 +49,12 @@ pub trait ServerLookup: Send + Sync {
 
     /// The server with this id, if it is on a node, and has a channel to a guest agent or requires one.
     fn freezable_guest(&self, reader: &Reader<'_>, server: GuestId) -> Result<Option<FreezableGuest>, DecodeError>;
+
+    /// A transaction that makes the claim of a server cover its root disk, or not. It does nothing if the server is gone.
+    fn claim_root_disk(&self, reader: &Reader<'_>, server: GuestId, is_local: bool) -> Result<Txn, ClaimError>;
+
+    /// A transaction that records whether the root disk of a server is in a pool.
+    fn locate_root_disk(&self, reader: &Reader<'_>, server: GuestId, is_in_pool: bool) -> Result<Txn, DecodeError>;
 
     /// Whether `operation` builds the server that is its subject.
     fn is_boot(&self, operation: &Operation) -> bool;

@@ -1,4 +1,4 @@
-//! The volume backups that belong to the backup of a whole server. That is an image, and they are deleted with it.
+//! The volume backups and snapshots that belong to those of a whole server. That is an image, and they are deleted with it.
 
 use auth::{Caller, UserId};
 use images::assembled::BLOCK_DEVICE_MAPPING;
@@ -40,13 +40,25 @@ pub fn delete_parts(
         let needed = "a volume is being restored from one of its backups; delete it when that has ended";
         return Err(ChangeError::Status { status: "in use", needed }.into());
     }
+    for (part, _) in parts.iter().filter(|(part, _)| part.server_snapshot().is_some() && image.content().is_some()) {
+        if is_awaited(reader, part.id)? {
+            let needed = "a server is being reverted to it or cloned from it; delete it when that has ended";
+            return Err(ChangeError::Status { status: "in use", needed }.into());
+        }
+        if coordinator::record::running(reader, &part.id.to_string()).is_some() {
+            let needed = "its data is moving to another host; delete it when that has ended";
+            return Err(ChangeError::Status { status: "in use", needed }.into());
+        }
+    }
     parts.retain(|(part, _)| coordinator::record::running(reader, &part.id.to_string()).is_none());
     for (part, revision) in parts.iter().take(DELETED_AT_ONCE) {
         let is_retained = match retention {
             Some(retention) => crate::deleted::retain(retention.world, reader, txn, part, *revision, retention.cause)?,
             None => false,
         };
-        if !is_retained {
+        if !is_retained && part.node.is_some() {
+            crate::deleted::discard(reader, txn, part, *revision)?;
+        } else if !is_retained {
             txn.remove(part.key(), *revision);
             refund(part, txn);
         }
@@ -56,6 +68,17 @@ pub fn delete_parts(
         }
     }
     Ok(if parts.len() > DELETED_AT_ONCE { Deletion::Partial } else { Deletion::Complete })
+}
+
+/// Whether a volume still has to be populated from `snapshot`.
+fn is_awaited(reader: &Reader<'_>, snapshot: VolumeId) -> Result<bool, DecodeError> {
+    for found in reader.by::<VolumeRecord>(BY_ORIGINAL, &crate::volume::clones_of(snapshot)) {
+        let (clone, _) = found?;
+        if clone.node.is_none() || reader.get::<Attachment>(&clone.id)?.is_some_and(|(it, _)| it.is_fresh) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 fn is_full(txn: &Txn) -> bool {
@@ -68,7 +91,7 @@ fn has_same_owner(image: &Image, backup: &VolumeRecord) -> bool {
     image.owner.as_str() == backup.project.as_str()
 }
 
-/// The volume backups of a server backup.
+/// The volume backups of a server backup, or the volume snapshots of a server snapshot.
 fn parts(reader: &Reader<'_>, image: &Image) -> Result<Vec<(VolumeRecord, Revision)>, DecodeError> {
     let mut parts = reader.by::<VolumeRecord>(BY_ORIGINAL, &parts_of(image.id)).collect::<Result<Vec<_>, _>>()?;
     parts.retain(|(part, _)| has_same_owner(image, part));
@@ -92,6 +115,7 @@ pub fn condition(reader: &Reader<'_>, image: &Image) -> Option<images::verify::C
 }
 
 /// Adds to `txn` that an attached volume, whose data was erased, is populated from `backup` when its server is placed.
+/// That may also be a snapshot.
 pub fn reset_to_backup(
     reader: &Reader<'_>,
     txn: &mut Txn,
@@ -101,10 +125,11 @@ pub fn reset_to_backup(
 ) -> Result<(), DecodeError> {
     if let Some((volume, revision)) = reader.get::<VolumeRecord>(&volume)? {
         placement::claim::release(reader, volume.consumer(), txn)?;
-        // The source is a backup of encrypted data, or else describes a plain image.
-        let is_new = backup.as_backup().is_none();
+        // The source is a copy of encrypted data, or else describes a plain image.
+        let is_new = backup.as_volume().is_some();
         let encryption = backup.encryption.clone().map(|it| crate::VolumeEncryption { is_new, ..it });
-        txn.replace(volume.key(), revision, VolumeRecord { encryption, ..volume.restored_from(backup, now) }.encode());
+        let reset = VolumeRecord { encryption, ..volume.restored_from(backup, now).with_source(backup) };
+        txn.replace(reset.key(), revision, reset.encode());
     }
     if let Some((attachment, revision)) = reader.get::<Attachment>(&volume)? {
         txn.replace(attachment.key(), revision, Attachment { export: None, ..attachment }.encode());
@@ -112,17 +137,19 @@ pub fn reset_to_backup(
     Ok(())
 }
 
-/// The existing server backup that `backup` belongs to.
+/// The existing server backup or server snapshot that `backup` belongs to.
 fn owner_of(reader: &Reader<'_>, backup: &VolumeRecord) -> Result<Option<ImageId>, DecodeError> {
-    let Some(id) = backup.as_backup().and_then(|backup| backup.server_backup) else { return Ok(None) };
+    let Some(id) = backup.part_of() else { return Ok(None) };
     Ok(reader.get::<Image>(&id)?.filter(|(image, _)| has_same_owner(image, backup)).map(|_| id))
 }
 
 /// Rejects the deletion of a backup without which a server backup would be incomplete.
 pub(crate) fn require_independent(reader: &Reader<'_>, backup: &VolumeRecord) -> Result<(), VolumeError> {
     let Some(image) = owner_of(reader, backup)? else { return Ok(()) };
+    let noun = backup.resource_kind().noun();
+    let title = if backup.as_backup().is_some() { "Backup" } else { "Snapshot" };
     Err(VolumeError::Invalid(format!(
-        "Backup {} belongs to the server backup {image}. Delete that image, which deletes all its backups.",
+        "{title} {} belongs to the server {noun} {image}. Delete that image, which deletes all its {noun}s.",
         backup.id
     )))
 }

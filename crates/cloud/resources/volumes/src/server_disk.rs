@@ -1,6 +1,7 @@
-//! The volume that holds a server's root disk in a pool.
+//! The volumes that hold a server's root and ephemeral disks.
 //!
-//! It belongs to the server, not to the block storage API: it is in no list, cannot be looked up, and has no quota.
+//! They belong to the server, not to the block storage API: they are in no list, cannot be looked up, and have no quota. One
+//! on a node's disk is always on its server's node, under the claim of that server.
 
 use auth::Caller;
 use node_spec::VolumeId;
@@ -52,8 +53,25 @@ pub fn new_server_disk(
     Ok(volume)
 }
 
+/// A server's disk with this id that is populated from `source`, a snapshot or a backup, when the server is placed.
+pub fn describe_server_disk(id: VolumeId, source: &VolumeRecord, pool: Option<String>, now: Wall) -> VolumeRecord {
+    let empty = VolumeRecord {
+        resource: Resource::Volume(Volume { is_server_disk: true, ..Volume::default() }),
+        name: "server disk".to_owned(),
+        pool,
+        zone: source.zone.clone(),
+        ..VolumeRecord::minimal(id, source.project.clone(), source.user.clone(), source.gib, now)
+    };
+    empty.restored_from(source, now).with_source(source)
+}
+
 impl VolumeRecord {
-    /// Whether it is the root disk of a server that was created from an image.
+    /// Whether it is a root or ephemeral disk that is on the disk of its server's node, or will be.
+    pub fn is_local_server_disk(&self) -> bool {
+        self.is_server_disk() && self.pool.is_none()
+    }
+
+    /// Whether it is a root or ephemeral disk of a server.
     pub fn is_server_disk(&self) -> bool {
         self.as_volume().is_some_and(|volume| volume.is_server_disk)
     }

@@ -124,6 +124,7 @@ fn records_are_read_as_they_were_written() {
             is_new: true,
             is_fresh: true,
             is_spared: false,
+            own_disk: None,
             export: Some(crate::VolumeExport { importer: "n2".into(), key: "ab".into() }),
         });
     });

@@ -251,6 +251,21 @@ impl VolumeRecord {
         if let Resource::Snapshot(snapshot) = &self.resource { Some(snapshot.volume) } else { None }
     }
 
+    /// The image of the server snapshot that it belongs to.
+    pub fn server_snapshot(&self) -> Option<ImageId> {
+        if let Resource::Snapshot(snapshot) = &self.resource { snapshot.server_snapshot } else { None }
+    }
+
+    /// The volume without which this snapshot cannot exist.
+    pub fn required_original(&self) -> Option<VolumeId> {
+        self.snapshot_of().filter(|_| self.server_snapshot().is_none())
+    }
+
+    /// The image of the server backup or the server snapshot that it belongs to.
+    pub(crate) fn part_of(&self) -> Option<ImageId> {
+        self.server_snapshot().or_else(|| self.as_backup()?.server_backup)
+    }
+
     /// The volume of which it is a backup.
     pub fn backup_of(&self) -> Option<VolumeId> {
         Some(self.as_backup()?.volume)
@@ -264,6 +279,18 @@ impl VolumeRecord {
     /// See [`Volume::pending_snapshot`].
     pub fn pending_snapshot(&self) -> Option<VolumeId> {
         self.as_volume()?.pending_snapshot
+    }
+
+    /// The same record, to be populated from `source` if that is a snapshot with data.
+    #[must_use]
+    pub(crate) fn with_source(mut self, source: &VolumeRecord) -> VolumeRecord {
+        if let Resource::Volume(volume) = &mut self.resource
+            && source.snapshot_of().is_some()
+            && source.node.is_some()
+        {
+            volume.pending_snapshot = Some(source.id);
+        }
+        self
     }
 
     /// The same record, no longer to be populated from a snapshot.
@@ -451,6 +478,7 @@ impl Record for VolumeRecord {
             updated_us: self.updated.as_micros(),
             snapshot_of: id(self.snapshot_of()),
             backup_of: id(self.backup_of()),
+            server_snapshot: self.server_snapshot().map(|image| bytes(image.as_uuid())).unwrap_or_default(),
             server_backup: self
                 .as_backup()
                 .and_then(|it| it.server_backup)
@@ -485,7 +513,10 @@ impl Record for VolumeRecord {
         let id = |bytes: &Bytes| Ok::<_, String>(optional_uuid(bytes)?.map(VolumeId::from_uuid));
         let snapshot = id(&stored.copy_of_snapshot)?;
         let resource = match (id(&stored.snapshot_of)?, id(&stored.backup_of)?) {
-            (Some(volume), _) => Resource::Snapshot(Snapshot { volume }),
+            (Some(volume), _) => {
+                let server_snapshot = optional_uuid(&stored.server_snapshot)?.map(ImageId::from_uuid);
+                Resource::Snapshot(Snapshot { volume, server_snapshot })
+            }
             (None, Some(volume)) => {
                 let capture = optional_uuid(&stored.capture)?.map(node_spec::CaptureId::from_uuid);
                 Resource::Backup(Backup {
@@ -579,12 +610,21 @@ pub(crate) fn hosts(_: &Key, bytes: &Bytes) -> Vec<String> {
 
 pub(crate) fn originals(_: &Key, bytes: &Bytes) -> Vec<String> {
     let Ok(volume) = VolumeRecord::decode(bytes) else { return Vec::new() };
-    let of = volume.snapshot_of().map(|original| original.to_string());
-    let whole = volume.as_backup().and_then(|backup| backup.server_backup).map(parts_of);
-    of.or_else(|| volume.backup_of().map(backups_of)).into_iter().chain(whole).collect()
+    let original = volume.required_original().map(|original| original.to_string());
+    let terms = [
+        original.or_else(|| volume.backup_of().map(backups_of)),
+        volume.part_of().map(parts_of),
+        volume.pending_snapshot().map(clones_of),
+    ];
+    terms.into_iter().flatten().collect()
 }
 
-/// The term of [`BY_ORIGINAL`] for the backups that belong to a server backup.
+/// The term of [`BY_ORIGINAL`] for the volumes that a server's placement populates from a snapshot, or has populated.
+pub(crate) fn clones_of(snapshot: VolumeId) -> String {
+    format!("clones of {snapshot}")
+}
+
+/// The term of [`BY_ORIGINAL`] for the parts of a server backup or a server snapshot.
 pub(crate) fn parts_of(image: ImageId) -> String {
     format!("parts of {image}")
 }

@@ -7,6 +7,7 @@ use auth::ProjectId;
 use config::{ConfigLocation, keys};
 use proto::bin::state::v1 as stored;
 use store::{About, AuditRank, AuditSummary, Key, Reader, Record, RecordLimit, Redaction, Txn, WrittenBy};
+use world::Wall;
 use world::World;
 
 use crate::entry::{BinEntry, Deletion, EntryId, EntryState};
@@ -119,18 +120,30 @@ impl BinEntry {
         let time = world.time();
         let origin = world::origin::current();
         let actor = origin.as_ref().and_then(|origin| origin.actor.get());
-        let sequence = reader.revision().as_u64();
         BinEntry {
-            id: EntryId { kind: deletion.kind, resource: deletion.resource.to_string(), sequence },
-            project: deletion.project.clone(),
-            name: deletion.name.to_owned(),
-            created: deletion.created,
             deleted: time.estimate(),
             // From the later time, so that the correction of a clock that is behind does not shorten the retention.
             expires: time.latest() + retention,
             retention,
             deleter: actor.map(|actor| actor.id.clone()).unwrap_or_default(),
             request_id: origin.as_ref().map(|origin| origin.request_id.clone()).unwrap_or_default(),
+            ..BinEntry::new_expired(reader, deletion)
+        }
+    }
+
+    /// An empty entry that is due for its release, whatever the time.
+    pub fn new_expired(reader: &Reader<'_>, deletion: Deletion<'_>) -> BinEntry {
+        let sequence = reader.revision().as_u64();
+        BinEntry {
+            id: EntryId { kind: deletion.kind, resource: deletion.resource.to_string(), sequence },
+            project: deletion.project.clone(),
+            name: deletion.name.to_owned(),
+            created: deletion.created,
+            deleted: Wall::from_micros(0),
+            expires: Wall::from_micros(0),
+            retention: Duration::ZERO,
+            deleter: String::new(),
+            request_id: String::new(),
             records: Vec::new(),
             notes: BTreeMap::new(),
             holdings: Vec::new(),

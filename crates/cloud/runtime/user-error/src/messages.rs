@@ -205,6 +205,11 @@ pub(crate) fn template(code: Code) -> Template {
             "Stop using it in the guest, or stop the server, and try again.",
         ),
         Code::ServerPaused => (Tenant, "A paused guest cannot release a device", "Unpause or stop the server first."),
+        Code::SnapshotUnreachable => (
+            Tenant,
+            "The snapshot cannot be copied to the server's host",
+            "The server is unchanged. Try again, or contact your operator.",
+        ),
         Code::NicNotReleased => (Tenant, "The guest OS has not released the NIC since it was detached", REBOOT),
         Code::VolumeNotReleased => (Tenant, "The guest OS has not released the volume since it was detached", REBOOT),
         Code::HotPlugUnavailable => (Tenant, "The server cannot hot-plug this device until its next start", REBOOT),

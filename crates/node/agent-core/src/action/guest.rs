@@ -199,7 +199,7 @@ impl Rules for GuestAction {
             let changed = Arc::make_mut(&mut next);
             (changed.placement_epoch, changed.migration_state) = (spec.placement_epoch, MigrationState::Resident);
             changed.config_drive |= spec.config_drive;
-            if let Some(wanted) = to.spec.volumes.iter().find(|volume| volume.is_server_disk) {
+            for wanted in to.spec.volumes.iter().filter(|volume| volume.is_server_disk) {
                 let own = changed.volumes.iter_mut().filter(|volume| volume.id == wanted.id);
                 own.for_each(|volume| (volume.gib, volume.bus) = (wanted.gib, wanted.bus));
             }

@@ -81,6 +81,8 @@ impl Rules for VolumeAction {
         // A guest that failed to release a volume still has it, and a grown volume is not shrunk.
         let once = Plan::new(&[Apply], &[]);
         match self {
+            // A refused adoption has changed nothing, and any other must be completed.
+            Self::Attach(volume) if volume.own_disk.is_some() => Plan { resumes: true, persists: true, ..once },
             Self::Attach(_) => Plan { undo: &[Apply, Erase], ..once },
             Self::Detach { grace, erase, .. } => {
                 Plan { stages: &[Apply, Erase], insists: *erase || grace.is_none(), ..once }
@@ -108,6 +110,14 @@ impl Rules for VolumeAction {
         let done_if = |done| if done { Decision::Done } else { Decision::Proceed };
         match self {
             Self::Attach(_) if context.spec.is_none() => Decision::refused(NO_SUCH_GUEST),
+            // A cell that was restored from a backup does not know of a later adoption.
+            Self::Attach(new)
+                if new.own_disk.is_some()
+                    && let Some(other) =
+                        context.volumes().iter().find(|it| it.own_disk == new.own_disk && it.id != new.id) =>
+            {
+                Decision::refused(format!("the disk is the volume {} already", other.id))
+            }
             // A volume that is still fresh came with an action that yielded to a removal, and may not exist.
             Self::Attach(new) => done_if(context.volume(new.id).is_some_and(|old| !old.fresh && !new.supersedes(old))),
             Self::Detach { volume, erase, attachment_epoch: epoch, .. } => {

@@ -85,7 +85,7 @@ pub(crate) struct Plan<'a> {
     pub(crate) config_drive: bool,
     /// One for each of the guest's NICs, in order.
     pub(crate) netdevs: Vec<Netdev>,
-    /// The descriptors of its ephemeral and swap disks, in order.
+    /// The descriptors of those ephemeral and swap disks that are files, in order.
     pub(crate) local_disks: Vec<i32>,
     /// The data of its volumes, in order.
     pub(crate) volumes: Vec<VolumeBackend>,

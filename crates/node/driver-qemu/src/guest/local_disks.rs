@@ -32,7 +32,7 @@ pub(crate) fn path(dir: &GuestDir, disk: &LocalDisk) -> PathBuf {
 
 /// The disks whose data a migration transfers, if the guest has this power state meanwhile.
 pub(crate) fn transferred(spec: &GuestSpec, power: Power) -> impl Iterator<Item = &LocalDisk> {
-    spec.local_disks.iter().filter(move |disk| power != Power::Off || !disk.is_swap())
+    spec.list_file_disks().filter(move |disk| power != Power::Off || !disk.is_swap())
 }
 
 /// The export names and files that a cold migration sends.
@@ -59,7 +59,7 @@ pub(crate) struct LocalDisks<'a> {
 impl LocalDisks<'_> {
     /// Refuses a guest that has lost an ephemeral disk.
     pub(crate) fn check_present(&self, spec: &GuestSpec) -> Result<()> {
-        for disk in spec.local_disks.iter().filter(|disk| !disk.is_swap()) {
+        for disk in spec.list_file_disks().filter(|disk| !disk.is_swap()) {
             let file = path(self.dir, disk);
             let is_added_by_resize = std::fs::metadata(file.with_extension(PRE_RESIZE)).is_ok_and(|it| it.len() == 0);
             if !file.exists() && !is_added_by_resize {
@@ -76,7 +76,7 @@ impl LocalDisks<'_> {
     /// Creates the missing disks. Those that a migration is about to fill must read as zeros, and are not formatted.
     pub(crate) async fn ensure(&self, spec: &GuestSpec) -> Result<()> {
         let transfer = spec.incoming_migration().filter(|incoming| !incoming.key.is_empty());
-        for disk in &spec.local_disks {
+        for disk in spec.list_file_disks() {
             let file = path(self.dir, disk);
             if file.exists() {
                 continue;
@@ -118,7 +118,7 @@ impl LocalDisks<'_> {
 
     /// Adapts the disks of a stopped guest to its new flavor. [`Self::ensure`] then creates the missing ones.
     pub(crate) async fn resize(&self, spec: &GuestSpec) -> Result<()> {
-        for disk in spec.local_disks.iter().filter(|disk| !disk.is_swap()) {
+        for disk in spec.list_file_disks().filter(|disk| !disk.is_swap()) {
             let (file, retained) = (path(self.dir, disk), path(self.dir, disk).with_extension(PRE_RESIZE));
             if !file.exists() {
                 write_atomic(&retained, b"").context("cannot record a new ephemeral disk")?;

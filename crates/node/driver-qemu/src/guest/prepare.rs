@@ -64,16 +64,21 @@ impl Guests {
             let base = self.storage.images.ensure(image, images).await?;
             self.storage.img.ensure_overlay(&dir.rescue_disk(), &base, image, 0).await?;
         }
-        if spec.is_flat {
-            self.storage.img.ensure_flat(&dir.disk(), &spec.image, spec.disk_gib).await?;
-        } else if spec.has_disk() {
+        if spec.opens_image() {
             let base = self.storage.images.ensure(&spec.image, images).await?;
-            self.storage.img.ensure_overlay(&dir.disk(), &base, &spec.image, spec.disk_gib).await?;
+            if spec.has_disk() {
+                self.storage.img.ensure_overlay(&dir.disk(), &base, &spec.image, spec.disk_gib).await?;
+            }
+        } else if spec.is_flat && spec.root_volume().is_none() {
+            self.storage.img.ensure_flat(&dir.disk(), &spec.image, spec.disk_gib).await?;
         }
         if !spec.local_disks.is_empty() {
             Box::pin(LocalDisks { storage: &self.storage, dir: &dir }.ensure(spec)).await?;
         }
         for volume in &spec.volumes {
+            if let Some(source) = volume.foreign_source.as_ref().filter(|_| volume.fresh) {
+                Box::pin(self.storage.copy(self.writer(None), source, volume)).await?;
+            }
             self.storage.backend(volume).ensure(volume, images).await?;
         }
         if self.wants_config_drive(spec) {

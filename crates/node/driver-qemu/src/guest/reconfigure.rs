@@ -39,11 +39,10 @@ impl Guests {
             }
             DiskChange::Grow => {
                 local.resize(spec).await?;
-                match spec.root_volume().filter(|root| root.is_server_disk) {
-                    Some(root) => self.grow(None, &root.location(), root.gib).await,
-                    None if spec.has_disk() => self.grow_disk(spec).await,
-                    None => Ok(()),
+                for volume in spec.volumes.iter().filter(|volume| volume.is_server_disk) {
+                    self.grow(None, &volume.location(), volume.gib).await?;
                 }
+                if spec.has_disk() { self.grow_disk(spec).await } else { Ok(()) }
             }
             DiskChange::Revert => {
                 local.revert(spec).await?;

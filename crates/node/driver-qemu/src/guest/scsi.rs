@@ -34,7 +34,7 @@ pub(crate) fn disk(recorded: &mut HardwareRecord, volume: VolumeId) -> String {
     format!("scsi-hd,{},bus={CONTROLLER}.0,scsi-id=0,lun={unit}", Drive(volume).scsi_options())
 }
 
-/// Records a boot volume or CD-ROM that has no PCI slot of its own.
+/// Records a volume whose device is among the guest's own disks and CD-ROMs.
 pub(crate) fn record_boot_volume(recorded: &mut HardwareRecord, volume: VolumeId) {
     recorded.units.insert(volume.to_string(), BOOT_UNIT);
 }

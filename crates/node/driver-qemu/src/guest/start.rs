@@ -65,7 +65,7 @@ impl Start<'_> {
         if spec.has_disk() {
             descriptors.push((open(&self.dir.disk(), true)?, fd::DISK));
         }
-        if spec.has_disk() && !spec.is_flat {
+        if spec.opens_image() {
             descriptors.push((open(&storage.layout.base(&spec.image), false)?, fd::BASE));
         }
         if config_drive {
@@ -131,7 +131,7 @@ impl Start<'_> {
             self.recorded.slots.clear();
         }
         let mut local_fds = Vec::new();
-        for disk in &spec.local_disks {
+        for disk in spec.list_file_disks() {
             descriptors.push((open(&local_disks::path(self.dir, disk), true)?, next));
             local_fds.push(next);
             next += 1;

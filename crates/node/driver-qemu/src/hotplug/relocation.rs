@@ -30,7 +30,7 @@ const EXIT_TIMEOUT: Duration = Duration::from_millis(500);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-enum Stage {
+pub(super) enum Stage {
     /// The old location has the data.
     Copying,
     /// The new location has it. QEMU may still have the old one open, and the guest must stay paused.
@@ -40,23 +40,27 @@ enum Stage {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct Record {
+pub(super) struct Record {
     volume: String,
     /// The new location.
     pool: Option<String>,
     attachment_epoch: u64,
-    stage: Stage,
+    pub(super) stage: Stage,
     /// The run that was not paused when the migration began, and so is resumed after each pause.
     resumes: Option<u64>,
 }
 
 impl Record {
-    fn read(dir: &GuestDir, volume: VolumeId) -> Result<Option<Record>> {
+    pub(super) fn read(dir: &GuestDir, volume: VolumeId) -> Result<Option<Record>> {
         Ok(files::read::<Record>(&dir.join(FILE))?.filter(|record| record.volume == volume.to_string()))
     }
 
-    fn write(&self, dir: &GuestDir) -> Result<()> {
+    pub(super) fn write(&self, dir: &GuestDir) -> Result<()> {
         files::write(&dir.join(FILE), self).context("cannot record the migration of the volume")
+    }
+
+    pub(super) fn remove(dir: &GuestDir) -> Result<()> {
+        files::remove_synced(&dir.join(FILE))
     }
 }
 
@@ -124,7 +128,7 @@ impl<'a> AttachedVolume<'a> {
             }
             removed => removed?,
         }
-        if record.is_some() { files::remove_synced(&self.dir.join(FILE)) } else { Ok(()) }
+        if record.is_some() { Record::remove(&self.dir) } else { Ok(()) }
     }
 
     async fn advance(&self, to: &Volume, images: &dyn ImageSource) -> Result<()> {
@@ -163,7 +167,7 @@ impl<'a> AttachedVolume<'a> {
         Record { resumes: None, ..record }.write(&self.dir)
     }
 
-    async fn begin(&self, to: &Volume, running: Option<&Arc<Running>>) -> Result<Record> {
+    pub(super) async fn begin(&self, to: &Volume, running: Option<&Arc<Running>>) -> Result<Record> {
         let mut resumes = None;
         if let Some(running) = running {
             let _quiesces = self.guests.quiesces.exclude(self.guest, running).await?;
@@ -194,7 +198,7 @@ impl<'a> AttachedVolume<'a> {
             let _quiesces = self.guests.quiesces.exclude(self.guest, running).await?;
             let _plugging = running.plugging.lock().await;
             pause(running).await?;
-            mirror.start().await.context(CANNOT)?;
+            mirror.start(self.guests.outgoing.settings().bytes_per_second()).await.context(CANNOT)?;
             resume(running, record).await?;
         }
         let (mut last, mut changed_at) = (None, world.now());
@@ -231,7 +235,7 @@ impl<'a> AttachedVolume<'a> {
         Ok(closed)
     }
 
-    async fn destination(&self, to: &Volume) -> Result<Destination> {
+    pub(super) async fn destination(&self, to: &Volume) -> Result<Destination> {
         let backend = self.guests.storage.backend(to);
         let profile = HardwareRecord::read(&self.dir)?.and_then(|recorded| self.guests.io.disk_io(&recorded));
         let ceph_key = backend.ceph_key().await?;
@@ -266,7 +270,7 @@ impl<'a> AttachedVolume<'a> {
 }
 
 /// Pauses the guest, which completes and flushes its writes. A guest that waits for space could resume at any moment.
-async fn pause(running: &Running) -> Result<()> {
+pub(super) async fn pause(running: &Running) -> Result<()> {
     running.execute(Stop).await.context(CANNOT)?;
     match running.execute(QueryStatus).await.context(CANNOT)?.status {
         RunState::Paused => Ok(()),
@@ -285,6 +289,6 @@ async fn is_paused_by(running: &Running, record: &Record) -> Result<bool> {
     Ok(record.resumes == Some(running.run.0) && running.state().await.context(CANNOT)? == RunState::Paused)
 }
 
-async fn resume(running: &Running, record: &Record) -> Result<()> {
+pub(super) async fn resume(running: &Running, record: &Record) -> Result<()> {
     if is_paused_by(running, record).await? { running.resume().await.context(CANNOT) } else { Ok(()) }
 }

@@ -59,7 +59,7 @@ fn disks(spec: &GuestSpec, to: &OutgoingMigration) -> Vec<(String, Content)> {
             false => (id.to_string(), Content::Allocated(Drive(*id).top())),
         }
     });
-    let local = spec.local_disks.iter().map(|disk| (disk.name(), Content::Allocated(disk.name())));
+    let local = spec.list_file_disks().map(|disk| (disk.name(), Content::Allocated(disk.name())));
     spec.has_disk().then(|| (DISK.to_owned(), own)).into_iter().chain(local).chain(volumes).collect()
 }
 

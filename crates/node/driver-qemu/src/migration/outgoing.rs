@@ -14,6 +14,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use driver::Volume;
 use driver::hardware::devices::WATCHDOG_ACTION;
 use driver::known_bugs::TCG_MISSES_PAGES;
 use driver::{DriverError, FailureCode, GuestId, GuestSpec, MigrationControl, OutgoingMigration, Power, Progress};
@@ -49,7 +50,7 @@ impl OutgoingMigrations {
     }
 
     /// The node's current settings.
-    pub(super) fn settings(&self) -> MigrationSettings {
+    pub(crate) fn settings(&self) -> MigrationSettings {
         self.settings.get().map_or_else(MigrationSettings::default, |settings| settings())
     }
 
@@ -100,6 +101,11 @@ impl Guests {
             .all
             .lock()
             .insert(spec.id, (to.placement_epoch, MigrationControl::default(), Progress::default()));
+        // A cell that was restored from a backup does not know of a later adoption. The destination would create a new disk.
+        let is_unknown = |it: &&Volume| it.own_disk.is_some() && it.is_local() && !to.volumes.contains(&it.id);
+        if let Some(volume) = spec.volumes.iter().find(is_unknown) {
+            return Err(refused!("one of its disks is the volume {}, which the cell does not know", volume.id));
+        }
         if let Some(network) = self.outgoing.settings().network.filter(|_| to.ports.address.is_some()) {
             address::own_address(&network, "source")?;
         }

@@ -86,7 +86,7 @@ pub(super) enum Verdict {
 }
 
 impl MigrationSettings {
-    pub(super) fn bytes_per_second(&self) -> Option<u64> {
+    pub(crate) fn bytes_per_second(&self) -> Option<u64> {
         (self.bandwidth_mib > 0).then_some(self.bandwidth_mib << 20)
     }
 

@@ -20,7 +20,7 @@ pub(super) fn name(storage: &NodeStorage, image: &ImageRef) -> Result<String> {
 }
 
 /// The layer of `image`, created if the cache lacks it.
-pub(super) async fn ensure(storage: &NodeStorage, image: &ImageRef, images: &dyn ImageSource) -> Result<Chain> {
+pub async fn ensure(storage: &NodeStorage, image: &ImageRef, images: &dyn ImageSource) -> Result<Chain> {
     let name = name(storage, image)?;
     let (path, _lock) = (storage.layout.images().join(&name), storage.images.lock(&name).await);
     if !is_unchanged(&path) {

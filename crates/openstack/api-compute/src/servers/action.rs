@@ -74,6 +74,8 @@ api::body! {
         /// Null, or an object with `availability_zone` (since 2.77) and `host` (since 2.91).
         "unshelve" => unshelve: Option<Any>,
         "createBackup" => create_backup: Option<Backup>,
+        /// Mainstay's own: a snapshot of all disks, to which a rebuild with `mainstay:restore` reverts the server.
+        "createSnapshot" => create_snapshot: Option<Snapshot>,
         /// It needs QEMU's guest agent in the server.
         "changePassword" => change_password: Option<NewPassword>,
         /// Undoes the deletion of a server in the recycle bin.
@@ -174,7 +176,9 @@ fn permit(caller: &Caller, verb: &str) -> Result<(), Fault> {
         "createImage" | "os-getConsoleOutput" | "addSecurityGroup" | "removeSecurityGroup" => common::member(caller),
         "addFloatingIp" | "removeFloatingIp" | "addFixedIp" | "removeFixedIp" => common::member(caller),
         "rebuild" | "resize" | "confirmResize" | "revertResize" | "suspend" | "resume" | "rescue" | "unrescue"
-        | "shelve" | "shelveOffload" | "unshelve" | "createBackup" | "changePassword" => common::member(caller),
+        | "shelve" | "shelveOffload" | "unshelve" | "createBackup" | "createSnapshot" | "changePassword" => {
+            common::member(caller)
+        }
         "migrate" => common::require_role(caller, "manager", "os_compute_api:os-migrate-server:migrate"),
         "os-migrateLive" => common::require_role(caller, "manager", "os_compute_api:os-migrate-server:migrate_live"),
         "evacuate" => common::admin(caller, "os_compute_api:os-evacuate"),
@@ -209,7 +213,7 @@ pub(crate) async fn run_action(
     let at = ActionContext { cloud: &cloud, cx: &cx, caller: &caller, id: &id };
     let action = api::body::read::<Action>(body, &cx)?;
     // The image of a server that boots from a volume is made by the volume's host.
-    let is_upload = ["createImage", "createBackup"].contains(&verb.as_str()) && !boots_from_volume;
+    let is_upload = ["createImage", "createBackup", "createSnapshot"].contains(&verb.as_str()) && !boots_from_volume;
     if is_upload || NEED_HOST.contains(&verb.as_str()) {
         super::failure::require_host(&cloud, &cx, &caller, &id, &verb).await?;
     }
@@ -253,6 +257,7 @@ pub(crate) async fn run_action(
         ))),
         Action { change_password: Some(request), .. } => at.change_password(request).await,
         Action { create_backup: Some(request), .. } => at.create_backup(request, key.map(ImageId::from_uuid)).await,
+        Action { create_snapshot: Some(request), .. } => at.create_snapshot(request, key.map(ImageId::from_uuid)).await,
         Action { inject_network_info: Some(()), .. } => {
             at.update("injectNetworkInfo", |server| at.unlocked(server)).await
         }
@@ -286,7 +291,7 @@ pub(crate) async fn replay(
         (Ok("rescue"), _) => Ok(with_password(password("rescue"))),
         (Ok("evacuate"), _) => Ok(at.evacuate_response(password("evacuate"))),
         (Ok("createBackup"), Some(key)) => Ok(image_response(&cx, ImageId::from_uuid(key))),
-        (Ok("createImage"), Some(key)) => Ok(image_response(&cx, ImageId::from_uuid(key))),
+        (Ok("createImage" | "createSnapshot"), Some(key)) => Ok(image_response(&cx, ImageId::from_uuid(key))),
         (Ok(_) | Err(_), _) => Ok(StatusCode::ACCEPTED.into_response()),
     }
 }

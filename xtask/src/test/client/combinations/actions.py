@@ -14,6 +14,8 @@ ALLOWED = {
     action: states.split(", ") for action, states in re.findall(r"^\| (.+) \| (.+) \| (?:yes|no) \|$", PAGE, re.M)
 }
 STATUSES: dict[str, str] = dict(re.findall(r"^\| (.+) \| `(\w+)` \|$", PAGE, re.M))
+# The filter that lists server snapshots among images.
+SNAPSHOTS = "mainstay_server_snapshot=true"
 # Stands for a volume or a port that the server lacks.
 UNKNOWN_ID = "00000000-0000-4000-8000-000000000000"
 
@@ -37,7 +39,8 @@ def post(verb: str, body: Json = None, *, as_admin: bool = False) -> Action:
 
 
 def rebuild(turn: Turn, path: str) -> None:
-    backups = turn.user.call("GET", f"{IMAGES}?image_type=backup&instance_uuid={path.rpartition('/')[2]}")["images"]
+    own = f"{IMAGES}?instance_uuid={path.rpartition('/')[2]}"
+    backups = [it for kind in ("image_type=backup", SNAPSHOTS) for it in turn.user.call("GET", f"{own}&{kind}")["images"]]
     rollbacks = [{"imageRef": it["id"], "metadata": {"mainstay:restore": "all-disks"}} for it in backups]
     post("rebuild", turn.choose([{"imageRef": turn.lab.image}, *rollbacks]))(turn, path)
 
@@ -126,6 +129,7 @@ ACTIONS: dict[str, Action] = {
     "create a backup": lambda turn, path: post(
         "createBackup", {"name": turn.name, "backup_type": "daily", "rotation": 2}
     )(turn, path),
+    "take a snapshot": lambda turn, path: post("createSnapshot", {"name": turn.name})(turn, path),
     "change the password": change_password,
     "attach a volume": attach_volume,
     "detach a volume": detach_volume,

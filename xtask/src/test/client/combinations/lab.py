@@ -81,6 +81,9 @@ class Lab:
         self.hosts = {host.name: host for host in hosts}
         self.disk = disk
         cell.mainstay("operator", "add", "admin")
+        self.pools = ["shared"] if hosts[0].driver == "fake" else []
+        for pool in self.pools:
+            cell.mainstay("config", "set", "volume.pools", pool)
         password = cell.read_openrc()["OS_PASSWORD"]
         self.admin = admin = User(cell, "admin", password)
         # The console's routes answer faster than a new process of the command line.

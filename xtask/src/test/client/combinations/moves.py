@@ -4,9 +4,9 @@ from collections.abc import Callable
 from datetime import UTC, datetime
 
 import kinds
-from actions import post
+from actions import SNAPSHOTS, post
 from hosts import NODES
-from lab import BIN, COMPUTE, NETWORK, VOLUME, Json, User, await_true
+from lab import BIN, COMPUTE, IMAGES, NETWORK, VOLUME, Json, User, await_true
 from turn import Turn
 
 # A restore is a change, and a server without local disks may return on another host.
@@ -131,6 +131,24 @@ def revert_volume(turn: Turn) -> None:
     assert not failures, f"an accepted revert has failed: {failures}"
 
 
+def clone_server(turn: Turn) -> None:
+    snapshot = turn.choose(turn.user.call("GET", f"{IMAGES}?{SNAPSHOTS}")["images"])
+    request = {"name": turn.name, "imageRef": snapshot["id"], "networks": "auto"}
+    clone = turn.user.call("POST", f"{COMPUTE}/servers", {"server": request})["id"]
+    turn.lab.settle()
+    fault = turn.lab.admin.call("GET", f"{COMPUTE}/servers/{clone}").get("fault")
+    assert not fault or "No valid host" in str(fault), f"an accepted clone has failed: {fault}"
+
+
+def move_disks(turn: Turn) -> None:
+    """Only fake nodes have a pool."""
+    server = turn.choose(turn.user.call("GET", f"{COMPUTE}/servers"))["id"]
+    move = ("storage", "move", "--to", turn.choose(["local", *turn.lab.pools]), "--server", server)
+    planned = [it["state"] == "planned" for it in turn.lab.operate(*move, "--plan")["disks"]]
+    disks = turn.lab.operate(*move, "--yes")["disks"]
+    assert [it["state"] == "moved" for it in disks] == planned, f"a move differs from its plan: {disks}"
+
+
 def drain(turn: Turn) -> None:
     """At most one node is drained at a time."""
     for node in NODES:
@@ -154,6 +172,8 @@ MOVES: dict[str, Callable[[Turn], None]] = {
     "connect a router": connect_router,
     "add a rule": add_rule,
     "revert a volume": revert_volume,
+    "clone a server": clone_server,
+    "move disks": move_disks,
     "drain": drain,
     "fail a server": fail_server,
 }
@@ -166,6 +186,8 @@ WEIGHTS = {
     "connect a router": 3,
     "add a rule": 2,
     "revert a volume": 2,
+    "clone a server": 2,
+    "move disks": 3,
     "drain": 1,
     "fail a server": 2,
 }

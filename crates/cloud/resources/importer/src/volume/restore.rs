@@ -43,7 +43,7 @@ impl DeletedVolume {
 
     /// The volume of a snapshot.
     fn find_original(&self) -> Option<Key> {
-        self.record.snapshot_of().map(|id| Key::new(ItemKind::Volume, id))
+        self.record.required_original().map(|id| Key::new(ItemKind::Volume, id))
     }
 }
 

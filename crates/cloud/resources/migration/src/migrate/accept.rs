@@ -197,8 +197,9 @@ pub(crate) fn migration_blocker(
     }
     for found in reader.by::<Attachment>(attachment::BY_SERVER, &server.id.to_string()) {
         let (attachment, _) = found?;
-        let host =
-            reader.get::<VolumeRecord>(&attachment.volume)?.and_then(|(volume, _)| volume.host().map(str::to_owned));
+        // An evacuation replaces the server's own disks.
+        let volume = reader.get::<VolumeRecord>(&attachment.volume)?.filter(|(it, _)| !it.is_server_disk());
+        let host = volume.and_then(|(volume, _)| volume.host().map(str::to_owned));
         if attachment.phase != Phase::Attached {
             return Ok(Some(ServerPlan::Busy(format!("its volume {} is attaching or detaching", attachment.volume))));
         }
@@ -360,12 +361,15 @@ pub(crate) fn begin(
     start(cx, reader, txn, (server, revision), (task, budget, input))
 }
 
-/// The size of the server's volumes that its next host populates from backups or images.
+/// The size of the server's volumes that its next host populates from backups, snapshots or images.
 fn unwritten_gib(reader: &Reader<'_>, server: &Server) -> Result<u64, AcceptError> {
+    let is_pending = |volume: &VolumeRecord| volume.node.is_none() && volume.pending_snapshot().is_some();
     let mut gib = 0;
     for attachment in servers::attached_to(reader, server)? {
         let found = reader.get::<VolumeRecord>(&attachment.volume)?;
-        gib += found.filter(|(volume, _)| volume.backing_image().is_some()).map_or(0, |(volume, _)| volume.gib);
+        gib += found
+            .filter(|(volume, _)| volume.backing_image().is_some() || is_pending(volume))
+            .map_or(0, |(volume, _)| volume.gib);
     }
     Ok(gib)
 }

@@ -19,6 +19,7 @@ use proto::compute::state::v1::MigrateOperationState;
 use proto::scheduler::v1::SelectRequest;
 use servers::fence::Fence;
 use servers::migration::{CONSUMER, Migration, MigrationType, StaleCopy};
+use servers::own_disks;
 use servers::server::{Content, DesiredPower, Server, State, VmState};
 use servers::step::host_search::HostSearch;
 use servers::step::scheduling::{NODES_TRIED_MAX, PlacementError, bind, bind_allowing_spare, find_node};
@@ -279,6 +280,9 @@ impl Claim {
         let mut manifest = Manifest::new(reader);
         let mut unclaimed = migrated_volumes(state);
         unclaimed.retain(|id| !records.migration.claims.contains(&records.migration.consumer_for(*id)));
+        // The server's claim includes its own disks.
+        let own = own_disks::list_volumes(reader, &records.server)?;
+        unclaimed.retain(|id| own.iter().all(|disk| disk.volume.id != *id));
         for &id in unclaimed.iter().take(CLAIMS_PER_COMMIT) {
             let (volume, _) = reader
                 .get::<VolumeRecord>(&id)?
@@ -395,8 +399,12 @@ fn bump_epochs(
     txn: &mut Txn,
 ) -> Result<bool, AllocationError> {
     let (keys, mut manifest) = (KeySource { world: cx.cx.world(), vault: &context.vault }, Manifest::new(reader));
-    let mut due =
-        step::attached(reader, server.id)?.into_iter().filter(|(attachment, _)| is_due(attachment.attachment_epoch));
+    // A server that still has a node is being evacuated, and leaves its own disks there.
+    let mut left = own_disks::list_volumes(reader, server)?;
+    left.retain(|disk| server.node.is_some() && disk.volume.is_local_server_disk());
+    let mut due = step::attached(reader, server.id)?.into_iter().filter(|(attachment, _)| {
+        is_due(attachment.attachment_epoch) && left.iter().all(|disk| disk.volume.id != attachment.volume)
+    });
     for (attachment, revision) in due.by_ref().take(STEP_OPS_MAX / VOLUME_OPERATIONS) {
         let next = Attachment { attachment_epoch, ..attachment };
         if !allocation::allocate((&keys, reader), (next.clone(), revision), node, &mut manifest, txn)? {

@@ -10,6 +10,8 @@ use placement::{Claim, Holder, Node};
 use proto::compute::state::v1::MigrateOperationState;
 use servers::migration::{Migration, MigrationStage, MigrationType, StaleCopy, quota_increase};
 use servers::operation::CLEAR;
+use servers::own_disks;
+use servers::own_disks::discard::{Retained, discard};
 use servers::server::{Server, State, Task};
 use servers::step::{self, Context};
 use store::{Reader, Record, Txn};
@@ -55,12 +57,17 @@ impl Step<MigrateOperationState> for Commit {
             );
             let mut txn = ports.map_err(StepError::fatal)?;
             if !state.is_committed {
-                if records.migration.migration_type == MigrationType::Evacuation {
+                if records.migration.migration_type == MigrationType::Evacuation
+                    && !own_disks::list_files(reader, &records.server)?.is_empty()
+                {
                     txn.merge(clear::retain_disks(cx, reader, &records.migration, &records.server)?);
                 }
                 commit_server(reader, records, state, now, &mut txn)?;
             } else if txn.operations() == 0 {
-                commit_volumes(reader, &records, state, &mut txn)?;
+                match discard_next_disk(cx, reader, &records)? {
+                    Some(discarded) => txn = discarded,
+                    None => commit_volumes(reader, &records, state, &mut txn)?,
+                }
             }
             Ok((txn.operations() > 0).then_some(txn))
         });
@@ -137,6 +144,17 @@ fn note_outage(server: &mut Server, before: &Server, state: &MigrateOperationSta
     }
 }
 
+/// The transaction that puts the next own disk into the recycle bin that an evacuation has left on its host as a volume.
+fn discard_next_disk(cx: &StepCx, reader: &Reader<'_>, records: &MigrationRecords) -> Result<Option<Txn>, StepError> {
+    if records.migration.migration_type != MigrationType::Evacuation {
+        return Ok(None);
+    }
+    let left =
+        own_disks::list_volumes(reader, &records.server)?.into_iter().find(|it| it.volume.is_local_server_disk());
+    let retained = Retained { suffix: "before-evacuation", retention: None };
+    left.map(|disk| discard(cx, reader, &records.server, &disk, retained)).transpose()
+}
+
 /// Adds to `txn` the update of the next batch of volumes for the server's new node.
 fn commit_volumes(
     reader: &Reader<'_>,
@@ -151,9 +169,10 @@ fn commit_volumes(
         }
         let Some((mut volume, volume_revision)) = reader.get::<VolumeRecord>(&attachment.volume)? else { continue };
         // A revert does not shrink it.
-        let has_grown = volume.is_server_disk() && volume.gib < records.server.flavor.disk_gib;
+        let flavor_gib = own_disks::find_flavor_gib(&records.server, &attachment).unwrap_or_default();
+        let has_grown = volume.is_server_disk() && volume.gib < flavor_gib;
         if has_grown {
-            volume.gib = records.server.flavor.disk_gib;
+            volume.gib = flavor_gib;
         }
         if has_grown || (volume.node != to && (volume.pool.is_some() || migrated.contains(&volume.id))) {
             let claims = (volume.consumer(), records.migration.consumer_for(volume.id));

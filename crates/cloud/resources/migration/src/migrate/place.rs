@@ -28,6 +28,7 @@ impl Step<MigrateOperationState> for StartUnshelve {
         let id = ServerId::from_uuid(uuid(&input.server).map_err(StepError::fatal)?);
         let new = NewMigration {
             stays_off: input.stays_off,
+            planned: input.planned,
             admin_password: input.admin_password,
             ..NewMigration::of_type(MigrationType::Unshelve)
         };

@@ -74,6 +74,7 @@ impl Receive {
         }
         for volume in spec.volumes.iter_mut().filter(|volume| arrival.volumes.contains(&volume.id)) {
             (volume.fresh, volume.image, volume.copy_of) = (true, None, None);
+            volume.foreign_source = None;
             // A running guest's QEMU needs a LUKS header to start, even if the source's header replaces it later.
             volume.encryption.iter_mut().for_each(|encryption| encryption.encrypts_source = is_live);
         }

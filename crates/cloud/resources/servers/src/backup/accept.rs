@@ -1,4 +1,4 @@
-//! Accepts a server backup, or the image of a server that boots from a volume.
+//! Accepts a server backup, a server snapshot, or the image of a server that boots from a volume.
 
 use std::collections::BTreeMap;
 
@@ -12,6 +12,7 @@ use serde_json::{Value, json};
 use store::{Reader, Record, Revision, Txn};
 use store_format::mark::has_format;
 use telemetry::Cx;
+use volumes::Phase;
 use volumes::{Attachment, VolumeId, VolumeRecord};
 
 use super::step::VolumeCopy;
@@ -22,7 +23,9 @@ use crate::accept::error::AcceptError;
 use crate::accept::limits::require_within_quota;
 use crate::action::Action;
 use crate::backup_manifest::{BackupManifest, BackupNic, BackupVolume};
+use crate::operation::TAKE_SNAPSHOT;
 use crate::operation::{BACKUP, SNAPSHOT_VOLUMES};
+use crate::own_disks::{self, adoption};
 use crate::server::{Server, Task};
 use crate::transition::ActionKind;
 use crate::volume::accept::attached_to;
@@ -31,6 +34,9 @@ use store::fields::bytes;
 
 /// Nova's name of the action.
 pub(super) const CREATE_BACKUP: &str = "createBackup";
+
+/// The image property, with the value `true`, by which clients list server snapshots.
+pub const SNAPSHOT_PROPERTY: &str = "mainstay_server_snapshot";
 
 /// A request for a server backup.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -47,7 +53,7 @@ pub struct NewBackup {
     pub keep: Option<u32>,
 }
 
-/// A request for the image of a server that boots from a volume.
+/// A request for a server snapshot, or for the image of a server that boots from a volume.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NewImage {
     /// Its id.
@@ -67,6 +73,21 @@ impl Servers {
         .await
     }
 
+    /// Accepts a snapshot of all disks of a server, to which it can revert.
+    pub async fn take_snapshot(&self, cx: &Cx, caller: &Caller, id: &str, new: &NewImage) -> Result<(), AcceptError> {
+        self.decide(cx, |reader, txn| {
+            let server = changeable(reader, caller, id)?;
+            if !has_format(reader, Format::V5) {
+                let text =
+                    "Server snapshots are available when the cloud's upgrade is finished. Create a backup instead.";
+                return Err(AcceptError::Conflict(text.to_owned()));
+            }
+            let request = Request { image: new.clone(), kind: Kind::Snapshot, user: &caller.user_id };
+            begin(cx, reader, &self.owners, txn, server, request)
+        })
+        .await
+    }
+
     /// Accepts an image with a snapshot of each volume of a server that boots from a volume.
     pub async fn snapshot_volumes(
         &self,
@@ -80,7 +101,7 @@ impl Servers {
             if !server.0.boots_from_volume() {
                 return Err(AcceptError::Invalid(format!("Server {id} does not boot from a volume.")));
             }
-            let request = Request { image: new.clone(), backup: None, user: &caller.user_id };
+            let request = Request { image: new.clone(), kind: Kind::VolumeImage, user: &caller.user_id };
             begin(cx, reader, &self.owners, txn, server, request)
         })
         .await
@@ -98,14 +119,27 @@ pub fn accept(
     new: &NewBackup,
 ) -> Result<(), AcceptError> {
     let image = NewImage { image: new.image, name: new.name.clone(), properties: new.properties.clone() };
-    begin(cx, reader, owners, txn, server, Request { image, backup: Some(new), user })
+    begin(cx, reader, owners, txn, server, Request { image, kind: Kind::Backup(new), user })
 }
 
 struct Request<'a> {
     image: NewImage,
-    /// `None`: the volumes get snapshots.
-    backup: Option<&'a NewBackup>,
+    kind: Kind<'a>,
     user: &'a UserId,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Kind<'a> {
+    Backup(&'a NewBackup),
+    Snapshot,
+    /// Nova's image of a server that boots from a volume.
+    VolumeImage,
+}
+
+impl<'a> Kind<'a> {
+    fn as_backup(self) -> Option<&'a NewBackup> {
+        if let Kind::Backup(backup) = self { Some(backup) } else { None }
+    }
 }
 
 /// A volume of the server, and the id of its copy.
@@ -123,13 +157,19 @@ fn begin(
     (mut server, revision): (Server, Revision),
     request: Request<'_>,
 ) -> Result<(), AcceptError> {
-    let kind = if request.backup.is_some() { BACKUP } else { SNAPSHOT_VOLUMES };
-    let action_kind = if request.backup.is_some() { ActionKind::CreateBackup } else { ActionKind::CreateImage };
+    let (kind, action_kind) = match request.kind {
+        Kind::Backup(_) => (BACKUP, ActionKind::CreateBackup),
+        Kind::Snapshot => (TAKE_SNAPSHOT, ActionKind::CreateSnapshot),
+        Kind::VolumeImage => (SNAPSHOT_VOLUMES, ActionKind::CreateImage),
+    };
     require_allowed(&server, action_kind)?;
     let action = action_kind.name();
     require_attachments_idle(reader, &server, txn)?;
-    let (disks, now, id) = (disks(cx, reader, &server)?, cx.world().wall(), request.image.image);
-    if request.backup.is_some() {
+    let disks = disks(cx, reader, &server, request.kind)?;
+    let now = cx.world().wall();
+    let id = request.image.image;
+    let is_server_snapshot = request.kind == Kind::Snapshot;
+    if request.kind != Kind::VolumeImage {
         let manifest = describe(reader, &server, &disks, id)?;
         txn.create(manifest.key(), manifest.encode());
     }
@@ -144,21 +184,34 @@ fn begin(
         image: bytes(id.as_uuid()),
         user: request.user.to_string(),
         volumes: copies.clone().map(to_stored).collect(),
-        keep: request.backup.and_then(|backup| backup.keep),
+        keep: request.kind.as_backup().and_then(|backup| backup.keep),
+        adopted: disks
+            .iter()
+            .map(|disk| &disk.attachment)
+            .filter(|it| it.phase == Phase::Attaching)
+            .map(Attachment::to_stored)
+            .collect(),
+        is_server_snapshot,
         ..ServerImageOperation::default()
     };
-    let operation = OperationRequest::new(kind, server.id, &input);
+    let mut operation = OperationRequest::new(kind, server.id, &input);
+    if !input.adopted.is_empty() {
+        operation.budget = dispatch::FOREVER;
+    }
     let operation = input.volumes.iter().fold(operation, |operation, it| operation.covering(&it.volume));
     let operation = operation.assign(cx, reader, owners)?;
 
     // The operation adds the copies, which can exceed one transaction. A trial shows whether they would be refused.
     let (mut trial, image): (Txn, Image) = (Txn::new(), needed::new_retained(id, DiskFormat::Qcow2, now));
-    for it in copies {
-        match request.backup {
+    for (it, disk) in copies.zip(&disks) {
+        match request.kind.as_backup() {
             Some(_) => {
                 capture::add_backup((cx, owners), reader, &mut trial, (&image, request.user, operation.id()), it)?
             }
-            None => snapshots::add_snapshot((cx, owners), reader, &mut trial, (&image, request.user), it)?,
+            None => {
+                let snapshot = snapshots::describe_snapshot(&image, request.user, it.copy, is_server_snapshot);
+                volumes::add_quiesced_snapshot(cx, reader, owners, &mut trial, (&disk.volume, revision), snapshot)?;
+            }
         }
     }
     require_within_quota(reader, &trial)?;
@@ -171,10 +224,17 @@ fn begin(
     Ok(())
 }
 
-/// The volumes of a server.
-fn disks(cx: &Cx, reader: &Reader<'_>, server: &Server) -> Result<Vec<Disk>, AcceptError> {
+/// The volumes of a server that its image has, including the files that first become volumes.
+fn disks(cx: &Cx, reader: &Reader<'_>, server: &Server, kind: Kind<'_>) -> Result<Vec<Disk>, AcceptError> {
     let mut disks = Vec::new();
-    for attachment in attached_to(reader, server)? {
+    for file in own_disks::list_files(reader, server)?.into_iter().filter(|_| kind == Kind::Snapshot) {
+        let attachment = adoption::plan(cx.world(), server, file);
+        let volume = adoption::describe_volume(reader, server, &attachment);
+        disks.push(Disk { attachment, volume, copy: VolumeId::random(cx.world()) });
+    }
+    // As in Nova, other images lack ephemeral disks.
+    let is_included = |it: &Attachment| kind == Kind::Snapshot || it.is_root || it.own_disk.is_none();
+    for attachment in attached_to(reader, server)?.into_iter().filter(is_included) {
         let found = reader.get::<VolumeRecord>(&attachment.volume)?;
         let (volume, _) =
             found.ok_or_else(|| AcceptError::NotFound { kind: "Volume", id: attachment.volume.to_string() })?;
@@ -231,13 +291,21 @@ fn attributes(server: &Server, disks: &[Disk], request: &Request<'_>) -> Vec<Cha
     set("image_type", "snapshot".to_owned());
     properties.extend(request.image.properties.clone());
     let mut set = |name: &str, value: String| properties.insert(name.to_owned(), value);
-    if let Some(backup) = request.backup {
+    if request.kind == Kind::Snapshot {
+        set(SNAPSHOT_PROPERTY, "true".to_owned());
+    }
+    if let Some(backup) = request.kind.as_backup() {
         set("image_type", "backup".to_owned());
         set("backup_type", backup.backup_type.clone());
     }
     if !disks.is_empty() {
-        let source_type = if request.backup.is_some() { "backup" } else { "snapshot" };
-        let mappings = disks.iter().map(|disk| mapping(disk, source_type));
+        let source_type = if request.kind.as_backup().is_some() { "backup" } else { "snapshot" };
+        let mappings = disks.iter().map(|disk| {
+            // A new server gets these as its own disks, from the manifest.
+            let is_local =
+                disk.volume.is_local_server_disk() || (request.kind == Kind::Snapshot && disk.volume.is_server_disk());
+            mapping(disk, source_type, if is_local { "local" } else { "volume" })
+        });
         set(BLOCK_DEVICE_MAPPING, Value::from_iter(mappings).to_string());
         set("bdm_v2", "True".to_owned());
         set("root_device_name", root_device(server).to_string());
@@ -247,10 +315,10 @@ fn attributes(server: &Server, disks: &[Disk], request: &Request<'_>) -> Vec<Cha
 }
 
 /// A disk as an element of Nova's `block_device_mapping`.
-fn mapping(Disk { attachment, volume, copy }: &Disk, source_type: &str) -> Value {
+fn mapping(Disk { attachment, volume, copy }: &Disk, source_type: &str, destination_type: &str) -> Value {
     let mut mapping = json!({
         "source_type": source_type,
-        "destination_type": "volume",
+        "destination_type": destination_type,
         "volume_size": volume.gib,
         "volume_type": volume.volume_type.map(|id| id.to_string()),
         "boot_index": attachment.boot_index.or(attachment.is_root.then_some(0)),

@@ -13,7 +13,7 @@ use node_spec::CaptureId;
 use proto::agent::v1::Snapshot;
 use proto::agent::v1::perform_request::Action;
 use proto::compute::state::v1::ServerImageState;
-use store::{Reader, Record, Txn};
+use store::{Reader, Txn};
 use telemetry::Cx;
 use volumes::workflow::backup::{capture, set_capture};
 use volumes::{VolumeError, VolumeRecord};
@@ -22,8 +22,7 @@ use world::ids::uuid::Uuid;
 use super::quiesce::{QuiesceGuest, ReleaseGuest, StartAssembly};
 use super::step::{COPIES_PER_TXN, Input, VolumeCopy, copy_name, source};
 use crate::accept::limits::require_within_quota;
-use crate::backup_manifest::BackupManifest;
-use crate::firmware_state;
+
 use crate::operation::BACKUP;
 use crate::step::{self, Context};
 use store::fields::uuid;
@@ -135,10 +134,8 @@ impl Step<ServerImageState> for AssignCaptures {
             for it in &input.volumes[start..end] {
                 set_capture(reader, it.copy, capture_id(state, *it)?, &mut txn)?;
             }
-            if let Some((manifest, revision)) = reader.get::<BackupManifest>(&input.image)?.filter(|_| start == 0) {
-                // Written, so that a concurrent deletion of the backup sees the copy.
-                txn.replace(manifest.key(), revision, manifest.encode());
-                firmware_state::copy(reader, input.server, firmware_state::id_in_backup(input.image), &mut txn)?;
+            if start == 0 {
+                input.copy_firmware_state(reader, &mut txn)?;
             }
             Ok::<_, StepError>(txn)
         });

@@ -14,6 +14,7 @@ use store::{Reader, Record, Txn};
 
 use super::step::{Input, release_root_image};
 use crate::operation::ASSEMBLE_IMAGE;
+use crate::own_disks;
 use crate::server::{Server, Task};
 use crate::step::{self, Context};
 use store::fields::bytes;
@@ -30,14 +31,15 @@ fn request(
 ) -> Result<Option<(String, QuiesceRequest)>, StepError> {
     let found = reader.get::<Server>(&input.server)?.and_then(|(server, _)| Some((server.node.clone()?, server)));
     let (node, server) = found.ok_or_else(|| StepError::refused("the server is on no node"))?;
+    let has_root_file = own_disks::has_root_file(reader, &server)?;
     let hardware = Hardware::from_properties(&server.content.hardware).unwrap_or_default();
     let request = QuiesceRequest {
         guest: bytes(server.id.as_uuid()),
         id: state.quiesce.clone(),
         freezes: hardware.agent,
         requires_freeze: hardware.requires_quiesce,
-        pauses: input.volumes.len() + usize::from(server.has_local_root()) > 1,
-        ends_with_copy: server.has_local_root(),
+        pauses: input.volumes.len() + usize::from(has_root_file) > 1,
+        ends_with_copy: has_root_file,
         ..QuiesceRequest::default()
     };
     Ok((request.freezes || is_essential(&request)).then_some((node, request)))
@@ -62,7 +64,7 @@ impl UndoableStep<ServerImageState> for QuiesceGuest {
             // The ids are journalled first. Each attempt has its own image, so that no late upload is mistaken for its own.
             let mut txn = Txn::new();
             let (server, _) = step::required_server(cx).await?;
-            if server.has_local_root() {
+            if cx.view.read(|reader| own_disks::has_root_file(reader, &server)).await?? {
                 let mut image = needed::new_retained(ImageId::random(world), DiskFormat::Qcow2, world.wall());
                 if let Some((earlier, revision)) =
                     cx.view.read(|reader| super::latest_root_disk(reader, &server)).await??

@@ -5,18 +5,21 @@
 
 use async_trait::async_trait;
 use auth::UserId;
+use coordinator::UndoableStep;
 use coordinator::{Advance, Effect, Step, StepCx, StepError, Workflow};
 use dispatch::{Owners, VERSION};
 use images::Image;
+use node_spec::Failure;
 use proto::compute::state::v1::ServerImageState;
 use store::{Reader, Record, Txn};
-use telemetry::Cx;
-use volumes::{VolumeError, VolumeRecord};
+use volumes::{Attachment, QuiescedSnapshot, VolumeId};
 
 use super::quiesce::{QuiesceGuest, ReleaseGuest, StartAssembly};
-use super::step::{Input, VolumeCopy, copy_name, is_busy, require_copied, wait_for};
+use super::step::{Input, copy_name, is_busy, require_copied, source, wait_for};
 use crate::accept::limits::require_within_quota;
 use crate::operation::SNAPSHOT_VOLUMES;
+use crate::operation::TAKE_SNAPSHOT;
+use crate::own_disks::adoption::{self, Round};
 use crate::server::Server;
 use crate::step::Context;
 
@@ -29,18 +32,76 @@ pub(super) fn workflow(context: &Context) -> Workflow {
         .build(StartAssembly)
 }
 
-/// Adds to `txn` the snapshot of one volume.
-pub(super) fn add_snapshot(
-    (cx, owners): (&Cx, &Owners),
-    reader: &Reader<'_>,
-    txn: &mut Txn,
-    (image, user): (&Image, &UserId),
-    it: VolumeCopy,
-) -> Result<(), VolumeError> {
-    let found = reader.get::<VolumeRecord>(&it.volume)?;
-    let (volume, revision) = found.ok_or_else(|| VolumeError::NotFound(it.volume.to_string()))?;
-    let name = copy_name(image, "snapshot");
-    volumes::add_quiesced_snapshot(cx, reader, owners, txn, (&volume, revision), (it.copy, user, name))
+/// The same for a server snapshot.
+pub(super) fn server_workflow(context: &Context) -> Workflow {
+    Workflow::builder(TAKE_SNAPSHOT, VERSION)
+        .undoable(AdoptDisks(context.clone()))
+        .undoable(QuiesceGuest(context.clone()))
+        .step(TakeSnapshots)
+        .step(ReleaseGuest { context: context.clone(), repeat_from: None })
+        .step(CopyFirmwareState)
+        .build(StartAssembly)
+}
+
+struct AdoptDisks(Context);
+
+#[async_trait]
+impl UndoableStep<ServerImageState> for AdoptDisks {
+    const NAME: &'static str = "make disks volumes";
+    const EFFECT: Effect = Effect::Call;
+
+    async fn run(&self, cx: &StepCx, state: &mut ServerImageState) -> Result<Advance, StepError> {
+        if let Some(reason) = Failure::from_optional_fields(state.failure.clone(), state.cause.clone()) {
+            return Err(StepError::refused(reason));
+        }
+        let planned = Input::of(cx)?.stored.adopted.into_iter().map(Attachment::from_stored);
+        let planned = planned.collect::<Result<Vec<_>, _>>().map_err(StepError::fatal)?;
+        Ok(match Box::pin(adoption::advance(&self.0, cx, &planned)).await? {
+            Round::Complete => Advance::nothing(),
+            Round::Advanced(txn) => Advance::Again(txn),
+            Round::Refused(txn, reason) => {
+                (state.failure, state.cause) = reason.into_fields();
+                Advance::Again(txn)
+            }
+        })
+    }
+
+    async fn undo(&self, cx: &StepCx, _state: &mut ServerImageState) -> Result<Advance, StepError> {
+        Box::pin(adoption::settle(&self.0, cx)).await
+    }
+}
+
+/// Its commit also journals the release of the guest.
+struct CopyFirmwareState;
+
+#[async_trait]
+impl Step<ServerImageState> for CopyFirmwareState {
+    const NAME: &'static str = "copy firmware state";
+    const EFFECT: Effect = Effect::Store;
+
+    async fn run(&self, cx: &StepCx, _state: &mut ServerImageState) -> Result<Advance, StepError> {
+        let input = Input::of(cx)?;
+        let copied = cx.view.read(|reader| {
+            let mut txn = Txn::new();
+            input.copy_firmware_state(reader, &mut txn).map(|()| Advance::Done(txn))
+        });
+        copied.await?
+    }
+}
+
+/// The snapshot of one volume in `image`.
+pub(super) fn describe_snapshot<'a>(
+    image: &Image,
+    user: &'a UserId,
+    id: VolumeId,
+    is_server_snapshot: bool,
+) -> QuiescedSnapshot<'a> {
+    QuiescedSnapshot {
+        id,
+        name: copy_name(image, "snapshot"),
+        user,
+        server_snapshot: is_server_snapshot.then_some(image.id),
+    }
 }
 
 /// One after the other. Nothing to undo: the assembly deletes the snapshots of a failed image.
@@ -63,7 +124,10 @@ impl Step<ServerImageState> for TakeSnapshots {
         let user: UserId = input.stored.user.parse().map_err(StepError::undecodable)?;
         let added = cx.view.read(|reader| {
             let (mut txn, (image, _), owners) = (Txn::new(), input.queued_image(reader)?, Owners::of_step(cx, reader)?);
-            add_snapshot((&cx.cx, &owners), reader, &mut txn, (&image, &user), *next).map_err(StepError::refused)?;
+            let (volume, revision) = source(reader, next.volume)?;
+            let snapshot = describe_snapshot(&image, &user, next.copy, input.stored.is_server_snapshot);
+            volumes::add_quiesced_snapshot(&cx.cx, reader, &owners, &mut txn, (&volume, revision), snapshot)
+                .map_err(StepError::refused)?;
             require_within_quota(reader, &txn).map_err(StepError::refused)?;
             // Written, so that a concurrent deletion of the server sees the snapshot.
             if let Some((server, revision)) = reader.get::<Server>(&input.server)? {

@@ -8,6 +8,8 @@ use proto::compute::state::v1::ServerImageOperation;
 use store::{Reader, Record, Revision, Txn};
 use volumes::{VolumeId, VolumeRecord};
 
+use crate::backup_manifest::BackupManifest;
+use crate::firmware_state;
 use crate::server::ServerId;
 use store::fields::uuid;
 
@@ -40,6 +42,16 @@ impl Input {
         }
         let (server, image) = (ServerId::from_uuid(id(&stored.server)?), ImageId::from_uuid(id(&stored.image)?));
         Ok(Input { server, image, volumes, stored })
+    }
+
+    /// Adds to `txn` a copy of the server's TPM state and UEFI variables for the image, unless that was deleted.
+    pub(super) fn copy_firmware_state(&self, reader: &Reader<'_>, txn: &mut Txn) -> Result<(), StepError> {
+        if let Some((manifest, revision)) = reader.get::<BackupManifest>(&self.image)? {
+            // Written, so that a concurrent deletion of the image sees the copy.
+            txn.replace(manifest.key(), revision, manifest.encode());
+            firmware_state::copy(reader, self.server, firmware_state::id_in_backup(self.image), txn)?;
+        }
+        Ok(())
     }
 
     /// The image, while it awaits the operation.
@@ -80,7 +92,7 @@ pub(super) fn require_copied(reader: &Reader<'_>, it: VolumeCopy) -> Result<(Vol
 }
 
 /// Repeats `read` after each commit until it has a result.
-pub(super) async fn wait_for<T>(
+pub(crate) async fn wait_for<T>(
     cx: &StepCx,
     read: impl Fn(&Reader<'_>) -> Result<Option<T>, StepError>,
 ) -> Result<T, StepError> {

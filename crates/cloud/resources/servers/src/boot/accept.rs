@@ -9,6 +9,7 @@ use proto::compute::state::v1::{FurtherVolumes, ServerOperation};
 use store::{Hookable, Reader, Record, Txn};
 use telemetry::Cx;
 
+use super::copied_disks::CopiedDisks;
 use super::from_backup::Restore;
 use super::request::{NewServer, NicRequest};
 use super::resolve::{ServerParts, resolve};
@@ -143,6 +144,8 @@ impl Servers {
         let project = project_of(caller)?;
         // An invalid request fails with its own error, not with a capacity error.
         let found = self.view().read(|reader| {
+            let restore = Restore::of(reader, caller, new)?.filter(|it| it.new.disk.copied_from.is_some());
+            let new = restore.as_ref().map_or(new, |restore| &restore.new);
             let quota = quota::effective_limits(reader, project.as_str())?;
             let new = &*image_mappings::expand(reader, caller, &project, new)?;
             let ServerParts { content, hints, nics, .. } = resolve(reader, caller, &project, &quota, new)?;
@@ -231,7 +234,12 @@ impl Servers {
             let resolved = resolve(reader, caller, &project, &quota, new)?;
             let mut server = record(cx, caller, project, new, resolved, (id, index, reservation));
             let volumes = disk_requests::assign_volumes(cx, reader, caller, &server, &new.volumes, txn)?;
-            if let Some(host) = volumes.host {
+            let copied = CopiedDisks::of(reader, new)?;
+            let hosts = match &copied {
+                Some(copied) => copied.assign(cx, reader, &server, txn)?,
+                None => Vec::new(),
+            };
+            for host in volumes.host.into_iter().chain(hosts) {
                 if server.requested_host.as_ref().is_some_and(|wanted| *wanted != host) {
                     return Err(AcceptError::Conflict(format!(
                         "the server's volumes are created from snapshots on the host {host}"
@@ -239,7 +247,9 @@ impl Servers {
                 }
                 server.requested_host = Some(host);
             }
-            root_disk::assign(cx, reader, caller, &server, txn)?;
+            if copied.is_none() {
+                root_disk::assign(cx, reader, caller, &server, txn)?;
+            }
             let restored = restore.as_ref().map(|restore| restore.apply(reader, &mut server, txn)).transpose()?;
             let encoded = server.encode();
             check_bytes(encoded.len(), 0)?;

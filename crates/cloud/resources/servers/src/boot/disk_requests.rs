@@ -239,6 +239,7 @@ impl<'a> VolumeAssigner<'a> {
             is_new: !matches!(request.source, VolumeSource::Existing(_)),
             is_fresh: false,
             is_spared: false,
+            own_disk: None,
             export: None,
             attachment_epoch: 0,
         };

@@ -1,4 +1,4 @@
-//! A new server from a server backup. The manifest supplies what the request omits.
+//! A new server from a server backup or snapshot. The manifest supplies what the request omits.
 //!
 //! Unless the request names security groups, no NIC admits more traffic than the original's did.
 
@@ -10,6 +10,7 @@ use proto::compute::state::v1::ServerOperation;
 use store::{Reader, Txn};
 use volumes::VolumeRecord;
 
+use super::copied_disks::CopiedDisks;
 use super::image_mappings;
 use super::request::{NewServer, NicRequest};
 use crate::accept::error::AcceptError;
@@ -38,6 +39,7 @@ impl Restore {
         let Some(manifest) = BackupManifest::of(reader, &new.image)? else { return Ok(None) };
         let Some(caller) = scope_to_owner(caller, new, &manifest) else { return Ok(None) };
         let image = reader.get::<images::Image>(&manifest.image)?;
+        let image_is_incomplete = image.as_ref().is_none_or(|(it, _)| !matches!(it.status, images::Status::Active(_)));
         if image.is_some_and(|(image, _)| images::verify::is_lost(reader, &image)) {
             let reason = volumes::content::CONTENT_LOST;
             return Err(AcceptError::Invalid(format!(
@@ -63,6 +65,12 @@ impl Restore {
             new.nics = NicRequest::Nics(manifest.nics.iter().map(nic).collect());
         }
         new.config_drive |= manifest.config_drive;
+        if CopiedDisks::are_in(reader, &manifest)? {
+            if image_is_incomplete {
+                return Err(AcceptError::Invalid(format!("Image {} is not active.", manifest.image)));
+            }
+            new.disk.copied_from = Some(manifest.image);
+        }
         if let Some(original) = &manifest.original {
             inherit(reader, original, &mut new)?;
         }

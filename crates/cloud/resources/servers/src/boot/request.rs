@@ -32,6 +32,8 @@ pub struct DiskRequest {
     pub is_cdrom: bool,
     /// Its ephemeral and swap disks.
     pub blank: Vec<BlankDiskRequest>,
+    /// The server snapshot or backup that has its own disks. The create request sets this from its image.
+    pub copied_from: Option<images::ImageId>,
 }
 
 /// A volume requested for a new server.

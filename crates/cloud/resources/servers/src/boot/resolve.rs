@@ -11,6 +11,7 @@ use node_spec::hardware::Properties;
 use placement::quota::EffectiveLimits;
 use store::Reader;
 
+use super::copied_disks::CopiedDisks;
 use super::request::{NewServer, NicRequest};
 use super::{disk_requests, files, root_disk};
 use crate::accept::error::AcceptError;
@@ -58,8 +59,14 @@ pub(crate) fn resolve(
     let flavor = reader.get::<Flavor>(&new.flavor)?.map(|(flavor, _)| flavor);
     let flavor = flavor.filter(|flavor| caller.is_admin() || flavor.usable_by(Some(project)));
     let mut flavor = flavor.ok_or_else(|| invalid(format!("Flavor {} could not be found.", new.flavor)))?;
-    let content = content(reader, caller, project, new, &flavor)?;
-    if !new.disk.blank.is_empty() || flavor.ephemeral_gib > 0 || flavor.swap_mib > 0 {
+    let copied = CopiedDisks::of(reader, new)?;
+    let content = match copied.as_ref().map(|it| it.resolve_content(&flavor)).transpose()?.flatten() {
+        Some(content) => content,
+        None => content(reader, caller, project, new, &flavor)?,
+    };
+    if let Some(copied) = &copied {
+        flavor.local_disks = copied.plan_local_disks(&flavor)?;
+    } else if !new.disk.blank.is_empty() || flavor.ephemeral_gib > 0 || flavor.swap_mib > 0 {
         flavor.local_disks = local_disks::plan(&flavor, &content.hardware, &new.disk.blank).map_err(invalid)?;
     }
     let key = key(reader, caller, new.key_name.as_deref())?;

@@ -75,6 +75,7 @@ pub(super) fn assign(
         is_new: true,
         is_fresh: false,
         is_spared: false,
+        own_disk: None,
         export: None,
         attachment_epoch: 0,
     };

@@ -20,6 +20,7 @@ use crate::boot::files;
 use crate::boot::resolve::{self, USER_DATA_BYTES_MAX};
 use crate::flavor::Flavor;
 use crate::operation::{CHANGE, RESTORE, SHELVE};
+use crate::own_disks;
 use crate::recycle::replaced;
 use crate::server::{Access, Content, Server, Task, VmState};
 use crate::transition::ActionKind;
@@ -137,7 +138,7 @@ impl Servers {
             let mut kind = if *change == ServerChange::Shelve { SHELVE } else { CHANGE };
             match change {
                 ServerChange::Rebuild(rebuild) if let Some(rebuild) = restore_request::parse(rebuild)? => {
-                    content = Some(restore_request::plan(reader, &server, &rebuild.image, &mut input, txn)?);
+                    content = Some(restore_request::plan(cx, reader, &server, &rebuild.image, &mut input, txn)?);
                     apply_rebuild_attributes(cx, reader, caller, &mut server, &rebuild, txn)?;
                     kind = RESTORE;
                 }
@@ -145,6 +146,10 @@ impl Servers {
                     content = new_disk(reader, caller, &server, rebuild, &mut input)?;
                     apply_rebuild_attributes(cx, reader, caller, &mut server, rebuild, txn)?;
                     input.admin_password.clone_from(&rebuild.admin_password);
+                    // A node recreates only the files of local disks.
+                    if own_disks::list_volumes(reader, &server)?.iter().any(|disk| disk.volume.pool.is_none()) {
+                        kind = RESTORE;
+                    }
                 }
                 ServerChange::Rescue { image, admin_password } => {
                     let rescue = rescue_content(reader, caller, &server, image.as_deref())?;

@@ -44,7 +44,9 @@ pub(super) fn plan(
         let is_in_backup = input.volumes.iter().filter_map(|it| it.attachment.as_ref()).any(|it| it.volume == id);
         if (is_in_backup || (replaces_root && attachment.is_root))
             && let Some((volume, _)) = reader.get::<VolumeRecord>(&attachment.volume)?
-            && deleted::is_restorable(reader, &volume)
+            // The server loses that volume itself.
+&& !volume.is_local_server_disk()
+&& deleted::is_restorable(reader, &volume)
             && let Some(mut entry) = recycle_bin::new_entry(world, reader, deleted::describe(&volume))
         {
             deleted::save(reader, &mut entry, &volume)?;

@@ -1,4 +1,4 @@
-//! Rolls all disks of a server, and its firmware state, back to one of its backups.
+//! Rolls all disks of a server, and its firmware state, back to one of its backups or snapshots.
 //!
 //! After the backup is verified, the server leaves its host as in a shelve, and its records are reset to the backup. It is
 //! then an ordinary shelved server, which the operation [`PLACE`] unshelves. So a failure from there on loses nothing.
@@ -13,6 +13,7 @@ use images::{Image, ImageId, needed, packs};
 use node_spec::{Failure, FailureCode, failure};
 use prost::Message;
 use proto::agent::v1::{self as wire, perform_request::Action};
+use proto::compute::state::v1::PlannedMigration;
 use proto::compute::state::v1::{MigrateOperation, ServerOperation, ServerOperationState};
 use store::{Reader, Record, Txn};
 use volumes::server_backup::reset_to_backup;
@@ -24,6 +25,7 @@ use crate::backup_manifest::BackupManifest;
 use crate::firmware_state;
 use crate::migration::Migration;
 use crate::operation::{PLACE, RESTORE};
+use crate::own_disks;
 use crate::server::{Content, Server, Task};
 use crate::step::{self, Context};
 use store::fields::{bytes, uuid};
@@ -33,7 +35,7 @@ const VERIFY_BATCH: u32 = 64;
 
 pub(crate) fn workflow(context: &Context) -> Workflow {
     Workflow::builder(RESTORE, VERSION)
-        .step(Verify)
+        .step(Verify(context.clone()))
         .undoable(shelve::Stop(context.clone()))
         .step(Confirm)
         .no_return()
@@ -66,7 +68,7 @@ fn read_backup(reader: &Reader<'_>, id: VolumeId) -> Result<VolumeRecord, StepEr
     Ok(reader.get::<VolumeRecord>(&id)?.ok_or_else(content_missing)?.0)
 }
 
-struct Verify;
+struct Verify(Context);
 
 #[async_trait]
 impl Step<ServerOperationState> for Verify {
@@ -78,6 +80,11 @@ impl Step<ServerOperationState> for Verify {
         let position = state.verified_disks as usize;
         if position > volumes.len() || step::input(cx)?.image.is_empty() {
             return Ok(Advance::nothing());
+        }
+        if let Some(volume) = volumes.get(position)
+            && let Some(begun) = Box::pin(fetch_snapshot(&self.0, cx, volume.backup)).await?
+        {
+            return Ok(Advance::Again(begun));
         }
         let blobs = cx.view.read(|reader| {
             // The root disk follows the volumes.
@@ -102,6 +109,36 @@ impl Step<ServerOperationState> for Verify {
         }
         Ok(Advance::Again(Txn::new()))
     }
+}
+
+/// Brings a snapshot from the disk of another host to that of the server. Returns the commit that begins its migration.
+async fn fetch_snapshot(context: &Context, cx: &StepCx, id: VolumeId) -> Result<Option<Txn>, StepError> {
+    let (server, _) = step::required_server(cx).await?;
+    // A lost server is placed on the host of its snapshot instead.
+    let Some(node) = server.node.as_ref().filter(|_| !server.is_lost()) else { return Ok(None) };
+    let begin = |reader: &Reader<'_>| {
+        let (snapshot, revision) = reader.get::<VolumeRecord>(&id)?.ok_or_else(content_missing)?;
+        if snapshot.host().is_some() && coordinator::record::running(reader, &id.to_string()).is_some() {
+            return Ok(None);
+        }
+        if snapshot.host().is_none_or(|host| host == node) {
+            return Ok(Some(None));
+        }
+        if let Some(failed) = snapshot.failed_migration.as_ref().filter(|it| it.revision >= cx.created.as_u64()) {
+            let reason = failure!(SnapshotUnreachable, "its snapshot cannot be copied to {node}: {}", failed.reason);
+            return Err(StepError::refused(reason));
+        }
+        let mut txn = Txn::new();
+        volumes::workflow::migrate::begin(
+            &context.volumes(),
+            cx,
+            reader,
+            ((snapshot, revision), node.clone()),
+            &mut txn,
+        )?;
+        Ok(Some(Some(txn)))
+    };
+    crate::backup::wait_for(cx, begin).await
 }
 
 /// Journals the stop before any command copies or erases data.
@@ -165,9 +202,18 @@ impl Step<ServerOperationState> for ResetVolumes {
             let erase = Action::Erase(wire::Erase { pool: volume.pool.unwrap_or_default() });
             dispatch::send(&self.0.sessions, cx, &node, id, erase).await?.done_or_retry()?;
         }
+        let (server, _) = step::required_server(cx).await?;
+        // An own disk on a host gets a new volume.
+        let attachment = step::backup_volumes(cx)?.into_iter().nth(position).map(|volume| volume.attachment);
+        let attachment = attachment.filter(|it| own_disks::is_own(&server.content, it));
         let reset = cx.view.read(|reader| {
             let mut txn = Txn::new();
-            reset_to_backup(reader, &mut txn, id, &source, cx.cx.world().wall()).map(|()| txn)
+            let now = cx.cx.world().wall();
+            match attachment.as_ref().filter(|it| reader.entry(&it.key()).is_none()) {
+                Some(new) => own_disks::add_copy(&mut txn, &server, new, &source, now),
+                None => reset_to_backup(reader, &mut txn, id, &source, now)?,
+            }
+            Ok::<_, StepError>(txn)
         });
         let txn = reset.await??;
         state.reset_volumes += 1;
@@ -232,7 +278,8 @@ impl Step<ServerOperationState> for ResetServer {
             Some(_) => Content::from_stored(input.content.unwrap_or_default()),
             None => super::ChangeKind::Rebuild.next(&server, &input).content,
         };
-        server.shelved_image = server.content.image.parse().ok().filter(|_| server.has_local_root());
+        let has_root_file = cx.view.read(|reader| own_disks::has_root_file(reader, &server)).await??;
+        server.shelved_image = server.content.image.parse().ok().filter(|_| has_root_file);
         if cx.restored && cx.view.read(|reader| find_abandoned_volume(cx, reader)).await??.is_some() {
             // No placement follows. The conclusion shares this commit, so it cannot write the server too.
             server.task.take_if(|task| *task != Task::Deleting);
@@ -290,8 +337,13 @@ impl Conclusion<ServerOperationState> for StartPlacement {
         let server = bytes(step::subject(cx)?.as_uuid());
         let request = step::input(cx)?;
         let input = MigrateOperation {
-            server,
+            server: server.clone(),
             stays_off: !request.runs,
+            planned: (!state.node.is_empty()).then(|| PlannedMigration {
+                server: server.clone(),
+                destination: state.node.clone(),
+                ..PlannedMigration::default()
+            }),
             admin_password: request.admin_password,
             ..MigrateOperation::default()
         };

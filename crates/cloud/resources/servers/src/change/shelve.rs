@@ -4,6 +4,8 @@
 //! `Stop`, `Upload` (calls): undo starts the server again. `RecordImage` (store): the image becomes its disk; this is
 //! the point of no return. `Destroy` (call), `Release` (store).
 
+use std::time::Duration;
+
 use async_trait::async_trait;
 use coordinator::{
     Advance, Conclusion, Effect, Outcome, STEP_OPS_MAX, Step, StepCx, StepError, StepTime, UndoableStep, Workflow,
@@ -14,10 +16,14 @@ use proto::agent::v1 as wire;
 use proto::agent::v1::perform_request::Action;
 use proto::compute::state::v1::ServerOperationState;
 use proto::release::Format;
+use store::Reader;
 use store::{Record, Txn};
 
 use crate::firmware_state::FirmwareStateRecord;
 use crate::operation::SHELVE;
+use crate::own_disks::discard::{Retained, discard};
+use crate::own_disks::{self, OwnVolume};
+use crate::power::snapshot::upload_root_volume;
 use crate::recycle::replaced::{self, ReplacedDisks};
 use crate::server::{DesiredPower, Server, State, Task, VmState};
 use crate::step::{self, Context};
@@ -53,7 +59,8 @@ impl UndoableStep<ServerOperationState> for Stop {
         if step::required_server(cx).await?.0.is_lost() {
             return Ok(Advance::nothing());
         }
-        let stop = Action::Stop(wire::Stop { grace_ms: step::grace_ms() });
+        let grace_ms = if step::input(cx)?.hard { 0 } else { step::grace_ms() };
+        let stop = Action::Stop(wire::Stop { grace_ms });
         step::record_response(state, &send_command(&self.0, cx, stop).await?.done_or_fail(cx)?);
         Ok(Advance::nothing())
     }
@@ -81,7 +88,8 @@ impl Step<ServerOperationState> for Upload {
 
     async fn run(&self, cx: &StepCx, _state: &mut ServerOperationState) -> Result<Advance, StepError> {
         let image = step::input(cx)?.image;
-        if !image.is_empty() {
+        let (server, _) = step::required_server(cx).await?;
+        if !image.is_empty() && !Box::pin(upload_root_volume(&self.0, cx, &server)).await? {
             send_command(&self.0, cx, Action::Snapshot(wire::Snapshot { image })).await?.done_or_fail(cx)?;
         }
         Ok(Advance::nothing())
@@ -135,6 +143,8 @@ impl Step<ServerOperationState> for Destroy {
         } else {
             ReplacedDisks::of_operation(cx, &server)?
         };
+        let has_files = !cx.view.read(|reader| own_disks::list_files(reader, &server)).await??.is_empty();
+        let disks = disks.filter(|_| has_files);
         if let Some(disks) = &disks {
             replaced::require_support(cx).await?;
             destroy.retain_as = bytes(disks.id.as_uuid());
@@ -152,8 +162,14 @@ impl Step<ServerOperationState> for Release {
     const NAME: &'static str = "release claims";
     const EFFECT: Effect = Effect::Store;
 
-    async fn run(&self, cx: &StepCx, _state: &mut ServerOperationState) -> Result<Advance, StepError> {
-        let ((server, revision), now) = (step::required_server(cx).await?, cx.cx.world().wall());
+    async fn run(&self, cx: &StepCx, state: &mut ServerOperationState) -> Result<Advance, StepError> {
+        let (server, revision) = step::required_server(cx).await?;
+        let now = cx.cx.world().wall();
+        if let Some(discarded) = cx.view.read(|reader| discard_next_disk(cx, reader, &server)).await?? {
+            // A rebuild prefers this host.
+            state.node = server.node.unwrap_or_default();
+            return Ok(Advance::Again(discarded));
+        }
         let released = cx.view.read(|reader| {
             let ops_max = STEP_OPS_MAX - OVERHEAD_OPS;
             let mut txn = networks::bind_ports(reader, server.id.guest(), (None, ""), (ops_max, now))
@@ -183,6 +199,26 @@ impl Step<ServerOperationState> for Release {
         });
         released.await?
     }
+}
+
+/// The transaction that takes the next volume from a server that gets a new disk in its place.
+fn discard_next_disk(cx: &StepCx, reader: &Reader<'_>, server: &Server) -> Result<Option<Txn>, StepError> {
+    let input = step::input(cx)?;
+    let leaves_pool = input.content.as_ref().is_some_and(|content| !content.is_in_pool);
+    let is_discarded = |disk: &OwnVolume| match input.action.as_str() {
+        // A hard reboot retains what its host has not lost.
+        "reboot" => volumes::content::loss(reader, &disk.volume).is_some(),
+        _ => disk.volume.pool.is_none() || leaves_pool,
+    };
+    let Some(disk) = own_disks::list_volumes(reader, server)?.into_iter().find(is_discarded) else { return Ok(None) };
+    let retention = Some(Duration::from_secs(input.retention_seconds));
+    let retained = match input.image.is_empty() {
+        // The node may have newer data, which the request was not meant to discard.
+        _ if cx.restored => Retained { suffix: "before-repair", retention: None },
+        true => Retained { suffix: "before-rebuild", retention },
+        false => Retained { suffix: "before-rollback", retention },
+    };
+    discard(cx, reader, server, &disk, retained).map(Some)
 }
 
 pub(super) struct ShelveConclusion;

@@ -252,6 +252,7 @@ fn describe_attachments(
             is_new: false,
             is_fresh: false,
             is_spared: false,
+            own_disk: None,
             export: None,
             attachment_epoch: 0,
         });

@@ -99,7 +99,7 @@ impl Servers {
             }
             let interrupted = find_interrupted(reader, &server)?;
             // With a local disk, the reboot checks whether that has returned.
-            if server.is_lost() && !server.has_local_root() {
+            if server.is_lost() && !crate::own_disks::has_root_file(reader, &server)? {
                 let input =
                     ServerOperation { action: action.name().to_owned(), runs: true, ..ServerOperation::default() };
                 lost::check_repair(reader, &server, &input)?;

@@ -20,6 +20,7 @@ use volumes::{ServerLookup, VolumeRecord};
 use super::ActionConclusion;
 use crate::lookup::ServerRecords;
 use crate::operation::SNAPSHOT;
+use crate::server::Server;
 use crate::server::ServerId;
 use crate::step::{self, Context};
 use store::fields::bytes;
@@ -38,36 +39,38 @@ impl Step<ServerOperationState> for Upload {
 
     async fn run(&self, cx: &StepCx, _state: &mut ServerOperationState) -> Result<Advance, StepError> {
         let (server, node) = step::placed_server(cx).await?;
-        let (image, id) = (step::input(cx)?.image, server.id);
-        let root = match !server.has_local_root() {
-            true => cx.view.read(|reader| step::attached(reader, id)).await??,
-            false => Vec::new(),
-        };
-        let Some((root, _)) = root.into_iter().find(|(attachment, _)| attachment.is_root) else {
-            let command = Action::Snapshot(SnapshotCommand { image });
-            let upload =
-                async { step::send_unless_fenced(&self.0, cx, &node, command).await?.done_or_fail(cx).map(drop) };
-            match cx.view.read(|reader| freeze_request(cx, reader, id)).await?? {
-                Some(request) => while_frozen(&self.0.volumes(), cx, (&node, &request), Box::pin(upload)).await?,
-                None => upload.await?,
-            }
+        let image = step::input(cx)?.image;
+        if upload_root_volume(&self.0, cx, &server).await? {
             return Ok(Advance::nothing());
-        };
-        let found = cx.view.read(|reader| reader.get::<VolumeRecord>(&root.volume)).await??;
-        let (volume, _) = found.ok_or_else(|| {
-            StepError::refused(failure!(BootVolumeNotFound, "the volume that it boots from no longer exists"))
-        })?;
-        if volume.encryption.is_some() {
-            return Err(StepError::refused(failure!(
-                BootVolumeEncrypted,
-                "the volume that it boots from is encrypted, and images are not"
-            )));
         }
-        let input =
-            VolumeOperation { image, format: DiskFormat::Qcow2.name().to_owned(), ..VolumeOperation::default() };
-        upload::send(&self.0.volumes(), cx, &volume, input).await?;
+        let command = Action::Snapshot(SnapshotCommand { image });
+        let upload = async { step::send_unless_fenced(&self.0, cx, &node, command).await?.done_or_fail(cx).map(drop) };
+        match cx.view.read(|reader| freeze_request(cx, reader, server.id)).await?? {
+            Some(request) => while_frozen(&self.0.volumes(), cx, (&node, &request), Box::pin(upload)).await?,
+            None => upload.await?,
+        }
         Ok(Advance::nothing())
     }
+}
+
+/// Uploads the root disk of `server` as the operation's image, if that disk is a volume. Returns whether it is.
+pub(crate) async fn upload_root_volume(context: &Context, cx: &StepCx, server: &Server) -> Result<bool, StepError> {
+    let attached = cx.view.read(|reader| step::attached(reader, server.id)).await??;
+    let Some((root, _)) = attached.into_iter().find(|(attachment, _)| attachment.is_root) else { return Ok(false) };
+    let found = cx.view.read(|reader| reader.get::<VolumeRecord>(&root.volume)).await??;
+    let (volume, _) = found.ok_or_else(|| {
+        StepError::refused(failure!(BootVolumeNotFound, "the volume that it boots from no longer exists"))
+    })?;
+    if volume.encryption.is_some() {
+        return Err(StepError::refused(failure!(
+            BootVolumeEncrypted,
+            "the volume that it boots from is encrypted, and images are not"
+        )));
+    }
+    let image = step::input(cx)?.image;
+    let input = VolumeOperation { image, format: DiskFormat::Qcow2.name().to_owned(), ..VolumeOperation::default() };
+    upload::send(&context.volumes(), cx, &volume, input).await?;
+    Ok(true)
 }
 
 /// The request to freeze the server until the copy of its disk has started; `None` if it cannot be frozen.

@@ -125,7 +125,7 @@ fn is_deleted(server: &Server, inventory: &Inventory) -> bool {
 fn correct(reader: &Reader<'_>, server: &Server, inventory: &Inventory, now: Wall) -> Option<Server> {
     let state = inventory.guests.get(server.id.as_uuid()).map(|guest| guest.state());
     let is_up = matches!(state, Some(GuestState::Running | GuestState::Paused));
-    let has_lost_root = match server.has_local_root() {
+    let has_lost_root = match crate::own_disks::has_root_file(reader, server).ok()? {
         // A running guest has its file open.
         true => !is_up && !inventory.disks.contains(server.id.as_uuid()),
         false => has_lost_boot_volume(reader, server),

@@ -154,7 +154,8 @@ pub fn of_volumes(reader: &Reader<'_>, nodes: &[Node], down: &DownNodes) -> Vec<
     let on_host = |name| reader.by::<VolumeRecord>(BY_HOST, name).flatten().map(|(volume, _)| volume);
     let mut found = BTreeMap::new();
     let mut add = |volume: &VolumeRecord, since, cause, fix: &str| {
-        if volume.as_volume().is_some() {
+        // An own disk on a host is reported with its server.
+        if volume.as_volume().is_some() && !volume.is_local_server_disk() {
             let impact = Impact {
                 kind: ProblemKind::VolumeDown,
                 resource: "volume",

@@ -64,14 +64,17 @@ impl Step<()> for PurgeGuest {
     async fn run(&self, cx: &StepCx, _state: &mut ()) -> Result<Advance, StepError> {
         let input = EraseServerOperation::decode(cx.input.clone()).map_err(StepError::fatal)?;
         let Some(node) = input.node else { return Ok(Advance::nothing()) };
-        if find_entry(cx).await?.is_none() || !dispatch::is_member(cx, &node).await? {
+        let Some((entry, _)) = find_entry(cx).await? else { return Ok(Advance::nothing()) };
+        if !dispatch::is_member(cx, &node).await? {
             return Ok(Advance::nothing());
         }
         // A cell that was restored from a backup does not know of a later undo. The node reports that guest as unknown.
         if cx.created.generation() > Generation::FIRST && step::has_guest(&self.0, cx, &node).await? {
             return Ok(Advance::nothing());
         }
-        let purge = Destroy { mode: DestroyMode::Purge.into(), ..Destroy::default() };
+        let local = entry.saved_all::<VolumeRecord>().flatten().filter(|disk| disk.host() == Some(&node));
+        let volumes = local.map(|disk| store::fields::bytes(disk.id.as_uuid())).collect();
+        let purge = Destroy { volumes, mode: DestroyMode::Purge.into(), ..Destroy::default() };
         step::send_command(&self.0, cx, &node, Action::Destroy(purge)).await?.done_or_retry()?;
         Ok(Advance::nothing())
     }
@@ -86,7 +89,8 @@ impl Step<()> for EraseRootDisk {
 
     async fn run(&self, cx: &StepCx, _state: &mut ()) -> Result<Advance, StepError> {
         let Some((entry, _)) = find_entry(cx).await? else { return Ok(Advance::nothing()) };
-        let disk = entry.saved_all::<VolumeRecord>().next().transpose()?;
+        let disks = entry.saved_all::<VolumeRecord>().collect::<Result<Vec<_>, _>>()?;
+        let disk = disks.into_iter().find(|disk| disk.pool.is_some());
         if let Some(VolumeRecord { id, node: Some(_), pool: Some(pool), .. }) = disk {
             // The id never returns, so each attempt may use another node.
             let node = disks::find_pool_node(&self.0, cx, &pool).await?;

@@ -8,7 +8,7 @@
 //! | the tenant's rebuild or rollback | if the project has a retention | that ends, or the space is needed |
 //! | anything else | always | an undo or a purge |
 //!
-//! Out of scope: volumes, and root disks in pools.
+//! Out of scope: volumes, including [those of own disks](crate::own_disks::discard).
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -28,6 +28,7 @@ use super::retention::Retention;
 use super::{erase, saved};
 use crate::firmware_state::{self, FirmwareStateRecord};
 use crate::local_disks::{has_ephemeral, has_local_data};
+use crate::own_disks;
 use crate::server::{Access, Content, Hints, Loss, Server, ServerId, State};
 use crate::step::{self, Context};
 use store::fields::bytes;
@@ -131,7 +132,7 @@ impl<'a> ReplacedDisks<'a> {
         let mut txn = Txn::new();
         let seconds = self.retention.unwrap_or(PINNED_RETENTION).as_secs();
         let Some(retention) = Retention::new(cx, reader, self.server.id, seconds) else { return Ok(txn) };
-        let copy = self.describe_copy(cx.cx.world().wall());
+        let copy = self.describe_copy(own_disks::has_root_file(reader, self.server)?, cx.cx.world().wall());
         // Under pressure, the disks rank by the age of the original.
         let deletion = Deletion { created: self.server.created, ..saved::describe_server(&copy) };
         let mut entry = retention.create_entry(reader, deletion);
@@ -153,7 +154,7 @@ impl<'a> ReplacedDisks<'a> {
     }
 
     /// The server that an undo creates. It has no attribute through which it could act or be taken for the original.
-    fn describe_copy(&self, now: Wall) -> Server {
+    fn describe_copy(&self, has_root_file: bool, now: Wall) -> Server {
         let original = self.server;
         let mut copy = Server {
             id: self.id,
@@ -182,7 +183,7 @@ impl<'a> ReplacedDisks<'a> {
             ..original.clone()
         };
         let has_lost_root = original.state.loss().is_some_and(Loss::includes_root);
-        if has_ephemeral(original) && (has_lost_root || !original.has_local_root()) {
+        if has_ephemeral(original) && (has_lost_root || !has_root_file) {
             // A server needs a root disk. Its tenant reads the ephemeral ones in a rescue.
             copy.flavor.disk_gib = 0;
             copy.content = Content {

@@ -184,8 +184,9 @@ impl<'a> Retention<'a> {
         volume: &VolumeRecord,
         txn: &mut Txn,
     ) {
-        // The server's entry has its root attachment, and a detach has written its own entry.
+        // The server's entry has those of its root and own disks, and a detach has written its own entry.
         if !attachment.is_root
+            && attachment.own_disk.is_none()
             && attachment.phase == Phase::Attached
             && let Some(entry) =
                 saved::save_volume_attachment(attachment, volume, |it| Some(self.create_entry(reader, it)))

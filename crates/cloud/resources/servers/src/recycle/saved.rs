@@ -14,6 +14,7 @@ use world::{Wall, World};
 
 use crate::action::Action;
 use crate::firmware_state::FirmwareStateRecord;
+use crate::own_disks;
 use crate::server::{DesiredPower, Nic, Server, ServerId, VmState};
 use crate::step;
 use crate::user_data::UserData;
@@ -47,8 +48,8 @@ pub struct SavedServer {
     pub server: Server,
     /// Its NICs, in the guest's order.
     pub nics: Vec<SavedNic>,
-    /// The attachment of its boot volume, or of its root disk in a pool.
-    pub(crate) root: Option<Attachment>,
+    /// The attachments of its boot volume and of its own disks.
+    pub(crate) disks: Vec<Attachment>,
     stopped: Option<Wall>,
 }
 
@@ -58,7 +59,7 @@ impl SavedServer {
         let server: Server = entry.saved()?;
         Ok(SavedServer {
             nics: decode_nics(entry, &server)?,
-            root: entry.saved_all().next().transpose()?,
+            disks: entry.saved_all().collect::<Result<_, _>>()?,
             stopped: entry.notes.get(STOPPED).map(|text| parse(text)).transpose()?.map(Wall::from_micros),
             server,
         })
@@ -66,7 +67,7 @@ impl SavedServer {
 
     /// Its boot volume, which has an entry of its own if it was deleted.
     pub fn boot_volume(&self) -> Option<volumes::VolumeId> {
-        self.root.as_ref().filter(|_| !self.server.content.is_in_pool).map(|root| root.volume)
+        self.disks.iter().find(|it| !own_disks::is_own(&self.server.content, it)).map(|root| root.volume)
     }
 
     /// Its state after an undo to the time `since`.
@@ -181,9 +182,11 @@ pub(crate) fn save_server(reader: &Reader<'_>, entry: &mut BinEntry, server: &Se
         }
     }
     entry.owned_keys.extend(Some(FirmwareStateRecord::key_of(&server.id)).filter(|key| reader.entry(key).is_some()));
-    if let Some((root, _)) = step::attached(reader, server.id)?.into_iter().find(|(it, _)| it.is_root) {
-        save_attachment(entry, &root);
-        if let Some((disk, _)) = reader.get::<VolumeRecord>(&root.volume)?.filter(|(it, _)| it.is_server_disk()) {
+    for (attachment, _) in
+        step::attached(reader, server.id)?.into_iter().filter(|(it, _)| it.is_root || it.own_disk.is_some())
+    {
+        save_attachment(entry, &attachment);
+        if let Some((disk, _)) = reader.get::<VolumeRecord>(&attachment.volume)?.filter(|(it, _)| it.is_server_disk()) {
             volumes::deleted::save(reader, entry, &disk)?;
         }
     }

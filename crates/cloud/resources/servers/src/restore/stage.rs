@@ -226,10 +226,11 @@ impl ServerRestore {
                 return refuse(&format!("its port {} is deleted. Restore that first", nic.port));
             }
         }
-        if let Some(root) = &saved.root {
-            match entry.saved_all::<VolumeRecord>().next().transpose()? {
-                Some(disk) => drop(txn.create(disk.key(), disk.encode()).create(root.key(), root.encode())),
-                None => add_attachment(cx, reader, &server, root, txn)?,
+        let own_volumes = entry.saved_all::<VolumeRecord>().collect::<Result<Vec<_>, _>>()?;
+        for attachment in &saved.disks {
+            match own_volumes.iter().find(|disk| disk.id == attachment.volume) {
+                Some(disk) => drop(txn.create(disk.key(), disk.encode()).create(attachment.key(), attachment.encode())),
+                None => add_attachment(cx, reader, &server, attachment, txn)?,
             }
         }
         images::deleted::reinstate(reader, txn, &entry)?;

@@ -106,9 +106,10 @@ pub fn preferred_host(reader: &Reader<'_>, id: ServerId) -> Result<Option<String
     all.sort_by_key(|(attachment, _)| !attachment.is_root);
     for (attachment, _) in all {
         let volume = reader.get::<VolumeRecord>(&attachment.volume)?;
-        if let Some(host) = volume
-            .and_then(|(it, _)| it.host().map(str::to_owned).or_else(|| volumes::hints::required_host(reader, &it)))
-        {
+        let Some((volume, _)) = volume else { continue };
+        let source = allocation::find_pending_snapshot(reader, &volume)?;
+        let host = volume.host().or(source.as_ref().and_then(VolumeRecord::host)).map(str::to_owned);
+        if let Some(host) = host.or_else(|| volumes::hints::required_host(reader, &volume)) {
             return Ok(Some(host));
         }
     }

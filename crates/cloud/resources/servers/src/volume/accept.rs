@@ -81,6 +81,7 @@ impl Servers {
                 is_new: false,
                 is_fresh: false,
                 is_spared: false,
+                own_disk: None,
                 export: None,
                 attachment_epoch: 0,
             };
@@ -191,7 +192,7 @@ pub fn attached_to(reader: &Reader<'_>, server: &Server) -> Result<Vec<Attachmen
     Ok(found)
 }
 
-/// The same without the volume that holds its root disk in a pool.
+/// The same without the volumes that hold its own disks.
 pub fn visible_attachments(reader: &Reader<'_>, server: &Server) -> Result<Vec<Attachment>, AcceptError> {
     let mut all = attached_to(reader, server)?;
     all.retain(|attachment| !is_hidden(server, attachment));
@@ -199,7 +200,7 @@ pub fn visible_attachments(reader: &Reader<'_>, server: &Server) -> Result<Vec<A
 }
 
 fn is_hidden(server: &Server, attachment: &Attachment) -> bool {
-    attachment.is_root && server.content.is_in_pool
+    crate::own_disks::is_own(&server.content, attachment)
 }
 
 /// A detached volume that `server` may attach.

@@ -74,11 +74,12 @@ impl Volumes {
             let (from, revision) = changeable(reader, caller, (ResourceKind::Volumes, volume))?;
             require_detached_or_forced(reader, &from, new.force)?;
             exclude_deletion_with_server(self, reader, &from, txn)?;
+            let resource = Resource::Snapshot(Snapshot { volume: from.id, server_snapshot: None });
             let snapshot = VolumeRecord {
                 name: new.name.clone(),
                 description: new.description.clone(),
                 metadata: new.metadata.clone(),
-                ..new_copy_record(cx, &caller.user_id, id, &from, Resource::Snapshot(Snapshot { volume: from.id }))
+                ..new_copy_record(cx, &caller.user_id, id, &from, resource)
             };
             add_copy((cx, &self.owners), reader, txn, (&from, revision), snapshot, false)
         })
@@ -232,6 +233,18 @@ fn add_copy(
     Ok(copy)
 }
 
+/// The snapshot of a volume in an image of its server.
+pub struct QuiescedSnapshot<'a> {
+    /// Its id.
+    pub id: VolumeId,
+    /// Its name.
+    pub name: String,
+    /// The user that takes it.
+    pub user: &'a UserId,
+    /// See [`Snapshot::server_snapshot`].
+    pub server_snapshot: Option<ImageId>,
+}
+
 /// Adds to `txn` a snapshot of a volume whose server the calling operation has quiesced. Checks no permissions.
 pub fn add_quiesced_snapshot(
     cx: &Cx,
@@ -239,9 +252,9 @@ pub fn add_quiesced_snapshot(
     owners: &dispatch::Owners,
     txn: &mut Txn,
     (from, revision): (&VolumeRecord, Revision),
-    (id, user, name): (VolumeId, &auth::UserId, String),
+    QuiescedSnapshot { id, name, user, server_snapshot }: QuiescedSnapshot<'_>,
 ) -> Result<(), VolumeError> {
-    let resource = Resource::Snapshot(Snapshot { volume: from.id });
+    let resource = Resource::Snapshot(Snapshot { volume: from.id, server_snapshot });
     // A volume that was installed from a CD-ROM is not marked as bootable, and a snapshot cannot be marked later.
     let is_root = reader.get::<Attachment>(&from.id)?.is_some_and(|(attachment, _)| attachment.is_root);
     let snapshot = VolumeRecord {

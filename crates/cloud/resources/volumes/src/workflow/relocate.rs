@@ -49,10 +49,10 @@ pub(super) fn workflow(
     conclusion: impl Conclusion<()> + 'static,
 ) -> Workflow {
     Workflow::builder(kind, RELOCATES_ATTACHED)
-        .undoable(ClaimCapacity(route))
+        .undoable(ClaimCapacity(context.clone(), route))
         .step(Relocate(context.clone(), route))
         .no_return()
-        .step(RecordLocation(route))
+        .step(RecordLocation(context.clone(), route))
         .step(EraseSource(context.clone(), route))
         .step(End)
         .build(conclusion)
@@ -151,7 +151,14 @@ fn claim_on(reader: &Reader<'_>, volume: &VolumeRecord, node: &str) -> Result<Tx
     Ok(txn)
 }
 
-struct ClaimCapacity(RouteOf);
+/// A transaction that makes the claim of the volume's server cover this root disk, or not.
+async fn claim_root_disk(context: &Context, cx: &StepCx, is_local: bool) -> Result<Txn, StepError> {
+    let Some((attachment, _)) = own_attachment(cx).await? else { return Ok(Txn::new()) };
+    let claimed = cx.view.read(|reader| context.servers.claim_root_disk(reader, attachment.server, is_local)).await?;
+    claimed.map_err(StepError::refused)
+}
+
+struct ClaimCapacity(Context, RouteOf);
 
 #[async_trait]
 impl UndoableStep<()> for ClaimCapacity {
@@ -159,18 +166,24 @@ impl UndoableStep<()> for ClaimCapacity {
     const EFFECT: Effect = Effect::Store;
 
     async fn run(&self, cx: &StepCx, _state: &mut ()) -> Result<Advance, StepError> {
-        let (route, (volume, _)) = (self.0(cx)?, step::required_volume(cx).await?);
+        let (route, (volume, _)) = (self.1(cx)?, step::required_volume(cx).await?);
         if !route.pool.is_empty() {
             return Ok(Advance::nothing());
+        }
+        if volume.is_server_disk() {
+            return Ok(Advance::Done(claim_root_disk(&self.0, cx, true).await?));
         }
         let claimed = cx.view.read(|reader| claim_on(reader, &volume, &route.node)).await?;
         Ok(Advance::Done(claimed.map_err(StepError::refused)?))
     }
 
     async fn undo(&self, cx: &StepCx, _state: &mut ()) -> Result<Advance, StepError> {
-        let (route, (volume, _)) = (self.0(cx)?, step::required_volume(cx).await?);
+        let (route, (volume, _)) = (self.1(cx)?, step::required_volume(cx).await?);
         if !route.pool.is_empty() {
             return Ok(Advance::nothing());
+        }
+        if volume.is_server_disk() {
+            return Ok(Advance::Done(claim_root_disk(&self.0, cx, false).await?));
         }
         if route.exporter.is_empty() {
             return Ok(Advance::Done(step::release_claim(cx, &volume).await?));
@@ -205,7 +218,7 @@ impl Step<()> for Relocate {
     }
 }
 
-struct RecordLocation(RouteOf);
+struct RecordLocation(Context, RouteOf);
 
 #[async_trait]
 impl Step<()> for RecordLocation {
@@ -213,10 +226,16 @@ impl Step<()> for RecordLocation {
     const EFFECT: Effect = Effect::Store;
 
     async fn run(&self, cx: &StepCx, _state: &mut ()) -> Result<Advance, StepError> {
-        let (route, (volume, revision)) = (self.0(cx)?, step::required_volume(cx).await?);
+        let (route, (volume, revision)) = (self.1(cx)?, step::required_volume(cx).await?);
         let pool = node_spec::volume::pool(route.pool);
         let mut txn = if pool.is_some() { step::release_claim(cx, &volume).await? } else { Txn::new() };
         if let Some((attachment, revision)) = own_attachment(cx).await? {
+            if volume.is_server_disk() {
+                let locate =
+                    |reader: &Reader<'_>| self.0.servers.locate_root_disk(reader, attachment.server, pool.is_some());
+                txn.merge(cx.view.read(locate).await??);
+                txn.merge(claim_root_disk(&self.0, cx, pool.is_none()).await?);
+            }
             txn.replace(attachment.key(), revision, Attachment { export: None, ..attachment }.encode());
         }
         let zone = Some(cx.view.read(|reader| zone::of(reader, &volume)).await??);

@@ -20,6 +20,7 @@ use crate::message::FailedAction;
 use crate::node::detached_disk;
 use crate::operation::VOLUME_RETYPE;
 use crate::resource::Resource;
+use crate::volume::FailedMigration;
 use crate::volume::VolumeRecord;
 use crate::volume_type::VolumeTypeId;
 use crate::{claim, zone};
@@ -143,6 +144,8 @@ impl Conclusion<()> for RetypeConclusion {
             }
             if failure.is_some() {
                 next.volume_type = volume_type;
+                let reason = failure.as_ref().map(ToString::to_string).unwrap_or_default();
+                next.failed_migration = Some(FailedMigration { revision: cx.created.as_u64(), reason });
                 // The data is intact, unless a node that was removed had switched the guest to its copy.
                 if reader.get::<Node>(&input.node)?.is_none() {
                     next.fault.clone_from(&failure);

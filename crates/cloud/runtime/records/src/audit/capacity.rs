@@ -52,7 +52,7 @@ pub(crate) fn post_all(snapshot: &RecordSnapshot, ledger: &mut Ledger) {
         );
     }
     for (id, volume) in &snapshot.volumes {
-        if let Some(node) = volume.host().filter(|_| !snapshot.claims.contains_key(id)) {
+        if let Some(node) = volume.host().filter(|_| !volume.is_server_disk() && !snapshot.claims.contains_key(id)) {
             let text = format!("its data is on {node} and has no claim there");
             ledger.report(FindingKind::NotHeld, volume.key(), text, Vec::new());
         }

@@ -17,7 +17,7 @@ const PREFIX: &str = "compute.instance";
 const DELETE: &str = "delete";
 
 /// The server actions: Nova's name, its word in notifications, and a human-readable description.
-pub(crate) const ACTIONS: [(&str, &str, &str); 27] = [
+pub(crate) const ACTIONS: [(&str, &str, &str); 28] = [
     ("create", "create", "create the server"),
     (DELETE, "delete", "delete the server"),
     ("restore", "restore", "restore the server from the recycle bin"),
@@ -28,6 +28,7 @@ pub(crate) const ACTIONS: [(&str, &str, &str); 27] = [
     ("unpause", "unpause", "unpause the server"),
     ("createImage", "snapshot", "create an image of the server"),
     ("createBackup", "backup", "back up the server"),
+    ("createSnapshot", "snapshot", "take a snapshot of the server"),
     ("rebuild", "rebuild", "rebuild the server"),
     ("rescue", "rescue", "rescue the server"),
     ("unrescue", "unrescue", "end the server's rescue"),

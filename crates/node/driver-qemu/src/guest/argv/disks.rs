@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use driver::ImageFormat;
+use driver::OwnDisk;
 use driver::hardware::{Bus, IDE_DRIVES, SATA_PORTS, ScsiModel};
 use qemu::{PAUSE_ON_WRITE_ERROR, format_name};
 use serde_json::json;
@@ -28,7 +29,7 @@ pub(super) fn disks(plan: &Plan<'_>, recorded: &mut HardwareRecord, line: &mut C
             buses.attach(bus, Medium::Disk, "drive=rescue-disk,id=rescue,bootindex=0", recorded, line);
         }
     }
-    if !plan.spec.has_disk() {
+    if !plan.spec.has_disk() && plan.spec.find_own_volume(OwnDisk::Root).is_none() {
         // Before all other disks: guests name disks in slot order.
         for at in volumes_of(plan).filter(|at| at.0.is_root) {
             let (bus, drive, boot) = (at.0.bus, qemu::Drive(at.0.id), boot_option(at.0));
@@ -43,13 +44,19 @@ pub(super) fn disks(plan: &Plan<'_>, recorded: &mut HardwareRecord, line: &mut C
     } else {
         root(plan, recorded, &mut buses, line);
     }
-    for ((disk, fd), set) in plan.spec.local_disks.iter().zip(&plan.local_disks).zip(LOCAL_DISKS_SET..) {
+    let mut files = plan.local_disks.iter().zip(LOCAL_DISKS_SET..);
+    for disk in &plan.spec.local_disks {
         let name = disk.name();
-        overlay(plan, line, (&name, *fd, set), None);
+        let drive = OwnDisk::of(disk).and_then(|own| own_volume(plan, own, recorded, line));
+        if drive.is_none() {
+            let Some((fd, set)) = files.next() else { continue };
+            overlay(plan, line, (&name, *fd, set), None);
+        }
+        let drive = drive.as_ref().unwrap_or(&name);
         buses.attach(
             disk.bus,
             Medium::Disk,
-            &format!("drive={name},id={name},serial={name}{PAUSE_ON_WRITE_ERROR}"),
+            &format!("drive={drive},id={name},serial={name}{PAUSE_ON_WRITE_ERROR}"),
             recorded,
             line,
         );
@@ -76,15 +83,28 @@ pub(super) fn disks(plan: &Plan<'_>, recorded: &mut HardwareRecord, line: &mut C
     buses.count(Bus::Ide)
 }
 
-/// The overlay disk, and the CD if the image is an ISO.
+/// The root disk, and the CD if the image is an ISO.
 fn root(plan: &Plan<'_>, recorded: &mut HardwareRecord, buses: &mut Buses, line: &mut CommandLine) {
     let format = plan.spec.image.format;
-    overlay(plan, line, ("disk", fd::DISK, 1), (!plan.spec.is_flat).then_some(("base", fd::BASE, 2, format)));
-    let options = format!("drive=disk,id=root,bootindex=1{PAUSE_ON_WRITE_ERROR}");
+    let base = plan.spec.opens_image().then_some(("base", fd::BASE, 2, format));
+    let drive = own_volume(plan, OwnDisk::Root, recorded, line);
+    if drive.is_none() {
+        overlay(plan, line, ("disk", fd::DISK, 1), base);
+    } else if let Some(base) = base {
+        base_image(line, base);
+    }
+    let options = format!("drive={},id=root,bootindex=1{PAUSE_ON_WRITE_ERROR}", drive.as_deref().unwrap_or("disk"));
     buses.attach(plan.wanted.disk_bus, Medium::Disk, &options, recorded, line);
     if format == ImageFormat::Iso {
         buses.attach(cd_bus(plan, recorded), Medium::CdOrStick, "drive=base,id=cd,bootindex=2", recorded, line);
     }
+}
+
+/// Adds the block nodes of the volume that has the data of `disk`, if any, and returns the top one.
+fn own_volume(plan: &Plan<'_>, disk: OwnDisk, recorded: &mut HardwareRecord, line: &mut CommandLine) -> Option<String> {
+    let found = volumes_of(plan).find(|at| at.0.own_disk == Some(disk))?;
+    volume(plan, found, recorded, line);
+    Some(qemu::Drive(found.0.id).top())
 }
 
 fn cd_bus(plan: &Plan<'_>, recorded: &HardwareRecord) -> Bus {
@@ -100,19 +120,8 @@ fn overlay(
 ) {
     line.pair("-add-fd", format!("fd={fd},set={set}"));
     let mut backing = serde_json::Value::Null;
-    if let Some((name, fd, set, format)) = image {
-        line.pair("-add-fd", format!("fd={fd},set={set}"));
-        let file = format!("{name}-file");
-        line.json(
-            "-blockdev",
-            json!({"driver": "file", "node-name": file, "filename": format!("/dev/fdset/{set}"), "read-only": true}),
-        );
-        let mut base = json!({"driver": format_name(format), "node-name": name, "file": file, "read-only": true});
-        if format_name(format) == "qcow2" {
-            // An image has no backing file, regardless of its header.
-            base["backing"] = serde_json::Value::Null;
-        }
-        line.json("-blockdev", base);
+    if let Some(image @ (name, _, _, format)) = image {
+        base_image(line, image);
         // A CD is attached next to the disk, which starts empty: the firmware falls back to the CD until the disk is
         // bootable.
         if format != ImageFormat::Iso {
@@ -126,6 +135,22 @@ fn overlay(
     ] {
         line.blockdev(node, plan.file_io.get(&fd));
     }
+}
+
+/// The read-only block nodes of an image.
+fn base_image(line: &mut CommandLine, (name, fd, set, format): (&str, i32, u8, ImageFormat)) {
+    line.pair("-add-fd", format!("fd={fd},set={set}"));
+    let file = format!("{name}-file");
+    line.json(
+        "-blockdev",
+        json!({"driver": "file", "node-name": file, "filename": format!("/dev/fdset/{set}"), "read-only": true}),
+    );
+    let mut base = json!({"driver": format_name(format), "node-name": name, "file": file, "read-only": true});
+    if format_name(format) == "qcow2" {
+        // An image has no backing file, regardless of its header.
+        base["backing"] = serde_json::Value::Null;
+    }
+    line.json("-blockdev", base);
 }
 
 /// The content of a drive.

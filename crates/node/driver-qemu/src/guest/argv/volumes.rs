@@ -43,7 +43,7 @@ pub(super) fn volumes(plan: &Plan<'_>, own_ide_drives: u8, recorded: &mut Hardwa
 
 /// Whether a volume is attached as if it were hot-plugged, and not among the guest's own disks.
 fn is_pluggable(volume: &Volume) -> bool {
-    !volume.is_root && !volume.is_cdrom
+    !volume.is_root && !volume.is_cdrom && volume.own_disk.is_none()
 }
 
 /// The option with a volume's place in the boot order. 0 is the rescue disk, and 1 the root disk by default.
@@ -66,7 +66,7 @@ pub(super) fn volumes_of<'a>(
     all.map(|(((volume, stored), secret), set)| (volume, stored, secret, set))
 }
 
-/// The block nodes of a volume, and its disk unless that is on the controller of the root disk.
+/// The block nodes of a volume, and its disk unless that is among the guest's own.
 pub(super) fn volume(
     plan: &Plan<'_>,
     (volume, stored, secret, set): (&Volume, &VolumeBackend, Option<i32>, u64),
@@ -105,7 +105,7 @@ pub(super) fn volume(
     {
         line.blockdev(layer, file_io);
     }
-    if volume.bus != Bus::Virtio {
+    if volume.bus != Bus::Virtio || volume.own_disk.is_some() {
         if !is_pluggable(volume) {
             return scsi::record_boot_volume(recorded, volume.id);
         }

@@ -1,4 +1,4 @@
-//! `createImage` and `createBackup`: an image of a server's root disk, or of all its disks.
+//! `createImage`, `createBackup` and `createSnapshot`: an image of a server's root disk, or of all its disks.
 
 use api::Fault;
 use api::body::{Name, Text};
@@ -17,7 +17,7 @@ use crate::servers::records::with_server;
 type Properties = std::collections::BTreeMap<String, String>;
 
 api::body! {
-    /// The `createImage` action.
+    /// The actions `createImage` and `createSnapshot`.
     pub(super) struct Snapshot {
         "name" => name: Name,
         /// Properties of the image.
@@ -45,6 +45,14 @@ impl ActionContext<'_> {
         let new = NewBackup { image, name: request.name, backup_type: request.kind, properties, keep };
         let (call, mut span) = self.cloud.open(self.cx, "createBackup", Some(self.id));
         span.note(self.cloud.servers.back_up(&call, self.caller, self.id, &new).await).map_err(fault::accept)?;
+        Ok(image_response(self.cx, image))
+    }
+
+    pub(super) async fn create_snapshot(&self, request: Snapshot, id: Option<ImageId>) -> Result<Response, Fault> {
+        let (image, properties) = self.new_image(id, request.properties).await?;
+        let new = NewImage { image, name: request.name, properties };
+        let (call, mut span) = self.cloud.open(self.cx, "createSnapshot", Some(self.id));
+        span.note(self.cloud.servers.take_snapshot(&call, self.caller, self.id, &new).await).map_err(fault::accept)?;
         Ok(image_response(self.cx, image))
     }
 

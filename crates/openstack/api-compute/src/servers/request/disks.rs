@@ -251,7 +251,8 @@ fn set_local_disk(all: &mut Disks, disk: Disk, image: String, is_cdrom: bool) ->
         return Err(invalid_mapping("a local disk from an image must be the boot disk."));
     }
     let (gib, blank) = (local_size(&disk)?, std::mem::take(&mut all.local.blank));
-    (all.image, all.local) = (Some(image), DiskRequest { tag: disk.tag, bus: disk.bus, gib, is_cdrom, blank });
+    (all.image, all.local) =
+        (Some(image), DiskRequest { copied_from: None, tag: disk.tag, bus: disk.bus, gib, is_cdrom, blank });
     Ok(())
 }
 

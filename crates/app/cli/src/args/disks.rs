@@ -1,0 +1,95 @@
+//! `mainstay server` and `mainstay storage`.
+
+use clap::builder::NonEmptyStringValueParser;
+
+use super::ClientArgs;
+
+#[derive(Debug, clap::Args)]
+pub struct ServerArgs {
+    #[command(flatten)]
+    pub ask: ClientArgs,
+    /// The project: its id or name [default: that of the cloud].
+    #[arg(long, short, global = true, value_parser = NonEmptyStringValueParser::new())]
+    pub project: Option<String>,
+    #[command(subcommand)]
+    pub command: ServerCommand,
+}
+
+#[derive(Debug, clap::Subcommand)]
+pub enum ServerCommand {
+    /// Take a snapshot of all disks of a server, at one instant. Its memory is not saved.
+    Snapshot {
+        /// The server's id or name.
+        server: String,
+        /// The snapshot's name [default: snapshot-1, snapshot-2 and so on].
+        name: Option<String>,
+    },
+    /// List the snapshots of a server, or of the project, the newest first.
+    Snapshots {
+        /// The server's id or name.
+        server: Option<String>,
+    },
+    /// Revert a server to one of its snapshots. It retains its id, its addresses and its later snapshots.
+    Revert {
+        /// The server's id or name.
+        server: String,
+        /// The snapshot's id or name.
+        snapshot: String,
+        /// Do not ask for confirmation.
+        #[arg(long, short)]
+        yes: bool,
+    },
+    /// Create a copy of a server or of one of its snapshots, with new addresses and a new instance id.
+    Clone {
+        /// The server's id or name.
+        server: String,
+        /// The name of the new server.
+        name: String,
+        /// The id or name of the snapshot to copy [default: the server's present disks].
+        #[arg(long)]
+        snapshot: Option<String>,
+    },
+    /// Delete a snapshot of a server.
+    DeleteSnapshot {
+        /// The server's id or name.
+        server: String,
+        /// The snapshot's id or name.
+        snapshot: String,
+    },
+}
+
+#[derive(Debug, clap::Args)]
+pub struct StorageArgs {
+    #[command(flatten)]
+    pub ask: ClientArgs,
+    #[command(subcommand)]
+    pub command: StorageCommand,
+}
+
+#[derive(Debug, clap::Subcommand)]
+pub enum StorageCommand {
+    /// Move the root disks and attached volumes of servers, one at a time, while they run. Exits with 1 if a disk stays.
+    Move(MoveArgs),
+}
+
+#[derive(Debug, clap::Args)]
+pub struct MoveArgs {
+    /// The destination: the name of a pool, or `local` for the disk of each server's node.
+    #[arg(long, value_name = "POOL", value_parser = NonEmptyStringValueParser::new())]
+    pub to: String,
+    /// Only the servers on this node [default: the whole cell].
+    #[arg(long, value_parser = NonEmptyStringValueParser::new())]
+    pub node: Option<String>,
+    /// Only the servers of this project: its id or name.
+    #[arg(long, short, value_parser = NonEmptyStringValueParser::new())]
+    pub project: Option<String>,
+    /// Only this server: its id or name.
+    #[arg(long, value_parser = NonEmptyStringValueParser::new())]
+    pub server: Option<String>,
+    /// Show the plan, and change nothing.
+    #[arg(long, alias = "dry-run")]
+    pub plan: bool,
+    /// Do not ask for confirmation.
+    #[arg(long, short)]
+    pub yes: bool,
+}
