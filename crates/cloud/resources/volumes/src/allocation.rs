@@ -78,9 +78,11 @@ impl From<DecodeError> for AllocationError {
 /// Rejects a node whose guests cannot use `volume`.
 pub fn check_node(reader: &Reader<'_>, node: &Node, volume: &VolumeRecord) -> Result<(), AllocationError> {
     let source = find_pending_snapshot(reader, volume)?;
-    let own_host = volume.host().filter(|_| volume.is_server_disk());
-    if let Some(host) = own_host.or(source.as_ref().and_then(VolumeRecord::host)).filter(|host| *host != node.name) {
-        return Err(AllocationError::Unsuitable(failure!(NoValidHost, "the data of one of its disks is on {host}")));
+    if let Some(host) = source.as_ref().and_then(VolumeRecord::host).filter(|host| *host != node.name) {
+        return Err(AllocationError::Unsuitable(failure!(
+            NoValidHost,
+            "the snapshot of one of its disks is on {host}"
+        )));
     }
     let mut pools = volume.pool.iter().chain(source.iter().flat_map(|source| &source.pool));
     let obstacle = pools.find_map(|pool| reach::pool_obstacle(reader, node, pool));
@@ -122,6 +124,9 @@ pub fn allocate(
         return Ok(true);
     }
     if let Some(host) = &volume.node {
+        if volume.is_server_disk() && *host != node.name {
+            return Err(AllocationError::Unsuitable(failure!(NoValidHost, "one of its own disks is on {host}")));
+        }
         let importer = attachment.export.as_ref().map(|export| &export.importer);
         let wanted = (*host != node.name).then_some(&node.name);
         if importer == wanted {

@@ -224,7 +224,10 @@ impl Local<'_> {
         let layers = &self.storage.layers;
         match holder {
             None => layers.read(volume).await.map(Some),
-            Some(_) => unless_refused(volume, layers.freeze(volume, holder).await),
+            Some(running) => {
+                let frozen = layers.freeze(volume, holder).await;
+                unless_refused(volume, frozen.inspect(|_| running.note_copy_started()))
+            }
         }
     }
 

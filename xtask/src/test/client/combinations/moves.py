@@ -141,12 +141,14 @@ def clone_server(turn: Turn) -> None:
 
 
 def move_disks(turn: Turn) -> None:
-    """Only fake nodes have a pool."""
+    """The disks return at once: only fake nodes have a pool, and their processes do not share it."""
     server = turn.choose(turn.user.call("GET", f"{COMPUTE}/servers"))["id"]
-    move = ("storage", "move", "--to", turn.choose(["local", *turn.lab.pools]), "--server", server)
-    planned = [it["state"] == "planned" for it in turn.lab.operate(*move, "--plan")["disks"]]
-    disks = turn.lab.operate(*move, "--yes")["disks"]
-    assert [it["state"] == "moved" for it in disks] == planned, f"a move differs from its plan: {disks}"
+    for destination in [*turn.lab.pools, "local"]:
+        move = ("storage", "move", "--to", destination, "--server", server)
+        planned = [it["state"] == "planned" for it in turn.lab.operate(*move, "--plan")["disks"]]
+        disks = turn.lab.operate(*move, "--yes")["disks"]
+        assert [it["state"] == "moved" for it in disks] == planned, f"a move differs from its plan: {disks}"
+        turn.lab.settle()
 
 
 def drain(turn: Turn) -> None:

@@ -1,6 +1,8 @@
 //! Checks that a server may get another node: its current node is connected and can send it, or is fenced; and it has
 //! no unrecorded guest elsewhere.
 
+use std::time::Duration;
+
 use coordinator::{StepCx, StepError};
 use node_spec::{Failure, failure};
 use planted::Bug;
@@ -9,6 +11,9 @@ use servers::migration::{Migration, MigrationType};
 use servers::step::{self, Context};
 
 use super::MigrationRecords;
+
+/// How long an evacuation waits for the end of its source's connection.
+const DISCONNECT_WAIT: Duration = Duration::from_secs(2);
 
 /// Waits until the server may leave its node.
 pub(super) async fn permit(context: &Context, cx: &StepCx, records: &MigrationRecords) -> Result<(), StepError> {
@@ -40,6 +45,10 @@ async fn check_source(
         (None, true) => Ok(()),
         // Its connection has not ended yet.
         (Some(_), true) => retry(format!("{node} is fenced, but still seems to be connected").into()),
+        // The node counts as down slightly before its connection to this coordinator ends.
+        (Some(_), false) if cx.time_in_step() < DISCONNECT_WAIT => {
+            retry(format!("{node} still seems to be connected").into())
+        }
         (Some(_), false) => Err(StepError::refused(format!("{node} is connected: its servers can migrate"))),
         (None, false) => retry(failure!(
             HostUnreachable,

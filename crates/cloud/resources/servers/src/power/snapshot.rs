@@ -40,12 +40,16 @@ impl Step<ServerOperationState> for Upload {
     async fn run(&self, cx: &StepCx, _state: &mut ServerOperationState) -> Result<Advance, StepError> {
         let (server, node) = step::placed_server(cx).await?;
         let image = step::input(cx)?.image;
-        if upload_root_volume(&self.0, cx, &server).await? {
-            return Ok(Advance::nothing());
-        }
-        let command = Action::Snapshot(SnapshotCommand { image });
-        let upload = async { step::send_unless_fenced(&self.0, cx, &node, command).await?.done_or_fail(cx).map(drop) };
-        match cx.view.read(|reader| freeze_request(cx, reader, server.id)).await?? {
+        let upload = async {
+            if upload_root_volume(&self.0, cx, &server).await? {
+                return Ok(());
+            }
+            let command = Action::Snapshot(SnapshotCommand { image });
+            step::send_unless_fenced(&self.0, cx, &node, command).await?.done_or_fail(cx).map(drop)
+        };
+        // Only the copy of a disk on the node ends the freeze by itself.
+        let request = cx.view.read(|reader| freeze_request(cx, reader, server.id)).await??;
+        match request.filter(|_| server.has_local_root()) {
             Some(request) => while_frozen(&self.0.volumes(), cx, (&node, &request), Box::pin(upload)).await?,
             None => upload.await?,
         }
