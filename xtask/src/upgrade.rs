@@ -1,8 +1,9 @@
 //! `cargo xtask upgrade`: builds the previous release and the working tree, and runs cells that switch between the two.
 //!
-//! The scenarios with fake guests are the program `upgrade` beside the tests of whole cells; [`packages`] has the one with real
-//! guests.
+//! The scenarios with fake guests are the program `upgrade` beside the tests of whole cells; [`packages`] and [`guest`] have those
+//! with real guests.
 
+mod guest;
 mod packages;
 
 use std::path::Path;
@@ -45,6 +46,8 @@ enum Scenario {
     Single,
     /// Debian packages on hosts with systemd, with real guests and open SSH sessions.
     Packages,
+    /// A Debian guest of the previous release, which then gets a snapshot, a revert and a clone, and moves into Ceph.
+    Guest,
 }
 
 /// The long suite: all scenarios with the default options.
@@ -73,9 +76,10 @@ pub(crate) fn prepare() -> anyhow::Result<()> {
     revision::binary(&revision::resolve(PREVIOUS_RELEASE)?, false).map(drop)
 }
 
-/// The same, and the hosts of the scenario `packages`.
+/// The same, and what the scenarios with real guests need.
 pub(crate) fn prepare_suite() -> anyhow::Result<()> {
     prepare()?;
+    guest::prepare()?;
     packages::prepare()
 }
 
@@ -86,15 +90,19 @@ pub(crate) fn upgrade(options: &Options) -> anyhow::Result<()> {
     let commit = revision::resolve(&options.from)?;
     let previous = revision::binary(&commit, options.release)?;
     let mut failed = Vec::new();
-    for (scenario, name) in
-        [(Scenario::Cluster, "cluster"), (Scenario::Single, "single"), (Scenario::Packages, "packages")]
-    {
+    for (scenario, name) in [
+        (Scenario::Cluster, "cluster"),
+        (Scenario::Single, "single"),
+        (Scenario::Packages, "packages"),
+        (Scenario::Guest, "guest"),
+    ] {
         if options.only.is_some_and(|only| only != scenario) {
             continue;
         }
         let result = match scenario {
             Scenario::Cluster | Scenario::Single => with_fake_guests(name, &previous, options),
             Scenario::Packages => packages::run(&previous, &commit),
+            Scenario::Guest => guest::run(&previous),
         };
         if let Err(error) = result {
             println!("{error:#}");

@@ -95,7 +95,13 @@ fn usual_block_device_mappings_build_servers() {
         let installed = build(&admin, &with(json!([volume(disk), from_image("volume", cdrom, "CDROM")])));
         assert_eq!(devices(&admin, &installed), ["/dev/sr0", "/dev/vda"]);
         let (_, cdrom) = attachments(&admin, &installed).remove(0);
-        admin.delete(&format!("/compute/v2.1/servers/{installed}/os-volume_attachments/{cdrom}")).is(409);
+        Storage(admin.clone()).detach(&installed, &cdrom);
+        let insertion = json!({ "volumeAttachment": { "volumeId": cdrom, "device": "/dev/cdrom" } });
+        let inserted =
+            admin.post(&format!("/compute/v2.1/servers/{installed}/os-volume_attachments"), &insertion).is(200);
+        assert_eq!(inserted.text("/volumeAttachment/device"), "/dev/sr0");
+        Storage(admin.clone()).becomes("volume", &cdrom, "in-use");
+        admin.post(&format!("/compute/v2.1/servers/{installed}/action"), &json!({ "ejectImage": null })).is(409);
         run(&admin, &installed, &json!({ "os-stop": null }), "SHUTOFF");
         Storage(admin.clone()).detach(&installed, &cdrom);
         run(&admin, &installed, &json!({ "os-start": null }), "ACTIVE");

@@ -25,13 +25,7 @@ fn boot(admin: &Client) -> String {
 /// Runs `mainstay server` as the administrator.
 #[track_caller]
 fn run(cell: &Cell, args: &[&str]) -> Result<Value, String> {
-    let mut command = std::process::Command::new(cell.command(&[]).get_program());
-    command.env("OS_CLIENT_CONFIG_FILE", cell.home().join("clouds.yaml")).env("OS_CLOUD", "mainstay");
-    let output = command.arg("server").args(args).arg("--json").output().expect("the command starts");
-    match output.status.success() {
-        true => Ok(serde_json::from_slice(&output.stdout).expect("JSON")),
-        false => Err(String::from_utf8_lossy(&output.stderr).into_owned()),
-    }
+    cell.try_tenant(&[&["server"], args].concat())
 }
 
 fn take_snapshot(admin: &Client, server: &str) -> String {

@@ -10,8 +10,8 @@ use cell_tests::{Cell, Guests, until};
 use serde_json::{Value, json};
 
 /// With emulated, busy vCPUs, cloud-init finishes minutes after the kernel starts.
-const DONE_WITHIN: Duration = Duration::from_secs(1200);
-const USER: &str = "debian";
+pub(super) const DONE_WITHIN: Duration = Duration::from_secs(1200);
+pub(super) const USER: &str = "debian";
 /// Generating the other host key types takes another minute under emulation.
 const USER_DATA: &str = "#cloud-config\nssh_genkeytypes: [ed25519]\nwrite_files:\n- path: /etc/motto\n  content: Grüße, world\n\
     runcmd:\n- [sh, -c, 'echo done > /run/user-data-was-run']\n";
@@ -23,7 +23,7 @@ fn image(name: &str) -> PathBuf {
 }
 
 /// Uploads an image with these properties and returns its id.
-fn upload(guests: &Guests, name: &str, properties: &Value) -> String {
+pub(super) fn upload(guests: &Guests, name: &str, properties: &Value) -> String {
     let mut body = json!({ "name": name, "disk_format": "qcow2", "container_format": "bare" });
     let all = properties.as_object().into_iter().flatten();
     all.for_each(|(key, value)| body[key] = value.clone());
@@ -36,7 +36,7 @@ fn upload(guests: &Guests, name: &str, properties: &Value) -> String {
 }
 
 /// Creates a server large enough for a distribution, and waits until its user data has run. Returns its id and address.
-fn create(guests: &mut Guests, name: &str, image: &str, more: &Value) -> (String, String) {
+pub(super) fn create(guests: &mut Guests, name: &str, image: &str, more: &Value) -> (String, String) {
     let id = create_server(guests, name, image, USER_DATA, more);
     let address = guests.address(&id);
     done(guests, &id, &address);
@@ -71,7 +71,7 @@ fn console(guests: &Guests, id: &str, lines: u32) -> String {
 }
 
 #[track_caller]
-fn ssh_output(guests: &Guests, address: &str, command: &str) -> String {
+pub(super) fn ssh_output(guests: &Guests, address: &str, command: &str) -> String {
     guests.login.run_as(USER, address, command).unwrap_or_else(|error| panic!("{command}: {error}"))
 }
 

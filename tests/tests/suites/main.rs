@@ -20,5 +20,6 @@ mod networks;
 mod patience;
 mod pools;
 mod rig;
+mod upgraded_guest;
 
 // Shared by `migration` and `networks`.

@@ -1,6 +1,7 @@
 //! Migration and reconfiguration of real guests. Each keeps a counter in memory, on its root disk and on a volume, and
 //! reports on its console whether they agree.
 
+mod cds;
 mod changes;
 mod check;
 mod convergence;
@@ -9,6 +10,7 @@ mod drain;
 mod flavor_limits;
 mod hosts;
 mod local_disks;
+mod own_disks;
 mod pauses;
 mod refusals;
 mod replaced;

@@ -12,6 +12,8 @@ use super::checker::{Checker, GuestSession};
 use super::disk::{Disk, Geometry};
 use super::site::{FLAVOR, NODES};
 
+const CLONE_WRITE_INTERVAL: Duration = Duration::from_millis(20);
+
 /// A server in the compute API.
 pub(super) struct Server<'a> {
     api: &'a Api,
@@ -29,6 +31,10 @@ impl<'a> Server<'a> {
             "name": "writer", "imageRef": image, "flavorRef": FLAVOR, "networks": networks, "host": node,
             "metadata": { "mainstay:restart": "false" },
         });
+        Server::create_with(api, fields)
+    }
+
+    fn create_with(api: &'a Api, fields: Value) -> anyhow::Result<Server<'a>> {
         let id = read_text(&api.post("/compute/v2.1/servers", json!({ "server": fields }))?, "/server/id")?;
         let server = Server { api, path: format!("/compute/v2.1/servers/{id}"), id };
         server.expect_status("ACTIVE")?;
@@ -92,6 +98,11 @@ impl<'a> Server<'a> {
         Ok(self.api.get(&path)?["migrations"][0].clone())
     }
 
+    pub(super) fn list_volumes(&self) -> anyhow::Result<Vec<String>> {
+        let attached = self.settle()?["os-extended-volumes:volumes_attached"].take();
+        attached.as_array().into_iter().flatten().map(|volume| read_text(volume, "/id")).collect()
+    }
+
     pub(super) fn attach(&self, volume: &str) -> anyhow::Result<()> {
         let body = json!({ "volumeAttachment": { "volumeId": volume } });
         self.api.post(&format!("{}/os-volume_attachments", self.path), body)?;
@@ -115,13 +126,25 @@ impl<'a> Guest<'a> {
     pub(super) fn boot(api: &'a Api, node: &str, seed: u64, write_interval: Duration) -> anyhow::Result<Guest<'a>> {
         let network = read_text(&api.get("/network/v2.0/networks?name=private")?, "/networks/0/id")?;
         let server = Server::create(api, node, json!([{ "uuid": network }]))?;
+        let guest = Guest::connect(server, seed, write_interval)?;
+        guest.lock().disks.push(Arc::clone(&guest.root));
+        Ok(guest)
+    }
+
+    /// Boots a server from a server snapshot. It writes to no disk yet.
+    pub(super) fn boot_clone(api: &'a Api, snapshot: &str, seed: u64) -> anyhow::Result<Guest<'a>> {
+        let server = Server::create_with(api, json!({ "name": "clone", "imageRef": snapshot, "networks": "auto" }))?;
+        Guest::connect(server, seed, CLONE_WRITE_INTERVAL)
+    }
+
+    fn connect(server: Server<'a>, seed: u64, write_interval: Duration) -> anyhow::Result<Guest<'a>> {
         let details = server.settle()?;
         let mut addresses = details["addresses"]["private"].as_array().into_iter().flatten();
         let address = addresses.find(|address| address["version"] == 4).context("the server has no IPv4 address")?;
         let checker = Checker::start(&read_text(address, "/addr")?, seed, write_interval)?;
         let root = Disk::empty(block::ROOT_DISK, Geometry::SMALL);
         checker.lock().await_boot()?;
-        checker.lock().disks.push(Arc::clone(&root));
+
         Ok(Guest { server, root, checker })
     }
 

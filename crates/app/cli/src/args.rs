@@ -176,7 +176,7 @@ pub enum Command {
     Backup(Backup),
     /// Restore a cell from a backup. Later changes are lost, but nodes keep their guests.
     Restore(Restore),
-    /// Take snapshots of your servers, revert them, and clone them.
+    /// Take snapshots of your servers, revert and clone them, and change their CDs.
     Server(disks::ServerArgs),
     /// Move servers' disks between the nodes' disks and pools.
     Storage(disks::StorageArgs),

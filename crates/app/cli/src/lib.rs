@@ -53,7 +53,7 @@ mod restore;
 mod rotate_authority;
 mod sched_replay;
 mod serve;
-mod server_snapshots;
+mod server;
 mod service;
 mod service_certs;
 mod shutdown;
@@ -134,7 +134,7 @@ fn run_command() -> anyhow::Result<bool> {
         },
         Command::Upgrade(args) => upgrade::run(&args),
         Command::Top(args) => top::run(&args),
-        Command::Server(args) => server_snapshots::run(&args),
+        Command::Server(args) => server::run(&args),
         Command::Storage(args) => return storage::run(&args),
         Command::Undo(args) => return undo::run(&args),
         Command::Bin(args) => undo::bin::run(&args),

@@ -32,6 +32,7 @@ pub(crate) fn covers_step(operation: &OperationClaims, request: &PerformRequest)
         | Action::Snapshot(_)
         | Action::Reconfigure(_)
         | Action::Suspend(_)
+        | Action::EjectImage(_)
         | Action::Migration(_) => covers_guest(operation, target),
         Action::Attach(attach) => covers(target) && attach.volume.as_ref().is_some_and(|volume| covers(&volume.id)),
         Action::Detach(detach) => covers(target) && covers(&detach.volume),

@@ -312,6 +312,11 @@ impl Hypervisor for FakeDriver {
         .await
     }
 
+    async fn ensure_image_ejected(&self, _guest: &GuestSpec) -> Result<(), DriverError> {
+        // A fake guest has no drives.
+        self.call("eject_image", DriverCall::Stop, async { Ok(()) }).await
+    }
+
     async fn ensure_suspended(&self, guest: GuestId) -> Result<(), DriverError> {
         self.call("suspend", DriverCall::Stop, async { self.stop(guest) }).await
     }

@@ -1,6 +1,7 @@
 //! Attaching and detaching volumes and NICs, also while a guest runs.
 
 pub(crate) mod adoption;
+pub(crate) mod cds;
 pub(crate) mod holders;
 #[cfg(test)]
 mod nfs_tests;

@@ -294,6 +294,10 @@ impl Hypervisor for QemuDriver {
         self.guests.pause(guest, paused).await
     }
 
+    async fn ensure_image_ejected(&self, guest: &GuestSpec) -> Result<()> {
+        hotplug::cds::eject_image(&self.guests, guest).await
+    }
+
     async fn ensure_suspended(&self, guest: GuestId) -> Result<()> {
         self.guests.retry_with_space(&[], || self.guests.suspend(guest)).await
     }
@@ -328,6 +332,9 @@ impl Hypervisor for QemuDriver {
     async fn ensure_confirmed(&self, guest: GuestId) -> Result<()> {
         let dir = self.guests.layout.guest(guest);
         guest::local_disks::LocalDisks { storage: &self.guests.storage, dir: &dir }.confirm()?;
+        for volume in guest::hardware::HardwareRecord::volumes_in(&dir)? {
+            self.guests.storage.layers.forget_pre_resize(volume)?;
+        }
         remove_synced(&dir.pre_resize_disk())
     }
 

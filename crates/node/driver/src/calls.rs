@@ -57,6 +57,7 @@ impl Driver {
             Op::Stop(guest, grace) => self.hypervisor.ensure_stopped(guest, grace).await,
             Op::Pause(guest, paused) => self.hypervisor.ensure_paused(guest, paused).await,
             Op::Suspend(guest) => self.hypervisor.ensure_suspended(guest).await,
+            Op::EjectImage(spec) => self.hypervisor.ensure_image_ejected(&spec).await,
             Op::Reconfigure(spec, disk, retain_as) => {
                 self.hypervisor.ensure_reconfigured(&spec, &disk, retain_as, images).await
             }
@@ -171,6 +172,9 @@ pub trait Hypervisor: Send + Sync {
 
     /// Saves a running guest's memory to disk, and stops it. On failure the guest keeps running.
     async fn ensure_suspended(&self, guest: GuestId) -> Result<(), DriverError>;
+
+    /// Ejects the ISO image of a running or stopped guest. It stays ejected until the guest gets a new root disk.
+    async fn ensure_image_ejected(&self, guest: &GuestSpec) -> Result<(), DriverError>;
 
     /// Changes the disk of a stopped guest for its new specification. The next start creates any missing parts.
     /// With `retain_as`, the local disks that it recreates are retained under that id.
@@ -458,6 +462,8 @@ pub enum Op {
     Pause(GuestId, bool),
     /// [`Hypervisor::ensure_suspended`].
     Suspend(GuestId),
+    /// [`Hypervisor::ensure_image_ejected`].
+    EjectImage(Arc<GuestSpec>),
     /// [`Hypervisor::ensure_reconfigured`].
     Reconfigure(Arc<GuestSpec>, DiskChange, Option<GuestId>),
     /// [`Hypervisor::ensure_confirmed`].
@@ -526,6 +532,7 @@ impl Op {
             Op::Stop(..) => "driver.stop",
             Op::Pause(..) => "driver.pause",
             Op::Suspend(_) => "driver.suspend",
+            Op::EjectImage(_) => "driver.eject_image",
             Op::Reconfigure(..) => "driver.reconfigure",
             Op::Confirm(_) => "driver.confirm",
             Op::Send(..) => "driver.send",

@@ -7,7 +7,7 @@
 //! - `record`: the files of a volume; `chain`: open layers; `qcow2`: their tables
 //! - `freeze`: new tops, also under a running QEMU; `captures`: retained chains and their differences
 //! - `plan` (pure), `merge` and `background`: merges, which free space and bound the depth
-//! - `adoption`: the file of a guest's own disk as the top of a new volume
+//! - `adoption`: the file of a guest's own disk as the top of a new volume; `pre_resize`: its content for a revert
 //! - `shared` and `lease`: the stricter rules for a directory that other nodes change too
 //!
 //! A *holder* is the QEMU that has a volume open: its guest's, or its exporter's. A volume without one is *idle*.
@@ -20,6 +20,7 @@ mod freeze;
 mod lease;
 mod merge;
 mod plan;
+mod pre_resize;
 mod qcow2;
 mod record;
 mod shared;

@@ -82,6 +82,10 @@ commands! {
     "object-del" ObjectDel<'a> { id: &'a str } -> Empty;
     "device_del" DeviceDel<'a> { id: &'a str } -> Empty;
     "netdev_del" NetdevDel<'a> { id: &'a str } -> Empty;
+    "eject" Eject<'a> { id: &'a str, force: bool } -> Empty;
+    "blockdev-insert-medium" BlockdevInsertMedium<'a> { id: &'a str, node_name: &'a str } -> Empty;
+    "blockdev-close-tray" BlockdevCloseTray<'a> { id: &'a str } -> Empty;
+    "qom-set" QomSet<'a> { path: &'a str, property: &'a str, value: Value } -> Empty;
     "qom-list" QomList<'a> { path: &'a str } -> Vec<ObjectPropertyInfo>;
     "qom-get" QomGetString<'a> { path: &'a str, property: &'a str } -> String;
     "qom-set" QomSetString<'a> { path: &'a str, property: &'a str, value: &'a str } -> Empty;

@@ -255,7 +255,12 @@ impl Drive {
 
     /// The `-device` options of the disk on an IDE, SATA or USB bus, whose serial numbers are short.
     pub fn short_serial_options(self) -> String {
-        format!("drive={},id={},serial={}", self.top(), self.device(), &self.0.to_string()[..SERIAL_CHARS])
+        format!("drive={},id={},serial={}", self.top(), self.device(), self.short_serial())
+    }
+
+    /// Its serial number on those buses.
+    pub fn short_serial(self) -> String {
+        self.0.to_string()[..SERIAL_CHARS].to_owned()
     }
 
     /// The same for a SCSI disk. udev names it after `device_id`, whose default has only 20 characters.

@@ -24,6 +24,7 @@ pub mod files;
 pub mod firmware;
 pub mod host;
 mod launch;
+pub mod medium;
 mod migration;
 mod mirror_start;
 mod monitor;

@@ -125,6 +125,11 @@ impl Cell {
         })
     }
 
+    /// Replaces the binary for later starts and commands.
+    pub fn set_program(&mut self, program: &Path) {
+        self.program = program.to_path_buf();
+    }
+
     /// Replaces the extra arguments passed to `mainstay dev` on later starts.
     pub fn set_options(&mut self, args: &[&str]) {
         self.options = args.iter().map(|word| (*word).to_owned()).collect();
@@ -336,6 +341,13 @@ impl Cell {
     /// Runs an operator command with JSON output.
     pub fn try_operator(&self, args: &[&str]) -> Result<Value, String> {
         output::read_json(&mut self.command(args))
+    }
+
+    /// Runs a tenant's command in the administrator's project, with JSON output.
+    pub fn try_tenant(&self, args: &[&str]) -> Result<Value, String> {
+        let mut command = Command::new(&self.program);
+        command.env("OS_CLIENT_CONFIG_FILE", self.home().join("clouds.yaml")).env("OS_CLOUD", "mainstay");
+        output::read_json(command.args(args))
     }
 
     /// Runs an operator command with text output. Returns whether it succeeded, and its stdout and stderr.

@@ -1,9 +1,10 @@
 //! Backups and images of whole servers, whose guests write to all volumes whenever they are not quiesced.
 
-use images::{Image, ImageId, needed};
+use images::{DiskFormat, Image, ImageId, needed};
 use parking_lot::Mutex;
 use servers::backup::{NewBackup, NewImage};
-use servers::{NewAttachment, NewServer, Rebuild, Server, ServerChange, VmState};
+use servers::{AcceptError, Action, NewAttachment, NewServer, Rebuild, Server, ServerAction, ServerChange, VmState};
+use store::Record;
 use volumes::{Attachment, Phase, VolumeRecord};
 
 use super::create::{ServerVariant, create_anti_affine, create_with};
@@ -48,10 +49,16 @@ pub enum ServerBackupCase {
     Revert,
     /// The server is deleted meanwhile.
     DeleteDuringRevert,
+    /// An operator moves the local root disk of a server into a pool.
+    MoveDisks,
+    /// The server is deleted while that disk becomes a volume.
+    DeleteDuringAdoption,
+    /// A server ejects the ISO image from which it was created.
+    EjectImage,
 }
 
 impl ServerBackupCase {
-    pub(super) const ALL: [ServerBackupCase; 13] = [
+    pub(super) const ALL: [ServerBackupCase; 16] = [
         Self::BackUp,
         Self::DeleteServer,
         Self::DeleteImage,
@@ -65,6 +72,9 @@ impl ServerBackupCase {
         Self::DeleteDuringServerSnapshot,
         Self::Revert,
         Self::DeleteDuringRevert,
+        Self::MoveDisks,
+        Self::DeleteDuringAdoption,
+        Self::EjectImage,
     ];
 
     pub(super) const fn name(self) -> &'static str {
@@ -82,6 +92,9 @@ impl ServerBackupCase {
             Self::DeleteDuringServerSnapshot => "delete-during-server-snapshot",
             Self::Revert => "revert-server",
             Self::DeleteDuringRevert => "delete-during-server-revert",
+            Self::MoveDisks => "move-disks",
+            Self::DeleteDuringAdoption => "delete-during-disk-adoption",
+            Self::EjectImage => "eject-image",
         }
     }
 
@@ -97,6 +110,14 @@ impl ServerBackupCase {
             | Self::Revert
             | Self::DeleteDuringRevert => create_with_remote_volumes(cell, oracle).await,
             Self::RestoreWide => create_with_many_volumes(cell, oracle).await,
+            Self::MoveDisks | Self::DeleteDuringAdoption => {
+                disks::configure_pool(cell).await;
+                create_with(cell, oracle, "it", ServerVariant::Plain).await;
+            }
+            Self::EjectImage => {
+                mark_image_as_iso(cell).await;
+                create_with(cell, oracle, "it", ServerVariant::Plain).await;
+            }
             Self::Restore | Self::Snapshot | Self::DeleteDuringSnapshot => {
                 create_with(cell, oracle, "it", ServerVariant::OnVolumes).await;
             }
@@ -126,12 +147,20 @@ impl ServerBackupCase {
                 roll_back(cell, oracle).await
             }
             Self::TakeSnapshot | Self::DeleteDuringServerSnapshot => take_snapshot(cell, oracle, IMAGE).await,
+            Self::MoveDisks => {
+                move_next_disk(cell, oracle).await;
+                idle(cell).await;
+                move_next_disk(cell, oracle).await;
+            }
+            Self::DeleteDuringAdoption => move_next_disk(cell, oracle).await,
+            Self::EjectImage => super::ask(cell, oracle, ServerAction::EjectImage).await,
         }
         match self {
             Self::DeleteServer
             | Self::DeleteDuringSnapshot
             | Self::DeleteDuringRollBack
             | Self::DeleteDuringServerSnapshot
+            | Self::DeleteDuringAdoption
             | Self::DeleteDuringRevert => super::delete(cell, oracle).await,
             Self::DeleteImage => delete_image(cell, IMAGE).await,
             Self::BackUp
@@ -140,6 +169,8 @@ impl ServerBackupCase {
             | Self::RollBack
             | Self::RestoreWide
             | Self::TakeSnapshot
+            | Self::MoveDisks
+            | Self::EjectImage
             | Self::Revert => {}
         }
     }
@@ -170,6 +201,11 @@ impl ServerBackupCase {
                 attached == 3 && disks::count_deleted(cell) == 3 && disks::all::<Server>(cell).iter().any(is_running)
             }
             Self::RestoreWide => attached == 2 * WIDE_VOLUMES,
+            Self::MoveDisks => attached == 1 && disks::all::<Server>(cell).iter().all(|it| it.content.is_in_pool),
+            Self::DeleteDuringAdoption => attached == 0 && disks::all::<Server>(cell).is_empty(),
+            Self::EjectImage => {
+                disks::all::<Action>(cell).iter().any(|it| it.action == "ejectImage" && it.message.is_none())
+            }
             Self::Restore => {
                 let servers = disks::all::<Server>(cell);
                 attached == 4 && servers.iter().any(|it| it.name == "restored" && it.boots_from_volume())
@@ -280,6 +316,32 @@ async fn take_snapshot(cell: &Cell, oracle: &Mutex<Oracle>, image: &'static str)
     });
     let answer = answer.await;
     cell.exec.note("client", "createSnapshot", &format!("{:?}", outcome_of(&answer)));
+}
+
+async fn move_next_disk(cell: &Cell, oracle: &Mutex<Oracle>) {
+    let Some(server) = id_of(oracle, "it").and_then(|id| id.parse().ok()) else { return };
+    let answer = cell.ask(move |control| {
+        Box::pin(async move {
+            control.migrations.move_next_disk(&cx(&control, "req-move"), server, Some(disks::POOL), 0).await
+        })
+    });
+    let answer = answer.await;
+    cell.exec.note("operator", "move the next disk", &format!("{:?}", outcome_of(&answer)));
+}
+
+async fn mark_image_as_iso(cell: &Cell) {
+    let answer = cell.ask(|control| {
+        Box::pin(async move {
+            let decided = control.servers.view().decide(|reader, txn| {
+                if let Some((image, revision)) = reader.get::<Image>(&image_id(crate::cell::IMAGE))? {
+                    txn.replace(image.key(), revision, Image { disk_format: Some(DiskFormat::Iso), ..image }.encode());
+                }
+                Ok::<_, AcceptError>(())
+            });
+            decided.await.map(drop).map_err(|error| error.to_string())
+        })
+    });
+    cell.exec.note("operator", "make the image an ISO", &format!("{:?}", answer.await));
 }
 
 async fn restore(cell: &Cell, oracle: &Mutex<Oracle>) {

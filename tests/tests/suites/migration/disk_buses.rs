@@ -29,7 +29,7 @@ struct Scenario {
     server: String,
 }
 
-fn upload_image(guests: &Guests, mut properties: Value) -> String {
+pub(super) fn upload_image(guests: &Guests, mut properties: Value) -> String {
     properties["disk_format"] = json!("qcow2");
     properties["container_format"] = json!("bare");
     let id = guests.admin.post("/image/v2/images", &properties).is(201).text("/id");

@@ -1,11 +1,24 @@
 //! A tenant's operations on its server, and the drain of its node.
 
-use anyhow::{bail, ensure};
-use serde_json::json;
+use std::sync::Arc;
+
+use anyhow::{Context, bail, ensure};
+use harness::ceph;
+use serde_json::{Value, json};
 
 use super::tenant::{Skip, Tenant};
 use crate::integrity::api::{read_text, wait_for};
-use crate::integrity::disk::Content;
+use crate::integrity::block;
+use crate::integrity::disk::{Content, Disk};
+use crate::integrity::server::Guest;
+use crate::integrity::site::Backend;
+
+/// A backup or a snapshot of a whole server.
+struct ServerCopy {
+    image: String,
+    disks: Vec<Arc<Disk>>,
+    contents: Vec<Content>,
+}
 
 impl Tenant<'_> {
     /// Chooses a node that exports no volume to the server, as a live migration requires.
@@ -53,24 +66,29 @@ impl Tenant<'_> {
         Ok(())
     }
 
-    pub(super) fn back_up_and_roll_back(&mut self) -> anyhow::Result<()> {
+    /// Sends an action that copies all disks into an image, while the guest writes.
+    fn copy_server(&self, action: Value) -> anyhow::Result<ServerCopy> {
         let server = &self.guest.server;
         let disks = self.guest.lock().disks.clone();
         disks.iter().for_each(|disk| disk.begin_copy());
-        let action = json!({ "createBackup": { "name": "all-disks", "backup_type": "daily", "rotation": 1 } });
         let image = read_text(&server.begin(action)?, "/image_id")?;
         let path = format!("/image/v2/images/{image}");
-        wait_for("the server's backup is active", || {
+        wait_for("the server's image is active", || {
             ensure!(self.api.get(&path)?["status"] == "active", "it is incomplete");
             Ok(())
         })?;
         server.expect_status("ACTIVE")?;
-        let contents: Vec<Content> = disks.iter().map(|disk| disk.end_copy()).collect();
+        let contents = disks.iter().map(|disk| disk.end_copy()).collect();
+        Ok(ServerCopy { image, disks, contents })
+    }
 
+    fn roll_back(&self, copy: &ServerCopy) -> anyhow::Result<()> {
+        let server = &self.guest.server;
+        let ServerCopy { image, disks, contents } = copy;
         // The writes pause, because one that overlaps the rollback may or may not survive it.
         let mut session = self.guest.lock();
         session.verify_all()?;
-        for (disk, content) in disks.iter().zip(&contents) {
+        for (disk, content) in disks.iter().zip(contents) {
             // Otherwise a disk that is not rolled back could pass.
             session.mark(disk)?;
             disk.restore(content);
@@ -79,10 +97,83 @@ impl Tenant<'_> {
         // The server is shelved, without a task, between the stages of a rollback.
         wait_for("the server is rolled back", || server.expect_status("ACTIVE"))?;
         session.await_boot()?;
-        session.verify_all()?;
-        drop(session);
-        self.count_operation("server backup", &image);
-        self.count_operation("server rollback", &image);
+        session.verify_all()
+    }
+
+    pub(super) fn back_up_and_roll_back(&mut self) -> anyhow::Result<()> {
+        let action = json!({ "createBackup": { "name": "all-disks", "backup_type": "daily", "rotation": 1 } });
+        let backup = self.copy_server(action)?;
+        self.roll_back(&backup)?;
+        self.count_operation("server backup", &backup.image);
+        self.count_operation("server rollback", &backup.image);
+        Ok(())
+    }
+
+    fn take_server_snapshot(&mut self) -> anyhow::Result<ServerCopy> {
+        let snapshot = self.copy_server(json!({ "createSnapshot": { "name": "all-disks" } }))?;
+        self.count_operation("server snapshot", &snapshot.image);
+        Ok(snapshot)
+    }
+
+    /// Other steps revert and delete volumes, which a snapshot prevents.
+    fn delete_server_snapshot(&self, snapshot: &ServerCopy) -> anyhow::Result<()> {
+        self.api.request("DELETE", &format!("/image/v2/images/{}", snapshot.image), None).map(drop)
+    }
+
+    /// Reverts to the earlier of two snapshots, and then to the later one.
+    pub(super) fn snapshot_and_revert(&mut self) -> anyhow::Result<()> {
+        let snapshots = [self.take_server_snapshot()?, self.take_server_snapshot()?];
+        for snapshot in &snapshots {
+            self.roll_back(snapshot)?;
+            self.count_operation("server revert", &snapshot.image);
+        }
+        snapshots.iter().try_for_each(|snapshot| self.delete_server_snapshot(snapshot))
+    }
+
+    /// The clone verifies all its disks, and writes to them while the original does.
+    pub(super) fn clone_server(&mut self) -> anyhow::Result<()> {
+        // Its local volumes would have to start on several hosts.
+        for disk in self.find_volumes(|placement| placement.is_remote)? {
+            self.retype(&disk)?;
+        }
+        let snapshot = self.take_server_snapshot()?;
+        let seed = self.rng.below(usize::MAX) as u64;
+        let clone = Guest::boot_clone(self.api, &snapshot.image, seed)?;
+        let volumes = clone.server.list_volumes()?;
+        let mut copies = Vec::new();
+        for id in &volumes {
+            let snapshot = read_text(&self.api.settle("volume", id)?, "/snapshot_id")?;
+            copies.push((read_text(&self.api.settle("snapshot", &snapshot)?, "/volume_id")?, id));
+        }
+        for (disk, content) in snapshot.disks.iter().zip(&snapshot.contents) {
+            if disk.id == block::ROOT_DISK {
+                clone.root.restore(content);
+                clone.resume_writes(&clone.root)?;
+                continue;
+            }
+            let (_, id) = copies.iter().find(|(source, _)| *source == disk.id).context("the clone lacks a volume")?;
+            let copy = Disk::empty(id, disk.geometry);
+            copy.restore(content);
+            clone.resume_writes(&copy)?;
+        }
+        self.delete_server_snapshot(&snapshot)?;
+        clone.lock().verify_all()?;
+        let path = clone.server.path.clone();
+        drop(clone);
+        self.api.delete_at(&path)?;
+        volumes.iter().try_for_each(|id| self.api.delete("volume", id))?;
+        self.count_operation("server clone", &snapshot.image);
+        Ok(())
+    }
+
+    /// Moves the root disk and all volumes into a pool, and then onto the node, where the other steps expect the root disk.
+    pub(super) fn move_disks(&mut self) -> anyhow::Result<()> {
+        self.volumes.clone().iter().try_for_each(|disk| self.delete_snapshots_of(disk))?;
+        for destination in [self.choose(&[ceph::POOL, Backend::Nfs.name()]), Backend::Local.name()] {
+            self.site.operate(&["storage", "move", "--to", destination, "--server", &self.guest.server.id, "--yes"])?;
+            self.guest.lock().verify_all()?;
+            self.count_operation(&format!("move disks: {destination}"), "");
+        }
         Ok(())
     }
 

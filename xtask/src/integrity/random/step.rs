@@ -24,6 +24,9 @@ pub(in crate::integrity) enum Step {
     ColdMigration,
     Drain,
     ServerBackup,
+    ServerSnapshot,
+    CloneServer,
+    MoveDisks,
     Suspend,
     Shelve,
     Reboot,
@@ -55,7 +58,8 @@ impl Step {
             Step::ColdMigration | Step::Drain | Step::ServerBackup | Step::Shelve | Step::Reboot | Step::UndoServer => {
                 1
             }
-            Step::Suspend | Step::FailColdFlush | Step::LoseObject | Step::FlipObject => 2,
+            Step::ServerSnapshot | Step::CloneServer => 1,
+            Step::MoveDisks | Step::Suspend | Step::FailColdFlush | Step::LoseObject | Step::FlipObject => 2,
             Step::KillDestination | Step::FailMirror | Step::UndoVolume | Step::UndoCopies => 3,
             Step::WriteEio | Step::WriteEnospc | Step::WriteEdquot => 4,
             Step::KillExporter | Step::KillCopyTool | Step::FailRetype => 5,
@@ -87,6 +91,9 @@ impl Step {
             Step::ColdMigration => tenant.migrate_cold(),
             Step::Drain => tenant.drain(),
             Step::ServerBackup => tenant.back_up_and_roll_back(),
+            Step::ServerSnapshot => tenant.snapshot_and_revert(),
+            Step::CloneServer => tenant.clone_server(),
+            Step::MoveDisks => tenant.move_disks(),
             Step::Suspend => tenant.suspend(),
             Step::Shelve => tenant.shelve(),
             Step::Reboot => tenant.reboot(),

@@ -201,7 +201,7 @@ pub(super) const SUITES: &[Suite] = &[
     Suite {
         name: "upgrade",
         description: "rolling upgrades from the previous release and rollbacks, under load",
-        files: &["tests/tests/suites/installed", "docs/"],
+        files: &["tests/tests/suites/installed", "tests/tests/suites/upgraded_guest", "docs/"],
         prepare: upgrade::prepare_suite,
         run: upgrade::suite,
     },

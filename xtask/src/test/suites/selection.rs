@@ -52,6 +52,12 @@ impl Tests {
         Ok(self)
     }
 
+    /// Names a file to the tests.
+    pub(crate) fn with_variable(mut self, name: &str, file: &std::path::Path) -> Tests {
+        self.command.env(name, file);
+        self
+    }
+
     /// Adds an option of the standard runner.
     pub(crate) fn with_option(mut self, option: &str) -> Tests {
         self.command.arg(option);

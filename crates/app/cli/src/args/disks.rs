@@ -49,6 +49,21 @@ pub enum ServerCommand {
         #[arg(long)]
         snapshot: Option<String>,
     },
+    /// Insert an ISO image as a CD, also while the server runs. It gets an empty drive, or else a new one.
+    InsertCd {
+        /// The server's id or name.
+        server: String,
+        /// The image's id or name.
+        image: String,
+    },
+    /// Eject the CDs of a server, including an ISO image from which it was created.
+    EjectCd {
+        /// The server's id or name.
+        server: String,
+        /// Only the CD that `openstack server volume list` shows as this device, such as /dev/sr1.
+        #[arg(long)]
+        device: Option<String>,
+    },
     /// Delete a snapshot of a server.
     DeleteSnapshot {
         /// The server's id or name.

@@ -9,8 +9,8 @@ use super::{CellUrl, Cloud};
 
 const TOKENS: &str = "/identity/v3/auth/tokens";
 const VERSION_HEADER: &str = "openstack-api-version";
-/// The first microversion in which an action returns the id of its image. Other services ignore it.
-const COMPUTE_VERSION: &str = "compute 2.45";
+/// The first microversion in which an attachment can be deleted with its server. Other services ignore it.
+const COMPUTE_VERSION: &str = "compute 2.79";
 
 pub struct ProjectSession {
     url: CellUrl,

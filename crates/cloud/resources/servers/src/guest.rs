@@ -219,7 +219,7 @@ pub(crate) fn describe_volume(
         node_spec::Volume { is_read_only: disk.is_read_only || is_cdrom, bus, is_cdrom, boot_index, own_disk, ..disk };
     // The records of the server's own disks lag behind a resize or a rebuild.
     if disk.is_server_disk {
-        disk.gib = disk.gib.max(crate::own_disks::find_flavor_gib(server, attachment).unwrap_or_default());
+        disk.gib = crate::own_disks::find_gib(server, attachment, volume);
     }
     if disk.is_server_disk && is_root {
         disk.bus = crate::device_names::of_root(&server.content.hardware);

@@ -118,6 +118,7 @@ pub use ticket::{ConsoleTicket, ConsoleType};
 pub use user_data::{File, UserData};
 pub use volume::accept::{NewAttachment, attached_to, visible_attachments};
 pub use volume::bus::root_device;
+pub use volume::cdrom::is_cd_device;
 
 use bytes::Bytes;
 use store::{Index, Key, Record};

@@ -69,13 +69,22 @@ fn identify(attachment: &Attachment) -> Option<OwnDisk> {
 }
 
 /// The size that the flavor of `server` gives one of its own disks; `None` if it lacks that disk.
-pub fn find_flavor_gib(server: &Server, attachment: &Attachment) -> Option<u64> {
+pub(crate) fn find_flavor_gib(server: &Server, attachment: &Attachment) -> Option<u64> {
     let disk = identify(attachment)?;
     if disk == OwnDisk::Root {
         return Some(server.flavor.disk_gib);
     }
     let found = local_disks::describe(server).find(|it| OwnDisk::of(&it.spec) == Some(disk))?;
     Some(found.spec.mib.div_ceil(MIB_PER_GIB))
+}
+
+/// The size that `volume`, an own disk, has under the flavor of `server`. The revert of a resize shrinks only a local one.
+pub fn find_gib(server: &Server, attachment: &Attachment, volume: &VolumeRecord) -> u64 {
+    match find_flavor_gib(server, attachment).unwrap_or_default() {
+        0 => volume.gib,
+        gib if volume.pool.is_none() => gib,
+        gib => gib.max(volume.gib),
+    }
 }
 
 /// The attachment of a new volume that replaces the one of `original` in `server`.

@@ -1,4 +1,4 @@
-//! Starts, stops, reboots, pauses and unpauses a server: one command to its node, one record of the result.
+//! Starts, stops, reboots, pauses and unpauses a server, or ejects its image: one command to its node, one record of the result.
 //!
 //! If nothing was sent, or the node rejected the command, the server is unchanged and the action records why. After an
 //! unknown outcome the command is resent until the node answers, because it may still take effect.
@@ -11,7 +11,7 @@ use coordinator::{Advance, Conclusion, Effect, Outcome, Step, StepCx, StepError,
 use dispatch::VERSION;
 use node_spec::{Failure, FailureCode, failure};
 use proto::agent::v1::perform_request::Action;
-use proto::agent::v1::{Pause, Reboot, Reconfigure, Start, Stop, Unpause};
+use proto::agent::v1::{EjectImage, Pause, Reboot, Reconfigure, Start, Stop, Unpause};
 use proto::compute::state::v1::{ServerOperation, ServerOperationState};
 use store::{Record, Txn};
 
@@ -20,7 +20,6 @@ use crate::outage;
 use crate::server::outage::REASON_BYTES_MAX;
 use crate::server::{ImportStage, OutageStage, Server, VmState};
 use crate::step::{self, Context};
-use crate::volume::bus::needs_stopped_guest;
 
 /// The action that writes the volumes of a server that stays off.
 pub(crate) const PREPARE: &str = "prepare";
@@ -37,6 +36,7 @@ enum PowerAction {
     Reboot { hard: bool },
     Pause,
     Unpause,
+    EjectImage,
 }
 
 impl PowerAction {
@@ -49,6 +49,7 @@ impl PowerAction {
             "reboot" => PowerAction::Reboot { hard: input.hard },
             "pause" => PowerAction::Pause,
             "unpause" => PowerAction::Unpause,
+            "ejectImage" => PowerAction::EjectImage,
             other => {
                 return Err(StepError::refused(failure!(
                     HostNeedsUpgrade,
@@ -71,6 +72,7 @@ fn command(action: PowerAction, has_new_epochs: bool) -> Option<Action> {
         }
         PowerAction::Pause => Action::Pause(Pause {}),
         PowerAction::Unpause => Action::Unpause(Unpause {}),
+        PowerAction::EjectImage => Action::EjectImage(EjectImage {}),
     })
 }
 
@@ -88,7 +90,9 @@ impl Step<ServerOperationState> for OnNode {
         // A failed evacuation has given its volumes attachment epochs that its node does not know.
         let has_new_epochs = volumes.iter().any(|(attachment, _)| attachment.attachment_epoch > 0);
         let action = PowerAction::from_stored(&step::input(cx)?)?;
-        let is_pending = |it: &volumes::Attachment| it.phase != volumes::Phase::Attached && needs_stopped_guest(it);
+        let is_pending = |it: &volumes::Attachment| {
+            it.phase != volumes::Phase::Attached && (it.is_cdrom || !it.bus.is_hotpluggable())
+        };
         // Scripts start a server as soon as such a request is accepted. The volume's operation would then fail.
         if server.state.kind() == VmState::Stopped && volumes.iter().any(|(attachment, _)| is_pending(attachment)) {
             let reason = "a volume without hot-plug is being attached or detached".into();

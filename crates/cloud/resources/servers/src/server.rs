@@ -87,6 +87,8 @@ pub enum Task {
     Resuming,
     /// It is being shelved.
     Shelving,
+    /// Its ISO image is being ejected. Format 5.
+    EjectingImage,
     /// It is being unshelved.
     Unshelving,
     /// It is being restored from the recycle bin, in the state [`State::Restoring`].
@@ -95,7 +97,8 @@ pub enum Task {
 
 impl Task {
     /// Those that change neither its host nor its disks.
-    const PLAIN: [Task; 9] = [
+    const PLAIN: [Task; 10] = [
+        Task::EjectingImage,
         Task::Spawning,
         Task::PoweringOff,
         Task::PoweringOn,
@@ -132,6 +135,7 @@ impl Task {
             Task::RebootingHard => "rebooting_hard",
             Task::Pausing => "pausing",
             Task::Unpausing => "unpausing",
+            Task::EjectingImage => "ejecting_image",
             Task::Snapshotting => "image_uploading",
             Task::Deleting => "deleting",
             Task::Migrating => "migrating",

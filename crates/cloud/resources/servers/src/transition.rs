@@ -82,6 +82,7 @@ listed! {
         CreateBackup: "createBackup", "create a backup";
         CreateSnapshot: "createSnapshot", "take a snapshot";
         ChangePassword: "changePassword", "change the password";
+        EjectImage: "ejectImage", "eject the image";
         AttachVolume: "attach_volume", "attach a volume";
         DetachVolume: "detach_volume", "detach a volume";
         UpdateVolume: "update_volume", "update an attachment";
@@ -135,7 +136,7 @@ impl ActionKind {
             Self::AttachVolume | Self::DetachVolume | Self::UpdateVolume => {
                 &[Active, Stopped, Paused, Resized, Shelved]
             }
-            Self::AttachInterface | Self::DetachInterface => &[Active, Stopped, Paused],
+            Self::AttachInterface | Self::DetachInterface | Self::EjectImage => &[Active, Stopped, Paused],
             Self::Delete => ServerState::ALL,
         }
     }
@@ -163,6 +164,7 @@ impl ActionKind {
             | Self::ChangePassword => true,
             Self::Suspend
             | Self::CreateSnapshot
+            | Self::EjectImage
             | Self::Shelve
             | Self::Rebuild
             | Self::Resize

@@ -46,6 +46,8 @@ pub enum GuestAction {
     Unpause,
     /// Save its memory to disk and stop it.
     Suspend,
+    /// Eject its ISO image.
+    EjectImage,
     /// Upload its disk as the content of an image.
     Snapshot(ImageId),
     /// Stop it, change its specification, and optionally start it.
@@ -134,6 +136,7 @@ impl Rules for GuestAction {
             Self::Unpause => observed(&[Apply], Some(Running)),
             Self::Suspend => observed(&[Apply], None),
             Self::Snapshot(_) => Plan::new(&[Apply], &[]),
+            Self::EjectImage => Plan { resumes: true, ..Plan::new(&[Apply], &[]) },
         }
     }
 
@@ -186,7 +189,7 @@ impl Rules for GuestAction {
             (Self::Stop(_) | Self::Suspend, Running | Paused)
             | (Self::Pause, Running)
             | (Self::Unpause, Paused)
-            | (Self::Snapshot(_), _) => Decision::Proceed,
+            | (Self::Snapshot(_) | Self::EjectImage, _) => Decision::Proceed,
         }
     }
 
@@ -224,6 +227,7 @@ impl Rules for GuestAction {
             Self::Pause => Op::Pause(guest, true),
             Self::Unpause => Op::Pause(guest, false),
             Self::Suspend => Op::Suspend(guest),
+            Self::EjectImage => Op::EjectImage(context.spec()?),
             Self::Snapshot(image) => Op::Snapshot(guest, *image),
             Self::Reconfigure(to) => Op::Reconfigure(context.spec()?, to.disk.clone(), to.retain_as),
             Self::Start | Self::Stop(_) | Self::Reboot(_) => return Ok(None),
@@ -261,7 +265,7 @@ impl Rules for GuestAction {
             Self::Stop(_) | Self::Suspend | Self::Reconfigure(_) => Stopped,
             Self::Pause => Paused,
             Self::Destroy { .. } => Absent,
-            Self::Snapshot(_) => return None,
+            Self::Snapshot(_) | Self::EjectImage => return None,
         })
     }
 
@@ -297,6 +301,7 @@ impl Rules for GuestAction {
             Self::Pause => Log::Pause(Unit {}),
             Self::Unpause => Log::Unpause(Unit {}),
             Self::Suspend => Log::Suspend(Unit {}),
+            Self::EjectImage => Log::EjectImage(Unit {}),
             Self::Snapshot(image) => Log::Snapshot(bytes(image.as_uuid())),
             Self::Reconfigure(to) => Log::Reconfigure((&**to).into()),
         }
@@ -326,6 +331,7 @@ impl GuestAction {
             Some(Wire::Pause(_)) => Self::Pause,
             Some(Wire::Unpause(_)) => Self::Unpause,
             Some(Wire::Suspend(_)) => Self::Suspend,
+            Some(Wire::EjectImage(_)) => Self::EjectImage,
             Some(Wire::Snapshot(snapshot)) => Self::Snapshot(ImageId::from_uuid(id(&snapshot.image)?)),
             Some(Wire::Reconfigure(to)) => Self::Reconfigure(Arc::new(to.try_into()?)),
             other => {
@@ -354,6 +360,7 @@ impl GuestAction {
             Some(Log::Pause(_)) => Self::Pause,
             Some(Log::Unpause(_)) => Self::Unpause,
             Some(Log::Suspend(_)) => Self::Suspend,
+            Some(Log::EjectImage(_)) => Self::EjectImage,
             Some(Log::Snapshot(image)) => Self::Snapshot(ImageId::from_uuid(id(&image)?)),
             Some(Log::Reconfigure(to)) => Self::Reconfigure(Arc::new(to.try_into()?)),
             other => {

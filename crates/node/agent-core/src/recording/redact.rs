@@ -85,6 +85,7 @@ pub(super) fn redact_begun(begun: &mut stored::ActionBegun) {
         | Action::Plug(_)
         | Action::Unplug(_)
         | Action::RemoveBalancer(_)
+        | Action::EjectImage(_)
         | Action::Suspend(_) => {}
     }
 }

@@ -114,7 +114,7 @@ fn arguments(op: &Op) -> String {
             format!("load balancer {id}, placement epoch {epoch}, generation {}, ports {ports}", instance.generation)
         }
         Op::NoBalancer(balancer) => format!("load balancer {balancer}"),
-        Op::Prepare(spec, _) | Op::Reconfigure(spec, ..) | Op::Reuse(spec) => guest(spec),
+        Op::Prepare(spec, _) | Op::Reconfigure(spec, ..) | Op::EjectImage(spec) | Op::Reuse(spec) => guest(spec),
         Op::Run(spec, run) => format!("guest {}, run {}", spec.id, run.0),
         Op::Stop(guest, timeout) => format!("guest {guest}, {}", grace(*timeout)),
         Op::Pause(guest, paused) => format!("guest {guest}, {}", if *paused { "pause" } else { "resume" }),
@@ -209,6 +209,7 @@ impl Action {
             Action::Guest(GuestAction::Pause) => "pause",
             Action::Guest(GuestAction::Unpause) => "unpause",
             Action::Guest(GuestAction::Suspend) => "suspend",
+            Action::Guest(GuestAction::EjectImage) => "eject image",
             Action::Guest(GuestAction::Snapshot(_)) => "snapshot",
             Action::Guest(GuestAction::Reconfigure(_)) => "reconfigure",
             Action::Volume(VolumeAction::Attach(_)) => "attach volume",

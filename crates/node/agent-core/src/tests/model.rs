@@ -261,6 +261,7 @@ impl Machine {
             }
             Op::Suspend(_)
             | Op::Confirm(_)
+            | Op::EjectImage(_)
             | Op::Relocate(..)
             | Op::EraseCopy(..)
             | Op::Send(..)

@@ -8,6 +8,7 @@
 //! A guest started by an earlier release has no such record. It gets one at its next start, with its previous CPU model
 //! and PCI slots.
 
+pub(crate) mod cd_drive;
 pub(crate) mod disk_port;
 pub(crate) mod io_profile;
 pub(crate) mod machine;
@@ -94,6 +95,12 @@ pub(crate) struct HardwareRecord {
     /// Whether it has bridges with further PCI slots. A guest gets them when it boots at format 4.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) has_expansion_bridges: bool,
+    /// The CD drives of its process, apart from one that has its image. The previous release ignores them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) cd_drives: Vec<cd_drive::CdDrive>,
+    /// Whether its ISO image was ejected. Format 5.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_image_ejected: bool,
 }
 
 impl HardwareRecord {
@@ -221,6 +228,7 @@ impl HardwareRecord {
             self.slots.remove(&format!("{VOLUME}{volume}"));
             self.units.remove(&volume.to_string());
             self.ports.remove(&volume.to_string());
+            self.cd_drives.iter_mut().for_each(|drive| drive.medium = drive.medium.filter(|it| it.0 != volume));
         }
     }
 
@@ -262,6 +270,8 @@ impl HardwareRecord {
             units: BTreeMap::new(),
             ports: BTreeMap::new(),
             has_expansion_bridges: false,
+            cd_drives: Vec::new(),
+            is_image_ejected: false,
         })
     }
 }

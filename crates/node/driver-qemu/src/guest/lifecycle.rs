@@ -77,6 +77,7 @@ impl Guests {
         if !is_live && !suspend::is_suspended(&dir) {
             io::profile::assign(&mut recorded, spec, &wanted, self.boot_node())?;
             recorded.has_expansion_bridges = true;
+            hardware::cd_drive::forget(&mut recorded);
         } else {
             io::profile::adapt(&mut recorded, self.boot_node());
         }

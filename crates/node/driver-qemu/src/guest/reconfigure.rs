@@ -40,12 +40,18 @@ impl Guests {
             DiskChange::Grow => {
                 local.resize(spec).await?;
                 for volume in spec.volumes.iter().filter(|volume| volume.is_server_disk) {
+                    if volume.is_local() {
+                        self.storage.layers.retain_pre_resize(volume.id, volume.gib << 30).await?;
+                    }
                     self.grow(None, &volume.location(), volume.gib).await?;
                 }
                 if spec.has_disk() { self.grow_disk(spec).await } else { Ok(()) }
             }
             DiskChange::Revert => {
                 local.revert(spec).await?;
+                for volume in spec.volumes.iter().filter(|volume| volume.is_server_disk && volume.is_local()) {
+                    self.storage.layers.revert_resize(volume.id, volume.gib << 30).await?;
+                }
                 if !dir.pre_resize_disk().exists() {
                     return Ok(());
                 }

@@ -129,6 +129,7 @@ impl Start<'_> {
             (rescue, next) = (Some((next, next + 1)), next + 2);
             // The rescue disk must be the first disk, and this start's slots are not recorded.
             self.recorded.slots.clear();
+            self.recorded.cd_drives.clear();
         }
         let mut local_fds = Vec::new();
         for disk in spec.list_file_disks() {

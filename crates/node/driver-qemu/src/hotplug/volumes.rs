@@ -17,6 +17,7 @@ use crate::guest::guests::Guests;
 use crate::guest::hardware::HardwareRecord;
 use crate::guest::io::NFS_IO;
 use crate::guest::scsi;
+use crate::hotplug::cds::CdChanger;
 use crate::hotplug::{FAILED_DEVICE_TIMEOUT, pluggable, raise_limits, require_unpaused, unplug_within};
 use crate::layout::GuestDir;
 
@@ -38,8 +39,9 @@ impl Guests {
             // Another guest had it in between, and this guest was not informed: its disk has already failed.
             running.force_detach(drive).await?;
         }
+        let changer = CdChanger { guests: self, guest: spec.id, running: &running };
         match running.attach_state(drive).await? {
-            AttachState::Attached(_) => return Ok(()),
+            AttachState::Attached(_) => return changer.close_tray(volume.id).await,
             // The guest OS's cache of the disk may be stale, so the disk must not simply start working again.
             AttachState::ForceDetached if !running.hot_unplug(&drive.device(), FAILED_DEVICE_TIMEOUT).await? => {
                 return Err(refused!(
@@ -53,6 +55,9 @@ impl Guests {
         running.close(drive).await?;
         self.prepare_attach(volume, images).await?;
         raise_limits(self, spec, Some(volume))?;
+        if volume.is_cdrom {
+            return changer.insert(spec, volume.id).await;
+        }
         self.plug_in(spec.id, &running, volume.id, volume.bus).await
     }
 
@@ -76,8 +81,10 @@ impl Guests {
         };
         let _lock = running.plugging.lock().await;
         let drive = Drive(volume);
+        let changer = CdChanger { guests: self, guest, running: &running };
         match (running.attach_state(drive).await?, grace) {
             (AttachState::Detached, _) => {}
+            (AttachState::Attached(_), _) if changer.eject(volume, grace).await? => {}
             (AttachState::Attached(_), Some(grace)) => {
                 // QEMU removes a SCSI or USB disk without the guest.
                 if HardwareRecord::read(&self.layout.guest(guest))?.is_some_and(|it| it.has_volume_slot(volume)) {
@@ -135,7 +142,7 @@ impl Guests {
     }
 
     /// Refuses a device for which the running guest has no slot.
-    fn require_slots(recorded: &HardwareRecord) -> Result<()> {
+    pub(super) fn require_slots(recorded: &HardwareRecord) -> Result<()> {
         let checked = recorded.check();
         if checked.is_err() && !recorded.has_expansion_bridges {
             return Err(refused!(
@@ -191,31 +198,44 @@ impl Guests {
             }
         };
         Self::require_slots(&recorded)?;
+        if !self.storage.layout.is_read_only(volume) {
+            disk.push_str(PAUSE_ON_WRITE_ERROR);
+        }
+        // If the agent is killed after this, the next agent plugs it in, and the command is retried or undone.
+        recorded.write(&dir)?;
+        let plugged = self.open_volume(guest, running, volume, running.insert(&disk)).await;
+        if matches!(plugged, Err(DriverError::Refused(_))) {
+            before.write(&dir)?;
+        }
+        plugged
+    }
+
+    /// Opens a volume in a running guest's QEMU, and awaits `insert`, which gives it to a device. A failure closes it again.
+    pub(super) async fn open_volume(
+        &self,
+        guest: GuestId,
+        running: &Running,
+        volume: VolumeId,
+        insert: impl Future<Output = Result<()>> + Send,
+    ) -> Result<()> {
+        let dir = self.layout.guest(guest);
         let backend = self.storage.recorded(volume)?;
         let ceph_key = backend.ceph_key().await?;
         let data = backend.open(volume, self.user(&dir)?)?;
         let secret = if self.storage.layout.is_encrypted(volume) { Some(self.storage.keys.get(volume)?) } else { None };
-        // If the agent is killed after this, the next agent plugs it in, and the command is retried or undone.
-        recorded.write(&dir)?;
         let limits = Drive(volume).limits(&self.storage.layout.volume_limits(volume)?);
+        let disk_io = if backend.is_on_mount() { Some(NFS_IO) } else { self.io.disk_io(&pluggable(&dir, "volumes")?) };
+        let is_read_only = self.storage.layout.is_read_only(volume);
         let plugged = async {
-            let disk_io = if backend.is_on_mount() { Some(NFS_IO) } else { self.io.disk_io(&recorded) };
-            let is_read_only = self.storage.layout.is_read_only(volume);
-            if !is_read_only {
-                disk.push_str(PAUSE_ON_WRITE_ERROR);
-            }
             running
                 .open(Drive(volume), data, AttachOptions { secret, ceph_key, limits, is_read_only, disk_io })
                 .await?;
             backend.confirm(dir.path(), running, volume).await?;
-            running.insert(&disk).await
+            insert.await
         };
         let plugged = if backend.is_on_mount() { blocking::wait(Box::pin(plugged)).await } else { plugged.await };
         if plugged.is_err() {
             let _the_first_error_counts = running.close(Drive(volume)).await;
-        }
-        if matches!(plugged, Err(DriverError::Refused(_))) {
-            before.write(&dir)?;
         }
         plugged
     }

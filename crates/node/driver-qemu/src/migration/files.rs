@@ -97,7 +97,10 @@ async fn disks_of_stopped(
         disks.push((NVRAM.to_owned(), IdleDisk::Raw(dir.nvram())));
     }
     for volume in &to.volumes {
-        disks.push((volume.to_string(), IdleDisk::Layers(guests.storage.layers.read(*volume).await?)));
+        let layers = &guests.storage.layers;
+        let current = layers.read(*volume).await?;
+        let earlier = if to.sends_pre_resize_disk { layers.read_pre_resize(*volume).await? } else { None };
+        disks.push((volume.to_string(), IdleDisk::Layers(earlier.unwrap_or(current))));
     }
     Ok(disks)
 }

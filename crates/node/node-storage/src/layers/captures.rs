@@ -67,7 +67,9 @@ impl Layers {
         if self.dir(volume).stored()?.is_none() {
             return Ok(());
         }
-        self.update(volume, |record| record.captures.retain(|id, _| keep.iter().any(|kept| kept.to_string() == *id)))
+        let is_needed =
+            |id: &str| id == super::pre_resize::PRE_RESIZE || keep.iter().any(|kept| kept.to_string() == id);
+        self.update(volume, |record| record.captures.retain(|id, _| is_needed(id)))
     }
 }
 

@@ -76,6 +76,8 @@ api::body! {
         "createBackup" => create_backup: Option<Backup>,
         /// Mainstay's own: a snapshot of all disks, to which a rebuild with `mainstay:restore` reverts the server.
         "createSnapshot" => create_snapshot: Option<Snapshot>,
+        /// Mainstay's own: ejects the ISO image from which the server was created.
+        "ejectImage" => eject_image: Option<Anything>,
         /// It needs QEMU's guest agent in the server.
         "changePassword" => change_password: Option<NewPassword>,
         /// Undoes the deletion of a server in the recycle bin.
@@ -188,9 +190,20 @@ fn permit(caller: &Caller, verb: &str) -> Result<(), Fault> {
 }
 
 /// The actions that fail without the server's host.
-const NEED_HOST: [&str; 12] = [
-    "os-start", "os-stop", "pause", "unpause", "reboot", "rebuild", "rescue", "unrescue", "suspend", "resume",
-    "shelve", "resize",
+const NEED_HOST: [&str; 13] = [
+    "os-start",
+    "os-stop",
+    "pause",
+    "unpause",
+    "reboot",
+    "rebuild",
+    "rescue",
+    "unrescue",
+    "suspend",
+    "resume",
+    "shelve",
+    "resize",
+    "ejectImage",
 ];
 
 /// `POST /servers/{id}/action`
@@ -231,6 +244,7 @@ pub(crate) async fn run_action(
         Action { reboot: Some(Reboot { way: RebootType::Hard }), .. } => {
             at.power_action("reboot --hard", ServerAction::Reboot { hard: true }).await
         }
+        Action { eject_image: Some(()), .. } => at.power_action("ejectImage", ServerAction::EjectImage).await,
         Action { force_delete: Some(()), .. } => at.force_delete(&headers).await,
         Action { create_image: Some(request), .. } => at.create_image(request, key.map(ImageId::from_uuid)).await,
         Action { console: Some(request), .. } => at.console(request).await,

@@ -16,8 +16,9 @@ api::body! {
     /// A volume to attach.
     pub(crate) struct AttachRequest in "volumeAttachment" {
         "volumeId" => volume: Text<1, 255>,
-        /// Ignored, as with libvirt in Nova: the guest OS chooses the name. The response has the next free one.
-        "device" => _requested_device: OrBlank<Text<1, 255>>,
+        /// `/dev/sr0` or `/dev/cdrom` inserts the volume as a CD. Otherwise it is ignored, as with libvirt in Nova: the guest OS
+        /// chooses the name. The response has the next free one.
+        "device" => device: OrBlank<Text<1, 255>>,
         /// The device tag by which the guest identifies the volume.
         "tag" => tag: OrNull<Tag> = since(2, 49),
         /// Whether the volume is deleted with the server.
@@ -108,6 +109,7 @@ pub(crate) async fn attach(
     let new = NewAttachment {
         volume: new.volume,
         tag: new.tag,
+        is_cdrom: new.device.as_deref().is_some_and(servers::is_cd_device),
         delete_on_termination: new.delete_on_termination.unwrap_or_default(),
     };
     let (call, mut span) = cloud.open(&cx, "POST /servers/{id}/os-volume_attachments", Some(&id));

@@ -67,7 +67,8 @@ def attach_volume(turn: Turn, path: str) -> None:
     available = turn.user.call("GET", f"{VOLUME}/volumes?status=available")
     new = {"volume": {"name": turn.name, "size": 1}}
     volume = turn.choose(available or [turn.user.call("POST", f"{VOLUME}/volumes", new)])
-    attachment = {"volumeId": volume["id"], "delete_on_termination": turn.flip()}
+    device = turn.choose([None, None, None, "/dev/cdrom"])
+    attachment = {"volumeId": volume["id"], "device": device, "delete_on_termination": turn.flip()}
     turn.user.call("POST", f"{path}/os-volume_attachments", {"volumeAttachment": attachment})
 
 
@@ -131,6 +132,7 @@ ACTIONS: dict[str, Action] = {
     )(turn, path),
     "take a snapshot": lambda turn, path: post("createSnapshot", {"name": turn.name})(turn, path),
     "change the password": change_password,
+    "eject the image": post("ejectImage"),
     "attach a volume": attach_volume,
     "detach a volume": detach_volume,
     "update an attachment": update_attachment,

@@ -35,14 +35,18 @@ def compare(user: User, path: str, before: Json) -> None:
     assert not changed, f"a round trip has changed a resource: {path} {changed}"
 
 
-def undo(turn: Turn, user: User, selection: Json) -> None:
-    """Restores the items without conflicts, which must succeed."""
+def undo(turn: Turn, user: User, selection: Json) -> bool:
+    """Restores the items without conflicts. Returns False if a server needs the drained node, and so has stayed in the bin."""
     body = {"undo": selection | {"project_id": turn.user.project}}
     path = f"{BIN}/undos/{user.call('POST', f'{BIN}/undos', body)['id']}"
     await_true("the end of an undo", lambda: user.call("GET", path)["status"] != "running")
     turn.lab.settle()
     result = user.call("GET", path)
+    failed = [it["reason"] for it in result["problems"] if it["kind"] == "server"]
+    if failed and all("No valid host" in reason and "1 × unavailable" in reason for reason in failed):
+        return False
     assert result["status"] == "done", f"an accepted undo has failed: {result['problems']}"
+    return True
 
 
 def complete_round_trip(turn: Turn, user: User, since: str, bodies: dict[str, Json]) -> None:
@@ -51,8 +55,7 @@ def complete_round_trip(turn: Turn, user: User, since: str, bodies: dict[str, Js
     assert plan["items"] or not bodies, f"a deletion has not entered the bin: {bodies}"
     conflicts = [item for item in plan["items"] if item["status"] == "conflict"]
     assert not conflicts or "out of service" in str(conflicts), f"an immediate undo has conflicts: {conflicts}"
-    undo(turn, user, {"since": since})
-    if not conflicts:
+    if undo(turn, user, {"since": since}) and not conflicts:
         for path, before in bodies.items():
             compare(turn.user, path, before)
 

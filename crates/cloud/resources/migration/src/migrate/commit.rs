@@ -168,13 +168,13 @@ fn commit_volumes(
             break;
         }
         let Some((mut volume, volume_revision)) = reader.get::<VolumeRecord>(&attachment.volume)? else { continue };
-        // A revert does not shrink it.
-        let flavor_gib = own_disks::find_flavor_gib(&records.server, &attachment).unwrap_or_default();
-        let has_grown = volume.is_server_disk() && volume.gib < flavor_gib;
-        if has_grown {
-            volume.gib = flavor_gib;
-        }
-        if has_grown || (volume.node != to && (volume.pool.is_some() || migrated.contains(&volume.id))) {
+        let gib = if volume.is_server_disk() {
+            own_disks::find_gib(&records.server, &attachment, &volume)
+        } else {
+            volume.gib
+        };
+        let is_resized = std::mem::replace(&mut volume.gib, gib) != gib;
+        if is_resized || (volume.node != to && (volume.pool.is_some() || migrated.contains(&volume.id))) {
             let claims = (volume.consumer(), records.migration.consumer_for(volume.id));
             placement::claim::exchange(reader, claims, None, txn)?;
             volume.zone = Some(volumes::zone::of(reader, &volume)?);

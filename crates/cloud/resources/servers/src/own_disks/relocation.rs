@@ -23,7 +23,7 @@ use crate::action::{Action, note_own_action};
 use crate::backup_manifest::BackupVolume;
 use crate::lookup::ServerRecords;
 use crate::operation::ADOPT_DISKS;
-use crate::server::{Server, Task};
+use crate::server::{Server, Task, VmState};
 use crate::step::{self, Context};
 
 /// The name of an adoption in the server's actions.
@@ -103,6 +103,15 @@ impl ServerMove<'_> {
         if disk.attachment.is_root && server.content.format == DiskFormat::Iso && self.pool.is_some() {
             let why = "its server has an ISO image as a CD: rebuild it from an image of its disk";
             return Ok(MoveState::Stays(why.to_owned()));
+        }
+        // The server's claim on its node covers only the size of its flavor.
+        let flavor_gib = super::find_flavor_gib(server, &disk.attachment).filter(|gib| *gib > 0);
+        if disk.volume.is_server_disk() && self.pool.is_none() && flavor_gib.is_some_and(|gib| gib < disk.volume.gib) {
+            return Ok(MoveState::Stays("it is larger than its flavor's disk: resize its server first".to_owned()));
+        }
+        // The revert of a resize treats a disk in a pool differently.
+        if disk.volume.is_server_disk() && server.state.kind() == VmState::Resized {
+            return Ok(MoveState::Stays("its server is being resized: confirm or revert that first".to_owned()));
         }
         Ok(match self.describe(disk).check(reader, &ServerRecords) {
             Ok(_) => MoveState::Planned,

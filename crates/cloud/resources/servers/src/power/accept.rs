@@ -36,6 +36,8 @@ pub enum ServerAction {
     Pause,
     /// Resume its vCPUs.
     Unpause,
+    /// Eject the ISO image from which it was created.
+    EjectImage,
     /// Upload its disk as this image.
     Snapshot {
         /// The image that awaits the upload.
@@ -57,6 +59,7 @@ impl ServerAction {
             ServerAction::Reboot { hard: true } => Task::RebootingHard,
             ServerAction::Pause => Task::Pausing,
             ServerAction::Unpause => Task::Unpausing,
+            ServerAction::EjectImage => Task::EjectingImage,
             ServerAction::Snapshot { .. } => Task::Snapshotting,
         }
     }
@@ -69,6 +72,7 @@ impl ServerAction {
             ServerAction::Reboot { hard: true } => ActionKind::HardReboot,
             ServerAction::Pause => ActionKind::Pause,
             ServerAction::Unpause => ActionKind::Unpause,
+            ServerAction::EjectImage => ActionKind::EjectImage,
             ServerAction::Snapshot { .. } => ActionKind::CreateImage,
         }
     }
@@ -110,7 +114,11 @@ impl Servers {
                 note_action(cx, caller, &server, action.name(), txn);
                 return Ok(server);
             }
-            if let Some(outage) = server.outage.as_deref_mut().filter(|_| action.task() != Task::Snapshotting) {
+            if let Some(outage) = server
+                .outage
+                .as_deref_mut()
+                .filter(|_| !matches!(action.task(), Task::Snapshotting | Task::EjectingImage))
+            {
                 // The tenant's request replaces the automatic start, and its success ends the outage.
                 outage.attempts = 0;
                 outage.hold = None;
@@ -130,6 +138,10 @@ impl Servers {
                 | ServerAction::Reboot { .. }
                 | ServerAction::Pause
                 | ServerAction::Unpause => (POWER, Bytes::new()),
+                ServerAction::EjectImage => {
+                    crate::volume::cdrom::require_ejectable_image(reader, &server)?;
+                    (POWER, Bytes::new())
+                }
             };
             let hard = matches!(action, ServerAction::Reboot { hard: true });
             let input = ServerOperation { action: action.name().to_owned(), hard, image, ..ServerOperation::default() };

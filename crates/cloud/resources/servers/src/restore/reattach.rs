@@ -222,7 +222,7 @@ fn check_slot(reader: &Reader<'_>, server: &Server, saved: &Attachment) -> Resul
             saved.device
         )));
     }
-    if needs_stopped_guest(saved) && matches!(server.state.kind(), VmState::Active | VmState::Paused) {
+    if needs_stopped_guest(reader, saved) && matches!(server.state.kind(), VmState::Active | VmState::Paused) {
         return Err(AcceptError::Conflict("its volume cannot be hot-plugged. Stop the server first".to_owned()));
     }
     if !saved.is_cdrom {

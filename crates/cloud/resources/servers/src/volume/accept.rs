@@ -13,6 +13,7 @@ use volumes::operation::{VOLUME_ATTACH, VOLUME_DETACH};
 use volumes::{Attachment, AttachmentId, Phase, ResourceKind, VolumeRecord, attachment};
 
 use super::bus::{BusRequest, VolumeSlots, require_detachable};
+use super::cdrom;
 use crate::accept::access::{changeable, require_allowed, visible};
 use crate::accept::error::AcceptError;
 use crate::accept::{Servers, note_action, note_done};
@@ -31,6 +32,8 @@ pub struct NewAttachment {
     pub tag: Option<String>,
     /// Whether the volume is deleted with the server.
     pub delete_on_termination: bool,
+    /// Whether it is inserted as a CD.
+    pub is_cdrom: bool,
 }
 
 impl Servers {
@@ -59,7 +62,12 @@ impl Servers {
             require_hints(reader, &server, &volume)?;
             let others = visible_attachments(reader, &server)?;
             let slots = VolumeSlots::of(reader, &server, &others);
-            let bus = slots.choose_bus(BusRequest { is_read_only: volume.is_read_only(), ..BusRequest::default() })?;
+            let bus = if new.is_cdrom {
+                cdrom::require_insertable(reader, &others)?;
+                slots.choose_cdrom_bus(None)?
+            } else {
+                slots.choose_bus(BusRequest { is_read_only: volume.is_read_only(), ..BusRequest::default() })?
+            };
             let attachment = Attachment {
                 volume: volume.id,
                 id: AttachmentId::random(cx.world()),
@@ -68,10 +76,10 @@ impl Servers {
                 phase: if server.node.is_some() { Phase::Attaching } else { Phase::Attached },
                 delete_on_termination: new.delete_on_termination,
                 tag: new.tag.clone(),
-                device: slots.device(bus, false)?,
+                device: if new.is_cdrom { cdrom::device(&others) } else { slots.device(bus, false)? },
                 bus,
                 is_root: false,
-                is_cdrom: false,
+                is_cdrom: new.is_cdrom,
                 boot_index: None,
                 // It orders the attachments, so it must rise even if a clock was wrong.
                 since: others
@@ -129,7 +137,7 @@ impl Servers {
             if attachment.is_root {
                 return Err(AcceptError::Invalid("Cannot detach a root device volume".into()));
             }
-            require_detachable(&server, &attachment)?;
+            require_detachable(reader, &server, &attachment)?;
             if attachment.phase == Phase::Attaching {
                 return Err(AcceptError::Conflict(format!(
                     "Invalid volume: Unable to detach volume. Volume status must be 'in-use' and attach_status must be \

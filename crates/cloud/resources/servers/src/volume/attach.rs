@@ -99,7 +99,7 @@ impl UndoableStep<()> for Plug {
         let exporter =
             export::export_volume(&self.0.volumes(), cx, (&volume, &own_attachment), attachment_epoch).await?;
         let disk = disk(&volume, limits, own_attachment.is_fresh, (false, attachment_epoch));
-        // Only a restored attachment is a CD-ROM, or has a boot index.
+        // Only a restored attachment has a boot index.
         let Attachment { bus, is_cdrom, boot_index, .. } = own_attachment;
         let is_read_only = disk.is_read_only || is_cdrom;
         let disk = node_spec::Volume { exporter, bus, is_cdrom, boot_index, is_read_only, ..disk };

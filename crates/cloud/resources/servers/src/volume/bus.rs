@@ -6,8 +6,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use node_spec::Hardware;
 use node_spec::hardware::{Bus, Firmware, IDE_DRIVES, Properties, SATA_PORTS, ScsiModel, USB_PORTS};
+use proto::release::Format;
 use store::{Reader, Record};
 use store_format::mark::Mark;
+use store_format::mark::has_format;
 use volumes::Attachment;
 
 use super::cdrom;
@@ -74,17 +76,24 @@ fn predates_upgrade(reader: &Reader<'_>, server: &Server) -> bool {
 }
 
 /// Whether this volume is attached and detached only while its guest is off.
-pub(crate) fn needs_stopped_guest(attachment: &Attachment) -> bool {
-    attachment.is_cdrom || !attachment.bus.is_hotpluggable()
+pub(crate) fn needs_stopped_guest(reader: &Reader<'_>, attachment: &Attachment) -> bool {
+    match attachment.is_cdrom {
+        true => !has_format(reader, Format::V5),
+        false => !attachment.bus.is_hotpluggable(),
+    }
 }
 
 /// Rejects detaching such a volume while the server runs.
-pub(crate) fn require_detachable(server: &Server, attachment: &Attachment) -> Result<(), AcceptError> {
-    if !needs_stopped_guest(attachment) || !is_running(server) {
+pub(crate) fn require_detachable(
+    reader: &Reader<'_>,
+    server: &Server,
+    attachment: &Attachment,
+) -> Result<(), AcceptError> {
+    if !needs_stopped_guest(reader, attachment) || !is_running(server) {
         return Ok(());
     }
     let cause = match attachment.is_cdrom {
-        true => "is a CD-ROM, which cannot be hot-unplugged".to_owned(),
+        true => "is a CD, which a running server can eject only when the cloud's upgrade is finished".to_owned(),
         false => format!("is on the {} bus, and cannot be hot-unplugged", attachment.bus.word()),
     };
     let fix = match server.state.kind() == VmState::Resized {

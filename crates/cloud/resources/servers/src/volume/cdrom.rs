@@ -1,9 +1,13 @@
-//! Volumes that a server has as CD-ROMs. They share the controllers of its own disks, so they cannot be hot-plugged.
+//! Volumes that a server has as CDs.
+//!
+//! The bus of an attachment is that of its drive at a boot. The node chooses the drive in a running guest.
 
 use images::{DiskFormat, Image};
 use node_spec::Hardware;
 use node_spec::hardware::{Bus, IDE_DRIVES};
+use proto::release::Format;
 use store::Reader;
+use store_format::mark::has_format;
 use volumes::Attachment;
 
 use crate::accept::error::AcceptError;
@@ -42,7 +46,45 @@ pub(crate) fn choose_bus(requested: Option<Bus>, hardware: &Hardware) -> Result<
 
 /// The device name of a server's next CD-ROM.
 pub(crate) fn device(attached: &[Attachment]) -> String {
-    format!("/dev/sr{}", attached.iter().filter(|other| other.is_cdrom).count())
+    let mut names = (0..).map(|number| format!("/dev/sr{number}"));
+    names.find(|name| attached.iter().all(|other| other.device != *name)).unwrap_or_default()
+}
+
+/// Whether the device name of a request is that of a CD drive, such as `/dev/sr0` or `/dev/cdrom`.
+pub fn is_cd_device(name: &str) -> bool {
+    let name = name.trim().to_ascii_lowercase();
+    let name = name.trim_start_matches("/dev/").trim_end_matches(|it: char| it.is_ascii_digit());
+    ["sr", "scd", "cdrom", "dvd"].contains(&name)
+}
+
+/// Rejects a further CD for a server with these volumes.
+pub(super) fn require_insertable(reader: &Reader<'_>, attached: &[Attachment]) -> Result<(), AcceptError> {
+    require_format(reader)?;
+    if attached.iter().filter(|volume| volume.is_cdrom).count() >= CDROMS_MAX {
+        return Err(AcceptError::Forbidden(format!("A server has at most {CDROMS_MAX} CDs. Eject one first.")));
+    }
+    Ok(())
+}
+
+/// Rejects a server that does not have its image as a CD.
+pub(crate) fn require_ejectable_image(reader: &Reader<'_>, server: &Server) -> Result<(), AcceptError> {
+    require_format(reader)?;
+    let hardware = Hardware::from_properties(&server.content.hardware).unwrap_or_default();
+    let cause = match hardware.cd_bus {
+        _ if server.content.format != DiskFormat::Iso => {
+            "was not created from an ISO image. Detach the volume of a CD to eject it"
+        }
+        Some(Bus::Virtio | Bus::Usb) => "has its image as a disk, because of the image's hw_cdrom_bus",
+        Some(Bus::Ide | Bus::Sata | Bus::Scsi) | None => return Ok(()),
+    };
+    Err(AcceptError::Conflict(format!("Server {} {cause}.", server.id)))
+}
+
+fn require_format(reader: &Reader<'_>) -> Result<(), AcceptError> {
+    if has_format(reader, Format::V5) {
+        return Ok(());
+    }
+    Err(AcceptError::Conflict("CDs can be changed when the cloud's upgrade is finished.".to_owned()))
 }
 
 /// The size in GiB of a CD-ROM's volume whose mapping names none. The image must be an ISO.

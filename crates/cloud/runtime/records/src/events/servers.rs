@@ -17,7 +17,7 @@ const PREFIX: &str = "compute.instance";
 const DELETE: &str = "delete";
 
 /// The server actions: Nova's name, its word in notifications, and a human-readable description.
-pub(crate) const ACTIONS: [(&str, &str, &str); 28] = [
+pub(crate) const ACTIONS: [(&str, &str, &str); 29] = [
     ("create", "create", "create the server"),
     (DELETE, "delete", "delete the server"),
     ("restore", "restore", "restore the server from the recycle bin"),
@@ -29,6 +29,7 @@ pub(crate) const ACTIONS: [(&str, &str, &str); 28] = [
     ("createImage", "snapshot", "create an image of the server"),
     ("createBackup", "backup", "back up the server"),
     ("createSnapshot", "snapshot", "take a snapshot of the server"),
+    ("ejectImage", "eject_image", "eject the server's ISO image"),
     ("rebuild", "rebuild", "rebuild the server"),
     ("rescue", "rescue", "rescue the server"),
     ("unrescue", "unrescue", "end the server's rescue"),

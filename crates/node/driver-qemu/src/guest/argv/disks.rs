@@ -8,9 +8,11 @@ use driver::hardware::{Bus, IDE_DRIVES, SATA_PORTS, ScsiModel};
 use qemu::{PAUSE_ON_WRITE_ERROR, format_name};
 use serde_json::json;
 
+use super::volumes::format_boot_index;
 use super::volumes::{boot_option, error_option, volume, volumes_of};
 use super::{CommandLine, Plan, fd};
 use crate::guest::hardware::HardwareRecord;
+use crate::guest::hardware::cd_drive::{self, DriveKind, IMAGE_DRIVE};
 
 /// The fd set of the first ephemeral or swap disk. Those of volumes begin at 16.
 const LOCAL_DISKS_SET: u8 = 8;
@@ -19,6 +21,7 @@ const LOCAL_DISKS_SET: u8 = 8;
 pub(super) fn disks(plan: &Plan<'_>, recorded: &mut HardwareRecord, line: &mut CommandLine) -> u8 {
     let wanted = &plan.wanted;
     let mut buses = Buses { scsi: wanted.scsi, used: BTreeMap::new() };
+    cd_drive::assign(recorded, plan.spec);
     if let (Some(image), Some((disk, base))) = (&plan.spec.rescue, plan.rescue) {
         overlay(plan, line, ("rescue-disk", disk, 6), Some(("rescue-base", base, 7, image.format)));
         if image.format == ImageFormat::Iso || wanted.rescue.is_cdrom {
@@ -61,10 +64,16 @@ pub(super) fn disks(plan: &Plan<'_>, recorded: &mut HardwareRecord, line: &mut C
             line,
         );
     }
-    for at in volumes_of(plan).filter(|at| at.0.is_cdrom) {
-        let options = qemu::Drive(at.0.id).short_serial_options() + &boot_option(at.0);
-        volume(plan, at, recorded, line);
-        buses.attach(at.0.bus, Medium::Cd, &options, recorded, line);
+    volumes_of(plan).filter(|at| at.0.is_cdrom).for_each(|at| volume(plan, at, recorded, line));
+    for drive in recorded.cd_drives.clone() {
+        let DriveKind::Boot { volume, controller, boot_index } = drive.kind else { continue };
+        let options = format!(
+            "{},serial={}{}",
+            drive.format_options(),
+            qemu::Drive(volume.0).short_serial(),
+            format_boot_index(boot_index)
+        );
+        buses.attach(controller.bus(), Medium::Cd, &options, recorded, line);
     }
     if plan.config_drive {
         line.pair("-add-fd", format!("fd={},set=3", fd::CONFIG));
@@ -96,7 +105,9 @@ fn root(plan: &Plan<'_>, recorded: &mut HardwareRecord, buses: &mut Buses, line:
     let options = format!("drive={},id=root,bootindex=1{PAUSE_ON_WRITE_ERROR}", drive.as_deref().unwrap_or("disk"));
     buses.attach(plan.wanted.disk_bus, Medium::Disk, &options, recorded, line);
     if format == ImageFormat::Iso {
-        buses.attach(cd_bus(plan, recorded), Medium::CdOrStick, "drive=base,id=cd,bootindex=2", recorded, line);
+        let emptied = recorded.cd_drives.iter().find(|drive| drive.kind == DriveKind::Image);
+        let options = emptied.map_or_else(|| format!("drive=base,id={IMAGE_DRIVE}"), |drive| drive.format_options());
+        buses.attach(cd_bus(plan, recorded), Medium::CdOrStick, &format!("{options},bootindex=2"), recorded, line);
     }
 }
 

@@ -8,6 +8,7 @@ use qemu::{BUS_SLOTS, Drive, Filters, PAUSE_ON_WRITE_ERROR, Source, tls};
 
 use super::{CommandLine, Plan, VolumeBackend};
 use crate::guest::controllers::{self, PortRequest};
+use crate::guest::hardware::cd_drive;
 use crate::guest::hardware::{BRIDGE, HardwareRecord};
 use crate::guest::scsi;
 
@@ -39,6 +40,9 @@ pub(super) fn volumes(plan: &Plan<'_>, own_ide_drives: u8, recorded: &mut Hardwa
     for at in volumes_of(plan).filter(|at| is_pluggable(at.0)) {
         volume(plan, at, recorded, line);
     }
+    for device in cd_drive::list_hotplugged(recorded) {
+        line.pair("-device", device);
+    }
 }
 
 /// Whether a volume is attached as if it were hot-plugged, and not among the guest's own disks.
@@ -48,8 +52,16 @@ fn is_pluggable(volume: &Volume) -> bool {
 
 /// The option with a volume's place in the boot order. 0 is the rescue disk, and 1 the root disk by default.
 pub(super) fn boot_option(volume: &Volume) -> String {
-    let index = volume.boot_index.map(|index| u32::from(index) + 2).or(volume.is_root.then_some(1));
-    index.map(|index| format!(",bootindex={index}")).unwrap_or_default()
+    if volume.is_root && volume.boot_index.is_none() {
+        ",bootindex=1".to_owned()
+    } else {
+        format_boot_index(volume.boot_index)
+    }
+}
+
+/// The same for a position that a mapping names.
+pub(super) fn format_boot_index(position: Option<u16>) -> String {
+    position.map(|position| format!(",bootindex={}", u32::from(position) + 2)).unwrap_or_default()
 }
 
 /// The option with a volume's response to failed writes.

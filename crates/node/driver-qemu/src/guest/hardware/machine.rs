@@ -13,7 +13,10 @@ pub(crate) fn describe(dir: &GuestDir) -> String {
     let Some(recorded) = HardwareRecord::read(dir).ok().flatten().filter(|it| !it.slots.is_empty()) else {
         return String::new();
     };
-    let lasting = HardwareRecord { cpu_flags: BTreeSet::new(), cpu_layout: <_>::default(), io: None, ..recorded };
+    let mut lasting = HardwareRecord { cpu_flags: BTreeSet::new(), cpu_layout: <_>::default(), io: None, ..recorded };
+    super::cd_drive::forget(&mut lasting);
+    // A guest that gets a new disk needs its installer again.
+    lasting.is_image_ejected = false;
     serde_json::json!(lasting).to_string()
 }
 
