@@ -8,6 +8,7 @@ mod backups;
 mod images;
 mod options;
 mod requests;
+mod servers;
 mod snapshots;
 mod sparse;
 mod storage;
@@ -76,6 +77,11 @@ pub async fn measure(settings: &Settings) -> anyhow::Result<Vec<Row>> {
             Part::Snapshots => {
                 for data_mib in &settings.volumes.data_mib {
                     add(snapshots::measure(settings, backend, *data_mib).await?);
+                }
+            }
+            Part::Servers => {
+                for data_mib in &settings.volumes.data_mib {
+                    add(servers::measure(settings, *data_mib).await?);
                 }
             }
             Part::Images => {

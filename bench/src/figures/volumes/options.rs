@@ -17,7 +17,7 @@ pub struct Options {
     /// Measure only on this storage.
     #[arg(long, value_delimiter = ',')]
     storage: Vec<Backend>,
-    /// The sizes of the data in `snapshots` and `images`. Each needs as much disk space, and in Ceph as much memory.
+    /// The sizes of the data in `snapshots`, `servers` and `images`. Each needs as much disk space, and in Ceph as much memory.
     #[arg(long, value_delimiter = ',', default_value = "1024,10240", value_parser = data_mib)]
     pub(super) data_mib: Vec<u64>,
     /// The size of the data in `backups`. It needs as much disk space, and half as much again for each repeat.
@@ -29,7 +29,7 @@ pub struct Options {
     /// The size of its data.
     #[arg(long, default_value = "1024", value_parser = data_mib)]
     pub(super) sparse_data_mib: u64,
-    /// How often `snapshots`, `images`, `backups` and `sparse` repeat each measurement.
+    /// How often `snapshots`, `servers`, `images`, `backups` and `sparse` repeat each measurement.
     #[arg(long, default_value = "3")]
     pub(super) repeats: NonZeroUsize,
 }
@@ -43,6 +43,8 @@ pub(super) enum Part {
     Attach,
     /// Snapshots under load, and the longest pause of writes.
     Snapshots,
+    /// Snapshots, reverts and clones of a whole server.
+    Servers,
     /// Volumes from a cached image.
     Images,
     /// Full and incremental backups.
@@ -78,7 +80,7 @@ impl Options {
         let parts = Part::value_variants().iter().filter(|part| self.part.is_empty() || self.part.contains(part));
         let pairs = parts.flat_map(|part| Backend::value_variants().iter().map(|backend| (*part, *backend)));
         let exists = |(part, backend): &(Part, Backend)| match part {
-            Part::Creates => *backend == Backend::Local,
+            Part::Creates | Part::Servers => *backend == Backend::Local,
             Part::Attach => true,
             Part::Snapshots | Part::Images | Part::Backups | Part::Sparse => *backend != Backend::Exported,
         };

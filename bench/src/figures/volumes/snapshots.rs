@@ -23,22 +23,24 @@ const WATCHED: Duration = Duration::from_secs(2);
 /// The number of readings of a guest's clock, and the pause between them.
 const READINGS: usize = 20;
 const READING_PAUSE: Duration = Duration::from_millis(13);
-const WRITE: &str = "bench: at ";
+pub(super) const WRITE: &str = "bench: at ";
 
 /// A guest that writes to a disk.
-enum Subject<'a> {
+pub(super) enum Subject<'a> {
+    /// A whole server.
+    Server(&'a mut Server),
     Cell(&'a mut Server, &'a str),
     Bare(&'a mut Guest),
 }
 
 /// The results of the rounds, in seconds.
 #[derive(Default)]
-struct Rounds {
-    took: Vec<f64>,
+pub(super) struct Rounds {
+    pub(super) took: Vec<f64>,
     /// The longest pause of writes from the request until shortly after the snapshot.
-    pauses: Vec<f64>,
+    pub(super) pauses: Vec<f64>,
     /// The same without a snapshot.
-    usual: Vec<f64>,
+    pub(super) usual: Vec<f64>,
 }
 
 pub(super) async fn measure(settings: &Settings, backend: Backend, data_mib: u64) -> anyhow::Result<Vec<Row>> {
@@ -98,7 +100,7 @@ async fn baseline(testbed: &mut Testbed, server: &Server, gib: u64, count: usize
 }
 
 impl Subject<'_> {
-    async fn rounds(&mut self, testbed: &mut Testbed, count: usize) -> anyhow::Result<Rounds> {
+    pub(super) async fn rounds(&mut self, testbed: &mut Testbed, count: usize) -> anyhow::Result<Rounds> {
         let (mut rounds, epoch) = (Rounds::default(), Instant::now());
         for number in 0..count {
             rustix::fs::sync();
@@ -119,6 +121,7 @@ impl Subject<'_> {
     async fn snapshot(&mut self, testbed: &mut Testbed, number: usize) -> anyhow::Result<f64> {
         let begun = Instant::now();
         match self {
+            Subject::Server(server) => drop(super::servers::take_snapshot(server).await?),
             Subject::Cell(_, volume) => drop(testbed.requests.snapshot(volume).await?),
             Subject::Bare(_) if testbed.ceph.is_some() => {
                 testbed.time_rbd(&["snap", "create", "--no-progress", &format!("{POOL}/bare@{number}")])?;
@@ -138,7 +141,7 @@ impl Subject<'_> {
     /// The completion times of the writes, by the guest's clock.
     async fn writes(&mut self) -> anyhow::Result<Vec<f64>> {
         let output = match self {
-            Subject::Cell(server, _) => server.console_log().await?,
+            Subject::Server(server) | Subject::Cell(server, _) => server.console_log().await?,
             Subject::Bare(guest) => guest.console_output(),
         };
         anyhow::ensure!(!output.contains("bench: ended"), "a write of the guest has failed");
@@ -168,6 +171,6 @@ impl Subject<'_> {
     }
 }
 
-fn largest(values: &[f64]) -> f64 {
+pub(super) fn largest(values: &[f64]) -> f64 {
     values.iter().copied().fold(0.0, f64::max)
 }

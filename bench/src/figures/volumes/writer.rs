@@ -3,8 +3,11 @@
 //! Its data consists of 16 random letters, so it compresses to a half, and no two blocks of 64 KiB are equal.
 
 use anyhow::ensure;
+use http::Method;
+use serde_json::json;
 
 use super::options::PIECE_MIB;
+use super::options::volume_gib;
 use super::testbed::{NODE, Testbed};
 use crate::figures::real_server::Server;
 
@@ -60,10 +63,19 @@ pub(super) struct Writer {
 impl Writer {
     /// Boots it. `job` is a shell command, which may call the functions of [`SCRIPT`] for `data_mib` of data.
     pub(super) async fn start(testbed: &mut Testbed, job: &str, data_mib: u64) -> anyhow::Result<Writer> {
-        let script = SCRIPT.replace("PIECES", &(data_mib / PIECE_MIB).to_string()).replace("JOB", job);
+        let script = render(job, data_mib);
         let mut server = Server::start(&mut testbed.admin, (NODE, "m1.tiny"), &script).await?;
         server.wait_for_output("bench: ready.").await?;
         Ok(Writer { server, attachments: 0 })
+    }
+
+    /// Boots one that runs `job` on an ephemeral disk for `data_mib` of data.
+    pub(super) async fn on_own_disk(testbed: &mut Testbed, job: &str, data_mib: u64) -> anyhow::Result<Writer> {
+        let flavor = json!({ "name": "scratch", "vcpus": 1, "ram": 128, "disk": 1, "OS-FLV-EXT-DATA:ephemeral": volume_gib(data_mib) });
+        let mut connection = Server::connected(&mut testbed.admin).await?;
+        connection.ask(Method::POST, "/compute/v2.1/flavors", &json!({ "flavor": flavor })).await?;
+        let script = render(job, data_mib).replace("vdc", "vdb");
+        Ok(Writer { server: Server::start(&mut testbed.admin, (NODE, "scratch"), &script).await?, attachments: 0 })
     }
 
     /// Boots one that leaves its volumes unchanged.
@@ -103,4 +115,8 @@ impl Writer {
         self.detach(volume).await?;
         self.await_next().await
     }
+}
+
+fn render(job: &str, data_mib: u64) -> String {
+    SCRIPT.replace("PIECES", &(data_mib / PIECE_MIB).to_string()).replace("JOB", job)
 }

@@ -237,6 +237,16 @@ fn driver_error(status: tonic::Status) -> DriverError {
     }
 }
 
+/// Saves the state of a guest whose disks have just been copied, because its snapshot or backup gets the stored copy next.
+pub(crate) async fn save_for_copy(node: &Arc<Node>, guest: GuestId) {
+    let Some(sync) = node.described(guest).and_then(|spec| StateSync::new(node, &spec)) else { return };
+    // One attempt: the caller has to learn in time whether the quiesce has held.
+    let Some(target) = node.coordinators().into_iter().next() else { return };
+    if let Err(error) = sync.save_through(target).await {
+        tracing::warn!(node = node.name(), %guest, %error, "a copy of a server gets its earlier firmware state");
+    }
+}
+
 /// Schedules a save of the state of `guest`.
 pub(crate) fn changed(node: &Arc<Node>, guest: GuestId) {
     if node.firmware_saves.pacing.lock().mark_changed(guest, node.world.now()) {

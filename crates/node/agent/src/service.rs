@@ -202,6 +202,7 @@ impl AgentService for Agent {
         let guest = wire::guest(&request.guest).map_err(bad)?;
         let id = QuiesceId::from_uuid(id(&request.id).map_err(bad)?);
         let has_held = self.0.config.driver.hypervisor.unquiesce(guest, id).await.map_err(driver_status)?;
+        crate::firmware_state::save_for_copy(&self.0, guest).await;
         Ok(Response::new(UnquiesceResponse { has_held }))
     }
 

@@ -36,15 +36,13 @@ fn resize_is_reverted_after_a_snapshot() {
     let node = host.as_str().expect("a name");
     for (text, is_elsewhere) in [("here", false), ("elsewhere", true)] {
         mark(text);
-        let service =
-            admin.get(&format!("/compute/v2.1/os-services?host={node}&binary=nova-compute")).text("/services/0/id");
-        let set_status = |status: &str| {
-            let path = format!("/compute/v2.1/os-services/{service}");
-            admin.ask("PUT", &path, Some(&json!({ "status": status }))).expect("an answer").is(200);
+        let set_status = |verb: &str| {
+            let request = json!({ "host": node, "binary": "nova-compute" });
+            admin.ask("PUT", &format!("/compute/v2.1/os-services/{verb}"), Some(&request)).expect("an answer").is(200);
         };
-        set_status(if is_elsewhere { "disabled" } else { "enabled" });
+        set_status(if is_elsewhere { "disable" } else { "enable" });
         assert_eq!(act(json!({ "resize": { "flavorRef": "large" } }), "VERIFY_RESIZE") != host, is_elsewhere);
-        set_status("enabled");
+        set_status("enable");
         assert_eq!(run(REPORT), format!("4194304 4194304 {text} {text}"));
         mark("resized");
         assert_eq!(act(json!({ "revertResize": null }), "ACTIVE"), host);

@@ -1,8 +1,9 @@
 //! Migrations and suspensions that would harm a guest are refused, and the guest continues.
 
 use std::os::unix::fs::PermissionsExt;
+use std::time::Duration;
 
-use cell_tests::Cell;
+use cell_tests::{Cell, until};
 use serde_json::json;
 
 use super::witness::Witness;
@@ -61,4 +62,33 @@ fn suspend_and_snapshot_do_not_fill_the_disk() {
         assert!(story.contains(&format!("{subject} needs")), "{story}");
         it.assert_same_boot(&report);
     }
+}
+
+#[test]
+fn server_snapshot_on_a_full_disk_fails_with_that_cause() {
+    let mut cell = Cell::of_guests();
+    cell.mount_disk(3 << 10);
+    cell.run();
+    cell.nodes_up(1);
+    let admin = cell.admin();
+    let it = Witness::start(&admin, "it", &[]);
+    let report = it.next_report();
+    let take_snapshot = || {
+        let image = admin.await_image(&admin.begin_image(&it.id, &json!({ "createSnapshot": { "name": "s" } })));
+        assert_eq!(it.wait_idle(), "ACTIVE");
+        image
+    };
+    // The root disk is a file at first, and a volume in the second round.
+    for _ in 0..2 {
+        cell.disk().resize(cell.disk().used_mebibytes() + 10);
+        assert_eq!(take_snapshot(), None);
+        until("the action names the cause", Duration::from_secs(60), || {
+            let story = last_failure(&cell, &it);
+            if story.contains("free") { Ok(()) } else { Err(story) }
+        });
+        it.assert_same_boot(&report);
+        cell.disk().resize(3 << 10);
+        assert!(take_snapshot().is_some());
+    }
+    cell.audits_clean(Duration::from_secs(60));
 }

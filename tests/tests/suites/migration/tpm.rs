@@ -64,6 +64,19 @@ fn sealed_secret_follows_its_server() {
     );
     unseals(&it);
 
+    let snapshot = admin.begin_image(&it.id, &json!({ "createSnapshot": { "name": "s" } }));
+    admin.await_image(&snapshot).expect("it is complete");
+    it.wait_idle();
+    let clone = Witness::start(&admin, "clone", &[("imageRef", json!(snapshot)), ("flavorRef", flavor.clone())]);
+    unseals(&clone);
+    admin.delete(&format!("/compute/v2.1/servers/{}", clone.id)).is(204);
+    let revert =
+        |image: &str| json!({ "rebuild": { "imageRef": image, "metadata": { "mainstay:restore": "all-disks" } } });
+    it.run_action(&revert(&snapshot), "ACTIVE");
+    unseals(&it);
+    // Its root disk is a file again, which the rebuild retains as a server.
+    it.run_action(&revert(&backup), "ACTIVE");
+
     it.run_action(&json!({ "rebuild": { "imageRef": image } }), "ACTIVE");
     let previous = Witness::restore(&admin, "it-before-rebuild");
     previous.run_action(&json!({ "os-start": null }), "ACTIVE");

@@ -135,7 +135,7 @@ fn local_root_disk_is_reverted_cloned_and_moved_while_it_is_written() {
     assert_continues(&n2, &first.boot, 1);
     let reverted = revert(&n2, &first.boot);
 
-    let request = json!({ "server": { "name": "clone", "imageRef": snapshot, "networks": "auto" } });
+    let request = json!({ "server": { "name": "clone", "imageRef": snapshot } });
     let clone = tenant.admin.post("/compute/v2.1/servers", &request).is(202).text("/server/id");
     assert_eq!(report_on(&tenant, &clone, &n2, |_| true).checksum, first.checksum);
     tenant.admin.delete(&format!("/compute/v2.1/servers/{clone}")).is(204);

@@ -166,11 +166,15 @@ impl Tenant<'_> {
         Ok(())
     }
 
-    /// Moves the root disk and all volumes into a pool, and then onto the node, where the other steps expect the root disk.
+    /// Moves the root disk into a pool, and back to where the other steps expect it. The types of the volumes forbid their move.
     pub(super) fn move_disks(&mut self) -> anyhow::Result<()> {
-        self.volumes.clone().iter().try_for_each(|disk| self.delete_snapshots_of(disk))?;
         for destination in [self.choose(&[ceph::POOL, Backend::Nfs.name()]), Backend::Local.name()] {
-            self.site.operate(&["storage", "move", "--to", destination, "--server", &self.guest.server.id, "--yes"])?;
+            let request = ["storage", "move", "--to", destination, "--server", &self.guest.server.id, "--yes"];
+            let (_, report) = self.site.cell.operator_text(&request);
+            ensure!(
+                report.contains("/dev/vda (1 GiB): moved"),
+                "the root disk has not moved to {destination}: {report}"
+            );
             self.guest.lock().verify_all()?;
             self.count_operation(&format!("move disks: {destination}"), "");
         }

@@ -10,7 +10,7 @@ use super::{Client, IMAGES, Report, SERVERS, poll};
 
 const VOLUMES: &str = "/volume/v3/volumes";
 /// The metadata key of a volume that `insert` has created.
-const MARKER: &str = "mainstay:cd";
+const MARKER: &str = "delete_on_eject";
 const GIB: u64 = 1 << 30;
 
 #[derive(Deserialize)]

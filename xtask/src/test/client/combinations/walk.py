@@ -59,6 +59,7 @@ class Walk:
         self.steps: list[Step] = []
         # The last report of each guest.
         self.devices: dict[str, dict[str, guests.Device]] = {}
+        self.blank_servers: set[str] = set()
         self.kinds: list[str] = lab.operate("project", "show", "admin")["kinds"]
         assert set(self.kinds) == set(KINDS), f"the registry has other kinds: {set(self.kinds) ^ set(KINDS)}"
         assert set(actions.ALLOWED) == set(actions.ACTIONS), "the table has other actions"
@@ -184,7 +185,10 @@ class Walk:
     def check_guests(self, step: Step, user: User) -> None:
         for server in list_servers(user):
             is_affected = not step.subject or server["name"] == step.subject or server["id"] not in self.devices
-            if server["status"] == "ACTIVE" and is_affected:
+            # The replaced ephemeral disks of a volume-backed server return beside a blank root disk, which does not boot.
+            if server["flavor"]["disk"] == 0:
+                self.blank_servers.add(server["id"])
+            if server["status"] == "ACTIVE" and is_affected and server["id"] not in self.blank_servers:
                 devices = guests.read_devices(user, server["id"])
                 guests.check(server["name"], self.devices.get(server["id"], {}), devices)
                 self.devices[server["id"]] = devices

@@ -42,7 +42,9 @@ fn request(
         ends_with_copy: has_root_file,
         ..QuiesceRequest::default()
     };
-    Ok((request.freezes || is_essential(&request)).then_some((node, request)))
+    // The release makes the node save the guest's TPM state and UEFI variables.
+    let saves_firmware_state = input.stored.is_server_snapshot && hardware.security.has_state();
+    Ok((request.freezes || saves_firmware_state || is_essential(&request)).then_some((node, request)))
 }
 
 /// Whether the copies are useless unless the quiesce holds.
