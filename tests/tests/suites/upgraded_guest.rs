@@ -2,6 +2,8 @@
 //!
 //! `cargo xtask upgrade --only guest` provides the image, Ceph and that release's binary.
 
+use std::fs::Permissions;
+use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 use cell_tests::ceph::{Ceph, POOL};
@@ -28,6 +30,8 @@ fn run(guests: &Guests, args: &[&str]) -> Value {
 fn debian_is_reverted_cloned_and_moved_after_an_upgrade() {
     let previous = std::env::var_os("MAINSTAY_PREVIOUS").expect("`cargo xtask upgrade --only guest` sets it");
     let dir = tempfile::tempdir().expect("a directory");
+    // The guest's user reads Ceph's configuration.
+    std::fs::set_permissions(dir.path(), Permissions::from_mode(0o755)).expect("the directory is ours");
     let ceph = Ceph::start(dir.path(), "127.0.0.1");
     let mut cell = Cell::of_guests();
     let current = cell.command(&[]).get_program().to_owned();
@@ -46,7 +50,7 @@ fn debian_is_reverted_cloned_and_moved_after_an_upgrade() {
     guests.cell.run();
     guests.cell.all_nodes_up();
     assert!(guests.cell.try_tenant(&["server", "snapshot", "web-1"]).is_err_and(|error| error.contains("upgrade")));
-    guests.cell.operator(&["upgrade", "finish", "--yes"]);
+    until("the upgrade is finished", DONE_WITHIN, || guests.cell.try_operator(&["upgrade", "finish"]));
     let snapshot = run(&guests, &["snapshot", "web-1", "intact"])["snapshot"]["id"].take();
     assert_eq!(ssh_output(&guests, &address, BOOT_ID), first_boot);
 

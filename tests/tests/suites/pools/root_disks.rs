@@ -100,7 +100,7 @@ fn root_disk_is_migrated_in_place_and_evacuated_with_its_data() {
 }
 
 #[test]
-fn local_root_disk_is_reverted_cloned_and_moved_while_it_is_written() {
+fn local_root_is_reverted_cloned_and_moved_under_writes() {
     let dir = tempfile::tempdir().expect("a directory");
     let (rig, ceph) = super::cell_with_a_pool(dir.path(), 76);
     let [control, n1, n2] = rig.hosts().try_into().expect("three hosts");

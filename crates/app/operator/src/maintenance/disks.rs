@@ -5,7 +5,7 @@ use identity::record::Project;
 use node_spec::pool::display_name;
 use placement::Node;
 use proto::maintenance::v1 as wire;
-use servers::own_disks::relocation::{MoveState, ServerMove};
+use servers::disk_changes::relocation::{MoveState, ServerMove};
 use servers::{Server, ServerId};
 use store::Reader;
 use tonic::Status;

@@ -1,7 +1,7 @@
-//! Accepts the next step of an operator's move of a server's disks. [`servers::own_disks::relocation`] has the rules.
+//! Accepts the next step of an operator's move of a server's disks. [`servers::disk_changes::relocation`] has the rules.
 
 use proto::release::Format;
-use servers::own_disks::relocation::{MoveState, ServerMove};
+use servers::disk_changes::relocation::{MoveState, ServerMove};
 use servers::{AcceptError, Server, ServerId};
 use store_format::mark::has_format;
 use telemetry::Cx;

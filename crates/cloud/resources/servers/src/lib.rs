@@ -35,6 +35,7 @@ pub mod cpu;
 mod delete;
 pub mod deleted;
 mod device_names;
+pub mod disk_changes;
 pub mod extra_specs;
 pub mod failing_nodes;
 pub mod fence;

@@ -1,12 +1,8 @@
 //! A server's root and ephemeral disks as hidden volumes.
 //!
-//! On a node's disk they begin as files of the guest. The first snapshot or move [adopts](adoption) them as volumes, which
-//! share layers, and which a node can mirror into a pool. Such a volume follows its server: it migrates with it, has no claim of
-//! its own, and is [discarded](discard) wherever a file would be.
-
-pub(crate) mod adoption;
-pub mod discard;
-pub mod relocation;
+//! On a node's disk they begin as files of the guest. The first snapshot or move adopts them as volumes, which share layers, and
+//! which a node can mirror into a pool. Such a volume follows its server: it migrates with it, has no claim of its own, and is
+//! discarded wherever a file would be. [`crate::disk_changes`] has those steps.
 
 use node_spec::OwnDisk;
 use store::{DecodeError, Reader, Record, Revision, Txn};

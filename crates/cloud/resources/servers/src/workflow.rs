@@ -17,7 +17,7 @@ pub fn all(context: &Context) -> Vec<Workflow> {
         change::retaining_workflow,
         change::shelve::workflow,
         change::restore::workflow,
-        crate::own_disks::relocation::workflow,
+        crate::disk_changes::relocation::workflow,
     ];
     boot::workflows(context)
         .into_iter()

@@ -40,7 +40,9 @@ def post(verb: str, body: Json = None, *, as_admin: bool = False) -> Action:
 
 def rebuild(turn: Turn, path: str) -> None:
     own = f"{IMAGES}?instance_uuid={path.rpartition('/')[2]}"
-    backups = [it for kind in ("image_type=backup", SNAPSHOTS) for it in turn.user.call("GET", f"{own}&{kind}")["images"]]
+    backups = [
+        it for kind in ("image_type=backup", SNAPSHOTS) for it in turn.user.call("GET", f"{own}&{kind}")["images"]
+    ]
     rollbacks = [{"imageRef": it["id"], "metadata": {"mainstay:restore": "all-disks"}} for it in backups]
     post("rebuild", turn.choose([{"imageRef": turn.lab.image}, *rollbacks]))(turn, path)
 

@@ -8,10 +8,10 @@ use dispatch::OperationRequest;
 use node_spec::{Failure, Power, failure};
 use placement::{Claim, Holder, Node};
 use proto::compute::state::v1::MigrateOperationState;
+use servers::disk_changes::discard::{EntryRequest, discard};
 use servers::migration::{Migration, MigrationStage, MigrationType, StaleCopy, quota_increase};
 use servers::operation::CLEAR;
 use servers::own_disks;
-use servers::own_disks::discard::{Retained, discard};
 use servers::server::{Server, State, Task};
 use servers::step::{self, Context};
 use store::{Reader, Record, Txn};
@@ -151,7 +151,7 @@ fn discard_next_disk(cx: &StepCx, reader: &Reader<'_>, records: &MigrationRecord
     }
     let left =
         own_disks::list_volumes(reader, &records.server)?.into_iter().find(|it| it.volume.is_local_server_disk());
-    let retained = Retained { suffix: "before-evacuation", retention: None };
+    let retained = EntryRequest { suffix: "before-evacuation", retention: None };
     left.map(|disk| discard(cx, reader, &records.server, &disk, retained)).transpose()
 }
 

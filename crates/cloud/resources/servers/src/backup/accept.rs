@@ -23,9 +23,10 @@ use crate::accept::error::AcceptError;
 use crate::accept::limits::require_within_quota;
 use crate::action::Action;
 use crate::backup_manifest::{BackupManifest, BackupNic, BackupVolume};
+use crate::disk_changes::adoption;
 use crate::operation::TAKE_SNAPSHOT;
 use crate::operation::{BACKUP, SNAPSHOT_VOLUMES};
-use crate::own_disks::{self, adoption};
+use crate::own_disks;
 use crate::server::{Server, Task};
 use crate::transition::ActionKind;
 use crate::volume::accept::attached_to;
@@ -82,7 +83,7 @@ impl Servers {
                     "Server snapshots are available when the cloud's upgrade is finished. Create a backup instead.";
                 return Err(AcceptError::Conflict(text.to_owned()));
             }
-            let request = Request { image: new.clone(), kind: Kind::Snapshot, user: &caller.user_id };
+            let request = Request { image: new.clone(), kind: CopyKind::Snapshot, user: &caller.user_id };
             begin(cx, reader, &self.owners, txn, server, request)
         })
         .await
@@ -101,7 +102,7 @@ impl Servers {
             if !server.0.boots_from_volume() {
                 return Err(AcceptError::Invalid(format!("Server {id} does not boot from a volume.")));
             }
-            let request = Request { image: new.clone(), kind: Kind::VolumeImage, user: &caller.user_id };
+            let request = Request { image: new.clone(), kind: CopyKind::VolumeImage, user: &caller.user_id };
             begin(cx, reader, &self.owners, txn, server, request)
         })
         .await
@@ -119,26 +120,26 @@ pub fn accept(
     new: &NewBackup,
 ) -> Result<(), AcceptError> {
     let image = NewImage { image: new.image, name: new.name.clone(), properties: new.properties.clone() };
-    begin(cx, reader, owners, txn, server, Request { image, kind: Kind::Backup(new), user })
+    begin(cx, reader, owners, txn, server, Request { image, kind: CopyKind::Backup(new), user })
 }
 
 struct Request<'a> {
     image: NewImage,
-    kind: Kind<'a>,
+    kind: CopyKind<'a>,
     user: &'a UserId,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Kind<'a> {
+enum CopyKind<'a> {
     Backup(&'a NewBackup),
     Snapshot,
     /// Nova's image of a server that boots from a volume.
     VolumeImage,
 }
 
-impl<'a> Kind<'a> {
+impl<'a> CopyKind<'a> {
     fn as_backup(self) -> Option<&'a NewBackup> {
-        if let Kind::Backup(backup) = self { Some(backup) } else { None }
+        if let CopyKind::Backup(backup) = self { Some(backup) } else { None }
     }
 }
 
@@ -158,9 +159,9 @@ fn begin(
     request: Request<'_>,
 ) -> Result<(), AcceptError> {
     let (kind, action_kind) = match request.kind {
-        Kind::Backup(_) => (BACKUP, ActionKind::CreateBackup),
-        Kind::Snapshot => (TAKE_SNAPSHOT, ActionKind::CreateSnapshot),
-        Kind::VolumeImage => (SNAPSHOT_VOLUMES, ActionKind::CreateImage),
+        CopyKind::Backup(_) => (BACKUP, ActionKind::CreateBackup),
+        CopyKind::Snapshot => (TAKE_SNAPSHOT, ActionKind::CreateSnapshot),
+        CopyKind::VolumeImage => (SNAPSHOT_VOLUMES, ActionKind::CreateImage),
     };
     require_allowed(&server, action_kind)?;
     let action = action_kind.name();
@@ -168,8 +169,8 @@ fn begin(
     let disks = disks(cx, reader, &server, request.kind)?;
     let now = cx.world().wall();
     let id = request.image.image;
-    let is_server_snapshot = request.kind == Kind::Snapshot;
-    if request.kind != Kind::VolumeImage {
+    let is_server_snapshot = request.kind == CopyKind::Snapshot;
+    if request.kind != CopyKind::VolumeImage {
         let manifest = describe(reader, &server, &disks, id)?;
         txn.create(manifest.key(), manifest.encode());
     }
@@ -225,15 +226,15 @@ fn begin(
 }
 
 /// The volumes of a server that its image has, including the files that first become volumes.
-fn disks(cx: &Cx, reader: &Reader<'_>, server: &Server, kind: Kind<'_>) -> Result<Vec<Disk>, AcceptError> {
+fn disks(cx: &Cx, reader: &Reader<'_>, server: &Server, kind: CopyKind<'_>) -> Result<Vec<Disk>, AcceptError> {
     let mut disks = Vec::new();
-    for file in own_disks::list_files(reader, server)?.into_iter().filter(|_| kind == Kind::Snapshot) {
+    for file in own_disks::list_files(reader, server)?.into_iter().filter(|_| kind == CopyKind::Snapshot) {
         let attachment = adoption::plan(cx.world(), server, file);
         let volume = adoption::describe_volume(reader, server, &attachment);
         disks.push(Disk { attachment, volume, copy: VolumeId::random(cx.world()) });
     }
     // As in Nova, other images lack ephemeral disks.
-    let is_included = |it: &Attachment| kind == Kind::Snapshot || it.is_root || it.own_disk.is_none();
+    let is_included = |it: &Attachment| kind == CopyKind::Snapshot || it.is_root || it.own_disk.is_none();
     for attachment in attached_to(reader, server)?.into_iter().filter(is_included) {
         let found = reader.get::<VolumeRecord>(&attachment.volume)?;
         let (volume, _) =
@@ -291,7 +292,7 @@ fn attributes(server: &Server, disks: &[Disk], request: &Request<'_>) -> Vec<Cha
     set("image_type", "snapshot".to_owned());
     properties.extend(request.image.properties.clone());
     let mut set = |name: &str, value: String| properties.insert(name.to_owned(), value);
-    if request.kind == Kind::Snapshot {
+    if request.kind == CopyKind::Snapshot {
         set(SNAPSHOT_PROPERTY, "true".to_owned());
     }
     if let Some(backup) = request.kind.as_backup() {
@@ -302,8 +303,8 @@ fn attributes(server: &Server, disks: &[Disk], request: &Request<'_>) -> Vec<Cha
         let source_type = if request.kind.as_backup().is_some() { "backup" } else { "snapshot" };
         let mappings = disks.iter().map(|disk| {
             // A new server gets these as its own disks, from the manifest.
-            let is_local =
-                disk.volume.is_local_server_disk() || (request.kind == Kind::Snapshot && disk.volume.is_server_disk());
+            let is_local = disk.volume.is_local_server_disk()
+                || (request.kind == CopyKind::Snapshot && disk.volume.is_server_disk());
             mapping(disk, source_type, if is_local { "local" } else { "volume" })
         });
         set(BLOCK_DEVICE_MAPPING, Value::from_iter(mappings).to_string());

@@ -17,9 +17,9 @@ use volumes::{Attachment, QuiescedSnapshot, VolumeId};
 use super::quiesce::{QuiesceGuest, ReleaseGuest, StartAssembly};
 use super::step::{Input, copy_name, is_busy, require_copied, source, wait_for};
 use crate::accept::limits::require_within_quota;
+use crate::disk_changes::adoption::{self, Round};
 use crate::operation::SNAPSHOT_VOLUMES;
 use crate::operation::TAKE_SNAPSHOT;
-use crate::own_disks::adoption::{self, Round};
 use crate::server::Server;
 use crate::step::Context;
 

@@ -19,9 +19,9 @@ use proto::release::Format;
 use store::Reader;
 use store::{Record, Txn};
 
+use crate::disk_changes::discard::{EntryRequest, discard};
 use crate::firmware_state::FirmwareStateRecord;
 use crate::operation::SHELVE;
-use crate::own_disks::discard::{Retained, discard};
 use crate::own_disks::{self, OwnVolume};
 use crate::power::snapshot::upload_root_volume;
 use crate::recycle::replaced::{self, ReplacedDisks};
@@ -214,9 +214,9 @@ fn discard_next_disk(cx: &StepCx, reader: &Reader<'_>, server: &Server) -> Resul
     let retention = Some(Duration::from_secs(input.retention_seconds));
     let retained = match input.image.is_empty() {
         // The node may have newer data, which the request was not meant to discard.
-        _ if cx.restored => Retained { suffix: "before-repair", retention: None },
-        true => Retained { suffix: "before-rebuild", retention },
-        false => Retained { suffix: "before-rollback", retention },
+        _ if cx.restored => EntryRequest { suffix: "before-repair", retention: None },
+        true => EntryRequest { suffix: "before-rebuild", retention },
+        false => EntryRequest { suffix: "before-rollback", retention },
     };
     discard(cx, reader, server, &disk, retained).map(Some)
 }

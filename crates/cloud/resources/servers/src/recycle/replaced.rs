@@ -8,7 +8,7 @@
 //! | the tenant's rebuild or rollback | if the project has a retention | that ends, or the space is needed |
 //! | anything else | always | an undo or a purge |
 //!
-//! Out of scope: volumes, including [those of own disks](crate::own_disks::discard).
+//! Out of scope: volumes, including [those of own disks](crate::disk_changes::discard).
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -14,7 +14,7 @@ use volumes::operation::VOLUME_DELETE;
 use volumes::workflow::forget;
 use volumes::workflow::replaced::describe_copy;
 
-use super::OwnVolume;
+use crate::own_disks::OwnVolume;
 use crate::recycle::retention::Retention;
 use crate::server::Server;
 
@@ -23,7 +23,7 @@ const NAME_CHARS_MAX: usize = 220;
 
 /// The entry that a disk gets.
 #[derive(Clone, Copy)]
-pub struct Retained {
+pub struct EntryRequest {
     /// Follows the names of the server and of the disk in that of the volume.
     pub suffix: &'static str,
     /// The retention that the tenant's request has; `None`: no such request exists, and the entry is pinned.
@@ -36,7 +36,7 @@ pub fn discard(
     reader: &Reader<'_>,
     server: &Server,
     disk: &OwnVolume,
-    retained: Retained,
+    retained: EntryRequest,
 ) -> Result<Txn, StepError> {
     let OwnVolume { volume, attachment, .. } = disk;
     let mut txn = Txn::new();

@@ -12,7 +12,7 @@ use store::{Reader, Record, Txn};
 use volumes::{Attachment, AttachmentId, Phase, Resource, Volume, VolumeId, VolumeRecord};
 use world::World;
 
-use super::{OwnVolume, find_flavor_gib, list_volumes};
+use crate::own_disks::{OwnVolume, find_flavor_gib, list_volumes};
 use crate::server::Server;
 use crate::step::{self, Context};
 use crate::volume::bus;

@@ -23,6 +23,7 @@ use crate::action::{Action, note_own_action};
 use crate::backup_manifest::BackupVolume;
 use crate::lookup::ServerRecords;
 use crate::operation::ADOPT_DISKS;
+use crate::own_disks;
 use crate::server::{Server, Task, VmState};
 use crate::step::{self, Context};
 
@@ -67,7 +68,7 @@ impl ServerMove<'_> {
     pub fn plan(&self, world: &World, reader: &Reader<'_>) -> Result<Vec<DiskMove>, AcceptError> {
         let server = self.server;
         let mut disks = Vec::new();
-        if self.pool.is_some() && super::has_root_file(reader, server)? {
+        if self.pool.is_some() && own_disks::has_root_file(reader, server)? {
             // Its move is checked as if it had been adopted.
             let attachment = Attachment { phase: Phase::Attached, ..adoption::plan(world, server, OwnDisk::Root) };
             let volume = adoption::describe_volume(reader, server, &attachment);
@@ -105,7 +106,7 @@ impl ServerMove<'_> {
             return Ok(MoveState::Stays(why.to_owned()));
         }
         // The server's claim on its node covers only the size of its flavor.
-        let flavor_gib = super::find_flavor_gib(server, &disk.attachment).filter(|gib| *gib > 0);
+        let flavor_gib = own_disks::find_flavor_gib(server, &disk.attachment).filter(|gib| *gib > 0);
         if disk.volume.is_server_disk() && self.pool.is_none() && flavor_gib.is_some_and(|gib| gib < disk.volume.gib) {
             return Ok(MoveState::Stays("it is larger than its flavor's disk: resize its server first".to_owned()));
         }
