@@ -74,6 +74,7 @@ fn debian_is_reverted_cloned_and_moved_after_an_upgrade() {
     until("the node reaches the pool", DONE_WITHIN, || guests.cell.try_operator(&[&request[..], &["--plan"]].concat()));
     ssh_output(&guests, &address, START_WRITER);
     guests.cell.operator(&[&request[..], &["--yes"]].concat());
+    // The pool is smaller than the disk, so the copy has to stay thin.
     assert_eq!(ceph.images().len(), 1);
     assert!(ssh_output(&guests, &address, CHECK_WRITER).parse::<u32>().expect("a number") > 1);
     assert_eq!(ssh_output(&guests, &address, BOOT_ID), reverted);

@@ -79,6 +79,8 @@ pub(crate) fn hardware_record() -> HardwareRecord {
         units: BTreeMap::new(),
         ports: BTreeMap::new(),
         has_expansion_bridges: false,
+        cd_drives: Vec::new(),
+        is_image_ejected: false,
     }
 }
 

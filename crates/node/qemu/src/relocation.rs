@@ -205,6 +205,10 @@ impl VolumeMirror<'_> {
         let mut layers = self.drive.layers(&source, Filters::default());
         layers.truncate(2);
         layers[0]["node-name"] = file.as_str().into();
+        if format == self.copy_nodes()[0] {
+            // The job copies zeros as data unless they are aligned to the target's clusters, which have 4 MiB in Ceph.
+            layers[1]["detect-zeroes"] = "unmap".into();
+        }
         (layers[1]["node-name"], layers[1]["file"]) = (format.into(), file.into());
         for mut layer in layers {
             if let Some(file_io) = file_io {

@@ -67,7 +67,7 @@ fn suspend_and_snapshot_do_not_fill_the_disk() {
 #[test]
 fn server_snapshot_on_a_full_disk_fails_with_that_cause() {
     let mut cell = Cell::of_guests();
-    cell.mount_disk(3 << 10);
+    cell.mount_disk(16 << 10);
     cell.run();
     cell.nodes_up(1);
     let admin = cell.admin();
@@ -87,7 +87,7 @@ fn server_snapshot_on_a_full_disk_fails_with_that_cause() {
             if story.contains("free") { Ok(()) } else { Err(story) }
         });
         it.assert_same_boot(&report);
-        cell.disk().resize(3 << 10);
+        cell.disk().resize(16 << 10);
         assert!(take_snapshot().is_some());
     }
     cell.audits_clean(Duration::from_secs(60));

@@ -76,7 +76,10 @@ fn records_are_read_as_they_were_written() {
         for resource in [
             Resource::Volume(clone(CopyOf::Volume(one))),
             Resource::Volume(clone(CopyOf::Snapshot(one))),
-            Resource::Snapshot(Snapshot { volume: one }),
+            Resource::Snapshot(Snapshot {
+                volume: one,
+                server_snapshot: Some(images::ImageId::from_uuid(*other.as_uuid())),
+            }),
             Resource::Backup(Backup {
                 volume: one,
                 server_backup: Some(images::ImageId::from_uuid(*other.as_uuid())),

@@ -21,6 +21,9 @@ fn list_novas_statuses(action: ActionKind) -> &'static str {
         ActionKind::AttachVolume | ActionKind::DetachVolume => "ACTIVE PAUSED SHUTOFF VERIFY_RESIZE SHELVED_OFFLOADED",
         ActionKind::AttachInterface | ActionKind::DetachInterface => "ACTIVE PAUSED SHUTOFF",
         ActionKind::UpdateVolume | ActionKind::Delete => "any",
+        // Nova lacks these. They follow its most similar actions.
+        ActionKind::CreateSnapshot => list_novas_statuses(ActionKind::CreateBackup),
+        ActionKind::EjectImage => list_novas_statuses(ActionKind::DetachInterface),
     }
 }
 

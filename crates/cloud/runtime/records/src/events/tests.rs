@@ -98,8 +98,9 @@ fn every_action_of_servers_has_events() {
         ServerAction::Stop => Some(ServerAction::Reboot { hard: false }),
         ServerAction::Reboot { .. } => Some(ServerAction::Pause),
         ServerAction::Pause => Some(ServerAction::Unpause),
+        ServerAction::Unpause => Some(ServerAction::EjectImage),
         // The last: it would need an image.
-        ServerAction::Unpause | ServerAction::Snapshot { .. } => None,
+        ServerAction::EjectImage | ServerAction::Snapshot { .. } => None,
     };
     let all = std::iter::successors(Some(ServerAction::Start), next);
     for name in all.map(|action| action.name()).chain(["create", "delete", "createImage"]) {
