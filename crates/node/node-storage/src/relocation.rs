@@ -3,6 +3,7 @@
 //! The backends share one directory of records per volume. Creating or removing a copy changes it, so every method
 //! here ends by recording the location that is in use.
 
+use driver::pool::{PoolKind, display_name};
 use driver::{ImageSource, Volume, VolumeLocation};
 use qemu::{Context, Result, refused};
 
@@ -64,6 +65,13 @@ impl Relocation<'_> {
         let no_writer = Box::pin(std::future::ready(Ok(None)));
         self.storage.copy(no_writer, &self.current.location(), &copy).await?;
         self.record()
+    }
+
+    /// Whether the location of `to` is a Ceph pool that is known to block writes.
+    pub async fn is_full_ceph_pool(&self, to: &Volume) -> bool {
+        let pool = to.pool.as_deref().filter(|pool| PoolKind::of(pool) == PoolKind::Ceph);
+        let (Some(pool), Ok(ceph)) = (pool, self.storage.ceph()) else { return false };
+        ceph.full_pools().await.is_ok_and(|full| full.contains(display_name(pool)))
     }
 
     /// Removes the copy in `location`, which must not be the one in use.

@@ -12,6 +12,8 @@
 //! of its commands.
 
 use std::collections::BTreeSet;
+use std::fs::File;
+use std::io::Write;
 use std::time::Duration;
 
 use driver::failure;
@@ -23,7 +25,7 @@ use crate::commands::{
     AddFd, BlockJobCancel, BlockdevAdd, BlockdevDel, BlockdevMirror, BlockdevReopen, JobCancel, JobDismiss, JobInfo,
     ObjectAdd, ObjectDel, QueryBlockJobs, QueryFdsets, QueryJobs, QueryNodeStats, RemoveFd,
 };
-use crate::drive::{Drive, Filters, KEY, Source};
+use crate::drive::{Drive, Filters, KEY, RbdImage, Source};
 use crate::file_io::{DiskIo, FileIo};
 use crate::monitor::CommandError;
 use crate::output::classify_output;
@@ -35,6 +37,8 @@ const BUFFER_BYTES: u64 = 16 << 20;
 /// How long the job of a paused guest may take to end.
 const END_TIMEOUT: Duration = Duration::from_secs(30);
 const END_POLL_INTERVAL: Duration = Duration::from_millis(2);
+/// How long a write to a copy in Ceph may take. A full pool blocks it, and the guest's own write waits for it.
+const COPY_TIMEOUT_SECONDS: u32 = 5;
 
 /// The data in the new location.
 pub struct Destination {
@@ -80,7 +84,13 @@ impl VolumeMirror<'_> {
     }
 
     /// Opens the copy. The guest may run.
-    pub async fn open_copy(self, destination: Destination) -> Result<()> {
+    pub async fn open_copy(self, mut destination: Destination) -> Result<()> {
+        if let VolumeData::Pool(image) = &mut destination.data {
+            let conf = add_timeout(image).map_err(|error| refusal(&format!("cannot read {}: {error}", image.conf)))?;
+            // QEMU accepts options of Ceph only in a file, which the library opens by its path.
+            let passed = self.running.pass(AddFd { opaque: &self.copy_tag() }, conf).await?;
+            image.conf = format!("/proc/self/fd/{}", passed.fd);
+        }
         self.add_data(destination, self.copy_nodes(), &self.copy_tag()).await
     }
 
@@ -316,6 +326,15 @@ impl VolumeMirror<'_> {
     fn copy_tag(self) -> String {
         format!("{}-copy", self.drive.device())
     }
+}
+
+/// An anonymous copy of the image's Ceph configuration, in which operations time out.
+fn add_timeout(image: &RbdImage) -> std::io::Result<File> {
+    let mut conf = File::from(rustix::fs::memfd_create("ceph.conf", rustix::fs::MemfdFlags::CLOEXEC)?);
+    conf.write_all(&std::fs::read(&image.conf)?)?;
+    // Ceph merges repeated sections, and the user's own has precedence.
+    writeln!(conf, "\n[client.{}]\nrados_osd_op_timeout = {COPY_TIMEOUT_SECONDS}", image.user)?;
+    Ok(conf)
 }
 
 fn refusal(reason: &str) -> CommandError {

@@ -186,3 +186,37 @@ fn boot_volume_of_a_stopped_server_is_reverted() {
         assert!((first.count..lost.count).contains(&reverted.count), "{backend}: {first:?} {lost:?} {reverted:?}");
     }
 }
+
+#[test]
+fn move_into_a_pool_that_fills_fails_and_the_guest_continues() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let (rig, ceph) = super::cell_with_a_pool(dir.path(), 77);
+    let [control, host, _] = rig.hosts().try_into().expect("three hosts");
+    let admin = rig.admin(&control);
+    let tenant = Tenant { storage: Storage(admin.clone()), admin };
+    let server = tenant.server("a", &host, &[("user_data", json!(base64(SCRIPT.as_bytes())))]);
+    let first = report_on(&tenant, &server, &host, |_| true);
+    let assert_continues = || {
+        let latest = until("a whole report", WITHIN, || parse(&tenant.last_report(&server)).ok_or_else(String::new));
+        let later = report_on(&tenant, &server, &host, |report| report.count > latest.count + 1);
+        assert_eq!((&later.boot, &later.checksum), (&first.boot, &first.checksum));
+    };
+    let limit = |mib: &str| rig.command(&control, &["config", "set", "migration.bandwidth_mib", mib]).expect("a key");
+    let move_disk = || rig.command(&control, &["storage", "move", "--to", POOL, "--server", &server, "--yes"]);
+
+    limit("1");
+    let error = std::thread::scope(|scope| {
+        let moving = scope.spawn(move_disk);
+        until("the copy exists", WITHIN, || ceph.images().pop().ok_or_else(String::new));
+        assert_continues();
+        ceph.fill(true);
+        moving.join().expect("the command has run").expect_err("the pool is full")
+    });
+    assert!(error.to_lowercase().contains("space"), "{error}");
+    assert_continues();
+
+    ceph.fill(false);
+    limit("0");
+    until("the disk moves", WITHIN, move_disk);
+    assert_continues();
+}

@@ -99,6 +99,10 @@ impl<'a> AttachedVolume<'a> {
         if has_switched != Ok(false) || (matches!(error, DriverError::Failed(_)) && self.has_exited(to).await) {
             return Err(error.into_retryable());
         }
+        // A write to a full pool only times out.
+        if self.data(self.volume).is_full_ceph_pool(to).await {
+            return Err(refused!(NoSpace, "{CANNOT}: no space left in the new location"));
+        }
         Err(DriverError::Refused(error.failure().clone()))
     }
 

@@ -87,11 +87,15 @@ impl Backend for Rbd<'_> {
         let info = ceph.info(&image).await?;
         if info.is_none() {
             ceph.remove(&image).await?;
-        } else if self.blocks_writes().await? {
+        } else if self.storage.pools.is_full(&self.pool) && self.blocks_writes().await? {
             ceph.remove_from_full_pool(&image).await?;
         } else {
-            ceph.acquire(&image, u64::MAX).await?;
-            ceph.remove(&image).await?;
+            match ceph.acquire(&image, u64::MAX).await {
+                Ok(_) => ceph.remove(&image).await?,
+                // The node's report saves that query in a pool with space, but it lags, and needs a manager daemon.
+                Err(_) if self.blocks_writes().await? => ceph.remove_from_full_pool(&image).await?,
+                Err(error) => return Err(error),
+            }
         }
         if let Some(info) = info {
             ceph.release_cinder_snapshot(volume, &info).await?;
@@ -217,10 +221,10 @@ impl<'a> Rbd<'a> {
         Ok((self.storage.ceph()?, image_of(&self.pool, volume)))
     }
 
-    /// Whether Ceph has marked the pool as full. The node's report saves that query in a pool with space.
+    /// Whether Ceph has marked the pool as full.
     async fn blocks_writes(&self) -> Result<bool> {
         let name = driver::pool::display_name(&self.pool);
-        Ok(self.storage.pools.is_full(&self.pool) && self.storage.ceph()?.full_pools().await?.contains(name))
+        Ok(self.storage.ceph()?.full_pools().await?.contains(name))
     }
 
     fn missing(&self, volume: VolumeId) -> DriverError {
