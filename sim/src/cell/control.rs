@@ -390,6 +390,7 @@ impl ControlProcess {
             settings,
             web: Some(Arc::new(ProcessWeb { exec: cell.exec.clone(), process: *process })),
             buckets: bucket.map(|bucket| Arc::new(bucket) as Arc<dyn images::Buckets>),
+            exporter: None,
         };
         let opened = Images::open_over(&self.world, Arc::clone(view), blobs, images::Limits::default(), among).await;
         opened.inspect(|images| drop(images::scrub::Scrub::spawn(images))).map_err(|error| error.to_string())

@@ -97,6 +97,38 @@ fn guest_that_has_left_its_node_is_not_shown_as_unknown() {
 }
 
 #[test]
+fn restored_cell_learns_that_a_root_disk_has_become_a_volume() {
+    let mut cell = Cell::start(1);
+    let old = cell.home();
+    let admin = cell.admin();
+    let server = admin.create("web");
+    admin.reaches(&server, "ACTIVE");
+    let file = cell.dir().join("backup");
+    succeeds(&["backup", "--home", text(&old), "--to", text(&file)]);
+    let request = json!({ "createBackup": { "name": "b", "backup_type": "daily", "rotation": 1 } });
+    admin.await_image(&admin.begin_image(&server, &request)).expect("it is complete");
+    cell.stop();
+    cell.wait_agents_exit();
+
+    let mut homes = Homes::start(&cell, 1);
+    homes.kill();
+    let new = homes.beside("new");
+    let restore = ["restore", "--from", text(&file), "--home", text(&new), "--keys-from", text(&old)];
+    succeeds(&[&restore[..], &["--yes-new-generation"]].concat());
+    copy_images(&old, &new);
+    homes.run(&new);
+    unknown(&new, 0);
+    let admin = cell.admin();
+    let back_up = || {
+        let image = admin.begin_image(&server, &request);
+        admin.await_image(&image)
+    };
+    assert!(back_up().is_none(), "the node reports the volume");
+    back_up().expect("it is complete");
+    assert_eq!(audited(&new)["findings"], json!([]));
+}
+
+#[test]
 fn nodes_serve_a_restored_cell_and_refuse_the_old_one() {
     let mut cell = Cell::start(2);
     cell.stop();

@@ -63,6 +63,26 @@ fn back_up(admin: &Client, server: &str) -> String {
     image
 }
 
+#[test]
+fn backup_of_a_root_disk_is_not_a_volume_backup_for_its_tenant() {
+    let cell = Cell::start(1);
+    let admin = cell.admin();
+    let server = create(&admin, "web", None);
+    let quota = json!({ "quota_set": { "backups": 0, "backup_gigabytes": 0, "volumes": 0, "gigabytes": 0 } });
+    admin.ask("PUT", &format!("/volume/v3/os-quota-sets/{}", admin.project), Some(&quota)).expect("an answer").is(200);
+    back_up(&admin, &server);
+    let image = back_up(&admin, &server);
+    for collection in ["volumes", "snapshots", "backups"] {
+        assert_eq!(list(&admin, collection), [Value::Null; 0]);
+    }
+    restore(&admin, &image);
+    admin.server_action(&server, &roll_back_request(&image)).is(202);
+    admin.reaches(&server, "ACTIVE");
+    admin.delete(&format!("/image/v2/images/{image}")).is(204);
+    cell.purge_bin();
+    cell.audits_clean(std::time::Duration::from_secs(60));
+}
+
 /// Sends a request without a flavor, networks or groups.
 fn restore(admin: &Client, image: &str) -> String {
     let request = json!({ "server": { "name": "restored", "imageRef": image } });

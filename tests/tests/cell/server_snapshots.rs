@@ -146,7 +146,9 @@ fn snapshot_outlasts_every_change_of_its_server() {
     admin.await_image(&backup).expect("it is complete");
     act(&admin, &server, &json!({ "rebuild": { "imageRef": before["image"] } }), "ACTIVE");
     revert(&admin, &server, &backup);
-    assert_eq!(describe(&admin, &server), before);
+    let mut rolled_back = before.clone();
+    rolled_back["image"] = json!(backup);
+    assert_eq!(describe(&admin, &server), rolled_back);
 
     admin.delete(&format!("{SERVERS}/{server}")).is(204);
     admin.vanishes(&server);

@@ -134,6 +134,7 @@ fn server(number: usize) -> Server {
             sha256: "01".repeat(32),
             format: DiskFormat::Raw,
             packed: false,
+            is_streamed: false,
             is_flat: false,
             is_in_pool: false,
             size_bytes: 4096,

@@ -1,6 +1,5 @@
 //! Transfer of image content between this node and the image service.
 
-mod base_chunks;
 mod interruptions;
 mod packs;
 
@@ -26,14 +25,11 @@ use throttle::{BudgetSettings, RetryBudget};
 use tokio::sync::oneshot;
 use world::World;
 
-use self::base_chunks::BaseChunks;
 use self::interruptions::Interruptions;
 use crate::files::{Chunks, Files};
 
 /// A transfer without progress for this long is abandoned, and retried.
 const STALL_TIMEOUT: Duration = Duration::from_secs(300);
-/// How long an upload waits for the chunk hashes of the previous backup.
-const LISTING_TIMEOUT: Duration = Duration::from_secs(30);
 /// The slowest rate at which an image service checks and replicates an upload before it responds.
 const COMMIT_BYTES_PER_SECOND: u64 = 8 << 20;
 /// The deadline that every call needs. It is longer than any transfer that makes progress.
@@ -124,38 +120,15 @@ impl Blobs {
     async fn upload_to(&self, target: &Target, cx: &Cx, image: ImageId, path: &Path) -> Result<(), DriverError> {
         let image = Bytes::copy_from_slice(image.as_uuid().as_bytes());
         let size_bytes = self.files.size(path).map_err(|error| unreadable(&error))?;
-        let first = UploadRequest { image: image.clone(), size_bytes, ..UploadRequest::default() };
-        // Without a list, as from the previous release, all data is sent.
-        let listing = BaseChunks::fetch(self.client(target, cx), image);
-        if let Ok(Ok(base)) = self.ring.world().timeout(LISTING_TIMEOUT, listing).await
-            && !base.is_empty()
-        {
-            match self.send_file(self.client(target, cx), first.clone(), path, base).await {
-                Err(DriverError::Failed(error)) => {
-                    tracing::warn!(%error, "an incremental upload has failed; sending all data")
-                }
-                result @ (Ok(()) | Err(DriverError::Refused(_))) => return result,
-            }
-        }
-        self.send_file(self.client(target, cx), first, path, BaseChunks::default()).await
-    }
-
-    async fn send_file(
-        &self,
-        mut client: BlobsServiceClient<Channel>,
-        first: UploadRequest,
-        path: &Path,
-        base: BaseChunks,
-    ) -> Result<(), DriverError> {
+        let first = UploadRequest { image, size_bytes, ..UploadRequest::default() };
+        let mut client = self.client(target, cx);
         let chunks = self.files.read(path).map_err(|error| unreadable(&error))?;
         let (broken, breakage) = oneshot::channel();
-        let size_bytes = first.size_bytes;
-        // References to the whole file fit into the buffers, so the service can be that far behind at any time.
-        let sent = Arc::new(AtomicU64::new(if base.is_empty() { 0 } else { size_bytes }));
+        let sent = Arc::new(AtomicU64::new(0));
         let counter = Arc::clone(&sent);
-        let rest = futures_util::stream::unfold((chunks, Some(broken)), next_chunk).flat_map(move |data| {
+        let rest = futures_util::stream::unfold((chunks, Some(broken)), next_chunk).map(move |data| {
             counter.fetch_add(data.len() as u64, Ordering::Relaxed);
-            futures_util::stream::iter(base.encode(data))
+            UploadRequest { data, ..UploadRequest::default() }
         });
         let requests = futures_util::stream::iter([first]).chain(rest);
         let call = pin!(client.upload(requests));

@@ -32,12 +32,17 @@ impl FakeMachine {
         let source = Source { allocated: disk.allocated(), disk: Arc::new(disk), bytes: job.disk_bytes, changed };
         let written = backup.write(&source, &Workers::inline(), 1).await?;
         self.volumes.lock().backed_up.insert(hex::encode(written.manifest), content);
-        written.complete(job, store).await
+        store.complete(job.image, &written).await
     }
 
     /// The content of the backup whose manifest has this hash.
     pub fn backed_up_content(&self, manifest: &str) -> Option<u64> {
         self.volumes.lock().backed_up.get(manifest).copied()
+    }
+
+    /// Whether a node has read the backup whose manifest has this hash.
+    pub(crate) fn has_restored(&self, manifest: &str) -> bool {
+        self.volumes.lock().restored.contains_key(manifest)
     }
 
     /// Reads a backup. A volume that is then created from it has the content that was read.

@@ -146,6 +146,12 @@ impl FakeDriver {
 
     /// Fetches and verifies an image once, as a real driver would. Does nothing on a machine without a directory.
     async fn image(&self, image: &ImageRef, images: &dyn ImageSource) -> Result<(), DriverError> {
+        if image.is_streamed_backup() {
+            if !self.machine.has_restored(&image.sha256) {
+                Box::pin(self.machine.restore(image, images.packs()?)).await?;
+            }
+            return Ok(());
+        }
         let Some(path) = self.machine.image_path(&image.sha256) else { return Ok(()) };
         let mut verified = self.machine.images.lock().await;
         if verified.contains(&image.sha256) {

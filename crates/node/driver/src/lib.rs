@@ -49,7 +49,7 @@ pub use node_spec::{
     Subnet, Underlay, VersionedState, Volume, VolumeExport, VolumeId, VolumeLocation, content_path, cpu_layout,
     cpu_model, failure, hardware, network, port, router, underlay,
 };
-pub use packs::{Pack, PackPart, PackStore, StoredPacks};
+pub use packs::{Completion, Pack, PackPart, PackReader, PackStore, StoredPacks};
 pub use quiesce::{Freeze, Quiesce};
 
 /// Why a run ended.

@@ -36,19 +36,34 @@ pub enum StoredPacks {
     Partial(Vec<Pack>),
 }
 
+/// The end of a backup whose packs are stored.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Completion {
+    /// The pack at which a restore starts.
+    pub manifest: PackHash,
+    /// The other packs that a restore reads.
+    pub packs: Vec<PackHash>,
+    /// The size of its disk as a qcow2 file.
+    pub file_bytes: u64,
+}
+
+/// Reads packs.
+#[async_trait]
+pub trait PackReader: Send + Sync {
+    /// Reads a range of a pack, up to its end. The caller verifies the data. `repair`: verify and repair its replicas
+    /// first.
+    async fn read(&self, pack: PackHash, range: Range<u64>, repair: bool) -> Result<Bytes, DriverError>;
+}
+
 /// Stores and reads packs. The agent implements it over its own authenticated connection.
 #[async_trait]
-pub trait PackStore: Send + Sync {
+pub trait PackStore: PackReader {
     /// Stores a pack of a pending backup durably. It replaces an earlier one with this number.
     async fn put(&self, image: ImageId, number: u32, parts: mpsc::Receiver<PackPart>) -> Result<(), DriverError>;
 
     /// The packs that a backup has stored.
     async fn list(&self, image: ImageId) -> Result<StoredPacks, DriverError>;
 
-    /// Reads a range of a pack, up to its end. The caller verifies the data. `repair`: verify and repair its replicas
-    /// first.
-    async fn read(&self, pack: PackHash, range: Range<u64>, repair: bool) -> Result<Bytes, DriverError>;
-
-    /// Completes a backup that consists of `manifest` and `packs`.
-    async fn complete(&self, image: ImageId, manifest: PackHash, packs: &[PackHash]) -> Result<(), DriverError>;
+    /// Makes a backup restorable.
+    async fn complete(&self, image: ImageId, completion: &Completion) -> Result<(), DriverError>;
 }

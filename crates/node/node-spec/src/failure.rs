@@ -63,6 +63,7 @@ impl Failure {
         matches!(
             code,
             FailureCode::VolumeHintsExcludeHost
+                | FailureCode::DiskIsVolume
                 | FailureCode::ImageNotFound
                 | FailureCode::ImageTooLarge
                 | FailureCode::TooManyDevices

@@ -27,7 +27,7 @@ pub enum ImageFormat {
     Vdi,
     /// A CD or DVD: attached to the guest as such, next to an empty disk.
     Iso,
-    /// A streamed volume backup, whose file is its manifest. It only fills volumes, and is never cached.
+    /// A streamed backup, whose file is its manifest.
     Backup,
 }
 

@@ -95,7 +95,7 @@ impl NodeStorage {
         closed?;
         drop((source, backup));
         backend.confirm_capture(volume, job.capture).await?;
-        written.complete(job, store).await
+        store.complete(job.image, &written).await
     }
 
     /// Writes the streamed backup `image` durably to `target`, which is large enough and reads as zeros.

@@ -12,7 +12,7 @@ use qemu::{Context, Result, failed, format_name, io_error, refused};
 use tokio::process::Command;
 
 use crate::convert::convert;
-use crate::images::{FREE_BYTES_MIN, space_needed};
+use crate::images::{FREE_BYTES_MIN, is_unchanged, space_needed};
 use crate::layers::Chain;
 use crate::qemu_img::bytes_of;
 use crate::storage::NodeStorage;
@@ -45,18 +45,28 @@ impl NodeStorage {
         Ok(staged)
     }
 
+    /// The verified file of `image` in the cache, which fetches or restores it if it is not there.
+    pub async fn ensure_image(&self, image: &ImageRef, images: &dyn ImageSource) -> Result<PathBuf> {
+        if !image.is_streamed_backup() {
+            return self.images.ensure(image, images).await;
+        }
+        // A restore ends with a flush.
+        Box::pin(self.images.ensure_with(image, async |part| self.restore_to_file(image, images, part).await)).await
+    }
+
     /// The cached image for a new volume.
     async fn fetch_image(&self, image: &ImageRef, images: &dyn ImageSource) -> Result<PathBuf> {
         if !self.layout.base(image).exists() {
             // If this does not free enough, the fetch is refused.
             self.ensure_free_space(space_needed(image).saturating_add(FREE_BYTES_MIN))?;
         }
-        self.images.ensure(image, images).await
+        self.ensure_image(image, images).await
     }
 
     /// Writes the image's disk to `fresh`.
     pub(crate) async fn copy_image(&self, image: &ImageRef, images: &dyn ImageSource, fresh: &Path) -> Result<()> {
-        if image.is_streamed_backup() {
+        // The cache may have the only copy of a backup that a server was restored from.
+        if image.is_streamed_backup() && !is_unchanged(&self.layout.base(image)) {
             return Box::pin(self.restore_to_file(image, images, fresh)).await;
         }
         let cannot = |error: std::io::Error| io_error("cannot copy the image", &error);

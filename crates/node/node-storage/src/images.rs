@@ -6,7 +6,8 @@
 //! is fetched once.
 //!
 //! Images that QEMU's guests cannot use directly (compressed files, disks of other hypervisors) are unpacked and converted
-//! once, and only the result is kept. After a crash, the next start removes the temporary files.
+//! once, and only the result is kept. A streamed backup is restored to a qcow2 file.
+//! After a crash, the next start removes the temporary files.
 //!
 //! Eviction is in `evict`.
 
@@ -87,11 +88,17 @@ impl Images {
     }
 
     /// The verified file of `image`, fetched if it is not there.
-    pub async fn ensure(&self, image: &ImageRef, source: &dyn ImageSource) -> Result<PathBuf> {
+    pub(crate) async fn ensure(&self, image: &ImageRef, source: &dyn ImageSource) -> Result<PathBuf> {
+        self.ensure_with(image, async |part| self.fetch(image, source, part).await).await
+    }
+
+    /// The same with a function that writes the verified file, and syncs it.
+    pub(crate) async fn ensure_with(
+        &self,
+        image: &ImageRef,
+        write: impl AsyncFnOnce(&Path) -> Result<()>,
+    ) -> Result<PathBuf> {
         check_hash(image)?;
-        if image.is_streamed_backup() {
-            return Err(refused!("a backup can only be restored to a volume"));
-        }
         let _lock = self.lock(&image.sha256).await;
         let path = self.layout.base(image);
         if self.intact(&path, image) {
@@ -99,7 +106,10 @@ impl Images {
         }
         self.check_space_for(image)?;
         let part = path.with_extension("part");
-        let result = self.fetch(image, source, &part, &path).await;
+        let result = write(&part).await.and_then(|()| {
+            let stored = rename_synced(&part, &path).and_then(|()| record_attributes(&path));
+            stored.map_err(|error| io_error("cannot store the image", &error))
+        });
         if result.is_err() {
             let _may_not_exist = std::fs::remove_file(&part);
         }
@@ -124,7 +134,8 @@ impl Images {
     }
 
     fn intact(&self, path: &Path, image: &ImageRef) -> bool {
-        let whole = |stamp: FileStamp| needs_conversion(image) || stamp.bytes == image.size_bytes;
+        let is_rewritten = needs_conversion(image) || image.is_streamed_backup();
+        let whole = |stamp: FileStamp| is_rewritten || stamp.bytes == image.size_bytes;
         let intact = is_unchanged(path) && FileStamp::of(path).is_ok_and(whole);
         if path.exists() && !intact {
             tracing::warn!(
@@ -175,22 +186,19 @@ impl Images {
         Ok(())
     }
 
-    async fn fetch(&self, image: &ImageRef, source: &dyn ImageSource, part: &Path, path: &Path) -> Result<()> {
+    async fn fetch(&self, image: &ImageRef, source: &dyn ImageSource, part: &Path) -> Result<()> {
         source.fetch(image, part).await?;
         let (file, wanted) = (part.to_path_buf(), image.clone());
         off_thread("verify an image", move || verify(&file, &wanted)).await?;
         if needs_conversion(image) {
-            let fresh = path.with_extension("made.part"); // Named for compatibility.
+            let fresh = part.with_extension("made.part"); // Named for compatibility.
             let converted = self.unpack_and_convert(image, part, &fresh).await;
             if converted.is_err() {
                 let _may_not_exist = std::fs::remove_file(&fresh);
             }
             converted?;
         }
-        self.img.check_image(part, image).await?;
-        let keep = |error: std::io::Error| io_error("cannot store the image", &error);
-        rename_synced(part, path).map_err(keep)?;
-        record_attributes(path).map_err(keep)
+        self.img.check_image(part, image).await
     }
 }
 

@@ -6,7 +6,7 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use driver::{BackupJob, CaptureId, DriverError, Extents, Pack, PackHash, PackStore, StoredPacks, failure};
+use driver::{BackupJob, CaptureId, Completion, DriverError, Extents, Pack, PackStore, StoredPacks, failure};
 use futures_util::future::{BoxFuture, try_join};
 use futures_util::{TryStreamExt, stream};
 use tokio::sync::mpsc;
@@ -50,21 +50,6 @@ pub struct Backup<'a> {
     store: &'a dyn PackStore,
     stored: Vec<Pack>,
     parent: Option<Manifest>,
-}
-
-/// A backup whose packs are stored.
-#[must_use]
-pub struct WrittenBackup {
-    /// The hash of its manifest.
-    pub manifest: PackHash,
-    packs: Vec<PackHash>,
-}
-
-impl WrittenBackup {
-    /// Makes the backup restorable.
-    pub async fn complete(&self, job: &BackupJob, store: &dyn PackStore) -> Result<()> {
-        store.complete(job.image, self.manifest, &self.packs).await
-    }
 }
 
 /// An input of the writer.
@@ -121,7 +106,7 @@ impl<'a> Backup<'a> {
     }
 
     /// Stores the packs that are missing, and the manifest. A pack ends with the segment in which it reaches `pack_bytes`.
-    pub async fn write(&self, source: &Source, workers: &Workers, pack_bytes: u64) -> Result<WrittenBackup> {
+    pub async fn write(&self, source: &Source, workers: &Workers, pack_bytes: u64) -> Result<Completion> {
         let disk_bytes = source.bytes.min(self.job.disk_bytes);
         if source.bytes > disk_bytes && source.allocated.end() > disk_bytes.next_multiple_of(CHUNK_BYTES as u64) {
             return Err(DriverError::Refused(failure!(
@@ -167,7 +152,7 @@ impl<'a> Backup<'a> {
         (start, disk_bytes): (u64, u64),
         workers: &Workers,
         mut pipeline: Pipeline,
-    ) -> Result<WrittenBackup> {
+    ) -> Result<Completion> {
         let (parent, end) = (self.parent.as_ref(), disk_bytes.div_ceil(SEGMENT_BYTES));
         let planner = Planner::new(parent, &source.allocated, source.changed.as_ref(), disk_bytes);
         for number in self.segment_numbers(source) {
@@ -194,8 +179,7 @@ impl<'a> Backup<'a> {
                 .await?;
         }
         pipeline.drain_to(0).await?;
-        let (manifest, packs) = pipeline.writer.finish(end).await;
-        Ok(WrittenBackup { manifest, packs })
+        Ok(pipeline.writer.finish(end).await)
     }
 
     /// The segments that have data now, or had in the parent.

@@ -7,16 +7,19 @@
 //!
 //! - `format`: the stored messages; `fetch`: verified reads
 //! - writing: `plan` decides what to read, `chunk` compresses, `writer` fills packs, `backup` joins them
-//! - `restore`; `workers`: the threads; `memory`: a disk for fake nodes and tests
+//! - reading: `restore` writes a disk; `export` streams a file, whose layout is in `qcow2`
+//! - `workers`: the threads; `memory`: a disk for fake nodes and tests
 //!
 //! Out of scope: opening a disk (`node-storage`), and storing packs (`images`).
 
 mod backup;
 mod chunk;
+mod export;
 mod fetch;
 mod format;
 mod memory;
 mod plan;
+mod qcow2;
 mod restore;
 #[cfg(test)]
 mod tests;
@@ -25,7 +28,8 @@ mod writer;
 
 use driver::DriverError;
 
-pub use backup::{Backup, Source, WrittenBackup, pack_bytes};
+pub use backup::{Backup, Source, pack_bytes};
+pub use export::Export;
 pub use memory::MemoryDisk;
 pub use restore::Restore;
 pub use workers::Workers;

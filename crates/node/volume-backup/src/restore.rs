@@ -3,7 +3,7 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use driver::{ImageRef, PackHash, PackStore};
+use driver::{ImageRef, PackHash, PackReader};
 use futures_util::TryStreamExt;
 use futures_util::future::{BoxFuture, try_join};
 use futures_util::stream::FuturesUnordered;
@@ -22,12 +22,12 @@ const READS: usize = 6;
 
 /// A backup to restore.
 pub struct Restore<'a> {
-    store: &'a dyn PackStore,
+    store: &'a dyn PackReader,
     manifest: Manifest,
 }
 
 /// Chunks of one segment that are close to each other in one pack.
-struct Span {
+pub(crate) struct Span {
     pack: PackId,
     range: Range<u64>,
     chunks: Vec<(u32, Chunk)>,
@@ -37,7 +37,7 @@ type Reads<'a> = FuturesUnordered<BoxFuture<'a, Result<()>>>;
 
 impl<'a> Restore<'a> {
     /// Reads and verifies the manifest of the backup `image`.
-    pub async fn open(image: &ImageRef, store: &'a dyn PackStore) -> Result<Restore<'a>> {
+    pub async fn open(image: &ImageRef, store: &'a dyn PackReader) -> Result<Restore<'a>> {
         let mut hash = PackHash::default();
         hex::decode_to_slice(&image.sha256, &mut hash).map_err(|_| corrupt("its manifest has no hash"))?;
         Ok(Restore { store, manifest: Manifest::fetch(store, hash).await? })
@@ -62,23 +62,40 @@ impl<'a> Restore<'a> {
             let area = Area { segment: segment.number, disk_bytes: self.disk_bytes() };
             for span in spans(index) {
                 drain_to(&mut reads, READS - 1).await?;
-                reads.push(Box::pin(self.write_span(span, area, disk, workers)));
+                let target = Target { disk, area, workers };
+                reads.push(Box::pin(write_span(self.store, &self.manifest, span, target)));
             }
         }
         drain_to(&mut reads, 0).await
     }
+}
 
-    async fn write_span(&self, span: Span, area: Area, disk: &Arc<dyn Disk>, workers: &Workers) -> Result<()> {
-        let (pack, start) = (self.manifest.table.get(span.pack).hash, span.range.start);
-        for repair in [false, true] {
-            let stored = self.store.read(pack, span.range.clone(), repair).await?;
-            let (disk, chunks) = (Arc::clone(disk), span.chunks.clone());
-            if workers.submit(move || chunk::write(&*disk, area, &chunks, (start, &stored[..]))).result().await? {
-                return Ok(());
-            }
+/// Where the chunks of a segment are written.
+#[derive(Clone, Copy)]
+pub(crate) struct Target<'a> {
+    pub(crate) disk: &'a Arc<dyn Disk>,
+    pub(crate) area: Area,
+    pub(crate) workers: &'a Workers,
+}
+
+pub(crate) async fn write_span(
+    store: &dyn PackReader,
+    manifest: &Manifest,
+    span: Span,
+    target: Target<'_>,
+) -> Result<()> {
+    let pack = manifest.table.get(span.pack).hash;
+    let start = span.range.start;
+    for repair in [false, true] {
+        let stored = store.read(pack, span.range.clone(), repair).await?;
+        let disk = Arc::clone(target.disk);
+        let chunks = span.chunks.clone();
+        let area = target.area;
+        if target.workers.run(move || chunk::write(&*disk, area, &chunks, (start, &stored[..]))).await? {
+            return Ok(());
         }
-        Err(corrupt("a checksum does not match"))
     }
+    Err(corrupt("a checksum does not match"))
 }
 
 async fn drain_to(reads: &mut Reads<'_>, length: usize) -> Result<()> {
@@ -88,7 +105,7 @@ async fn drain_to(reads: &mut Reads<'_>, length: usize) -> Result<()> {
     Ok(())
 }
 
-fn spans(index: Index) -> Vec<Span> {
+pub(crate) fn spans(index: Index) -> Vec<Span> {
     let mut chunks: Vec<(u32, Chunk)> = index.into_iter().collect();
     chunks.sort_by_key(|(_, chunk)| (chunk.pack, chunk.offset));
     let mut spans: Vec<Span> = Vec::new();

@@ -1,5 +1,7 @@
 //! Backups and restores between disks and packs in memory.
 
+mod export;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
@@ -7,8 +9,8 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use bytes::Bytes;
 use driver::{
-    BackupJob, DriverError, Extents, ImageFormat, ImageId, ImageRef, Pack, PackHash, PackPart, PackStore, StoredPacks,
-    VolumeLocation,
+    BackupJob, Completion, DriverError, Extents, ImageFormat, ImageId, ImageRef, Pack, PackHash, PackPart, PackReader,
+    PackStore, StoredPacks, VolumeLocation,
 };
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
@@ -35,10 +37,24 @@ struct State {
     /// The number of the pack whose next upload fails.
     fails_at: Option<u32>,
     received_bytes: u64,
+    /// The size that the latest completion has announced.
+    file_bytes: u64,
 }
 
 #[derive(Default)]
 struct Store(Mutex<State>);
+
+#[async_trait]
+impl PackReader for Store {
+    async fn read(&self, pack: PackHash, range: Range<u64>, repair: bool) -> Result<Bytes> {
+        let mut state = self.0.lock();
+        if let Some(intact) = state.replicas.get(&pack).filter(|_| repair).cloned() {
+            state.blobs.insert(pack, intact);
+        }
+        let data = state.blobs.get(&pack).ok_or_else(|| DriverError::Refused("there is no blob".into()))?;
+        Ok(Bytes::copy_from_slice(&data[range.start as usize..range.end.min(data.len() as u64) as usize]))
+    }
+}
 
 #[async_trait]
 impl PackStore for Store {
@@ -67,17 +83,10 @@ impl PackStore for Store {
         Ok(if state.complete.contains_key(&image) { StoredPacks::Complete } else { StoredPacks::Partial(packs) })
     }
 
-    async fn read(&self, pack: PackHash, range: Range<u64>, repair: bool) -> Result<Bytes> {
+    async fn complete(&self, image: ImageId, completion: &Completion) -> Result<()> {
         let mut state = self.0.lock();
-        if let Some(intact) = state.replicas.get(&pack).filter(|_| repair).cloned() {
-            state.blobs.insert(pack, intact);
-        }
-        let data = state.blobs.get(&pack).ok_or_else(|| DriverError::Refused("there is no blob".into()))?;
-        Ok(Bytes::copy_from_slice(&data[range.start as usize..range.end.min(data.len() as u64) as usize]))
-    }
-
-    async fn complete(&self, image: ImageId, manifest: PackHash, packs: &[PackHash]) -> Result<()> {
-        self.0.lock().complete.insert(image, packs.iter().copied().chain([manifest]).collect());
+        state.complete.insert(image, completion.packs.iter().copied().chain([completion.manifest]).collect());
+        state.file_bytes = completion.file_bytes;
         Ok(())
     }
 }
@@ -127,7 +136,7 @@ impl Volume {
         self.store.0.lock().received_bytes = 0;
         let backup = Backup::open(&job, &self.store).await?.expect("it is not complete");
         let written = backup.write(&source, &Workers::inline(), pack_bytes).await?;
-        written.complete(&job, &self.store).await?;
+        self.store.complete(job.image, &written).await?;
         assert!(Backup::open(&job, &self.store).await?.is_none());
         (self.backups, self.latest, self.changed) =
             (self.backups + 1, Some(written.manifest), Some(Extents::default()));

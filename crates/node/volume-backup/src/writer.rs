@@ -6,12 +6,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use driver::{Pack, PackHash, PackPart};
+use driver::{Completion, Pack, PackPart};
 use ring::digest;
 use tokio::sync::mpsc;
 
 use crate::chunk::Content;
 use crate::format::{self, Chunk, Hash, Header, Index, PackId, PackTable, Segment, hash_of, sha256};
+use crate::qcow2::Layout;
 
 /// The size of the parts in which a pack is sent.
 const PART_BYTES: usize = 512 << 10;
@@ -137,7 +138,7 @@ impl Writer {
     }
 
     /// Closes the last pack and writes the manifest. Returns its hash, and those of the packs that it refers to.
-    pub(crate) async fn finish(mut self, segment_count: u64) -> (PackHash, Vec<PackHash>) {
+    pub(crate) async fn finish(mut self, segment_count: u64) -> Completion {
         if self.open.is_some() {
             self.close_pack(segment_count).await;
         }
@@ -147,7 +148,11 @@ impl Writer {
         let Progress { header, table, segments, .. } = &self.closed;
         pack.append(&format::encode_manifest(header, segments, table)).await;
         let used: BTreeSet<PackId> = segments.iter().flat_map(|it| &it.usage).map(|(pack, _)| *pack).collect();
-        (pack.close().await.hash, used.into_iter().map(|pack| table.get(pack).hash).collect())
+        Completion {
+            manifest: pack.close().await.hash,
+            packs: used.into_iter().map(|pack| table.get(pack).hash).collect(),
+            file_bytes: Layout::new(header.disk_bytes, segments).file_bytes(),
+        }
     }
 
     async fn store(&mut self, hash: Hash, data: &[u8]) -> Chunk {

@@ -86,7 +86,7 @@ fn detailed(cx: &RequestCx, image: &Image) -> Value {
     out["minDisk"] = json!(image.min_disk_gib);
     out["minRam"] = json!(image.min_ram_mib);
     out["metadata"] = json!(image.properties);
-    out["OS-EXT-IMG-SIZE:size"] = json!(image.content().map_or(0, |content| content.size_bytes));
+    out["OS-EXT-IMG-SIZE:size"] = json!(image.file_bytes().unwrap_or_default());
     if let Some(server) = image.properties.get(SERVER) {
         let links = common::links(&cx.platform.public_url, &format!("servers/{server}"));
         out["server"] = json!({ "id": server, "links": links });

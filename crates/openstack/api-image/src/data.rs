@@ -106,13 +106,14 @@ pub(crate) async fn download(
         *response.status_mut() = StatusCode::NO_CONTENT;
         return Ok(response);
     };
-    let range = headers.get(header::RANGE).map(|value| parse_range(value, content.size_bytes)).transpose()?.flatten();
+    let size_bytes = image.file_bytes().unwrap_or_default();
+    let range = headers.get(header::RANGE).map(|value| parse_range(value, size_bytes)).transpose()?.flatten();
     let partial = range.is_some();
-    let blob = images.open_blob(content.sha256, range).await.map_err(fault::blob)?;
-    Ok(download_response(blob, content, partial))
+    let blob = images.open_file(&image, content, range).await.map_err(fault::blob)?;
+    Ok(download_response(blob, image.checksums(), partial))
 }
 
-fn download_response(blob: Blob, content: &Content, partial: bool) -> Response {
+fn download_response(blob: Blob, checksums: Option<&Content>, partial: bool) -> Response {
     let length = blob.range.end - blob.range.start;
     let content_range = format!("bytes {}-{}/{}", blob.range.start, blob.range.end.saturating_sub(1), blob.size_bytes);
     let mut response = Response::new(Body::from_stream(blob.bytes));
@@ -125,7 +126,7 @@ fn download_response(blob: Blob, content: &Content, partial: bool) -> Response {
             headers.insert(header::CONTENT_RANGE, content_range);
         }
         *response.status_mut() = StatusCode::PARTIAL_CONTENT;
-    } else if let Ok(md5) = HeaderValue::from_str(&hex::encode(content.md5)) {
+    } else if let Some(Ok(md5)) = checksums.map(|content| HeaderValue::from_str(&hex::encode(content.md5))) {
         // Hexadecimal, as Glance sends it, although the header's specification says otherwise.
         headers.insert(CONTENT_MD5, md5);
     }

@@ -61,13 +61,13 @@ impl Field {
             Field::Owner => Some(image.owner.as_str().to_owned()),
             Field::DiskFormat => image.disk_format.map(|format| DiskFormat::name(format).to_owned()),
             Field::ContainerFormat => image.container_format.map(|format| ContainerFormat::name(format).to_owned()),
-            Field::Size => image.content().map(|content| content.size_bytes.to_string()),
+            Field::Size => image.file_bytes().map(|bytes| bytes.to_string()),
             Field::VirtualSize => image.content().map(|content| content.virtual_bytes.to_string()),
             Field::MinDisk => Some(image.min_disk_gib.to_string()),
             Field::MinRam => Some(image.min_ram_mib.to_string()),
-            Field::Checksum => image.content().map(|content| hex::encode(content.md5)),
-            Field::HashAlgorithm => image.content().map(|_| "sha512".to_owned()),
-            Field::HashValue => image.content().map(|content| hex::encode(content.sha512)),
+            Field::Checksum => image.checksums().map(|content| hex::encode(content.md5)),
+            Field::HashAlgorithm => image.checksums().map(|_| "sha512".to_owned()),
+            Field::HashValue => image.checksums().map(|content| hex::encode(content.sha512)),
             Field::Created | Field::Updated => Some(self.timestamp(image).as_micros().to_string()),
         }
     }
@@ -78,10 +78,7 @@ impl Field {
 
     pub(crate) fn compare(self, one: &Image, other: &Image) -> Ordering {
         match self {
-            Field::Size => {
-                let size = |image: &Image| image.content().map(|content| content.size_bytes);
-                size(one).cmp(&size(other))
-            }
+            Field::Size => one.file_bytes().cmp(&other.file_bytes()),
             Field::Created | Field::Updated => self.timestamp(one).sort_key().cmp(&self.timestamp(other).sort_key()),
             Field::MinDisk => one.min_disk_gib.cmp(&other.min_disk_gib),
             Field::MinRam => one.min_ram_mib.cmp(&other.min_ram_mib),

@@ -48,7 +48,7 @@ impl Filter {
     }
 
     pub(crate) fn matches(&self, image: &Image) -> bool {
-        let size = || image.content().map(|content| content.size_bytes);
+        let size = || image.file_bytes();
         match self {
             Filter::Field(field, values) => field.text(image).is_some_and(|text| values.binary_search(&text).is_ok()),
             Filter::Tag(tag) => image.tags.contains(tag),

@@ -164,6 +164,18 @@ impl Client {
         })
     }
 
+    /// Saves the body of a `GET` as `file`.
+    ///
+    /// # Panics
+    /// If the request fails.
+    pub fn download(&self, path: &str, file: &Path) {
+        let request = self.agent.get(format!("{}{path}", self.url)).header("x-auth-token", &self.token);
+        let mut response = request.call().expect("an answer");
+        assert_eq!(response.status(), 200, "{path}");
+        let mut file = std::fs::File::create(file).expect("a new file");
+        std::io::copy(&mut response.body_mut().as_reader(), &mut file).expect("the whole body");
+    }
+
     /// `GET`, which must be answered.
     #[track_caller]
     pub fn get(&self, path: &str) -> Answer {

@@ -273,6 +273,9 @@ fn rotated_backups_return_only_when_named() {
         admin.delete(&format!("/image/v2/images/{image}")).is(204);
     }
     storage.detach(&server, &volume);
+    // Its backups have made its root disk a volume.
+    admin.delete(&format!("/compute/v2.1/servers/{server}")).is(204);
+    admin.vanishes(&server);
     storage.delete("volume", &volume);
     purge(&cell, &["--all"]);
     await_erasure(&cell, blobs);

@@ -10,11 +10,10 @@ use std::sync::{Arc, Mutex};
 use async_trait::async_trait;
 use bytes::Bytes;
 use cell_tests::{Cell, records};
-use driver::{DriverError, ImageFormat, ImageId, ImageRef, PackHash, PackPart, PackStore, StoredPacks};
+use driver::{DriverError, ImageFormat, ImageRef, PackHash, PackReader};
 use images::Image;
 use ring::digest::{Context, Digest, SHA256, digest};
 use store::Record;
-use tokio::sync::mpsc;
 use volume_backup::{Disk, Restore, Workers};
 
 pub(crate) const BLOCK_BYTES: usize = 64 << 10;
@@ -64,30 +63,14 @@ impl Disk for Checksum {
 /// The image service's directory of blobs.
 struct Blobs(PathBuf);
 
-fn read_only<T>() -> Result<T, DriverError> {
-    Err(DriverError::Refused("a restore only reads".into()))
-}
-
 #[async_trait]
-impl PackStore for Blobs {
-    async fn put(&self, _: ImageId, _: u32, _: mpsc::Receiver<PackPart>) -> Result<(), DriverError> {
-        read_only()
-    }
-
-    async fn list(&self, _: ImageId) -> Result<StoredPacks, DriverError> {
-        read_only()
-    }
-
+impl PackReader for Blobs {
     async fn read(&self, pack: PackHash, range: Range<u64>, _: bool) -> Result<Bytes, DriverError> {
         let file = File::open(self.0.join(hex::encode(pack))).expect("the pack is stored");
         let end = range.end.min(file.metadata().expect("it is a file").len());
         let mut data = vec![0; end.saturating_sub(range.start) as usize];
         file.read_exact_at(&mut data, range.start).expect("it can be read");
         Ok(data.into())
-    }
-
-    async fn complete(&self, _: ImageId, _: PackHash, _: &[PackHash]) -> Result<(), DriverError> {
-        read_only()
     }
 }
 

@@ -1,4 +1,6 @@
-//! The revert of a resize restores the disks of a server also after a snapshot has made them volumes.
+//! Servers whose disks a snapshot or a backup has made volumes.
+
+use std::process::Command;
 
 use cell_tests::{Cell, Guests};
 use serde_json::{Value, json};
@@ -53,5 +55,61 @@ fn resize_is_reverted_after_a_snapshot() {
     act(json!({ "confirmResize": null }), "ACTIVE");
     assert_eq!(run(REPORT), "4194304 4194304 confirmed confirmed");
     admin.delete(&format!("/image/v2/images/{image}")).is(204);
+    guests.end_empty();
+}
+
+#[test]
+fn incremental_backup_of_a_root_disk_is_an_image_like_any_other() {
+    let mut guests = Guests::start(Cell::of_guests());
+    let admin = guests.admin.clone();
+    let server = guests.create("web", "");
+    admin.reaches(&server, "ACTIVE");
+    let address = guests.address(&server);
+    let blobs = guests.cell.home().join("images/blobs");
+    let measure_blobs = || -> u64 {
+        let files = std::fs::read_dir(&blobs).expect("a directory").flatten();
+        files.filter_map(|file| file.metadata().ok()).map(|metadata| metadata.len()).sum()
+    };
+    let back_up = |command: &str| {
+        guests.ssh_output(&address, &format!("{command}; sync"));
+        let before = measure_blobs();
+        let request = json!({ "createBackup": { "name": "b", "backup_type": "daily", "rotation": 5 } });
+        let id = admin.begin_image(&server, &request);
+        let image = admin.await_image(&id).expect("it is complete");
+        (id, image, measure_blobs() - before)
+    };
+    let (first, _, full_bytes) = back_up("head -c 8000000 /dev/urandom > data");
+    let (second, image, added_bytes) = back_up("echo later > mark");
+    assert!(added_bytes < full_bytes / 8, "{added_bytes} bytes after {full_bytes}");
+    let checksum = guests.ssh_output(&address, "cat data mark | md5sum");
+    admin.delete(&format!("/image/v2/images/{first}")).is(204);
+    guests.cell.purge_bin();
+
+    let file = guests.cell.dir().join("backup.qcow2");
+    admin.download(&format!("/image/v2/images/{second}/file"), &file);
+    let content = std::fs::read(&file).expect("it was saved");
+    assert_eq!(image["size"], content.len());
+    assert!(Command::new("qemu-img").args(["check", "-f", "qcow2"]).arg(&file).status().expect("it runs").success());
+    let formats = json!({ "disk_format": image["disk_format"], "container_format": "bare" });
+    let uploaded = admin.post("/image/v2/images", &formats).is(201).text("/id");
+    let octets = [("content-type", "application/octet-stream")];
+    let path = format!("/image/v2/images/{uploaded}/file");
+    admin.send("PUT", &path, &octets, Some(&content)).expect("an answer").is(204);
+
+    let volume = json!([{ "boot_index": 0, "source_type": "image", "destination_type": "volume", "uuid": second,
+        "volume_size": 1, "delete_on_termination": true }]);
+    for (image, mappings) in [(uploaded.as_str(), json!([])), (&second, json!([])), ("", volume)] {
+        let mut body = guests.server("restored", "");
+        body["server"]["imageRef"] = json!(image);
+        body["server"]["block_device_mapping_v2"] = mappings;
+        let restored = admin.post("/compute/v2.1/servers", &body).is(202).text("/server/id");
+        admin.reaches(&restored, "ACTIVE");
+        assert_eq!(guests.ssh_output(&guests.address(&restored), "cat data mark | md5sum"), checksum, "{image}");
+        guests.delete(&restored);
+    }
+    guests.ssh_output(&address, "rm -f data; sync");
+    admin.server_action(&server, &json!({ "rebuild": { "imageRef": second } })).is(202);
+    admin.reaches(&server, "ACTIVE");
+    assert_eq!(guests.ssh_output(&address, "cat data mark | md5sum"), checksum);
     guests.end_empty();
 }

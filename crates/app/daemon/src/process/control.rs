@@ -3,6 +3,7 @@
 mod admission;
 mod audit_archive;
 mod audit_calls;
+mod backup_export;
 mod backup_status;
 mod base;
 mod cell_metrics;
@@ -441,6 +442,7 @@ async fn open_images(process: &Process) -> anyhow::Result<Arc<Images>> {
         settings: Arc::clone(settings),
         web: Some(Arc::new(WebClient::new(world, settings, Arc::new(SystemResolver)))),
         buckets: Some(Arc::new(images::S3::new(world))),
+        exporter: Some(Arc::new(backup_export::Exporter)),
     };
     let opened = Images::open_over(world, Arc::clone(view), blobs, images::Limits::default(), context).await;
     let images = opened.context("cannot open the image service")?;

@@ -1,12 +1,24 @@
 //! The identity and dependencies of an image service.
 
+use std::ops::Range;
 use std::sync::Arc;
 
+use async_trait::async_trait;
+use blobstore::Sha256;
+use blobstore::blobs::{Blob, BlobError};
 use blobstore::peers::{NoPeers, PeerServices};
 use blobstore::s3::Buckets;
 use config::{Settings, keys};
 
+use crate::service::Images;
 use crate::web::Web;
+
+/// Reads streamed backups. Their format belongs to the nodes' layer, so the process supplies this.
+#[async_trait]
+pub trait BackupExporter: Send + Sync {
+    /// Opens the backup with this manifest as a qcow2 file, or a range of that.
+    async fn open(&self, images: Arc<Images>, manifest: Sha256, range: Option<Range<u64>>) -> Result<Blob, BlobError>;
+}
 
 /// The identity and dependencies of an image service.
 #[derive(Clone)]
@@ -23,6 +35,8 @@ pub struct ServiceContext {
     pub web: Option<Arc<dyn Web>>,
     /// The client for buckets; `None` disables them.
     pub buckets: Option<Arc<dyn Buckets>>,
+    /// The reader of streamed backups; `None` disables their download.
+    pub exporter: Option<Arc<dyn BackupExporter>>,
 }
 
 impl ServiceContext {
@@ -35,6 +49,7 @@ impl ServiceContext {
             settings: Settings::defaults(),
             web: None,
             buckets: None,
+            exporter: None,
         }
     }
 

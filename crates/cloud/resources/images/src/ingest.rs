@@ -27,10 +27,9 @@ use std::pin::pin;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use blobstore::Sha256;
 use blobstore::blobs::{BlobError, ReceivedBlob};
-use blobstore::chunks::Hasher;
 use blobstore::peers::ReplicaRequest;
-use blobstore::{BlobRef, Sha256};
 use bytes::Bytes;
 use config::keys;
 use disk_format::{Check, DiskFormat, DiskInfo, FormatError, Step};
@@ -50,7 +49,6 @@ use crate::original::{Mismatch, OriginalData};
 use crate::replica::copy_wait;
 use crate::rules::{ChangeError, Viewer};
 use crate::service::Images;
-use crate::share::IngestedData;
 use crate::state::{ActiveUpload, BlobPin};
 use crate::{needed, quota};
 
@@ -66,8 +64,6 @@ pub(crate) const SLOT_WAIT_MAX: Duration = Duration::from_secs(50);
 const CLAIM_CHECK_INTERVAL: Duration = Duration::from_secs(30);
 /// An upload of unknown size is compared with its project's quota at each GiB beyond this.
 const UNMETERED_GIB: u64 = 64;
-/// Larger data gets no chunk hashes, which are held in memory.
-const CHUNKED_BYTES_MAX: u64 = 64 << 30;
 /// Packed data may unpack to this size, or to this multiple of its own, which exceeds the best ratio of gzip. That
 /// bounds the CPU time that a small file can cost.
 const UNPACKED_BYTES: u64 = 64 << 30;
@@ -160,14 +156,12 @@ pub(crate) struct UploadClaim {
     purpose: Purpose,
     format: DiskFormat,
     container: ContainerFormat,
-    /// The layout that its data may use.
-    pub(crate) layout: Layout,
-    /// Whether the image is retained for other resources: later data may share blobs with it.
+    /// Whether the image is retained for other resources.
     is_retained: bool,
     /// The data that an import from another cloud expects.
     original: Option<Box<OriginalData>>,
-    /// The blobs that the upload added, set before they are published.
-    new_blobs: OnceLock<Vec<Sha256>>,
+    /// The blob that the upload added, set before it is published.
+    new_blob: OnceLock<Sha256>,
     _live: ActiveUpload,
 }
 
@@ -178,7 +172,6 @@ impl UploadClaim {
         let (token, purpose) = (upload.token.clone(), upload.purpose);
         // The formats cannot change while the image is saving.
         let (format, container) = (image.disk_format?, image.container_format?);
-        let (layout, is_retained, new_blobs) = (image.layout.clone(), needed::is_retained(image), OnceLock::new());
         Some(UploadClaim {
             id: image.id,
             owner: image.owner.clone(),
@@ -186,10 +179,9 @@ impl UploadClaim {
             purpose,
             format,
             container,
-            layout,
-            is_retained,
+            is_retained: needed::is_retained(image),
             original: None,
-            new_blobs,
+            new_blob: OnceLock::new(),
             _live: live,
         })
     }
@@ -325,7 +317,7 @@ impl Images {
                 Either::Right(((), _)) => Err(IngestError::Gone),
             }
         };
-        let (received, mut measured) = receiving.await?;
+        let (received, measured) = receiving.await?;
         let checked = match announced {
             Some(expected) if expected != received.size_bytes => {
                 Err(IngestError::Length { expected, received: received.size_bytes })
@@ -334,18 +326,12 @@ impl Images {
         };
         match checked {
             Ok((disk, packed)) => {
-                let chunks = measured.chunks.take().map(Hasher::finish);
                 let content = measured.content(&received, disk, packed);
                 if let Some(Err(mismatch)) = claim.original.as_ref().map(|original| original.verify(&content)) {
                     self.blobs.discard(&received).await;
                     return Err(mismatch.into());
                 }
-                let blob = BlobRef { hash: content.sha256, size_bytes: content.size_bytes };
-                let arrival = match chunks {
-                    Some(hashes) => self.share(claim.layout.base.as_ref(), received, blob, hashes).await,
-                    None => IngestedData::whole(received, blob),
-                };
-                self.publish(claim, arrival, content).await
+                self.publish(claim, &received, content).await
             }
             Err(error) => {
                 self.blobs.discard(&received).await;
@@ -369,7 +355,7 @@ impl Images {
 
     async fn receive(&self, claim: &UploadClaim, mut body: Body) -> Result<(ReceivedBlob, UploadDigests), IngestError> {
         let mut receiver = self.blobs.receive(&claim.token).await?;
-        let mut measured = Box::new(UploadDigests::new(claim.is_retained.then(Hasher::default)));
+        let mut measured = Box::new(UploadDigests::new());
         let (idle, hashing) = (self.limits.upload_idle_max, &self.upload_slots.hashing);
         let (start, max_bytes, mut metered_gib) = (self.world.now(), self.bytes_max(), UNMETERED_GIB);
         loop {
@@ -385,9 +371,6 @@ impl Images {
             }
             if self.world.now().since(start) > within {
                 return Err(IngestError::Slow { within });
-            }
-            if total > CHUNKED_BYTES_MAX {
-                measured.chunks = None;
             }
             if total >> 30 >= metered_gib {
                 metered_gib += 1;
@@ -437,35 +420,27 @@ impl Images {
     async fn publish(
         self: &Arc<Self>,
         claim: &UploadClaim,
-        arrival: IngestedData,
+        received: &ReceivedBlob,
         content: Content,
     ) -> Result<Image, IngestError> {
         let hash = content.sha256;
-        claim.new_blobs.get_or_init(|| arrival.blobs().map(|blob| blob.hash).collect());
-        let pins: Vec<BlobPin> = {
+        claim.new_blob.get_or_init(|| hash);
+        let pin = {
             // A blob must not be removed between its publication and the commit that references it.
             let _blob_lock = self.blob_lock.lock().await;
-            for (number, (received, blob)) in arrival.fresh.iter().enumerate() {
-                if let Err(error) = self.blobs.publish(received, blob.hash).await {
-                    // Blobs already published are removed when the image is queued again.
-                    self.discard_all(&arrival.fresh[number..]).await;
-                    return Err(error.into());
-                }
+            if let Err(error) = self.blobs.publish(received, hash).await {
+                self.blobs.discard(received).await;
+                return Err(error.into());
             }
-            arrival.blobs().map(|blob| BlobPin::new(&self.state, blob.hash)).collect()
+            BlobPin::new(&self.state, hash)
         };
-        for blob in arrival.blobs() {
-            self.replicate(blob.hash, blob.size_bytes).await;
-        }
-        let finished = self.finish(claim, &content, &arrival).await;
-        drop(pins);
+        self.replicate(hash, content.size_bytes).await;
+        let finished = self.finish(claim, &content).await;
+        drop(pin);
         match finished {
             Ok(image) => {
-                let (status, fresh) = (image.status.name(), arrival.blobs().map(|blob| blob.size_bytes).sum::<u64>());
-                tracing::info!(
-                    image = %image.id, blob = %hash, bytes = content.size_bytes, fresh, status,
-                    "image data stored"
-                );
+                let status = image.status.name();
+                tracing::info!(image = %image.id, blob = %hash, bytes = content.size_bytes, status, "image data stored");
                 Ok(image)
             }
             Err(IngestError::Image(ImageError::NotFound)) => Err(IngestError::Gone),
@@ -473,13 +448,8 @@ impl Images {
         }
     }
 
-    /// Activates the image, and records this service's replicas of the new blobs in the same commit.
-    async fn finish(
-        &self,
-        claim: &UploadClaim,
-        content: &Content,
-        arrival: &IngestedData,
-    ) -> Result<Image, IngestError> {
+    /// Activates the image, and records this service's replica of its blob in the same commit.
+    async fn finish(&self, claim: &UploadClaim, content: &Content) -> Result<Image, IngestError> {
         let now = self.world.wall();
         let active = |image: &Image| {
             let original = claim.original.as_deref();
@@ -494,18 +464,15 @@ impl Images {
                 Purpose::Data | Purpose::Import => Status::Active(content),
                 Purpose::Staging => Status::StagedData(StagedData { content, since: self.world.time().estimate() }),
             };
-            // From here on it references only the blobs of its own data.
-            let (table, parts) = (arrival.table, arrival.parts.clone());
-            let layout = Layout { is_incremental: image.layout.is_incremental, base: None, table, parts, packs: None };
+            // From here on it references only its own blob.
+            let layout = Layout { is_incremental: image.layout.is_incremental, ..Layout::default() };
             let updated = original.and_then(|original| original.updated).unwrap_or(now);
             Ok(Image { layout, updated, ..image.ended(status, Outcome::Succeeded, now) })
         };
         let record_replicas = |_: &Reader<'_>, txn: &mut Txn, _: &Image| {
             self.as_holder(txn);
-            for blob in arrival.blobs() {
-                let held = self.replica(blob.hash);
-                txn.put(held.key(), held.encode());
-            }
+            let held = self.replica(content.sha256);
+            txn.put(held.key(), held.encode());
             Ok(())
         };
         self.rewrite_with(&Viewer::CLOUD, claim.id, active, record_replicas).await
@@ -558,7 +525,7 @@ impl Images {
         }
     }
 
-    /// Resets the image to `queued`, if this upload still holds it, and removes the blobs that it added. An import
+    /// Resets the image to `queued`, if this upload still holds it, and removes the blob that it added. An import
     /// fails with `reason`. Retries until the store responds.
     pub(crate) async fn release(&self, claim: &UploadClaim, reason: &str) {
         let now = self.world.wall();
@@ -578,11 +545,9 @@ impl Images {
             retry.wait(&self.world).await;
         }
         // A commit with an unknown outcome can no longer succeed once the image is queued again.
-        if let Some(new_blobs) = claim.new_blobs.get() {
+        if let Some(hash) = claim.new_blob.get() {
             let _blob_lock = self.blob_lock.lock().await;
-            for hash in new_blobs {
-                self.remove_if_unnamed(*hash).await;
-            }
+            self.remove_if_unnamed(*hash).await;
         }
     }
 }

@@ -1,23 +1,19 @@
 //! The blobs that store the data of a backup.
 //!
-//! Most images have one blob, which is their data. A backup can share blobs with earlier backups of its volume: then
-//! its data is chunked, and its record references every blob that has some of its chunks. So a blob is needed exactly
-//! as long as a record references it, whichever backups are deleted, and nothing has to follow a chain.
-//!
-//! A backup that awaits its data references the blobs of its base from the commit that accepts it, so none of them is
-//! removed while the two are compared.
+//! Most images have one blob, which is their data. A streamed backup has packs instead. One of an earlier release may be
+//! chunked: its record references every blob that has some of its chunks. So a blob is needed exactly as long as a record
+//! references it, whichever backups are deleted, and nothing has to follow a chain.
 
 use blobstore::BlobRef;
-use store::{Record, Revision, Txn};
 
-use crate::image::{Image, ImageId, Status};
+use crate::image::{Content, Image, ImageId};
 
 /// How the data of an image is stored. For most images: in one unshared blob.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Layout {
     /// Whether it is a backup that was requested as incremental.
     pub is_incremental: bool,
-    /// The earlier data that it may share blobs with, until its own has arrived.
+    /// The earlier data that the previous release may share blobs with, until its own has arrived.
     pub base: Option<BaseData>,
     /// Its chunk table.
     pub table: Option<BlobRef>,
@@ -45,6 +41,8 @@ pub struct PackLayout {
     pub parent: Option<ImageId>,
     /// The ids of the pages with all packs that it needs, once it is complete.
     pub pages: Vec<String>,
+    /// The size of its disk as a qcow2 file, once it is complete; 0 if the previous release has completed it.
+    pub file_bytes: u64,
 }
 
 /// The data of an earlier backup.
@@ -74,14 +72,15 @@ impl Image {
         self.layout.packs.as_deref().filter(|_| self.content().is_none())
     }
 
-    /// Lets a backup's image share blobs with the image of an earlier backup. `txn` creates the new record, so it
-    /// requires the earlier one to be unchanged.
-    pub fn share(&mut self, earlier: &Image, revision: Revision, txn: &mut Txn) {
-        let (Status::Active(content), None) = (&earlier.status, &earlier.layout.packs) else { return };
-        let content = BlobRef { hash: content.sha256, size_bytes: content.size_bytes };
-        let Layout { table, parts, .. } = earlier.layout.clone();
-        self.layout.base = Some(BaseData { content, table, parts });
-        txn.unchanged(earlier.key(), revision);
+    /// The size of its data as a client downloads it; `None` if it has none.
+    pub fn file_bytes(&self) -> Option<u64> {
+        let content = self.content()?;
+        Some(self.layout.packs.as_ref().map_or(content.size_bytes, |packs| packs.file_bytes))
+    }
+
+    /// Its content, if that has the checksums of the download. Those of a streamed backup would need a read of all its data.
+    pub fn checksums(&self) -> Option<&Content> {
+        self.content().filter(|_| self.layout.packs.is_none())
     }
 }
 

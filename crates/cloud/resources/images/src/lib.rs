@@ -14,9 +14,9 @@
 //! - [`import`]: imports and their history; [`fetch`] runs them, [`web`] opens URLs; [`tasks`]: imports in lists.
 //! - [`holders`]: the replica records. [`replication`]: replica placement, as pure functions; [`reconciler`] decides
 //!   when to act, [`replica`] acts. [`exchange`]: the calls between services, over gRPC.
-//! - [`layout`]: the blobs that store a backup, which it may share with earlier ones. `share` stores the new
-//!   chunks, and reassembles the data.
-//! - [`packs`]: streamed backups, whose data nodes store and read as opaque blobs; `pack_page` lists them.
+//! - [`layout`]: the blobs that store a backup, which it may share with earlier ones. `chunked` reassembles
+//!   those of earlier releases.
+//! - [`packs`]: streamed backups, whose data nodes store and read as blobs; `pack_page` lists them.
 //!   `page_conditions` and `upload_totals` are derived from those lists.
 //! - `buckets`: copies in object storage, which any service can read; `bucket_upload` uploads and removes them.
 //! - [`verify`]: checksums of stored blobs, and the repair of bad replicas. [`scrub`] does that in the background.
@@ -32,6 +32,7 @@
 pub mod assembled;
 mod bucket_upload;
 mod buckets;
+mod chunked;
 mod context;
 pub mod deleted;
 pub mod disk_copy;
@@ -61,13 +62,11 @@ pub mod replication;
 pub mod rules;
 pub mod scrub;
 pub mod service;
-mod share;
 pub mod startup;
 mod state;
 pub mod takeover;
 pub mod tasks;
 pub mod tombstone;
-pub mod upload_base;
 mod upload_slots;
 mod upload_totals;
 pub mod usage;
@@ -78,7 +77,7 @@ pub use blobstore::blobs::{Blob, BlobError, Blobs};
 pub use blobstore::directory::ImageDirectory;
 pub use blobstore::s3::{Buckets, S3};
 pub use blobstore::{BlobRef, Sha256};
-pub use context::ServiceContext;
+pub use context::{BackupExporter, ServiceContext};
 pub use disk_format::{DiskFormat, FormatError};
 pub use error::{ImageError, UpdateError};
 pub use fetch::ImportError;

@@ -3,7 +3,7 @@
 //! ```text
 //!   queued ── packs stored, each replicated and recorded ── pages written ──commit──▶ active
 //! ```
-//! A pack is a blob like any other, and opaque: only nodes parse it. The image's content is its manifest, the pack at
+//! A pack is a blob like any other, and opaque to this crate. The image's content is its manifest, the pack at
 //! which a restore starts. [Pages](PackPage) reference the packs, and the image references its pages. A backup references
 //! every pack that it needs, so any backup can be deleted at any time.
 //!
@@ -14,6 +14,7 @@
 
 mod complete;
 mod error;
+mod export;
 mod garbage;
 pub(crate) mod read;
 pub mod rpc;
@@ -23,6 +24,7 @@ use disk_format::DiskFormat;
 use store::{DecodeError, Reader, Record, Revision, Txn};
 use world::Wall;
 
+pub use self::complete::Completion;
 pub use self::error::PackError;
 pub use self::upload::{PackChunk, Progress};
 use crate::image::{Image, ImageId};
@@ -61,6 +63,7 @@ pub fn begin(new: &NewBackup<'_>, now: Wall, txn: &mut Txn) -> Image {
         writer: new.writer.to_owned(),
         parent: parent.map(|(parent, _)| parent.id),
         pages: Vec::new(),
+        file_bytes: 0,
     }));
     txn.create(image.key(), image.encode());
     image

@@ -78,8 +78,8 @@ pub(crate) fn charge_image(reader: &Reader<'_>, txn: &mut Txn, image: &Image) ->
 /// Adds the quota checks to `txn`, which restores `image` with its data.
 pub(crate) fn charge_restored(reader: &Reader<'_>, txn: &mut Txn, image: &Image) -> Result<(), ImageError> {
     charge(reader, txn, &image.owner, Resource::Images, 1)?;
-    match image.content() {
-        Some(content) => check_import(reader, &image.owner, content.size_bytes),
+    match image.file_bytes() {
+        Some(bytes) => check_import(reader, &image.owner, bytes),
         None => Ok(()),
     }
 }

@@ -12,8 +12,6 @@ use world::Mono;
 
 /// Blobs that one service pulls or drops at the same time.
 pub(crate) const PULLS_MAX: usize = 4;
-/// The maximum number of concurrent comparisons with earlier data; others wait. Each needs 2 MiB of memory per GiB.
-const COMPARED_AT_ONCE: usize = 2;
 
 /// The in-memory state of an image service's blob operations.
 pub(crate) struct ReconcilerState {
@@ -23,8 +21,6 @@ pub(crate) struct ReconcilerState {
     pub(crate) awaiting: Mutex<BTreeMap<Sha256, (Mono, BlobPin)>>,
     /// Permits for pulls.
     pub(crate) pulls: Semaphore,
-    /// Permits for comparisons with earlier data.
-    pub(crate) comparing: Semaphore,
     /// Wakes the reconciler after something has ended.
     pub(crate) wakeup: Arc<Notify>,
     /// Uploads to buckets in progress, by blob and bucket.
@@ -40,7 +36,6 @@ impl Default for ReconcilerState {
             pins: Mutex::default(),
             awaiting: Mutex::default(),
             pulls: Semaphore::new(PULLS_MAX),
-            comparing: Semaphore::new(COMPARED_AT_ONCE),
             wakeup: Arc::default(),
             bucket_uploads: Mutex::default(),
             busy: Mutex::default(),

@@ -34,7 +34,9 @@ impl Usage {
             Status::Queued => one,
             Status::Saving(_) => Usage { uploading: 1, ..one },
             Status::StagedData(staged) => Usage { uploading: 1, staged_bytes: staged.content.size_bytes, ..one },
-            Status::Active(content) | Status::Deactivated(content) => Usage { bytes: content.size_bytes, ..one },
+            Status::Active(_) | Status::Deactivated(_) => {
+                Usage { bytes: image.file_bytes().unwrap_or_default(), ..one }
+            }
         }
     }
 

@@ -4,14 +4,19 @@
 //! that boots from a volume has no data, and a snapshot of each volume. In both, the property `block_device_mapping`
 //! names those copies, so a server that is created from the image gets all disks.
 //!
+//! The root disk is backed up as a hidden volume, whose packs the image then shares. It is uploaded as a file instead during an
+//! upgrade, or if its node cannot make it a volume.
+//!
 //! A server snapshot has the manifest of a backup, and a snapshot of every disk. Those are deleted with its image.
 //!
 //! - `accept`: the requests.
-//! - `capture`, `snapshots`: the operations on the server, which fix the moment. `quiesce` has their common steps.
+//! - `capture`, `snapshots`: the operations on the server, which fix the moment. `adopt` and `quiesce` have
+//!   their common steps.
 //! - `assemble`: the operation that follows either. It waits for the copies, and then activates the image or deletes
 //!   everything. The server is free meanwhile.
 
 mod accept;
+mod adopt;
 mod assemble;
 mod capture;
 mod quiesce;
@@ -33,12 +38,13 @@ use crate::accept::error::AcceptError;
 use crate::action::Action;
 use crate::backup_manifest::BackupManifest;
 use crate::firmware_state::{self, FirmwareStateRecord};
-use crate::server::{Server, ServerId};
+use crate::server::ServerId;
 use crate::step::Context;
 
-pub(crate) fn workflows(context: &Context) -> [Workflow; 4] {
+pub(crate) fn workflows(context: &Context) -> [Workflow; 5] {
     [
         capture::workflow(context),
+        capture::streaming_workflow(context),
         snapshots::workflow(context),
         snapshots::server_workflow(context),
         assemble::workflow(),
@@ -187,10 +193,4 @@ fn delete_manifest(reader: &Reader<'_>, image: ImageId, txn: &mut Txn) {
         txn.remove(key, entry.modified);
         txn.delete(FirmwareStateRecord::key_of(&firmware_state::id_in_backup(image)));
     }
-}
-
-/// The newest backup with an intact root disk of this server. The next one stores only the chunks that this lacks.
-fn latest_root_disk(reader: &Reader<'_>, server: &Server) -> Result<Option<(Image, Revision)>, DecodeError> {
-    let is_usable = |image: &Image| image.layout.table.is_some() && !images::verify::is_lost(reader, image);
-    Ok(of_server(reader, &server.project, server.id)?.into_iter().find(|(image, _)| is_usable(image)))
 }

@@ -6,11 +6,9 @@
 use std::pin::Pin;
 use std::sync::Arc;
 
-use bytes::Bytes;
 use coordinator::Operation;
 use futures_util::stream::{self, BoxStream};
-use futures_util::{Stream, StreamExt, TryStreamExt};
-use images::upload_base::UploadBase;
+use futures_util::{Stream, StreamExt};
 use images::{BlobError, ImageError, ImageId, Images, IngestError, Sha256, Viewer};
 use node_spec::{Failure, failure};
 use prost::Message;
@@ -28,9 +26,6 @@ use volumes::{Attachment, VolumeRecord};
 use crate::location::{self, BY_NODE};
 use crate::operation::{BOOT, CHANGE, MIGRATE, POWER, SHELVE, SNAPSHOT, UNDELETE};
 use crate::server::Server;
-
-/// The bytes of chunk hashes in one message.
-const HASH_PAGE_BYTES: usize = 256 << 10;
 
 struct Service {
     images: Arc<Images>,
@@ -75,11 +70,8 @@ impl BlobsService for Service {
         request: Request<wire::ListBaseChunksRequest>,
     ) -> Result<Response<Self::ListBaseChunksStream>, Status> {
         let node = rpc::peer_of(&request)?.name;
-        let id = self.authorize_upload(&node, &request.get_ref().image).await?;
-        let hashes = self.open_base(id).await.map(|base| base.hashes()).unwrap_or_default();
-        let pages =
-            hashes.chunks(HASH_PAGE_BYTES).map(|page| wire::ListBaseChunksResponse { hashes: hashes.slice_ref(page) });
-        Ok(Response::new(stream::iter(Vec::from_iter(pages)).map(Ok).boxed()))
+        self.authorize_upload(&node, &request.get_ref().image).await?;
+        Ok(Response::new(stream::empty().boxed()))
     }
 
     async fn upload(
@@ -98,9 +90,12 @@ impl BlobsService for Service {
         }
         let fits = self.images.check_size(Some(first.size_bytes));
         fits.map_err(|error| Status::from(upload_error(error)))?;
-        let base = self.open_base(id).await;
         let messages = stream::iter([Ok(first)]).chain(chunks);
-        let body = messages.map(move |message| expand(message?, base.as_ref())).try_flatten();
+        let body = messages.map(|message| match message? {
+            // A service of the previous release has listed chunks. The node repeats the upload with all data.
+            wire::UploadRequest { base_bytes: 1.., .. } => Err(Status::out_of_range("this release shares no chunks")),
+            wire::UploadRequest { data, .. } => Ok(data),
+        });
         // A snapshot counts against its project's limits.
         let viewer = Viewer { project: found.map(|image| image.owner), ..Viewer::CLOUD };
         let image = self.images.ingest(&viewer, id, None, body).await;
@@ -121,25 +116,6 @@ impl Service {
         }
         Ok(id)
     }
-
-    async fn open_base(&self, id: ImageId) -> Option<UploadBase> {
-        let image = self.images.get(&Viewer::CLOUD, id).await.ok()?;
-        UploadBase::open(&self.images, &image).await
-    }
-}
-
-/// The content that a message of an upload contains or references.
-fn expand(
-    message: wire::UploadRequest,
-    base: Option<&UploadBase>,
-) -> Result<BoxStream<'static, Result<Bytes, Status>>, Status> {
-    let sent = stream::iter([Ok(message.data)]);
-    if message.base_bytes == 0 {
-        return Ok(sent.boxed());
-    }
-    let referenced = base.and_then(|base| base.read(message.base_offset, message.base_bytes));
-    let referenced = referenced.ok_or_else(|| Status::out_of_range("the previous backup lacks the referenced data"))?;
-    Ok(sent.chain(referenced.map_err(|error| Status::from(fetch_error(error)))).boxed())
 }
 
 /// Whether `node` may download the content with this hash.

@@ -104,7 +104,7 @@ impl ChangeKind {
 /// The record of a server's boot volume after a rebuild with another image.
 fn new_root(reader: &Reader<'_>, server: &Server, input: &ServerOperation) -> Result<Option<VolumeRecord>, StepError> {
     let Some(content) = input.content.clone().map(Content::from_stored) else { return Ok(None) };
-    let Content { image, sha256, format, packed, size_bytes, virtual_bytes, .. } = content;
+    let Content { image, sha256, format, packed, is_streamed, size_bytes, virtual_bytes, .. } = content;
     let origin = Origin {
         image,
         sha256,
@@ -112,7 +112,7 @@ fn new_root(reader: &Reader<'_>, server: &Server, input: &ServerOperation) -> Re
         packed,
         size_bytes,
         virtual_bytes,
-        is_streamed: false,
+        is_streamed,
         image_metadata: input.properties.clone(),
     };
     let root = root_volume(reader, server).map_err(StepError::refused)?;

@@ -199,6 +199,7 @@ fn tombstone(server: &Server, now: Wall) -> Server {
         sha256: String::new(),
         format: DiskFormat::Raw,
         packed: false,
+        is_streamed: false,
         is_flat: false,
         is_in_pool: false,
         size_bytes: 0,

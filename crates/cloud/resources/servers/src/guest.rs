@@ -168,7 +168,11 @@ fn spec(
 pub(crate) fn image(content: &Content) -> ImageRef {
     ImageRef {
         sha256: content.sha256.clone(),
-        format: volumes::node::image_format(content.format),
+        format: if content.is_streamed {
+            node_spec::ImageFormat::Backup
+        } else {
+            volumes::node::image_format(content.format)
+        },
         size_bytes: content.size_bytes,
         virtual_size_bytes: content.virtual_bytes,
         packed: content.packed,

@@ -186,6 +186,8 @@ pub struct Content {
     pub format: images::DiskFormat,
     /// Whether the disk is packed in it: compressed, or in an archive.
     pub packed: bool,
+    /// Whether it is a streamed backup, whose hash is that of its manifest.
+    pub is_streamed: bool,
     /// Size of the file in bytes.
     pub size_bytes: u64,
     /// Virtual size of the disk in bytes.
@@ -208,7 +210,8 @@ impl Content {
             sha256: content.sha256.to_string(),
             format,
             packed: content.packed,
-            size_bytes: content.size_bytes,
+            is_streamed: images::packs::is_streamed(image),
+            size_bytes: image.file_bytes()?,
             virtual_bytes: content.virtual_bytes,
             is_flat: false,
             ..self.clone()
@@ -227,6 +230,7 @@ impl Content {
             sha256: NO_HASH.to_owned(),
             format: images::DiskFormat::Raw,
             packed: false,
+            is_streamed: false,
             size_bytes: 0,
             virtual_bytes: 0,
             traits: Vec::new(),

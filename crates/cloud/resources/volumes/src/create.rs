@@ -195,28 +195,28 @@ pub(crate) fn origin(image: &Image, gib: u64) -> Result<Origin, VolumeError> {
     if gib < needed {
         return Err(VolumeError::Invalid(format!("Image {id} needs a volume of at least {needed} GiB, not {gib}.")));
     }
-    Ok(Origin::of(id, format, content, image_metadata(image, content)))
+    Ok(Origin::of(image, format, content, image_metadata(image)))
 }
 
 /// The same without any check of the image's status or size; `None` if it has no data.
 pub(crate) fn stored_origin(image: &Image) -> Option<Origin> {
     let (Status::Active(content) | Status::Deactivated(content)) = &image.status else { return None };
-    Some(Origin::of(image.id, image.disk_format?, content, image_metadata(image, content)))
+    Some(Origin::of(image, image.disk_format?, content, image_metadata(image)))
 }
 
 /// The image's attributes as Cinder's volume image metadata, under Cinder's names.
-fn image_metadata(image: &Image, content: &images::Content) -> BTreeMap<String, String> {
+fn image_metadata(image: &Image) -> BTreeMap<String, String> {
     let container = image.container_format.map_or("", images::ContainerFormat::name);
     let own = [
         ("image_id", image.id.to_string()),
         ("image_name", image.name.clone().unwrap_or_default()),
-        ("checksum", hex::encode(content.md5)),
         ("container_format", container.to_owned()),
         ("disk_format", image.disk_format.map_or("", images::DiskFormat::name).to_owned()),
         ("min_disk", image.min_disk_gib.to_string()),
         ("min_ram", image.min_ram_mib.to_string()),
-        ("size", content.size_bytes.to_string()),
+        ("size", image.file_bytes().unwrap_or_default().to_string()),
     ];
+    let own = own.into_iter().chain(image.checksums().map(|content| ("checksum", hex::encode(content.md5))));
     // The image's attributes override properties of the same name.
     // An image that is made of the volume must not inherit the other volumes of its source.
     let properties = image.properties.iter().filter(|(name, _)| *name != images::assembled::BLOCK_DEVICE_MAPPING);

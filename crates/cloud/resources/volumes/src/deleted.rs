@@ -148,7 +148,7 @@ pub fn find_with_disk(reader: &Reader<'_>, id: VolumeId) -> Result<Option<Volume
 }
 
 /// Rejects the id of a new volume if the bin has it: the release of that entry would erase the new disk.
-pub(crate) fn require_unused_id(reader: &Reader<'_>, id: VolumeId) -> Result<(), VolumeError> {
+pub fn require_unused_id(reader: &Reader<'_>, id: VolumeId) -> Result<(), VolumeError> {
     match find_entry(reader, id)? {
         Some((entry, _)) => Err(VolumeError::Conflict(format!(
             "The deleted {} {id} is in the recycle bin. Restore it, or ask your operator to purge it.",

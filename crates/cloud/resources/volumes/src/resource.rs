@@ -53,6 +53,8 @@ pub struct Backup {
     pub volume_description: Option<String>,
     /// The image of the server backup that it belongs to.
     pub server_backup: Option<images::ImageId>,
+    /// Whether it is of a local root disk. That image then shows its data, and the block storage API hides it.
+    pub is_server_disk: bool,
     /// When its snapshot was created, which is the age of its data.
     pub snapshot_created: Option<Wall>,
     /// The location that its request named.

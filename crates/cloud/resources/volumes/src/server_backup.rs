@@ -1,7 +1,6 @@
 //! The volume backups and snapshots that belong to those of a whole server. That is an image, and they are deleted with it.
 
 use auth::{Caller, UserId};
-use images::assembled::BLOCK_DEVICE_MAPPING;
 use images::deleted::Retention;
 use images::{ChangeError, Deletion, Image, ImageError, ImageId};
 use node_spec::VolumeId;
@@ -31,10 +30,6 @@ pub fn delete_parts(
     image: &Image,
     retention: Option<&Retention<'_>>,
 ) -> Result<Deletion, ImageError> {
-    let is_backup = image.properties.get("image_type").is_some_and(|it| it == "backup");
-    if !is_backup && !image.properties.contains_key(BLOCK_DEVICE_MAPPING) {
-        return Ok(Deletion::Complete);
-    }
     let mut parts = parts(reader, image)?;
     if parts.iter().any(|(part, _)| content::restore_from(reader, part.id).is_some()) {
         let needed = "a volume is being restored from one of its backups; delete it when that has ended";
@@ -52,7 +47,8 @@ pub fn delete_parts(
     }
     parts.retain(|(part, _)| coordinator::record::running(reader, &part.id.to_string()).is_none());
     for (part, revision) in parts.iter().take(DELETED_AT_ONCE) {
-        let is_retained = match retention {
+        // The image itself has the data of a root disk.
+        let is_retained = match retention.filter(|_| !part.is_server_disk()) {
             Some(retention) => crate::deleted::retain(retention.world, reader, txn, part, *revision, retention.cause)?,
             None => false,
         };
@@ -94,7 +90,8 @@ fn has_same_owner(image: &Image, backup: &VolumeRecord) -> bool {
 /// The volume backups of a server backup, or the volume snapshots of a server snapshot.
 fn parts(reader: &Reader<'_>, image: &Image) -> Result<Vec<(VolumeRecord, Revision)>, DecodeError> {
     let mut parts = reader.by::<VolumeRecord>(BY_ORIGINAL, &parts_of(image.id)).collect::<Result<Vec<_>, _>>()?;
-    parts.retain(|(part, _)| has_same_owner(image, part));
+    // No other request could delete a hidden part, after the image has changed its owner.
+    parts.retain(|(part, _)| has_same_owner(image, part) || part.is_server_disk());
     Ok(parts)
 }
 

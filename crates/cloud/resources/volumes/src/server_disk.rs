@@ -68,11 +68,15 @@ pub fn describe_server_disk(id: VolumeId, source: &VolumeRecord, pool: Option<St
 impl VolumeRecord {
     /// Whether it is a root or ephemeral disk that is on the disk of its server's node, or will be.
     pub fn is_local_server_disk(&self) -> bool {
-        self.is_server_disk() && self.pool.is_none()
+        self.as_volume().is_some_and(|volume| volume.is_server_disk) && self.pool.is_none()
     }
 
-    /// Whether it is a root or ephemeral disk of a server.
+    /// Whether it is a root or ephemeral disk of a server, or the backup of a local one.
     pub fn is_server_disk(&self) -> bool {
-        self.as_volume().is_some_and(|volume| volume.is_server_disk)
+        match &self.resource {
+            Resource::Volume(volume) => volume.is_server_disk,
+            Resource::Backup(backup) => backup.is_server_disk,
+            Resource::Snapshot(_) => false,
+        }
     }
 }

@@ -87,6 +87,7 @@ fn records_are_read_as_they_were_written() {
                 capture: Some(node_spec::CaptureId::random(&world)),
                 volume_name: "data".into(),
                 volume_description: Some("d".into()),
+                is_server_disk: true,
                 volume_metadata: volume.metadata.clone(),
                 snapshot_created: Some(volume.created),
                 location: crate::BackupLocation { container: Some("c".into()), zone: Some("z".into()) },

@@ -77,21 +77,21 @@ pub struct Origin {
 }
 
 impl Origin {
-    /// The origin for an image's content, with its metadata.
+    /// The origin for the content of `image`, with its metadata.
     pub fn of(
-        image: ImageId,
+        image: &images::Image,
         format: DiskFormat,
         content: &Content,
         image_metadata: BTreeMap<String, String>,
     ) -> Origin {
         Origin {
-            image: image.to_string(),
+            image: image.id.to_string(),
             sha256: content.sha256.to_string(),
             format,
             packed: content.packed,
             size_bytes: content.size_bytes,
             virtual_bytes: content.virtual_bytes,
-            is_streamed: false,
+            is_streamed: images::packs::is_streamed(image),
             image_metadata,
         }
     }
@@ -404,6 +404,7 @@ impl Backup {
             capture: None,
             snapshot_created: from.snapshot_of().map(|_| from.created),
             location: BackupLocation::default(),
+            is_server_disk: volume.is_local_server_disk(),
             volume_metadata: volume.metadata.clone(),
             volume_name: volume.name.clone(),
             volume_description: volume.description.clone(),
@@ -524,6 +525,7 @@ impl Record for VolumeRecord {
                     snapshot,
                     server_backup: optional_uuid(&stored.server_backup)?.map(ImageId::from_uuid),
                     capture,
+                    is_server_disk: stored.is_server_disk,
                     volume_name: stored.source_name,
                     volume_description: non_empty(stored.source_description),
                     volume_metadata: stored.source_metadata,

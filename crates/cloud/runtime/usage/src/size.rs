@@ -125,12 +125,12 @@ impl Size {
             ResourceType::Image => {
                 // A retained image has the data of a backup or a volume, which is billed itself.
                 let image = Image::decode(value).ok().filter(|image| !images::needed::is_retained(image))?;
-                Some(storage(table, image.owner.as_str(), image.content()?.size_bytes, Class::None))
+                Some(storage(table, image.owner.as_str(), image.file_bytes()?, Class::None))
             }
             ResourceType::Volume | ResourceType::Snapshot | ResourceType::Backup => {
                 let volume = VolumeRecord::decode(value).ok().filter(|volume| !volume.is_failed_copy)?;
                 if volume.is_server_disk() {
-                    // It is billed with its server.
+                    // It is billed with its server, or with the image of its server backup.
                     return None;
                 }
                 let (resource_type, class) = match volume.resource_kind() {

@@ -205,6 +205,7 @@ pub(crate) fn template(code: Code) -> Template {
             "Stop using it in the guest, or stop the server, and try again.",
         ),
         Code::ServerPaused => (Tenant, "A paused guest cannot release a device", "Unpause or stop the server first."),
+        Code::DiskIsVolume => (Tenant, "The cloud had to repair its record of the disk {}", "Try again."),
         Code::SnapshotUnreachable => (
             Tenant,
             "The snapshot cannot be copied to the server's host",

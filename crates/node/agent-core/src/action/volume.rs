@@ -116,7 +116,10 @@ impl Rules for VolumeAction {
                     && let Some(other) =
                         context.volumes().iter().find(|it| it.own_disk == new.own_disk && it.id != new.id) =>
             {
-                Decision::refused(format!("the disk is the volume {} already", other.id))
+                Decision::refused(match &other.pool {
+                    None => node_spec::failure!(DiskIsVolume(other.id), "the disk is the volume {} already", other.id),
+                    Some(pool) => format!("the disk has moved to the pool {pool}, as the volume {}", other.id).into(),
+                })
             }
             // A volume that is still fresh came with an action that yielded to a removal, and may not exist.
             Self::Attach(new) => done_if(context.volume(new.id).is_some_and(|old| !old.fresh && !new.supersedes(old))),

@@ -9,7 +9,9 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use driver::{DriverError, FailureCode, ImageId, Pack, PackHash, PackPart, PackStore, StoredPacks};
+use driver::{
+    Completion, DriverError, FailureCode, ImageId, Pack, PackHash, PackPart, PackReader, PackStore, StoredPacks,
+};
 use futures_util::future::{Either, select};
 use futures_util::stream;
 use node_spec::message::bytes;
@@ -140,6 +142,28 @@ impl TracedBlobs<'_> {
 }
 
 #[async_trait]
+impl PackReader for TracedBlobs<'_> {
+    async fn read(&self, pack: PackHash, range: Range<u64>, repair: bool) -> Result<Bytes> {
+        let (world, sha256) = (self.cx.world(), Bytes::copy_from_slice(&pack));
+        let request = wire::ReadPackRequest { sha256, start: range.start, end: range.end, repair };
+        let deadline = world.now() + READ_PATIENCE;
+        loop {
+            let mut result = Err(no_service());
+            for target in self.services() {
+                result = self.read_from(&target, request.clone()).await;
+                if is_final(&result) {
+                    return result;
+                }
+            }
+            if world.now() >= deadline {
+                return result;
+            }
+            world.sleep(READ_BACKOFF).await;
+        }
+    }
+}
+
+#[async_trait]
 impl PackStore for TracedBlobs<'_> {
     async fn put(&self, image: ImageId, number: u32, parts: mpsc::Receiver<PackPart>) -> Result<()> {
         let (world, mut services) = (self.cx.world(), self.services());
@@ -180,28 +204,13 @@ impl PackStore for TracedBlobs<'_> {
         }
     }
 
-    async fn read(&self, pack: PackHash, range: Range<u64>, repair: bool) -> Result<Bytes> {
-        let (world, sha256) = (self.cx.world(), Bytes::copy_from_slice(&pack));
-        let request = wire::ReadPackRequest { sha256, start: range.start, end: range.end, repair };
-        let deadline = world.now() + READ_PATIENCE;
-        loop {
-            let mut result = Err(no_service());
-            for target in self.services() {
-                result = self.read_from(&target, request.clone()).await;
-                if is_final(&result) {
-                    return result;
-                }
-            }
-            if world.now() >= deadline {
-                return result;
-            }
-            world.sleep(READ_BACKOFF).await;
-        }
-    }
-
-    async fn complete(&self, image: ImageId, manifest: PackHash, packs: &[PackHash]) -> Result<()> {
-        let (manifest, packs) = (Bytes::copy_from_slice(&manifest), Bytes::from(packs.concat()));
-        let request = wire::CompleteBackupRequest { image: bytes(image.as_uuid()), manifest, packs };
+    async fn complete(&self, image: ImageId, completion: &Completion) -> Result<()> {
+        let request = wire::CompleteBackupRequest {
+            image: bytes(image.as_uuid()),
+            manifest: Bytes::copy_from_slice(&completion.manifest),
+            packs: completion.packs.concat().into(),
+            file_bytes: completion.file_bytes,
+        };
         let (_, target) = self.page(self.services(), image, 0).await?;
         let completed = self.pack_client(&target, LONG_CALL_TIMEOUT).complete_backup(request).await;
         completed.map(drop).map_err(|status| refusal(NOT_STORED, status))

@@ -61,11 +61,11 @@ impl Guests {
             hardware::ensure_nvram(&dir)?;
         }
         if let Some(image) = &spec.rescue {
-            let base = self.storage.images.ensure(image, images).await?;
+            let base = self.storage.ensure_image(image, images).await?;
             self.storage.img.ensure_overlay(&dir.rescue_disk(), &base, image, 0).await?;
         }
         if spec.opens_image() {
-            let base = self.storage.images.ensure(&spec.image, images).await?;
+            let base = self.storage.ensure_image(&spec.image, images).await?;
             if spec.has_disk() {
                 self.storage.img.ensure_overlay(&dir.disk(), &base, &spec.image, spec.disk_gib).await?;
             }

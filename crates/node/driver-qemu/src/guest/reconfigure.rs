@@ -70,7 +70,7 @@ impl Guests {
         // Remove nothing before its replacement is on this node.
         let image = root.and_then(|root| root.image.as_ref()).or(spec.has_disk().then_some(&spec.image));
         if let Some(image) = image {
-            self.storage.images.ensure(image, images).await?;
+            self.storage.ensure_image(image, images).await?;
         }
         self.firmware.stage_variables(spec).await?;
         if let Some(root) = root {

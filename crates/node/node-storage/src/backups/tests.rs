@@ -7,8 +7,8 @@ use std::path::Path;
 use async_trait::async_trait;
 use bytes::Bytes;
 use driver::{
-    BackupJob, CaptureId, ImageFormat, ImageId, ImageRef, ImageSource, PackHash, PackPart, PackStore, StoredPacks,
-    VolumeId, VolumeLocation,
+    BackupJob, CaptureId, Completion, ImageFormat, ImageId, ImageRef, ImageSource, PackHash, PackPart, PackReader,
+    PackStore, StoredPacks, VolumeId, VolumeLocation,
 };
 use parking_lot::Mutex;
 use qemu::tools::Tools;
@@ -32,6 +32,14 @@ struct Packs {
 }
 
 #[async_trait]
+impl PackReader for Packs {
+    async fn read(&self, pack: PackHash, range: Range<u64>, _: bool) -> Result<Bytes> {
+        let data = self.blobs.lock()[&pack].clone();
+        Ok(data.slice(range.start as usize..range.end.min(data.len() as u64) as usize))
+    }
+}
+
+#[async_trait]
 impl PackStore for Packs {
     async fn put(&self, _: ImageId, _: u32, mut parts: mpsc::Receiver<PackPart>) -> Result<()> {
         if let Some(hang) = &self.hang {
@@ -52,13 +60,8 @@ impl PackStore for Packs {
         if self.is_cancelled { Err(refused!("not the writer")) } else { Ok(StoredPacks::Partial(Vec::new())) }
     }
 
-    async fn read(&self, pack: PackHash, range: Range<u64>, _: bool) -> Result<Bytes> {
-        let data = self.blobs.lock()[&pack].clone();
-        Ok(data.slice(range.start as usize..range.end.min(data.len() as u64) as usize))
-    }
-
-    async fn complete(&self, _: ImageId, manifest: PackHash, _: &[PackHash]) -> Result<()> {
-        *self.manifest.lock() = Some(manifest);
+    async fn complete(&self, _: ImageId, completion: &Completion) -> Result<()> {
+        *self.manifest.lock() = Some(completion.manifest);
         Ok(())
     }
 }

@@ -2,7 +2,6 @@
 
 use blobstore::Sha256;
 use blobstore::blobs::{BlobError, ReceivedBlob, failure, run_blocking};
-use blobstore::chunks::Hasher;
 use disk_format::DiskInfo;
 use md5::Digest;
 use tokio::sync::Semaphore;
@@ -14,8 +13,6 @@ const BATCH_BYTES: usize = 512 * 1024;
 
 /// Incremental hashes.
 pub(super) struct UploadDigests {
-    /// Chunk hashes, if later data may share chunks.
-    pub(super) chunks: Option<Hasher>,
     pub(super) bytes: u64,
     /// Data that is not yet hashed.
     batch: Vec<u8>,
@@ -25,9 +22,8 @@ pub(super) struct UploadDigests {
 }
 
 impl UploadDigests {
-    pub(super) fn new(chunks: Option<Hasher>) -> UploadDigests {
+    pub(super) fn new() -> UploadDigests {
         UploadDigests {
-            chunks,
             bytes: 0,
             batch: Vec::new(),
             sha256: ring::digest::Context::new(&ring::digest::SHA256),
@@ -55,9 +51,6 @@ impl UploadDigests {
     }
 
     fn hash_batch(&mut self) {
-        if let Some(chunks) = &mut self.chunks {
-            chunks.add(&self.batch);
-        }
         self.sha256.update(&self.batch);
         self.sha512.update(&self.batch);
         self.md5.update(&self.batch);

@@ -21,17 +21,22 @@ const WRITTEN_AT_ONCE: usize = 24;
 /// The pages that a backup may create, including those of abandoned calls.
 const CREATED_MAX: usize = 4 * PACKS_MAX / PAGE_PACKS;
 
+/// The end of a backup, as its node describes it.
+#[derive(Clone, Debug)]
+pub struct Completion {
+    /// The pack at which a restore starts.
+    pub manifest: Sha256,
+    /// The other packs that it references, each its own or its parent's.
+    pub packs: BTreeSet<Sha256>,
+    /// The size of its disk as a qcow2 file.
+    pub file_bytes: u64,
+}
+
 impl Images {
-    /// Completes the backup that `node` writes. It references `manifest` and `packs`, each its own or its parent's.
-    /// Idempotent.
-    pub async fn complete_backup(
-        &self,
-        node: &str,
-        id: ImageId,
-        manifest: Sha256,
-        mut packs: BTreeSet<Sha256>,
-    ) -> Result<(), PackError> {
-        packs.insert(manifest);
+    /// Completes the backup that `node` writes. Idempotent.
+    pub async fn complete_backup(&self, node: &str, id: ImageId, mut completion: Completion) -> Result<(), PackError> {
+        completion.packs.insert(completion.manifest);
+        let packs = &completion.packs;
         if packs.len() > PACKS_MAX {
             let reason = format!("the backup {id} needs more than {PACKS_MAX} packs: create a full backup");
             return Err(PackError::Refused(reason));
@@ -40,7 +45,7 @@ impl Images {
             let now = self.world.wall();
             let advanced = self.view.decide(|reader, txn| {
                 let (image, revision) = written_by(reader, id, node)?;
-                advance(reader, (image, revision), (manifest, &packs), now, txn)
+                advance(reader, (image, revision), &completion, now, txn)
             });
             if advanced.await?.value {
                 tracing::info!(image = %id, packs = packs.len(), "a streamed backup is complete");
@@ -54,11 +59,12 @@ impl Images {
 fn advance(
     reader: &Reader<'_>,
     (mut image, revision): (Image, Revision),
-    (manifest, needed): (Sha256, &BTreeSet<Sha256>),
+    completion: &Completion,
     now: Wall,
     txn: &mut Txn,
 ) -> Result<bool, PackError> {
     let id = image.id;
+    let &Completion { manifest, packs: ref needed, file_bytes } = completion;
     let refused = |reason: &str| PackError::Refused(format!("the backup {id} {reason}"));
     let Some(layout) = image.pending_packs().cloned() else {
         let is_same = image.content().is_some_and(|content| content.sha256 == manifest);
@@ -86,7 +92,7 @@ fn advance(
     }
     let manifest =
         pages.iter().flat_map(PackPage::blobs).find(|blob| blob.hash == manifest).ok_or_else(|| unknown(manifest))?;
-    // Only clients of the image API use the other digests, and no client downloads a manifest.
+    // Only clients of the image API use the other digests, and a streamed backup shows none.
     image.status = Status::Active(Content {
         size_bytes: manifest.size_bytes,
         virtual_bytes: layout.volume_bytes,
@@ -96,7 +102,7 @@ fn advance(
         md5: [0; 16],
     });
     let pages = pages.iter().map(Record::id).collect();
-    image.layout.packs = Some(Box::new(PackLayout { parent: None, pages, ..layout }));
+    image.layout.packs = Some(Box::new(PackLayout { parent: None, pages, file_bytes, ..layout }));
     image.updated = now;
     txn.replace(image.key(), revision, image.encode());
     Ok(true)

@@ -15,7 +15,7 @@ use tonic::{Request, Response, Status, Streaming};
 use world::ids::uuid::Uuid;
 
 use super::read::may_read;
-use super::{PackChunk, PackError, Progress};
+use super::{Completion, PackChunk, PackError, Progress};
 use crate::error::ImageError;
 use crate::image::ImageId;
 use crate::service::Images;
@@ -103,9 +103,10 @@ impl PacksService for Service {
         request: Request<wire::CompleteBackupRequest>,
     ) -> Result<Response<wire::CompleteBackupResponse>, Status> {
         let node = rpc::peer_of(&request)?.name;
-        let wire::CompleteBackupRequest { image, manifest, packs } = request.into_inner();
+        let wire::CompleteBackupRequest { image, manifest, packs, file_bytes } = request.into_inner();
         let packs = packs.chunks(32).map(hash).collect::<Result<_, _>>()?;
-        self.images.complete_backup(&node, image_id(&image)?, hash(&manifest)?, packs).await?;
+        let completion = Completion { manifest: hash(&manifest)?, packs, file_bytes };
+        self.images.complete_backup(&node, image_id(&image)?, completion).await?;
         Ok(Response::new(wire::CompleteBackupResponse {}))
     }
 }

@@ -21,6 +21,7 @@ pub(super) fn layout_to(layout: &Layout) -> Option<stored::Layout> {
             writer: packs.writer.clone(),
             parent: packs.parent.map(|parent| parent.to_string()).unwrap_or_default(),
             pages: packs.pages.clone(),
+            file_bytes: packs.file_bytes,
         }),
     };
     (stored != stored::Layout::default()).then_some(stored)
@@ -46,8 +47,8 @@ pub(super) fn layout_from(layout: stored::Layout) -> Result<Layout, String> {
 }
 
 fn packs_from(packs: stored::PackLayout) -> Result<Box<PackLayout>, String> {
-    let stored::PackLayout { volume_bytes, writer, parent, pages } = packs;
+    let stored::PackLayout { volume_bytes, writer, parent, pages, file_bytes } = packs;
     let parent = (!parent.is_empty()).then(|| parent.parse()).transpose();
     let parent = parent.map_err(|error: world::ids::BadId| error.to_string())?;
-    Ok(Box::new(PackLayout { volume_bytes, writer, parent, pages }))
+    Ok(Box::new(PackLayout { volume_bytes, writer, parent, pages, file_bytes }))
 }

@@ -6,6 +6,7 @@ use auth::{Caller, UserId};
 use dispatch::{OperationRequest, Owners};
 use images::assembled::{self, BLOCK_DEVICE_MAPPING};
 use images::{Change, DiskFormat, Image, ImageError, ImageId, needed};
+use node_spec::OwnDisk;
 use proto::compute::state::v1::{self as stored, ServerImageOperation};
 use proto::release::Format;
 use serde_json::{Value, json};
@@ -150,6 +151,12 @@ struct Disk {
     copy: VolumeId,
 }
 
+impl Disk {
+    fn to_stored(&self) -> stored::VolumeCopy {
+        stored::VolumeCopy { volume: bytes(self.volume.id.as_uuid()), copy: bytes(self.copy.as_uuid()) }
+    }
+}
+
 fn begin(
     cx: &Cx,
     reader: &Reader<'_>,
@@ -166,7 +173,10 @@ fn begin(
     require_allowed(&server, action_kind)?;
     let action = action_kind.name();
     require_attachments_idle(reader, &server, txn)?;
-    let disks = disks(cx, reader, &server, request.kind)?;
+    let mut disks = disks(cx, reader, &server, request.kind)?;
+    // The image itself has the data of a local root disk, so neither its manifest nor its mapping names that.
+    let is_image_data = |disk: &Disk| request.kind.as_backup().is_some() && disk.volume.is_local_server_disk();
+    let root = disks.iter().position(is_image_data).map(|position| disks.remove(position));
     let now = cx.world().wall();
     let id = request.image.image;
     let is_server_snapshot = request.kind == CopyKind::Snapshot;
@@ -177,17 +187,15 @@ fn begin(
     let owner = images::Project::new(server.project.as_str());
     assembled::add_queued(reader, txn, (id, owner), attributes(&server, &disks, &request), now).map_err(image_error)?;
 
-    let copies = disks.iter().map(|disk| VolumeCopy { volume: disk.volume.id, copy: disk.copy });
-    let to_stored =
-        |it: VolumeCopy| stored::VolumeCopy { volume: bytes(it.volume.as_uuid()), copy: bytes(it.copy.as_uuid()) };
+    let all_disks = || disks.iter().chain(&root);
     let input = ServerImageOperation {
         server: bytes(server.id.as_uuid()),
         image: bytes(id.as_uuid()),
         user: request.user.to_string(),
-        volumes: copies.clone().map(to_stored).collect(),
+        volumes: disks.iter().map(Disk::to_stored).collect(),
+        root: root.as_ref().map(Disk::to_stored),
         keep: request.kind.as_backup().and_then(|backup| backup.keep),
-        adopted: disks
-            .iter()
+        adopted: all_disks()
             .map(|disk| &disk.attachment)
             .filter(|it| it.phase == Phase::Attaching)
             .map(Attachment::to_stored)
@@ -196,16 +204,22 @@ fn begin(
         ..ServerImageOperation::default()
     };
     let mut operation = OperationRequest::new(kind, server.id, &input);
-    if !input.adopted.is_empty() {
+    if root.is_some() {
+        operation.version = capture::STREAMS_ROOT;
+    }
+    if root.is_some() || !input.adopted.is_empty() {
         operation.budget = dispatch::FOREVER;
     }
-    let operation = input.volumes.iter().fold(operation, |operation, it| operation.covering(&it.volume));
+    let operation = all_disks().fold(operation, |operation, disk| operation.covering(disk.volume.id.as_uuid()));
     let operation = operation.assign(cx, reader, owners)?;
 
     // The operation adds the copies, which can exceed one transaction. A trial shows whether they would be refused.
     let (mut trial, image): (Txn, Image) = (Txn::new(), needed::new_retained(id, DiskFormat::Qcow2, now));
-    for (it, disk) in copies.zip(&disks) {
+    for disk in all_disks() {
+        let it = VolumeCopy { volume: disk.volume.id, copy: disk.copy };
         match request.kind.as_backup() {
+            // A file has no record yet, and no earlier backup.
+            Some(_) if disk.attachment.phase == Phase::Attaching => {}
             Some(_) => {
                 capture::add_backup((cx, owners), reader, &mut trial, (&image, request.user, operation.id()), it)?
             }
@@ -228,7 +242,12 @@ fn begin(
 /// The volumes of a server that its image has, including the files that first become volumes.
 fn disks(cx: &Cx, reader: &Reader<'_>, server: &Server, kind: CopyKind<'_>) -> Result<Vec<Disk>, AcceptError> {
     let mut disks = Vec::new();
-    for file in own_disks::list_files(reader, server)?.into_iter().filter(|_| kind == CopyKind::Snapshot) {
+    let is_adopted = |file: &OwnDisk| match kind {
+        CopyKind::Snapshot => true,
+        CopyKind::Backup(_) => *file == OwnDisk::Root && has_format(reader, Format::V5),
+        CopyKind::VolumeImage => false,
+    };
+    for file in own_disks::list_files(reader, server)?.into_iter().filter(is_adopted) {
         let attachment = adoption::plan(cx.world(), server, file);
         let volume = adoption::describe_volume(reader, server, &attachment);
         disks.push(Disk { attachment, volume, copy: VolumeId::random(cx.world()) });
@@ -303,8 +322,7 @@ fn attributes(server: &Server, disks: &[Disk], request: &Request<'_>) -> Vec<Cha
         let source_type = if request.kind.as_backup().is_some() { "backup" } else { "snapshot" };
         let mappings = disks.iter().map(|disk| {
             // A new server gets these as its own disks, from the manifest.
-            let is_local = disk.volume.is_local_server_disk()
-                || (request.kind == CopyKind::Snapshot && disk.volume.is_server_disk());
+            let is_local = request.kind == CopyKind::Snapshot && disk.volume.is_server_disk();
             mapping(disk, source_type, if is_local { "local" } else { "volume" })
         });
         set(BLOCK_DEVICE_MAPPING, Value::from_iter(mappings).to_string());

@@ -11,6 +11,7 @@ use node_spec::Failure;
 use proto::compute::state::v1::ServerImageState;
 use proto::volume::state::v1::VolumeOperation;
 use recycle_bin::DeletionCause;
+use store::fields::bytes;
 use store::{Reader, Record, Txn};
 use volumes::VolumeRecord;
 use volumes::content::restore_from;
@@ -59,12 +60,17 @@ fn activate(reader: &Reader<'_>, input: &Input, now: Wall) -> Result<Txn, StepEr
             txn.unchanged(copy.key(), revision);
         }
     }
-    let (content, layout) = if input.stored.root_image.is_empty() {
+    // The image with the data of a volume backup has the id of that backup.
+    let root = input.root.map_or_else(|| input.stored.root_image.clone(), |root| bytes(root.copy.as_uuid()));
+    let (content, layout) = if root.is_empty() {
         (Content::empty(), Layout::default())
     } else {
-        let root = root_image(reader, &input.stored.root_image)?.map(|(root, _)| root);
-        let data = root.and_then(|root| Some((root.content()?.clone(), root.layout)));
-        data.ok_or_else(|| StepError::refused("the root disk was not uploaded"))?
+        let missing = || StepError::refused("the root disk was not uploaded");
+        let (root, root_revision) = root_image(reader, &root)?.ok_or_else(missing)?;
+        if input.root.is_some() {
+            txn.unchanged(root.key(), root_revision);
+        }
+        (root.content().ok_or_else(missing)?.clone(), root.layout)
     };
     release_root_image(reader, &input.stored.root_image, &mut txn)?;
     // The owner may have changed the formats of the queued image.

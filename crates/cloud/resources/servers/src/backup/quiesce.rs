@@ -38,7 +38,7 @@ fn request(
         id: state.quiesce.clone(),
         freezes: hardware.agent,
         requires_freeze: hardware.requires_quiesce,
-        pauses: input.volumes.len() + usize::from(has_root_file) > 1,
+        pauses: input.list_existing(reader).len() + usize::from(has_root_file) > 1,
         ends_with_copy: has_root_file,
         ..QuiesceRequest::default()
     };
@@ -67,12 +67,7 @@ impl UndoableStep<ServerImageState> for QuiesceGuest {
             let mut txn = Txn::new();
             let (server, _) = step::required_server(cx).await?;
             if cx.view.read(|reader| own_disks::has_root_file(reader, &server)).await?? {
-                let mut image = needed::new_retained(ImageId::random(world), DiskFormat::Qcow2, world.wall());
-                if let Some((earlier, revision)) =
-                    cx.view.read(|reader| super::latest_root_disk(reader, &server)).await??
-                {
-                    image.share(&earlier, revision, &mut txn);
-                }
+                let image = needed::new_retained(ImageId::random(world), DiskFormat::Qcow2, world.wall());
                 state.root_image = bytes(image.id.as_uuid());
                 txn.create(image.key(), Image { protected: true, ..image }.encode());
             }

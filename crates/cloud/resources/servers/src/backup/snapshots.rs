@@ -5,19 +5,17 @@
 
 use async_trait::async_trait;
 use auth::UserId;
-use coordinator::UndoableStep;
 use coordinator::{Advance, Effect, Step, StepCx, StepError, Workflow};
 use dispatch::{Owners, VERSION};
 use images::Image;
-use node_spec::Failure;
 use proto::compute::state::v1::ServerImageState;
 use store::{Reader, Record, Txn};
-use volumes::{Attachment, QuiescedSnapshot, VolumeId};
+use volumes::{QuiescedSnapshot, VolumeId};
 
+use super::adopt::AdoptDisks;
 use super::quiesce::{QuiesceGuest, ReleaseGuest, StartAssembly};
 use super::step::{Input, copy_name, is_busy, require_copied, source, wait_for};
 use crate::accept::limits::require_within_quota;
-use crate::disk_changes::adoption::{self, Round};
 use crate::operation::SNAPSHOT_VOLUMES;
 use crate::operation::TAKE_SNAPSHOT;
 use crate::server::Server;
@@ -41,34 +39,6 @@ pub(super) fn server_workflow(context: &Context) -> Workflow {
         .step(ReleaseGuest { context: context.clone(), repeat_from: None })
         .step(CopyFirmwareState)
         .build(StartAssembly)
-}
-
-struct AdoptDisks(Context);
-
-#[async_trait]
-impl UndoableStep<ServerImageState> for AdoptDisks {
-    const NAME: &'static str = "make disks volumes";
-    const EFFECT: Effect = Effect::Call;
-
-    async fn run(&self, cx: &StepCx, state: &mut ServerImageState) -> Result<Advance, StepError> {
-        if let Some(reason) = Failure::from_optional_fields(state.failure.clone(), state.cause.clone()) {
-            return Err(StepError::refused(reason));
-        }
-        let planned = Input::of(cx)?.stored.adopted.into_iter().map(Attachment::from_stored);
-        let planned = planned.collect::<Result<Vec<_>, _>>().map_err(StepError::fatal)?;
-        Ok(match Box::pin(adoption::advance(&self.0, cx, &planned)).await? {
-            Round::Complete => Advance::nothing(),
-            Round::Advanced(txn) => Advance::Again(txn),
-            Round::Refused(txn, reason) => {
-                (state.failure, state.cause) = reason.into_fields();
-                Advance::Again(txn)
-            }
-        })
-    }
-
-    async fn undo(&self, cx: &StepCx, _state: &mut ServerImageState) -> Result<Advance, StepError> {
-        Box::pin(adoption::settle(&self.0, cx)).await
-    }
 }
 
 /// Its commit also journals the release of the guest.

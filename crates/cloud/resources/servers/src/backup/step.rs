@@ -27,7 +27,10 @@ pub(super) struct VolumeCopy {
 pub(super) struct Input {
     pub(super) server: ServerId,
     pub(super) image: ImageId,
+    /// The last one is `root`, if there is one.
     pub(super) volumes: Vec<VolumeCopy>,
+    /// The local root disk, whose backup becomes the data of the image.
+    pub(super) root: Option<VolumeCopy>,
     pub(super) stored: ServerImageOperation,
 }
 
@@ -36,12 +39,21 @@ impl Input {
         let stored = ServerImageOperation::decode(cx.input.clone()).map_err(StepError::fatal)?;
         let id = |bytes: &bytes::Bytes| uuid(bytes).map_err(StepError::fatal);
         let mut volumes = Vec::new();
-        for it in &stored.volumes {
+        // An upload replaces the backup of a root disk that has remained a file.
+        let root = stored.root.as_ref().filter(|_| stored.root_image.is_empty());
+        for it in stored.volumes.iter().chain(root) {
             let (volume, copy) = (VolumeId::from_uuid(id(&it.volume)?), VolumeId::from_uuid(id(&it.copy)?));
             volumes.push(VolumeCopy { volume, copy });
         }
         let (server, image) = (ServerId::from_uuid(id(&stored.server)?), ImageId::from_uuid(id(&stored.image)?));
-        Ok(Input { server, image, volumes, stored })
+        let root = volumes.last().copied().filter(|_| root.is_some());
+        Ok(Input { server, image, volumes, root, stored })
+    }
+
+    /// The volumes, without a root disk whose adoption was refused.
+    pub(super) fn list_existing(&self, reader: &Reader<'_>) -> &[VolumeCopy] {
+        let lacks_root = self.root.is_some_and(|root| reader.entry(&VolumeRecord::key_of(&root.volume)).is_none());
+        &self.volumes[..self.volumes.len() - usize::from(lacks_root)]
     }
 
     /// Adds to `txn` a copy of the server's TPM state and UEFI variables for the image, unless that was deleted.

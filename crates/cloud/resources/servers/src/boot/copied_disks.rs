@@ -1,4 +1,4 @@
-//! The root and ephemeral disks of a new server, if its image has them as volume snapshots or backups.
+//! The root and ephemeral disks of a new server, if its image is a server snapshot.
 //!
 //! The server is image-backed like the original, and shows the original's image.
 
@@ -20,10 +20,10 @@ pub(super) struct CopiedDisks {
 }
 
 impl CopiedDisks {
-    /// Whether a server from `manifest` gets its own disks that way. The backup of a root disk in a pool gives a boot volume.
+    /// Whether a server from `manifest` gets its own disks that way. A backup's root disk is its image, or a boot volume.
     pub(super) fn are_in(reader: &Reader<'_>, manifest: &BackupManifest) -> Result<bool, AcceptError> {
         let has_any = manifest.volumes.iter().any(|it| own_disks::is_own(&manifest.content, &it.attachment));
-        Ok(has_any && (!manifest.content.is_in_pool || manifest.is_snapshot(reader)?))
+        Ok(has_any && manifest.is_snapshot(reader)?)
     }
 
     /// Those of `new`. A boot volume in the request replaces the root disk.

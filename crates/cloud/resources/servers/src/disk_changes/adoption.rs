@@ -5,7 +5,7 @@
 
 use coordinator::{Advance, StepCx, StepError};
 use dispatch::CommandOutcome;
-use node_spec::{Failure, OwnDisk};
+use node_spec::{Failure, FailureCode, OwnDisk};
 use proto::agent::v1::Attach;
 use proto::agent::v1::perform_request::Action;
 use store::{Reader, Record, Txn};
@@ -83,7 +83,11 @@ pub(crate) async fn advance(context: &Context, cx: &StepCx, planned: &[Attachmen
             }
             CommandOutcome::Done(_) => Ok(Round::Advanced(confirm(disk))),
             CommandOutcome::Refused(reason) | CommandOutcome::Unreachable(reason) => {
-                Ok(Round::Refused(remove(&disk), reason))
+                let txn = match find_reported_volume(&reason) {
+                    Some(id) => cx.view.read(|reader| replace_id(reader, &disk, id)).await?,
+                    None => remove(&disk),
+                };
+                Ok(Round::Refused(txn, reason))
             }
         };
     }
@@ -115,6 +119,22 @@ async fn send(context: &Context, cx: &StepCx, server: &Server, disk: &OwnVolume)
     let described = cx.view.read(|reader| guest::describe_volume(reader, server, &disk.attachment, &disk.volume));
     let attach = Action::Attach(Attach { volume: Some((&described.await??).into()) });
     step::send_command(context, cx, server.node.as_deref().unwrap_or_default(), attach).await
+}
+
+/// The volume that a node already has for a disk: the cell was restored from a backup that precedes its adoption.
+fn find_reported_volume(reason: &Failure) -> Option<VolumeId> {
+    reason.cause().filter(|_| reason.code() == FailureCode::DiskIsVolume)?.values.first()?.parse().ok()
+}
+
+/// Stores the records of `disk` under the id that its node has reported. That must not name any other volume.
+fn replace_id(reader: &Reader<'_>, disk: &OwnVolume, id: VolumeId) -> Txn {
+    let mut txn = remove(disk);
+    let volume = VolumeRecord { id, ..disk.volume.clone() };
+    let attachment = Attachment { volume: id, phase: Phase::Attached, ..disk.attachment.clone() };
+    if reader.entry(&volume.key()).is_none() && volumes::deleted::require_unused_id(reader, id).is_ok() {
+        txn.create(volume.key(), volume.encode()).create(attachment.key(), attachment.encode());
+    }
+    txn
 }
 
 fn confirm(disk: OwnVolume) -> Txn {

@@ -66,11 +66,10 @@ impl Step<()> for RecordBackup {
         let (backup, revision) = step::required_volume(cx).await?;
         let image = ImageId::from_uuid(uuid(&step::input(cx)?.image).map_err(StepError::fatal)?);
         let found = cx.view.read(|reader| reader.get::<Image>(&image)).await??;
-        let content = found.as_ref().and_then(|(image, _)| image.content());
-        let content = content.ok_or_else(|| StepError::refused("the data was not uploaded"))?;
+        let uploaded = found.as_ref().and_then(|(image, _)| Some((image, image.content()?)));
+        let (image, content) = uploaded.ok_or_else(|| StepError::refused("the data was not uploaded"))?;
         let image_metadata = backup.image.as_ref().map(|image| image.image_metadata.clone()).unwrap_or_default();
-        let is_streamed = found.as_ref().is_some_and(|(image, _)| images::packs::is_streamed(image));
-        let image = Some(Origin { is_streamed, ..Origin::of(image, Backup::FORMAT, content, image_metadata) });
+        let image = Some(Origin::of(image, Backup::FORMAT, content, image_metadata));
         Ok(Advance::Done(step::save(&VolumeRecord { image, updated: cx.cx.world().wall(), ..backup }, revision)))
     }
 }

@@ -1,9 +1,11 @@
-//! Backup data, with unchanged chunks shared between backups.
+//! Backups of earlier releases, which share their unchanged chunks.
 
 use std::collections::BTreeSet;
 
-use blobstore::chunks::CHUNK_BYTES;
-use store::{Index, Key, Reader, Record};
+use blobstore::chunks::{CHUNK_BYTES, name_of};
+use prost::Message;
+use proto::image::state::v1 as stored;
+use store::{Index, Key, Record};
 
 use super::buckets::BUCKET;
 use super::several::{Hub, content};
@@ -27,33 +29,48 @@ fn disk(chunks: impl IntoIterator<Item = u32>) -> Vec<u8> {
     chunks.chain(*b"the end").collect()
 }
 
-/// Accepts a backup; incremental if it has a base.
-async fn accepted(images: &Images, base: Option<ImageId>) -> ImageId {
+/// Creates a backup with this data in one blob.
+async fn upload(images: &Arc<Images>, bytes: &[u8]) -> Image {
     let image = needed::new_retained(ImageId::random(&images.world), DiskFormat::Raw, images.world.wall());
-    let accepted = images.view.decide(|reader, txn| {
-        let mut image = image.clone();
-        if let Some(base) = base {
-            let (earlier, revision) = reader.get::<Image>(&base).unwrap().unwrap();
-            image.layout.is_incremental = true;
-            image.share(&earlier, revision, txn);
-        }
+    let accepted = images.view.decide(|_, txn| {
         txn.create(image.key(), image.encode());
         txn.create(Key::from(format!("{BACKUPS}{}", image.id)), "");
         Ok::<_, ImageError>(())
     });
     accepted.await.unwrap();
-    image.id
+    let body = stream::iter([Ok::<_, String>(Bytes::copy_from_slice(bytes))]);
+    images.ingest(&Viewer::CLOUD, image.id, None, body).await.unwrap()
 }
 
-async fn send(images: &Arc<Images>, id: ImageId, bytes: &[u8]) -> Result<Image, IngestError> {
-    let chunks: Vec<_> = bytes.chunks(100_000).map(|bytes| Ok::<_, String>(Bytes::copy_from_slice(bytes))).collect();
-    images.ingest(&Viewer::CLOUD, id, None, stream::iter(chunks)).await
+/// The data of the later backup.
+fn later_disk() -> Vec<u8> {
+    disk((0..10).chain(200..203).chain(10..50))
 }
 
-/// Creates a backup with this data.
-async fn back_up(images: &Arc<Images>, base: Option<&Image>, bytes: &[u8]) -> Image {
-    let id = accepted(images, base.map(|base| base.id)).await;
-    send(images, id, bytes).await.unwrap()
+/// Stores two backups as release 0.3.0 did. The second has three new chunks, and all after them have shifted.
+async fn store_two_backups(images: &Arc<Images>) -> [Image; 2] {
+    let monday = upload(images, &disk(0..50)).await;
+    let later = later_disk();
+    let fresh = upload(images, &later[10 * CHUNK..13 * CHUNK]).await;
+    let parts = [monday.blobs(), fresh.blobs()].concat();
+    let run = |blob, at, chunks| stored::ChunkRun { blob, at, chunks };
+    let table = stored::ChunkTable {
+        version: 1,
+        size_bytes: later.len() as u64,
+        blobs: parts.iter().map(BlobRef::to_stored).collect(),
+        runs: vec![run(0, 0, 10), run(1, 0, 3), run(0, 10, 41)],
+        hashes: later.chunks(CHUNK).flat_map(|chunk| name_of(chunk).hash.0).collect(),
+    };
+    let table = upload(images, &table.encode_to_vec()).await;
+    let whole = name_of(&later);
+    let tuesday = images.rewrite::<ImageError>(&Viewer::CLOUD, table.id, |image| {
+        let content = crate::Content { sha256: whole.hash, size_bytes: whole.size_bytes, ..crate::Content::empty() };
+        let layout = Layout { table: image.blobs().pop(), parts: parts.clone(), ..Layout::default() };
+        Ok(Image { status: Status::Active(content), layout, ..image.clone() })
+    });
+    let tuesday = tuesday.await.unwrap();
+    delete(images, &fresh).await;
+    [monday, tuesday]
 }
 
 /// Deletes a backup, and waits until the reconciler has deleted its image.
@@ -73,36 +90,18 @@ fn hash_of(backup: &Image) -> Sha256 {
     backup.content().unwrap().sha256
 }
 
-/// The size of the blobs that only this one of two backups has, without its table.
-fn own(backup: &Image, other: &Image) -> u64 {
-    let others = other.blobs();
-    let own = backup.blobs().into_iter().filter(|blob| !others.contains(blob) && Some(*blob) != backup.layout.table);
-    own.map(|blob| blob.size_bytes).sum()
-}
-
 fn names(images: &[&Image]) -> BTreeSet<String> {
     images.iter().flat_map(|image| image.blobs()).map(|blob| blob.hash.to_string()).collect()
 }
 
 #[tokio::test]
-async fn incremental_backup_stores_only_changed_chunks() {
+async fn chunked_backup_is_read_from_any_service() {
     let hub = Hub::new();
-    let (a, b, c) = (hub.start("a").await, hub.start("b").await, hub.start("c").await);
-    let monday = back_up(&a, None, &disk(0..100)).await;
-    assert_eq!(monday.layout.parts, []);
-    // Some chunks are new, and all after them have shifted.
-    let later = disk((0..10).chain(200..203).chain(10..100));
-    let tuesday = back_up(&b, Some(&monday), &later).await;
-    assert_eq!(own(&tuesday, &monday), 3 * CHUNK_BYTES);
-    assert!(tuesday.layout.is_incremental && tuesday.layout.base.is_none());
-    // A third backup is based on that one, and needs no table but its own.
-    let last = disk((0..10).chain(201..203).chain(300..301).chain(10..90));
-    let wednesday = back_up(&c, Some(&tuesday), &last).await;
-    assert_eq!(own(&wednesday, &tuesday), CHUNK_BYTES);
-    assert_eq!(wednesday.layout.parts.len(), 3);
-    for images in [&a, &b, &c] {
+    let services = [hub.start("a").await, hub.start("b").await, hub.start("c").await];
+    let [_, tuesday] = store_two_backups(&services[0]).await;
+    let later = later_disk();
+    for images in &services {
         assert!(content(images, hash_of(&tuesday), None).await == later);
-        assert!(content(images, hash_of(&wednesday), None).await == last);
         let part = 10 * CHUNK_BYTES - 5..12 * CHUNK_BYTES + 9;
         assert!(
             content(images, hash_of(&tuesday), Some(part.clone())).await
@@ -113,68 +112,43 @@ async fn incremental_backup_stores_only_changed_chunks() {
         let outside = images.open_blob(hash_of(&tuesday), Some(size..size + 1)).await;
         assert!(matches!(outside, Err(BlobError::Range { size_bytes }) if size_bytes == size));
     }
-    // Every blob has the configured number of replicas.
-    for blob in wednesday.blobs() {
-        assert_eq!(hub.holders_on_disk(blob.hash).len(), 2, "{blob:?}");
-    }
 }
 
 #[tokio::test]
 async fn deleted_backup_keeps_blobs_of_later_ones() {
     let home = Home::new();
     let images = home.open(Arc::new(store::memory::open(&home.world)), Limits::default()).await;
-    let (first, second) = (disk(0..50), disk((0..40).chain(90..95)));
-    let monday = back_up(&images, None, &first).await;
-    let tuesday = back_up(&images, Some(&monday), &second).await;
-    // An identical backup adds no data, and has its own table.
-    let again = back_up(&images, Some(&tuesday), &second).await;
-    assert_eq!((own(&again, &tuesday), &again.layout.parts), (0, &tuesday.layout.parts));
+    let [monday, tuesday] = store_two_backups(&images).await;
     delete(&images, &monday).await;
     let left = || home.files("blobs").into_iter().collect::<BTreeSet<_>>();
-    until("the first one's table has gone", || left() == names(&[&tuesday, &again])).await;
-    assert!(content(&images, hash_of(&tuesday), None).await == second);
+    assert_eq!(left(), names(&[&tuesday]));
+    assert!(content(&images, hash_of(&tuesday), None).await == later_disk());
     delete(&images, &tuesday).await;
-    assert!(content(&images, hash_of(&again), None).await == second);
-    delete(&images, &again).await;
     until("nothing is left", || left().is_empty()).await;
 }
 
 #[tokio::test]
-async fn backup_base_can_be_in_the_bucket_only() {
+async fn chunked_backup_can_be_in_the_bucket_only() {
     let hub = Hub::new();
     hub.buckets.create(BUCKET);
     hub.configure(&[("image.bucket", BUCKET), ("image.copies", "1")]);
-    let (a, b) = (hub.start("a").await, hub.start("b").await);
-    let (first, second) = (disk(0..60), disk(3..63));
-    let all_in_bucket = async |backup: &Image| {
-        let blobs = backup.blobs();
-        until("all is in the bucket", || blobs.iter().all(|blob| hub.holders_on_disk(blob.hash).is_empty())).await;
-    };
-    let monday = back_up(&a, None, &first).await;
-    all_in_bucket(&monday).await;
-    let tuesday = back_up(&b, Some(&monday), &second).await;
-    assert_eq!(own(&tuesday, &monday), 3 * CHUNK_BYTES);
-    all_in_bucket(&tuesday).await;
-    delete(&a, &monday).await;
-    let expected = names(&[&tuesday]);
-    let in_bucket = || {
-        let objects = hub.buckets.content(BUCKET).into_iter();
-        objects.map(|path| path.split('/').next().unwrap().to_owned()).collect::<BTreeSet<_>>()
-    };
-    until("the bucket has only the needed blobs", || in_bucket() == expected).await;
-    for images in [&a, &b] {
-        assert!(content(images, hash_of(&tuesday), None).await == second);
+    let services = [hub.start("a").await, hub.start("b").await];
+    let [monday, tuesday] = store_two_backups(&services[0]).await;
+    let blobs = tuesday.blobs();
+    until("all is in the bucket", || blobs.iter().all(|blob| hub.holders_on_disk(blob.hash).is_empty())).await;
+    delete(&services[0], &monday).await;
+    for images in &services {
+        assert!(content(images, hash_of(&tuesday), None).await == later_disk());
     }
-    delete(&b, &tuesday).await;
-    until("the bucket is empty", || in_bucket().is_empty()).await;
+    delete(&services[1], &tuesday).await;
+    until("the bucket is empty", || hub.buckets.content(BUCKET).is_empty()).await;
 }
 
 #[tokio::test]
 async fn damaged_part_of_a_backup_is_refused() {
     let home = Home::new();
     let images = home.open(Arc::new(store::memory::open(&home.world)), Limits::default()).await;
-    let monday = back_up(&images, None, &disk(0..50)).await;
-    let tuesday = back_up(&images, Some(&monday), &disk(1..51)).await;
+    let [_, tuesday] = store_two_backups(&images).await;
     let refused = async |blob: BlobRef| {
         let path = home.dir.join("images/blobs").join(blob.hash.to_string());
         let whole = std::fs::read(&path).unwrap();
@@ -192,98 +166,19 @@ async fn damaged_part_of_a_backup_is_refused() {
     }
     let reason = refused(tuesday.layout.table.unwrap()).await;
     assert!(reason.contains("the table of a backup is damaged"), "{reason}");
-    assert!(content(&images, hash_of(&tuesday), None).await == disk(1..51));
+    assert!(content(&images, hash_of(&tuesday), None).await == later_disk());
 }
 
 #[tokio::test]
 async fn damaged_replica_is_skipped_for_another() {
     let hub = Hub::new();
     let (a, b) = (hub.start("a").await, hub.start("b").await);
-    let monday = back_up(&a, None, &disk(0..50)).await;
-    let tuesday = back_up(&a, Some(&monday), &disk(1..51)).await;
+    let [_, tuesday] = store_two_backups(&a).await;
     for blob in tuesday.blobs() {
         std::fs::write(hub.home.dir.join("a/blobs").join(blob.hash.to_string()), vec![0; blob.size_bytes as usize])
             .unwrap();
     }
     for images in [&a, &b] {
-        assert!(content(images, hash_of(&tuesday), None).await == disk(1..51));
+        assert!(content(images, hash_of(&tuesday), None).await == later_disk());
     }
-}
-
-#[tokio::test]
-async fn backup_of_an_earlier_release_is_a_base() {
-    let home = Home::new();
-    let images = home.open(Arc::new(store::memory::open(&home.world)), Limits::default()).await;
-    let monday = back_up(&images, None, &disk(0..50)).await;
-    let plain = images.rewrite::<ImageError>(&Viewer::CLOUD, monday.id, |image| {
-        Ok(Image { layout: Layout::default(), ..image.clone() })
-    });
-    let plain = plain.await.unwrap();
-    until("there is no table", || home.files("blobs") == [hash_of(&monday).to_string()]).await;
-    let tuesday = back_up(&images, Some(&plain), &disk(2..52)).await;
-    assert_eq!(own(&tuesday, &monday), 2 * CHUNK_BYTES);
-    assert!(content(&images, hash_of(&tuesday), None).await == disk(2..52));
-    // A backup that has little in common with its base is stored in one blob.
-    let other = back_up(&images, Some(&tuesday), &disk((1000..1050).chain(2..9))).await;
-    assert_eq!((other.layout.parts.len(), other.layout.is_incremental), (0, true));
-}
-
-/// Kills the service around each commit of an incremental backup, from its acceptance to the deletion of the first one.
-/// The next service finds both backups complete or awaiting their data, and no other file.
-#[tokio::test]
-async fn killed_service_leaves_whole_backups_and_nothing_else() {
-    let (first, second) = (disk(0..30), disk(1..31));
-    let mut deaths = 0;
-    for last in 2.. {
-        let mut lived = false;
-        for done in [false, true] {
-            let home = Home::new();
-            let inner: Arc<dyn Store> = Arc::new(store::memory::open(&home.world));
-            let died = tokio::sync::Notify::new();
-            let crashing = Arc::new(CrashingStore { inner: Arc::clone(&inner), commits: 0.into(), last, done, died });
-            let images = home.open(Arc::clone(&crashing) as Arc<dyn Store>, Limits::default()).await;
-            let scenario = async {
-                let monday = back_up(&images, None, &first).await;
-                let tuesday = back_up(&images, Some(&monday), &second).await;
-                delete(&images, &monday).await;
-                until("unneeded blobs are removed", || home.files("blobs").len() == tuesday.blobs().len()).await;
-            };
-            let (scenario, death) = (std::pin::pin!(scenario), std::pin::pin!(crashing.died.notified()));
-            match futures_util::future::select(scenario, death).await {
-                futures_util::future::Either::Left(((), _)) => lived = true,
-                futures_util::future::Either::Right(((), _)) => deaths += 1,
-            }
-            let images = home.open(inner, Limits::default()).await;
-            until("unneeded images are deleted", || {
-                images.view.try_complete().unwrap().peek(needed::unneeded).is_empty()
-            })
-            .await;
-            let mut all = images.list(|_| true).await.unwrap();
-            all.sort_by_key(|image| image.created.sort_key());
-            for image in &mut all {
-                let bytes = if image.layout.is_incremental { &second } else { &first };
-                if image.status == Status::Queued {
-                    *image = send(&images, image.id, bytes).await.unwrap();
-                }
-                assert!(content(&images, hash_of(image), None).await == *bytes, "{last} {done}");
-            }
-            let expected = names(&all.iter().collect::<Vec<_>>());
-            let on_disk = || home.files("blobs").into_iter().collect::<BTreeSet<_>>();
-            let recorded = || {
-                let names = |reader: &Reader<'_>| {
-                    reader
-                        .all::<Replica>()
-                        .map(|recorded| recorded.unwrap().0.hash.to_string())
-                        .collect::<BTreeSet<_>>()
-                };
-                images.view.try_complete().unwrap().peek(names)
-            };
-            until("nothing else is left", || on_disk() == expected && recorded() == expected).await;
-            assert!(home.files("incoming").is_empty(), "{last} {done}");
-        }
-        if lived {
-            break;
-        }
-    }
-    assert!(deaths >= 12, "{deaths}");
 }

@@ -58,7 +58,9 @@ async fn put(images: &Arc<Images>, id: ImageId, packs: &[&str]) {
 
 /// Completes a backup with these packs. The first is its manifest.
 async fn complete(images: &Images, id: ImageId, packs: &[&str]) -> Result<Image, PackError> {
-    images.complete_backup(NODE, id, hash(packs[0]), packs[1..].iter().copied().map(hash).collect()).await?;
+    let others = packs[1..].iter().copied().map(hash).collect();
+    let completion = crate::packs::Completion { manifest: hash(packs[0]), packs: others, file_bytes: 1 };
+    images.complete_backup(NODE, id, completion).await?;
     Ok(images.get(&Viewer::CLOUD, id).await?)
 }
 

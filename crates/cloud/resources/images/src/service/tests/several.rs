@@ -82,6 +82,7 @@ impl Hub {
             settings: Arc::clone(&self.settings),
             web: Some(Arc::new(FakeWeb)),
             buckets: Some(Arc::clone(&self.buckets) as Arc<dyn Buckets>),
+            exporter: None,
         };
         let images = Images::open_over(world, view, blobs, Limits::default(), context).await.unwrap();
         self.running.lock().insert(name.into(), Arc::downgrade(&images));
