@@ -8,6 +8,7 @@ mod backups;
 mod images;
 mod options;
 mod requests;
+mod root_backups;
 mod servers;
 mod snapshots;
 mod sparse;
@@ -90,6 +91,7 @@ pub async fn measure(settings: &Settings) -> anyhow::Result<Vec<Row>> {
                 }
             }
             Part::Backups => add(backups::measure(settings, backend).await?),
+            Part::RootBackups => add(root_backups::measure(settings).await?),
             Part::Sparse => add(sparse::measure(settings, backend).await?),
         }
     }

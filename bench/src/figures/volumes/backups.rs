@@ -20,7 +20,7 @@ use crate::stats::{median, ratio};
 use crate::table::{Aim, Row};
 use crate::{Settings, probe};
 
-const JOB: &str = "if [ $number = 1 ]; then fill; else change; fi";
+pub(super) const JOB: &str = "if [ $number = 1 ]; then fill; else change; fi";
 /// The interval at which the agent's tools are looked for.
 const SAMPLES: Duration = Duration::from_millis(250);
 const MIB: f64 = 1_048_576.0;

@@ -20,7 +20,7 @@ pub struct Options {
     /// The sizes of the data in `snapshots`, `servers` and `images`. Each needs as much disk space, and in Ceph as much memory.
     #[arg(long, value_delimiter = ',', default_value = "1024,10240", value_parser = data_mib)]
     pub(super) data_mib: Vec<u64>,
-    /// The size of the data in `backups`. It needs as much disk space, and half as much again for each repeat.
+    /// The size of the data in `backups` and `root-backups`. It needs as much disk space, and half as much again for each repeat.
     #[arg(long, default_value = "4096", value_parser = data_mib)]
     pub(super) backup_mib: u64,
     /// The size of the large volume in `sparse`.
@@ -29,7 +29,7 @@ pub struct Options {
     /// The size of its data.
     #[arg(long, default_value = "1024", value_parser = data_mib)]
     pub(super) sparse_data_mib: u64,
-    /// How often `snapshots`, `servers`, `images`, `backups` and `sparse` repeat each measurement.
+    /// How often `snapshots`, `servers`, `images`, `backups`, `root-backups` and `sparse` repeat each measurement.
     #[arg(long, default_value = "3")]
     pub(super) repeats: NonZeroUsize,
 }
@@ -49,6 +49,8 @@ pub(super) enum Part {
     Images,
     /// Full and incremental backups.
     Backups,
+    /// The first and later backups of a server's root disk.
+    RootBackups,
     /// Each operation on a very large volume with little data.
     Sparse,
 }
@@ -80,7 +82,7 @@ impl Options {
         let parts = Part::value_variants().iter().filter(|part| self.part.is_empty() || self.part.contains(part));
         let pairs = parts.flat_map(|part| Backend::value_variants().iter().map(|backend| (*part, *backend)));
         let exists = |(part, backend): &(Part, Backend)| match part {
-            Part::Creates | Part::Servers => *backend == Backend::Local,
+            Part::Creates | Part::Servers | Part::RootBackups => *backend == Backend::Local,
             Part::Attach => true,
             Part::Snapshots | Part::Images | Part::Backups | Part::Sparse => *backend != Backend::Exported,
         };

@@ -69,6 +69,6 @@ async fn clone(server: &mut Server, image: &str) -> anyhow::Result<String> {
     Ok(path)
 }
 
-async fn act(server: &mut Server, action: Value) -> anyhow::Result<Value> {
+pub(super) async fn act(server: &mut Server, action: Value) -> anyhow::Result<Value> {
     server.ask(Method::POST, &format!("{SERVERS}/{}/action", server.id), &action).await
 }

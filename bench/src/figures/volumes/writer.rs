@@ -11,23 +11,24 @@ use super::options::volume_gib;
 use super::testbed::{NODE, Testbed};
 use crate::figures::real_server::Server;
 
-/// `fill` spreads the pieces evenly over the disk. `change` overwrites every hundredth block of 64 KiB in them.
+/// `fill` spreads the pieces evenly over the disk, except its first `base` pieces. `change` overwrites every hundredth block of 64 KiB in them.
 /// `write_for_ever` reports the completion time of each write of 4 KiB.
 const SCRIPT: &str = r#"#!/bin/sh
 (
 say() { echo "bench: $*." > /dev/ttyS0; }
 pieces=PIECES
+disk=vdc base=0
 letters=a-pa-pa-pa-p
 renew() { head -c 9437184 /dev/urandom | tr '\000-\377' $letters$letters$letters$letters > /tmp/block; }
-put() { dd if=/tmp/block of=/dev/vdc bs=$1 skip=$2 seek=$3 count=1 iflag=skip_bytes,fullblock oflag=direct conv=notrunc; }
+put() { dd if=/tmp/block of=/dev/$disk bs=$1 skip=$2 seek=$3 count=1 iflag=skip_bytes,fullblock oflag=direct conv=notrunc; }
 fill() {
   renew
-  for at in $(seq 0 $((pieces - 1))); do put 8M $at $((at * stride)) || return; done
+  for at in $(seq 0 $((pieces - 1))); do put 8M $at $((base + at * stride)) || return; done
 }
 change() {
   renew
   for at in $(seq $((number % 100)) 100 $((pieces * 128 - 1))); do
-    put 64k $((at * 7 % 8388608)) $((at / 128 * stride * 128 + at % 128)) || return
+    put 64k $((at * 7 % 8388608)) $(((base + at / 128 * stride) * 128 + at % 128)) || return
   done
 }
 write_for_ever() {
@@ -44,7 +45,7 @@ number=0
 while :; do
   number=$((number + 1))
   until [ -b /dev/vdc ]; do sleep 0.5; done
-  stride=$(($(cat /sys/block/vdc/size) / 16384 / pieces))
+  stride=$((($(cat /sys/block/$disk/size) / 16384 - base) / pieces))
   JOB
   say "job $number: $?"
   say "ended $number"
@@ -76,6 +77,22 @@ impl Writer {
         connection.ask(Method::POST, "/compute/v2.1/flavors", &json!({ "flavor": flavor })).await?;
         let script = render(job, data_mib).replace("vdc", "vdb");
         Ok(Writer { server: Server::start(&mut testbed.admin, (NODE, "scratch"), &script).await?, attachments: 0 })
+    }
+
+    /// Boots one that runs `job` on its root disk of `gib`, behind the first GiB, whenever a volume is attached.
+    pub(super) async fn on_root_disk(
+        testbed: &mut Testbed,
+        job: &str,
+        data_mib: u64,
+        gib: u64,
+    ) -> anyhow::Result<Writer> {
+        let flavor = json!({ "name": "large", "vcpus": 1, "ram": 128, "disk": gib });
+        let mut connection = Server::connected(&mut testbed.admin).await?;
+        connection.ask(Method::POST, "/compute/v2.1/flavors", &json!({ "flavor": flavor })).await?;
+        let script = render(job, data_mib).replace("disk=vdc base=0", "disk=vda base=128");
+        let mut server = Server::start(&mut testbed.admin, (NODE, "large"), &script).await?;
+        server.wait_for_output("bench: ready.").await?;
+        Ok(Writer { server, attachments: 0 })
     }
 
     /// Boots one that leaves its volumes unchanged.
