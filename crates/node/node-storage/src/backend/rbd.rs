@@ -204,7 +204,7 @@ impl Backend for Rbd<'_> {
     async fn unregister(&self, guest_dir: &Path, volume: VolumeId) -> Result<()> {
         let Some(name) = files::read::<String>(&guest_dir.join(COPY_NAME))? else { return Ok(()) };
         let (ceph, image) = self.image(volume)?;
-        if self.blocks_writes().await? {
+        if self.storage.pools.is_full(&self.pool) && self.blocks_writes().await? {
             // The attempt would delay the deletion of a server until its timeout.
             return Err(refused!(NoSpace, "no space left in the pool {}", self.pool));
         }
