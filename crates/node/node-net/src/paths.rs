@@ -14,7 +14,7 @@ use world::{Mono, World};
 
 use crate::locations::Counts;
 use crate::sys::off_thread;
-use crate::tunnel::{self, Traffic};
+use crate::tunnel::{self, Traffic, VXLAN_OVERHEAD};
 use crate::{NodeNet, echo};
 
 /// The other host may learn of this one a little later.
@@ -28,8 +28,6 @@ const KEY_LIFETIME: Duration = Duration::from_secs(180);
 const TRIES: u32 = 3;
 /// A packet size that passes any path.
 const SMALL: u16 = 100;
-/// The VXLAN encapsulation overhead over IPv6.
-const VXLAN_OVERHEAD: u16 = 70;
 /// The maximum number of hosts named in a report; further ones are only counted.
 const NAMED_MAX: usize = 5;
 

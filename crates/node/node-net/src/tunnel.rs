@@ -24,6 +24,8 @@ use crate::rtnetlink::{self, Change, LinkType, Route, RouteFilter, Setting, Verb
 use crate::sys::has_ipv6;
 use crate::{devices, programs};
 
+/// The bytes that VXLAN over IPv6 adds to a packet.
+pub(crate) const VXLAN_OVERHEAD: u16 = 70;
 /// Peers per `wg` command.
 const PEERS_PER_COMMAND: usize = 64;
 /// How long a new key waits for the underlay that has it. A node without networks receives none.
@@ -111,6 +113,22 @@ impl Device {
         Ok(is_down)
     }
 
+    /// Raises the device's MTU until it carries the frames of a network with `network_mtu`. The kernel does not fragment
+    /// VXLAN over IPv6, and would drop them. WireGuard's own packets are fragmented if the underlay needs that.
+    pub(crate) fn raise_mtu(&self, tag: &Tag, underlay: &Underlay, network_mtu: u16) -> Result<(), NetError> {
+        if underlay.own.and(underlay.tunnel_port).is_none() {
+            return Ok(());
+        }
+        let needed = u32::from(network_mtu.saturating_add(VXLAN_OVERHEAD));
+        let device = tag.tunnel();
+        // A concurrent network could lower it again.
+        let _applied = self.applied.lock();
+        if rtnetlink::link(None, &device)?.is_some_and(|link| link.mtu < needed) {
+            rtnetlink::apply(None, &[Change::SetLink(&device, vec![Setting::Mtu(needed)])])?;
+        }
+        Ok(())
+    }
+
     /// Sets the device's peers to those of `underlay`, if the underlay is encrypted. Networks are applied concurrently, so
     /// an earlier version may arrive later; it is ignored.
     pub(crate) fn ensure(&self, tag: &Tag, underlay: &Arc<Underlay>) -> Result<(), NetError> {
@@ -142,7 +160,8 @@ impl Device {
         if !link.addresses.contains(&address) {
             changes.push(Change::Address(Verb::Add, &device, address));
         }
-        let mtu = underlay.tunnel_mtu.map(u32::from).filter(|mtu| *mtu != link.mtu).map(Setting::Mtu);
+        // It is never lowered: a network that this process has not applied yet may need it.
+        let mtu = underlay.tunnel_mtu.map(u32::from).filter(|mtu| *mtu > link.mtu).map(Setting::Mtu);
         changes.push(Change::SetLink(&device, mtu.into_iter().chain([Setting::Up]).collect()));
         rtnetlink::apply(None, &changes)?;
         wg(&["set", &device, "listen-port", &port.to_string()], "")?;

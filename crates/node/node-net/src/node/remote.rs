@@ -44,6 +44,9 @@ impl NodeNet {
         found: &rtnetlink::Links,
     ) -> Result<(), NetError> {
         self.tunnel.ensure(&self.tag, &plan.remote.underlay)?;
+        if plan.spec.overlay_segment().is_some() {
+            self.tunnel.raise_mtu(&self.tag, &plan.remote.underlay, plan.device_mtu())?;
+        }
         if plan.spec.uplink.is_some()
             && let Some(vxlan) = found.get(OVERLAY).and_then(|link| link.vxlan)
         {
