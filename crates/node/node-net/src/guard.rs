@@ -4,6 +4,10 @@
 //! node. So a compromised node reaches no network that it does not have, and cannot impersonate another node's guest.
 //! The kernel's sets are compared and changed by element, so traffic never waits for this process, not even during its
 //! start. Networks change concurrently, and each locks this table only while its own elements change.
+//!
+//! The host's ruleset belongs to its owner, who may flush it at any time. The table is then restored from memory.
+
+pub(crate) mod events;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
@@ -59,16 +63,41 @@ type Entries = BTreeSet<Entry>;
 /// The local VXLAN endpoint, and the only device on which its traffic may arrive, if restricted.
 type VxlanEndpoint = (SocketAddr, Option<String>);
 
-/// The kernel's table for one IP version.
+/// The entries of the table for one IP version.
 #[derive(Debug)]
 struct GuardTable {
     table: String,
     /// `None`: an earlier process wrote the chains, for an unknown address.
     vxlan_endpoint: Option<VxlanEndpoint>,
     segments: BTreeMap<Segment, Entries>,
+    /// Whether the kernel's table may differ, after an error or a change by another program.
+    is_suspect: bool,
 }
 
 impl GuardTable {
+    /// Makes the kernel's table equal to this one. An intact table is only read.
+    fn restore(&mut self) -> Result<(), NetError> {
+        self.is_suspect = true;
+        let mut found = read(self.table.clone())?;
+        let Some(endpoint) = &self.vxlan_endpoint else {
+            // Without a network, this process has nothing of its own in it.
+            *self = found;
+            return Ok(());
+        };
+        if nft::count_rules(&self.table)? != count_rules(endpoint) {
+            tracing::warn!(table = self.table, "another program has removed the rules of the overlay; restoring them");
+            // With empty sets they drop all frames, so there is no moment in which they accept too many.
+            nft::apply(None, &chains(&self.table, endpoint))?;
+        }
+        let none = Entries::new();
+        let segments: BTreeSet<Segment> = found.segments.keys().chain(self.segments.keys()).copied().collect();
+        for segment in segments {
+            found.replace(segment, self.segments.get(&segment).unwrap_or(&none))?;
+        }
+        self.is_suspect = false;
+        Ok(())
+    }
+
     /// Removes and adds these entries for `segment`.
     fn change(&mut self, segment: Segment, gone: &[Entry], new: &[Entry]) -> Result<(), NetError> {
         let mut change = Change::of(&self.table);
@@ -77,7 +106,8 @@ impl GuardTable {
             change.delete(set, gone.iter().filter_map(element));
             change.add(set, new.iter().filter_map(element));
         }
-        change.apply().map_err(NetError::io(format!("change the rules of the table {}", self.table)))?;
+        let applied = change.apply().inspect_err(|_| self.is_suspect = true);
+        applied.map_err(NetError::io(format!("change the rules of the table {}", self.table)))?;
         let entries = self.segments.entry(segment).or_default();
         gone.iter().for_each(|entry| _ = entries.remove(entry));
         entries.extend(new);
@@ -114,7 +144,7 @@ pub(crate) fn vxlan_endpoint(tag: &Tag, underlay: &Underlay) -> Option<VxlanEndp
     Some((underlay.own?, underlay.tunnel_port.map(|_| tag.tunnel())))
 }
 
-/// The rules of one agent. The kernel's state is unknown at first, and after an error.
+/// The rules of one agent. It adopts the kernel's entries at first, since guests are using them.
 #[derive(Default)]
 pub(crate) struct Guard(Mutex<Option<GuardTable>>);
 
@@ -130,24 +160,17 @@ impl Guard {
         let wanted = entries(senders);
         let mut cached = self.0.lock();
         let ipv6 = vxlan_endpoint.0.is_ipv6();
-        let table = tag.host_table(ipv6);
-        let mut known = match cached.take().filter(|known| known.table == table) {
-            Some(known) => known,
-            None => {
-                // Each IP version has its own table; the other version's table would drop traffic that this one
-                // accepts.
-                let other = tag.host_table(!ipv6);
-                remove(|table| table == other)?;
-                read(table)?
-            }
-        };
+        if cached.as_ref().is_none_or(|known| known.table != tag.host_table(ipv6)) {
+            // Each IP version has its own table; the other version's table would drop traffic that this one accepts.
+            let other = tag.host_table(!ipv6);
+            remove(|table| table == other)?;
+        }
+        let known = load(&mut cached, tag.host_table(ipv6))?;
         if known.vxlan_endpoint.as_ref() != Some(&vxlan_endpoint) {
             nft::apply(None, &chains(&known.table, &vxlan_endpoint))?;
             known.vxlan_endpoint = Some(vxlan_endpoint);
         }
-        known.replace(segment, &wanted)?;
-        *cached = Some(known);
-        Ok(())
+        known.replace(segment, &wanted)
     }
 
     /// Applies the difference between the senders `before` and `now` for `segment`. False: the kernel's state is
@@ -161,26 +184,34 @@ impl Guard {
     ) -> Result<bool, NetError> {
         let (gone, new) = difference(&entries(before), &entries(now));
         let mut cached = self.0.lock();
-        let Some(mut known) = cached.take_if(|known| known.vxlan_endpoint.as_ref() == Some(vxlan_endpoint)) else {
-            return Ok(false);
-        };
+        let is_current =
+            |known: &&mut GuardTable| !known.is_suspect && known.vxlan_endpoint.as_ref() == Some(vxlan_endpoint);
+        let Some(known) = cached.as_mut().filter(is_current) else { return Ok(false) };
         known.change(segment, &gone, &new)?;
-        *cached = Some(known);
         Ok(true)
     }
 
     /// Blocks all senders into `segment`, whose device used this IP version.
     pub(crate) fn close(&self, tag: &Tag, ipv6: bool, segment: Segment) -> Result<(), NetError> {
-        let mut cached = self.0.lock();
-        let table = tag.host_table(ipv6);
-        let mut known = match cached.take().filter(|known| known.table == table) {
-            Some(known) => known,
-            None => read(table)?,
-        };
-        known.replace(segment, &Entries::new())?;
-        *cached = Some(known);
-        Ok(())
+        load(&mut self.0.lock(), tag.host_table(ipv6))?.replace(segment, &Entries::new())
     }
+
+    /// Restores the table, which another program may have changed.
+    fn restore(&self) -> Result<(), NetError> {
+        self.0.lock().as_mut().map_or(Ok(()), GuardTable::restore)
+    }
+}
+
+/// The table with this name, as it is in the kernel.
+fn load(cached: &mut Option<GuardTable>, table: String) -> Result<&mut GuardTable, NetError> {
+    let known = match cached.take().filter(|known| known.table == table) {
+        Some(known) => cached.insert(known),
+        None => cached.insert(read(table)?),
+    };
+    if known.is_suspect {
+        known.restore()?;
+    }
+    Ok(known)
 }
 
 /// Removes the rules of the agents of a cell.
@@ -192,7 +223,7 @@ pub(crate) fn remove(owns: impl Fn(&str) -> bool) -> Result<(), NetError> {
 
 /// Reads the table that an earlier process installed.
 fn read(table: String) -> Result<GuardTable, NetError> {
-    let mut known = GuardTable { table, vxlan_endpoint: None, segments: BTreeMap::new() };
+    let mut known = GuardTable { table, vxlan_endpoint: None, segments: BTreeMap::new(), is_suspect: false };
     if !nft::tables_of_host()?.contains(&known.table) {
         return Ok(known);
     }
@@ -225,6 +256,11 @@ fn entry(element: &[Value]) -> Option<(Segment, Entry)> {
 /// The VNI in a VXLAN packet, and the source MAC address of the inner frame.
 const SEGMENT: &str = "@th,96,24";
 const SENDER: &str = "@th,176,48";
+
+/// The number of rules that [`chains`] writes.
+fn count_rules((_, tunnel): &VxlanEndpoint) -> usize {
+    5 + usize::from(tunnel.is_some())
+}
 
 /// The script that creates the table and rewrites its chains. The sets keep their elements.
 fn chains(table: &str, (own, tunnel): &VxlanEndpoint) -> String {

@@ -141,6 +141,9 @@ impl NodeNetwork {
         let for_balancers = Arc::clone(watcher);
         self.balancers.watch(Arc::new(move |balancer| for_balancers.balancer_health_changed(balancer)));
         self.watch_host_devices(watcher);
+        if let Err(error) = self.node.watch_guard() {
+            tracing::warn!(%error, "the rules of the overlay are restored only by a restart");
+        }
         self.paths.watch(&self.world, &self.node, watcher);
     }
 

@@ -26,6 +26,14 @@ pub(crate) fn tables_of_host() -> Result<Vec<String>, NetError> {
     Ok(tables.iter().filter_map(|table| Some(table["name"].as_str()?.to_owned())).collect())
 }
 
+/// The number of rules in a table of the host; 0 if that does not exist.
+pub(crate) fn count_rules(table: &str) -> Result<usize, NetError> {
+    if !tables_of_host()?.iter().any(|name| name == table) {
+        return Ok(0);
+    }
+    Ok(objects(&run(None, "nft", &["-j", "--terse", "list", "table", "inet", table], "")?, "rule")?.len())
+}
+
 /// The elements of a set in a table of the host, each with its parts.
 pub(crate) fn elements(table: &str, set: &str) -> Result<Vec<Vec<Value>>, NetError> {
     let sets = objects(&run(None, "nft", &["-j", "list", "set", "inet", table, set], "")?, "set")?;

@@ -41,7 +41,7 @@ pub struct NodeNet {
     tag: Tag,
     services: Services,
     routers: Routers,
-    guard: Guard,
+    guard: Arc<Guard>,
     tunnel: tunnel::Device,
     listener: Listener,
     expected: connections::ExpectedConnections,

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 use std::os::fd::OwnedFd;
+use std::sync::Arc;
 
 use driver::{BalancerId, NetworkId, NetworkState};
 
@@ -14,7 +15,7 @@ use crate::names::{self, BRIDGE, HOST_LINK, OVERLAY};
 use crate::plan::Plan;
 use crate::rtnetlink::{self, Links};
 use crate::sys::in_namespace;
-use crate::{bridges, netns};
+use crate::{bridges, guard, netns};
 
 impl Network {
     /// The description to restore. After a newer one has failed there is none: its rules may be active already, and the
@@ -89,6 +90,11 @@ impl NodeNet {
             self.repair_balancer(BalancerId::from_uuid(*port.state.guest.as_uuid()), has_new_uplink)?;
         }
         Ok(problems)
+    }
+
+    /// Restores the host's rules for the overlay whenever another program removes them.
+    pub(crate) fn watch_guard(&self) -> std::io::Result<()> {
+        guard::events::watch(Arc::downgrade(&self.guard))
     }
 
     fn is_intact(&self, plan: &Plan<'_>, found: &Links) -> Result<bool, NetError> {

@@ -7,11 +7,11 @@ use std::sync::Arc;
 use driver::{NetworkState, PortState, RemoteState};
 
 use super::hosts::{Hosts, name, parts, port_location, reaches};
-use super::lab::{Guest, Lab, SILENCE, await_that, echoes};
+use super::lab::{Guest, Lab, SILENCE, TIMEOUT, await_that, echoes};
 use super::samples;
 use crate::names::OVERLAY;
 use crate::sys::{frame_socket, in_namespace};
-use crate::{netns, rtnetlink};
+use crate::{netns, nft, rtnetlink};
 
 /// Whether a broadcast from `speaker` reaches `listener`.
 fn receives_broadcast(listener: &Guest, speaker: &Guest) -> bool {
@@ -221,5 +221,81 @@ fn new_key_is_installed_with_the_underlay_that_has_it() {
             || traffic().into_values().chain(peer_traffic().into_values()).all(|it| it.last_handshake > 0);
         await_that("the hosts complete a handshake", has_session);
         assert!(echoes(&mut connection), "the connection outlives the rotation");
+    }
+}
+
+#[test]
+fn first_frame_of_any_mtu_crosses_the_tunnel() {
+    let hosts = Hosts::new("mu", &["node-2"]);
+    let underlays = hosts.encrypt();
+    for (number, mtu) in [(81, 1500), (82, 9000), (83, 1350)] {
+        let mut whole = samples::network(number);
+        samples::spec(&mut whole).segment = Some(8000 + u32::from(number));
+        samples::spec(&mut whole).mtu = mtu;
+        let mut states = parts(&whole, &[0, 1], 2);
+        for (host, state) in states.iter_mut().enumerate() {
+            state.remote.underlay = Arc::clone(&underlays[host]);
+            hosts.ensure(host, state).unwrap();
+        }
+        let a = hosts.first.guest(&states[0], &states[0].ports[0]);
+        let b = hosts.others[0].guest(&states[1], &states[1].ports[0]);
+        b.echo(7);
+        for guest in [&a, &b] {
+            guest.ip(&["link", "set", "eth0", "mtu", &mtu.to_string()]);
+            guest.await_v6();
+        }
+        assert!(reaches(&a, b.v4()) && reaches(&a, b.v6()));
+        let receiver = b.run(|| UdpSocket::bind("[::]:9")).unwrap();
+        receiver.set_read_timeout(Some(TIMEOUT)).unwrap();
+        // The sysctl decides whether IPv4 packets have the DF bit.
+        for (to, header_bytes, lacks_df) in [(b.v4(), 28, "1"), (b.v4(), 28, "0"), (b.v6(), 48, "0")] {
+            let payload = vec![1; usize::from(mtu) - header_bytes];
+            let send = || {
+                std::fs::write("/proc/sys/net/ipv4/ip_no_pmtu_disc", lacks_df)?;
+                UdpSocket::bind(if to.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" })?.send_to(&payload, (to, 9))
+            };
+            a.run(send).unwrap();
+            assert_eq!(receiver.recv(&mut [0; 9000]).ok(), Some(payload.len()), "{mtu} bytes to {to}, {lacks_df}");
+        }
+    }
+}
+
+#[test]
+fn guard_is_restored_after_a_flush_of_the_hosts_ruleset() {
+    let hosts = Hosts::new("fr", &["node-2", "node-3"]);
+    let networks = [84, 85].map(|number| {
+        let mut whole = samples::network(number);
+        samples::spec(&mut whole).segment = Some(8000 + u32::from(number));
+        ensure_parts(&hosts, &whole, &[0, 1])
+    });
+    let states = &networks[0];
+    let a = hosts.first.guest(&states[0], &states[0].ports[0]);
+    let b = hosts.others[0].guest(&states[1], &states[1].ports[0]);
+    a.echo(7);
+    // The third host has no port in this network.
+    let mut intruder = states[2].clone();
+    intruder.version = 2;
+    intruder.ports = [Arc::new(samples::port(84, 9))].into();
+    hosts.ensure(2, &intruder).unwrap();
+    let c = hosts.others[1].guest(&intruder, &intruder.ports[0]);
+    let apply = |script: &str| hosts.on(0, |_| nft::apply(None, script).unwrap());
+    let count_senders = || hosts.on(0, |_| nft::elements("mainstay_fr_4", "senders").map_or(0, |found| found.len()));
+    let is_intact =
+        || hosts.on(0, |_| nft::count_rules("mainstay_fr_4").is_ok_and(|rules| rules == 5)) && count_senders() == 2;
+
+    // A change that meets the missing table fails, and its retry restores the other network too.
+    apply("flush ruleset");
+    let alone = RemoteState { locations: Some(<_>::default()), ..networks[1][0].remote.clone() };
+    let alone = NetworkState { version: 2, remote: alone, ..networks[1][0].clone() };
+    hosts.ensure(0, &alone).or_else(|_| hosts.ensure(0, &alone)).unwrap();
+    assert_eq!(count_senders(), 1);
+    hosts.ensure(0, &NetworkState { version: 3, ..networks[1][0].clone() }).unwrap();
+
+    hosts.on(0, |lab| lab.net.watch_guard().unwrap());
+    for script in ["flush ruleset", "flush table inet mainstay_fr_4"] {
+        apply(script);
+        await_that("the table is restored", is_intact);
+        assert!(reaches(&b, a.v4()));
+        assert!(c.cannot_connect(a.v4(), 7));
     }
 }
