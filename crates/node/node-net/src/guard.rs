@@ -5,6 +5,8 @@
 //! The kernel's sets are compared and changed by element, so traffic never waits for this process, not even during its
 //! start. Networks change concurrently, and each locks this table only while its own elements change.
 //!
+//! The table also answers [probes](crate::vxlan_probe).
+//!
 //! The host's ruleset belongs to its owner, who may flush it at any time. The table is then restored from memory.
 
 pub(crate) mod events;
@@ -21,6 +23,7 @@ use crate::names::{Mac, Tag};
 use crate::netlink::elements::{Change, Element};
 use crate::netlink::octets;
 use crate::nft;
+use crate::vxlan_probe::Stage;
 
 /// The VNI of a network or router.
 pub(crate) type Segment = u32;
@@ -256,10 +259,14 @@ fn entry(element: &[Value]) -> Option<(Segment, Entry)> {
 /// The VNI in a VXLAN packet, and the source MAC address of the inner frame.
 const SEGMENT: &str = "@th,96,24";
 const SENDER: &str = "@th,176,48";
+/// The VNI with the reserved byte behind it, which is 0 in every frame.
+const PROBE: &str = "@th,96,32";
+/// No firewall rejects with this code by default.
+const ANSWER: &str = "reject with icmpx type no-route";
 
 /// The number of rules that [`chains`] writes.
 fn count_rules((_, tunnel): &VxlanEndpoint) -> usize {
-    5 + usize::from(tunnel.is_some())
+    8 + usize::from(tunnel.is_some())
 }
 
 /// The script that creates the table and rewrites its chains. The sets keep their elements.
@@ -267,6 +274,8 @@ fn chains(table: &str, (own, tunnel): &VxlanEndpoint) -> String {
     let (family, port) = (if own.is_ipv4() { "ip" } else { "ip6" }, own.port());
     let guarded = tunnel.iter().map(|tunnel| format!("iifname != {tunnel} udp dport {port} drop\n    "));
     let guarded: String = guarded.collect();
+    let before = Stage::BeforeFirewall as u8;
+    let behind = Stage::BehindFirewall as u8;
     format!(
         "table inet {table} {{
   set senders {{ typeof {family} saddr . {SEGMENT}; }}
@@ -274,11 +283,15 @@ fn chains(table: &str, (own, tunnel): &VxlanEndpoint) -> String {
   set placed {{ typeof {SEGMENT} . {SENDER}; }}
   chain frames {{ }}
   chain arriving {{ type filter hook input priority -200; policy accept; }}
+  chain admitted {{ type filter hook input priority 10000; policy accept; }}
 }}
+flush chain inet {table} admitted
 flush chain inet {table} arriving
 flush chain inet {table} frames
 table inet {table} {{
   chain frames {{
+    {PROBE} {before} {ANSWER}
+    {PROBE} {behind} accept
     {family} saddr . {SEGMENT} != @senders drop
     {family} saddr . {SEGMENT} . {SENDER} @stations accept
     {SEGMENT} . {SENDER} @placed drop
@@ -286,6 +299,9 @@ table inet {table} {{
   }}
   chain arriving {{
     {guarded}udp dport {port} goto frames
+  }}
+  chain admitted {{
+    udp dport {port} {PROBE} {behind} {ANSWER}
   }}
 }}
 "

@@ -67,6 +67,7 @@ mod subports;
 mod sys;
 mod tracked;
 mod tunnel;
+mod vxlan_probe;
 mod zone;
 
 #[cfg(test)]

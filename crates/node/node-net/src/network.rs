@@ -144,7 +144,7 @@ impl NodeNetwork {
         if let Err(error) = self.node.watch_guard() {
             tracing::warn!(%error, "the rules of the overlay are restored only by a restart");
         }
-        self.paths.watch(&self.world, &self.node, watcher);
+        self.paths.watch(&self.world, watcher);
     }
 
     /// Opens the tap of a NIC whose network was ensured with its port.
@@ -197,8 +197,8 @@ impl Network for NodeNetwork {
         self.monitor.register(network.spec.id, &result);
         result?;
         self.monitor.note_uplink(network);
-        if network.spec.uplink.is_some() {
-            // Its frames do not cross the underlay.
+        if network.spec.uplink.is_some() || network.ports.is_empty() {
+            // Its frames do not cross the underlay, or its other hosts no longer have this one as a peer.
             self.paths.unregister(network.spec.id);
         } else {
             self.paths.register(self.world.now(), network);

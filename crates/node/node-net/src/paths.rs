@@ -1,9 +1,8 @@
-//! Probes the paths to the hosts that share networks with this one: at first contact, when replies stop, and repeatedly
-//! while packets are lost. A host's firewall or a switch may drop all packets, or only large ones, and nothing else
-//! would report that.
+//! Probes the paths to the hosts that share networks with this one. A host's firewall or a switch may begin to drop all
+//! packets, only large ones or only VXLAN at any time, and nothing else would report that.
 
 use std::collections::BTreeMap;
-use std::net::IpAddr;
+use std::net::SocketAddr;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -14,16 +13,14 @@ use world::{Mono, World};
 
 use crate::locations::Counts;
 use crate::sys::off_thread;
-use crate::tunnel::{self, Traffic, VXLAN_OVERHEAD};
-use crate::{NodeNet, echo};
+use crate::tunnel::VXLAN_OVERHEAD;
+use crate::{echo, vxlan_probe};
 
 /// The other host may learn of this one a little later.
 const FIRST_PROBE_DELAY: Duration = Duration::from_secs(3);
 const REPROBE_INTERVAL: Duration = Duration::from_secs(30);
-/// How often traffic counters are checked for unanswered traffic. The check sends nothing.
-const TRAFFIC_CHECK_INTERVAL: Duration = Duration::from_secs(30);
-/// The maximum lifetime of WireGuard session keys.
-const KEY_LIFETIME: Duration = Duration::from_secs(180);
+/// With many hosts, the interval grows to this much for each.
+const INTERVAL_PER_HOST: Duration = Duration::from_millis(100);
 /// A failure is reported after this many probes.
 const TRIES: u32 = 3;
 /// A packet size that passes any path.
@@ -40,6 +37,8 @@ enum PathStatus {
     Open,
     /// Only packets smaller than this pass.
     MtuLimited(u16),
+    /// The host's firewall drops VXLAN.
+    Filtered,
     /// No packet passes.
     Blocked,
 }
@@ -47,17 +46,14 @@ enum PathStatus {
 /// A host that shares a network with this one.
 #[derive(Clone, Debug)]
 struct PeerPath {
-    address: IpAddr,
+    endpoint: SocketAddr,
     /// Whether it must answer probes. Without encryption its firewall may legitimately drop them.
     is_encrypted: bool,
     /// The largest packet size sent to it.
     bytes: u16,
     status: PathStatus,
     tries: u32,
-    due: Option<Mono>,
-    traffic: Traffic,
-    /// When a WireGuard handshake with it was last observed.
-    last_handshake: Mono,
+    due: Mono,
 }
 
 /// The hosts of one network.
@@ -87,11 +83,10 @@ pub(crate) struct Paths {
 
 impl Paths {
     /// Starts probing, and notifies `watcher` of changes.
-    pub(crate) fn watch(self: &Arc<Self>, world: &World, node: &Arc<NodeNet>, watcher: &Arc<dyn Watcher>) {
+    pub(crate) fn watch(self: &Arc<Self>, world: &World, watcher: &Arc<dyn Watcher>) {
         let first = self.state.lock().watcher.replace(Arc::clone(watcher)).is_none();
         if first {
-            let (paths, node, world) = (Arc::downgrade(self), Arc::downgrade(node), world.clone());
-            world.clone().spawn("paths to other hosts", async move { run(paths, node, world).await });
+            world.spawn("paths to other hosts", run(Arc::downgrade(self), world.clone()));
         }
     }
 
@@ -105,8 +100,8 @@ impl Paths {
         let described = &network.remote.underlay;
         if !described.peers.is_older_than(&underlay.peers) {
             for peer in described.peers.differences(&underlay.peers) {
-                let address = peer.now.map(|peer| peer.vxlan_endpoint.ip());
-                if peers.get(peer.name).is_some_and(|path| Some(path.address) != address) {
+                let endpoint = peer.now.map(|peer| peer.vxlan_endpoint);
+                if peers.get(peer.name).is_some_and(|path| Some(path.endpoint) != endpoint) {
                     peers.remove(peer.name);
                     changed = true;
                 }
@@ -135,14 +130,12 @@ impl Paths {
                 continue;
             }
             let fresh = PeerPath {
-                address: peer.vxlan_endpoint.ip(),
+                endpoint: peer.vxlan_endpoint,
                 is_encrypted: peer.tunnel.is_some(),
                 bytes,
                 status: path.map_or(PathStatus::Unknown, |path| path.status),
                 tries: 0,
-                due: Some(now + FIRST_PROBE_DELAY),
-                traffic: Traffic::default(),
-                last_handshake: now,
+                due: now + FIRST_PROBE_DELAY,
             };
             peers.insert(name.to_string(), fresh);
             changed = true;
@@ -167,46 +160,39 @@ impl Paths {
         (!parts.is_empty()).then(|| parts.join("; "))
     }
 
-    /// Schedules a probe of each host that was sent traffic since the last check and seems not to have received it: it
-    /// sent nothing back, or only handshake initiations.
-    fn compare(&self, now: Mono, counted: &BTreeMap<IpAddr, Traffic>) {
-        for path in self.state.lock().peers.values_mut() {
-            let Some(traffic) = counted.get(&path.address).copied() else { continue };
-            let before = std::mem::replace(&mut path.traffic, traffic);
-            if traffic.last_handshake != before.last_handshake {
-                path.last_handshake = now;
-            }
-            let is_silent = traffic.received == before.received || now.since(path.last_handshake) > KEY_LIFETIME;
-            if traffic.sent > before.sent && is_silent {
-                path.due = path.due.or(Some(now));
-            }
-        }
-    }
-
-    /// Whether any host has traffic counters.
-    fn has_counters(&self) -> bool {
-        self.state.lock().peers.values().any(|path| path.is_encrypted)
-    }
-
-    /// The next host to probe, and when.
-    fn next(&self) -> Option<(Mono, String, PeerPath)> {
+    /// The next host to probe.
+    fn next(&self) -> Option<(String, PeerPath)> {
         let state = self.state.lock();
-        let due = state.peers.iter().filter_map(|(name, path)| Some((path.due?, name, path)));
-        due.min_by_key(|(due, ..)| *due).map(|(due, name, path)| (due, name.clone(), path.clone()))
+        state.peers.iter().min_by_key(|(_, path)| path.due).map(|(name, path)| (name.clone(), path.clone()))
+    }
+
+    /// Forgets a host that no longer shares a network with this one, and so need not answer. Returns whether it did.
+    fn forget_if_unrelated(&self, name: &str) -> bool {
+        let mut state = self.state.lock();
+        if state.networks.values().any(|network| network.hosts.contains(name)) {
+            return false;
+        }
+        let problem = state.peers.remove(name).and_then(|path| path.problem(name));
+        let watcher = problem.and(state.watcher.clone());
+        drop(state);
+        if let Some(watcher) = watcher {
+            watcher.changed();
+        }
+        true
     }
 
     /// Records the result of a probe, and notifies the watcher if the report changes.
     fn record_probe(&self, now: Mono, name: &str, probed: &PeerPath, status: PathStatus) {
         let mut state = self.state.lock();
-        let Some(path) = state.peers.get_mut(name).filter(|known| known.address == probed.address) else { return };
+        let interval = REPROBE_INTERVAL.max(INTERVAL_PER_HOST * u32::try_from(state.peers.len()).unwrap_or(u32::MAX));
+        let Some(path) = state.peers.get_mut(name).filter(|known| known.endpoint == probed.endpoint) else { return };
         let before = path.problem(name);
-        path.tries = if status == PathStatus::Open { 0 } else { path.tries + 1 };
+        path.tries = if status == PathStatus::Open { 0 } else { path.tries.saturating_add(1) };
         if status == PathStatus::Open || path.tries >= TRIES {
             path.status = status;
         }
         if path.bytes == probed.bytes {
-            path.due = (status != PathStatus::Open)
-                .then_some(now + if path.tries < TRIES { FIRST_PROBE_DELAY } else { REPROBE_INTERVAL });
+            path.due = now + if (1..TRIES).contains(&path.tries) { FIRST_PROBE_DELAY } else { interval };
         }
         let watcher = if path.problem(name) == before { None } else { state.watcher.clone() };
         drop(state);
@@ -217,54 +203,52 @@ impl Paths {
 }
 
 impl PeerPath {
+    /// Blocks for seconds if packets are lost.
+    fn probe(&self, id: u16) -> PathStatus {
+        // A packet that this host cannot send counts as lost.
+        let passes = |bytes| echo::answers(self.endpoint.ip(), bytes, id).unwrap_or(false);
+        let status = match () {
+            () if passes(self.bytes) => PathStatus::Open,
+            () if passes(SMALL) => return PathStatus::MtuLimited(self.bytes),
+            () if self.is_encrypted => return PathStatus::Blocked,
+            () => PathStatus::Blocked,
+        };
+        if vxlan_probe::is_filtered(self.endpoint, self.bytes).unwrap_or(false) { PathStatus::Filtered } else { status }
+    }
+
     fn problem(&self, name: &str) -> Option<String> {
         match self.status {
             PathStatus::Unknown | PathStatus::Open => None,
             PathStatus::MtuLimited(bytes) => Some(format!("packets of {bytes} bytes are lost on the way to {name}")),
+            PathStatus::Filtered => {
+                let device = if self.is_encrypted { " on its WireGuard device" } else { "" };
+                Some(format!("the firewall of {name} drops UDP port {}{device}", self.endpoint.port()))
+            }
             PathStatus::Blocked if self.is_encrypted => Some(format!("nothing gets through to {name}")),
             PathStatus::Blocked => None,
         }
     }
 }
 
-/// Must not keep `node` alive: a dropped driver releases the ports of its networks' services.
-async fn run(weak: Weak<Paths>, node: Weak<NodeNet>, world: World) {
+async fn run(weak: Weak<Paths>, world: World) {
     let mut probe_id: u16 = 0;
-    let mut next_check = world.now() + TRAFFIC_CHECK_INTERVAL;
     while let Some(paths) = weak.upgrade() {
-        let now = world.now();
-        if now >= next_check {
-            next_check = now + TRAFFIC_CHECK_INTERVAL;
-            let Some(node) = node.upgrade() else { return };
-            match off_thread("count traffic", move || tunnel::traffic(node.tag())).await {
-                Ok(counted) => paths.compare(now, &counted),
-                Err(error) => tracing::debug!(%error, "the traffic with other hosts cannot be counted"),
-            }
-        }
-        let next = paths.next();
-        let Some((_, name, path)) = next.as_ref().filter(|(due, ..)| *due <= now) else {
-            let check = paths.has_counters().then_some(next_check);
-            let wake = next.iter().map(|(due, ..)| *due).chain(check).min();
-            match wake {
-                Some(wake) => drop(world.timeout(wake.since(now), paths.changed.notified()).await),
-                None => paths.changed.notified().await,
-            }
+        let Some((name, path)) = paths.next() else {
+            paths.changed.notified().await;
             continue;
         };
+        let now = world.now();
+        if path.due > now {
+            let _either = world.timeout(path.due.since(now), paths.changed.notified()).await;
+            continue;
+        }
+        if paths.forget_if_unrelated(&name) {
+            continue;
+        }
         probe_id = probe_id.wrapping_add(1);
-        let (address, bytes) = (path.address, path.bytes);
-        let probed = off_thread("probe a host", move || Ok(status(address, bytes, probe_id))).await;
-        paths.record_probe(world.now(), name, path, probed.unwrap_or(PathStatus::Blocked));
-    }
-}
-
-fn status(address: IpAddr, bytes: u16, id: u16) -> PathStatus {
-    // A packet that this host cannot send counts as lost.
-    let passes = |bytes| echo::answers(address, bytes, id).unwrap_or(false);
-    match () {
-        () if passes(bytes) => PathStatus::Open,
-        () if passes(SMALL) => PathStatus::MtuLimited(bytes),
-        () => PathStatus::Blocked,
+        let probed = path.clone();
+        let status = off_thread("probe a host", move || Ok(probed.probe(probe_id))).await;
+        paths.record_probe(world.now(), &name, &path, status.unwrap_or(PathStatus::Blocked));
     }
 }
 
@@ -304,40 +288,35 @@ mod tests {
     #[test]
     fn packet_loss_is_reported_until_it_clears() {
         let paths = Paths::default();
-        paths.register(Mono::START, &network(1350, &["n2", "n3", "n4"]));
+        paths.register(Mono::START, &network(1350, &["n2", "n3", "n4", "n5"]));
         assert_eq!((paths.describe(), paths.next().is_some()), (None, true));
         let lost = |name: &str| match name {
             "n2" => PathStatus::Open,
             "n3" => PathStatus::MtuLimited(1420),
-            _ => PathStatus::Blocked,
+            "n4" => PathStatus::Blocked,
+            _ => PathStatus::Filtered,
         };
         probe_all(&paths, lost);
-        let expected = "packets of 1420 bytes are lost on the way to n3; nothing gets through to n4";
+        let expected = "packets of 1420 bytes are lost on the way to n3; nothing gets through to n4; \
+                        the firewall of n5 drops UDP port 5010 on its WireGuard device";
         assert_eq!(paths.describe().as_deref(), Some(expected));
         probe_all(&paths, |_| PathStatus::Open);
-        assert_eq!((paths.describe(), paths.next().is_none()), (None, true), "all are open, and probing has stopped");
-        paths.register(Mono::START, &network(8850, &["n2", "n3", "n4"]));
-        assert!(paths.next().is_some(), "a larger MTU triggers a new probe");
+        let due = || paths.next().map(|(_, path)| path.due.since(Mono::START));
+        assert_eq!((paths.describe(), due()), (None, Some(REPROBE_INTERVAL)));
+        paths.register(Mono::START, &network(8850, &["n2", "n3", "n4", "n5"]));
+        assert_eq!(due(), Some(FIRST_PROBE_DELAY), "a larger MTU triggers a new probe");
     }
 
     #[test]
-    fn silent_host_is_probed_again() {
+    fn host_that_has_left_all_networks_is_forgotten() {
         let paths = Paths::default();
-        paths.register(Mono::START, &network(1350, &["n2"]));
-        probe_all(&paths, |_| PathStatus::Open);
-        let count = |seconds, handshake, sent, received| {
-            let traffic = Traffic { received, sent, last_handshake: handshake };
-            let now = Mono::START + Duration::from_secs(seconds);
-            paths.compare(now, &[("fd00::7".parse().unwrap(), traffic)].into());
-            let is_probed = paths.next().is_some();
-            probe_all(&paths, |_| PathStatus::Open);
-            is_probed
-        };
-        let counted = [count(30, 7, 10, 10), count(60, 7, 10, 10), count(90, 7, 20, 11), count(120, 7, 30, 11)];
-        assert_eq!(counted, [false, false, false, true]);
-        // The peer initiates handshakes, and does not receive the responses.
-        assert_eq!([count(200, 7, 40, 12), count(230, 7, 50, 13), count(260, 8, 60, 14)], [false, true, false]);
-        assert!(!count(600, 8, 60, 14), "nothing was sent");
+        let mut state = network(1350, &["n2", "n3"]);
+        paths.register(Mono::START, &state);
+        probe_all(&paths, |_| PathStatus::Blocked);
+        state.remote.locations = network(1350, &["n2"]).remote.locations;
+        paths.register(Mono::START, &state);
+        assert_eq!(["n2", "n3"].map(|name| paths.forget_if_unrelated(name)), [false, true]);
+        assert_eq!(paths.describe().as_deref(), Some("nothing gets through to n2"));
     }
 
     #[test]

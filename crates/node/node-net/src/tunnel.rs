@@ -59,28 +59,14 @@ pub(crate) fn key(tag: &Tag) -> Result<String, NetError> {
     Ok(wg(&["show", &device, "public-key"], "")?.trim().to_owned())
 }
 
-/// A peer's cumulative byte counts.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Traffic {
-    /// Bytes received.
-    pub(crate) received: u64,
-    /// Bytes sent.
-    pub(crate) sent: u64,
-    /// Time of the last handshake, in Unix seconds. A handshake needs both directions, and traffic soon stops without
-    /// one.
-    pub(crate) last_handshake: u64,
-}
-
-/// The traffic with each other host, by its address inside the tunnel.
-pub(crate) fn traffic(tag: &Tag) -> Result<BTreeMap<IpAddr, Traffic>, NetError> {
+/// The time of the last handshake with each other host, by its address inside the tunnel; 0: none.
+#[cfg(test)]
+pub(crate) fn list_handshakes(tag: &Tag) -> Result<BTreeMap<IpAddr, u64>, NetError> {
     let dump = wg(&["show", &tag.tunnel(), "dump"], "")?;
-    // Peer fields: key, preshared key, endpoint, allowed IPs, last handshake, bytes received and sent.
+    // Peer fields: key, preshared key, endpoint, allowed IPs, last handshake and counters.
     let of_peer = |line: &str| {
         let mut parts = line.split('\t').skip(3);
-        let address = parts.next()?.split('/').next()?.parse().ok()?;
-        let mut number = || parts.next()?.parse().ok();
-        let (last_handshake, received, sent) = (number()?, number()?, number()?);
-        Some((address, Traffic { received, sent, last_handshake }))
+        Some((parts.next()?.split('/').next()?.parse().ok()?, parts.next()?.parse().ok()?))
     };
     Ok(dump.lines().skip(1).filter_map(of_peer).collect())
 }

@@ -11,7 +11,7 @@ use super::lab::{Guest, Lab, SILENCE, TIMEOUT, await_that, echoes};
 use super::samples;
 use crate::names::OVERLAY;
 use crate::sys::{frame_socket, in_namespace};
-use crate::{netns, nft, rtnetlink};
+use crate::{netns, nft, rtnetlink, vxlan_probe};
 
 /// Whether a broadcast from `speaker` reaches `listener`.
 fn receives_broadcast(listener: &Guest, speaker: &Guest) -> bool {
@@ -214,11 +214,8 @@ fn new_key_is_installed_with_the_underlay_that_has_it() {
         };
         assert_ne!(hosts.on(0, |lab| lab.net.replace_key(report).unwrap()), previous);
         // No guest has sent anything since.
-        let tag = hosts.first.net.tag();
-        let traffic = || hosts.on(0, |_| crate::tunnel::traffic(tag).unwrap());
-        let peer_traffic = || hosts.on(1, |lab| crate::tunnel::traffic(lab.net.tag()).unwrap());
-        let has_session =
-            || traffic().into_values().chain(peer_traffic().into_values()).all(|it| it.last_handshake > 0);
+        let handshakes = |host| hosts.on(host, |lab| crate::tunnel::list_handshakes(lab.net.tag()).unwrap());
+        let has_session = || handshakes(0).into_values().chain(handshakes(1).into_values()).all(|time| time > 0);
         await_that("the hosts complete a handshake", has_session);
         assert!(echoes(&mut connection), "the connection outlives the rotation");
     }
@@ -281,7 +278,7 @@ fn guard_is_restored_after_a_flush_of_the_hosts_ruleset() {
     let apply = |script: &str| hosts.on(0, |_| nft::apply(None, script).unwrap());
     let count_senders = || hosts.on(0, |_| nft::elements("mainstay_fr_4", "senders").map_or(0, |found| found.len()));
     let is_intact =
-        || hosts.on(0, |_| nft::count_rules("mainstay_fr_4").is_ok_and(|rules| rules == 5)) && count_senders() == 2;
+        || hosts.on(0, |_| nft::count_rules("mainstay_fr_4").is_ok_and(|rules| rules == 8)) && count_senders() == 2;
 
     // A change that meets the missing table fails, and its retry restores the other network too.
     apply("flush ruleset");
@@ -298,4 +295,29 @@ fn guard_is_restored_after_a_flush_of_the_hosts_ruleset() {
         assert!(reaches(&b, a.v4()));
         assert!(c.cannot_connect(a.v4(), 7));
     }
+}
+
+#[test]
+fn probe_finds_a_firewall_that_drops_only_vxlan() {
+    let hosts = Hosts::new("fw", &["node-2"]);
+    let mut whole = samples::network(86);
+    samples::spec(&mut whole).segment = Some(8086);
+    let mut states = ensure_parts(&hosts, &whole, &[0, 1]);
+    let apply = |script: &str| hosts.on(1, |_| nft::apply(None, script).unwrap());
+    let check = |states: &[NetworkState], verdict: &str| {
+        let endpoint = states[1].remote.underlay.own.unwrap();
+        let is_filtered = || hosts.on(0, |_| vxlan_probe::is_filtered(endpoint, 1520).unwrap());
+        assert!(!is_filtered());
+        let rule = format!("udp dport {} {verdict}", endpoint.port());
+        apply(&format!("table inet firewall {{ chain input {{ type filter hook input priority 0; {rule}; }}; }}"));
+        await_that("the firewall is found", is_filtered);
+        apply("delete table inet firewall");
+    };
+    check(&states, "reject");
+    for ((host, state), underlay) in states.iter_mut().enumerate().zip(hosts.encrypt()) {
+        state.remote.underlay = underlay;
+        state.version = 2;
+        hosts.ensure(host, state).unwrap();
+    }
+    check(&states, "drop");
 }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use driver::Underlay;
 use driver::underlay::{NodeAddress, PeerTable, Peers, decode_peers, write_peer};
 
-use super::{Device, traffic};
+use super::{Device, list_handshakes};
 use crate::lab::Lab;
 use crate::rtnetlink::{self, RouteFilter};
 use crate::tests::hosts::{Hosts, at};
@@ -48,7 +48,7 @@ fn device_follows_peers_across_an_agent_restart() {
             device.ensure(tag, underlay).unwrap();
             let routes = rtnetlink::routes(None, true, RouteFilter::StaticOn(&tag.tunnel())).unwrap();
             let routed: BTreeSet<IpAddr> = routes.iter().map(|route| route.to.addr()).collect();
-            (traffic(tag).unwrap().into_keys().collect::<BTreeSet<_>>(), routed)
+            (list_handshakes(tag).unwrap().into_keys().collect::<BTreeSet<_>>(), routed)
         });
         assert_eq!(found, (wanted.clone(), wanted));
     };
