@@ -4,8 +4,8 @@
 //! exists. The helper derives this host's VRRP priority from it. Hosts in the same condition have the same priority, so the
 //! address moves only to a host that is in a better one.
 //!
-//! The helper cleans nothing up. It exits when the request changes or keepalived dies, and its unit then stops keepalived
-//! and removes the address.
+//! The helper cleans nothing up. It exits when the request or the interface changes, or keepalived dies. Its unit then stops
+//! keepalived, and removes the address.
 
 pub mod keepalived;
 pub mod link;
@@ -14,7 +14,7 @@ pub mod messages;
 use std::path::Path;
 use std::time::Duration;
 
-use anyhow::Context;
+use anyhow::{Context, ensure};
 use world::World;
 use world::os::OsHost;
 
@@ -24,6 +24,7 @@ use messages::{HELPER_DIR, HelperState, Request};
 const HEALTHY_PRIORITY: u8 = 200;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+const INTERFACE_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// keepalived exits sooner if it rejects its configuration, and needs longer to acquire the address.
 const STARTED_AFTER: Duration = Duration::from_millis(500);
 /// A control process without a heartbeat for this long counts as hung. VRRP needs another 1.3 s to move the address.
@@ -39,7 +40,7 @@ pub fn run_helper(request_file: &Path) -> anyhow::Result<()> {
     runtime.block_on(async {
         while let Some(request) = read_request(request_file)? {
             match start(&world, &request).await {
-                Ok(keepalived) => return supervise(&world, request_file, request, keepalived).await,
+                Ok(instance) => return supervise(&world, request_file, request, instance).await,
                 Err(error) => {
                     let state = HelperState { address: request.router.address, problem: Some(format!("{error:#}")) };
                     if HelperState::read(state.address).as_ref() != Some(&state) {
@@ -60,7 +61,13 @@ fn read_request(file: &Path) -> anyhow::Result<Option<Request>> {
     Request::read(file)
 }
 
-async fn start(world: &World, request: &Request) -> anyhow::Result<KeepalivedProcess> {
+/// A keepalived that runs on this interface.
+struct Instance {
+    daemon: KeepalivedProcess,
+    interface: String,
+}
+
+async fn start(world: &World, request: &Request) -> anyhow::Result<Instance> {
     let program = keepalived::find_program()?;
     let interface = link::find_interface(request.router.address)?;
     // A mistyped address must not disconnect the site's gateway or another host.
@@ -68,21 +75,29 @@ async fn start(world: &World, request: &Request) -> anyhow::Result<KeepalivedPro
         link::check_unused(world, request.router.address, &interface).await?;
     }
     keepalived::set_priority(choose_priority(request.has_store, Duration::ZERO))?;
-    keepalived::start(&program, request.router, &interface)
+    Ok(Instance { daemon: keepalived::start(&program, request.router, &interface)?, interface })
 }
 
 async fn supervise(
     world: &World,
     request_file: &Path,
     mut last: Request,
-    mut daemon: KeepalivedProcess,
+    Instance { mut daemon, interface }: Instance,
 ) -> anyhow::Result<()> {
     let started = world.now();
     let mut last_heartbeat = started;
+    let mut last_interface_check = started;
     let mut applied = None;
     let mut is_reported = false;
     while let Some(request) = read_request(request_file)?.filter(|request| request.router == last.router) {
         daemon.check_running()?;
+        if world.now().since(last_interface_check) >= INTERFACE_CHECK_INTERVAL {
+            last_interface_check = world.now();
+            // keepalived would wait forever on a NIC whose address has moved to a bridge.
+            if let Ok(current) = link::find_interface(request.router.address) {
+                ensure!(current == interface, "the subnet of the virtual IP has moved from {interface} to {current}");
+            }
+        }
         if request.heartbeat != last.heartbeat {
             last_heartbeat = world.now();
         }
