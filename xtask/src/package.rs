@@ -119,6 +119,8 @@ fn prepare(name: &str) -> anyhow::Result<PathBuf> {
     Ok(out)
 }
 
+const UFW_PROFILES: &str = "etc/ufw/applications.d/mainstay";
+
 /// Packs `program` into the directory `out`.
 fn build_package(program: &Path, out: &Path, origin: &Origin, quick: bool) -> anyhow::Result<PathBuf> {
     let version = &origin.version;
@@ -145,6 +147,10 @@ fn build_package(program: &Path, out: &Path, origin: &Origin, quick: bool) -> an
     }
     if source("packaging/apparmor").exists() {
         copy_tree(&source("packaging/apparmor"), &tree.join("usr/share/mainstay/apparmor"))?;
+    }
+    if source("docs/reference/mainstay.ufw").exists() {
+        copy(&source("docs/reference/mainstay.ufw"), &staged_path(UFW_PROFILES)?)?;
+        fs::write(staged_path("DEBIAN/conffiles")?, format!("/{UFW_PROFILES}\n"))?;
     }
     copy(&source("packaging/sysusers.conf"), &staged_path("usr/lib/sysusers.d/mainstay.conf")?)?;
     copy(&paths::guest_image(), &staged_path("usr/share/mainstay/tiny.qcow2")?)?;

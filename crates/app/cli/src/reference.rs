@@ -29,12 +29,13 @@ pub fn write(to: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn pages() -> [(&'static str, String); 8] {
+fn pages() -> [(&'static str, String); 9] {
     [
         ("api.md", api::page()),
         ("commands.md", commands()),
         ("configuration.md", configuration()),
         ("events.md", events()),
+        ("mainstay.ufw", ports::ufw_profiles()),
         ("metrics.md", metrics()),
         ("ports.md", ports::page()),
         ("properties.md", properties::page()),

@@ -47,7 +47,7 @@ const EXPORT: &str = "volume";
 const LISTENER: &str = "listener";
 const CREDENTIALS: &str = "loan"; // Named for compatibility.
 /// The ports for exports, starting at the standard NBD port. The first free one is used.
-const PORTS: std::ops::Range<u16> = 10809..14809;
+pub const EXPORT_PORTS: std::ops::Range<u16> = 10809..14809;
 
 /// The exports of one node.
 pub struct Exports {
@@ -389,8 +389,8 @@ fn cannot_serve(error: std::io::Error) -> DriverError {
 
 /// The first port not used by an export or an incoming migration.
 pub fn free_port() -> Result<u16> {
-    let port = PORTS.into_iter().find(|port| listen(*port).is_ok());
-    port.ok_or_else(|| failed!("no port from {} to {} is free", PORTS.start, PORTS.end - 1))
+    let port = EXPORT_PORTS.into_iter().find(|port| listen(*port).is_ok());
+    port.ok_or_else(|| failed!("no port from {} to {} is free", EXPORT_PORTS.start, EXPORT_PORTS.end - 1))
 }
 
 /// Listens on all of the node's addresses.

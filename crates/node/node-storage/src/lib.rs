@@ -45,7 +45,7 @@ pub use capture::{OpenCapture, ToolDisk};
 pub use ceph::Ceph;
 pub use ceph::adoption::Adopter;
 pub use checksum::{IdleDisk, checksum};
-pub use exports::{free_port, listen};
+pub use exports::{EXPORT_PORTS, free_port, listen};
 pub use images::{FREE_BYTES_MIN, space_needed};
 pub use layers::{Chain, Clusters, Holders, Layers, NFS_IO, Qcow2, disk_bytes};
 pub use layout::Layout;

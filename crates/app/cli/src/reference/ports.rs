@@ -1,9 +1,11 @@
-//! The ports reference page, generated from the package's systemd units and the command line defaults.
+//! The ports reference page and the profiles for ufw, generated from the package's systemd units and the command line defaults.
 
+use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
 use clap::CommandFactory;
 use daemon::home::DEFAULT_LISTEN;
+use node_storage::EXPORT_PORTS;
 
 use super::{NOTE, escaped, help};
 use crate::args::Args;
@@ -16,26 +18,70 @@ const COMMANDS: [(&str, &str); 2] = [
 ];
 const ETCD: &str = include_str!("../../../../../packaging/systemd/mainstay-etcd.service");
 
+/// The rules that the profiles cannot express.
+const FIREWALLS: &str = r#"## Host firewalls
+
+The package installs [profiles](mainstay.ufw) for ufw. On each host, with the subnet of the cell's hosts:
+
+```sh
+ufw allow "Mainstay API"
+ufw allow from 192.0.2.0/24 to any app "Mainstay Cell"
+ufw allow in on msw+                          # VXLAN arrives on the WireGuard device, from other addresses
+ufw allow proto vrrp from 192.0.2.0/24        # for a virtual IP
+ufw route allow in on br-ex out on br-ex      # for each bridge of a physical network, if br_netfilter filters it
+```
+
+Subscribers to events, and a Prometheus outside that subnet, need rules of their own. `mainstay status` names a host whose firewall drops
+VXLAN or WireGuard, but not one that filters a bridge.
+
+The agent adds one table, `mainstay_*`, which restricts VXLAN's senders. It restores that after `nft flush ruleset`. If the agent is stopped at
+that moment, the table is missing until it starts.
+
+"#;
+
+/// The application profiles for ufw.
+pub(super) fn ufw_profiles() -> String {
+    let api = port_in(COMMANDS[0].1, "--listen").unwrap_or_default();
+    let mut tcp: BTreeSet<String> = [NATS, NATS_PEERS].iter().map(ToString::to_string).collect();
+    for unit in COMMANDS.map(|(_, unit)| unit).into_iter().chain([ETCD]) {
+        // The plain metrics are on loopback.
+        let options = unit.split_whitespace().filter(|word| word.starts_with("--") && word.contains("listen"));
+        let options = options.filter(|option| !["--listen", "--metrics-listen"].contains(option));
+        tcp.extend(options.filter_map(|option| port_in(unit, option)).map(str::to_owned));
+    }
+    let tcp = Vec::from_iter(tcp).join(",");
+    let first = EXPORT_PORTS.start;
+    let last = EXPORT_PORTS.end - 1;
+    let vxlan = find_vxlan_port();
+    format!(
+        "# Made by `cargo xtask docs`.\n\n\
+         [Mainstay API]\ntitle=Mainstay API\ndescription=The OpenStack APIs and the console.\nports={api}/tcp\n\n\
+         [Mainstay Cell]\ntitle=Mainstay cell\ndescription=Traffic between the hosts of a cell.\n\
+         ports={tcp},{first}:{last}/tcp|{vxlan},{}/udp\n",
+        vxlan + 1
+    )
+}
+
+/// VXLAN has the port number of the agent's RPC, and WireGuard the next.
+fn find_vxlan_port() -> u16 {
+    port_in(COMMANDS[1].1, "--rpc-listen").and_then(|port| port.parse().ok()).unwrap_or_default()
+}
+
 /// The traffic that no option of its own describes.
-const BETWEEN_HOSTS: &str = "## Between hosts
-
-| port | protocol | purpose |
-| --- | --- | --- |
-| 5010 | UDP | VXLAN of tenant networks, on the port number of the agent's `--rpc-listen` |
-| 5011 | UDP | WireGuard, on the next port, unless `network.encryption` is off |
-| 10809 to 14808 | TCP | NBD exports of volumes, and migrations, on all addresses of a node |
-| none | ICMP, ICMPv6 | probes of the paths between nodes |
-| none | IP protocol 112 | VRRP between control hosts, for a virtual IP |
-
-## Host firewalls
-
-`mainstay status` does not detect a firewall that breaks these rules.
-
-- Accept input on the WireGuard device, `msw*`. VXLAN arrives there from IPv6 addresses outside the hosts' subnet.
-- If `br_netfilter` is loaded, as by Docker, accept forwarding on the bridges of physical networks.
-- Restart the agent after `nft flush ruleset`, which `nftables.service` runs. It removes the table that restricts VXLAN's senders.
-
-";
+fn describe_between_hosts() -> String {
+    let first = EXPORT_PORTS.start;
+    let last = EXPORT_PORTS.end - 1;
+    let vxlan = find_vxlan_port();
+    format!(
+        "## Between hosts\n\n| port | protocol | purpose |\n| --- | --- | --- |\n\
+         | {vxlan} | UDP | VXLAN of tenant networks, on the port number of the agent's `--rpc-listen` |\n\
+         | {} | UDP | WireGuard, on the next port, unless `network.encryption` is off |\n\
+         | {first} to {last} | TCP | NBD exports of volumes, and migrations, on all addresses of a node |\n\
+         | none | ICMP, ICMPv6 | probes of the paths between nodes |\n\
+         | none | IP protocol 112 | VRRP between control hosts, for a virtual IP |\n\n",
+        vxlan + 1
+    )
+}
 
 pub(super) fn page() -> String {
     let mut page = format!(
@@ -60,6 +106,7 @@ pub(super) fn page() -> String {
         }
     }
     let etcd = |option: &str| port_in(ETCD, option).unwrap_or("none");
+    let between_hosts = describe_between_hosts();
     let (clients, peers) = (etcd("--listen-client-urls"), etcd("--listen-peer-urls"));
     let _infallible = write!(
         page,
@@ -67,7 +114,7 @@ pub(super) fn page() -> String {
          | server | port | clients |\n| --- | --- | --- |\n\
          | etcd | {clients} | control processes |\n| etcd | {peers} | other members of etcd |\n\
          | NATS | {NATS} | control processes and subscribers |\n| NATS | {NATS_PEERS} | other servers of NATS |\n\n\
-         {BETWEEN_HOSTS}## For guests\n\nAgents answer the guests of their nodes: DHCP on UDP ports 67 and 547, DNS on port 53 over UDP and TCP, and metadata on TCP port \
+         {between_hosts}{FIREWALLS}## For guests\n\nAgents answer the guests of their nodes: DHCP on UDP ports 67 and 547, DNS on port 53 over UDP and TCP, and metadata on TCP port \
          80. These ports are open only inside the guests' networks.\n"
     );
     page
