@@ -174,6 +174,13 @@ async fn collect(context: &Context, detail: Detail) -> Findings {
 
     let mut problems = Vec::from_iter(stale.as_ref().map(store_unavailable));
     problems.extend(etcd::problems(&members));
+    let moved = etcd::find_moved(&members);
+    // An external etcd may have a network of its own for its members.
+    if let Some(store) = sources.etcd.as_ref().filter(|_| !moved.is_empty())
+        && Box::pin(store.discover(world, &[], 0)).await.is_some()
+    {
+        problems.extend(moved);
+    }
     problems.extend(etcd::bad_versions(&members));
     let space = context.space.assess();
     let store = context.view.peek(|reader| overload::store_size(reader, &space));

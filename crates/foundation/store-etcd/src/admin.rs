@@ -120,6 +120,13 @@ impl Admin {
         self.call(leader, CHANGE_WAIT_MAX, send).await.map(drop)
     }
 
+    /// Makes the other members reach the member `id` at `peer_url`. Idempotent.
+    pub async fn set_peer_url(&self, leader: &MemberReport, id: u64, peer_url: &str) -> Result<(), AdminError> {
+        let request = pb::MemberUpdateRequest { id, peer_urls: vec![peer_url.to_owned()] };
+        let send = move |to: Connection| async move { ClusterClient::new(to).member_update(request).await }.boxed();
+        self.call(leader, CHANGE_WAIT_MAX, send).await.map(drop)
+    }
+
     /// Makes the voter `target_id` the leader, without an election timeout.
     pub async fn transfer_leadership(&self, leader: &MemberReport, target_id: u64) -> Result<(), AdminError> {
         let request = pb::MoveLeaderRequest { target_id };

@@ -22,9 +22,10 @@ use std::net::IpAddr;
 use anyhow::ensure;
 use daemon::home::{Home, StoredAt};
 use daemon::process::{etcd_store, etcd_voters};
+use world::World;
 
 pub use self::conversion::convert;
-use self::membership::ExistingMember;
+use self::membership::{ExistingMember, LocalMember};
 pub use self::rules::describe_role;
 use self::service::Service;
 pub use self::service::check_program;
@@ -44,6 +45,28 @@ fn can_be_managed(home: &Home) -> bool {
 /// Gives this host a member, unless etcd has enough voters. A member that no longer starts is replaced.
 pub fn join(home: &Home, host: &LocalHost) -> anyhow::Result<()> {
     if can_be_managed(home) { run_join(home, host, ExistingMember::RetainIfLive).map(drop) } else { Ok(()) }
+}
+
+/// Starts this host's member, if it has one. A purge of the package disables it, and retains its data.
+pub fn resume(world: &World, home: &Home, host: &LocalHost) -> anyhow::Result<()> {
+    let mut service = Service { world, home, host };
+    if is_managed(home) && service::is_configured() && service.has_data() { service.resume() } else { Ok(()) }
+}
+
+/// Tells etcd the address of this host's member, if it has one and that has changed.
+pub fn update_address(home: &Home, host: &LocalHost) -> anyhow::Result<()> {
+    if !is_managed(home) || !service::is_configured() {
+        return Ok(());
+    }
+    block_on(async |world| {
+        let admin = etcd_store::open_admin(world, home).await?;
+        let service = Service { world, home, host };
+        let session = Session::begin(&admin, &format!("the set-up of {}", host.name), Timing::DEFAULT).await?;
+        // A member that has just started has not announced its client URL yet.
+        let _status_reports_a_dead_one = Box::pin(session.wait_for(|member| member.name == host.name)).await;
+        let updated = Box::pin(membership::update_address(&session, &service)).await;
+        session.end(updated).await
+    })
 }
 
 /// Replaces this host's member with an empty one. Returns its role; `None`: etcd has enough voters without it.

@@ -16,7 +16,7 @@ use super::adopt::{self, Adoption};
 use super::client::HostClient;
 use super::local::{self, LocalHost, NODE_HOME, report};
 use super::preflight::{self, Preflight};
-use super::{registration, units, virtual_ip};
+use super::{etcd, registration, units, virtual_ip};
 use crate::args::Output;
 use crate::args::host::SetupArgs;
 use crate::join::{JoinPlan, join_home};
@@ -51,6 +51,7 @@ pub fn run(args: &SetupArgs, output: Output) -> anyhow::Result<()> {
             units::stop(units::CONTROL)?;
             home.reset_process_name()?;
         }
+        etcd::resume(&world, &home, &host)?;
     } else {
         report("creating the cell");
         let options = HomeOptions { name: cell_name, process_name: Some(host.name.clone()), ..HomeOptions::default() };
@@ -62,6 +63,7 @@ pub fn run(args: &SetupArgs, output: Output) -> anyhow::Result<()> {
     units::start(units::CONTROL)?;
 
     let home = local::open_control_home()?;
+    etcd::update_address(&home, &host)?;
     let node = local::find_node_name()?.or_else(|| adoption.as_ref().map(Adoption::node_name));
     let node = node.or(resume_record(&home, &host)?);
     // A repeated command does not turn a finished control-only host into a node.

@@ -70,6 +70,27 @@ fn find_two_voters(members: &[MemberReport]) -> Option<Problem> {
     Some(Problem::new(ProblemKind::EtcdTwoVoters, "etcd", message))
 }
 
+/// One problem for each member that runs at another address than the one at which the others look for it.
+pub(super) fn find_moved(members: &[MemberReport]) -> Vec<Problem> {
+    fn strip_port(url: &str) -> Option<&str> {
+        url.rsplit_once(':').map(|(host, _)| host)
+    }
+    let has_moved = |member: &&MemberReport| {
+        member.error.is_none() && member.id != 0 && strip_port(&member.peer_url) != strip_port(&member.address)
+    };
+    let describe = |member: &MemberReport| {
+        let message = format!(
+            "etcd member {} runs at {}, and the others look for it at {}, so the next failure may stop the cell. Run \
+             `mainstay host setup` on its host",
+            member.label(),
+            member.address,
+            member.peer_url
+        );
+        Problem::new(ProblemKind::EtcdMemberDown, member.label(), message)
+    };
+    members.iter().filter(has_moved).map(describe).collect()
+}
+
 /// One problem for each known bug of a member's running version.
 pub(super) fn bad_versions(members: &[MemberReport]) -> Vec<Problem> {
     let mut problems = Vec::new();
@@ -131,6 +152,19 @@ mod tests {
             assert_eq!(found.iter().map(|it| it.subject.as_str()).collect::<Vec<_>>().join(" "), subjects);
             assert!(found[0].message.contains(margin), "{found:?}");
         }
+    }
+
+    #[test]
+    fn member_with_an_outdated_peer_url_is_named() {
+        let member = |name: &str, peer_url: &str| MemberReport {
+            name: name.to_owned(),
+            id: 1,
+            address: "https://[fd00::2]:2379".to_owned(),
+            peer_url: peer_url.to_owned(),
+            ..MemberReport::default()
+        };
+        let found = find_moved(&[member("c1", "https://[fd00::2]:2380"), member("c2", "https://[fd00::1]:2380")]);
+        assert_eq!(found.iter().map(|it| it.subject.as_str()).collect::<Vec<_>>(), ["c2"]);
     }
 
     #[test]

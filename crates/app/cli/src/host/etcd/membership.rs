@@ -15,6 +15,7 @@ use crate::host::local::report;
 /// The etcd process and data of the joining host.
 pub trait LocalMember {
     fn name(&self) -> &str;
+    fn client_url(&self) -> String;
     fn peer_url(&self) -> String;
     fn read_version(&self) -> anyhow::Result<Version>;
     fn has_data(&self) -> bool;
@@ -40,6 +41,7 @@ pub async fn join(
     existing: ExistingMember,
 ) -> anyhow::Result<Option<MemberReport>> {
     session.admin.mark_managed().await?;
+    update_address(session, local).await?;
     let peer_url = local.peer_url();
     let members = session.list().await?;
     let is_retained = match rules::find_at(&members, &peer_url) {
@@ -80,6 +82,22 @@ pub async fn join(
         return Ok(Some(MemberReport { is_learner: false, ..own.clone() }));
     }
     Ok(Some(own.clone()))
+}
+
+/// Tells the other members the new address of `local`, if that runs at one. It announces only its client URL by itself. It still
+/// works, on the connections that it opens, but two such members cannot reach each other.
+pub async fn update_address(session: &Session<'_>, local: &impl LocalMember) -> anyhow::Result<()> {
+    let client_url = local.client_url();
+    let peer_url = local.peer_url();
+    let updating = session.retry(async |members| {
+        let Some(own) = members.iter().find(|it| it.address == client_url && it.peer_url != peer_url) else {
+            return Ok(());
+        };
+        report("changing the address of the etcd member");
+        session.lock.confirm().await?;
+        Ok(session.admin.set_peer_url(rules::find_leader(members)?, own.id, &peer_url).await?)
+    });
+    updating.await.context("etcd did not change the address of its member")
 }
 
 /// Adds and starts `local` as a learner.

@@ -158,6 +158,10 @@ impl LocalMember for Service<'_> {
         &self.host.name
     }
 
+    fn client_url(&self) -> String {
+        client_url(self.host.address)
+    }
+
     fn peer_url(&self) -> String {
         peer_url(self.host.address)
     }

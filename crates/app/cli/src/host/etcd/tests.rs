@@ -95,6 +95,10 @@ impl LocalMember for TestMember {
         &self.name
     }
 
+    fn client_url(&self) -> String {
+        self.client_url.clone()
+    }
+
     fn peer_url(&self) -> String {
         self.peer_url.clone()
     }
@@ -257,6 +261,26 @@ async fn members_join_concurrently_and_are_replaced() {
         assert_eq!(list_roles(&admin).await, "vvvvv");
     }
     assert!(!others[4].has_data());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn members_at_new_addresses_keep_a_quorum_without_the_third() {
+    let mut first = TestMember::start_cluster().await;
+    let admin = first.connect();
+    let mut others = ["c2", "c3"].map(TestMember::new);
+    join_all(others.iter_mut().map(|member| member.join(&admin, ExistingMember::RetainIfLive))).await;
+    for member in &mut others {
+        member.kill();
+        let moved = TestMember::new("moved");
+        member.client_url.clone_from(&moved.client_url);
+        member.peer_url.clone_from(&moved.peer_url);
+        member.resume().unwrap();
+        wait_until(async || admin.probe().await.into_iter().find(|it| it.address == member.client_url)).await;
+        member.join(&admin, ExistingMember::RetainIfLive).await;
+        assert_eq!(member.count_old_data(), 0);
+    }
+    first.kill();
+    write(&others[0].connect().store, "without the first").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
