@@ -169,7 +169,7 @@ replies! {
     BlockStats { qdev: Option<String>, stats: BlockDeviceStats }
     NodeStats { #[serde(default)] node_name: String, stats: NodeWrites }
     NodeWrites { #[serde(rename = "wr_highest_offset")] highest_offset: u64 }
-    BlockJobInfo { device: String, io_status: String }
+    BlockJobInfo { device: String, io_status: String, status: String, paused: bool }
     JobInfo {
         id: String, status: String, error: Option<String>,
         #[serde(deserialize_with = "counter")] current_progress: u64,

@@ -23,13 +23,14 @@ use crate::backing;
 use crate::block::VolumeData;
 use crate::commands::{
     AddFd, BlockJobCancel, BlockdevAdd, BlockdevDel, BlockdevMirror, BlockdevReopen, JobCancel, JobDismiss, JobInfo,
-    ObjectAdd, ObjectDel, QueryBlockJobs, QueryFdsets, QueryJobs, QueryNodeStats, RemoveFd,
+    ObjectAdd, ObjectDel, QueryFdsets, QueryJobs, QueryNodeStats, RemoveFd,
 };
 use crate::drive::{Drive, Filters, KEY, RbdImage, Source};
 use crate::file_io::{DiskIo, FileIo};
 use crate::monitor::CommandError;
 use crate::output::classify_output;
 use crate::running::Running;
+use crate::stopped_job::{JobError, find_job_error};
 
 type Result<T> = std::result::Result<T, CommandError>;
 
@@ -266,11 +267,12 @@ impl VolumeMirror<'_> {
     }
 
     async fn require_writable_copy(self) -> Result<()> {
-        let (jobs, id) = (self.running.execute(QueryBlockJobs).await?, self.job_id());
-        match jobs.iter().find(|job| job.device == id).map(|job| job.io_status.as_str()) {
-            None | Some("ok") => Ok(()),
-            Some("nospace") => Err(CommandError::Refused(failure!(NoSpace, "no space left in the new location"))),
-            Some(_) => Err(refusal("the old location cannot be read, or the new one cannot be written")),
+        match find_job_error(self.running, &self.job_id()).await? {
+            None => Ok(()),
+            Some(JobError::NoSpace) => {
+                Err(CommandError::Refused(failure!(NoSpace, "no space left in the new location")))
+            }
+            Some(JobError::Io) => Err(refusal("the old location cannot be read, or the new one cannot be written")),
         }
     }
 

@@ -13,8 +13,7 @@ use driver::known_bugs::MIRROR_MISSES_WRITES;
 use driver::{FailureCode, GuestSpec, OutgoingMigration, VolumeId};
 use node_storage::is_overlay;
 use qemu::commands::{
-    BlockJobCancel, BlockdevAdd, BlockdevMirror, JobCancel, JobInfo, QueryBlockJobs, QueryJobs, QueryNodeStats,
-    QueryStatus, Stop, Yank,
+    BlockJobCancel, BlockdevAdd, BlockdevMirror, JobCancel, JobInfo, QueryJobs, QueryNodeStats, QueryStatus, Stop, Yank,
 };
 use qemu::{CommandError, Drive, Result, Running, refused};
 use serde_json::json;
@@ -228,9 +227,9 @@ pub(super) async fn jobs(running: &Running) -> Result<Vec<JobInfo>> {
 
 /// The same; fails if any job has failed or stopped.
 async fn healthy_jobs(running: &Running) -> Result<Vec<JobInfo>> {
-    let (jobs, states) = (jobs(running).await?, running.execute(QueryBlockJobs).await.map_err(cannot)?);
-    if let Some(job) = states.iter().find(|job| job.device.starts_with(MIRROR) && job.io_status != "ok") {
-        if job.io_status == "nospace" {
+    let jobs = jobs(running).await?;
+    if let Some(error) = qemu::find_job_error(running, MIRROR).await.map_err(cannot)? {
+        if error == qemu::JobError::NoSpace {
             return Err(refused!(NoSpace, "cannot send the guest's disks: the destination has no space left"));
         }
         return Err(refused!(
