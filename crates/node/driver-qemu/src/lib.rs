@@ -180,6 +180,11 @@ impl QemuDriver {
         self.guests.net.describe_problems()
     }
 
+    /// Describes the node's disk if it is nearly full.
+    pub fn describe_low_space(&self) -> Vec<String> {
+        Vec::from_iter(self.guests.storage.pressure.describe_low_space())
+    }
+
     /// Describes the exported volumes that cannot be served.
     pub fn describe_export_problems(&self) -> Vec<String> {
         self.guests.storage.exports.describe_problems()

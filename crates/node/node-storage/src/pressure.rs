@@ -31,8 +31,8 @@ pub struct DiskPressure {
 
 #[derive(Default)]
 struct State {
-    /// Whether the disk has been measured. Until then no report reaches the cell, and no call waits.
-    is_monitored: bool,
+    /// The last measurement. Until the first, no report reaches the cell, and no call waits.
+    space: Option<PoolSpace>,
     /// The free bytes that the latest refusal would have needed.
     refused_bytes: u64,
     /// The free bytes that each waiting call needs.
@@ -85,6 +85,12 @@ impl DiskPressure {
         self.state.lock().report
     }
 
+    /// Describes the disk if it was nearly full at the last measurement.
+    pub fn describe_low_space(&self) -> Option<String> {
+        let space = self.state.lock().space.filter(|space| space.is_nearly_full())?;
+        Some(format!("the disk of {} has {space}: free space, or migrate servers away", self.root.display()))
+    }
+
     /// Waits until the next measurement is due.
     pub async fn wait_until_due(&self) {
         let _either_way = self.world.timeout(MEASURE_INTERVAL, self.outdated.notified()).await;
@@ -123,7 +129,7 @@ impl DiskPressure {
         let bytes = self.state.lock().refused_bytes;
         let space = self.read_space()?;
         // The refusal concerned a pool, or not even an empty disk would suffice.
-        if bytes <= space.free_bytes || bytes > space.total_bytes || !self.state.lock().is_monitored {
+        if bytes <= space.free_bytes || bytes > space.total_bytes || self.state.lock().space.is_none() {
             return Ok(false);
         }
         self.renew(|state| state.demands.push(bytes));
@@ -146,7 +152,7 @@ impl DiskPressure {
         let space = self.read_space()?;
         let target = {
             let mut state = self.state.lock();
-            state.is_monitored = true;
+            state.space = Some(space);
             if !state.needs_report(space) {
                 return Ok(false);
             }

@@ -1,4 +1,4 @@
-//! Adds the problems of a node's networks, exports and QEMU processes to the health report of its agent.
+//! Adds the problems of a node's networks, exports, disk and QEMU processes to the health report of its agent.
 
 use driver_qemu::{QemuDriver, QemuProblem};
 use telemetry::problems::ProblemKind;
@@ -9,6 +9,8 @@ pub fn report(health: &rpc::Health, driver: &QemuDriver) {
     health.add_problem_source(ProblemKind::NetworkSetupFailing, move || networks.describe_network_problems());
     let exports = driver.clone();
     health.add_problem_source(ProblemKind::VolumeExportFailing, move || exports.describe_export_problems());
+    let disk = driver.clone();
+    health.add_problem_source(ProblemKind::PoolNearlyFull, move || disk.describe_low_space());
     for (kind, problem) in [
         (ProblemKind::KnownBadVersion, QemuProblem::BadVersion),
         (ProblemKind::VersionWorkaround, QemuProblem::Workaround),
