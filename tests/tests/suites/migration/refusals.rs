@@ -73,19 +73,32 @@ fn server_snapshot_on_a_full_disk_fails_with_that_cause() {
     let admin = cell.admin();
     let it = Witness::start(&admin, "it", &[]);
     let report = it.next_report();
+    let read_image =
+        |answer: &cell_tests::Answer| answer.headers["location"].rsplit('/').next().expect("an id").to_owned();
     let take_snapshot = || {
-        let image = admin.await_image(&admin.begin_image(&it.id, &json!({ "createSnapshot": { "name": "s" } })));
+        let accepted = until("the node reports its space", Duration::from_secs(120), || {
+            let answer = it.post_action(&json!({ "createSnapshot": { "name": "s" } }));
+            if answer.status == 202 { Ok(read_image(&answer)) } else { Err(answer.body.to_string()) }
+        });
+        let image = admin.await_image(&accepted);
         assert_eq!(it.wait_idle(), "ACTIVE");
         image
     };
     // The root disk is a file at first, and a volume in the second round.
     for _ in 0..2 {
         cell.disk().resize(cell.disk().used_mebibytes() + 10);
-        assert_eq!(take_snapshot(), None);
-        until("the action names the cause", Duration::from_secs(60), || {
-            let story = last_failure(&cell, &it);
-            if story.contains("free") { Ok(()) } else { Err(story) }
-        });
+        let answer = it.post_action(&json!({ "createSnapshot": { "name": "s" } }));
+        // The cell refuses it at once if the node has already reported its smaller disk.
+        if answer.status == 409 {
+            assert!(answer.body.to_string().contains("0 DISK_GB left"), "{}", answer.body);
+        } else {
+            assert_eq!(admin.await_image(&read_image(&answer.is(202))), None);
+            assert_eq!(it.wait_idle(), "ACTIVE");
+            until("the action names the cause", Duration::from_secs(60), || {
+                let story = last_failure(&cell, &it);
+                if story.contains("free") { Ok(()) } else { Err(story) }
+            });
+        }
         it.assert_same_boot(&report);
         cell.disk().resize(16 << 10);
         assert!(take_snapshot().is_some());
