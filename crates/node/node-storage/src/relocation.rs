@@ -67,9 +67,9 @@ impl Relocation<'_> {
         self.record()
     }
 
-    /// Whether the location of `to` is a Ceph pool that is known to block writes.
-    pub async fn is_full_ceph_pool(&self, to: &Volume) -> bool {
-        let pool = to.pool.as_deref().filter(|pool| PoolKind::of(pool) == PoolKind::Ceph);
+    /// Whether `location` is a Ceph pool that is known to block writes.
+    pub async fn is_full_ceph_pool(&self, location: &VolumeLocation) -> bool {
+        let pool = location.pool.as_deref().filter(|pool| PoolKind::of(pool) == PoolKind::Ceph);
         let (Some(pool), Ok(ceph)) = (pool, self.storage.ceph()) else { return false };
         ceph.full_pools().await.is_ok_and(|full| full.contains(display_name(pool)))
     }

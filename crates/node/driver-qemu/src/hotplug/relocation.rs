@@ -100,7 +100,7 @@ impl<'a> AttachedVolume<'a> {
             return Err(error.into_retryable());
         }
         // A write to a full pool only times out.
-        if self.data(self.volume).is_full_ceph_pool(to).await {
+        if self.data(self.volume).is_full_ceph_pool(&to.location()).await {
             return Err(refused!(NoSpace, "{CANNOT}: no space left in the new location"));
         }
         Err(DriverError::Refused(error.failure().clone()))
@@ -125,9 +125,13 @@ impl<'a> AttachedVolume<'a> {
         };
         let _costs_a_blocklist_entry = self.guests.storage.at(unused).unregister(self.dir.path(), unused.volume).await;
         match self.data(self.volume).remove(unused).await {
-            // A pool that this node cannot use must not block the guest's commands. `audit` reports the copy.
-            Err(DriverError::Refused(reason)) if record.as_ref().is_some_and(|it| it.stage == Stage::Copying) => {
-                tracing::warn!(volume = %unused.volume, %reason, "an unfinished copy of a volume may remain");
+            Err(error) if record.as_ref().is_some_and(|it| it.stage == Stage::Copying) => {
+                // A pool that this node cannot use must not block the guest's commands. `audit` reports the copy.
+                if !matches!(error, DriverError::Refused(_)) && !self.data(self.volume).is_full_ceph_pool(unused).await
+                {
+                    return Err(error);
+                }
+                tracing::warn!(volume = %unused.volume, %error, "an unfinished copy of a volume may remain");
                 self.data(self.volume).record()?;
             }
             removed => removed?,
