@@ -35,6 +35,8 @@ struct Original {
     node: String,
     /// The content of its root disk.
     content: u64,
+    /// The volume of its root disk, if that is one.
+    root: Option<VolumeRecord>,
 }
 
 /// Sends the request of `script` for a server that has written to its root disk.
@@ -44,9 +46,10 @@ async fn begin(cell: &Arc<Cell>, script: Script, slow_call: Option<DriverCall>) 
     wait_idle(cell).await.unwrap();
     let server = test_server(cell).unwrap();
     let content = cell.machine.write_disk(server.id.guest()).unwrap();
+    let root = disks::all::<VolumeRecord>(cell).into_iter().find(VolumeRecord::is_local_server_disk);
     cell.machine.faults(|faults| faults.latency.extend(slow_call.map(|call| (call, SLOW))));
     script.execute(cell, &oracle).await;
-    Original { guest: server.id.guest(), node: server.node.unwrap(), content }
+    Original { guest: server.id.guest(), node: server.node.unwrap(), content, root }
 }
 
 /// The content of the pinned disks with this name, which `node` has confirmed.
@@ -159,7 +162,12 @@ fn restored_cell_retains_the_disk_of_a_resumed_shelve() {
 fn restored_cell_fails_a_resumed_rollback_and_erases_nothing() {
     run_in(TWO_HOSTS, |cell| async move {
         let original = resume_in_restored_cell(&cell, Script::ServerBackup(ServerBackupCase::RollBack)).await;
-        assert_eq!(read_retained(&cell, &original.node, "it-before-repair"), Some(original.content));
+        let root = original.root.expect("the backup has made it a volume");
+        let pinned = disks::all::<BinEntry>(&cell).into_iter().filter(|entry| entry.is_pinned);
+        let retained =
+            pinned.filter_map(|entry| entry.saved::<VolumeRecord>().ok()).find(|volume| volume.id == root.id);
+        assert_eq!(retained.map(|volume| volume.name).as_deref(), Some("it-root-before-repair"));
+        assert!(cell.machine.volumes(&original.node).contains_key(&root.id));
         assert!(disks::all::<VolumeRecord>(&cell).iter().any(|volume| volume.fault.is_some()));
         assert_eq!(cell.machine.calls(DriverCall::Erase), 0);
         let action = disks::all::<Action>(&cell).into_iter().find(|action| action.request_id == "req-roll-back");
