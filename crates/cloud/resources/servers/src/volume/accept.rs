@@ -59,7 +59,7 @@ impl Servers {
             require_allowed(&server, ActionKind::AttachVolume)?;
             let (volume, volume_revision) = available_volume(reader, caller, &server, &new.volume)?;
             require_revertible(reader, &server, &volume)?;
-            require_hints(reader, &server, &volume)?;
+            require_suitable_host(reader, &server, &volume)?;
             let others = visible_attachments(reader, &server)?;
             let slots = VolumeSlots::of(reader, &server, &others);
             let bus = if new.is_cdrom {
@@ -268,9 +268,17 @@ fn require_revertible(reader: &Reader<'_>, server: &Server, volume: &VolumeRecor
     )))
 }
 
-/// Rejects a volume whose scheduler hints exclude the server's host. Its allocation checks them again.
-fn require_hints(reader: &Reader<'_>, server: &Server, volume: &VolumeRecord) -> Result<(), AcceptError> {
+/// Rejects a volume whose scheduler hints or pending snapshot exclude the server's host. Its allocation checks them again.
+fn require_suitable_host(reader: &Reader<'_>, server: &Server, volume: &VolumeRecord) -> Result<(), AcceptError> {
     let Some(node) = &server.node else { return Ok(()) };
+    let source = volumes::allocation::find_pending_snapshot(reader, volume)?;
+    if source.as_ref().and_then(VolumeRecord::host).is_some_and(|host| host != node) {
+        return Err(AcceptError::Conflict(format!(
+            "Volume {} has no data yet, and the snapshot that populates it is on another host. Create a new volume from that \
+             snapshot.",
+            volume.id
+        )));
+    }
     match volumes::hints::obstacle(reader, volume, (server.id.guest(), node), &mut store::Txn::new())? {
         Some(why) => Err(AcceptError::Conflict(user_error::explain(&why).to_string())),
         None => Ok(()),
