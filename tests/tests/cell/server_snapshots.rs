@@ -162,6 +162,39 @@ fn snapshot_outlasts_every_change_of_its_server() {
 }
 
 #[test]
+fn volume_of_an_unplaced_revert_returns_with_its_snapshot() {
+    let cell = Cell::start(1);
+    let admin = cell.admin();
+    let server = boot(&admin);
+    let volume = admin.post("/volume/v3/volumes", &json!({ "volume": { "size": 1 } })).is(202).text("/volume/id");
+    let await_volume = |status: &str| {
+        until(&format!("the volume is {status}"), WITHIN, || {
+            let body = admin.get(&format!("/volume/v3/volumes/{volume}")).body;
+            if body["volume"]["status"] == status { Ok(()) } else { Err(body.to_string()) }
+        });
+    };
+    await_volume("available");
+    let attachment = json!({ "volumeAttachment": { "volumeId": volume } });
+    admin.post(&format!("{SERVERS}/{server}/os-volume_attachments"), &attachment).is(200);
+    await_volume("in-use");
+    let image = take_snapshot(&admin, &server);
+
+    // Without a host, the reverted volume still awaits the snapshot's data.
+    cell.operator(&["config", "set", "compute.reserved_memory_mib", "16777216"]);
+    let rebuild = json!({ "imageRef": image, "metadata": { "mainstay:restore": "all-disks" } });
+    admin.post(&format!("{SERVERS}/{server}/action"), &json!({ "rebuild": rebuild })).is(202);
+    admin.reaches(&server, "SHELVED_OFFLOADED");
+    cell.operator(&["config", "unset", "compute.reserved_memory_mib"]);
+    cell.operator(&["project", "purge", "admin", "--yes"]);
+    assert_eq!(admin.get(&format!("/volume/v3/volumes/{volume}")).status, 404);
+
+    cell.operator(&["undo", "--yes", "--resource", &server, &image]);
+    act(&admin, &server, &json!({ "unshelve": null }), "ACTIVE");
+    await_volume("in-use");
+    cell.audits_clean(WITHIN);
+}
+
+#[test]
 fn snapshot_needs_quota_and_is_erased_without_a_retention() {
     let cell = Cell::start(1);
     let admin = cell.admin();

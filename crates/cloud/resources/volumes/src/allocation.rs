@@ -91,8 +91,7 @@ pub fn check_node(reader: &Reader<'_>, node: &Node, volume: &VolumeRecord) -> Re
 
 /// The snapshot from which `volume` has yet to be populated.
 pub fn find_pending_snapshot(reader: &Reader<'_>, volume: &VolumeRecord) -> Result<Option<VolumeRecord>, DecodeError> {
-    let pending = volume.pending_snapshot().filter(|_| volume.node.is_none());
-    pending.map_or(Ok(None), |id| crate::deleted::find_with_disk(reader, id))
+    volume.awaited_snapshot().map_or(Ok(None), |id| crate::deleted::find_with_disk(reader, id))
 }
 
 /// Allocates an attached volume on `node`, in `txn` and `manifest`. Returns whether anything changed.

@@ -99,7 +99,7 @@ pub fn require_complete(reader: &Reader<'_>, from: &VolumeRecord) -> Result<(), 
             from.id
         )));
     }
-    if from.pending_snapshot().is_some() && from.node.is_none() {
+    if from.awaited_snapshot().is_some() {
         return Err(VolumeError::Conflict(format!(
             "Volume {} has no data yet: it is populated when first attached to a server.",
             from.id

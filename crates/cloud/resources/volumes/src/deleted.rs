@@ -41,8 +41,7 @@ pub fn describe(volume: &VolumeRecord) -> Deletion<'_> {
 
 /// Whether a restore would yield a usable resource.
 pub fn is_restorable(reader: &Reader<'_>, volume: &VolumeRecord) -> bool {
-    let lacks_source = volume.pending_snapshot().is_some() && volume.node.is_none();
-    !volume.is_failed_copy && !lacks_source && volume.import.is_none() && content::loss(reader, volume).is_none()
+    !volume.is_failed_copy && volume.import.is_none() && content::loss(reader, volume).is_none()
 }
 
 /// Saves `volume` in `entry`, which then holds its data.
@@ -303,5 +302,16 @@ pub fn require_original(
     };
     // Written, so that a concurrent deletion or transfer of the volume sees the snapshot.
     txn.replace(volume.key(), revision, volume.encode());
+    Ok(())
+}
+
+/// Makes `txn`, which restores `volume`, conditional on the snapshot that has yet to populate it, if there is one.
+pub fn require_awaited_snapshot(reader: &Reader<'_>, txn: &mut Txn, volume: &VolumeRecord) -> Result<(), VolumeError> {
+    let Some(id) = volume.awaited_snapshot() else { return Ok(()) };
+    let Some((snapshot, revision)) = reader.get::<VolumeRecord>(&id)? else {
+        return Err(VolumeError::Conflict(format!("its data is in the snapshot {id}, which no longer exists")));
+    };
+    // Written, so that a concurrent deletion of the snapshot sees the volume.
+    txn.replace(snapshot.key(), revision, snapshot.encode());
     Ok(())
 }

@@ -281,6 +281,11 @@ impl VolumeRecord {
         self.as_volume()?.pending_snapshot
     }
 
+    /// Its pending snapshot, as long as it has no storage of its own.
+    pub fn awaited_snapshot(&self) -> Option<VolumeId> {
+        self.pending_snapshot().filter(|_| self.node.is_none())
+    }
+
     /// The same record, to be populated from `source` if that is a snapshot with data.
     #[must_use]
     pub(crate) fn with_source(mut self, source: &VolumeRecord) -> VolumeRecord {

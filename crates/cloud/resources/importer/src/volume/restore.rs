@@ -45,6 +45,11 @@ impl DeletedVolume {
     fn find_original(&self) -> Option<Key> {
         self.record.required_original().map(|id| Key::new(ItemKind::Volume, id))
     }
+
+    /// The snapshot that has the data of a volume.
+    fn find_source(&self) -> Option<Key> {
+        self.record.awaited_snapshot().map(|id| Key::new(ItemKind::Snapshot, id))
+    }
 }
 
 #[async_trait]
@@ -55,7 +60,7 @@ impl ManifestItem for DeletedVolume {
 
     fn relations(&self) -> Relations {
         Relations {
-            needs: self.find_original().into_iter().collect(),
+            needs: self.find_original().into_iter().chain(self.find_source()).collect(),
             // A cascade deletes the snapshots with their volume.
             part_of: self.find_original().into_iter().collect(),
             ..Relations::default()
@@ -75,6 +80,9 @@ impl ManifestItem for DeletedVolume {
         let mut checked = deleted::restore(reader, &mut trial, &self.authority.to_caller(), &self.entry.id);
         if checked.is_ok() && self.find_original().is_some_and(|volume| !planned.contains(&volume)) {
             checked = deleted::require_original(reader, &mut trial, &services.volumes, &self.record);
+        }
+        if checked.is_ok() && self.find_source().is_some_and(|snapshot| !planned.contains(&snapshot)) {
+            checked = deleted::require_awaited_snapshot(reader, &mut trial, &self.record);
         }
         match checked {
             Ok(()) | Err(VolumeError::Busy(_)) => Ok(Presence::Absent),
@@ -112,6 +120,7 @@ impl ManifestItem for DeletedVolume {
                 return Ok(());
             }
             deleted::restore(reader, txn, &caller, &self.entry.id)?;
+            deleted::require_awaited_snapshot(reader, txn, &self.record)?;
             deleted::require_original(reader, txn, &services.volumes, &self.record)
         });
         restored.await?;

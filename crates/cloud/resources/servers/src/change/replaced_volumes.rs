@@ -45,8 +45,10 @@ pub(super) fn plan(
         if (is_in_backup || (replaces_root && attachment.is_root))
             && let Some((volume, _)) = reader.get::<VolumeRecord>(&attachment.volume)?
             // The server loses that volume itself.
-&& !volume.is_local_server_disk()
-&& deleted::is_restorable(reader, &volume)
+            && !volume.is_local_server_disk()
+            // Such a volume has no data that the rollback would replace.
+            && volume.awaited_snapshot().is_none()
+            && deleted::is_restorable(reader, &volume)
             && let Some(mut entry) = recycle_bin::new_entry(world, reader, deleted::describe(&volume))
         {
             deleted::save(reader, &mut entry, &volume)?;
