@@ -17,8 +17,6 @@ const LIMITED_MAX: usize = 20;
 /// The most projects and users in the status, and in the text of a problem.
 const OWNERS_MAX: usize = 10;
 const OWNERS_NAMED_MAX: usize = 3;
-/// The owner of the cell's own network resources, such as the ports of routers' gateways.
-const NO_PROJECT: &str = "-";
 /// The most domains in the status.
 const DOMAINS_MAX: usize = 3;
 
@@ -57,7 +55,7 @@ pub(crate) fn add_names(reader: &Reader<'_>, clients: &mut [wire::LimitedClient]
 /// The name of a project, user or domain, and the name of its domain.
 pub(crate) fn names(reader: &Reader<'_>, kind: &str, id: &str) -> Option<(String, String)> {
     let (name, domain) = match kind {
-        "project" if id == NO_PROJECT => return Some(("(none)".to_owned(), String::new())),
+        "project" if id == networks::NO_PROJECT => return Some(("(none)".to_owned(), String::new())),
         "project" => reader.get_by_text::<Project>(&id).ok()?.map(|(project, _)| (project.name, project.domain))?,
         "user" => reader.get_by_text::<User>(&id).ok()?.map(|(user, _)| (user.name, user.domain))?,
         "domain" => return reader.get_by_text::<Domain>(&id).ok()?.map(|(domain, _)| (domain.name, String::new())),

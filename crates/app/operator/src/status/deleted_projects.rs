@@ -1,13 +1,12 @@
 //! Reports the resources that have outlived their project, as they do in OpenStack.
 
 use importer::registry::KINDS;
+use networks::NO_PROJECT;
 use store::Reader;
 use telemetry::problems::{Problem, ProblemKind};
 
 /// Each report lists a project's resources, so further projects appear once these are purged.
 const PROJECTS_MAX: usize = 20;
-/// The owner of the ports of router gateways and floating IPs.
-const NO_PROJECT: &str = "-";
 
 pub(super) fn find_problems(reader: &Reader<'_>) -> Vec<Problem> {
     let deleted = reader.tally().into_iter().flat_map(|tally| tally.list_deleted_projects());

@@ -105,7 +105,7 @@ pub use server::{
     check_requests, claim_ports, default_network, delete_detached_port, port_ids_of, ports_of, release_port,
     release_ports, rename_ports, return_ports, server_ports, touch_other_ports,
 };
-pub use standard::{FINISHED_TAG, ImportState, OwnedResource, Right, Standard};
+pub use standard::{FINISHED_TAG, ImportState, NO_PROJECT, OwnedResource, Right, Standard};
 pub use subnet::{Ipv6Mode, Subnet};
 pub use trunk::Trunk;
 

@@ -15,7 +15,7 @@ use crate::kind::{NetResourceKind, Resource};
 use crate::name::ProjectId;
 
 /// The placeholder project of resources without one. No real project has this id.
-const NO_PROJECT: &str = "-";
+pub const NO_PROJECT: &str = "-";
 
 /// The owner of the cloud's own ports, which only administrators see.
 pub(crate) fn no_project() -> ProjectId {

@@ -2,7 +2,6 @@
 
 use std::fmt::Display;
 
-use auth::ProjectId;
 use store::{DecodeError, Index, KeyRange, Reader, Record, Revision};
 
 use crate::entry::BinEntry;
@@ -36,23 +35,14 @@ fn range_of(kind: EntryKind, resource: &dyn Display) -> KeyRange {
     KeyRange::prefix(format!("{}{}/{resource}@", BinEntry::TABLE, kind.as_str()).as_bytes())
 }
 
-/// The entries of a project, in the order of their deletion.
-pub fn list_project(reader: &Reader<'_>, project: &ProjectId) -> Result<Vec<(BinEntry, Revision)>, DecodeError> {
-    list_by(reader, BY_PROJECT, project.as_str())
-}
-
 /// The entries that have `reference`, in the order of their deletion.
 pub fn list_referrers(reader: &Reader<'_>, reference: &str) -> Result<Vec<(BinEntry, Revision)>, DecodeError> {
-    list_by(reader, BY_REFERENCE, reference)
+    let mut entries = reader.by::<BinEntry>(BY_REFERENCE, reference).collect::<Result<Vec<_>, _>>()?;
+    entries.sort_by_key(|(entry, _)| entry.id.sequence);
+    Ok(entries)
 }
 
 /// Whether any entry has `reference`.
 pub fn is_referenced(reader: &Reader<'_>, reference: &str) -> bool {
     reader.keys_by(BY_REFERENCE, reference).next().is_some()
-}
-
-fn list_by(reader: &Reader<'_>, index: &'static str, term: &str) -> Result<Vec<(BinEntry, Revision)>, DecodeError> {
-    let mut entries = reader.by::<BinEntry>(index, term).collect::<Result<Vec<_>, _>>()?;
-    entries.sort_by_key(|(entry, _)| entry.id.sequence);
-    Ok(entries)
 }

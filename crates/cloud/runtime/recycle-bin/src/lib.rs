@@ -34,7 +34,7 @@ pub use account::{Account, Usage};
 pub use admission::{Limit, admits, insert, retain, shed_entries};
 pub use cause::DeletionCause;
 pub use entry::{BinEntry, Deletion, EntryId, EntryState, GIB, Holding, Location, ReleaseReason, SavedRecord};
-pub use index::{BY_PROJECT, BY_REFERENCE, find_latest, indexes, is_referenced, list_project, list_referrers};
+pub use index::{BY_PROJECT, BY_REFERENCE, find_latest, indexes, is_referenced, list_referrers};
 pub use kind::EntryKind;
 pub use ledger::Ledger;
 pub use retention::{

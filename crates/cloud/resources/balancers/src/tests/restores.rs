@@ -28,7 +28,8 @@ impl Cell {
         let vault = secrets::Vault::in_memory(&self.world);
         let writer = FileWriter { world: &self.world, vault: &vault };
         let decided = self.view.decide(|reader, txn| {
-            let (entry, revision) = recycle_bin::list_project(reader, &requester.project)?.pop().unwrap();
+            let (entry, revision) =
+                reader.all::<recycle_bin::BinEntry>().flatten().max_by_key(|(entry, _)| entry.id.sequence).unwrap();
             let deleted = DeletedObjects::from_entry(&entry)?.unwrap();
             let mut plan = Plan::new(reader, &self.world, &Picks::default(), &requester);
             let stage = restore::write_next(&mut plan, writer, &deleted, &entry, revision)?;

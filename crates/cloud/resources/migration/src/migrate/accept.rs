@@ -363,12 +363,11 @@ pub(crate) fn begin(
 
 /// The size of the server's volumes that its next host populates from backups, snapshots or images.
 fn unwritten_gib(reader: &Reader<'_>, server: &Server) -> Result<u64, AcceptError> {
-    let is_pending = |volume: &VolumeRecord| volume.node.is_none() && volume.pending_snapshot().is_some();
     let mut gib = 0;
     for attachment in servers::attached_to(reader, server)? {
         let found = reader.get::<VolumeRecord>(&attachment.volume)?;
         gib += found
-            .filter(|(volume, _)| volume.backing_image().is_some() || is_pending(volume))
+            .filter(|(volume, _)| volume.backing_image().is_some() || volume.awaited_snapshot().is_some())
             .map_or(0, |(volume, _)| volume.gib);
     }
     Ok(gib)
