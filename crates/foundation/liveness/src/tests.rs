@@ -374,6 +374,27 @@ async fn instance_with_a_late_session_is_followed_back() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn former_address_of_an_instance_does_not_silence_it() {
+    let lab = Lab::new();
+    let before = lab.instance("two", "127.0.0.1:0", &[]);
+    let one = lab.instance("one", "127.0.0.1:0", std::slice::from_ref(&before.thing.1));
+    let agent = lab.agent("n1", std::slice::from_ref(&before.thing.1));
+    lab.until("one follows two", || seen(&one.thing.0, "n1").is_some()).await;
+    drop((before, agent));
+    lab.until("one has lost two", || seen(&one.thing.0, "n1") != Some(Status::Alive)).await;
+
+    let after = lab.instance("two", "127.0.0.2:0", std::slice::from_ref(&one.thing.1));
+    let moved = [after.thing.1.clone()];
+    let identity = Lab::identity(Role::Liveness, "two");
+    let _session = lab.process_at(Some(moved[0].endpoint.clone()), identity, &[Role::Liveness], &moved);
+    lab.until("one follows two again", || seen(&one.thing.0, "two") == Some(Status::Alive)).await;
+    one.thing.0.set(Settings { grace: Duration::ZERO, silent_for: Duration::ZERO, ..Settings::default() });
+    // The former address is called again meanwhile.
+    wait(Duration::from_secs(4)).await;
+    assert_eq!(seen(&one.thing.0, "two"), Some(Status::Alive));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn instances_that_know_only_a_third_find_each_other() {
     let lab = Lab::new();
     let one = lab.instance("one", "127.0.0.1:0", &[]);

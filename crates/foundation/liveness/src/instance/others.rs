@@ -31,6 +31,16 @@ const LOST_AFTER: Duration = Duration::from_millis(1500);
 const OWN_LOOK_EVERY: Duration = Duration::from_millis(20);
 const OWN_LOOKS: u32 = 10;
 
+/// What the calls to one address have received.
+#[derive(Default)]
+struct Reception {
+    version: Version,
+    /// The instance that has answered last.
+    name: Option<String>,
+    /// Whether it has answered the latest call.
+    is_recent: bool,
+}
+
 impl Instance {
     /// Follows every instance that the bootstrap addresses, the sessions and other instances name.
     pub(super) async fn follow_others(self: Arc<Self>) {
@@ -74,14 +84,13 @@ impl Instance {
     /// Follows one instance until it proves to be this one, or is no longer listed.
     async fn follow_one(self: &Arc<Self>, target: Target) {
         let mut pause = PAUSE_FIRST;
-        let mut heard = Version::default();
-        let mut name = None;
+        let mut reception = Reception::default();
         loop {
             let named = self.instances().iter().any(|other| other.endpoint == target.endpoint);
             if !named {
                 return;
             }
-            match self.hear(&target, &mut heard, &mut name).await {
+            match self.hear(&target, &mut reception).await {
                 // Every change of a session starts this task again, and each response lists all sessions. The address is
                 // not excluded for good, because it may pass to another instance.
                 Ok(true) => return self.world.sleep(PAUSE_MAX).await,
@@ -94,7 +103,10 @@ impl Instance {
                 }
             }
             self.inside.lock().introduced.remove(&target.endpoint);
-            if let Some(name) = &name {
+            // Only once: an instance that has left this address may be heard at another by now.
+            if let Some(name) = &reception.name
+                && std::mem::take(&mut reception.is_recent)
+            {
                 self.with(|core, now| core.lose_instance(now, name));
             }
             self.world.sleep(throttle::jitter(&self.world, pause)).await;
@@ -103,12 +115,8 @@ impl Instance {
     }
 
     /// Follows `target` until its stream ends. Returns whether it is this very instance.
-    async fn hear(
-        self: &Arc<Self>,
-        target: &Target,
-        heard: &mut Version,
-        name: &mut Option<String>,
-    ) -> Result<bool, tonic::Status> {
+    async fn hear(self: &Arc<Self>, target: &Target, reception: &mut Reception) -> Result<bool, tonic::Status> {
+        let Reception { version: heard, name, is_recent } = reception;
         let cx = Cx::root(&self.options.ring, None, self.world.now() + ANSWER_WAIT_MAX);
         let mut client = LivenessServiceClient::new(self.options.peers.channel(target, &cx));
         let request = ExchangeRequest { heard: Some(convert::version(*heard)), endpoint: self.own_endpoint().await };
@@ -139,6 +147,7 @@ impl Instance {
                 return Ok(true);
             }
             *name = Some(response.instance.clone());
+            *is_recent = true;
             if !response.followers.is_empty() {
                 self.inside.lock().introduced.insert(target.endpoint.clone(), response.followers);
                 self.follow.notify_one();
