@@ -166,7 +166,7 @@ replies! {
     ImageInfo { virtual_size: u64, format_specific: Option<ImageInfoSpecific> }
     ImageInfoSpecific { data: ImageInfoSpecificData }
     ImageInfoSpecificData { payload_offset: Option<u64> }
-    BlockStats { qdev: Option<String>, stats: BlockDeviceStats }
+    BlockStats { qdev: Option<String>, node_name: Option<String>, stats: BlockDeviceStats }
     NodeStats { #[serde(default)] node_name: String, stats: NodeWrites }
     NodeWrites { #[serde(rename = "wr_highest_offset")] highest_offset: u64 }
     BlockJobInfo { device: String, io_status: String, status: String, paused: bool }

@@ -13,6 +13,7 @@ use serde_json::{Value, json};
 /// The length of a disk's serial number as guests see it. A block node name has at most 31 characters.
 const SERIAL_CHARS: usize = 20;
 const DEVICE: &str = "volume-";
+const CD_DRIVE: &str = "-cd";
 /// The error of a failing disk: `EIO`.
 const INPUT_OUTPUT_ERROR: i32 = 5;
 
@@ -94,6 +95,11 @@ impl Drive {
         format!("{DEVICE}{}", self.0)
     }
 
+    /// The id of the CD drive in which the guest has booted with it. That drive outlasts its medium, which may return as a disk.
+    pub fn boot_cd_drive(self) -> String {
+        self.device() + CD_DRIVE
+    }
+
     /// Whether a QEMU device id is that of a volume.
     pub fn is_device(name: &str) -> bool {
         Drive::of_device(name).is_some()
@@ -101,7 +107,7 @@ impl Drive {
 
     /// The volume with this QEMU device id.
     pub(crate) fn of_device(name: &str) -> Option<Drive> {
-        name.strip_prefix(DEVICE)?.parse().ok().map(Drive)
+        name.strip_prefix(DEVICE)?.trim_end_matches(CD_DRIVE).parse().ok().map(Drive)
     }
 
     /// The volume of the device with this id or QOM path.

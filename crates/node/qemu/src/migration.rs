@@ -63,7 +63,11 @@ impl Running {
     /// The volumes that the guest has disks for.
     pub async fn drives(&self) -> Result<Vec<Drive>, CommandError> {
         let devices = self.execute(QomList { path: "/machine/peripheral" }).await?;
-        Ok(devices.iter().filter_map(|device| Drive::of_device(&device.name)).collect())
+        let mut drives: Vec<Drive> = devices.iter().filter_map(|device| Drive::of_device(&device.name)).collect();
+        // A volume may be both a disk and the first medium of a CD drive.
+        drives.sort_by_key(|drive| drive.0);
+        drives.dedup();
+        Ok(drives)
     }
 
     /// Adds the key in this directory to QEMU as TLS credentials named `name`.

@@ -71,6 +71,8 @@ fn disk(block: &BlockStats) -> Option<DiskStats> {
     let path = block.qdev.as_deref()?;
     let device = path.strip_prefix("/machine/peripheral/").unwrap_or(path).split('/').next()?;
     let name = match Drive::of_device(device) {
+        // A CD drive may have another medium by now, or none.
+        Some(drive) if device == drive.boot_cd_drive() && block.node_name != Some(drive.top()) => return None,
         Some(drive) => drive.0.to_string(),
         None if LocalDisk::is_name(device) => device.to_owned(),
         None => OWN_DISKS.into_iter().find(|name| *name == device)?.to_owned(),

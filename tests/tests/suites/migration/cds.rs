@@ -70,6 +70,19 @@ fn change_cds(properties: Value) {
     assert_eq!(run(&guests, &["eject-cd", "reader"])["ejected"], json!(["/dev/sr0"]));
     expect("-");
     let volume = guests.admin.get("/volume/v3/volumes").is(200).text("/volumes/0/id");
+    // The empty drive does not prevent that its first medium returns as a disk.
+    let attachments = format!("/compute/v2.1/servers/{server}/os-volume_attachments");
+    let await_volume = |status: &str| {
+        until(status, WITHIN, || {
+            let body = guests.admin.get(&format!("/volume/v3/volumes/{volume}")).body;
+            if body["volume"]["status"] == status { Ok(()) } else { Err(body.to_string()) }
+        });
+    };
+    guests.admin.post(&attachments, &json!({ "volumeAttachment": { "volumeId": volume } })).is(200);
+    await_volume("in-use");
+    migrate(&guests, &server);
+    guests.admin.delete(&format!("{attachments}/{volume}")).is(202);
+    await_volume("available");
     guests.admin.delete(&format!("/volume/v3/volumes/{volume}")).is(202);
     migrate(&guests, &server);
     run(&guests, &["insert-cd", "reader", "second"]);

@@ -64,7 +64,7 @@ impl CdDrive {
     pub(crate) fn id(self) -> String {
         match self.kind {
             DriveKind::Image => IMAGE_DRIVE.to_owned(),
-            DriveKind::Boot { volume, .. } => Drive(volume.0).device(),
+            DriveKind::Boot { volume, .. } => Drive(volume.0).boot_cd_drive(),
             DriveKind::Scsi(number) | DriveKind::Usb(number) => format!("cd-{number}"),
         }
     }
