@@ -96,6 +96,10 @@ async fn disks_of_stopped(
     if dir.nvram().exists() {
         disks.push((NVRAM.to_owned(), IdleDisk::Raw(dir.nvram())));
     }
+    // After an evacuation to a volume's host, its export to the former host lasts until the guest starts.
+    for volume in spec.volumes.iter().filter(|volume| to.volumes.contains(&volume.id)) {
+        guests.storage.exports.reclaim(volume.id, volume.attachment_epoch).await?;
+    }
     for volume in &to.volumes {
         let layers = &guests.storage.layers;
         let current = layers.read(*volume).await?;
