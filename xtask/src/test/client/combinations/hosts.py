@@ -51,7 +51,7 @@ class Host:
         kill_users_of(self.dir)
 
     def lose_guest(self, guest: str) -> None:
-        """A real guest loses its local disks too."""
+        """A real guest loses the disks in its directory too."""
         self.stop_agent()
         if self.driver == "qemu":
             kill_guest(guest)

@@ -20,6 +20,8 @@ NETWORK = "/network/v2.0"
 VOLUME = "/volume/v3"
 BIN = "/recycle-bin/v1"
 PASSWORD = "Correct horse 1"
+# Only the signature of a primary volume descriptor, in its sector.
+EMPTY_ISO = (bytes(16 * 2048) + b"\x01CD001\x01").ljust(32 * 2048, b"\0")
 
 
 class RefusedError(Exception):
@@ -98,6 +100,8 @@ class Lab:
         services = f"{COMPUTE}/os-services?binary=nova-compute"
         await_true("all nodes", lambda: [it["state"] for it in admin.call("GET", services)] == ["up"] * len(hosts))
         self.image = self.upload_image(admin, {"name": "marker", "visibility": "public"})
+        installer = {"name": "installer", "visibility": "public", "disk_format": "iso"}
+        self.iso = self.upload_image(admin, installer, EMPTY_ISO)
         extras: Json = {
             "plain": {},
             "ephemeral": {"OS-FLV-EXT-DATA:ephemeral": 1, "swap": 8},
@@ -111,9 +115,9 @@ class Lab:
         self.shared = self.create_network("shared", "10.99.0.0/27")
         self.tenants = [self.create_tenant(name) for name in ("blue", "green")]
 
-    def upload_image(self, user: User, attributes: Json) -> str:
+    def upload_image(self, user: User, attributes: Json, data: bytes | None = None) -> str:
         image: str = user.call("POST", IMAGES, {"disk_format": "raw", "container_format": "bare"} | attributes)["id"]
-        user.call("PUT", f"{IMAGES}/{image}/file", self.disk)
+        user.call("PUT", f"{IMAGES}/{image}/file", data or self.disk)
         return image
 
     def create_network(self, flag: str, cidr: str) -> str:

@@ -49,7 +49,8 @@ def cut_power(lab: Lab, server: str) -> Iterator[Host]:
         def has_recovered() -> bool:
             lab.settle()
             # The audit shows that the node has reported the end of its guests.
-            is_current = all(finding in known for finding in lab.list_findings())
+            audit = lab.console.send("POST", "/console/cell/audit").json()
+            is_current = not audit.get("silent") and all(finding in known for finding in audit["findings"])
             states = list_states(lab, host)
             return is_current and all(has_returned(before.get(key, now), now) for key, now in states.items())
 
@@ -62,14 +63,20 @@ def is_lost(server: Json) -> bool:
 
 def lose_guest(lab: Lab, server: str) -> None:
     host = find_host(lab, server)
+    # A root disk that has become a volume survives. A fake node can start a guest without its disks, if the automatic
+    # restart precedes the inventory.
+    may_recover = not (host.dir / "guests" / server / "disk.qcow2").exists()
+    path = f"{COMPUTE}/servers/{server}"
+    was_paused = lab.admin.call("GET", path)["status"] == "PAUSED"
     host.lose_guest(server)
 
     def is_noticed() -> bool:
-        if is_lost(lab.admin.call("GET", f"{COMPUTE}/servers/{server}")):
+        if is_lost(lab.admin.call("GET", path)):
             return True
-        # A fake node can start a guest without its disks, if the automatic restart precedes the inventory.
         audit = lab.console.send("POST", "/console/cell/audit").json()
-        return host.driver == "fake" and not audit["findings"] and not audit.get("silent")
+        is_recorded = may_recover and not audit["findings"] and not audit.get("silent")
+        # The restart of a paused server is two operations, between which it is active.
+        return is_recorded and (not was_paused or lab.admin.call("GET", path)["status"] == "PAUSED")
 
     await_true(f"the loss of the server {server}", is_noticed)
     lab.settle()

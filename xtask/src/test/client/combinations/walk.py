@@ -23,6 +23,20 @@ WHILE_BUILDING = "act while building"
 WHILE_LOST = "act while lost"
 # The same in its present state.
 TRY_ALL = "try all actions"
+# For the pairs that the first walks have missed, and for actions that few servers can take: one needs an ISO image,
+# and a local volume prevents the other.
+ON_NEW_SERVER = "act on a new server"
+DEMANDING = ["eject the image", "evacuate"]
+# The action that leads from `active` to each state. An administrator sets the last one.
+ENTRIES = {
+    "active": "hard reboot",
+    "stopped": "stop",
+    "paused": "pause",
+    "suspended": "suspend",
+    "resized": "resize",
+    "rescued": "rescue",
+    "failed": "",
+}
 # It needs an empty project.
 FILL = "fill all attributes"
 
@@ -87,6 +101,12 @@ class Walk:
         movable = [it for it in servers if it["hostId"] and not it["os-extended-volumes:volumes_attached"]]
         if movable and self.coverage.list_missing("lost") and random.random() < 0.05:
             return Step(WHILE_LOST, tenant, seed, random.choice(movable)["name"])
+        pairs = [(state, action) for action in DEMANDING for state in actions.ALLOWED[action] if state in ENTRIES]
+        missing = [(state, action) for state in ENTRIES for action in self.coverage.list_missing(state)]
+        if self.coverage.walks < 3:
+            missing = [pair for pair in missing if pair in pairs]
+        if random.random() < (0.08 if missing else 0.003):
+            return Step(ON_NEW_SERVER, tenant, seed, ": ".join(random.choice(missing or pairs)))
         if servers and random.random() < 0.6:
             server = random.choice(servers)
             state = actions.find_state(server)
@@ -135,6 +155,10 @@ class Walk:
         if step.move == WHILE_BUILDING:
             self.act_while_building(turn)
             return
+        if step.move == ON_NEW_SERVER:
+            state, action = step.subject.split(": ")
+            self.act_on_new_server(turn, state, action)
+            return
         server = turn.choose([it for it in list_servers(turn.user) if it["name"] == step.subject])
         if step.move == WHILE_LOST:
             self.act_while_lost(turn, server["id"])
@@ -172,6 +196,31 @@ class Walk:
             body = {"server": kinds.describe_server(turn) | {"flavorRef": "plain"}}
             path = f"{COMPUTE}/servers/{turn.user.call('POST', f'{COMPUTE}/servers', body)['id']}"
             self.try_all_actions(turn, path, "building")
+
+    def act_on_new_server(self, turn: Turn, state: str, action: str) -> None:
+        image = self.lab.iso if action == "eject the image" else self.lab.image
+        body = {"name": turn.name, "flavorRef": "plain", "imageRef": image, "networks": [{"uuid": turn.pick_network()}]}
+        server = turn.user.call("POST", f"{COMPUTE}/servers", {"server": body})["id"]
+        path = f"{COMPUTE}/servers/{server}"
+        if image == self.lab.iso:
+            # An undo may bring it back.
+            self.blank_servers.add(server)
+        try:
+            self.lab.settle()
+            if (
+                self.has_guests
+                and server not in self.blank_servers
+                and turn.user.call("GET", path)["status"] == "ACTIVE"
+            ):
+                guests.read_devices(turn.user, server)
+            if ENTRIES[state]:
+                self.act(turn, turn.user.call("GET", path), ENTRIES[state])
+            else:
+                actions.post("os-resetState", {"state": "error"}, as_admin=True)(turn, path)
+            self.act(turn, turn.user.call("GET", path), action)
+        finally:
+            # The action may have deleted it.
+            turn.user.send("DELETE", path)
 
     def act_while_lost(self, turn: Turn, server: str) -> None:
         outages.lose_guest(self.lab, server)
