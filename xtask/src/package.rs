@@ -167,7 +167,9 @@ fn build_package(program: &Path, out: &Path, origin: &Origin, quick: bool) -> an
     run::check(Command::new(&own).arg("manual").arg(&pages))?;
     run::check(Command::new("gzip").arg("-9n").args(files(&pages)?))?;
 
-    for script in ["preinst", "postinst", "prerm", "postrm"] {
+    // The previous release has no `preinst`.
+    let scripts = ["preinst", "postinst", "prerm", "postrm"].into_iter();
+    for script in scripts.filter(|script| source(&format!("packaging/debian/{script}")).exists()) {
         let to = staged_path(&format!("DEBIAN/{script}"))?;
         copy(&source(&format!("packaging/debian/{script}")), &to)?;
         fs::set_permissions(&to, fs::Permissions::from_mode(0o755))?;
