@@ -37,8 +37,8 @@ impl Trust {
                 let bytes = std::fs::read(file).context("cannot read SSL_CERT_FILE")?;
                 config::text_file::decode_or_latin1(&bytes).context("cannot read SSL_CERT_FILE")?.into_bytes()
             }
-            None if pem.is_empty() => blobstore::authorities::system_bundle()?,
-            None => blobstore::authorities::system_bundle().unwrap_or_default(),
+            None if pem.is_empty() => rpc::authorities::system_bundle()?,
+            None => rpc::authorities::system_bundle().unwrap_or_default(),
         };
         Trust::from_pem(&[system.as_slice(), pem].join(&b'\n'))
             .context("SSL_CERT_FILE or the system's list has no usable CA")

@@ -21,6 +21,7 @@
 //! but [`tls`], [`outgoing`] and [`Plain`] runs unchanged in the simulator.
 
 mod admission;
+pub mod authorities;
 pub mod authz;
 mod body;
 mod channel;
@@ -40,6 +41,7 @@ mod server;
 mod shutdown;
 pub mod tls;
 mod unary;
+pub mod web;
 
 pub use admission::Admission;
 pub use body::hold_until_end;

@@ -149,7 +149,7 @@ fn roots(authority_pem: &str) -> Result<Arc<RootCertStore>, TlsError> {
 
 /// An HTTP/1.1 client without a certificate, for servers outside the cell whose certificates are issued by
 /// `authority_pem`.
-pub fn anonymous_client_config(authority_pem: &str) -> Result<ClientConfig, TlsError> {
+pub(crate) fn anonymous_client_config(authority_pem: &str) -> Result<ClientConfig, TlsError> {
     let mut config = ClientConfig::builder_with_provider(provider())
         .with_safe_default_protocol_versions()?
         .with_root_certificates(roots(authority_pem)?)

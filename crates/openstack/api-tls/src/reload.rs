@@ -29,7 +29,7 @@ pub struct Reloader {
 impl Reloader {
     /// Reads the first certificate.
     pub fn open(files: CertificateFiles, now: Wall) -> Result<Reloader, CertificateError> {
-        Reloader::with_roots(files, || blobstore::authorities::system_bundle().unwrap_or_default(), now)
+        Reloader::with_roots(files, || rpc::authorities::system_bundle().unwrap_or_default(), now)
     }
 
     pub(crate) fn with_roots(

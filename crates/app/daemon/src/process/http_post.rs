@@ -1,27 +1,21 @@
-//! Posts to a URL that the operator has configured: HTTP/1.1, with or without TLS, one connection for each request.
+//! Sends requests to a URL that the operator has configured, on a new connection each time.
 
-use std::sync::Arc;
-
-use anyhow::{Context, bail};
+use anyhow::{Context, anyhow, bail};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use bytes::Bytes;
+use http::request::Builder;
 use http::response::Parts;
-use http::{Request, Uri, header};
+use http::{Method, Request, Uri, header};
 use http_body_util::Full;
-use hyper_util::rt::TokioIo;
-use tokio::io::{AsyncRead, AsyncWrite};
-use tokio_rustls::TlsConnector;
-use tokio_rustls::rustls::pki_types::ServerName;
+use rpc::{authorities, web};
 use world::World;
 
-/// A receiver of posts. Errors name only its host, because the rest of a URL can be a secret.
+/// A receiver of requests. Errors name only its host, because the rest of a URL can be a secret.
 pub(super) struct HttpEndpoint {
-    world: World,
-    tls: Option<(TlsConnector, ServerName<'static>)>,
-    /// `host:port`, for the connection.
+    client: web::Client<Full<Bytes>>,
+    scheme: String,
+    /// `host:port`.
     pub(super) address: String,
-    /// The same without a default port, for the `Host` header.
-    host: String,
     authorization: Option<String>,
     /// With the query.
     pub(super) path: String,
@@ -36,26 +30,20 @@ impl HttpEndpoint {
         read_authorities: impl FnOnce() -> anyhow::Result<String>,
     ) -> anyhow::Result<HttpEndpoint> {
         let host = uri.host().context("it names no host: http://HOST:PORT")?;
-        let tls = match uri.scheme_str() {
-            Some("http") => None,
-            Some("https") => {
-                let config = rpc::tls::anonymous_client_config(&read_authorities()?)?;
-                Some((
-                    TlsConnector::from(Arc::new(config)),
-                    ServerName::try_from(host.trim_matches(['[', ']']).to_owned())?,
-                ))
-            }
+        let scheme = uri.scheme_str().unwrap_or_default();
+        let roots = match scheme {
+            "http" => authorities::of(b""),
+            "https" => Some(authorities::of(read_authorities()?.as_bytes()))
+                .filter(|roots| !roots.is_empty())
+                .context("its CA contains no certificate in PEM format")?,
             _ => bail!("it must begin with http:// or https://"),
         };
-        let port = uri.port_u16().unwrap_or(if tls.is_some() { 443 } else { plain_port });
-        let standard_port = if tls.is_some() { 443 } else { 80 };
-        let address = format!("{host}:{port}");
+        let port = uri.port_u16().unwrap_or(if scheme == "https" { 443 } else { plain_port });
         let credentials = uri.authority().and_then(|authority| authority.as_str().rsplit_once('@'));
         Ok(HttpEndpoint {
-            world: world.clone(),
-            host: if port == standard_port { host.to_owned() } else { address.clone() },
-            tls,
-            address,
+            client: web::create_client(world, web::trust(roots), web::Reuse::Nothing),
+            scheme: scheme.to_owned(),
+            address: format!("{host}:{port}"),
             authorization: credentials.map(|(user, _)| format!("Basic {}", BASE64_STANDARD.encode(user))),
             path: uri.query().map_or_else(|| uri.path().to_owned(), |query| format!("{}?{query}", uri.path())),
         })
@@ -63,32 +51,23 @@ impl HttpEndpoint {
 
     /// Returns the head of the response. The caller applies a timeout.
     pub(super) async fn post(&self, content_type: &str, body: Vec<u8>) -> anyhow::Result<Parts> {
-        let mut request =
-            Request::post(&self.path).header(header::HOST, &self.host).header(header::CONTENT_TYPE, content_type);
+        self.send(Request::builder().method(Method::POST).header(header::CONTENT_TYPE, content_type), body).await
+    }
+
+    /// Like [`Self::post`].
+    pub(super) async fn get(&self) -> anyhow::Result<Parts> {
+        self.send(Request::builder(), Vec::new()).await
+    }
+
+    async fn send(&self, request: Builder, body: Vec<u8>) -> anyhow::Result<Parts> {
+        let mut request = request.uri(format!("{}://{}{}", self.scheme, self.address, self.path));
         if let Some(authorization) = &self.authorization {
             request = request.header(header::AUTHORIZATION, authorization);
         }
         let request = request.header(header::USER_AGENT, "mainstay").body(Full::new(Bytes::from(body)))?;
-        let exchange = async {
-            let socket = rpc::outgoing::connect(&self.world, &self.address).await?;
-            match &self.tls {
-                None => self.send(socket, request).await,
-                Some((connector, name)) => self.send(connector.connect(name.clone(), socket).await?, request).await,
-            }
-        };
-        Box::pin(exchange).await.with_context(|| self.address.clone())
-    }
-
-    async fn send(
-        &self,
-        stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
-        request: Request<Full<Bytes>>,
-    ) -> anyhow::Result<Parts> {
-        let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
-        self.world.spawn("connection for a post", async move {
-            // Connection errors surface through the request.
-            let _ended = connection.await;
-        });
-        Ok(sender.send_request(request).await?.into_parts().0)
+        match self.client.request(request).await {
+            Ok(response) => Ok(response.into_parts().0),
+            Err(error) => Err(anyhow!("{}: {}", self.address, web::find_cause(&error))),
+        }
     }
 }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use blobstore::authorities;
+use rpc::authorities;
 use rustls::ClientConfig;
 
 /// There is no CA to verify a server with.
@@ -23,10 +23,5 @@ pub fn client_config(ca_pem: &str) -> Result<Arc<ClientConfig>, TlsError> {
     } else {
         Some(authorities::of(ca_pem.as_bytes())).filter(|roots| !roots.is_empty()).ok_or(TlsError::NoCertificate)?
     };
-    let config = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
-        .with_safe_default_protocol_versions()
-        .expect("ring supports the default TLS versions")
-        .with_root_certificates(roots)
-        .with_no_client_auth();
-    Ok(Arc::new(config))
+    Ok(Arc::new(rpc::web::trust(roots)))
 }

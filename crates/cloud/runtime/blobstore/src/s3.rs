@@ -10,9 +10,6 @@ use std::time::Duration;
 use async_trait::async_trait;
 use config::Bucket;
 use http_body_util::BodyExt;
-use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
-use hyper_util::client::legacy::Client;
-use hyper_util::rt::TokioExecutor;
 use object_store::aws::AmazonS3Builder;
 use object_store::client::{
     ClientOptions, HttpClient, HttpError, HttpErrorKind, HttpRequest, HttpRequestBody, HttpResponse, HttpResponseBody,
@@ -22,11 +19,8 @@ use object_store::path::Path;
 use object_store::prefix::PrefixStore;
 use object_store::{ObjectStore, RetryConfig};
 use parking_lot::Mutex;
-use rpc::outgoing;
-use rustls::ClientConfig;
+use rpc::{authorities, web};
 use world::World;
-
-use crate::authorities;
 
 /// The standard S3 environment variables.
 const KEY: &str = "AWS_ACCESS_KEY_ID";
@@ -38,10 +32,8 @@ const DEFAULT_REGION: &str = "us-east-1";
 /// The timeout for the start of a response from a server that is not silent. The request's size adds to it.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 const UPLOAD_BYTES_PER_SECOND_MIN: u64 = 64 << 10;
-/// How long a request with a transient failure is retried. Below [`outgoing::SILENCE_MAX`], so that silence is reported at once.
+/// How long a request with a transient failure is retried. Below [`rpc::outgoing::SILENCE_MAX`], so that silence is reported at once.
 const RETRY_SPAN: Duration = Duration::from_secs(20);
-/// An idle connection fails after [`outgoing::SILENCE_MAX`], and must not be reused at that moment.
-const REUSE_SPAN: Duration = Duration::from_secs(15);
 const RETRIES_MAX: usize = 4;
 
 /// Opens buckets.
@@ -60,6 +52,17 @@ impl S3 {
     /// None is open yet.
     pub fn new(world: &World) -> S3 {
         S3 { world: world.clone(), open: Mutex::default() }
+    }
+
+    /// Why the bucket at `address` cannot be listed, if so.
+    pub async fn find_fault(&self, address: &str) -> Option<String> {
+        let files = match self.open(address) {
+            Ok(files) => files,
+            Err(fault) => return Some(fault),
+        };
+        // No object has this prefix, so the response is small.
+        let listed = files.list_with_delimiter(Some(&Path::from("status-probe"))).await;
+        listed.err().map(|error| web::find_cause(&error).to_string())
     }
 }
 
@@ -109,7 +112,7 @@ struct Connector(World);
 
 struct Connections {
     world: World,
-    client: Client<HttpsConnector<outgoing::Connector>, HttpRequestBody>,
+    client: web::Client<HttpRequestBody>,
 }
 
 impl object_store::client::HttpConnector for Connector {
@@ -117,14 +120,7 @@ impl object_store::client::HttpConnector for Connector {
         let failed =
             |source: Box<dyn std::error::Error + Send + Sync>| object_store::Error::Generic { store: "S3", source };
         let roots = authorities::system_roots().map_err(|error| failed(error.into()))?;
-        let config = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
-            .with_safe_default_protocol_versions()
-            .map_err(|error| failed(error.into()))?
-            .with_root_certificates(roots)
-            .with_no_client_auth();
-        let connector = HttpsConnectorBuilder::new().with_tls_config(config).https_or_http().enable_http1();
-        let connector = connector.wrap_connector(outgoing::Connector::new(&self.0));
-        let client = Client::builder(TokioExecutor::new()).pool_idle_timeout(REUSE_SPAN).build(connector);
+        let client = web::create_client(&self.0, web::trust(roots), web::Reuse::Connections);
         Ok(HttpClient::new(Connections { world: self.0.clone(), client }))
     }
 }
@@ -158,12 +154,8 @@ impl HttpService for Connections {
     }
 }
 
-/// Reports the innermost cause of `error`, because hyper's own text names only the step.
-fn http_error(kind: HttpErrorKind, error: &dyn std::error::Error) -> HttpError {
-    match error.source() {
-        Some(cause) => http_error(kind, cause),
-        None => HttpError::new(kind, std::io::Error::other(error.to_string())),
-    }
+fn http_error(kind: HttpErrorKind, error: &(dyn std::error::Error + 'static)) -> HttpError {
+    HttpError::new(kind, std::io::Error::other(web::find_cause(error).to_string()))
 }
 
 #[cfg(test)]

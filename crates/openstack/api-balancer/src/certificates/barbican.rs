@@ -11,11 +11,8 @@ use bytes::Bytes;
 use http::header::ACCEPT;
 use http::{HeaderValue, Request, StatusCode};
 use http_body_util::{BodyExt, Empty};
-use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
-use hyper_util::client::legacy::Client;
-use hyper_util::rt::TokioExecutor;
 use key_manager::{ContainerId, Reference, SecretId};
-use rpc::outgoing::Connector;
+use rpc::web;
 use serde_json::Value;
 use world::World;
 
@@ -31,19 +28,15 @@ pub(super) struct Barbican {
     world: World,
     /// The endpoint, without the API's version.
     root: String,
-    client: Client<HttpsConnector<Connector>, Empty<Bytes>>,
+    client: web::Client<Empty<Bytes>>,
 }
 
 impl Barbican {
     /// Trusts the CAs of this host.
     pub(super) fn new(world: &World, endpoint: &str) -> Result<Barbican, ReadError> {
         let tls = identity_backends::client_config("").map_err(|error| ReadError::Unavailable(error.to_string()))?;
-        let https =
-            HttpsConnectorBuilder::new().with_tls_config(Arc::unwrap_or_clone(tls)).https_or_http().enable_http1();
         // uWSGI closes connections without announcing it, so a call on a reused one may fail.
-        let client = Client::builder(TokioExecutor::new())
-            .pool_max_idle_per_host(0)
-            .build(https.wrap_connector(Connector::new(world)));
+        let client = web::create_client(world, Arc::unwrap_or_clone(tls), web::Reuse::Nothing);
         // Catalogs have it with and without the version.
         let root = endpoint.trim_end_matches('/').trim_end_matches("/v1").to_owned();
         Ok(Barbican { world: world.clone(), root, client })
@@ -99,12 +92,9 @@ impl Barbican {
         Ok(body)
     }
 
-    /// Reports the innermost cause, because hyper's own text names only the step.
     fn report_transport(&self, error: &(dyn Error + 'static)) -> ReadError {
-        match error.source() {
-            Some(source) => self.report_transport(source),
-            None => self.report(&format!("is unreachable ({})", telemetry::problems::printable(&error.to_string()))),
-        }
+        let cause = telemetry::problems::printable(&web::find_cause(error).to_string());
+        self.report(&format!("is unreachable ({cause})"))
     }
 
     fn report(&self, cause: &str) -> ReadError {

@@ -112,9 +112,8 @@ impl Notifier {
             None => target.to_owned(),
         };
         let uri = url.trim().parse().context("it is not a URL")?;
-        let endpoint = HttpEndpoint::new(&self.world, &uri, 80, || {
-            Ok(String::from_utf8(blobstore::authorities::system_bundle()?)?)
-        })?;
+        let endpoint =
+            HttpEndpoint::new(&self.world, &uri, 80, || Ok(String::from_utf8(rpc::authorities::system_bundle()?)?))?;
         let response =
             self.world.timeout(POST_TIMEOUT, endpoint.post("application/json", serde_json::to_vec(body)?)).await;
         let status = response.ok().with_context(|| format!("{} does not answer", endpoint.address))??.status;

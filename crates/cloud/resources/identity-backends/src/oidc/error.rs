@@ -123,8 +123,6 @@ pub enum Outage {
     NoKeys,
     #[error("the provider refuses the client id or the client secret. Check --client-id and --client-secret-file")]
     ClientRefused,
-    #[error("{0} is not an HTTP proxy such as http://HOST:PORT")]
-    Proxy(String),
     #[error("cannot decrypt the client secret: {0}")]
     Secret(Box<identity::Error>),
     #[error(transparent)]

@@ -9,13 +9,9 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use http::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, USER_AGENT};
-use http::{HeaderValue, Method, Request, StatusCode, Uri};
+use http::{Method, Request, StatusCode};
 use http_body_util::{BodyExt, Full, Limited};
-use hyper_rustls::HttpsConnectorBuilder;
-use hyper_util::client::legacy::Client;
-use hyper_util::client::legacy::connect::proxy::Tunnel;
-use hyper_util::rt::TokioExecutor;
-use rpc::outgoing::Connector;
+use rpc::web;
 use rustls::ClientConfig;
 use serde::de::DeserializeOwned;
 use url::{Host, Url};
@@ -84,12 +80,7 @@ impl Transport {
         let shown = quote(url.as_str());
         let request = build_request(&url, call).map_err(|error| explain(&shown, &error))?;
         let tls = ClientConfig::clone(&*tls::client_config(&self.ca)?);
-        let https = HttpsConnectorBuilder::new().with_tls_config(tls).https_or_http().enable_http1();
-        let client = Client::builder(TokioExecutor::new());
-        let response = match self.find_proxy(&url)? {
-            Some(tunnel) => client.build(https.wrap_connector(tunnel)).request(request),
-            None => client.build(https.wrap_connector(Connector::new(&self.world))).request(request),
-        };
+        let response = web::create_client(&self.world, tls, web::Reuse::Nothing).request(request);
         let receive = async {
             let response = response.await.map_err(|error| explain(&shown, &error))?;
             let status = response.status();
@@ -101,25 +92,6 @@ impl Transport {
         let received = self.world.timeout(REQUEST_TIMEOUT, Box::pin(receive)).await;
         let cause = format!("no complete response within {} s", REQUEST_TIMEOUT.as_secs());
         received.unwrap_or(Err(Outage::Unreachable { url: shown, cause }))
-    }
-
-    fn find_proxy(&self, url: &Url) -> Result<Option<Tunnel<Connector>>, Outage> {
-        let host = url.host_str().unwrap_or_default();
-        let found = rpc::proxy::find(url.scheme(), host, |name| std::env::var(name).ok());
-        let Some(proxy) = found.filter(|_| !is_loopback(url)) else { return Ok(None) };
-        self.build_tunnel(&proxy.address).map(Some).ok_or(Outage::Proxy(proxy.variable))
-    }
-
-    fn build_tunnel(&self, address: &str) -> Option<Tunnel<Connector>> {
-        let scheme = if address.contains("://") { "" } else { "http://" };
-        let proxy = Url::parse(&format!("{scheme}{address}")).ok().filter(|proxy| proxy.scheme() == "http")?;
-        let uri: Uri = proxy.origin().ascii_serialization().parse().ok()?;
-        let tunnel = Tunnel::new(uri, Connector::new(&self.world));
-        let Some(password) = proxy.password() else { return Some(tunnel) };
-        // The decoder of forms also resolves the escapes of a URL, once its own syntax is escaped.
-        let escaped = format!("{}:{password}", proxy.username()).replace('+', "%2B").replace('&', "%26");
-        let (credentials, _) = form_urlencoded::parse(escaped.as_bytes()).next()?;
-        Some(tunnel.with_auth(HeaderValue::try_from(encode_basic(&credentials)).ok()?))
     }
 }
 
@@ -150,15 +122,8 @@ fn build_request(url: &Url, call: Call<'_>) -> http::Result<Request<Full<Bytes>>
     request.body(Full::from(call.form.unwrap_or_default()))
 }
 
-/// Reports the innermost cause of `error`, because hyper's own text names only the step.
 fn explain(url: &str, error: &(dyn Error + 'static)) -> Outage {
-    // The source of an I/O error skips the error that it wraps.
-    if let Some(wrapped) = error.downcast_ref::<std::io::Error>().and_then(std::io::Error::get_ref) {
-        return explain(url, wrapped);
-    }
-    if let Some(source) = error.source() {
-        return explain(url, source);
-    }
+    let error = web::find_cause(error);
     let cause = telemetry::problems::printable(&error.to_string());
     if matches!(error.downcast_ref(), Some(rustls::Error::InvalidCertificate(_))) {
         return Outage::Certificate { url: url.to_owned(), cause };

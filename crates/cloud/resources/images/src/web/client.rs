@@ -4,7 +4,7 @@
 //! to the name again, which defeats DNS rebinding. Each redirect is checked again. The response headers are bounded in
 //! size and time; the body is bounded by the upload limits.
 //!
-//! Deliberately absent: proxies, cookies, credentials, and connection reuse.
+//! A proxy receives the checked address too. Deliberately absent: cookies, credentials, and connection reuse.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -12,21 +12,20 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use blobstore::authorities;
 use blobstore::blobs::run_blocking;
 use bytes::Bytes;
 use config::{Settings, keys};
-use futures_util::{StreamExt, TryFutureExt};
+use futures_util::StreamExt;
 use http::{HeaderValue, Request, Response, StatusCode, header};
 use http_body_util::{BodyExt, Empty};
 use hyper::body::{Body as _, Incoming};
 use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
 use rpc::outgoing::{OutgoingStream, limit_silence};
+use rpc::{authorities, web};
+use rustls::RootCertStore;
 use rustls::pki_types::ServerName;
-use rustls::{ClientConfig, RootCertStore};
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use url::{Position, Url};
 use world::World;
@@ -122,9 +121,11 @@ impl WebClient {
     async fn connect(&self, url: &Url) -> Result<Box<dyn Wire>, WebError> {
         let unreachable = |reason: String| WebError::Unreachable { host: host(url), reason };
         let mut failed = WebError::Unresolved { host: host(url) };
+        let connector = web::Connector::new(&self.world);
+        let name = host(url);
         for address in self.addresses(url).await? {
-            let connecting = TcpStream::connect(SocketAddr::new(address, port(url)));
-            let connecting = connecting.map_ok(|socket| OutgoingStream::new(&self.world, socket));
+            let connecting =
+                Box::pin(connector.connect_checked(url.scheme(), &name, SocketAddr::new(address, port(url))));
             match self.world.timeout(CONNECT_TIMEOUT, connecting).await {
                 Ok(Ok(stream)) if url.scheme() == "https" => return Box::pin(self.encrypt(url, stream)).await,
                 Ok(Ok(stream)) => return Ok(Box::new(stream)),
@@ -173,11 +174,7 @@ impl WebClient {
             Some(address) => ServerName::IpAddress(address.into()),
             None => ServerName::try_from(host(url)).map_err(|error| unreachable(&error))?,
         };
-        let mut config = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
-            .with_safe_default_protocol_versions()
-            .map_err(|error| unreachable(&error))?
-            .with_root_certificates(roots)
-            .with_no_client_auth();
+        let mut config = web::trust(roots);
         config.alpn_protocols = vec![b"http/1.1".to_vec()];
         let stream = TlsConnector::from(Arc::new(config)).connect(name, stream).await;
         Ok(Box::new(stream.map_err(|error| unreachable(&error))?))
