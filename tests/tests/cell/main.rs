@@ -20,6 +20,7 @@ mod configuration;
 mod consoles;
 mod data_safety;
 mod dedicated;
+mod dependencies;
 mod disks;
 mod down;
 mod etcd_faults;

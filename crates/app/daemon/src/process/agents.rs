@@ -149,7 +149,7 @@ pub async fn start(world: &World, plan: &Plan) -> anyhow::Result<RunningAgents> 
     let mut metrics_tls = Some(metrics_tls);
     health.metrics_at(metrics_at.to_string());
     ring.measure(&metrics);
-    let outbox = otlp::start(world, &metrics, &plan.telemetry)?;
+    let outbox = otlp::start(world, &metrics, &health, &plan.telemetry)?;
     outbox.iter().for_each(|outbox| ring.export(outbox.clone()));
     // Node-scoped settings apply only if the process runs a single node.
     let node = if names.len() == 1 { names.first().cloned() } else { None };

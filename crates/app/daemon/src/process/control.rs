@@ -6,6 +6,7 @@ mod audit_calls;
 mod backup_export;
 mod backup_status;
 mod base;
+mod bucket_check;
 mod cell_metrics;
 mod certificate;
 mod client_files;
@@ -435,13 +436,15 @@ async fn open_images(process: &Process) -> anyhow::Result<Arc<Images>> {
     let directory = images::ImageDirectory::acquire(world, &plan.home.path("images"))
         .context("cannot open the directory of images")?;
     let blobs = Blobs::open(directory).context("cannot open the directory of images")?;
+    let buckets = Arc::new(images::S3::new(world));
+    bucket_check::start(&process.base, Arc::clone(&buckets));
     let context = ServiceContext {
         name: own.to_string(),
         machine: membership::machine(),
         peers: RpcPeers::new(own, ring, &membership.peers, &membership.directory),
         settings: Arc::clone(settings),
         web: Some(Arc::new(WebClient::new(world, settings, Arc::new(SystemResolver)))),
-        buckets: Some(Arc::new(images::S3::new(world))),
+        buckets: Some(buckets),
         exporter: Some(Arc::new(backup_export::Exporter)),
     };
     let opened = Images::open_over(world, Arc::clone(view), blobs, images::Limits::default(), context).await;

@@ -9,8 +9,11 @@ use std::time::Duration;
 
 use anyhow::Context;
 use http::{StatusCode, Uri};
+use parking_lot::Mutex;
+use rpc::Health;
 use telemetry::export::{Collector, Outbox, Refusal};
 use telemetry::metrics::Metrics;
+use telemetry::problems::ProblemKind;
 use world::{BoxFuture, World};
 
 use super::RELEASE;
@@ -23,18 +26,27 @@ const SEND_WAIT_MAX: Duration = Duration::from_secs(10);
 pub const FLUSH_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// Starts exporting to the configured collector, if any.
-pub fn start(world: &World, metrics: &Metrics, options: &TelemetryOptions) -> anyhow::Result<Option<Outbox>> {
+pub fn start(
+    world: &World,
+    metrics: &Metrics,
+    health: &Health,
+    options: &TelemetryOptions,
+) -> anyhow::Result<Option<Outbox>> {
     let Some(endpoint) = options.otlp_endpoint.as_deref().filter(|endpoint| !endpoint.is_empty()) else {
         return Ok(None);
     };
     let collector = HttpCollector::new(world, endpoint, options.otlp_ca.as_deref())
         .with_context(|| format!("cannot send traces to {endpoint:?} (--otlp-endpoint)"))?;
+    let failure = Arc::clone(&collector.failure);
+    health.add_problem_source(ProblemKind::CollectorFailing, move || Vec::from_iter(failure.lock().clone()));
     Ok(Some(Outbox::start(world, metrics, RELEASE, Arc::new(collector))))
 }
 
 struct HttpCollector {
     world: World,
     endpoint: HttpEndpoint,
+    /// The problem, if the last batch was not accepted.
+    failure: Arc<Mutex<Option<String>>>,
 }
 
 impl HttpCollector {
@@ -53,40 +65,49 @@ impl HttpCollector {
             );
         }
         endpoint.path = format!("{}/v1/traces", uri.path().trim_end_matches('/'));
-        Ok(HttpCollector { world: world.clone(), endpoint })
+        Ok(HttpCollector { world: world.clone(), endpoint, failure: Arc::default() })
+    }
+
+    async fn post(&self, batch: Vec<u8>) -> Result<(), Refusal> {
+        let answer = self.world.timeout(SEND_WAIT_MAX, self.endpoint.post("application/x-protobuf", batch)).await;
+        let silent = |_| Refusal::Later(format!("{} does not answer", self.endpoint.address));
+        let head = answer.map_err(silent)?.map_err(|error| Refusal::Later(format!("{error:#}")))?;
+        let status = head.status;
+        let pause = head
+            .headers
+            .get(http::header::RETRY_AFTER)
+            .and_then(|value| value.to_str().ok()?.parse().ok())
+            .map(Duration::from_secs);
+        match status {
+            status if status.is_success() => Ok(()),
+            // The statuses that OTLP defines as retryable.
+            StatusCode::TOO_MANY_REQUESTS
+            | StatusCode::BAD_GATEWAY
+            | StatusCode::SERVICE_UNAVAILABLE
+            | StatusCode::GATEWAY_TIMEOUT => {
+                let reason = format!("{} answers {status}", self.endpoint.address);
+                Err(match pause {
+                    Some(pause) => Refusal::After(reason, pause),
+                    None => Refusal::Later(reason),
+                })
+            }
+            status => Err(Refusal::Never(format!(
+                "{}{} answers {status}: is it a collector that takes OTLP over HTTP (mostly on port 4318)?",
+                self.endpoint.address, self.endpoint.path
+            ))),
+        }
     }
 }
 
 impl Collector for HttpCollector {
     fn send(&self, batch: Vec<u8>) -> BoxFuture<'_, Result<(), Refusal>> {
         Box::pin(async move {
-            let answer = self.world.timeout(SEND_WAIT_MAX, self.endpoint.post("application/x-protobuf", batch)).await;
-            let silent = |_| Refusal::Later(format!("{} does not answer", self.endpoint.address));
-            let head = answer.map_err(silent)?.map_err(|error| Refusal::Later(format!("{error:#}")))?;
-            let status = head.status;
-            let pause = head
-                .headers
-                .get(http::header::RETRY_AFTER)
-                .and_then(|value| value.to_str().ok()?.parse().ok())
-                .map(Duration::from_secs);
-            match status {
-                status if status.is_success() => Ok(()),
-                // The statuses that OTLP defines as retryable.
-                StatusCode::TOO_MANY_REQUESTS
-                | StatusCode::BAD_GATEWAY
-                | StatusCode::SERVICE_UNAVAILABLE
-                | StatusCode::GATEWAY_TIMEOUT => {
-                    let reason = format!("{} answers {status}", self.endpoint.address);
-                    Err(match pause {
-                        Some(pause) => Refusal::After(reason, pause),
-                        None => Refusal::Later(reason),
-                    })
-                }
-                status => Err(Refusal::Never(format!(
-                    "{}{} answers {status}: is it a collector that takes OTLP over HTTP (mostly on port 4318)?",
-                    self.endpoint.address, self.endpoint.path
-                ))),
-            }
+            let result = self.post(batch).await;
+            // A collector that asks for a pause works.
+            let refusal = result.as_ref().err().filter(|refusal| !matches!(refusal, Refusal::After(..)));
+            *self.failure.lock() = refusal
+                .map(|refusal| format!("cannot export traces: {refusal}. Check the collector, or --otlp-endpoint"));
+            result
         })
     }
 }
@@ -131,7 +152,9 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let metrics = Metrics::default();
-        let outbox = start(&world, &metrics, &options(format!("http://{address}/base/"), None)).unwrap().unwrap();
+        let health = Health::new(&world, RELEASE, Vec::new());
+        let outbox =
+            start(&world, &metrics, &health, &options(format!("http://{address}/base/"), None)).unwrap().unwrap();
         let ring = Ring::new(&world, "api/one");
         ring.export(outbox.clone());
         let cx = Cx::root(&ring, Some("req-7".into()), world.now() + Duration::from_secs(5)).within(&"work-9");
@@ -159,7 +182,8 @@ mod tests {
     #[tokio::test]
     async fn invalid_endpoint_is_rejected_at_startup() {
         let world = OsHost::world(tokio::runtime::Handle::current(), Path::new("/nonexistent"));
-        let try_it = |endpoint: &str| start(&world, &Metrics::default(), &options(endpoint.to_owned(), None));
+        let health = Health::new(&world, RELEASE, Vec::new());
+        let try_it = |endpoint: &str| start(&world, &Metrics::default(), &health, &options(endpoint.to_owned(), None));
         for (endpoint, why) in [("collector:4318", "http"), ("https://c:4318", "--otlp-ca"), ("grpc://c", "http://")] {
             let error = format!("{:#}", try_it(endpoint).map(drop).unwrap_err());
             assert!(error.contains(why), "{endpoint}: {error}");

@@ -85,12 +85,12 @@ impl Base {
         let metrics = Metrics::default();
         let report = throttle::Report::default();
         ring.measure(&metrics);
-        let outbox = otlp::start(world, &metrics, &plan.telemetry)?;
+        let health = Health::new(world, RELEASE, plan.parts().map(|role| role.to_string()).collect());
+        let outbox = otlp::start(world, &metrics, &health, &plan.telemetry)?;
         outbox.iter().for_each(|outbox| ring.export(outbox.clone()));
         let tls = TlsPeers::new(world, own.clone(), &credentials)?;
 
         // Health and liveness requests are served before any other service is ready.
-        let health = Health::new(world, RELEASE, plan.parts().map(|role| role.to_string()).collect());
         let (metrics_at, metrics_tls) = metrics::serve(world, &metrics, &plan.telemetry, plan.rpc_listen.ip()).await?;
         let metrics_at = metrics_at.to_string();
         health.metrics_at(metrics_at.clone());

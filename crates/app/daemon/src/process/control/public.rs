@@ -140,6 +140,7 @@ async fn serve(process: &Process, images: Arc<Images>, stop: Arc<tokio::sync::No
     let identity = identity.with_project_retention(undo::retain_project);
     identity.set_peer_revisions(super::peer_revisions::provide(base, view));
     world.spawn("token clock", Arc::clone(&identity).watch_clock());
+    super::key_manager_check::start(base, view, Arc::clone(&identity));
     let directories = Directories::new(&identity);
     directories.start();
     let monitored = Arc::clone(&directories);

@@ -3,7 +3,7 @@
 //! The built-in service is hidden while the catalog has another enabled service of its type. Its records stay, so it
 //! returns without a write. Endpoints do not matter: secrets must not go to another store while Barbican's are disabled.
 
-use store::{DecodeError, Reader};
+use store::{DecodeError, Reader, Record};
 
 use crate::error::Error;
 use crate::record::catalog::derived_id;
@@ -12,6 +12,8 @@ use crate::service::Identity;
 
 /// The type of the service.
 pub(crate) const SERVICE_TYPE: &str = "key-manager";
+/// The tables that decide which key manager is used.
+pub const TABLES: [&str; 2] = [Service::TABLE, Endpoint::TABLE];
 
 fn is_external(service: &Service) -> bool {
     service.enabled && service.kind == SERVICE_TYPE && service.id != derived_id(&[SERVICE_TYPE])
