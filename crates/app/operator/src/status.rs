@@ -181,6 +181,11 @@ async fn collect(context: &Context, detail: Detail) -> Findings {
     {
         problems.extend(moved);
     }
+    // The metrics of etcd are too large for each survey.
+    if let Some(store) = sources.etcd.as_ref().filter(|_| detail == Detail::Full) {
+        let broken = Box::pin(store.find_broken_links(world, &members)).await;
+        problems.extend(broken.into_iter().map(etcd::describe_broken_link));
+    }
     problems.extend(etcd::bad_versions(&members));
     let space = context.space.assess();
     let store = context.view.peek(|reader| overload::store_size(reader, &space));

@@ -34,6 +34,7 @@ mod history;
 mod inspect;
 mod keys;
 mod layout;
+mod links;
 mod lock;
 mod member;
 mod merge;

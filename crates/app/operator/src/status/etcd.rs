@@ -81,14 +81,26 @@ pub(super) fn find_moved(members: &[MemberReport]) -> Vec<Problem> {
     let describe = |member: &MemberReport| {
         let message = format!(
             "etcd member {} runs at {}, and the others look for it at {}, so the next failure may stop the cell. Run \
-             `mainstay host setup` on its host",
+             `mainstay host set-address IP` on its host, with the first of these addresses",
             member.label(),
             member.address,
             member.peer_url
         );
-        Problem::new(ProblemKind::EtcdMemberDown, member.label(), message)
+        Problem::new(ProblemKind::EtcdLinkDown, member.label(), message)
     };
     members.iter().filter(has_moved).map(describe).collect()
+}
+
+pub(super) fn describe_broken_link([one, other]: [&MemberReport; 2]) -> Problem {
+    let message = format!(
+        "the etcd members {} at {} and {} at {} cannot connect, so the loss of another member may stop the cell. Check the \
+         firewalls and routes between them",
+        one.label(),
+        one.peer_url,
+        other.label(),
+        other.peer_url
+    );
+    Problem::new(ProblemKind::EtcdLinkDown, format!("{},{}", one.label(), other.label()), message)
 }
 
 /// One problem for each known bug of a member's running version.

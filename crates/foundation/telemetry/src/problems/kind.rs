@@ -86,6 +86,7 @@ kinds! {
     StoreFull "store-full" Critical "The store is full, so creates are refused."
     StoreNearlyFull "store-nearly-full" Warning "The store is near its size limit."
     EtcdMemberDown "etcd-member-down" Critical "A member of etcd is dead, hangs, or serves no reads."
+    EtcdLinkDown "etcd-link-down" Critical "Two members of etcd cannot connect, so the loss of another stops the cell."
     EtcdTwoVoters "etcd-two-voters" Warning "etcd has exactly two voters, so the loss of either stops the cell."
     EtcdAlarm "etcd-alarm" Critical "etcd has raised an alarm, and refuses writes."
     EtcdSpaceLow "etcd-space-low" Warning "etcd's database is near its quota, so large writes are refused."
