@@ -7,7 +7,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::time::SystemTime;
 
-use qemu::host::free_bytes;
 use qemu::{Result, io_error};
 
 use crate::storage::NodeStorage;
@@ -18,9 +17,9 @@ type CachedImage = (SystemTime, Vec<PathBuf>);
 impl NodeStorage {
     /// Whether this many bytes are free on the node's disk, after evicting unused images if needed.
     pub fn ensure_free_space(&self, bytes: u64) -> Result<bool> {
-        let has_space = || free_bytes(self.layout.root()).map(|free| free >= bytes);
+        let has_space = || self.pressure.read_space().map(|space| space.free_bytes >= bytes);
         let cannot = |error: std::io::Error| io_error("cannot free space on the node's disk", &error);
-        if has_space().map_err(cannot)? {
+        if has_space()? {
             return Ok(true);
         }
         let mut unused: Vec<(String, CachedImage)> = self.cached().map_err(cannot)?.into_iter().collect();
@@ -37,7 +36,7 @@ impl NodeStorage {
             files.iter().try_for_each(std::fs::remove_file).map_err(cannot)?;
             self.layers.wake();
             tracing::info!(image, "removed an unused image from the node's cache: its disk is full");
-            if has_space().map_err(cannot)? {
+            if has_space()? {
                 return Ok(true);
             }
         }

@@ -36,6 +36,7 @@ mod pressure;
 mod qemu_img;
 mod relocation;
 mod remote_volume;
+mod reserve;
 mod space;
 mod storage;
 mod verify;

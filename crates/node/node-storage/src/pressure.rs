@@ -13,6 +13,7 @@ use qemu::{Context, Result};
 use world::{Mono, World};
 
 use crate::images::FREE_BYTES_MIN;
+use crate::reserve::Reserve;
 
 /// The interval between measurements.
 const MEASURE_INTERVAL: Duration = Duration::from_secs(5);
@@ -25,6 +26,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 pub struct DiskPressure {
     world: World,
     root: PathBuf,
+    reserve: Reserve,
     state: Mutex<State>,
     outdated: tokio::sync::Notify,
 }
@@ -77,7 +79,13 @@ impl Drop for Demand<'_> {
 
 impl DiskPressure {
     pub(crate) fn new(world: &World, root: &Path) -> DiskPressure {
-        DiskPressure { world: world.clone(), root: root.to_owned(), state: <_>::default(), outdated: <_>::default() }
+        DiskPressure {
+            world: world.clone(),
+            root: root.to_owned(),
+            reserve: Reserve::new(root),
+            state: <_>::default(),
+            outdated: <_>::default(),
+        }
     }
 
     /// The current report; `None`: the disk has enough space.
@@ -88,7 +96,10 @@ impl DiskPressure {
     /// Describes the disk if it was nearly full at the last measurement.
     pub fn describe_low_space(&self) -> Option<String> {
         let space = self.state.lock().space.filter(|space| space.is_nearly_full())?;
-        Some(format!("the disk of {} has {space}: free space, or migrate servers away", self.root.display()))
+        Some(format!(
+            "the disk of {} has {space}. When it is full, servers with local disks pause: free space, or migrate servers away",
+            self.root.display()
+        ))
     }
 
     /// Waits until the next measurement is due.
@@ -172,14 +183,16 @@ impl DiskPressure {
         self.outdated.notify_one();
     }
 
-    /// The total excludes the blocks that the file system reserves.
-    fn read_space(&self) -> Result<PoolSpace> {
+    /// The space for guests, without the blocks that the file system or the [`Reserve`] holds back.
+    pub(crate) fn read_space(&self) -> Result<PoolSpace> {
+        // A disk that is too full for the file still needs its measurement.
+        let released = self.reserve.adjust().unwrap_or_default();
         let stat =
             rustix::fs::statvfs(&self.root).map_err(std::io::Error::from).context("cannot read the free disk space")?;
         let blocks = stat.f_blocks.saturating_sub(stat.f_bfree).saturating_add(stat.f_bavail);
         Ok(PoolSpace {
             total_bytes: blocks.saturating_mul(stat.f_frsize),
-            free_bytes: stat.f_bavail.saturating_mul(stat.f_frsize),
+            free_bytes: stat.f_bavail.saturating_mul(stat.f_frsize).saturating_sub(released),
         })
     }
 }

@@ -10,7 +10,7 @@ pub fn report(health: &rpc::Health, driver: &QemuDriver) {
     let exports = driver.clone();
     health.add_problem_source(ProblemKind::VolumeExportFailing, move || exports.describe_export_problems());
     let disk = driver.clone();
-    health.add_problem_source(ProblemKind::PoolNearlyFull, move || disk.describe_low_space());
+    health.add_problem_source(ProblemKind::NodeDiskNearlyFull, move || disk.describe_low_space());
     for (kind, problem) in [
         (ProblemKind::KnownBadVersion, QemuProblem::BadVersion),
         (ProblemKind::VersionWorkaround, QemuProblem::Workaround),

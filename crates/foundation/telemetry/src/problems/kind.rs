@@ -97,6 +97,7 @@ kinds! {
     NodeCannotStartGuests "node-cannot-start-guests" Critical "A node fails its self-check, and is excluded from scheduling."
     NodeBuildsFailing "node-builds-failing" Warning "Builds keep failing on a node that passes its self-check."
     NodeCapabilityLost "node-capability-lost" Warning "A node has lost a capability that its servers rely on."
+    NodeDiskNearlyFull "node-disk-nearly-full" Warning "The disk of a node has little free space."
     NodeSlowIo "node-slow-io" Notice "A node lacks a fast I/O path, so its guests use a slower one."
     SpareCapacityLow "spare-capacity-low" Warning "The spare nodes no longer cover the failure of one host."
     CpuModelLowered "cpu-model-lowered" Notice "A node lowers the CPU model of new servers."

@@ -144,7 +144,7 @@ impl Service<'_> {
         Ok(settings)
     }
 
-    fn write_certificate(&self) -> anyhow::Result<()> {
+    pub fn write_certificate(&self) -> anyhow::Result<()> {
         let dir = Path::new(SETTINGS_DIR).join("quorum");
         service_certs::create_owned_dir(&dir, Some(USER))?;
         let authority = self.home.quorum_authority(self.world)?;
