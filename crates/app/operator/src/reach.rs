@@ -47,16 +47,18 @@ impl ReachService for Operator {
             let (from, to) = (Endpoint::find(reader, &params.from)?, Endpoint::find(reader, &params.to)?);
             // An unreadable node record is not treated as an obstacle.
             let apart = |here: &str, there: &str| {
-                nodes::underlay::apart(reader, &self.0.settings, (here, there)).ok().flatten()
+                let isolated = nodes::underlay::apart(reader, &self.0.settings, (here, there)).ok().flatten();
+                isolated.or_else(|| hosts::find_broken_path(reader, here, there, true))
             };
             let mut pairs = BTreeSet::new();
             let tries = tries(reader, &from, &to, traffic, &apart, &mut pairs).map_err(failed)?;
             let traffic = traffic.unwrap_or(Traffic::ping(false)).to_string();
             let (from, to) = (Some(from.summary), Some(to.summary));
-            Ok::<_, Status>((wire::ExplainReachResponse { from, to, traffic, tries, hosts: Vec::new() }, pairs))
+            let hosts = hosts::describe_losses(reader, &pairs);
+            Ok::<_, Status>((wire::ExplainReachResponse { from, to, traffic, tries, hosts }, pairs))
         });
         let (mut answer, pairs) = read.await.map_err(unavailable)??;
-        answer.hosts = hosts::differences(&self.0, &pairs).await;
+        answer.hosts.extend(hosts::differences(&self.0, &pairs).await);
         Ok(Response::new(answer))
     }
 }

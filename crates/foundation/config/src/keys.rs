@@ -255,6 +255,9 @@ table! {
     /// Encryption of guest traffic between nodes. With "wireguard", networks do not extend to nodes that lack support
     /// for it. "off" sends plaintext: use it only on a trusted underlay network.
     NETWORK_ENCRYPTION: &'static str = "network.encryption", choice(&["wireguard", "off"], "wireguard"), schema 1, CELL;
+    /// The NIC or bond that `mainstay lan connect` has bridged, for hosts that join later. `auto`: the one with the host's
+    /// address.
+    LAN_INTERFACE: Arc<str> = "network.lan_interface", name("auto"), schema 1, CELL;
     /// The MTU of the underlay network between nodes. New tenant networks get this MTU minus the encapsulation
     /// overhead.
     UNDERLAY_MTU: u64 = "network.mtu", integer("bytes", 1500, 9216, 1500), schema 1, CELL;

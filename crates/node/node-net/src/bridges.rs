@@ -12,6 +12,7 @@ use rustix::net::{AddressFamily, RecvFlags, SocketFlags, SocketType, bind, recv,
 use crate::error::NetError;
 use crate::names::{self, Tag};
 use crate::rtnetlink::{self, Links, PortVlans};
+use crate::{netns, tunnel};
 
 /// The netlink multicast groups for the events of links and addresses.
 const RTMGRP_LINK: u32 = 1;
@@ -31,6 +32,8 @@ pub(crate) struct HostDevices {
     bridge_mtus: Vec<u32>,
     /// The uplinks of routers and networks that have lost their bridge.
     detached_uplinks: BTreeSet<String>,
+    /// The bridges that forward frames between a NIC and this agent's uplinks.
+    pub(crate) forwarding: BTreeSet<String>,
     pub(crate) is_tunnel_up: bool,
 }
 
@@ -45,6 +48,10 @@ impl HostDevices {
         for (name, _) in bridges.clone().filter(|(_, link)| link.is_vlan_aware) {
             vlan_aware.insert(name.clone(), read_nic_vlans(name, &links)?);
         }
+        let uplinks = links.iter().filter(|(name, _)| tag.owns_link(name));
+        let masters = uplinks.filter_map(|(_, link)| link.master.clone());
+        let bridges_in_use =
+            masters.filter(|bridge| links.keys().any(|name| is_nic_of(bridge, name, &links))).collect();
         Ok(HostDevices {
             vlan_aware,
             disconnected: bridges
@@ -54,7 +61,8 @@ impl HostDevices {
             bridge_mtus: bridges.clone().map(|(_, link)| link.mtu).collect(),
             bridges: bridges.map(|(name, link)| (name.clone(), link.index)).collect(),
             detached_uplinks: detached.map(|(name, _)| name.clone()).collect(),
-            is_tunnel_up: links.get(&tag.tunnel()).is_some_and(|link| link.up),
+            forwarding: bridges_in_use,
+            is_tunnel_up: tunnel::find_link(tag)?.is_some_and(|link| link.up),
         })
     }
 
@@ -150,9 +158,13 @@ fn subscribe_to(groups: u32) -> io::Result<OwnedFd> {
     Ok(socket)
 }
 
-/// Calls `notify` at once and after each change of the host's devices, on a separate thread, until it returns false.
-pub(crate) fn when_devices_change(mut notify: impl FnMut() -> bool + Send + 'static) -> io::Result<()> {
-    let socket = subscribe_to(RTMGRP_LINK | RTMGRP_IPV4_IFADDR | RTMGRP_IPV6_IFADDR)?;
+/// Calls `notify` at once and after each change of the devices in `namespace` or on the host, on a separate thread, until it
+/// returns false.
+pub(crate) fn when_devices_change(
+    namespace: Option<&str>,
+    mut notify: impl FnMut() -> bool + Send + 'static,
+) -> io::Result<()> {
+    let socket = netns::enter(namespace, || subscribe_to(RTMGRP_LINK | RTMGRP_IPV4_IFADDR | RTMGRP_IPV6_IFADDR))?;
     let follow = move || {
         let mut ignored = [0; 16_384];
         let mut next = |flags| recv(&socket, &mut ignored, flags);

@@ -1,4 +1,4 @@
-//! Restricts which nodes may send VXLAN traffic of which network to this node: host rules in a separate nftables table.
+//! Restricts which nodes may send VXLAN traffic of which network to this node: an nftables table beside the VXLAN socket.
 //!
 //! A node may send into a network only if it has ports there, and no node may use the MAC address of a port on another
 //! node. So a compromised node reaches no network that it does not have, and cannot impersonate another node's guest.
@@ -7,7 +7,8 @@
 //!
 //! The table also answers [probes](crate::vxlan_probe).
 //!
-//! The host's ruleset belongs to its owner, who may flush it at any time. The table is then restored from memory.
+//! With encryption it is in the [tunnel's](crate::tunnel) namespace. Otherwise it is in the host's ruleset, whose owner may flush
+//! that at any time; it is then restored from memory.
 
 pub(crate) mod events;
 
@@ -22,8 +23,8 @@ use crate::error::NetError;
 use crate::names::{Mac, Tag};
 use crate::netlink::elements::{Change, Element};
 use crate::netlink::octets;
-use crate::nft;
 use crate::vxlan_probe::Stage;
+use crate::{netns, nft, tunnel};
 
 /// The VNI of a network or router.
 pub(crate) type Segment = u32;
@@ -63,34 +64,52 @@ impl Entry {
 
 type Entries = BTreeSet<Entry>;
 
-/// The local VXLAN endpoint, and the only device on which its traffic may arrive, if restricted.
-type VxlanEndpoint = (SocketAddr, Option<String>);
+/// This node's VXLAN socket.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct VxlanEndpoint {
+    pub(crate) address: SocketAddr,
+    /// With encryption, the only device on which its traffic may arrive.
+    tunnel: Option<String>,
+    /// `None`: it is on the host.
+    pub(crate) namespace: Option<String>,
+}
 
 /// The entries of the table for one IP version.
 #[derive(Debug)]
 struct GuardTable {
     table: String,
+    namespace: Option<String>,
     /// `None`: an earlier process wrote the chains, for an unknown address.
     vxlan_endpoint: Option<VxlanEndpoint>,
+    /// The chains as `nft` has listed them after they were written; `None`: they must be written again.
+    listing: Option<String>,
     segments: BTreeMap<Segment, Entries>,
     /// Whether the kernel's table may differ, after an error or a change by another program.
     is_suspect: bool,
 }
 
 impl GuardTable {
+    fn write_chains(&mut self, endpoint: VxlanEndpoint) -> Result<(), NetError> {
+        nft::apply(self.namespace.as_deref(), &chains(&self.table, &endpoint))?;
+        self.listing = Some(nft::list_rules(self.namespace.as_deref(), &self.table)?);
+        self.vxlan_endpoint = Some(endpoint);
+        Ok(())
+    }
+
     /// Makes the kernel's table equal to this one. An intact table is only read.
     fn restore(&mut self) -> Result<(), NetError> {
         self.is_suspect = true;
-        let mut found = read(self.table.clone())?;
-        let Some(endpoint) = &self.vxlan_endpoint else {
+        let mut found = read(self.namespace.clone(), self.table.clone())?;
+        let Some(endpoint) = self.vxlan_endpoint.clone() else {
             // Without a network, this process has nothing of its own in it.
             *self = found;
             return Ok(());
         };
-        if nft::count_rules(&self.table)? != count_rules(endpoint) {
-            tracing::warn!(table = self.table, "another program has removed the rules of the overlay; restoring them");
+        let listing = nft::list_rules(self.namespace.as_deref(), &self.table).ok();
+        if listing.is_none() || listing != self.listing {
+            tracing::warn!(table = self.table, "another program has changed the rules of the overlay; restoring them");
             // With empty sets they drop all frames, so there is no moment in which they accept too many.
-            nft::apply(None, &chains(&self.table, endpoint))?;
+            self.write_chains(endpoint)?;
         }
         let none = Entries::new();
         let segments: BTreeSet<Segment> = found.segments.keys().chain(self.segments.keys()).copied().collect();
@@ -109,7 +128,8 @@ impl GuardTable {
             change.delete(set, gone.iter().filter_map(element));
             change.add(set, new.iter().filter_map(element));
         }
-        let applied = change.apply().inspect_err(|_| self.is_suspect = true);
+        let applied =
+            netns::enter(self.namespace.as_deref(), || change.apply()).inspect_err(|_| self.is_suspect = true);
         applied.map_err(NetError::io(format!("change the rules of the table {}", self.table)))?;
         let entries = self.segments.entry(segment).or_default();
         gone.iter().for_each(|entry| _ = entries.remove(entry));
@@ -142,14 +162,22 @@ fn entries(senders: impl Iterator<Item = (IpAddr, Option<Mac>)>) -> Entries {
     senders.flat_map(of_sender).collect()
 }
 
-/// A node's VXLAN endpoint and, with encryption, the only device on which its traffic may arrive.
+/// A node's VXLAN endpoint. The tunnel must have been set up for `underlay`.
 pub(crate) fn vxlan_endpoint(tag: &Tag, underlay: &Underlay) -> Option<VxlanEndpoint> {
-    Some((underlay.own?, underlay.tunnel_port.map(|_| tag.tunnel())))
+    Some(VxlanEndpoint {
+        address: underlay.own?,
+        tunnel: underlay.tunnel_port.map(|_| tag.tunnel()),
+        namespace: underlay.tunnel_port.and_then(|_| tunnel::find_namespace(tag)),
+    })
 }
 
 /// The rules of one agent. It adopts the kernel's entries at first, since guests are using them.
 #[derive(Default)]
-pub(crate) struct Guard(Mutex<Option<GuardTable>>);
+pub(crate) struct Guard {
+    table: Mutex<Option<GuardTable>>,
+    /// Why the last restore has failed.
+    failure: Mutex<Option<String>>,
+}
 
 impl Guard {
     /// Allows exactly `senders` to send into `segment`, each from its own MAC addresses.
@@ -161,17 +189,23 @@ impl Guard {
         senders: impl Iterator<Item = (IpAddr, Option<Mac>)>,
     ) -> Result<(), NetError> {
         let wanted = entries(senders);
-        let mut cached = self.0.lock();
-        let ipv6 = vxlan_endpoint.0.is_ipv6();
-        if cached.as_ref().is_none_or(|known| known.table != tag.host_table(ipv6)) {
-            // Each IP version has its own table; the other version's table would drop traffic that this one accepts.
-            let other = tag.host_table(!ipv6);
-            remove(|table| table == other)?;
+        let mut cached = self.table.lock();
+        let table = tag.host_table(vxlan_endpoint.address.is_ipv6());
+        let namespace = vxlan_endpoint.namespace.clone();
+        if cached.as_ref().is_none_or(|known| known.table != table || known.namespace != namespace) {
+            // A table of the other IP version would drop traffic that this one accepts, and one elsewhere is outdated.
+            let is_own = |name: &str| [false, true].into_iter().any(|ipv6| name == tag.host_table(ipv6));
+            for location in BTreeSet::from([None, tunnel::find_namespace(tag)]) {
+                remove(location.as_deref(), |name| is_own(name) && (name != table || location != namespace))?;
+            }
+            *cached = Some(read(namespace, table)?);
         }
-        let known = load(&mut cached, tag.host_table(ipv6))?;
+        let known = cached.as_mut().expect("it was read above");
+        if known.is_suspect {
+            known.restore()?;
+        }
         if known.vxlan_endpoint.as_ref() != Some(&vxlan_endpoint) {
-            nft::apply(None, &chains(&known.table, &vxlan_endpoint))?;
-            known.vxlan_endpoint = Some(vxlan_endpoint);
+            known.write_chains(vxlan_endpoint)?;
         }
         known.replace(segment, &wanted)
     }
@@ -186,7 +220,7 @@ impl Guard {
         now: impl Iterator<Item = (IpAddr, Option<Mac>)>,
     ) -> Result<bool, NetError> {
         let (gone, new) = difference(&entries(before), &entries(now));
-        let mut cached = self.0.lock();
+        let mut cached = self.table.lock();
         let is_current =
             |known: &&mut GuardTable| !known.is_suspect && known.vxlan_endpoint.as_ref() == Some(vxlan_endpoint);
         let Some(known) = cached.as_mut().filter(is_current) else { return Ok(false) };
@@ -196,48 +230,60 @@ impl Guard {
 
     /// Blocks all senders into `segment`, whose device used this IP version.
     pub(crate) fn close(&self, tag: &Tag, ipv6: bool, segment: Segment) -> Result<(), NetError> {
-        load(&mut self.0.lock(), tag.host_table(ipv6))?.replace(segment, &Entries::new())
+        let table = tag.host_table(ipv6);
+        let mut cached = self.table.lock();
+        if cached.is_none() {
+            let isolated = tunnel::find_namespace(tag);
+            let is_isolated = isolated.is_some() && nft::tables(isolated.as_deref())?.contains(&table);
+            *cached = Some(read(isolated.filter(|_| is_isolated), table.clone())?);
+        }
+        // The table of the other IP version was removed.
+        let Some(known) = cached.as_mut().filter(|known| known.table == table) else { return Ok(()) };
+        if known.is_suspect {
+            known.restore()?;
+        }
+        known.replace(segment, &Entries::new())
     }
 
-    /// Restores the table, which another program may have changed.
-    fn restore(&self) -> Result<(), NetError> {
-        self.0.lock().as_mut().map_or(Ok(()), GuardTable::restore)
+    /// Restores the table, which another program may have changed. If that `has_replaced` it, as from a saved ruleset, the
+    /// last listing may already be of the replacement.
+    fn restore(&self, has_replaced: bool) -> Result<(), NetError> {
+        let mut cached = self.table.lock();
+        let Some(known) = cached.as_mut().filter(|known| known.namespace.is_none()) else { return Ok(()) };
+        if has_replaced {
+            known.listing = None;
+        }
+        let restored = known.restore();
+        *self.failure.lock() = restored.as_ref().err().map(ToString::to_string);
+        restored
+    }
+
+    /// Describes a table that cannot be restored.
+    pub(crate) fn describe_problem(&self) -> Option<String> {
+        let failure = self.failure.lock().clone()?;
+        Some(format!("the rules that restrict VXLAN's senders were removed, and cannot be restored: {failure}"))
     }
 }
 
-/// The table with this name, as it is in the kernel.
-fn load(cached: &mut Option<GuardTable>, table: String) -> Result<&mut GuardTable, NetError> {
-    let known = match cached.take().filter(|known| known.table == table) {
-        Some(known) => cached.insert(known),
-        None => cached.insert(read(table)?),
-    };
-    if known.is_suspect {
-        known.restore()?;
-    }
-    Ok(known)
-}
-
-/// Removes the rules of the agents of a cell.
-pub(crate) fn remove(owns: impl Fn(&str) -> bool) -> Result<(), NetError> {
-    let tables: Vec<String> = nft::tables_of_host()?.into_iter().filter(|table| owns(table)).collect();
+/// Removes the tables of agents.
+pub(crate) fn remove(namespace: Option<&str>, owns: impl Fn(&str) -> bool) -> Result<(), NetError> {
+    let tables: Vec<String> = nft::tables(namespace)?.into_iter().filter(|table| owns(table)).collect();
     let lines: Vec<String> = tables.iter().map(|table| format!("delete table inet {table}\n")).collect();
-    if lines.is_empty() { Ok(()) } else { nft::apply(None, &lines.concat()) }
+    if lines.is_empty() { Ok(()) } else { nft::apply(namespace, &lines.concat()) }
 }
 
 /// Reads the table that an earlier process installed.
-fn read(table: String) -> Result<GuardTable, NetError> {
-    let mut known = GuardTable { table, vxlan_endpoint: None, segments: BTreeMap::new(), is_suspect: false };
-    if !nft::tables_of_host()?.contains(&known.table) {
-        return Ok(known);
-    }
-    for set in SETS {
-        for element in nft::elements(&known.table, set)? {
-            if let Some((segment, entry)) = entry(&element) {
-                known.segments.entry(segment).or_default().insert(entry);
+fn read(namespace: Option<String>, table: String) -> Result<GuardTable, NetError> {
+    let mut segments: BTreeMap<Segment, Entries> = BTreeMap::new();
+    if nft::tables(namespace.as_deref())?.contains(&table) {
+        for set in SETS {
+            for (segment, entry) in nft::elements(namespace.as_deref(), &table, set)?.iter().filter_map(|it| entry(it))
+            {
+                segments.entry(segment).or_default().insert(entry);
             }
         }
     }
-    Ok(known)
+    Ok(GuardTable { table, namespace, vxlan_endpoint: None, listing: None, segments, is_suspect: false })
 }
 
 /// Parses an element as `nft` shows it.
@@ -264,15 +310,11 @@ const PROBE: &str = "@th,96,32";
 /// No firewall rejects with this code by default.
 const ANSWER: &str = "reject with icmpx type no-route";
 
-/// The number of rules that [`chains`] writes.
-fn count_rules((_, tunnel): &VxlanEndpoint) -> usize {
-    8 + usize::from(tunnel.is_some())
-}
-
 /// The script that creates the table and rewrites its chains. The sets keep their elements.
-fn chains(table: &str, (own, tunnel): &VxlanEndpoint) -> String {
-    let (family, port) = (if own.is_ipv4() { "ip" } else { "ip6" }, own.port());
-    let guarded = tunnel.iter().map(|tunnel| format!("iifname != {tunnel} udp dport {port} drop\n    "));
+fn chains(table: &str, endpoint: &VxlanEndpoint) -> String {
+    let family = if endpoint.address.is_ipv4() { "ip" } else { "ip6" };
+    let port = endpoint.address.port();
+    let guarded = endpoint.tunnel.iter().map(|tunnel| format!("iifname != {tunnel} udp dport {port} drop\n    "));
     let guarded: String = guarded.collect();
     let before = Stage::BeforeFirewall as u8;
     let behind = Stage::BehindFirewall as u8;

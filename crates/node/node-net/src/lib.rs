@@ -33,6 +33,7 @@
 
 mod advert;
 mod balancer_routes;
+mod bridge_filter;
 mod bridges;
 mod devices;
 mod dhcp;
@@ -125,5 +126,5 @@ pub fn destroy_all(tag: &str) -> Result<(), NetError> {
         netns::remove(&namespace)?;
     }
     tunnel::remove(|link| Tag::is_tunnel_of(tag, link))?;
-    guard::remove(|table| Tag::is_host_table_of(tag, table))
+    guard::remove(None, |table| Tag::is_host_table_of(tag, table))
 }

@@ -13,8 +13,12 @@ use driver::{BalancerId, NetworkId, PortId};
 pub(crate) const BRIDGE: &str = "br0";
 /// The end of the host's link that lies in the network's namespace.
 pub(crate) const HOST_LINK: &str = "host0";
-/// The VXLAN device in a network's namespace.
+/// The bridge's port to the overlay: a network's VXLAN device, or a veth in front of it.
 pub(crate) const OVERLAY: &str = "vx0";
+/// The peer of that veth.
+pub(crate) const OVERLAY_PEER: &str = "vxp";
+/// The VXLAN device behind that veth.
+pub(crate) const DETACHED_VXLAN: &str = "vx1";
 /// The device in a provider network's namespace that connects it to the physical network.
 pub(crate) const UPLINK: &str = "up0";
 /// The VXLAN device in a router's namespace.
@@ -133,6 +137,11 @@ impl Tag {
         format!("{}{router}", self.router_prefix())
     }
 
+    /// The namespace of the WireGuard device and of the VXLAN socket behind it.
+    pub(crate) fn tunnel_namespace(&self) -> String {
+        format!("{}tunnel", self.prefix("msv"))
+    }
+
     /// The namespace of a load balancer.
     pub(crate) fn balancer(&self, id: BalancerId) -> String {
         format!("{}{id}", self.prefix("msb"))
@@ -141,12 +150,15 @@ impl Tag {
     /// Whether this agent created the namespace with this name.
     #[cfg(test)]
     pub(crate) fn owns(&self, namespace: &str) -> bool {
-        [self.network_prefix(), self.router_prefix(), self.prefix("msb")].iter().any(|it| namespace.starts_with(it))
+        [self.network_prefix(), self.router_prefix(), self.prefix("msb"), self.prefix("msv")]
+            .iter()
+            .any(|it| namespace.starts_with(it))
     }
 
     /// The owner of the namespace with this name, if it belongs to `cell`.
     pub(crate) fn owner_of(cell: &str, namespace: &str) -> Option<Tag> {
-        let (kind, rest) = namespace.split_once('-').filter(|(kind, _)| matches!(*kind, "ms" | "msr" | "msb"))?;
+        let (kind, rest) =
+            namespace.split_once('-').filter(|(kind, _)| matches!(*kind, "ms" | "msr" | "msb" | "msv"))?;
         let rest = rest.strip_prefix(cell)?;
         let node = rest.strip_prefix('.').and_then(|rest| Some(rest.split_once('.')?.0));
         let tag = Tag::parse(cell, node)?;

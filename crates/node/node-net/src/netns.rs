@@ -21,6 +21,14 @@ pub(crate) fn path(name: &str) -> PathBuf {
     Path::new(DIRECTORY).join(name)
 }
 
+/// Runs `action` in a namespace, or on the host.
+pub(crate) fn enter<T: Send>(name: Option<&str>, action: impl FnOnce() -> io::Result<T> + Send) -> io::Result<T> {
+    match name {
+        Some(name) => in_namespace(&path(name), action),
+        None => action(),
+    }
+}
+
 /// The names of all namespaces on the machine.
 pub(crate) fn list() -> Result<Vec<String>, NetError> {
     let failed = || NetError::io(format!("list {DIRECTORY}"));

@@ -14,11 +14,12 @@ use node_balancer::Balancers;
 use parking_lot::Mutex;
 use world::World;
 
+use crate::bridge_filter::{self, FilteredBridges};
 use crate::bridges::HostDevices;
 use crate::monitor::Monitor;
 use crate::paths::Paths;
 use crate::sys::off_thread;
-use crate::{Config, FoundNetwork, NetError, NodeNet, bridges};
+use crate::{Config, FoundNetwork, NetError, NodeNet, bridges, tunnel};
 
 /// The networks and load balancers of a node, and the taps that its hypervisor passes to guests. Every method is
 /// idempotent.
@@ -32,6 +33,7 @@ pub struct NodeNetwork {
     paths: Arc<Paths>,
     /// As last seen.
     host_devices: Arc<Mutex<HostDevices>>,
+    filtered_bridges: FilteredBridges,
     monitor: Arc<Monitor>,
 }
 
@@ -45,13 +47,15 @@ impl NodeNetwork {
         let key = Arc::new(Mutex::new(node.public_key().map_err(|error| error.to_string())));
         let host_devices = Arc::new(Mutex::new(HostDevices::read(node.tag())?));
         let monitor = Arc::new(Monitor::new(world, &node));
+        let paths = Arc::new(Paths::new(node.tag().tunnel_namespace()));
         Ok(NodeNetwork {
             node,
             balancers,
             key,
             watcher: Mutex::default(),
             world: world.clone(),
-            paths: Arc::default(),
+            paths,
+            filtered_bridges: FilteredBridges::default(),
             host_devices,
             monitor,
         })
@@ -89,7 +93,16 @@ impl NodeNetwork {
             }
             true
         };
-        if let Err(error) = bridges::when_devices_change(refresh) {
+        let tag = self.node.tag().clone();
+        let mut is_tunnel_watched = false;
+        // The tunnel's move into its namespace is an event on the host.
+        let on_host = move || {
+            if !is_tunnel_watched && let Some(namespace) = tunnel::find_namespace(&tag) {
+                is_tunnel_watched = bridges::when_devices_change(Some(&namespace), refresh.clone()).is_ok();
+            }
+            refresh()
+        };
+        if let Err(error) = bridges::when_devices_change(None, on_host) {
             tracing::warn!(%error, "new bridges of the host are noticed only after a restart");
         }
     }
@@ -98,7 +111,7 @@ impl NodeNetwork {
     pub fn describe_problems(&self) -> Vec<String> {
         let networks = self.monitor.list_provider_networks();
         let shared_macs = self.host_devices.lock().describe_shared_macs(&networks);
-        [self.monitor.describe_problems(), shared_macs].concat()
+        [self.monitor.describe_problems(), shared_macs, Vec::from_iter(self.node.describe_guard_problem())].concat()
     }
 
     async fn on<T: Send + 'static>(
@@ -130,6 +143,10 @@ impl NodeNetwork {
         if !disconnected.is_empty() {
             facts.insert("disconnected_bridges".into(), disconnected.join(","));
         }
+        let filtered: Vec<String> = self.filtered_bridges.lock().iter().cloned().collect();
+        if !filtered.is_empty() {
+            facts.insert("filtered_bridges".into(), filtered.join(","));
+        }
         facts.extend(self.paths.describe().map(|problems| ("paths".to_owned(), problems)));
     }
 
@@ -145,6 +162,10 @@ impl NodeNetwork {
             tracing::warn!(%error, "the rules of the overlay are restored only by a restart");
         }
         self.paths.watch(&self.world, watcher);
+        let devices = Arc::downgrade(&self.host_devices);
+        let filtered = Arc::clone(&self.filtered_bridges);
+        let task = bridge_filter::watch(self.world.clone(), devices, filtered, Arc::downgrade(watcher));
+        self.world.spawn("filtered bridges", task);
     }
 
     /// Opens the tap of a NIC whose network was ensured with its port.

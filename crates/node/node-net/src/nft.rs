@@ -20,23 +20,20 @@ pub(crate) fn chains(namespace: &str) -> Result<Vec<(String, String)>, NetError>
     Ok(chains.iter().filter_map(name).collect())
 }
 
-/// The host's nftables tables of the `inet` family.
-pub(crate) fn tables_of_host() -> Result<Vec<String>, NetError> {
-    let tables = objects(&run(None, "nft", &["-j", "list", "tables", "inet"], "")?, "table")?;
+/// The tables of the `inet` family, in `namespace` or on the host.
+pub(crate) fn tables(namespace: Option<&str>) -> Result<Vec<String>, NetError> {
+    let tables = objects(&run(namespace, "nft", &["-j", "list", "tables", "inet"], "")?, "table")?;
     Ok(tables.iter().filter_map(|table| Some(table["name"].as_str()?.to_owned())).collect())
 }
 
-/// The number of rules in a table of the host; 0 if that does not exist.
-pub(crate) fn count_rules(table: &str) -> Result<usize, NetError> {
-    if !tables_of_host()?.iter().any(|name| name == table) {
-        return Ok(0);
-    }
-    Ok(objects(&run(None, "nft", &["-j", "--terse", "list", "table", "inet", table], "")?, "rule")?.len())
+/// The text of such a table, without the elements of its sets.
+pub(crate) fn list_rules(namespace: Option<&str>, table: &str) -> Result<String, NetError> {
+    run(namespace, "nft", &["--terse", "list", "table", "inet", table], "")
 }
 
-/// The elements of a set in a table of the host, each with its parts.
-pub(crate) fn elements(table: &str, set: &str) -> Result<Vec<Vec<Value>>, NetError> {
-    let sets = objects(&run(None, "nft", &["-j", "list", "set", "inet", table, set], "")?, "set")?;
+/// The elements of a set in such a table, each with its parts.
+pub(crate) fn elements(namespace: Option<&str>, table: &str, set: &str) -> Result<Vec<Vec<Value>>, NetError> {
+    let sets = objects(&run(namespace, "nft", &["-j", "list", "set", "inet", table, set], "")?, "set")?;
     let elements = sets.iter().filter_map(|set| set["elem"].as_array()).flatten();
     Ok(elements.filter_map(|element| element["concat"].as_array().cloned()).collect())
 }

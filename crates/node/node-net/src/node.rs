@@ -23,7 +23,7 @@ use crate::error::NetError;
 use crate::guard::Guard;
 use crate::locks::Locks;
 use crate::metadata::Tree;
-use crate::names::{BRIDGE, OVERLAY, Tag};
+use crate::names::{BRIDGE, Tag};
 use crate::overlay::Fdb;
 use crate::plan::{Index, Plan, PlannedPort, number_ports};
 use crate::router::{Agent, Routers, neighbours};
@@ -128,7 +128,7 @@ impl NodeNet {
 
     /// The node's WireGuard public key. An error explains why encryption is unavailable on this node.
     pub fn public_key(&self) -> Result<String, NetError> {
-        tunnel::key(&self.tag)
+        self.tunnel.read_key(&self.tag)
     }
 
     /// Replaces the WireGuard key, and returns the public key. `report` sends it to the cell. The call blocks until an
@@ -282,7 +282,7 @@ impl NodeNet {
         host::remove(&self.tag.host_link(id))?;
         if netns::path(&namespace).exists() {
             netns::ensure(&namespace)?;
-            if let Some(Vxlan { id, local }) = rtnetlink::link(Some(&namespace), OVERLAY)?.and_then(|it| it.vxlan) {
+            if let Some(Vxlan { id, local }) = crate::overlay::find_vxlan(&rtnetlink::links(Some(&namespace))?) {
                 self.guard.close(&self.tag, local.is_ipv6(), id)?;
             }
             self.routers.leave(&self.agent(), &namespace, id)?;
@@ -316,7 +316,7 @@ impl NodeNet {
     }
 
     fn agent(&self) -> Agent<'_> {
-        Agent { tag: &self.tag, guard: &self.guard, services: &self.services }
+        Agent { tag: &self.tag, guard: &self.guard, tunnel: &self.tunnel, services: &self.services }
     }
 }
 

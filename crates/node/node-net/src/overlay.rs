@@ -1,7 +1,9 @@
 //! A network's overlay: one VXLAN device on its bridge, with an FDB entry for each remote port.
 //!
-//! The device's socket stays in the host namespace, so guests never see the underlay. MAC learning is off: the control
+//! The device's socket stays on the host or in the tunnel's namespace, so guests never see the underlay. MAC learning is off: the control
 //! plane supplies all locations. Frames for an unknown MAC address are flooded to every node of the network.
+
+mod detached;
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
@@ -10,8 +12,9 @@ use std::sync::Arc;
 use driver::{PortLocation, PortTable, Underlay};
 
 use crate::error::NetError;
+use crate::guard;
 use crate::locations::Counts;
-use crate::names::{BRIDGE, Mac, OVERLAY};
+use crate::names::{BRIDGE, DETACHED_VXLAN, Mac, OVERLAY, Tag};
 use crate::plan::Plan;
 use crate::rtnetlink::Setting::{Master, Mtu, Namespace, Up};
 use crate::rtnetlink::{self, Change, LinkType, Links, Verb, Vxlan};
@@ -24,7 +27,8 @@ pub(crate) type FdbEntries = BTreeSet<(Mac, SocketAddr)>;
 
 /// Whether both underlays yield the same devices. Their peers may differ.
 pub(crate) fn same_transport(one: &Underlay, other: &Underlay) -> bool {
-    let transport = |underlay: &Underlay| (underlay.own, underlay.tunnel_port, underlay.revision > 0);
+    let transport =
+        |underlay: &Underlay| (underlay.own, underlay.tunnel_port, underlay.unencrypted_mtu, underlay.revision > 0);
     transport(one) == transport(other)
 }
 
@@ -96,50 +100,79 @@ impl Fdb {
     }
 }
 
-/// Creates, updates or removes the device according to `plan`. Returns true if it was just created and its FDB is
+/// The name of the network's VXLAN device.
+pub(crate) fn name_vxlan_device(plan: &Plan<'_>) -> &'static str {
+    if detached::is_needed(&plan.remote.underlay, plan.device_mtu()) { DETACHED_VXLAN } else { OVERLAY }
+}
+
+/// The parameters of the VXLAN device among a network's devices.
+pub(crate) fn find_vxlan(found: &Links) -> Option<Vxlan> {
+    [OVERLAY, DETACHED_VXLAN].into_iter().find_map(|name| found.get(name)?.vxlan)
+}
+
+/// Whether the network's overlay has its devices, and they are up.
+pub(crate) fn is_up(plan: &Plan<'_>, found: &Links) -> bool {
+    let are_others_up = || detached::DEVICES.iter().all(|name| found.get(*name).is_some_and(|link| link.up));
+    found.get(OVERLAY).is_some_and(|link| link.is_up_on(BRIDGE))
+        && (name_vxlan_device(plan) == OVERLAY || are_others_up())
+}
+
+/// Creates, updates or removes the devices according to `plan`. Returns true if they were just created and the FDB is
 /// empty.
-pub(crate) fn ensure_device(namespace: &str, plan: &Plan<'_>, found: &Links) -> Result<bool, NetError> {
+pub(crate) fn ensure_device(tag: &Tag, namespace: &str, plan: &Plan<'_>, found: &Links) -> Result<bool, NetError> {
     let remote = plan.remote;
-    let existing = found.get(OVERLAY);
+    let existing = [OVERLAY, DETACHED_VXLAN].into_iter().filter(|name| found.contains_key(*name));
+    let removals: Vec<_> = existing.map(Change::DeleteLink).collect();
     let wanted = plan.spec.overlay_segment().zip(remote.underlay.own).map(|(id, local)| Vxlan { id, local });
     let Some(wanted) = wanted else {
         let is_described = remote.underlay.revision > 0 || plan.spec.overlay_segment().is_none();
-        if existing.is_some() && is_described {
-            rtnetlink::apply(Some(namespace), &[Change::DeleteLink(OVERLAY)])?;
+        if is_described {
+            rtnetlink::apply(Some(namespace), &removals)?;
         }
         return Ok(false);
     };
     let mtu = plan.device_mtu();
-    let enslave = Change::SetLink(OVERLAY, vec![Mtu(mtu.into()), Master(BRIDGE), Up]);
+    let device = name_vxlan_device(plan);
     // A device that has left the bridge is replaced: the bridge has dropped its FDB entries, and only the device's own
     // entries are compared.
-    if existing.is_some_and(|link| link.vxlan == Some(wanted) && link.is_up_on(BRIDGE)) {
-        let done = existing.is_some_and(|link| link.mtu == u32::from(mtu));
-        rtnetlink::apply(Some(namespace), (!done).then_some(enslave).as_slice())?;
+    if found.get(device).is_some_and(|link| link.vxlan == Some(wanted)) && is_up(plan, found) {
+        let all = [OVERLAY].into_iter().chain(detached::DEVICES);
+        let outdated = all.filter(|name| found.get(*name).is_some_and(|link| link.mtu != u32::from(mtu)));
+        let changes: Vec<_> = outdated.map(|name| Change::SetLink(name, vec![Mtu(mtu.into())])).collect();
+        rtnetlink::apply(Some(namespace), &changes)?;
         return Ok(false);
     }
-    if existing.is_some() {
-        rtnetlink::apply(Some(namespace), &[Change::DeleteLink(OVERLAY)])?;
+    rtnetlink::apply(Some(namespace), &removals)?;
+    let socket_namespace = guard::vxlan_endpoint(tag, &remote.underlay).and_then(|endpoint| endpoint.namespace);
+    create(namespace, device, mtu, wanted, socket_namespace.as_deref())?;
+    if device == DETACHED_VXLAN {
+        detached::connect(namespace, mtu)?;
     }
-    create(namespace, OVERLAY, mtu, wanted)?;
-    rtnetlink::apply(Some(namespace), &[enslave])?;
+    // Last, so that the next process replaces devices that are incomplete.
+    rtnetlink::apply(Some(namespace), &[Change::SetLink(OVERLAY, vec![Master(BRIDGE), Up])])?;
     Ok(true)
 }
 
 /// Creates a VXLAN device, down and with an empty FDB.
 ///
-/// It is created from the host namespace, where its socket stays. Its MTU must not be below that of adjacent devices,
+/// It is created from `socket_namespace` or the host, where its socket stays. Its MTU must not be below that of adjacent devices,
 /// or large frames would be dropped silently.
-pub(crate) fn create(namespace: &str, device: &str, mtu: u16, vxlan: Vxlan) -> Result<(), NetError> {
+pub(crate) fn create(
+    namespace: &str,
+    device: &str,
+    mtu: u16,
+    vxlan: Vxlan,
+    socket_namespace: Option<&str>,
+) -> Result<(), NetError> {
     let settings = vec![Mtu(mtu.into()), Namespace(namespace)];
-    rtnetlink::apply(None, &[Change::AddLink(device, settings, LinkType::Vxlan(vxlan))])
+    rtnetlink::apply(socket_namespace, &[Change::AddLink(device, settings, LinkType::Vxlan(vxlan))])
 }
 
-/// Updates the FDBs of the device and of its bridge from `had` to `wanted`.
-pub(crate) fn update_fdb(namespace: &str, had: &FdbEntries, wanted: &FdbEntries) -> Result<(), NetError> {
+/// Updates the FDBs of the VXLAN `device` and of its bridge from `had` to `wanted`.
+pub(crate) fn update_fdb(namespace: &str, device: &str, had: &FdbEntries, wanted: &FdbEntries) -> Result<(), NetError> {
     let mut changes = Vec::new();
     for &(mac, at) in had.difference(wanted) {
-        changes.push(Change::VxlanFdb(Verb::Delete, OVERLAY, mac, at));
+        changes.push(Change::VxlanFdb(Verb::Delete, device, mac, at));
         // A MAC address that only changed nodes keeps its bridge entry.
         let lowest = (mac, SocketAddr::from(([0; 4], 0)));
         let is_elsewhere = wanted.range(lowest..).next().is_some_and(|(other, _)| *other == mac);
@@ -150,11 +183,11 @@ pub(crate) fn update_fdb(namespace: &str, had: &FdbEntries, wanted: &FdbEntries)
     for &(mac, at) in wanted.difference(had) {
         if mac == FLOOD_MAC {
             // The flood entry has several targets; any other entry has one.
-            changes.push(Change::VxlanFdb(Verb::Append, OVERLAY, mac, at));
+            changes.push(Change::VxlanFdb(Verb::Append, device, mac, at));
         } else {
             // Order matters: the next process reads only the device's entries to determine which are missing.
             changes.push(Change::BridgeFdb(Verb::Replace, OVERLAY, mac));
-            changes.push(Change::VxlanFdb(Verb::Replace, OVERLAY, mac, at));
+            changes.push(Change::VxlanFdb(Verb::Replace, device, mac, at));
         }
     }
     rtnetlink::apply_batch(namespace, "update the VXLAN FDB", &changes)

@@ -11,14 +11,15 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use world::{Mono, World};
 
+use crate::error::NetError;
 use crate::locations::Counts;
 use crate::sys::off_thread;
 use crate::tunnel::VXLAN_OVERHEAD;
-use crate::{echo, vxlan_probe};
+use crate::{echo, netns, vxlan_probe};
 
 /// The other host may learn of this one a little later.
 const FIRST_PROBE_DELAY: Duration = Duration::from_secs(3);
-const REPROBE_INTERVAL: Duration = Duration::from_secs(30);
+const REPROBE_INTERVAL: Duration = Duration::from_secs(15);
 /// With many hosts, the interval grows to this much for each.
 const INTERVAL_PER_HOST: Duration = Duration::from_millis(100);
 /// A failure is reported after this many probes.
@@ -74,14 +75,34 @@ struct State {
     watcher: Option<Arc<dyn Watcher>>,
 }
 
+impl State {
+    /// No probe would find this: the kernel fragments echo requests, but not VXLAN over IPv6.
+    fn describe_oversized_network(&self) -> Option<String> {
+        let mtu = self.underlay.unencrypted_mtu.filter(|_| self.underlay.own.is_some_and(|own| own.is_ipv6()))?;
+        let has_peer = |network: &NetworkHosts| network.hosts.keys().any(|host| self.peers.contains_key(&**host));
+        let (id, _) = self.networks.iter().find(|(_, network)| network.bytes > mtu && has_peer(network))?;
+        Some(format!(
+            "network {id} loses its largest packets, which unencrypted IPv6 between hosts cannot carry: lower its MTU to {}, or \
+             run `mainstay config unset network.encryption`",
+            mtu.saturating_sub(VXLAN_OVERHEAD)
+        ))
+    }
+}
+
 /// The paths from this host to others.
 #[derive(Default)]
 pub(crate) struct Paths {
     state: Mutex<State>,
     changed: Notify,
+    /// The namespace that the tunnel may be in.
+    tunnel_namespace: String,
 }
 
 impl Paths {
+    pub(crate) fn new(tunnel_namespace: String) -> Paths {
+        Paths { tunnel_namespace, ..Paths::default() }
+    }
+
     /// Starts probing, and notifies `watcher` of changes.
     pub(crate) fn watch(self: &Arc<Self>, world: &World, watcher: &Arc<dyn Watcher>) {
         let first = self.state.lock().watcher.replace(Arc::clone(watcher)).is_none();
@@ -153,7 +174,8 @@ impl Paths {
     /// Describes the paths that lose packets; `None`: no such path is known.
     pub(crate) fn describe(&self) -> Option<String> {
         let state = self.state.lock();
-        let problems: Vec<String> = state.peers.iter().filter_map(|(name, path)| path.problem(name)).collect();
+        let paths = state.peers.iter().filter_map(|(name, path)| path.problem(name));
+        let problems: Vec<String> = state.describe_oversized_network().into_iter().chain(paths).collect();
         let more = problems.len().saturating_sub(NAMED_MAX);
         let rest = (more > 0).then(|| format!("and {more} more like these"));
         let parts: Vec<String> = problems.into_iter().take(NAMED_MAX).chain(rest).collect();
@@ -192,7 +214,13 @@ impl Paths {
             path.status = status;
         }
         if path.bytes == probed.bytes {
-            path.due = now + if (1..TRIES).contains(&path.tries) { FIRST_PROBE_DELAY } else { interval };
+            let delay = match path.tries {
+                1..TRIES => FIRST_PROBE_DELAY,
+                // A report should end soon after its repair.
+                TRIES.. if path.problem(name).is_some() => interval / 3,
+                _ => interval,
+            };
+            path.due = now + delay;
         }
         let watcher = if path.problem(name) == before { None } else { state.watcher.clone() };
         drop(state);
@@ -247,7 +275,9 @@ async fn run(weak: Weak<Paths>, world: World) {
         }
         probe_id = probe_id.wrapping_add(1);
         let probed = path.clone();
-        let status = off_thread("probe a host", move || Ok(probed.probe(probe_id))).await;
+        let namespace = Some(paths.tunnel_namespace.clone()).filter(|it| path.is_encrypted && netns::path(it).exists());
+        let probe = move || netns::enter(namespace.as_deref(), || Ok(probed.probe(probe_id)));
+        let status = off_thread("probe a host", move || probe().map_err(NetError::io("probe a host"))).await;
         paths.record_probe(world.now(), &name, &path, status.unwrap_or(PathStatus::Blocked));
     }
 }

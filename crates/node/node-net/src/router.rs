@@ -43,6 +43,7 @@ use crate::names::{Mac, Tag};
 use crate::plan::Plan;
 use crate::rtnetlink::{self, Link, Links};
 use crate::service::Services;
+use crate::tunnel;
 
 use announcer::Announcer;
 use sync::AppliedState;
@@ -81,6 +82,7 @@ impl RouterRecord {
 pub(crate) struct Agent<'a> {
     pub(crate) tag: &'a Tag,
     pub(crate) guard: &'a Guard,
+    pub(crate) tunnel: &'a tunnel::Device,
     pub(crate) services: &'a Services,
 }
 

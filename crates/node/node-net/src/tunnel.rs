@@ -1,4 +1,8 @@
-//! Encryption between nodes: one WireGuard device on the host, which carries all VXLAN traffic.
+//! Encryption between nodes: one WireGuard device, which carries all VXLAN traffic.
+//!
+//! The device is created on the host, where its UDP socket stays. Before its first use it moves into a namespace, which then
+//! has the VXLAN socket and its [guard](crate::guard) too: the host's firewall neither filters them nor can flush their rules.
+//! A device that has carried traffic on the host stays there until the next boot, since a move would interrupt its networks.
 //!
 //! The node's private key is created on the node and never written to disk; the cell distributes the public key.
 //! An existing device with the right name is reused, regardless of its implementation (`wireguard-go` serves where the
@@ -20,12 +24,14 @@ use parking_lot::Mutex;
 
 use crate::error::NetError;
 use crate::names::Tag;
-use crate::rtnetlink::{self, Change, LinkType, Route, RouteFilter, Setting, Verb};
+use crate::rtnetlink::{self, Change, Link, LinkType, Route, RouteFilter, Setting, Verb};
 use crate::sys::has_ipv6;
-use crate::{devices, programs};
+use crate::{devices, netns, programs};
 
 /// The bytes that VXLAN over IPv6 adds to a packet.
 pub(crate) const VXLAN_OVERHEAD: u16 = 70;
+/// The MTU of the largest network. A router without interfaces has none of its own.
+const NETWORK_MTU_MAX: u16 = 9000;
 /// Peers per `wg` command.
 const PEERS_PER_COMMAND: usize = 64;
 /// How long a new key waits for the underlay that has it. A node without networks receives none.
@@ -39,30 +45,39 @@ pub(crate) struct Device {
     next_key: rotation::NextKey,
 }
 
-/// The node's public key, creating the device if needed. An error explains why encryption is unavailable on this node.
-pub(crate) fn key(tag: &Tag) -> Result<String, NetError> {
-    if !has_ipv6() {
-        // Inside the tunnel, nodes have IPv6 addresses derived from their keys.
-        return Err(NetError::Config("the kernel of this host has no IPv6".into()));
-    }
+/// The namespace of the device, unless it is on the host.
+pub(crate) fn find_namespace(tag: &Tag) -> Option<String> {
+    Some(tag.tunnel_namespace()).filter(|name| netns::path(name).exists())
+}
+
+/// The device, wherever it is.
+pub(crate) fn find_link(tag: &Tag) -> Result<Option<Link>, NetError> {
+    rtnetlink::link(find_namespace(tag).as_deref(), &tag.tunnel())
+}
+
+/// Moves the device into its namespace, unless it is there.
+fn isolate(tag: &Tag) -> Result<(), NetError> {
+    let namespace = tag.tunnel_namespace();
     let device = tag.tunnel();
-    if rtnetlink::link(None, &device)?.is_none() {
-        rtnetlink::apply(None, &[Change::AddLink(&device, Vec::new(), LinkType::WireGuard)])?;
+    netns::ensure(&namespace)?;
+    if rtnetlink::link(Some(&namespace), &device)?.is_none() {
+        create_on_host(&device)?;
+        rtnetlink::apply(None, &[Change::SetLink(&device, vec![Setting::Namespace(&namespace)])])?;
     }
-    let known = wg(&["show", &device, "public-key"], "")?;
-    // An unset key is shown as all zeros in base64.
-    if !matches!(known.trim(), "(none)" | "AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA=") {
-        return Ok(known.trim().to_owned());
+    Ok(())
+}
+
+fn create_on_host(device: &str) -> Result<(), NetError> {
+    if rtnetlink::link(None, device)?.is_some() {
+        return Ok(());
     }
-    let private = wg(&["genkey"], "")?;
-    wg(&["set", &device, "private-key", "/dev/stdin"], &private)?;
-    Ok(wg(&["show", &device, "public-key"], "")?.trim().to_owned())
+    rtnetlink::apply(None, &[Change::AddLink(device, Vec::new(), LinkType::WireGuard)])
 }
 
 /// The time of the last handshake with each other host, by its address inside the tunnel; 0: none.
 #[cfg(test)]
 pub(crate) fn list_handshakes(tag: &Tag) -> Result<BTreeMap<IpAddr, u64>, NetError> {
-    let dump = wg(&["show", &tag.tunnel(), "dump"], "")?;
+    let dump = wg(tag, &["show", &tag.tunnel(), "dump"], "")?;
     // Peer fields: key, preshared key, endpoint, allowed IPs, last handshake and counters.
     let of_peer = |line: &str| {
         let mut parts = line.split('\t').skip(3);
@@ -79,10 +94,33 @@ pub(crate) fn remove(owns: impl Fn(&str) -> bool) -> Result<(), NetError> {
 }
 
 impl Device {
+    /// The node's public key, creating the device if needed. An error explains why encryption is unavailable on this node.
+    pub(crate) fn read_key(&self, tag: &Tag) -> Result<String, NetError> {
+        if !has_ipv6() {
+            // Inside the tunnel, nodes have IPv6 addresses derived from their keys.
+            return Err(NetError::Config("the kernel of this host has no IPv6".into()));
+        }
+        // A device that is being moved would be created twice.
+        let _applied = self.applied.lock();
+        let device = tag.tunnel();
+        match find_namespace(tag) {
+            Some(_) => isolate(tag)?,
+            None => create_on_host(&device)?,
+        }
+        let known = wg(tag, &["show", &device, "public-key"], "")?;
+        // An unset key is shown as all zeros in base64.
+        if !matches!(known.trim(), "(none)" | "AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA=") {
+            return Ok(known.trim().to_owned());
+        }
+        let private = wg(tag, &["genkey"], "")?;
+        wg(tag, &["set", &device, "private-key", "/dev/stdin"], &private)?;
+        Ok(wg(tag, &["show", &device, "public-key"], "")?.trim().to_owned())
+    }
+
     /// Replaces the key. `report` sends the public key to the cell, and the result is the same key.
     pub(crate) fn replace_key(&self, tag: &Tag, report: impl FnOnce(&str)) -> Result<String, NetError> {
         let wait = if self.applied.lock().is_some() { UNDERLAY_WAIT_MAX } else { Duration::ZERO };
-        self.next_key.rotate(&tag.tunnel(), wait, report)
+        self.next_key.rotate(tag, wait, report)
     }
 
     /// Returns whether `underlay` needs the device and it is down, which deletes its address and routes. The next
@@ -92,7 +130,7 @@ impl Device {
             return Ok(false);
         }
         let mut applied = self.applied.lock();
-        let is_down = rtnetlink::link(None, &tag.tunnel())?.is_some_and(|link| !link.up);
+        let is_down = find_link(tag)?.is_some_and(|link| !link.up);
         if is_down {
             *applied = None;
         }
@@ -105,12 +143,12 @@ impl Device {
         if underlay.own.and(underlay.tunnel_port).is_none() {
             return Ok(());
         }
-        let needed = u32::from(network_mtu.saturating_add(VXLAN_OVERHEAD));
+        let needed = u32::from(network_mtu.min(NETWORK_MTU_MAX) + VXLAN_OVERHEAD);
         let device = tag.tunnel();
         // A concurrent network could lower it again.
         let _applied = self.applied.lock();
-        if rtnetlink::link(None, &device)?.is_some_and(|link| link.mtu < needed) {
-            rtnetlink::apply(None, &[Change::SetLink(&device, vec![Setting::Mtu(needed)])])?;
+        if find_link(tag)?.is_some_and(|link| link.mtu < needed) {
+            rtnetlink::apply(find_namespace(tag).as_deref(), &[Change::SetLink(&device, vec![Setting::Mtu(needed)])])?;
         }
         Ok(())
     }
@@ -129,7 +167,7 @@ impl Device {
         let transport = |it: &Underlay| (it.own, it.tunnel_port, it.tunnel_mtu, it.peers.is_complete());
         // After a failure the device's state is unknown, so it is read again.
         if let Some(before) = applied.take().filter(|before| transport(before) == transport(underlay))
-            && update_peers(&device, &before, underlay).unwrap_or_else(|error| {
+            && update_peers(tag, &before, underlay).unwrap_or_else(|error| {
                 tracing::info!(%error, "cannot update single WireGuard peers; setting all of them");
                 false
             })
@@ -137,10 +175,17 @@ impl Device {
             *applied = Some(Arc::clone(underlay));
             return Ok(());
         }
-        let link = rtnetlink::link(None, &device)?.unwrap_or_default();
+        // Only a device that was configured has the port.
+        let is_unused = || wg(tag, &["show", &device, "listen-port"], "").map(|found| found.trim() != port.to_string());
+        if find_namespace(tag).is_some() || (underlay.may_isolate_tunnel && is_unused()?) {
+            isolate(tag)?;
+        }
+        let namespace = find_namespace(tag);
+        let namespace = namespace.as_deref();
+        let link = find_link(tag)?.unwrap_or_default();
         let address = IpNet::from(own.ip());
         // The address derives from the key, so another address shows that the cell has the next key.
-        let has_new_key = !link.addresses.contains(&address) && self.next_key.install(&device)?;
+        let has_new_key = !link.addresses.contains(&address) && self.next_key.install(tag)?;
         let stale = link.addresses.iter().filter(|known| **known != address);
         let mut changes: Vec<_> = stale.map(|known| Change::Address(Verb::Delete, &device, *known)).collect();
         if !link.addresses.contains(&address) {
@@ -149,16 +194,16 @@ impl Device {
         // It is never lowered: a network that this process has not applied yet may need it.
         let mtu = underlay.tunnel_mtu.map(u32::from).filter(|mtu| *mtu > link.mtu).map(Setting::Mtu);
         changes.push(Change::SetLink(&device, mtu.into_iter().chain([Setting::Up]).collect()));
-        rtnetlink::apply(None, &changes)?;
-        wg(&["set", &device, "listen-port", &port.to_string()], "")?;
-        let interrupted = self::peers(&device, underlay, has_new_key)?;
+        rtnetlink::apply(namespace, &changes)?;
+        wg(tag, &["set", &device, "listen-port", &port.to_string()], "")?;
+        let interrupted = self::peers(tag, underlay, has_new_key)?;
         let mut wanted: BTreeSet<IpNet> = underlay.peers.values().map(route_to).collect();
-        let found = rtnetlink::routes(None, true, RouteFilter::StaticOn(&device))?;
+        let found = rtnetlink::routes(namespace, true, RouteFilter::StaticOn(&device))?;
         if !underlay.peers.is_complete() {
             wanted.extend(found.iter().map(|route| route.to));
         }
-        rtnetlink::apply(None, &devices::direct_routes(&device, Verb::Add, &found, &wanted))?;
-        rotation::start_handshakes(&interrupted);
+        rtnetlink::apply(namespace, &devices::direct_routes(&device, Verb::Add, &found, &wanted))?;
+        rotation::start_handshakes(tag, &interrupted);
         *applied = Some(Arc::clone(underlay));
         Ok(())
     }
@@ -166,7 +211,8 @@ impl Device {
 
 /// Applies the differences between two underlays with the same own endpoints. Returns false, without a change, if two
 /// peers have shared a key or an address that one of them loses.
-fn update_peers(device: &str, before: &Underlay, now: &Underlay) -> Result<bool, NetError> {
+fn update_peers(tag: &Tag, before: &Underlay, now: &Underlay) -> Result<bool, NetError> {
+    let device = tag.tunnel();
     let differences = now.peers.differences(&before.peers);
     let removed: Vec<&Peer> = differences.iter().filter_map(|difference| difference.before).collect();
     let added: Vec<&Peer> = differences.iter().filter_map(|difference| difference.now).collect();
@@ -180,13 +226,13 @@ fn update_peers(device: &str, before: &Underlay, now: &Underlay) -> Result<bool,
         let Tunnel { key, endpoint } = peer.tunnel.as_ref()?;
         Some(addition(key, *endpoint, peer.vxlan_endpoint.ip()))
     });
-    set_peers(device, &removals.chain(additions).collect::<Vec<_>>())?;
-    let route = |verb, to| Change::Route(verb, Route::new(to, Some(device)));
+    set_peers(tag, &removals.chain(additions).collect::<Vec<_>>())?;
+    let route = |verb, to| Change::Route(verb, Route::new(to, Some(&device)));
     let stale = addresses.into_iter().map(|to| route(Verb::Delete, to));
     let routes: Vec<_> = stale.chain(added.iter().map(|peer| route(Verb::Replace, route_to(peer)))).collect();
-    rtnetlink::apply(None, &routes)?;
+    rtnetlink::apply(find_namespace(tag).as_deref(), &routes)?;
     let replaced = differences.iter().filter_map(|difference| difference.before.and(difference.now));
-    rotation::start_handshakes(&replaced.map(|peer| peer.vxlan_endpoint.ip()).collect::<Vec<_>>());
+    rotation::start_handshakes(tag, &replaced.map(|peer| peer.vxlan_endpoint.ip()).collect::<Vec<_>>());
     Ok(true)
 }
 
@@ -196,11 +242,11 @@ fn route_to(peer: &Peer) -> IpNet {
 
 /// Sets all peers. Returns the addresses of those whose traffic a new key has interrupted: their own, or this node's.
 /// Peers that an earlier process has added stay until the underlay is complete, since guests may be using them.
-fn peers(device: &str, underlay: &Underlay, has_new_key: bool) -> Result<Vec<IpAddr>, NetError> {
+fn peers(tag: &Tag, underlay: &Underlay, has_new_key: bool) -> Result<Vec<IpAddr>, NetError> {
     let tunnels = underlay.peers.values().filter_map(|peer| Some((peer.tunnel.as_ref()?, peer.vxlan_endpoint.ip())));
     let wanted: BTreeMap<&str, (SocketAddr, IpAddr)> =
         tunnels.map(|(Tunnel { key, endpoint }, address)| (&**key, (*endpoint, address))).collect();
-    let dump = wg(&["show", device, "dump"], "")?;
+    let dump = wg(tag, &["show", &tag.tunnel(), "dump"], "")?;
     // Peer fields: key, preshared key, endpoint, allowed IPs and counters. The first line is the device itself.
     let lines = dump.lines().skip(1).map(|line| line.split('\t'));
     let peers = lines.filter_map(|mut parts| Some((parts.next()?, (parts.nth(1)?.parse().ok(), parts.next()?))));
@@ -224,7 +270,7 @@ fn peers(device: &str, underlay: &Underlay, has_new_key: bool) -> Result<Vec<IpA
             changes.push(addition(key, endpoint, address));
         }
     }
-    set_peers(device, &changes)?;
+    set_peers(tag, &changes)?;
     Ok(interrupted)
 }
 
@@ -237,15 +283,16 @@ fn addition(key: &str, endpoint: SocketAddr, address: IpAddr) -> Vec<String> {
     ["peer", key, "endpoint", &endpoint, "allowed-ips", &allowed].map(str::to_owned).into()
 }
 
-fn set_peers(device: &str, changes: &[Vec<String>]) -> Result<(), NetError> {
+fn set_peers(tag: &Tag, changes: &[Vec<String>]) -> Result<(), NetError> {
+    let device = tag.tunnel();
     for some in changes.chunks(PEERS_PER_COMMAND) {
         let arguments: Vec<&str> =
-            ["set", device].into_iter().chain(some.iter().flatten().map(String::as_str)).collect();
-        wg(&arguments, "")?;
+            ["set", &device].into_iter().chain(some.iter().flatten().map(String::as_str)).collect();
+        wg(tag, &arguments, "")?;
     }
     Ok(())
 }
 
-fn wg(arguments: &[&str], input: &str) -> Result<String, NetError> {
-    programs::run(None, "wg", arguments, input)
+fn wg(tag: &Tag, arguments: &[&str], input: &str) -> Result<String, NetError> {
+    programs::run(find_namespace(tag).as_deref(), "wg", arguments, input)
 }

@@ -25,18 +25,17 @@ The package installs [profiles](mainstay.ufw) for ufw. On each host, with the su
 
 ```sh
 ufw allow "Mainstay API"
-ufw allow from 192.0.2.0/24 to any app "Mainstay Cell"
-ufw allow in on msw+                          # VXLAN arrives on the WireGuard device, from other addresses
-ufw allow proto vrrp from 192.0.2.0/24        # for a virtual IP
-ufw route allow in on br-ex out on br-ex      # for each bridge of a physical network, if br_netfilter filters it
+ufw allow from 10.0.0.0/24 to any app "Mainstay Cell"
+ufw allow proto vrrp from 10.0.0.0/24           # for a virtual IP
+ufw route allow in on br-lan out on br-lan      # for each bridge of a physical network, if br_netfilter filters it
 ```
 
-Subscribers to events, and a Prometheus outside that subnet, need rules of their own. `mainstay status` names a host whose firewall drops
-VXLAN or WireGuard, but not one that filters a bridge.
+Subscribers to events, and a Prometheus outside that subnet, need rules of their own. `mainstay status` and `mainstay explain` name a host whose
+firewall drops WireGuard or VXLAN, and a bridge behind a forward chain whose policy drops its packets.
 
-The agent adds one table, `mainstay_*`, which restricts VXLAN's senders. It restores that after `nft flush ruleset`. If the agent is stopped at
-that moment, the table is missing until it starts.
-
+The encrypted overlay and the rules that restrict its senders are in a namespace, which the host's ruleset does not affect. In two cases they are on
+the host, with a table `mainstay_*`: without encryption, and on a host that has not booted since `mainstay upgrade finish`, which also needs
+`ufw allow in on msw+`. The agent restores that table after `nft flush ruleset`; if it is stopped at that moment, the table is missing until it starts.
 "#;
 
 /// The application profiles for ufw.

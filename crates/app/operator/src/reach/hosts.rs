@@ -4,7 +4,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use futures_util::{StreamExt, stream};
-use networks::{NetError, NetworkId, Port, PortId, trunk};
+use networks::{NetError, Network, NetworkId, Port, PortId, trunk};
+use nodes::underlay::paths;
+use placement::Node;
 use proto::agent::v1::{FindPortRequest, FindPortResponse};
 use store::Reader;
 
@@ -24,6 +26,30 @@ impl PortLocation {
         let host = trunk::node_of(reader, port)?;
         Ok(host.map(|host| PortLocation { host: host.into(), network: port.network, port: port.id }))
     }
+}
+
+/// Describes a path between two hosts that one of them has found blocked, or else only too narrow.
+pub(super) fn find_broken_path(reader: &Reader<'_>, one: &str, other: &str, is_blocked: bool) -> Option<String> {
+    [(one, other), (other, one)].into_iter().find_map(|(from, to)| {
+        let (node, _) = reader.shared::<Node>(from).ok()??;
+        let mut broken = paths::list_broken_paths(&node).into_iter();
+        broken.find(|path| path.peer == Some(to) && path.is_blocked == is_blocked).map(|path| path.text)
+    })
+}
+
+/// The narrow paths and filtered bridges between these pairs. A port that is paired with itself talks to the site.
+pub(super) fn describe_losses(reader: &Reader<'_>, pairs: &BTreeSet<(PortLocation, PortLocation)>) -> Vec<String> {
+    let mut losses = BTreeSet::new();
+    for (from, to) in pairs {
+        let is_provider = matches!(reader.shared::<Network>(&from.network), Ok(Some((it, _))) if it.provider.is_some());
+        if from == to || (is_provider && from.host != to.host) {
+            let ends = [from, to].into_iter().filter_map(|end| reader.shared::<Node>(&*end.host).ok().flatten());
+            losses.extend(ends.flat_map(|(node, _)| paths::describe_filtered_bridges(&node)));
+        } else {
+            losses.extend(find_broken_path(reader, &from.host, &to.host, false));
+        }
+    }
+    losses.into_iter().collect()
 }
 
 /// Differences between desired and actual host state that affect traffic between these pairs of ports.

@@ -16,7 +16,8 @@ const GUESTS_NAMED_MAX: usize = 20;
 
 pub(super) fn all(context: &Context) -> Vec<Problem> {
     let (view, now) = (&context.view, context.ring.world().wall());
-    let mut problems = view.peek(|reader| nodes::underlay::problems(reader, &context.settings));
+    let is_up = |node: &str| context.sessions.target(node).is_some();
+    let mut problems = view.peek(|reader| nodes::underlay::problems(reader, &context.settings, is_up));
     problems.extend(view.peek(|reader| servers::failing_nodes::all(reader, now)).iter().map(failing));
     problems.extend(view.peek(stalled));
     problems.extend(view.peek(slow_io));

@@ -6,12 +6,13 @@ use nodes::uplinks::{DisconnectedNetwork, find_disconnected_networks};
 use servers::Server;
 use servers::recovery::impact::DESCRIBED_MAX;
 use store::Reader;
-use telemetry::problems::{Impact, ProblemKind};
+use telemetry::problems::{Fix, Impact, ProblemKind};
 
 /// The enabled ports whose node lacks their physical network.
 pub(super) fn find_disconnected_ports(reader: &Reader<'_>) -> Result<Vec<Impact>, NetError> {
     let mut impacts = Vec::new();
     for DisconnectedNetwork { network, nodes } in find_disconnected_networks(reader)? {
+        let physical = network.provider.as_ref().map(|provider| provider.physical.as_str()).unwrap_or_default();
         for (port, _) in plan::ports(reader, PortTerm::Network(network.id))? {
             let is_expected = port.admin_state_up && network.admin_state_up && !port.is_direct;
             let node = trunk::node_of(reader, &port)?.filter(|_| is_expected);
@@ -20,8 +21,6 @@ pub(super) fn find_disconnected_ports(reader: &Reader<'_>) -> Result<Vec<Impact>
                 return Ok(impacts);
             }
             let device = describe_device(reader, &port)?;
-            // A load balancer fails over by itself.
-            let alternative = if port.balancer().is_some() { "another node" } else { "migrate the server" };
             impacts.push(Impact {
                 kind: ProblemKind::PortDown,
                 resource: "port",
@@ -30,7 +29,7 @@ pub(super) fn find_disconnected_ports(reader: &Reader<'_>) -> Result<Vec<Impact>
                 project: port.standard.project.to_string(),
                 since: None,
                 cause: format!("{device} is disconnected from the network {:?}: {node} {error}", network.standard.name),
-                fix: format!("Connect {node}, or {alternative}"),
+                fix: Fix::RestoreBridge { physnet: &physical }.to_string(),
             });
         }
     }

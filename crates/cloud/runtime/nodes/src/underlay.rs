@@ -3,6 +3,7 @@
 
 mod endpoints;
 mod facts;
+pub mod paths;
 
 use config::{ConfigLocation, Settings, keys};
 use networks::network::MTU_MAX;
@@ -14,7 +15,7 @@ use telemetry::problems::{Problem, ProblemKind};
 
 use endpoints::WIREGUARD_BYTES;
 pub(crate) use endpoints::{Endpoints, UnderlayMode, mode};
-use facts::{BRIDGES, KEY, NO_KEY, PATHS, is_encrypted};
+use facts::{BRIDGES, KEY, NO_KEY, is_encrypted};
 
 /// The overhead of VXLAN over IPv6.
 const VXLAN_BYTES: u64 = 70;
@@ -55,15 +56,22 @@ pub fn has_overlay(reader: &Reader<'_>, settings: &Settings, name: &str) -> Resu
     Ok(found.is_none_or(|(node, _)| [KEY, SIMULATED_ADDRESS].iter().any(|fact| node.facts.contains_key(*fact))))
 }
 
-/// The problems of connectivity between nodes and to physical networks.
-pub fn problems(reader: &Reader<'_>, settings: &Settings) -> Vec<Problem> {
+/// The problems of connectivity between nodes and to physical networks. A node that is down is a problem of its own.
+pub fn problems(reader: &Reader<'_>, settings: &Settings, is_up: impl Fn(&str) -> bool) -> Vec<Problem> {
     let nodes: Vec<Node> =
         reader.all::<Node>().filter_map(Result::ok).map(|(node, _)| node).filter(|node| !node.is_retired()).collect();
     let mut found = encryption(&nodes, settings);
     for node in &nodes {
         let name = &node.name;
-        let lost = node.facts.get(PATHS).map(|words| format!("from {name}: {words}"));
-        found.extend(lost.map(|text| problem_of(node, ProblemKind::NetworkPathBroken, text)));
+        let mut broken = paths::list_broken_paths(node);
+        broken.retain(|path| path.peer.is_none_or(&is_up));
+        let mut lost = paths::describe_filtered_bridges(node);
+        if broken.iter().any(|path| path.peer.is_some()) {
+            lost.extend(broken.into_iter().map(|path| path.text));
+        }
+        if is_up(name) && !lost.is_empty() {
+            found.push(problem_of(node, ProblemKind::NetworkPathBroken, lost.join("; ")));
+        }
         let lacks = |(physical, bridge): (&str, &str)| {
             (!has_bridge(node, bridge)).then(|| {
                 let text = format!("{name} does not reach the physical network {physical}: it has no bridge {bridge}");
@@ -160,7 +168,7 @@ mod tests {
             let settings = Settings::defaults();
             for (name, bridges) in [("n1", Some("br-ex,br-lan")), ("n2", Some("")), ("old", None)] {
                 let facts = bridges.map(|bridges| (BRIDGES.to_owned(), bridges.to_owned()));
-                let lost = (name == "n1").then(|| (PATHS.to_owned(), "nothing gets through to n2".to_owned()));
+                let lost = (name == "n1").then(|| (facts::PATHS.to_owned(), "nothing gets through to n2".to_owned()));
                 let facts = facts.into_iter().chain(lost).collect();
                 let request = SessionRequest { endpoint: "here:1".into(), facts, ..SessionRequest::default() };
                 assert_eq!(enrol(&world, &view, &settings, name, &request).await, Ok(Enrolment::Yes));
@@ -168,8 +176,13 @@ mod tests {
             set(&settings, &[("network.physnets", "physnet1:br-ex")]);
             view.read(|reader| {
                 let missing = "n2 does not reach the physical network physnet1: it has no bridge br-ex";
-                let found: Vec<_> = problems(reader, &settings).into_iter().map(|it| it.message).collect();
-                assert_eq!(found, ["from n1: nothing gets through to n2", missing]);
+                let find_without = |down: &str| -> Vec<String> {
+                    problems(reader, &settings, |node| node != down).into_iter().map(|it| it.message).collect()
+                };
+                let lost = "from n1: nothing gets through to n2. A firewall on one of them, or between them, probably drops \
+                            WireGuard's UDP port";
+                assert_eq!(find_without("old"), [lost, missing]);
+                assert_eq!(["n1", "n2"].map(find_without), [[missing]; 2]);
                 let bridge = |node: &str| bridge(reader, &settings, node, "physnet1");
                 let there = Some("br-ex".to_owned());
                 assert_eq!([bridge("n1"), bridge("n2"), bridge("old")], [there.clone(), None, there]);

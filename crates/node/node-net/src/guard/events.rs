@@ -23,19 +23,26 @@ pub(crate) fn watch(guard: Weak<Guard>) -> io::Result<()> {
     let follow = move || {
         let mut buffer = vec![0; 65_536];
         while guard.strong_count() > 0 {
-            match recv(&socket, &mut buffer[..], RecvFlags::empty()) {
-                Ok((length, _)) if !has_deletion(&buffer[..length]) => continue,
-                Err(Errno::INTR) => continue,
+            let mut deletion = match recv(&socket, &mut buffer[..], RecvFlags::empty()) {
+                Ok((length, _)) => find_deletion(&buffer[..length]),
+                Err(Errno::INTR) => None,
                 // An overflow may have lost such an event.
-                Ok(_) | Err(Errno::NOBUFS) => {}
+                Err(Errno::NOBUFS) => Some(Deletion::Table),
                 Err(error) => {
                     tracing::warn!(%error, "the host's nftables rules are no longer monitored");
                     return;
                 }
-            }
+            };
             // The inspection also covers the events so far.
-            while recv(&socket, &mut buffer[..], RecvFlags::DONTWAIT).is_ok() {}
-            while let Some(Err(error)) = guard.upgrade().map(|guard| guard.restore()) {
+            loop {
+                deletion = match recv(&socket, &mut buffer[..], RecvFlags::DONTWAIT) {
+                    Ok((length, _)) => deletion.max(find_deletion(&buffer[..length])),
+                    Err(Errno::NOBUFS) => Some(Deletion::Table),
+                    Err(_) => break,
+                };
+            }
+            let Some(deletion) = deletion else { continue };
+            while let Some(Err(error)) = guard.upgrade().map(|guard| guard.restore(deletion == Deletion::Table)) {
                 tracing::warn!(%error, "cannot restore the rules of the overlay");
                 std::thread::sleep(RETRY_PAUSE);
             }
@@ -44,17 +51,27 @@ pub(crate) fn watch(guard: Weak<Guard>) -> io::Result<()> {
     std::thread::Builder::new().name("host rules".into()).spawn(follow).map(drop)
 }
 
-/// Whether one of these netlink messages reports the deletion of such a table, or of one of its rules.
-fn has_deletion(mut messages: &[u8]) -> bool {
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Deletion {
+    /// The agent causes this too, when it writes its chains.
+    Rule,
+    Table,
+}
+
+/// The widest deletion in such a table that these netlink messages report.
+fn find_deletion(mut messages: &[u8]) -> Option<Deletion> {
+    let mut widest = None;
     while let Some(&[l0, l1, l2, l3, t0, t1, ..]) = messages.first_chunk::<HEADER_BYTES>() {
         let length = (u32::from_ne_bytes([l0, l1, l2, l3]) as usize).clamp(HEADER_BYTES, messages.len());
         // The high byte is the subsystem.
-        let kind = i32::from(u16::from_ne_bytes([t0, t1]) & 0xff);
-        let is_deletion = kind == libc::NFT_MSG_DELTABLE || kind == libc::NFT_MSG_DELRULE;
-        if is_deletion && messages[..length].windows(TABLE_PREFIX.len()).any(|text| text == TABLE_PREFIX) {
-            return true;
-        }
+        let deletion = match i32::from(u16::from_ne_bytes([t0, t1]) & 0xff) {
+            libc::NFT_MSG_DELTABLE => Some(Deletion::Table),
+            libc::NFT_MSG_DELRULE => Some(Deletion::Rule),
+            _ => None,
+        };
+        let names_table = || messages[..length].windows(TABLE_PREFIX.len()).any(|text| text == TABLE_PREFIX);
+        widest = widest.max(deletion.filter(|_| names_table()));
         messages = messages.get(length.next_multiple_of(4)..).unwrap_or_default();
     }
-    false
+    widest
 }

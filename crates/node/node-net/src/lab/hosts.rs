@@ -61,7 +61,7 @@ impl Hosts {
         let underlay_of = |host: usize| {
             let peers = all.clone().filter(|other| *other != host).map(peer).collect();
             let (own, tunnel_port) = (Some(inside(host)), Some(PORT + 1));
-            Arc::new(Underlay { revision: 2, own, tunnel_port, tunnel_mtu: None, peers })
+            Arc::new(Underlay { revision: 2, own, tunnel_port, may_isolate_tunnel: true, peers, ..Underlay::default() })
         };
         all.clone().map(underlay_of).collect()
     }
@@ -148,7 +148,7 @@ pub fn port_location(port: &PortState, host: usize) -> PortLocation {
 pub fn underlay(host: usize, hosts: usize) -> Arc<Underlay> {
     let peer = |other: usize| (name(other), Peer { vxlan_endpoint: at(other), tunnel: None });
     let peers = (0..hosts).filter(|other| *other != host).map(peer).collect();
-    Arc::new(Underlay { revision: 1, own: Some(at(host)), tunnel_port: None, tunnel_mtu: None, peers })
+    Arc::new(Underlay { revision: 1, own: Some(at(host)), peers, ..Underlay::default() })
 }
 
 /// The network as each host sees it: port `n` is on host `at_hosts[n]`.

@@ -5,7 +5,6 @@ use driver::NetworkState;
 
 use super::{Network, NodeNet};
 use crate::error::NetError;
-use crate::names::OVERLAY;
 use crate::overlay::Fdb;
 use crate::plan::Plan;
 use crate::{guard, overlay, rtnetlink};
@@ -48,12 +47,12 @@ impl NodeNet {
             self.tunnel.raise_mtu(&self.tag, &plan.remote.underlay, plan.device_mtu())?;
         }
         if plan.spec.uplink.is_some()
-            && let Some(vxlan) = found.get(OVERLAY).and_then(|link| link.vxlan)
+            && let Some(vxlan) = overlay::find_vxlan(found)
         {
             // Before the device is deleted, since it is the only record of these rules.
             self.guard.close(&self.tag, vxlan.local.is_ipv6(), vxlan.id)?;
         }
-        if overlay::ensure_device(namespace, plan, found)? {
+        if overlay::ensure_device(&self.tag, namespace, plan, found)? {
             *applied = None;
         }
         self.sync_fdb(applied, plan, namespace)
@@ -71,21 +70,23 @@ impl NodeNet {
             // No overlay, or no locations received yet: keep the existing entries.
             return Ok(());
         };
+        let device = overlay::name_vxlan_device(plan);
         if let Some(mut fdb) = known {
             let (previous, now) = fdb.update(locations, underlay);
             let is_same = previous == now;
             if is_same || self.guard.update(&at, segment, overlay::senders(&previous), overlay::senders(&now))? {
                 if !is_same {
-                    overlay::update_fdb(namespace, &previous, &now)?;
+                    overlay::update_fdb(namespace, device, &previous, &now)?;
                 }
                 *applied = Some(fdb);
                 return Ok(());
             }
         }
         let fdb = Fdb::of(locations, underlay);
-        let (wanted, own) = (fdb.entries(), at.0);
+        let wanted = fdb.entries();
+        let own = at.address;
         self.guard.allow(&self.tag, at, segment, overlay::senders(&wanted))?;
-        overlay::update_fdb(namespace, &rtnetlink::fdb(namespace, OVERLAY, own.port())?, &wanted)?;
+        overlay::update_fdb(namespace, device, &rtnetlink::fdb(namespace, device, own.port())?, &wanted)?;
         *applied = Some(fdb);
         Ok(())
     }

@@ -11,7 +11,7 @@ use driver::{BalancerId, NetworkId, NetworkState};
 
 use super::{Network, NodeNet};
 use crate::error::NetError;
-use crate::names::{self, BRIDGE, HOST_LINK, OVERLAY};
+use crate::names::{self, BRIDGE, HOST_LINK};
 use crate::plan::Plan;
 use crate::rtnetlink::{self, Links};
 use crate::sys::in_namespace;
@@ -97,6 +97,11 @@ impl NodeNet {
         guard::events::watch(Arc::downgrade(&self.guard))
     }
 
+    /// Describes those rules if they cannot be restored.
+    pub(crate) fn describe_guard_problem(&self) -> Option<String> {
+        self.guard.describe_problem()
+    }
+
     fn is_intact(&self, plan: &Plan<'_>, found: &Links) -> Result<bool, NetError> {
         let is_up = |name: &str| found.get(name).is_some_and(|link| link.up);
         if plan.spec.host_access {
@@ -108,11 +113,14 @@ impl NodeNet {
         if !self.is_uplink_intact(plan, found)? {
             return Ok(false);
         }
+        let has_overlay = plan.spec.overlay_segment().and(plan.remote.underlay.own).is_some();
+        if has_overlay && !crate::overlay::is_up(plan, found) {
+            return Ok(false);
+        }
         // A stopped guest needs no tap, and the device of a subport follows the state of its parent's.
         let ports = plan.ports.iter().filter(|port| port.state.parent().is_none() && found.contains_key(&port.tap));
         let interfaces = plan.interfaces.iter().map(|interface| interface.outside.as_str());
-        let overlay = plan.spec.overlay_segment().and(plan.remote.underlay.own).map(|_| OVERLAY);
-        let mut bridged = ports.map(|port| port.tap.as_str()).chain(interfaces).chain(overlay);
+        let mut bridged = ports.map(|port| port.tap.as_str()).chain(interfaces);
         Ok(is_up(BRIDGE) && bridged.all(|name| found.get(name).is_some_and(|link| link.is_up_on(BRIDGE))))
     }
 

@@ -72,8 +72,10 @@ pub(super) fn ensure(agent: &Agent<'_>, router: &Router<'_>, peers: &[Peer]) -> 
     let at = guard::vxlan_endpoint(agent.tag, router.underlay);
     let Some(((vxlan, mac), at)) = wanted.zip(at) else { return Ok(()) };
     let mtu = router.mtu();
+    // A gateway node may have none of the router's large networks.
+    agent.tunnel.raise_mtu(agent.tag, router.underlay, mtu)?;
     if !fits {
-        overlay::create(namespace, DEVICE, mtu, vxlan)?;
+        overlay::create(namespace, DEVICE, mtu, vxlan, at.namespace.as_deref())?;
     }
     if !existing.is_some_and(|link| fits && link.up && link.mtu == u32::from(mtu)) {
         // Without any local address, the kernel rejects an IPv4 on-link next hop.

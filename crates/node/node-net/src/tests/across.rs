@@ -4,7 +4,7 @@ use std::io::Read;
 use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::sync::Arc;
 
-use driver::{NetworkState, PortState, RemoteState};
+use driver::{NetworkState, PortState, RemoteState, Underlay};
 
 use super::hosts::{Hosts, name, parts, port_location, reaches};
 use super::lab::{Guest, Lab, SILENCE, TIMEOUT, await_that, echoes};
@@ -78,7 +78,7 @@ fn guests_of_one_network_reach_each_other_across_hosts() {
 
     // A process that never created the network removes all of it.
     hosts.ensure(0, &NetworkState { version: 3, ..states[0].clone() }).unwrap();
-    let allowed = |_: &Lab| crate::nft::elements("mainstay_ax_4", "senders").unwrap().len();
+    let allowed = |_: &Lab| crate::nft::elements(None, "mainstay_ax_4", "senders").unwrap().len();
     assert_eq!(hosts.on(0, allowed), 1);
     hosts.first.restart();
     hosts.on(0, |lab| lab.net.remove(whole.spec.id)).unwrap();
@@ -224,7 +224,18 @@ fn new_key_is_installed_with_the_underlay_that_has_it() {
 #[test]
 fn first_frame_of_any_mtu_crosses_the_tunnel() {
     let hosts = Hosts::new("mu", &["node-2"]);
-    let underlays = hosts.encrypt();
+    assert_full_size_frames_arrive(&hosts, &hosts.encrypt());
+}
+
+#[test]
+fn first_frame_of_any_mtu_crosses_without_encryption() {
+    let hosts = Hosts::new("mv", &["node-2"]);
+    let with_mtu = |host| Underlay { unencrypted_mtu: Some(1500), ..(*super::hosts::underlay(host, 2)).clone() };
+    assert_full_size_frames_arrive(&hosts, &[0, 1].map(with_mtu).map(Arc::new));
+}
+
+/// Also after the bridge's port to the overlay was removed and restored.
+fn assert_full_size_frames_arrive(hosts: &Hosts, underlays: &[Arc<Underlay>]) {
     for (number, mtu) in [(81, 1500), (82, 9000), (83, 1350)] {
         let mut whole = samples::network(number);
         samples::spec(&mut whole).segment = Some(8000 + u32::from(number));
@@ -237,6 +248,9 @@ fn first_frame_of_any_mtu_crosses_the_tunnel() {
         let a = hosts.first.guest(&states[0], &states[0].ports[0]);
         let b = hosts.others[0].guest(&states[1], &states[1].ports[0]);
         b.echo(7);
+        let namespace = hosts.first.net.tag().network(whole.spec.id);
+        rtnetlink::apply(Some(&namespace), &[rtnetlink::Change::DeleteLink(OVERLAY)]).unwrap();
+        hosts.on(0, |lab| lab.net.repair(whole.spec.id)).unwrap();
         for guest in [&a, &b] {
             guest.ip(&["link", "set", "eth0", "mtu", &mtu.to_string()]);
             guest.await_v6();
@@ -276,9 +290,13 @@ fn guard_is_restored_after_a_flush_of_the_hosts_ruleset() {
     hosts.ensure(2, &intruder).unwrap();
     let c = hosts.others[1].guest(&intruder, &intruder.ports[0]);
     let apply = |script: &str| hosts.on(0, |_| nft::apply(None, script).unwrap());
-    let count_senders = || hosts.on(0, |_| nft::elements("mainstay_fr_4", "senders").map_or(0, |found| found.len()));
-    let is_intact =
-        || hosts.on(0, |_| nft::count_rules("mainstay_fr_4").is_ok_and(|rules| rules == 8)) && count_senders() == 2;
+    let count_senders =
+        || hosts.on(0, |_| nft::elements(None, "mainstay_fr_4", "senders").map_or(0, |found| found.len()));
+    let list_rules = || hosts.on(0, |_| nft::list_rules(None, "mainstay_fr_4").ok());
+    let intact = list_rules().unwrap();
+    let is_intact = || list_rules().is_some_and(|rules| rules == intact) && count_senders() == 2;
+    // It has as many rules, for another port.
+    let outdated = format!("flush ruleset\n{}", intact.replace("udp dport ", "udp sport "));
 
     // A change that meets the missing table fails, and its retry restores the other network too.
     apply("flush ruleset");
@@ -289,12 +307,61 @@ fn guard_is_restored_after_a_flush_of_the_hosts_ruleset() {
     hosts.ensure(0, &NetworkState { version: 3, ..networks[1][0].clone() }).unwrap();
 
     hosts.on(0, |lab| lab.net.watch_guard().unwrap());
-    for script in ["flush ruleset", "flush table inet mainstay_fr_4"] {
+    for script in ["flush ruleset", "flush table inet mainstay_fr_4", &outdated] {
         apply(script);
         await_that("the table is restored", is_intact);
         assert!(reaches(&b, a.v4()));
         assert!(c.cannot_connect(a.v4(), 7));
     }
+}
+
+#[test]
+fn encrypted_overlay_is_independent_of_the_hosts_ruleset() {
+    let hosts = Hosts::new("ir", &["node-2", "node-3"]);
+    let mut whole = samples::network(87);
+    samples::spec(&mut whole).segment = Some(8087);
+    let mut states = parts(&whole, &[0, 1], 3);
+    // The third host has the tunnel, and no port in this network.
+    states[2].ports = [Arc::new(samples::port(87, 9))].into();
+    for (host, underlay) in hosts.encrypt().into_iter().enumerate() {
+        states[host].remote.underlay = underlay;
+        // The second host has used its tunnel before the upgrade.
+        Arc::make_mut(&mut states[host].remote.underlay).may_isolate_tunnel = host != 1;
+        hosts.ensure(host, &states[host]).unwrap();
+    }
+    states[1].version += 1;
+    let upgraded = Arc::make_mut(&mut states[1].remote.underlay);
+    upgraded.may_isolate_tunnel = true;
+    upgraded.tunnel_mtu = Some(1420);
+    hosts.ensure(1, &states[1]).unwrap();
+    let is_isolated = |host| hosts.on(host, |lab| crate::tunnel::find_namespace(lab.net.tag()).is_some());
+    assert_eq!([0, 1].map(is_isolated), [true, false]);
+    let [a, b, c] = [0, 1, 2].map(|host| hosts.lab(host).guest(&states[host], &states[host].ports[0]));
+    a.echo(7);
+
+    // No agent restores anything here.
+    let only_wireguard = "flush ruleset\ntable inet site { chain input { type filter hook input priority 0; policy drop;\n\
+                          iifname eth0 meta l4proto udp accept; }; }";
+    hosts.on(0, |_| nft::apply(None, only_wireguard).unwrap());
+    assert!(reaches(&b, a.v4()));
+    assert!(c.cannot_connect(a.v4(), 7));
+}
+
+#[test]
+fn bridge_behind_a_closed_forward_chain_is_found() {
+    let hosts = Hosts::new("bf", &["node-2"]);
+    let is_filtered = |setting: &str, rule: &str| {
+        hosts.on(0, |_| {
+            std::fs::write("/proc/sys/net/bridge/bridge-nf-call-iptables", setting).unwrap();
+            let chain = format!("chain site {{ type filter hook forward priority 0; policy drop; {rule}; }}");
+            nft::apply(None, &format!("flush ruleset\ntable ip filter {{ {chain}; }}")).unwrap();
+            !crate::bridge_filter::find_filtered(["br-lan".to_owned()].into()).unwrap().is_empty()
+        })
+    };
+    assert!(is_filtered("1", "iifname docker0 accept"));
+    assert!(!is_filtered("0", "iifname docker0 accept"));
+    assert!(!is_filtered("1", "iifname br-lan oifname br-lan accept"));
+    assert!(!is_filtered("1", "iifname \"br-*\" accept"));
 }
 
 #[test]
@@ -316,6 +383,8 @@ fn probe_finds_a_firewall_that_drops_only_vxlan() {
     check(&states, "reject");
     for ((host, state), underlay) in states.iter_mut().enumerate().zip(hosts.encrypt()) {
         state.remote.underlay = underlay;
+        // The host's firewall sees the inside of a tunnel only where that is still on the host.
+        Arc::make_mut(&mut state.remote.underlay).may_isolate_tunnel = false;
         state.version = 2;
         hosts.ensure(host, state).unwrap();
     }

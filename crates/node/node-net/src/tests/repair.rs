@@ -121,7 +121,7 @@ fn tunnel_that_was_set_down_is_restored() {
     let client = hosts.lab(0).guest(&states[0], &states[0].ports[0]);
     let server = hosts.lab(1).guest(&states[1], &states[1].ports[0]);
     server.echo(7);
-    ip(Some(&hosts.host(0)), &format!("link set {} down", hosts.first.net.tag().tunnel()));
+    ip(Some(&hosts.first.net.tag().tunnel_namespace()), &format!("link set {} down", hosts.first.net.tag().tunnel()));
     hosts.on(0, |lab| lab.net.repair(whole.spec.id)).unwrap();
     assert!(reaches(&client, server.v4()));
 }

@@ -61,7 +61,7 @@ fn routed_guests_reach_each_other_across_hosts() {
         hosts.on(0, |lab| lab.net.remove(state.spec.id)).unwrap();
     }
     assert_eq!(hosts.on(0, Lab::resources), Vec::<String>::new());
-    let senders = hosts.on(0, |_| crate::nft::elements("mainstay_rx_4", "senders")).unwrap();
+    let senders = hosts.on(0, |_| crate::nft::elements(None, "mainstay_rx_4", "senders")).unwrap();
     assert_eq!(senders.len(), 0, "{senders:?}");
 }
 

@@ -21,7 +21,13 @@ fn table() -> PeerTable {
     let (tunnel_port, peers) =
         (own.tunnel.as_ref().map(|it| it.endpoint.port()), Peers::of_networks(Some(&own), false));
     let mut table = PeerTable::default();
-    table.set_underlay(Underlay { revision: 1, own: Some(own.vxlan_endpoint), tunnel_port, tunnel_mtu: None, peers });
+    table.set_underlay(Underlay {
+        revision: 1,
+        own: Some(own.vxlan_endpoint),
+        tunnel_port,
+        peers,
+        ..Underlay::default()
+    });
     table
 }
 

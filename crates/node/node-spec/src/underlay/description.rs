@@ -19,6 +19,10 @@ pub struct Underlay {
     pub tunnel_port: Option<u16>,
     /// The MTU of this node's WireGuard device; `None`: unchanged.
     pub tunnel_mtu: Option<u16>,
+    /// Whether the WireGuard device may move into a namespace, which prevents a rollback.
+    pub may_isolate_tunnel: bool,
+    /// The MTU of the underlay, if that is unencrypted and a rollback is no longer possible.
+    pub unencrypted_mtu: Option<u16>,
     /// The other nodes.
     pub peers: Peers,
 }
@@ -40,6 +44,8 @@ impl From<&Underlay> for message::Underlay {
             own: text(underlay.own),
             tunnel_port: underlay.tunnel_port.unwrap_or_default().into(),
             tunnel_mtu: underlay.tunnel_mtu.unwrap_or_default().into(),
+            may_isolate_tunnel: underlay.may_isolate_tunnel,
+            unencrypted_mtu: underlay.unencrypted_mtu.unwrap_or_default().into(),
             peers: listed.collect(),
             has_network_peers: peers.form != Form::Listed,
             is_simulated: peers.is_simulated,
@@ -63,7 +69,14 @@ impl TryFrom<message::Underlay> for Underlay {
             peers.insert(&name, Peer { vxlan_endpoint: parse(&endpoint)?, tunnel });
         }
         decode_peers(&underlay.network_peers)?.into_iter().for_each(|record| peers.put(record));
-        let tunnel_mtu = Some(to_u16(underlay.tunnel_mtu)?).filter(|mtu| *mtu > 0);
-        Ok(Underlay { revision: underlay.revision, own, tunnel_port, tunnel_mtu, peers })
+        Ok(Underlay {
+            revision: underlay.revision,
+            own,
+            tunnel_port,
+            tunnel_mtu: Some(to_u16(underlay.tunnel_mtu)?).filter(|mtu| *mtu > 0),
+            may_isolate_tunnel: underlay.may_isolate_tunnel,
+            unencrypted_mtu: Some(to_u16(underlay.unencrypted_mtu)?).filter(|mtu| *mtu > 0),
+            peers,
+        })
     }
 }

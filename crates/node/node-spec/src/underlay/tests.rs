@@ -22,7 +22,7 @@ fn own(revision: u64, is_encrypted: bool) -> Underlay {
     let own = address(0).peer(is_encrypted).unwrap();
     let tunnel_port = own.tunnel.as_ref().map(|tunnel| tunnel.endpoint.port());
     let peers = Peers::of_networks(Some(&own), false);
-    Underlay { revision, own: Some(own.vxlan_endpoint), tunnel_port, tunnel_mtu: None, peers }
+    Underlay { revision, own: Some(own.vxlan_endpoint), tunnel_port, peers, ..Underlay::default() }
 }
 
 fn table_with(records: &[PeerRecord]) -> PeerTable {

@@ -9,6 +9,7 @@ use config::{Settings, keys};
 use node_spec::Underlay;
 use node_spec::underlay::{NodeAddress, Peers, SIMULATED_ADDRESS, write_peer};
 use placement::Node;
+use proto::release::Format;
 use store::{Batch, DecodeError, Reader, Record, Revision};
 
 use super::facts::{BRIDGES, KEY, is_encrypted};
@@ -21,14 +22,21 @@ pub(super) const WIREGUARD_BYTES: u64 = 80;
 pub(crate) struct UnderlayMode {
     is_encrypted: bool,
     tunnel_mtu: Option<u16>,
+    may_isolate_tunnel: bool,
+    unencrypted_mtu: Option<u16>,
 }
 
 /// The current mode.
 pub(crate) fn mode(settings: &Settings) -> UnderlayMode {
     let is_encrypted = is_encrypted(settings);
-    let tunnel_mtu = u16::try_from(settings.get(&keys::UNDERLAY_MTU).saturating_sub(WIREGUARD_BYTES)).ok();
-    let tunnel_mtu = tunnel_mtu.filter(|_| is_encrypted);
-    UnderlayMode { is_encrypted, tunnel_mtu }
+    let mtu = settings.get(&keys::UNDERLAY_MTU);
+    let may_change_devices = settings.format() >= Format::V5;
+    UnderlayMode {
+        is_encrypted,
+        tunnel_mtu: u16::try_from(mtu.saturating_sub(WIREGUARD_BYTES)).ok().filter(|_| is_encrypted),
+        may_isolate_tunnel: is_encrypted && may_change_devices,
+        unencrypted_mtu: u16::try_from(mtu).ok().filter(|_| !is_encrypted && may_change_devices),
+    }
 }
 
 /// The nodes that a commit has changed.
@@ -158,7 +166,7 @@ impl Endpoints {
     /// The underlay description for `node` as of `revision`. Unencrypted traffic is allowed only if an operator has
     /// turned encryption off.
     pub(crate) fn underlay_for(&self, node: &str, settings: &Settings, revision: u64) -> Underlay {
-        let UnderlayMode { is_encrypted, tunnel_mtu } = mode(settings);
+        let UnderlayMode { is_encrypted, tunnel_mtu, may_isolate_tunnel, unencrypted_mtu } = mode(settings);
         let address = |name: &str| self.nodes.get(name)?.address;
         let peer = |name: &str| address(name)?.peer(is_encrypted);
         let is_simulated = address(node).is_some_and(|address| address.is_simulated);
@@ -167,7 +175,15 @@ impl Endpoints {
         let own = members.and_then(|_| peer(node));
         let peers = Peers::of_networks(own.as_ref(), is_simulated);
         let tunnel_port = own.as_ref().and_then(|own| Some(own.tunnel.as_ref()?.endpoint.port()));
-        Underlay { revision, own: own.map(|own| own.vxlan_endpoint), tunnel_port, tunnel_mtu, peers }
+        Underlay {
+            revision,
+            own: own.map(|own| own.vxlan_endpoint),
+            tunnel_port,
+            tunnel_mtu,
+            may_isolate_tunnel,
+            unencrypted_mtu,
+            peers,
+        }
     }
 }
 
