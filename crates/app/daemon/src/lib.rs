@@ -11,5 +11,6 @@
 pub mod conversion;
 pub mod flag_values;
 pub mod home;
+pub mod lan;
 pub mod openrc;
 pub mod process;

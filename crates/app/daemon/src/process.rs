@@ -19,6 +19,7 @@ mod host_power;
 mod http_post;
 pub mod join;
 mod keys;
+mod lan_service;
 pub mod logs;
 pub mod membership;
 mod metrics;

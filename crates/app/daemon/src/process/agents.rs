@@ -347,6 +347,7 @@ async fn start_node(
         .add_service(sampler.service())
         .add_service(keys)
         .add_service(super::host_power::service())
+        .add_service(super::lan_service::service(home, listener.address().ip()))
         .add_service(certificates.service())
         .add_service(telemetry::service::service(&ring))
         .add_service(health.service());
