@@ -12,6 +12,7 @@ pub mod import;
 mod infrastructure;
 mod joining;
 mod keys;
+pub mod lan;
 pub mod login;
 pub mod login_setup;
 mod maintenance;
@@ -102,6 +103,8 @@ pub enum Command {
     Agent(Agent),
     /// Stop the cell on this machine: its processes, guests and networks. Stored data is kept.
     Down(Down),
+    /// Connect the cell to the site's LAN or a VLAN, so that servers get addresses there.
+    Lan(lan::LanArgs),
     /// Shut the whole cell down for power work: servers, nodes, then control hosts. All return with the power.
     Shutdown(shutdown::ShutdownArgs),
     /// Check or confirm the clock of this control host, after a jump or a long shutdown.
@@ -216,6 +219,9 @@ pub enum Command {
         /// The id of the quiesce.
         id: String,
     },
+    /// Apply or revert the pending change of `lan connect`. The package's unit starts this.
+    #[command(hide = true)]
+    LanHelper,
     /// Run keepalived for this host's control process. The package's unit starts this.
     #[command(hide = true)]
     VirtualIpHelper {

@@ -21,7 +21,10 @@ pub struct Group {
 
 /// Every visible command is in one group.
 pub const GROUPS: &[Group] = &[
-    Group { title: "Get started", names: &["up", "down", "host", "image", "import", "console", "login", "logout"] },
+    Group {
+        title: "Get started",
+        names: &["up", "down", "host", "lan", "image", "import", "console", "login", "logout"],
+    },
     Group { title: "Manage access", names: &["sso", "ldap", "operator", "service"] },
     Group { title: "Monitor", names: &["status", "top", "operation", "events", "usage", "monitoring"] },
     Group {

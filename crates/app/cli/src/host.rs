@@ -5,7 +5,7 @@
 
 mod add;
 pub(super) mod adopt;
-mod client;
+pub(super) mod client;
 pub(super) mod env_file;
 pub(super) mod etcd;
 mod join;

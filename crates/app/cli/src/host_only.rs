@@ -16,6 +16,7 @@ const REASONS: &[(&[&str], &str)] = &[
     (&["host show"], "the saved settings of a host can contain passwords"),
     (&["monitoring add"], "it needs the cell's internal CA"),
     (&["console login"], "it is the emergency login. Open the cell's address in a browser, and log in as yourself"),
+    (&["lan"], "it changes the hosts' networks, and must reach each of them directly"),
     (&["shutdown"], "it powers off the hosts that serve the API"),
     (&["clock", "node check", "node devices"], "it examines the machine that it runs on"),
     (

@@ -32,6 +32,7 @@ mod import;
 mod init;
 mod join;
 mod keys;
+mod lan;
 mod login;
 mod login_setup;
 mod maintenance;
@@ -99,6 +100,8 @@ fn run_command() -> anyhow::Result<bool> {
     }
     let result = match args.command {
         Command::Host(args) => host::run(&args),
+        Command::Lan(args) => return lan::run(&args),
+        Command::LanHelper => daemon::lan::change::run_helper().map_err(Into::into),
         Command::Image(args) => image::run(&args),
         Command::Import(args) => import::run(args),
         Command::Init(init) => init::run(&init),

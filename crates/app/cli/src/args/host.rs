@@ -59,6 +59,9 @@ pub struct MachineArgs {
     /// Continue although these checks fail.
     #[arg(long, value_name = "CHECK", value_delimiter = ',', ignore_case = true)]
     pub skip_check: Vec<Check>,
+    /// Let `mainstay lan connect` change this host's network configuration.
+    #[arg(long)]
+    pub allow_network_changes: bool,
 }
 
 #[derive(Debug, clap::Args)]
@@ -121,6 +124,9 @@ pub struct HostJoinArgs {
     /// Refuse a token that is for a host of another name.
     #[arg(long, value_parser = parse_name)]
     pub name: Option<String>,
+    /// Put this NIC or bond into the bridge of the cell's LAN; `auto`: the one with the host's address.
+    #[arg(long, value_name = "INTERFACE", requires = "allow_network_changes")]
+    pub lan: Option<String>,
     #[command(flatten)]
     pub machine: MachineArgs,
 }

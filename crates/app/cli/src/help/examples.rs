@@ -64,6 +64,8 @@ pub(super) const EXAMPLES: &[Example] = &[
     example("project purge web --plan", "Show what a purge would move into the recycle bin"),
     example("usage --csv", "Export this month's usage"),
     example("monitoring add prometheus --to prometheus-files", "Write the files for a Prometheus server"),
+    example("lan connect --range 10.0.0.100-199", "Preview the connection to the hosts' LAN"),
+    example("lan connect --vlan 20 --dhcp --yes", "Connect a VLAN that has a DHCP server"),
     example("node list", "List the nodes"),
     example("node show n1", "Show one node"),
     example("node disable n1 --reason maintenance", "Schedule no new servers to a node"),

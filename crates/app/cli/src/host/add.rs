@@ -50,13 +50,19 @@ pub fn run(args: &AddArgs, output: Output) -> anyhow::Result<()> {
 
     // The conversion has changed the home.
     let inviter = Inviter { home: local::open_control_home()?, own, known, args };
+    let lan = crate::lan::find_common_interface(&(&inviter.home).into())?;
     let mut text = String::new();
     let mut values = Vec::new();
     for host in &planned {
         report(&format!("creating the token of {}", host.name));
         inviter.store_host(host)?;
         let token = token::encode(&inviter.create_token(host)?);
-        let command = format!("mainstay host join --name {} {token}", host.name);
+        let options = match lan.as_ref().filter(|_| !host.node.is_empty()) {
+            Some(interface) => format!("--allow-network-changes --lan {interface} "),
+            None if daemon::lan::change::is_allowed() => "--allow-network-changes ".to_owned(),
+            None => String::new(),
+        };
+        let command = format!("mainstay host join --name {} {options}{token}", host.name);
         text.extend([&command, "\n"]);
         values.push(json!({ "name": host.name, "token": token, "command": command }));
     }

@@ -1,10 +1,13 @@
 //! `mainstay host join`: turns this machine into a host of a running cell.
 
 use std::fs;
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, ensure};
+use anyhow::{Context, bail, ensure};
 use daemon::home::INSTALLED;
+use daemon::lan::change::{self, Progress};
+use daemon::process::join::host_check::CONTROL_PORT;
 use pki::Role;
 use proto::join::v1::HostToken;
 use serde_json::json;
@@ -39,6 +42,9 @@ pub fn run(args: &HostJoinArgs, output: Output) -> anyhow::Result<()> {
     let admission = check_machine(args, &token, &host)?;
     let node = Some(token.node.as_str()).filter(|node| !node.is_empty());
     host.write(node)?;
+    if args.machine.allow_network_changes {
+        units::enable(change::UNIT)?;
+    }
 
     let mut homes = Vec::new();
     for plan in &admission.joins {
@@ -69,9 +75,25 @@ pub fn run(args: &HostJoinArgs, output: Output) -> anyhow::Result<()> {
     report("saving this host's settings in the cell");
     registration::wait_until_connected(home, &host)?;
     registration::complete(home, &host)?;
+    if let Some(interface) = &args.lan {
+        report("connecting to the LAN");
+        let context =
+            "this host has joined, but is not connected to the LAN: correct that, and repeat `mainstay lan connect`";
+        connect_lan(interface, &token, &host).context(context)?;
+    }
 
     let text = format!("{} at {address} has joined the cell {}\n", host.name, token.cell);
     stdout::print(output, &text, &json!({ "cell": token.cell, "name": host.name, "address": address, "node": node }))
+}
+
+fn connect_lan(interface: &str, token: &HostToken, host: &LocalHost) -> anyhow::Result<()> {
+    let peers: Vec<_> = token::list_addresses(token).into_iter().map(|it| SocketAddr::new(it, CONTROL_PORT)).collect();
+    change::begin(interface, host.address, &peers)?;
+    steps::wait_for("the bridge", crate::lan::CHANGE_TIMEOUT, || match change::confirm()? {
+        Progress::Pending => Ok(Err("it is pending".to_owned())),
+        Progress::Reverted(cause) => bail!("the change was reverted: {cause}"),
+        Progress::Done => Ok(Ok(())),
+    })
 }
 
 /// Refuses a line that was pasted on a host of this or another cell.

@@ -42,6 +42,9 @@ pub fn run(args: &SetupArgs, output: Output) -> anyhow::Result<()> {
         registration::reopen()?;
     }
     host.write(None)?;
+    if args.machine.allow_network_changes {
+        units::enable(daemon::lan::change::UNIT)?;
+    }
 
     if let Some(adoption) = &adoption {
         adoption.move_home(&host)?;
