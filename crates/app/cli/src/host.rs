@@ -4,6 +4,7 @@
 //! interrupted command is simply repeated. A command changes only the machine that it runs on.
 
 mod add;
+mod address;
 pub(super) mod adopt;
 pub(super) mod client;
 pub(super) mod env_file;
@@ -40,7 +41,7 @@ pub fn run(args: &HostArgs) -> anyhow::Result<()> {
         HostCommand::Show { .. } => refuse_remote("host show")?,
         HostCommand::Remove(_) => refuse_remote("host remove")?,
         // These are about this machine, whichever cell the environment names.
-        HostCommand::Setup(_) | HostCommand::Join(_) | HostCommand::Save => {}
+        HostCommand::Setup(_) | HostCommand::Join(_) | HostCommand::SetAddress { .. } | HostCommand::Save => {}
     }
     anyhow::ensure!(
         rustix::process::geteuid().is_root(),
@@ -53,6 +54,7 @@ pub fn run(args: &HostArgs) -> anyhow::Result<()> {
         HostCommand::List(_) => list::list(output),
         HostCommand::Show { name } => list::show(name, output),
         HostCommand::Remove(options) => remove::run(options, output),
+        HostCommand::SetAddress { address } => address::run(*address, output),
         HostCommand::Save => registration::run_save(output),
     }
 }

@@ -20,7 +20,19 @@ const REASONS: &[(&[&str], &str)] = &[
     (&["shutdown"], "it powers off the hosts that serve the API"),
     (&["clock", "node check", "node devices"], "it examines the machine that it runs on"),
     (
-        &["host setup", "host join", "host save", "up", "down", "init", "join", "dev", "serve", "agent"],
+        &[
+            "host setup",
+            "host join",
+            "host save",
+            "host set-address",
+            "up",
+            "down",
+            "init",
+            "join",
+            "dev",
+            "serve",
+            "agent",
+        ],
         "it manages the files and processes of the machine that it runs on",
     ),
 ];

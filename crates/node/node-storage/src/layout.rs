@@ -177,6 +177,12 @@ impl Layout {
         }
         files::write(&dir.join(LIMITS), &volume.limits).context("cannot store the limits of a volume")
     }
+    /// The volumes that guests on other nodes use.
+    pub fn list_exported_volumes(&self) -> std::io::Result<Vec<VolumeId>> {
+        let mut found = self.all_volumes()?;
+        found.retain(|id| self.volume(*id).join(EXPORT_RECORD).exists());
+        Ok(found)
+    }
     /// The volumes whose data is here.
     pub fn all_volumes(&self) -> std::io::Result<Vec<VolumeId>> {
         let mut found: Vec<VolumeId> = ids_in(&self.volumes())?;

@@ -36,6 +36,12 @@ pub enum HostCommand {
     },
     /// Remove another host: its node, its control process and its etcd member. Its settings remain for a replacement.
     Remove(RemoveArgs),
+    /// Move this host's services and its etcd member to another of its addresses. Its guests keep running.
+    SetAddress {
+        /// The new address, which the host already has.
+        #[arg(value_name = "IP", value_parser = parse_address)]
+        address: IpAddr,
+    },
     /// Store this host's settings files in the cell. A service does that after each change.
     Save,
 }

@@ -53,6 +53,32 @@ pub fn resume(world: &World, home: &Home, host: &LocalHost) -> anyhow::Result<()
     if is_managed(home) && service::is_configured() && service.has_data() { service.resume() } else { Ok(()) }
 }
 
+/// Stops this host's member, if it has one, and makes the home look for it at its `next` address.
+pub fn stop_for_move(home: &Home, previous: &LocalHost, next: &LocalHost) -> anyhow::Result<()> {
+    if !is_managed(home) || !service::is_configured() {
+        return Ok(());
+    }
+    super::units::stop(super::units::ETCD)?;
+    let _lock = home.lock_pki()?;
+    let mut home = Home::open(&home.path(""))?;
+    let StoredAt::Etcd(mut urls) = home.cell.store.clone() else { return Ok(()) };
+    for url in urls.iter_mut().filter(|url| **url == service::client_url(previous.address)) {
+        *url = service::client_url(next.address);
+    }
+    home.set_store_location(StoredAt::Etcd(urls))
+}
+
+/// Starts that member at its new address, and tells the others.
+pub fn finish_move(home: &Home, host: &LocalHost) -> anyhow::Result<()> {
+    let home = &Home::open(&home.path(""))?;
+    if !is_managed(home) || !service::is_configured() {
+        return Ok(());
+    }
+    block_on(async |world| Service { world, home, host }.write_certificate())?;
+    super::units::start(super::units::ETCD)?;
+    update_address(home, host)
+}
+
 /// Tells etcd the address of this host's member, if it has one and that has changed.
 pub fn update_address(home: &Home, host: &LocalHost) -> anyhow::Result<()> {
     if !is_managed(home) || !service::is_configured() {

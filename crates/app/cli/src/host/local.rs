@@ -108,7 +108,7 @@ pub fn choose_address(given: Option<IpAddr>, peer: Option<IpAddr>) -> anyhow::Re
             [super::units::CONTROL, super::units::AGENT, super::units::ETCD].into_iter().any(super::units::is_active);
         ensure!(
             !is_in_use,
-            "the services of this host run at {configured}, and this command does not change that: leave --address out"
+            "the services of this host run at {configured}, and this command does not change that: run `mainstay host set-address IP`"
         );
     }
     let address = given.or(configured).or_else(|| find_source(peer?)).map_or_else(detect_address, Ok)?;
