@@ -17,6 +17,7 @@ mod registration;
 mod remove;
 mod settings;
 mod setup;
+mod shared_files;
 mod token;
 pub(super) mod units;
 pub(super) mod virtual_ip;

@@ -11,7 +11,7 @@ use world::World;
 use crate::host::env_file::EnvFile;
 
 /// The files of the home, apart from those that its processes create again.
-const IN_HOME: [&str; 5] = ["cell.json", "admin-password", "pki", "fence", "offers"];
+const IN_HOME: [&str; 6] = ["cell.json", "admin-password", "pki", "fence", "shared", "offers"];
 /// The settings of an installed cell.
 const SETTINGS: &str = "/etc/mainstay";
 /// The keys of this host's etcd member and NATS server, which are issued again.
@@ -31,7 +31,8 @@ pub(super) fn collect(world: &World, home: &Home, included: &[PathBuf]) -> anyho
     let mut outside = included.iter().map(std::path::absolute).collect::<Result<Vec<_>, _>>()?;
     if fs::canonicalize(INSTALLED).is_ok_and(|installed| installed == root) && settings.exists() {
         let environment = fs::read(settings.join("control.env")).unwrap_or_default();
-        outside.extend(certificate_files(&environment).into_iter().filter(|file| !file.starts_with(settings)));
+        let is_elsewhere = |file: &PathBuf| !file.starts_with(settings) && !file.starts_with(home.path("shared"));
+        outside.extend(certificate_files(&environment).into_iter().filter(is_elsewhere));
         outside.push(settings.to_owned());
     }
     let excluded = REISSUED.map(|name| settings.join(name));

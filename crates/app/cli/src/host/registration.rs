@@ -13,7 +13,7 @@ use serde_json::json;
 
 use super::client::HostClient;
 use super::local::{self, LocalHost, NODE_HOME, SETTINGS_DIR, report};
-use super::{preflight, settings, units};
+use super::{preflight, settings, shared_files, units};
 use crate::args::Output;
 use crate::{stdout, this_program};
 
@@ -145,6 +145,9 @@ fn save_settings(home: &Home, host: &LocalHost) -> anyhow::Result<HostSettings> 
         current
             .files
             .retain(|file| home.holds_authority() || settings::classify(file) != settings::Scope::ControlHosts);
+        if home.holds_authority() && !shared_files::synchronize(&HostClient::new(home), &host.name, &mut current)? {
+            continue;
+        }
         let archive = Some(settings::pack(&mut current)?);
         if saved == archive {
             return Ok(current);

@@ -20,6 +20,8 @@ use super::env_file::{EnvFile, SETTINGS_DIR};
 use crate::backup::host_files::certificate_files;
 
 const FENCE_DIR: &str = "/var/lib/mainstay/fence";
+/// The directories that stay equal on all control hosts. The user mainstay owns them.
+pub const SHARED_DIRS: [&str; 2] = [FENCE_DIR, "/var/lib/mainstay/shared"];
 const OFFERS_DIR: &str = "/var/lib/mainstay-node/offers";
 const CONTROL_FILE: &str = "/etc/mainstay/control.env";
 const AGENT_FILE: &str = "/etc/mainstay/agent.env";
@@ -79,7 +81,7 @@ fn list_certificates(settings: &HostSettings) -> Vec<PathBuf> {
 /// Reads the settings of the host at `address`, whose file system begins at `root`.
 pub fn collect(root: &Path, address: IpAddr) -> anyhow::Result<HostSettings> {
     let mut settings = HostSettings { address: address.to_string(), ..HostSettings::default() };
-    for dir in [SETTINGS_DIR, FENCE_DIR, OFFERS_DIR] {
+    for dir in [SETTINGS_DIR, OFFERS_DIR].into_iter().chain(SHARED_DIRS) {
         add_path(root, Path::new(dir), &mut settings)?;
     }
     for path in list_certificates(&settings) {
@@ -98,8 +100,8 @@ fn add_path(root: &Path, path: &Path, settings: &mut HostSettings) -> anyhow::Re
     if is_temporary || GENERATED_PATHS.iter().any(|generated| path == Path::new(generated)) {
         return Ok(());
     }
-    // The user mainstay owns the fence directory, and must not make root read other files. Elsewhere only root creates links.
-    let follows_links = !path.starts_with(FENCE_DIR);
+    // The user mainstay owns the shared directories, and must not make root read other files. Elsewhere only root creates links.
+    let follows_links = !SHARED_DIRS.iter().any(|dir| path.starts_with(dir));
     let metadata = match if follows_links { fs::metadata(&source) } else { fs::symlink_metadata(&source) } {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
         found => found.with_context(|| format!("cannot read {}", source.display()))?,
@@ -170,7 +172,7 @@ pub fn install(root: &Path, settings: &HostSettings, address: IpAddr) -> anyhow:
     let mut installed = Vec::new();
     for file in &settings.files {
         let path = Path::new(&file.path);
-        let is_known = [SETTINGS_DIR, FENCE_DIR, OFFERS_DIR].iter().any(|dir| path.starts_with(dir))
+        let is_known = [SETTINGS_DIR, OFFERS_DIR].iter().chain(&SHARED_DIRS).any(|dir| path.starts_with(dir))
             || certificates.iter().any(|it| it == path);
         ensure!(
             is_known && !path.components().any(|part| part == Component::ParentDir),

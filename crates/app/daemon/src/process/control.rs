@@ -12,6 +12,8 @@ mod certificate;
 mod client_files;
 mod clock;
 mod console_bundles;
+mod host_changes;
+mod key_manager_check;
 mod key_services;
 mod owners;
 mod peer_revisions;
@@ -386,6 +388,7 @@ async fn start_with_store(base: Base) -> anyhow::Result<RunningControl> {
         routes = routes.add_service(operator::maintenance::service(process.migrations(), directory, programs));
         routes = routes.add_service(upgrade::service(world, view, directory));
         backup_status::report(&process.base);
+        host_changes::announce(world, view);
         let archive = audit_archive::start(&process.base, view, &process.signatures);
         routes = routes.add_service(::audit_archive::service(&archive));
         routes = routes.add_service(usage::report::service(world, view, usage_log::ArchivedLog(Arc::clone(&archive))));
