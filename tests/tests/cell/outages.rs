@@ -40,6 +40,94 @@ fn wait_for_problems(cell: &Cell, kinds: &[&str]) -> Vec<Value> {
     })
 }
 
+fn find_fix<'a>(problems: &'a Value, subject: &str) -> &'a str {
+    let problem = problems.as_array().into_iter().flatten().find(|problem| problem["subject"] == subject);
+    problem.and_then(|problem| problem["fix"].as_str()).unwrap_or_else(|| panic!("no fix for {subject} in {problems}"))
+}
+
+/// Runs the commands in the fix of a lost volume, as the `openstack` client would.
+fn run_printed_volume_fix(admin: &Client, problems: &Value, volume: &str) {
+    for command in find_fix(problems, volume).split('`').skip(1).step_by(2) {
+        match command.split(' ').collect::<Vec<_>>()[..] {
+            ["openstack", "volume", "create", "--backup", backup, "NAME"] => {
+                let body = json!({ "volume": { "backup_id": backup } }).to_string();
+                let headers = [("OpenStack-API-Version", "volume 3.47"), ("Content-Type", "application/json")];
+                let copy =
+                    admin.send("POST", "/volume/v3/volumes", &headers, Some(body.as_bytes())).expect("an answer");
+                let path = format!("/volume/v3/volumes/{}", copy.is(202).text("/volume/id"));
+                await_status(admin, &path, "/volume/status", "available");
+            }
+            ["openstack", "volume", "delete", id] if id == volume => {
+                admin.delete(&format!("/volume/v3/volumes/{id}")).is(202);
+            }
+            _ => panic!("an unknown command: {command}"),
+        }
+    }
+}
+
+/// Runs the first command in the fix of the problem of `server`, as the `openstack` client would.
+fn run_printed_fix(admin: &Client, problems: &Value, server: &str) {
+    let fix = find_fix(problems, server);
+    let command: Vec<&str> = fix.split('`').nth(1).unwrap_or_default().split(' ').collect();
+    let action = match command[..] {
+        ["openstack", "server", "start", id] if id == server => json!({ "os-start": null }),
+        ["openstack", "server", "rebuild", "--image", image, "--property", property, id] if id == server => {
+            let (key, value) = property.split_once('=').expect("a property has a value");
+            json!({ "rebuild": { "imageRef": image, "metadata": { key: value } } })
+        }
+        ["openstack", "server", "rebuild", "--image", "IMAGE", id] if id == server => {
+            json!({ "rebuild": { "imageRef": admin.server("any")["server"]["imageRef"] } })
+        }
+        _ => panic!("no known command in: {fix}"),
+    };
+    admin.server_action(server, &action).is(202);
+}
+
+fn await_status(admin: &Client, path: &str, pointer: &str, status: &str) {
+    until(&format!("{path} is {status}"), WITHIN, || {
+        let body = admin.get(path).body;
+        if body.pointer(pointer).is_some_and(|found| found == status) { Ok(()) } else { Err(body.to_string()) }
+    });
+}
+
+/// Returns the id of a new volume that has been attached to `server`, so that its data is on that one's host.
+fn attach_new_volume(admin: &Client, server: &str) -> String {
+    let volume = admin.post("/volume/v3/volumes", &json!({ "volume": { "size": 1 } })).is(202).text("/volume/id");
+    let path = format!("/volume/v3/volumes/{volume}");
+    await_status(admin, &path, "/volume/status", "available");
+    let attachment = json!({ "volumeAttachment": { "volumeId": volume } });
+    admin.post(&format!("/compute/v2.1/servers/{server}/os-volume_attachments"), &attachment).is(200);
+    await_status(admin, &path, "/volume/status", "in-use");
+    volume
+}
+
+/// Returns the id of a detached volume with a backup, on the host of `server`.
+fn create_backed_up_volume(admin: &Client, server: &str) -> String {
+    let volume = attach_new_volume(admin, server);
+    let path = format!("/volume/v3/volumes/{volume}");
+    until("the volume is detached", WITHIN, || {
+        let answer = admin.delete(&format!("/compute/v2.1/servers/{server}/os-volume_attachments/{volume}"));
+        if answer.status == 202 { Ok(()) } else { Err(answer.body.to_string()) }
+    });
+    await_status(admin, &path, "/volume/status", "available");
+    let backup = admin.post("/volume/v3/backups", &json!({ "backup": { "volume_id": volume } }));
+    let backup = format!("/volume/v3/backups/{}", backup.is(202).text("/backup/id"));
+    await_status(admin, &backup, "/backup/status", "available");
+    volume
+}
+
+/// Attaches a new volume to the server, backs both up, and returns the volume's id.
+fn back_up_with_volume(admin: &Client, server: &str) -> String {
+    let volume = attach_new_volume(admin, server);
+    let backup = json!({ "createBackup": { "name": "nightly", "backup_type": "daily", "rotation": 1 } });
+    until("the backup is accepted", WITHIN, || {
+        let answer = admin.server_action(server, &backup);
+        if answer.status == 202 { Ok(()) } else { Err(answer.body.to_string()) }
+    });
+    await_status(admin, "/image/v2/images?name=nightly", "/images/0/status", "active");
+    volume
+}
+
 /// When the server's latest action of this name began.
 fn find_time(admin: &Client, server: &str, action: &str) -> String {
     let actions = admin.get(&format!("/compute/v2.1/servers/{server}/os-instance-actions")).is(200).body;
@@ -83,6 +171,13 @@ fn servers_return_in_order_and_are_reported() {
     let (is_healthy, text) = cell.operator_text(&["status", "--check"]);
     assert!(!is_healthy && text.starts_with("TENANTS ARE AFFECTED: 1 of 3"), "{text}");
     while !posts.recv_timeout(WITHIN).unwrap()["new"].to_string().contains(&batch) {}
+    run_printed_fix(&admin, &json!([down]), &batch);
+    wait_for_problems(&cell, &[]);
+    admin.reaches(&batch, "ACTIVE");
+    reboot(&mut cell, "second again");
+    let admin = cell.admin();
+    admin.reaches(&batch, "SHUTOFF");
+    wait_for_problems(&cell, &["server-down"]);
     admin.server_action(&batch, &json!({ "os-stop": null })).is(202);
     wait_for_problems(&cell, &[]);
 
@@ -112,6 +207,9 @@ fn servers_of_a_removed_host_are_rebuilt_or_deleted() {
     let admin = hosts.admin("first");
     let rebuilt = create(&admin, "rebuilt", json!({}));
     let deleted = create(&admin, "deleted", json!({}));
+    let restored = create(&admin, "restored", json!({}));
+    let volume = back_up_with_volume(&admin, &restored);
+    let detached = create_backed_up_volume(&admin, &deleted);
     let flavor = json!({ "flavor": { "name": "larger", "vcpus": 2, "ram": 2048, "disk": 20 } });
     let flavor = admin.post("/compute/v2.1/flavors", &flavor).is(200).text("/flavor/id");
     admin.server_action(&rebuilt, &json!({ "resize": { "flavorRef": flavor } })).is(202);
@@ -120,19 +218,27 @@ fn servers_of_a_removed_host_are_rebuilt_or_deleted() {
     hosts.operator("first", &["node", "remove", "n1", "--force"]);
     let lost = admin.reaches(&rebuilt, "ERROR");
     assert!(lost["fault"]["message"].to_string().contains("root disk was lost"), "{lost}");
-    assert_eq!(hosts.operator("first", &["status"])["problems"][0]["kind"], "server-lost");
+    let problems = hosts.operator("first", &["status"])["problems"].take();
+    assert_eq!(problems[0]["kind"], "server-lost");
+    assert!(find_fix(&problems, &volume).starts_with(&format!("First repair its server {restored}")));
+    let (_, audit) = hosts.run_on("first", &["audit", "--json"]);
+    assert!(audit.contains(find_fix(&problems, &detached)), "{audit}");
     admin.post(&format!("/compute/v2.1/servers/{rebuilt}/action"), &json!({ "os-stop": null })).is(409);
-    admin.server_action(&rebuilt, &json!({ "rebuild": { "imageRef": lost["image"]["id"] } })).is(202);
+    run_printed_fix(&admin, &problems, &rebuilt);
     admin.delete(&format!("/compute/v2.1/servers/{deleted}")).is(204);
     until("status lists the server without a host", WITHIN, || {
-        let first = hosts.try_operator("first", &["status"])?["problems"][0].to_string();
-        if first.contains(&format!("event list {rebuilt}")) { Ok(()) } else { Err(first) }
+        let problems = hosts.try_operator("first", &["status"])?["problems"].to_string();
+        if problems.contains(&format!("event list {rebuilt}")) { Ok(()) } else { Err(problems) }
     });
     hosts.join("n2", &hosts.token("first", "agent"), "n2");
     hosts.agent("n2", "n2");
     let repaired = admin.reaches(&rebuilt, "ACTIVE");
     assert_eq!(repaired["OS-EXT-SRV-ATTR:host"], "n2");
     assert_eq!(repaired["addresses"], lost["addresses"]);
+    run_printed_fix(&admin, &hosts.operator("first", &["status"])["problems"], &restored);
+    let server = admin.reaches(&restored, "ACTIVE");
+    assert_eq!(server["os-extended-volumes:volumes_attached"][0]["id"], volume, "{server}");
+    run_printed_volume_fix(&admin, &problems, &detached);
 
     wait_until_healthy(&hosts);
     until("the audit is clean", WITHIN, || hosts.try_operator("first", &["audit"]));

@@ -7,6 +7,8 @@
 
 #![expect(unreachable_pub, reason = "only `run` is exported: `pub` marks a module's interface to its siblings")]
 
+#[cfg(test)]
+mod advice;
 mod agent;
 mod args;
 mod ask;

@@ -12,7 +12,8 @@ use driver::{FoundGuest, GuestId, Inventory, NetworkId, ObservedState, PortId, R
 use futures_util::{StreamExt, stream};
 use proto::agent::v1 as agent;
 use proto::operator::v1 as wire;
-use records::audit::{Comparison, Finding};
+use records::audit::{Comparison, Finding, FindingKind};
+use servers::recovery::impact::{self, DownNodes};
 use store::{DecodeError, Reader, Record};
 use telemetry::Cx;
 use tonic::Status;
@@ -44,6 +45,9 @@ pub(crate) async fn run(context: &Context, cx: &Cx) -> Result<wire::AuditRespons
     let mut look = look?;
     look.balance.extend(content?);
     let mut response = to_response(look);
+    if !response.findings.is_empty() {
+        context.view.peek(|reader| use_fixes_of_status(reader, &mut response.findings));
+    }
     views::report(views, &mut response);
     let count = |number: usize| u32::try_from(number).unwrap_or(u32::MAX);
     *context.last_audit.lock() = Some(wire::LastAudit {
@@ -133,6 +137,22 @@ async fn look(context: &Context) -> Result<AuditPass, Status> {
 fn is_retired_and_empty(reader: &Reader<'_>, node: &str) -> bool {
     let retired = reader.get::<placement::Node>(node).ok().flatten().is_some_and(|(node, _)| node.is_retired());
     retired && !servers::location::has_servers(reader, node)
+}
+
+/// Gives the findings about lost servers and volumes the advice that `status` prints for those.
+fn use_fixes_of_status(reader: &Reader<'_>, findings: &mut [wire::Finding]) {
+    let nodes: Vec<_> = reader.all::<placement::Node>().flatten().map(|(node, _)| node).collect();
+    let down = DownNodes::new();
+    let impacts = impact::of_servers(reader, &down).into_iter().chain(impact::of_volumes(reader, &nodes, &down));
+    let fixes: BTreeMap<String, String> = impacts.map(|impact| (impact.id, impact.fix)).collect();
+    let losses = [FindingKind::Missing.name(), FindingKind::NoContent.name()];
+    for finding in findings.iter_mut().filter(|finding| losses.contains(&finding.kind.as_str())) {
+        // It is `NOUN ID`, or `NOUN "NAME" (ID) of project "NAME"`. A name has no bare quote, so it cannot supply another id.
+        let head = finding.about.split(") of project \"").next().unwrap_or_default();
+        if let Some(fix) = head.rsplit([' ', '(']).next().and_then(|id| fixes.get(id)) {
+            finding.next.clone_from(fix);
+        }
+    }
 }
 
 fn to_response(look: AuditPass) -> wire::AuditResponse {

@@ -35,10 +35,15 @@ pub(super) fn describe_confirmation() -> String {
 
 /// The command that starts the control process of `home`.
 pub(super) fn start_command(home: &Home) -> String {
-    match fs::canonicalize(INSTALLED).is_ok_and(|installed| installed == home.path("")) {
-        true => "systemctl enable --now mainstay-control".to_owned(),
+    match is_installed(home) {
+        true => "mainstay host setup, with --replace-node if its node has lost its home".to_owned(),
         false => format!("mainstay serve --home {}, with the options that the cell had", home.path("").display()),
     }
+}
+
+/// Whether it is the home of the package's units.
+pub(super) fn is_installed(home: &Home) -> bool {
+    fs::canonicalize(INSTALLED).is_ok_and(|installed| installed == home.path(""))
 }
 
 /// A warning if `home` lacks keys that the backup's secrets need; otherwise empty.

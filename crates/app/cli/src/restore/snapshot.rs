@@ -118,7 +118,14 @@ fn start_etcd(store: &StoredAt) -> String {
 
 fn next_steps(home: &Home, inventory: &Inventory) -> Vec<String> {
     let others = inventory.control_members.iter().filter(|(role, name)| !home.is_member(*role, name));
+    let is_installed = records::is_installed(home);
     let rejoin = others.map(|(role, name)| {
+        if is_installed {
+            return format!(
+                "for the host of {role}/{name}, run `mainstay host remove HOST --control-only --powered-off` and `mainstay host \
+                 add HOST --role control` here, and the printed line there. Omit --control-only if it has lost its node's home too"
+            );
+        }
         format!(
             "if {role}/{name} has lost its home, run `mainstay node remove {name} --role {role} --force` here, and `mainstay join` \
              there; otherwise only start it"

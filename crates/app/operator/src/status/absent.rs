@@ -6,13 +6,14 @@
 use std::collections::BTreeMap;
 
 use members::Member;
+use members::host::{Host, HostState};
 use names::Status;
 use pki::Role;
 use placement::Node;
 use proto::health::v1::ServingStatus;
 use servers::{BY_NODE, Fence, Server};
 use store::Reader;
-use telemetry::problems::{AffectedServer, Problem, ProblemKind, SERVERS_NAMED_MAX};
+use telemetry::problems::{AffectedServer, Fix, Problem, ProblemKind, SERVERS_NAMED_MAX};
 use volumes::volume::BY_HOST;
 
 use super::processes::Process;
@@ -28,10 +29,15 @@ pub(super) fn problems(reader: &Reader<'_>, processes: &[Process], detail: Detai
         if role == Role::Agent {
             return Some(of_node(reader, &name, &state, detail));
         }
-        let message = format!(
-            "{identity} {state}: check its host, and start it again. If it will not return, run `mainstay node remove \
-             {name} --role {role}`"
-        );
+        // The removal of only the process would leave the host's etcd member.
+        let mut hosts = reader.all::<Host>().flatten().map(|(host, _)| host);
+        let removal = match hosts.find(|host| host.state != HostState::Removed && host.control.as_ref() == Some(&name))
+        {
+            Some(host) if role == Role::Control => format!("mainstay host remove {} --powered-off", host.name),
+            Some(_) | None => format!("mainstay node remove {name} --role {role}"),
+        };
+        let message =
+            format!("{identity} {state}: check its host, and start it again. If it will not return, run `{removal}`");
         Some(Problem::new(ProblemKind::ControlProcessDown, identity, message))
     };
     list_expected(reader).into_iter().filter_map(problem).collect()
@@ -83,9 +89,9 @@ fn of_node(reader: &Reader<'_>, name: &str, state: &str, detail: Detail) -> Prob
         message += &format!("; volumes and snapshots on its disk: {volumes}");
     }
     message += &match is_fenced {
-        true => format!(". It is fenced: repair its host, or run `mainstay node remove {name}`"),
+        true => format!(". It is fenced. {}", Fix::ReturnFencedNode { node: &name }),
         false if count == 0 => format!(". Check its host and start its agent, or run `mainstay node remove {name}`"),
-        false => format!(". Check its host and start its agent. If the host is lost, run `mainstay node fence {name}`"),
+        false => format!(". {}", Fix::StartAgent { node: &name }),
     };
     Problem::new(ProblemKind::NodeDown, identity, message).affecting(count, servers)
 }

@@ -10,7 +10,7 @@ use placement::Node;
 use servers::Fence;
 use servers::recovery::impact::{self, DESCRIBED_MAX, DownNode, DownNodes};
 use store::Reader;
-use telemetry::problems::{Impact, Problem, ProblemKind};
+use telemetry::problems::{Fix, Impact, Problem, ProblemKind};
 
 use crate::context::Context;
 use crate::overload;
@@ -54,16 +54,12 @@ fn describe_node(context: &Context, name: &str) -> DownNode {
     let status = listing.as_ref().map(|listing| &listing.status);
     let since = status.and_then(Status::since);
     if context.view.peek(|reader| matches!(Fence::of(reader, name), Ok(Some(_)))) {
-        let fix = format!("Power {name} on. `mainstay node fence {name} --plan` says why a server has not left it");
+        let fix = Fix::ReturnFencedNode { node: &name }.to_string();
         return DownNode { since, state: "is fenced", fix };
     }
     let state =
         if status.is_some_and(Status::is_final) { "has no running agent, and may be off" } else { "does not answer" };
-    DownNode {
-        since,
-        state,
-        fix: format!("Check {name}, and start its agent. If the host is lost, run `mainstay node fence {name}`"),
-    }
+    DownNode { since, state, fix: Fix::StartAgent { node: &name }.to_string() }
 }
 
 fn of_balancers(reader: &Reader<'_>, down: &DownNodes) -> Vec<Impact> {
@@ -100,7 +96,7 @@ fn of_balancer(reader: &Reader<'_>, balancer: Balancer, down: &DownNodes) -> Opt
         project: balancer.project.to_string(),
         since: down_node.and_then(|node| node.since),
         cause,
-        fix: format!("Repair its node, or enable another and run `openstack loadbalancer failover {}`", balancer.id),
+        fix: down_node.map_or_else(|| Fix::FailOver { balancer: &balancer.id }.to_string(), |node| node.fix.clone()),
     })
 }
 
@@ -133,10 +129,7 @@ fn of_router(reader: &Reader<'_>, settings: &Settings, router: Router, down: &Do
         project: router.standard.project.to_string(),
         since: last.and_then(|(_, node)| node.since),
         cause,
-        fix: last.map_or_else(
-            || "Restore that bridge, or correct network.physnets".to_owned(),
-            |(_, node)| node.fix.clone(),
-        ),
+        fix: last.map_or_else(|| Fix::RestoreBridge { physnet: &physical }.to_string(), |(_, node)| node.fix.clone()),
     })
 }
 

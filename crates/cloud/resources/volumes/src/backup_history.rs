@@ -41,6 +41,11 @@ pub(crate) fn latest(reader: &Reader<'_>, volume: VolumeId) -> Result<Option<Sto
     Ok(None)
 }
 
+/// The id of the volume's latest backup that has data.
+pub fn find_latest_backup(reader: &Reader<'_>, volume: VolumeId) -> Result<Option<VolumeId>, DecodeError> {
+    Ok(latest(reader, volume)?.map(|backup| backup.record.id))
+}
+
 /// The operation that is creating the streamed backup `backup`.
 pub(crate) fn streaming_operation(reader: &Reader<'_>, backup: VolumeId) -> Option<(Operation, Revision)> {
     let operation = coordinator::record::running(reader, &backup.to_string());

@@ -66,7 +66,7 @@ pub use accept::{
 pub use access::{changeable, missing, visible, visible_in};
 pub use admin::find_qos;
 pub use attachment::{Attachment, AttachmentId, Phase, VolumeExport};
-pub use backup_history::require_no_backup;
+pub use backup_history::{find_latest_backup, require_no_backup};
 pub use change::{Change, FaultChange, METADATA_MAX};
 pub use charge::refund;
 pub use create::{NewVolume, new_volume};

@@ -134,7 +134,7 @@ pub(crate) fn template(code: Code) -> Template {
         Code::RootDiskLost => (
             Infrastructure,
             "The server's root disk was lost on its host",
-            "Rebuild the server from an image or from one of its backups.",
+            "Roll the server back to one of its backups. Without a backup, rebuild it from an image.",
         ),
         Code::EphemeralDiskLost => (
             Infrastructure,

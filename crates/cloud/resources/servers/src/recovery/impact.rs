@@ -6,7 +6,7 @@ use node_spec::FailureCode;
 use node_spec::pool::{PoolReport, display_name};
 use placement::Node;
 use store::Reader;
-use telemetry::problems::{Impact, ProblemKind};
+use telemetry::problems::{Fix, Impact, ProblemKind};
 use volumes::pool_content::BY_POOL;
 use volumes::volume::BY_HOST;
 use volumes::{Attachment, VolumeRecord};
@@ -43,10 +43,8 @@ pub fn of_servers(reader: &Reader<'_>, down: &DownNodes) -> Vec<Impact> {
     let mut found = BTreeMap::new();
     let stalled = crate::reports::stalled(reader).into_values().flatten().take(DESCRIBED_MAX);
     for (server, _) in stalled.filter_map(|id| reader.get::<Server>(&id).ok().flatten()) {
-        let fix = format!(
-            "Check its storage and its host {}. If it does not continue, hard-reboot it",
-            server.node.as_deref().unwrap_or_default()
-        );
+        let fix =
+            Fix::CheckStorage { server: &server.id, node: &server.node.as_deref().unwrap_or_default() }.to_string();
         found.insert(
             server.id,
             describe(
@@ -88,10 +86,8 @@ fn describe_outage(reader: &Reader<'_>, server: &Server, down: &DownNodes) -> Op
     let id = server.id;
     if let Some(Loss { fault, .. }) = server.state.loss() {
         let fix = match user_error::code_of(&fault.message) == FailureCode::GuestLost {
-            true => format!("Run `openstack server reboot --hard {id}`"),
-            false => {
-                format!("Run `openstack server rebuild --image IMAGE {id}` with an image or a backup, or delete it")
-            }
+            true => Fix::HardReboot { server: &id }.to_string(),
+            false => describe_rebuild(reader, server),
         };
         let impact = describe(server, Some(fault.at), fault.message.to_string(), fix);
         return Some(Impact { kind: ProblemKind::ServerLost, ..impact });
@@ -99,7 +95,7 @@ fn describe_outage(reader: &Reader<'_>, server: &Server, down: &DownNodes) -> Op
     let outage = server.outage.as_deref()?;
     let since = Some(outage.since);
     let Some(node) = server.node.as_deref() else {
-        let fix = format!("Its placement is repeated. Fix the error in `openstack server event list {id}`");
+        let fix = Fix::AwaitPlacement { server: &id }.to_string();
         return server.task.is_none().then(|| describe(server, since, outage.cause.to_string(), fix));
     };
     let mut impact = if outage.crashes >= CRASH_LOOP {
@@ -112,7 +108,7 @@ fn describe_outage(reader: &Reader<'_>, server: &Server, down: &DownNodes) -> Op
         };
         Impact {
             kind: ProblemKind::ServerCrashLoop,
-            ..describe(server, since, cause, format!("Read its console log, and the log of {node}. {next}"))
+            ..describe(server, since, cause, format!("{}. {next}", Fix::EndCrashLoop { server: &id, node: &node }))
         }
     } else if server.is_down() {
         describe(
@@ -131,11 +127,35 @@ fn describe_outage(reader: &Reader<'_>, server: &Server, down: &DownNodes) -> Op
     Some(impact)
 }
 
+/// The repair that returns the most data to a server that has lost its root disk.
+fn describe_rebuild(reader: &Reader<'_>, lost: &Server) -> String {
+    let server = &lost.id;
+    let backups = crate::backup::of_server(reader, &lost.project, lost.id).unwrap_or_default();
+    let fix = match (backups.first().map(|(backup, _)| &backup.id), lost.boots_from_volume()) {
+        (Some(backup), false) => Fix::RollBack { server, backup },
+        (Some(backup), true) => Fix::RollBackBootVolume { server, backup },
+        (None, false) => Fix::Rebuild { server },
+        (None, true) => Fix::RebuildBootVolume { server },
+    };
+    fix.to_string()
+}
+
+/// The repair of a lost volume. Deleting it would prevent the rollback of its server.
+fn describe_volume_repair(reader: &Reader<'_>, volume: &VolumeRecord) -> String {
+    let attachment = reader.get::<Attachment>(&volume.id).ok().flatten();
+    let server = attachment.and_then(|(attachment, _)| reader.get::<Server>(&attachment.server.into()).ok().flatten());
+    if let Some((server, _)) = server.filter(|(server, _)| server.is_lost()) {
+        return Fix::RepairServerFirst { server: &server.id }.to_string();
+    }
+    match volumes::find_latest_backup(reader, volume.id).ok().flatten() {
+        Some(backup) => Fix::RestoreVolume { volume: &volume.id, backup: &backup }.to_string(),
+        None => Fix::DeleteVolume { volume: &volume.id }.to_string(),
+    }
+}
+
 fn describe_next_step(reader: &Reader<'_>, server: &Server, outage: &Outage, down: &DownNodes) -> String {
     match rules::find_blocker(reader, server, &|node| !down.contains_key(node)) {
-        Some(off @ Blocker::Disabled) => {
-            format!("{off}: run `openstack server start {}`, or `stop` to leave it off", server.id)
-        }
+        Some(off @ Blocker::Disabled) => format!("{off}. {}", Fix::Start { server: &server.id }),
         Some(blocker) => blocker.to_string(),
         None if !outage.last_error.is_empty() => {
             format!("Its start is repeated until this is fixed: {}", outage.last_error)
@@ -171,12 +191,7 @@ pub fn of_volumes(reader: &Reader<'_>, nodes: &[Node], down: &DownNodes) -> Vec<
     };
     for volume in down.keys().flat_map(|name| on_host(name.as_str())).take(DESCRIBED_MAX) {
         if let Some((name, node)) = volume.host().and_then(|host| down.get_key_value(host)) {
-            add(
-                &volume,
-                node.since,
-                format!("its host {name} {}", node.state),
-                &format!("Check the host {name}, and start its agent"),
-            );
+            add(&volume, node.since, format!("its host {name} {}", node.state), &node.fix);
         }
     }
     let on_removed = nodes.iter().filter(|node| node.is_retired()).flat_map(|node| on_host(node.name.as_str()));
@@ -185,7 +200,7 @@ pub fn of_volumes(reader: &Reader<'_>, nodes: &[Node], down: &DownNodes) -> Vec<
             &volume,
             None,
             format!("its data was lost on {}", volume.host().unwrap_or_default()),
-            "Restore it from a backup, or delete it",
+            &describe_volume_repair(reader, &volume),
         );
     }
     for pool in config::pools::known(reader) {
@@ -213,7 +228,7 @@ pub fn of_volumes(reader: &Reader<'_>, nodes: &[Node], down: &DownNodes) -> Vec<
                 &volume,
                 None,
                 format!("{node} cannot use its pool {}: {fault}", display_name(&pool)),
-                "Repair the pool, or the node's access to it",
+                &Fix::RepairPool { node }.to_string(),
             );
         }
     }

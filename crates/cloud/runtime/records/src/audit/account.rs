@@ -134,10 +134,10 @@ impl FindingKind {
                  by hand"
             }
             FindingKind::Missing => {
-                "its owner can start or rebuild it if only the guest is gone; a lost disk cannot be recovered"
+                "restore its files and restart the node's agent; `mainstay status` then names what remains lost"
             }
             FindingKind::NoContent => {
-                "start its host, or restore the files from a copy; otherwise inform the project, and delete it"
+                "start its host, or restore the files from a copy; otherwise restore it from a backup, or delete it"
             }
         }
     }

@@ -85,7 +85,7 @@ function Problems({ server }: { server: Server }) {
             .{" "}
             {isUnbuilt(server)
               ? "It is on no host, so it cannot be started. Delete it, and create a new one."
-              : "A hard reboot starts it again from its disk, and a rebuild replaces the disk."}
+              : "If its disks are intact, a hard reboot starts it again. Otherwise roll it back to one of its backups."}
           </p>
           {fault?.details && (
             <p>
