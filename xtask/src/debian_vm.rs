@@ -1,6 +1,6 @@
 //! A virtual machine with Debian's kernel that runs one program: its files, and its serial line.
 //!
-//! The VM has no init system and no external network. All its changes are discarded with it.
+//! The VM has no external network, and no init system unless its script starts one. All its changes are discarded with it.
 
 use std::fs;
 use std::io::{BufRead as _, BufReader};
@@ -88,7 +88,10 @@ impl DebianVm {
         payload: &Path,
         args: &[String],
     ) -> anyhow::Result<()> {
-        qemu.args(["-display", "none", "-nic", "none", "-no-reboot", "-serial", "stdio", "-monitor", "none"]);
+        qemu.args(["-display", "none", "-nic", "none", "-serial", "stdio", "-monitor", "none"]);
+        if !qemu.get_args().any(|argument| argument == "-action") {
+            qemu.arg("-no-reboot");
+        }
         qemu.arg("-kernel").arg(&self.kernel).arg("-initrd").arg(&self.initrd);
         for (disk, rest) in [(&*self.disk, "snapshot=on"), (payload, "read-only=on")] {
             let disk = disk.to_str().context("the path of the VM's disk is not UTF-8")?.replace(',', ",,");

@@ -4,6 +4,7 @@
 //! can run everything that CI runs with the same commands.
 
 mod bench;
+mod bonds;
 mod build;
 mod cache;
 mod cell;

@@ -326,6 +326,13 @@ pub(super) const SUITES: &[Suite] = &[
         run: || Tests::select_in("kernel", &[""])?.in_vm(&["on-debian"])?.run(),
     },
     Suite {
+        name: "bonds",
+        description: "`lan connect` on an emulated host with a bond and VLANs, under each network manager",
+        files: &["xtask/src/bonds.sh", "packaging/"],
+        prepare: crate::bonds::prepare,
+        run: crate::bonds::run_suite,
+    },
+    Suite {
         name: "hardware",
         description: "guests under KVM on an emulated host with vhost, an IOMMU and NUMA nodes",
         files: &["tests/tests/suites/hardware"],
