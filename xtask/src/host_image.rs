@@ -38,10 +38,11 @@ impl Release {
 const INSTALLED: &str =
     "systemd-sysv,dbus,iproute2,procps,kmod,ca-certificates,openssh-server,openssh-client,curl,less";
 /// The further packages of [`Release::BookwormNode`]. Installing them on each host of each run would take minutes.
-const NODE_PACKAGES: &str = "ceph-common,etcd-client,etcd-server,haproxy,keepalived,libfaketime,nats-server,nftables,\
-                             qemu-block-extra,qemu-system-x86,qemu-utils";
-/// The services of those packages, which a cell does not use. Debian's own etcd runs, as on a real host.
-const NODE_MASKED: &str = "haproxy.service nats-server.service rbdmap.service";
+const NODE_PACKAGES: &str = "bridge-utils,ceph-common,dnsmasq-base,etcd-client,etcd-server,haproxy,ifupdown,\
+                             iputils-ping,isc-dhcp-client,keepalived,libfaketime,nats-server,netplan.io,nftables,\
+                             qemu-block-extra,qemu-system-x86,qemu-utils,ufw,wireguard-go,wireguard-tools";
+/// The services of those packages that a cell does not use, or that wait for udev. Debian's own etcd runs, as on a real host.
+const NODE_MASKED: &str = "haproxy.service ifupdown-pre.service nats-server.service rbdmap.service";
 
 /// The packages in the local repository, which also gets their dependencies.
 const OFFERED: &[&str] = &[

@@ -12,6 +12,7 @@
 
 mod cluster;
 mod faults;
+mod host_faults;
 mod observer;
 mod prober;
 mod replacement;

@@ -5,11 +5,13 @@
 //! --suite installed` builds both. The module `upgrade` also needs the previous release's package, and is run by `cargo
 //! xtask upgrade`. Each test has its own network, and can run alone.
 
+mod addresses;
 mod adoption;
 mod checks;
 mod cluster;
 mod guides;
 mod interruptions;
+mod lan;
 mod monitoring;
 mod recovery;
 mod site;

@@ -1,26 +1,50 @@
-//! Three hosts that are installed as `docs/operator/cluster.md` says, with a physical network and a Ceph cluster beside them.
+//! Three hosts that are installed as `docs/operator/cluster.md` says, each with one NIC and a closed firewall. A Ceph
+//! cluster is on their LAN.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::Context;
 use harness::ceph::{self, Ceph};
-use harness::rig::external::{BRIDGE, ExternalNetwork};
 use harness::rig::site::{Release, Site};
 use tempfile::TempDir;
 
 use super::status::Cause;
-use crate::paths;
+use crate::{paths, run};
 
 pub(super) const HOSTS: [&str; 3] = ["c1", "c2", "c3"];
 /// Distinguishes the hosts' cgroups from those of other suites.
 const SITE_NUMBER: u8 = 34;
 
+/// The bridge of `mainstay lan connect`.
+pub(super) const BRIDGE: &str = "br-lan";
+const DISK_BYTES: u64 = 24 << 30;
+
+/// A host's own ext4 file system, which a fault can fill.
+struct HostDisk(PathBuf);
+
+impl HostDisk {
+    fn mount(dir: &Path) -> anyhow::Result<HostDisk> {
+        let image = dir.with_extension("img");
+        fs::create_dir(dir)?;
+        fs::File::create(&image)?.set_len(DISK_BYTES)?;
+        run::check(run::command("mkfs.ext4").args(["-q", "-E", "lazy_itable_init=1,lazy_journal_init=1"]).arg(&image))?;
+        run::check(run::command("mount").args(["-o", "loop,noinit_itable"]).arg(&image).arg(dir))?;
+        Ok(HostDisk(dir.to_owned()))
+    }
+}
+
+impl Drop for HostDisk {
+    fn drop(&mut self) {
+        let _ends_with_the_namespace = run::command("umount").arg("--lazy").arg(&self.0).status();
+    }
+}
+
 /// Dropping it saves the hosts' journals, and removes the hosts.
 pub(super) struct Cluster {
     pub(super) site: Site,
-    pub(super) external: ExternalNetwork,
     ceph: Ceph,
+    _disks: Vec<HostDisk>,
     /// Last, because it has the files of the others.
     pub(super) dir: TempDir,
     /// The hosts' cgroups and the saved journals have fixed names.
@@ -35,28 +59,25 @@ impl Cluster {
         rustix::fs::flock(&lock, rustix::fs::FlockOperation::NonBlockingLockExclusive)
             .context("another run of this suite is in progress")?;
         let dir = tempfile::Builder::new().prefix("site-").tempdir_in(output)?;
+        let disks = HOSTS.into_iter().map(|name| HostDisk::mount(&dir.path().join(name))).collect::<Result<_, _>>()?;
         let site = Site::new(SITE_NUMBER, dir.path(), Release::BookwormNode, &HOSTS);
-        let external = ExternalNetwork::beside(site.net());
         let ceph = Ceph::start(&dir.path().join("ceph"), &site.net().address(1).to_string());
-        let cluster = Cluster { site, external, ceph, dir, _lock: lock };
+        let cluster = Cluster { site, ceph, _disks: disks, dir, _lock: lock };
         for name in HOSTS {
-            cluster.external.plug(name);
             cluster.site.install(name, package);
             for file in fs::read_dir(cluster.ceph.etc())? {
                 let file = file?;
                 cluster.site.host(name).put(&file.path(), &format!("/etc/ceph/{}", file.file_name().display()));
             }
         }
+        cluster.site.form_cluster();
         let first = cluster.site.host(HOSTS[0]);
-        // The package may be of a revision that lacks these commands.
-        if first.run("mainstay host --help").is_ok() {
-            cluster.site.form_cluster();
-        } else {
-            cluster.site.form_released_cluster(package);
-        }
-        // The shared kernel may lack WireGuard.
-        first.must("mainstay config set network.encryption off");
-        first.must(&format!("mainstay config set network.physnets physnet1:{BRIDGE}"));
+        let net = cluster.site.net();
+        first.must(&format!(
+            "mainstay lan connect --range {}-199 --gateway {} --share --yes",
+            net.address(160),
+            net.address(1)
+        ));
         first.must(&format!("mainstay config set volume.pools {}", ceph::POOL));
         Ok(cluster)
     }
@@ -78,7 +99,6 @@ impl Cluster {
         // The links go first: the kernel would close the connections of killed processes, and so notify their peers.
         for name in hosts {
             self.site.net().cable(name, false);
-            self.external.unplug(name);
         }
         for name in hosts {
             self.site.host_mut(name).cut_power();
@@ -86,25 +106,34 @@ impl Cluster {
     }
 
     pub(super) fn shut_down(&mut self, name: &str) {
-        self.external.unplug(name);
         self.site.host_mut(name).shut_down();
     }
 
     /// Waits until all hosts have powered themselves off.
     pub(super) fn await_power_off(&mut self) {
         for name in HOSTS {
-            self.external.unplug(name);
             self.site.host_mut(name).wait_off();
         }
     }
 
     pub(super) fn power_on(&mut self, name: &str) {
-        self.site.host_mut(name).power_on(|| self.external.plug(name));
+        self.site.host_mut(name).power_on(|| ());
     }
 
-    /// Ceph is behind this machine's link to the hosts. The prober uses the external network.
-    pub(super) fn set_ceph_reachable(&self, is_reachable: bool) {
-        self.site.net().cable("machine", is_reachable);
+    /// Ceph and the prober share this namespace's link to the hosts.
+    pub(super) fn set_ceph_reachable(&self, is_reachable: bool) -> anyhow::Result<()> {
+        let block = "table inet ceph { chain input { type filter hook input priority 0; iif != lo tcp dport { 3300, 6789-7568 } drop; }; }";
+        run::check(run::command("nft").arg(if is_reachable { "delete table inet ceph" } else { block }))
+    }
+
+    /// Returns a host to its address on the NIC, as if its old configuration had been restored.
+    pub(super) fn remove_bridge(&self, name: &str) {
+        let address = self.site.address(name);
+        self.site.host(name).must(&format!("ip link delete {BRIDGE}; ip address add {address}/24 dev eth0"));
+    }
+
+    pub(super) fn add_bridge(&self, name: &str) {
+        self.site.host(name).must(&format!("ip -4 address flush dev eth0; ifup --force {BRIDGE}"));
     }
 
     /// Kills the processes whose command line matches `pattern`, and returns their number. A host sees only its own.

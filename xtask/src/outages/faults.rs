@@ -6,17 +6,19 @@ use std::time::{Duration, Instant};
 use anyhow::ensure;
 use clap::ValueEnum;
 use harness::SeededRng;
-use harness::rig::external::BRIDGE;
+use serde_json::json;
 
-use super::cluster::{Cluster, HOSTS};
+use super::cluster::{BRIDGE, Cluster, HOSTS};
+use super::host_faults::HostFaults;
 use super::observer::{Observer, UNEXPLAINED_MAX, log};
-use super::status::Cause;
-use super::workload::{Guest, Workload};
+use super::status::{Cause, Status};
+use super::workload::{Guest, Workload, post_when_ready};
 
 /// The target for the time from the last host's boot to SSH. It is not asserted, since it depends on the machine's load.
 const SSH_TARGET: Duration = Duration::from_secs(60);
 /// The longest pause before a host returns, in seconds.
 const DELAY_MAX: usize = 8;
+const CRASHES_OF_A_LOOP: usize = 3;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(super) enum Fault {
@@ -36,6 +38,8 @@ pub(super) enum Fault {
     Shutdown,
     /// A guest's QEMU is killed.
     KillQemu,
+    /// A guest's QEMU is killed until that counts as a crash loop.
+    CrashLoop,
     /// The process that exports a volume is killed.
     KillExporter,
     /// The load balancer's HAProxy is killed.
@@ -50,6 +54,20 @@ pub(super) enum Fault {
     PhysicalBridge,
     /// That bridge is removed and created again at once.
     ReplaceBridge,
+    /// A switch port drops large frames.
+    NarrowSwitch,
+    /// A host's firewall drops WireGuard.
+    ClosedTunnelPort,
+    /// A host's forward chain drops the packets on its bridge, as beside Docker.
+    FilteredBridge,
+    /// Hosts flush their rulesets while their agents are stopped.
+    FlushRuleset,
+    /// Two followers of etcd cannot connect.
+    EtcdLink,
+    /// Two hosts get new addresses, and the third one's etcd member stops.
+    NewAddresses,
+    /// An unprivileged process fills a host's disk.
+    FullDisk,
 }
 
 impl fmt::Display for Fault {
@@ -145,6 +163,7 @@ impl<'a> Injector<'a> {
                 let guest = self.choose_victim();
                 self.kill(&format_qemu_pattern(&guest.server.id))?;
             }
+            Fault::CrashLoop => self.crash_repeatedly()?,
             Fault::KillExporter => {
                 let cause = Cause::Problem {
                     kind: "volume-export-failing",
@@ -163,7 +182,7 @@ impl<'a> Injector<'a> {
                 self.run_on(&[guest.host], "systemctl stop mainstay-agent")?;
                 self.kill(&format_qemu_pattern(&guest.server.id))?;
                 self.observer.hold(self.cluster, &expect_node_down(guest), Duration::ZERO)?;
-                self.run_on(&[guest.host], "systemctl start mainstay-agent")?;
+                self.on_hosts().run_printed_fix("server-down", guest.host)?;
             }
             Fault::TenantBridge => {
                 self.run_on(subset, &format!("cd /run/netns; ip -n ms-*{} link delete br0", workload.network))?;
@@ -175,12 +194,22 @@ impl<'a> Injector<'a> {
             }
             Fault::ReplaceBridge => {
                 for host in subset {
-                    self.run_on(&[host], &format!("ip link delete {BRIDGE}"))?;
-                    self.cluster.external.add_bridge(host);
+                    self.run_on(&[host], &format!("ifdown {BRIDGE}; ifup {BRIDGE}"))?;
                 }
             }
+            Fault::NarrowSwitch => self.on_hosts().narrow_switch_port(hosts[0], hosts[1])?,
+            Fault::ClosedTunnelPort => self.on_hosts().close_tunnel_port(hosts[0], hosts[1])?,
+            Fault::FilteredBridge => self.on_hosts().filter_bridge(hosts[0])?,
+            Fault::FlushRuleset => self.on_hosts().flush_rulesets(subset)?,
+            Fault::EtcdLink => self.on_hosts().separate_followers()?,
+            Fault::NewAddresses => self.on_hosts().change_addresses(&HOSTS[1..], HOSTS[0])?,
+            Fault::FullDisk => self.on_hosts().fill_disk(hosts[0])?,
         }
         Ok(())
+    }
+
+    fn on_hosts(&mut self) -> HostFaults<'_> {
+        HostFaults { cluster: self.cluster, observer: &mut self.observer }
     }
 
     fn cycle_power(&mut self, hosts: &[&str]) {
@@ -218,33 +247,28 @@ impl<'a> Injector<'a> {
 
     fn boot_without_ceph(&mut self) -> anyhow::Result<()> {
         let guest = &self.workload.ceph;
-        self.cluster.set_ceph_reachable(false);
+        self.cluster.set_ceph_reachable(false)?;
         self.cycle_power(&[guest.host]);
         let cause = Cause::Problem { kind: "server-down", subject: guest.server.id.clone(), text: harness::ceph::POOL };
         self.observer.hold(self.cluster, &[cause], Duration::ZERO)?;
-        self.cluster.set_ceph_reachable(true);
-        Ok(())
+        self.cluster.set_ceph_reachable(true)
     }
 
     fn remove_physical_bridges(&mut self, hosts: &[&str]) -> anyhow::Result<()> {
-        self.run_on(hosts, &format!("ip link delete {BRIDGE}"))?;
+        hosts.iter().for_each(|host| self.cluster.remove_bridge(host));
         let expect_missing =
             |host| Cause::Problem { kind: "physical-network-missing", subject: format!("agent/{host}"), text: BRIDGE };
         let mut causes: Vec<Cause> = hosts.iter().map(expect_missing).collect();
         // Otherwise a remaining host forwards the traffic of the others.
         if hosts.len() == HOSTS.len() {
-            causes.push(Cause::Problem {
-                kind: "router-down",
-                subject: self.workload.router.clone(),
-                text: "physnet1",
-            });
+            causes.push(Cause::Problem { kind: "router-down", subject: self.workload.router.clone(), text: "lan" });
         }
         self.observer.hold(self.cluster, &causes, Duration::ZERO)?;
         if hosts.len() < HOSTS.len() {
             self.observer.await_service(self.cluster)?;
         }
         for host in hosts {
-            self.cluster.external.add_bridge(host);
+            self.cluster.add_bridge(host);
         }
         Ok(())
     }
@@ -265,6 +289,28 @@ impl<'a> Injector<'a> {
         let guest = guests[self.next_victim % guests.len()];
         log(&format!("  the server is `{}`", guest.name));
         guest
+    }
+
+    /// The printed fix ends the report.
+    fn crash_repeatedly(&mut self) -> anyhow::Result<()> {
+        let guest = self.choose_victim();
+        let id = &guest.server.id;
+        for _ in 0..CRASHES_OF_A_LOOP {
+            self.observer.await_service(self.cluster)?;
+            self.kill(&format_qemu_pattern(id))?;
+        }
+        let cause = Cause::Problem { kind: "server-crash-loop", subject: id.clone(), text: guest.host };
+        self.observer.hold(self.cluster, &[cause], Duration::ZERO)?;
+        let status = Status::query(self.cluster.site.host(guest.host))?;
+        ensure!(status.find_command("server-crash-loop") == Some(&format!("openstack server stop {id}")), "{status}");
+        let admin = self.cluster.site.log_in_as_admin(HOSTS[0], self.cluster.dir.path());
+        let action = format!("/compute/v2.1/servers/{id}/action");
+        post_when_ready(&admin, &action, &json!({ "os-stop": null }));
+        admin.reaches(id, "SHUTOFF");
+        // The server was off at its tenant's request.
+        self.observer.excuse_failures();
+        post_when_ready(&admin, &action, &json!({ "os-start": null }));
+        Ok(())
     }
 
     /// Kills a process that the agent restarts, and then again while its `program` cannot start.

@@ -34,7 +34,7 @@ struct Target {
 }
 
 pub(super) struct Observer {
-    /// The servers, and then the load balancer.
+    /// The servers, the load balancer, and the paths between the servers.
     targets: Vec<Target>,
     /// Counts the queries, which go to the running hosts in turn.
     queries: usize,
@@ -51,8 +51,10 @@ impl Observer {
         };
         let mut targets = Vec::from(workload.guests().map(probe_server));
         let members = targets.iter().flat_map(|target| target.resources.clone());
-        let resources = members.chain([workload.balancer.clone()]).collect();
-        targets.push(Target { name: "balancer", probe: Probe::start_http(workload), resources, explained_at });
+        let resources: Vec<String> = members.chain([workload.balancer.clone()]).collect();
+        for (name, probe) in [("balancer", Probe::start_http(workload)), ("overlay", Probe::start_udp(workload))] {
+            targets.push(Target { name, probe, resources: resources.clone(), explained_at });
+        }
         Observer { targets, queries: 0 }
     }
 
@@ -110,7 +112,7 @@ impl Observer {
 
     /// The time from `start` until each server has answered again.
     pub(super) fn measure_ssh_recovery(&self, start: Instant) -> Vec<(&'static str, Duration)> {
-        let servers = &self.targets[..self.targets.len() - 1];
+        let servers = &self.targets[..self.targets.len() - 2];
         servers
             .iter()
             .filter_map(|target| Some((target.name, target.probe.read().recovered_at?.duration_since(start))))

@@ -1,7 +1,8 @@
 //! Uses the workload from the external network, as its tenant would. It knows nothing of the cell.
 //!
 //! A server's probe logs in, appends a number to a file on each disk, syncs, and reads all earlier numbers back. The load
-//! balancer's probe needs a response from every member.
+//! balancer's probe needs a response from every member. The overlay's probe sends UDP packets of the network's MTU from one server
+//! to the others, with and without the DF bit.
 
 use std::collections::BTreeSet;
 use std::io::{self, Read, Write};
@@ -11,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use harness::Login;
 
-use super::workload::{FILES, Guest, Workload};
+use super::workload::{FILES, Guest, MTU, Workload};
 
 /// A login costs an emulated guest much CPU time, so a server that works is probed less often.
 const PAUSE_AFTER_SUCCESS: Duration = Duration::from_secs(4);
@@ -72,6 +73,21 @@ impl Probe {
             } else {
                 Err(ProbeError::Unavailable(format!("no response from {missing:?}")))
             }
+        })
+    }
+
+    pub(super) fn start_udp(workload: &Workload) -> Probe {
+        let login = Arc::clone(&workload.login);
+        let [sender, others @ ..] = workload.guests();
+        let address = sender.server.floating.clone();
+        // The guest sets the DF bit only with `-F`. The receiver answers from a closed port.
+        let send = |guest: &Guest| {
+            let to = &guest.server.address;
+            ["", "-F"].map(|flag| format!("traceroute {flag} -n -m1 -q1 -w3 {to} {MTU} | grep \"^ 1  {to} \""))
+        };
+        let script = format!("sudo sh -ec '{}'", others.map(send).concat().join("; "));
+        Probe::start(move || {
+            login.run_within(SSH_TIMEOUT, &address, &script).map(drop).map_err(ProbeError::Unavailable)
         })
     }
 

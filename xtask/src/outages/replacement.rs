@@ -57,10 +57,16 @@ fn lose_host_after_its_agent(cluster: &mut Cluster) -> anyhow::Result<()> {
     for name in HOSTS {
         let host = cluster.site.host(name);
         host.write(&format!("#!/bin/sh\ncat >> {FENCE_LOG}\n"), "/usr/sbin/fence_log");
-        host.must(&format!(
-            "chmod 755 /usr/sbin/fence_log; cd /var/lib/mainstay; umask 077; mkdir -p fence
-             echo agent=/usr/sbin/fence_log > fence/{LOST}; chown -R mainstay: fence"
-        ));
+        host.must("chmod 755 /usr/sbin/fence_log");
+    }
+    // On the one host that cannot use it.
+    cluster.site.host(LOST).must(&format!(
+        "cd /var/lib/mainstay; umask 077; mkdir -p fence; echo agent=/usr/sbin/fence_log > fence/{LOST}; chown -R mainstay: fence"
+    ));
+    for name in HOSTS {
+        poll("the fence file spreads", SETTLES_WITHIN, || {
+            cluster.site.host(name).run(&format!("cat /var/lib/mainstay/fence/{LOST}"))
+        })?;
     }
     cluster.site.host(SURVIVOR).must("mainstay config set node.fence_seconds 20");
     cluster

@@ -57,11 +57,18 @@ impl Status {
         is_named && !self.is_healthy
     }
 
-    /// Whether the check has failed with a cause for one of these resources.
+    /// The first command in the message of a problem of this kind.
+    pub(super) fn find_command(&self, kind: &str) -> Option<&str> {
+        let mut of_kind = self.problems.iter().filter(|problem| problem["kind"] == kind);
+        of_kind.find_map(|problem| problem["message"].as_str()?.split('`').nth(1))
+    }
+
+    /// Whether the check has failed with a cause for one of these resources, or names a place where traffic stops.
     pub(super) fn explains_any(&self, ids: &[String]) -> bool {
         let mut explained =
             self.problems.iter().filter(|problem| problem["cause"].as_str().is_some_and(|cause| !cause.is_empty()));
-        !self.is_healthy && explained.any(|problem| ids.iter().any(|id| problem["subject"] == *id))
+        let has_broken_path = self.problems.iter().any(|problem| problem["kind"] == "network-path-broken");
+        !self.is_healthy && (has_broken_path || explained.any(|problem| ids.iter().any(|id| problem["subject"] == *id)))
     }
 }
 

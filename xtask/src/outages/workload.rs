@@ -11,6 +11,8 @@ use super::cluster::{Cluster, HOSTS};
 
 /// The files to which probes append: on the root disk, and on the volume.
 pub(super) const FILES: [&str; 2] = ["/var/tmp/probes", "/data/probes"];
+/// More than the underlay carries without fragments.
+pub(super) const MTU: u16 = 1500;
 const HTTP_PORT: u16 = 8080;
 pub(super) const SETTLES_WITHIN: Duration = Duration::from_secs(120);
 
@@ -40,7 +42,10 @@ impl Workload {
         let tenant = Tenant::with_client(admin.clone(), cluster.dir.path());
         tenant.allow("tcp", Some(HTTP_PORT));
         let (network, subnet) = tenant.network("shop", "192.168.50.0/24");
-        let public = tenant.connect_external(&cluster.external, &[&subnet]);
+        let larger = json!({ "network": { "mtu": MTU } });
+        admin.ask("PUT", &format!("/network/v2.0/networks/{network}"), Some(&larger)).expect("an answer").is(200);
+        let public = admin.get("/network/v2.0/networks?name=lan").is(200).text("/networks/0/id");
+        tenant.connect_router(&public, &[&subnet]);
         let router = admin.get("/network/v2.0/routers?name=r").is(200).text("/routers/0/id");
         await_value(&admin, "/image/v2/images?name=tiny", "/images/0/status", "active");
         let create_guest = |name, host, backend| Guest {
@@ -130,6 +135,8 @@ fn install_services(tenant: &Tenant, server: &Server) {
         "hostname > /www/index.html",
         "echo ::sysinit:/bin/busybox mount -t ext4 /dev/vdb /data >> /etc/inittab",
         &format!("echo ::respawn:/bin/busybox httpd -f -p {HTTP_PORT} -h /www >> /etc/inittab"),
+        "echo ::sysinit:/bin/busybox sysctl -w net.ipv4.ip_no_pmtu_disc=1 >> /etc/inittab",
+        "sysctl -w net.ipv4.ip_no_pmtu_disc=1",
         "sync",
         "kill -HUP 1",
     ];

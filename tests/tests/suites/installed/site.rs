@@ -83,7 +83,11 @@ impl Site {
 
     /// Otherwise `status --check` cannot pass on a kernel without WireGuard.
     pub(crate) fn allow_unencrypted_networks(&self) {
-        if self.host("c1").run("ip link add probe type wireguard && ip link delete probe").is_err() {
+        if self
+            .host("c1")
+            .run("command -v wireguard-go || { ip link add probe type wireguard && ip link delete probe; }")
+            .is_err()
+        {
             self.host("c1").must("mainstay config set network.encryption off");
         }
     }

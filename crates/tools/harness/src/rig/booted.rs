@@ -51,6 +51,23 @@ impl BootedHost {
         }
         let file = self.dir.join("upper/etc/hostname");
         std::fs::write(file, format!("{}\n", self.name)).expect("its name can be written");
+        if self.release != Release::BookwormNode {
+            return;
+        }
+        let address = self.net.address(self.octet);
+        let nic = format!("auto eth0\niface eth0 inet static\n    address {address}/24\n");
+        for (path, text) in [
+            ("etc/network/interfaces.d/eth0", nic.as_str()),
+            ("etc/wireguard-go.sh", include_str!("booted/wireguard.sh")),
+            (
+                "etc/systemd/system/mainstay-agent.service.d/wireguard.conf",
+                "[Service]\nExecStartPre=sh /etc/wireguard-go.sh\n",
+            ),
+        ] {
+            let file = self.written_files().join(path);
+            std::fs::create_dir_all(file.parent().expect("it is in a directory")).expect("its disk can be written");
+            std::fs::write(file, text).expect("its disk can be written");
+        }
     }
 
     /// Discards all its writes, and boots it as a freshly installed machine.
@@ -73,6 +90,11 @@ impl BootedHost {
     /// Leaves it running.
     pub fn leave(mut self) {
         self.owned = false;
+    }
+
+    /// Its Debian release.
+    pub fn release(&self) -> Release {
+        self.release
     }
 
     /// Its name.
@@ -190,6 +212,10 @@ impl BootedHost {
             "the host root file system is missing: build it with cargo xtask host-image"
         );
         self.net.plug(&self.name, self.octet);
+        if self.release == Release::BookwormNode {
+            // It configures its NIC itself, except for the link-local address.
+            super::net::ip(&["-4", "-n", &self.net.namespace(&self.name), "address", "flush", "dev", "eth0"]);
+        }
         connect();
         let group = self.group();
         std::fs::create_dir_all(&group).expect("a cgroup can be created");

@@ -15,7 +15,7 @@ const CLUSTER_PAGE: &str = "operator/cluster.md";
 pub enum Release {
     /// Debian 12.
     Bookworm,
-    /// Debian 12 with the programs that a cell uses already installed.
+    /// Debian 12 with the programs that a cell uses already installed, and with ifupdown, ufw and WireGuard.
     BookwormNode,
     /// Debian 13.
     Trixie,
@@ -173,10 +173,14 @@ impl Site {
         put_package(&self.hosts[0], package);
     }
 
-    /// Installs `package` and the other programs of a cluster's host, as the manual says.
+    /// Installs `package` and the other programs of a cluster's host, and closes its firewall, as the manual says.
     pub fn install(&self, name: &str, package: &Path) {
         put_package(self.host(name), package);
         self.run_manual_block_on(name, &Page::read(CLUSTER_PAGE).find_commands("Install"));
+        if self.host(name).release() == Release::BookwormNode {
+            self.run_manual_block_on(name, &Page::read("reference/ports.md").find_commands("Host firewalls"));
+            self.host(name).must("ufw allow ssh; ufw logging off; ufw --force enable");
+        }
     }
 
     /// Makes a cluster of `c1` to `c3`, as the manual says. Their packages are installed.
@@ -194,6 +198,7 @@ impl Site {
 
     /// Replaces the manual's addresses with this site's: 10.0.0.1 is 10.214.N.11 here.
     pub fn translate_addresses(&self, text: &str) -> String {
+        let text = text.replace("10.0.0.0/24", &format!("{}/24", self.net.address(0)));
         text.replace("10.0.0.", &self.net.address(1).to_string())
     }
 

@@ -97,13 +97,18 @@ impl Tenant {
                 "enable_dhcp": false, "allocation_pools": [pool],
             }),
         );
+        self.connect_router(&public, subnets);
+        public
+    }
+
+    /// Connects subnets to a router with a gateway on the network `public`.
+    pub fn connect_router(&self, public: &str, subnets: &[&String]) {
         let router = self.make("router", &json!({ "name": "r", "external_gateway_info": { "network_id": public } }));
         for subnet in subnets {
             let path = format!("/network/v2.0/routers/{router}/add_router_interface");
             let joined = self.admin.ask("PUT", &path, Some(&json!({ "subnet_id": subnet })));
             joined.expect("an answer").is(200);
         }
-        public
     }
 
     /// The router's SNAT address, used by servers without a floating IP.

@@ -6,6 +6,11 @@ root=$1 dir=$2
 mount --make-rprivate /
 mount -t overlay overlay -o "lowerdir=$root,upperdir=$dir/upper,workdir=$dir/work" "$dir/root"
 cd "$dir/root"
+# The overlay writes as root for all users, who could then fill the reserved blocks of a host's own file system.
+if mountpoint -q "$dir"; then
+  [ -d "$dir/upper/var" ] || cp -a "$root/var" "$dir/upper"
+  mount --bind "$dir/upper/var" var
+fi
 
 mount -t proc proc proc
 # The kernel is shared, so a host may set only its network's parameters.
