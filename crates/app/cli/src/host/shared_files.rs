@@ -2,6 +2,8 @@
 //!
 //! Each host saves a version with each file. A local edit gets a higher one than any host has, and a host fetches any file that
 //! has a higher one than its own. No clock takes part.
+//!
+//! A missing file counts as deleted only in a directory that has the [`MARKER`]. A host that has lost a directory fetches it again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -18,6 +20,9 @@ use super::client::HostClient;
 use super::local::report;
 use super::settings::{self, SHARED_DIRS};
 
+/// Written into a directory once it has all its files.
+const MARKER: &str = ".synchronized";
+
 /// The saved settings of the control hosts, by name.
 type Saved = BTreeMap<String, HostSettings>;
 
@@ -32,7 +37,8 @@ fn find_content(settings: &HostSettings, path: &str) -> Option<Bytes> {
     settings.files.iter().find(|file| file.path == path).map(|file| file.content.clone())
 }
 
-fn merge(own: &str, local: &HostSettings, saved: &Saved) -> Merge {
+/// `incomplete` has the directories without the marker.
+fn merge(own: &str, local: &HostSettings, saved: &Saved, incomplete: &[&str]) -> Merge {
     let paths = saved
         .values()
         .chain([local])
@@ -49,9 +55,13 @@ fn merge(own: &str, local: &HostSettings, saved: &Saved) -> Merge {
         let newest = complete.map(|(_, settings)| settings).max_by_key(|settings| version_of(settings));
         let Some(newest) = newest.filter(|_| !local.omitted.contains(path)) else { continue };
         let content = find_content(local, path);
-        let is_edited = content != saved.get(own).and_then(|settings| find_content(settings, path));
+        let own_saved = saved.get(own).and_then(|settings| find_content(settings, path));
+        let is_edited = content != own_saved;
         let mut version = version_of(newest);
-        if content != find_content(newest, path) || (is_edited && version == 0) {
+        if content.is_none() && incomplete.iter().any(|dir| Path::new(path).starts_with(dir)) {
+            let restored = if version > 0 { find_content(newest, path) } else { own_saved };
+            merge.fetched.extend(restored.map(|content| (path.clone(), Some(content))));
+        } else if content != find_content(newest, path) || (is_edited && version == 0) {
             if is_edited {
                 version += 1;
             } else if version > 0 {
@@ -76,13 +86,21 @@ pub fn synchronize(client: &HostClient<'_>, own: &str, local: &mut HostSettings)
             }
         }
     }
-    let Merge { versions, fetched } = merge(own, local, &saved);
+    // A directory that is lost while it is read has no marker either, since that is looked up later.
+    let incomplete: Vec<&str> = SHARED_DIRS.into_iter().filter(|dir| !Path::new(dir).join(MARKER).exists()).collect();
+    let Merge { versions, fetched } = merge(own, local, &saved, &incomplete);
     local.shared_versions = versions.into_iter().collect();
     for (path, content) in &fetched {
         report(&format!("fetching the change of {path}"));
         write_as_owner(Path::new(path), content.as_deref()).with_context(|| format!("cannot change {path}"))?;
     }
-    Ok(fetched.is_empty())
+    if !fetched.is_empty() {
+        return Ok(false);
+    }
+    for dir in incomplete.into_iter().map(Path::new).filter(|dir| dir.is_dir()) {
+        write_as_owner(&dir.join(MARKER), Some(&[])).with_context(|| format!("cannot change {}", dir.display()))?;
+    }
+    Ok(true)
 }
 
 /// The user mainstay owns the directory, and could otherwise direct root's writes elsewhere with a link.
@@ -117,12 +135,30 @@ mod tests {
     const PATH: &str = "/var/lib/mainstay/fence/n1";
 
     /// Settings whose file has this content, or is missing if that is empty.
-    fn describe((content, version): (&'static str, u64)) -> HostSettings {
+    fn describe(content: &'static str, version: u64) -> HostSettings {
         let file = HostFile { path: PATH.into(), content: content.into(), ..HostFile::default() };
         HostSettings {
             files: Vec::from_iter((!content.is_empty()).then_some(file)),
             shared_versions: [(PATH.to_owned(), version)].into_iter().collect(),
             ..HostSettings::default()
+        }
+    }
+
+    fn save(own: HostSettings, other: HostSettings) -> Saved {
+        Saved::from([("c1".to_owned(), own), ("c2".to_owned(), other)])
+    }
+
+    #[test]
+    fn lost_directory_is_fetched_again() {
+        for (saved, version, fetched) in [
+            (save(describe("old", 1), describe("old", 1)), Some(1), Some("old")),
+            (save(describe("old", 1), describe("new", 2)), Some(2), Some("new")),
+            (save(describe("old", 1), describe("", 2)), Some(2), None),
+            (save(describe("mine", 0), describe("theirs", 0)), None, Some("mine")),
+        ] {
+            let merged = merge("c1", &describe("", 0), &saved, &SHARED_DIRS);
+            assert_eq!(merged.versions.get(PATH).copied(), version);
+            assert_eq!(merged.fetched.get(PATH), fetched.map(|it| Some(Bytes::from(it))).as_ref());
         }
     }
 
@@ -139,8 +175,8 @@ mod tests {
             ("mine", ("mine", 2), ("theirs", 2), Some(2), Some("theirs")),
             ("mine", ("mine", 0), ("theirs", 0), None, None),
         ] {
-            let saved = Saved::from([("c1".to_owned(), describe(own)), ("c2".to_owned(), describe(other))]);
-            let merged = merge("c1", &describe((local, 0)), &saved);
+            let merged =
+                merge("c1", &describe(local, 0), &save(describe(own.0, own.1), describe(other.0, other.1)), &[]);
             assert_eq!(merged.versions.get(PATH).copied(), version, "{local} {own:?} {other:?}");
             assert_eq!(merged.fetched.get(PATH).map(|it| it.clone().unwrap_or_default()), fetched.map(Bytes::from));
         }
