@@ -4,13 +4,14 @@ use cell_tests::rig::manual::Page;
 use cell_tests::rig::site::{Package, Release};
 use cell_tests::until;
 
+use super::interruptions::{AT_THE_START, run_with_kills};
 use super::site::{CONTROL, Members, SETTLES_WITHIN, Site};
 
 const PAGE: &str = "operator/cluster.md";
 const FENCE_FILE: &str = "/var/lib/mainstay/fence/c3";
 
 #[test]
-fn cluster_moves_to_another_subnet() {
+fn cluster_moves_to_another_subnet_despite_kills() {
     let site = Site::with_packages(50, Release::BookwormNode, &CONTROL);
     site.form_cluster();
     site.await_cluster();
@@ -20,7 +21,9 @@ fn cluster_moves_to_another_subnet() {
         let rules = Page::read("reference/ports.md").find_commands("Host firewalls").replace("10.0.0.", "10.1.0.");
         site.host(name).must(&format!("{rules}\nip address add 10.1.0.{number}/24 dev eth0"));
     }
-    site.follow(PAGE, "Move to another subnet");
+    let block = Page::read(PAGE).find_commands("Move to another subnet");
+    let kills = run_with_kills(&site, &block, AT_THE_START);
+    assert!(kills >= 6, "only {kills} kills");
     for name in CONTROL {
         site.host(name).must(&format!("ip address delete {}/24 dev eth0", site.address(name)));
     }
@@ -52,6 +55,8 @@ fn fence_files_spread_and_a_purged_host_returns() {
     site.host("c2")
         .must("cd /var/lib/mainstay; install -d -o mainstay shared; install -o mainstay cell.json shared/copy");
     await_everywhere("runuser -u mainstay cat /var/lib/mainstay/shared/copy");
+    site.host("c2").must("rm -r /var/lib/mainstay/fence; mainstay host save");
+    await_everywhere(&format!("grep true {FENCE_FILE}"));
 
     // The purged host misses this edit.
     site.host("c3")

@@ -6,7 +6,7 @@ use cell_tests::rig::site::{Package, Release};
 use super::site::{CONTROL, FirstGuest, Site};
 
 /// The seconds between a progress line and the kill.
-const AT_THE_START: &str = "0";
+pub(super) const AT_THE_START: &str = "0";
 const IN_THE_MIDDLE: &str = "0.2";
 
 #[test]
@@ -47,7 +47,7 @@ fn form_with_kills(site: &Site, delay: &str) {
 }
 
 /// Runs the commands of a block, and returns the number of kills.
-fn run_with_kills(site: &Site, block: &str, delay: &str) -> usize {
+pub(super) fn run_with_kills(site: &Site, block: &str, delay: &str) -> usize {
     let mut printed = String::new();
     let mut kills = 0;
     for command in HostCommand::parse_all(block).expect("each line has a prompt") {

@@ -37,6 +37,13 @@ pub fn run(address: IpAddr, output: Output) -> anyhow::Result<()> {
 
     report("stopping the services");
     services.clone().try_for_each(units::stop)?;
+    // The agent may have begun an export since the first check.
+    if previous.address != address
+        && let Err(refusal) = require_no_exports()
+    {
+        services.rev().try_for_each(units::start)?;
+        return Err(refusal);
+    }
     if let Some(home) = &control {
         etcd::stop_for_move(home, &previous, &host)?;
     }
