@@ -187,7 +187,9 @@ impl QemuDriver {
 
     /// Describes the exported volumes that cannot be served.
     pub fn describe_export_problems(&self) -> Vec<String> {
-        self.guests.storage.exports.describe_problems()
+        let mut problems = self.guests.storage.exports.describe_problems();
+        problems.extend(self.guests.unreachable_exports.lock().values().map(ToString::to_string));
+        problems
     }
 
     /// Ends the processes of load balancers, and removes their ports. The next agent starts them again.

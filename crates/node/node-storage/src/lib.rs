@@ -4,7 +4,8 @@
 //! node's NBD export.
 //! Data appears atomically, is never created twice, and a stale writer is fenced before a new one starts.
 //!
-//! - volumes: `backend`, `layers`, `content` (steps that backends share), `encryption`, `ceph`, `exports` to other nodes
+//! - volumes: `backend`, `layers`, `content` (steps that backends share), `encryption`, `ceph`, `exports` to other nodes,
+//!   `export_probe`
 //! - backups: `capture`, `backups`, and `nbd_server` and `nbd_client`, through which they read and write
 //! - verification of copies: `verify` on one node, `checksum` between two
 //! - pools: `pools` (configuration and capacity), `nfs`, `blocking`
@@ -23,6 +24,7 @@ mod content;
 mod convert;
 mod encryption;
 mod evict;
+mod export_probe;
 mod exports;
 mod images;
 mod keepalive;
@@ -46,6 +48,7 @@ pub use capture::{OpenCapture, ToolDisk};
 pub use ceph::Ceph;
 pub use ceph::adoption::Adopter;
 pub use checksum::{IdleDisk, checksum};
+pub use export_probe::{UnreachableExport, find_unreachable_export};
 pub use exports::{EXPORT_PORTS, free_port, listen};
 pub use images::{FREE_BYTES_MIN, space_needed};
 pub use layers::{Chain, Clusters, Holders, Layers, NFS_IO, Qcow2, disk_bytes};

@@ -8,9 +8,9 @@ use parking_lot::Mutex;
 use qemu::{Context, Result, failed, refused};
 use volume_backup::Disk;
 
-const GREETING: &[u8; 16] = b"NBDMAGICIHAVEOPT";
+pub(crate) const GREETING: &[u8; 16] = b"NBDMAGICIHAVEOPT";
 /// Fixed newstyle negotiation, without padding.
-const CLIENT_FLAGS: u32 = 3;
+pub(crate) const CLIENT_FLAGS: u32 = 3;
 const OPTION_EXPORT_NAME: u32 = 1;
 const REQUEST_MAGIC: u32 = 0x2560_9513;
 const REPLY_MAGIC: u32 = 0x6744_6698;

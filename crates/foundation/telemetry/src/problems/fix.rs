@@ -45,8 +45,8 @@ fixes! {
     Start { server } [ServerDown] "it does not restart automatically" =>
         "Run `openstack server start {server}`, or `stop` to leave it off"
     CheckStorage { server, node } [ServerDown] "it waits for its storage" =>
-        "Free space on {node} or in its pool, and check that the pool answers. If it does not continue, run `openstack server \
-         reboot --hard {server}`"
+        "Free space on {node} or in its pool, and check that {node} reaches its storage. If it does not continue, run \
+         `openstack server reboot --hard {server}`"
     AwaitPlacement { server } [ServerDown] "it has no host" =>
         "Its placement is repeated. Fix the error in `openstack server event list {server}`"
     EndCrashLoop { server, node } [ServerCrashLoop] "its QEMU keeps ending" =>

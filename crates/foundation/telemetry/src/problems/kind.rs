@@ -121,7 +121,7 @@ kinds! {
     ClockUnconfirmed "clock-unconfirmed" Notice "Expiry waits after a shutdown or a small jump of a clock."
     ReplicasMissing "replicas-missing" Warning "An image or a volume backup has too few replicas."
     DataMissing "data-missing" Critical "The data of an image, a volume backup or a volume cannot be read."
-    VolumeExportFailing "volume-export-failing" Critical "A node cannot serve a volume to a server on another node."
+    VolumeExportFailing "volume-export-failing" Critical "A volume does not reach its server on another node."
     PoolFull "pool-full" Critical "A volume pool is full, so new volumes are refused."
     PoolNearlyFull "pool-nearly-full" Warning "A volume pool has little free space."
     PoolUnreachable "pool-unreachable" Critical "A node cannot use a volume pool that is configured for it."

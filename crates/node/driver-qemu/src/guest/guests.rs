@@ -16,7 +16,6 @@ use crate::guest::cpu_flags::CpuFlags;
 use crate::guest::cpu_layout;
 use crate::guest::cpu_models::{CpuModels, RunnableModels};
 use crate::guest::firmware;
-use crate::guest::full_pools;
 use crate::guest::hangs;
 use crate::guest::hardware::{DEFAULT_CPU_MODEL, HardwareRecord};
 use crate::guest::io::NodeIo;
@@ -24,6 +23,7 @@ use crate::guest::io::profile::BootNode;
 use crate::guest::io::support::IoSupport;
 use crate::guest::prepare::USERS_FIRST;
 use crate::guest::reports::{Reports, Stall};
+use crate::guest::storage_waits;
 use crate::hotplug::relocation;
 use crate::layout::{GuestDir, Layout};
 use crate::migration::outgoing::OutgoingMigrations;
@@ -57,6 +57,7 @@ pub(crate) struct Guests {
 
     running: parking_lot::Mutex<BTreeMap<GuestId, Arc<Running>>>,
     pub(crate) reports: parking_lot::Mutex<Reports>,
+    pub(crate) unreachable_exports: parking_lot::Mutex<BTreeMap<GuestId, node_storage::UnreachableExport>>,
     /// The features of guests on this node, as last determined.
     pub(crate) features: parking_lot::Mutex<BTreeSet<String>>,
     /// Held while a user or dedicated CPUs are chosen and recorded.
@@ -108,6 +109,7 @@ impl Guests {
 
             running: parking_lot::Mutex::default(),
             reports: parking_lot::Mutex::default(),
+            unreachable_exports: parking_lot::Mutex::default(),
             features: parking_lot::Mutex::default(),
             users: tokio::sync::Mutex::default(),
         })
@@ -298,7 +300,8 @@ impl Guests {
         };
         self.world.spawn("guest's monitor", hangs::watch(self.world.clone(), Arc::downgrade(&running), report_hang));
         if self.storage.ceph.is_some() {
-            self.world.spawn("guest's pools", full_pools::watch(Arc::downgrade(self), guest, Arc::downgrade(&running)));
+            self.world
+                .spawn("guest's storage", storage_waits::watch(Arc::downgrade(self), guest, Arc::downgrade(&running)));
         }
         let weak = Arc::downgrade(self);
         self.firmware.supervise((guest, dir), &running, move || weak.upgrade()?.reports.lock().watcher.clone());

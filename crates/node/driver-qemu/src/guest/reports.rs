@@ -19,8 +19,8 @@ pub(crate) struct Reports {
 pub(crate) enum Stall {
     /// On the disk of a host.
     Disk,
-    /// In a pool.
-    Pool,
+    /// In a pool, or on the way to another node.
+    RemoteStorage,
     /// In its QEMU.
     Process,
     /// In the guest, whose watchdog has expired.
