@@ -68,7 +68,14 @@ fn run_printed_volume_fix(admin: &Client, problems: &Value, volume: &str) {
 /// Runs the first command in the fix of the problem of `server`, as the `openstack` client would.
 fn run_printed_fix(admin: &Client, problems: &Value, server: &str) {
     let fix = find_fix(problems, server);
-    let command: Vec<&str> = fix.split('`').nth(1).unwrap_or_default().split(' ').collect();
+    let mut command: Vec<&str> = fix.split('`').nth(1).unwrap_or_default().split(' ').collect();
+    let mut version = "2.1";
+    if let ["openstack", "--os-compute-api-version", asked, "server", "rebuild", "--reimage-boot-volume", ..] =
+        command[..]
+    {
+        version = asked;
+        command.splice(1..6, ["server", "rebuild"]);
+    }
     let action = match command[..] {
         ["openstack", "server", "start", id] if id == server => json!({ "os-start": null }),
         ["openstack", "server", "rebuild", "--image", image, "--property", property, id] if id == server => {
@@ -80,7 +87,20 @@ fn run_printed_fix(admin: &Client, problems: &Value, server: &str) {
         }
         _ => panic!("no known command in: {fix}"),
     };
-    admin.server_action(server, &action).is(202);
+    let headers = [("OpenStack-API-Version", &*format!("compute {version}")), ("Content-Type", "application/json")];
+    let path = format!("/compute/v2.1/servers/{server}/action");
+    admin.send("POST", &path, &headers, Some(action.to_string().as_bytes())).expect("an answer").is(202);
+}
+
+fn create_from_volume(admin: &Client, name: &str) -> String {
+    let mut body = admin.server(name);
+    let image = std::mem::replace(&mut body["server"]["imageRef"], "".into());
+    body["server"]["block_device_mapping_v2"] = json!([
+        { "boot_index": 0, "uuid": image, "source_type": "image", "destination_type": "volume", "volume_size": 1 },
+    ]);
+    let id = admin.post("/compute/v2.1/servers", &body).is(202).text("/server/id");
+    admin.reaches(&id, "ACTIVE");
+    id
 }
 
 fn await_status(admin: &Client, path: &str, pointer: &str, status: &str) {
@@ -117,14 +137,14 @@ fn create_backed_up_volume(admin: &Client, server: &str) -> String {
 }
 
 /// Attaches a new volume to the server, backs both up, and returns the volume's id.
-fn back_up_with_volume(admin: &Client, server: &str) -> String {
+fn back_up_with_volume(admin: &Client, server: &str, name: &str) -> String {
     let volume = attach_new_volume(admin, server);
-    let backup = json!({ "createBackup": { "name": "nightly", "backup_type": "daily", "rotation": 1 } });
+    let backup = json!({ "createBackup": { "name": name, "backup_type": "daily", "rotation": 1 } });
     until("the backup is accepted", WITHIN, || {
         let answer = admin.server_action(server, &backup);
         if answer.status == 202 { Ok(()) } else { Err(answer.body.to_string()) }
     });
-    await_status(admin, "/image/v2/images?name=nightly", "/images/0/status", "active");
+    await_status(admin, &format!("/image/v2/images?name={name}"), "/images/0/status", "active");
     volume
 }
 
@@ -208,7 +228,10 @@ fn servers_of_a_removed_host_are_rebuilt_or_deleted() {
     let rebuilt = create(&admin, "rebuilt", json!({}));
     let deleted = create(&admin, "deleted", json!({}));
     let restored = create(&admin, "restored", json!({}));
-    let volume = back_up_with_volume(&admin, &restored);
+    let volume = back_up_with_volume(&admin, &restored, "nightly");
+    let from_volume = [create_from_volume(&admin, "with backup"), create_from_volume(&admin, "without backup")];
+    back_up_with_volume(&admin, &from_volume[0], "weekly");
+    let without_backup = attach_new_volume(&admin, &deleted);
     let detached = create_backed_up_volume(&admin, &deleted);
     let flavor = json!({ "flavor": { "name": "larger", "vcpus": 2, "ram": 2048, "disk": 20 } });
     let flavor = admin.post("/compute/v2.1/flavors", &flavor).is(200).text("/flavor/id");
@@ -238,7 +261,12 @@ fn servers_of_a_removed_host_are_rebuilt_or_deleted() {
     run_printed_fix(&admin, &hosts.operator("first", &["status"])["problems"], &restored);
     let server = admin.reaches(&restored, "ACTIVE");
     assert_eq!(server["os-extended-volumes:volumes_attached"][0]["id"], volume, "{server}");
+    for server in &from_volume {
+        run_printed_fix(&admin, &problems, server);
+        admin.reaches(server, "ACTIVE");
+    }
     run_printed_volume_fix(&admin, &problems, &detached);
+    run_printed_volume_fix(&admin, &hosts.operator("first", &["status"])["problems"], &without_backup);
 
     wait_until_healthy(&hosts);
     until("the audit is clean", WITHIN, || hosts.try_operator("first", &["audit"]));

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use anyhow::ensure;
 use clap::ValueEnum;
 use harness::SeededRng;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::cluster::{BRIDGE, Cluster, HOSTS};
 use super::host_faults::HostFaults;
@@ -19,6 +19,8 @@ const SSH_TARGET: Duration = Duration::from_secs(60);
 /// The longest pause before a host returns, in seconds.
 const DELAY_MAX: usize = 8;
 const CRASHES_OF_A_LOOP: usize = 3;
+const QEMU: &str = "/usr/bin/qemu-system-x86_64";
+const HAPROXY: &str = "/usr/sbin/haproxy";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(super) enum Fault {
@@ -58,6 +60,8 @@ pub(super) enum Fault {
     NarrowSwitch,
     /// A host's firewall drops WireGuard.
     ClosedTunnelPort,
+    /// A host's firewall drops the traffic to its exported volume.
+    ClosedExportPort,
     /// A host's forward chain drops the packets on its bridge, as beside Docker.
     FilteredBridge,
     /// Hosts flush their rulesets while their agents are stopped.
@@ -170,11 +174,13 @@ impl<'a> Injector<'a> {
                     subject: format!("agent/{}", workload.local.host),
                     text: "volume",
                 };
-                self.kill_twice(&format_qemu_pattern(&workload.remote.volume), "/usr/bin/qemu-system-x86_64", cause)?;
+                self.kill_twice(&format_qemu_pattern(&workload.remote.volume), QEMU, cause)?;
+                self.run_on(&HOSTS, &format!("chmod a+x {QEMU}"))?;
             }
             Fault::KillHaproxy => {
                 let cause = Cause::Problem { kind: "balancer-down", subject: workload.balancer.clone(), text: "shop" };
-                self.kill_twice("^[^ ]*haproxy ", "/usr/sbin/haproxy", cause)?;
+                self.kill_twice("^[^ ]*haproxy ", HAPROXY, cause)?;
+                self.fail_balancer_over()?;
             }
             Fault::KillAgent => self.run_on(subset, "systemctl kill --kill-whom=main --signal=KILL mainstay-agent")?,
             Fault::StopAgent => {
@@ -199,6 +205,7 @@ impl<'a> Injector<'a> {
             }
             Fault::NarrowSwitch => self.on_hosts().narrow_switch_port(hosts[0], hosts[1])?,
             Fault::ClosedTunnelPort => self.on_hosts().close_tunnel_port(hosts[0], hosts[1])?,
+            Fault::ClosedExportPort => self.on_hosts().close_export_port(workload)?,
             Fault::FilteredBridge => self.on_hosts().filter_bridge(hosts[0])?,
             Fault::FlushRuleset => self.on_hosts().flush_rulesets(subset)?,
             Fault::EtcdLink => self.on_hosts().separate_followers()?,
@@ -313,14 +320,31 @@ impl<'a> Injector<'a> {
         Ok(())
     }
 
-    /// Kills a process that the agent restarts, and then again while its `program` cannot start.
+    /// Kills a process that the agent restarts, and then again while its `program` cannot start. The caller repairs that.
     fn kill_twice(&mut self, pattern: &str, program: &str, cause: Cause) -> anyhow::Result<()> {
         self.kill(pattern)?;
         self.observer.await_recovery(self.cluster)?;
         self.run_on(&HOSTS, &format!("chmod a-x {program}"))?;
         self.kill(pattern)?;
-        self.observer.hold(self.cluster, &[cause], Duration::ZERO)?;
-        self.run_on(&HOSTS, &format!("chmod a+x {program}"))
+        self.observer.hold(self.cluster, &[cause], Duration::ZERO)
+    }
+
+    /// Repairs all nodes but the load balancer's, and runs the printed fix.
+    fn fail_balancer_over(&mut self) -> anyhow::Result<()> {
+        let id = &self.workload.balancer;
+        let first = self.cluster.site.host(HOSTS[0]);
+        let status = Status::query(first)?;
+        let fix = format!("openstack loadbalancer failover {id}");
+        ensure!(status.find_command("balancer-down") == Some(&fix), "{status}");
+        let explained: Value = serde_json::from_str(&first.must(&format!("mainstay explain {id} --json")))?;
+        let others: Vec<&str> = HOSTS.into_iter().filter(|host| explained["node"] != *host).collect();
+        ensure!(others.len() < HOSTS.len(), "the load balancer has no node: {explained}");
+        self.run_on(&others, &format!("chmod a+x {HAPROXY}"))?;
+        let admin = self.cluster.site.log_in_as_admin(HOSTS[0], self.cluster.dir.path());
+        let path = format!("/load-balancer/v2/lbaas/loadbalancers/{id}/failover");
+        admin.ask("PUT", &path, None).map_err(anyhow::Error::msg)?.is(202);
+        self.observer.await_service(self.cluster)?;
+        self.run_on(&HOSTS, &format!("chmod a+x {HAPROXY}"))
     }
 
     fn kill(&self, pattern: &str) -> anyhow::Result<()> {

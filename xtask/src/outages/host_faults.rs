@@ -9,11 +9,12 @@ use serde_json::Value;
 use super::cluster::{BRIDGE, Cluster};
 use super::observer::{Observer, log};
 use super::status::{Cause, Status};
-use super::workload::SETTLES_WITHIN;
+use super::workload::{SETTLES_WITHIN, Workload};
 
 const LIST_GUARD: &str =
     "ip netns exec $(ls /run/netns | grep ^msv-) nft list ruleset | grep -A30 'table inet mainstay_'";
 const SHOW_PROCESSES: &str = "systemctl show --property=MainPID mainstay-etcd mainstay-control mainstay-agent";
+const WRITE_TO_STORE: &str = "mainstay config set node.fence_seconds 61; mainstay config unset node.fence_seconds";
 /// Long enough for etcd and the guests to need new blocks.
 const FULL_DISK_SPAN: Duration = Duration::from_secs(20);
 
@@ -49,6 +50,19 @@ impl HostFaults<'_> {
         self.run(host, &format!("iptables -I {rule}"))?;
         self.hold(expect_broken_path(other, host))?;
         self.run(host, &format!("iptables -D {rule}")).map(drop)
+    }
+
+    pub(super) fn close_export_port(&mut self, workload: &Workload) -> anyhow::Result<()> {
+        let exporter = workload.local.host;
+        let guest = &workload.remote;
+        let rule = "INPUT -p tcp --dport 10809:14808 -j DROP";
+        self.run(exporter, &format!("iptables -I {rule}"))?;
+        let causes = [
+            Cause::Problem { kind: "volume-export-failing", subject: format!("agent/{}", guest.host), text: exporter },
+            Cause::Problem { kind: "server-down", subject: guest.server.id.clone(), text: "answer" },
+        ];
+        self.observer.hold(self.cluster, &causes, Duration::ZERO)?;
+        self.run(exporter, &format!("iptables -D {rule}")).map(drop)
     }
 
     /// The printed fix ends it.
@@ -95,7 +109,9 @@ impl HostFaults<'_> {
         self.move_hosts(hosts, 0, 10)?;
         self.observer.await_recovery(self.cluster)?;
         self.run(third, "systemctl stop mainstay-etcd")?;
-        poll("the moved members have a quorum", SETTLES_WITHIN, || self.write_to_store(hosts[0]))?;
+        poll("the moved members have a quorum", SETTLES_WITHIN, || {
+            self.cluster.site.host(hosts[0]).run(WRITE_TO_STORE)
+        })?;
         self.run(third, "systemctl start mainstay-etcd")?;
         // The other faults know the hosts by their first addresses.
         self.move_hosts(hosts, 10, 0)
@@ -128,15 +144,8 @@ impl HostFaults<'_> {
         self.observer.hold(self.cluster, &[cause], FULL_DISK_SPAN)?;
         // This needs new blocks, unlike the store's usual writes.
         self.run(host, "mainstay quorum etcdctl defrag")?;
-        self.write_to_store(host).map_err(anyhow::Error::msg)?;
+        self.run(host, WRITE_TO_STORE)?;
         ensure!(self.run(host, SHOW_PROCESSES)? == processes, "a service of {host} has restarted on the full disk");
         self.run(host, "rm /var/tmp/fill").map(drop)
-    }
-
-    fn write_to_store(&self, host: &str) -> Result<String, String> {
-        self.cluster
-            .site
-            .host(host)
-            .run("mainstay config set node.fence_seconds 61; mainstay config unset node.fence_seconds")
     }
 }
