@@ -22,6 +22,13 @@ pub struct Echo {
 
 #[tonic::async_trait]
 impl AgentService for Echo {
+    async fn revoke_lease(
+        &self,
+        _: Request<proto::agent::v1::RevokeLeaseRequest>,
+    ) -> Result<Response<proto::agent::v1::RevokeLeaseResponse>, Status> {
+        Err(Status::unimplemented("it only echoes"))
+    }
+
     type ConverseStream = futures_util::stream::Empty<Result<wire::ConsoleSessionResponse, Status>>;
 
     async fn converse(

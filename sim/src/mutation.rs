@@ -74,10 +74,12 @@ fn only_in(bug: Bug) -> Option<Script> {
         (Bug::EvacuatesUnfenced, Change::Unfenced),
     ];
     let of_data = [(Bug::RestoresUnverified, Data::RestoreCorrupt), (Bug::IgnoresFailedCopy, Data::Drain)];
+    let isolation = Script::Isolation(sweep::script::IsolationCase::Silent);
     let mut all = cases
         .map(|(bug, it)| (bug, Script::Change(it)))
         .into_iter()
         .chain(of_data.map(|(bug, it)| (bug, Script::Data(it))))
+        .chain([Bug::EvacuatesBeforeExpiry, Bug::RenewsWithStaleGuest].map(|bug| (bug, isolation)))
         .chain([(Bug::ReleasesDuringRestore, Script::Undo(sweep::script::UndoCase::Purge))]);
     all.find(|(planted, _)| *planted == bug).map(|(_, script)| script)
 }

@@ -129,6 +129,15 @@ fn balancer_scripts_reach_their_results() {
 
 /// The suite `sweep` injects faults into them.
 #[test]
+fn isolated_node_loses_only_servers_in_ceph() {
+    for script in Script::all().filter(|script| matches!(script, Script::Isolation(_))) {
+        let trial = trial::run(script, 1, &[]);
+        assert_eq!((trial.violations, trial.stuck), (Vec::new(), Vec::new()), "{}", script.name());
+    }
+}
+
+/// The suite `sweep` injects faults into them.
+#[test]
 fn trunk_and_port_scripts_reach_their_results() {
     let trunks = Script::all().filter(|script| matches!(script, Script::Trunk(_)));
     for script in trunks.chain([Script::DeletePort, Script::DeleteDuringDeletePort]) {

@@ -47,18 +47,18 @@ pub(super) async fn run(cell: Arc<Cell>, process: Process, world: World, nodes: 
         let member = member::join(&cell, process, &world, &ring, own, [Role::Agent].into(), watch);
         let resume_after_boot =
             cell.machines.lock().iter().any(|machine| machine.resumes && machine.nodes.contains(name));
+        let fake = cell
+            .machine
+            .driver(name)
+            .with_capacity(VCPUS * scale, MEMORY_MIB * u64::from(scale), DISK_GIB * u64::from(scale))
+            .with_hook(Arc::new(FaultyDriver::new(&cell.exec, process, name, &cell.start_times)));
         let config = Config {
             name: name.clone(),
             endpoint: name.clone(),
             boot_id: boot.clone(),
             resume_after_boot,
             release: "sim".into(),
-            driver: driver::Driver::new(
-                cell.machine
-                    .driver(name)
-                    .with_capacity(VCPUS * scale, MEMORY_MIB * u64::from(scale), DISK_GIB * u64::from(scale))
-                    .with_hook(Arc::new(FaultyDriver::new(&cell.exec, process, name, &cell.start_times))),
-            ),
+            driver: driver::Driver { lease: cell.machine.lease(name), ..driver::Driver::new(fake) },
             self_check_interval: SELF_CHECK_INTERVAL,
             peers: Arc::clone(&member.peers),
             directory: Arc::clone(&member.directory),

@@ -10,6 +10,7 @@ mod dedicated;
 mod devices;
 pub(crate) mod disks;
 mod firmware;
+mod isolations;
 mod many_volumes;
 mod nfs;
 mod nics;
@@ -41,6 +42,7 @@ pub use dedicated::DedicatedCase;
 pub use devices::DeviceCase;
 use disks::VolumeAction;
 use driver::PostOutcome;
+pub use isolations::IsolationCase;
 pub use many_volumes::ManyVolumes;
 pub use nfs::NfsCase;
 pub use outages::OutageCase;
@@ -122,6 +124,7 @@ impl Script {
             Script::Provider(case) => case.prepare(cell, oracle).await,
             Script::Takeover(case) => case.prepare(cell, oracle).await,
             Script::Undo(case) => case.prepare(cell, oracle).await,
+            Script::Isolation(case) => case.prepare(cell, oracle).await,
             Script::RootDisk(case) => case.prepare(cell, oracle).await,
             Script::Outage(case) => case.prepare(cell, oracle).await,
             Script::Relocation(case) => case.prepare(cell, oracle).await,
@@ -312,6 +315,7 @@ impl Script {
             Script::Provider(case) => case.missed(cell),
             Script::Takeover(case) => case.missed(cell),
             Script::Undo(case) => case.missed(cell),
+            Script::Isolation(case) => case.missed(cell),
             Script::RootDisk(case) => case.missed(cell),
             Script::Outage(case) => case.missed(cell),
             Script::Relocation(case) => case.missed(cell),
@@ -470,6 +474,7 @@ impl Script {
             Script::Provider(case) => case.execute(cell, oracle).await,
             Script::Takeover(case) => case.execute(cell, oracle).await,
             Script::Undo(case) => case.execute(cell, oracle).await,
+            Script::Isolation(case) => case.execute(cell, oracle).await,
             Script::RootDisk(case) => case.execute(cell, oracle).await,
             Script::Outage(case) => case.execute(cell, oracle).await,
             Script::Relocation(case) => case.execute(cell, oracle).await,

@@ -8,6 +8,7 @@
 )]
 #![expect(unreachable_pub, reason = "in a private module, `pub` marks its interface to its siblings")]
 
+pub mod ceph;
 pub mod conversion;
 pub mod flag_values;
 pub mod home;

@@ -21,7 +21,7 @@ use store::Reader;
 use telemetry::problems::Problem;
 use tonic::{Request, Response, Status};
 
-use self::automatic::{FenceConditions, Obstacle};
+use self::automatic::{FenceConditions, NO_FENCE_DEVICE, Obstacle};
 use crate::context::{Context, Operator, unavailable};
 use crate::maintenance::nodes_up;
 
@@ -90,7 +90,7 @@ async fn list(context: &Context, wait_max: Duration) -> wire::ListForecastsRespo
 }
 
 fn describe_node(forecast: &NodeForecast, fencing: &FenceConditions<'_>) -> wire::NodeForecast {
-    let NodeForecast { node, evacuated, rebuilt, stranded } = forecast;
+    let NodeForecast { node, evacuated, rebuilt, need_power_off, stranded } = forecast;
     let mut described = wire::NodeForecast {
         name: node.name.clone(),
         zone: node.zone.clone(),
@@ -104,6 +104,9 @@ fn describe_node(forecast: &NodeForecast, fencing: &FenceConditions<'_>) -> wire
     {
         described.recovered = 0;
         described.causes.insert(obstacle.cause.to_owned(), *evacuated);
+    } else if *need_power_off > 0 && fencing.isolates(node) {
+        described.recovered = evacuated - need_power_off;
+        described.causes.insert(NO_FENCE_DEVICE.to_owned(), *need_power_off);
     } else if *rebuilt > 0 {
         described.causes.insert(REBUILT_EMPTY.to_owned(), *rebuilt);
     }
@@ -133,12 +136,12 @@ fn resolve(mut nodes: Vec<Node>, names: &[String]) -> Result<Vec<Node>, Status> 
     Ok(nodes)
 }
 
-fn describe_server(planned: PlannedServer, obstacles: &BTreeMap<&str, Obstacle>) -> wire::ServerForecast {
+fn describe_server(planned: PlannedServer, obstacle: Option<&Obstacle>) -> wire::ServerForecast {
     let destination = planned.host().unwrap_or_default().to_owned();
     let PlannedServer { server, plan, .. } = planned;
     let node = server.node.clone().unwrap_or_default();
     let is_off = server.state.is_off() || server.state == State::Suspended;
-    let (outcome, cause, why) = match (plan, obstacles.get(node.as_str())) {
+    let (outcome, cause, why) = match (plan, obstacle) {
         (ServerPlan::Stays(cause @ Cause::LocalDisk, _), _) => ("down", cause.name(), format!("its disk is on {node}")),
         (ServerPlan::Stays(cause, why), _) => ("down", cause.name(), why),
         (ServerPlan::Busy(why), _) => ("waits", Cause::State.name(), format!("an operation has to end first: {why}")),
@@ -187,9 +190,19 @@ impl ForecastService for Operator {
         let affected = affected.map_err(|error| Status::failed_precondition(error.to_string()))?;
 
         let fencing = FenceConditions::of(context);
-        let obstacles =
+        let obstacles: BTreeMap<&str, Obstacle> =
             lost.iter().filter_map(|node| Some((node.name.as_str(), fencing.find_obstacle(node, &lost)?))).collect();
-        let mut servers: Vec<_> = affected.into_iter().map(|planned| describe_server(planned, &obstacles)).collect();
+        let isolated: Vec<&str> = lost.iter().filter(|node| fencing.isolates(node)).map(|node| &*node.name).collect();
+        let describe = |planned: PlannedServer| {
+            let node = planned.server.node.as_deref().unwrap_or_default();
+            let find_own =
+                |reader: &Reader<'_>| migration::isolation::find_obstacle(reader, &planned.server).ok().flatten();
+            let own = isolated.contains(&node).then(|| context.view.peek(find_own)).flatten();
+            let own = own.map(|why| Obstacle { cause: NO_FENCE_DEVICE, why });
+            let obstacle = obstacles.get(node).or(own.as_ref());
+            describe_server(planned, obstacle)
+        };
+        let mut servers: Vec<_> = affected.into_iter().map(describe).collect();
         servers.sort_by_key(|server| (server.cause.is_empty(), !server.destination.is_empty()));
         let mut causes = BTreeMap::new();
         for server in servers.iter().filter(|server| !server.cause.is_empty()) {
@@ -201,7 +214,7 @@ impl ForecastService for Operator {
             recovered: servers.iter().filter(|server| server.cause.is_empty()).count() as u64,
             causes,
             servers,
-            warnings: fencing.check_quorum(&lost).into_iter().collect(),
+            warnings: fencing.check_quorum(&lost).into_iter().chain(fencing.check_storage(&lost)).collect(),
         }))
     }
 }

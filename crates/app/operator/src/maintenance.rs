@@ -75,10 +75,12 @@ pub(crate) fn nodes_up(directory: &Directory) -> BTreeSet<String> {
     alive.map(|agent| agent.identity.name.clone()).collect()
 }
 
-fn reason_of(params: &wire::PlanRequest) -> Reason {
+fn find_reason(reader: &Reader<'_>, params: &wire::PlanRequest) -> Reason {
+    let is_isolated = || matches!(Fence::or_isolation_of(reader, &params.node), Ok(Some((it, _))) if it.is_isolation);
     match params.reason() {
         wire::Reason::Unspecified | wire::Reason::Drain => Reason::Drain,
         wire::Reason::Return => Reason::Return,
+        wire::Reason::Fence if is_isolated() => Reason::Isolation,
         wire::Reason::Fence => Reason::Fence { rebuild: false },
         wire::Reason::FenceRebuild => Reason::Fence { rebuild: true },
     }
@@ -115,8 +117,8 @@ fn plan_response(
     if reader.get::<Node>(&params.node)?.is_none() {
         return Ok(None);
     }
-    let reason = reason_of(params);
-    let kind = if matches!(reason, Reason::Fence { .. }) { NODE_FENCE } else { NODE_DRAIN };
+    let reason = find_reason(reader, params);
+    let kind = if reason.is_evacuation() { NODE_FENCE } else { NODE_DRAIN };
     let revision = reader.revision().as_u64();
     let since = if params.since == 0 { revision } else { params.since };
     let all = plan(reader, &params.node, reason, since)?;
@@ -135,7 +137,9 @@ fn plan_response(
         };
         planned(server, plan, destination)
     });
-    let waits = is_under_way && kind == NODE_FENCE && Fence::of(reader, &params.node)?.is_none();
+    let waits = is_under_way && kind == NODE_FENCE && Fence::or_isolation_of(reader, &params.node)?.is_none();
+    let is_isolating = node_progress::of(reader, &params.node)?.iter().any(|it| it.reason == Reason::Isolation);
+    let awaited = if is_isolating { "the expiry of its lease" } else { "the fence program" };
     let bin = Ledger::of(reader).usage(&Account::Location(Location::Node(params.node.clone())));
     let bin = if reason == Reason::Return { Usage::default() } else { bin };
     Ok(Some(wire::PlanResponse {
@@ -147,7 +151,7 @@ fn plan_response(
         balancers,
         revision,
         is_under_way,
-        waits_for: if waits { "the fence program; `mainstay operation list` shows its output" } else { "" }.to_owned(),
+        waits_for: if waits { format!("{awaited}; `mainstay operation list` shows its output") } else { String::new() },
         ..wire::PlanResponse::default()
     }))
 }
@@ -186,8 +190,9 @@ impl MaintenanceService for Service {
         let found = found.map_err(damaged)?;
         let mut plan = found.ok_or_else(|| Status::not_found(format!("there is no node {}", params.node)))?;
         // With `since`, the caller follows an operation, whose destinations are stored.
-        if params.since == 0 && reason_of(&params) != Reason::Return {
-            plan.servers = self.plan_destinations(&params.node, reason_of(&params)).await.map_err(damaged)?;
+        let reason = self.migrations.view().read(|reader| find_reason(reader, &params)).await.map_err(unavailable)?;
+        if params.since == 0 && reason != Reason::Return {
+            plan.servers = self.plan_destinations(&params.node, reason).await.map_err(damaged)?;
         }
         let is_fence = matches!(params.reason(), wire::Reason::Fence | wire::Reason::FenceRebuild);
         if is_fence && self.programs.file(&params.node).exists() {
@@ -222,6 +227,16 @@ impl MaintenanceService for Service {
         }
         let is_fenced = self.migrations.view().read(|reader| matches!(Fence::of(reader, node), Ok(Some(_))));
         if by.is_none() && !is_fenced.await.map_err(unavailable)? {
+            let isolates = self.migrations.view().read(|reader| self.programs.isolates(reader, node));
+            if isolates.await.map_err(unavailable)? && !params.rebuild {
+                if is_alive(&self.directory, node) {
+                    return Err(Status::failed_precondition(format!(
+                        "{node} has not failed: its agent answers. Drain it"
+                    )));
+                }
+                self.migrations.isolate(&cx, node, check_concurrency(params.at_once)?).await.map_err(refused)?;
+                return Ok(Response::new(wire::FenceResponse {}));
+            }
             let usable = match self.programs.has(node) {
                 true => self
                     .programs

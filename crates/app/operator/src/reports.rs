@@ -17,7 +17,7 @@ use world::{Mono, Wall};
 const AGENT_PROBLEMS_MAX: usize = 10;
 const AGENT_TEXT_MAX: usize = 600;
 /// The kinds of problems that an agent detects itself.
-const AGENT_KINDS: [ProblemKind; 11] = [
+const AGENT_KINDS: [ProblemKind; 17] = [
     ProblemKind::SignatureRefused,
     ProblemKind::OffersFileInvalid,
     ProblemKind::BootstrapFileInvalid,
@@ -29,6 +29,12 @@ const AGENT_KINDS: [ProblemKind; 11] = [
     ProblemKind::VolumeExportFailing,
     ProblemKind::NodeDiskNearlyFull,
     ProblemKind::CollectorFailing,
+    ProblemKind::StorageUnavailable,
+    ProblemKind::StorageDegraded,
+    ProblemKind::StorageMonitorDown,
+    ProblemKind::StorageDiskDown,
+    ProblemKind::StorageRecoveryUnfit,
+    ProblemKind::LeaseExpired,
 ];
 /// The most agents that one survey asks. Up to half of them are those that last reported a problem or did not answer.
 pub(crate) const SURVEYED_AGENTS_MAX: usize = 250;

@@ -266,6 +266,10 @@ table! {
     PHYSNETS: Physnets = "network.physnets", physnets(32), schema 1, NODES;
     /// How long a node must be unreachable before its fence program is run. 0: only on an operator's request.
     FENCE_SPAN: Duration = "node.fence_seconds", duration(Unit::Seconds, 0, 86_400, Duration::from_secs(60)), schema 1, CELL;
+    /// How long a node with a lease in Ceph, and without a fence device, must be unreachable before that lease is revoked. Its
+    /// servers start elsewhere 26 seconds later. 0: only on an operator's request, as also if node.fence_seconds is 0.
+    ISOLATION_SPAN: Duration = "node.isolation_seconds",
+        duration(Unit::Seconds, 0, 86_400, Duration::from_secs(5)), schema 1, CELL;
     /// The maximum number of concurrent RPCs that one process serves. Further calls are refused, and retried by their
     /// callers.
     CALLS_MAX: u64 = "rpc.calls_max", integer("calls", 64, 1_000_000, 4096), schema 1, ANYWHERE;

@@ -83,6 +83,8 @@ bugs! {
     SourceKeepsMigratedGuest "keeps-what-was-taken" "A guest stays on the source of a migration without a check with the destination."
     DestinationTakesRetainedGuest "takes-what-was-kept" "The destination of a migration is commanded to take over a guest that has not left its source."
     ResumesUnasked "resumes-unasked" "After a boot a node starts its guests before confirming that it still owns them."
+    EvacuatesBeforeExpiry "evacuates-before-expiry" "Servers of an isolated node start elsewhere before its lease has expired."
+    RenewsWithStaleGuest "renews-with-stale-guest" "An isolated node takes a new lease while it still runs an evacuated guest."
     EvacuatesUnfenced "evacuates-unfenced" "Servers of an unreachable node are evacuated without fencing."
     HandsOverTheEnded "hands-over-the-ended" "A guest that exited before its server was handed over is shown as running."
     UnknownIsAccepted "unknown-is-accepted" "A request whose commit has an unknown outcome is answered as accepted."

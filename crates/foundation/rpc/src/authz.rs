@@ -58,9 +58,10 @@ pub const TABLE: &[Rule] = &[
     rule("/mainstay.agent.v1.AgentService/Quiesce", &[Role::Coordinator]),
     rule("/mainstay.agent.v1.AgentService/Unquiesce", &[Role::Coordinator]),
     rule("/mainstay.agent.v1.AgentService/GetBalancerStats", &[Role::Coordinator]),
+    rule("/mainstay.agent.v1.AgentService/RevokeLease", &[Role::Coordinator]),
     rule("/mainstay.agent.v1.StatsService/GetStats", &[Role::Coordinator]),
     rule("/mainstay.agent.v1.StatsService/GetLoad", &[Role::Coordinator]),
-    // The only node-to-node calls. They require the key that a coordinator sent to both nodes.
+    // Calls between nodes. They require the key that a coordinator sent to both nodes.
     rule("/mainstay.agent.v1.AgentService/TakeGuest", &[Role::Agent]),
     rule("/mainstay.agent.v1.AgentService/TakeConnections", &[Role::Agent]),
     rule("/mainstay.coordinator.v1.ServersService/SetPassword", &[Role::Api]),
@@ -89,6 +90,13 @@ pub const TABLE: &[Rule] = &[
     rule("/mainstay.operator.v1.ShutdownService/StopServers", &[Role::Operator]),
     rule("/mainstay.operator.v1.ShutdownService/ReleaseServers", &[Role::Operator]),
     rule("/mainstay.operator.v1.HostPowerService/PowerOff", &[Role::Operator]),
+    rule("/mainstay.operator.v1.HostPowerService/RebootHost", &[Role::Operator]),
+    rule("/mainstay.operator.v1.CephService/InspectCeph", &[Role::Operator]),
+    rule("/mainstay.operator.v1.CephService/ConfigureCeph", &[Role::Operator]),
+    rule("/mainstay.operator.v1.CephService/CreateOsd", &[Role::Operator]),
+    rule("/mainstay.operator.v1.CephService/StopOsd", &[Role::Operator]),
+    // A node that joins fetches its own key.
+    rule("/mainstay.operator.v1.CephService/GetCephAccess", &[Role::Operator, Role::Agent]),
     rule("/mainstay.operator.v1.LanService/InspectLan", &[Role::Operator]),
     rule("/mainstay.operator.v1.LanService/ConnectLan", &[Role::Operator]),
     rule("/mainstay.operator.v1.LanService/ConfirmLan", &[Role::Operator]),

@@ -64,6 +64,11 @@ pub(crate) fn covers_step(operation: &OperationClaims, request: &PerformRequest)
         && request.action.as_ref().is_some_and(is_covered)
 }
 
+/// Whether `operation` is the fence of `node`.
+pub(crate) fn covers_fence(operation: &OperationClaims, node: &str) -> bool {
+    operation.kind == "node.fence" && operation.subject == format!("node.fence:{node}")
+}
+
 /// Whether `operation` may control the guest with this id.
 pub(crate) fn covers_guest(operation: &OperationClaims, guest: &[u8]) -> bool {
     is_on_server(operation) && is_covered(operation, guest)

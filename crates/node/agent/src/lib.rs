@@ -27,6 +27,7 @@ mod files;
 mod firmware_state;
 mod hand_over;
 mod journal;
+mod lease;
 mod load;
 mod log_history;
 mod neighbours;

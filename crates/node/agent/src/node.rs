@@ -24,6 +24,7 @@ use crate::blobs::Blobs;
 use crate::config::Config;
 use crate::firmware_state::{self, BackgroundSaves, StateSync};
 use crate::journal::Journal;
+use crate::lease::LeaseSignals;
 use crate::neighbours::{RemoteView, SavedUpdate};
 use crate::offer::{Offer, OfferOverrides};
 use crate::ops::{self, Caller};
@@ -41,6 +42,7 @@ pub struct Node {
     pub(crate) outbox: Outbox,
     pub(crate) balancer_changes: BalancerChanges,
     pub(crate) firmware_saves: BackgroundSaves,
+    pub(crate) lease_signals: LeaseSignals,
     pub(crate) offer: Offer,
     pub(crate) self_check: SelfCheck,
     pub(crate) commands: CommandVerifier,
@@ -115,6 +117,7 @@ impl Node {
             outbox: Outbox::default(),
             balancer_changes: BalancerChanges::default(),
             firmware_saves: BackgroundSaves::default(),
+            lease_signals: LeaseSignals::default(),
             offer: Offer::default(),
             self_check: SelfCheck::default(),
             commands: CommandVerifier::new(&config.name, &config.verifier),
@@ -210,6 +213,10 @@ impl Node {
         }
         if let Some(attempt) = attempt {
             self.self_check.record(&self.offer, attempt, &answer, self.world.wall());
+        }
+        if let Some(guest) = summary.subject.guest().filter(|_| self.config.driver.lease.is_some()) {
+            // The repeated command has the same outcome, and repeats this.
+            Box::pin(self.guard_guest(guest)).await.map_err(|error| Refusal::Unknown(error.failure().clone()))?;
         }
         answer
     }

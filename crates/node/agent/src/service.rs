@@ -22,7 +22,9 @@ use proto::agent::v1::{
     TakeGuestResponse, TakeStockRequest, TakeStockResponse,
 };
 use proto::agent::v1::{GetBalancerStatsRequest, GetBalancerStatsResponse};
-use proto::agent::v1::{QuiesceRequest, QuiesceResponse, UnquiesceRequest, UnquiesceResponse};
+use proto::agent::v1::{
+    QuiesceRequest, QuiesceResponse, RevokeLeaseRequest, RevokeLeaseResponse, UnquiesceRequest, UnquiesceResponse,
+};
 use signing::Refusal as SignatureRefusal;
 use tonic::{Request, Response, Status, Streaming};
 
@@ -140,6 +142,18 @@ impl AgentService for Agent {
             MigrationControl { abort, force },
         );
         Ok(Response::new(progress.into()))
+    }
+
+    async fn revoke_lease(
+        &self,
+        request: Request<RevokeLeaseRequest>,
+    ) -> Result<Response<RevokeLeaseResponse>, Status> {
+        let RevokeLeaseRequest { node, incarnation, cluster, .. } = self.verified(request)?;
+        let lease = self.0.config.driver.lease.as_ref().filter(|lease| lease.cluster() == cluster);
+        let lease =
+            lease.ok_or_else(|| rpc::Error::no(format!("this node does not use the Ceph cluster {cluster}")))?;
+        lease.revoke(&node, incarnation).await.map_err(driver_status)?;
+        Ok(Response::new(RevokeLeaseResponse {}))
     }
 
     async fn take_connections(

@@ -4,6 +4,7 @@
 //! guests are unaffected. A report is sent to one coordinator after another until one acknowledges it.
 
 use std::collections::BTreeSet;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -11,6 +12,7 @@ use std::time::Duration;
 use agent_core::{Generation, Input, StatusReport};
 use bytes::Bytes;
 use driver::{GuestId, PostOutcome};
+use futures_util::future::{Either, select};
 use names::Directory;
 use node_spec::commands;
 use node_spec::message::bytes;
@@ -24,6 +26,7 @@ use throttle::Retry;
 use tokio::sync::oneshot;
 use world::World;
 
+use crate::lease::{self, Placement};
 use crate::node::Node;
 use crate::wire;
 
@@ -49,11 +52,15 @@ impl Node {
             let check = node.self_check.run(&node.world, hypervisor, &node.offer, interval);
             futures_util::future::join(check, Arc::clone(&node).connect_all()).await;
         });
+        if let Some(lease) = &self.config.driver.lease {
+            self.world.spawn("agent lease", lease::maintain(Arc::clone(self), Arc::clone(lease)));
+        }
         self.world.spawn("agent report", Arc::clone(self).report());
         self.world.spawn("agent offer", Arc::clone(self).publish_offers());
     }
 
     async fn connect_all(self: Arc<Self>) {
+        self.guard_all_guests().await;
         (self.config.named)().await;
         let connected: Arc<Mutex<BTreeSet<String>>> = Arc::default();
         let mut seen = 0;
@@ -106,12 +113,18 @@ impl Node {
     async fn run_session(self: &Arc<Self>, target: &Target, backoff: &mut Retry) -> Result<(), tonic::Status> {
         let cx = Cx::root(&self.config.ring, None, self.world.now() + ANSWER_WAIT_MAX);
         let mut client = NodesServiceClient::new(self.config.peers.channel(target, &cx));
+        let mut reconnect = self.lease_signals.reconnect.subscribe();
         let request = self.connect_request();
         let listed: BTreeSet<Bytes> = request.balancers.iter().cloned().collect();
         let incarnation = request.incarnation.unwrap_or_default();
         let mut stream = client.attend(request).await?.into_inner();
         let mut reporting = None;
-        while let Some(welcome) = stream.message().await? {
+        loop {
+            let welcome = match select(pin!(stream.message()), pin!(reconnect.changed())).await {
+                Either::Left((message, _)) => message?,
+                Either::Right(_) => None,
+            };
+            let Some(welcome) = welcome else { return Ok(()) };
             self.accept_generation(welcome.generation)?;
             if let Some(known) = welcome.known_incarnation {
                 // The session was not accepted: the node requested its last incarnation, or an earlier process of this
@@ -122,13 +135,19 @@ impl Node {
             }
             backoff.reset();
             self.recorded_incarnation.fetch_max(incarnation, Ordering::Relaxed);
-            self.feed(Input::PlacedElsewhere(
-                welcome.elsewhere.iter().filter_map(|guest| wire::guest(guest).ok()).collect(),
-            ));
+            let elsewhere: BTreeSet<_> = welcome.elsewhere.iter().filter_map(|guest| wire::guest(guest).ok()).collect();
+            self.feed(Input::PlacedElsewhere(elsewhere.clone()));
+            self.lease_signals.placement.send_if_modified(|known| {
+                // The response to an earlier incarnation can arrive late.
+                let is_current = incarnation >= known.incarnation;
+                if is_current {
+                    *known = Placement { incarnation, elsewhere };
+                }
+                is_current
+            });
             reporting.get_or_insert_with(|| self.start_balancer_reports(target, listed.clone()));
             tracing::info!(node = self.name(), coordinator = welcome.coordinator, "connected");
         }
-        Ok(())
     }
 
     /// Records the generation of the cell that accepted this node. If that generation is stale, the node executes none
@@ -169,6 +188,7 @@ impl Node {
     /// The node's self-description, without its guests and load balancers.
     fn offered(&self) -> SessionRequest {
         let (offer, capacity) = self.offer.current(|| self.config.driver.hypervisor.capacity());
+        let lease = self.config.driver.lease.iter().map(|lease| (driver::lease::FACT.to_owned(), lease.cluster()));
         SessionRequest {
             endpoint: self.config.endpoint.clone(),
             boot_id: self.config.boot_id.clone(),
@@ -177,7 +197,7 @@ impl Node {
             disk_gib: capacity.disk_gib,
             hypervisor: capacity.hypervisor,
             hypervisor_version: capacity.hypervisor_version,
-            facts: capacity.facts.into_iter().chain(commands::own_facts()).collect(),
+            facts: capacity.facts.into_iter().chain(commands::own_facts()).chain(lease).collect(),
             guests: Vec::new(),
             balancers: Vec::new(),
             release: self.config.release.clone(),

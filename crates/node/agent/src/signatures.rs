@@ -10,7 +10,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use pki::Identity;
 use proto::agent::v1::{ApplyNetworksRequest, PerformRequest, SetPasswordRequest, SteerMoveRequest};
-use proto::agent::v1::{QuiesceRequest, UnquiesceRequest};
+use proto::agent::v1::{QuiesceRequest, RevokeLeaseRequest, UnquiesceRequest};
 use signing::command::SignedCommand;
 use signing::operation::OperationClaims;
 use signing::{Refusal, Verifier};
@@ -64,6 +64,16 @@ impl SignedRequest for SteerMoveRequest {
 
     fn is_covered_by(&self, operation: &OperationClaims) -> bool {
         coverage::covers_guest(operation, &self.guest)
+    }
+}
+
+impl SignedRequest for RevokeLeaseRequest {
+    fn take_signature(&mut self) -> Option<SignedCommand> {
+        self.signature.take()
+    }
+
+    fn is_covered_by(&self, operation: &OperationClaims) -> bool {
+        coverage::covers_fence(operation, &self.node)
     }
 }
 

@@ -26,6 +26,7 @@ mod faults;
 mod file;
 mod firmware_state;
 mod guests;
+mod leases;
 mod machine;
 mod migrations;
 mod networks;

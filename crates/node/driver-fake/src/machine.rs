@@ -59,6 +59,7 @@ pub struct FakeMachine {
     pub(crate) balancers: Mutex<crate::balancer_table::BalancerTable>,
     /// Never locked together with another mutex.
     pub(crate) disks: Mutex<DiskTable>,
+    pub(crate) leases: crate::leases::Leases,
     inner: Mutex<Inner>,
 }
 
@@ -118,6 +119,7 @@ impl FakeMachine {
             quiesces: Mutex::default(),
             balancers: Mutex::default(),
             disks: Mutex::default(),
+            leases: crate::leases::Leases::default(),
             inner: Mutex::new(inner),
         })
     }

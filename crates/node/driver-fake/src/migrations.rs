@@ -31,7 +31,10 @@ impl FakeMachine {
 
     /// Called when `guest` starts to run on `node`.
     pub(crate) fn check_single_copy(&self, node: &str, guest: GuestId) {
-        let others = self.nodes_of(guest).into_iter();
+        if self.is_cut_off(node, guest) {
+            return;
+        }
+        let others = self.nodes_of(guest).into_iter().filter(|(other, _)| !self.is_cut_off(other, guest));
         for (other, _) in others.filter(|(other, seen)| other != node && matches!(seen, ObservedState::Running(_))) {
             self.migrations.lock().violations.push(format!("{guest} ran on {node} and on {other} at once"));
         }

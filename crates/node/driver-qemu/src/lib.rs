@@ -24,6 +24,7 @@ mod features;
 mod guest;
 mod hotplug;
 mod layout;
+mod lease;
 mod migration;
 mod net;
 mod quiesce;
@@ -60,6 +61,7 @@ pub use guest::cpu_flags::MITIGATION_FLAGS;
 pub use guest::diagnostics::stored_starts;
 pub use guest::io::support::IoSupport;
 pub use guest::versions::QemuProblem;
+pub use lease::renew_forever;
 pub use migration::policy::{MigrationNetwork, MigrationSettings};
 pub use quiesce::watchdog::{WatchdogCommand, run_quiesce_watchdog};
 pub use share::Share;
@@ -166,7 +168,26 @@ impl QemuDriver {
     /// This driver and its networking, as the agent uses them.
     pub fn driver(&self) -> Driver {
         let this = Arc::new(self.clone());
-        Driver { hypervisor: this.clone(), storage: this, network: self.guests.net.clone() }
+        let lease = self.guests.lease.get().map(|lease| Arc::clone(lease) as _);
+        Driver { hypervisor: this.clone(), storage: this, network: self.guests.net.clone(), lease }
+    }
+
+    /// Gives the node of this cell a lease, if its host renews one. Call it before [`QemuDriver::driver`].
+    pub async fn use_lease(&self, cell: &str) {
+        let is_renewed = std::path::Path::new(node_net::lease::DIR).exists();
+        let Some(ceph) = self.guests.storage.ceph.clone().filter(|_| is_renewed) else { return };
+        let Some(cluster) = ceph.read_configured_fsid().await else {
+            return tracing::warn!("this node has no lease, because its ceph.conf has no fsid");
+        };
+        let world = self.guests.world.clone();
+        let net = Arc::downgrade(&self.guests.net);
+        let lease = lease::NodeLease { world, net, ceph, cell: cell.to_owned(), cluster, guests: <_>::default() };
+        self.guests.lease.get_or_init(|| Arc::new(lease));
+    }
+
+    /// Describes the node's lease if it has expired.
+    pub fn describe_lease_problems(&self) -> Vec<String> {
+        Vec::from_iter(self.guests.lease.get().and_then(|_| lease::describe_expiry()))
     }
 
     /// Removes the cgroups of a stopped guest; its next run creates them again. For shutting down a cell: otherwise

@@ -80,6 +80,11 @@ pub(crate) trait Net: Network {
         self.plug(nic, queues).await
     }
 
+    /// Sets whether these NICs need the node's lease.
+    async fn set_needs_lease(&self, _nics: Vec<Nic>, _needs_lease: bool) -> Result<()> {
+        Err(qemu::refused!("a lease needs the node's own networks"))
+    }
+
     async fn unplug(&self, network: NetworkId, port: PortId) -> Result<()>;
 
     /// Unplugs all ports that the networks describe for `guest`.
@@ -133,6 +138,10 @@ impl Net for NodeNetwork {
 
     async fn stand_by(&self, nic: &Nic, queues: u8) -> Result<NicBackend> {
         NodeNetwork::stand_by(self, nic, queues).await.map(NicBackend::Tap)
+    }
+
+    async fn set_needs_lease(&self, nics: Vec<Nic>, needs_lease: bool) -> Result<()> {
+        NodeNetwork::set_needs_lease(self, nics, needs_lease).await
     }
 
     async fn unplug(&self, network: NetworkId, port: PortId) -> Result<()> {

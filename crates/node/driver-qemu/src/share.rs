@@ -40,6 +40,10 @@ pub struct Share {
     pub dedicated_cpus: CpuSet,
     /// Overrides the memory that the host reserves for itself.
     pub reserved_memory_mib: Option<u64>,
+    /// The number of the host's disks in the managed Ceph cluster.
+    pub ceph_disks: usize,
+    /// The further memory that its Ceph daemons need.
+    pub ceph_memory_mib: u64,
 }
 
 impl Default for Share {
@@ -53,6 +57,8 @@ impl Default for Share {
             disk_gib: None,
             dedicated_cpus: CpuSet::default(),
             reserved_memory_mib: None,
+            ceph_disks: 0,
+            ceph_memory_mib: 0,
         }
     }
 }
@@ -80,7 +86,8 @@ impl Share {
     }
 
     pub(crate) fn memory_mib(&self) -> u64 {
-        self.memory_mib.unwrap_or(host::guest_memory_mib(self.reserved_memory_mib) / u64::from(self.parts.get()))
+        let for_guests = host::guest_memory_mib(self.reserved_memory_mib).saturating_sub(self.ceph_memory_mib);
+        self.memory_mib.unwrap_or(for_guests / u64::from(self.parts.get()))
     }
 
     /// A share of the free space plus the space already used by all guests, retained disks and volumes on the host.

@@ -32,12 +32,14 @@ pub struct Driver {
     pub storage: Arc<dyn Storage>,
     /// Networks and load balancers.
     pub network: Arc<dyn Network>,
+    /// The node's lease, if it has one.
+    pub lease: Option<Arc<dyn Lease>>,
 }
 
 impl Driver {
     /// A driver whose three interfaces are implemented by one object.
     pub fn new<T: Hypervisor + Storage + Network + 'static>(all: Arc<T>) -> Driver {
-        Driver { hypervisor: Arc::<T>::clone(&all), storage: Arc::<T>::clone(&all), network: all }
+        Driver { hypervisor: Arc::<T>::clone(&all), storage: Arc::<T>::clone(&all), network: all, lease: None }
     }
 
     /// Makes the call `op`. The calls that precede an upload write to the file `into`; the others ignore it.
@@ -93,6 +95,25 @@ impl Driver {
             Op::Unplug(guest, nic, grace) => self.hypervisor.ensure_no_nic(guest, &nic, grace).await,
         }
     }
+}
+
+/// A node's [lease](crate::lease). It is renewed without the agent.
+#[async_trait]
+pub trait Lease: Send + Sync {
+    /// The id of the Ceph cluster.
+    fn cluster(&self) -> String;
+
+    /// Makes the guest's NICs depend on the lease if it needs one, and otherwise not. That also holds after its restarts.
+    async fn guard(&self, guest: &GuestSpec) -> Result<(), DriverError>;
+
+    /// Renews the lease of this incarnation from now on.
+    fn activate(&self, incarnation: u64) -> Result<(), DriverError>;
+
+    /// Waits until the lease of `incarnation` is known to be revoked, and returns the highest revoked one.
+    async fn wait_for_revocation(&self, incarnation: u64) -> u64;
+
+    /// Revokes the leases of another node in the same cluster, up to this incarnation.
+    async fn revoke(&self, node: &str, incarnation: u64) -> Result<(), DriverError>;
 }
 
 /// Runs guests, and plugs volumes and NICs into them.

@@ -19,7 +19,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use tokio::sync::mpsc;
 
-pub use calls::{Driver, Hypervisor, MissingDisks, Network, Op, Storage};
+pub use calls::{Driver, Hypervisor, Lease, MissingDisks, Network, Op, Storage};
 pub use diagnostics::{Diagnostics, GuestStart, shell_command};
 pub use extents::Extents;
 pub use node_spec::QuiesceId;
@@ -32,6 +32,7 @@ pub use node_spec::dhcpv6::Dhcpv6Option;
 pub use node_spec::forwarding;
 pub use node_spec::health::IO_FALLBACKS;
 pub use node_spec::known_bugs;
+pub use node_spec::lease;
 pub use node_spec::local_disk;
 pub use node_spec::numa;
 pub use node_spec::pci;

@@ -44,6 +44,7 @@ mod guard;
 mod host;
 #[cfg(any(test, feature = "lab"))]
 pub mod lab;
+pub mod lease;
 mod locations;
 mod locks;
 mod metadata;

@@ -180,6 +180,11 @@ impl NodeNetwork {
         self.on("create the tap of a port", move |node| node.stand_by(network, port, queues)).await
     }
 
+    /// Sets whether these NICs need the node's lease.
+    pub async fn set_needs_lease(&self, nics: Vec<Nic>, needs_lease: bool) -> Result<(), DriverError> {
+        self.on("apply the lease", move |node| node.set_needs_lease(&nics, needs_lease)).await
+    }
+
     /// Removes a port's tap, if any.
     pub async fn unplug(&self, network: NetworkId, port: PortId) -> Result<(), DriverError> {
         self.on("unplug a port", move |node| node.unplug(network, port)).await

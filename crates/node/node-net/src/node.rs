@@ -4,6 +4,7 @@ mod balancers;
 mod changes;
 mod connections;
 mod flow_cache;
+mod leased;
 mod port_fencing;
 mod remote;
 mod repair;
@@ -66,6 +67,7 @@ struct Network {
     has_standby_tap: bool,
     /// The ports whose tap a guest had open when it was last seen.
     open_taps: BTreeSet<PortId>,
+    leased: leased::LeasedPorts,
     numbers: BTreeMap<PortId, Index>,
     next_number: Index,
     /// Its active rules, if known.
@@ -170,8 +172,9 @@ impl NodeNet {
         if let Some(before) = before.filter(|before| changes::is_incremental(before, state)) {
             match self.apply_changes(network, &before, state) {
                 Ok(true) => {
-                    network.is_synced = true;
                     network.state = Some(state.clone());
+                    self.guard_floating_ips(network)?;
+                    network.is_synced = true;
                     return Ok(BTreeSet::new());
                 }
                 Ok(false) => {}
@@ -192,10 +195,12 @@ impl NodeNet {
         }
         self.connect_subports(&plan)?;
         let waiting = trunks::waiting_networks(network.state.as_ref().filter(|_| is_known), state);
-        network.is_synced = true;
         network.state = Some(state.clone());
         network.numbers = numbers;
         network.has_standby_tap = false;
+        network.leased.forget_applied();
+        self.guard_floating_ips(network)?;
+        network.is_synced = true;
         Ok(waiting)
     }
 

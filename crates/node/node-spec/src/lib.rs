@@ -43,6 +43,7 @@ pub mod health;
 mod ids;
 pub mod inventory;
 pub mod known_bugs;
+pub mod lease;
 pub mod local_disk;
 pub mod location;
 pub mod message;

@@ -12,6 +12,8 @@ use kind::{NFS_PREFIX, OPENSTACK_PREFIX};
 use crate::health::one_line;
 use crate::known_bugs::Version;
 
+/// The fact of a node with disks in the Ceph cluster that Mainstay manages: their number.
+pub const MANAGED_DISKS: &str = "ceph_disks";
 /// The fact of a node whose pools are simulated. It reaches them without a report.
 pub const SIMULATED: &str = "simulated_pools";
 

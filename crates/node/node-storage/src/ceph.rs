@@ -1,13 +1,13 @@
 //! Ceph, through its command-line tools and its Python bindings.
 //!
 //! The cluster is the one that the host's other Ceph clients use, as configured in `/etc/ceph/ceph.conf` or the file
-//! named by `CEPH_CONF`. The user is `client.mainstay`, with the capabilities of Ceph's `rbd` profile. A volume is an
-//! image named `volume-ID`, as in OpenStack, or `mainstay-volume-ID` in a pool that OpenStack uses too.
+//! named by `CEPH_CONF`. The user is `client.mainstay`, or the host's own in a managed cluster, with Ceph's profile `rbd`.
+//! A volume is an image named `volume-ID`, as in OpenStack, or `mainstay-volume-ID` in a pool that OpenStack uses too.
 //!
 //! This file runs the tools. `image` has the operations on one image, `fencing` its attachment epoch, `clones` its
 //! snapshots and clones, and `diff` its extents. `cleanup` removes unused hidden images, and `space` measures pools.
 //! `adoption` takes images over from OpenStack, and `protected` removes the snapshots that they bring along.
-//! `session` makes the many small requests of fencing over one connection.
+//! `session` makes the many small requests of fencing over one connection. `revocations` ends the leases of nodes.
 
 pub(crate) mod adoption;
 pub(crate) mod cleanup;
@@ -16,6 +16,7 @@ mod diff;
 pub(crate) mod fencing;
 pub(crate) mod image;
 mod protected;
+pub(crate) mod revocations;
 mod session;
 pub(crate) mod space;
 #[cfg(test)]
@@ -36,6 +37,8 @@ use world::World;
 use self::session::Sessions;
 
 const USER: &str = "mainstay";
+/// Begins the first line of a configuration file that Mainstay has written. The name of the host's own user follows.
+pub const MANAGED_HEADING: &str = "# Managed by Mainstay, which overwrites changes. User: ";
 const CONF: &str = "/etc/ceph/ceph.conf";
 /// The environment variable that points all Ceph clients to another configuration file.
 const CONF_VARIABLE: &str = "CEPH_CONF";
@@ -54,6 +57,7 @@ const INVALID: i32 = 22;
 #[derive(Clone, Debug)]
 pub struct Ceph {
     conf: String,
+    user: String,
     /// The release of the Ceph tools on this node.
     pub release: String,
     /// A shell script that replaces all programs.
@@ -94,7 +98,7 @@ struct ToolError {
 impl Ceph {
     /// Detects Ceph: requires its tools and QEMU's RBD driver.
     pub async fn find(world: &World, tools: &Tools) -> Option<Ceph> {
-        Ceph::find_with(world, tools, std::env::var(CONF_VARIABLE).unwrap_or_else(|_| CONF.to_owned())).await
+        Ceph::find_with(world, tools, locate_conf()).await
     }
 
     /// The same for the cluster in the configuration file `conf`.
@@ -105,6 +109,7 @@ impl Ceph {
         let formats = String::from_utf8_lossy(&formats.await.ok()?.stdout).into_owned();
         let release = output.strip_prefix("ceph version ")?.split_whitespace().next()?.to_owned();
         formats.split_whitespace().any(|format| format == "rbd").then(|| Ceph {
+            user: read_user(&conf),
             conf,
             release,
             #[cfg(test)]
@@ -121,7 +126,7 @@ impl Ceph {
         if let Some(cached) = self.key.lock().as_ref().filter(|cached| cached.files == files(&cached.keyring)) {
             return Ok(cached.key.clone());
         }
-        let name = format!("client.{USER}");
+        let name = format!("client.{}", self.user);
         let cannot = |error: ToolError| error.into_driver_error("cannot read the key for Ceph");
         let arguments = ["-c", &self.conf, "-n", &name, "--show-config-value", "keyring"];
         let keyrings = run(Command::new("ceph-conf").args(arguments)).await?.map_err(cannot)?;
@@ -214,14 +219,14 @@ impl Ceph {
 
     fn client_command(&self, tool: &str, arguments: &[&str]) -> Command {
         let mut command = self.tool(tool);
-        command.args(["-c", &self.conf, "--id", USER]).args(TIMEOUT_OPTIONS).args(arguments);
+        command.args(["-c", &self.conf, "--id", &self.user]).args(TIMEOUT_OPTIONS).args(arguments);
         command
     }
 
     /// Sends a command to the monitors, and returns its output.
     async fn monitor_command(&self, cannot: &str, arguments: &[&str]) -> Result<String> {
         let mut command = self.tool("ceph");
-        command.args(["-c", &self.conf, "--id", USER, "--connect-timeout", "30"]).args(arguments);
+        command.args(["-c", &self.conf, "--id", &self.user, "--connect-timeout", "30"]).args(arguments);
         run(&mut command).await?.map_err(|error| error.into_driver_error(cannot))
     }
 }
@@ -246,6 +251,15 @@ impl ToolError {
         }
         DriverError::Failed(failure)
     }
+}
+
+fn locate_conf() -> String {
+    std::env::var(CONF_VARIABLE).unwrap_or_else(|_| CONF.to_owned())
+}
+
+fn read_user(conf: &str) -> String {
+    let text = std::fs::read_to_string(conf).unwrap_or_default();
+    text.lines().next().and_then(|line| line.strip_prefix(MANAGED_HEADING)).unwrap_or(USER).to_owned()
 }
 
 fn read<T: for<'a> Deserialize<'a>>(text: &str) -> Result<T> {

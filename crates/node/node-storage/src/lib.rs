@@ -45,8 +45,9 @@ mod verify;
 
 pub use backend::{Backend, CopySource, CopyTarget, Writer, ensure_image_layer};
 pub use capture::{OpenCapture, ToolDisk};
-pub use ceph::Ceph;
 pub use ceph::adoption::Adopter;
+pub use ceph::revocations::RevocationReader;
+pub use ceph::{Ceph, MANAGED_HEADING};
 pub use checksum::{IdleDisk, checksum};
 pub use export_probe::{UnreachableExport, find_unreachable_export};
 pub use exports::{EXPORT_PORTS, free_port, listen};

@@ -49,7 +49,7 @@ pub struct RbdImage {
     /// The path of the cluster's configuration file.
     pub conf: String,
     /// The Ceph user.
-    pub user: &'static str,
+    pub user: String,
     /// The name of the pool.
     pub pool: String,
     /// The name of the image.

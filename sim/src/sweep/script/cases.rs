@@ -1,9 +1,9 @@
 //! The cases, and their names.
 
 use super::{
-    BalancerCase, Change, Data, DedicatedCase, DeviceCase, ManyVolumes, NfsCase, OutageCase, ProviderCase,
-    RelocationCase, RemovedNodeCase, RootDiskCase, ScheduleCase, ServerBackupCase, StoppedRollbackCase, StreamedCase,
-    TakeoverCase, TrunkCase, UndoCase, Wide,
+    BalancerCase, Change, Data, DedicatedCase, DeviceCase, IsolationCase, ManyVolumes, NfsCase, OutageCase,
+    ProviderCase, RelocationCase, RemovedNodeCase, RootDiskCase, ScheduleCase, ServerBackupCase, StoppedRollbackCase,
+    StreamedCase, TakeoverCase, TrunkCase, UndoCase, Wide,
 };
 
 /// A case to sweep.
@@ -143,6 +143,8 @@ pub enum Script {
     Device(DeviceCase),
     /// A server's root disk is in a pool.
     RootDisk(RootDiskCase),
+    /// A host without a fence device is isolated.
+    Isolation(IsolationCase),
     /// A server has a volume in an NFS pool.
     Nfs(NfsCase),
     /// An attached volume migrates.
@@ -185,6 +187,7 @@ impl Script {
         let all = all.chain(StoppedRollbackCase::ALL.map(Script::StoppedRollback));
         let all = all.chain(ScheduleCase::ALL.map(Script::Schedule));
         let all = all.chain(RootDiskCase::ALL.map(Script::RootDisk));
+        let all = all.chain(IsolationCase::ALL.map(Script::Isolation));
         let all = all.chain(NfsCase::ALL.map(Script::Nfs));
         let all = all.chain(OutageCase::ALL.map(Script::Outage));
         let all = all.chain(RelocationCase::ALL.map(Script::Relocation));
@@ -274,6 +277,7 @@ impl Script {
             Script::Dedicated(case) => case.name(),
             Script::Device(case) => case.name(),
             Script::RootDisk(case) => case.name(),
+            Script::Isolation(case) => case.name(),
             Script::Nfs(case) => case.name(),
             Script::Outage(case) => case.name(),
             Script::Relocation(case) => case.name(),

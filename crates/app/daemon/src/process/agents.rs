@@ -32,6 +32,7 @@ use super::logs::Logs;
 use super::membership::{self, JoinOptions, Membership};
 use super::options::{Acceleration, CpuOptions, MachineShare, TelemetryOptions};
 use super::{RELEASE, format, join, metrics, offers_file, otlp, renew, shared_machine};
+use crate::ceph::{self, Footprint};
 use crate::home::{DriverKind, Home};
 
 /// How long to wait for a previous agent process of the same nodes to exit.
@@ -96,6 +97,7 @@ struct Process<'a> {
     refusals: Arc<signing::Refusals>,
     settings: Arc<Settings>,
     bootstrap: Vec<Target>,
+    footprint: Option<Footprint>,
 }
 
 /// A handle to the running agents.
@@ -159,8 +161,21 @@ pub async fn start(world: &World, plan: &Plan) -> anyhow::Result<RunningAgents> 
     metrics::describe_release(&metrics, &settings);
     let bootstrap = membership::bootstrap(home, &plan.bootstrap)?;
     let refusals = super::signatures::reported_refusals(world, &metrics, &health);
-    let process =
-        Process { world, plan, boot, journal, ring, retention, metrics, health, refusals, settings, bootstrap };
+    let footprint = read_footprint(home);
+    let process = Process {
+        world,
+        plan,
+        boot,
+        journal,
+        ring,
+        retention,
+        metrics,
+        health,
+        refusals,
+        settings,
+        bootstrap,
+        footprint,
+    };
     let (mut members, mut nodes, mut samplers, mut certificates) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
     for (index, name) in names.iter().enumerate() {
         let driver = match &machine {
@@ -171,6 +186,12 @@ pub async fn start(world: &World, plan: &Plan) -> anyhow::Result<RunningAgents> 
                 // This path names the running program even after an upgrade has replaced its file.
                 let (program, args) = ("/proc/self/exe".into(), vec!["quiesce-watchdog".to_owned()]);
                 driver.set_quiesce_watchdog(driver_qemu::WatchdogCommand { program, args });
+                if process.footprint.is_some() {
+                    driver.use_lease(&home.cell.name).await;
+                    if ceph::monitor::exists() {
+                        super::ceph_problems::report(&process.health, name)?;
+                    }
+                }
                 super::migration_settings::follow(&process.settings, &driver);
                 super::qemu_problems::report(&process.health, &driver);
                 super::pool_settings::follow(world, &process.settings, &driver);
@@ -194,6 +215,11 @@ pub async fn start(world: &World, plan: &Plan) -> anyhow::Result<RunningAgents> 
     Ok(RunningAgents { journal: process.journal, outbox, members, load, _lock: lock })
 }
 
+/// The host's part of the managed Ceph cluster. `None`: this is not the package's agent, so that is not its concern.
+fn read_footprint(home: &Home) -> Option<Footprint> {
+    (home.path("") == Path::new(ceph::NODE_HOME)).then(Footprint::read)
+}
+
 /// The driver for the guests under `dir`.
 pub async fn qemu_driver(
     world: &World,
@@ -213,6 +239,7 @@ pub async fn qemu_driver(
     let MachineShare { nodes_per_machine: parts, vcpus, memory_mib, disk_gib, dedicated_cpus, reserved_memory_mib } =
         share;
     let dedicated_cpus = dedicated_cpus.unwrap_or_default();
+    let footprint = read_footprint(home).unwrap_or_default();
     let share = Share {
         name: own,
         among: Some(home.path("agents")),
@@ -222,6 +249,8 @@ pub async fn qemu_driver(
         disk_gib,
         dedicated_cpus,
         reserved_memory_mib,
+        ceph_disks: footprint.osds,
+        ceph_memory_mib: footprint.memory_mib(),
     };
     let config = driver_qemu::Config {
         state_dir: dir.to_path_buf(),
@@ -348,6 +377,7 @@ async fn start_node(
         .add_service(keys)
         .add_service(super::host_power::service())
         .add_service(super::lan_service::service(home, listener.address().ip()))
+        .add_service(super::ceph_service::service(name, process.footprint))
         .add_service(certificates.service())
         .add_service(telemetry::service::service(&ring))
         .add_service(health.service());
@@ -359,4 +389,12 @@ async fn start_node(
     listener.serve(world, server, &credentials)?;
     membership.serving([]);
     Ok(StartedNode { membership, node, sampler, certificates })
+}
+
+/// Renews the lease of the package's node. The unit `mainstay-lease` runs this.
+pub fn renew_lease() -> anyhow::Result<()> {
+    let home = Home::open(Path::new(ceph::NODE_HOME))?;
+    let node = &home.cell.joined.as_ref().context("this host's node has not joined a cell")?.name;
+    let own = shared_machine::own_name(&home.path("agents").join(node));
+    driver_qemu::renew_forever(&home.cell.name, node, &node_net::Config { tag: home.cell.tag.clone(), node: own })
 }

@@ -7,6 +7,8 @@ pub fn report(health: &rpc::Health, driver: &QemuDriver) {
     // These come first, because a report is truncated.
     let networks = driver.clone();
     health.add_problem_source(ProblemKind::NetworkSetupFailing, move || networks.describe_network_problems());
+    let lease = driver.clone();
+    health.add_problem_source(ProblemKind::LeaseExpired, move || lease.describe_lease_problems());
     let exports = driver.clone();
     health.add_problem_source(ProblemKind::VolumeExportFailing, move || exports.describe_export_problems());
     let disk = driver.clone();

@@ -1,4 +1,5 @@
-//! Fences the hosts that have been silent for `node.fence_seconds`, on this process's monotonic clock.
+//! Fences the hosts that have been silent for `node.fence_seconds`, on this process's monotonic clock. A host with a lease
+//! and without a fence device is isolated instead, after `node.isolation_seconds`.
 //!
 //! The [`evidence`] must hold for that whole time, also if the agent died first. An agent that was stopped on purpose,
 //! or has not been seen since a cold start, belongs to a host that is probably booting, and is left alone.
@@ -10,7 +11,7 @@ use std::time::Duration;
 use config::{Settings, keys};
 use coordinator::record::running;
 use futures_util::future::join_all;
-use migration::{Migrations, NODE_FENCE, on_node};
+use migration::{Migrations, NODE_FENCE, isolation, on_node};
 use names::{Directory, Status};
 use parking_lot::Mutex;
 use pki::{Identity, Role};
@@ -113,7 +114,13 @@ impl AutomaticFencing {
                     }
                 };
             }
-            let nodes: Vec<Node> = failed.iter().filter_map(|name| self.find_unfenced(name)).collect();
+            let mut nodes: Vec<Node> = failed.iter().filter_map(|name| self.find_unfenced(name)).collect();
+            let is_isolated = |node: &mut Node| {
+                matches!(self.view.peek(|reader| Fence::or_isolation_of(reader, &node.name)), Ok(Some(_)))
+                    && !self.programs.has(&node.name)
+            };
+            let isolated: Vec<Node> = nodes.extract_if(.., is_isolated).collect();
+            let has_isolated = !isolated.is_empty();
             let states = join_all(nodes.iter().map(|node| self.probe(node))).await;
             let probed: Vec<(&Node, HostState)> = nodes.iter().zip(states).collect();
             let silent: Vec<String> =
@@ -138,8 +145,14 @@ impl AutomaticFencing {
             for name in timers.find_overdue(span, world.now()) {
                 self.fence(name).await;
             }
+            let isolation_span = if span.is_zero() { span } else { self.settings.get(&keys::ISOLATION_SPAN) };
+            // A server that was busy may have become ready while its node is isolated.
+            let isolated = isolated.iter().map(|node| node.name.as_str()).filter(|_| !isolation_span.is_zero());
+            for name in timers.find_overdue(isolation_span, world.now()).into_iter().chain(isolated) {
+                self.isolate(name).await;
+            }
             world.sleep(POLL_INTERVAL).await;
-            if nodes.is_empty() {
+            if nodes.is_empty() && !has_isolated {
                 self.directory.changed(seen).await;
             }
         }
@@ -160,7 +173,7 @@ impl AutomaticFencing {
     }
 
     async fn confirm(&self, node: &Node, state: HostState) -> Result<(), Objection> {
-        if state == HostState::NotFailed || !self.programs.has(&node.name) {
+        if state == HostState::NotFailed || !self.can_fence(&node.name) {
             return Ok(());
         }
         if state == HostState::Running {
@@ -173,7 +186,7 @@ impl AutomaticFencing {
     }
 
     fn describe_suspension(&self, silent: &[String], alive: usize) -> Option<String> {
-        let is_relevant = silent.len() > 1 || silent.iter().any(|node| self.programs.has(node));
+        let is_relevant = silent.len() > 1 || silent.iter().any(|node| self.can_fence(node));
         (is_relevant && is_network_suspected(silent.len(), alive)).then(|| {
             format!(
                 "{} nodes are unreachable and {alive} are up, so the network is suspected, and none is fenced automatically: {}. \
@@ -184,11 +197,36 @@ impl AutomaticFencing {
         })
     }
 
-    async fn fence(&self, node: &str) {
+    fn can_fence(&self, node: &str) -> bool {
+        self.programs.has(node) || self.view.peek(|reader| self.programs.isolates(reader, node))
+    }
+
+    /// Whether the node needs no request, because it is being fenced or has returned.
+    fn is_settled(&self, node: &str) -> bool {
         let is_running = self.view.peek(|reader| running(reader, &on_node(NODE_FENCE, node)).is_some());
         // The probes of other hosts take time.
         let is_back = self.directory.get(Role::Agent, node).is_some_and(|listing| listing.status == Status::Alive);
-        if is_running || is_back || !self.programs.has(node) {
+        is_running || is_back
+    }
+
+    async fn isolate(&self, node: &str) {
+        let is_useful = |reader: &store::Reader<'_>| {
+            self.programs.isolates(reader, node) && isolation::has_candidates(reader, node).unwrap_or(false)
+        };
+        if self.is_settled(node) || !self.view.peek(is_useful) {
+            return;
+        }
+        tracing::warn!(node, "isolating an unreachable node");
+        let cx = Cx::root(&self.ring, None, self.ring.world().now() + REQUEST_TIMEOUT);
+        let origin = world::origin::Origin::background("fence", format!("the node {node} is unreachable"));
+        let isolation = self.migrations.isolate(&cx, node, CONCURRENT_EVACUATIONS);
+        if let Err(error) = world::origin::scope(origin, isolation).await {
+            tracing::warn!(node, %error, "the isolation request failed; retrying");
+        }
+    }
+
+    async fn fence(&self, node: &str) {
+        if self.is_settled(node) || !self.programs.has(node) {
             return;
         }
         tracing::warn!(node, "fencing an unreachable node");

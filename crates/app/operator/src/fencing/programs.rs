@@ -46,6 +46,13 @@ impl FencePrograms {
         self.file(node).is_file()
     }
 
+    /// Whether `node` is isolated instead of powered off: it has a lease, and no fence file.
+    pub(crate) fn isolates(&self, reader: &store::Reader<'_>, node: &str) -> bool {
+        let found = reader.get::<placement::Node>(node).ok().flatten();
+        let is_original = check_confirmed(&self.settings).is_ok();
+        found.is_some_and(|(it, _)| migration::isolation::is_possible(reader, &it)) && is_original && !self.has(node)
+    }
+
     /// The problems of all fence files. The files are read on each call, so an edit shows at once.
     pub(super) fn problems(&self, is_node: impl Fn(&str) -> bool) -> Vec<String> {
         let entries = match std::fs::read_dir(&self.directory) {

@@ -5,6 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use config::keys;
 use names::Status;
+use node_spec::pool::MANAGED_DISKS;
 use pki::Role;
 use placement::Node;
 use servers::Fence;
@@ -12,6 +13,8 @@ use servers::Fence;
 use crate::context::Context;
 use crate::fencing::is_network_suspected;
 use crate::maintenance::nodes_up;
+
+pub(super) const NO_FENCE_DEVICE: &str = "no-fence-device";
 
 /// Why a node is not fenced automatically.
 pub(super) struct Obstacle {
@@ -32,7 +35,8 @@ pub(super) struct FenceConditions<'a> {
 
 impl<'a> FenceConditions<'a> {
     pub(super) fn of(context: &'a Context) -> FenceConditions<'a> {
-        let is_fenced = |node: &str| context.view.peek(|reader| matches!(Fence::of(reader, node), Ok(Some(_))));
+        let is_fenced =
+            |node: &str| context.view.peek(|reader| matches!(Fence::or_isolation_of(reader, node), Ok(Some(_))));
         let agents = context.directory.of(Role::Agent);
         let unreachable =
             agents.iter().filter(|it| matches!(it.status, Status::Unreachable { .. }) && !is_fenced(&it.identity.name));
@@ -58,9 +62,13 @@ impl<'a> FenceConditions<'a> {
             Some(Obstacle { cause: "control-plane", why: "no control host is left to evacuate it".to_owned() })
         } else if let Err(copy) = config::restored::check_confirmed(&self.context.settings) {
             Some(Obstacle { cause: "fencing-off", why: copy.to_string() })
-        } else if programs.ensure_usable(name).is_err() {
+        } else if let Some(why) = self.check_storage(lost) {
+            Some(Obstacle { cause: "storage", why })
+        } else if self.isolates(node) && self.context.settings.get(&keys::ISOLATION_SPAN).is_zero() {
+            Some(manual("fencing-off", "node.isolation_seconds is 0"))
+        } else if !self.isolates(node) && programs.ensure_usable(name).is_err() {
             let why = format!("{name} has no usable fence device: it needs `mainstay node fence {name} --powered-off`");
-            Some(Obstacle { cause: "no-fence-device", why })
+            Some(Obstacle { cause: NO_FENCE_DEVICE, why })
         } else if self.context.settings.get(&keys::FENCE_SPAN).is_zero() {
             Some(manual("fencing-off", "node.fence_seconds is 0"))
         } else if is_network_suspected(self.unreachable + failing, self.up.len() - failing) {
@@ -68,6 +76,24 @@ impl<'a> FenceConditions<'a> {
         } else {
             None
         }
+    }
+
+    /// Whether `node` would be isolated, so that only its servers in Ceph leave.
+    pub(super) fn isolates(&self, node: &Node) -> bool {
+        self.context.view.peek(|reader| self.context.fence_programs.isolates(reader, &node.name))
+    }
+
+    /// A warning if the managed pool would lack two of the three replicas of some data.
+    pub(super) fn check_storage(&self, lost: &[Node]) -> Option<String> {
+        let has_disks = |node: &Node| node.facts.contains_key(MANAGED_DISKS) && !node.is_retired();
+        if !lost.iter().any(has_disks) {
+            return None;
+        }
+        let is_down = |node: &Node| !self.up.contains(&node.name) || lost.iter().any(|other| other.name == node.name);
+        let nodes = self.context.view.peek(super::read_nodes);
+        let down: Vec<&str> =
+            nodes.iter().filter(|it| has_disks(it) && is_down(it)).map(|it| it.name.as_str()).collect();
+        (down.len() > 1).then(|| format!("without the disks of {}, all servers in the pool wait", down.join(" and ")))
     }
 
     /// A warning if the loss of these nodes probably ends etcd's quorum. Its members may also run elsewhere.

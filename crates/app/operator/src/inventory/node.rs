@@ -17,7 +17,7 @@ use crate::context::Context;
 pub(super) fn show(context: &Context, reader: &Reader<'_>, name: &str) -> Result<wire::ShowNodeResponse, DecodeError> {
     let Some((node, _)) = reader.get::<Node>(name)? else { return Ok(wire::ShowNodeResponse::default()) };
     let micros = |time: Option<Wall>| time.map_or(0, Wall::as_micros);
-    let fence = Fence::of(reader, name)?;
+    let fence = Fence::or_isolation_of(reader, name)?;
     Ok(wire::ShowNodeResponse {
         id: node.id.to_string(),
         hypervisor_version: node.hypervisor_version,
@@ -40,7 +40,7 @@ fn maintenance(progress: &NodeProgress) -> wire::NodeMaintenance {
     let action = match progress.reason {
         Reason::Drain => "drain",
         Reason::Return => "return",
-        Reason::Fence { rebuild: false } => "fence",
+        Reason::Fence { rebuild: false } | Reason::Isolation => "fence",
         Reason::Fence { rebuild: true } => "fence-rebuild",
     };
     wire::NodeMaintenance {

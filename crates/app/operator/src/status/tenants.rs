@@ -53,9 +53,9 @@ fn describe_node(context: &Context, name: &str) -> DownNode {
     let listing = context.directory.get(Role::Agent, name);
     let status = listing.as_ref().map(|listing| &listing.status);
     let since = status.and_then(Status::since);
-    if context.view.peek(|reader| matches!(Fence::of(reader, name), Ok(Some(_)))) {
+    if let Ok(Some((fence, _))) = context.view.peek(|reader| Fence::or_isolation_of(reader, name)) {
         let fix = Fix::ReturnFencedNode { node: &name }.to_string();
-        return DownNode { since, state: "is fenced", fix };
+        return DownNode { since, state: if fence.is_isolation { "is isolated" } else { "is fenced" }, fix };
     }
     let state =
         if status.is_some_and(Status::is_final) { "has no running agent, and may be off" } else { "does not answer" };

@@ -1,7 +1,8 @@
 //! Empties a node, for a drain or after a fence. Each server migrates in its own operation; these workflows only start
 //! them, a few at a time, after planning all [`destinations`].
 //!
-//! `PowerOff` (call) and `RecordFence` (store), for a fence: power the node off, and record that. `MigrateAll` (store):
+//! `PowerOff` (call) and `RecordFence` (store), for a fence: power the node off or isolate it, and record that.
+//! `MigrateAll` (store):
 //! starts the next migration whenever the concurrency limit allows, and ends when no server, volume or load balancer is left
 //! that can migrate. An abort undoes nothing: running migrations complete.
 
@@ -29,12 +30,12 @@ use volumes::Attachment;
 use volumes::workflow::relocate::Host;
 use volumes::workflow::{migrate, relocate};
 
-use crate::balancer_plan;
 use crate::drain::accept::{NODE_DRAIN, NODE_FENCE};
 use crate::launch::{self, launch};
 use crate::migrate::accept::NewMigration;
 use crate::node_plan::{Reason, ServerPlan, plan};
 use crate::volume_plan::{self, VolumePlan};
+use crate::{balancer_plan, isolation};
 
 /// How long to probe the agent of a node that an operator has declared off.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -66,6 +67,12 @@ fn unchanged(reader: &Reader<'_>, input: &NodeOperation) -> Result<(Node, store:
     node.ok_or_else(|| StepError::refused(format!("{} is back", input.node)))
 }
 
+/// The node's fence, if it is at least as strong as the requested one.
+fn find_sufficient(reader: &Reader<'_>, input: &NodeOperation) -> Result<Option<Fence>, store::DecodeError> {
+    let found = Fence::or_isolation_of(reader, &input.node)?.map(|(fence, _)| fence);
+    Ok(found.filter(|fence| input.isolate || !fence.is_isolation))
+}
+
 /// Nothing to undo: an operator powers it on again.
 struct PowerOff(Context, Arc<dyn Fencer>);
 
@@ -90,9 +97,15 @@ impl Step<NodeOperationState> for PowerOff {
 
     async fn run(&self, cx: &StepCx, _state: &mut NodeOperationState) -> Result<Advance, StepError> {
         let input = input(cx)?;
-        cx.view.read(|reader| unchanged(reader, &input)).await??;
-        let is_fenced = cx.view.read(|reader| Fence::of(reader, &input.node)).await??.is_some();
+        let (node, _) = cx.view.read(|reader| unchanged(reader, &input)).await??;
+        let is_fenced = cx.view.read(|reader| find_sufficient(reader, &input)).await??.is_some();
         cx.end_turn();
+        if input.isolate {
+            if !is_fenced {
+                isolation::end_lease(&self.0, cx, &node).await?;
+            }
+            return Ok(Advance::nothing());
+        }
         if !input.by.is_empty() && self.answers(cx, &input.node).await {
             return Err(StepError::refused(format!("{} is not off: its agent answers", input.node)));
         }
@@ -114,11 +127,21 @@ impl Step<NodeOperationState> for RecordFence {
 
     async fn run(&self, cx: &StepCx, _state: &mut NodeOperationState) -> Result<Advance, StepError> {
         let input = input(cx)?;
-        let (node, revision) = cx.view.read(|reader| unchanged(reader, &input)).await??;
-        let by = if input.by.is_empty() { "its fence program".to_owned() } else { input.by };
+        let (mut node, revision) = cx.view.read(|reader| unchanged(reader, &input)).await??;
         let mut txn = Txn::new();
-        txn.unchanged(node.key(), revision);
-        let fence = Fence { node: node.name, incarnation: node.incarnation, by, at: cx.cx.world().wall() };
+        let by = if input.isolate {
+            if cx.view.read(|reader| find_sufficient(reader, &input)).await??.is_some() {
+                return Ok(Advance::nothing());
+            }
+            node.facts.insert(node_spec::lease::ISOLATED_FACT.to_owned(), "its lease is revoked".to_owned());
+            txn.replace(node.key(), revision, node.encode());
+            "the expiry of its lease".to_owned()
+        } else {
+            txn.unchanged(node.key(), revision);
+            if input.by.is_empty() { "its fence program".to_owned() } else { input.by }
+        };
+        let at = cx.cx.world().wall();
+        let fence = Fence { node: node.name, incarnation: node.incarnation, by, at, is_isolation: input.isolate };
         txn.put(fence.key(), fence.encode());
         Ok(Advance::Done(txn))
     }
@@ -156,7 +179,8 @@ impl MigrateAll {
         }
         let done = NextAction::Commit(Advance::nothing(), NodeOperationState::default());
         let reason = match (self.is_fenced, input.migrate_back) {
-            (true, _) if Fence::of(reader, &input.node)?.is_none() => return Ok(done),
+            (true, _) if find_sufficient(reader, input)?.is_none() => return Ok(done),
+            (true, _) if input.isolate => Reason::Isolation,
             (true, _) => Reason::Fence { rebuild: input.rebuild },
             (false, false) => Reason::Drain,
             (false, true) => Reason::Return,

@@ -26,6 +26,8 @@ pub struct NodeForecast {
     pub evacuated: u64,
     /// The number of those that start without the data of their local disks.
     pub rebuilt: u64,
+    /// The number of those evacuated that an isolation would leave behind.
+    pub need_power_off: u64,
     /// The number of the servers that stay, by cause.
     pub stranded: BTreeMap<Cause, u64>,
 }
@@ -41,12 +43,17 @@ pub async fn lose_each(
     nodes.sort_by(|one, other| one.name.cmp(&other.name));
     let mut forecasts = Vec::new();
     for node in nodes {
-        let mut forecast = NodeForecast { node, evacuated: 0, rebuilt: 0, stranded: BTreeMap::new() };
+        let mut forecast =
+            NodeForecast { node, evacuated: 0, rebuilt: 0, need_power_off: 0, stranded: BTreeMap::new() };
         for planned in evacuate(&mut planner, view, &forecast.node.name)? {
             match planned.plan {
                 ServerPlan::Migrates(_) => {
                     forecast.evacuated += 1;
                     forecast.rebuilt += u64::from(has_local_data(&planned.server));
+                    if forecast.node.facts.contains_key(node_spec::lease::FACT) {
+                        let obstacle = view.peek(|reader| crate::isolation::find_obstacle(reader, &planned.server))?;
+                        forecast.need_power_off += u64::from(obstacle.is_some());
+                    }
                 }
                 ServerPlan::Busy(_) => *forecast.stranded.entry(Cause::State).or_default() += 1,
                 ServerPlan::Stays(cause, _) => *forecast.stranded.entry(cause).or_default() += 1,

@@ -5,6 +5,7 @@
 //! - `migrate`: the migration of one server, and the deletion of the stale copy that it leaves.
 //! - `drain`: starts the migrations that empty a node, as planned by [`node_plan`], [`volume_plan`] and
 //!   [`balancer_plan`].
+//! - [`isolation`]: the fence of a node without a fence device.
 //! - [`planner`]: the destinations of all servers of a node. Drains, evacuations, the [`forecast`] and [`rebalance`]
 //!   share it. `spare`: nodes that are held for host failures.
 //!
@@ -17,6 +18,7 @@ mod disk_moves;
 mod drain;
 pub mod forecast;
 pub mod import;
+pub mod isolation;
 mod launch;
 mod migrate;
 pub mod node_plan;

@@ -25,6 +25,15 @@ pub enum Reason {
         /// Whether servers that lose their disk with the node are also evacuated, by rebuilding them from their images.
         rebuild: bool,
     },
+    /// The node's lease has expired.
+    Isolation,
+}
+
+impl Reason {
+    /// Whether the servers leave without the node's help.
+    pub const fn is_evacuation(self) -> bool {
+        matches!(self, Reason::Fence { .. } | Reason::Isolation)
+    }
 }
 
 /// The plan for one server.
@@ -87,7 +96,9 @@ pub fn plan(
     since: u64,
 ) -> Result<Vec<(Server, Revision, ServerPlan)>, DecodeError> {
     let mut servers = match reason {
-        Reason::Drain | Reason::Fence { .. } => reader.by::<Server>(BY_NODE, node).collect::<Result<Vec<_>, _>>()?,
+        Reason::Drain | Reason::Fence { .. } | Reason::Isolation => {
+            reader.by::<Server>(BY_NODE, node).collect::<Result<Vec<_>, _>>()?
+        }
         Reason::Return => drained(reader, node, since)?,
     };
     servers.sort_by_key(|(server, _)| (!is_ha_enabled(server), server.created.sort_key()));
@@ -140,14 +151,17 @@ pub(crate) fn server_plan(
     }
     let last = Migration::of(reader, server.id)?.pop().map(|(last, _)| last);
     let is_own = |last: &Migration| {
-        last.number >= since
-            && (last.migration_type == MigrationType::Evacuation) == matches!(reason, Reason::Fence { .. })
+        last.number >= since && (last.migration_type == MigrationType::Evacuation) == reason.is_evacuation()
     };
     if let Some(why) = last.filter(is_own).and_then(|last| last.reason) {
         return Ok(ServerPlan::Stays(Cause::Failed, why));
     }
     let stays = |cause: Cause, why: &str| Ok(ServerPlan::Stays(cause, why.to_owned()));
     let migration_type = match (reason, server.state.kind()) {
+        (Reason::Isolation, _) => match crate::isolation::find_obstacle(reader, server)? {
+            Some(why) => return stays(Cause::State, &why),
+            None => MigrationType::Evacuation,
+        },
         (Reason::Fence { rebuild }, _) if rebuild || !has_local_data(server) || is_ha_enabled(server) => {
             MigrationType::Evacuation
         }

@@ -40,6 +40,7 @@ pub fn of(reader: &Reader<'_>, node: &str) -> Result<Vec<NodeProgress>, DecodeEr
         let Some((operation, _)) = running(reader, &on_node(kind, node)) else { continue };
         let Ok(input) = NodeOperation::decode(operation.input.clone()) else { continue };
         let reason = match (kind == NODE_FENCE, input.migrate_back) {
+            (true, _) if input.isolate => Reason::Isolation,
             (true, _) => Reason::Fence { rebuild: input.rebuild },
             (false, false) => Reason::Drain,
             (false, true) => Reason::Return,

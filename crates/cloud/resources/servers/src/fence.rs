@@ -1,6 +1,9 @@
 //! Fencing: a node is known to be off because its power was cut or an operator confirmed it. Only then may its servers
 //! start elsewhere, and their volumes on NFS be released.
 //!
+//! An *isolation* is weaker: the node's [lease](node_spec::lease) has expired. It permits only the evacuation of servers
+//! whose disks are all in Ceph, and [`Fence::of`] ignores it.
+//!
 //! Liveness says nothing about guests, and a timeout is not a fence. A fence ends when the node's agent reconnects.
 
 use placement::Node;
@@ -8,7 +11,7 @@ use proto::compute::state::v1 as stored;
 use store::{About, DecodeError, Reader, Record, RecordLimit, Redaction, Revision, Txn, WrittenBy};
 use world::Wall;
 
-/// The record that a node is powered off.
+/// The record that a node is powered off, or isolated.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Fence {
     /// The node.
@@ -19,11 +22,18 @@ pub struct Fence {
     pub by: String,
     /// The time of the fence.
     pub at: Wall,
+    /// Whether the node may still run.
+    pub is_isolation: bool,
 }
 
 impl Fence {
-    /// The fence of `node`, unless it has reconnected since.
+    /// The record that `node` is off, unless it has reconnected since.
     pub fn of(reader: &Reader<'_>, node: &str) -> Result<Option<(Fence, Revision)>, DecodeError> {
+        Ok(Fence::or_isolation_of(reader, node)?.filter(|(fence, _)| !fence.is_isolation))
+    }
+
+    /// The same, or the record that it is isolated.
+    pub fn or_isolation_of(reader: &Reader<'_>, node: &str) -> Result<Option<(Fence, Revision)>, DecodeError> {
         let incarnation = reader.get::<Node>(node)?.map(|(node, _)| node.incarnation);
         Ok(reader.get::<Fence>(node)?.filter(|(fence, _)| Some(fence.incarnation) == incarnation))
     }
@@ -57,6 +67,7 @@ impl Record for Fence {
             incarnation: self.incarnation,
             by: self.by.clone(),
             at_us: self.at.as_micros(),
+            is_isolation: self.is_isolation,
         }
     }
 
@@ -66,6 +77,7 @@ impl Record for Fence {
             incarnation: stored.incarnation,
             by: stored.by,
             at: Wall::from_micros(stored.at_us),
+            is_isolation: stored.is_isolation,
         })
     }
 }

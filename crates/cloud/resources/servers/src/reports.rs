@@ -371,7 +371,13 @@ mod tests {
         world_sim::run(async {
             let world = world_sim::world();
             let view = View::open(&world, Arc::new(store::memory::open(&world)), crate::indexes()).await.unwrap();
-            let fence = Fence { node: "n1".into(), incarnation: 1, by: "a person".into(), at: Wall::default() };
+            let fence = Fence {
+                node: "n1".into(),
+                incarnation: 1,
+                by: "a person".into(),
+                at: Wall::default(),
+                is_isolation: false,
+            };
             let mut fences = Txn::new();
             fences.create(fence.key(), fence.encode());
             let fenced = view.store().commit(fences).await.unwrap();

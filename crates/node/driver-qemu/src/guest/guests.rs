@@ -57,6 +57,7 @@ pub(crate) struct Guests {
 
     running: parking_lot::Mutex<BTreeMap<GuestId, Arc<Running>>>,
     pub(crate) reports: parking_lot::Mutex<Reports>,
+    pub(crate) lease: std::sync::OnceLock<Arc<crate::lease::NodeLease>>,
     pub(crate) unreachable_exports: parking_lot::Mutex<BTreeMap<GuestId, node_storage::UnreachableExport>>,
     /// The features of guests on this node, as last determined.
     pub(crate) features: parking_lot::Mutex<BTreeSet<String>>,
@@ -109,6 +110,7 @@ impl Guests {
 
             running: parking_lot::Mutex::default(),
             reports: parking_lot::Mutex::default(),
+            lease: std::sync::OnceLock::new(),
             unreachable_exports: parking_lot::Mutex::default(),
             features: parking_lot::Mutex::default(),
             users: tokio::sync::Mutex::default(),
@@ -129,6 +131,8 @@ impl Guests {
         }
         facts.extend(self.storage.ceph.as_ref().map(|ceph| (CEPH.to_owned(), ceph.release.clone())));
         facts.extend(self.storage.pools.facts());
+        let disks = Some(self.share.ceph_disks).filter(|disks| *disks > 0);
+        facts.extend(disks.map(|disks| (driver::pool::MANAGED_DISKS.to_owned(), disks.to_string())));
         facts.extend(self.storage.pressure.report().map(|report| report.to_fact()));
         facts.insert(ENCRYPTION.into(), "luks".into());
         let confined =

@@ -1,6 +1,6 @@
-//! Guests that wait for their storage: a pool is full, or another node's export does not answer.
+//! Guests that wait for their storage: a pool is full, another node's export does not answer, or the lease has expired.
 //!
-//! In both cases their requests block, and QEMU sends no event. So the storage is polled, and only while a guest uses it.
+//! QEMU sends no event for any of these. So the storage is polled, and only while a guest uses it.
 
 use std::sync::Weak;
 use std::time::Duration;
@@ -45,7 +45,13 @@ pub(crate) async fn watch(guests: Weak<Guests>, guest: GuestId, running: Weak<Ru
             }
             None => {
                 guests.unreachable_exports.lock().remove(&guest);
-                guests.storage.full_pool_of(volumes).await.as_deref().map(describe_full_pool)
+                match guests.lease.get().is_some_and(|lease| lease.cuts_off(guest)) {
+                    true => Some(failure!(
+                        StorageBackendFailed,
+                        "its host has lost contact with its storage: the server is cut off from its networks until that returns"
+                    )),
+                    false => guests.storage.full_pool_of(volumes).await.as_deref().map(describe_full_pool),
+                }
             }
         };
         if why != reported {

@@ -28,6 +28,7 @@ const ELEMENT: u16 = 1 | NESTED;
 const KEY: u16 = 1 | NESTED;
 const VALUE: u16 = 1;
 const FLAGS: u16 = 3;
+const TIMEOUT: u16 = 4;
 const ENDS_RANGE: u32 = 1;
 /// The value of an element, the arguments of an expression, or the constant of an `immediate` one.
 const DATA: u16 = 2 | NESTED;
@@ -53,6 +54,7 @@ const IMMEDIATE_DESTINATION: u16 = 1;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Family {
     Inet = 1,
+    Arp = 3,
     Netdev = 5,
     Bridge = 7,
 }
@@ -61,6 +63,7 @@ impl fmt::Display for Family {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Family::Inet => "inet",
+            Family::Arp => "arp",
             Family::Netdev => "netdev",
             Family::Bridge => "bridge",
         })
@@ -116,7 +119,7 @@ pub(crate) struct Element {
     key: Vec<u8>,
     /// Whether it is the exclusive end of an interval.
     ends_range: bool,
-    /// The attribute with its value, if it belongs to a map.
+    /// The attribute with its value, if it belongs to a map, or with its timeout.
     data: Vec<u8>,
 }
 
@@ -135,6 +138,11 @@ impl Element {
 
     pub(crate) fn with_value(self, value: &[u8]) -> Element {
         Element { data: attribute(DATA, &attribute(VALUE, value)), ..self }
+    }
+
+    pub(crate) fn with_timeout(self, timeout: std::time::Duration) -> Element {
+        let millis = u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX);
+        Element { data: attribute(TIMEOUT, &millis.to_be_bytes()), ..self }
     }
 
     pub(crate) fn with_verdict(self, verdict: &Verdict) -> Element {

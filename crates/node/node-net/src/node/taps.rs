@@ -43,6 +43,9 @@ impl NodeNet {
         }
         let (namespace, name) = (self.tag.network(id), names::tap(port));
         let tap = open_tap(&namespace, &name, port, queues)?;
+        if network.leased.ports.contains(&port) {
+            self.guard_tap(id, port, true)?;
+        }
         rtnetlink::apply(Some(&namespace), &[Change::SetLink(&name, vec![Setting::Alias(port.to_string())])])?;
         Ok(tap)
     }
@@ -78,6 +81,10 @@ impl NodeNet {
             self.check_trunk(planned.state)?;
             let waiting: BTreeSet<_> = planned.state.subports().iter().map(|subport| subport.network).collect();
             let plugged = action(&self.tag.network(id), planned, plan.device_mtu())?;
+            // The tap may be new.
+            if network.leased.ports.contains(&port) {
+                self.guard_tap(id, port, true)?;
+            }
             self.announce_ports(plan.spec, &[planned.state])?;
             (plugged, waiting)
         };
@@ -97,10 +104,16 @@ impl NodeNet {
         let mut network = network.lock();
         network.open_taps.remove(&port);
         self.expected.forget(port);
+        let was_leased = network.leased.ports.remove(&port);
         let namespace = self.tag.network(id);
         let tap = names::tap(port);
         if !netns::path(&namespace).exists() || rtnetlink::link(Some(&namespace), &tap)?.is_none() {
             return Ok(());
+        }
+        if was_leased {
+            // First down, since a guest may still have it open. Linux 6.16 retains the chain of a deleted device.
+            rtnetlink::apply(Some(&namespace), &[Change::SetLink(&tap, vec![Setting::Down])])?;
+            self.guard_tap(id, port, false)?;
         }
         rtnetlink::apply(Some(&namespace), &[Change::DeleteLink(&tap)])?;
         shaping::unplug(&namespace, &tap)

@@ -9,7 +9,7 @@ use qemu::{RbdImage, Result, failed};
 use serde::Deserialize;
 
 use super::session::Request;
-use super::{Ceph, EXISTS, INVALID, NOT_FOUND, USER, read};
+use super::{Ceph, EXISTS, INVALID, NOT_FOUND, read};
 use crate::capture::ToolDisk;
 use crate::qemu_img::{QemuImg, bytes_of};
 
@@ -228,7 +228,7 @@ impl Ceph {
     pub(crate) fn rbd_image(&self, pool: &str, volume: VolumeId) -> RbdImage {
         RbdImage {
             conf: self.conf.clone(),
-            user: USER,
+            user: self.user.clone(),
             pool: display_name(pool).to_owned(),
             image: volume_name(pool, volume),
         }
@@ -243,13 +243,14 @@ impl Ceph {
     /// The address of an image for QEMU's tools.
     pub(crate) fn address(&self, image: &str) -> PathBuf {
         let escaped = self.conf.replace('\\', "\\\\").replace(':', "\\:");
-        format!("rbd:{image}:id={USER}:conf={escaped}:client_mount_timeout=30:rados_osd_op_timeout=60").into()
+        let user = &self.user;
+        format!("rbd:{image}:id={user}:conf={escaped}:client_mount_timeout=30:rados_osd_op_timeout=60").into()
     }
 
     /// An image or one of its snapshots, for a tool that takes `--image-opts`.
     pub(crate) fn tool_disk(&self, image: &str, snapshot: Option<&str>) -> ToolDisk {
         let (pool, name) = image.rsplit_once('/').unwrap_or(("", image));
-        let values = [("pool", pool), ("image", name), ("user", USER), ("conf", self.conf.as_str())];
+        let values = [("pool", pool), ("image", name), ("user", self.user.as_str()), ("conf", self.conf.as_str())];
         let values = values.into_iter().chain(snapshot.map(|snapshot| ("snapshot", snapshot)));
         let values: Vec<String> =
             values.map(|(key, value)| format!("file.{key}={}", value.replace(',', ",,"))).collect();

@@ -20,10 +20,10 @@ use tokio::process::{ChildStdin, ChildStdout, Command};
 use tokio::sync::oneshot;
 use world::World;
 
-use super::{Ceph, TIMEOUT_OPTIONS, USER};
+use super::{Ceph, TIMEOUT_OPTIONS};
 
 /// Distributions install the bindings for this interpreter, which need not be the first in `PATH`.
-const PYTHON: &str = "/usr/bin/python3";
+pub(super) const PYTHON: &str = "/usr/bin/python3";
 const PROGRAM: &str = include_str!("session.py");
 /// Bounds the memory of idle sessions when a node starts many guests.
 const IDLE_MAX: usize = 8;
@@ -74,7 +74,7 @@ impl Ceph {
         loop {
             let mut session = match self.sessions.take(image) {
                 Some(session) => session,
-                None => self.sessions.start(self.tool(PYTHON), &self.conf, image)?,
+                None => self.sessions.start(self.tool(PYTHON), self, image)?,
             };
             let reply = session.exchange(request).await.unwrap_or_else(|error| Reply::Failed(error.to_string()));
             let result = match reply {
@@ -123,9 +123,9 @@ impl Sessions {
         idle.push_back(session);
     }
 
-    fn start(&self, mut python: Command, conf: &str, image: &str) -> Result<Session> {
+    fn start(&self, mut python: Command, ceph: &Ceph, image: &str) -> Result<Session> {
         // `-I` keeps the working directory and the environment out of the module path.
-        python.args(["-I", "-c", PROGRAM, conf, USER, image]).args(TIMEOUT_OPTIONS);
+        python.args(["-I", "-c", PROGRAM, &ceph.conf, &ceph.user, image]).args(TIMEOUT_OPTIONS);
         python.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null()).kill_on_drop(true);
         let mut process = python.spawn().map_err(|error| spawn_error(Path::new(PYTHON), &error))?;
         let requests = process.stdin.take().ok_or_else(|| failed!("the Ceph client has no input"))?;

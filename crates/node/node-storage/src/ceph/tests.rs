@@ -65,6 +65,7 @@ impl Node {
             NodeStorage::open(&world, &layout, &Tools::default(), &Cgroups::detect(None), false, in_use).unwrap();
         let script = Some(dir.path().join("script"));
         storage.ceph = Some(Ceph {
+            user: super::USER.to_owned(),
             conf: "conf".into(),
             release: String::new(),
             script,

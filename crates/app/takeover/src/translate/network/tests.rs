@@ -428,6 +428,7 @@ fn address_is_released_only_when_silent_node_is_fenced() {
         incarnation: node.incarnation,
         by: "test".into(),
         at: world.wall(),
+        is_isolation: false,
     });
     cell.apply(&neutron, Action::Withdraw);
     assert_eq!(cell.count::<networks::FloatingIp>(), 0);

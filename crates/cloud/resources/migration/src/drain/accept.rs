@@ -75,12 +75,25 @@ impl Migrations {
         by: Option<&str>,
         (rebuild, concurrency): (bool, u32),
     ) -> Result<(), AcceptError> {
+        let by = by.unwrap_or_default().to_owned();
+        self.begin_fence(cx, NodeOperation { node: node.to_owned(), by, rebuild, concurrency, ..<_>::default() }).await
+    }
+
+    /// Accepts a request to [isolate](crate::isolation) a node, and to evacuate its servers in Ceph.
+    pub async fn isolate(&self, cx: &Cx, node: &str, concurrency: u32) -> Result<(), AcceptError> {
+        self.begin_fence(cx, NodeOperation { node: node.to_owned(), isolate: true, concurrency, ..<_>::default() })
+            .await
+    }
+
+    async fn begin_fence(&self, cx: &Cx, input: NodeOperation) -> Result<(), AcceptError> {
         self.decide(cx, |reader, txn| {
-            let (found, revision) = required(reader, node)?;
+            let (found, revision) = required(reader, &input.node)?;
+            if input.isolate && !crate::isolation::is_possible(reader, &found) {
+                return Err(AcceptError::Conflict(format!("{} has no lease in Ceph", found.name)));
+            }
             // Rewritten, so that a retry after a lost response fails even if the operation has finished by then.
             txn.replace(found.key(), revision, found.encode());
-            let (node, incarnation, by) = (found.name, found.incarnation, by.unwrap_or_default().to_owned());
-            let input = NodeOperation { node, by, rebuild, concurrency, incarnation, ..<_>::default() };
+            let input = NodeOperation { incarnation: found.incarnation, ..input.clone() };
             self.on_node(cx, reader, txn, NODE_FENCE, input)
         })
         .await

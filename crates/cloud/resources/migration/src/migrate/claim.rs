@@ -17,7 +17,6 @@ use planted::Bug;
 use proto::agent::v1 as wire;
 use proto::compute::state::v1::MigrateOperationState;
 use proto::scheduler::v1::SelectRequest;
-use servers::fence::Fence;
 use servers::migration::{CONSUMER, Migration, MigrationType, StaleCopy};
 use servers::own_disks;
 use servers::server::{Content, DesiredPower, Server, State, VmState};
@@ -31,6 +30,7 @@ use volumes::{Attachment, VolumeRecord};
 
 use super::{MigrationRecords, migrated_volumes, precheck};
 use crate::compatibility::{self, volumes_of};
+use crate::isolation;
 
 /// Transaction operations that one more volume may need.
 const VOLUME_OPERATIONS: usize = 12;
@@ -203,7 +203,7 @@ impl Claim {
         let migration = &mut records.migration;
         (migration.placement_epoch, migration.ended_run) = (reader.revision().as_u64(), 0);
         if migration_type == MigrationType::Evacuation {
-            if let Some((fence, revision)) = Fence::of(reader, &state.from)? {
+            if let Some((fence, revision)) = isolation::find_fence(reader, &state.from, &records.server)? {
                 txn.unchanged(fence.key(), revision);
             } else if !planted::is(Bug::EvacuatesUnfenced) {
                 return Err(PlacementError::Final(StepError::retry(format!("{} is back", state.from))));

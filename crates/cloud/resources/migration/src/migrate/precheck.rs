@@ -6,11 +6,11 @@ use std::time::Duration;
 use coordinator::{StepCx, StepError};
 use node_spec::{Failure, failure};
 use planted::Bug;
-use servers::fence::Fence;
 use servers::migration::{Migration, MigrationType};
 use servers::step::{self, Context};
 
 use super::MigrationRecords;
+use crate::isolation;
 
 /// How long an evacuation waits for the end of its source's connection.
 const DISCONNECT_WAIT: Duration = Duration::from_secs(2);
@@ -18,7 +18,7 @@ const DISCONNECT_WAIT: Duration = Duration::from_secs(2);
 /// Waits until the server may leave its node.
 pub(super) async fn permit(context: &Context, cx: &StepCx, records: &MigrationRecords) -> Result<(), StepError> {
     if let Some(node) = &records.server.node {
-        check_source(context, cx, records.migration.migration_type, node).await?;
+        check_source(context, cx, records, node).await?;
     }
     if records.migration.migration_type.has_source() {
         Ok(())
@@ -27,19 +27,14 @@ pub(super) async fn permit(context: &Context, cx: &StepCx, records: &MigrationRe
     }
 }
 
-async fn check_source(
-    context: &Context,
-    cx: &StepCx,
-    migration_type: MigrationType,
-    node: &str,
-) -> Result<(), StepError> {
-    if migration_type != MigrationType::Evacuation {
+async fn check_source(context: &Context, cx: &StepCx, records: &MigrationRecords, node: &str) -> Result<(), StepError> {
+    if records.migration.migration_type != MigrationType::Evacuation {
         let agent = dispatch::agent(&context.sessions, cx, node).await;
         let unreachable = || StepError::refused(failure!(HostUnreachable, "the node {node} is unreachable"));
         return agent.map(drop).ok_or_else(|| dispatch::retry_during_restart(cx, unreachable()));
     }
     let retry = |reason: Failure| Err(StepError::retry(reason));
-    let is_fenced = cx.view.read(|reader| Fence::of(reader, node)).await??.is_some();
+    let is_fenced = cx.view.read(|reader| isolation::find_fence(reader, node, &records.server)).await??.is_some();
     match (context.sessions.target(node), is_fenced) {
         (None, _) if planted::is(Bug::EvacuatesUnfenced) => Ok(()),
         (None, true) => Ok(()),

@@ -71,7 +71,7 @@ pub(super) fn find_blocker(
         return Some(Blocker::Disabled);
     }
     let name = server.node.as_deref().unwrap_or_default();
-    let is_up = is_connected(name) && matches!(Fence::of(reader, name), Ok(None));
+    let is_up = is_connected(name) && matches!(Fence::or_isolation_of(reader, name), Ok(None));
     let Some((node, _)) = reader.get::<Node>(name).ok().flatten().filter(|_| is_up) else {
         return Some(Blocker::Host(name.to_owned()));
     };

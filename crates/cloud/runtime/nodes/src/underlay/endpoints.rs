@@ -187,8 +187,11 @@ impl Endpoints {
     }
 }
 
-/// A node's VXLAN endpoint has the address and the port number of its agent.
+/// A node's VXLAN endpoint has the address and the port number of its agent. An isolated node has none.
 fn address_of(node: &Node) -> Option<NodeAddress> {
+    if node.facts.contains_key(node_spec::lease::ISOLATED_FACT) {
+        return None;
+    }
     match node.facts.get(SIMULATED_ADDRESS) {
         Some(fact) => NodeAddress::from_simulated_fact(fact).filter(|_| !node.is_retired()),
         None => {

@@ -86,7 +86,7 @@ fn each_hardware_option_changes_only_its_own_arguments() {
 fn ceph_volume_pauses_on_errors_and_has_no_cache() {
     let mut spec = spec();
     spec.volumes = vec![crate::tests_support::volume("7e2a4d69-6b2d-4dac-9a1f-1b6e2d3c4f50".parse().unwrap())];
-    let image = qemu::RbdImage { conf: "conf".into(), user: "user", pool: "pool".into(), image: "image".into() };
+    let image = qemu::RbdImage { conf: "conf".into(), user: "user".into(), pool: "pool".into(), image: "image".into() };
     let line = text(&Plan { volumes: vec![VolumeBackend::Pool(image)], ..plan(&spec) });
     for (subject, option) in [("id=volume-", "werror=stop"), (r#""rbd""#, r#""cache":{"direct":true}"#)] {
         assert!(line.lines().any(|it| it.contains(subject) && it.contains(option)), "{line}");

@@ -1,0 +1,107 @@
+//! Simulated leases. A revoked one lasts for its whole duration, as if it had been renewed just before.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use driver::{DriverError, GuestId, GuestSpec, Lease, ObservedState, lease};
+use tokio::sync::watch;
+use world::Mono;
+
+use crate::machine::FakeMachine;
+
+/// The leases by node; `None`: the nodes have none.
+pub(crate) type Leases = watch::Sender<Option<BTreeMap<String, NodeLease>>>;
+
+#[derive(Default)]
+pub(crate) struct NodeLease {
+    active: u64,
+    /// The time of each revocation, by its highest incarnation.
+    revoked: BTreeMap<u64, Mono>,
+    guarded: BTreeSet<GuestId>,
+}
+
+struct FakeLease {
+    machine: Arc<FakeMachine>,
+    node: String,
+}
+
+impl FakeMachine {
+    /// Gives a lease to each agent that starts from now on.
+    pub fn enable_leases(&self) {
+        self.leases.send_replace(Some(BTreeMap::new()));
+    }
+
+    /// The lease of `node`, if they are enabled.
+    pub fn lease(self: &Arc<Self>, node: &str) -> Option<Arc<dyn Lease>> {
+        let lease = FakeLease { machine: Arc::clone(self), node: node.to_owned() };
+        self.leases.borrow().is_some().then(|| Arc::new(lease) as _)
+    }
+
+    /// Whether the lease that `node` renews is revoked.
+    pub fn is_lease_revoked(&self, node: &str) -> bool {
+        self.find_revocation(node).is_some()
+    }
+
+    fn find_revocation(&self, node: &str) -> Option<Mono> {
+        let leases = self.leases.borrow();
+        let lease = leases.as_ref()?.get(node)?;
+        lease.revoked.range(lease.active..).map(|(_, at)| *at).min()
+    }
+
+    /// Whether an expired lease stops the traffic of `guest` on `node`.
+    pub(crate) fn is_cut_off(&self, node: &str, guest: GuestId) -> bool {
+        let has_expired = self.find_revocation(node).is_some_and(|at| self.world.now().since(at) >= lease::DURATION);
+        let leases = self.leases.borrow();
+        has_expired && leases.as_ref().and_then(|all| all.get(node)).is_some_and(|lease| lease.guarded.contains(&guest))
+    }
+
+    fn change_lease(&self, node: &str, change: impl FnOnce(&mut NodeLease)) {
+        self.leases.send_modify(|all| change(all.get_or_insert_default().entry(node.to_owned()).or_default()));
+    }
+}
+
+#[async_trait]
+impl Lease for FakeLease {
+    fn cluster(&self) -> String {
+        "simulated".to_owned()
+    }
+
+    async fn guard(&self, guest: &GuestSpec) -> Result<(), DriverError> {
+        self.machine.change_lease(&self.node, |lease| {
+            lease.guarded.remove(&guest.id);
+            lease.guarded.extend(guest.needs_lease().then_some(guest.id));
+        });
+        Ok(())
+    }
+
+    fn activate(&self, incarnation: u64) -> Result<(), DriverError> {
+        self.machine.change_lease(&self.node, |lease| lease.active = incarnation);
+        for (guest, observed) in self.machine.guests(&self.node) {
+            if matches!(observed, ObservedState::Running(_)) {
+                self.machine.check_single_copy(&self.node, guest);
+            }
+        }
+        Ok(())
+    }
+
+    async fn wait_for_revocation(&self, incarnation: u64) -> u64 {
+        let mut leases = self.machine.leases.subscribe();
+        loop {
+            let find_highest = |all: &BTreeMap<String, NodeLease>| all.get(&self.node)?.revoked.keys().max().copied();
+            let highest = leases.borrow_and_update().as_ref().and_then(find_highest);
+            if let Some(highest) = highest.filter(|highest| *highest >= incarnation) {
+                return highest;
+            }
+            leases.changed().await.expect("the machine has the sender");
+        }
+    }
+
+    async fn revoke(&self, node: &str, incarnation: u64) -> Result<(), DriverError> {
+        let now = self.machine.world.now();
+        self.machine.change_lease(node, |lease| {
+            lease.revoked.entry(incarnation).or_insert(now);
+        });
+        Ok(())
+    }
+}
