@@ -222,6 +222,18 @@ pub enum Command {
     /// Apply or revert the pending change of `lan connect`. The package's unit starts this.
     #[command(hide = true)]
     LanHelper,
+    /// Renew the lease of this host's node. The package's unit starts this.
+    #[command(hide = true)]
+    LeaseHelper,
+    /// Find the disk of an OSD. The package's unit starts this.
+    #[command(hide = true)]
+    OsdHelper {
+        /// The OSD's number.
+        id: u32,
+    },
+    /// Execute the plan of `host reboot`. The package's unit starts this.
+    #[command(hide = true)]
+    RebootHelper,
     /// Run keepalived for this host's control process. The package's unit starts this.
     #[command(hide = true)]
     VirtualIpHelper {

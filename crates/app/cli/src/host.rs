@@ -1,7 +1,8 @@
 //! `mainstay host`: sets machines up as hosts of a cell, with the package's services.
 //!
 //! The commands have no journal. Each step reads the state of the machine and the cell, and completes what is missing, so an
-//! interrupted command is simply repeated. A command changes only the machine that it runs on.
+//! interrupted command is simply repeated. Apart from `reboot` and its part of Ceph, a command changes only the machine that
+//! it runs on.
 
 mod add;
 mod address;
@@ -13,6 +14,7 @@ mod join;
 mod list;
 pub(super) mod local;
 mod preflight;
+pub(super) mod reboot;
 mod registration;
 mod remove;
 mod settings;
@@ -40,6 +42,7 @@ pub fn run(args: &HostArgs) -> anyhow::Result<()> {
         }
         HostCommand::Add(_) => refuse_remote("host add")?,
         HostCommand::Show { .. } => refuse_remote("host show")?,
+        HostCommand::Reboot(_) => refuse_remote("host reboot")?,
         HostCommand::Remove(_) => refuse_remote("host remove")?,
         // These are about this machine, whichever cell the environment names.
         HostCommand::Setup(_) | HostCommand::Join(_) | HostCommand::SetAddress { .. } | HostCommand::Save => {}
@@ -54,6 +57,7 @@ pub fn run(args: &HostArgs) -> anyhow::Result<()> {
         HostCommand::Join(options) => join::run(options, output),
         HostCommand::List(_) => list::list(output),
         HostCommand::Show { name } => list::show(name, output),
+        HostCommand::Reboot(options) => reboot::run(options, output),
         HostCommand::Remove(options) => remove::run(options, output),
         HostCommand::SetAddress { address } => address::run(*address, output),
         HostCommand::Save => registration::run_save(output),

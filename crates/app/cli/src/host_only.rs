@@ -17,6 +17,12 @@ const REASONS: &[(&[&str], &str)] = &[
     (&["monitoring add"], "it needs the cell's internal CA"),
     (&["console login"], "it is the emergency login. Open the cell's address in a browser, and log in as yourself"),
     (&["lan"], "it changes the hosts' networks, and must reach each of them directly"),
+    (
+        &["storage setup", "storage status", "storage add-disk", "storage replace-disk", "storage remove-disk"],
+        "it needs the key of Ceph's administrator",
+    ),
+    (&["storage wipe"], "only a command on a disk's own host may wipe it"),
+    (&["host reboot"], "it continues as a service of that host"),
     (&["shutdown"], "it powers off the hosts that serve the API"),
     (&["clock", "node check", "node devices"], "it examines the machine that it runs on"),
     (

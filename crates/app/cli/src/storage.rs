@@ -1,109 +1,103 @@
-//! `mainstay storage move`: shows the plan, asks, and moves the disks of one server after the other.
+//! `mainstay storage`: the managed Ceph cluster, and the moves of servers' disks.
 //!
-//! The cell completes the disk that is moving even without this command. Repeating the command continues with the others.
+//! The commands have no journal. Each step reads Ceph's maps and the hosts, and completes what is missing, so an interrupted
+//! command is repeated.
+
+mod disks;
+mod hosts;
+pub(super) mod membership;
+mod moves;
+mod plan;
+mod setup;
+mod status;
+mod wipe;
 
 use std::time::Duration;
 
 use anyhow::ensure;
-use proto::maintenance::v1::maintenance_service_client::MaintenanceServiceClient;
-use proto::maintenance::v1::{MoveDisksRequest, MoveDisksResponse, MovedDisk};
-use serde_json::{Value, json};
-use telemetry::problems::printable;
+use daemon::ceph::{cluster, health};
 
-use super::args::disks::{MoveArgs, StorageArgs, StorageCommand};
-use super::args::{ClientArgs, Output};
-use super::capacity::call;
-use super::client::Cell;
-use super::stdout;
-use super::table::columns;
+use crate::args::Output;
+use crate::args::disks::{Consent, StorageArgs, StorageCommand};
+use crate::host::local::{self, report};
+use crate::{host_only, stdout};
 
-const POLL_INTERVAL: Duration = Duration::from_millis(200);
-const STAYS: &str = "stays";
+/// The time for new disks and placement groups to start. A recovery has no limit.
+const START_TIMEOUT: Duration = Duration::from_secs(300);
+/// Each query starts a Python program.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Runs the command. `false`: a disk stays.
 pub fn run(args: &StorageArgs) -> anyhow::Result<bool> {
-    let StorageCommand::Move(options) = &args.command;
-    move_disks(&args.ask, options)
-}
-
-fn move_disks(ask: &ClientArgs, args: &MoveArgs) -> anyhow::Result<bool> {
-    let cell = Cell::select(ask)?;
-    let request = MoveDisksRequest {
-        destination: args.to.clone(),
-        node: args.node.clone().unwrap_or_default(),
-        project: args.project.clone().unwrap_or_default(),
-        server: args.server.clone().unwrap_or_default(),
-        is_plan_only: true,
-        since: 0,
+    let output = args.ask.output;
+    let begin = |command: &str| {
+        host_only::refuse_remote(&args.ask, &format!("storage {command}"))?;
+        ensure!(rustix::process::geteuid().is_root(), "`mainstay storage {command}` needs root: run it with sudo");
+        Ok(())
     };
-    let MoveDisksResponse { mut disks, revision } = send(&cell, request)?;
-    let planned: Vec<MovedDisk> = disks.iter().filter(|disk| disk.state != STAYS).cloned().collect();
-    let gib: u64 = planned.iter().map(|disk| disk.gib).sum();
-    let mut text =
-        format!("{}{} of {} disks can move to {}: {gib} GiB\n", tabulate(&disks), planned.len(), disks.len(), args.to);
-    if !args.plan && !planned.is_empty() {
-        stdout::progress(ask.output, &text)?;
-        let is_confirmed = args.yes || api_client::prompt::confirm("Move them?");
-        ensure!(is_confirmed, "nothing was moved. Confirm the plan on a terminal, or pass --yes");
-        for own in disks.chunk_by_mut(|one, next| one.server == next.server) {
-            let request = MoveDisksRequest {
-                destination: args.to.clone(),
-                server: own[0].server.clone(),
-                since: revision + 1,
-                ..MoveDisksRequest::default()
-            };
-            move_server(&cell, ask.output, &request, own)?;
+    let change = |command: &str, action: &dyn Fn(&daemon::home::Home) -> anyhow::Result<()>| {
+        begin(command)?;
+        let _lock = local::lock()?;
+        action(&local::open_control_home()?)
+    };
+    match &args.command {
+        StorageCommand::Move(options) => return moves::run(&args.ask, options),
+        StorageCommand::Setup(options) => change("setup", &|home| setup::run(home, options, output)),
+        StorageCommand::AddDisk { disks, consent } => {
+            change("add-disk", &|home| disks::add(home, disks, *consent, output))
         }
-        let moved = disks.iter().filter(|disk| disk.state != STAYS).count();
-        text = format!("moved {moved} of {} disks\n", disks.len());
-    }
-    stdout::print(ask.output, &text, &json!({ "disks": disks.iter().map(to_json).collect::<Value>() }))?;
-    Ok(disks.iter().all(|disk| disk.state != STAYS))
+        StorageCommand::ReplaceDisk { old, with, consent } => {
+            change("replace-disk", &|home| disks::replace(home, old, with.as_ref(), *consent, output))
+        }
+        StorageCommand::RemoveDisk { disk, consent } => {
+            change("remove-disk", &|home| disks::remove(home, disk, *consent, output))
+        }
+        StorageCommand::Status => begin("status").and_then(|()| status::run(output)),
+        StorageCommand::Wipe { disk, consent } => begin("wipe").and_then(|()| wipe::run(disk, *consent, output)),
+    }?;
+    Ok(true)
 }
 
-/// Moves the `disks` of one server, and updates their states.
-#[expect(clippy::disallowed_methods, reason = "a command waits in real time")]
-fn move_server(cell: &Cell, output: Output, request: &MoveDisksRequest, disks: &mut [MovedDisk]) -> anyhow::Result<()> {
-    let mut pending: Vec<&mut MovedDisk> = disks.iter_mut().filter(|disk| disk.state != STAYS).collect();
-    while !pending.is_empty() {
-        let left = send(cell, request.clone())?.disks;
-        // While one disk moves, it is the reason why the others stay.
-        let is_busy = left.iter().any(|disk| disk.state != STAYS);
-        for disk in std::mem::take(&mut pending) {
-            match left.iter().find(|it| it.device == disk.device) {
-                Some(_) if is_busy => {
-                    pending.push(disk);
-                    continue;
-                }
-                Some(stayed) => disk.clone_from(stayed),
-                None => "moved".clone_into(&mut disk.state),
-            }
-            let line = format!("{} {} ({} GiB): {} {}", disk.server_name, disk.device, disk.gib, disk.state, disk.why);
-            stdout::progress(output, &(printable(line.trim_end()) + "\n"))?;
+impl Consent {
+    /// Shows a plan, and returns whether to execute it. Fails if the operator declines.
+    pub fn confirm(self, output: Output, text: &str, value: &serde_json::Value) -> anyhow::Result<bool> {
+        if self.plan {
+            stdout::print(output, &format!("{text}nothing was changed\n"), value)?;
+            return Ok(false);
         }
-        if !pending.is_empty() {
-            std::thread::sleep(POLL_INTERVAL);
-        }
+        report(text.trim_end());
+        let is_confirmed = self.yes || api_client::prompt::confirm("Proceed?");
+        ensure!(is_confirmed, "nothing was changed. Confirm the plan on a terminal, or pass --yes");
+        Ok(true)
     }
+}
+
+fn require_monitor() -> anyhow::Result<()> {
+    ensure!(
+        daemon::ceph::monitor::exists(),
+        "this host has no monitor of a managed Ceph cluster: run this on a control host, after `mainstay storage setup`"
+    );
     Ok(())
 }
 
-fn send(cell: &Cell, request: MoveDisksRequest) -> anyhow::Result<MoveDisksResponse> {
-    call(cell, async |channel| MaintenanceServiceClient::new(channel).move_disks(request).await)
-}
-
-fn tabulate(disks: &[MovedDisk]) -> String {
-    let row = |disk: &MovedDisk| {
-        let MovedDisk { server_name, device, gib, source, state, why, .. } = disk.clone();
-        vec![server_name, device, gib.to_string(), source, state, why]
-    };
-    let rows: Vec<_> = disks.iter().map(row).collect();
-    if rows.is_empty() { String::new() } else { columns(&["SERVER", "DEVICE", "GiB", "FROM", "STATE", "WHY"], &rows) }
-}
-
-fn to_json(disk: &MovedDisk) -> Value {
-    let MovedDisk { server, server_name, device, gib, source, state, why } = disk;
-    json!({
-        "server": server, "server_name": server_name, "device": device, "gib": gib, "source": source, "state": state, "why": why,
+/// Waits until all disks are up, and all data has its replicas.
+pub fn wait_until_settled(timeout: Duration) -> anyhow::Result<()> {
+    steps::wait_for("Ceph", timeout, || {
+        steps::pause(POLL_INTERVAL);
+        Ok(match cluster::read_status() {
+            Ok(status) if health::is_settled(&status) => Ok(()),
+            Ok(status) => Err(format!(
+                "{} of {} disks are up, and {}. See `mainstay storage status`",
+                status.osdmap.num_up_osds,
+                status.osdmap.num_osds,
+                health::Redundancy::of(&status).describe()
+            )),
+            Err(error) => Err(error.to_string()),
+        })
     })
+}
+
+fn format_size(bytes: u64) -> String {
+    let gib = bytes as f64 / f64::from(1 << 30);
+    if gib < 1024.0 { format!("{gib:.1} GiB") } else { format!("{:.2} TiB", gib / 1024.0) }
 }

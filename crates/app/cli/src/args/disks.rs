@@ -83,8 +83,85 @@ pub struct StorageArgs {
 
 #[derive(Debug, clap::Subcommand)]
 pub enum StorageCommand {
+    /// Turn the hosts' empty disks into a replicated Ceph pool, and make that the default for root disks and volumes.
+    Setup(StorageSetupArgs),
+    /// List the disks of that pool, and say which failures its data survives.
+    Status,
+    /// Add empty disks to the pool.
+    AddDisk {
+        /// The disks, each as HOST:DEVICE or HOST:SERIAL [default: all empty ones].
+        #[arg(value_name = "DISK", value_delimiter = ',')]
+        disks: Vec<DiskName>,
+        #[command(flatten)]
+        consent: Consent,
+    },
+    /// Replace a disk of the pool with an empty one. One that still works is removed once its data is copied.
+    ReplaceDisk {
+        /// The old disk: osd.N, or its serial number.
+        old: String,
+        /// The new disk, as HOST:DEVICE or HOST:SERIAL [default: the only empty one of the same host].
+        #[arg(long, value_name = "DISK")]
+        with: Option<DiskName>,
+        #[command(flatten)]
+        consent: Consent,
+    },
+    /// Remove a disk from the pool, once its data is on others.
+    RemoveDisk {
+        /// The disk: osd.N, or its serial number.
+        disk: String,
+        #[command(flatten)]
+        consent: Consent,
+    },
+    /// Erase the partitions and signatures of a disk of this host, so that the pool accepts it.
+    Wipe {
+        /// The disk's device or serial number.
+        disk: String,
+        #[command(flatten)]
+        consent: Consent,
+    },
     /// Move the root disks and attached volumes of servers, one at a time, while they run. Exits with 1 if a disk stays.
     Move(MoveArgs),
+}
+
+/// The options of a command that shows its plan first.
+#[derive(Clone, Copy, Debug, clap::Args)]
+pub struct Consent {
+    /// Show the plan, and change nothing.
+    #[arg(long, alias = "dry-run")]
+    pub plan: bool,
+    /// Do not ask for confirmation.
+    #[arg(long, short)]
+    pub yes: bool,
+}
+
+/// A disk of a host.
+#[derive(Clone, Debug)]
+pub struct DiskName {
+    pub host: String,
+    /// Its device or serial number.
+    pub disk: String,
+}
+
+impl std::str::FromStr for DiskName {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<DiskName, &'static str> {
+        let parts = text.split_once(':').filter(|(host, disk)| !host.contains('/') && !disk.trim().is_empty());
+        let (host, disk) = parts.ok_or("write HOST:DEVICE or HOST:SERIAL, such as c1:/dev/sdb")?;
+        Ok(DiskName { host: host.trim().to_lowercase(), disk: disk.trim().to_owned() })
+    }
+}
+
+#[derive(Debug, clap::Args)]
+pub struct StorageSetupArgs {
+    /// Use only these disks, each as HOST:DEVICE or HOST:SERIAL [default: all empty ones].
+    #[arg(long = "disk", value_name = "DISK", value_delimiter = ',')]
+    pub disks: Vec<DiskName>,
+    /// A separate network for the replication between disks. Each host with disks needs an address in it.
+    #[arg(long, value_name = "CIDR")]
+    pub network: Option<ipnet::IpNet>,
+    #[command(flatten)]
+    pub consent: Consent,
 }
 
 #[derive(Debug, clap::Args)]

@@ -42,8 +42,26 @@ pub enum HostCommand {
         #[arg(value_name = "IP", value_parser = parse_address)]
         address: IpAddr,
     },
+    /// Drain, update and reboot hosts, one at a time. It stops at the first failure, and continues if this command ends.
+    Reboot(RebootArgs),
     /// Store this host's settings files in the cell. A service does that after each change.
     Save,
+}
+
+#[derive(Debug, clap::Args)]
+#[command(group = clap::ArgGroup::new("hosts").required(true).args(["names", "all", "cancel"]))]
+pub struct RebootArgs {
+    /// The hosts.
+    #[arg(value_delimiter = ',', value_parser = parse_name)]
+    pub names: Vec<String>,
+    /// All hosts of the cell.
+    #[arg(long)]
+    pub all: bool,
+    /// End the reboots that this host has begun. A drained node stays drained.
+    #[arg(long)]
+    pub cancel: bool,
+    #[command(flatten)]
+    pub consent: super::disks::Consent,
 }
 
 /// A check that an operator may skip.
@@ -133,6 +151,9 @@ pub struct HostJoinArgs {
     /// Put this NIC or bond into the bridge of the cell's LAN; `auto`: the one with the host's address.
     #[arg(long, value_name = "INTERFACE", requires = "allow_network_changes")]
     pub lan: Option<String>,
+    /// Join the Ceph cluster of `mainstay storage setup`.
+    #[arg(long)]
+    pub storage: bool,
     #[command(flatten)]
     pub machine: MachineArgs,
 }

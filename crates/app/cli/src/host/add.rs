@@ -62,7 +62,8 @@ pub fn run(args: &AddArgs, output: Output) -> anyhow::Result<()> {
             None if daemon::lan::change::is_allowed() => "--allow-network-changes ".to_owned(),
             None => String::new(),
         };
-        let command = format!("mainstay host join --name {} {options}{token}", host.name);
+        let storage = if daemon::ceph::monitor::exists() && !host.node.is_empty() { "--storage " } else { "" };
+        let command = format!("mainstay host join --name {} {storage}{options}{token}", host.name);
         text.extend([&command, "\n"]);
         values.push(json!({ "name": host.name, "token": token, "command": command }));
     }

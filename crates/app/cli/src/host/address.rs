@@ -64,6 +64,7 @@ pub fn run(address: IpAddr, output: Output) -> anyhow::Result<()> {
     let home = control.map_or_else(|| Home::open(NODE_HOME.as_ref()), Ok)?;
     HostClient::new(&home).report(&host, None)?;
     registration::wait_until_connected(&home, &host)?;
+    crate::storage::membership::follow_address(&home, address)?;
     let mut text = format!("{} runs at {address}\n", host.name);
     if previous.address != address {
         // The kernel prefers a subnet's first address for new connections, and retains them for minutes after its removal.

@@ -1,5 +1,6 @@
 //! Calls the cell about hosts: as the operator on a control host, and otherwise as the host's node.
 
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use anyhow::{Context, anyhow};
@@ -42,11 +43,33 @@ impl HostClient<'_> {
     /// Makes the call `send`, until a control host answers it.
     pub fn call<T>(&self, send: impl AsyncFn(Channel) -> Result<Response<T>, Status>) -> anyhow::Result<T> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        steps::wait_for("a control host", RETRY_TIMEOUT, || runtime.block_on(self.try_each_host(&send)))
+        steps::wait_for("a control host", RETRY_TIMEOUT, || {
+            // This host first: another one may be the dead host that the command is about.
+            let known =
+                self.home.processes().unwrap_or_default().into_iter().chain(membership::bootstrap(self.home, &[])?);
+            let endpoints = known.map(|it| it.endpoint).collect();
+            runtime.block_on(self.try_each(Role::Coordinator, endpoints, &send))
+        })
     }
 
-    async fn try_each_host<T>(
+    /// Makes the call `send`, until one of these agents accepts it.
+    pub fn call_agents<T>(
         &self,
+        agents: &[SocketAddr],
+        send: impl AsyncFn(Channel) -> Result<Response<T>, Status>,
+    ) -> anyhow::Result<T> {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        // Another one may accept what one refuses.
+        let send = async |channel| send(channel).await.map_err(|status| Status::unavailable(status.message()));
+        steps::wait_for("the agent of a control host", RETRY_TIMEOUT, || {
+            runtime.block_on(self.try_each(Role::Agent, agents.iter().map(ToString::to_string).collect(), &send))
+        })
+    }
+
+    async fn try_each<T>(
+        &self,
+        role: Role,
+        endpoints: Vec<String>,
         send: &impl AsyncFn(Channel) -> Result<Response<T>, Status>,
     ) -> anyhow::Result<Result<T, String>> {
         let world = OsHost::world(tokio::runtime::Handle::current(), &self.home.path("run"));
@@ -58,10 +81,8 @@ impl HostClient<'_> {
         let ring = Ring::new(&world, own.to_string());
         let peers = TlsPeers::new(&world, own, &credentials)?;
         let mut failure = "none runs here; see `systemctl status mainstay-control`".to_owned();
-        // This host first: another one may be the dead host that the command is about.
-        let local = self.home.processes().unwrap_or_default();
-        for known in local.into_iter().chain(membership::bootstrap(self.home, &[])?) {
-            let target = Target { role: Role::Coordinator, name: String::new(), endpoint: known.endpoint };
+        for endpoint in endpoints {
+            let target = Target { role, name: String::new(), endpoint };
             match send(peers.channel(&target, &Cx::root(&ring, None, world.now() + CALL_TIMEOUT))).await {
                 Ok(response) => return Ok(Ok(response.into_inner())),
                 Err(status) if is_rejection(&status) || status.code() == Code::NotFound => {

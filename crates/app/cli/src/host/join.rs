@@ -20,7 +20,7 @@ use super::{etcd, registration, token, units, virtual_ip};
 use crate::args::Output;
 use crate::args::host::HostJoinArgs;
 use crate::join::{JoinPlan, join_home};
-use crate::stdout;
+use crate::{stdout, storage};
 
 /// The unlock key of the control home, if the operator has bound it to this machine.
 const UNLOCK_CREDENTIAL: &str = "/etc/credstore.encrypted/mainstay-unlock";
@@ -67,6 +67,10 @@ pub fn run(args: &HostJoinArgs, output: Output) -> anyhow::Result<()> {
         units::enable(units::CONTROL)?;
         units::start(units::CONTROL)?;
     }
+    if let Some(node) = node.filter(|_| args.storage) {
+        report("joining the Ceph cluster");
+        storage::membership::join(home, node, &token::list_addresses(&token))?;
+    }
     if node.is_some() {
         report("starting the agent");
         units::enable(units::AGENT)?;
@@ -82,7 +86,10 @@ pub fn run(args: &HostJoinArgs, output: Output) -> anyhow::Result<()> {
         connect_lan(interface, &token, &host).context(context)?;
     }
 
-    let text = format!("{} at {address} has joined the cell {}\n", host.name, token.cell);
+    let mut text = format!("{} at {address} has joined the cell {}\n", host.name, token.cell);
+    if args.storage {
+        text += "To add its empty disks to the pool, run `mainstay storage add-disk` on a control host\n";
+    }
     stdout::print(output, &text, &json!({ "cell": token.cell, "name": host.name, "address": address, "node": node }))
 }
 
@@ -142,6 +149,9 @@ fn check_machine(args: &HostJoinArgs, token: &HostToken, host: &LocalHost) -> an
     if !token.node.is_empty() {
         checks.check_node_programs();
         checks.check_ports(&preflight::AGENT);
+    }
+    if args.storage {
+        checks.require(storage::membership::check_join(!token.control_secret.is_empty()));
     }
     let admission = preflight::cell::check(&mut checks, token);
     if let Err(error) = &admission {

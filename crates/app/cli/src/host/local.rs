@@ -7,6 +7,7 @@ use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context, bail, ensure};
+pub use daemon::ceph::NODE_HOME;
 use daemon::home::{Home, INSTALLED};
 use ipnet::IpNet;
 use serde_json::Value;
@@ -15,8 +16,6 @@ use super::env_file::EnvFile;
 pub use super::env_file::SETTINGS_DIR;
 use crate::args::host::{parse_address, parse_name};
 
-/// The home of the package's agent.
-pub const NODE_HOME: &str = "/var/lib/mainstay-node";
 const HOST_FILE: &str = "host.env";
 const LOCK_FILE: &str = "/run/mainstay-host.lock";
 

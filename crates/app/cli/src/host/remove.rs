@@ -19,6 +19,7 @@ use super::local::{self, LocalHost, report};
 use crate::args::Output;
 use crate::args::host::RemoveArgs;
 use crate::client::Cell;
+use crate::storage::membership::Departure;
 use crate::{ask, stdout};
 
 /// The cell notices a silent host well within this time.
@@ -109,6 +110,8 @@ fn remove_processes(home: &Home, host: &Host, args: &RemoveArgs) -> anyhow::Resu
         );
     }
     member.iter().try_for_each(|member| etcd::check_removal(home, member))?;
+    let departure = Departure { node: &host.node, retains_node: args.control_only, is_dead: args.powered_off };
+    departure.check()?;
 
     let force = args.force || args.powered_off;
     let mut lost = Vec::new();
@@ -117,6 +120,11 @@ fn remove_processes(home: &Home, host: &Host, args: &RemoveArgs) -> anyhow::Resu
         if args.powered_off && is_registered {
             report(&format!("evacuating the node {}", host.node));
             lost = evacuate(&client, &host.node)?;
+        }
+        let has_servers = find_node(home, &host.node)?.is_some_and(|node| node.servers > 0);
+        // Otherwise the node's removal is refused below, and its disks should then remain.
+        if force || !has_servers {
+            departure.execute(home)?;
         }
         report(&format!("removing the node {}", host.node));
         let hint = if host.is_node_alive {
@@ -132,6 +140,9 @@ fn remove_processes(home: &Home, host: &Host, args: &RemoveArgs) -> anyhow::Resu
             let request = maintenance::UndrainRequest { node: host.node.clone(), back_at_once: 0 };
             client.call(async |channel| MaintenanceServiceClient::new(channel).undrain(request.clone()).await)?;
         }
+    }
+    if args.control_only {
+        departure.execute(home)?;
     }
     if !host.control.is_empty() {
         report(&format!("removing the control process {}", host.control));

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
 use clap::CommandFactory;
+use daemon::ceph::{DAEMON_PORTS, MONITOR_PORT};
 use daemon::home::DEFAULT_LISTEN;
 use node_storage::EXPORT_PORTS;
 
@@ -48,6 +49,8 @@ pub(super) fn ufw_profiles() -> String {
         let options = options.filter(|option| !["--listen", "--metrics-listen"].contains(option));
         tcp.extend(options.filter_map(|option| port_in(unit, option)).map(str::to_owned));
     }
+    tcp.insert(MONITOR_PORT.to_string());
+    tcp.insert(format!("{}:{}", DAEMON_PORTS.start(), DAEMON_PORTS.end()));
     let tcp = Vec::from_iter(tcp).join(",");
     let first = EXPORT_PORTS.start;
     let last = EXPORT_PORTS.end - 1;
@@ -105,14 +108,16 @@ pub(super) fn page() -> String {
         }
     }
     let etcd = |option: &str| port_in(ETCD, option).unwrap_or("none");
+    let (first_daemon, last_daemon) = DAEMON_PORTS.into_inner();
     let between_hosts = describe_between_hosts();
     let (clients, peers) = (etcd("--listen-client-urls"), etcd("--listen-peer-urls"));
     let _infallible = write!(
         page,
-        "\n## Other servers\n\nA cluster also runs etcd, and NATS if you use it. Both listen on TCP, and no option changes their ports.\n\n\
+        "\n## Other servers\n\nA cluster also runs etcd, and NATS and Ceph if you use them. All listen on TCP, and no option changes their ports.\n\n\
          | server | port | clients |\n| --- | --- | --- |\n\
          | etcd | {clients} | control processes |\n| etcd | {peers} | other members of etcd |\n\
-         | NATS | {NATS} | control processes and subscribers |\n| NATS | {NATS_PEERS} | other servers of NATS |\n\n\
+         | NATS | {NATS} | control processes and subscribers |\n| NATS | {NATS_PEERS} | other servers of NATS |\n\
+         | Ceph monitor | {MONITOR_PORT} | all hosts |\n| Ceph OSDs and manager | {first_daemon} to {last_daemon} | all hosts |\n\n\
          {between_hosts}{FIREWALLS}## For guests\n\nAgents answer the guests of their nodes: DHCP on UDP ports 67 and 547, DNS on port 53 over UDP and TCP, and metadata on TCP port \
          80. These ports are open only inside the guests' networks.\n"
     );
