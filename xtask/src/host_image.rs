@@ -38,14 +38,18 @@ impl Release {
 const INSTALLED: &str =
     "systemd-sysv,dbus,iproute2,procps,kmod,ca-certificates,openssh-server,openssh-client,curl,less";
 /// The further packages of [`Release::BookwormNode`]. Installing them on each host of each run would take minutes.
-const NODE_PACKAGES: &str = "bridge-utils,ceph-common,dnsmasq-base,etcd-client,etcd-server,haproxy,ifupdown,\
-                             iputils-ping,isc-dhcp-client,keepalived,libfaketime,nats-server,netplan.io,nftables,\
-                             qemu-block-extra,qemu-system-x86,qemu-utils,ufw,wireguard-go,wireguard-tools";
+const NODE_PACKAGES: &str = "bridge-utils,ceph-mgr,ceph-mon,ceph-osd,dnsmasq-base,etcd-client,etcd-server,haproxy,\
+                             ifupdown,iputils-ping,isc-dhcp-client,keepalived,libfaketime,nats-server,netplan.io,\
+                             nftables,qemu-block-extra,qemu-system-x86,qemu-utils,ufw,wireguard-go,wireguard-tools";
 /// The services of those packages that a cell does not use, or that wait for udev. Debian's own etcd runs, as on a real host.
-const NODE_MASKED: &str = "haproxy.service ifupdown-pre.service nats-server.service rbdmap.service";
+const NODE_MASKED: &str =
+    "ceph-crash.service haproxy.service ifupdown-pre.service nats-server.service rbdmap.service smartmontools.service";
 
 /// The packages in the local repository, which also gets their dependencies.
 const OFFERED: &[&str] = &[
+    "ceph-mgr",
+    "ceph-mon",
+    "ceph-osd",
     "etcd-client",
     "etcd-server",
     "haproxy",
@@ -54,6 +58,7 @@ const OFFERED: &[&str] = &[
     "nats-server",
     "nftables",
     "ovmf",
+    "qemu-block-extra",
     "qemu-system-x86",
     "qemu-utils",
     "swtpm",

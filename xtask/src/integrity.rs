@@ -10,6 +10,7 @@ mod block;
 mod bucket;
 mod checker;
 mod disk;
+pub(crate) mod embedded;
 mod file_faults;
 mod fuse;
 // `image` compiles it for the guests. It is a module here for the formatter and the lints.

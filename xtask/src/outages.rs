@@ -6,11 +6,15 @@
 //! 1. Whenever a probe fails for 60 s, `status --check` fails and names the cause.
 //! 2. Once a fault has ended, everything serves again without a command.
 //!
+//! With replicated storage, `failovers` has the faults, and `beacons` checks that no server runs twice.
+//!
 //! Out of scope: the loss of writes that a host has not synced (`integrity`).
 
 #![expect(clippy::disallowed_methods, reason = "real hosts run in real time")]
 
+mod beacons;
 mod cluster;
+mod failovers;
 mod faults;
 mod host_faults;
 mod observer;
@@ -28,7 +32,7 @@ use self::cluster::Cluster;
 use self::faults::{Fault, Injector};
 use self::observer::{Observer, log};
 use self::workload::Workload;
-use crate::{build, host_image, isolation, package, packages, revision};
+use crate::{build, host_image, integrity, isolation, package, packages, revision};
 
 /// The number of outages in the long suite, and in the release check.
 pub(crate) const OUTAGES: usize = 30;
@@ -45,8 +49,11 @@ pub(crate) struct Options {
     outages: usize,
     /// The faults to draw from; the first one comes first [default: all].
     #[arg(long, value_delimiter = ',')]
-    faults: Vec<Fault>,
-    /// End with the permanent loss of the first host, and its replacement.
+    faults: Vec<String>,
+    /// Put all disks into the pool of `mainstay storage setup`, and use the faults of that layout.
+    #[arg(long)]
+    replicated: bool,
+    /// End with the permanent loss of the first host, and its replacement. With replicated storage: of each host in turn.
     #[arg(long)]
     replace_host: bool,
     /// Test this binary, with the units of the working tree [default: $MAINSTAY_BIN, else the unoptimised build].
@@ -67,12 +74,14 @@ pub(crate) struct Options {
 pub(crate) fn prepare() -> anyhow::Result<()> {
     packages::for_pools()?;
     packages::for_hosts()?;
+    integrity::embedded::prepare()?;
     host_image::build(host_image::Release::BookwormNode)
 }
 
-/// Tests the working tree with all faults.
+/// Tests the working tree with all faults, in both layouts.
 pub(crate) fn run_suite(seed: u64, outages: usize) -> anyhow::Result<()> {
-    check(&Options { seed, outages, replace_host: true, ..Options::default() })
+    check(&Options { seed, outages, replace_host: true, ..Options::default() })?;
+    check(&Options { seed, outages, replace_host: true, replicated: true, ..Options::default() })
 }
 
 /// Builds the package, and runs the outages in new namespaces.
@@ -88,6 +97,7 @@ pub(crate) fn check(options: &Options) -> anyhow::Result<()> {
     child.arg(format!("--seed={}", options.seed)).arg(format!("--outages={}", options.outages));
     child.args(options.faults.iter().map(|fault| format!("--faults={fault}")));
     child.args(options.replace_host.then_some("--replace-host"));
+    child.args(options.replicated.then_some("--replicated"));
     ensure!(child.status()?.success(), "the suite has failed with the seed {}", options.seed);
     Ok(())
 }
@@ -111,13 +121,17 @@ fn build_package(options: &Options) -> anyhow::Result<PathBuf> {
 fn run_isolated(options: &Options, package: &Path) -> anyhow::Result<()> {
     isolation::prepare()?;
     log(&format!("seed {}: installing {}", options.seed, package.display()));
-    let mut cluster = Cluster::install(package)?;
+    let mut cluster = Cluster::install(package, options.replicated)?;
     log("creating servers, volumes and a load balancer");
     let workload = Workload::create(&cluster);
     let mut observer = Observer::start(&workload);
     observer.await_recovery(&cluster).context("before the first outage")?;
     let mut rng = SeededRng::new(options.seed);
-    let schedule = faults::draw_schedule(&mut rng, &options.faults, options.outages);
+    if options.replicated {
+        let schedule = faults::draw_schedule(&mut rng, &options.faults, options.outages)?;
+        return failovers::run(&mut cluster, &workload, observer, rng, &schedule, options.replace_host);
+    }
+    let schedule: Vec<Fault> = faults::draw_schedule(&mut rng, &options.faults, options.outages)?;
     let mut injector = Injector::new(&mut cluster, &workload, observer, rng);
     for (number, fault) in (1..).zip(schedule) {
         log(&format!("outage {number}: {fault}"));

@@ -14,6 +14,7 @@ mod interruptions;
 mod lan;
 mod monitoring;
 mod recovery;
+mod replicated;
 mod site;
 mod upgrade;
 mod virtual_ip;

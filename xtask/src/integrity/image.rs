@@ -35,6 +35,11 @@ pub(super) fn build() -> anyhow::Result<PathBuf> {
     Ok(cache::install("integrity-guest", &pins, &assemble)?.join(IMAGE))
 }
 
+/// The guests' program alone.
+pub(super) fn build_program() -> anyhow::Result<PathBuf> {
+    Ok(build()?.with_file_name("program"))
+}
+
 fn assemble(dir: &Path) -> anyhow::Result<()> {
     fs::create_dir_all(dir)?;
     for (name, text) in FILES {

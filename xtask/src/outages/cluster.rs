@@ -1,11 +1,12 @@
 //! Three hosts that are installed as `docs/operator/cluster.md` says, each with one NIC and a closed firewall. A Ceph
-//! cluster is on their LAN.
+//! cluster is on their LAN, or on their own disks.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
 use harness::ceph::{self, Ceph};
+use harness::rig::manual::Page;
 use harness::rig::site::{Release, Site};
 use tempfile::TempDir;
 
@@ -19,6 +20,9 @@ const SITE_NUMBER: u8 = 34;
 /// The bridge of `mainstay lan connect`.
 pub(super) const BRIDGE: &str = "br-lan";
 const DISK_BYTES: u64 = 24 << 30;
+pub(super) const POOL_DISK_BYTES: u64 = 8 << 30;
+/// The pool of `mainstay storage setup`.
+pub(super) const REPLICATED: &str = "replicated";
 
 /// A host's own ext4 file system, which a fault can fill.
 struct HostDisk(PathBuf);
@@ -43,7 +47,8 @@ impl Drop for HostDisk {
 /// Dropping it saves the hosts' journals, and removes the hosts.
 pub(super) struct Cluster {
     pub(super) site: Site,
-    ceph: Ceph,
+    /// `None`: the hosts run `mainstay storage setup`.
+    ceph: Option<Ceph>,
     _disks: Vec<HostDisk>,
     /// Last, because it has the files of the others.
     pub(super) dir: TempDir,
@@ -52,7 +57,7 @@ pub(super) struct Cluster {
 }
 
 impl Cluster {
-    pub(super) fn install(package: &Path) -> anyhow::Result<Cluster> {
+    pub(super) fn install(package: &Path, is_replicated: bool) -> anyhow::Result<Cluster> {
         let output = paths::target().join("outages");
         fs::create_dir_all(&output)?;
         let lock = fs::File::create(output.join("lock"))?;
@@ -61,11 +66,15 @@ impl Cluster {
         let dir = tempfile::Builder::new().prefix("site-").tempdir_in(output)?;
         let disks = HOSTS.into_iter().map(|name| HostDisk::mount(&dir.path().join(name))).collect::<Result<_, _>>()?;
         let site = Site::new(SITE_NUMBER, dir.path(), Release::BookwormNode, &HOSTS);
-        let ceph = Ceph::start(&dir.path().join("ceph"), &site.net().address(1).to_string());
-        let cluster = Cluster { site, ceph, _disks: disks, dir, _lock: lock };
+        let ceph = (!is_replicated).then(|| Ceph::start(&dir.path().join("ceph"), &site.net().address(1).to_string()));
+        let mut cluster = Cluster { site, ceph, _disks: disks, dir, _lock: lock };
         for name in HOSTS {
             cluster.site.install(name, package);
-            for file in fs::read_dir(cluster.ceph.etc())? {
+            let Some(ceph) = &cluster.ceph else {
+                cluster.site.host_mut(name).insert_disk(POOL_DISK_BYTES);
+                continue;
+            };
+            for file in fs::read_dir(ceph.etc())? {
                 let file = file?;
                 cluster.site.host(name).put(&file.path(), &format!("/etc/ceph/{}", file.file_name().display()));
             }
@@ -78,8 +87,19 @@ impl Cluster {
             net.address(160),
             net.address(1)
         ));
-        first.must(&format!("mainstay config set volume.pools {}", ceph::POOL));
+        if is_replicated {
+            println!(
+                "{}",
+                cluster.site.run_manual_block(&Page::read("operator/replicated-storage.md").find_commands("Set up"))
+            );
+        } else {
+            first.must(&format!("mainstay config set volume.pools {}", ceph::POOL));
+        }
         Ok(cluster)
+    }
+
+    pub(super) fn is_replicated(&self) -> bool {
+        self.ceph.is_none()
     }
 
     pub(super) fn list_running_hosts(&self) -> Vec<&'static str> {
@@ -154,6 +174,7 @@ impl Drop for Cluster {
                 host.power_on(|| ());
             }
             if host.is_on() {
+                host.freeze(false);
                 let journal = host.run("journalctl --merge --output short-precise").unwrap_or_else(|error| error);
                 let _only_for_diagnosis = fs::write(output.join(format!("{name}.log")), journal);
                 // After a panic, dropping the host would leave its cgroups behind.

@@ -81,18 +81,24 @@ impl fmt::Display for Fault {
 }
 
 /// Draws rounds that have each of the `selected` faults once. The first of them begins the schedule.
-pub(super) fn draw_schedule(rng: &mut SeededRng, selected: &[Fault], count: usize) -> Vec<Fault> {
-    let faults = if selected.is_empty() { Fault::value_variants() } else { selected };
+pub(super) fn draw_schedule<F: ValueEnum + Copy>(
+    rng: &mut SeededRng,
+    selected: &[String],
+    count: usize,
+) -> anyhow::Result<Vec<F>> {
+    let selected: Vec<F> =
+        selected.iter().map(|name| F::from_str(name, true)).collect::<Result<_, _>>().map_err(anyhow::Error::msg)?;
+    let faults = if selected.is_empty() { F::value_variants() } else { &selected };
     let mut schedule = vec![faults[0]];
     schedule.extend(shuffle(rng, &faults[1..]));
     while schedule.len() < count {
         schedule.extend(shuffle(rng, faults));
     }
     schedule.truncate(count);
-    schedule
+    Ok(schedule)
 }
 
-fn shuffle<T: Copy>(rng: &mut SeededRng, items: &[T]) -> Vec<T> {
+pub(super) fn shuffle<T: Copy>(rng: &mut SeededRng, items: &[T]) -> Vec<T> {
     let mut rest = items.to_vec();
     items.iter().map(|_| rest.swap_remove(rng.below(rest.len()))).collect()
 }
@@ -336,7 +342,7 @@ impl<'a> Injector<'a> {
         let status = Status::query(first)?;
         let fix = format!("openstack loadbalancer failover {id}");
         ensure!(status.find_command("balancer-down") == Some(&fix), "{status}");
-        let explained: Value = serde_json::from_str(&first.must(&format!("mainstay explain {id} --json")))?;
+        let explained: Value = serde_json::from_str(&first.must(&format!("mainstay why {id} --json")))?;
         let others: Vec<&str> = HOSTS.into_iter().filter(|host| explained["node"] != *host).collect();
         ensure!(others.len() < HOSTS.len(), "the load balancer has no node: {explained}");
         self.run_on(&others, &format!("chmod a+x {HAPROXY}"))?;
@@ -369,6 +375,6 @@ fn expect_node_down(guest: &Guest) -> [Cause; 2] {
 }
 
 /// Matches the QEMU of a server, or the exporter of a volume.
-fn format_qemu_pattern(id: &str) -> String {
+pub(super) fn format_qemu_pattern(id: &str) -> String {
     format!("^[^ ]*qemu-system.* guest={id}-")
 }

@@ -38,6 +38,8 @@ pub(super) struct Observer {
     targets: Vec<Target>,
     /// Counts the queries, which go to the running hosts in turn.
     queries: usize,
+    /// A host that is on, but frozen or cut off.
+    pub(super) avoided_host: Option<&'static str>,
 }
 
 impl Observer {
@@ -55,7 +57,7 @@ impl Observer {
         for (name, probe) in [("balancer", Probe::start_http(workload)), ("overlay", Probe::start_udp(workload))] {
             targets.push(Target { name, probe, resources: resources.clone(), explained_at });
         }
-        Observer { targets, queries: 0 }
+        Observer { targets, queries: 0, avoided_host: None }
     }
 
     /// Waits until `status` names all `causes` of a fault that has just begun, and until the fault has lasted `duration`.
@@ -119,6 +121,15 @@ impl Observer {
             .collect()
     }
 
+    /// The probes of servers that have failed after `start`.
+    pub(super) fn list_disturbed(&self, start: Instant) -> Vec<&'static str> {
+        let has_failed = |target: &&Target| {
+            let results = target.probe.read();
+            results.failing_since.is_some() || results.recovered_at.is_some_and(|at| at > start)
+        };
+        self.targets[..self.targets.len() - 2].iter().filter(has_failed).map(|target| target.name).collect()
+    }
+
     /// Excuses the failures so far: `status` cannot run while all hosts are off.
     pub(super) fn excuse_failures(&mut self) {
         for target in &mut self.targets {
@@ -138,7 +149,8 @@ impl Observer {
 
     /// Queries the status, and fails if a probe has lost data or has failed for too long without an explanation.
     fn check_status(&mut self, cluster: &Cluster) -> anyhow::Result<Status> {
-        let running = cluster.list_running_hosts();
+        let mut running = cluster.list_running_hosts();
+        running.retain(|host| Some(*host) != self.avoided_host);
         self.queries += 1;
         let host = running.iter().cycle().nth(self.queries).context("all hosts are off")?;
         let status = Status::query(cluster.site.host(host))?;

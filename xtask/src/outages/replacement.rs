@@ -80,9 +80,21 @@ fn lose_host_after_its_agent(cluster: &mut Cluster) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The successor has the same name and packages, and none of the cell's data.
 fn join_successor(cluster: &mut Cluster) -> anyhow::Result<()> {
-    let files = cluster.site.host(LOST).written_files();
+    boot_successor(cluster, LOST, SURVIVOR)?;
+    cluster.site.run_manual_block(&Page::read("operator/recovery.md").find_commands("Replace a control host"));
+    Ok(())
+}
+
+/// The successor has the same name and packages, and none of the cell's data.
+pub(super) fn boot_successor(cluster: &mut Cluster, lost: &str, survivor: &str) -> anyhow::Result<()> {
+    let files = cluster.site.host(lost).written_files();
+    if cluster.is_replicated() {
+        cluster.site.host_mut(lost).remove_disks();
+        for dir in ["etc/ceph", "var/lib/ceph/mon", "var/lib/ceph/mgr", "var/lib/ceph/osd"] {
+            fs::remove_dir_all(files.join(dir))?;
+        }
+    }
     for dir in ["etc/mainstay", "var/lib/mainstay", "var/lib/mainstay-etcd", "var/lib/mainstay-node"] {
         fs::remove_dir_all(files.join(dir))?;
     }
@@ -93,9 +105,8 @@ fn join_successor(cluster: &mut Cluster) -> anyhow::Result<()> {
             fs::remove_file(unit.path())?;
         }
     }
-    cluster.power_on(LOST);
-    poll("the successor boots", SETTLES_WITHIN, || cluster.site.host(SURVIVOR).run(&format!("ssh {LOST} true")))?;
-    cluster.site.run_manual_block(&Page::read("operator/recovery.md").find_commands("Replace a control host"));
+    cluster.power_on(lost);
+    poll("the successor boots", SETTLES_WITHIN, || cluster.site.host(survivor).run(&format!("ssh {lost} true")))?;
     Ok(())
 }
 

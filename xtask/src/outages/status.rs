@@ -11,6 +11,8 @@ use serde_json::Value;
 pub(super) enum Cause {
     /// A problem of this kind and subject, which contains the word `text`.
     Problem { kind: &'static str, subject: String, text: &'static str },
+    /// A problem of this kind, whichever host reports it.
+    Kind(&'static str),
     /// The etcd member at this address is missing.
     MissingMember(String),
 }
@@ -40,6 +42,7 @@ impl Status {
     /// Whether the check has failed with this cause.
     pub(super) fn names(&self, cause: &Cause) -> bool {
         let is_named = match cause {
+            Cause::Kind(kind) => self.problems.iter().any(|problem| problem["kind"] == *kind),
             Cause::Problem { kind, subject, text } => self.problems.iter().any(|problem| {
                 // A short name such as `c1` also occurs inside ids.
                 let has_text = problem
@@ -63,12 +66,15 @@ impl Status {
         of_kind.find_map(|problem| problem["message"].as_str()?.split('`').nth(1))
     }
 
-    /// Whether the check has failed with a cause for one of these resources, or names a place where traffic stops.
+    /// Whether the check has failed with a cause for one of these resources, or names a place where traffic or writes stop.
     pub(super) fn explains_any(&self, ids: &[String]) -> bool {
         let mut explained =
             self.problems.iter().filter(|problem| problem["cause"].as_str().is_some_and(|cause| !cause.is_empty()));
-        let has_broken_path = self.problems.iter().any(|problem| problem["kind"] == "network-path-broken");
-        !self.is_healthy && (has_broken_path || explained.any(|problem| ids.iter().any(|id| problem["subject"] == *id)))
+        let affects_all =
+            |problem: &Value| problem["kind"] == "network-path-broken" || problem["kind"] == "storage-unavailable";
+        !self.is_healthy
+            && (self.problems.iter().any(affects_all)
+                || explained.any(|problem| ids.iter().any(|id| problem["subject"] == *id)))
     }
 }
 

@@ -7,7 +7,7 @@ use harness::rig::tenant::{Server, Tenant};
 use harness::{Client, Login, ceph, until};
 use serde_json::{Value, json};
 
-use super::cluster::{Cluster, HOSTS};
+use super::cluster::{Cluster, HOSTS, REPLICATED};
 
 /// The files to which probes append: on the root disk, and on the volume.
 pub(super) const FILES: [&str; 2] = ["/var/tmp/probes", "/data/probes"];
@@ -16,9 +16,10 @@ pub(super) const MTU: u16 = 1500;
 const HTTP_PORT: u16 = 8080;
 pub(super) const SETTLES_WITHIN: Duration = Duration::from_secs(120);
 
-/// A server, which is named after the location of its volume.
+/// A server, which is named after the location of its volume. With replicated storage, all disks are in that pool.
 pub(super) struct Guest {
     pub(super) name: &'static str,
+    /// Its first host.
     pub(super) host: &'static str,
     pub(super) server: Server,
     pub(super) volume: String,
@@ -41,6 +42,7 @@ impl Workload {
         let admin = cluster.site.log_in_as_admin(HOSTS[0], cluster.dir.path());
         let tenant = Tenant::with_client(admin.clone(), cluster.dir.path());
         tenant.allow("tcp", Some(HTTP_PORT));
+        tenant.allow("udp", Some(crate::integrity::embedded::PORT));
         let (network, subnet) = tenant.network("shop", "192.168.50.0/24");
         let larger = json!({ "network": { "mtu": MTU } });
         admin.ask("PUT", &format!("/network/v2.0/networks/{network}"), Some(&larger)).expect("an answer").is(200);
@@ -54,15 +56,18 @@ impl Workload {
             server: tenant.server(name, host, &network, &public),
             volume: create_volume(&admin, name, backend),
         };
-        let local = create_guest("local", HOSTS[0], "local");
-        let remote = create_guest("remote", HOSTS[1], "local");
-        let ceph = create_guest("ceph", HOSTS[2], ceph::POOL);
+        let (on_host, in_pool) = if cluster.is_replicated() { (REPLICATED, REPLICATED) } else { ("local", ceph::POOL) };
+        let local = create_guest("local", HOSTS[0], on_host);
+        let remote = create_guest("remote", HOSTS[1], on_host);
+        let ceph = create_guest("ceph", HOSTS[2], in_pool);
 
-        // A volume is allocated on the host of its first server. A guest that still boots would not release it.
-        tenant.ssh_output(&local.server, "true");
-        let attachment = attach(&admin, &local.server, &remote.volume);
-        admin.delete(&attachment).is(202);
-        await_volume(&admin, &remote.volume, "available");
+        if !cluster.is_replicated() {
+            // A volume is allocated on the host of its first server. A guest that still boots would not release it.
+            tenant.ssh_output(&local.server, "true");
+            let attachment = attach(&admin, &local.server, &remote.volume);
+            admin.delete(&attachment).is(202);
+            await_volume(&admin, &remote.volume, "available");
+        }
         let guests = [&local, &remote, &ceph];
         for guest in guests {
             tenant.ssh_output(&guest.server, "true");

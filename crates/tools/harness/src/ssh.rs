@@ -33,22 +33,27 @@ impl Login {
 
     /// The same as another user.
     pub fn run_as(&self, user: &str, address: &str, command: &str) -> Result<String, String> {
-        self.run_with(Command::new("ssh"), user, address, command)
+        self.run_with(Command::new("ssh"), user, address, command, Stdio::null())
     }
 
     /// Like [`Login::run`], for a command that may hang.
     pub fn run_within(&self, limit: Duration, address: &str, command: &str) -> Result<String, String> {
         let mut ssh = Command::new("timeout");
         ssh.args(["--verbose", &limit.as_secs_f64().to_string(), "ssh"]);
-        self.run_with(ssh, "tiny", address, command)
+        self.run_with(ssh, "tiny", address, command, Stdio::null())
     }
 
-    fn run_with(&self, mut ssh: Command, user: &str, address: &str, command: &str) -> Result<String, String> {
+    /// Like `run`, with `input` as the command's standard input.
+    pub fn run_with_input(&self, address: &str, command: &str, input: std::fs::File) -> Result<String, String> {
+        self.run_with(Command::new("ssh"), "tiny", address, command, input.into())
+    }
+
+    fn run_with(&self, mut ssh: Command, user: &str, address: &str, command: &str, input: Stdio) -> Result<String, String> {
         let known_hosts = format!("UserKnownHostsFile={}", self.known_hosts.display());
         ssh.arg("-i").arg(&self.key).args(["-o", &known_hosts, "-o", "StrictHostKeyChecking=no"]);
         ssh.args(["-o", "BatchMode=yes", "-o", "ConnectTimeout=5", "-o", "LogLevel=ERROR"]);
         ssh.args(["-o", "ServerAliveInterval=5", "-o", "ServerAliveCountMax=3"]);
-        let output = ssh.arg(format!("{user}@{address}")).arg(command).stdin(Stdio::null()).output();
+        let output = ssh.arg(format!("{user}@{address}")).arg(command).stdin(input).output();
         let output = output.map_err(|error| format!("ssh cannot be run: {error}"))?;
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).trim().to_owned();
         if output.status.success() { Ok(text(&output.stdout)) } else { Err(text(&output.stderr)) }

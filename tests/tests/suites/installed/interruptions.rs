@@ -57,7 +57,8 @@ pub(super) fn run_with_kills(site: &Site, block: &str, delay: &str) -> usize {
         host.must(&format!("bash /run/interrupt.sh {delay} {line}"));
         let steps = host.must("cat /run/interrupted");
         println!("`{}` was killed at:\n{steps}\n", command.command);
-        let is_complete = !line.contains(" setup") && !line.contains(" join ") || steps.contains("starting the agent");
+        let is_complete =
+            !line.contains("host setup") && !line.contains(" join ") || steps.contains("starting the agent");
         assert!(is_complete, "the kills have not reached the last steps");
         kills += steps.lines().count();
         // A command may also be killed after its last effect.

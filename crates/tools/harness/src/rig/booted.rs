@@ -4,6 +4,8 @@
 //! Packages come from a repository inside it, because hosts have no external network. Unlike a real machine, it shares
 //! this machine's kernel and clock.
 
+mod disks;
+
 use std::fs::File;
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
@@ -28,6 +30,7 @@ pub struct BootedHost {
     release: Release,
     /// The PID of its init process, unless it is off.
     pid: Option<u32>,
+    disks: Vec<disks::Disk>,
     /// Whether it is killed on drop.
     owned: bool,
 }
@@ -39,7 +42,7 @@ impl BootedHost {
     /// Without root, or without the root file system.
     pub fn new(net: &Net, name: &str, octet: u8, dir: &Path, release: Release) -> BootedHost {
         let (net, name, dir) = (net.clone(), name.to_owned(), dir.to_owned());
-        let mut host = BootedHost { net, name, octet, dir, release, pid: None, owned: true };
+        let mut host = BootedHost { net, name, octet, dir, release, pid: None, disks: Vec::new(), owned: true };
         host.create_disk();
         host.boot();
         host
@@ -73,6 +76,7 @@ impl BootedHost {
     /// Discards all its writes, and boots it as a freshly installed machine.
     pub(super) fn reinstall(&mut self) {
         self.cut_power();
+        self.remove_disks();
         std::fs::remove_dir_all(&self.dir).expect("the host's directory can be removed");
         self.create_disk();
         self.boot();
@@ -84,7 +88,7 @@ impl BootedHost {
         let name = dir.file_name()?.to_string_lossy().into_owned();
         // The host is only entered or killed, and neither needs its address or release.
         let (net, dir, release) = (net.clone(), dir.to_owned(), Release::Bookworm);
-        Some(BootedHost { net, name, octet: 0, dir, release, pid: Some(pid), owned: true })
+        Some(BootedHost { net, name, octet: 0, dir, release, pid: Some(pid), disks: Vec::new(), owned: true })
     }
 
     /// Leaves it running.
@@ -167,6 +171,24 @@ impl BootedHost {
     pub fn cut_power(&mut self) {
         self.kill();
         self.wait_off();
+    }
+
+    /// Stops or resumes all its processes at once. Its kernel continues.
+    ///
+    /// # Panics
+    /// If it is off.
+    pub fn freeze(&self, is_frozen: bool) {
+        std::fs::write(self.group().join("cgroup.freeze"), if is_frozen { "1" } else { "0" }).expect("the host is on");
+    }
+
+    /// Boots it if it has rebooted itself, which here ends it. Returns whether it has.
+    pub fn complete_reboot(&mut self) -> bool {
+        let has_ended = self.pid.is_some_and(|pid| !Path::new("/proc").join(pid.to_string()).exists());
+        if has_ended {
+            self.wait_off();
+            self.power_on(|| ());
+        }
+        has_ended
     }
 
     /// The directory with the files that it has written. It may be changed only while the host is off.

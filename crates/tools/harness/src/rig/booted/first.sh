@@ -35,6 +35,10 @@ urandom 1 9
 tty 5 0
 net/tun 10 200
 END
+for disk in $(cat "$dir/disks" 2> /dev/null); do
+  IFS=: read -r major minor < "sys/block/$disk/dev"
+  mknod -m 660 "dev/$disk" b "$major" "$minor"
+done
 ln -s pts/ptmx dev/ptmx
 ln -s /proc/self/fd dev/fd
 for number in 0:stdin 1:stdout 2:stderr; do
