@@ -222,7 +222,7 @@ impl Failovers<'_> {
             &[Cause::Problem { kind: "node-down", subject: format!("agent/{host}"), text: host }],
             Duration::ZERO,
         )?;
-        poll("its servers start elsewhere", SETTLES_WITHIN, || {
+        self.observer.watch_until(self.cluster, "the failover", || {
             let has_left = |id: &String| {
                 let shown = admin
                     .ask("GET", &format!("/compute/v2.1/servers/{id}"), None)
@@ -230,7 +230,7 @@ impl Failovers<'_> {
                     .unwrap_or_default();
                 shown["server"]["status"] == "ACTIVE" && shown["server"]["OS-EXT-SRV-ATTR:host"] != host
             };
-            if affected.iter().all(has_left) { Ok(()) } else { Err("some have not".to_owned()) }
+            affected.iter().all(has_left)
         })?;
         let started = start.elapsed();
         self.observer.await_service(self.cluster)?;

@@ -79,6 +79,21 @@ impl Observer {
         Ok(())
     }
 
+    /// Checks the invariants until `is_done`.
+    pub(super) fn watch_until(&mut self, cluster: &Cluster, event: &str, is_done: impl Fn() -> bool) -> anyhow::Result<()> {
+        let started = Instant::now();
+        let mut queried = started;
+        while !is_done() {
+            if queried.elapsed() >= STATUS_INTERVAL {
+                let status = self.check_status(cluster)?;
+                ensure!(started.elapsed() < RECOVERS_WITHIN, "{event} has not happened: {status}");
+                queried = Instant::now();
+            }
+            harness::pause(TICK);
+        }
+        Ok(())
+    }
+
     /// Waits until every probe has succeeded again.
     pub(super) fn await_service(&mut self, cluster: &Cluster) -> anyhow::Result<()> {
         let started = Instant::now();
@@ -109,6 +124,7 @@ impl Observer {
                 return Ok(());
             }
             ensure!(started.elapsed() < RECOVERS_WITHIN, "everything serves, but {status}");
+            harness::pause(STATUS_INTERVAL / 2);
         }
     }
 
