@@ -12,7 +12,7 @@ use std::time::Duration;
 use driver::{DriverError, GuestId, Lease};
 use futures_util::future::{Either, select};
 use planted::Bug;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 
 use crate::node::Node;
 
@@ -33,8 +33,8 @@ pub(crate) struct Placement {
 #[derive(Default)]
 pub(crate) struct LeaseSignals {
     pub(crate) placement: watch::Sender<Placement>,
-    /// Ends all sessions, which are then opened again.
-    pub(crate) reconnect: watch::Sender<()>,
+    /// Ends all sessions, which are then opened again. A watch would wake them in random order, which no seed fixes.
+    pub(crate) reconnect: Notify,
 }
 
 impl Node {
@@ -70,7 +70,7 @@ pub(crate) async fn maintain(node: Arc<Node>, lease: Arc<dyn Lease>) {
             continue;
         }
         if node.world.timeout(REMOVAL_WAIT, wait_for_removal(&node, &placement.elsewhere)).await.is_err() {
-            node.lease_signals.reconnect.send_replace(());
+            node.lease_signals.reconnect.notify_waiters();
             continue;
         }
         while let Err(error) = lease.activate(incarnation) {
@@ -92,7 +92,7 @@ pub(crate) async fn maintain(node: Arc<Node>, lease: Arc<dyn Lease>) {
             "the cell has revoked the lease of this node; it connects again"
         );
         node.incarnation.fetch_max(revoked + 1, Ordering::Relaxed);
-        node.lease_signals.reconnect.send_replace(());
+        node.lease_signals.reconnect.notify_waiters();
     }
 }
 

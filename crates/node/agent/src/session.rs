@@ -113,14 +113,14 @@ impl Node {
     async fn run_session(self: &Arc<Self>, target: &Target, backoff: &mut Retry) -> Result<(), tonic::Status> {
         let cx = Cx::root(&self.config.ring, None, self.world.now() + ANSWER_WAIT_MAX);
         let mut client = NodesServiceClient::new(self.config.peers.channel(target, &cx));
-        let mut reconnect = self.lease_signals.reconnect.subscribe();
+        let mut reconnect = pin!(self.lease_signals.reconnect.notified());
         let request = self.connect_request();
         let listed: BTreeSet<Bytes> = request.balancers.iter().cloned().collect();
         let incarnation = request.incarnation.unwrap_or_default();
         let mut stream = client.attend(request).await?.into_inner();
         let mut reporting = None;
         loop {
-            let welcome = match select(pin!(stream.message()), pin!(reconnect.changed())).await {
+            let welcome = match select(pin!(stream.message()), reconnect.as_mut()).await {
                 Either::Left((message, _)) => message?,
                 Either::Right(_) => None,
             };

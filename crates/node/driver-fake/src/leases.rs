@@ -5,13 +5,18 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use driver::{DriverError, GuestId, GuestSpec, Lease, ObservedState, lease};
-use tokio::sync::watch;
+use parking_lot::Mutex;
+use tokio::sync::Notify;
 use world::Mono;
 
 use crate::machine::FakeMachine;
 
-/// The leases by node; `None`: the nodes have none.
-pub(crate) type Leases = watch::Sender<Option<BTreeMap<String, NodeLease>>>;
+#[derive(Default)]
+pub(crate) struct Leases {
+    /// `None`: the nodes have none.
+    by_node: Mutex<Option<BTreeMap<String, NodeLease>>>,
+    changed: Notify,
+}
 
 #[derive(Default)]
 pub(crate) struct NodeLease {
@@ -29,13 +34,13 @@ struct FakeLease {
 impl FakeMachine {
     /// Gives a lease to each agent that starts from now on.
     pub fn enable_leases(&self) {
-        self.leases.send_replace(Some(BTreeMap::new()));
+        *self.leases.by_node.lock() = Some(BTreeMap::new());
     }
 
     /// The lease of `node`, if they are enabled.
     pub fn lease(self: &Arc<Self>, node: &str) -> Option<Arc<dyn Lease>> {
         let lease = FakeLease { machine: Arc::clone(self), node: node.to_owned() };
-        self.leases.borrow().is_some().then(|| Arc::new(lease) as _)
+        self.leases.by_node.lock().is_some().then(|| Arc::new(lease) as _)
     }
 
     /// Whether the lease that `node` renews is revoked.
@@ -44,7 +49,7 @@ impl FakeMachine {
     }
 
     fn find_revocation(&self, node: &str) -> Option<Mono> {
-        let leases = self.leases.borrow();
+        let leases = self.leases.by_node.lock();
         let lease = leases.as_ref()?.get(node)?;
         lease.revoked.range(lease.active..).map(|(_, at)| *at).min()
     }
@@ -52,12 +57,13 @@ impl FakeMachine {
     /// Whether an expired lease stops the traffic of `guest` on `node`.
     pub(crate) fn is_cut_off(&self, node: &str, guest: GuestId) -> bool {
         let has_expired = self.find_revocation(node).is_some_and(|at| self.world.now().since(at) >= lease::DURATION);
-        let leases = self.leases.borrow();
+        let leases = self.leases.by_node.lock();
         has_expired && leases.as_ref().and_then(|all| all.get(node)).is_some_and(|lease| lease.guarded.contains(&guest))
     }
 
     fn change_lease(&self, node: &str, change: impl FnOnce(&mut NodeLease)) {
-        self.leases.send_modify(|all| change(all.get_or_insert_default().entry(node.to_owned()).or_default()));
+        change(self.leases.by_node.lock().get_or_insert_default().entry(node.to_owned()).or_default());
+        self.leases.changed.notify_waiters();
     }
 }
 
@@ -86,14 +92,15 @@ impl Lease for FakeLease {
     }
 
     async fn wait_for_revocation(&self, incarnation: u64) -> u64 {
-        let mut leases = self.machine.leases.subscribe();
+        let leases = &self.machine.leases;
         loop {
+            let changed = leases.changed.notified();
             let find_highest = |all: &BTreeMap<String, NodeLease>| all.get(&self.node)?.revoked.keys().max().copied();
-            let highest = leases.borrow_and_update().as_ref().and_then(find_highest);
+            let highest = leases.by_node.lock().as_ref().and_then(find_highest);
             if let Some(highest) = highest.filter(|highest| *highest >= incarnation) {
                 return highest;
             }
-            leases.changed().await.expect("the machine has the sender");
+            changed.await;
         }
     }
 
