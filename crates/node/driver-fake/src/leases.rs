@@ -1,30 +1,14 @@
 //! Simulated leases. A revoked one lasts for its whole duration, as if it had been renewed just before.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use async_trait::async_trait;
 use driver::{DriverError, GuestId, GuestSpec, Lease, ObservedState, lease};
-use parking_lot::Mutex;
-use tokio::sync::Notify;
 use world::Mono;
 
+use crate::lease_table::NodeLease;
 use crate::machine::FakeMachine;
-
-#[derive(Default)]
-pub(crate) struct Leases {
-    /// `None`: the nodes have none.
-    by_node: Mutex<Option<BTreeMap<String, NodeLease>>>,
-    changed: Notify,
-}
-
-#[derive(Default)]
-pub(crate) struct NodeLease {
-    active: u64,
-    /// The time of each revocation, by its highest incarnation.
-    revoked: BTreeMap<u64, Mono>,
-    guarded: BTreeSet<GuestId>,
-}
 
 struct FakeLease {
     machine: Arc<FakeMachine>,

@@ -26,6 +26,7 @@ mod faults;
 mod file;
 mod firmware_state;
 mod guests;
+mod lease_table;
 mod leases;
 mod machine;
 mod migrations;

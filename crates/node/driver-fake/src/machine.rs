@@ -59,7 +59,7 @@ pub struct FakeMachine {
     pub(crate) balancers: Mutex<crate::balancer_table::BalancerTable>,
     /// Never locked together with another mutex.
     pub(crate) disks: Mutex<DiskTable>,
-    pub(crate) leases: crate::leases::Leases,
+    pub(crate) leases: crate::lease_table::Leases,
     inner: Mutex<Inner>,
 }
 
@@ -119,7 +119,7 @@ impl FakeMachine {
             quiesces: Mutex::default(),
             balancers: Mutex::default(),
             disks: Mutex::default(),
-            leases: crate::leases::Leases::default(),
+            leases: crate::lease_table::Leases::default(),
             inner: Mutex::new(inner),
         })
     }

@@ -3,7 +3,9 @@
 //! A process of its own [renews](renew_forever) it, so that guests outlive their agent. They share three files: the incarnation
 //! to renew, the highest revoked one, and the last error.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
+use std::io::Write;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -99,6 +101,7 @@ impl Lease for NodeLease {
 /// Renews the lease of `node` while Ceph's monitors confirm it.
 #[expect(clippy::disallowed_methods, reason = "this process has no runtime, and its lease lasts in real time")]
 pub fn renew_forever(cell: &str, node: &str, networks: &node_net::Config) -> ! {
+    std::thread::spawn(|| eprintln!("cannot listen, so a freeze of this host will go unnoticed: {}", answer_probes()));
     let mut connection = None;
     let mut reported = None;
     loop {
@@ -110,6 +113,25 @@ pub fn renew_forever(cell: &str, node: &str, networks: &node_net::Config) -> ! {
             reported = Some(error);
         }
     }
+}
+
+/// Lets coordinators tell a hung agent, whose guests run, from a frozen host.
+fn answer_probes() -> std::io::Error {
+    const HANDSHAKE_FAILURE: [u8; 7] = [21, 3, 3, 0, 2, 2, 40];
+    const OPEN_MAX: usize = 64;
+    let bind = |address: IpAddr| TcpListener::bind((address, driver::lease::PORT));
+    let listener = match bind(Ipv6Addr::UNSPECIFIED.into()).or_else(|_| bind(Ipv4Addr::UNSPECIFIED.into())) {
+        Ok(listener) => listener,
+        Err(error) => return error,
+    };
+    // Closing a socket with unread data resets it, which could discard the alert.
+    let mut open = VecDeque::new();
+    for mut socket in listener.incoming().flatten() {
+        let _peer_may_be_gone = socket.write_all(&HANDSHAKE_FAILURE);
+        open.push_front(socket);
+        open.truncate(OPEN_MAX);
+    }
+    std::io::ErrorKind::UnexpectedEof.into()
 }
 
 fn renew(cell: &str, node: &str, networks: &node_net::Config, connection: &mut Option<RevocationReader>) -> Result<()> {

@@ -13,6 +13,8 @@ use crate::pool::PoolKind;
 pub const FACT: &str = "lease";
 /// The fact that removes an isolated node from the overlay. The node's next report replaces it.
 pub const ISOLATED_FACT: &str = "isolated";
+/// The TCP port at which the process that renews the lease shows that it runs. It sends a TLS alert, and reads nothing.
+pub const PORT: u16 = 5013;
 /// The time from the request for a renewal until the expiry. It outlasts the election of a monitor.
 pub const DURATION: Duration = Duration::from_secs(25);
 /// The time after a revocation at which the lease has certainly expired, also if the clocks run at slightly different rates.

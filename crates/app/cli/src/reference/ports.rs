@@ -6,6 +6,7 @@ use std::fmt::Write as _;
 use clap::CommandFactory;
 use daemon::ceph::{DAEMON_PORTS, MONITOR_PORT};
 use daemon::home::DEFAULT_LISTEN;
+use driver::lease::PORT as LEASE_PORT;
 use node_storage::EXPORT_PORTS;
 
 use super::{NOTE, escaped, help};
@@ -50,6 +51,7 @@ pub(super) fn ufw_profiles() -> String {
         tcp.extend(options.filter_map(|option| port_in(unit, option)).map(str::to_owned));
     }
     tcp.insert(MONITOR_PORT.to_string());
+    tcp.insert(LEASE_PORT.to_string());
     tcp.insert(format!("{}:{}", DAEMON_PORTS.start(), DAEMON_PORTS.end()));
     let tcp = Vec::from_iter(tcp).join(",");
     let first = EXPORT_PORTS.start;
@@ -79,6 +81,7 @@ fn describe_between_hosts() -> String {
          | {vxlan} | UDP | VXLAN of tenant networks, on the port number of the agent's `--rpc-listen` |\n\
          | {} | UDP | WireGuard, on the next port, unless `network.encryption` is off |\n\
          | {first} to {last} | TCP | NBD exports of volumes, and migrations, on all addresses of a node |\n\
+         | {LEASE_PORT} | TCP | probes of a node with a lease, whose agent is silent |\n\
          | none | ICMP, ICMPv6 | probes of the paths between nodes |\n\
          | none | IP protocol 112 | VRRP between control hosts, for a virtual IP |\n\n",
         vxlan + 1

@@ -12,7 +12,7 @@ use config::{Settings, keys};
 use coordinator::record::running;
 use futures_util::future::join_all;
 use migration::{Migrations, NODE_FENCE, isolation, on_node};
-use names::{Directory, Status};
+use names::{Cause, Directory, Status};
 use parking_lot::Mutex;
 use pki::{Identity, Role};
 use placement::Node;
@@ -109,6 +109,10 @@ impl AutomaticFencing {
                 alive += usize::from(agent.status == Status::Alive);
                 match agent.status {
                     Status::Unreachable { .. } | Status::Dead { .. } => failed.insert(agent.identity.name.clone()),
+                    // A frozen host's kernel answers, so liveness never gives its agent up.
+                    Status::Suspected { cause: Cause::Silent, .. } if self.isolates(&agent.identity.name) => {
+                        failed.insert(agent.identity.name.clone())
+                    }
                     Status::Alive | Status::Suspected { .. } | Status::Left { .. } => {
                         failed.remove(&agent.identity.name)
                     }
@@ -168,7 +172,12 @@ impl AutomaticFencing {
 
     async fn probe(&self, node: &Node) -> HostState {
         let listing = self.directory.get(Role::Agent, &node.name);
-        let is_unreachable = listing.is_some_and(|listing| matches!(listing.status, Status::Unreachable { .. }));
+        let status = listing.as_ref().map(|listing| &listing.status);
+        let is_unreachable = matches!(status, Some(Status::Unreachable { .. }));
+        if self.isolates(&node.name) {
+            let is_silent = matches!(status, Some(Status::Suspected { cause: Cause::Silent, .. }));
+            return evidence::probe_leaseholder(&*self.prober, &node.endpoint, is_unreachable || is_silent).await;
+        }
         evidence::probe(&*self.prober, &node.endpoint, is_unreachable).await
     }
 
@@ -198,7 +207,11 @@ impl AutomaticFencing {
     }
 
     fn can_fence(&self, node: &str) -> bool {
-        self.programs.has(node) || self.view.peek(|reader| self.programs.isolates(reader, node))
+        self.programs.has(node) || self.isolates(node)
+    }
+
+    fn isolates(&self, node: &str) -> bool {
+        self.view.peek(|reader| self.programs.isolates(reader, node))
     }
 
     /// Whether the node needs no request, because it is being fenced or has returned.

@@ -3,6 +3,7 @@
 //! A liveness verdict is not enough: an agent also loses its session when either clock is wrong, or when this host is
 //! partitioned. So the agent is probed without certificates, and the other control hosts must confirm the result.
 
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -61,6 +62,17 @@ pub(super) async fn probe(prober: &dyn Prober, endpoint: &str, is_unreachable: b
             false => HostState::Hung,
         },
         Probe::Connected | Probe::Refused | Probe::Untried => HostState::NotFailed,
+    }
+}
+
+/// Probes a host that would be isolated. Its guests outlive a hung agent, so it is hung only if its lease is not served either.
+pub(super) async fn probe_leaseholder(prober: &dyn Prober, endpoint: &str, is_waited_for: bool) -> HostState {
+    let state = probe(prober, endpoint, is_waited_for).await;
+    let Some(agent) = endpoint.parse::<SocketAddr>().ok().filter(|_| state == HostState::Hung) else { return state };
+    match probe(prober, &SocketAddr::new(agent.ip(), node_spec::lease::PORT).to_string(), true).await {
+        HostState::Hung => HostState::Hung,
+        // A firewall may drop that port.
+        HostState::Silent | HostState::Running | HostState::NotFailed => HostState::NotFailed,
     }
 }
 
