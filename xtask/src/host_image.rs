@@ -40,7 +40,7 @@ const INSTALLED: &str =
 /// The further packages of [`Release::BookwormNode`]. Installing them on each host of each run would take minutes.
 const NODE_PACKAGES: &str = "bridge-utils,ceph-mgr,ceph-mon,ceph-osd,dnsmasq-base,etcd-client,etcd-server,haproxy,\
                              ifupdown,iputils-ping,isc-dhcp-client,keepalived,libfaketime,nats-server,netplan.io,\
-                             nftables,qemu-block-extra,qemu-system-x86,qemu-utils,ufw,wireguard-go,wireguard-tools";
+                             nftables,qemu-block-extra,qemu-system-x86,qemu-utils,swtpm,ufw,wireguard-go,wireguard-tools";
 /// The services of those packages that a cell does not use, or that wait for udev. Debian's own etcd runs, as on a real host.
 const NODE_MASKED: &str =
     "ceph-crash.service haproxy.service ifupdown-pre.service nats-server.service rbdmap.service smartmontools.service";

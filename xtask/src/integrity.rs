@@ -30,7 +30,7 @@ use std::path::{Path, PathBuf};
 use anyhow::ensure;
 use clap::ValueEnum;
 
-use crate::test::suites::selection::prepend_path;
+use crate::run::prepend_path;
 use crate::{build, isolation, packages, qemu, run};
 
 const OPERATIONS: usize = 1000;

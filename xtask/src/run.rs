@@ -1,6 +1,7 @@
 //! Running other programs from the repository's root.
 
 use std::ffi::{OsStr, OsString};
+use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
 use anyhow::{Context, bail};
@@ -76,4 +77,11 @@ pub(crate) fn succeeds(command: &mut Command) -> bool {
 fn command_line(command: &Command) -> String {
     let words = std::iter::once(command.get_program()).chain(command.get_args());
     words.map(|word| word.to_string_lossy()).collect::<Vec<_>>().join(" ")
+}
+
+/// Puts `dir` first in the `PATH` of a command.
+pub(crate) fn prepend_path(command: &mut Command, dir: PathBuf) -> anyhow::Result<()> {
+    let own = std::env::var_os("PATH").unwrap_or_default();
+    command.env("PATH", std::env::join_paths(std::iter::once(dir).chain(std::env::split_paths(&own)))?);
+    Ok(())
 }

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 const PORT: u16 = 5514;
 
 #[derive(Default)]
-struct Heard {
+struct Receptions {
     /// The boot ids of each server, in their order.
     boots: BTreeMap<String, Vec<String>>,
     /// The first beacon of each server's latest boot.
@@ -21,7 +21,7 @@ struct Heard {
     violation: Option<String>,
 }
 
-pub(super) struct Beacons(Arc<Mutex<Heard>>);
+pub(super) struct Beacons(Arc<Mutex<Receptions>>);
 
 /// The script that makes a guest send to `receiver`, now and after each boot.
 pub(super) fn format_script(receiver: Ipv4Addr, name: &str) -> String {
@@ -34,7 +34,7 @@ pub(super) fn format_script(receiver: Ipv4Addr, name: &str) -> String {
     )
 }
 
-impl Heard {
+impl Receptions {
     fn record(&mut self, message: &str, now: Instant) {
         let words: Vec<&str> = message.split_whitespace().collect();
         let [.., kind @ ("beacon" | "wrote"), name, boot] = words[..] else { return };
@@ -57,8 +57,8 @@ impl Heard {
 impl Beacons {
     pub(super) fn listen(address: Ipv4Addr) -> std::io::Result<Beacons> {
         let socket = UdpSocket::bind((address, PORT))?;
-        let heard = Arc::new(Mutex::new(Heard::default()));
-        let shared = Arc::clone(&heard);
+        let receptions = Arc::new(Mutex::new(Receptions::default()));
+        let shared = Arc::clone(&receptions);
         std::thread::spawn(move || {
             let mut message = [0; 1500];
             while let Ok(length) = socket.recv(&mut message) {
@@ -69,10 +69,10 @@ impl Beacons {
                     .record(text.trim_end_matches('\0'), Instant::now());
             }
         });
-        Ok(Beacons(heard))
+        Ok(Beacons(receptions))
     }
 
-    fn lock(&self) -> std::sync::MutexGuard<'_, Heard> {
+    fn lock(&self) -> std::sync::MutexGuard<'_, Receptions> {
         self.0.lock().expect("no thread panics with the lock")
     }
 
@@ -107,14 +107,14 @@ mod tests {
 
     #[test]
     fn earlier_boot_must_stay_silent() {
-        let mut heard = Heard::default();
+        let mut receptions = Receptions::default();
         for message in
             ["<13>root: beacon web a", "<13>root: wrote web a", "<13>root: beacon db c", "<13>root: beacon web b"]
         {
-            heard.record(message, Instant::now());
+            receptions.record(message, Instant::now());
         }
-        assert_eq!(heard.violation, None);
-        heard.record("<13>root: beacon web a", Instant::now());
-        assert!(heard.violation.is_some());
+        assert_eq!(receptions.violation, None);
+        receptions.record("<13>root: beacon web a", Instant::now());
+        assert!(receptions.violation.is_some());
     }
 }

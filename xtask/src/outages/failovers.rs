@@ -1,6 +1,5 @@
 //! The faults of hosts with replicated storage and without fence devices. A further server is directly on the LAN.
 
-use std::process::Stdio;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
@@ -323,20 +322,12 @@ impl Failovers<'_> {
         let session = std::thread::spawn(move || {
             login.run_within(REBOOTS_WITHIN, &address, "until rm /tmp/end 2> /dev/null; do date; sleep 1; done")
         });
-        let mut command = self.cluster.site.host(host).enter();
-        let mut child = command.args(["mainstay", "host", "reboot", "--all", "--yes"]).stdin(Stdio::null()).spawn()?;
+        // As a unit: a child of this process would keep its host's namespace from ending.
+        self.run_on(host, "rm -rf /var/lib/mainstay-reboot; systemd-run mainstay host reboot --all --yes")?;
         let mut rebooted = Vec::new();
         let result = poll("the reboots end", REBOOTS_WITHIN, || {
-            // The command must be reaped before its host's namespace can end.
-            let has_ended = child.try_wait().is_ok_and(|status| status.is_some());
             rebooted.extend(HOSTS.into_iter().filter(|name| self.cluster.site.host_mut(name).complete_reboot()));
-            let finished = has_ended.then(|| {
-                self.cluster
-                    .site
-                    .host(host)
-                    .run("cd /var/lib/mainstay-reboot; test ! -e running.json; cat finished.json")
-            });
-            finished.unwrap_or_else(|| Err("the command runs".to_owned()))
+            self.cluster.site.host(host).run("cat /var/lib/mainstay-reboot/finished.json")
         })?;
         ensure!(
             rebooted.len() == HOSTS.len() && result.contains("\"failure\":null"),

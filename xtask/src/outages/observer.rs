@@ -80,7 +80,12 @@ impl Observer {
     }
 
     /// Checks the invariants until `is_done`.
-    pub(super) fn watch_until(&mut self, cluster: &Cluster, event: &str, is_done: impl Fn() -> bool) -> anyhow::Result<()> {
+    pub(super) fn watch_until(
+        &mut self,
+        cluster: &Cluster,
+        event: &str,
+        is_done: impl Fn() -> bool,
+    ) -> anyhow::Result<()> {
         let started = Instant::now();
         let mut queried = started;
         while !is_done() {

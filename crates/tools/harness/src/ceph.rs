@@ -74,6 +74,21 @@ impl Ceph {
         ceph
     }
 
+    /// Starts radosgw at `endpoint`, with one user.
+    pub fn start_gateway(&mut self, endpoint: std::net::SocketAddr, access_key: &str, secret: &str) {
+        let user =
+            ["user", "create", "--uid=cell", "--display-name=cell", "--access-key", access_key, "--secret", secret];
+        self.tool("radosgw-admin", &user);
+        let data = self.path("run");
+        self.daemon(
+            "radosgw",
+            &["-n", "client.admin", "--rgw-data", &data, "--rgw-frontends", &format!("beast endpoint={endpoint}")],
+        );
+        crate::until("radosgw listens", std::time::Duration::from_secs(180), || {
+            std::net::TcpStream::connect(endpoint).map(drop).map_err(|error| error.to_string())
+        });
+    }
+
     /// The directory with the clients' `/etc/ceph` files.
     pub fn etc(&self) -> PathBuf {
         self.dir.join("etc")
@@ -186,6 +201,8 @@ cluster addr = {address}
 ms bind ipv6 = false
 osd pool default size = 1
 osd pool default min size = 1
+osd pool default pg num = 8
+osd pool default pgp num = 8
 osd crush chooseleaf type = 0
 mon allow pool size one = true
 auth allow insecure global id reclaim = false

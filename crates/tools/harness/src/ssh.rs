@@ -48,7 +48,14 @@ impl Login {
         self.run_with(Command::new("ssh"), "tiny", address, command, input.into())
     }
 
-    fn run_with(&self, mut ssh: Command, user: &str, address: &str, command: &str, input: Stdio) -> Result<String, String> {
+    fn run_with(
+        &self,
+        mut ssh: Command,
+        user: &str,
+        address: &str,
+        command: &str,
+        input: Stdio,
+    ) -> Result<String, String> {
         let known_hosts = format!("UserKnownHostsFile={}", self.known_hosts.display());
         ssh.arg("-i").arg(&self.key).args(["-o", &known_hosts, "-o", "StrictHostKeyChecking=no"]);
         ssh.args(["-o", "BatchMode=yes", "-o", "ConnectTimeout=5", "-o", "LogLevel=ERROR"]);

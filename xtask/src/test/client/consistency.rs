@@ -5,8 +5,8 @@
 use std::path::{Path, PathBuf};
 
 use super::cell;
+use crate::run::prepend_path;
 use crate::test::suites::read_seed;
-use crate::test::suites::selection::prepend_path;
 use crate::{isolation, packages, paths, programs, run};
 
 const SCRIPTS: &str = "xtask/src/test/client";

@@ -1,7 +1,8 @@
 //! The long suites: those that take minutes or hours, or wait in real time. `docs/internals/testing.md` describes them.
 
-use super::selection::{Tests, prepend_path};
+use super::selection::Tests;
 use super::{Suite, read_seed};
+use crate::run::prepend_path;
 use crate::test::{self, TestOptions, acme, client, count, doctests};
 use crate::{
     cloud_image, host_image, integrity, outages, package, packages, programs, python, qemu, run, sim, upgrade,
@@ -197,6 +198,16 @@ pub(super) const SUITES: &[Suite] = &[
         files: &["tests/tests/suites/installed", "docs/"],
         prepare: prepare_installed,
         run: test_installed,
+    },
+    Suite {
+        name: "disaster",
+        description: "a cluster is lost with its bucket's objects, and returns on other hosts",
+        files: &["tests/tests/suites/installed", "docs/operator/disaster.md"],
+        prepare: || packages::for_undo().and_then(|()| prepare_installed()),
+        run: || {
+            package::current_for_tests()
+                .and_then(|_| Tests::select(&["installed::disaster::"])?.with_option("--show-output").run())
+        },
     },
     Suite {
         name: "upgrade",
@@ -450,6 +461,7 @@ fn test_installed() -> anyhow::Result<()> {
     // The upgrade test needs the previous release, and is part of the suite `upgrade`.
     Tests::select(&["installed::"])?
         .except("installed::upgrade::")
+        .except("installed::disaster::")
         .except("installed::adoption::upgrade::")
         .with_option("--show-output")
         .run()

@@ -8,6 +8,7 @@ use std::process::Command;
 
 use anyhow::ensure;
 
+use crate::run::prepend_path;
 use crate::test::count;
 use crate::{build, paths, run};
 
@@ -71,13 +72,6 @@ impl Tests {
         ensure!(count.passed >= self.names.len() as u64, "{} tests were selected, but {count}", self.names.len());
         Ok(())
     }
-}
-
-/// Puts `dir` first in the `PATH` of a command.
-pub(crate) fn prepend_path(command: &mut Command, dir: PathBuf) -> anyhow::Result<()> {
-    let own = std::env::var_os("PATH").unwrap_or_default();
-    command.env("PATH", std::env::join_paths(std::iter::once(dir).chain(std::env::split_paths(&own)))?);
-    Ok(())
 }
 
 /// The matching names in the output of `--list`. Each prefix must match.
