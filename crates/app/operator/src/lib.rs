@@ -30,6 +30,7 @@ mod operations;
 mod overload;
 mod peer_clocks;
 mod placements;
+pub mod protection;
 mod reach;
 mod reports;
 pub mod reservations;

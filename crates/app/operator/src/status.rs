@@ -201,6 +201,7 @@ async fn collect(context: &Context, detail: Detail) -> Findings {
     let (images_lacking, lacking) = content::status(context, detail);
     problems.extend(lacking);
     problems.extend(context.view.peek(|reader| backup_schedule::problems(reader, world.time())));
+    problems.extend(context.view.peek(|reader| crate::protection::find_problems(reader, world.time())));
     problems.extend(context.view.peek(|reader| load_balancers::all(reader, now)));
     problems.extend(context.view.peek(unlisted_secrets::find));
     problems.extend(context.view.peek(|reader| takeovers::find_problems(reader, &processes)));

@@ -79,6 +79,7 @@ pub(crate) fn routes() -> Routes<Arc<Compute>> {
         .get("/servers/{id}/diagnostics", diagnostics::show)
         .post("/servers/{id}/remote-consoles", consoles::create, Repeat::custom())
         .replay("/servers/{id}/remote-consoles", consoles::replay)
+        .get("/servers/{id}/mainstay-protection", parts::protection)
         .get("/servers/{id}/os-server-password", parts::password)
         .delete("/servers/{id}/os-server-password", parts::clear_password)
         .get("/os-migrations", migrations::all)

@@ -284,7 +284,14 @@ async fn attach(cell: &Cell, oracle: &Mutex<Oracle>, volume: String) {
 async fn back_up(cell: &Cell, oracle: &Mutex<Oracle>, image: &'static str) {
     let Some(server) = id_of(oracle, "it") else { return };
     let (name, backup_type) = ("nightly".to_owned(), "daily".to_owned());
-    let new = NewBackup { image: image_id(image), name, backup_type, properties: <_>::default(), keep: Some(1) };
+    let new = NewBackup {
+        image: image_id(image),
+        name,
+        backup_type,
+        is_automatic: false,
+        properties: <_>::default(),
+        keep: Some(1),
+    };
     let answer = cell.ask(move |control| {
         Box::pin(async move {
             control.servers.back_up(&cx(&control, &format!("req-{image}")), &caller(), &server, &new).await

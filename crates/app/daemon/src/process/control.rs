@@ -383,6 +383,7 @@ async fn start_with_store(base: Base) -> anyhow::Result<RunningControl> {
         let hosts =
             operator::hosts::HostRegistry { world: world.clone(), view: Arc::clone(view), vault: plan.home.vault() };
         routes = routes.add_service(operator::hosts::service(hosts, &membership.directory));
+        routes = routes.add_service(operator::protection::service(process.servers()));
         routes = routes.add_service(operator::shutdown::service(process.servers(), &sessions));
         let (directory, programs) = (&process.base.membership.directory, fence_programs(&process));
         routes = routes.add_service(operator::maintenance::service(process.migrations(), directory, programs));

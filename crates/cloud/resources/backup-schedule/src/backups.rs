@@ -18,6 +18,7 @@ use crate::record::{ScheduledBackup, Subject};
 
 /// The `backup_type` of scheduled backups.
 const BACKUP_TYPE: &str = "scheduled";
+const AUTOMATIC_TYPE: &str = "automatic";
 /// The name of a server's action.
 const ACTION: &str = "createBackup";
 /// The part of a subject's name that its backups have. It leaves space for the time.
@@ -51,6 +52,13 @@ impl Source {
                 reader.get(&id)?.map(|(volume, revision)| Source::Volume(Box::new(volume), revision))
             }
         })
+    }
+
+    pub(crate) fn subject(&self) -> Subject {
+        match self {
+            Source::Server(server, _) => Subject::Server(server.id),
+            Source::Volume(volume, _) => Subject::Volume(volume.id),
+        }
     }
 
     pub(crate) fn project(&self) -> &ProjectId {
@@ -89,15 +97,18 @@ impl Source {
         reader: &Reader<'_>,
         owners: &Owners,
         txn: &mut Txn,
+        is_automatic: bool,
     ) -> Result<ScheduledBackup, AcceptError> {
         let id = world::ids::random_uuid(cx.world());
         let started = cx.world().time().estimate();
+        let backup_type = if is_automatic { AUTOMATIC_TYPE } else { BACKUP_TYPE };
         match self {
             Source::Server(server, revision) => {
                 let new = servers::backup::NewBackup {
                     image: ImageId::from_uuid(id),
                     name: backup_name(&server.name, started),
-                    backup_type: BACKUP_TYPE.to_owned(),
+                    backup_type: backup_type.to_owned(),
+                    is_automatic,
                     properties: BTreeMap::new(),
                     keep: None,
                 };
@@ -111,7 +122,8 @@ impl Source {
                     user: volume.user.clone(),
                     name: backup_name(&volume.name, started),
                     description: None,
-                    metadata: BTreeMap::from([("backup_type".to_owned(), BACKUP_TYPE.to_owned())]),
+                    metadata: BTreeMap::from([("backup_type".to_owned(), backup_type.to_owned())]),
+                    is_automatic,
                     is_incremental: true,
                     captured_by: None,
                     server_backup: None,
@@ -119,7 +131,7 @@ impl Source {
                 volumes::add_backup(cx, reader, owners, txn, (&volume, revision), &new)?;
             }
         }
-        Ok(ScheduledBackup { id, started })
+        Ok(ScheduledBackup { id, started, complete_at: 0 })
     }
 
     /// Adds to `txn` the report of `miss` to the owner: a failed action of a server, or a message about a volume.

@@ -14,7 +14,7 @@ use volumes::VolumeRecord;
 use world::Wall;
 
 use crate::overview;
-use crate::record::{Schedule, Subject};
+use crate::record::{Schedule, ScheduleId, Subject};
 
 /// Servers and volumes with a policy that their schedule does not have.
 const SERVER_POLICY: &str = "backup policy of a server";
@@ -34,6 +34,7 @@ const BY_STATE: &str = "backup schedule by state";
 pub(crate) const ACTIVE: &str = "active";
 /// The last backup has failed or was missed.
 pub(crate) const FAILING: &str = "failing";
+const RUNNING_AUTOMATIC: &str = "running automatically";
 
 /// The indexes that a view needs for this crate.
 pub fn indexes() -> Vec<Index> {
@@ -43,7 +44,7 @@ pub fn indexes() -> Vec<Index> {
             Server::TABLE,
             IndexJoin {
                 table: Schedule::TABLE,
-                key: |server| Some(Schedule::key_of(&Policy::of_server(server)?.subject)),
+                key: |server| Some(Schedule::key_of(&Policy::of_server(server)?.subject.own_schedule())),
                 terms: |server, schedule| unadopted(Policy::of_server(server), schedule),
             },
         ),
@@ -52,7 +53,7 @@ pub fn indexes() -> Vec<Index> {
             VolumeRecord::TABLE,
             IndexJoin {
                 table: Schedule::TABLE,
-                key: |volume| Some(Schedule::key_of(&Policy::of_volume(volume)?.subject)),
+                key: |volume| Some(Schedule::key_of(&Policy::of_volume(volume)?.subject.own_schedule())),
                 terms: |volume, schedule| unadopted(Policy::of_volume(volume), schedule),
             },
         ),
@@ -106,7 +107,7 @@ impl Policy {
     }
 
     fn of_schedule(bytes: &Bytes) -> Option<Policy> {
-        let Schedule { subject, project, policy, .. } = Schedule::decode(bytes).ok()?;
+        let Schedule { subject, project, policy, .. } = Schedule::decode(bytes).ok().filter(|it| !it.is_automatic)?;
         Some(Policy { subject, project, text: policy })
     }
 }
@@ -159,35 +160,41 @@ fn due_term(due: Wall) -> String {
 fn state_terms(schedule: &Schedule, terms: &mut Terms) {
     terms.extend((schedule.running.is_some() || schedule.needs_pruning).then_some(ACTIVE));
     terms.extend(schedule.failure.is_some().then_some(FAILING));
+    terms.extend((schedule.is_automatic && schedule.running.is_some()).then_some(RUNNING_AUTOMATIC));
 }
 
-fn subject_at(key: &Key) -> Option<Subject> {
-    Subject::parse(key.to_text().strip_prefix(Schedule::TABLE)?)
+fn schedule_at(key: &Key) -> Option<ScheduleId> {
+    ScheduleId::parse(key.to_text().strip_prefix(Schedule::TABLE)?)
 }
 
-/// The subjects whose schedule is missing, outdated or no longer needed.
-pub(crate) fn changed(reader: &Reader<'_>) -> BTreeSet<Subject> {
+/// The schedules that are missing, outdated or no longer needed.
+pub(crate) fn changed(reader: &Reader<'_>) -> BTreeSet<ScheduleId> {
     let indexes = [SERVER_POLICY, VOLUME_POLICY, SERVER_SCHEDULE, VOLUME_SCHEDULE].into_iter();
     let terms = indexes.flat_map(|index| reader.terms_under(index, CHANGED, (None, None)));
-    terms.filter_map(|(term, _)| Subject::parse(term.strip_prefix(CHANGED)?)).collect()
+    terms.filter_map(|(term, _)| ScheduleId::parse(term.strip_prefix(CHANGED)?)).collect()
 }
 
-/// The subjects with a due time, the earliest first.
-pub(crate) fn by_due<'r>(reader: &'r Reader<'_>) -> impl DoubleEndedIterator<Item = (Wall, Subject)> + 'r {
+/// The schedules with a due time, the earliest first.
+pub(crate) fn by_due<'r>(reader: &'r Reader<'_>) -> impl DoubleEndedIterator<Item = (Wall, ScheduleId)> + 'r {
     let entry =
-        |(term, key): (&str, &Key)| Some((Wall::from_micros(u64::from_str_radix(term, 16).ok()?), subject_at(key)?));
+        |(term, key): (&str, &Key)| Some((Wall::from_micros(u64::from_str_radix(term, 16).ok()?), schedule_at(key)?));
     reader.terms_under(BY_DUE, "", (None, None)).filter_map(entry)
 }
 
-/// The subjects whose schedule is [`ACTIVE`] or [`FAILING`].
-pub(crate) fn in_state(reader: &Reader<'_>, state: &str) -> Vec<Subject> {
-    reader.keys_by(BY_STATE, state).filter_map(subject_at).collect()
+/// The schedules that are [`ACTIVE`] or [`FAILING`].
+pub(crate) fn in_state(reader: &Reader<'_>, state: &str) -> Vec<ScheduleId> {
+    reader.keys_by(BY_STATE, state).filter_map(schedule_at).collect()
 }
 
-/// The subjects whose backup is due more than their policy's own period after `now`.
-pub(crate) fn beyond_period(reader: &Reader<'_>, now: Wall) -> Vec<Subject> {
+/// The number of automatic backups in progress.
+pub(crate) fn count_automatic_backups(reader: &Reader<'_>) -> usize {
+    reader.count_by(BY_STATE, RUNNING_AUTOMATIC)
+}
+
+/// The schedules whose backup is due more than their policy's own period after `now`.
+pub(crate) fn beyond_period(reader: &Reader<'_>, now: Wall) -> Vec<ScheduleId> {
     let first = due_term(now);
-    reader.terms_under(BY_PERIOD_START, "", (Some(&first), None)).filter_map(|(_, key)| subject_at(key)).collect()
+    reader.terms_under(BY_PERIOD_START, "", (Some(&first), None)).filter_map(|(_, key)| schedule_at(key)).collect()
 }
 
 #[cfg(test)]

@@ -7,14 +7,17 @@
 //! - `record`: the record. `index`: finds the schedules that need a step.
 //! - `step`: decides and builds the next commit of one schedule. `backups`: the backups of both kinds of subject.
 //! - [`start`]: the task of a coordinator. [`problems()`]: failed and missed backups, for operators.
+//! - [`protection`], [`automatic`]: the operator's policies, which give each resource a second schedule.
 //! - [`Overview`]: a resource with its next and last backup, for the console.
 //!
 //! Out of scope: taking a backup (`volumes`, `servers`), and backups of the control hosts (`cell-backup`).
 
+pub mod automatic;
 mod backups;
 mod index;
 mod miss;
 mod overview;
+pub mod protection;
 mod reconciler;
 mod record;
 mod status;
@@ -25,10 +28,10 @@ mod tests;
 pub use index::indexes;
 pub use overview::{LastBackup, Overview, OverviewQuery};
 pub use reconciler::start;
-pub use record::{Schedule, ScheduledBackup, Subject};
+pub use record::{Schedule, ScheduleId, ScheduledBackup, Subject};
 pub use status::problems;
 
 store::tables! {
     /// All tables of this crate.
-    pub TABLES: record::Schedule
+    pub TABLES: record::Schedule, protection::Protection, protection::OffsiteCopy
 }

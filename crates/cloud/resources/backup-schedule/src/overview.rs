@@ -78,7 +78,7 @@ impl Overview {
         let Some(source) = Source::read(reader, subject)? else { return Ok(None) };
         let Some(policy) = source.policy() else { return Ok(None) };
         // After a transfer, the schedule is the previous owner's until a coordinator replaces it.
-        let schedule = reader.get::<Schedule>(&subject)?.map(|(schedule, _)| schedule);
+        let schedule = reader.get::<Schedule>(&subject.own_schedule())?.map(|(schedule, _)| schedule);
         let schedule = schedule.filter(|schedule| schedule.project == *source.project());
         Ok(Some(Overview {
             subject,

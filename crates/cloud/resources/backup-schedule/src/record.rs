@@ -59,6 +59,46 @@ impl fmt::Display for Subject {
     }
 }
 
+/// Identifies one of the two schedules that a subject can have.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct ScheduleId {
+    /// The resource.
+    pub subject: Subject,
+    /// Whether it follows the operator's policy, and not the owner's.
+    pub is_automatic: bool,
+}
+
+/// The beginning of the ids of automatic schedules.
+pub(crate) const AUTOMATIC: &str = "automatic/";
+
+impl Subject {
+    /// The schedule of its owner's policy.
+    pub fn own_schedule(self) -> ScheduleId {
+        ScheduleId { subject: self, is_automatic: false }
+    }
+
+    /// The schedule of the operator's policy.
+    pub fn automatic_schedule(self) -> ScheduleId {
+        ScheduleId { subject: self, is_automatic: true }
+    }
+}
+
+impl ScheduleId {
+    /// The inverse of its display.
+    pub(crate) fn parse(text: &str) -> Option<ScheduleId> {
+        match text.strip_prefix(AUTOMATIC) {
+            Some(subject) => Subject::parse(subject).map(Subject::automatic_schedule),
+            None => Subject::parse(text).map(Subject::own_schedule),
+        }
+    }
+}
+
+impl fmt::Display for ScheduleId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}{}", if self.is_automatic { AUTOMATIC } else { "" }, self.subject)
+    }
+}
+
 /// A backup that a policy has started.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ScheduledBackup {
@@ -66,6 +106,8 @@ pub struct ScheduledBackup {
     pub id: Uuid,
     /// When it was accepted.
     pub started: Wall,
+    /// A revision at which it was complete; 0 unless its schedule is automatic.
+    pub complete_at: u64,
 }
 
 /// The progress of a policy. Retention deletes only the backups that are listed here.
@@ -91,13 +133,19 @@ pub struct Schedule {
     pub failure: Option<String>,
     /// Whether a backup has succeeded since the retention was last applied.
     pub needs_pruning: bool,
+    /// See [`ScheduleId::is_automatic`]. Such a schedule outlasts its subject, with an empty policy, until its backups have expired.
+    pub is_automatic: bool,
+    /// The last [round](crate::protection::Protection::round) that it has followed.
+    pub round: u64,
 }
 
 impl Schedule {
     /// A schedule without a policy or backups.
-    pub(crate) fn new(subject: Subject, project: ProjectId) -> Schedule {
+    pub(crate) fn new(id: ScheduleId, project: ProjectId) -> Schedule {
         Schedule {
-            subject,
+            subject: id.subject,
+            is_automatic: id.is_automatic,
+            round: 0,
             project,
             policy: String::new(),
             due: None,
@@ -108,25 +156,32 @@ impl Schedule {
             needs_pruning: false,
         }
     }
+
+    pub(crate) fn schedule_id(&self) -> ScheduleId {
+        ScheduleId { subject: self.subject, is_automatic: self.is_automatic }
+    }
 }
 
 impl Record for Schedule {
     const TABLE: &'static str = "vol/schedule/";
     const ABOUT: About<Schedule> =
-        About::new("backup schedule", WrittenBy::Cell, RecordLimit::Parent("one per server or volume"))
+        About::new("backup schedule", WrittenBy::Cell, RecordLimit::Parent("two per server or volume"))
             .with_redaction(Redaction::Included)
             .with_audit_class(AuditClass::Bookkeeping);
     type Stored = stored::BackupSchedule;
-    type Id = Subject;
+    type Id = ScheduleId;
 
     fn id(&self) -> String {
-        self.subject.to_string()
+        self.schedule_id().to_string()
     }
 
     fn to_stored(&self) -> stored::BackupSchedule {
         let bytes = |id: Uuid| Bytes::copy_from_slice(id.as_bytes());
-        let backup =
-            |it: &ScheduledBackup| stored::ScheduledBackup { id: bytes(it.id), started_us: it.started.as_micros() };
+        let backup = |it: &ScheduledBackup| stored::ScheduledBackup {
+            id: bytes(it.id),
+            started_us: it.started.as_micros(),
+            complete_at: it.complete_at,
+        };
         stored::BackupSchedule {
             subject: bytes(self.subject.uuid()),
             is_server: matches!(self.subject, Subject::Server(_)),
@@ -138,13 +193,19 @@ impl Record for Schedule {
             failed: self.failed.as_ref().map(backup),
             failure: self.failure.clone().unwrap_or_default(),
             needs_pruning: self.needs_pruning,
+            is_automatic: self.is_automatic,
+            round: self.round,
         }
     }
 
     fn from_stored(stored: stored::BackupSchedule) -> Result<Schedule, String> {
         let uuid = |bytes: &[u8]| Uuid::from_slice(bytes).map_err(|error| error.to_string());
         let backup = |it: stored::ScheduledBackup| {
-            Ok::<_, String>(ScheduledBackup { id: uuid(&it.id)?, started: Wall::from_micros(it.started_us) })
+            Ok::<_, String>(ScheduledBackup {
+                id: uuid(&it.id)?,
+                started: Wall::from_micros(it.started_us),
+                complete_at: it.complete_at,
+            })
         };
         let id = uuid(&stored.subject)?;
         Ok(Schedule {
@@ -160,6 +221,8 @@ impl Record for Schedule {
             failed: stored.failed.map(backup).transpose()?,
             failure: Some(stored.failure).filter(|failure| !failure.is_empty()),
             needs_pruning: stored.needs_pruning,
+            is_automatic: stored.is_automatic,
+            round: stored.round,
         })
     }
 }

@@ -9,7 +9,7 @@ use world::TimeBounds;
 use crate::backups::time_text;
 use crate::index;
 use crate::reconciler::PATIENCE_MAX;
-use crate::record::{Schedule, Subject};
+use crate::record::{Schedule, ScheduleId};
 use crate::step::{has_project, period_if_ahead};
 
 /// The most schedules that are reported.
@@ -32,13 +32,13 @@ pub fn problems(reader: &Reader<'_>, time: TimeBounds) -> Vec<Problem> {
             ),
         )
     });
-    let mut found: BTreeMap<Subject, Option<String>> =
+    let mut found: BTreeMap<ScheduleId, Option<String>> =
         index::in_state(reader, index::FAILING).into_iter().map(|subject| (subject, None)).collect();
     found.extend(overdue.chain(too_far).take(REPORTED_MAX).map(|(subject, cause)| (subject, Some(cause))));
     found.into_iter().take(REPORTED_MAX).filter_map(|(subject, cause)| problem(reader, subject, cause)).collect()
 }
 
-fn problem(reader: &Reader<'_>, subject: Subject, cause: Option<String>) -> Option<Problem> {
+fn problem(reader: &Reader<'_>, subject: ScheduleId, cause: Option<String>) -> Option<Problem> {
     let (schedule, _) = reader.get::<Schedule>(&subject).ok()??;
     if !has_project(reader, &schedule.project).ok()? {
         return None;

@@ -13,9 +13,10 @@ use volumes::Volumes;
 use volumes::backup_policy::{Policy, PolicyError};
 use world::{TimeBounds, Wall};
 
+use crate::automatic;
 use crate::backups::{self, BackupState, Source};
 use crate::miss::{self, Miss};
-use crate::record::{Schedule, ScheduledBackup, Subject};
+use crate::record::{Schedule, ScheduleId, ScheduledBackup};
 
 /// The skew between coordinators that causes no second backup. A shorter period has its own length instead.
 const SKEW_MAX: Duration = Duration::from_secs(300);
@@ -28,17 +29,12 @@ pub(crate) fn period_if_ahead(reader: &Reader<'_>, schedule: &Schedule, time: Ti
 }
 
 /// Adds to `txn` a new due time for such a schedule.
-pub(crate) fn rewind(
-    reader: &Reader<'_>,
-    subject: Subject,
-    time: TimeBounds,
-    txn: &mut Txn,
-) -> Result<(), AcceptError> {
-    if let Some((mut schedule, revision)) = reader.get::<Schedule>(&subject)?
+pub(crate) fn rewind(reader: &Reader<'_>, id: ScheduleId, time: TimeBounds, txn: &mut Txn) -> Result<(), AcceptError> {
+    if let Some((mut schedule, revision)) = reader.get::<Schedule>(&id)?
         && period_if_ahead(reader, &schedule, time).is_some()
         && let Ok(policy) = effective_policy(reader, &schedule.policy)
     {
-        schedule.due = Some(policy.timetable.next_after(time.estimate(), subject.seed()));
+        schedule.due = Some(policy.timetable.next_after(time.estimate(), id.subject.seed()));
         txn.replace(schedule.key(), revision, schedule.encode());
     }
     Ok(())
@@ -65,19 +61,35 @@ pub(crate) fn has_project(reader: &Reader<'_>, project: &ProjectId) -> Result<bo
 }
 
 impl StepContext<'_> {
-    /// Fills `txn` with the next step of `subject`'s schedule. It stays empty if none is possible now.
-    pub(crate) fn decide(&self, reader: &Reader<'_>, subject: Subject, txn: &mut Txn) -> Result<(), AcceptError> {
-        let stored = reader.get::<Schedule>(&subject)?;
-        let Some(source) = Source::read(reader, subject)?.filter(|source| source.policy().is_some()) else {
-            if let Some((schedule, revision)) = stored {
-                txn.remove(schedule.key(), revision);
-            }
-            return Ok(());
+    /// Fills `txn` with the next step of a schedule. It stays empty if none is possible now.
+    pub(crate) fn decide(&self, reader: &Reader<'_>, id: ScheduleId, txn: &mut Txn) -> Result<(), AcceptError> {
+        let stored = reader.get::<Schedule>(&id)?;
+        let source = Source::read(reader, id.subject)?;
+        let policy = match &source {
+            Some(source) if id.is_automatic => automatic::find_coverage(reader, source)?.into_policy(),
+            Some(source) => source.policy().map(str::to_owned),
+            None => None,
         };
-        // The backups of a transferred volume stay with its previous project, so the new one starts without any.
-        let own = stored.as_ref().map(|(schedule, _)| schedule).filter(|it| it.project == *source.project());
-        let mut next = own.cloned().unwrap_or_else(|| Schedule::new(subject, source.project().clone()));
-        self.advance(reader, source, &mut next, txn)?;
+        let next = if let Some((source, policy)) = source.zip(policy) {
+            // The backups of a transferred volume stay with its previous project, so the new one starts without any. Automatic
+            // ones must still expire.
+            let project = source.project().clone();
+            let own =
+                stored.as_ref().map(|(schedule, _)| schedule).filter(|it| it.is_automatic || it.project == project);
+            let mut next = own.cloned().unwrap_or_else(|| Schedule::new(id, project.clone()));
+            next.project = project;
+            self.advance(reader, source, policy, &mut next, txn)?;
+            next
+        } else {
+            let Some((schedule, revision)) = &stored else { return Ok(()) };
+            if !id.is_automatic || (schedule.backups.is_empty() && schedule.running.or(schedule.failed).is_none()) {
+                txn.remove(schedule.key(), *revision);
+                return Ok(());
+            }
+            let mut next = schedule.clone();
+            automatic::expire(self, reader, &mut next, txn)?;
+            next
+        };
         match stored {
             Some((schedule, _)) if schedule == next => {}
             Some((_, revision)) => drop(txn.replace(next.key(), revision, next.encode())),
@@ -91,15 +103,15 @@ impl StepContext<'_> {
         &self,
         reader: &Reader<'_>,
         source: Source,
+        text: String,
         schedule: &mut Schedule,
         txn: &mut Txn,
     ) -> Result<(), AcceptError> {
         let time = self.cx.world().time();
         let now = time.estimate();
-        let text = source.policy().unwrap_or_default().to_owned();
         let policy = effective_policy(reader, &text);
         if !has_project(reader, &schedule.project)? {
-            *schedule = Schedule { policy: text, ..Schedule::new(schedule.subject, schedule.project.clone()) };
+            *schedule = Schedule { policy: text, ..Schedule::new(schedule.schedule_id(), schedule.project.clone()) };
             return Ok(());
         }
         if schedule.policy != text {
@@ -126,7 +138,11 @@ impl StepContext<'_> {
             source.require_unchanged(txn);
             return Ok(self.prune(reader, &policy, schedule, txn)?);
         }
+        if automatic::follow_round(reader, schedule, now)? {
+            return Ok(());
+        }
         match schedule.due.filter(|due| time.has_probably_passed(*due)) {
+            Some(_) if automatic::is_at_limit(reader, schedule) => Ok(()),
             Some(due) => self.start(reader, source, (&policy, due), schedule, txn),
             None => Ok(()),
         }
@@ -161,7 +177,10 @@ impl StepContext<'_> {
         match (schedule.running, self.abandoned.filter(|(abandoned, _)| *abandoned == due)) {
             (Some(_), _) => self.record_miss(reader, &source, &Miss::new(miss::OVERLAP), schedule, txn),
             (None, Some((_, miss))) => self.record_miss(reader, &source, miss, schedule, txn),
-            (None, None) => schedule.running = Some(source.start_backup(self.cx, reader, self.owners, txn)?),
+            (None, None) => {
+                schedule.running =
+                    Some(source.start_backup(self.cx, reader, self.owners, txn, schedule.is_automatic)?)
+            }
         }
         Ok(())
     }
@@ -189,7 +208,13 @@ impl StepContext<'_> {
         }
         schedule.backups = existing.iter().map(|(backup, _)| *backup).collect();
         let deletion = |backup: ScheduledBackup| Some((backup, self.deletion(reader, schedule, backup).ok()?));
-        match expired(policy, &existing, self.cx.world().time()).into_iter().find_map(deletion) {
+        let mut expired = expired(policy, &existing, self.cx.world().time());
+        if schedule.is_automatic {
+            // The newest snapshot outside the site must name a backup that it has.
+            let newest_copied = automatic::find_offsite(reader, schedule)?.map_or(0, |backup| backup.complete_at);
+            expired.retain(|backup| backup.complete_at < newest_copied);
+        }
+        match expired.into_iter().find_map(deletion) {
             Some((deleted, deletion)) => {
                 if !backups::is_partial(schedule.subject, deleted.id, &deletion) {
                     schedule.backups.retain(|backup| *backup != deleted);
@@ -201,19 +226,25 @@ impl StepContext<'_> {
         Ok(())
     }
 
-    fn deletion(&self, reader: &Reader<'_>, schedule: &Schedule, backup: ScheduledBackup) -> Result<Txn, AcceptError> {
+    pub(crate) fn deletion(
+        &self,
+        reader: &Reader<'_>,
+        schedule: &Schedule,
+        backup: ScheduledBackup,
+    ) -> Result<Txn, AcceptError> {
         backups::deletion(self.cx, reader, self.volumes, (schedule.subject, backup.id))
     }
 }
 
 /// Records the outcome of the running backup. Returns whether it has ended.
-fn settle(reader: &Reader<'_>, schedule: &mut Schedule) -> Result<bool, DecodeError> {
+pub(crate) fn settle(reader: &Reader<'_>, schedule: &mut Schedule) -> Result<bool, DecodeError> {
     let Some(running) = schedule.running else { return Ok(false) };
     let failure = |reason: String| format!("the scheduled backup has failed: {reason}");
     match backups::state(reader, schedule.subject, running.id)? {
         BackupState::Running => return Ok(false),
         BackupState::Good => {
-            schedule.backups.push(running);
+            let complete_at = if schedule.is_automatic { reader.revision().as_u64() } else { 0 };
+            schedule.backups.push(ScheduledBackup { complete_at, ..running });
             (schedule.failure, schedule.needs_pruning) = (None, true);
         }
         BackupState::Unusable(reason) => (schedule.failed, schedule.failure) = (Some(running), Some(failure(reason))),

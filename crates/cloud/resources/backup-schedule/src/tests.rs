@@ -214,7 +214,7 @@ fn daily_and_weekly_retention_fits_the_default_quota() {
     let (mut existing, mut peak) = (Vec::new(), 0);
     for day in 0..60_u32 {
         let started = Wall::from_micros(0) + HOUR * 24 * day;
-        existing.push((ScheduledBackup { id: Uuid::from_u128(day.into()), started }, true));
+        existing.push((ScheduledBackup { id: Uuid::from_u128(day.into()), complete_at: 0, started }, true));
         peak = peak.max(existing.len());
         let expired = crate::step::expired(&policy, &existing, TimeBounds::exact(started));
         existing.retain(|(backup, _)| !expired.contains(backup));
@@ -300,8 +300,11 @@ fn invalid_policy_of_an_earlier_release_is_reported() {
 fn unusable_backup_never_displaces_a_good_one() {
     let policy = "hourly, keep 2".parse().unwrap();
     let expired = |states: &[bool]| {
-        let backup =
-            |number: u64| ScheduledBackup { id: Uuid::from_u128(number.into()), started: Wall::from_micros(number) };
+        let backup = |number: u64| ScheduledBackup {
+            id: Uuid::from_u128(number.into()),
+            complete_at: 0,
+            started: Wall::from_micros(number),
+        };
         let existing: Vec<_> = (0..).map(backup).zip(states.iter().copied()).collect();
         crate::step::expired(&policy, &existing, TimeBounds::exact(Wall::default() + HOUR))
             .iter()
@@ -335,8 +338,49 @@ fn schedule_resumes_after_a_clock_was_ahead() {
 fn backup_with_a_wrong_date_displaces_no_period() {
     let policy = "daily, keep 3 monthly".parse().unwrap();
     let day = |day: u32| Wall::default() + HOUR * 24 * day;
-    let existing =
-        [10, 40, 70, 500, 71].map(|it| (ScheduledBackup { id: Uuid::from_u128(it.into()), started: day(it) }, true));
+    let existing = [10, 40, 70, 500, 71]
+        .map(|it| (ScheduledBackup { id: Uuid::from_u128(it.into()), complete_at: 0, started: day(it) }, true));
     assert_eq!(crate::step::expired(&policy, &existing[..4], TimeBounds::new(day(500), day(70))), []);
     assert_eq!(crate::step::expired(&policy, &existing, TimeBounds::exact(day(71))), []);
+}
+
+#[test]
+fn automatic_backups_outlast_their_volume_and_then_expire() {
+    world_sim::run(async {
+        let cell = Cell::new("off", 0).await;
+        let _coordinator = cell.start("one").await;
+        let id = Subject::Volume(cell.volume).automatic_schedule();
+        let backups: Vec<VolumeRecord> = [1, 2]
+            .map(|number| {
+                let backup_of = Bytes::copy_from_slice(cell.volume.as_uuid().as_bytes());
+                let record = record(VolumeId::from_uuid(Uuid::from_u128(number)));
+                VolumeRecord::from_stored(stored::Volume { backup_of, is_automatic: true, ..record }).unwrap()
+            })
+            .into();
+        assert_eq!(backups[0].charges(), []);
+        cell.commit(|reader, txn| {
+            let (volume, revision) = reader.get::<VolumeRecord>(&cell.volume).unwrap().unwrap();
+            let listed =
+                backups.iter().map(|it| ScheduledBackup { id: *it.id.as_uuid(), started: it.created, complete_at: 1 });
+            let schedule = Schedule {
+                policy: "daily".into(),
+                backups: listed.collect(),
+                ..Schedule::new(id, volume.project.clone())
+            };
+            let protection = crate::protection::Protection::default();
+            txn.remove(volume.key(), revision)
+                .create(schedule.key(), schedule.encode())
+                .create(protection.key(), protection.encode());
+            for backup in &backups {
+                txn.create(backup.key(), backup.encode());
+            }
+        })
+        .await;
+        cell.world.sleep(HOUR).await;
+        for remaining in [2, 1, 0] {
+            assert_eq!(cell.backups().len(), remaining);
+            cell.world.sleep(HOUR * 24).await;
+        }
+        assert_eq!(cell.all::<Schedule>(), []);
+    });
 }

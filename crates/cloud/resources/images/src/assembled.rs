@@ -13,6 +13,7 @@ use crate::image::{Content, Image, ImageId, Project, Visibility};
 use crate::rules::{self, Change, Viewer};
 use crate::{DiskFormat, needed, quota, tombstone};
 
+pub use crate::image::AUTOMATIC;
 pub use crate::rules::BLOCK_DEVICE_MAPPING;
 
 impl Content {
@@ -34,12 +35,13 @@ impl Content {
     }
 }
 
-/// Adds to `txn` a queued qcow2 image of `owner`, within that project's quota.
+/// Adds to `txn` a queued qcow2 image of `owner`, within that project's quota unless it `is_automatic`.
 pub fn add_queued(
     reader: &Reader<'_>,
     txn: &mut Txn,
     (id, owner): (ImageId, Project),
     changes: Vec<Change>,
+    is_automatic: bool,
     now: Wall,
 ) -> Result<(), ImageError> {
     let empty = Image {
@@ -48,12 +50,16 @@ pub fn add_queued(
         hidden: false,
         ..needed::new_retained(id, DiskFormat::Qcow2, now)
     };
-    let image = rules::apply(&empty, &Viewer::CLOUD, changes, now)?;
+    let mut image = rules::apply(&empty, &Viewer::CLOUD, changes, now)?;
     if reader.entry(&image.key()).is_some() || reader.entry(&tombstone::key(id)).is_some() {
         return Err(ImageError::Exists);
     }
-    quota::check_data_quota(reader, &image.owner)?;
-    quota::charge_image(reader, txn, &image)?;
+    if is_automatic {
+        image.properties.insert(AUTOMATIC.to_owned(), "true".to_owned());
+    } else {
+        quota::check_data_quota(reader, &image.owner)?;
+        quota::charge_image(reader, txn, &image)?;
+    }
     txn.absent(tombstone::key(id)).create(image.key(), image.encode());
     Ok(())
 }

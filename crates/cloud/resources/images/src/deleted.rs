@@ -34,7 +34,8 @@ impl<'a> Retention<'a> {
         image: &Image,
         cause: DeletionCause<'a>,
     ) -> Option<Retention<'a>> {
-        if needed::is_retained(image) || is_incomplete(image) {
+        // The undo of an automatic backup would bring one back that no schedule deletes.
+        if needed::is_retained(image) || is_incomplete(image) || image.is_automatic() {
             return None;
         }
         let deletion = Deletion {

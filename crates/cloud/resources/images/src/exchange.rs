@@ -51,8 +51,11 @@ impl CopiesService for Service {
     }
 
     async fn read(&self, request: Request<wire::ReadRequest>) -> Result<Response<Self::ReadStream>, Status> {
-        let wire::ReadRequest { sha256, start, end } = request.into_inner();
-        let blob = self.images.open_own(hash(&sha256)?, start..end).await;
+        let wire::ReadRequest { sha256, start, end, from_anywhere } = request.into_inner();
+        let blob = match from_anywhere {
+            true => self.images.open_single(hash(&sha256)?, (start < end).then_some(start..end)).await,
+            false => self.images.open_own(hash(&sha256)?, start..end).await,
+        };
         let blob = blob.map_err(|error| Status::from(read_error(error)))?;
         let chunks = blob.bytes.map(|chunk| match chunk {
             Ok(data) => Ok(wire::ReadResponse { data }),
@@ -163,7 +166,8 @@ impl PeerServices for RpcPeers {
         hash: Sha256,
         range: Range<u64>,
     ) -> Result<BoxStream<'static, Result<Bytes, PeerError>>, PeerError> {
-        let request = wire::ReadRequest { sha256: hash.to_string(), start: range.start, end: range.end };
+        let request =
+            wire::ReadRequest { sha256: hash.to_string(), start: range.start, end: range.end, from_anywhere: false };
         let mut client = self.client(peer, hash, range.end)?;
         let stream = client.read(request).await.map_err(|status| refused(peer, status))?;
         let peer = peer.to_owned();

@@ -274,3 +274,13 @@ named! {
         Rejected = "rejected",
     }
 }
+
+/// The property of a server backup that the cell has taken. It uses no quota, and its owner cannot change or delete it.
+pub const AUTOMATIC: &str = "os_glance_automatic";
+
+impl Image {
+    /// Whether it has the property [`AUTOMATIC`].
+    pub fn is_automatic(&self) -> bool {
+        self.properties.contains_key(AUTOMATIC)
+    }
+}

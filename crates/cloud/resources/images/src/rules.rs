@@ -68,7 +68,13 @@ impl Viewer {
 
     /// Whether the viewer may change the image.
     pub fn may_change(&self, image: &Image) -> Result<(), ChangeError> {
-        if self.writes && (self.admin || self.owns(image)) { Ok(()) } else { Err(ChangeError::Forbidden) }
+        if !self.writes || !(self.admin || self.owns(image)) {
+            return Err(ChangeError::Forbidden);
+        }
+        if image.is_automatic() && !self.admin {
+            return Err(ChangeError::AdminOnly { what: "change or delete an automatic backup" });
+        }
+        Ok(())
     }
 
     /// Whether the viewer may have its bytes.
@@ -233,6 +239,10 @@ fn change_one(image: &mut Image, viewer: &Viewer, change: Change, now: Wall) -> 
             if !image.tags.remove(&tag) {
                 return Err(ChangeError::Missing { what: "tag", name: tag });
             }
+        }
+        // Other APIs pass on their users' names of properties.
+        Change::SetProperty(name, _) if name == crate::image::AUTOMATIC => {
+            return Err(ChangeError::Invalid { what: "the property os_glance_automatic is reserved" });
         }
         Change::SetProperty(name, value) => {
             image.properties.insert(name, value);

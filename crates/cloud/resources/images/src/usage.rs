@@ -31,6 +31,7 @@ impl Usage {
     pub fn by(image: &Image) -> Usage {
         let one = Usage { images: 1, ..Usage::default() };
         match &image.status {
+            _ if image.is_automatic() => Usage::default(),
             Status::Queued => one,
             Status::Saving(_) => Usage { uploading: 1, ..one },
             Status::StagedData(staged) => Usage { uploading: 1, staged_bytes: staged.content.size_bytes, ..one },

@@ -9,7 +9,7 @@
 pub(crate) mod accept;
 mod replaced_volumes;
 pub(crate) mod restore;
-mod restore_request;
+pub(crate) mod restore_request;
 pub(crate) mod shelve;
 
 use async_trait::async_trait;

@@ -79,6 +79,7 @@ mod resource_specs;
 pub mod restart_policy;
 pub mod restore;
 pub mod server;
+pub mod site_loss;
 pub mod step;
 pub mod summary;
 mod ticket;

@@ -9,7 +9,7 @@
 mod hostless;
 pub mod impact;
 mod reconciler;
-mod rules;
+pub(crate) mod rules;
 mod schedule;
 pub mod shutdown;
 

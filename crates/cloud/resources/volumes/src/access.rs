@@ -37,6 +37,16 @@ pub(crate) fn permit(caller: &Caller, project: &ProjectId) -> Result<(), VolumeE
     }
 }
 
+/// Rejects an owner's deletion of an automatic backup.
+pub(crate) fn permit_deletion(caller: &Caller, volume: &VolumeRecord) -> Result<(), VolumeError> {
+    if volume.is_automatic_backup() && !caller.is_admin() {
+        let text =
+            format!("Backup {} is automatic, and expires by the operator's policy. It uses no quota.", volume.id);
+        return Err(VolumeError::Forbidden(text));
+    }
+    Ok(())
+}
+
 /// The error for a resource that does not exist, or that the caller may not see.
 pub fn missing(resource_kind: ResourceKind, id: &str) -> VolumeError {
     let id = id.chars().take(64).collect();

@@ -41,7 +41,10 @@ pub fn describe(volume: &VolumeRecord) -> Deletion<'_> {
 
 /// Whether a restore would yield a usable resource.
 pub fn is_restorable(reader: &Reader<'_>, volume: &VolumeRecord) -> bool {
-    !volume.is_failed_copy && volume.import.is_none() && content::loss(reader, volume).is_none()
+    !volume.is_failed_copy
+        && !volume.is_automatic_backup()
+        && volume.import.is_none()
+        && content::loss(reader, volume).is_none()
 }
 
 /// Saves `volume` in `entry`, which then holds its data.

@@ -59,6 +59,8 @@ pub struct Backup {
     pub snapshot_created: Option<Wall>,
     /// The location that its request named.
     pub location: BackupLocation,
+    /// Whether the cell has taken it. It then uses no quota, and its owner cannot delete it.
+    pub is_automatic: bool,
 }
 
 /// The location of a backup in Cinder's terms. It is only shown: a cell has one backup store, for all zones.

@@ -1,6 +1,6 @@
 //! The volume backups and snapshots that belong to those of a whole server. That is an image, and they are deleted with it.
 
-use auth::{Caller, UserId};
+use auth::{Caller, ProjectId, UserId};
 use images::deleted::Retention;
 use images::{ChangeError, Deletion, Image, ImageError, ImageId};
 use node_spec::VolumeId;
@@ -149,6 +149,24 @@ pub(crate) fn require_independent(reader: &Reader<'_>, backup: &VolumeRecord) ->
         "{title} {} belongs to the server {noun} {image}. Delete that image, which deletes all its {noun}s.",
         backup.id
     )))
+}
+
+/// The volume backup of `project` with this id, or that of the root disk in its server backup with this id.
+pub fn find_disk(
+    reader: &Reader<'_>,
+    project: &ProjectId,
+    id: &str,
+) -> Result<Option<(VolumeRecord, Revision)>, DecodeError> {
+    let Ok(id) = id.parse::<ImageId>() else { return Ok(None) };
+    let found = match reader.get::<VolumeRecord>(&VolumeId::from_uuid(*id.as_uuid()))? {
+        Some(record) => Some(record),
+        None => {
+            let image = reader.get::<Image>(&id)?.filter(|(image, _)| image.owner.as_str() == project.as_str());
+            let all = image.map(|(image, _)| parts(reader, &image)).transpose()?.unwrap_or_default();
+            all.into_iter().find(|(part, _)| part.is_server_disk())
+        }
+    };
+    Ok(found.filter(|(record, _)| record.as_backup().is_some() && record.project == *project))
 }
 
 /// The attributes of a new server's volume that is restored from a backup.

@@ -81,6 +81,7 @@ fn records_are_read_as_they_were_written() {
                 server_snapshot: Some(images::ImageId::from_uuid(*other.as_uuid())),
             }),
             Resource::Backup(Backup {
+                is_automatic: true,
                 volume: one,
                 server_backup: Some(images::ImageId::from_uuid(*other.as_uuid())),
                 snapshot: Some(other),

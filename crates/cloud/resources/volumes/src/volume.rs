@@ -207,7 +207,7 @@ impl VolumeRecord {
 
     /// Its quota charges: (resource, amount).
     pub fn charges(&self) -> Vec<(String, u64)> {
-        if self.is_server_disk() {
+        if self.is_server_disk() || self.is_automatic_backup() {
             return Vec::new();
         }
         let counted = match self.resource_kind() {
@@ -244,6 +244,11 @@ impl VolumeRecord {
     /// The backup, if this is one.
     pub fn as_backup(&self) -> Option<&Backup> {
         if let Resource::Backup(backup) = &self.resource { Some(backup) } else { None }
+    }
+
+    /// See [`Backup::is_automatic`].
+    pub fn is_automatic_backup(&self) -> bool {
+        self.as_backup().is_some_and(|backup| backup.is_automatic)
     }
 
     /// The volume of which it is a snapshot.
@@ -404,6 +409,7 @@ impl Backup {
         let volume = original.as_ref().unwrap_or(from);
         Backup {
             server_backup: None,
+            is_automatic: false,
             volume: from.snapshot_of().unwrap_or(from.id),
             snapshot: from.snapshot_of().map(|_| from.id),
             capture: None,
@@ -507,6 +513,7 @@ impl Record for VolumeRecord {
             encryption: self.encryption.as_ref().map(Into::into),
             is_read_only: self.as_volume().and_then(|volume| volume.is_read_only),
             is_server_disk: self.is_server_disk(),
+            is_automatic: self.is_automatic_backup(),
             pending_import: self.import.as_deref().map(Import::to_stored),
             retype_succeeded: self.as_volume().and_then(|volume| volume.retype_succeeded),
             properties: self.properties.clone().map(|items| stored::Properties { items }),
@@ -530,6 +537,7 @@ impl Record for VolumeRecord {
                     snapshot,
                     server_backup: optional_uuid(&stored.server_backup)?.map(ImageId::from_uuid),
                     capture,
+                    is_automatic: stored.is_automatic,
                     is_server_disk: stored.is_server_disk,
                     volume_name: stored.source_name,
                     volume_description: non_empty(stored.source_description),

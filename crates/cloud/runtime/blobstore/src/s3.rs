@@ -1,6 +1,8 @@
 //! S3 buckets, over our own HTTP client: it trusts the system's CAs, as all image downloads do, and contacts only the
 //! operator's address.
 
+pub mod versions;
+
 use std::collections::BTreeMap;
 use std::env;
 use std::fmt;
@@ -72,29 +74,50 @@ impl Buckets for S3 {
         if let Some(files) = open.get(address) {
             return Ok(Arc::clone(files));
         }
-        let files = connect(&self.world, address)?;
+        let files = connect(&self.world, address, &Credentials::from_environment()?)?;
         open.insert(address.to_owned(), Arc::clone(&files));
         Ok(files)
     }
 }
 
-fn connect(world: &World, address: &str) -> Result<Arc<dyn ObjectStore>, String> {
+/// The access to a bucket.
+#[derive(Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub struct Credentials {
+    key: String,
+    secret: String,
+    session_token: Option<String>,
+    region: String,
+}
+
+impl Credentials {
+    /// Those in the standard variables. Without any, the library would query cloud metadata addresses for them.
+    pub fn from_environment() -> Result<Credentials, String> {
+        let variable = |name: &str| {
+            let value = env::var(name).ok().filter(|value| !value.is_empty());
+            value.ok_or_else(|| format!("{name} is not in the environment of this process"))
+        };
+        Ok(Credentials {
+            key: variable(KEY)?,
+            secret: variable(SECRET)?,
+            session_token: variable(SESSION_TOKEN).ok(),
+            region: variable(REGION).unwrap_or_else(|_| DEFAULT_REGION.to_owned()),
+        })
+    }
+}
+
+/// The bucket at an address, or why it cannot be used. Makes no network calls.
+pub fn connect(world: &World, address: &str, credentials: &Credentials) -> Result<Arc<dyn ObjectStore>, String> {
     let Bucket { endpoint, name, folders } = Bucket::parse(address).ok_or("it is not a valid bucket address")?;
-    // Without credentials, the library would query cloud metadata addresses for them.
-    let variable = |name: &str| {
-        let value = env::var(name).ok().filter(|value| !value.is_empty());
-        value.ok_or_else(|| format!("{name} is not in the environment of this process"))
-    };
     let mut builder = AmazonS3Builder::new()
         .with_bucket_name(name)
-        .with_access_key_id(variable(KEY)?)
-        .with_secret_access_key(variable(SECRET)?)
-        .with_region(variable(REGION).unwrap_or_else(|_| DEFAULT_REGION.to_owned()))
+        .with_access_key_id(&credentials.key)
+        .with_secret_access_key(&credentials.secret)
+        .with_region(&credentials.region)
         .with_retry(RetryConfig { max_retries: RETRIES_MAX, retry_timeout: RETRY_SPAN, ..RetryConfig::default() })
         // Not all services support bulk deletes, and we never need them.
         .with_disable_bulk_delete(true)
         .with_http_connector(Connector(world.clone()));
-    if let Ok(token) = variable(SESSION_TOKEN) {
+    if let Some(token) = &credentials.session_token {
         builder = builder.with_token(token);
     }
     if let Some(endpoint) = endpoint {

@@ -145,6 +145,8 @@ kinds! {
     BackupOverdue "backup-overdue" Warning "The cell has no recent backup."
     BackupFailed "backup-failed" Warning "The last backup of the cell has failed."
     ScheduledBackupFailed "scheduled-backup-failed" Warning "The scheduled backup of a server or a volume has failed, or was missed."
+    OffsiteCopyLate "offsite-copy-late" Warning "A server, a volume or the records have no recent copy outside the site."
+    NoBackups "no-backups" Notice "Servers have no automatic backups."
     ScrubOverdue "scrub-overdue" Warning "Stored data of images or backups has not been verified in time."
     KnownBadVersion "known-bad-version" Warning "A running QEMU, etcd or Ceph has a known bug that can damage data."
     VersionWorkaround "version-workaround" Notice "Migrations are slower, to avoid a known bug of QEMU."

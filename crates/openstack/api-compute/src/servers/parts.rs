@@ -1,8 +1,10 @@
-//! Subresources of a server: addresses, security groups, and the password.
+//! Subresources of a server: addresses, security groups, the password, and its protection.
 
 use std::collections::BTreeSet;
 
 use api::{Fault, Json, Path};
+use backup_schedule::Subject;
+use backup_schedule::automatic::BackupSummary;
 use http::StatusCode;
 use networks::SecurityGroup;
 use serde_json::{Value, json};
@@ -52,6 +54,20 @@ pub(crate) async fn security_groups(
         Ok(out)
     });
     Ok(Json(json!({ "security_groups": groups.await? })))
+}
+
+/// `GET /servers/{id}/mainstay-protection`: whether its disks outlive its host, and the time of its copy outside the site.
+pub(crate) async fn protection(Call { cloud, caller, .. }: Call, Path(id): Path<String>) -> Result<Json<Value>, Fault> {
+    let time = cloud.world.time();
+    let found = with_server(&cloud, &caller, &id, |reader, server| {
+        BackupSummary::read(reader, Subject::Server(server.id), time).map_err(|error| fault::accept(error.into()))
+    });
+    let found = found.await?.ok_or_else(|| Fault::not_found(format!("Instance {id} could not be found.")))?;
+    Ok(Json(json!({ "protection": {
+        "survives_host": found.survives_host,
+        "backup_policy": found.policy,
+        "offsite_backup_at": found.offsite.map(api::time::rfc3339),
+    } })))
 }
 
 /// `GET /servers/{id}/os-server-password`: the password posted by the guest, encrypted with the server's key pair.

@@ -53,6 +53,8 @@ pub struct NewBackup {
     pub properties: BTreeMap<String, String>,
     /// How many backups of this type to retain; `None`: all.
     pub keep: Option<u32>,
+    /// Whether the cell takes it, outside the owner's quotas and control.
+    pub is_automatic: bool,
 }
 
 /// A request for a server snapshot, or for the image of a server that boots from a volume.
@@ -185,7 +187,9 @@ fn begin(
         txn.create(manifest.key(), manifest.encode());
     }
     let owner = images::Project::new(server.project.as_str());
-    assembled::add_queued(reader, txn, (id, owner), attributes(&server, &disks, &request), now).map_err(image_error)?;
+    let is_automatic = request.kind.as_backup().is_some_and(|backup| backup.is_automatic);
+    assembled::add_queued(reader, txn, (id, owner), attributes(&server, &disks, &request), is_automatic, now)
+        .map_err(image_error)?;
 
     let all_disks = || disks.iter().chain(&root);
     let input = ServerImageOperation {
@@ -214,7 +218,9 @@ fn begin(
     let operation = operation.assign(cx, reader, owners)?;
 
     // The operation adds the copies, which can exceed one transaction. A trial shows whether they would be refused.
-    let (mut trial, image): (Txn, Image) = (Txn::new(), needed::new_retained(id, DiskFormat::Qcow2, now));
+    let mut trial = Txn::new();
+    let mut image: Image = needed::new_retained(id, DiskFormat::Qcow2, now);
+    image.properties.extend(is_automatic.then(|| (assembled::AUTOMATIC.to_owned(), String::new())));
     for disk in all_disks() {
         let it = VolumeCopy { volume: disk.volume.id, copy: disk.copy };
         match request.kind.as_backup() {

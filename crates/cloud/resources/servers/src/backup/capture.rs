@@ -76,6 +76,7 @@ pub(super) fn add_backup(
         is_incremental: true,
         captured_by: Some(operation),
         server_backup: Some(image.id),
+        is_automatic: image.is_automatic(),
     };
     volumes::add_backup(cx, reader, owners, txn, (&volume, revision), &new).map(drop)
 }

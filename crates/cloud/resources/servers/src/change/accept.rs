@@ -10,7 +10,7 @@ use store::{Reader, Record, Txn};
 use telemetry::Cx;
 use volumes::VolumeRecord;
 
-use super::restore_request;
+use super::restore_request::{self, Purpose};
 use crate::accept::access::{changeable, require_allowed, require_attachments_idle};
 use crate::accept::error::AcceptError;
 use crate::accept::lost;
@@ -138,7 +138,15 @@ impl Servers {
             let mut kind = if *change == ServerChange::Shelve { SHELVE } else { CHANGE };
             match change {
                 ServerChange::Rebuild(rebuild) if let Some(rebuild) = restore_request::parse(rebuild)? => {
-                    content = Some(restore_request::plan(cx, reader, &server, &rebuild.image, &mut input, txn)?);
+                    content = Some(restore_request::plan(
+                        cx,
+                        reader,
+                        &server,
+                        &rebuild.image,
+                        Purpose::Rebuild,
+                        &mut input,
+                        txn,
+                    )?);
                     apply_rebuild_attributes(cx, reader, caller, &mut server, &rebuild, txn)?;
                     kind = RESTORE;
                 }

@@ -3,6 +3,7 @@
 //! A plain rebuild never touches data volumes, as in Nova, so discarding their data needs this explicit option.
 
 use images::{Image, Status};
+use node_spec::OwnDisk;
 use placement::Node;
 use proto::compute::state::v1::ServerOperation;
 use store::{Reader, Record, Txn};
@@ -13,6 +14,7 @@ use volumes::{Attachment, CopyOf, Phase};
 use super::accept::Rebuild;
 use crate::accept::error::AcceptError;
 use crate::backup_manifest::{BackupManifest, BackupVolume, find_loss};
+use crate::disk_changes::adoption;
 use crate::own_disks;
 use crate::server::{Content, Server};
 use crate::volume::accept::attached_to;
@@ -33,12 +35,22 @@ pub(super) fn parse(rebuild: &Rebuild) -> Result<Option<Rebuild>, AcceptError> {
     Ok(Some(Rebuild { metadata: (!metadata.is_empty()).then_some(metadata), ..rebuild.clone() }))
 }
 
+/// The reason for a rollback.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Purpose {
+    /// Its owner has asked for a rebuild with the backup, which becomes the server's image.
+    Rebuild,
+    /// Its site was lost. It retains its image, or Terraform would rebuild it. Volumes that were detached since are left out.
+    Recovery,
+}
+
 /// Completes the input of the operation, and returns the server's content afterwards.
-pub(super) fn plan(
+pub(crate) fn plan(
     cx: &Cx,
     reader: &Reader<'_>,
     server: &Server,
     image: &str,
+    purpose: Purpose,
     input: &mut ServerOperation,
     txn: &mut Txn,
 ) -> Result<Content, AcceptError> {
@@ -46,7 +58,7 @@ pub(super) fn plan(
         AcceptError::Invalid(format!("Server {} cannot be rolled back to the image {image:.64}: {why}.", server.id))
     };
     let manifest = BackupManifest::of(reader, image)?.filter(|manifest| manifest.server == server.id);
-    let manifest = manifest.ok_or_else(|| {
+    let mut manifest = manifest.ok_or_else(|| {
         invalid("it is not a backup or a snapshot of this server, or an earlier release has taken it. Create a new server from it")
     })?;
     let found = reader.get::<Image>(&manifest.image)?.filter(|(image, _)| matches!(image.status, Status::Active(_)));
@@ -57,6 +69,12 @@ pub(super) fn plan(
     // Written, so that a concurrent deletion of the backup sees this restore.
     txn.replace(found.key(), revision, found.encode());
 
+    if purpose == Purpose::Recovery
+        && let Some((root, _)) = volumes::server_backup::find_disk(reader, &server.project, image)?
+    {
+        let attachment = adoption::plan(cx.world(), server, OwnDisk::Root);
+        manifest.volumes.insert(0, BackupVolume { attachment, backup: root.id, volume_type: None });
+    }
     let is_snapshot = manifest.is_snapshot(reader)?;
     let noun = if is_snapshot { "snapshot" } else { "backup" };
     if is_snapshot {
@@ -89,7 +107,11 @@ pub(super) fn plan(
                     || volume.image.as_ref().is_some_and(|origin| origin.image == backup)
             })
         };
-        let position = same.or_else(successor).ok_or_else(|| {
+        let position = same.or_else(successor);
+        if position.is_none() && purpose == Purpose::Recovery {
+            continue;
+        }
+        let position = position.ok_or_else(|| {
             invalid(&format!(
                 "the volume {} is no longer attached. Attach it, or a new volume from the {noun} {backup}",
                 original.attachment.volume

@@ -102,7 +102,9 @@ pub(crate) fn replaced(
     let Some((newest, _)) = reader.get::<Image>(&newest)? else { return Ok(Vec::new()) };
     let is_alike = |other: &Image| {
         let same = |name: &&str| other.properties.get(*name) == newest.properties.get(*name);
-        matches!(other.status, Status::Active(_)) && ["image_type", "instance_uuid", "backup_type"].iter().all(same)
+        !other.is_automatic()
+            && matches!(other.status, Status::Active(_))
+            && ["image_type", "instance_uuid", "backup_type"].iter().all(same)
     };
     let parts: Vec<_> =
         Visibility::ALL.iter().map(|visibility| Part::Owned(newest.owner.clone(), *visibility)).collect();

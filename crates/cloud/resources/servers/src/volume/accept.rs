@@ -6,10 +6,11 @@ use dispatch::OperationRequest;
 use placement::Claim;
 use placement::provider::DISK_GB;
 use proto::volume::state::v1::VolumeOperation;
-use store::{Reader, Record, Revision};
+use store::{Reader, Record, Revision, Txn};
 use telemetry::Cx;
 use volumes::check::{require_available, require_data, require_no_operation};
 use volumes::operation::{VOLUME_ATTACH, VOLUME_DETACH};
+use volumes::server_backup::{self, RestoredVolume};
 use volumes::{Attachment, AttachmentId, Phase, ResourceKind, VolumeRecord, attachment};
 
 use super::bus::{BusRequest, VolumeSlots, require_detachable};
@@ -26,7 +27,7 @@ use store::fields::bytes;
 /// A request to attach a volume to a server.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NewAttachment {
-    /// The volume's id.
+    /// The volume's id, or that of a backup, of which a new volume is then attached.
     pub volume: String,
     /// The device tag by which the guest identifies the volume.
     pub tag: Option<String>,
@@ -57,7 +58,7 @@ impl Servers {
         self.decide(cx, |reader, txn| {
             let (server, revision) = changeable(reader, caller, server)?;
             require_allowed(&server, ActionKind::AttachVolume)?;
-            let (volume, volume_revision) = available_volume(reader, caller, &server, &new.volume)?;
+            let volume = select_volume(cx, reader, txn, caller, &server, &new.volume)?;
             require_revertible(reader, &server, &volume)?;
             require_suitable_host(reader, &server, &volume)?;
             let others = visible_attachments(reader, &server)?;
@@ -94,7 +95,7 @@ impl Servers {
                 attachment_epoch: 0,
             };
             // Written, so that a concurrent request for the server sees the volume.
-            txn.replace(server.key(), revision, server.encode()).unchanged(volume.key(), volume_revision);
+            txn.replace(server.key(), revision, server.encode());
             txn.create(attachment.key(), attachment.encode());
             if attachment.phase == Phase::Attached {
                 txn.absent(coordinator::record::busy_key(&volume.id.to_string()));
@@ -209,6 +210,36 @@ pub fn visible_attachments(reader: &Reader<'_>, server: &Server) -> Result<Vec<A
 
 fn is_hidden(server: &Server, attachment: &Attachment) -> bool {
     crate::own_disks::is_own(&server.content, attachment)
+}
+
+/// The volume that an attachment names. For a backup, it adds a new volume to `txn`.
+fn select_volume(
+    cx: &Cx,
+    reader: &Reader<'_>,
+    txn: &mut Txn,
+    caller: &Caller,
+    server: &Server,
+    id: &str,
+) -> Result<VolumeRecord, AcceptError> {
+    let Some((backup, revision)) = server_backup::find_disk(reader, &server.project, id)? else {
+        let (volume, revision) = available_volume(reader, caller, server, id)?;
+        txn.unchanged(volume.key(), revision);
+        return Ok(volume);
+    };
+    let new = RestoredVolume {
+        id: volumes::VolumeId::random(cx.world()),
+        gib: None,
+        volume_type: None,
+        is_root: false,
+        user: &caller.user_id,
+    };
+    // A copy for fetching files must not be backed up by the original's policy.
+    let mut source = backup;
+    if let volumes::Resource::Backup(backup) = &mut source.resource {
+        backup.volume_metadata.clear();
+        backup.volume_name = format!("{:.200}-copy", source.name);
+    }
+    Ok(server_backup::add_restored_volume(reader, txn, Some(caller), (&source, revision), (new, cx.world().wall()))?)
 }
 
 /// A detached volume that `server` may attach.

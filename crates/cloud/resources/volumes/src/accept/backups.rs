@@ -48,6 +48,8 @@ pub struct NewBackup {
     pub captured_by: Option<OperationId>,
     /// The image of the server backup that it belongs to.
     pub server_backup: Option<images::ImageId>,
+    /// See [`Backup::is_automatic`].
+    pub is_automatic: bool,
     /// The location that its request names.
     pub location: BackupLocation,
 }
@@ -82,6 +84,7 @@ impl Volumes {
             location: options.location,
             captured_by: None,
             server_backup: None,
+            is_automatic: false,
         };
         self.decide(cx, |reader, txn| {
             let (from, revision) = changeable(reader, caller, named)?;
@@ -96,6 +99,7 @@ impl Volumes {
     pub async fn force_delete(&self, cx: &Cx, caller: &Caller, named: (ResourceKind, &str)) -> Result<(), VolumeError> {
         self.decide(cx, |reader, txn| {
             let (backup, revision) = changeable(reader, caller, named)?;
+            crate::access::permit_deletion(caller, &backup)?;
             let Some(running) = streaming_operation(reader, backup.id) else {
                 return self.add_deletion(cx, reader, txn, &backup, revision, DeletionCause::Request);
             };
@@ -173,7 +177,12 @@ pub fn add_backup(
         txn.unchanged(from.key(), revision);
     }
     let location = new.location.clone();
-    let resource = Resource::Backup(Backup { server_backup: new.server_backup, location, ..Backup::of(reader, from) });
+    let resource = Resource::Backup(Backup {
+        server_backup: new.server_backup,
+        is_automatic: new.is_automatic,
+        location,
+        ..Backup::of(reader, from)
+    });
     let mut backup = VolumeRecord {
         name: new.name.clone(),
         description: new.description.clone(),

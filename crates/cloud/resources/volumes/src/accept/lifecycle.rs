@@ -43,6 +43,7 @@ impl Volumes {
     ) -> Result<(), VolumeError> {
         self.decide(cx, |reader, txn| {
             let (volume, revision) = changeable(reader, caller, named)?;
+            crate::access::permit_deletion(caller, &volume)?;
             self.add_deletion(cx, reader, txn, &volume, revision, DeletionCause::Request)
         })
         .await

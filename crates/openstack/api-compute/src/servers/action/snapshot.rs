@@ -42,7 +42,8 @@ impl ActionContext<'_> {
     pub(super) async fn create_backup(&self, request: Backup, id: Option<ImageId>) -> Result<Response, Fault> {
         let keep = Some(u32::try_from(request.keep).unwrap_or(u32::MAX));
         let (image, properties) = self.new_image(id, request.properties).await?;
-        let new = NewBackup { image, name: request.name, backup_type: request.kind, properties, keep };
+        let new =
+            NewBackup { image, name: request.name, backup_type: request.kind, properties, keep, is_automatic: false };
         let (call, mut span) = self.cloud.open(self.cx, "createBackup", Some(self.id));
         span.note(self.cloud.servers.back_up(&call, self.caller, self.id, &new).await).map_err(fault::accept)?;
         Ok(image_response(self.cx, image))
