@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::{BufReader, Seek};
+use std::num::NonZeroU64;
 use std::ops::RangeInclusive;
 use std::path::Path;
 use std::time::Duration;
@@ -17,11 +18,13 @@ use futures_util::StreamExt;
 use futures_util::stream::BoxStream;
 use store::Generation;
 use store_admin::copy::backup::{Reader, Writer};
+use world::Mono;
 
 use crate::files::{self, EncryptedFiles};
 use crate::inventory::{self, Inventory};
 use crate::lock::Lock;
-use crate::manifest::{Chunk, FORMAT, Manifest, Omission, Snapshot};
+use crate::manifest::{Blobs, Chunk, FORMAT, Manifest, Omission, Snapshot};
+use crate::offsite::choose_lock_end;
 use crate::repository::Repository;
 use crate::text::count;
 use crate::upload::{CHUNK_BYTES, Uploader};
@@ -33,6 +36,10 @@ const SILENCE_MAX: Duration = Duration::from_secs(30);
 /// The average size of a page of records, and the size at which one ends regardless.
 const PAGE_BYTES: u32 = 256 << 10;
 const PAGE_BYTES_MAX: usize = 2 << 20;
+/// One in 16 hashes ends a page of blobs. A page of full packs then has 1 MB.
+const PAGE_END: char = '0';
+const OMISSIONS_MAX: usize = 100;
+const POSTPONED: &str = "it is still being copied";
 
 /// A control host did not send a blob.
 #[derive(Clone, Debug)]
@@ -41,6 +48,17 @@ pub struct BlobUnavailable {
     pub reason: String,
     /// Whether requests for other blobs would fail too.
     pub is_host_down: bool,
+}
+
+/// The end of a blob.
+#[derive(Clone, Copy, Debug)]
+pub struct BlobRange {
+    /// The blob.
+    pub blob: BlobRef,
+    /// The first byte.
+    pub start: u64,
+    /// Whether a service without a replica reads it from its bucket.
+    pub from_anywhere: bool,
 }
 
 /// The content of a blob.
@@ -54,7 +72,7 @@ pub trait Source: Sync {
     /// The image services that accept calls, the nearest first.
     async fn image_services(&self) -> anyhow::Result<Vec<String>>;
     /// The replica of a blob at one of these.
-    async fn read_blob(&self, service: &str, blob: BlobRef) -> Result<BlobStream, BlobUnavailable>;
+    async fn read_blob(&self, service: &str, range: BlobRange) -> Result<BlobStream, BlobUnavailable>;
     /// The folder of this host's replica of the audit log.
     fn audit_folder(&self) -> &Path;
     /// The first of these blocks of the audit log, from each replica that responds.
@@ -69,6 +87,23 @@ pub struct CreatedSnapshot {
     pub snapshot: Snapshot,
     /// The size of the chunks that the repository lacked.
     pub copied_bytes: u64,
+    /// The ids of the images and backups whose data it lacks.
+    pub lacking: BTreeSet<String>,
+    /// Whether some of that data only waits for the next snapshot.
+    pub is_copying: bool,
+}
+
+/// The options of the snapshots that follow a cell's changes.
+#[derive(Clone, Copy, Debug)]
+pub struct Continuous {
+    /// The time for which each snapshot copies blobs. Its records do not wait for the others.
+    pub copy_time: Duration,
+    /// The limit in bytes per second.
+    pub rate: Option<NonZeroU64>,
+    /// The least time for which Object Lock protects each snapshot.
+    pub lock_days: Option<u32>,
+    /// The destination's time that an operator has last confirmed, in seconds since 1970.
+    pub confirmed_time: i64,
 }
 
 /// Writes a snapshot. `owner` names the home, which runs one backup or prune at a time.
@@ -76,33 +111,132 @@ pub struct CreatedSnapshot {
 /// # Errors
 /// If the cell's records or the destination are unavailable. Earlier snapshots are never affected.
 pub async fn create(repository: &Repository, source: &dyn Source, owner: &str) -> anyhow::Result<CreatedSnapshot> {
-    let uploader = Uploader::new(repository, Lock::for_backup(&repository.destination, owner).await?);
-    let mut run = BackupRun { repository, source, uploader, blobs: BTreeMap::new(), down: BTreeMap::new() };
-    let snapshot = Box::pin(run.write()).await;
-    let copied_bytes = run.uploader.copied_bytes;
+    let mut run = BackupRun::new(repository, source, owner, None).await?;
+    let created = Box::pin(async {
+        run.uploader.lock.wait_for_prunes().await?;
+        run.prepare().await?;
+        run.write().await
+    });
+    let created = created.await;
     run.uploader.lock.release().await;
-    Ok(CreatedSnapshot { snapshot: snapshot?, copied_bytes })
+    created
+}
+
+/// Writes snapshots until one has all blobs, and passes each to `report`. Returns the last; `None` if another host is doing this.
+///
+/// # Errors
+/// As for [`create`].
+pub async fn catch_up<Reported: Future<Output = anyhow::Result<()>>>(
+    repository: &Repository,
+    source: &dyn Source,
+    owner: &str,
+    options: Continuous,
+    report: impl Fn(&CreatedSnapshot) -> Reported,
+) -> anyhow::Result<Option<CreatedSnapshot>> {
+    let mut run = BackupRun::new(repository, source, owner, Some(options)).await?;
+    let last = Box::pin(async {
+        run.uploader.lock.wait_for_prunes().await?;
+        if run.uploader.lock.has_active_peer {
+            return Ok(None);
+        }
+        loop {
+            run.prepare().await?;
+            let created = run.write().await?;
+            report(&created).await?;
+            if !created.is_copying {
+                return Ok(Some(created));
+            }
+        }
+    });
+    let last = last.await;
+    run.uploader.lock.release().await;
+    last
+}
+
+/// A blob whose copy continues with the next snapshot.
+struct PartialBlob {
+    blob: BlobRef,
+    digest: ring::digest::Context,
+    chunks: Vec<Chunk>,
+}
+
+/// The outcome of one attempt to copy a blob.
+enum BlobCopy {
+    Complete(Vec<Chunk>),
+    Postponed,
+    Unavailable(BlobUnavailable),
 }
 
 struct BackupRun<'a> {
     repository: &'a Repository,
     source: &'a dyn Source,
+    options: Option<Continuous>,
     uploader: Uploader<'a>,
-    /// The blobs that the repository has, by their SHA-256.
-    blobs: BTreeMap<String, Vec<Chunk>>,
+    /// The newest generation in the repository.
+    generation: Generation,
+    /// The blobs that the repository has.
+    blobs: Blobs,
+    partial: Option<PartialBlob>,
+    /// The end of this snapshot's time for blobs.
+    deadline: Option<Mono>,
     /// The image services that have failed in this pass, with the reason.
     down: BTreeMap<String, String>,
 }
 
-impl BackupRun<'_> {
-    async fn write(&mut self) -> anyhow::Result<Snapshot> {
-        self.uploader.synchronize().await?;
-        let mut newest = Generation::FIRST;
-        for snapshot in self.repository.snapshots().await?.snapshots {
-            newest = newest.max(snapshot.manifest.generation());
-            let stored = |(_, chunks): &(String, Vec<Chunk>)| chunks.iter().all(|chunk| self.uploader.has(chunk));
-            self.blobs.extend(snapshot.manifest.blobs.into_iter().filter(stored));
+impl<'a> BackupRun<'a> {
+    async fn new(
+        repository: &'a Repository,
+        source: &'a dyn Source,
+        owner: &str,
+        options: Option<Continuous>,
+    ) -> anyhow::Result<BackupRun<'a>> {
+        let lock = Lock::for_backup(&repository.destination, owner).await?;
+        Ok(BackupRun {
+            repository,
+            source,
+            options,
+            uploader: Uploader::new(repository, lock, options.and_then(|options| options.rate)),
+            generation: Generation::FIRST,
+            blobs: Blobs::new(),
+            partial: None,
+            deadline: None,
+            down: BTreeMap::new(),
+        })
+    }
+
+    /// Reads which data the repository has, and until when it is locked.
+    async fn prepare(&mut self) -> anyhow::Result<()> {
+        let written_at = self.uploader.list().await?;
+        let snapshots = self.repository.snapshots().await?.snapshots;
+        let newest = snapshots.first().map(|snapshot| &snapshot.manifest);
+        self.generation = newest.map_or(Generation::FIRST, Manifest::generation);
+        self.blobs.clear();
+        if let Some(options) = self.options {
+            self.uploader.lock_until(choose_lock_end(options, newest, self.uploader.lock.listed_at)?);
+            // An intruder may have overwritten any chunk, with the same size. Only an unchanged one of the last snapshot is reused.
+            let mut trusted: BTreeSet<&String> =
+                self.partial.iter().flat_map(|it| &it.chunks).map(|chunk| &chunk.sha256).collect();
+            if let Some(newest) = newest {
+                self.blobs = self.repository.read_blobs(newest).await.unwrap_or_default();
+                let is_unchanged =
+                    |chunk: &&Chunk| written_at.get(&chunk.sha256).is_some_and(|at| *at <= newest.confirmed_at);
+                for chunk in newest.chunks().chain(self.blobs.values().flatten()).filter(is_unchanged) {
+                    trusted.insert(&chunk.sha256);
+                    if newest.locked_until == self.uploader.locked_until {
+                        self.uploader.note_locked(chunk);
+                    }
+                }
+            }
+            self.uploader.trust_only(&trusted);
         }
+        self.blobs.extend(snapshots.into_iter().rev().flat_map(|snapshot| snapshot.manifest.blobs));
+        self.blobs.retain(|_, chunks| chunks.iter().all(|chunk| self.uploader.has(chunk)));
+        Ok(())
+    }
+
+    async fn write(&mut self) -> anyhow::Result<CreatedSnapshot> {
+        let newest = self.generation;
+        self.deadline = self.options.map(|options| self.repository.world().now() + options.copy_time);
         let (mut passes, mut missing_before) = (0, BTreeMap::new());
         let (records, inventory, audit_log, missing) = loop {
             passes += 1;
@@ -119,7 +253,10 @@ impl BackupRun<'_> {
             );
             let audit_log = self.copy_audit_log(&mut inventory).await?;
             let missing = self.copy_blobs(&inventory).await?;
-            if passes == PASSES_MAX || missing.keys().all(|hash| missing_before.contains_key(hash)) {
+            if passes == PASSES_MAX
+                || self.is_out_of_time()
+                || missing.keys().all(|hash| missing_before.contains_key(hash))
+            {
                 break (records, inventory, audit_log, missing);
             }
             missing_before = missing;
@@ -127,10 +264,16 @@ impl BackupRun<'_> {
         // After the records, so that the keys include every one that these need.
         let files = self.source.files()?;
         let blobs = inventory.blobs().into_iter().filter_map(|it| self.blobs.remove_entry(&it.hash.to_string()));
-        let blobs: BTreeMap<String, Vec<Chunk>> = blobs.collect();
+        let mut blobs: Blobs = blobs.collect();
         let mut omissions = omissions(&inventory, &blobs, &missing);
+        if self.options.is_some() {
+            // Frequent snapshots must stay small.
+            omissions.truncate(OMISSIONS_MAX);
+        }
         omissions.extend(files.omissions);
-        let manifest = Manifest {
+        let lacking = inventory.list_users_of(|hash| missing.contains_key(&hash));
+        let paged = if self.repository.key.is_some() { std::mem::take(&mut blobs) } else { Blobs::new() };
+        let mut manifest = Manifest {
             format: FORMAT,
             cell: None,
             host: files.host,
@@ -145,9 +288,20 @@ impl BackupRun<'_> {
             settings: self.uploader.add_all(files.settings.into()).await?,
             audit_log,
             blobs,
+            blob_pages: self.copy_blob_list(&paged).await?,
+            paged_bytes: paged.values().flatten().map(|chunk| chunk.size_bytes).sum(),
+            unlock_key: files.unlock_key,
+            confirmed_at: 0,
+            locked_until: self.uploader.locked_until,
         };
-        self.uploader.confirm(&manifest).await?;
-        self.repository.commit(manifest).await
+        self.uploader.confirm(&manifest.chunks().chain(paged.values().flatten()).collect::<Vec<_>>()).await?;
+        manifest.confirmed_at = self.uploader.lock.listed_at;
+        Ok(CreatedSnapshot {
+            snapshot: self.repository.commit(manifest).await?,
+            copied_bytes: self.uploader.copied_bytes,
+            lacking,
+            is_copying: missing.values().any(|reason| reason == POSTPONED),
+        })
     }
 
     /// Stores each page as a chunk. The keys decide where pages end, so a change leaves the other pages as they were.
@@ -209,12 +363,19 @@ impl BackupRun<'_> {
     async fn copy_blobs(&mut self, inventory: &Inventory) -> anyhow::Result<BTreeMap<Sha256, String>> {
         let (services, mut missing) = (self.source.image_services().await?, BTreeMap::new());
         self.down.clear();
-        for blob in inventory.blobs() {
+        let mut wanted = Vec::from_iter(inventory.blobs());
+        wanted.sort_by_key(|blob| self.partial.as_ref().is_none_or(|partial| partial.blob != *blob));
+        for blob in wanted {
             if self.blobs.contains_key(&blob.hash.to_string()) {
                 continue;
             }
+            if self.is_out_of_time() {
+                missing.insert(blob.hash, POSTPONED.to_owned());
+                continue;
+            }
             let holders = inventory.holders.get(&blob.hash).map(Vec::as_slice).unwrap_or_default();
-            let is_in_bucket = inventory.buckets.contains_key(&blob.hash);
+            // The image bucket may be in the site, so continuous snapshots copy its content too.
+            let is_in_bucket = self.options.is_none() && inventory.buckets.contains_key(&blob.hash);
             // A replica may have moved since the records were read.
             let mut candidates: Vec<&String> =
                 services.iter().filter(|it| !is_in_bucket || holders.contains(it)).collect();
@@ -223,11 +384,15 @@ impl BackupRun<'_> {
             let mut reasons: Vec<String> = unlisted.map(|holder| format!("{holder} is not running")).collect();
             for service in candidates {
                 match self.copy_blob(service, blob).await? {
-                    Ok(chunks) => {
+                    BlobCopy::Postponed => {
+                        reasons = vec![POSTPONED.to_owned()];
+                        break;
+                    }
+                    BlobCopy::Complete(chunks) => {
                         self.blobs.insert(blob.hash.to_string(), chunks);
                         break;
                     }
-                    Err(BlobUnavailable { reason, is_host_down }) => {
+                    BlobCopy::Unavailable(BlobUnavailable { reason, is_host_down }) => {
                         reasons.extend(holders.contains(service).then(|| format!("{service}: {reason}")));
                         self.down.extend(is_host_down.then(|| (service.clone(), reason)));
                     }
@@ -241,37 +406,68 @@ impl BackupRun<'_> {
         Ok(missing)
     }
 
-    /// Copies one replica. The outer error is the destination's.
-    async fn copy_blob(&mut self, service: &str, blob: BlobRef) -> anyhow::Result<Result<Vec<Chunk>, BlobUnavailable>> {
+    fn is_out_of_time(&self) -> bool {
+        self.deadline.is_some_and(|deadline| self.repository.world().now() >= deadline)
+    }
+
+    /// Copies one replica. The error is the destination's.
+    async fn copy_blob(&mut self, service: &str, blob: BlobRef) -> anyhow::Result<BlobCopy> {
         if let Some(reason) = self.down.get(service) {
-            return Ok(Err(BlobUnavailable { reason: reason.clone(), is_host_down: true }));
+            return Ok(BlobCopy::Unavailable(BlobUnavailable { reason: reason.clone(), is_host_down: true }));
         }
-        let mut stream = match self.source.read_blob(service, blob).await {
+        let fresh =
+            || PartialBlob { blob, digest: ring::digest::Context::new(&ring::digest::SHA256), chunks: Vec::new() };
+        let mut copy = self.partial.take_if(|partial| partial.blob == blob).unwrap_or_else(fresh);
+        let mut copied_bytes = (copy.chunks.len() * CHUNK_BYTES) as u64;
+        let range = BlobRange { blob, start: copied_bytes, from_anywhere: self.options.is_some() };
+        let mut stream = match self.source.read_blob(service, range).await {
             Ok(stream) => stream,
-            Err(unavailable) => return Ok(Err(unavailable)),
+            Err(unavailable) => return Ok(BlobCopy::Unavailable(unavailable)),
         };
-        let mut digest = ring::digest::Context::new(&ring::digest::SHA256);
-        let (mut chunks, mut buffer, mut size_bytes) = (Vec::new(), BytesMut::new(), 0);
-        while size_bytes <= blob.size_bytes {
-            let data = match self.repository.world().timeout(SILENCE_MAX, stream.next()).await {
-                Ok(Some(Ok(data))) => data,
-                Ok(Some(Err(unavailable))) => return Ok(Err(unavailable)),
+        let mut buffer = BytesMut::new();
+        while copied_bytes <= blob.size_bytes {
+            match self.repository.world().timeout(SILENCE_MAX, stream.next()).await {
+                Ok(Some(Ok(data))) => buffer.extend_from_slice(&data),
+                Ok(Some(Err(unavailable))) => return Ok(BlobCopy::Unavailable(unavailable)),
                 Ok(None) => break,
-                Err(_) => return Ok(Err(BlobUnavailable { reason: "it stopped sending".into(), is_host_down: true })),
-            };
-            digest.update(&data);
-            size_bytes += data.len() as u64;
-            buffer.extend_from_slice(&data);
+                Err(_) => {
+                    return Ok(BlobCopy::Unavailable(BlobUnavailable {
+                        reason: "it stopped sending".into(),
+                        is_host_down: true,
+                    }));
+                }
+            }
             while buffer.len() >= CHUNK_BYTES {
-                chunks.push(self.uploader.add(buffer.split_to(CHUNK_BYTES).freeze()).await?);
+                let content = buffer.split_to(CHUNK_BYTES).freeze();
+                copy.digest.update(&content);
+                copied_bytes += CHUNK_BYTES as u64;
+                copy.chunks.push(self.uploader.add(content).await?);
+                if copied_bytes < blob.size_bytes && self.is_out_of_time() {
+                    self.partial = Some(copy);
+                    return Ok(BlobCopy::Postponed);
+                }
             }
         }
-        if Sha256::of(digest) != blob.hash {
+        copy.digest.update(&buffer);
+        if Sha256::of(copy.digest) != blob.hash {
             let reason = "its replica has a wrong checksum; run `mainstay audit --verify-data`".to_owned();
-            return Ok(Err(BlobUnavailable { reason, is_host_down: false }));
+            return Ok(BlobCopy::Unavailable(BlobUnavailable { reason, is_host_down: false }));
         }
-        chunks.extend(self.uploader.add_all(buffer.freeze()).await?);
-        Ok(Ok(chunks))
+        copy.chunks.extend(self.uploader.add_all(buffer.freeze()).await?);
+        Ok(BlobCopy::Complete(copy.chunks))
+    }
+
+    /// Stores the list of blobs as chunks. The hashes decide where pages end, so a change leaves the other pages as they were.
+    async fn copy_blob_list(&mut self, blobs: &Blobs) -> anyhow::Result<Vec<Chunk>> {
+        let mut pages = Vec::new();
+        let mut page = BTreeMap::new();
+        for (position, (hash, chunks)) in (1..).zip(blobs) {
+            page.insert(hash, chunks);
+            if position == blobs.len() || hash.ends_with(PAGE_END) {
+                pages.push(self.uploader.add(serde_json::to_vec(&std::mem::take(&mut page))?.into()).await?);
+            }
+        }
+        Ok(pages)
     }
 }
 

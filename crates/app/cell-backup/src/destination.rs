@@ -1,5 +1,6 @@
 //! The directory or bucket that holds a repository. Every access has a deadline, and every error names the destination.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::fs;
 use std::io::{self, ErrorKind};
@@ -8,18 +9,21 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context, anyhow};
+use anyhow::{Context, anyhow, bail};
 use blobstore::Sha256;
 use blobstore::blobs::BlobError;
-use blobstore::s3::{Buckets, S3};
+use blobstore::s3::versions::{ObjectVersion, RequestError, VersionedBucket};
+use blobstore::s3::{self, Credentials};
 use bytes::Bytes;
 use config::Bucket;
 use futures_util::TryStreamExt;
 use futures_util::future::BoxFuture;
 use object_store::local::LocalFileSystem;
 use object_store::path::Path as ObjectPath;
-use object_store::{ObjectStore, ObjectStoreExt};
-use world::World;
+use object_store::{GetOptions, ObjectStore, ObjectStoreExt};
+use world::{Wall, World};
+
+use crate::encryption::HostKey;
 
 /// The deadline of one request, including the retries of the S3 client.
 const REQUEST_WAIT_MAX: Duration = Duration::from_secs(120);
@@ -80,6 +84,17 @@ impl fmt::Display for Location {
     }
 }
 
+/// The secrets and options for opening a destination.
+#[derive(Clone, Default)]
+pub struct Access {
+    /// Those of a bucket; `None`: they are in the environment.
+    pub credentials: Option<Credentials>,
+    /// The key of an encrypted repository.
+    pub key: Option<HostKey>,
+    /// Reads a versioned bucket as it was at this time, by its own clock. Deletions are ignored.
+    pub as_of: Option<Wall>,
+}
+
 /// A file in a destination.
 pub(crate) struct ListedFile {
     /// Its name, without folders.
@@ -94,20 +109,67 @@ pub(crate) struct Destination {
     pub(crate) world: World,
     pub(crate) location: Location,
     pub(crate) files: Arc<dyn ObjectStore>,
+    /// `None` for a directory, and for the current files of an unencrypted repository.
+    pub(crate) bucket: Option<VersionedBucket>,
+    /// The version of each file that is read; `None`: the current ones.
+    pub(crate) past: Option<BTreeMap<String, ObjectVersion>>,
 }
 
 impl Destination {
-    pub(crate) fn open(world: &World, location: &Location) -> anyhow::Result<Destination> {
+    pub(crate) async fn open(world: &World, location: &Location, access: &Access) -> anyhow::Result<Destination> {
+        let mut versioned = None;
         let files: Arc<dyn ObjectStore> = match location {
             Location::Directory(dir) => {
                 fs::read_dir(dir).with_context(|| format!("cannot read the directory {location}"))?;
                 Arc::new(LocalFileSystem::new_with_prefix(dir)?.with_fsync(true))
             }
-            Location::Bucket(bucket) => S3::new(world)
-                .open(&bucket.to_string())
-                .map_err(|reason| anyhow!("the bucket {bucket} cannot be used: {reason}"))?,
+            Location::Bucket(bucket) => {
+                let unusable = |reason| anyhow!("the bucket {bucket} cannot be used: {reason}");
+                let credentials =
+                    access.credentials.clone().map_or_else(Credentials::from_environment, Ok).map_err(unusable)?;
+                if access.key.is_some() || access.as_of.is_some() {
+                    versioned = Some(VersionedBucket::open(world, bucket, &credentials)?);
+                }
+                s3::connect(world, &bucket.to_string(), &credentials).map_err(unusable)?
+            }
         };
-        Ok(Destination { world: world.clone(), location: location.clone(), files })
+        let mut destination =
+            Destination { world: world.clone(), location: location.clone(), files, bucket: versioned, past: None };
+        if let Some(as_of) = access.as_of {
+            destination.past = Some(destination.list_past(as_of).await?);
+        }
+        Ok(destination)
+    }
+
+    /// The newest version of each file that was written by `as_of`.
+    async fn list_past(&self, as_of: Wall) -> anyhow::Result<BTreeMap<String, ObjectVersion>> {
+        let Some(bucket) = &self.bucket else {
+            bail!("{} is a directory, which has no earlier versions", self.location)
+        };
+        let versions = bucket.list_versions().await.map_err(|error| self.explain("list the versions in", &error))?;
+        let limit = i64::try_from(as_of.as_secs()).unwrap_or(i64::MAX);
+        // The newest is listed first, and so is inserted last.
+        Ok(versions.into_iter().rev().filter(|it| it.modified <= limit).map(|it| (it.path.clone(), it)).collect())
+    }
+
+    fn explain(&self, verb: &str, error: &RequestError) -> anyhow::Error {
+        anyhow!("cannot {verb} {}: {error}. Check the destination, and the access to it", self.location)
+    }
+
+    pub(crate) async fn has_object_lock(&self) -> anyhow::Result<bool> {
+        let Some(bucket) = &self.bucket else { return Ok(false) };
+        bucket.has_object_lock().await.map_err(|error| self.explain("read the Object Lock settings of", &error))
+    }
+
+    /// Like [`Destination::put`], with a checksum, which a bucket with Object Lock requires. The time is in seconds since 1970.
+    pub(crate) async fn put_locked(&self, path: String, content: Bytes, until: Option<i64>) -> anyhow::Result<()> {
+        let Some(bucket) = &self.bucket else { return self.put(path, content).await };
+        bucket.put(&path, content, until).await.map_err(|error| self.explain("write to", &error))
+    }
+
+    pub(crate) async fn extend_lock(&self, path: String, until: i64) -> anyhow::Result<()> {
+        let Some(bucket) = &self.bucket else { return Ok(()) };
+        bucket.extend_lock(&path, until).await.map_err(|error| self.explain("extend a lock in", &error))
     }
 
     async fn request<T>(&self, verb: &str, request: BoxFuture<'_, object_store::Result<T>>) -> anyhow::Result<T> {
@@ -130,9 +192,13 @@ impl Destination {
 
     /// The content of a file; `None` if it does not exist.
     pub(crate) async fn get(&self, path: &str) -> anyhow::Result<Option<Bytes>> {
+        let version = match self.past.as_ref().map(|past| past.get(path)) {
+            Some(None) => return Ok(None),
+            found => found.flatten().map(|it| it.version.clone()),
+        };
         let path = ObjectPath::from(path);
         let request = async {
-            match self.files.get(&path).await {
+            match self.files.get_opts(&path, GetOptions { version, ..GetOptions::default() }).await {
                 Ok(found) => found.bytes().await.map(Some),
                 Err(object_store::Error::NotFound { .. }) => Ok(None),
                 Err(error) => Err(error),
@@ -160,6 +226,13 @@ impl Destination {
 
     /// The files below `folder`.
     pub(crate) async fn list(&self, folder: &str) -> anyhow::Result<Vec<ListedFile>> {
+        if let Some(past) = &self.past {
+            let describe = |it: &ObjectVersion| {
+                let name = it.path.strip_prefix(folder)?.strip_prefix('/')?.rsplit('/').next()?.to_owned();
+                Some(ListedFile { name, size_bytes: it.size_bytes, modified: it.modified })
+            };
+            return Ok(past.values().filter_map(describe).collect());
+        }
         let (mut listing, mut files) = (self.files.list(Some(&ObjectPath::from(folder))), Vec::new());
         while let Some(file) = self.request("list", Box::pin(listing.try_next())).await? {
             let name = file.location.filename().unwrap_or_default().to_owned();

@@ -112,6 +112,14 @@ pub async fn records(repository: &Repository, manifest: &Manifest, target: &Path
     Ok(Inventory::read(BufReader::new(File::open(target)?))?)
 }
 
+/// The hashes of a snapshot's blobs.
+///
+/// # Errors
+/// If their list cannot be read.
+pub async fn list_blobs(repository: &Repository, manifest: &Manifest) -> anyhow::Result<BTreeSet<Sha256>> {
+    Ok(repository.read_blobs(manifest).await?.keys().filter_map(|name| name.parse().ok()).collect())
+}
+
 /// Writes the blobs that `folder` lacks. Returns a line for each image and volume backup whose data is damaged.
 ///
 /// # Errors
@@ -123,7 +131,7 @@ pub async fn blobs(
     folder: &Path,
 ) -> anyhow::Result<Vec<String>> {
     let mut damaged = BTreeMap::new();
-    for (name, chunks) in &manifest.blobs {
+    for (name, chunks) in &repository.read_blobs(manifest).await? {
         let hash: Sha256 = name.parse().context("the manifest names an invalid blob")?;
         let (target, size_bytes) = (folder.join(hash.to_string()), chunks.iter().map(|it| it.size_bytes).sum::<u64>());
         if fs::metadata(&target).is_ok_and(|file| file.len() == size_bytes) {
@@ -173,13 +181,17 @@ pub async fn audit_log(
 /// # Errors
 /// If the destination fails.
 pub async fn verify(repository: &Repository, manifest: &Manifest) -> anyhow::Result<Vec<String>> {
+    let blobs = match damage(repository.read_blobs(manifest).await)? {
+        Ok(blobs) => blobs,
+        Err(reason) => return Ok(vec![format!("the list of blobs: {reason}")]),
+    };
     let mut parts: Vec<(String, &Vec<Chunk>)> = vec![
         ("the records".to_owned(), &manifest.records),
         ("the keys".to_owned(), &manifest.keys),
         ("the settings".to_owned(), &manifest.settings),
     ];
     parts.extend(manifest.audit_log.iter().map(|chunks| ("the audit log".to_owned(), chunks)));
-    parts.extend(manifest.blobs.iter().map(|(hash, chunks)| (format!("the blob {hash}"), chunks)));
+    parts.extend(blobs.iter().map(|(hash, chunks)| (format!("the blob {hash}"), chunks)));
     let (mut seen, mut unique, mut damaged) = (BTreeSet::new(), Vec::new(), Vec::new());
     for (part, chunks) in &parts {
         unique.extend(chunks.iter().filter(|chunk| seen.insert(*chunk)).map(|chunk| (part, chunk)));

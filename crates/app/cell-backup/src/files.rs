@@ -56,6 +56,8 @@ pub struct EncryptedFiles {
     pub keys: String,
     /// The archive [`ArchiveKind::Settings`].
     pub settings: String,
+    /// The unlock key, if the repository has a recovery key to encrypt it with.
+    pub unlock_key: Option<String>,
     /// The files that could not be added.
     pub omissions: Vec<Omission>,
 }

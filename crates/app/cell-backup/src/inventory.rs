@@ -85,6 +85,8 @@ pub struct Inventory {
     page_ids: BTreeMap<String, Vec<String>>,
     /// The descriptions of volume backups, by the id of their image record.
     volume_backups: BTreeMap<String, String>,
+    /// The server backup of each of its volume backups, by the id of their image record.
+    server_backups: BTreeMap<String, String>,
     /// The image services with a replica of each blob.
     pub(crate) holders: BTreeMap<Sha256, Vec<String>>,
     /// A bucket with a replica of each blob.
@@ -97,7 +99,7 @@ fn is_in<R: Record>(key: &Key) -> bool {
     key.as_bytes().starts_with(R::TABLE.as_bytes())
 }
 
-fn decode<R: Record>(key: &Key, entry: &Entry) -> Option<R> {
+pub(crate) fn decode<R: Record>(key: &Key, entry: &Entry) -> Option<R> {
     if is_in::<R>(key) { R::decode_entry(entry).ok().map(|(record, _)| record) } else { None }
 }
 
@@ -117,6 +119,7 @@ impl Inventory {
             pages: BTreeMap::new(),
             page_ids: BTreeMap::new(),
             volume_backups: BTreeMap::new(),
+            server_backups: BTreeMap::new(),
             holders: BTreeMap::new(),
             buckets: BTreeMap::new(),
             unreadable_images: 0,
@@ -206,6 +209,8 @@ impl Inventory {
         if volume.resource_kind() == ResourceKind::Backups {
             let description = format!("volume backup {:?} ({})", volume.name, volume.id);
             self.volume_backups.extend(volume.image.as_ref().map(|origin| (origin.image.clone(), description)));
+            let parent = volume.as_backup().and_then(|backup| backup.server_backup);
+            self.server_backups.extend(parent.map(|image| (volume.id.to_string(), image.to_string())));
         } else if volume.host().is_some() {
             self.counts.volumes_on_nodes += 1;
         } else if volume.node.is_some() {
@@ -221,6 +226,12 @@ impl Inventory {
     /// The images and volume backups that need a blob for which `is_affected` is true.
     pub fn users_of(&self, is_affected: impl Fn(Sha256) -> bool) -> Vec<&StoredContent> {
         self.contents.values().filter(|content| content.blobs.iter().any(|blob| is_affected(blob.hash))).collect()
+    }
+
+    /// Their ids, and those of the server backups that they are part of.
+    pub fn list_users_of(&self, is_affected: impl Fn(Sha256) -> bool) -> BTreeSet<String> {
+        let users = self.contents.iter().filter(|(_, content)| content.blobs.iter().any(|blob| is_affected(blob.hash)));
+        users.flat_map(|(id, _)| [Some(id), self.server_backups.get(id)]).flatten().cloned().collect()
     }
 
     /// One line for each image and volume backup that needs a blob in `reasons`.

@@ -14,18 +14,22 @@
 //! - [`destination`]: file access with deadlines. [`repository`]: the layout above. [`manifest`]: a snapshot's content.
 //! - [`create`] writes a snapshot through `upload`, [`extract`] reads and verifies one, [`prune`] deletes; `lock` orders them.
 //! - [`inventory`]: the resources in a backup of the store. [`files`]: keys and settings, as encrypted archives.
+//! - [`encryption`]: the recovery key. [`offsite`]: the settings of `mainstay backup setup`. [`recovery`]: the plan after a site's loss.
 //! - [`schedule`]: the outcome of scheduled backups, for the status.
 //!
 //! Out of scope: calls to the cell, which [`create::Source`] makes, and filling a store (`store_admin::copy`).
 
 pub mod create;
 pub mod destination;
+pub mod encryption;
 pub mod extract;
 pub mod files;
 pub mod inventory;
 mod lock;
 pub mod manifest;
+pub mod offsite;
 pub mod prune;
+pub mod recovery;
 pub mod repository;
 pub mod schedule;
 #[cfg(test)]

@@ -18,6 +18,8 @@ use crate::repository::LOCKS;
 const REFRESH_INTERVAL: Duration = Duration::from_secs(60);
 /// The age at which a lock file is ignored.
 const EXPIRY_SECS: i64 = 900;
+/// The age at which its backup no longer counts as making progress.
+const ACTIVE_SECS: i64 = 100;
 /// A prune stops if its last refresh is this old, well before other runs ignore it.
 const PRUNE_PAUSE_MAX: Duration = Duration::from_secs(450);
 const PRUNE_POLL: Duration = Duration::from_secs(1);
@@ -30,6 +32,10 @@ pub(crate) struct Lock<'a> {
     destination: &'a Destination,
     name: String,
     refreshed: Mono,
+    /// The destination's time at the last listing, in seconds since 1970.
+    pub(crate) listed_at: i64,
+    /// Whether that listing had another backup that is making progress.
+    pub(crate) has_active_peer: bool,
 }
 
 fn path(name: &str) -> String {
@@ -52,13 +58,25 @@ impl<'a> Lock<'a> {
     /// The lock of a backup, which must call [`Lock::wait_for_prunes`] next. `owner` runs nothing else at present.
     pub(crate) async fn for_backup(destination: &'a Destination, owner: &str) -> anyhow::Result<Lock<'a>> {
         destination.delete(path(&format!("{PRUNE}{owner}"))).await?;
-        Ok(Lock { destination, name: format!("{BACKUP}{owner}"), refreshed: destination.world.now() })
+        Ok(Lock {
+            destination,
+            name: format!("{BACKUP}{owner}"),
+            refreshed: destination.world.now(),
+            listed_at: 0,
+            has_active_peer: false,
+        })
     }
 
     /// The lock of a prune; `None` if another run is in progress.
     pub(crate) async fn for_prune(destination: &'a Destination, owner: &str) -> anyhow::Result<Option<Lock<'a>>> {
         destination.delete(path(&format!("{BACKUP}{owner}"))).await?;
-        let mut lock = Lock { destination, name: format!("{PRUNE}{owner}"), refreshed: destination.world.now() };
+        let mut lock = Lock {
+            destination,
+            name: format!("{PRUNE}{owner}"),
+            refreshed: destination.world.now(),
+            listed_at: 0,
+            has_active_peer: false,
+        };
         let (live, expired) = lock.announce().await?;
         if !live.is_empty() {
             lock.release().await;
@@ -73,7 +91,7 @@ impl<'a> Lock<'a> {
     async fn refresh(&mut self) -> anyhow::Result<()> {
         let now = self.destination.world.now();
         // An empty file needs no space, so a full destination can be pruned.
-        self.destination.put(path(&self.name), Bytes::new()).await?;
+        self.destination.put_locked(path(&self.name), Bytes::new(), None).await?;
         self.refreshed = now;
         Ok(())
     }
@@ -81,7 +99,12 @@ impl<'a> Lock<'a> {
     async fn announce(&mut self) -> anyhow::Result<(Vec<String>, Vec<String>)> {
         self.refresh().await?;
         let location = &self.destination.location;
-        others(self.destination.list(LOCKS).await?, &self.name).with_context(|| {
+        let files = self.destination.list(LOCKS).await?;
+        self.listed_at = files.iter().find(|file| file.name == self.name).map_or(0, |file| file.modified);
+        let is_active =
+            |file: &ListedFile| file.name != self.name && (self.listed_at - file.modified).abs() < ACTIVE_SECS;
+        self.has_active_peer = files.iter().any(|file| file.name.starts_with(BACKUP) && is_active(file));
+        others(files, &self.name).with_context(|| {
             format!("{location} does not list a file that was just written: it needs consistent listings")
         })
     }

@@ -12,6 +12,8 @@ use crate::text;
 
 /// The version of the repository's layout and of manifests.
 pub(crate) const FORMAT: u32 = 1;
+/// That of an encrypted repository, which earlier releases must refuse.
+pub(crate) const ENCRYPTED_FORMAT: u32 = 2;
 /// The hexadecimal digits of the manifest's checksum in a snapshot's id.
 const CHECKSUM_DIGITS: usize = 12;
 
@@ -64,7 +66,8 @@ pub struct Manifest {
     pub host: String,
     /// The time of the records, in microseconds since 1970.
     pub created_us: u64,
-    pub(crate) revision: u64,
+    /// Their revision.
+    pub revision: u64,
     /// The release that the cell ran.
     pub release: String,
     /// A checksum of the certificates of the cell's CAs, which a rotation changes.
@@ -82,8 +85,26 @@ pub struct Manifest {
     /// Segment files of the audit log.
     pub(crate) audit_log: Vec<Vec<Chunk>>,
     /// The blobs of images and volume backups, by their SHA-256.
-    pub(crate) blobs: BTreeMap<String, Vec<Chunk>>,
+    pub(crate) blobs: Blobs,
+    /// In an encrypted repository, pages of JSON replace `blobs`, so that frequent snapshots share that list.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) blob_pages: Vec<Chunk>,
+    /// The size of the blobs in those pages.
+    #[serde(default)]
+    pub(crate) paged_bytes: u64,
+    /// The host's unlock key, which only the recovery key opens.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unlock_key: Option<String>,
+    /// The destination's time when all chunks were there, in seconds since 1970; 0 in earlier releases.
+    #[serde(default)]
+    pub(crate) confirmed_at: i64,
+    /// The time until which all its files are locked, in seconds since 1970.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub locked_until: Option<i64>,
 }
+
+/// The chunks of blobs, by the blobs' SHA-256.
+pub(crate) type Blobs = BTreeMap<String, Vec<Chunk>>;
 
 impl Manifest {
     /// The generation of the cell.
@@ -91,14 +112,15 @@ impl Manifest {
         Revision::from_u64(self.revision).generation()
     }
 
+    /// Its chunks, apart from those that its pages list.
     pub(crate) fn chunks(&self) -> impl Iterator<Item = &Chunk> {
-        let single = [&self.records, &self.keys, &self.settings];
+        let single = [&self.records, &self.keys, &self.settings, &self.blob_pages];
         single.into_iter().chain(&self.audit_log).chain(self.blobs.values()).flatten()
     }
 
     /// The size of all of its data.
     pub fn size_bytes(&self) -> u64 {
-        self.chunks().map(|chunk| chunk.size_bytes).sum()
+        self.chunks().map(|chunk| chunk.size_bytes).sum::<u64>() + self.paged_bytes
     }
 
     /// Whether it has all the data that a backup should include.
@@ -110,7 +132,12 @@ impl Manifest {
     pub fn not_included(&self) -> Vec<String> {
         let unlock_key = format!("the unlock key of {}, without which this snapshot's keys cannot be read", self.host);
         let omissions = self.omissions.iter().map(|omission| omission.text.clone());
-        self.counts.on_nodes().into_iter().chain([unlock_key]).chain(omissions).collect()
+        self.counts
+            .on_nodes()
+            .into_iter()
+            .chain(self.unlock_key.is_none().then_some(unlock_key))
+            .chain(omissions)
+            .collect()
     }
 }
 
@@ -135,7 +162,7 @@ impl Snapshot {
     pub(crate) fn decode(id: &str, content: &[u8]) -> anyhow::Result<Snapshot> {
         ensure!(id.ends_with(&checksum(content)[..CHECKSUM_DIGITS]), "its checksum does not match");
         let manifest: Manifest = serde_json::from_slice(content).context("a newer release may have written it")?;
-        ensure!(manifest.format <= FORMAT, "a newer release has written it");
+        ensure!(manifest.format <= ENCRYPTED_FORMAT, "a newer release has written it");
         Ok(Snapshot { id: id.to_owned(), manifest })
     }
 }

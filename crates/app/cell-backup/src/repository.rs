@@ -9,14 +9,17 @@ use serde::{Deserialize, Serialize};
 use store::Generation;
 use world::World;
 
-use crate::destination::{Destination, Location};
+use crate::destination::{Access, Destination, ListedFile, Location};
+use crate::encryption::{HostKey, OVERHEAD_BYTES};
 pub use crate::manifest::CellId;
-use crate::manifest::{Chunk, FORMAT, Manifest, Snapshot, checksum};
+use crate::manifest::{Blobs, Chunk, ENCRYPTED_FORMAT, FORMAT, Manifest, Snapshot, checksum};
 
 const MARKER: &str = "repository.json";
 pub(crate) const DATA: &str = "data";
 pub(crate) const SNAPSHOTS: &str = "snapshots";
 pub(crate) const LOCKS: &str = "locks";
+/// No cell has this name, which is not a DNS name.
+const ENCRYPTED_NAME: &str = "(encrypted)";
 const GENERATIONS: &str = "generations";
 
 #[derive(Serialize, Deserialize)]
@@ -64,6 +67,33 @@ pub struct Repository {
     pub(crate) destination: Destination,
     /// The cell; `None` if `repository.json` is lost, and release 0.2.0 has written all snapshots.
     cell: Option<CellId>,
+    /// The key of an encrypted repository.
+    pub(crate) key: Option<HostKey>,
+}
+
+/// A repository needs its recovery key.
+#[derive(Debug, thiserror::Error)]
+#[error("{0} is encrypted: give its key with --recovery-key FILE")]
+pub struct KeyRequired(String);
+
+/// An encrypted repository names its key in place of its cell.
+fn identify(key: &HostKey) -> CellId {
+    CellId { name: ENCRYPTED_NAME.to_owned(), tag: key.compute_id() }
+}
+
+fn check_key(location: &Location, marked: &CellId, key: Option<&HostKey>) -> anyhow::Result<()> {
+    match (marked.name == ENCRYPTED_NAME, key) {
+        (true, None) => Err(KeyRequired(location.to_string()).into()),
+        (true, Some(key)) if identify(key) != *marked => {
+            bail!("{location} is encrypted with another recovery key: give that key, or use another destination")
+        }
+        (false, Some(_)) => {
+            bail!(
+                "{location} has backups without a recovery key: restore them with `mainstay restore`, or use another destination"
+            )
+        }
+        (true, Some(_)) | (false, None) => Ok(()),
+    }
 }
 
 pub(crate) fn chunk_path(sha256: &str) -> String {
@@ -81,7 +111,10 @@ async fn read_marker(destination: &Destination) -> anyhow::Result<Option<CellId>
         ensure!(has_manifests(destination).await?, "{location}/{MARKER} is damaged, or belongs to another program");
         return Ok(None);
     };
-    ensure!(marker.format <= FORMAT, "a newer release has written the backups in {location}: use that release");
+    ensure!(
+        marker.format <= ENCRYPTED_FORMAT,
+        "a newer release has written the backups in {location}: use that release"
+    );
     Ok(Some(marker.cell))
 }
 
@@ -109,20 +142,29 @@ impl Repository {
     ///
     /// # Errors
     /// If the destination cannot be read, or has none.
-    pub async fn open(world: &World, location: &Location) -> anyhow::Result<Repository> {
-        let destination = Destination::open(world, location)?;
+    pub async fn open(world: &World, location: &Location, access: &Access) -> anyhow::Result<Repository> {
+        let destination = Destination::open(world, location, access).await?;
         let cell = read_marker(&destination).await?;
-        if cell.is_some() {
-            return Ok(Repository { destination, cell });
+        cell.iter().try_for_each(|marked| check_key(location, marked, access.key.as_ref()))?;
+        if cell.is_some() && access.key.is_none() {
+            return Ok(Repository { destination, cell, key: None });
         }
-        let (repository, snapshots) = Repository::without_marker(destination).await?;
-        ensure!(snapshots > 0, "{location} has no backups: it lacks {MARKER}. Is the path right?");
+        let (repository, snapshots) = Repository::without_marker(destination, access.key.clone()).await?;
+        let hint = if access.key.is_some() {
+            " If its objects were deleted or overwritten, add --as-of with a time before that"
+        } else {
+            ""
+        };
+        ensure!(
+            snapshots > 0 || cell.is_some(),
+            "{location} has no backups: it lacks {MARKER}. Is the path right?{hint}"
+        );
         Ok(repository)
     }
 
     /// Takes the cell from the snapshots, and also returns their number.
-    async fn without_marker(destination: Destination) -> anyhow::Result<(Repository, usize)> {
-        let mut repository = Repository { destination, cell: None };
+    async fn without_marker(destination: Destination, key: Option<HostKey>) -> anyhow::Result<(Repository, usize)> {
+        let mut repository = Repository { destination, cell: None, key };
         let snapshots = repository.snapshots().await?.snapshots;
         repository.cell = snapshots.iter().find_map(|snapshot| snapshot.manifest.cell.clone());
         Ok((repository, snapshots.len()))
@@ -142,22 +184,67 @@ impl Repository {
     ///
     /// # Errors
     /// If the destination cannot be written, or belongs to another cell or program.
-    pub async fn open_or_create(world: &World, location: &Location, cell: &CellId) -> anyhow::Result<Repository> {
+    pub async fn open_or_create(
+        world: &World,
+        location: &Location,
+        cell: &CellId,
+        access: &Access,
+    ) -> anyhow::Result<Repository> {
         location.prepare(&[DATA, SNAPSHOTS, LOCKS, GENERATIONS])?;
-        Repository::claim(Destination::open(world, location)?, cell).await
+        Repository::claim(Destination::open(world, location, access).await?, cell, access.key.clone()).await
     }
 
-    pub(crate) async fn claim(destination: Destination, cell: &CellId) -> anyhow::Result<Repository> {
+    /// Writes, reads and deletes a file in a destination for a new encrypted repository, or that of `access`. Returns whether it
+    /// has Object Lock.
+    ///
+    /// # Errors
+    /// If that fails, or the destination has other backups.
+    pub async fn test(world: &World, location: &Location, access: &Access) -> anyhow::Result<bool> {
+        location.prepare(&[DATA, SNAPSHOTS, LOCKS])?;
+        let destination = Destination::open(world, location, access).await?;
+        match read_marker(&destination).await? {
+            Some(marked) => check_key(location, &marked, access.key.as_ref())?,
+            None => check_unused(&destination).await?,
+        }
+        let path = format!("{LOCKS}/test-{}", hex::encode(world.random::<8>()));
+        let content = Bytes::copy_from_slice(&world.random::<32>());
+        destination.put_locked(path.clone(), content.clone(), None).await?;
+        let read = destination.get(&path).await?;
+        destination.delete(path).await?;
+        ensure!(
+            read == Some(content),
+            "{location} does not return a file that was just written: use another destination"
+        );
+        destination.has_object_lock().await
+    }
+
+    /// Whether the directory has a repository. An absent mount has none.
+    pub fn is_in(directory: &std::path::Path) -> bool {
+        directory.join(MARKER).exists()
+    }
+
+    pub(crate) async fn claim(
+        destination: Destination,
+        cell: &CellId,
+        key: Option<HostKey>,
+    ) -> anyhow::Result<Repository> {
         let Some(owner) = read_marker(&destination).await? else {
             check_unused(&destination).await?;
-            let (repository, _) = Repository::without_marker(destination).await?;
+            let (repository, _) = Repository::without_marker(destination, key).await?;
             repository.check_cell(cell)?;
-            let destination = repository.destination;
-            let marker = serde_json::to_vec_pretty(&Marker { format: FORMAT, cell: cell.clone() })?;
-            destination.put(MARKER.to_owned(), marker.into()).await?;
-            return Ok(Repository { destination, cell: Some(cell.clone()) });
+            let marker = match &repository.key {
+                Some(key) => Marker { format: ENCRYPTED_FORMAT, cell: identify(key) },
+                None => Marker { format: FORMAT, cell: cell.clone() },
+            };
+            repository
+                .destination
+                .put_locked(MARKER.to_owned(), serde_json::to_vec_pretty(&marker)?.into(), None)
+                .await?;
+            return Ok(Repository { cell: Some(cell.clone()), ..repository });
         };
-        let repository = Repository { destination, cell: Some(owner) };
+        check_key(&destination.location, &owner, key.as_ref())?;
+        let owner = if key.is_some() { cell.clone() } else { owner };
+        let repository = Repository { destination, cell: Some(owner), key };
         repository.check_cell(cell)?;
         Ok(repository)
     }
@@ -199,7 +286,8 @@ impl Repository {
             let path = snapshot_path(id);
             // Another host may have deleted it since the listing.
             let Some(content) = self.destination.get(&path).await? else { continue };
-            match Snapshot::decode(id, &content) {
+            let content = self.decrypt(&path, content).context("it is damaged, or has another recovery key");
+            match content.and_then(|content| Snapshot::decode(id, &content)) {
                 Ok(snapshot) => list.snapshots.push(snapshot),
                 Err(error) => list.unreadable.push(format!("{}/{path} cannot be read: {error:#}", self.location())),
             }
@@ -210,26 +298,64 @@ impl Repository {
 
     /// Makes a snapshot exist.
     pub(crate) async fn commit(&self, manifest: Manifest) -> anyhow::Result<Snapshot> {
-        let (snapshot, content) = Snapshot::encode(Manifest { cell: self.cell.clone(), ..manifest })?;
-        self.destination.put(snapshot_path(&snapshot.id), content.into()).await?;
+        let format = if self.key.is_some() { ENCRYPTED_FORMAT } else { FORMAT };
+        let (snapshot, content) = Snapshot::encode(Manifest { format, cell: self.cell.clone(), ..manifest })?;
+        self.write(snapshot_path(&snapshot.id), content.into(), snapshot.manifest.locked_until).await?;
         Ok(snapshot)
     }
 
-    /// The size of each stored chunk, by its checksum.
+    /// Writes a chunk or a manifest.
+    pub(crate) async fn write(&self, path: String, content: Bytes, locked_until: Option<i64>) -> anyhow::Result<()> {
+        let file = match &self.key {
+            Some(key) => key.encrypt(self.world(), &path, &content),
+            None => content,
+        };
+        self.destination.put_locked(path, file, locked_until).await
+    }
+
+    fn decrypt(&self, path: &str, file: Bytes) -> Option<Bytes> {
+        match &self.key {
+            Some(key) => key.decrypt(path, file),
+            None => Some(file),
+        }
+    }
+
+    /// The name of a chunk with this content.
+    pub(crate) fn name(&self, content: &[u8]) -> String {
+        self.key.as_ref().map_or_else(|| checksum(content), |key| key.name(content))
+    }
+
+    /// The blobs of a snapshot.
+    pub(crate) async fn read_blobs(&self, manifest: &Manifest) -> anyhow::Result<Blobs> {
+        let mut blobs = manifest.blobs.clone();
+        for page in &manifest.blob_pages {
+            blobs.extend(self.read_page(page).await?);
+        }
+        Ok(blobs)
+    }
+
+    pub(crate) async fn read_page(&self, page: &Chunk) -> anyhow::Result<Blobs> {
+        Ok(serde_json::from_slice(&self.read_chunk(page).await?)?)
+    }
+
+    /// The size of each stored chunk, by its name.
     pub(crate) async fn chunk_sizes(&self) -> anyhow::Result<BTreeMap<String, u64>> {
-        let files = self.destination.list(DATA).await?;
-        Ok(files
-            .into_iter()
-            .filter(|it| it.name.parse::<Sha256>().is_ok())
-            .map(|it| (it.name, it.size_bytes))
-            .collect())
+        Ok(self.list_chunks().await?.into_iter().map(|it| (it.name, it.size_bytes)).collect())
+    }
+
+    /// The stored chunks, with the sizes of their content.
+    pub(crate) async fn list_chunks(&self) -> anyhow::Result<Vec<ListedFile>> {
+        let overhead = if self.key.is_some() { OVERHEAD_BYTES } else { 0 };
+        let files = self.destination.list(DATA).await?.into_iter().filter(|it| it.name.parse::<Sha256>().is_ok());
+        Ok(files.map(|it| ListedFile { size_bytes: it.size_bytes.saturating_sub(overhead), ..it }).collect())
     }
 
     /// Reads and checks a chunk. The error is a [`Damage`] if a retry cannot help.
     pub(crate) async fn read_chunk(&self, chunk: &Chunk) -> anyhow::Result<Bytes> {
         let path = chunk_path(&chunk.sha256);
-        let problem = match self.destination.get(&path).await? {
-            Some(content) if checksum(&content) == chunk.sha256 => return Ok(content),
+        let problem = match self.destination.get(&path).await?.map(|file| self.decrypt(&path, file)) {
+            // The encryption authenticates both the name and the content.
+            Some(Some(content)) if self.key.is_some() || checksum(&content) == chunk.sha256 => return Ok(content),
             Some(_) => "has a wrong checksum",
             None => "is missing",
         };

@@ -2,7 +2,7 @@
 
 mod fixtures;
 
-use std::num::NonZeroUsize;
+use std::num::{NonZeroU64, NonZeroUsize};
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -13,10 +13,11 @@ use object_store::ObjectStoreExt;
 use object_store::memory::InMemory;
 use store::{Generation, Key, Revision};
 
-use crate::create::create;
+use crate::create::{Continuous, catch_up, create};
 use crate::destination::{Location, without_response_body};
+use crate::encryption::RecoveryKey;
 use crate::extract;
-use crate::prune::{Retention, prune};
+use crate::prune::{Retention, prune, select_thinned};
 use crate::repository::{Repository, chunk_path, snapshot_path};
 use crate::upload::CHUNK_BYTES;
 use fixtures::{FakeCell, open};
@@ -256,4 +257,67 @@ fn directories_and_urls_are_destinations_but_files_are_not() {
     assert_eq!(of("/nonexistent/file").unwrap(), None);
     assert!(!of("https://user:password@host/backups").unwrap_err().to_string().contains("password@"));
     assert!(Location::Directory(dir.path().join("unmounted/backups")).prepare(&[]).is_err());
+}
+
+#[test]
+fn records_do_not_wait_for_a_slow_encrypted_upload() {
+    world_sim::run(async {
+        let (files, mut repository, cell) = setup().await;
+        repository.key = Some(RecoveryKey::generate(repository.world()).derive_host_key());
+        let large = Bytes::from((1..=9).flat_map(|byte| vec![byte; CHUNK_BYTES]).collect::<Vec<u8>>());
+        let (_, hash) = cell.add_image("large", large.clone());
+        let copy_time = std::time::Duration::from_secs(10);
+        let options = Continuous { copy_time, rate: NonZeroU64::new(1 << 20), lock_days: None, confirmed_time: 0 };
+        let lacking = parking_lot::Mutex::new(Vec::new());
+        let report = |created: &crate::create::CreatedSnapshot| {
+            lacking.lock().push(created.lacking.len());
+            std::future::ready(Ok(()))
+        };
+        let last = catch_up(&repository, &cell, "c1", options, report).await.unwrap().unwrap();
+        assert_eq!(*lacking.lock(), [1, 1, 0]);
+        assert!(last.copied_bytes < large.len() as u64 + 100_000, "each snapshot continues the blob");
+
+        prune(&repository, ONE, "c1").await.unwrap();
+        assert_eq!(assert_intact(&repository).await, 1);
+        let dir = tempfile::tempdir().unwrap();
+        let manifest = &last.snapshot.manifest;
+        let inventory = extract::records(&repository, manifest, &dir.path().join("records")).await.unwrap();
+        assert!(extract::blobs(&repository, manifest, &inventory, dir.path()).await.unwrap().is_empty());
+        assert!(std::fs::read(dir.path().join(&hash)).unwrap() == large);
+        let stored = files.get(&snapshot_path(&last.snapshot.id).into()).await.unwrap().bytes().await.unwrap();
+        assert!(!String::from_utf8_lossy(&stored).contains("one.cloud.example"));
+    });
+}
+
+#[test]
+fn jump_of_the_clock_displaces_one_daily_snapshot() {
+    const DAY_US: u64 = 86_400_000_000;
+    let daily = (1..=30).rev().map(|day| day * DAY_US);
+    let times: Vec<u64> = [4000 * DAY_US; 100].into_iter().chain(daily).collect();
+    assert_eq!(select_thinned(&times, 28).range(100..).count(), 28);
+}
+
+#[test]
+fn overwritten_chunks_are_uploaded_again() {
+    world_sim::run(async {
+        let (files, mut repository, cell) = setup().await;
+        repository.key = Some(RecoveryKey::generate(repository.world()).derive_host_key());
+        cell.add_image("image", "content");
+        let options = Continuous {
+            copy_time: std::time::Duration::from_secs(90),
+            rate: None,
+            lock_days: None,
+            confirmed_time: 0,
+        };
+        let copy = || catch_up(&repository, &cell, "c1", options, |_| std::future::ready(Ok(())));
+        let first = copy().await.unwrap().unwrap().snapshot;
+        for name in repository.chunk_sizes().await.unwrap().keys() {
+            let path = chunk_path(name).into();
+            let size = files.head(&path).await.unwrap().size;
+            files.put(&path, vec![0; size as usize].into()).await.unwrap();
+        }
+        files.delete(&snapshot_path(&first.id).into()).await.unwrap();
+        copy().await.unwrap().unwrap();
+        assert_eq!(assert_intact(&repository).await, 1);
+    });
 }

@@ -17,6 +17,7 @@ pub mod login;
 pub mod login_setup;
 mod maintenance;
 mod monitoring;
+mod nodes;
 mod operation;
 mod operator;
 mod output;
@@ -41,19 +42,17 @@ use daemon::flag_values::{parse_mib_per_second, parse_seconds, parse_switch, par
 use daemon::home::{DriverKind, INSTALLED, StoredAt};
 use daemon::process::options::{CpuOptions, EventOptions, MachineShare, PublicOptions, TelemetryOptions};
 use pki::Role;
-use proto::join::v1 as join;
-
-use super::request::{MembersRequest, Request};
 
 pub use self::bundle::BundleArgs;
 pub use self::monitoring::{AddMonitoringClient, MonitoringArgs, MonitoringCommand};
 pub use audit_log::{AuditCommand, AuditLogCommand, HistoryArgs, LogFilters};
-pub use backup::{Backup, BackupCommand, Restore, SnapshotOptions};
+pub use backup::{Backup, BackupCommand, BackupSetup, KeyOptions, Recover, Restore, SnapshotOptions};
 pub use configuration::Config;
 pub use infrastructure::{Bus, BusCommand, Quorum, QuorumCommand, StoreArgs, StoreCommand};
 pub use joining::{Init, JoinArgs, Token};
 pub use keys::{KeyType, Keys, KeysCommand, RetainedKeyType, RotateKey};
 pub use maintenance::{DisableArgs, EnableArgs, Maintenance, RebalanceArgs, SpareArgs};
+pub use nodes::{NodeCheck, Nodes, NodesCommand};
 pub use operation::{Operation, OperationCommand};
 pub use operator::{HolderArgs, OperatorArgs, OperatorCommand};
 pub use output::{ClientArgs, Output, OutputArgs};
@@ -175,10 +174,12 @@ pub enum Command {
     Bundle(BundleArgs),
     /// Run the operations in a bundle again, and show each decision; exits with 1 if this build decides differently.
     Replay(ReplayArgs),
-    /// Back up the data of the control hosts to a directory or a bucket. A file receives only the records.
+    /// Set up and check backups of the whole cell, or write one of the control hosts' data to a directory, a bucket or a file.
     Backup(Backup),
     /// Restore a cell from a backup. Later changes are lost, but nodes keep their guests.
     Restore(Restore),
+    /// After the loss of the site, bring back the cell with its servers on new hosts, or rehearse that.
+    Recover(Recover),
     /// Take snapshots of your servers, revert and clone them, and change their CDs.
     Server(disks::ServerArgs),
     /// Move servers' disks between the nodes' disks and pools.
@@ -234,6 +235,15 @@ pub enum Command {
     /// Execute the plan of `host reboot`. The package's unit starts this.
     #[command(hide = true)]
     RebootHelper,
+    /// Copy the cell's changes to the destination of `backup setup`. The package's unit starts this.
+    #[command(hide = true)]
+    BackupHelper,
+    /// Boot a batch of a rehearsal. `recover --rehearse` starts this in its own namespaces.
+    #[command(hide = true)]
+    RehearsalHelper {
+        /// The home of the rehearsal.
+        home: PathBuf,
+    },
     /// Run keepalived for this host's control process. The package's unit starts this.
     #[command(hide = true)]
     VirtualIpHelper {
@@ -434,99 +444,6 @@ pub struct Console {
 pub enum ConsoleCommand {
     /// Print a login URL for one browser. It is single-use and valid for a minute.
     Login,
-}
-
-#[derive(Debug, clap::Args)]
-pub struct Nodes {
-    #[command(flatten)]
-    pub ask: ClientArgs,
-    #[command(subcommand)]
-    pub command: NodesCommand,
-}
-
-#[derive(Debug, Subcommand)]
-pub enum NodesCommand {
-    #[command(flatten)]
-    Query(NodesQuery),
-    #[command(flatten)]
-    Maintenance(Maintenance),
-    /// Schedule no new servers to a node. Its servers keep running there.
-    #[command(alias = "cordon")]
-    Disable(DisableArgs),
-    /// Schedule new servers to a disabled node again.
-    #[command(alias = "uncordon")]
-    Enable(EnableArgs),
-    /// Hold a node's capacity for host failures: only evacuations and drains place servers on it.
-    Spare(SpareArgs),
-    /// List this host's PCI devices, and whether each could be offered to guests. Needs no cell.
-    Devices,
-    /// Check this host's KVM, vhost, IOMMU, huge pages and clock, then boot a guest on it and migrate it live. Exits with 1 if
-    /// a check fails.
-    Check(NodeCheck),
-}
-
-#[derive(Debug, clap::Args)]
-pub struct NodeCheck {
-    /// Also measure CPU, disk and network in the guest and on the bare host.
-    #[arg(long)]
-    pub bench: bool,
-    /// An administrator's credentials [default: openrc in the cell's home].
-    #[arg(long, value_name = "FILE")]
-    pub openrc: Option<PathBuf>,
-    /// The name of this host's node [default: the node with an address of this host].
-    #[arg(long, value_name = "NAME")]
-    pub node: Option<String>,
-}
-
-#[derive(Debug, Subcommand)]
-pub enum NodesQuery {
-    /// List nodes, their capacity, and guests that the cell does not know.
-    List,
-    /// Show a node's state, release and capacity.
-    Show {
-        /// The name of the node.
-        node: String,
-    },
-    /// List processes that joined with a token, and those that were removed.
-    Members,
-    /// Let nodes return that were off until their certificates expired, or while the CA was replaced. `mainstay status` lists them.
-    Approve {
-        /// The nodes. Another process is named as ROLE/NAME.
-        #[arg(required_unless_present = "all", conflicts_with = "all", value_delimiter = ',')]
-        names: Vec<String>,
-        /// Approve all that wait.
-        #[arg(long)]
-        all: bool,
-    },
-    /// Remove a process from the cell. Its key is refused everywhere and its connections end at once. A node's guests keep
-    /// running, unmanaged. A process of the home that created the cell must be stopped first, and its key stays valid.
-    Remove {
-        /// The name of the process.
-        name: String,
-        /// The role of the process.
-        #[arg(long, default_value = "agent")]
-        role: Role,
-        /// Remove it even if it has servers, or the only copy of a volume, a snapshot, an image or a backup.
-        #[arg(long)]
-        force: bool,
-    },
-}
-
-impl From<NodesQuery> for Request {
-    fn from(request: NodesQuery) -> Request {
-        match request {
-            NodesQuery::List => Request::Nodes,
-            NodesQuery::Show { node } => Request::Node(node),
-            NodesQuery::Members => Request::Members(MembersRequest::Members),
-            NodesQuery::Approve { names, all } => {
-                Request::Members(MembersRequest::Approve(join::ApproveMembersRequest { names, all }))
-            }
-            NodesQuery::Remove { name, role, force } => {
-                let role = role.to_string();
-                Request::Members(MembersRequest::Remove(join::RemoveMemberRequest { role, name, force }))
-            }
-        }
-    }
 }
 
 #[derive(Debug, clap::Args)]

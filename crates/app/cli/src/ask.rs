@@ -69,6 +69,11 @@ pub(super) async fn fetch_audit(connection: &Connection) -> anyhow::Result<wire:
     coordinator.reply(connect(&coordinator, AUDIT_WAIT_MAX).audit(wire::AuditRequest {}).await)
 }
 
+/// The nodes without the removed ones, which are listed while they have servers.
+pub(super) async fn fetch_member_nodes(connection: &Connection) -> anyhow::Result<Vec<wire::Node>> {
+    Ok(fetch_nodes(connection).await?.nodes.into_iter().filter(|node| !node.endpoint.is_empty()).collect())
+}
+
 pub(super) async fn fetch_nodes(connection: &Connection) -> anyhow::Result<wire::ListNodesResponse> {
     let coordinator = connection.coordinator().await?;
     coordinator.reply(connect(&coordinator, ANSWER_WAIT_MAX).list_nodes(wire::ListNodesRequest {}).await)

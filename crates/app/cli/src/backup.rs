@@ -4,9 +4,13 @@
 //! that exists is intact. It contains the store's secrets; only its owner may read it.
 
 pub(super) mod host_files;
+pub mod opening;
+pub mod protection;
 pub mod report;
+pub mod setup;
 mod snapshots;
 mod source;
+pub mod sync;
 
 use std::fs;
 use std::io::BufReader;
@@ -27,10 +31,21 @@ use super::stdout;
 /// `mainstay backup …`. `false`: a snapshot is damaged.
 pub fn run(args: &Backup) -> anyhow::Result<bool> {
     let output = args.output.get();
+    let open_home = || host_only::open_home(&ClientArgs::new(args.home.clone(), RemoteArgs::default()), "backup");
     block_on(async |world| match &args.command {
+        Some(BackupCommand::Setup(setup)) => {
+            Box::pin(setup::run(world, &open_home()?, setup, output)).await.map(|()| true)
+        }
+        Some(BackupCommand::Status) => Box::pin(protection::show(world, &open_home()?, output)).await.map(|()| true),
+        Some(BackupCommand::Now) => Box::pin(protection::back_up_all(world, &open_home()?, output)).await,
+        Some(BackupCommand::Policy { id, policy }) => {
+            Box::pin(protection::set_policy(world, &open_home()?, id, &policy.join(" "), output)).await.map(|()| true)
+        }
         None => back_up(world, args).await.map(|()| true),
-        Some(BackupCommand::Verify { file, snapshot }) => match Location::of(file)? {
-            Some(location) => snapshots::verify(world, &location, snapshot.as_deref(), output).await,
+        Some(BackupCommand::Verify { file, snapshot, key }) => match Location::of(file)? {
+            Some(location) => {
+                snapshots::verify(&opening::open(world, &location, key).await?, snapshot.as_deref(), output).await
+            }
             None => {
                 ensure!(
                     snapshot.is_none(),
@@ -42,7 +57,9 @@ pub fn run(args: &Backup) -> anyhow::Result<bool> {
                 Ok(true)
             }
         },
-        Some(BackupCommand::List { destination }) => snapshots::list(world, &location(destination)?, output).await,
+        Some(BackupCommand::List { destination, key }) => {
+            snapshots::list(&opening::open(world, &location(destination)?, key).await?.repository, output).await
+        }
         Some(BackupCommand::Prune { destination, keep }) => {
             snapshots::prune(world, &location(destination)?, *keep, output).await.map(|()| true)
         }
@@ -61,7 +78,7 @@ pub fn block_on<T>(command: impl AsyncFnOnce(&World) -> anyhow::Result<T>) -> an
 }
 
 /// A destination that must be a directory or a bucket.
-fn location(destination: &Path) -> anyhow::Result<Location> {
+pub fn location(destination: &Path) -> anyhow::Result<Location> {
     Location::of(destination)?.with_context(|| {
         format!(
             "{} is not a directory: create it, mount its file system, or give a bucket's URL",

@@ -29,7 +29,7 @@ pub const GROUPS: &[Group] = &[
     Group { title: "Monitor", names: &["status", "top", "operation", "events", "usage", "monitoring"] },
     Group {
         title: "Maintain",
-        names: &["node", "storage", "config", "keys", "upgrade", "backup", "restore", "shutdown", "clock"],
+        names: &["node", "storage", "config", "keys", "upgrade", "backup", "restore", "recover", "shutdown", "clock"],
     },
     Group { title: "Undo mistakes", names: &["undo", "bin", "project", "server"] },
     Group { title: "Plan capacity", names: &["what-if", "rebalance", "reservation", "sched"] },

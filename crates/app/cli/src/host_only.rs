@@ -11,7 +11,7 @@ use super::client::choice::Choice;
 const REASONS: &[(&[&str], &str)] = &[
     (&["keys", "quorum", "bus"], "it handles the cell's keys"),
     (&["token create", "node approve", "host add"], "it admits a host, which receives keys of the cell"),
-    (&["backup", "restore", "store"], "it copies the cell's keys or secrets"),
+    (&["backup", "restore", "recover", "store"], "it copies the cell's keys or secrets"),
     (&["upgrade finish", "host remove"], "it needs the key of etcd's administrator"),
     (&["host show"], "the saved settings of a host can contain passwords"),
     (&["monitoring add"], "it needs the cell's internal CA"),

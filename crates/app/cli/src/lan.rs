@@ -100,7 +100,7 @@ pub fn find_common_interface(cell: &Cell) -> anyhow::Result<Option<String>> {
 fn inspect_all(cell: &Cell, options: &ConnectArgs, interface: &str) -> anyhow::Result<Vec<Host>> {
     let mut names = options.node.clone();
     if names.is_empty() {
-        names = cell.run(ask::fetch_nodes)?.nodes.into_iter().map(|node| node.name).collect();
+        names = cell.run(ask::fetch_member_nodes)?.into_iter().map(|node| node.name).collect();
     }
     ensure!(!names.is_empty(), "the cell has no node: add one with `mainstay host add NAME`");
     cell.run(async |connection| {

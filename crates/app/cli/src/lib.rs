@@ -25,6 +25,7 @@ mod completion;
 mod console;
 mod dev;
 mod down;
+mod env_file;
 mod events;
 mod help;
 mod host;
@@ -48,6 +49,7 @@ mod oidc;
 mod operator;
 mod overload;
 mod quorum;
+mod recover;
 mod reference;
 mod remote;
 mod replay;
@@ -106,6 +108,8 @@ fn run_command() -> anyhow::Result<bool> {
         Command::LanHelper => daemon::lan::change::run_helper().map_err(Into::into),
         Command::LeaseHelper => daemon::process::agents::renew_lease(),
         Command::OsdHelper { id } => daemon::ceph::osd::attach_disk(id).map_err(Into::into),
+        Command::BackupHelper => backup::sync::run_helper(),
+        Command::RehearsalHelper { home } => recover::rehearsal::run_helper(&home),
         Command::RebootHelper => host::reboot::run_helper(),
         Command::Image(args) => image::run(&args),
         Command::Import(args) => import::run(args),
@@ -180,6 +184,7 @@ fn run_command() -> anyhow::Result<bool> {
         Command::Events(events) => events::run(&events),
         Command::Backup(backup) => return backup::run(&backup),
         Command::Restore(restore) => return restore::restore(&restore),
+        Command::Recover(recover) => return recover::run(&recover),
         Command::Store(store) => restore::store(&store),
         Command::Completion { shell } => completion::print_script(shell),
         Command::ArgumentValues { words } => return completion::print_values(&words),

@@ -5,7 +5,7 @@
 //! never have the same generation.
 
 mod records;
-mod snapshot;
+pub mod snapshot;
 
 use std::fs;
 

@@ -1,5 +1,6 @@
 //! `mainstay server`: a tenant's commands that `openstack` lacks. Each is made of the public APIs' requests.
 
+mod backups;
 mod cds;
 mod snapshots;
 
@@ -47,6 +48,7 @@ pub fn run(args: &ServerArgs) -> anyhow::Result<()> {
         ServerCommand::Revert { server, snapshot, yes } => client.revert(server, snapshot, *yes)?,
         ServerCommand::Clone { server, name, snapshot } => client.clone_server(server, name, snapshot.as_deref())?,
         ServerCommand::DeleteSnapshot { server, snapshot } => client.delete_snapshot(server, snapshot)?,
+        ServerCommand::AttachBackup { server, backup } => backups::attach(&client, server, backup)?,
         ServerCommand::InsertCd { server, image } => cds::insert(&client, server, image)?,
         ServerCommand::EjectCd { server, device } => cds::eject(&client, server, device.as_deref())?,
     };

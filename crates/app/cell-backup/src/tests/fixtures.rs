@@ -9,7 +9,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use blobstore::BlobRef;
 use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::{self, BoxStream};
@@ -24,7 +23,7 @@ use parking_lot::Mutex;
 use store::{Entry, Key, Record, Revision, Value};
 use store_admin::copy::backup::{Header, Writer};
 
-use crate::create::{BlobStream, BlobUnavailable, Source};
+use crate::create::{BlobRange, BlobStream, BlobUnavailable, Source};
 use crate::destination::{Destination, Location};
 use crate::files::EncryptedFiles;
 use crate::manifest::checksum;
@@ -107,8 +106,8 @@ impl ObjectStore for Client {
 pub(super) async fn open(files: &Arc<InMemory>, tag: &str, requests: u64) -> anyhow::Result<Repository> {
     let files = Arc::new(Client { files: Arc::clone(files), requests_left: Arc::new(AtomicU64::new(requests)) });
     let location = Location::Bucket(config::Bucket::parse("s3://backup").unwrap());
-    let destination = Destination { world: world_sim::world(), location, files };
-    Repository::claim(destination, &CellId { name: "one.cloud.example".into(), tag: tag.into() }).await
+    let destination = Destination { world: world_sim::world(), location, files, bucket: None, past: None };
+    Repository::claim(destination, &CellId { name: "one.cloud.example".into(), tag: tag.into() }, None).await
 }
 
 /// A cell whose images have replicas on `c1` and `c2`.
@@ -180,14 +179,14 @@ impl Source for FakeCell {
         Ok(vec!["c1".into(), "c2".into()])
     }
 
-    async fn read_blob(&self, service: &str, blob: BlobRef) -> Result<BlobStream, BlobUnavailable> {
+    async fn read_blob(&self, service: &str, range: BlobRange) -> Result<BlobStream, BlobUnavailable> {
         self.blob_reads.fetch_add(1, Ordering::Relaxed);
         if self.hanging.lock().contains(service) {
             return Ok(stream::pending().boxed());
         }
-        let content = self.replicas.lock().get(&(service.to_owned(), blob.hash.to_string())).cloned();
+        let content = self.replicas.lock().get(&(service.to_owned(), range.blob.hash.to_string())).cloned();
         let content = content.ok_or_else(|| BlobUnavailable { reason: "no such blob".into(), is_host_down: false })?;
-        Ok(stream::iter([Ok(content)]).boxed())
+        Ok(stream::iter([Ok(content.slice(range.start as usize..))]).boxed())
     }
 
     fn audit_folder(&self) -> &std::path::Path {
@@ -200,6 +199,6 @@ impl Source for FakeCell {
 
     fn files(&self) -> anyhow::Result<EncryptedFiles> {
         let (host, keys, settings) = ("c1".into(), "keys".into(), "settings".into());
-        Ok(EncryptedFiles { host, authorities: String::new(), keys, settings, omissions: Vec::new() })
+        Ok(EncryptedFiles { host, authorities: String::new(), keys, settings, unlock_key: None, omissions: Vec::new() })
     }
 }

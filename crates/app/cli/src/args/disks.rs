@@ -64,6 +64,13 @@ pub enum ServerCommand {
         #[arg(long)]
         device: Option<String>,
     },
+    /// Attach a new volume with the data of a backup, to fetch single files. Delete that volume afterwards.
+    AttachBackup {
+        /// The server's id or name.
+        server: String,
+        /// The id of a volume backup, or that of a server backup for its local root disk.
+        backup: String,
+    },
     /// Delete a snapshot of a server.
     DeleteSnapshot {
         /// The server's id or name.

@@ -75,7 +75,7 @@ pub enum Check {
     Mtu,
 }
 
-#[derive(Debug, clap::Args)]
+#[derive(Clone, Debug, clap::Args)]
 pub struct MachineArgs {
     /// The address at which other hosts reach this one [default: detected].
     #[arg(long, value_name = "IP", value_parser = parse_address)]

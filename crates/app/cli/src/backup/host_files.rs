@@ -3,12 +3,13 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use cell_backup::encryption::HostKey;
 use cell_backup::files::{ArchiveBuilder, ArchiveKind, EncryptedFiles};
 use cell_backup::manifest::checksum;
 use daemon::home::{Home, INSTALLED};
 use world::World;
 
-use crate::host::env_file::EnvFile;
+use crate::env_file::EnvFile;
 
 /// The files of the home, apart from those that its processes create again.
 const IN_HOME: [&str; 6] = ["cell.json", "admin-password", "pki", "fence", "shared", "offers"];
@@ -26,7 +27,12 @@ pub(super) fn host_name(home: &Home) -> String {
 }
 
 /// Reads and encrypts the files, and those in `included`.
-pub(super) fn collect(world: &World, home: &Home, included: &[PathBuf]) -> anyhow::Result<EncryptedFiles> {
+pub(super) fn collect(
+    world: &World,
+    home: &Home,
+    included: &[PathBuf],
+    host_key: Option<&HostKey>,
+) -> anyhow::Result<EncryptedFiles> {
     let (root, settings) = (home.path(""), Path::new(SETTINGS));
     let mut outside = included.iter().map(std::path::absolute).collect::<Result<Vec<_>, _>>()?;
     if fs::canonicalize(INSTALLED).is_ok_and(|installed| installed == root) && settings.exists() {
@@ -48,6 +54,7 @@ pub(super) fn collect(world: &World, home: &Home, included: &[PathBuf]) -> anyho
             authorities: checksum(authorities.as_bytes()),
             keys,
             settings,
+            unlock_key: host_key.map(|host_key| host_key.encrypt_unlock_key(&key.write())).transpose()?,
             omissions: [omitted_keys, omitted_settings].concat(),
         })
     })

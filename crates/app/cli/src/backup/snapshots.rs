@@ -5,7 +5,7 @@ use std::num::NonZeroUsize;
 use std::path::Path;
 
 use anyhow::{Context, bail, ensure};
-use cell_backup::destination::Location;
+use cell_backup::destination::{Access, Location};
 use cell_backup::extract;
 use cell_backup::files::ArchiveKind;
 use cell_backup::manifest::{Snapshot, checksum};
@@ -18,9 +18,10 @@ use daemon::process::membership;
 use serde_json::{Value, json};
 use world::World;
 
+use super::opening::{self, OpenRepository};
 use super::source::{RunningCell, refuse_copy};
 use super::{host_files, report};
-use crate::args::{Backup, Output};
+use crate::args::{Backup, KeyOptions, Output};
 use crate::stdout;
 use crate::table::columns;
 
@@ -58,12 +59,16 @@ pub(super) async fn create(
 
 /// Excludes other backups of this home until the result is dropped.
 fn lock_home(home: &Home) -> anyhow::Result<File> {
-    let dir = home.path("run/backup");
-    make_dir(&dir)?;
-    let lock = File::open(&dir).with_context(|| format!("cannot open {}", dir.display()))?;
+    try_lock(&home.path("run/backup"))?.context("another backup is running on this host: wait for it to finish")
+}
+
+/// `None`: another process has the lock of this directory.
+pub(super) fn try_lock(dir: &Path) -> anyhow::Result<Option<File>> {
+    make_dir(dir)?;
+    let lock = File::open(dir).with_context(|| format!("cannot open {}", dir.display()))?;
     match lock.try_lock() {
-        Ok(()) => Ok(lock),
-        Err(fs::TryLockError::WouldBlock) => bail!("another backup is running on this host: wait for it to finish"),
+        Ok(()) => Ok(Some(lock)),
+        Err(fs::TryLockError::WouldBlock) => Ok(None),
         Err(fs::TryLockError::Error(error)) => Err(error).with_context(|| format!("cannot lock {}", dir.display())),
     }
 }
@@ -75,19 +80,12 @@ async fn write_snapshot(
     args: &Backup,
 ) -> anyhow::Result<()> {
     let location = location?;
-    if let Location::Directory(dir) = &location {
-        let dir = fs::canonicalize(dir).or_else(|_| std::path::absolute(dir))?;
-        ensure!(
-            !dir.starts_with(home.path("")),
-            "{location} is in the home, and would be lost with it: choose another"
-        );
-    }
+    require_outside(home, &location)?;
     // A missing unlock key should not show only after all data was copied.
     home.check_authority()?;
     Box::pin(refuse_copy(world, home)).await?;
-    let repository = Repository::open_or_create(world, &location, &home.cell_id()).await?;
-    let this_home = format!("{} {} {:?}", membership::machine(), home.path("").display(), home.cell.joined);
-    let owner = format!("{}-{}", host_files::host_name(home).replace('/', "-"), &checksum(this_home.as_bytes())[..8]);
+    let repository = Repository::open_or_create(world, &location, &home.cell_id(), &Access::default()).await?;
+    let owner = format!("{}-{}", host_files::host_name(home).replace('/', "-"), identify(home));
     let source = RunningCell::new(world, home, &args.include)?;
     let created = cell_backup::create::create(&repository, &source, &owner).await?;
 
@@ -113,6 +111,23 @@ async fn write_snapshot(
     pruned.map(drop).with_context(|| format!("snapshot {id} was written, but older data was not deleted"))
 }
 
+/// Distinguishes a home from those of the cell's other hosts.
+pub(super) fn identify(home: &Home) -> String {
+    let this_home = format!("{} {} {:?}", membership::machine(), home.path("").display(), home.cell.joined);
+    checksum(this_home.as_bytes())[..8].to_owned()
+}
+
+pub(super) fn require_outside(home: &Home, location: &Location) -> anyhow::Result<()> {
+    if let Location::Directory(dir) = location {
+        let dir = fs::canonicalize(dir).or_else(|_| std::path::absolute(dir))?;
+        ensure!(
+            !dir.starts_with(home.path("")),
+            "{location} is in the home, and would be lost with it: choose another"
+        );
+    }
+    Ok(())
+}
+
 fn describe_prune(summary: &PruneSummary) -> String {
     let snapshots = count(summary.deleted_snapshots, "old snapshot");
     let mut text = match summary.freed_bytes {
@@ -133,7 +148,7 @@ pub(super) async fn prune(
     keep: NonZeroUsize,
     output: Output,
 ) -> anyhow::Result<()> {
-    let repository = Repository::open(world, location).await?;
+    let repository = opening::open(world, location, &KeyOptions::default()).await?.repository;
     let owner = format!("command-{}", hex::encode(world.random::<8>()));
     let summary = cell_backup::prune::prune(&repository, Retention { keep, generation: None }, &owner).await?;
     stdout::print(output, &describe_prune(&summary), &json!(summary))?;
@@ -141,8 +156,7 @@ pub(super) async fn prune(
 }
 
 /// `mainstay backup list`. Returns whether every manifest can be read.
-pub(super) async fn list(world: &World, location: &Location, output: Output) -> anyhow::Result<bool> {
-    let repository = Repository::open(world, location).await?;
+pub(super) async fn list(repository: &Repository, output: Output) -> anyhow::Result<bool> {
     let list = repository.snapshots().await?;
     let row = |Snapshot { id, manifest }: &Snapshot| {
         vec![
@@ -156,37 +170,37 @@ pub(super) async fn list(world: &World, location: &Location, output: Output) -> 
     };
     let header = ["SNAPSHOT", "CREATED", "HOST", "GENERATION", "SIZE", "CONTENT MISSING"];
     let text = columns(&header, &list.snapshots.iter().rev().map(row).collect::<Vec<_>>());
-    let values = list.snapshots.iter().rev().map(|snapshot| report::of_snapshot(&repository, snapshot).1);
+    let values = list.snapshots.iter().rev().map(|snapshot| report::of_snapshot(repository, snapshot).1);
     stdout::print(output, &text, &Value::Array(values.collect()))?;
     eprint!("{}", report::lines("mainstay: ", &list.unreadable));
     Ok(list.unreadable.is_empty())
 }
 
 /// `mainstay backup verify`. Returns whether the snapshot is intact.
-pub(super) async fn verify(
-    world: &World,
-    location: &Location,
-    id: Option<&str>,
-    output: Output,
-) -> anyhow::Result<bool> {
-    let repository = Repository::open(world, location).await?;
+pub(super) async fn verify(opened: &OpenRepository, id: Option<&str>, output: Output) -> anyhow::Result<bool> {
+    let repository = &opened.repository;
     let list = repository.snapshots().await?;
     let snapshot = list.select(id).inspect_err(|_| eprint!("{}", report::lines("mainstay: ", &list.unreadable)))?;
-    let mut damaged = extract::verify(&repository, &snapshot.manifest).await?;
+    let mut damaged = extract::verify(repository, &snapshot.manifest).await?;
     let mut key_opens = None;
-    if unlock::named_file().is_some() && damaged.is_empty() {
-        let archive = extract::archive(&repository, &snapshot.manifest, ArchiveKind::Keys).await?;
-        key_opens = Some(ArchiveKind::Keys.decrypt(&archive, &unlock::stored_keys(Path::new(INSTALLED))?).is_some());
+    let recovered = opened.recover_unlock_key(&snapshot.manifest)?;
+    if (recovered.is_some() || unlock::named_file().is_some()) && damaged.is_empty() {
+        let keys = recovered.map_or_else(|| unlock::stored_keys(Path::new(INSTALLED)), |key| Ok(vec![key]))?;
+        let archive = extract::archive(repository, &snapshot.manifest, ArchiveKind::Keys).await?;
+        key_opens = Some(ArchiveKind::Keys.decrypt(&archive, &keys).is_some());
     }
     damaged.extend(list.unreadable.iter().cloned());
     let is_complete = snapshot.manifest.is_complete();
 
-    let (mut text, mut value) = report::of_snapshot(&repository, snapshot);
+    let (mut text, mut value) = report::of_snapshot(repository, snapshot);
     text.push_str(&report::lines("damaged: ", &damaged));
     text.push_str(&match key_opens {
         Some(true) => "the unlock key opens its keys\n".to_owned(),
         Some(false) => {
             format!("the unlock key does not open its keys: save the current one of {}\n", snapshot.manifest.host)
+        }
+        None if snapshot.manifest.unlock_key.is_some() => {
+            "the recovery key was not checked (--recovery-key FILE)\n".to_owned()
         }
         None => "the unlock key was not checked (--unlock-key FILE)\n".to_owned(),
     });

@@ -10,13 +10,13 @@ use std::time::Duration;
 use anyhow::{Context, anyhow};
 use async_trait::async_trait;
 use bytes::Bytes;
-use cell_backup::create::{BlobStream, BlobUnavailable, Source};
+use cell_backup::create::{BlobRange, BlobStream, BlobUnavailable, Source};
+use cell_backup::encryption::HostKey;
 use cell_backup::files::EncryptedFiles;
 use config::keys::REPLACES_ORIGINAL;
 use config::restored::UnconfirmedRestore;
 use daemon::home::Home;
 use futures_util::StreamExt;
-use images::BlobRef;
 use parking_lot::Mutex;
 use pki::Role;
 use proto::audit::v1::FetchRequest;
@@ -83,6 +83,8 @@ pub(super) struct RunningCell<'a> {
     world: &'a World,
     home: &'a Home,
     included: &'a [PathBuf],
+    /// The key of an encrypted repository.
+    pub(super) key: Option<&'a HostKey>,
     connection: Connection,
     audit_folder: PathBuf,
     /// The image services that were listed last.
@@ -96,6 +98,7 @@ impl<'a> RunningCell<'a> {
             world,
             home,
             included,
+            key: None,
             connection,
             audit_folder: home.path("audit"),
             services: Mutex::default(),
@@ -141,12 +144,13 @@ impl Source for RunningCell<'_> {
         Ok(names)
     }
 
-    async fn read_blob(&self, service: &str, blob: BlobRef) -> Result<BlobStream, BlobUnavailable> {
+    async fn read_blob(&self, service: &str, range: BlobRange) -> Result<BlobStream, BlobUnavailable> {
         let target = self.services.lock().get(service).cloned();
         let target =
             target.ok_or_else(|| BlobUnavailable { reason: "it is not running".into(), is_host_down: true })?;
         let mut client = CopiesServiceClient::new(self.connection.address(target).channel(ANSWER_WAIT_MAX));
-        let request = ReadRequest { sha256: blob.hash.to_string(), start: 0, end: blob.size_bytes };
+        let BlobRange { blob, start, from_anywhere } = range;
+        let request = ReadRequest { sha256: blob.hash.to_string(), start, end: blob.size_bytes, from_anywhere };
         let stream = client.read(request).await.map_err(unavailable)?.into_inner();
         Ok(stream.map(|message| message.map(|message| message.data).map_err(unavailable)).boxed())
     }
@@ -167,6 +171,6 @@ impl Source for RunningCell<'_> {
     }
 
     fn files(&self) -> anyhow::Result<EncryptedFiles> {
-        host_files::collect(self.world, self.home, self.included)
+        host_files::collect(self.world, self.home, self.included, self.key)
     }
 }

@@ -10,10 +10,10 @@ use ipnet::IpNet;
 use serde_json::json;
 
 use super::client::HostClient;
-use super::env_file::EnvFile;
 use super::local::{self, LocalHost, NODE_HOME, SETTINGS_DIR, report};
 use super::{etcd, registration, units};
 use crate::args::Output;
+use crate::env_file::EnvFile;
 use crate::stdout;
 
 pub fn run(address: IpAddr, output: Output) -> anyhow::Result<()> {

@@ -83,7 +83,7 @@ pub fn run(args: &HostJoinArgs, output: Output) -> anyhow::Result<()> {
         report("connecting to the LAN");
         let context =
             "this host has joined, but is not connected to the LAN: correct that, and repeat `mainstay lan connect`";
-        connect_lan(interface, &token, &host).context(context)?;
+        connect_lan(interface, &token::list_addresses(&token), &host).context(context)?;
     }
 
     let mut text = format!("{} at {address} has joined the cell {}\n", host.name, token.cell);
@@ -93,8 +93,9 @@ pub fn run(args: &HostJoinArgs, output: Output) -> anyhow::Result<()> {
     stdout::print(output, &text, &json!({ "cell": token.cell, "name": host.name, "address": address, "node": node }))
 }
 
-fn connect_lan(interface: &str, token: &HostToken, host: &LocalHost) -> anyhow::Result<()> {
-    let peers: Vec<_> = token::list_addresses(token).into_iter().map(|it| SocketAddr::new(it, CONTROL_PORT)).collect();
+/// Bridges this host's interface. The change is reverted unless the control hosts at `peers` stay reachable.
+pub fn connect_lan(interface: &str, peers: &[std::net::IpAddr], host: &LocalHost) -> anyhow::Result<()> {
+    let peers: Vec<_> = peers.iter().map(|it| SocketAddr::new(*it, CONTROL_PORT)).collect();
     change::begin(interface, host.address, &peers)?;
     steps::wait_for("the bridge", crate::lan::CHANGE_TIMEOUT, || match change::confirm()? {
         Progress::Pending => Ok(Err("it is pending".to_owned())),

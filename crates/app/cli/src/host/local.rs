@@ -12,9 +12,9 @@ use daemon::home::{Home, INSTALLED};
 use ipnet::IpNet;
 use serde_json::Value;
 
-use super::env_file::EnvFile;
-pub use super::env_file::SETTINGS_DIR;
 use crate::args::host::{parse_address, parse_name};
+use crate::env_file::EnvFile;
+pub use crate::env_file::SETTINGS_DIR;
 
 const HOST_FILE: &str = "host.env";
 const LOCK_FILE: &str = "/run/mainstay-host.lock";

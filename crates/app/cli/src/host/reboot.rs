@@ -116,7 +116,7 @@ fn plan(args: &RebootArgs, output: Output) -> anyhow::Result<Option<Progress>> {
     let mut records = cluster.client().list()?;
     records.retain(|host| host.state == HostState::Joined.as_str());
     let control_hosts = records.iter().filter(|host| !host.control.is_empty()).count();
-    let nodes = cluster.cell.run(ask::fetch_nodes)?.nodes;
+    let nodes = cluster.cell.run(ask::fetch_member_nodes)?;
     if let Some(unknown) = args.names.iter().find(|name| !records.iter().any(|host| host.name == **name)) {
         bail!("there is no host {unknown}: `mainstay host list` shows the hosts");
     }

@@ -16,8 +16,8 @@ use nix::unistd::{Group, User};
 use prost::Message;
 use proto::join::v1::{HostFile, HostSettings};
 
-use super::env_file::{EnvFile, SETTINGS_DIR};
 use crate::backup::host_files::certificate_files;
+use crate::env_file::{EnvFile, SETTINGS_DIR};
 
 const FENCE_DIR: &str = "/var/lib/mainstay/fence";
 /// The directories that stay equal on all control hosts. The user mainstay owns them.

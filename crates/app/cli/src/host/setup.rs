@@ -26,6 +26,17 @@ use crate::{init, stdout};
 const TOKEN_TTL: Duration = Duration::from_secs(600);
 
 pub fn run(args: &SetupArgs, output: Output) -> anyhow::Result<()> {
+    let SetUpHost { home, host, node } = set_up(args)?;
+    print_result(output, &home, &host, node.as_deref())
+}
+
+pub struct SetUpHost {
+    pub home: Home,
+    pub host: LocalHost,
+    node: Option<String>,
+}
+
+pub fn set_up(args: &SetupArgs) -> anyhow::Result<SetUpHost> {
     units::check_installed()?;
     let _lock = local::lock()?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
@@ -86,7 +97,7 @@ pub fn run(args: &SetupArgs, output: Output) -> anyhow::Result<()> {
         report("configuring the virtual IP");
         virtual_ip::configure(&home, address)?;
     }
-    print_result(output, &home, &host, node.as_deref())
+    Ok(SetUpHost { home, host, node })
 }
 
 fn choose_host(args: &SetupArgs) -> anyhow::Result<LocalHost> {

@@ -22,6 +22,7 @@ use world::World;
 
 use super::records::{self, RecordsFile};
 use crate::args::Restore;
+use crate::backup::opening::{self, OpenRepository};
 use crate::backup::report;
 use crate::stdout::{self, progress};
 use crate::store_location::{self, StoreLocation};
@@ -32,11 +33,12 @@ const RECORDS: &str = "run/restore.records";
 /// `mainstay restore --from DESTINATION`. `false`: some content is damaged, and the rest was restored.
 pub(super) async fn restore(world: &World, args: &Restore, location: &Location) -> anyhow::Result<bool> {
     let output = args.output.get();
-    let repository = Repository::open(world, location).await?;
+    let opened = opening::open(world, location, &args.snapshot.key).await?;
+    let repository = &opened.repository;
     let list = repository.snapshots().await?;
     eprint!("{}", report::lines("mainstay: warning: ", &list.unreadable));
     let snapshot = list.select(args.snapshot.id.as_deref())?;
-    let (text, mut value) = report::of_snapshot(&repository, snapshot);
+    let (text, mut value) = report::of_snapshot(repository, snapshot);
     progress(output, &text)?;
 
     let existing = args.home.join("cell.json").exists().then(|| Home::open(&args.home)).transpose()?;
@@ -60,7 +62,7 @@ pub(super) async fn restore(world: &World, args: &Restore, location: &Location) 
         return Err(records::unconfirmed(generation));
     }
 
-    let restorer = Restorer { world, args, repository: &repository, list: &list, snapshot };
+    let restorer = Restorer { world, args, opened: &opened, repository, list: &list, snapshot };
     let mut home = restorer.home(existing, keys_from.as_ref()).await?;
     restorer.write_settings().await?;
     let store = args.snapshot.store.clone().unwrap_or_else(|| keys_from.as_ref().unwrap_or(&home).cell.store.clone());
@@ -97,6 +99,26 @@ pub(super) async fn restore(world: &World, args: &Restore, location: &Location) 
     value["next"] = json!(next);
     stdout::print(output, &text, &value)?;
     Ok(damaged.is_empty())
+}
+
+/// Restores the snapshot of `args` into the embedded store of a new home, or completes that.
+pub async fn restore_for_recovery(
+    world: &World,
+    args: &Restore,
+    opened: &OpenRepository,
+    list: &SnapshotList,
+) -> anyhow::Result<(Home, RestoredData)> {
+    let snapshot = list.select(args.snapshot.id.as_deref())?;
+    let restorer = Restorer { world, args, opened, repository: &opened.repository, list, snapshot };
+    let existing = args.home.join("cell.json").exists().then(|| Home::open(&args.home)).transpose()?;
+    let home = restorer.home(existing, None).await?;
+    // With an earlier time, the list lacks the generations that the lost cell has reached since.
+    let floor = Generation::new(args.min_generation).context("the generation is too high")?;
+    let generation =
+        store_location::next_generation(list.snapshots.iter().map(|it| it.manifest.generation()).chain([floor]))?;
+    let restored = Box::pin(restorer.data(&home, &StoredAt::Embedded, generation)).await;
+    let _absent_or_removed = fs::remove_file(home.path(RECORDS));
+    Ok((home, restored?))
 }
 
 /// Refuses to give a running home another store: its processes would continue with the old one, and restart with the new one.
@@ -136,16 +158,17 @@ fn next_steps(home: &Home, inventory: &Inventory) -> Vec<String> {
     [start, records::describe_confirmation()].into_iter().chain(rejoin).chain([check]).collect()
 }
 
-struct RestoredData {
-    inventory: Inventory,
+pub struct RestoredData {
+    pub inventory: Inventory,
     /// The content that could not be restored.
-    damaged: Vec<String>,
+    pub damaged: Vec<String>,
     generation: Generation,
 }
 
 struct Restorer<'a> {
     world: &'a World,
     args: &'a Restore,
+    opened: &'a OpenRepository,
     repository: &'a Repository,
     list: &'a SnapshotList,
     snapshot: &'a Snapshot,
@@ -185,6 +208,13 @@ impl Restorer<'_> {
 
     fn unlock_keys(&self) -> anyhow::Result<Vec<UnlockKey>> {
         let host = &self.snapshot.manifest.host;
+        if let Some(key) = self.opened.recover_unlock_key(&self.snapshot.manifest)? {
+            if !self.args.home.join("cell.json").exists() {
+                make_dir(&self.args.home)?;
+                write_private(&self.args.home.join(unlock::OWN), key.write().as_bytes())?;
+            }
+            return Ok(vec![key]);
+        }
         unlock::stored_keys(&self.args.home).with_context(|| {
             format!("the snapshot's keys are encrypted with the unlock key of {host}, which it does not include")
         })

@@ -96,7 +96,7 @@ pub(super) fn eject(client: &Client, server: &str, device: Option<&str>) -> anyh
 }
 
 /// Returns the volume when no request changes it.
-fn await_volume(client: &Client, id: &str) -> anyhow::Result<Value> {
+pub(super) fn await_volume(client: &Client, id: &str) -> anyhow::Result<Value> {
     let is_changing = |status: &str| (status.ends_with("ing") && !status.starts_with("error")) || status == "reserved";
     poll(|| {
         let volume = client.0.get(&format!("{VOLUMES}/{id}"), &[])?["volume"].take();

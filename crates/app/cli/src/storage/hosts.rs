@@ -42,7 +42,7 @@ impl Hosts {
     pub(super) fn inspect(home: &Home) -> anyhow::Result<Hosts> {
         let cell = Cell::from(home);
         let records = HostClient::new(home).list()?;
-        let nodes = cell.run(ask::fetch_nodes)?.nodes;
+        let nodes = cell.run(ask::fetch_member_nodes)?;
         let mut hosts = Hosts { connected: Vec::new(), absent: Vec::new() };
         let mut agents = Vec::new();
         let _absent_ones_are_listed = steps::wait_for("the agents", CONNECT_TIMEOUT, || {

@@ -10,7 +10,7 @@ use world::os::OsHost;
 
 use crate::cell_config;
 use crate::client::Cell;
-use crate::host::env_file::EnvFile;
+use crate::env_file::EnvFile;
 use crate::store_location::{self, StoreLocation};
 use crate::up::bridge::Bridge;
 

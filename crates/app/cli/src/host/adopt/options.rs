@@ -12,7 +12,7 @@ use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::server::ParsedCertificate;
 
 use super::files::run;
-use crate::host::env_file::EnvFile;
+use crate::env_file::EnvFile;
 use crate::host::local::SETTINGS_DIR;
 use crate::up::daemons::Invocation;
 

@@ -12,7 +12,7 @@ use driver::known_bugs::{ETCD_LOSES_COMMITS, Version};
 use world::World;
 
 use super::membership::LocalMember;
-use crate::host::env_file::{EnvFile, SETTINGS_DIR};
+use crate::env_file::{EnvFile, SETTINGS_DIR};
 use crate::host::local::{LocalHost, report};
 use crate::host::units;
 use crate::service_certs;

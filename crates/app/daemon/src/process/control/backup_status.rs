@@ -1,5 +1,6 @@
 //! Reports the last backup of this host, and failed and overdue ones once it has run a scheduled one.
 
+use cell_backup::offsite;
 use cell_backup::schedule::{BackupProblem, BackupStatus, read_last_success};
 use telemetry::problems::ProblemKind;
 
@@ -16,6 +17,11 @@ pub(super) fn report(base: &Base) {
             BackupProblem::Failed(text) => (ProblemKind::BackupFailed, text),
             BackupProblem::Overdue(text) => (ProblemKind::BackupOverdue, text),
         };
-        found.into_iter().map(classify).collect()
+        let copy_error = std::fs::read_to_string(home.join(offsite::ERROR_FILE)).ok().filter(|_| home.join(offsite::FILE).exists());
+        let copy_failed = copy_error.map(|error| {
+            let text = format!("the copy outside the site has failed ({error}). It is retried: see `journalctl -u mainstay-backup-sync` there");
+            (ProblemKind::BackupFailed, text)
+        });
+        found.into_iter().map(classify).chain(copy_failed).collect()
     });
 }
