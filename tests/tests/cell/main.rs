@@ -4,6 +4,7 @@ mod admission;
 mod audit;
 mod audit_archive;
 mod authority;
+mod automatic_backups;
 mod backlog;
 mod backups;
 mod balancers;

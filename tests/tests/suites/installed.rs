@@ -9,6 +9,7 @@ mod addresses;
 mod adoption;
 mod checks;
 mod cluster;
+mod disaster;
 mod guides;
 mod interruptions;
 mod lan;
