@@ -52,8 +52,11 @@ impl BootedHost {
     pub fn break_disk(&self) {
         let disk =
             self.disks.iter().find(|disk| disk.image.metadata().is_ok_and(|it| it.len() > 0)).expect("a disk works");
-        File::create(&disk.image).expect("its image can be truncated");
-        run_losetup(&["--set-capacity", &disk.device]);
+        // A write in between extends the image again, and the disk would then count as working.
+        while disk.image.metadata().is_ok_and(|it| it.len() > 0) {
+            File::create(&disk.image).expect("its image can be truncated");
+            run_losetup(&["--set-capacity", &disk.device]);
+        }
     }
 
     /// Unplugs all disks for good. The host must be off.
