@@ -105,7 +105,7 @@ pub fn list_missing_packages() -> Vec<String> {
 }
 
 /// Makes this host a client of the cluster, with a lease, and a monitor if `access` has the administrator's key.
-pub fn configure(node: &str, access: &proto::operator::v1::CephAccess) -> Result<(), CephError> {
+pub fn configure(node: &str, access: &proto::operator::v1::GetCephAccessResponse) -> Result<(), CephError> {
     conf::write(node, access)?;
     if !access.admin_key.is_empty() {
         monitor::ensure(node)?;

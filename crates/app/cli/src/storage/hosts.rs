@@ -133,7 +133,7 @@ impl Host {
         self.send_access(cluster::grant_access(self.name(), self.is_control)?, restarts_agent)
     }
 
-    pub(super) fn send_access(&self, access: wire::CephAccess, restarts_agent: bool) -> anyhow::Result<()> {
+    pub(super) fn send_access(&self, access: wire::GetCephAccessResponse, restarts_agent: bool) -> anyhow::Result<()> {
         let request = wire::ConfigureCephRequest { access: Some(access), restarts_agent };
         self.call(async |mut client| client.configure_ceph(request).await).map(drop)
     }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use proto::operator::v1::CephAccess;
+use proto::operator::v1::GetCephAccessResponse;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
@@ -29,22 +29,26 @@ struct MonitorMap {
 }
 
 /// The id of the cluster and its monitors, without keys.
-pub fn read_monitors() -> Result<CephAccess, CephError> {
+pub fn read_monitors() -> Result<GetCephAccessResponse, CephError> {
     let map: MonitorMap = query(&["mon", "dump"])?;
     let describe = |monitor: &serde_json::Value| {
         let address = monitor["public_addrs"]["addrvec"][0]["addr"].as_str()?;
         Some((monitor["name"].as_str()?.to_owned(), address.to_owned()))
     };
-    Ok(CephAccess { fsid: map.fsid, monitors: map.mons.iter().filter_map(describe).collect(), ..CephAccess::default() })
+    Ok(GetCephAccessResponse {
+        fsid: map.fsid,
+        monitors: map.mons.iter().filter_map(describe).collect(),
+        ..GetCephAccessResponse::default()
+    })
 }
 
 /// The access of a node, whose user is created if it is new.
-pub fn grant_access(node: &str, has_monitor: bool) -> Result<CephAccess, CephError> {
+pub fn grant_access(node: &str, has_monitor: bool) -> Result<GetCephAccessResponse, CephError> {
     let user = format!("client.{}", conf::name_user(node));
     let client_key =
         run(&["auth", "get-or-create-key", &user, "mon", "profile rbd", "osd", &format!("profile rbd pool={POOL}")])?;
     let admin_key = if has_monitor { read_key(conf::ADMIN_KEYRING, "client.admin")? } else { String::new() };
-    Ok(CephAccess { client_key, admin_key, ..read_monitors()? })
+    Ok(GetCephAccessResponse { client_key, admin_key, ..read_monitors()? })
 }
 
 pub(super) fn read_key(keyring: &str, name: &str) -> Result<String, CephError> {

@@ -5,7 +5,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 use node_storage::MANAGED_HEADING;
-use proto::operator::v1::CephAccess;
+use proto::operator::v1::GetCephAccessResponse;
 
 use super::CephError;
 
@@ -72,7 +72,7 @@ fn parse(text: &str) -> Option<Membership> {
     Some(Membership { fsid: fsid.to_owned(), node: node.to_owned() })
 }
 
-fn render(node: &str, access: &CephAccess) -> Result<String, CephError> {
+fn render(node: &str, access: &GetCephAccessResponse) -> Result<String, CephError> {
     let fsid: world::ids::uuid::Uuid = access.fsid.parse().map_err(|_| CephError::Invalid("cluster id"))?;
     let monitors: Result<Vec<SocketAddr>, _> = access.monitors.values().map(|address| address.parse()).collect();
     let mut monitors = monitors.ok().filter(|all| !all.is_empty()).ok_or(CephError::Invalid("list of monitors"))?;
@@ -89,7 +89,7 @@ fn render(node: &str, access: &CephAccess) -> Result<String, CephError> {
 }
 
 /// Writes the keys, and last the configuration.
-pub fn write(node: &str, access: &CephAccess) -> Result<(), CephError> {
+pub fn write(node: &str, access: &GetCephAccessResponse) -> Result<(), CephError> {
     if let Some(own) = read()?.filter(|own| own.fsid != access.fsid) {
         return Err(CephError::OtherCluster { own: own.fsid, other: access.fsid.clone() });
     }
@@ -140,7 +140,7 @@ mod tests {
     fn only_our_own_file_is_managed() {
         let fsid = "0c5e2f0e-8a43-4a53-9c0f-3f0b6d7f0a11".to_owned();
         let monitors = [("c1".to_owned(), "[fd00::1]:3300".to_owned())].into();
-        let mut access = CephAccess { fsid: fsid.clone(), monitors, ..CephAccess::default() };
+        let mut access = GetCephAccessResponse { fsid: fsid.clone(), monitors, ..GetCephAccessResponse::default() };
         let text = render("n-1", &access).unwrap();
         assert!(text.contains("mon_host = [v2:[fd00::1]:3300]\nms_bind_ipv4 = false\n"), "{text}");
         assert_eq!(parse(&text), Some(Membership { fsid: fsid.clone(), node: "n-1".to_owned() }));

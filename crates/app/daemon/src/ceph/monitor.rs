@@ -6,7 +6,7 @@ use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::time::Duration;
 
-use proto::operator::v1::CephAccess;
+use proto::operator::v1::GetCephAccessResponse;
 use serde::Deserialize;
 
 use super::{CephError, MONITOR_PORT, cluster, conf, programs};
@@ -57,7 +57,7 @@ pub fn create_cluster(node: &str, address: IpAddr, new_fsid: &str) -> Result<(),
     let fsid = std::fs::read_to_string(&file).map_err(CephError::of_file(&file))?;
     let admin_key = cluster::read_key(conf::ADMIN_KEYRING, "client.admin")?;
     let monitors = [(node.to_owned(), endpoint.to_string())].into();
-    conf::write(node, &CephAccess { fsid, monitors, admin_key, client_key: String::new() })
+    conf::write(node, &GetCephAccessResponse { fsid, monitors, admin_key, client_key: String::new() })
 }
 
 /// Starts this host's monitor, if it has one. A purge of the package disables it.

@@ -103,7 +103,7 @@ impl CephService for Ceph {
     async fn get_ceph_access(
         &self,
         request: Request<wire::GetCephAccessRequest>,
-    ) -> Result<Response<wire::CephAccess>, Status> {
+    ) -> Result<Response<wire::GetCephAccessResponse>, Status> {
         let peer = rpc::peer_of(&request)?;
         // Only a control host has the operator's certificate.
         let is_control = peer.role == Role::Operator;
