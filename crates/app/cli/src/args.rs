@@ -174,7 +174,7 @@ pub enum Command {
     Bundle(BundleArgs),
     /// Run the operations in a bundle again, and show each decision; exits with 1 if this build decides differently.
     Replay(ReplayArgs),
-    /// Set up and check backups of the whole cell, or write one of the control hosts' data to a directory, a bucket or a file.
+    /// Set up and check backups of the whole cell. With a destination: write the control hosts' data to a directory, a bucket or a file.
     Backup(Backup),
     /// Restore a cell from a backup. Later changes are lost, but nodes keep their guests.
     Restore(Restore),
