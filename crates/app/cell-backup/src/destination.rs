@@ -105,14 +105,15 @@ pub(crate) struct ListedFile {
 }
 
 /// An open destination. A write is atomic, and durable when it returns.
+#[derive(Clone)]
 pub(crate) struct Destination {
     pub(crate) world: World,
     pub(crate) location: Location,
     pub(crate) files: Arc<dyn ObjectStore>,
     /// `None` for a directory, and for the current files of an unencrypted repository.
-    pub(crate) bucket: Option<VersionedBucket>,
+    pub(crate) bucket: Option<Arc<VersionedBucket>>,
     /// The version of each file that is read; `None`: the current ones.
-    pub(crate) past: Option<BTreeMap<String, ObjectVersion>>,
+    pub(crate) past: Option<Arc<BTreeMap<String, ObjectVersion>>>,
 }
 
 impl Destination {
@@ -128,7 +129,7 @@ impl Destination {
                 let credentials =
                     access.credentials.clone().map_or_else(Credentials::from_environment, Ok).map_err(unusable)?;
                 if access.key.is_some() || access.as_of.is_some() {
-                    versioned = Some(VersionedBucket::open(world, bucket, &credentials)?);
+                    versioned = Some(Arc::new(VersionedBucket::open(world, bucket, &credentials)?));
                 }
                 s3::connect(world, &bucket.to_string(), &credentials).map_err(unusable)?
             }
@@ -136,7 +137,7 @@ impl Destination {
         let mut destination =
             Destination { world: world.clone(), location: location.clone(), files, bucket: versioned, past: None };
         if let Some(as_of) = access.as_of {
-            destination.past = Some(destination.list_past(as_of).await?);
+            destination.past = Some(Arc::new(destination.list_past(as_of).await?));
         }
         Ok(destination)
     }

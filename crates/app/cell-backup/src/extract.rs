@@ -11,13 +11,12 @@ use std::path::{Path, PathBuf};
 use anyhow::Context;
 use blobstore::Sha256;
 use bytes::Bytes;
-use futures_util::future::{join_all, try_join_all};
 
 use crate::files::{self, ArchiveKind};
 use crate::inventory::Inventory;
 use crate::manifest::{Chunk, Manifest};
 use crate::repository::{Damage, Repository};
-use crate::upload::CONCURRENCY;
+use crate::transfers::ChunkReader;
 
 /// The temporary file in each folder.
 const PARTIAL: &str = "restore.part";
@@ -58,25 +57,29 @@ impl Drop for PartialFile {
     }
 }
 
-async fn copy(repository: &Repository, chunks: &[Chunk], to: &mut (impl Write + Send)) -> anyhow::Result<()> {
-    for batch in chunks.chunks(CONCURRENCY) {
-        let reads: Vec<_> = batch.iter().map(|chunk| repository.read_chunk(chunk)).collect();
-        for content in try_join_all(reads).await? {
-            to.write_all(&content).context("cannot write to the home: free space there, and run this again")?;
+/// Copies the reader's next `count` chunks. It also consumes them all after damage, so that the reader continues with the next file.
+async fn copy(reader: &mut ChunkReader<'_>, count: usize, to: &mut (impl Write + Send)) -> anyhow::Result<()> {
+    let mut first_damage = None;
+    for _ in 0..count {
+        match damage(reader.read_next().await)? {
+            Ok(content) => {
+                to.write_all(&content).context("cannot write to the home: free space there, and run this again")?;
+            }
+            Err(reason) => first_damage = first_damage.or(Some(reason)),
         }
     }
-    Ok(())
+    first_damage.map_or(Ok(()), |reason| Err(Damage(reason).into()))
 }
 
 async fn read(repository: &Repository, chunks: &[Chunk]) -> anyhow::Result<Vec<u8>> {
     let mut content = Vec::new();
-    copy(repository, chunks, &mut content).await?;
+    copy(&mut ChunkReader::new(repository, chunks), chunks.len(), &mut content).await?;
     Ok(content)
 }
 
-async fn write_file(repository: &Repository, chunks: &[Chunk], target: &Path) -> anyhow::Result<()> {
+async fn write_file(reader: &mut ChunkReader<'_>, count: usize, target: &Path) -> anyhow::Result<()> {
     let mut partial = PartialFile::create(target.parent().unwrap_or(Path::new(".")))?;
-    copy(repository, chunks, &mut partial.file).await?;
+    copy(reader, count, &mut partial.file).await?;
     partial.finish(target)
 }
 
@@ -105,19 +108,23 @@ pub async fn archive(repository: &Repository, manifest: &Manifest, kind: Archive
 /// # Errors
 /// If they are damaged, or this release cannot restore them.
 pub async fn records(repository: &Repository, manifest: &Manifest, target: &Path) -> anyhow::Result<Inventory> {
-    let written = damage(write_file(repository, &manifest.records, target).await)?;
+    let mut reader = ChunkReader::new(repository, &manifest.records);
+    let written = damage(write_file(&mut reader, manifest.records.len(), target).await)?;
     written
         .map_err(anyhow::Error::msg)
         .context("the snapshot's records are damaged; choose another with --snapshot")?;
     Ok(Inventory::read(BufReader::new(File::open(target)?))?)
 }
 
-/// The hashes of a snapshot's blobs.
+/// The hashes of a snapshot's blobs whose chunks all exist, with their sizes. It does not read their content.
 ///
 /// # Errors
 /// If their list cannot be read.
 pub async fn list_blobs(repository: &Repository, manifest: &Manifest) -> anyhow::Result<BTreeSet<Sha256>> {
-    Ok(repository.read_blobs(manifest).await?.keys().filter_map(|name| name.parse().ok()).collect())
+    let (mut blobs, _) = repository.read_intact_blobs(manifest).await?;
+    let sizes = repository.chunk_sizes().await?;
+    blobs.retain(|_, chunks| chunks.iter().all(|chunk| sizes.get(&chunk.sha256) == Some(&chunk.size_bytes)));
+    Ok(blobs.keys().filter_map(|name| name.parse().ok()).collect())
 }
 
 /// Writes the blobs that `folder` lacks. Returns a line for each image and volume backup whose data is damaged.
@@ -130,15 +137,23 @@ pub async fn blobs(
     inventory: &Inventory,
     folder: &Path,
 ) -> anyhow::Result<Vec<String>> {
+    let (mut wanted, damaged_pages) = repository.read_intact_blobs(manifest).await?;
+    wanted.retain(|name, chunks| {
+        let size_bytes: u64 = chunks.iter().map(|chunk| chunk.size_bytes).sum();
+        !fs::metadata(folder.join(name)).is_ok_and(|file| file.len() == size_bytes)
+    });
+    let mut reader = ChunkReader::new(repository, wanted.values().flatten());
     let mut damaged = BTreeMap::new();
-    for (name, chunks) in &repository.read_blobs(manifest).await? {
+    for (name, chunks) in &wanted {
         let hash: Sha256 = name.parse().context("the manifest names an invalid blob")?;
-        let (target, size_bytes) = (folder.join(hash.to_string()), chunks.iter().map(|it| it.size_bytes).sum::<u64>());
-        if fs::metadata(&target).is_ok_and(|file| file.len() == size_bytes) {
-            continue;
-        }
-        if let Err(reason) = damage(write_file(repository, chunks, &target).await)? {
+        if let Err(reason) = damage(write_file(&mut reader, chunks.len(), &folder.join(hash.to_string())).await)? {
             damaged.insert(hash, reason);
+        }
+    }
+    if let Some(Damage(reason)) = damaged_pages.first() {
+        let unlisted = inventory.blobs().into_iter().filter(|blob| !folder.join(blob.hash.to_string()).exists());
+        for blob in unlisted {
+            damaged.entry(blob.hash).or_insert_with(|| format!("in the list of blobs, {reason}"));
         }
     }
     Ok(inventory.explain(&damaged))
@@ -196,11 +211,9 @@ pub async fn verify(repository: &Repository, manifest: &Manifest) -> anyhow::Res
     for (part, chunks) in &parts {
         unique.extend(chunks.iter().filter(|chunk| seen.insert(*chunk)).map(|chunk| (part, chunk)));
     }
-    for batch in unique.chunks(CONCURRENCY) {
-        let reads: Vec<_> = batch.iter().map(|(_, chunk)| repository.read_chunk(chunk)).collect();
-        for (result, (part, _)) in join_all(reads).await.into_iter().zip(batch) {
-            damaged.extend(damage(result)?.err().map(|reason| format!("{part}: {reason}")));
-        }
+    let mut reader = ChunkReader::new(repository, unique.iter().map(|(_, chunk)| *chunk));
+    for (part, _) in &unique {
+        damaged.extend(damage(reader.read_next().await)?.err().map(|reason| format!("{part}: {reason}")));
     }
     Ok(damaged)
 }

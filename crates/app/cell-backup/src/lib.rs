@@ -13,6 +13,7 @@
 //!
 //! - [`destination`]: file access with deadlines. [`repository`]: the layout above. [`manifest`]: a snapshot's content.
 //! - [`create`] writes a snapshot through `upload`, [`extract`] reads and verifies one, [`prune`] deletes; `lock` orders them.
+//!   `transfers` runs several reads or writes at once.
 //! - [`inventory`]: the resources in a backup of the store. [`files`]: keys and settings, as encrypted archives.
 //! - [`encryption`]: the recovery key. [`offsite`]: the settings of `mainstay backup setup`. [`recovery`]: the plan after a site's loss.
 //! - [`schedule`]: the outcome of scheduled backups, for the status.
@@ -35,4 +36,5 @@ pub mod schedule;
 #[cfg(test)]
 mod tests;
 pub mod text;
+mod transfers;
 mod upload;

@@ -13,6 +13,7 @@ use crate::destination::{Access, Destination, ListedFile, Location};
 use crate::encryption::{HostKey, OVERHEAD_BYTES};
 pub use crate::manifest::CellId;
 use crate::manifest::{Blobs, Chunk, ENCRYPTED_FORMAT, FORMAT, Manifest, Snapshot, checksum};
+use crate::transfers::ChunkReader;
 
 const MARKER: &str = "repository.json";
 pub(crate) const DATA: &str = "data";
@@ -63,6 +64,7 @@ impl SnapshotList {
 }
 
 /// A destination with the backups of one cell.
+#[derive(Clone)]
 pub struct Repository {
     pub(crate) destination: Destination,
     /// The cell; `None` if `repository.json` is lost, and release 0.2.0 has written all snapshots.
@@ -327,11 +329,22 @@ impl Repository {
 
     /// The blobs of a snapshot.
     pub(crate) async fn read_blobs(&self, manifest: &Manifest) -> anyhow::Result<Blobs> {
+        let (blobs, mut damaged) = self.read_intact_blobs(manifest).await?;
+        damaged.pop().map_or(Ok(blobs), |damage| Err(damage.into()))
+    }
+
+    /// The blobs of a snapshot, without those on damaged pages of its list. Also returns the damage.
+    pub(crate) async fn read_intact_blobs(&self, manifest: &Manifest) -> anyhow::Result<(Blobs, Vec<Damage>)> {
         let mut blobs = manifest.blobs.clone();
-        for page in &manifest.blob_pages {
-            blobs.extend(self.read_page(page).await?);
+        let mut damaged = Vec::new();
+        let mut pages = ChunkReader::new(self, &manifest.blob_pages);
+        for _ in &manifest.blob_pages {
+            match pages.read_next().await {
+                Ok(page) => blobs.extend(serde_json::from_slice::<Blobs>(&page)?),
+                Err(error) => damaged.push(error.downcast()?),
+            }
         }
-        Ok(blobs)
+        Ok((blobs, damaged))
     }
 
     pub(crate) async fn read_page(&self, page: &Chunk) -> anyhow::Result<Blobs> {

@@ -321,3 +321,52 @@ fn overwritten_chunks_are_uploaded_again() {
         assert_eq!(assert_intact(&repository).await, 1);
     });
 }
+
+#[test]
+fn any_missing_chunk_of_images_spares_the_others() {
+    world_sim::run(async {
+        let (files, mut repository, cell) = setup().await;
+        repository.key = Some(RecoveryKey::generate(repository.world()).derive_host_key());
+        let hashes: Vec<String> =
+            (0..40).map(|number| cell.add_image(&format!("i{number}"), format!("{number}")).1).collect();
+        let manifest = create(&repository, &cell, "c1").await.unwrap().snapshot.manifest;
+        assert!(manifest.blob_pages.len() > 1);
+        let blobs = repository.read_blobs(&manifest).await.unwrap();
+        for chunk in manifest.blob_pages.iter().chain(&blobs[&hashes[0]]) {
+            let path = chunk_path(&chunk.sha256).into();
+            let content = files.get(&path).await.unwrap().bytes().await.unwrap();
+            files.delete(&path).await.unwrap();
+            let dir = tempfile::tempdir().unwrap();
+            let inventory = extract::records(&repository, &manifest, &dir.path().join("records")).await.unwrap();
+            let damaged = extract::blobs(&repository, &manifest, &inventory, dir.path()).await.unwrap();
+            let restored = hashes.iter().filter(|hash| dir.path().join(hash).exists()).count();
+            assert!(restored > 0 && !damaged.is_empty() && restored + damaged.len() == hashes.len(), "{damaged:?}");
+            assert_eq!(extract::list_blobs(&repository, &manifest).await.unwrap().len(), restored);
+            files.put(&path, content.into()).await.unwrap();
+        }
+    });
+}
+
+#[test]
+fn old_site_that_returns_changes_nothing() {
+    world_sim::run(async {
+        let (_, mut repository, old_site) = setup().await;
+        repository.key = Some(RecoveryKey::generate(repository.world()).derive_host_key());
+        let copy_time = std::time::Duration::from_secs(90);
+        let options = Continuous { copy_time, rate: None, lock_days: None, confirmed_time: 0 };
+        let copy = |cell, host| catch_up(&repository, cell, host, options, |_| std::future::ready(Ok(())));
+        copy(&old_site, "c1").await.unwrap().unwrap();
+        let new_site = FakeCell::default();
+        new_site.revision.store(Revision::first_of(Generation::new(5).unwrap()).as_u64(), Ordering::Relaxed);
+        new_site.add_image("new", "new");
+        copy(&new_site, "c4").await.unwrap().unwrap();
+        let chunks = repository.chunk_sizes().await.unwrap();
+
+        old_site.add_image("old", "old");
+        let refused = copy(&old_site, "c1").await.err().unwrap().to_string();
+        assert!(refused.contains("it was restored elsewhere"), "{refused}");
+        assert_eq!(repository.chunk_sizes().await.unwrap(), chunks);
+        assert_eq!(assert_intact(&repository).await, 2);
+        assert!(copy(&new_site, "c4").await.unwrap().is_some(), "the old site has left its lock");
+    });
+}

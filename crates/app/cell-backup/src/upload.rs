@@ -7,15 +7,15 @@ use std::time::Duration;
 use anyhow::ensure;
 use bytes::Bytes;
 use futures_util::future::try_join_all;
+use world::Mono;
 
 use crate::lock::Lock;
 use crate::manifest::Chunk;
 use crate::repository::{Repository, chunk_path};
+use crate::transfers::Transfers;
 
 /// The size of a blob's chunks.
 pub(crate) const CHUNK_BYTES: usize = 8 << 20;
-/// Chunks that are in memory and in transit at once.
-pub(crate) const CONCURRENCY: usize = 4;
 const EXTENSIONS_AT_ONCE: usize = 32;
 
 pub(crate) struct Uploader<'a> {
@@ -25,7 +25,9 @@ pub(crate) struct Uploader<'a> {
     rate: Option<NonZeroU64>,
     /// The sizes of the stored and the pending chunks.
     sizes: BTreeMap<String, u64>,
-    pending: Vec<(String, Bytes)>,
+    pending: Transfers<()>,
+    /// The time at which the rate permits the next write.
+    next_write: Mono,
     pub(crate) copied_bytes: u64,
     /// The time until which chunks are locked, in seconds since 1970.
     pub(crate) locked_until: Option<i64>,
@@ -40,7 +42,8 @@ impl<'a> Uploader<'a> {
             lock,
             rate,
             sizes: BTreeMap::new(),
-            pending: Vec::new(),
+            pending: Transfers::new(repository.world()),
+            next_write: repository.world().now(),
             copied_bytes: 0,
             locked_until: None,
             locked: BTreeSet::new(),
@@ -84,10 +87,7 @@ impl<'a> Uploader<'a> {
             self.sizes.insert(chunk.sha256.clone(), chunk.size_bytes);
             self.note_locked(&chunk);
             self.copied_bytes += chunk.size_bytes;
-            self.pending.push((chunk_path(&chunk.sha256), content));
-        }
-        if self.pending.len() >= CONCURRENCY {
-            self.flush().await?;
+            self.start_write(&chunk, content).await?;
         }
         Ok(chunk)
     }
@@ -102,24 +102,30 @@ impl<'a> Uploader<'a> {
         Ok(chunks)
     }
 
-    async fn flush(&mut self) -> anyhow::Result<()> {
-        let repository = self.repository;
-        let world = repository.world();
-        let started = world.now();
-        let bytes: usize = self.pending.iter().map(|(_, content)| content.len()).sum();
-        let writes: Vec<_> =
-            self.pending.drain(..).map(|(path, content)| repository.write(path, content, self.locked_until)).collect();
-        try_join_all(writes).await?;
-        if let Some(rate) = self.rate {
-            let least = Duration::from_secs_f64(bytes as f64 / rate.get() as f64);
-            world.sleep(least.saturating_sub(world.now().since(started))).await;
+    async fn start_write(&mut self, chunk: &Chunk, content: Bytes) -> anyhow::Result<()> {
+        while self.pending.is_full() {
+            self.pending.finish_oldest().await.transpose()?;
         }
+        let repository = self.repository.clone();
+        if let Some(rate) = self.rate {
+            let world = repository.world();
+            world.sleep_until(self.next_write).await;
+            // A timer fires late, which would limit the rate of small chunks. Only the last second's allowance is carried over.
+            let is_idle = world.now().since(self.next_write) > Duration::from_secs(1);
+            let begun = if is_idle { world.now() } else { self.next_write };
+            self.next_write = begun + Duration::from_secs_f64(chunk.size_bytes as f64 / rate.get() as f64);
+        }
+        let path = chunk_path(&chunk.sha256);
+        let locked_until = self.locked_until;
+        self.pending.start(chunk.size_bytes, async move { repository.write(path, content, locked_until).await });
         Ok(())
     }
 
     /// Checks that all `chunks` are stored, and extends their locks. This run's own lock may have expired, if it was paused.
     pub(crate) async fn confirm(&mut self, chunks: &[&Chunk]) -> anyhow::Result<()> {
-        self.flush().await?;
+        while let Some(written) = self.pending.finish_oldest().await {
+            written?;
+        }
         self.lock.wait_for_prunes().await?;
         let listed = self.repository.chunk_sizes().await?;
         ensure!(
