@@ -1,9 +1,55 @@
 //! `mainstay backup setup` with a directory: what tenants can do with its backups, and what a recovery would return.
 
+use std::collections::BTreeSet;
 use std::fs;
+use std::path::{Path, PathBuf};
 
 use cell_tests::{Cell, Storage, command};
 use serde_json::{Value, json};
+
+/// The servers in the plan; `None` if the command fails.
+fn plan_recovery(destination: &str, key: &Path) -> Option<Vec<Value>> {
+    let mut recover = command();
+    recover.args(["recover", destination, "--plan", "--json", "--recovery-key"]).arg(key);
+    let printed: Value = serde_json::from_slice(&recover.output().expect("it starts").stdout).ok()?;
+    printed["plan"]["servers"].as_array().cloned()
+}
+
+fn list_chunks(destination: &str) -> BTreeSet<PathBuf> {
+    let list = |dir: PathBuf| fs::read_dir(dir).expect("it is a directory").flatten().map(|entry| entry.path());
+    list(Path::new(destination).join("data")).flat_map(list).collect()
+}
+
+#[test]
+fn plan_offers_the_previous_backup_for_a_damaged_one() {
+    let cell = Cell::start(1);
+    let admin = cell.admin();
+    for name in ["one", "other"] {
+        admin.reaches(&admin.create(name), "ACTIVE");
+    }
+    let destination = cell.dir().join("destination").display().to_string();
+    let key = cell.dir().join("key");
+    let set_up = cell.operator(&["backup", "setup", &destination]);
+    fs::write(&key, set_up["recovery_key"].as_str().expect("it is shown")).expect("it can be written");
+    cell.operator(&["backup", "now"]);
+    let earlier_chunks = list_chunks(&destination);
+    cell.operator(&["backup", "now"]);
+    let intact = plan_recovery(&destination, &key).expect("the records are intact");
+
+    // The names of chunks reveal nothing, so each is removed in turn.
+    let mut plans =
+        list_chunks(&destination).into_iter().filter(|chunk| !earlier_chunks.contains(chunk)).filter_map(|chunk| {
+            let hidden = cell.dir().join("hidden");
+            fs::rename(&chunk, &hidden).expect("it can be moved");
+            let plan = plan_recovery(&destination, &key);
+            fs::rename(&hidden, &chunk).expect("it can be moved");
+            plan
+        });
+    assert!(plans.any(|plan| {
+        let backup = &plan[0]["backup"];
+        backup["is_fallback"] == true && backup["id"] != intact[0]["backup"]["id"] && plan[1] == intact[1]
+    }));
+}
 
 #[test]
 fn automatic_backups_are_restorable_and_beyond_tenants() {
@@ -49,8 +95,15 @@ fn automatic_backups_are_restorable_and_beyond_tenants() {
     assert!(protection["survives_host"] == false && protection["offsite_backup_at"].is_string(), "{protection}");
     for source in [&backup, &image] {
         let request = json!({ "volumeAttachment": { "volumeId": source } });
-        let copy = member.post(&format!("/compute/v2.1/servers/{excluded}/os-volume_attachments"), &request).is(200);
-        storage.becomes("volume", &copy.text("/volumeAttachment/volumeId"), "in-use");
+        let path = format!("/compute/v2.1/servers/{excluded}/os-volume_attachments");
+        let attach = || {
+            let response =
+                member.send("POST", &path, &[("idempotency-key", source)], Some(request.to_string().as_bytes()));
+            response.expect("an answer").is(200).text("/volumeAttachment/volumeId")
+        };
+        let copy = attach();
+        storage.becomes("volume", &copy, "in-use");
+        assert_eq!(attach(), copy);
     }
     member
         .server_action(
@@ -60,15 +113,8 @@ fn automatic_backups_are_restorable_and_beyond_tenants() {
         .is(202);
     member.reaches(&server, "ACTIVE");
 
-    let mut recover = command();
-    let planned = recover
-        .args(["recover", &destination, "--plan", "--json", "--recovery-key"])
-        .arg(&key)
-        .output()
-        .expect("it starts");
-    let plan: Value = serde_json::from_slice(&planned.stdout).unwrap_or_else(|_| panic!("{planned:?}"));
-    let backups: Vec<&Value> =
-        plan["plan"]["servers"].as_array().expect("a list").iter().map(|it| &it["backup"]["id"]).collect();
+    let plan = plan_recovery(&destination, &key).expect("the records are intact");
+    let backups: Vec<&Value> = plan.iter().map(|it| &it["backup"]["id"]).collect();
     assert_eq!(backups, [&Value::Null, &json!(image)]);
     let key = key.display().to_string();
     assert_eq!(cell.operator(&["backup", "verify", &destination, "--recovery-key", &key])["unlock_key_opens"], true);

@@ -2,7 +2,7 @@
 //! block storage API shows.
 
 use api::body::{LenientBool, OrBlank, OrNull, Text};
-use api::{Body, Caller, Fault, Json, Microversion, One, Param, Parameters, Path, QueryParams};
+use api::{Body, Caller, Fault, Json, Microversion, One, Param, Parameters, Path, QueryParams, ReplayInfo};
 use http::StatusCode;
 use serde_json::{Value, json};
 use servers::NewAttachment;
@@ -126,9 +126,12 @@ fn attach_response(attachment: &Attachment, version: Microversion) -> Json<Value
 pub(crate) async fn replay(
     Call { cloud, cx, caller }: Call,
     Path(id): Path<String>,
+    replayed: ReplayInfo,
     Body(new): Body<One<AttachRequest>>,
 ) -> Result<Json<Value>, Fault> {
-    Ok(attach_response(&find(&cloud, &caller, &id, &new.volume).await?, cx.microversion))
+    // A request that names a backup has attached a new volume.
+    let volume = replayed.ids().next().unwrap_or(&new.volume);
+    Ok(attach_response(&find(&cloud, &caller, &id, volume).await?, cx.microversion))
 }
 
 /// `PUT /servers/{id}/os-volume_attachments/{volume}`
