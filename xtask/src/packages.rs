@@ -97,7 +97,7 @@ pub(crate) fn for_pools() -> anyhow::Result<()> {
 
 /// Installs the packages for the volume benchmark and its baselines.
 pub(crate) fn for_volume_benchmarks() -> anyhow::Result<()> {
-    install(CEPH.iter().copied().chain(["zstd"]).collect())
+    install(CEPH.iter().copied().chain(["restic", "zstd"]).collect())
 }
 
 /// Installs the tools that unpack Debian 13's QEMU.

@@ -10,6 +10,7 @@ mod options;
 mod requests;
 mod root_backups;
 mod servers;
+mod site;
 mod snapshots;
 mod sparse;
 mod storage;
@@ -92,6 +93,8 @@ pub async fn measure(settings: &Settings) -> anyhow::Result<Vec<Row>> {
             }
             Part::Backups => add(backups::measure(settings, backend).await?),
             Part::RootBackups => add(root_backups::measure(settings).await?),
+            Part::Site => add(site::measure(settings).await?),
+            Part::SitePlan => add(vec![site::measure_plan(settings).await?]),
             Part::Sparse => add(sparse::measure(settings, backend).await?),
         }
     }

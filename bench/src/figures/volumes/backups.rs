@@ -23,7 +23,7 @@ use crate::{Settings, probe};
 pub(super) const JOB: &str = "if [ $number = 1 ]; then fill; else change; fi";
 /// The interval at which the agent's tools are looked for.
 const SAMPLES: Duration = Duration::from_millis(250);
-const MIB: f64 = 1_048_576.0;
+pub(super) const MIB: f64 = 1_048_576.0;
 
 /// The cost of one backup.
 struct Cost {
@@ -129,12 +129,16 @@ fn baseline(testbed: &Testbed, volume: &str, data_mib: u64) -> anyhow::Result<f6
 fn uncached_files(testbed: &Testbed, volume: &str) -> Vec<PathBuf> {
     let dir = testbed.cell.home().join("agents").join(NODE).join("volumes").join(volume);
     let files = [files_in(&dir), files_in(&dir.join("layers"))].concat();
+    drop_from_cache(&files);
+    files
+}
+
+pub(super) fn drop_from_cache(files: &[PathBuf]) {
     rustix::fs::sync();
     // A merge may have removed a file.
     for file in files.iter().filter_map(|file| File::open(file).ok()) {
         let _only_advice = fadvise(&file, 0, None, Advice::DontNeed);
     }
-    files
 }
 
 fn files_in(dir: &Path) -> Vec<PathBuf> {

@@ -20,7 +20,7 @@ pub struct Options {
     /// The sizes of the data in `snapshots`, `servers` and `images`. Each needs as much disk space, and in Ceph as much memory.
     #[arg(long, value_delimiter = ',', default_value = "1024,10240", value_parser = data_mib)]
     pub(super) data_mib: Vec<u64>,
-    /// The size of the data in `backups` and `root-backups`. It needs as much disk space, and half as much again for each repeat.
+    /// The size of the data in `backups`, `root-backups` and `site`. It needs as much disk space, and half as much again for each repeat.
     #[arg(long, default_value = "4096", value_parser = data_mib)]
     pub(super) backup_mib: u64,
     /// The size of the large volume in `sparse`.
@@ -51,6 +51,10 @@ pub(super) enum Part {
     Backups,
     /// The first and later backups of a server's root disk.
     RootBackups,
+    /// A server's backup to a destination outside the cell, and its recovery.
+    Site,
+    /// The plan of a recovery, for `--servers` servers on fake nodes.
+    SitePlan,
     /// Each operation on a very large volume with little data.
     Sparse,
 }
@@ -82,7 +86,9 @@ impl Options {
         let parts = Part::value_variants().iter().filter(|part| self.part.is_empty() || self.part.contains(part));
         let pairs = parts.flat_map(|part| Backend::value_variants().iter().map(|backend| (*part, *backend)));
         let exists = |(part, backend): &(Part, Backend)| match part {
-            Part::Creates | Part::Servers | Part::RootBackups => *backend == Backend::Local,
+            Part::Creates | Part::Servers | Part::RootBackups | Part::Site | Part::SitePlan => {
+                *backend == Backend::Local
+            }
             Part::Attach => true,
             Part::Snapshots | Part::Images | Part::Backups | Part::Sparse => *backend != Backend::Exported,
         };
