@@ -9,9 +9,10 @@ use driver::{Hypervisor, StopCause};
 use parking_lot::Mutex;
 use recycle_bin::BinEntry;
 use servers::recovery::shutdown::ShutdownPlan;
-use servers::{Rebuild, Server, ServerAction, ServerChange, ServerId, VmState};
+use servers::{Rebuild, Server, ServerAction, ServerChange, ServerId, VmState, site_loss};
 
 use super::create::{ServerVariant, create, create_with};
+use super::server_backups::{self, EARLIER};
 use super::{ask, cx, disks, outcome_of};
 use crate::cell::{Cell, Daemon, IMAGE, caller};
 use crate::churn::Oracle;
@@ -39,10 +40,13 @@ pub enum OutageCase {
     RebootLost,
     /// Its disk disappears while it is stopped. Its start fails, and it is rebuilt.
     StartLost,
+    /// Its host loses its local disk, and `mainstay recover` rolls it back to its backup.
+    RecoverLost,
 }
 
 impl OutageCase {
-    pub(super) const ALL: [OutageCase; 6] = [
+    pub(super) const ALL: [OutageCase; 7] = [
+        OutageCase::RecoverLost,
         OutageCase::StartLost,
         OutageCase::Crash,
         OutageCase::RebootWhilePaused,
@@ -59,6 +63,7 @@ impl OutageCase {
             OutageCase::RebuildLost => "rebuild-lost",
             OutageCase::RebootLost => "reboot-lost",
             OutageCase::StartLost => "start-lost",
+            OutageCase::RecoverLost => "recover-lost",
         }
     }
 
@@ -69,6 +74,7 @@ impl OutageCase {
             | OutageCase::RebootWhilePaused
             | OutageCase::Shutdown
             | OutageCase::RebuildLost
+            | OutageCase::RecoverLost
             | OutageCase::StartLost => create(cell, oracle, "it").await,
         }
         assert_eq!(trial::wait_idle(cell).await, Ok(()));
@@ -76,6 +82,9 @@ impl OutageCase {
             ask(cell, oracle, ServerAction::Pause).await;
         } else if self == OutageCase::StartLost {
             ask(cell, oracle, ServerAction::Stop).await;
+        } else if self == OutageCase::RecoverLost {
+            server_backups::back_up(cell, oracle, EARLIER).await;
+            assert_eq!(trial::wait_idle(cell).await, Ok(()));
         }
     }
 
@@ -92,14 +101,18 @@ impl OutageCase {
         if let Some(host) = rebooted {
             cell.switch_off(host);
         }
-        if matches!(self, OutageCase::RebuildLost | OutageCase::RebootLost | OutageCase::StartLost) {
+        if matches!(
+            self,
+            OutageCase::RebuildLost | OutageCase::RebootLost | OutageCase::StartLost | OutageCase::RecoverLost
+        ) {
             let _may_be_hit_by_a_fault = cell.machine.driver(&node).ensure_absent(id.guest()).await;
         }
         if let Some(host) = rebooted {
             cell.switch_on(host);
         }
         cell.outside.sleep(REPORTING).await;
-        let mut is_loss_unnoticed = matches!(self, OutageCase::RebuildLost | OutageCase::StartLost);
+        let mut is_loss_unnoticed =
+            matches!(self, OutageCase::RebuildLost | OutageCase::StartLost | OutageCase::RecoverLost);
         // A fault can lose the request or delay the report, and the audit would find the server that remains lost.
         for _ in 0..REPAIRS_MAX {
             let _checked_at_the_end = trial::wait_idle(cell).await;
@@ -122,6 +135,13 @@ impl OutageCase {
     async fn repair(self, cell: &Cell, oracle: &Mutex<Oracle>, id: ServerId) {
         if self == OutageCase::RebootLost {
             ask(cell, oracle, ServerAction::Reboot { hard: true }).await;
+        } else if self == OutageCase::RecoverLost {
+            let answer = cell.ask(move |control| {
+                Box::pin(async move {
+                    site_loss::recover(&control.servers, &cx(&control, "req-recover"), id, Some(EARLIER)).await
+                })
+            });
+            cell.exec.note("operator", "recover", &format!("{:?}", outcome_of(&answer.await)));
         } else if find(cell).is_some_and(|server| server.is_lost()) {
             let rebuild = ServerChange::Rebuild(Box::new(Rebuild { image: IMAGE.into(), ..Rebuild::default() }));
             let answer = cell.ask(move |control| {
@@ -140,7 +160,7 @@ impl OutageCase {
         let expected = if self == OutageCase::RebootWhilePaused { VmState::Paused } else { VmState::Active };
         let action = match self {
             OutageCase::Crash | OutageCase::RebootWhilePaused | OutageCase::Shutdown => "start",
-            OutageCase::RebuildLost | OutageCase::StartLost => "rebuild",
+            OutageCase::RebuildLost | OutageCase::StartLost | OutageCase::RecoverLost => "rebuild",
             OutageCase::RebootLost => "reboot",
         };
         let actions = disks::all::<servers::Action>(cell);

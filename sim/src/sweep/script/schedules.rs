@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use backup_schedule::Schedule;
+use backup_schedule::protection::{OffsiteCopy, Protection};
 use parking_lot::Mutex;
 use servers::AcceptError;
 use store::Record;
@@ -31,15 +32,18 @@ pub enum ScheduleCase {
     Volume,
     /// A server with that volume.
     Server,
+    /// That server, under the operator's policy for the cell. The destination has its earlier backups.
+    Automatic,
 }
 
 impl ScheduleCase {
-    pub(super) const ALL: [ScheduleCase; 2] = [ScheduleCase::Volume, ScheduleCase::Server];
+    pub(super) const ALL: [ScheduleCase; 3] = [ScheduleCase::Volume, ScheduleCase::Server, ScheduleCase::Automatic];
 
     pub(super) const fn name(self) -> &'static str {
         match self {
             ScheduleCase::Volume => "scheduled-volume-backup",
             ScheduleCase::Server => "scheduled-server-backup",
+            ScheduleCase::Automatic => "automatic-server-backup",
         }
     }
 
@@ -54,6 +58,9 @@ impl ScheduleCase {
         for _ in 0..2 {
             set_due(cell, Duration::ZERO).await;
             wait_for_backup(cell).await;
+        }
+        if self == ScheduleCase::Automatic {
+            report_offsite_copy(cell).await;
         }
         set_due(cell, LEAD).await;
     }
@@ -74,6 +81,14 @@ impl ScheduleCase {
                     ScheduleCase::Server => {
                         control.servers.update_metadata(&cx, &caller, &server, |all| all.extend(item())).await?;
                     }
+                    ScheduleCase::Automatic => {
+                        let protection = Protection { policy: POLICY.to_owned(), ..Protection::default() };
+                        let decided = control.servers.view().decide(|_, txn| {
+                            txn.create(protection.key(), protection.encode());
+                            Ok::<_, AcceptError>(())
+                        });
+                        decided.await?;
+                    }
                 }
                 Ok::<_, AcceptError>(())
             })
@@ -90,7 +105,7 @@ impl ScheduleCase {
         let is_once = schedule.backups.len() == 2 && schedule.backups.starts_with(retained);
         // A backup that is deleted with its server is neither a success nor a failure.
         assert!(
-            is_once || self == ScheduleCase::Server && schedule.backups == earlier,
+            is_once || self != ScheduleCase::Volume && schedule.backups == earlier,
             "{earlier:?} became {schedule:?}"
         );
         if self == ScheduleCase::Volume {
@@ -107,6 +122,28 @@ impl ScheduleCase {
         });
         (!is_done).then(|| format!("{} has not taken its backup: {schedule:?}", self.name()))
     }
+}
+
+/// Records that the destination has everything, as a control host's unit does.
+async fn report_offsite_copy(cell: &Cell) {
+    let answer = cell.ask(|control| {
+        Box::pin(async move {
+            let taken = control.ring.world().wall();
+            let decided = control.servers.view().decide(|reader, txn| {
+                let revision = reader.revision().as_u64();
+                let copy = OffsiteCopy {
+                    revision,
+                    taken,
+                    backups_revision: revision,
+                    lacking: <_>::default(),
+                    is_copying: false,
+                };
+                copy.record(reader, txn).map_err(AcceptError::from)
+            });
+            decided.await.map(drop)
+        })
+    });
+    cell.exec.note("operator", "report the copy", &format!("{:?}", outcome_of(&answer.await)));
 }
 
 /// Makes the next backup due after `lead`.
@@ -131,7 +168,8 @@ async fn set_due(cell: &Cell, lead: Duration) {
 async fn wait_for_backup(cell: &Cell) -> Option<Schedule> {
     for _ in 0..POLLS_MAX {
         content::write(cell);
-        let schedule = records::<Schedule>(cell).pop()?;
+        // An automatic schedule outlasts its subject, without a policy.
+        let schedule = records::<Schedule>(cell).pop().filter(|schedule| !schedule.policy.is_empty())?;
         if schedule.due.is_some_and(|due| due.apparent_since(cell.outside.wall()) > LEAD * 2)
             && schedule.running.is_none()
             && !schedule.needs_pruning

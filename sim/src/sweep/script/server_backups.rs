@@ -55,10 +55,12 @@ pub enum ServerBackupCase {
     DeleteDuringAdoption,
     /// A server ejects the ISO image from which it was created.
     EjectImage,
+    /// A server attaches a copy of its backup's root disk.
+    AttachBackup,
 }
 
 impl ServerBackupCase {
-    pub(super) const ALL: [ServerBackupCase; 16] = [
+    pub(super) const ALL: [ServerBackupCase; 17] = [
         Self::BackUp,
         Self::DeleteServer,
         Self::DeleteImage,
@@ -75,6 +77,7 @@ impl ServerBackupCase {
         Self::MoveDisks,
         Self::DeleteDuringAdoption,
         Self::EjectImage,
+        Self::AttachBackup,
     ];
 
     pub(super) const fn name(self) -> &'static str {
@@ -95,6 +98,7 @@ impl ServerBackupCase {
             Self::MoveDisks => "move-disks",
             Self::DeleteDuringAdoption => "delete-during-disk-adoption",
             Self::EjectImage => "eject-image",
+            Self::AttachBackup => "attach-backup",
         }
     }
 
@@ -118,6 +122,7 @@ impl ServerBackupCase {
                 mark_image_as_iso(cell).await;
                 create_with(cell, oracle, "it", ServerVariant::Plain).await;
             }
+            Self::AttachBackup => create_with(cell, oracle, "it", ServerVariant::Plain).await,
             Self::Restore | Self::Snapshot | Self::DeleteDuringSnapshot => {
                 create_with(cell, oracle, "it", ServerVariant::OnVolumes).await;
             }
@@ -127,7 +132,12 @@ impl ServerBackupCase {
         cell.machine.set_busy_volumes(disks::all::<Attachment>(cell).iter().map(|it| (it.server, it.volume)).collect());
         if matches!(
             self,
-            Self::BackUp | Self::Restore | Self::RestoreWide | Self::RollBack | Self::DeleteDuringRollBack
+            Self::BackUp
+                | Self::Restore
+                | Self::RestoreWide
+                | Self::RollBack
+                | Self::DeleteDuringRollBack
+                | Self::AttachBackup
         ) {
             back_up(cell, oracle, EARLIER).await;
             idle(cell).await;
@@ -154,6 +164,7 @@ impl ServerBackupCase {
             }
             Self::DeleteDuringAdoption => move_next_disk(cell, oracle).await,
             Self::EjectImage => super::ask(cell, oracle, ServerAction::EjectImage).await,
+            Self::AttachBackup => attach(cell, oracle, EARLIER.to_owned()).await,
         }
         match self {
             Self::DeleteServer
@@ -171,6 +182,7 @@ impl ServerBackupCase {
             | Self::TakeSnapshot
             | Self::MoveDisks
             | Self::EjectImage
+            | Self::AttachBackup
             | Self::Revert => {}
         }
     }
@@ -200,6 +212,7 @@ impl ServerBackupCase {
                 let is_running = |it: &Server| it.name == "it" && it.state.kind() == VmState::Active;
                 attached == 3 && disks::count_deleted(cell) == 3 && disks::all::<Server>(cell).iter().any(is_running)
             }
+            Self::AttachBackup => attached == 1,
             Self::RestoreWide => attached == 2 * WIDE_VOLUMES,
             Self::MoveDisks => attached == 1 && disks::all::<Server>(cell).iter().all(|it| it.content.is_in_pool),
             Self::DeleteDuringAdoption => attached == 0 && disks::all::<Server>(cell).is_empty(),
@@ -281,7 +294,7 @@ async fn attach(cell: &Cell, oracle: &Mutex<Oracle>, volume: String) {
     cell.exec.note("client", "attach", &format!("{:?}", outcome_of(&answer)));
 }
 
-async fn back_up(cell: &Cell, oracle: &Mutex<Oracle>, image: &'static str) {
+pub(super) async fn back_up(cell: &Cell, oracle: &Mutex<Oracle>, image: &'static str) {
     let Some(server) = id_of(oracle, "it") else { return };
     let (name, backup_type) = ("nightly".to_owned(), "daily".to_owned());
     let new = NewBackup {

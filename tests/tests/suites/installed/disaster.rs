@@ -13,6 +13,7 @@ use cell_tests::{Client, Login, Workstation, base64, pause, tpm, until};
 use serde_json::json;
 
 use self::bucket::Bucket;
+use super::interruptions::IN_THE_MIDDLE;
 use super::site::{CONTROL, SETTLES_WITHIN, Site};
 
 const PAGE: &str = "operator/disaster.md";
@@ -25,6 +26,7 @@ const READ_HOST_KEYS: &str = "sudo sh -c 'sha256sum /etc/dropbear/*'";
 
 /// A project that Terraform has built.
 struct Project {
+    id: String,
     name: &'static str,
     disks: usize,
     /// The floating IPs of its server, and of its load balancer.
@@ -53,6 +55,17 @@ impl Disaster {
         output
     }
 
+    /// The same for a section's last command, which is first killed after each of its progress lines.
+    fn follow_with_kills(&self, host: &str, heading: &str, edit: impl Fn(String) -> String) -> String {
+        self.site.host(host).write(include_str!("interrupt.sh"), "/run/interrupt.sh");
+        let output = self.follow(host, heading, |commands| {
+            edit(commands)
+                .replace("mainstay recover", &format!("bash /run/interrupt.sh {IN_THE_MIDDLE} mainstay recover"))
+        });
+        assert_ne!(self.site.host(host).must("cat /run/interrupted"), "", "nothing was killed");
+        output
+    }
+
     fn run_terraform(&self, project: &str, host: &str, script: &str) -> String {
         self.workstation.run(&format!(
             "cd {project}; export OS_AUTH_URL={}/identity/v3 OS_CACERT=../authority.crt OS_DOMAIN_NAME=Default OS_PROJECT_NAME={project} \
@@ -76,8 +89,12 @@ impl Disaster {
         self.workstation.write(&format!("{name}/terraform.tfvars.json"), &variables.to_string());
         let script = "terraform init >&2; terraform apply -auto-approve >&2; terraform output -raw addresses";
         let addresses = self.run_terraform(name, "c1", script).split(' ').map(str::to_owned).collect();
-        let project =
-            Project { name, disks: 1 + variables["volume_types"].as_array().expect("a list").len(), addresses };
+        let project = Project {
+            id: project,
+            name,
+            disks: 1 + variables["volume_types"].as_array().expect("a list").len(),
+            addresses,
+        };
         self.ssh(&project, &format!("test $(ls /dev/vd[a-z] | wc -l) = {}", project.disks));
         self.ssh(&project, "sudo sh -ec 'mkdir -p /www; echo ::respawn:/bin/busybox httpd -f -p 8080 -h /www >> /etc/inittab; kill -HUP 1'");
         self.note(&format!("{name} is built"));
@@ -159,6 +176,31 @@ fn build_cloud(disaster: &Disaster, dir: &std::path::Path) -> [Project; 2] {
     [office, shop]
 }
 
+/// Creates a flavor, and waits until the destination has it without any command.
+fn change_records(disaster: &Disaster, dir: &std::path::Path) {
+    let flavor = json!({ "flavor": { "id": "late", "name": "late", "vcpus": 1, "ram": 128, "disk": 1 } });
+    disaster.site.log_in_as_admin("c1", dir).post("/compute/v2.1/flavors", &flavor).is(200);
+    until("the destination has all records", Duration::from_secs(300), || {
+        let status = disaster.site.host("c1").must("mainstay backup status --json");
+        let status: serde_json::Value = serde_json::from_str(&status).expect("it is JSON");
+        if status["is_behind"] == true { Err(status.to_string()) } else { Ok(()) }
+    });
+    disaster.note("the destination has followed a change");
+}
+
+/// Attaches the root disk of a server's newest backup, and reads a file that the server has overwritten since.
+fn fetch_file(disaster: &Disaster, admin: &Client, project: &Project) {
+    disaster.write_disks(project, "mistake");
+    let servers = admin.get(&format!("/compute/v2.1/servers?all_tenants=1&project_id={}", project.id)).is(200);
+    let server = servers.text("/servers/0/id");
+    let backup = admin.get(&format!("/image/v2/images?instance_uuid={server}")).is(200).text("/images/0/id");
+    let request = json!({ "volumeAttachment": { "volumeId": backup } });
+    let attached = admin.post(&format!("/compute/v2.1/servers/{server}/os-volume_attachments"), &request).is(200);
+    let device = attached.text("/volumeAttachment/device");
+    let script = format!("sudo sh -c 'mount $(ls {device}* | tail -n 1) /mnt; cat /mnt/www/index.html'");
+    assert_eq!(disaster.ssh(project, &script), "counted");
+}
+
 fn rehearse(disaster: &Disaster, projects: &[Project; 2]) {
     let Disaster { site, bucket, .. } = disaster;
     // Otherwise production itself would change the bucket.
@@ -189,6 +231,7 @@ fn cloud_returns_from_a_locked_bucket() {
     let mut disaster = Disaster { site, bucket, workstation, login: Login::new(dir.path()), started: Instant::now() };
     let projects = build_cloud(&disaster, dir.path());
     projects.iter().for_each(|project| disaster.write_disks(project, "earlier"));
+    let admin_password = disaster.site.host("c1").must("cat /var/lib/mainstay/admin-password");
     let host_keys = disaster.describe_guests(&projects, READ_HOST_KEYS);
 
     assert!(disaster.site.host("c1").must("mainstay status").contains("no-backups"));
@@ -198,6 +241,7 @@ fn cloud_returns_from_a_locked_bucket() {
     let checked = disaster.follow("c2", "Check", |commands| commands);
     assert!(checked.contains("current backup of 2 of 2"), "{checked}");
     assert!(!disaster.bucket.contains("office"), "the bucket has plaintext");
+    change_records(&disaster, dir.path());
     rehearse(&disaster, &projects);
 
     projects.iter().for_each(|project| disaster.write_disks(project, "unsaved"));
@@ -210,12 +254,13 @@ fn cloud_returns_from_a_locked_bucket() {
     pause(Duration::from_secs(2));
     disaster.bucket.destroy();
 
-    disaster.follow("c4", "Recover", |commands| commands.replace("--yes", &format!("--as-of '{as_of}' --yes")));
+    disaster
+        .follow_with_kills("c4", "Recover", |commands| commands.replace("--yes", &format!("--as-of '{as_of}' --yes")));
     for name in &NEW_HOSTS[1..] {
         let line = disaster.site.host("c4").must(&format!("mainstay host add {name}"));
         disaster.site.host(name).must(&line);
     }
-    let restored = disaster.follow("c4", "Restore the servers", |commands| commands);
+    let restored = disaster.follow_with_kills("c4", "Restore the servers", |commands| commands);
     assert!(restored.contains("2 of 2 servers are restored"), "{restored}");
 
     for project in &projects {
@@ -230,6 +275,10 @@ fn cloud_returns_from_a_locked_bucket() {
     ));
     assert_eq!(page, "counted");
     disaster.follow("c5", "Check", |commands| commands);
+    let anonymous = Client::anonymous(&disaster.site.url("c4"), &dir.path().join("authority.crt"));
+    let admin = anonymous.login("admin", &admin_password, "admin");
+    admin.get("/compute/v2.1/flavors/late").is(200);
+    projects.iter().for_each(|project| fetch_file(&disaster, &admin, project));
     disaster.site.host("c4").must("mainstay status --wait --check");
     disaster.note("the cloud is back");
 }

@@ -7,7 +7,7 @@ use super::site::{CONTROL, FirstGuest, Site};
 
 /// The seconds between a progress line and the kill.
 pub(super) const AT_THE_START: &str = "0";
-const IN_THE_MIDDLE: &str = "0.2";
+pub(super) const IN_THE_MIDDLE: &str = "0.2";
 
 #[test]
 fn new_cluster_and_replacement_survive_kills() {
