@@ -178,7 +178,7 @@ pub enum Command {
     Backup(Backup),
     /// Restore a cell from a backup. Later changes are lost, but nodes keep their guests.
     Restore(Restore),
-    /// After the loss of the site, bring back the cell with its servers on new hosts, or rehearse that.
+    /// Bring a lost cell back with its servers on new hosts, or rehearse that.
     Recover(Recover),
     /// Take snapshots of your servers, revert and clone them, and change their CDs.
     Server(disks::ServerArgs),
